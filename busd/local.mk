@@ -101,7 +101,14 @@ libbusd_la_SOURCES += \
 	busd/storage/shm/grants.h \
 	busd/storage/shm/reclaim.c \
 	busd/storage/shm/shm_dir.c \
-	busd/storage/shm/shm_dir.h
+	busd/storage/shm/shm_dir.h \
+	busd/storage/txn/checkpoint.c \
+	busd/storage/txn/checkpoint.h \
+	busd/storage/txn/index_file.c \
+	busd/storage/txn/index_file.h \
+	busd/storage/txn/recent.c \
+	busd/storage/txn/recent.h \
+	busd/storage/txn/state.h
 
 libbusd_la_SOURCES += \
 	busd/raft/broker_fault.c \
@@ -153,6 +160,8 @@ libbusd_la_SOURCES += \
 	busd/storage/cleaner/state.h \
 	busd/storage/cleaner/throttler.c \
 	busd/storage/cleaner/throttler.h \
+	busd/storage/cleaner/txn_filter.c \
+	busd/storage/cleaner/txn_filter.h \
 	busd/storage/cleaner/writer.c \
 	busd/storage/cleaner/writer.h
 
@@ -218,7 +227,9 @@ libbusd_la_SOURCES += \
 	busd/storage/log/tail.c \
 	busd/storage/log/tail.h \
 	busd/storage/log/time_lookup.c \
+	busd/storage/log/transactions.c \
 	busd/storage/log/transactions.h \
+	busd/storage/log/transactions_internal.h \
 	busd/storage/log/trash.c \
 	busd/storage/log/trash.h \
 	busd/storage/log/truncate.c \

@@ -20,6 +20,7 @@
 #include "replication/throttle.h"
 #include "runtime/clock_source.h"
 #include "storage/log/replica.h"
+#include "storage/log/transactions.h"
 #include "transport/transport.h"
 
 #include <inttypes.h>
@@ -498,6 +499,14 @@ stamp_epochs(struct replica_stream *stream, uint8_t *batches, size_t n)
     return at;
 }
 
+static void
+find_first_marker(void *context, const struct aborted_txn *txn)
+{
+    struct aborted_txn *first = context;
+    if (txn->last_offset < first->last_offset)
+        *first = *txn;
+}
+
 /*
  * Appends a placeholder for the offsets from `offset` to `end_offset`, or for as many as one batch
  * can have. Returns LOG_READ_OK or NO_MEMORY.
@@ -516,6 +525,27 @@ put_placeholder(struct replica *replica, int64_t offset, int64_t end_offset)
     return LOG_READ_OK;
 }
 
+/*
+ * Appends the first batch that replaces a lost range. The index still has the ABORT markers of that
+ * range. Without them, a producer's next COMMIT would also apply to its aborted records.
+ */
+static int
+replace_lost_range(struct replica *replica, int64_t offset, int64_t end_offset)
+{
+    struct aborted_txn first = {.last_offset = end_offset};
+    /* If the index lacks the range too, waiting for it would stop the partition for ever. */
+    (void)log_each_aborted_txn(replica->log->log, offset, end_offset, find_first_marker, &first);
+    if (first.last_offset > offset)
+        return put_placeholder(replica, offset, first.last_offset);
+    uint8_t *batch = buf_extend(&replica->owner->records, BATCH_MARKER_BYTES);
+    if (!batch)
+        return err_no_memory();
+    /* The epochs are lost, and 0 fences nothing. stamp_epochs() sets the leader epoch. */
+    batch_write_marker(batch, &(struct txn_marker){.producer_id = first.producer_id}, -1);
+    batch_patch(batch, offset, 0);
+    return LOG_READ_OK;
+}
+
 /* Appends the batches of a read to r->records. Returns like log_read(). */
 static int
 copy_batches(struct replica_stream *stream, const struct log_read_options *options)
@@ -529,7 +559,8 @@ copy_batches(struct replica_stream *stream, const struct log_read_options *optio
     if (is_corrupt && offset >= replica->sent_offset)
         leader_skip_range(replica, offset, slice.next_offset);
     if (is_corrupt && offset < stream->lost_end_offset)
-        rc = put_placeholder(replica, offset, min_i64(slice.next_offset, stream->lost_end_offset));
+        rc = replace_lost_range(
+            replica, offset, min_i64(slice.next_offset, stream->lost_end_offset));
     /* The log of a follower cannot end with a gap. */
     else if (rc == LOG_READ_OK && slice.bytes == 0 && offset < replica->epoch_start_offset)
         rc = put_placeholder(replica, replica->epoch_start_offset - 1, replica->epoch_start_offset);

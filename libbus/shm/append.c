@@ -3,6 +3,7 @@
  */
 #include "shm/append.h"
 
+#include "base/bytes.h"
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
@@ -10,6 +11,7 @@
 #include "process/bias.h"
 #include "record/batch.h"
 #include "record/size_error.h"
+#include "record/transactions.h"
 #include "shm/lock.h"
 #include "shm/wait.h"
 #include "shm/window.h"
@@ -90,6 +92,10 @@ check_batch(const struct shm_control *control, const struct append_batch *batch)
         return rc;
     if (is_follower)
         return APPEND_FENCED;
+    /* A transaction must be able to end, however low max.message.bytes is. */
+    if (batch->bytes && batch->size_bytes == BATCH_MARKER_BYTES &&
+        bytes_get_i16((const uint8_t *)batch->bytes + BATCH_AT_ATTRIBUTES) & BATCH_ATTR_CONTROL)
+        return 0;
     if (batch->size_bytes > max)
         return batch_size_error(BUS_ERR_MESSAGE_TOO_LARGE, batch->size_bytes, max);
     return batch_size_error(BUS_ERR_RECORD_LIST_TOO_LARGE, batch->size_bytes, segment);

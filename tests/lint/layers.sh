@@ -27,7 +27,7 @@ awk '
         layer_of(7, "libbus/reqrep")
         layer_of(5, "busd/runtime busd/metastore busd/metrics")
         layer_of(6, "busd/config busd/storage/segment busd/transport")
-        layer_of(7, "busd/quota busd/storage/cleaner busd/storage/shm busd/raft")
+        layer_of(7, "busd/quota busd/storage/cleaner busd/storage/shm busd/storage/txn busd/raft")
         layer_of(8, "busd/security busd/storage/log")
         layer_of(9, "busd/metadata busd/storage/recovery")
         layer_of(10, "busd/storage/manager busd/controller")

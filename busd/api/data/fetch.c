@@ -10,13 +10,17 @@
 #include "api/request/metadata_topic.h"
 #include "api/request/partition_iter.h"
 #include "api/request/placement.h"
+#include "base/buf.h"
 #include "base/err.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "protocol/wire.h"
 #include "record/codec.h"
+#include "record/transactions.h"
 #include "replication/replica.h"
 #include "storage/log/log.h"
+
+#include <stdlib.h>
 
 enum {
     FETCH_BYTES_MAX = 57671680, /* record bytes per response; Kafka's fetch.max.bytes */
@@ -42,10 +46,11 @@ struct fetch_wait {
 struct fetch {
     struct partition_iter iter; /* opens the logs, in time slices */
     struct log_slice *slices;   /* one per partition; released before each attempt */
-    size_t partition_count;     /* across all topics */
-    size_t read_count;          /* partitions that this attempt has read; 0 between attempts */
-    int32_t topic, partition;   /* indexes of the next one in the request */
-    size_t bytes;               /* total of the slices that contain records */
+    struct buf aborted;       /* the aborted transactions of all slices, as the response has them */
+    size_t partition_count;   /* across all topics */
+    size_t read_count;        /* partitions that this attempt has read; 0 between attempts */
+    int32_t topic, partition; /* indexes of the next one in the request */
+    size_t bytes;             /* total of the slices that contain records */
     struct fetch_wait *waits;
     size_t wait_count;
     int64_t arrived_ms;
@@ -95,6 +100,14 @@ read_slice(struct log *log, struct log_read_options *options, struct log_slice *
     return rc;
 }
 
+static void
+add_aborted(void *context, const struct aborted_txn *txn)
+{
+    const struct fetch_response_topic_partition_aborted_transaction entry = {
+        .producer_id = txn->producer_id, .first_offset = txn->first_offset};
+    buf_put(context, &entry, sizeof entry);
+}
+
 static int
 read_records(struct api_request *r, const struct cached_log *log,
     const struct fetch_request_topic_partition *requested, struct log_slice *slice)
@@ -109,13 +122,15 @@ read_records(struct api_request *r, const struct cached_log *log,
         .skip_empty = true,
         .unsupported_codecs = r->header.api_version < ZSTD_FROM_VERSION ? 1u << CODEC_ZSTD : 0,
         .verify_budget = &f->check_bytes,
+        .on_aborted = f->isolation == LOG_READ_STABLE ? add_aborted : NULL,
+        .context = &f->aborted,
     };
     int rc = read_slice(log->log, &options, slice);
     /* Clients retry after this error, but pass CORRUPT_MESSAGE on to the application. */
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && replica_expects_repair(log, requested->fetch_offset))
         rc = err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "the batch is being repaired");
     if (rc >= 0)
-        rc = check_codecs(slice);
+        rc = buf_failed(&f->aborted) ? err_no_memory() : check_codecs(slice);
     if (rc < 0) {
         log_slice_release(slice);
         return rc;
@@ -244,7 +259,9 @@ read_partition(struct api_request *r, const struct topic_image *topic,
         return rc;
     f->failed = f->failed || is_redirected;
     out->high_watermark = bounds.visible_offset;
-    out->last_stable_offset = isolation_end(f->isolation, &bounds);
+    out->last_stable_offset = f->isolation == LOG_READ_DURABLE
+                                  ? isolation_end(f->isolation, &bounds)
+                                  : bounds.stable_offset;
     out->log_start_offset = bounds.start_offset;
     return 0;
 }
@@ -348,6 +365,7 @@ read_entry(struct api_request *r, int32_t topic_index, int32_t partition_index)
         &out->responses[topic_index].partitions[partition_index];
     struct fetch *f = r->state;
     struct log_slice *slice = &f->slices[f->read_count++];
+    size_t aborted_before = f->aborted.length;
     int rc;
     const struct topic_image *topic = find_topic(r, requested, &rc);
     init_partition_response(r, partition, entry);
@@ -366,6 +384,37 @@ read_entry(struct api_request *r, int32_t topic_index, int32_t partition_index)
     /* Return no records if an error occurred after the read. */
     if (rc == 0 && slice->bytes > 0)
         entry->records = (struct bytes){(const uint8_t *)slice, (int32_t)slice->bytes};
+    if (rc < 0 || !slice->has_records)
+        f->aborted.length = aborted_before;
+    /* The list counts towards max_bytes, because it can be larger than the records. */
+    size_t added = f->aborted.length - aborted_before;
+    entry->aborted_transactions_count += (int32_t)(added / sizeof *entry->aborted_transactions);
+    f->left -= added < f->left ? added : f->left;
+}
+
+static int
+compare_aborted(const void *a, const void *b)
+{
+    const struct fetch_response_topic_partition_aborted_transaction *x = a, *y = b;
+    return (x->first_offset > y->first_offset) - (x->first_offset < y->first_offset);
+}
+
+/** Gives each partition its part of f->aborted, in the order in which a client needs the entries.
+ */
+static void
+attach_aborted(struct api_request *r)
+{
+    struct fetch *f = r->state;
+    struct fetch_response *out = r->response;
+    struct fetch_response_topic_partition_aborted_transaction *next = (void *)f->aborted.data;
+    for (int32_t i = 0; next && i < out->responses_count; i++) {
+        for (int32_t j = 0; j < out->responses[i].partitions_count; j++) {
+            struct fetch_response_topic_partition *entry = &out->responses[i].partitions[j];
+            qsort(next, (size_t)entry->aborted_transactions_count, sizeof *next, compare_aborted);
+            entry->aborted_transactions = next;
+            next += entry->aborted_transactions_count;
+        }
+    }
 }
 
 static void
@@ -373,6 +422,7 @@ release_slices(struct fetch *f)
 {
     for (size_t i = 0; i < f->partition_count; i++)
         log_slice_release(&f->slices[i]);
+    buf_fini(&f->aborted);
     f->bytes = 0;
 }
 
@@ -407,6 +457,7 @@ read_all_partitions(struct api_request *r, int64_t since_ms)
         }
     }
     f->read_count = 0;
+    attach_aborted(r);
     return true;
 }
 

@@ -10,8 +10,10 @@
 int
 isolation_of(const struct api_request *r, int8_t level)
 {
-    if (level == ISOLATION_READ_UNCOMMITTED || level == ISOLATION_READ_COMMITTED)
+    if (level == ISOLATION_READ_UNCOMMITTED)
         return LOG_READ_VISIBLE;
+    if (level == ISOLATION_READ_COMMITTED)
+        return LOG_READ_STABLE;
     if (level == ISOLATION_READ_DURABLE && r->session->listener_kind == API_LISTENER_UNIX)
         return LOG_READ_DURABLE;
     return err_set(BUS_ERR_INVALID_REQUEST, "invalid isolation level %d", level);
@@ -20,6 +22,8 @@ isolation_of(const struct api_request *r, int8_t level)
 int64_t
 isolation_end(int isolation, const struct log_bounds *bounds)
 {
+    if (isolation == LOG_READ_STABLE)
+        return bounds->stable_offset;
     if (isolation != LOG_READ_DURABLE)
         return bounds->visible_offset;
     return min_i64(

@@ -12,7 +12,7 @@ struct log_bounds;
 /** Values of the isolation_level field: Kafka's two, and one extension for the Unix socket. */
 enum {
     ISOLATION_READ_UNCOMMITTED = 0,
-    ISOLATION_READ_COMMITTED = 1, /* equivalent while there are no transactions */
+    ISOLATION_READ_COMMITTED = 1,
     ISOLATION_READ_DURABLE = 2,
 };
 

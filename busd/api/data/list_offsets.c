@@ -74,6 +74,9 @@ find_time(struct api_request *r, struct log *log, int64_t timestamp, struct time
     struct lookup_job *job = l->job;
     if (!job || !job->lookup)
         return err_no_memory();
+    const struct list_offsets_request *request = r->message;
+    if (request->isolation_level == ISOLATION_READ_COMMITTED)
+        time_lookup_set_isolation(job->lookup, LOG_READ_STABLE);
     int rc = job->needs_scan ? request_job_run(r, &job->job) : 0;
     if (rc == REQUEST_JOB_PENDING) {
         partition_iter_retry(r, REQUEST_JOB_POLL_MS);

@@ -114,7 +114,7 @@ map_batch(struct cleaner_job *job, const struct cleaner_batch *batch)
     const struct batch_header *header = &batch->header;
     if (batch_next_offset(header) <= job->clean_offset || header->attributes & BATCH_ATTR_CONTROL)
         return MAP_DONE;
-    int rc = map_records(job, batch);
+    int rc = txn_filter_is_aborted(&job->filter.txns, header) ? MAP_DONE : map_records(job, batch);
     /* If the map is full, the producer's older empty batches are kept, which is harmless. */
     if (rc == MAP_DONE && header->producer_id >= 0)
         (void)offset_map_put(&job->map, offset_map_hash_producer(&job->map, header->producer_id),
@@ -266,6 +266,8 @@ build_group(struct cleaner_job *job, size_t limit)
     int64_t dropped = job->filter.dropped, kept = job->filter.kept;
     int rc = cleaner_writer_open(&writer, job, job->sources[group->first].base_offset);
     group->end = group->first;
+    if (rc == 0)
+        rc = txn_filter_rewind(&job->filter.txns);
     while (rc == 0 && group->end < limit && fits_in_group(job, writer.position, group->end)) {
         const struct cleaner_source *source = &job->sources[group->end];
         rc = check_space(job, source);
@@ -330,11 +332,14 @@ try_group(struct cleaner_job *job)
     MUST(job->next_source < job->source_count);
     struct cleaner_group *group = &job->group;
     group->first = job->next_source;
+    int rc = txn_filter_mark(&job->filter.txns);
+    if (rc < 0)
+        return rc;
     if (can_keep_segment(job)) {
         add_progress(job, job->sources[job->next_source++].bytes);
         return GROUP_NONE;
     }
-    int rc = build_group(job, job->source_count);
+    rc = build_group(job, job->source_count);
     if (rc == -BUS_ERR_RESOURCE_NOT_FOUND) {
         /* Retention deletes the oldest segments first, so the earlier sources are gone too. */
         job->next_source = group->end + 1;
@@ -374,7 +379,9 @@ cleaner_job_run(struct cleaner_job *job)
     int rc = 0;
     if (job->phase == CLEANER_READING) {
         job->start_ns = clock_mono_ns();
-        rc = build_offset_map(job);
+        rc = txn_filter_sort(&job->filter.txns);
+        if (rc == 0)
+            rc = build_offset_map(job);
         prepare_filter(job);
     }
     if (rc == 0)

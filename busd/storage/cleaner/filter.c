@@ -30,6 +30,7 @@ cleaner_filter_fini(struct cleaner_filter *filter)
     buf_fini(&filter->records);
     buf_fini(&filter->scratch);
     buf_fini(&filter->keep_flags);
+    txn_filter_fini(&filter->txns);
 }
 
 void
@@ -230,14 +231,44 @@ is_last_of_active_producer(const struct batch_filter *state)
                offset_map_hash_producer(filter->map, header->producer_id)) <= header->base_offset;
 }
 
+static bool
+needs_horizon(const struct batch_filter *state)
+{
+    const struct batch_header *header = &state->batch->header;
+    return state->may_set_horizon && (!(header->attributes & BATCH_ATTR_DELETE_HORIZON) ||
+                                         header->base_timestamp > state->filter->horizon_ms);
+}
+
+/* A marker whose header is needed stays whole, so that no client meets an empty control batch. */
+static int
+filter_unused_marker(struct batch_filter *state)
+{
+    struct cleaner_filter *filter = state->filter;
+    struct batch_header header = state->batch->header;
+    if (state->horizon_passed && !state->batch->last && !is_last_of_active_producer(state)) {
+        filter->dropped += header.count;
+        return FILTER_DROPPED;
+    }
+    filter->kept += header.count;
+    if (!needs_horizon(state))
+        return FILTER_UNCHANGED;
+    buf_put(&filter->out, state->batch->bytes, state->batch->size);
+    if (buf_failed(&filter->out))
+        return err_no_memory();
+    /* With LogAppendTime, the record keeps its timestamp and its size despite the new base. */
+    header.attributes |= BATCH_ATTR_DELETE_HORIZON | BATCH_ATTR_LOG_APPEND;
+    header.base_timestamp = filter->horizon_ms;
+    batch_header_write(filter->out.data, &header);
+    batch_seal(filter->out.data, filter->out.length);
+    return FILTER_REWRITTEN;
+}
+
 static int
 finish_batch(struct batch_filter *state)
 {
     struct cleaner_filter *filter = state->filter;
     const struct batch_header *header = &state->batch->header;
-    state->set_horizon = state->has_tombstones && state->may_set_horizon &&
-                         (!(header->attributes & BATCH_ATTR_DELETE_HORIZON) ||
-                             header->base_timestamp > filter->horizon_ms);
+    state->set_horizon = state->has_tombstones && needs_horizon(state);
     filter->kept += state->kept;
     filter->dropped += header->count - state->kept;
     if (state->kept == 0) {
@@ -265,12 +296,19 @@ cleaner_filter_batch(struct cleaner_filter *filter, const struct cleaner_batch *
         .old_base_timestamp = header->base_timestamp,
         .new_base_timestamp = header->base_timestamp};
     buf_clear(&filter->out);
-    /* Control batches hold no application records and are never compacted. */
+    int rc = txn_filter_next(&filter->txns, batch->bytes, header);
+    if (rc < 0)
+        return rc;
+    /* A segment that was skipped may hold records of the marker's transaction. */
+    if (rc == 1 && header->base_offset < filter->end_offset && !filter->keep_tombstones)
+        return filter_unused_marker(&state);
     if (header->base_offset >= filter->end_offset || header->attributes & BATCH_ATTR_CONTROL) {
         filter->kept += header->count;
         return FILTER_UNCHANGED;
     }
-    int rc = batch_iter_init(
+    if (txn_filter_is_aborted(&filter->txns, header))
+        return finish_batch(&state);
+    rc = batch_iter_init(
         &state.first, batch->bytes, batch->size, header, &filter->scratch, CLEANER_BATCH_BYTES_MAX);
     if (rc >= 0)
         rc = select_records(&state);

@@ -4,6 +4,9 @@
  * the same key, or if it is a tombstone whose delete horizon has passed. The first run that sees a
  * tombstone stores the horizon in the batch header; a run after that time removes it.
  *
+ * Aborted records are removed. A marker is treated like a tombstone once its transaction has
+ * neither records nor an entry in the index.
+ *
  * A batch that was copied from another replica may have a horizon from that broker's age clock. So
  * the tombstone must also be old enough here, and a horizon that is too far ahead is set again.
  *
@@ -14,6 +17,7 @@
 
 #include "base/buf.h"
 #include "record/batch_header.h"
+#include "storage/cleaner/txn_filter.h"
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -38,6 +42,7 @@ struct cleaner_filter {
     int64_t tombstone_offset; /* records below it are older than delete.retention.ms */
     int64_t producer_offset;  /* records below it are older than producer.id.expiration.ms */
     bool keep_tombstones;     /* an earlier segment could not be compacted */
+    struct txn_filter txns;
 
     struct buf out;        /* the rewritten batch */
     struct buf records;    /* the kept records, before compression */

@@ -6,6 +6,7 @@
 #include "shm/append.h"
 
 #include "base/bytes.h"
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
@@ -17,6 +18,7 @@
 #include "storage/log/preallocate.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
+#include "storage/log/transactions_internal.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -180,6 +182,29 @@ mark_verified(struct log *log, const struct shm_tail *before, const struct appen
     active->codecs |= 1u << (attributes & BATCH_ATTR_CODEC);
 }
 
+/* Returns like shm_append(). Requires log->mutex, so that no reader sees an unrecorded batch. */
+static int
+append_and_record(struct log *log, const struct append_batch *batch, int64_t deadline_ns,
+    struct append_result *result)
+{
+    struct batch_header header;
+    int16_t attributes = bytes_get_i16((const uint8_t *)batch->bytes + BATCH_AT_ATTRIBUTES);
+    if (!(attributes & BATCH_ATTR_TRANSACTIONAL))
+        return shm_append(&log->generation->mapping, batch, deadline_ns, result);
+    int rc = batch_header_read(batch->bytes, batch->size_bytes, &header);
+    MUST(rc == BATCH_OK);
+    if (batch_has_txn_records(&header) && (rc = txns_enable(log, log->end_offset)) < 0)
+        return rc;
+    rc = shm_append(&log->generation->mapping, batch, deadline_ns, result);
+    if (rc != APPEND_DONE)
+        return rc;
+    header.base_offset = result->base_offset;
+    if (result->log_append_time_ms >= 0)
+        header.max_timestamp = result->log_append_time_ms;
+    txns_apply(log, batch->bytes, &header);
+    return APPEND_DONE;
+}
+
 static int
 append_once(struct log *log, const struct append_batch *batch, int64_t deadline_ns,
     struct append_result *result, uint32_t *generation)
@@ -193,7 +218,7 @@ append_once(struct log *log, const struct append_batch *batch, int64_t deadline_
         rc = log_check_writable(log);
     if (rc == 0) {
         prealloc_add_writer(log);
-        rc = shm_append(&log->generation->mapping, batch, deadline_ns, result);
+        rc = append_and_record(log, batch, deadline_ns, result);
     }
     if (rc == APPEND_DONE) {
         mark_verified(log, &tail, batch);

@@ -60,6 +60,8 @@ log_stamp_checkpoint(const struct log *log, struct log_checkpoint *checkpoint)
         checkpoint->flags |= CHECKPOINT_LOST_START;
     if (log_is_replicated(log))
         checkpoint->flags |= CHECKPOINT_REPLICATED;
+    if (log->txns)
+        checkpoint->flags |= CHECKPOINT_TRANSACTIONS;
     if (log->loss != LOG_LOSS_NONE)
         checkpoint->flags |= CHECKPOINT_LOSS;
     if (log->loss == LOG_LOSS_EVIDENT)

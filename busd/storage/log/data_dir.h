@@ -28,6 +28,7 @@ enum checkpoint_flag {
     CHECKPOINT_RESTARTING = 8, /* and it also starts there */
     CHECKPOINT_EVIDENT_LOSS = 16, /* the loss is LOG_LOSS_EVIDENT */
     CHECKPOINT_LOST_START = 32,   /* see log_has_lost_start() */
+    CHECKPOINT_TRANSACTIONS = 64, /* the log has had a transactional batch */
 };
 
 /** The recovery point of a partition. Recovery verifies only the data after it. */

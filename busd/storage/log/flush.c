@@ -18,6 +18,7 @@
 #include "storage/log/log_internal.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
+#include "storage/log/transactions_internal.h"
 
 #include <inttypes.h>
 #include <string.h>
@@ -243,6 +244,8 @@ log_background_flush(struct log *log, struct log_checkpoint *checkpoint, bool *a
     if (rc < 0 || tail.state != SHM_STATE_OPEN)
         return 0;
     rc = log_flush(log, tail.end_offset, clock_mono_ns() + BACKGROUND_FLUSH_TIMEOUT_MS * NS_PER_MS);
+    if (rc == LOG_FLUSHED)
+        txns_save(log);
     *advanced = rc == LOG_FLUSHED && checkpoints_differ(checkpoint, &saved);
     return rc < 0 ? rc : 0;
 }

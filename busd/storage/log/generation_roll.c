@@ -15,6 +15,7 @@
 #include "storage/log/log_internal.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
+#include "storage/log/transactions_internal.h"
 #include "storage/log/trash.h"
 
 #include <errno.h>
@@ -246,6 +247,8 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
         durable_offset = log->end_offset;
     log_clamp_watermarks(log);
     log_trim_arrivals(log); /* the new generation saves them before an offset can be used again */
+    if (rc == 0)
+        rc = txns_truncate(log);
     if (rc == 0)
         rc = start_generation(log, durable_offset);
     if (rc == 0 && !reuse) {

@@ -17,6 +17,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+struct aborted_txn;
 struct wait_set;
 struct buf;
 struct append_batch;
@@ -126,6 +127,9 @@ struct log_read_options {
     /* Called for each batch that has joined the slice, which ends there if it returns false. It
      * must not call into the log. May be NULL. */
     bool (*on_batch)(void *context, const struct batch_header *batch);
+    /* Called afterwards for each aborted transaction that overlaps the slice, if that has records.
+     * It must not call into the log. May be NULL. See log_each_aborted_txn() for the errors. */
+    void (*on_aborted)(void *context, const struct aborted_txn *txn);
     void *context;
 };
 
@@ -196,6 +200,9 @@ enum time_lookup_status {
  * negative or TIME_LOOKUP_MAX. Returns NULL if out of memory.
  */
 struct time_lookup *time_lookup_new(int64_t timestamp_ms);
+
+/** Limits the following steps of a lookup by `isolation` instead of LOG_READ_VISIBLE. */
+void time_lookup_set_isolation(struct time_lookup *lookup, enum log_isolation isolation);
 
 /**
  * Advances a lookup by at most one segment. The log may be changed or reopened between two steps;

@@ -195,6 +195,8 @@ struct log {
     bool has_epochs_file; /* otherwise the epochs would be rebuilt from the whole log */
     bool epochs_saving;   /* epochs_save() is writing the file */
 
+    struct log_txns *txns; /* owned; see transactions_internal.h */
+
     /* As last saved. To read it takes manager->mutex or checkpoint_lock, and to change it both. */
     struct log_checkpoint checkpoint;
     struct background_flush background;

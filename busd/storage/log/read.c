@@ -4,10 +4,12 @@
 #include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/offset_lookup.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
+#include "storage/log/transactions_internal.h"
 #include "storage/segment/batch_reader.h"
 
 #include <errno.h>
@@ -219,6 +221,20 @@ budget_is_exhausted(const struct log_read_options *options)
            (options->verify_budget && *options->verify_budget == 0);
 }
 
+/* Empties the slice if it is not known which of its records are aborted. */
+static int
+report_aborted(struct log *log, const struct log_read_options *options, struct log_slice *slice)
+{
+    const struct txn_search search = {
+        slice->first_offset, slice->next_offset, options->on_aborted, options->context};
+    int rc = txns_search(log, &search);
+    if (rc < 0)
+        log_slice_release(slice);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE)
+        slice->next_offset = log->txns->unknown.end_offset;
+    return rc;
+}
+
 static int
 read_locked(struct log *log, const struct log_read_options *options, struct log_slice *slice)
 {
@@ -230,6 +246,9 @@ read_locked(struct log *log, const struct log_read_options *options, struct log_
     if (rc < 0)
         return rc;
     state.limit_offset = log_read_limit(log, &tail, options->isolation);
+    /* The records before an unknown range remain readable. */
+    if (options->on_aborted && log->txns && options->offset < log->txns->unknown.first_offset)
+        state.limit_offset = min_i64(state.limit_offset, log->txns->unknown.first_offset);
     if (options->offset >= state.limit_offset || budget_is_exhausted(options))
         return LOG_READ_OK;
     rc = log_locate_any(log, options->offset, &state.segment, &state.reader);
@@ -239,6 +258,8 @@ read_locked(struct log *log, const struct log_read_options *options, struct log_
     else if (rc == -BUS_ERR_CORRUPT_MESSAGE && state.reader.batch.base_offset > options->offset)
         slice->next_offset = state.reader.batch.base_offset; /* the end of the corrupt range */
     batch_reader_fini(&state.reader);
+    if (rc == LOG_READ_OK && options->on_aborted && slice->has_records)
+        rc = report_aborted(log, options, slice);
     slice->has_more = slice->next_offset < state.limit_offset;
     return rc;
 }

@@ -17,6 +17,7 @@
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
+#include "storage/log/transactions_internal.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -354,6 +355,8 @@ write_batches(struct log *log, struct follower_append *append)
                              at + (int64_t)batch_bytes(&header) > active->allocated))
             break;
         rc = epochs_assign(log, header.leader_epoch, header.base_offset);
+        if (rc == 0 && batch_has_txn_records(&header))
+            rc = txns_enable(log, log->end_offset);
         active->codecs |= 1u << batch_codec(&header);
         next_offset = batch_next_offset(&header);
         bytes += batch_bytes(&header);
@@ -363,6 +366,11 @@ write_batches(struct log *log, struct follower_append *append)
     if (rc < 0) {
         epochs_truncate(log, log->end_offset - 1);
         return rc;
+    }
+    for (size_t at = 0; log->txns && at < bytes;) {
+        struct batch_header header = header_at(append, at);
+        txns_apply(log, append->bytes + at, &header);
+        at += batch_bytes(&header);
     }
     range_set_add(&active->verified, position, position + (int64_t)bytes);
     log->replica_batch_bytes = 0;

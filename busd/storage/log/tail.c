@@ -7,10 +7,12 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "shm/flush.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/segments.h"
+#include "storage/txn/state.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -147,6 +149,8 @@ log_read_limit(struct log *log, const struct shm_tail *tail, enum log_isolation 
         return end;
     if ((log->options.flags & SHM_FLAG_REPLICATED) && log->high_watermark < end)
         end = log->high_watermark;
+    if (isolation == LOG_READ_STABLE)
+        return min_i64(end, max_i64(txns_stable_offset(log->txns, end), log->start_offset));
     if (isolation == LOG_READ_DURABLE && !log->in_memory) {
         /* Acquire: pairs with raise_durable() in shm/flush.c. */
         int64_t durable = atomic_load_explicit(

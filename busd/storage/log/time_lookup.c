@@ -27,6 +27,7 @@ enum lookup_goal {
 };
 
 struct time_lookup {
+    enum log_isolation isolation;
     enum lookup_goal goal;
     int64_t timestamp; /* the one to find, or the largest so far */
     uint8_t topic_id[STORAGE_ID_BYTES];
@@ -286,7 +287,7 @@ prepare_step(struct time_lookup *lookup, struct log *log)
         memcpy(lookup->topic_id, log->options.topic_id, sizeof lookup->topic_id);
     if (memcmp(lookup->topic_id, log->options.topic_id, sizeof lookup->topic_id) != 0)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
-    int64_t limit_offset = log_read_limit(log, &tail, LOG_READ_VISIBLE);
+    int64_t limit_offset = log_read_limit(log, &tail, lookup->isolation);
     if (limit_offset < lookup->limit_offset)
         lookup->limit_offset = limit_offset;
     lookup->start_offset = log->start_offset;
@@ -348,6 +349,12 @@ time_lookup_new(int64_t timestamp_ms)
             .corrupt_offset = -1,
             .found = {.offset = -1, .timestamp = -1, .leader_epoch = -1}};
     return lookup;
+}
+
+void
+time_lookup_set_isolation(struct time_lookup *lookup, enum log_isolation isolation)
+{
+    lookup->isolation = isolation;
 }
 
 void

@@ -3,8 +3,8 @@
  * markers, and log_bounds() reports the last stable offset. A transaction is open if the log has no
  * marker for it, not even above the high watermark.
  *
- * A log is searched for transactions only if its directory has a TXN_INDEX_FILE. To give a restored
- * directory its index, create that file empty; the log rebuilds it when it is opened.
+ * A log that has never had a transactional batch has no files for them, and is not searched. To
+ * give a restored directory its index, create TXN_INDEX_FILE empty before the log is first opened.
  *
  * Thread: any. Blocks: briefly.
  */
@@ -25,8 +25,11 @@ void log_each_open_txn(
 /**
  * Calls `visit`, which must not call into the log, for each aborted transaction that overlaps the
  * offsets from `from_offset` up to but excluding `to_offset`, in the order of their markers. The
- * list is final if `to_offset` is at most the last stable offset. Returns 0, or an error if the
- * list is incomplete; the records must then not be delivered.
+ * list is final if `to_offset` is at most the last stable offset. Compaction and retention remove
+ * entries with their records, so to filter a slice, use log_read_options.on_aborted instead.
+ *
+ * Returns 0, or an error if the list is incomplete: PARTITION_OFFLINE, KAFKA_STORAGE_ERROR (retry),
+ * or CORRUPT_MESSAGE if a marker may be lost. Blocks: to read the index.
  */
 int log_each_aborted_txn(struct log *log, int64_t from_offset, int64_t to_offset,
     void (*visit)(void *context, const struct aborted_txn *txn), void *context);

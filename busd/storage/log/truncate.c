@@ -26,6 +26,7 @@
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
+#include "storage/log/transactions_internal.h"
 #include "storage/log/trash.h"
 #include "storage/segment/batch_reader.h"
 
@@ -240,6 +241,8 @@ apply_truncation(struct log *log, const struct truncation *truncation)
     }
     if (rc == 0)
         rc = generation_roll(log, true, truncation->restarts ? truncation->offset : durable_offset);
+    if (rc == 0)
+        rc = txns_load(log);
     /* After a failure, maintenance recovers the log as a restart of busd would. */
     log->corrupt = rc < 0;
     log_wake_maintenance(log);

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "storage/cleaner/compaction_policy.h"
 #include "storage/cleaner/filter.h"
@@ -15,6 +16,8 @@
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
+#include "storage/log/transactions.h"
+#include "storage/log/transactions_internal.h"
 #include "storage/manager/manager_internal.h"
 
 #include <errno.h>
@@ -107,9 +110,13 @@ job_new(struct log *log, const struct cleanup_snapshot *snapshot,
     new_job->skipped_offset = snapshot->left_offset;
     new_job->dirty_offset = cleanable->end_offset;
     cleaner_filter_init(&new_job->filter);
+    new_job->filter.txns.start_offset = snapshot->log.log_start_offset;
     int rc = copy_sources(new_job, snapshot);
     if (rc == 0)
         rc = open_dir(new_job, log);
+    if (rc == 0)
+        rc = log_each_aborted_txn(log, snapshot->log.log_start_offset, new_job->dirty_offset,
+            txn_filter_add, &new_job->filter.txns);
     if (rc < 0)
         cleaner_job_free(&new_job);
     else
@@ -141,6 +148,8 @@ cleanable_limit(struct log *log)
     pthread_mutex_lock(&log->mutex);
     if (log_is_replicated(log) && log->replicated_offset < limit)
         limit = log->replicated_offset;
+    if (log->txns)
+        limit = min_i64(limit, log->txns->saved_offset);
     pthread_mutex_unlock(&log->mutex);
     return limit;
 }
@@ -263,6 +272,10 @@ evaluate_log(struct selection *selection, struct log *log)
     snapshot.log.limit_offset = cleanable_limit(log);
     bool indexed = covers_request(&snapshot, indexed_offset(&snapshot));
     if (indexed && covers_request(&snapshot, snapshot.log.limit_offset)) {
+        /* A request does not wait for open transactions. */
+        pthread_mutex_lock(&log->mutex);
+        snapshot.log.limit_offset = min_i64(snapshot.log.limit_offset, txns_cleanable_offset(log));
+        pthread_mutex_unlock(&log->mutex);
         cleanable = find_range(&log->manager->options.clock, &snapshot.cleanup, &snapshot.log);
         record_evaluation(log, &snapshot, &cleanable);
         if (cleanable.due && is_better(selection, &cleanable, is_in_backoff(log, &snapshot))) {
@@ -525,6 +538,8 @@ record_result(struct log *log, struct cleaner_job *job)
         update_totals(state, job);
         state->needs_another_pass = job->map_full;
         update_skipped_offset(state, job);
+        int64_t skipped_offset = state->skipped_offset >= 0 ? state->skipped_offset : INT64_MAX;
+        txns_compacted(log, min_i64(job->map_end_offset, skipped_offset));
     }
     state->failed_ms = job->result < 0 ? clock_mono_ms() : 0;
     state->ended_ms = clock_wall_ms();

@@ -16,6 +16,7 @@
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
+#include "storage/log/transactions_internal.h"
 #include "storage/manager/manager_internal.h"
 #include "storage/recovery/recovery.h"
 
@@ -227,6 +228,8 @@ run_maintenance(struct log *log, bool *more)
         rc = rebuild_generation(log, &tail);
     else if (rc == 0 && tail.state == SHM_STATE_OPEN && capacity_is_too_small(log))
         rc = log_evict(log);
+    if (rc == 0 && log->txns && log->txns->needs_rebuild && txns_load(log) < 0)
+        rc = log_mark_corrupt(log, err_text());
     if (rc == 0) {
         log_record_arrivals(log);
         report_offline(log, &tail);
@@ -296,7 +299,8 @@ log_needs_maintenance(struct log *log)
     bool needed = log_tail(log, &tail) < 0 || segments_active(log)->spare_number >= 0 ||
                   prealloc_is_needed(log, &tail);
     needed = needed || log->cleaner.requested || log->size_check_due ||
-             log->leader_start_offset > log->start_offset;
+             log->leader_start_offset > log->start_offset ||
+             (log->txns && log->txns->needs_rebuild);
     pthread_mutex_unlock(&log->mutex);
     return needed || compaction_needs_maintenance(log);
 }

@@ -11,6 +11,7 @@
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
+#include "storage/log/transactions_internal.h"
 #include "storage/manager/manager_internal.h"
 #include "storage/recovery/recovery.h"
 
@@ -29,6 +30,7 @@ log_free(struct log *log)
     pthread_mutex_destroy(&log->maintenance_lock);
     pthread_mutex_destroy(&log->mutex);
     free(log->deferred.error_text);
+    txns_free(log);
     free(log->epochs);
     free(log->topic);
     free(log->name);
@@ -97,6 +99,8 @@ finish_open(struct log *log)
     int rc = epochs_load(log);
     if (rc == 0)
         rc = log_delete_old_segments(log);
+    if (rc == 0)
+        rc = txns_load(log);
     if (rc < 0)
         return rc;
     struct shm_control *control = log->generation->mapping.control;

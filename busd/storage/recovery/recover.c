@@ -16,6 +16,7 @@
 #include "storage/log/preallocate.h"
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
+#include "storage/log/transactions_internal.h"
 #include "storage/recovery/recovery.h"
 #include "storage/segment/batch_reader.h"
 
@@ -435,6 +436,8 @@ log_recover(struct log *log)
     int rc = log_load_checkpoint(log);
     if (rc == 0)
         rc = cleaner_state_load(log);
+    if (rc == 0)
+        rc = txns_detect(log);
     if (rc < 0)
         return rc;
     uint32_t newest = log->generation_number > 0 ? log->generation_number : 1;
@@ -528,12 +531,13 @@ log_rebuild(struct log *log)
         return rc;
     log->rebuilds++;
     metrics_add(METRIC_SHM_REBUILDS, 1);
-    if (!log_is_replicated(log))
-        return verify_and_roll(log, alive, false);
-    log->epochs_dirty = true; /* holds the checkpoint back until they are loaded again */
+    if (log_is_replicated(log))
+        log->epochs_dirty = true; /* holds the checkpoint back until they are loaded again */
     rc = verify_and_roll(log, alive, false);
-    if (rc == 0)
+    if (rc == 0 && log_is_replicated(log))
         rc = epochs_load(log);
+    if (rc == 0)
+        rc = txns_load(log);
     log->corrupt = rc < 0;
     return rc;
 }

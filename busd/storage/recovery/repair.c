@@ -12,6 +12,7 @@
 #include "storage/log/replica.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
+#include "storage/log/transactions_internal.h"
 #include "storage/segment/batch_reader.h"
 
 #include <errno.h>
@@ -316,6 +317,8 @@ apply_patch(struct log *log, struct log_corruption *corruption, const struct pat
     corruption->start.position += patch->n;
     pthread_mutex_lock(&log->mutex);
     update_segment(log, segment, corruption);
+    if (corruption->start.offset == corruption->end_offset)
+        txns_repaired(log, segment->base_offset, corruption->end_offset);
     pthread_mutex_unlock(&log->mutex);
     return corruption->start.offset == corruption->end_offset ? LOG_REPAIRED : LOG_REPAIR_PARTIAL;
 }

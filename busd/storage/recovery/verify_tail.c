@@ -13,6 +13,7 @@
 #include "storage/log/preallocate.h"
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
+#include "storage/log/transactions_internal.h"
 #include "storage/log/truncate.h"
 #include "storage/recovery/recovery.h"
 #include "storage/segment/batch_reader.h"
@@ -224,6 +225,8 @@ verify_segment(struct scan *scan, struct segment *segment)
                 continue;
             break;
         }
+        if (batch_has_txn_records(&reader.batch))
+            rc = txns_enable(scan->log, scan->checkpoint.durable_offset);
         scan->is_truncated = false;
         scan->verified += reader.position - scan->position;
         scan->position = reader.position;

@@ -1,0 +1,453 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Derives the state of a log's transactions from its batches. An append changes only memory. The
+ * background flush saves the state at a committed offset, and opening the log reads on from there.
+ */
+#include "storage/log/transactions.h"
+
+#include "base/err.h"
+#include "base/math.h"
+#include "base/trace.h"
+#include "storage/log/offset_lookup.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
+#include "storage/log/transactions_internal.h"
+#include "storage/segment/batch_reader.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+static int
+create_state(struct log *log, int64_t first_offset)
+{
+    log->txns = calloc(1, sizeof *log->txns);
+    if (!log->txns)
+        return err_no_memory();
+    log->txns->first_offset = first_offset;
+    pthread_mutex_init(&log->txns->file_lock, NULL);
+    return 0;
+}
+
+static void
+clear_state(struct log_txns *txns)
+{
+    recent_txns_clear(&txns->recent);
+    txn_index_clear(&txns->index);
+    txns->unknown = (struct txn_unknown_range){0};
+    txns->saved_offset = txns->saved_stable_offset = txns->compacted_offset = 0;
+}
+
+void
+txns_free(struct log *log)
+{
+    if (!log->txns)
+        return;
+    clear_state(log->txns);
+    pthread_mutex_destroy(&log->txns->file_lock);
+    free(log->txns);
+    log->txns = NULL;
+}
+
+/* Creates the index file if it is missing, and truncates it to `count` entries. */
+static int
+resize_index_file(const struct log *log, int64_t count)
+{
+    char *path = files_path(log->dir, TXN_INDEX_FILE);
+    if (!path)
+        return err_no_memory();
+    int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    int rc = fd >= 0 && ftruncate(fd, count * ABORTED_TXN_BYTES) == 0
+                 ? 0
+                 : err_sys(errno, "cannot write %s", path);
+    if (fd >= 0)
+        close(fd);
+    free(path);
+    return rc;
+}
+
+int
+txns_detect(struct log *log)
+{
+    if (log->checkpoint.flags & CHECKPOINT_TRANSACTIONS)
+        return create_state(log, 0);
+    char *path = files_path(log->dir, TXN_INDEX_FILE);
+    if (!path)
+        return err_no_memory();
+    bool is_missing = access(path, F_OK) < 0 && errno == ENOENT;
+    free(path);
+    return is_missing ? 0 : create_state(log, log->checkpoint.durable_offset);
+}
+
+/*
+ * The file need not survive a power loss. Recovery reads the batches after the recovery checkpoint,
+ * and a checkpoint past this batch has CHECKPOINT_TRANSACTIONS.
+ */
+int
+txns_enable(struct log *log, int64_t offset)
+{
+    if (log->txns)
+        return 0;
+    int rc = resize_index_file(log, 0);
+    return rc < 0 ? rc : create_state(log, offset);
+}
+
+void
+txns_apply(struct log *log, const void *batch, const struct batch_header *header)
+{
+    if (log->txns && recent_txns_apply(&log->txns->recent, batch, header) < 0)
+        (void)log_mark_corrupt(log, "out of memory");
+}
+
+/* ---- queries --------------------------------------------------------------------------------- */
+
+bool
+log_find_open_txn(struct log *log, int64_t producer_id, struct open_txn *out)
+{
+    pthread_mutex_lock(&log->mutex);
+    const struct open_txn *txn =
+        log->txns ? open_txns_find(&log->txns->recent.open, producer_id) : NULL;
+    bool is_open = txn != NULL;
+    if (is_open)
+        *out = *txn;
+    pthread_mutex_unlock(&log->mutex);
+    return is_open;
+}
+
+void
+log_each_open_txn(
+    struct log *log, void (*visit)(void *context, const struct open_txn *txn), void *context)
+{
+    pthread_mutex_lock(&log->mutex);
+    const struct open_txn *txn = log->txns ? open_txns_first(&log->txns->recent.open) : NULL;
+    for (; txn; txn = open_txns_next(txn))
+        visit(context, txn);
+    pthread_mutex_unlock(&log->mutex);
+}
+
+static void
+request_rebuild(struct log *log, const char *reason)
+{
+    if (log->txns->needs_rebuild)
+        return;
+    trace(TRACE_WARNING, "%s: rebuilding the transaction index: %s", log->name, reason);
+    log->txns->needs_rebuild = true;
+    log_wake_maintenance(log);
+}
+
+int
+txns_search(struct log *log, const struct txn_search *search)
+{
+    struct log_txns *txns = log->txns;
+    if (!txns || search->from_offset >= search->to_offset)
+        return 0;
+    const struct txn_unknown_range *unknown = &txns->unknown;
+    if (!txns->needs_rebuild && search->from_offset < unknown->end_offset &&
+        search->to_offset > unknown->first_offset) {
+        int64_t offset = max_i64(unknown->corrupt_offset, log->segments[0]->base_offset);
+        log_report_corruption(log, log->segments[segments_find(log, offset)], offset);
+        /* Clients retry after a storage error, and a replica is repaired or replaced. */
+        return err_set(
+            log_is_replicated(log) ? BUS_ERR_KAFKA_STORAGE_ERROR : BUS_ERR_CORRUPT_MESSAGE,
+            "%s: offsets %" PRId64 " to %" PRId64 " may be aborted, because offset %" PRId64
+            " is corrupt on disk and may be a transaction marker; seek to %" PRId64 " to continue",
+            log->name, unknown->first_offset, unknown->end_offset - 1, unknown->corrupt_offset,
+            unknown->end_offset);
+    }
+    if (txn_index_search(&txns->index, search) < 0)
+        request_rebuild(log, err_text());
+    if (txns->needs_rebuild)
+        return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
+            "%s: the transaction index is being rebuilt; try again", log->name);
+    recent_txns_search(&txns->recent, search);
+    return 0;
+}
+
+int
+log_each_aborted_txn(struct log *log, int64_t from_offset, int64_t to_offset,
+    void (*visit)(void *context, const struct aborted_txn *txn), void *context)
+{
+    struct shm_tail tail;
+    pthread_mutex_lock(&log->mutex);
+    int rc = log->txns ? log_tail(log, &tail) : 0;
+    if (rc == 0)
+        rc = txns_search(log, &(struct txn_search){from_offset, to_offset, visit, context});
+    pthread_mutex_unlock(&log->mutex);
+    return rc;
+}
+
+/* ---- loading --------------------------------------------------------------------------------- */
+
+/* Records that batches cannot be read. They may end the open transactions, or start others. */
+static void
+add_unknown_range(struct log *log, int64_t offset, int64_t end_offset)
+{
+    struct log_txns *txns = log->txns;
+    const struct open_txn *oldest = open_txns_first(&txns->recent.open);
+    if (!oldest && !log_is_replicated(log))
+        return; /* no repair can bring their records back */
+    if (txns->unknown.end_offset <= log->start_offset)
+        txns->unknown = (struct txn_unknown_range){
+            .first_offset = oldest ? oldest->first_offset : offset, .corrupt_offset = offset};
+    txns->unknown.end_offset = max_i64(txns->unknown.end_offset, end_offset);
+}
+
+/* Applies the reader's batch. Returns 1, 0 if it is corrupt, or an error. */
+static int
+scan_batch(struct log *log, struct segment *segment, struct batch_reader *reader)
+{
+    const struct batch_header *header = &reader->batch;
+    bool is_control = header->attributes & BATCH_ATTR_CONTROL;
+    /* Corruption would have to hit two fields to disguise a batch as such a one. */
+    if (header->producer_id == -1 && !is_control && !batch_has_txn_records(header))
+        return 1;
+    int rc = log_verify_batch(segment, reader);
+    if (rc != 1)
+        return rc;
+    void *batch = is_control ? malloc(batch_bytes(header)) : NULL;
+    if (is_control)
+        rc = batch ? pread_exact(reader->fd, batch, batch_bytes(header), reader->batch_position)
+                   : err_no_memory();
+    if (rc >= 0)
+        rc = recent_txns_apply(&log->txns->recent, batch, header);
+    free(batch);
+    return rc < 0 ? rc : 1;
+}
+
+/* Advances `*offset` past a run of valid batches in one segment, or past a corrupt range. */
+static int
+scan_run(struct log *log, int64_t *offset)
+{
+    struct batch_reader reader;
+    struct segment *segment = log->segments[segments_find(log, *offset)];
+    int64_t from = *offset, end_offset = segment_end_offset(log, segment);
+    segment->verified = (struct range_set){0};
+    int rc = log_locate(log, segment, from, &reader);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE && reader.batch.base_offset > from)
+        end_offset = min_i64(end_offset, reader.batch.base_offset);
+    while (rc == READER_BATCH && batch_next_offset(&reader.batch) <= end_offset &&
+           (rc = scan_batch(log, segment, &reader)) == 1) {
+        *offset = batch_next_offset(&reader.batch);
+        rc = batch_reader_next(&reader);
+    }
+    batch_reader_fini(&reader);
+    segment_close_file(log, segment);
+    if (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE)
+        return rc;
+    if (*offset == from) {
+        add_unknown_range(log, from, end_offset);
+        *offset = end_offset;
+    }
+    return 0;
+}
+
+/* Returns true if the corruption was repaired just before the log was closed. */
+static bool
+is_repaired(struct log *log, const struct txn_unknown_range *unknown, int64_t start_offset)
+{
+    struct batch_reader reader;
+    if (unknown->end_offset <= start_offset || !log_is_replicated(log))
+        return false;
+    int64_t offset = max_i64(unknown->corrupt_offset, start_offset);
+    int rc = log_locate(log, log->segments[segments_find(log, offset)], offset, &reader);
+    batch_reader_fini(&reader);
+    return rc >= 0;
+}
+
+/* Fills the cleared state from the files, unless they are unusable. Requires file_lock. */
+static void
+load_files(struct log *log, int64_t start_offset)
+{
+    struct log_txns *txns = log->txns;
+    struct txn_checkpoint checkpoint;
+    char *path = files_path(log->dir, TXN_INDEX_FILE);
+    int rc = txn_checkpoint_read(log->dir, &checkpoint);
+    /* Deleted records may include the markers of the checkpoint's open transactions. */
+    bool applies = rc == 0 && path && !txns->needs_rebuild && checkpoint.offset > start_offset &&
+                   checkpoint.offset <= log->end_offset &&
+                   !is_repaired(log, &checkpoint.unknown, start_offset);
+    if (applies)
+        rc = txn_index_load(&txns->index, path, checkpoint.index_count, checkpoint.index_crc);
+    free(path);
+    if (rc < 0 && rc != -BUS_ERR_RESOURCE_NOT_FOUND)
+        trace(TRACE_WARNING, "%s: rebuilding the transaction index: %s", log->name, err_text());
+    if (applies && rc == 0) {
+        txns->recent.open = checkpoint.open;
+        txns->unknown = checkpoint.unknown;
+        txns->saved_offset = checkpoint.offset;
+        txns->saved_stable_offset = txns_stable_offset(txns, checkpoint.offset);
+    } else {
+        open_txns_clear(&checkpoint.open);
+        (void)files_remove(log->dir, TXN_CHECKPOINT_FILE);
+    }
+    /* A failure is harmless, because only the entries that a checkpoint counts are read. */
+    (void)resize_index_file(log, txns->index.count);
+}
+
+int
+txns_load(struct log *log)
+{
+    struct log_txns *txns = log->txns;
+    if (!txns)
+        return 0;
+    int64_t offset = max_i64(log->start_offset, log->segments[0]->base_offset);
+    pthread_mutex_lock(&txns->file_lock);
+    txns->version++;
+    clear_state(txns);
+    load_files(log, offset);
+    pthread_mutex_unlock(&txns->file_lock);
+    txns->needs_rebuild = false;
+    txns->first_offset = min_i64(txns->first_offset, log->end_offset);
+    txns->recent.min_offset =
+        max_i64(txns->saved_offset, log_is_replicated(log) ? log->high_watermark : log->end_offset);
+    offset = max_i64(offset, max_i64(txns->saved_offset, txns->first_offset));
+    int rc = 0;
+    while (rc == 0 && offset < log->end_offset)
+        rc = scan_run(log, &offset);
+    return err_prefix(rc, "cannot read the transactions at offset %" PRId64, offset);
+}
+
+int
+txns_truncate(struct log *log)
+{
+    struct txn_checkpoint checkpoint;
+    if (!log->txns)
+        return 0;
+    pthread_mutex_lock(&log->txns->file_lock);
+    int rc = txn_checkpoint_read(log->dir, &checkpoint);
+    open_txns_clear(&checkpoint.open);
+    log->txns->version++;
+    /* If the file is missing, an interrupted call may not have flushed its deletion. */
+    if (rc < 0 || max_i64(checkpoint.offset, checkpoint.unknown.end_offset) > log->end_offset) {
+        rc = files_remove(log->dir, TXN_CHECKPOINT_FILE);
+        if (rc == 0 && !log->in_memory)
+            rc = file_sync_dir(log->dir);
+    }
+    pthread_mutex_unlock(&log->txns->file_lock);
+    return rc;
+}
+
+void
+txns_repaired(struct log *log, int64_t offset, int64_t end_offset)
+{
+    if (log->txns && offset < log->txns->unknown.end_offset &&
+        end_offset > log->txns->unknown.corrupt_offset)
+        request_rebuild(log, "batches that it lacks have been repaired");
+}
+
+/* ---- saving ---------------------------------------------------------------------------------- */
+
+void
+txns_compacted(struct log *log, int64_t offset)
+{
+    if (log->txns)
+        log->txns->compacted_offset = max_i64(log->txns->compacted_offset, offset);
+}
+
+int64_t
+txns_cleanable_offset(const struct log *log)
+{
+    const struct log_txns *txns = log->txns;
+    if (!txns)
+        return INT64_MAX;
+    bool has_unknown = txns->unknown.end_offset > log->start_offset;
+    return min_i64(txns->saved_stable_offset, has_unknown ? txns->unknown.first_offset : INT64_MAX);
+}
+
+/* What a save writes without log->mutex. */
+struct txn_save {
+    uint64_t version;
+    struct txn_checkpoint checkpoint;
+    struct buf entries;
+    int64_t min_offset; /* see struct txn_index_update */
+    struct txn_index index;
+};
+
+enum { SAVE_SKIPPED = 1 };
+
+/* Returns 0, SAVE_SKIPPED or NO_MEMORY. */
+static int
+prepare_save(struct log *log, struct txn_save *save)
+{
+    struct log_txns *txns = log->txns;
+    struct shm_tail tail;
+    if (!txns || txns->needs_rebuild || log_tail(log, &tail) < 0)
+        return SAVE_SKIPPED;
+    recent_txns_forget(&txns->recent, log->start_offset); /* even if every save fails */
+    int64_t offset = max_i64(log_read_limit(log, &tail, LOG_READ_DURABLE), txns->saved_offset);
+    if (txn_index_starts_below(&txns->index, txns->compacted_offset) ||
+        txn_index_is_mostly_below(&txns->index, log->start_offset))
+        save->min_offset = max_i64(txns->compacted_offset, log->start_offset);
+    if (offset < txns->recent.min_offset || (offset == txns->saved_offset && save->min_offset == 0))
+        return SAVE_SKIPPED;
+    save->version = txns->version;
+    save->checkpoint = (struct txn_checkpoint){.offset = offset, .unknown = txns->unknown};
+    return recent_txns_export(&txns->recent, offset, &save->checkpoint.open, &save->entries);
+}
+
+/* Requires file_lock. */
+static int
+write_files(struct log *log, struct txn_save *save)
+{
+    char *path = files_path(log->dir, TXN_INDEX_FILE);
+    const struct txn_index_update update = {.path = path,
+        .entries = save->entries.data,
+        .bytes = save->entries.length,
+        .min_offset = save->min_offset,
+        .flushes = !log->in_memory};
+    int rc = path ? txn_index_write(&log->txns->index, &update, &save->index) : err_no_memory();
+    free(path);
+    if (rc < 0)
+        return rc;
+    save->checkpoint.index_count = save->index.count;
+    save->checkpoint.index_crc = save->index.crc;
+    /* A power loss may bring an older checkpoint back, but not a removed entry: compaction will
+     * remove its marker, and clients would then discard the producer's later records. */
+    enum file_sync sync = save->min_offset > 0 ? FILE_SYNC_ALL : FILE_SYNC_CONTENT;
+    return txn_checkpoint_write(
+        log->dir, &save->checkpoint, log->in_memory ? FILE_SYNC_NONE : sync);
+}
+
+/* Exchanges the indexes, so that the old file is closed without log->mutex. */
+static void
+finish_save(struct log *log, struct txn_save *save, int rc)
+{
+    struct log_txns *txns = log->txns;
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE)
+        request_rebuild(log, err_text());
+    else if (rc < 0 && !txns->save_failed)
+        trace(TRACE_WARNING, "%s: cannot save the transaction index, which delays compaction: %s",
+            log->name, err_text());
+    txns->save_failed = rc < 0;
+    if (rc < 0)
+        return;
+    struct txn_index old = txns->index;
+    txns->index = save->index;
+    save->index = old;
+    txns->saved_offset = save->checkpoint.offset;
+    txns->saved_stable_offset = txns_stable_offset(txns, txns->saved_offset);
+    recent_txns_forget(&txns->recent, txns->saved_offset);
+}
+
+void
+txns_save(struct log *log)
+{
+    struct txn_save save = {0};
+    pthread_mutex_lock(&log->mutex);
+    int rc = prepare_save(log, &save);
+    pthread_mutex_unlock(&log->mutex);
+    if (rc == SAVE_SKIPPED)
+        return;
+    pthread_mutex_lock(&log->txns->file_lock);
+    if (rc == 0 && save.version == log->txns->version)
+        rc = write_files(log, &save);
+    pthread_mutex_unlock(&log->txns->file_lock);
+    pthread_mutex_lock(&log->mutex);
+    if (save.version == log->txns->version)
+        finish_save(log, &save, rc);
+    pthread_mutex_unlock(&log->mutex);
+    open_txns_clear(&save.checkpoint.open);
+    buf_fini(&save.entries);
+    txn_index_clear(&save.index);
+}

@@ -1,0 +1,58 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Keeps log->txns in step with the log. That pointer is NULL until the log has a transactional
+ * batch, and the functions that do not set it then do nothing. They require log->mutex, unless
+ * stated otherwise. Private to busd/storage; log_internal.h describes the locks.
+ */
+#ifndef STORAGE_LOG_TRANSACTIONS_INTERNAL_H
+#define STORAGE_LOG_TRANSACTIONS_INTERNAL_H
+
+#include "storage/log/log_internal.h"
+#include "storage/txn/state.h"
+
+/** Sets log->txns if the checkpoint or the directory shows transactions. Returns 0 or an error. */
+int txns_detect(struct log *log);
+
+/**
+ * Sets log->txns before a transactional batch is appended at or above `offset`, or when recovery
+ * finds one there. Returns 0 or an error. Blocks: to create a file, without a flush.
+ */
+int txns_enable(struct log *log, int64_t offset);
+
+/** Frees log->txns. Needs no lock. */
+void txns_free(struct log *log);
+
+/** Records a batch that has been appended. If memory runs out, has maintenance recover the log. */
+void txns_apply(struct log *log, const void *batch, const struct batch_header *header);
+
+/** Works like log_each_aborted_txn(). */
+int txns_search(struct log *log, const struct txn_search *search);
+
+/**
+ * Durably deletes a transaction checkpoint that is past the end of the log, before a new shm
+ * generation uses those offsets again. Returns 0 or an error. Blocks: on disk I/O.
+ */
+int txns_truncate(struct log *log);
+
+/**
+ * Reads the files and the batches after the transaction checkpoint, or all batches if the files are
+ * unusable. Call it after recovery and truncation. Returns 0, or an error after which the log must
+ * not be read. Requires both locks. Blocks: to read, and for a running txns_save().
+ */
+int txns_load(struct log *log);
+
+/** Reports that corrupt batches below `end_offset`, from `offset` on, have been repaired. */
+void txns_repaired(struct log *log, int64_t offset, int64_t end_offset);
+
+/** Reports that compaction has durably removed all aborted records below `offset`. */
+void txns_compacted(struct log *log, int64_t offset);
+
+/** Returns the offset below which every transaction has a known result that has been saved. */
+int64_t txns_cleanable_offset(const struct log *log);
+
+/**
+ * Advances the transaction checkpoint to the committed end of the log, and logs a failure. Hold no
+ * lock. Thread: the log's background flush. Blocks: on disk I/O.
+ */
+void txns_save(struct log *log);
+
+#endif

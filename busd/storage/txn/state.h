@@ -1,0 +1,35 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * What a log knows about its transactions. Only storage/log/transactions.c changes it.
+ */
+#ifndef STORAGE_TXN_STATE_H
+#define STORAGE_TXN_STATE_H
+
+#include "storage/txn/checkpoint.h"
+#include "storage/txn/recent.h"
+
+#include <pthread.h>
+
+/** Guarded by log->mutex. */
+struct log_txns {
+    int64_t first_offset; /* no transactional batch is below it */
+    struct recent_txns recent;
+    struct txn_index index; /* the background flush may also read it under file_lock */
+    struct txn_unknown_range unknown;
+    int64_t saved_offset;        /* of the transaction checkpoint; 0 if there is none */
+    int64_t saved_stable_offset; /* the last stable offset there */
+    int64_t compacted_offset;    /* the saved entries below it have no records left */
+    bool needs_rebuild;          /* maintenance must read the whole log */
+    bool save_failed;            /* has been logged */
+
+    pthread_mutex_t file_lock; /* held to change the files; innermost lock */
+    uint64_t version;          /* a change, under both locks, cancels a save that has begun */
+};
+
+/** Returns the last stable offset of a log with this visible end. `txns` may be NULL. */
+static inline int64_t
+txns_stable_offset(const struct log_txns *txns, int64_t visible_offset)
+{
+    return txns ? recent_txns_stable_offset(&txns->recent, visible_offset) : visible_offset;
+}
+
+#endif
