@@ -130,6 +130,8 @@ tests_unit_unit_SOURCES += \
 	tests/unit/fixture/storage.h \
 	tests/unit/fixture/storage_client.c \
 	tests/unit/fixture/storage_client.h \
+	tests/unit/fixture/txn_log.c \
+	tests/unit/fixture/txn_log.h \
 	tests/unit/fixture/write_spy.c \
 	tests/unit/fixture/write_spy.h
 
@@ -214,6 +216,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/storage/test_repair.c \
 	tests/unit/storage/test_replica.c \
 	tests/unit/storage/test_segment_age.c \
+	tests/unit/storage/test_transactions.c \
 	tests/unit/storage/test_trash.c \
 	tests/unit/storage/test_truncate.c \
 	tests/unit/storage/test_zero_fill.c

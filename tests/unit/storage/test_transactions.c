@@ -1,0 +1,472 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the transactions of a log: the last stable offset, the index, their recovery, and
+ * compaction.
+ */
+#include "base/bytes.h"
+#include "record/batch.h"
+#include "storage/log/tail.h"
+#include "storage/recovery/repair.h"
+#include "storage/txn/checkpoint.h"
+#include "unit/fixture/storage_client.h"
+#include "unit/fixture/txn_log.h"
+#include "unit/unit.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#define FIRST_SEGMENT "00000000000000000000.log"
+
+static struct txn_log *f;
+
+static int64_t
+stable_offset(void)
+{
+    return fixture_bounds(f->storage).stable_offset;
+}
+
+static int64_t
+saved_entries(void)
+{
+    return fixture_size(f->storage, TXN_INDEX_FILE) / ABORTED_TXN_BYTES;
+}
+
+static void
+count_entry(void *context, const struct aborted_txn *txn)
+{
+    (void)txn;
+    ++*(int *)context;
+}
+
+/* Reads one batch as read_committed does. Returns the number of aborted ranges, or an error. */
+static int
+read_committed(int64_t offset)
+{
+    int count = 0;
+    struct log_slice slice;
+    const struct log_read_options options = {.offset = offset,
+        .max_bytes = 1,
+        .isolation = LOG_READ_STABLE,
+        .at_least_one = true,
+        .on_aborted = count_entry,
+        .context = &count};
+    int rc = log_read(f->storage->log, &options, &slice);
+    CU_ASSERT_EQUAL(slice.bytes > 0, rc == 0);
+    log_slice_release(&slice);
+    return rc < 0 ? rc : count;
+}
+
+/* Corrupts the record of a batch in the first segment. */
+static void
+corrupt_batch(int64_t offset)
+{
+    struct buf before = {0};
+    for (int64_t i = 0; i < offset; i++)
+        txn_log_encode(f, i, &before);
+    fixture_corrupt(f->storage, FIRST_SEGMENT, (int64_t)before.length + BATCH_HEADER_BYTES, 8);
+    buf_fini(&before);
+}
+
+static void
+test_marker_format(void)
+{
+    static const uint8_t record[] = {32, 0, 0, 0, 8, 0, 0, 0, 1, 12, 0, 0, 0, 0, 0, 9, 0};
+    uint8_t batch[BATCH_MARKER_BYTES];
+    struct batch_header header;
+    struct txn_marker marker;
+    batch_write_marker(batch, &(struct txn_marker){7, 8, 9, true}, 1000);
+    CU_ASSERT_EQUAL(memcmp(batch + BATCH_HEADER_BYTES, record, sizeof record), 0);
+    CU_ASSERT_EQUAL(batch_header_read(batch, sizeof batch, &header), BATCH_OK);
+    CU_ASSERT_EQUAL(batch_verify(batch, sizeof batch, &header, NULL, 0, 0), 0);
+    CU_ASSERT_EQUAL_FATAL(batch_read_marker(batch, &header, &marker), 1);
+    CU_ASSERT(marker.producer_id == 7 && marker.producer_epoch == 8);
+    CU_ASSERT(marker.coordinator_epoch == 9 && marker.commits);
+    batch[BATCH_HEADER_BYTES + 8] = 2; /* another type */
+    CU_ASSERT_EQUAL(batch_read_marker(batch, &header, &marker), 0);
+    batch[BATCH_HEADER_BYTES + 4] = 100; /* the length of the key */
+    CU_ASSERT_EQUAL(batch_read_marker(batch, &header, &marker), -BUS_ERR_CORRUPT_MESSAGE);
+}
+
+static void
+test_no_transactions(void)
+{
+    f = txn_log_new(LOG_ROLE_UNREPLICATED, 0, 0);
+    txn_log_append(f, "..A.!b");
+    txn_log_flush(f);
+    txn_log_reopen(f, true);
+    txn_log_check(f);
+    CU_ASSERT_PTR_NULL(f->storage->log->txns);
+    CU_ASSERT_EQUAL(fixture_size(f->storage, TXN_INDEX_FILE), -1);
+    CU_ASSERT_EQUAL(fixture_size(f->storage, TXN_CHECKPOINT_FILE), -1);
+    txn_log_free(f);
+}
+
+static void
+test_stable_offset(void)
+{
+    static const int64_t expected[] = {0, 1, 1, 1, 1, 2, 2, 5, 8};
+    f = txn_log_new(LOG_ROLE_LEADER, 0, 0);
+    txn_log_append(f, ".ab.Aa!bA");
+    for (int64_t offset = 0; offset <= f->end_offset; offset++) {
+        struct timestamp_offset found;
+        log_set_watermarks(f->storage->log, offset, offset);
+        cleaner_fixture_maintain(&f->cleaner);
+        CU_ASSERT_EQUAL(stable_offset(), expected[offset]);
+        txn_log_reopen(f, false);
+        txn_log_check(f);
+        struct time_lookup *lookup = time_lookup_new(3);
+        time_lookup_set_isolation(lookup, LOG_READ_STABLE);
+        CU_ASSERT_EQUAL(time_lookup_step(lookup, f->storage->log, &found), TIME_LOOKUP_DONE);
+        CU_ASSERT_EQUAL(found.offset, expected[offset] > 3 ? 3 : -1);
+        time_lookup_free(&lookup);
+    }
+    txn_log_free(f);
+}
+
+static void
+test_marker_ignores_limits(void)
+{
+    f = txn_log_new(LOG_ROLE_UNREPLICATED, SHM_FLAG_LOG_APPEND_TIME, 0);
+    txn_log_append(f, "ab");
+    f->storage->options.max_message_bytes = 0;
+    log_configure(f->storage->log, &f->storage->options);
+    CU_ASSERT_EQUAL(fixture_append(f->storage, 1, 10, 0), -BUS_ERR_MESSAGE_TOO_LARGE);
+    txn_log_append(f, "!aB");
+    txn_log_check(f);
+    txn_log_reopen(f, true);
+    txn_log_check(f);
+    txn_log_free(f);
+}
+
+enum file_fault { FILE_INTACT, FILE_CORRUPT, FILE_SHORT, FILE_MISSING, FILE_FAULTS };
+
+static void
+apply_fault(const char *name, int fault)
+{
+    if (fault == FILE_CORRUPT)
+        fixture_corrupt(f->storage, name, 9, 1);
+    if (fault == FILE_SHORT)
+        CU_ASSERT_EQUAL(truncate(fixture_path(f->storage, name), ABORTED_TXN_BYTES), 0);
+    if (fault == FILE_MISSING)
+        CU_ASSERT_EQUAL(unlink(fixture_path(f->storage, name)), 0);
+}
+
+static void
+check_rebuild(bool reboots)
+{
+    txn_log_reopen(f, reboots);
+    txn_log_check(f);
+    txn_log_flush(f);
+    CU_ASSERT(saved_entries() > 1);
+    log_close(&f->storage->log);
+}
+
+static void
+test_unusable_files(void)
+{
+    f = txn_log_new(LOG_ROLE_UNREPLICATED, 0, 0);
+    txn_log_append(f, "a!ab!bc");
+    apply_fault(TXN_INDEX_FILE, FILE_MISSING); /* a power loss before the first checkpoint */
+    check_rebuild(true);
+    txn_log_reopen(f, false);
+    txn_log_append_random(f, 100);
+    check_rebuild(false);
+    for (int i = 0; i < FILE_FAULTS * FILE_FAULTS; i++) {
+        apply_fault(TXN_INDEX_FILE, i % FILE_FAULTS);
+        apply_fault(TXN_CHECKPOINT_FILE, i / FILE_FAULTS);
+        check_rebuild(i % 3 == 0);
+    }
+    /* A restored directory. */
+    CU_ASSERT_EQUAL(truncate(fixture_path(f->storage, TXN_INDEX_FILE), 0), 0);
+    apply_fault(TXN_CHECKPOINT_FILE, FILE_MISSING);
+    f->storage->checkpoint_count = 0;
+    check_rebuild(true);
+    txn_log_free(f);
+}
+
+static void
+test_large_index(void)
+{
+    int64_t start;
+    f = txn_log_new(LOG_ROLE_UNREPLICATED, 0, 0);
+    txn_log_append(f, "b");
+    for (int i = 0; i < 1500; i++) {
+        txn_log_append(f, "a!a");
+        if (i % 400 == 0)
+            txn_log_flush(f);
+    }
+    txn_log_append(f, "!b");
+    txn_log_flush(f);
+    CU_ASSERT_EQUAL(saved_entries(), 1501);
+    int64_t index_bytes = fixture_size(f->storage, TXN_INDEX_FILE);
+    fixture_disk.bytes_read = 0;
+    txn_log_reopen(f, false);
+    CU_ASSERT(fixture_disk.bytes_read < 2 * index_bytes);
+    int count = 0;
+    fixture_disk.bytes_read = 0;
+    CU_ASSERT_EQUAL(log_each_aborted_txn(f->storage->log, 1, 2, count_entry, &count), 0);
+    CU_ASSERT(count == 2 && fixture_disk.bytes_read < index_bytes / 2);
+
+    fixture_corrupt(f->storage, TXN_INDEX_FILE, 9, 1);
+    CU_ASSERT_EQUAL(read_committed(1), -BUS_ERR_KAFKA_STORAGE_ERROR);
+    txn_log_flush(f);
+    CU_ASSERT_EQUAL(read_committed(1), 2);
+
+    CU_ASSERT_EQUAL(log_delete_records(f->storage->log, 2001, &start), 0);
+    txn_log_flush(f);
+    CU_ASSERT_EQUAL(saved_entries(), 501);
+    txn_log_check(f);
+    txn_log_free(f);
+}
+
+/* Makes the log rebuild its index while the ABORT marker at offset 2 is corrupt. */
+static void
+lose_marker(enum log_role role)
+{
+    f = txn_log_new(role, 0, 0);
+    txn_log_append(f, ".a!aaA");
+    txn_log_flush(f);
+    corrupt_batch(2);
+    txn_log_reopen(f, false);
+    CU_ASSERT_EQUAL(read_committed(1), 1);
+    CU_ASSERT_EQUAL(unlink(fixture_path(f->storage, TXN_CHECKPOINT_FILE)), 0);
+    for (int i = 0; i < 2; i++) {
+        txn_log_reopen(f, false);
+        CU_ASSERT_EQUAL(read_committed(0), 0);
+        CU_ASSERT_EQUAL(read_committed(1),
+            role == LOG_ROLE_FOLLOWER ? -BUS_ERR_KAFKA_STORAGE_ERROR : -BUS_ERR_CORRUPT_MESSAGE);
+        CU_ASSERT_EQUAL(read_committed(3), 0);
+        txn_log_flush(f);
+    }
+}
+
+static void
+test_corrupt_marker(void)
+{
+    lose_marker(LOG_ROLE_UNREPLICATED);
+    txn_log_free(f);
+    for (int restarts = 0; restarts < 2; restarts++) {
+        struct scrub_step step;
+        struct buf marker = {0};
+        lose_marker(LOG_ROLE_FOLLOWER);
+        struct log *log = f->storage->log;
+        CU_ASSERT_EQUAL_FATAL(log_scrub_begin(log, &(struct scrub_cursor){0}, INT64_MAX, &step), 0);
+        CU_ASSERT_EQUAL(scrub_step_run(&step), 0);
+        scrub_step_fini(&step);
+        txn_log_encode(f, 2, &marker);
+        CU_ASSERT_EQUAL(
+            log_repair(log, &step.corruption, marker.data, marker.length), LOG_REPAIRED);
+        buf_fini(&marker);
+        if (restarts)
+            txn_log_reopen(f, false);
+        txn_log_flush(f);
+        txn_log_check(f);
+        txn_log_free(f);
+    }
+}
+
+static void
+test_forged_batches(void)
+{
+    struct shm_partition mapping;
+    struct append_result result;
+    struct buf batch = {0};
+    f = txn_log_new(LOG_ROLE_UNREPLICATED, 0, 0);
+    txn_log_append(f, "aA");
+    storage_client_open(f->storage, &mapping, NULL);
+    txn_log_encode(f, 0, &batch);
+    const struct append_batch append = {batch.data, batch.length, 1, false};
+    CU_ASSERT_EQUAL(shm_append(&mapping, &append, INT64_MAX, &result), APPEND_DONE);
+    bytes_put_i16(batch.data + BATCH_AT_ATTRIBUTES, BATCH_ATTR_TRANSACTIONAL | BATCH_ATTR_CONTROL);
+    batch_seal(batch.data, batch.length);
+    CU_ASSERT_EQUAL(shm_append(&mapping, &append, INT64_MAX, &result), APPEND_DONE);
+    shm_partition_fini(&mapping);
+    buf_fini(&batch);
+    f->end_offset += 2;
+    txn_log_reopen(f, false);
+    CU_ASSERT_EQUAL(stable_offset(), 2);
+    txn_log_append(f, "!a");
+    CU_ASSERT_EQUAL(stable_offset(), 5);
+    CU_ASSERT_EQUAL(read_committed(2), 1);
+    txn_log_free(f);
+}
+
+/* ---- compaction ------------------------------------------------------------------------------ */
+
+static void
+check_compaction(const char *remaining)
+{
+    txn_log_compact(f);
+    CU_ASSERT_STRING_EQUAL(txn_log_remaining(f), remaining);
+    txn_log_check(f);
+}
+
+static void
+test_compaction(void)
+{
+    f = txn_log_new(LOG_ROLE_UNREPLICATED, SHM_FLAG_COMPACTED, 0);
+    txn_log_append(f, "aAbBc!cd");
+    check_compaction("aAbBc!cd"); /* the segment has an open transaction */
+    txn_log_append(f, "!d");
+    check_compaction("AbB!c!d");
+    CU_ASSERT_EQUAL(saved_entries(), 0);
+    check_compaction("AbB!c!d"); /* sets the delete horizons */
+    check_compaction("bB!d");    /* the last batch of a segment stays */
+    txn_log_free(f);
+}
+
+/* ---- faults ---------------------------------------------------------------------------------- */
+
+/* Saves, compacts and truncates without an assertion, so that any call may fail. */
+static void
+change_files(void)
+{
+    cleaner_fixture_enable(&f->cleaner, true);
+    (void)log_request_compaction(f->storage->log);
+    for (int i = 0; i < 8; i++) {
+        (void)log_manager_maintain(f->storage->manager, true);
+        (void)log_manager_flush(f->storage->manager);
+        (void)log_manager_compact(f->storage->manager);
+    }
+    (void)log_truncate(f->storage->log, f->end_offset - 1);
+}
+
+/* Returns true if change_files() makes at least `after` calls. */
+static bool
+inject_fault(int after, bool crashes)
+{
+    if (!crashes) {
+        fixture_fail_after = after;
+        change_files();
+        bool has_failed = fixture_fail_after == 0;
+        fixture_fail_after = 0;
+        return has_failed;
+    }
+    int status = -1;
+    log_close(&f->storage->log);
+    fflush(stdout);
+    pid_t child = fork();
+    if (child == 0) {
+        cleaner_fixture_open(&f->cleaner);
+        fixture_crash_after = after;
+        change_files();
+        _exit(0);
+    }
+    CU_ASSERT_EQUAL(waitpid(child, &status, 0), child);
+    CU_ASSERT(WIFEXITED(status) && (WEXITSTATUS(status) == 0 || WEXITSTATUS(status) == 77));
+    f->storage->log = NULL;
+    return WEXITSTATUS(status) == 77;
+}
+
+static void
+test_fault_at_every_call(void)
+{
+    for (int crashes = 0; crashes < 2; crashes++) {
+        int after = 1;
+        for (bool is_injected = true; is_injected; after++) {
+            f = txn_log_new(LOG_ROLE_FOLLOWER, SHM_FLAG_COMPACTED, 0);
+            txn_log_append(f, "aAb!bc");
+            txn_log_compact(f);
+            txn_log_append(f, "!cd");
+            txn_log_compact(f);
+            txn_log_append(f, "!dbB");
+            txn_log_append(f, "a!ac!cd");
+            log_set_watermarks(f->storage->log, f->end_offset, f->end_offset);
+            is_injected = inject_fault(after, crashes);
+            txn_log_reopen(f, after % 2);
+            f->end_offset = fixture_bounds(f->storage).end_offset;
+            txn_log_append(f, "a!aD");
+            txn_log_reopen(f, false);
+            for (int i = 0; i < 2; i++) {
+                txn_log_compact(f);
+                txn_log_check(f);
+            }
+            txn_log_free(f);
+        }
+        CU_ASSERT(after > 20);
+    }
+}
+
+static int64_t
+random_offset(int64_t from, int64_t to)
+{
+    return from + cleaner_fixture_random(&f->cleaner, (uint32_t)(to - from + 1));
+}
+
+static void
+take_random_step(void)
+{
+    struct log *log = f->storage->log;
+    struct log_bounds bounds = fixture_bounds(f->storage);
+    bool is_follower = bounds.role == LOG_ROLE_FOLLOWER, compacts = f->cleaner.cleanup.compact;
+    int64_t step = random_offset(0, 19), start;
+    if (step < 7) {
+        txn_log_append_random(f, (int)random_offset(1, 40));
+    } else if (step < 10) {
+        int64_t offset = random_offset(bounds.visible_offset, f->end_offset);
+        log_set_watermarks(log, offset, random_offset(bounds.visible_offset, offset));
+    } else if (step < 12) {
+        cleaner_fixture_maintain(&f->cleaner);
+    } else if (step < 14) {
+        txn_log_reopen(f, step == 13 && !log->in_memory);
+    } else if (step == 14) {
+        log->corrupt = true;
+        fixture_maintain(f->storage);
+        CU_ASSERT_EQUAL(log_clear_loss(log), 0);
+    } else if (step == 15 && is_follower) {
+        f->end_offset =
+            random_offset(compacts ? bounds.visible_offset : bounds.start_offset, f->end_offset);
+        CU_ASSERT_EQUAL(log_truncate(log, f->end_offset), 0);
+    } else if (step == 16) {
+        int64_t offset = random_offset(0, bounds.visible_offset);
+        CU_ASSERT_EQUAL(log_delete_records(log, offset, &start), 0);
+    } else if (compacts) {
+        txn_log_compact(f);
+    } else if (step == 17 && is_follower) {
+        f->end_offset = random_offset(0, f->end_offset + 20);
+        memset(f->batches, 0, sizeof f->batches);
+        CU_ASSERT_EQUAL(log_restart_at(log, f->end_offset, NULL), 0);
+    }
+}
+
+static void
+test_random_histories(void)
+{
+    static const uint32_t flags[] = {0, SHM_FLAG_COMPACTED, SHM_FLAG_MEMORY};
+    unsigned failures = CU_get_number_of_failures();
+    for (unsigned seed = 0; seed < (getenv("N") ? (unsigned)atoi(getenv("N")) : 24) &&
+                            CU_get_number_of_failures() == failures;
+         seed++) {
+        f = txn_log_new(
+            seed % 2 ? LOG_ROLE_FOLLOWER : LOG_ROLE_UNREPLICATED, flags[seed % 3], seed);
+        for (int step = 0; step < 60 && CU_get_number_of_failures() == failures; step++) {
+            take_random_step();
+            txn_log_check(f);
+            if (CU_get_number_of_failures() > failures)
+                printf("# seed %u, step %d\n", seed, step);
+        }
+        txn_log_free(f);
+    }
+}
+
+static const struct unit_case cases[] = {
+    {"a marker has Kafka's format", test_marker_format},
+    {"a log without transactions has no state for them", test_no_transactions},
+    {"only markers below the high watermark advance the stable offset", test_stable_offset},
+    {"a marker ignores max.message.bytes, and takes LogAppendTime", test_marker_ignores_limits},
+    {"missing, short and corrupt files are rebuilt", test_unusable_files},
+    {"a large index is read in part, verified and shortened", test_large_index},
+    {"a corrupt marker exposes no aborted record", test_corrupt_marker},
+    {"a marker ends a forged transaction", test_forged_batches},
+    {"compaction removes aborted records, then entries, then markers", test_compaction},
+    {"a crash or failure at any call leaves a correct index", test_fault_at_every_call},
+    {"random histories match the model", test_random_histories},
+    {NULL, NULL},
+};
+
+void
+register_log_transactions(void)
+{
+    unit_register("log_transactions", cases);
+}
