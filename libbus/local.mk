@@ -231,6 +231,10 @@ libclient_la_SOURCES += \
 	libbus/reader/fetcher.h \
 	libbus/reader/held_buffer.c \
 	libbus/reader/held_buffer.h \
+	libbus/reader/latest.c \
+	libbus/reader/latest.h \
+	libbus/reader/lookahead.c \
+	libbus/reader/lookahead.h \
 	libbus/reader/partition_reader.c \
 	libbus/reader/partition_reader.h \
 	libbus/reader/reader_errors.c \

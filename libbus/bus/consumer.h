@@ -156,8 +156,13 @@ int bus_assign(
  * waits up to `timeout_ms`, first spinning (adaptively, up to `spin.us`) and then sleeping. Returns
  * the number of records, or 0 on timeout.
  *
- * With consume.mode=latest, a call skips to the last offset of a partition and returns only that
- * record. For a fetched partition, that is the last offset of the leader's last response.
+ * The markers that end transactions have offsets, but are never returned. With
+ * isolation.level=read_committed, neither are aborted records, and a partition waits at the first
+ * record of an open transaction. A call that returns 0 may therefore advance positions.
+ *
+ * With consume.mode=latest, a call skips to the newest record of a partition and returns only that
+ * record. For a fetched partition, that is the newest as of the leader's last response. With
+ * read_committed, it may skip an open transaction that precedes the record.
  *
  * A failure in one partition does not affect the others:
  * - A position that is out of range is reset according to `auto.offset.reset`; see
@@ -184,8 +189,8 @@ int bus_poll(
  * Sets the position of an assigned partition to `offset`, BUS_OFFSET_BEGINNING, BUS_OFFSET_END or
  * BUS_OFFSET_LAST. The next poll locates the offset through busd's index or, if busd is
  * unreachable, in the mapped segments. Thread: owner. Blocks: not for an offset; like
- * bus_end_offset() for the end and the last record; and up to `request.timeout.ms` for the
- * beginning or the last record of a fetched partition.
+ * bus_end_offset() for the end; and up to `request.timeout.ms` for the last record, and for the
+ * beginning of a fetched partition.
  */
 int bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t offset);
 
@@ -207,11 +212,12 @@ int bus_position(
 /**
  * Gets the end offset that is currently visible at the consumer's isolation.level. The leader is
  * asked if the partition is replicated or fetched; if it does not respond, the result is the last
- * end that the consumer has seen.
+ * end that the consumer has seen. With read_committed, the end is the last stable offset, where the
+ * oldest open transaction begins. Only the leader knows it, so the call fails without a response.
  *
  * Thread: owner. Blocks: for at most half a second, to ask the leader or if the log continues on a
  * control page that bus_poll() has not reached yet; up to `request.timeout.ms` if the consumer has
- * seen no end yet.
+ * seen no end yet, or with read_committed.
  */
 int bus_end_offset(
     struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset);

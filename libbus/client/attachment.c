@@ -715,6 +715,19 @@ attachment_release_deleted(struct attachment *attachment)
 }
 
 void
+attachment_release_closed(struct attachment *attachment)
+{
+    struct shm_partition *mapping = &attachment->mapping;
+    /* Acquire: pairs with activate_spare() in append.c. */
+    int64_t active = atomic_load_explicit(&mapping->control->active_seq, memory_order_acquire);
+    if (attachment->prefetch_seq < active)
+        cancel_prefetch(attachment);
+    for (int i = 0; i < SHM_SLOTS; i++)
+        if (mapping->segments[i] && mapping->segments[i]->seq < active)
+            shm_segment_unref(&mapping->segments[i]);
+}
+
+void
 attachment_fini(struct attachment *attachment)
 {
     cancel_prefetch(attachment);

@@ -127,6 +127,12 @@ bool attachment_segment_is_deleted(
  */
 void attachment_release_deleted(struct attachment *attachment);
 
+/**
+ * Drops a reader's references to all closed segments, so that busd passes their current files when
+ * they are needed again. A cursor keeps its own reference. Blocks: no.
+ */
+void attachment_release_closed(struct attachment *attachment);
+
 /** Detaches and unmaps the partition. Safe if the partition was never attached. Blocks: no. */
 void attachment_fini(struct attachment *attachment);
 

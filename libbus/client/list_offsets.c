@@ -42,7 +42,7 @@ list_offsets(struct bus *bus, const struct offset_query *query, int64_t deadline
     struct list_offsets_request_topic topic = {
         .name = query->topic, .partitions = &partition, .partitions_count = 1};
     struct list_offsets_request request = {.replica_id = -1,
-        .isolation_level = query->durable ? ISOLATION_LEVEL_DURABLE : 0,
+        .isolation_level = (int8_t)query->isolation,
         .topics = &topic,
         .topics_count = 1,
         .timeout_ms = (int32_t)bus->settings.request_timeout_ms};
@@ -131,8 +131,10 @@ state_from_leader(struct bus *bus, const char *topic, int32_t partition, int64_t
 {
     if (state->leader < 0)
         return partition_error(topic, partition, BUS_ERR_LEADER_NOT_AVAILABLE);
-    struct offset_query query = {
-        .topic = topic, .partition = partition, .timestamp_ms = BUS_OFFSET_END, .durable = true};
+    struct offset_query query = {.topic = topic,
+        .partition = partition,
+        .timestamp_ms = BUS_OFFSET_END,
+        .isolation = ISOLATION_LEVEL_DURABLE};
     struct offset_result found;
     int rc = list_offsets(bus, &query, deadline_ns, &found);
     if (rc < 0)

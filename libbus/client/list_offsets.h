@@ -8,13 +8,18 @@
 
 #include <bus/groups.h>
 
-enum { ISOLATION_LEVEL_DURABLE = 2 }; /* busd's extension to Kafka's isolation levels */
+/** The isolation_level of Fetch and ListOffsets. The last is busd's extension. */
+enum isolation_level {
+    ISOLATION_LEVEL_UNCOMMITTED = 0,
+    ISOLATION_LEVEL_COMMITTED = 1,
+    ISOLATION_LEVEL_DURABLE = 2,
+};
 
 struct offset_query {
     const char *topic;
     int32_t partition;
-    int64_t timestamp_ms; /* or BUS_OFFSET_BEGINNING, BUS_OFFSET_END */
-    bool durable;         /* use the durable offset as the end */
+    int64_t timestamp_ms;           /* or BUS_OFFSET_BEGINNING, BUS_OFFSET_END */
+    enum isolation_level isolation; /* determines the end */
 };
 
 struct offset_result {

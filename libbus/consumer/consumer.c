@@ -101,12 +101,12 @@ bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, in
     int rc = consumer_find_reader(consumer, topic, partition, &reader);
     if (rc == 0 && offset == BUS_OFFSET_END)
         rc = reader_find_end(reader, &consumer->context, &offset);
-    else if (rc == 0 && (offset == BUS_OFFSET_BEGINNING || offset == BUS_OFFSET_LAST))
-        rc = reader_resolve(reader, &consumer->context, consumer_deadline_ns(consumer), &offset);
     if (rc < 0)
         return rc;
     fd_watcher_lock(&consumer->watcher);
-    rc = reader_seek(reader, &consumer->context, offset);
+    rc = reader_resolve(reader, &consumer->context, consumer_deadline_ns(consumer), &offset);
+    if (rc == 0)
+        rc = reader_seek(reader, &consumer->context, offset);
     consumer_unpark(consumer, reader);
     consumer_unlock_changed(consumer);
     return rc;
@@ -124,6 +124,8 @@ bus_seek_time(
         return rc;
     struct offset_query query = {
         .topic = topic, .partition = partition, .timestamp_ms = timestamp_ms};
+    if (reader_reads_committed(&consumer->context))
+        query.isolation = ISOLATION_LEVEL_COMMITTED;
     struct offset_result found;
     int64_t end; /* read before the query: later records are recent enough */
     rc = reader_find_end(reader, &consumer->context, &end);

@@ -347,7 +347,7 @@ consumer_wait_begin(
 }
 
 /*
- * Reads if a reader is ready. One that seems ready but returns nothing backs off; otherwise we
+ * Reads if a reader is ready. One that seems ready but makes no progress backs off; otherwise we
  * would never sleep.
  */
 static int
@@ -362,8 +362,10 @@ read_if_ready(struct bus_consumer *consumer, struct bus_record *records, int max
     struct partition_reader *reader;
     CDL_FOREACH(consumer->wait.awake, reader)
     {
-        if (reader_ready(reader, now_ns))
-            reader->retry_ns = now_ns + FALSE_ALARM_MS * NS_PER_MS;
+        if (reader_ready(reader, now_ns)) {
+            reader->retry_ns = now_ns + (reader->has_progressed ? 0 : FALSE_ALARM_MS * NS_PER_MS);
+            reader->has_progressed = false;
+        }
         lower_to_retry(reader, next_ns);
     }
     lower_to_fetcher(&consumer->context.fetcher, next_ns);

@@ -33,6 +33,10 @@ shared_start(struct bus_consumer *consumer, const char *const *topics, size_t co
     if (setting)
         return err_set(
             BUS_ERR_INVALID_CONFIG, "a share group does not support %s: remove it", setting);
+    if (consumer->settings.isolation_level == SETTING_READ_COMMITTED)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "a worker cannot have its own isolation.level: remove it, and set the group's "
+            "share.isolation.level");
     for (size_t i = 0; i < count; i++)
         if (topics[i][0] == '^')
             return err_set(BUS_ERR_INVALID_ARGUMENT,

@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/counter.h"
 #include "client/bus.h"
+#include "client/list_offsets.h"
 #include "reader/fetcher.h"
 #include "shm/cursor.h"
 
@@ -30,6 +31,23 @@ struct reader_context {
     bus_reset_callback *on_reset; /* may be NULL */
     void *on_reset_context;
 };
+
+/** Returns true if the readers return neither aborted nor undecided records. */
+static inline bool
+reader_reads_committed(const struct reader_context *context)
+{
+    return context->settings->isolation_level == SETTING_READ_COMMITTED;
+}
+
+/** Returns the isolation level of the readers' requests. */
+static inline enum isolation_level
+reader_isolation_level(const struct reader_context *context)
+{
+    if (context->isolation == CURSOR_DURABLE)
+        return ISOLATION_LEVEL_DURABLE;
+    return reader_reads_committed(context) ? ISOLATION_LEVEL_COMMITTED
+                                           : ISOLATION_LEVEL_UNCOMMITTED;
+}
 
 /** Returns the deadline for a request to busd that starts now, inside a poll. */
 static inline int64_t

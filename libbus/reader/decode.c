@@ -6,8 +6,10 @@
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "reader/fetcher.h"
 #include "reader/held_buffer.h"
+#include "reader/latest.h"
 #include "reader/partition_reader.h"
 #include "reader/reader_errors.h"
 #include "reader/reader_report.h"
@@ -38,21 +40,82 @@ verify_below(const struct partition_reader *reader, const struct reader_context 
                : reader->live_from;
 }
 
-/* Starts reading a batch, or skips one without records. Returns like advance(). */
+/*
+ * Handles a cursor that has returned `rc` instead of a batch. Returns like advance(), but leaves
+ * CORRUPT_MESSAGE to the caller.
+ */
+static inline int
+handle_no_batch(struct partition_reader *reader, const struct reader_context *context, int rc)
+{
+    /* What is below the local high watermark is valid even if the replica has left the ISR. */
+    if (rc == CURSOR_EMPTY)
+        return reader->source != SOURCE_LOCAL && reader_route_is_stale(reader)
+                   ? reader_check_replica(reader)
+                   : 0;
+    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
+        return reader_handle_out_of_range(reader, context);
+    if (rc == CURSOR_FENCED || rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER ||
+        rc == -BUS_ERR_UNKNOWN_TOPIC_ID)
+        return reader_reattach(reader, context, true);
+    return rc == -BUS_ERR_CORRUPT_MESSAGE ? rc : reader_fail(reader, rc);
+}
+
+/*
+ * Skips a batch that has no records for the reader, or stays before one of an open transaction.
+ * Returns LOOKAHEAD_DELIVER for any other batch, and otherwise like handle_no_batch().
+ */
+static __attribute__((noinline)) int
+filter_batch(struct partition_reader *reader, const struct reader_context *context,
+    const uint8_t *bytes, const struct batch_header *header)
+{
+    int64_t ahead = reader->lookahead.cursor.offset, next = batch_next_offset(header);
+    int rc = reader_decide(reader, context, &reader->lookahead, &reader->cursor, header);
+    if (rc == LOOKAHEAD_DELIVER)
+        return rc;
+    /* A corrupt header must neither hide records nor make the reader wait for ever. */
+    if (batch_has_data(header) && reader->iter_state != ITER_UNDECIDED &&
+        header->base_offset < verify_below(reader, context) &&
+        !batch_crc_ok(bytes, batch_bytes(header)))
+        return reader_reject_batch(reader, next, err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch"));
+    reader->has_progressed |= rc == LOOKAHEAD_SKIP || reader->lookahead.cursor.offset > ahead;
+    reader->iter_state = ITER_BETWEEN_BATCHES;
+    if (rc == LOOKAHEAD_SKIP) {
+        if (header->leader_epoch > reader->epoch)
+            reader->epoch = header->leader_epoch;
+        reader_move(reader, next);
+        return 1;
+    }
+    reader_move(reader, max_i64(reader->position, header->base_offset));
+    if (rc == LOOKAHEAD_REOPEN) {
+        cursor_seek(&reader->cursor, reader->position);
+        return 1;
+    }
+    cursor_unread(&reader->cursor, reader->position);
+    reader->iter_state = ITER_UNDECIDED;
+    /* Unless the first cursor is out of range too, the control page is corrupt. */
+    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE && reader->source == SOURCE_LOCAL)
+        rc = CURSOR_FENCED;
+    return handle_no_batch(reader, context, rc);
+}
+
+/* Starts reading a batch, unless filter_batch() handles it. Returns like handle_no_batch(). */
 static int
 begin_batch(struct partition_reader *reader, const struct reader_context *context,
     const uint8_t *bytes, const struct batch_header *header)
 {
+    if (__builtin_expect((header->attributes & (BATCH_ATTR_CONTROL | BATCH_ATTR_TRANSACTIONAL)) ||
+                             header->count == 0,
+            0)) {
+        int status = filter_batch(reader, context, bytes, header);
+        if (status != LOOKAHEAD_DELIVER)
+            return status;
+    }
     size_t size = batch_bytes(header);
     int64_t next = batch_next_offset(header);
     int rc = 0;
     reader->batch_next = next;
     if (header->leader_epoch > reader->epoch)
         reader->epoch = header->leader_epoch;
-    if ((header->attributes & BATCH_ATTR_CONTROL) || header->count == 0) {
-        reader_move(reader, next);
-        return 1;
-    }
     held_buffer_reclaim(&reader->held_decompressed, &reader->decompressed);
     if (batch_codec(header) != 0 && reader->source != SOURCE_LEADER) {
         /* Copy the batch, so that a writer cannot modify it during decompression. */
@@ -92,20 +155,8 @@ advance_in_place(struct partition_reader *reader, const struct reader_context *c
     const uint8_t *bytes;
     struct batch_header header;
     int rc = cursor_next(&reader->cursor, &bytes, &header);
-    /* What is below the local high watermark is valid even if the replica has left the ISR. */
-    if (rc == CURSOR_EMPTY)
-        return reader->source != SOURCE_LOCAL && reader_route_is_stale(reader)
-                   ? reader_check_replica(reader)
-                   : 0;
-    if (rc == CURSOR_BATCH)
-        rc = begin_batch(reader, context, bytes, &header);
-    else if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
-        rc = reader_handle_out_of_range(reader, context);
-    else if (rc == CURSOR_FENCED || rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER ||
-             rc == -BUS_ERR_UNKNOWN_TOPIC_ID)
-        rc = reader_reattach(reader, context, true);
-    else if (rc != -BUS_ERR_CORRUPT_MESSAGE)
-        return reader_fail(reader, rc);
+    rc = rc == CURSOR_BATCH ? begin_batch(reader, context, bytes, &header)
+                            : handle_no_batch(reader, context, rc);
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? reader_handle_corruption(reader, context) : rc;
 }
 
@@ -453,13 +504,13 @@ read_one_batch(struct partition_reader *reader, struct reader_context *context,
         if (reader->iter_state == ITER_CORRUPT)
             return reader_reject_batch(reader, reader->batch_next,
                 err_set(BUS_ERR_CORRUPT_MESSAGE, "a record is malformed"));
-        if (reader->iter_state == ITER_BETWEEN_BATCHES) {
+        if (reader->iter_state != ITER_IN_BATCH) {
             int rc = advance(reader, context);
             if (rc != 0)
                 reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
             if (rc <= 0)
                 return rc;
-            if (reader->iter_state == ITER_BETWEEN_BATCHES)
+            if (reader->iter_state != ITER_IN_BATCH)
                 continue;
         }
         uint64_t bytes = 0;
@@ -483,46 +534,44 @@ reader_read(struct partition_reader *reader, struct reader_context *context,
 
 /* ---- consume.mode=latest --------------------------------------------------------------------- */
 
-/* Moves a fetching reader to the last of its buffered batches, which must end after the current. */
-static void
-skip_fetched_batches(struct fetch_state *fetch)
+/* The part of skip_superseded() for a mapped log with several unread offsets before `end`. */
+static __attribute__((noinline)) int
+skip_in_place(struct partition_reader *reader, struct reader_context *context, int64_t end)
 {
-    const uint8_t *bytes;
-    struct batch_header header;
-    size_t last = fetch->at;
-    while (fetch_state_next(fetch, &bytes, &header) && fetch->at < fetch->size)
-        last = fetch->at;
-    fetch->at = last;
+    /* Otherwise each batch of a long transaction would cause a search through all of them. */
+    if (reader->iter_state == ITER_UNDECIDED)
+        return 1;
+    if (reader->retry_ns != 0 && clock_mono_ns() < reader->retry_ns)
+        return 0;
+    reader->retry_ns = 0;
+    int rc = reader_skip_mapped(reader, context, end);
+    if (rc == 0)
+        return 1;
+    rc = handle_no_batch(reader, context, rc);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE)
+        rc = reader_handle_corruption(reader, context);
+    reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    return rc < 0 ? rc : 0;
 }
 
-/* Moves the position to the last offset that the reader knows of. Reads only batch headers. */
-static void
+/*
+ * Moves the position to the newest record that the reader knows of. Reads only batch headers and
+ * markers. Returns 1 to continue, 0 to try again later, or a negative error.
+ */
+static inline int
 skip_superseded(struct partition_reader *reader, struct reader_context *context)
 {
-    struct fetch_state *fetch = &reader->fetch;
-    bool is_fetching = reader->source == SOURCE_LEADER;
-    int64_t from = reader->position, end = fetch->offset;
-    if (needs_seek(reader) ||
-        (is_fetching ? !fetch->batches : reader_page_end(reader, context, &end) < 0))
-        return;
-    /* A reader returns a record between two jumps, or else a fast writer could starve it. */
-    if (is_fetching && reader->known_end > end && from != reader->jumped_to) {
-        reader->jumped_to = reader->known_end - 1;
-        (void)reader_seek(reader, context, reader->jumped_to); /* only a bound can fail */
-    } else if (end > 0 && end - 1 > from) {
-        if (from == reader->jumped_to)
-            reader->jumped_to = end - 1;
-        reader_move(reader, end - 1);
-        if (reader->iter_state == ITER_BETWEEN_BATCHES || reader->batch_next < end) {
-            reader->iter_state = ITER_BETWEEN_BATCHES;
-            if (is_fetching)
-                skip_fetched_batches(fetch);
-            else
-                cursor_skip_to(&reader->cursor, end - 1);
-        }
+    int64_t end;
+    if (needs_seek(reader))
+        return 1;
+    if (reader->source == SOURCE_LEADER) {
+        if (reader->fetch.batches)
+            reader_skip_fetched(reader, context);
+    } else if (reader_page_end(reader, context, &end) == 0 && end > 0 &&
+               end - 1 > reader->position) {
+        return skip_in_place(reader, context, end);
     }
-    if (reader->position > from)
-        counter_add(&context->counters.superseded_records, (uint64_t)(reader->position - from));
+    return 1;
 }
 
 int
@@ -532,17 +581,25 @@ reader_read_latest(struct partition_reader *reader, struct reader_context *conte
     (void)max;
     if (reader->deletion_reported)
         return 0;
-    skip_superseded(reader, context);
-    while (reader->iter_state == ITER_BETWEEN_BATCHES) {
-        int rc = advance(reader, context);
+    int rc = skip_superseded(reader, context);
+    while (rc > 0 &&
+           (reader->iter_state == ITER_BETWEEN_BATCHES || reader->iter_state == ITER_UNDECIDED)) {
+        rc = advance(reader, context);
         if (rc != 0)
             reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
-        if (rc <= 0)
-            return rc;
     }
     /* The batch may have arrived since, or may be from another control page than the end was. */
-    skip_superseded(reader, context);
-    return read_one_batch(reader, context, records, 1);
+    if (rc > 0)
+        rc = skip_superseded(reader, context);
+    return rc > 0 ? read_one_batch(reader, context, records, 1) : rc;
+}
+
+/* Returns true if an attached reader that waits for `cursor` has work. */
+static inline bool
+is_ready_in_place(const struct partition_reader *reader, const struct cursor *cursor)
+{
+    return cursor_ready(cursor) || attachment_is_stale(&reader->attachment) ||
+           (reader->source != SOURCE_LOCAL && reader_route_is_stale(reader));
 }
 
 bool
@@ -553,9 +610,10 @@ reader_ready(const struct partition_reader *reader, int64_t now_ns)
     if (reader->retry_ns != 0)
         return reader->retry_ns <= now_ns;
     if (reader->iter_state != ITER_BETWEEN_BATCHES || needs_seek(reader))
-        return true;
+        return reader->iter_state != ITER_UNDECIDED ||
+               reader->position < reader_page_start(reader) ||
+               is_ready_in_place(reader, &reader->lookahead.cursor);
     if (reader->source == SOURCE_LEADER)
         return reader_fetch_ready(reader, now_ns);
-    return cursor_ready(&reader->cursor) || attachment_is_stale(&reader->attachment) ||
-           (reader->source != SOURCE_LOCAL && reader_route_is_stale(reader));
+    return is_ready_in_place(reader, &reader->cursor);
 }

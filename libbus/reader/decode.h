@@ -18,7 +18,7 @@
 int reader_read(struct partition_reader *reader, struct reader_context *context,
     struct bus_record *records, int max);
 
-/** Like reader_read(), but skips to the last offset, and so returns at most one record. */
+/** Like reader_read(), but skips to the newest record, and so returns at most one. */
 int reader_read_latest(struct partition_reader *reader, struct reader_context *context,
     struct bus_record *records, int max);
 

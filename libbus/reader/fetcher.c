@@ -8,7 +8,9 @@
  */
 #include "reader/fetcher.h"
 
+#include "base/array.h"
 #include "base/backoff.h"
+#include "base/bytes.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
@@ -62,7 +64,7 @@ fetch_state_next(struct fetch_state *fetch, const uint8_t **bytes, struct batch_
         return false;
     *bytes = fetch->batches + fetch->at;
     int rc = batch_header_read(*bytes, fetch->size - fetch->at, header);
-    MUST(rc == BATCH_OK); /* store_batches() has checked it */
+    MUST(rc == BATCH_OK); /* fetch_state_store() has checked it */
     fetch->at += batch_bytes(header);
     return true;
 }
@@ -130,43 +132,106 @@ on_response(void *context, int rc, struct conn_response *response)
     wait_word_wake(&leader->fetcher->word);
 }
 
-/*
- * Copies the batches that precede any corrupt or partial one, so that a paused partition does not
- * hold the whole response. The corrupt one is reported when it comes first.
- */
+struct listed_abort {
+    int64_t producer_id, first_offset;
+    bool has_ended;
+};
+
 static int
-store_batches(struct fetch_state *fetch, const struct fetch_response_topic_partition *entry)
+compare_aborts(const void *a, const void *b)
 {
-    size_t available = entry->records.len > 0 ? (size_t)entry->records.len : 0, size = 0;
-    int64_t offset = fetch->offset;
-    int32_t epoch = fetch->epoch;
+    const struct listed_abort *left = a, *right = b;
+    if (left->producer_id != right->producer_id)
+        return left->producer_id < right->producer_id ? -1 : 1;
+    return (left->first_offset > right->first_offset) - (left->first_offset < right->first_offset);
+}
+
+/* Returns a sorted copy of the response's aborted transactions, or NULL if out of memory. */
+static struct listed_abort *
+sort_aborts(const struct fetch_response_topic_partition *entry)
+{
+    size_t count = (size_t)entry->aborted_transactions_count;
+    struct listed_abort *aborts = calloc(count, sizeof *aborts);
+    if (!aborts)
+        return NULL;
+    for (size_t i = 0; i < count; i++) {
+        aborts[i].producer_id = entry->aborted_transactions[i].producer_id;
+        aborts[i].first_offset = entry->aborted_transactions[i].first_offset;
+    }
+    qsort(aborts, count, sizeof *aborts, compare_aborts);
+    return aborts;
+}
+
+/*
+ * Empties the batch if it is aborted. Returns false if it is corrupt, and is one that the reader
+ * would skip without verifying it.
+ */
+static bool
+apply_aborts(
+    struct listed_abort *aborts, size_t count, uint8_t *bytes, const struct batch_header *header)
+{
+    const struct listed_abort key = {header->producer_id, batch_next_offset(header), false};
+    size_t after = array_lower_bound(&key, aborts, count, sizeof key, compare_aborts);
+    struct listed_abort *txn = after > 0 ? &aborts[after - 1] : NULL;
+    bool is_aborted = txn && txn->producer_id == header->producer_id && !txn->has_ended &&
+                      (header->attributes & BATCH_ATTR_TRANSACTIONAL);
+    if (!is_aborted && batch_has_data(header))
+        return true;
+    struct txn_marker marker;
+    int rc = batch_read_marker(bytes, header, &marker);
+    if (rc < 0 || !batch_crc_ok(bytes, batch_bytes(header)))
+        return false;
+    if (is_aborted) {
+        txn->has_ended = rc > 0;
+        bytes_put_i32(bytes + BATCH_AT_COUNT, 0);
+    }
+    return true;
+}
+
+/* The batches are copied, so that a paused partition does not hold the whole response. */
+int
+fetch_state_store(struct fetch_state *fetch, const struct fetch_response_topic_partition *entry)
+{
+    if (entry->records.len <= 0)
+        return 0;
+    size_t available = (size_t)entry->records.len, size = 0;
+    struct listed_abort *aborts = NULL;
+    uint8_t *batches = malloc(available);
+    if (!batches || (entry->aborted_transactions_count > 0 && !(aborts = sort_aborts(entry)))) {
+        free(batches);
+        return err_no_memory();
+    }
+    memcpy(batches, entry->records.data, available);
     while (size < available) {
         struct batch_header header;
-        if (batch_header_read(entry->records.data + size, available - size, &header) != BATCH_OK)
+        if (batch_header_read(batches + size, available - size, &header) != BATCH_OK)
             break;
         /* The CRC does not cover the base offset. */
         int64_t next = batch_next_offset(&header);
-        if (next <= offset || next > entry->high_watermark)
+        if (next <= fetch->offset || next > entry->high_watermark)
             break;
-        offset = next;
-        epoch = header.leader_epoch > epoch ? header.leader_epoch : epoch;
+        if (aborts && !apply_aborts(aborts, (size_t)entry->aborted_transactions_count,
+                          batches + size, &header))
+            break;
+        fetch->offset = next;
+        fetch->epoch = header.leader_epoch > fetch->epoch ? header.leader_epoch : fetch->epoch;
         size += batch_bytes(&header);
     }
-    if (size == 0)
-        return available == 0 ? 0 : -BUS_ERR_CORRUPT_MESSAGE;
-    fetch->batches = malloc(size);
-    if (!fetch->batches)
-        return -BUS_ERR_NO_MEMORY;
-    memcpy(fetch->batches, entry->records.data, size);
+    free(aborts);
+    if (size == 0) {
+        free(batches);
+        return err_set(
+            BUS_ERR_CORRUPT_MESSAGE, "corrupt data at offset %lld", (long long)fetch->offset);
+    }
+    fetch->batches = batches;
     fetch->size = size;
-    fetch->offset = offset;
-    fetch->epoch = epoch;
     return 0;
 }
 
 /* Passes the reader its part of a response, which is in the order of the request. */
 static int
-deliver(struct partition_reader *reader, const struct fetch_response *response)
+deliver(struct partition_reader *reader, const struct reader_context *context,
+    const struct fetch_response *response)
 {
     struct fetch_state *fetch = &reader->fetch;
     if (response->error_code != 0)
@@ -180,9 +245,12 @@ deliver(struct partition_reader *reader, const struct fetch_response *response)
         return -BUS_ERR_UNKNOWN_SERVER_ERROR;
     if (entry->error_code != 0)
         return err_from_wire(entry->error_code);
-    reader->known_end = entry->last_stable_offset; /* the end at our isolation level */
+    /* With read_durable, busd reports the durable end as the last stable offset. */
+    reader->known_end = reader_isolation_level(context) == ISOLATION_LEVEL_UNCOMMITTED
+                            ? entry->high_watermark
+                            : entry->last_stable_offset;
     if (!entry->diverging_epoch || entry->diverging_epoch->end_offset < 0)
-        return store_batches(fetch, entry);
+        return fetch_state_store(fetch, entry);
     fetch->status = FETCH_DIVERGED;
     fetch->divergence =
         (struct epoch_end){entry->diverging_epoch->epoch, entry->diverging_epoch->end_offset};
@@ -205,7 +273,7 @@ distribute(const struct fetcher_run *run, struct leader_conn *leader)
         /* A reader that was paused with unread batches fetches this part again later. */
         if (fetch->request_id != leader->request_id || fetch->batches)
             continue;
-        int rc = deliver(run->readers[i], leader->response->message);
+        int rc = deliver(run->readers[i], run->context, leader->response->message);
         if (rc < 0)
             fail_partition(fetch, rc);
         reader_check_invariants(run->readers[i]);
@@ -300,7 +368,7 @@ send_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t 
         .max_wait_ms = leader->is_long_poll ? LONG_WAIT_MS : SHORT_WAIT_MS,
         .min_bytes = 1,
         .max_bytes = max_bytes > 0 ? (int32_t)max_bytes : 1, /* with 0, busd would not wait */
-        .isolation_level = run->context->isolation == CURSOR_DURABLE ? ISOLATION_LEVEL_DURABLE : 0,
+        .isolation_level = (int8_t)reader_isolation_level(run->context),
         .session_epoch = -1,
         .rack_id = ""};
     struct arena arena;

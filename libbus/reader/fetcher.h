@@ -15,6 +15,7 @@
 
 #include <stdatomic.h>
 
+struct fetch_response_topic_partition;
 struct held_buffer;
 struct leader_conn;
 struct partition_reader;
@@ -86,6 +87,14 @@ bool fetcher_run(
 
 /** Closes the connections. Blocks: briefly, until their threads have ended. */
 void fetcher_fini(struct fetcher *fetcher);
+
+/**
+ * Fills the empty buffer from a response for `fetch->offset`, and advances that offset. The batches
+ * of the aborted transactions that the response lists get a count of 0. Stops before a corrupt or
+ * partial batch. Returns 0, NO_MEMORY, or CORRUPT_MESSAGE if that is the first batch.
+ */
+int fetch_state_store(
+    struct fetch_state *fetch, const struct fetch_response_topic_partition *entry);
 
 /** Gets the next buffered batch, or returns false. `*bytes` is valid until the buffer is freed. */
 bool fetch_state_next(

@@ -31,7 +31,7 @@ reader_new(struct bus *bus, const char *topic, int32_t partition)
     reader->topic = name;
     reader->partition = partition;
     reader->committed = reader->sent = reader->truncated_at = reader->known_end = -1;
-    reader->reset_from = reader->jumped_to = -1;
+    reader->reset_from = -1;
     reader->epoch = reader->route.leader = -1;
     attachment_init(&reader->attachment, bus, name, partition, ATTACH_READ);
     positions_add(&bus->positions, &reader->reported, name, partition);
@@ -51,6 +51,7 @@ reader_free(struct partition_reader **reader)
     positions_remove(&old->attachment.bus->positions, &old->reported);
     wait_item_remove(&old->wait);
     cursor_fini(&old->cursor);
+    lookahead_reset(&old->lookahead);
     attachment_fini(&old->attachment);
     fetch_state_reset(&old->fetch);
     held_buffer_reclaim(&old->held_decompressed, &old->decompressed);
@@ -73,6 +74,7 @@ reader_check_invariants(const struct partition_reader *reader)
     MUST(is_fetching || (fetch->status == FETCH_IDLE && fetch->request_id == 0 && !fetch->batches));
     MUST((fetch->status == FETCH_FAILED) == (fetch->error < 0));
     MUST((fetch->batches != NULL) == (fetch->size > 0));
+    MUST(!is_fetching || (reader->iter_state != ITER_UNDECIDED && !reader->lookahead.producers));
     MUST(fetch->at <= fetch->size);
     MUST(!fetch->held || fetch->batches);
     MUST(!reader->held_decompressed || reader->decompressed.data);
@@ -158,6 +160,7 @@ reader_set_position(struct partition_reader *reader, int64_t offset)
     reader_move(reader, offset);
     reader->retry_ns = 0;
     cursor_seek(&reader->cursor, offset);
+    lookahead_reset(&reader->lookahead);
     fetch_state_reset(&reader->fetch);
 }
 
@@ -183,6 +186,7 @@ reader_seek(struct partition_reader *reader, const struct reader_context *contex
     if (is_bound)
         offset = offset == BUS_OFFSET_END ? end : reader_page_start(reader);
     reader_set_position(reader, offset);
+    reader->jump.end = 0;
     reader->lacks_position = false;
     reader->truncated_at = -1;
     reader->epoch = uses_page_epoch(reader) ? reader_page_epoch(reader) : -1;
@@ -230,7 +234,10 @@ void
 reader_release_deleted(struct partition_reader *reader, bool has_live_records)
 {
     const struct shm_segment *segment = reader->cursor.segment;
+    struct cursor *ahead = &reader->lookahead.cursor;
     attachment_release_deleted(&reader->attachment);
+    if (ahead->segment && attachment_segment_is_deleted(&reader->attachment, ahead->segment))
+        cursor_seek(ahead, ahead->offset);
     if (has_live_records || !segment ||
         !attachment_segment_is_deleted(&reader->attachment, segment))
         return;

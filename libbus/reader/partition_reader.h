@@ -13,7 +13,9 @@
 #include "client/attachment.h"
 #include "client/router.h"
 #include "reader/context.h"
+#include "reader/lookahead.h"
 #include "record/batch.h"
+#include "record/transactions.h"
 #include "shm/wait_pool.h"
 
 /** Where a reader gets its batches. `route` matters for all but SOURCE_LOCAL. */
@@ -26,8 +28,16 @@ enum reader_source {
 
 enum iter_state {
     ITER_BETWEEN_BATCHES,
-    ITER_IN_BATCH, /* `iter` has more records */
-    ITER_CORRUPT,  /* `iter` found corruption after the records that were returned */
+    ITER_UNDECIDED, /* the next batch is in an open transaction, so `lookahead` waits */
+    ITER_IN_BATCH,  /* `iter` has more records */
+    ITER_CORRUPT,   /* `iter` found corruption after the records that were returned */
+};
+
+/** A fetching reader's search for the newest record in [start, end); see latest.c. */
+struct jump {
+    int64_t start;
+    int64_t target; /* where the reader has sought to */
+    int64_t end;    /* 0: no jump is under way */
 };
 
 struct partition_reader {
@@ -67,11 +77,13 @@ struct partition_reader {
     int64_t next_attach_ns;    /* while fetching: when to try the local replica again */
     int64_t next_mirror_ns;    /* while fetching: when to request a mirror again */
     int64_t mirror_retry_ms;   /* the last such delay */
-    int64_t jumped_to;         /* the position while a jump of consume.mode=latest is under way */
     int64_t known_end;         /* the end that the leader reported last, or -1 */
+    struct jump jump;
     struct fetch_state fetch;
     struct position_entry reported; /* a copy of `position` for the connection's thread */
     struct wait_item wait;          /* must be removed before the control page is unmapped */
+    struct lookahead lookahead;
+    bool has_progressed; /* a read passed batches without returning them; the owner clears it */
 
     /* The consumer's state of the partition, which the reader only initializes. */
     struct partition_reader *prev, *next; /* in consumer->wait.awake, unless it is parked */
@@ -106,6 +118,18 @@ static inline bool
 reader_maps_whole_log(const struct partition_reader *reader)
 {
     return reader->source == SOURCE_LOCAL || reader->source == SOURCE_REPLICA;
+}
+
+/** Works like lookahead_decide(), for any batch, source and isolation level. */
+static inline int
+reader_decide(struct partition_reader *reader, const struct reader_context *context,
+    struct lookahead *lookahead, const struct cursor *cursor, const struct batch_header *header)
+{
+    /* The fetcher has already emptied the aborted batches. */
+    if ((header->attributes & BATCH_ATTR_TRANSACTIONAL) && reader_reads_committed(context) &&
+        reader->source != SOURCE_LEADER)
+        return lookahead_decide(lookahead, &reader->attachment, cursor, header);
+    return batch_has_data(header) ? LOOKAHEAD_DELIVER : LOOKAHEAD_SKIP;
 }
 
 /** Returns a new, unattached reader, or NULL if out of memory. */

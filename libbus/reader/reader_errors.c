@@ -48,9 +48,14 @@ reader_handle_out_of_range(struct partition_reader *reader, const struct reader_
         return reader_return_error(reader, -BUS_ERR_OFFSET_OUT_OF_RANGE);
     bool earliest = context->settings->auto_offset_reset == SETTING_RESET_EARLIEST;
     int64_t from = reader->position;
-    int rc = reader_seek(reader, context, earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END);
+    int64_t offset = earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END;
+    int rc = reader_reads_committed(context)
+                 ? reader_resolve(reader, context, reader_deadline_ns(), &offset)
+                 : 0;
+    if (rc == 0)
+        rc = reader_seek(reader, context, offset);
     if (rc < 0)
-        return reader_return_error(reader, rc);
+        return reader_fail(reader, rc);
     reader_record_reset(reader, from);
     return 1;
 }
@@ -88,8 +93,10 @@ leave_corrupt_replica(struct partition_reader *reader)
     const struct shm_source *source = &reader->attachment.mapping.source;
     struct shm_segment *segment;
     uint32_t position;
+    int64_t offset =
+        reader->iter_state == ITER_UNDECIDED ? reader->lookahead.cursor.offset : reader->position;
     /* busd verifies the batch that it looks up, and so learns of the corruption. */
-    if (source->open(source->context, -1, reader->position, &segment, &position) == 0)
+    if (source->open(source->context, -1, offset, &segment, &position) == 0)
         shm_segment_unref(&segment);
     reader_start_fetching(reader);
     reader->next_attach_ns = clock_mono_ns() + REPLACE_WAIT_MS * NS_PER_MS;

@@ -11,6 +11,7 @@
 #include "client/router.h"
 #include "reader/context.h"
 #include "reader/fetcher.h"
+#include "reader/latest.h"
 #include "reader/partition_reader.h"
 
 enum {
@@ -46,6 +47,7 @@ apply_epoch_end(struct partition_reader *reader, struct epoch_end end, bool may_
     }
     int64_t from = reader->position;
     reader->epoch = end.epoch;
+    reader->jump.end = 0;
     reader_set_position(reader, is_truncated ? end.offset : from);
     if (is_truncated)
         reader_record_reset(reader, from);
@@ -234,20 +236,34 @@ reader_attach(struct partition_reader *reader, const struct reader_context *cont
 /* ---- offsets --------------------------------------------------------------------------------- */
 
 static int
-list_leader_offset(const struct partition_reader *reader, int64_t which, bool durable,
-    int64_t deadline_ns, struct offset_result *found)
+list_leader_offset(const struct partition_reader *reader, int64_t which,
+    enum isolation_level isolation, int64_t deadline_ns, struct offset_result *found)
 {
     struct offset_query query = {.topic = reader->topic,
         .partition = reader->partition,
         .timestamp_ms = which,
-        .durable = durable};
+        .isolation = isolation};
     return list_offsets(reader->attachment.bus, &query, deadline_ns, found);
+}
+
+/* Gets the last stable offset, which only busd knows. Fails as list_offsets() does. */
+static int
+find_stable_end(struct partition_reader *reader, int64_t deadline_ns, int64_t *end)
+{
+    struct offset_result found;
+    int rc =
+        list_leader_offset(reader, BUS_OFFSET_END, ISOLATION_LEVEL_COMMITTED, deadline_ns, &found);
+    if (rc == 0)
+        *end = reader->known_end = found.offset;
+    return rc;
 }
 
 int
 reader_find_end(struct partition_reader *reader, const struct reader_context *context, int64_t *end)
 {
     *end = -1;
+    if (reader_reads_committed(context))
+        return find_stable_end(reader, reader_api_deadline_ns(context), end);
     int rc = reader->source == SOURCE_LEADER ? 0 : reader_page_end(reader, context, end);
     /* A fenced page may not show the end, but reattaching would invalidate the last records. */
     if (reader->source == SOURCE_LOCAL && !reader_is_fenced(reader))
@@ -262,7 +278,7 @@ reader_find_end(struct partition_reader *reader, const struct reader_context *co
                               : reader_api_deadline_ns(context);
     struct offset_result found;
     rc = list_leader_offset(
-        reader, BUS_OFFSET_END, context->isolation == CURSOR_DURABLE, deadline_ns, &found);
+        reader, BUS_OFFSET_END, reader_isolation_level(context), deadline_ns, &found);
     if (rc < 0)
         return is_known ? 0 : rc;
     if (reader->source != SOURCE_LOCAL || !is_known || found.offset > *end)
@@ -276,11 +292,13 @@ resolve_bound(struct partition_reader *reader, const struct reader_context *cont
 {
     if (*offset != BUS_OFFSET_BEGINNING && *offset != BUS_OFFSET_END)
         return 0;
+    if (*offset == BUS_OFFSET_END && reader_reads_committed(context))
+        return find_stable_end(reader, deadline_ns, offset);
     if (reader_maps_whole_log(reader))
         return *offset == BUS_OFFSET_END ? reader_find_end(reader, context, offset) : 0;
     struct offset_result found;
-    int rc = list_leader_offset(
-        reader, *offset, context->isolation == CURSOR_DURABLE, deadline_ns, &found);
+    int rc =
+        list_leader_offset(reader, *offset, reader_isolation_level(context), deadline_ns, &found);
     if (rc == 0)
         *offset = found.offset;
     return rc;
@@ -298,9 +316,7 @@ reader_resolve(struct partition_reader *reader, const struct reader_context *con
     int rc = resolve_bound(reader, context, deadline_ns, &start);
     if (rc == 0)
         rc = resolve_bound(reader, context, deadline_ns, &end);
-    if (rc == 0)
-        *offset = end > start ? end - 1 : end;
-    return rc;
+    return rc < 0 ? rc : reader_find_last(reader, context, start, end, deadline_ns, offset);
 }
 
 /* Requests the bounds that show whether the position is in range. Fails as list_offsets() does. */
@@ -309,11 +325,13 @@ find_leader_bounds(
     const struct partition_reader *reader, int64_t deadline_ns, int64_t *start, int64_t *end)
 {
     struct offset_result found;
-    int rc = list_leader_offset(reader, BUS_OFFSET_BEGINNING, false, deadline_ns, &found);
+    int rc = list_leader_offset(
+        reader, BUS_OFFSET_BEGINNING, ISOLATION_LEVEL_UNCOMMITTED, deadline_ns, &found);
     if (rc < 0)
         return rc;
     *start = found.offset;
-    rc = list_leader_offset(reader, BUS_OFFSET_END, false, deadline_ns, &found);
+    rc = list_leader_offset(
+        reader, BUS_OFFSET_END, ISOLATION_LEVEL_UNCOMMITTED, deadline_ns, &found);
     if (rc < 0)
         return rc;
     *end = found.offset;
@@ -461,7 +479,8 @@ handle_fetch_error(struct partition_reader *reader, const struct reader_context 
 {
     fetch_state_reset(&reader->fetch);
     /* The leader will probably repair its log, or be replaced. */
-    if ((rc == -BUS_ERR_PARTITION_OFFLINE || rc == -BUS_ERR_KAFKA_STORAGE_ERROR) &&
+    if ((rc == -BUS_ERR_PARTITION_OFFLINE || rc == -BUS_ERR_KAFKA_STORAGE_ERROR ||
+            (rc == -BUS_ERR_CORRUPT_MESSAGE && reader->route.is_replicated)) &&
         !reader_has_waited(reader))
         return reader_back_off(reader);
     switch (-rc) {
@@ -504,6 +523,13 @@ try_mirror(struct partition_reader *reader, const struct reader_context *context
     reader->attachment.mirror_offset = 0;
 }
 
+/* Returns true if the reader should try its local replica. A jump must first find its record. */
+static bool
+is_attach_due(const struct partition_reader *reader, int64_t now_ns)
+{
+    return now_ns >= reader->next_attach_ns && reader->jump.end == 0;
+}
+
 int
 reader_refill(struct partition_reader *reader, struct reader_context *context)
 {
@@ -524,12 +550,12 @@ reader_refill(struct partition_reader *reader, struct reader_context *context)
         apply_epoch_end(reader, fetch->divergence, may_rewind(context));
         return 1;
     }
-    if (reader->route.is_local_in_sync && clock_mono_ns() >= reader->next_attach_ns) {
+    if (reader->route.is_local_in_sync && is_attach_due(reader, clock_mono_ns())) {
         /* If this fails, Fetch either works or reports the same error. */
         (void)reader_attach(reader, context);
         reader->next_attach_ns = clock_mono_ns() + ATTACH_RETRY_MS * NS_PER_MS;
     }
-    if (has_read && reader->source == SOURCE_LEADER)
+    if (has_read && reader->source == SOURCE_LEADER && reader->jump.end == 0)
         try_mirror(reader, context);
     if (fetch->status == FETCH_ACTIVE)
         return 0;
@@ -548,5 +574,5 @@ reader_fetch_ready(const struct partition_reader *reader, int64_t now_ns)
 {
     return reader->fetch.batches || reader->fetch.status != FETCH_ACTIVE ||
            reader_route_is_stale(reader) ||
-           (reader->route.is_local_in_sync && now_ns >= reader->next_attach_ns);
+           (reader->route.is_local_in_sync && is_attach_due(reader, now_ns));
 }

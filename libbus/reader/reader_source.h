@@ -70,8 +70,8 @@ int reader_find_end(
 
 /**
  * Replaces BUS_OFFSET_BEGINNING, BUS_OFFSET_END or BUS_OFFSET_LAST with an offset, if reader_seek()
- * could not take it from the control page. Fails as list_offsets() does. Blocks: until
- * `deadline_ns`.
+ * could not take it from the control page. Fails as list_offsets() does. Watcher lock held.
+ * Blocks: until `deadline_ns`.
  */
 int reader_resolve(struct partition_reader *reader, const struct reader_context *context,
     int64_t deadline_ns, int64_t *offset);

@@ -63,8 +63,8 @@ void batch_iter_over(
 
 /**
  * Starts iterating over the batch at `batch`, where `avail` bytes are readable, if it is plain: it
- * is complete, has a header that batch_header_read() accepts, holds uncompressed data records, and
- * has at least one. Otherwise returns false and sets no error. Thread: any. Blocks: no.
+ * is complete, has a header that batch_header_read() accepts, is not transactional or compressed,
+ * and has data records. Otherwise returns false and sets no error. Thread: any. Blocks: no.
  */
 static inline bool
 batch_iter_init_plain(struct batch_iter *it, const uint8_t *batch, size_t avail)
@@ -75,7 +75,7 @@ batch_iter_init_plain(struct batch_iter *it, const uint8_t *batch, size_t avail)
     int16_t attributes = once_i16(batch + BATCH_AT_ATTRIBUTES);
     if (bytes < BATCH_HEADER_BYTES || bytes > avail ||
         once_u8(batch + BATCH_AT_MAGIC) != BATCH_MAGIC ||
-        (attributes & (BATCH_ATTR_CODEC | BATCH_ATTR_CONTROL)))
+        (attributes & (BATCH_ATTR_CODEC | BATCH_ATTR_CONTROL | BATCH_ATTR_TRANSACTIONAL)))
         return false;
     it->at = batch + BATCH_HEADER_BYTES;
     it->end = batch + bytes;

@@ -33,6 +33,13 @@ void batch_write_marker(void *p, const struct txn_marker *marker, int64_t timest
  */
 int batch_read_marker(const void *p, const struct batch_header *header, struct txn_marker *marker);
 
+/** Returns true unless the batch is a control batch or has no records. */
+static inline bool
+batch_has_data(const struct batch_header *h)
+{
+    return !(h->attributes & BATCH_ATTR_CONTROL) && h->count > 0;
+}
+
 /** Returns true if the batch has data records that belong to a transaction. */
 static inline bool
 batch_has_txn_records(const struct batch_header *h)

@@ -65,6 +65,7 @@ static int
 enter_segment(struct cursor *cursor, struct shm_segment *segment, uint32_t position)
 {
     cursor->segment = segment;
+    cursor->segments_entered++;
     cursor->position = cursor->end = position;
     if (segment->pin)
         shm_partition_release_segments(cursor->mapping, segment->seq);

@@ -28,6 +28,7 @@ struct cursor {
     uint32_t position;             /* in the segment */
     uint32_t end;                  /* bytes of the segment known to be readable */
     uint32_t last_bytes;           /* size of the previous batch */
+    uint32_t segments_entered;     /* changes whenever `segment` may be another file */
     int64_t end_offset;            /* the offset at `end` */
     int64_t required_offset;       /* visible end needed to return the batch at `position` */
     enum cursor_isolation isolation;
@@ -36,6 +37,15 @@ struct cursor {
 /** Initializes a cursor at `offset`. Nothing is opened until cursor_next(). */
 void cursor_init(struct cursor *cursor, struct shm_partition *mapping, int64_t offset,
     enum cursor_isolation isolation);
+
+/** Initializes `to` at the place of `from`, with its own reference to the segment. */
+static inline void
+cursor_copy(struct cursor *to, const struct cursor *from)
+{
+    *to = *from;
+    if (to->segment)
+        shm_segment_ref(to->segment);
+}
 
 /** Releases the cursor's segment. */
 void cursor_fini(struct cursor *cursor);
@@ -72,6 +82,14 @@ cursor_skip_to(struct cursor *cursor, int64_t offset)
  * Thread: one at a time per mapping and cursor. Blocks: only if the source must open a segment.
  */
 int cursor_next(struct cursor *cursor, const uint8_t **bytes, struct batch_header *header);
+
+/** Moves back to `offset`, which is in the batch that cursor_next() has just returned. */
+static inline void
+cursor_unread(struct cursor *cursor, int64_t offset)
+{
+    cursor->position -= cursor->last_bytes;
+    cursor->offset = offset;
+}
 
 /** Returns true if cursor_next() has work to do. Reads shared memory and makes no system call. */
 bool cursor_ready(const struct cursor *cursor);

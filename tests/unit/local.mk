@@ -85,6 +85,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/client/test_client_fetch.c \
 	tests/unit/client/test_client_groups.c \
 	tests/unit/client/test_client_idempotence.c \
+	tests/unit/client/test_client_isolation.c \
 	tests/unit/client/test_client_member.c \
 	tests/unit/client/test_client_partition_writer.c \
 	tests/unit/client/test_client_producer.c \

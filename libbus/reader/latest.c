@@ -1,0 +1,246 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Searches for the newest record, in place and with Fetch; see latest.h.
+ */
+#include "reader/latest.h"
+
+#include "base/err.h"
+#include "base/math.h"
+#include "protocol/wire.h"
+
+enum { RANGE_GROWTH = 4 };
+
+/* Returns the start of the range to search next, if [from, end) has no record. */
+static int64_t
+widen(int64_t start, int64_t from, int64_t end)
+{
+    return end - from > (end - start) / RANGE_GROWTH ? start : end - (end - from) * RANGE_GROWTH;
+}
+
+/* ---- in place -------------------------------------------------------------------------------- */
+
+/*
+ * Reads the headers in [from, to), but not past an open transaction. If a batch has records for the
+ * reader, replaces `last` with a cursor after the last such batch. Returns like
+ * reader_skip_mapped().
+ */
+static int
+scan_mapped(struct partition_reader *reader, const struct reader_context *context, int64_t from,
+    int64_t to, struct cursor *last)
+{
+    struct lookahead lookahead = {0};
+    struct cursor cursor;
+    cursor_copy(&cursor, &reader->cursor);
+    if (from < cursor.offset)
+        cursor_seek(&cursor, from);
+    cursor_skip_to(&cursor, from);
+    int rc = 0;
+    while (rc == 0 && cursor.offset < to) {
+        const uint8_t *bytes;
+        struct batch_header header;
+        if ((rc = cursor_next(&cursor, &bytes, &header)) != CURSOR_BATCH)
+            break;
+        rc = reader_decide(reader, context, &lookahead, &cursor, &header);
+        if (rc < LOOKAHEAD_DELIVER)
+            break;
+        if (rc == LOOKAHEAD_REOPEN) {
+            cursor_seek(&cursor, max_i64(from, header.base_offset));
+        } else if (rc == LOOKAHEAD_DELIVER) {
+            cursor_fini(last);
+            cursor_copy(last, &cursor);
+        }
+        rc = 0;
+    }
+    lookahead_reset(&lookahead);
+    cursor_fini(&cursor);
+    return rc;
+}
+
+/*
+ * Searches [start, end). `last` gets a segment only if a record was found, and is then after that
+ * record's batch. Returns like reader_skip_mapped().
+ */
+static int
+search_mapped(struct partition_reader *reader, const struct reader_context *context, int64_t start,
+    int64_t end, struct cursor *last)
+{
+    int rc = 0;
+    *last = (struct cursor){0};
+    start = max_i64(max_i64(start, reader_page_start(reader)), 0);
+    for (int64_t from = end - 1, to = end; rc == 0 && !last->segment && to > start;
+         to = from, from = widen(start, from, end))
+        rc = scan_mapped(reader, context, from, to, last);
+    if (rc != 0)
+        cursor_fini(last);
+    return rc;
+}
+
+/* Moves to `offset`, and counts the offsets from `from` to there. */
+static void
+supersede(
+    struct partition_reader *reader, struct reader_context *context, int64_t from, int64_t offset)
+{
+    reader_move(reader, offset);
+    if (offset > from)
+        counter_add(&context->counters.superseded_records, (uint64_t)(offset - from));
+}
+
+int
+reader_skip_mapped(struct partition_reader *reader, struct reader_context *context, int64_t end)
+{
+    struct cursor last;
+    int rc = search_mapped(reader, context, reader->cursor.offset, end, &last);
+    if (last.segment) {
+        lookahead_reset(&reader->lookahead);
+        cursor_fini(&reader->cursor);
+        cursor_unread(&last, last.offset - 1);
+        reader->cursor = last;
+        reader->iter_state = ITER_BETWEEN_BATCHES;
+        supersede(reader, context, reader->position, last.offset);
+    } else if (rc == 0 && reader->iter_state == ITER_IN_BATCH) {
+        supersede(reader, context, reader->position, reader->batch_next - 1);
+    }
+    return rc;
+}
+
+/* ---- with Fetch ------------------------------------------------------------------------------ */
+
+/* Moves to the last unread batch that has records, if any. Returns its last offset, or -1. */
+static int64_t
+skip_buffered(struct fetch_state *fetch)
+{
+    const uint8_t *bytes;
+    struct batch_header header;
+    size_t at = fetch->at;
+    int64_t last = -1;
+    while (fetch_state_next(fetch, &bytes, &header)) {
+        if (batch_has_data(&header)) {
+            at = (size_t)(bytes - fetch->batches);
+            last = batch_next_offset(&header) - 1;
+        }
+    }
+    fetch->at = at;
+    return last;
+}
+
+static void
+start_jump(struct partition_reader *reader, const struct reader_context *context, struct jump jump)
+{
+    (void)reader_seek(reader, context, jump.target); /* only a bound can fail */
+    reader->jump = jump;
+}
+
+void
+reader_skip_fetched(struct partition_reader *reader, struct reader_context *context)
+{
+    struct fetch_state *fetch = &reader->fetch;
+    struct jump *jump = &reader->jump;
+    int64_t last = skip_buffered(fetch);
+    if (last >= 0)
+        reader->iter_state = ITER_BETWEEN_BATCHES;
+    else if (reader->iter_state == ITER_IN_BATCH)
+        last = reader->batch_next - 1;
+    if (last >= 0) {
+        supersede(reader, context, jump->end > 0 ? jump->start : reader->position, last);
+        jump->start = last;
+    }
+    if (jump->end == 0) {
+        if (reader->known_end > fetch->offset)
+            start_jump(reader, context,
+                (struct jump){
+                    last >= 0 ? last : fetch->offset, reader->known_end - 1, reader->known_end});
+    } else if (reader->iter_state == ITER_IN_BATCH) {
+        /* A reader returns a record between two jumps, or else a fast writer could starve it. */
+        jump->end = 0;
+    } else if (last < 0 && fetch->offset >= jump->end) {
+        if (jump->target <= jump->start)
+            jump->end = 0;
+        else
+            start_jump(reader, context,
+                (struct jump){jump->start, widen(jump->start, jump->target, jump->end), jump->end});
+    }
+}
+
+static int16_t
+fetch_error(const void *response)
+{
+    const struct fetch_response *body = response;
+    if (body->error_code != 0)
+        return body->error_code;
+    if (body->responses_count != 1 || body->responses[0].partitions_count != 1)
+        return err_to_wire(-BUS_ERR_UNKNOWN_SERVER_ERROR);
+    return body->responses[0].partitions[0].error_code;
+}
+
+/* Fetches batches from `fetch->offset` into `fetch`, which has none. */
+static int
+fetch_once(const struct partition_reader *reader, const struct reader_context *context,
+    int64_t deadline_ns, struct fetch_state *fetch)
+{
+    struct fetch_request_topic_partition partition;
+    wire_init(&fetch_request_topic_partition_schema, &partition);
+    partition.partition = reader->partition;
+    partition.fetch_offset = fetch->offset;
+    partition.partition_max_bytes = (int32_t)context->settings->max_partition_fetch_bytes;
+    struct fetch_request_topic topic = {.topic = reader->topic,
+        .topic_id = reader->topic_id,
+        .partitions = &partition,
+        .partitions_count = 1};
+    struct fetch_request request;
+    wire_init(&fetch_request_schema, &request);
+    request.isolation_level = (int8_t)reader_isolation_level(context);
+    request.topics = &topic;
+    request.topics_count = 1;
+    const struct routed_call call = {
+        API_FETCH, &request, CONN_WAIT_RESTART | CONN_RETRY, fetch_error};
+    struct conn_response *response;
+    int rc = router_call_leader(
+        context->bus, reader->topic, reader->partition, &call, deadline_ns, &response);
+    if (rc < 0)
+        return rc;
+    const struct fetch_response *body = response->message;
+    rc = conn_server_error(fetch_error(body), NULL);
+    if (rc == 0)
+        rc = fetch_state_store(fetch, body->responses[0].partitions);
+    conn_response_free(&response);
+    return rc;
+}
+
+/* Fetches at least [from, to), and raises `*last` to the last offset that has a record. */
+static int
+scan_fetched(const struct partition_reader *reader, const struct reader_context *context,
+    int64_t from, int64_t to, int64_t deadline_ns, int64_t *last)
+{
+    struct fetch_state fetch = {.offset = from};
+    while (fetch.offset < to) {
+        int rc = fetch_once(reader, context, deadline_ns, &fetch);
+        if (rc < 0 || !fetch.batches)
+            return rc;
+        *last = max_i64(*last, skip_buffered(&fetch));
+        fetch_state_drop_batches(&fetch);
+    }
+    return 0;
+}
+
+int
+reader_find_last(struct partition_reader *reader, const struct reader_context *context,
+    int64_t start, int64_t end, int64_t deadline_ns, int64_t *offset)
+{
+    struct cursor cursor;
+    int64_t page_end, last = -1;
+    if (reader_maps_whole_log(reader) && reader_page_end(reader, context, &page_end) == 0 &&
+        page_end >= end && search_mapped(reader, context, start, end, &cursor) == 0) {
+        *offset = cursor.segment ? cursor.offset - 1 : end;
+        cursor_fini(&cursor);
+        return 0;
+    }
+    int rc = 0;
+    start = max_i64(start, 0);
+    for (int64_t from = end - 1, to = end; rc == 0 && last < 0 && to > start;
+         to = from, from = widen(start, from, end))
+        rc = scan_fetched(reader, context, from, to, deadline_ns, &last);
+    *offset = last >= 0 ? last : end;
+    /* Retention has deleted the remaining offsets meanwhile. */
+    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
+        return 0;
+    return err_prefix(rc, "cannot find the last record of %s-%d", reader->topic, reader->partition);
+}
