@@ -333,6 +333,7 @@ libclient_la_SOURCES += \
 	libbus/consumer/rebalance.c \
 	libbus/consumer/rebalance.h \
 	libbus/consumer/report.c \
+	libbus/consumer/saved_position.c \
 	libbus/consumer/shared.c \
 	libbus/consumer/shared.h \
 	libbus/consumer/subscribe.c

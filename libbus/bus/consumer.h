@@ -209,6 +209,28 @@ int bus_seek_time(
 int bus_position(
     struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset);
 
+/** The size of a buffer for bus_position_save(). */
+#define BUS_POSITION_BYTES 96
+
+/**
+ * Writes a partition's position to `text`, as a printable string of less than BUS_POSITION_BYTES,
+ * for an application that stores it with its results. Unlike an offset, the string also identifies
+ * the topic and the leader epoch. Fails like bus_position(). Thread: owner. Blocks: no.
+ */
+int bus_position_save(
+    struct bus_consumer *consumer, const char *topic, int32_t partition, char *text);
+
+/**
+ * Like bus_seek(), to a position of the same partition from bus_position_save(). If the log has
+ * since lost records before it, as in a power loss, seeks to the first offset that differs.
+ *
+ * Fails with INVALID_ARGUMENT if the text is malformed, and with OFFSET_OUT_OF_RANGE if it is from
+ * another log, such as a deleted topic of the same name. The position is then unchanged. Thread:
+ * owner. Blocks: up to `request.timeout.ms`.
+ */
+int bus_position_restore(
+    struct bus_consumer *consumer, const char *topic, int32_t partition, const char *text);
+
 /**
  * Gets the end offset that is currently visible at the consumer's isolation.level. The leader is
  * asked if the partition is replicated or fetched; if it does not respond, the result is the last

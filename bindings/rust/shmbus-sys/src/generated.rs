@@ -37,6 +37,7 @@ pub const BUS_LOG_WARNING: bus_log_level = 4;
 pub const BUS_LOG_INFO: bus_log_level = 6;
 pub const BUS_LOG_DEBUG: bus_log_level = 7;
 pub const BUS_PARTITION_ALL: c_int = -2;
+pub const BUS_POSITION_BYTES: c_int = 96;
 pub const BUS_ASSIGNED: bus_rebalance = 0;
 pub const BUS_REVOKED: bus_rebalance = 1;
 pub const BUS_LOST: bus_rebalance = 2;
@@ -853,6 +854,8 @@ extern "C" {
     pub fn bus_seek(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, offset: i64) -> c_int;
     pub fn bus_seek_time(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, timestamp_ms: i64) -> c_int;
     pub fn bus_position(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, offset: *mut i64) -> c_int;
+    pub fn bus_position_save(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, text: *mut c_char) -> c_int;
+    pub fn bus_position_restore(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, text: *const c_char) -> c_int;
     pub fn bus_end_offset(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, offset: *mut i64) -> c_int;
     pub fn bus_pause(consumer: *mut bus_consumer, topic: *const c_char, partition: i32) -> c_int;
     pub fn bus_resume(consumer: *mut bus_consumer, topic: *const c_char, partition: i32) -> c_int;

@@ -1,0 +1,61 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Positions that an application stores itself, as the text "OFFSET:LEADER_EPOCH:TOPIC_ID".
+ */
+#include "base/err.h"
+#include "base/math.h"
+#include "base/topic_id.h"
+#include "consumer/consumer.h"
+#include "consumer/reader_array.h"
+#include "reader/partition_reader.h"
+#include "reader/reader_source.h"
+
+#include <inttypes.h>
+#include <string.h>
+
+int
+bus_position_save(struct bus_consumer *consumer, const char *topic, int32_t partition, char *text)
+{
+    struct partition_reader *reader;
+    char id[TOPIC_ID_BYTES];
+    int64_t offset;
+    int rc = consumer_find_reader(consumer, topic, partition, &reader);
+    if (rc < 0 || (rc = bus_position(consumer, topic, partition, &offset)) < 0)
+        return rc;
+    if (!text)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "the buffer for the position is NULL");
+    snprintf(text, BUS_POSITION_BYTES, "%" PRId64 ":%" PRId32 ":%s", offset,
+        reader_leader_epoch(reader, offset), topic_id_text(reader->topic_id.b, id));
+    return 0;
+}
+
+int
+bus_position_restore(
+    struct bus_consumer *consumer, const char *topic, int32_t partition, const char *text)
+{
+    struct partition_reader *reader;
+    int rc = consumer_find_reader(consumer, topic, partition, &reader);
+    if (rc < 0)
+        return rc;
+    char id[TOPIC_ID_BYTES];
+    int64_t offset = -1, epoch = -1;
+    int id_at = 0;
+    if (!text || sscanf(text, "%18" SCNd64 ":%10" SCNd64 ":%n", &offset, &epoch, &id_at) != 2 ||
+        id_at == 0 || offset < 0 || epoch < -1 || epoch > INT32_MAX)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "%s-%d: invalid position: expected a text from bus_position_save()", topic, partition);
+    int64_t end = strcmp(text + id_at, topic_id_text(reader->topic_id.b, id)) == 0 ? offset : -1;
+    if (end >= 0 && epoch >= 0)
+        rc = reader_find_epoch_end(
+            consumer->bus, topic, partition, (int32_t)epoch, consumer_deadline_ns(consumer), &end);
+    if (rc < 0)
+        return rc;
+    if (end < 0)
+        return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
+            "%s-%d: the position belongs to another log, such as a deleted topic of that name",
+            topic, partition);
+    rc = bus_seek(consumer, topic, partition, min_i64(offset, end));
+    /* The reader must also notice a truncation that happens from here on. */
+    if (rc == 0 && reader->epoch < 0 && offset <= end)
+        reader->epoch = (int32_t)epoch;
+    return rc;
+}
