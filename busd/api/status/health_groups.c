@@ -1,11 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The health check of the groups that this broker coordinates.
+ * The health checks of the groups that this broker coordinates.
  */
 #include "api/status/health_survey.h"
 #include "base/programs.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
+#include "coordinator/group/subscription.h"
 #include "coordinator/group/summary.h"
+#include "coordinator/offsets/offsets.h"
+#include "partition/log_cache.h"
+#include "storage/manager/manager.h"
+
+#include <string.h>
 
 /* Longer than Kafka's default session, for which a rebalance may wait for a member that has died.
  */
@@ -22,6 +28,61 @@ add_group(const struct survey *s, struct subjects *stalled, const struct group *
         subjects_add(stalled, "a hidden group");
 }
 
+struct expiry_check {
+    struct survey *survey;
+    const struct group *group;
+    const struct topic_image *topic; /* the last one that was looked up in the subscriptions */
+    struct subjects subjects;
+};
+
+static bool
+is_checked_topic(void *context, const char *name, size_t n)
+{
+    const struct expiry_check *check = context;
+    return strlen(check->topic->name) == n && memcmp(check->topic->name, name, n) == 0;
+}
+
+static int
+check_offset(
+    void *context, const char *name, int32_t partition, const struct offsets_position *position)
+{
+    struct expiry_check *check = context;
+    const struct survey *s = check->survey;
+    const struct topic_image *topic = image_find_topic(s->image, name);
+    /* A memory topic may turn over between two commits of a group that keeps up. */
+    if (!topic || topic == check->topic || position->offset < 0 ||
+        settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY)
+        return 0;
+    const struct cached_log *log = log_cache_find(s->api->deps.cache, topic->id.b, partition);
+    if (!log || position->offset >= log_expiring_offset(log->log))
+        return 0;
+    check->topic = topic;
+    if (viewer_sees_topic(&s->viewer, topic) &&
+        subscription_each_topic(check->group, is_checked_topic, check) != SUBSCRIPTION_ALL)
+        subjects_add(&check->subjects, "%.150s in %.150s",
+            viewer_sees_group(&s->viewer, check->group->id, false) ? check->group->id
+                                                                   : "a hidden group",
+            name);
+    return 0;
+}
+
+/* A group without members is left out, because most of those are abandoned. */
+static void
+check_expiry(struct survey *s, const struct groups *groups)
+{
+    struct expiry_check check = {.survey = s};
+    while ((check.group = groups_next(groups, check.group))) {
+        check.topic = NULL;
+        if (group_member_count(check.group) > 0 &&
+            offsets_each(s->api->deps.offsets, check.group->id, check_offset, &check) < 0)
+            s->is_out_of_memory = true;
+    }
+    survey_add_subjects(s, &check.subjects,
+        "groups whose unread records have used up half of their retention or more",
+        health_warning("unread_records_expiring",
+            "find out why the group lags, or raise the topic's retention.ms and retention.bytes"));
+}
+
 void
 health_check_groups(struct survey *s)
 {
@@ -36,4 +97,5 @@ health_check_groups(struct survey *s)
         health_warning("stalled_groups",
             "find the member with '" BUSCTL " group describe --members' and check that its program "
             "polls, or remove it with '" BUSCTL " group remove-member'"));
+    check_expiry(s, groups);
 }

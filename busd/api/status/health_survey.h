@@ -77,7 +77,7 @@ void health_check_partitions(struct survey *s);
 /** Checks that those partitions commit, and that their leaders can be reached from this host. */
 void health_check_progress(struct survey *s);
 
-/** Checks that the rebalances of this broker's groups end. */
+/** Checks that the rebalances of this broker's groups end, and that they keep up with retention. */
 void health_check_groups(struct survey *s);
 
 /** Checks the share-partitions that this broker leads. */

@@ -131,6 +131,12 @@ struct log_faults {
 void log_faults(struct log *log, struct log_faults *faults);
 
 /**
+ * Returns the offset below which records are deleted, or have used up half of retention.ms or
+ * retention.bytes. Returns 0 for an empty log, and if retention does not apply. Blocks: briefly.
+ */
+int64_t log_expiring_offset(struct log *log);
+
+/**
  * Returns the clock_mono_ms() at which the oldest running background flush or log_manager_flush()
  * started, or 0 if none is running. Visits every open log. Thread: any.
  */

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "record/batch_header.h"
 #include "storage/cleaner/retention_policy.h"
@@ -215,6 +216,24 @@ delete_old_segments(struct log *log, bool *more)
 }
 
 /* ---- retention ------------------------------------------------------------------------------ */
+
+int64_t
+log_expiring_offset(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    const struct cleanup_config *rules = &log->options.cleanup;
+    int64_t offset = 0;
+    if (rules->delete_enabled && log->count > 0 && log->start_offset < log->end_offset) {
+        int64_t age_ms = rules->retention_ms < 0 ? -1 : rules->retention_ms / 2;
+        offset = arrivals_offset(&log->arrivals, age_cutoff(&log->manager->options.clock, age_ms));
+        size_t first = rules->retention_bytes < 0 ? 0 : log->count - 1;
+        for (int64_t bytes = log->end_position; first > 0 && bytes < rules->retention_bytes / 2;)
+            bytes += known_bytes(log->segments[--first]);
+        offset = max_i64(max_i64(offset, log->start_offset), log->segments[first]->base_offset);
+    }
+    pthread_mutex_unlock(&log->mutex);
+    return offset;
+}
 
 static bool
 retention_check_is_due(struct log *log)
