@@ -8,6 +8,7 @@
 #include "api/request/partition_limits.h"
 #include "api/request/request.h"
 #include "coordinator/group/coordinator.h"
+#include "coordinator/txn/txns.h"
 #include "metrics/metrics.h"
 #include "partition/append_watcher.h"
 #include "partition/producer_tracker.h"
@@ -100,6 +101,8 @@ static enum offsets_usage
 usage(void *context, const char *group, offsets_topic_read *each, void *each_context)
 {
     const struct broker *broker = context;
+    if (broker->txns && pending_offsets_has_group(&broker->txns->offsets, group))
+        return OFFSETS_READS_ANY;
     return broker->coordinator ? coordinator_usage(broker->coordinator, group, each, each_context)
                                : OFFSETS_UNUSED;
 }
@@ -157,6 +160,16 @@ open_partitions(struct broker *broker, const struct broker_options *options)
     return rc < 0 ? rc : log_cache_init(&broker->cache);
 }
 
+static void
+serve_call(void *context, struct peer_caller caller, const struct peer_call_request *request)
+{
+    const struct broker *broker = context;
+    if (request->call >= TXN_CALL_ADMIT)
+        txn_component_serve(broker->txns, caller, request);
+    else
+        shares_serve(broker->shares, caller, request);
+}
+
 static int
 open_replication(struct broker *broker, const struct broker_options *options)
 {
@@ -167,7 +180,10 @@ open_replication(struct broker *broker, const struct broker_options *options)
         .cache = &broker->cache,
         .trackers = broker->trackers,
     };
-    return replication_new(&replication, &broker->replication);
+    int rc = replication_new(&replication, &broker->replication);
+    broker->calls =
+        (struct peer_calls){broker->controller, broker->replication, serve_call, broker, NULL, 0};
+    return rc;
 }
 
 static int
@@ -210,11 +226,28 @@ open_shares(struct broker *broker, const struct broker_options *options)
         .controller = options->api.controller,
         .cache = &broker->cache,
         .replication = broker->replication,
+        .calls = &broker->calls,
         .state_log = broker->state_log,
         .groups = coordinator_groups(broker->coordinator),
         .worker = options->api.validator,
     };
     return shares_new(&deps, &broker->shares);
+}
+
+static int
+open_transactions(struct broker *broker, const struct broker_options *options)
+{
+    const struct txn_deps deps = {
+        .clock = options->api.clock,
+        .tasks = broker->tasks,
+        .controller = options->api.controller,
+        .cache = &broker->cache,
+        .replication = broker->replication,
+        .calls = &broker->calls,
+        .state_log = broker->state_log,
+        .offsets = broker->offsets,
+    };
+    return txn_component_new(&deps, &broker->txns);
 }
 
 static int
@@ -229,6 +262,7 @@ open_api(struct broker *broker, const struct broker_options *options)
     deps.offsets = broker->offsets;
     deps.coordinator = broker->coordinator;
     deps.shares = broker->shares;
+    deps.txns = broker->txns;
     return api_new(&deps, &broker->api);
 }
 
@@ -258,11 +292,14 @@ broker_open(struct broker *broker, const struct broker_options *options)
     if (rc == 0)
         rc = open_shares(broker, options);
     if (rc == 0)
+        rc = open_transactions(broker, options);
+    if (rc == 0)
         rc = open_api(broker, options);
     if (rc < 0) {
         broker_close(broker);
         return rc;
     }
+    replication_subscribe_calls(broker->replication, peer_calls_on_message, &broker->calls);
     controller_listen(options->api.controller, &broker->listener);
     controller_set_saver(broker->controller, options->saver);
     return 0;
@@ -272,6 +309,9 @@ void
 broker_close(struct broker *broker)
 {
     api_free(&broker->api);
+    if (broker->replication)
+        replication_subscribe_calls(broker->replication, NULL, NULL);
+    txn_component_free(&broker->txns);
     shares_free(&broker->shares);
     offsets_close(&broker->offsets);
     coordinator_free(&broker->coordinator);

@@ -10,6 +10,7 @@
 #include "api/request/session.h"
 #include "controller/controller.h"
 #include "partition/log_cache.h"
+#include "replication/call.h"
 
 struct loop;
 
@@ -32,10 +33,12 @@ struct broker {
     struct log_cache cache;
     struct producer_trackers *trackers; /* owned; idempotent producer state */
     struct replication *replication;    /* owned; leaders and followers */
+    struct peer_calls calls;            /* between coordinators and leaders */
     struct state_log *state_log;        /* owned; the store of all coordinators */
     struct offsets *offsets;            /* owned; committed offsets and stored groups */
     struct coordinator *coordinator;    /* owned; the group coordinator */
     struct shares *shares;              /* owned; share groups */
+    struct txns *txns;                  /* owned; transactions */
     struct api *api;                    /* owned */
     struct controller_listener listener;
 };

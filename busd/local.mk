@@ -412,6 +412,22 @@ libbusd_la_SOURCES += \
 	busd/coordinator/state_log/snapshot.h \
 	busd/coordinator/state_log/state_log.c \
 	busd/coordinator/state_log/state_log.h \
+	busd/coordinator/txn/coordinator.c \
+	busd/coordinator/txn/coordinator.h \
+	busd/coordinator/txn/deps.c \
+	busd/coordinator/txn/deps.h \
+	busd/coordinator/txn/marker_sender.c \
+	busd/coordinator/txn/marker_sender.h \
+	busd/coordinator/txn/orphans.c \
+	busd/coordinator/txn/orphans.h \
+	busd/coordinator/txn/participant.c \
+	busd/coordinator/txn/participant.h \
+	busd/coordinator/txn/pending_offsets.c \
+	busd/coordinator/txn/pending_offsets.h \
+	busd/coordinator/txn/transaction.c \
+	busd/coordinator/txn/transaction.h \
+	busd/coordinator/txn/txns.c \
+	busd/coordinator/txn/txns.h \
 	busd/coordinator/state_log/state_log_internal.h
 
 libbusd_la_SOURCES += \
@@ -497,9 +513,7 @@ libbusd_la_SOURCES += \
 
 libbusd_la_SOURCES += \
 	busd/api/data/attach_broker.c \
-	busd/api/data/describe_producers.c \
 	busd/api/data/fetch.c \
-	busd/api/data/init_producer_id.c \
 	busd/api/data/isolation.c \
 	busd/api/data/isolation.h \
 	busd/api/data/list_offsets.c \
@@ -592,6 +606,13 @@ libbusd_la_SOURCES += \
 	busd/api/status/health_survey.c \
 	busd/api/status/health_survey.h \
 	busd/api/status/viewer.h \
+	busd/api/txn/describe_producers.c \
+	busd/api/txn/describe_transactions.c \
+	busd/api/txn/init_producer_id.c \
+	busd/api/txn/transaction.c \
+	busd/api/txn/txn_request.c \
+	busd/api/txn/txn_request.h \
+	busd/api/txn/write_markers.c \
 	busd/api/security/scram_credentials.c
 
 libbusd_la_SOURCES += \

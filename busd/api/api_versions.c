@@ -10,13 +10,15 @@
 
 #include <string.h>
 
-/** Kafka's features. Each has level 1 from a metadata.version on, and level 0 before. */
+/** Kafka's features. Each has its level from a metadata.version on, and level 0 before. */
 static const struct feature {
     const char *name;
     int32_t since;
+    int16_t level;
 } features[] = {
-    {"group.version", METADATA_VERSION_STATE_LOG},
-    {"share.version", METADATA_VERSION_SHARE},
+    {"group.version", METADATA_VERSION_STATE_LOG, 1},
+    {"share.version", METADATA_VERSION_SHARE, 1},
+    {"transaction.version", METADATA_VERSION_TXN, 2},
 };
 
 enum {
@@ -56,10 +58,11 @@ list_features(struct api_request *r, struct api_versions_response *response)
     for (const struct feature *f = features; f < features + FEATURE_COUNT; f++) {
         if (f->since <= version_max(image) && r->header.api_version >= LEVEL_ZERO_FROM_VERSION)
             response->supported_features[response->supported_features_count++] =
-                (struct api_versions_response_supported_feature){.name = f->name, .max_version = 1};
+                (struct api_versions_response_supported_feature){
+                    .name = f->name, .max_version = f->level};
         if (f->since <= image->version)
             response->finalized_features[response->finalized_features_count++] =
-                (struct api_versions_response_finalized_feature){f->name, 1, 1};
+                (struct api_versions_response_finalized_feature){f->name, f->level, f->level};
     }
     return 0;
 }

@@ -12,6 +12,7 @@
 #include "api/security/sasl.h"
 #include "api/share/share_session.h"
 #include "api/status/activity.h"
+#include "api/txn/txn_request.h"
 #include "base/err.h"
 #include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
@@ -177,6 +178,8 @@ api_dispatch(struct api *api, struct session *session, const uint8_t *frame, siz
     struct api_request *r = request_new(api, session);
     if (!r)
         return -BUS_ERR_NO_MEMORY;
+    if (session->serial == 0)
+        session->serial = ++api->session_serial;
     r->bytes = n;
     throttle_begin(r);
     int result = request_handle_result(r, sasl_expects_raw_token(session)
@@ -247,6 +250,7 @@ api_session_closed(struct api *api, struct session *session)
         request_cancel(session->requests);
     group_drop_pending_ids(coordinator_groups(api->deps.coordinator),
         clock_source_mono_ms(api->deps.clock), &session->pending_ids);
+    txn_request_end_session(api, session);
     membership_end_session(api, session);
     share_sessions_end(api, session);
     attach_end_all(session);

@@ -184,8 +184,11 @@ producer_state_check(const struct producer_state *state, const struct batch_meta
     struct batch_metadata *original)
 {
     const struct producer *producer = find_producer(state, batch->producer_id);
-    if (!producer)
+    const struct producer unknown = {.epoch = -1};
+    if (!producer && !batch->starts_epoch)
         return PRODUCER_STATE_NEW;
+    if (!producer)
+        producer = &unknown;
     const struct recent_batch *recent = find_duplicate(producer, batch);
     if (recent) {
         *original = *batch;
@@ -197,7 +200,8 @@ producer_state_check(const struct producer_state *state, const struct batch_meta
         return err_set(BUS_ERR_INVALID_PRODUCER_EPOCH,
             "producer %" PRId64 " is at epoch %d, but the batch has the older epoch %d",
             batch->producer_id, producer->epoch, batch->epoch);
-    int32_t expected = batch->epoch > producer->epoch ? 0 : next_sequence(producer);
+    int32_t expected =
+        producer == &unknown || batch->epoch > producer->epoch ? 0 : next_sequence(producer);
     if (batch->first_sequence != expected)
         return err_set(BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER,
             "out-of-order sequence number from producer %" PRId64 " in epoch %d: got %" PRId32
@@ -243,6 +247,12 @@ producer_state_update(
     return 0;
 }
 
+bool
+producer_state_has(const struct producer_state *state, int64_t producer_id)
+{
+    return find_producer(state, producer_id) != NULL;
+}
+
 void
 producer_state_each(const struct producer_state *state, int64_t now_ms,
     void (*each)(void *context, const struct producer_info *info), void *context)
@@ -277,7 +287,7 @@ producer_state_newest(const struct producer_state *state, struct batch_metadata 
     const struct recent_batch *last = producer ? last_batch(producer) : NULL;
     if (last)
         *newest = (struct batch_metadata){producer->id, producer->epoch, last->first_sequence,
-            last->last_delta, last->base_offset, last->append_time_ms};
+            last->last_delta, last->base_offset, last->append_time_ms, false};
     return last != NULL;
 }
 

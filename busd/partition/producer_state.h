@@ -16,6 +16,7 @@
 enum {
     PRODUCER_STATE_WINDOW = 5,  /* batches remembered; as many as may be in flight */
     PRODUCER_STATE_MAX = 16384, /* per partition; the longest idle one is evicted */
+    PRODUCER_ID_BITS = 49,      /* the random bits of an id; those above identify its user */
 };
 
 /** The producer fields of a batch header. */
@@ -26,6 +27,7 @@ struct batch_metadata {
     int32_t last_delta; /* records - 1 */
     int64_t base_offset;
     int64_t append_time_ms; /* with LogAppendTime, else -1 */
+    bool starts_epoch;      /* for a check: even an unknown producer must have sequence number 0 */
 };
 
 struct buf;
@@ -64,6 +66,9 @@ int producer_state_check(const struct producer_state *state, const struct batch_
  */
 int producer_state_update(
     struct producer_state *state, const struct batch_metadata *batch, int64_t now_ms);
+
+/** Returns true if the state knows a producer. */
+bool producer_state_has(const struct producer_state *state, int64_t producer_id);
 
 /** The public view of a producer. */
 struct producer_info {

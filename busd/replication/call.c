@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Sends the calls of share groups on the connections of replication, and matches their responses.
+ * Sends calls on the connections of replication, and matches their responses.
  */
 #include "replication/call.h"
 

@@ -66,8 +66,8 @@ struct replication {
     struct task receive_task, send_task;
     struct replication_peer peers[CLUSTER_NODES_MAX];
     int peer_count;
-    void (*receive_share)(void *context, const struct transport_event *event); /* may be NULL */
-    void *share_context;
+    void (*receive_call)(void *context, const struct transport_event *event); /* may be NULL */
+    void *call_context;
     struct throttle throttle;
     struct scrubber scrubber;
     struct self_check self_check;

@@ -105,9 +105,10 @@ on_message(struct replication *r, struct replication_peer *peer, const struct tr
         epoch_ends_on_request(r, e->connection, e->message);
     else if (e->message_type == PEER_EPOCH_END_RESPONSE && e->connection == peer->outbound)
         epoch_ends_on_response(r, e->message);
-    else if ((e->message_type == PEER_CALL_REQUEST || e->message_type == PEER_CALL_RESPONSE) &&
-             r->receive_share)
-        r->receive_share(r->share_context, e);
+    else if (((e->message_type == PEER_CALL_REQUEST && e->connection == peer->inbound) ||
+                 e->message_type == PEER_CALL_RESPONSE) &&
+             r->receive_call)
+        r->receive_call(r->call_context, e);
     else
         transport_close(r->transport, e->connection, "unexpected replication message");
 }

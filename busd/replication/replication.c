@@ -203,8 +203,8 @@ void
 replication_subscribe_calls(struct replication *r,
     void (*receive)(void *context, const struct transport_event *event), void *context)
 {
-    r->receive_share = receive;
-    r->share_context = context;
+    r->receive_call = receive;
+    r->call_context = context;
 }
 
 /* ---- the sweep ------------------------------------------------------------------------------- */

@@ -62,7 +62,7 @@ int replication_get_leader_log(struct replication *replication, const struct top
 /** Returns the connection on which this broker fetches from `node`, or 0 if there is none. */
 uint64_t replication_connection(struct replication *replication, int32_t node);
 
-/** Sets the receiver of the messages of share groups, which use the same connections, or NULL. */
+/** Sets the receiver of the messages of call.h, which use the same connections, or NULL. */
 void replication_subscribe_calls(struct replication *replication,
     void (*receive)(void *context, const struct transport_event *event), void *context);
 

@@ -15,6 +15,7 @@ struct controller;
 struct groups;
 struct log_bounds;
 struct log_cache;
+struct peer_calls;
 struct replication;
 struct state_log;
 struct task_queue;
@@ -29,6 +30,7 @@ struct share_deps {
     struct controller *controller;
     struct log_cache *cache;
     struct replication *replication;
+    struct peer_calls *calls;
     struct state_log *state_log;
     struct groups *groups; /* the other groups, whose limits apply to both kinds together */
     struct worker *worker; /* builds dead letters */

@@ -4,15 +4,13 @@
 #include "share/share.h"
 
 #include "base/err.h"
-#include "replication/replication.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-static void
-serve(void *context, struct peer_caller caller, const struct peer_call_request *request)
+void
+shares_serve(struct shares *s, struct peer_caller caller, const struct peer_call_request *request)
 {
-    struct shares *s = context;
     bool is_valid = strlen(request->group_id) <= SHARE_GROUP_ID_BYTES_MAX;
     if (is_valid && (request->call == SHARE_CALL_LOAD || request->call == SHARE_CALL_STORE))
         share_entries_serve(&s->entries, caller, request);
@@ -22,7 +20,7 @@ serve(void *context, struct peer_caller caller, const struct peer_call_request *
         share_leaders_describe(&s->leaders, caller, request);
     else
         peer_call_respond(
-            &s->calls, caller, err_set(BUS_ERR_INVALID_REQUEST, "invalid call"), NULL);
+            s->deps.calls, caller, err_set(BUS_ERR_INVALID_REQUEST, "invalid call"), NULL);
 }
 
 int
@@ -32,14 +30,12 @@ shares_new(const struct share_deps *deps, struct shares **shares)
     if (!s)
         return err_no_memory();
     s->deps = *deps;
-    s->calls = (struct peer_calls){deps->controller, deps->replication, serve, s, NULL, 0};
-    s->leaders = (struct share_leaders){.deps = &s->deps, .calls = &s->calls};
-    s->appends = (struct share_appends){.deps = &s->deps, .calls = &s->calls};
+    s->leaders = (struct share_leaders){.deps = &s->deps, .calls = deps->calls};
+    s->appends = (struct share_appends){.deps = &s->deps, .calls = deps->calls};
     share_groups_init(&s->groups, &s->deps);
-    s->monitors = (struct share_monitors){.deps = &s->deps, .calls = &s->calls};
+    s->monitors = (struct share_monitors){.deps = &s->deps, .calls = deps->calls};
     s->groups.monitors = &s->monitors;
-    share_entries_init(&s->entries, &s->groups, &s->calls);
-    replication_subscribe_calls(deps->replication, peer_calls_on_message, &s->calls);
+    share_entries_init(&s->entries, &s->groups, deps->calls);
     int rc = state_log_add_owner(deps->state_log, &s->groups.owner);
     if (rc == 0)
         rc = state_log_add_owner(deps->state_log, &s->entries.owner);
@@ -54,7 +50,6 @@ shares_free(struct shares **shares)
     struct shares *s = *shares;
     if (!s)
         return;
-    replication_subscribe_calls(s->deps.replication, NULL, NULL);
     share_leaders_fini(&s->leaders);
     share_appends_fini(&s->appends);
     share_entries_fini(&s->entries);

@@ -40,6 +40,7 @@ awk '
         layer_of(17, "busd/api/request")
         layer_of(18, "busd/api/data busd/api/group busd/api/admin busd/api/security " \
             "busd/api/share busd/api/status")
+        layer_of(18.5, "busd/api/txn")
         layer_of(19, "busd/api")
         layer_of(20, "busd/network/socket")
         layer_of(21, "busd/network")
@@ -76,6 +77,7 @@ awk '
         pure = "^(libbus/group/|libbus/producer/append_outcome|" \
             "busd/(metadata|quota)/|busd/partition/producer_state|busd/share/partition|" \
             "busd/replication/(isr|divergence)|busd/controller/quorum_view|" \
+            "busd/coordinator/txn/transaction|" \
             "busd/raft/(decisions|diagnosis|heartbeat|metadata_log|proposals|quorum|raft_node|rollback)|" \
             "busd/storage/cleaner/(compaction_policy|retention_policy|arrivals)|busd/raft/wall_clocks|" \
             "busd/coordinator/group/(assignor|classic_member|consumer|reconcile|session_timer|" \

@@ -101,7 +101,7 @@ header_at(const struct model *w, int64_t offset)
 {
     const struct entry *entry = &w->log[offset];
     return (struct batch_metadata){
-        entry->id, entry->epoch, entry->first, entry->records - 1, offset, -1};
+        entry->id, entry->epoch, entry->first, entry->records - 1, offset, -1, false};
 }
 
 /* ---- the daemon ----------------------------------------------------------------------------- */

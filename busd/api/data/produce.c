@@ -2,7 +2,8 @@
  * Produce: appends records for clients that cannot or may not append directly.
  *
  * Each partition of a request advances independently: it is validated, appended and, with acks=all,
- * committed. The request is parked while any partition waits for the append lock or its commit.
+ * committed. The request is parked while any partition waits for the append lock, its admission to
+ * a transaction, or its commit.
  */
 #include "api/data/produce_validate.h"
 #include "api/data/rejected_batches.h"
@@ -12,6 +13,7 @@
 #include "api/request/placement.h"
 #include "api/request/throttle.h"
 #include "base/err.h"
+#include "coordinator/txn/txns.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "partition/producer_state.h"
@@ -21,6 +23,7 @@
 #include "replication/replica.h"
 #include "shm/append.h"
 #include "storage/log/log.h"
+#include "storage/log/transactions.h"
 
 #include <string.h>
 
@@ -28,6 +31,8 @@ enum {
     LOCK_TIMEOUT_MS = 2,  /* how long the first attempt may block on an append lock */
     COMMIT_POLL_MS = 100, /* fallback in case a notification is missed */
     ACKS_ALL = -1,
+    ABORTABLE_FROM_VERSION = 11,
+    TXN_V2_FROM_VERSION = 12,
     TOPIC_IDS_FROM_VERSION = 13,
 };
 
@@ -44,6 +49,7 @@ struct produce_partition {
     bool must_flush;                /* because of flush_messages */
     int64_t flush_messages;         /* flush when this many records are unflushed */
     struct batch_metadata producer; /* producer_id is -1 if not idempotent */
+    struct txn_question *admission; /* in the arena; NULL unless the batch is transactional */
     enum partition_step step;
     struct waiter commit_waiter; /* in the commit_waiters of its log, in step PARTITION_COMMIT */
     struct produce_response_topic_partition *out;
@@ -169,8 +175,6 @@ fail_partition(struct api_request *r, struct produce_partition *partition, int r
 static int
 check_request(const struct produce_request *request)
 {
-    if (request->transactional_id)
-        return err_set(BUS_ERR_INVALID_TXN_STATE, "transactions are not supported");
     if (request->acks < -1 || request->acks > 1)
         return err_set(BUS_ERR_INVALID_REQUIRED_ACKS, "invalid acks=%d: expected 0, 1 or all (-1)",
             request->acks);
@@ -216,6 +220,28 @@ check_topic(const struct api_request *r, const struct topic_image *topic, int32_
     return 0;
 }
 
+/** Validates the request for a transactional batch, and prepares its admission. */
+static int
+check_transactional(struct api_request *r, struct produce_partition *partition,
+    const struct topic_image *topic, const struct batch_header *header)
+{
+    const struct produce_request *request = r->message;
+    if (!request->transactional_id)
+        return err_set(BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+            "a transactional batch needs a transactional id");
+    if (request->acks != ACKS_ALL)
+        return err_set(BUS_ERR_INVALID_REQUIRED_ACKS, "a transactional batch needs acks=all");
+    if (!(partition->admission = arena_alloc(&r->arena, sizeof *partition->admission)))
+        return -BUS_ERR_NO_MEMORY;
+    *partition->admission = (struct txn_question){.partition = {topic->id, partition->out->index},
+        .producer = {header->producer_id, header->producer_epoch},
+        .flags = r->header.api_version >= TXN_V2_FROM_VERSION ? TXN_FLAG_ADD : 0,
+        .transactional_id = request->transactional_id,
+        .account = r->session->account,
+        .task = &r->task};
+    return check_transactional_id(r, ACL_WRITE, request->transactional_id);
+}
+
 /** Validates one partition. Returns 0, PRODUCE_VALIDATE_PENDING or a negative error. */
 static int
 check_partition(struct api_request *r, struct produce_partition *partition)
@@ -235,6 +261,8 @@ check_partition(struct api_request *r, struct produce_partition *partition)
         rc = err_prefix(produce_validate(
                             r, topic, &partition->records, &header, partition->out, &p->validation),
             "topic %s partition %d", partition->topic, partition->out->index);
+    if (rc == 0 && (header.attributes & BATCH_ATTR_TRANSACTIONAL))
+        rc = check_transactional(r, partition, topic, &header);
     if (rc == 0)
         rc = check_producer_id(r, header.producer_id);
     if (rc != 0)
@@ -318,15 +346,38 @@ check_sequence(struct api_request *r, const struct produce_partition *partition,
     return rc;
 }
 
+/** Checks an idempotent batch against its producer's transaction. Returns 0, TXN_WAIT or an error.
+ */
+static int
+check_transaction(struct api_request *r, struct produce_partition *partition, struct log *log)
+{
+    struct open_txn open;
+    bool is_open = log_find_open_txn(log, partition->producer.producer_id, &open);
+    if (!partition->admission)
+        return is_open
+                   ? err_set(BUS_ERR_INVALID_TXN_STATE,
+                         "the producer has an open transaction, but the batch is not transactional")
+                   : 0;
+    partition->producer.starts_epoch = !is_open && r->header.api_version >= TXN_V2_FROM_VERSION;
+    int rc = txn_participant_admit(&r->api->deps.txns->participant, partition->admission, log);
+    /* Clients expect no error of a coordinator here, but retry this one, which Kafka sends too. */
+    if (rc == -BUS_ERR_COORDINATOR_NOT_AVAILABLE)
+        return -BUS_ERR_NOT_ENOUGH_REPLICAS;
+    if (rc == -BUS_ERR_TRANSACTION_ABORTABLE && r->header.api_version < ABORTABLE_FROM_VERSION)
+        return -BUS_ERR_INVALID_TXN_STATE;
+    return rc;
+}
+
 /**
  * Appends a batch, unless it is a duplicate, in which case it reports the original's offset.
- * Returns like log_append(); LOG_APPEND_BUSY also means that the producer tracker is catching up.
+ * Returns like log_append(); LOG_APPEND_BUSY also means that the producer tracker is catching up,
+ * or that the batch is not admitted yet.
  */
 static int
 append_once(struct api_request *r, struct produce_partition *partition, struct cached_log *log,
     struct append_result *result)
 {
-    const struct produce *p = r->state;
+    struct produce *p = r->state;
     const struct produce_request *request = r->message;
     struct producer_trackers *trackers = r->api->deps.trackers;
     struct append_batch batch = {.bytes = partition->records.data,
@@ -335,7 +386,10 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
         .flush = request->acks == ACKS_ALL || partition->offsets >= partition->flush_messages};
     struct batch_metadata original;
     bool idempotent = partition->producer.producer_id >= 0;
-    int rc = idempotent ? check_sequence(r, partition, log, &original) : PRODUCER_STATE_NEW;
+    int rc = idempotent ? check_transaction(r, partition, log->log) : 0;
+    if (rc != 0)
+        return rc < 0 ? rc : LOG_APPEND_BUSY;
+    rc = idempotent ? check_sequence(r, partition, log, &original) : PRODUCER_STATE_NEW;
     if (rc == PRODUCER_STATE_DUPLICATE) {
         result->base_offset = original.base_offset;
         result->log_append_time_ms = original.append_time_ms;
@@ -344,7 +398,9 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
     }
     if (rc != PRODUCER_STATE_NEW)
         return rc < 0 ? rc : LOG_APPEND_BUSY;
-    rc = log_append(log->log, &batch, p->copied || p->busy ? 0 : LOCK_TIMEOUT_MS, result);
+    rc = log_append(log->log, &batch,
+        p->busy || (p->copied && !partition->admission) ? 0 : LOCK_TIMEOUT_MS, result);
+    p->busy = p->busy || rc == LOG_APPEND_BUSY;
     if (rc == LOG_APPENDED && idempotent) {
         partition->producer.base_offset = result->base_offset;
         partition->producer.append_time_ms = result->log_append_time_ms;
@@ -360,14 +416,12 @@ append_partition(struct api_request *r, struct produce_partition *partition)
     struct cached_log *log;
     struct append_result result;
     struct log_bounds bounds = {0};
-    struct produce *p = r->state;
     const struct produce_request *request = r->message;
     int rc = find_log(r, partition, &log);
     if (rc == 0)
         rc = replica_check_append(log, request->acks == ACKS_ALL);
     if (rc == 0)
         rc = append_once(r, partition, log, &result);
-    p->busy = p->busy || rc == LOG_APPEND_BUSY;
     if (rc < 0 || rc == LOG_APPEND_BUSY)
         return rc < 0 ? rc : 0;
     replica_on_append(log);
@@ -418,10 +472,12 @@ advance_partition(struct api_request *r, struct produce_partition *partition)
     if (rc == 0 && partition->step != PARTITION_DONE && request_now_ms(r) >= p->expires_ms)
         rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
             partition->step == PARTITION_APPEND
-                ? "timed out waiting for the append lock"
+                ? "timed out waiting for the append lock or the transaction coordinator"
                 : "the records were appended, but their flush or replication timed out");
     if (rc < 0)
         fail_partition(r, partition, rc);
+    if (partition->admission && partition->step != PARTITION_APPEND)
+        txn_question_end(partition->admission);
 }
 
 /* ---- the request ---------------------------------------------------------------------------- */
@@ -494,8 +550,11 @@ static void
 end_produce(struct api_request *r)
 {
     struct produce *p = r->state;
-    for (size_t i = 0; i < p->count; i++)
+    for (size_t i = 0; i < p->count; i++) {
         wait_list_remove(&p->partitions[i].commit_waiter);
+        if (p->partitions[i].admission)
+            txn_question_end(p->partitions[i].admission);
+    }
     produce_validate_end(&p->validation);
 }
 

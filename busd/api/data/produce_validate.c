@@ -77,8 +77,10 @@ check_size(const struct topic_image *topic, size_t size)
 static int
 check_attributes(const struct api_request *r, const struct batch_header *header)
 {
-    if (header->attributes & BATCH_ATTR_TRANSACTIONAL)
-        return err_set(BUS_ERR_INVALID_TXN_STATE, "transactions are not supported");
+    if ((header->attributes & BATCH_ATTR_TRANSACTIONAL) &&
+        (header->producer_id < 0 || header->producer_epoch < 0))
+        return err_set(
+            BUS_ERR_INVALID_TXN_STATE, "a transactional batch needs a producer id and epoch");
     if (header->attributes & BATCH_ATTR_LOG_APPEND)
         return err_set(BUS_ERR_INVALID_TIMESTAMP,
             "a producer must not set the timestamp type of a batch to LogAppendTime");

@@ -8,7 +8,6 @@
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
 #include "api/request/request.h"
-#include "api/request/unsupported.h"
 #include "base/err.h"
 #include "controller/controller.h"
 #include "coordinator/group/consumer_view.h"
@@ -61,20 +60,16 @@ find_coordinator(struct api_request *r, int8_t type, const char *key, bool *is_c
 {
     struct find_coordinator_response_coordinator found = {
         .key = key, .node_id = -1, .host = "", .port = -1};
-    /* librdkafka would retry an error here, so InitProducerId rejects it instead. */
-    if (type == KEY_TRANSACTION && r->session->is_librdkafka)
-        return coordinator_at(r, key, controller_node_id(r->api->deps.controller));
-    if (type == KEY_TRANSACTION) {
-        found.error_code = unsupported_transactions(r);
-        found.error_message = "transactions are not supported";
-        return found;
-    }
-    if (type != KEY_GROUP) {
+    if (type != KEY_GROUP && type != KEY_TRANSACTION) {
         found.error_code = BUS_ERR_INVALID_REQUEST;
         found.error_message = "invalid key type: expected 0 (group) or 1 (transaction)";
         return found;
     }
-    enum bus_err error = coordinator_check_acls(r, key, ACL_DESCRIBE);
+    enum bus_err error = type == KEY_GROUP
+                             ? coordinator_check_acls(r, key, ACL_DESCRIBE)
+                             : coordinator_error(check_transactional_id(r, ACL_DESCRIBE, key));
+    if (error && type == KEY_TRANSACTION)
+        found.error_message = request_error_text(r);
     int32_t node = error ? -1 : state_log_find_coordinator(r->api->deps.state_log, key);
     if (!error && node < 0) {
         *is_creating = node == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;

@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
- * OffsetCommit and OffsetDelete.
+ * OffsetCommit, TxnOffsetCommit and OffsetDelete.
  */
 #include "api/group/group_authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/request.h"
+#include "base/math.h"
 #include "coordinator/group/consumer.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/subscription.h"
+#include "coordinator/txn/txns.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "protocol/messages.h"
@@ -22,6 +24,8 @@ enum {
     NOT_FOUND_FROM_VERSION = 9,
     MEMBER_EPOCH_FROM_VERSION = 9,
     TOPIC_IDS_FROM_VERSION = 10,
+    ABORTABLE_FROM_VERSION = 4, /* of TxnOffsetCommit, like the next */
+    TXN_V2_FROM_VERSION = 5,
     FLUSH_POLL_MS = 100, /* fallback in case a flush notification is missed */
 };
 
@@ -35,7 +39,20 @@ struct offset_change {
     bool waited;        /* the request has been parked */
     int64_t expires_ms; /* deadline for those records to be flushed */
     bool done;
+
+    /* A commit. TxnOffsetCommit is converted to these messages. */
+    const struct offset_commit_request *request;
+    struct offset_commit_response *response;
+    struct txn_question *admission; /* NULL for OffsetCommit */
+    uint64_t
+        pending_serial; /* of the pending offsets: at the arrival, and then of its own change */
 };
+
+static struct offset_change *
+change_of(const struct api_request *r)
+{
+    return r->state;
+}
 
 static int
 poll_change(struct api_request *r)
@@ -70,6 +87,8 @@ end_change(struct api_request *r)
     const struct offset_change *change = r->state;
     if (change->job)
         state_log_job_cancel_callback(change->job);
+    if (change->admission)
+        txn_question_end(change->admission);
 }
 
 static struct offset_change *
@@ -144,8 +163,8 @@ find_committer(const struct api_request *r, const struct consumer_group *group,
         return coordinator_error(rc);
     if ((*member)->has_left)
         return BUS_ERR_STALE_MEMBER_EPOCH;
-    bool is_too_old =
-        !(*member)->identity.classic_protocol && r->header.api_version < MEMBER_EPOCH_FROM_VERSION;
+    bool is_too_old = !change_of(r)->admission && !(*member)->identity.classic_protocol &&
+                      r->header.api_version < MEMBER_EPOCH_FROM_VERSION;
     return is_too_old ? BUS_ERR_UNSUPPORTED_VERSION : BUS_ERR_NONE;
 }
 
@@ -153,7 +172,7 @@ find_committer(const struct api_request *r, const struct consumer_group *group,
 static enum bus_err
 check_commit(const struct api_request *r, struct consumer_member **member)
 {
-    const struct offset_commit_request *request = r->message;
+    const struct offset_commit_request *request = change_of(r)->request;
     const struct group_member_ref claim = {request->group_id, request->member_id,
         request->group_instance_id, request->generation_id_or_member_epoch};
     enum bus_err error = coordinator_check_group(r, request->group_id);
@@ -161,12 +180,19 @@ check_commit(const struct api_request *r, struct consumer_member **member)
         error = coordinator_check_member(r, &claim);
     if (!error && !coordinator_keeps_access(r, request->group_id, request->member_id))
         error = BUS_ERR_GROUP_AUTHORIZATION_FAILED;
+    /* Before KIP-447, a producer did not know the member for which it committed. */
+    bool is_transactional = change_of(r)->admission != NULL;
+    if (!error && is_transactional && claim.generation < 0 && !*claim.member_id &&
+        !claim.instance_id)
+        return coordinator_check_access(r, request->group_id, ACL_READ);
     const struct group *group = error ? NULL : coordinator_find(r, request->group_id);
     if (group && group->consumer && group->consumer->first)
         return find_committer(r, group->consumer, &claim, member);
     if (!error)
         error = group_check_commit(
             coordinator_groups(r->api->deps.coordinator), request_now_ms(r), &claim);
+    if (error == BUS_ERR_REBALANCE_IN_PROGRESS && is_transactional)
+        return BUS_ERR_NONE; /* as in Kafka: the next owner waits for stable offsets */
     if (error != BUS_ERR_GROUP_ID_NOT_FOUND)
         return error;
     if (offsets_has_group(r->api->deps.offsets, request->group_id))
@@ -225,8 +251,8 @@ add_commit_partition(struct api_request *r, const char *topic,
 static int
 alloc_commit_response(struct api_request *r)
 {
-    const struct offset_commit_request *request = r->message;
-    struct offset_commit_response *out = r->response;
+    const struct offset_commit_request *request = change_of(r)->request;
+    struct offset_commit_response *out = change_of(r)->response;
     out->topics =
         wire_array(&offset_commit_response_topic_schema, &r->arena, (size_t)request->topics_count);
     for (; out->topics && out->topics_count < request->topics_count; out->topics_count++) {
@@ -260,7 +286,7 @@ static int
 check_epoch(const struct api_request *r, const struct consumer_member *member, const char *topic,
     int32_t partition)
 {
-    const struct offset_commit_request *request = r->message;
+    const struct offset_commit_request *request = change_of(r)->request;
     if (consumer_owns_since(member, request->generation_id_or_member_epoch,
             &request_find_topic(r, topic)->id, partition))
         return 0;
@@ -271,8 +297,8 @@ check_epoch(const struct api_request *r, const struct consumer_member *member, c
 static void
 add_commit_partitions(struct api_request *r)
 {
-    const struct offset_commit_request *request = r->message;
-    const struct offset_commit_response *out = r->response;
+    const struct offset_commit_request *request = change_of(r)->request;
+    const struct offset_commit_response *out = change_of(r)->response;
     struct offset_change *change = r->state;
     struct consumer_member *member = NULL;
     enum bus_err rejected = check_commit(r, &member);
@@ -316,56 +342,236 @@ waits_for_records(struct api_request *r, const struct offsets_item *item)
     return true;
 }
 
-/**
- * Commits once the records below each offset are durable. If an offset survived a power loss that
- * the records did not, the group would skip the new records written in their place. After any wait,
- * membership and authorization are checked again.
+/** Parks the request for at most `ms`, or completes it if it has expired. Returns like a handler.
  */
 static int
-commit(struct api_request *r)
+park_change(struct api_request *r, int64_t ms)
 {
-    const struct offset_commit_request *request = r->message;
+    struct offset_change *change = r->state;
+    if (request_now_ms(r) >= change->expires_ms) {
+        complete_change(r, coordinator_error(-BUS_ERR_REQUEST_TIMED_OUT));
+        return HANDLED_DONE;
+    }
+    change->waited = true;
+    r->deadline_ms = min_i64(request_now_ms(r) + ms, change->expires_ms);
+    return HANDLED_PARKED;
+}
+
+/**
+ * Waits until the records below each offset are durable. If an offset survived a power loss that
+ * the records did not, the group would skip the new records written in their place. Returns like a
+ * handler; after a time-out, the change is `done`.
+ */
+static int
+await_records(struct api_request *r)
+{
     struct offset_change *change = r->state;
     int64_t since_ms = request_now_ms(r);
-    r->wake = commit;
     while (change->ready < change->count) {
-        if (waits_for_records(r, &change->items[change->ready])) {
-            if (since_ms >= change->expires_ms) {
-                complete_change(r, coordinator_error(-BUS_ERR_REQUEST_TIMED_OUT));
-                return HANDLED_DONE;
-            }
-            change->waited = true;
-            r->deadline_ms = since_ms + FLUSH_POLL_MS;
-            if (r->deadline_ms > change->expires_ms)
-                r->deadline_ms = change->expires_ms;
-            return HANDLED_PARKED;
-        }
+        if (waits_for_records(r, &change->items[change->ready]))
+            return park_change(r, FLUSH_POLL_MS);
         change->ready++;
         if (request_yields(r, since_ms)) {
             change->waited = true;
             return HANDLED_PARKED;
         }
     }
+    return HANDLED_DONE;
+}
+
+/** After any wait, membership and authorization are checked again. */
+static int
+commit(struct api_request *r)
+{
+    struct offset_change *change = r->state;
+    const struct offset_commit_request *request = change->request;
+    int rc = await_records(r);
+    if (rc == HANDLED_PARKED || change->done)
+        return rc;
+    /* A transaction that has committed earlier must not overwrite this commit. */
+    struct wait_list *earlier = pending_offsets_find_committing(
+        &r->api->deps.txns->offsets, request->group_id, change->pending_serial);
+    if (earlier) {
+        request_wait(r, earlier);
+        return park_change(r, FLUSH_POLL_MS);
+    }
     if (change->waited)
         add_commit_partitions(r);
     return submit_change(r, request->group_id, request->retention_time_ms, offsets_commit);
 }
 
-int
-handle_offset_commit(struct api_request *r)
+static int
+start_commit(struct api_request *r, const struct offset_commit_request *request,
+    struct offset_commit_response *response, struct txn_question *admission)
 {
-    const struct offset_commit_request *request = r->message;
     size_t partitions = 0;
     for (int32_t i = 0; i < request->topics_count; i++)
         partitions += (size_t)request->topics[i].partitions_count;
     struct offset_change *change = make_change(r, partitions);
-    int rc = change ? alloc_commit_response(r) : -BUS_ERR_NO_MEMORY;
-    if (rc < 0)
-        return rc;
+    if (!change)
+        return -BUS_ERR_NO_MEMORY;
+    change->request = request;
+    change->response = response;
+    change->admission = admission;
+    change->pending_serial = r->api->deps.txns->offsets.serial;
     change->expires_ms = request_now_ms(r) + settings_int(&request_cluster(r)->settings,
                                                  BROKER_OFFSETS_COMMIT_TIMEOUT_MS);
-    add_commit_partitions(r);
-    return commit(r);
+    int rc = alloc_commit_response(r);
+    if (rc == 0)
+        add_commit_partitions(r);
+    return rc;
+}
+
+int
+handle_offset_commit(struct api_request *r)
+{
+    int rc = start_commit(r, r->message, r->response, NULL);
+    r->wake = commit;
+    return rc < 0 ? rc : commit(r);
+}
+
+/* ---- TxnOffsetCommit ------------------------------------------------------------------------- */
+
+static int16_t
+txn_error_code(const struct api_request *r, int16_t code)
+{
+    if (code == BUS_ERR_STALE_MEMBER_EPOCH)
+        return BUS_ERR_ILLEGAL_GENERATION;
+    if (code == BUS_ERR_TRANSACTION_ABORTABLE && r->header.api_version < ABORTABLE_FROM_VERSION)
+        return BUS_ERR_INVALID_TXN_STATE;
+    return code;
+}
+
+/** Converts the response. A negative `rc` applies to all partitions. Returns like a handler. */
+static int
+finish_txn_commit(struct api_request *r, int rc)
+{
+    const struct offset_commit_response *from = change_of(r)->response;
+    struct txn_offset_commit_response *out = r->response;
+    out->error_message = request_private_error_text(r, rc);
+    int16_t code = coordinator_error_code(r, coordinator_error(rc));
+    out->topics_count = from->topics_count;
+    out->topics =
+        wire_array(&txn_offset_commit_response_topic_schema, &r->arena, (size_t)from->topics_count);
+    for (int32_t i = 0; out->topics && i < from->topics_count; i++) {
+        const struct offset_commit_response_topic_partition *p = from->topics[i].partitions;
+        struct txn_offset_commit_response_topic *topic = &out->topics[i];
+        topic->name = from->topics[i].name;
+        topic->partitions_count = from->topics[i].partitions_count;
+        topic->partitions = wire_array(&txn_offset_commit_response_topic_partition_schema,
+            &r->arena, (size_t)topic->partitions_count);
+        if (!topic->partitions)
+            return -BUS_ERR_NO_MEMORY;
+        for (int32_t k = 0; k < topic->partitions_count; k++)
+            topic->partitions[k] = (struct txn_offset_commit_response_topic_partition){
+                p[k].partition_index, txn_error_code(r, code ? code : p[k].error_code)};
+    }
+    return out->topics ? HANDLED_DONE : -BUS_ERR_NO_MEMORY;
+}
+
+static int
+park_txn_commit(struct api_request *r, int64_t ms)
+{
+    return park_change(r, ms) == HANDLED_PARKED ? HANDLED_PARKED : finish_txn_commit(r, 0);
+}
+
+/** The offsets count only with the decision, so they and their records are flushed in parallel. */
+static int
+await_pending_offsets(struct api_request *r)
+{
+    const struct offset_change *change = r->state;
+    struct wait_list *list;
+    if (await_records(r) == HANDLED_PARKED)
+        return HANDLED_PARKED;
+    int rc = pending_offsets_check_stored(&r->api->deps.txns->offsets, change->request->group_id,
+        change->pending_serial, change->admission->producer, &list);
+    if (rc != TXN_WAIT)
+        return finish_txn_commit(r, rc);
+    request_wait(r, list);
+    return park_txn_commit(r, FLUSH_POLL_MS);
+}
+
+static int
+await_admission(struct api_request *r)
+{
+    struct offset_change *change = r->state;
+    struct txns *txns = r->api->deps.txns;
+    int rc = txn_participant_admit(&txns->participant, change->admission, NULL);
+    if (rc == TXN_WAIT)
+        return park_txn_commit(r, TXN_RETRY_MS);
+    txn_question_end(change->admission);
+    /* The member must own the partitions at the moment when their offsets become unstable. */
+    if (rc == 0 && change->waited)
+        add_commit_partitions(r);
+    const struct offsets_commit offsets = {.group = change->request->group_id,
+        .items = change->items,
+        .count = change->count,
+        .user = r->session->account};
+    if (rc < 0 || change->count == 0 ||
+        (rc = pending_offsets_put(&txns->offsets, change->admission->producer, &offsets)) < 0)
+        return finish_txn_commit(r, rc);
+    change->pending_serial = txns->offsets.serial;
+    r->wake = await_pending_offsets;
+    return await_pending_offsets(r);
+}
+
+static int
+convert_txn_request(struct api_request *r, struct offset_commit_request *to)
+{
+    const struct txn_offset_commit_request *from = r->message;
+    *to = (struct offset_commit_request){.group_id = from->group_id,
+        .generation_id_or_member_epoch = from->generation_id,
+        .member_id = from->member_id,
+        .group_instance_id = from->group_instance_id,
+        .topics = arena_array(&r->arena, (size_t)from->topics_count, sizeof *to->topics),
+        .topics_count = from->topics_count};
+    for (int32_t i = 0; to->topics && i < from->topics_count; i++) {
+        const struct txn_offset_commit_request_topic_partition *p = from->topics[i].partitions;
+        struct offset_commit_request_topic *topic = &to->topics[i];
+        topic->name = from->topics[i].name;
+        topic->partitions_count = from->topics[i].partitions_count;
+        topic->partitions =
+            arena_array(&r->arena, (size_t)topic->partitions_count, sizeof *topic->partitions);
+        if (!topic->partitions)
+            return -BUS_ERR_NO_MEMORY;
+        for (int32_t k = 0; k < topic->partitions_count; k++)
+            topic->partitions[k] = (struct offset_commit_request_topic_partition){
+                p[k].partition_index, p[k].committed_offset, p[k].committed_leader_epoch, -1,
+                p[k].committed_metadata, p[k].topic_id};
+    }
+    return to->topics ? 0 : -BUS_ERR_NO_MEMORY;
+}
+
+int
+handle_txn_offset_commit(struct api_request *r)
+{
+    const struct txn_offset_commit_request *request = r->message;
+    struct {
+        struct offset_commit_request request;
+        struct offset_commit_response response;
+        struct txn_question admission;
+    } *parts = arena_alloc(&r->arena, sizeof *parts);
+    if (!parts || convert_txn_request(r, &parts->request) < 0 ||
+        start_commit(r, &parts->request, &parts->response, &parts->admission) < 0)
+        return -BUS_ERR_NO_MEMORY;
+    int rc = check_transactional_id(r, ACL_WRITE, request->transactional_id);
+    if (rc == 0 && check_producer_id(r, request->producer_id) < 0)
+        rc = -BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
+    if (rc == 0 && state_log_partition_count(r->api->deps.state_log) == 0 &&
+        change_of(r)->count > 0)
+        rc = err_set(
+            BUS_ERR_INVALID_PRODUCER_ID_MAPPING, "no transactional id exists: close the producer");
+    if (rc < 0 || change_of(r)->count == 0)
+        return finish_txn_commit(r, rc);
+    parts->admission = (struct txn_question){
+        .partition = txn_partition_of_group(&r->api->deps.txns->deps, request->group_id),
+        .producer = {request->producer_id, request->producer_epoch},
+        .flags = r->header.api_version >= TXN_V2_FROM_VERSION ? TXN_FLAG_ADD : 0,
+        .transactional_id = request->transactional_id,
+        .account = r->session->account,
+        .task = &r->task};
+    r->wake = await_admission;
+    return await_admission(r);
 }
 
 /* ---- OffsetDelete --------------------------------------------------------------------------- */

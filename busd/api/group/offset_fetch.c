@@ -9,6 +9,7 @@
 #include "api/request/request_job.h"
 #include "coordinator/group/consumer.h"
 #include "coordinator/group/coordinator.h"
+#include "coordinator/txn/txns.h"
 #include "metadata/image.h"
 #include "protocol/messages.h"
 #include "protocol/wire.h"
@@ -42,7 +43,70 @@ struct offset_fetch {
     struct unresolved *unresolved; /* list */
     struct unresolved **cursor;    /* the link in that list at which the current pass continues */
     int64_t expires_ms;            /* no further pass begins after this time */
+
+    struct state_log_barrier
+        barrier;                /* of the current group; its `task` is NULL before the start */
+    uint64_t pending_serial;    /* of the pending offsets, when the request arrived */
+    int64_t pending_expires_ms; /* the request waits for transactions until then */
 };
+
+/** Clients repeat the request after this error. */
+static void
+withhold_offset(struct offset_fetch_response_group_topic_partition *entry)
+{
+    entry->committed_offset = entry->committed_leader_epoch = -1;
+    entry->error_code = BUS_ERR_UNSTABLE_OFFSET_COMMIT;
+}
+
+/* ---- transactions ---------------------------------------------------------------------------- */
+
+/** Returns the list to wait in if the client wants a stable offset (KIP-447), and this is none. */
+static struct wait_list *
+find_unstable(const struct api_request *r, const char *group, const char *topic, int32_t partition)
+{
+    const struct offset_fetch_request *request = r->message;
+    return request->require_stable
+               ? pending_offsets_find_unstable(&r->api->deps.txns->offsets, group, topic, partition)
+               : NULL;
+}
+
+/** Returns true if the request is to be parked in `list`, which may be NULL. */
+static bool
+waits_in(struct api_request *r, struct wait_list *list)
+{
+    const struct offset_fetch *f = r->state;
+    if (!list || request_now_ms(r) >= f->pending_expires_ms)
+        return false;
+    request_wait(r, list);
+    r->deadline_ms = f->pending_expires_ms;
+    return true;
+}
+
+/**
+ * Returns true until the offsets of a group include the transactions that have committed. A
+ * deposed coordinator would miss some, and their records would be processed again.
+ */
+static bool
+waits_for_commits(struct api_request *r, const char *group)
+{
+    const struct offset_fetch_request *request = r->message;
+    struct offset_fetch *f = r->state;
+    struct state_log *log = r->api->deps.state_log;
+    if (request->require_stable && !f->barrier.task && check_transactions_enabled(r) == 0)
+        state_log_barrier_start(log, state_log_partition_for(log, group), &f->barrier, &r->task);
+    r->deadline_ms = -1;
+    return f->barrier.job ||
+           waits_in(r, pending_offsets_find_committing(
+                           &r->api->deps.txns->offsets, group, f->pending_serial));
+}
+
+static void
+end_barrier(struct api_request *r)
+{
+    struct offset_fetch *f = r->state;
+    state_log_barrier_cancel(&f->barrier);
+    f->barrier = (struct state_log_barrier){0};
+}
 
 /* ---- listed partitions ----------------------------------------------------------------------- */
 
@@ -92,14 +156,19 @@ fill_topic(struct api_request *r, const char *group,
         error = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
     while (out->partitions_count < requested->partition_indexes_count) {
         int32_t partition = requested->partition_indexes[out->partitions_count];
+        struct wait_list *unstable = error ? NULL : find_unstable(r, group, out->name, partition);
+        if (waits_in(r, unstable))
+            return HANDLED_PARKED;
         struct offset_fetch_response_group_topic_partition *entry =
             &out->partitions[out->partitions_count++];
         struct offsets_position position;
-        bool found =
-            !error && offsets_find(r->api->deps.offsets, group, out->name, partition, &position);
+        bool found = !error && !unstable &&
+                     offsets_find(r->api->deps.offsets, group, out->name, partition, &position);
         if (fill_partition(r, entry, out->name, partition, found ? &position : NULL) < 0)
             return -BUS_ERR_NO_MEMORY;
         entry->error_code = coordinator_error_code(r, error);
+        if (unstable)
+            withhold_offset(entry);
         if (request_yields(r, f->since_ms))
             return HANDLED_PARKED;
     }
@@ -179,9 +248,13 @@ add_partition(
     if (is_next && start_topic(w, name, image) < 0)
         return -BUS_ERR_NO_MEMORY;
     struct offset_fetch_response_group_topic *topic = &out->topics[out->topics_count - 1];
-    w->entries++;
-    return fill_partition(
-        w->r, &topic->partitions[topic->partitions_count++], topic->name, partition, position);
+    struct offset_fetch_response_group_topic_partition *entry = w->entries++;
+    bool is_stable = !find_unstable(w->r, out->group_id, name, partition);
+    topic->partitions_count++;
+    int rc = fill_partition(w->r, entry, topic->name, partition, is_stable ? position : NULL);
+    if (!is_stable)
+        withhold_offset(entry);
+    return rc;
 }
 
 static int
@@ -218,14 +291,6 @@ resolve_offset(struct api_request *r, const struct unresolved *item)
     entry->committed_offset = position.offset;
     entry->committed_leader_epoch = position.leader_epoch;
     return rc;
-}
-
-/** Clients repeat the request after this error, as they do for a transaction that is still open. */
-static void
-withhold_offset(struct offset_fetch_response_group_topic_partition *entry)
-{
-    entry->committed_offset = entry->committed_leader_epoch = -1;
-    entry->error_code = BUS_ERR_UNSTABLE_OFFSET_COMMIT;
 }
 
 /** Continues a pass over the unresolved offsets. Returns like a handler. */
@@ -279,11 +344,16 @@ static int
 fill_group(struct api_request *r, const struct offset_fetch_request_group *requested,
     struct offset_fetch_response_group *out)
 {
+    const struct offset_fetch *f = r->state;
     enum bus_err error = coordinator_check_group(r, requested->group_id);
     if (!error)
         error = coordinator_check_acls(r, requested->group_id, ACL_DESCRIBE);
     if (!error)
         error = check_member(r, requested);
+    if (!error && waits_for_commits(r, requested->group_id))
+        return HANDLED_PARKED;
+    if (!error)
+        error = coordinator_error(f->barrier.rc);
     if (out->error_code == 0)
         out->error_code = coordinator_error_code(r, error);
     if (requested->topics_count >= 0)
@@ -352,9 +422,11 @@ continue_fetch(struct api_request *r)
             rc = fill_group(r, requested, entry);
         if (rc != HANDLED_DONE)
             return rc;
+        end_barrier(r);
         if (++f->done < f->count && request_yields(r, f->since_ms))
             return HANDLED_PARKED;
     }
+    r->end = NULL;
     rc = resolve_offsets(r);
     if (rc != HANDLED_DONE)
         return rc;
@@ -388,6 +460,9 @@ handle_offset_fetch(struct api_request *r)
         duplicates_add(
             &f->whole, f->requested[i].topics_count < 0 ? f->requested[i].group_id : NULL);
     duplicates_sort(&f->whole);
+    f->pending_serial = r->api->deps.txns->offsets.serial;
+    f->pending_expires_ms = request_now_ms(r) + TXN_PARK_MS;
+    r->end = end_barrier;
     r->wake = continue_fetch;
     return continue_fetch(r);
 }

@@ -12,6 +12,8 @@
 #include "base/trace.h"
 #include "config/settings.h"
 #include "controller/controller.h"
+#include "controller/version.h"
+#include "coordinator/txn/deps.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "protocol/apis.h"
@@ -171,6 +173,27 @@ check_producer_id(const struct api_request *r, int64_t id)
         "%s (%s) is not authorized to use producer id %lld: it belongs to another user; create a "
         "new producer",
         r->session->name, authorize_principal(r->api, r->session), (long long)id);
+}
+
+int
+check_transactions_enabled(const struct api_request *r)
+{
+    int rc = version_require(request_cluster(r), "a transaction", METADATA_VERSION_TXN);
+    return rc < 0 ? -BUS_ERR_UNSUPPORTED_VERSION : 0;
+}
+
+int
+check_transactional_id(const struct api_request *r, enum acl_operation operation, const char *id)
+{
+    if (!*id || strlen(id) > TXN_ID_BYTES_MAX)
+        return err_set(BUS_ERR_INVALID_REQUEST, "invalid transactional id: expected 1 to %d bytes",
+            TXN_ID_BYTES_MAX);
+    if (!authorize(r, operation, ACL_TRANSACTIONAL_ID, id, true))
+        return err_set(BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+            "%s (%s) is not authorized to use transactional id %.100s: close the producer, and add "
+            "an ACL",
+            r->session->name, authorize_principal(r->api, r->session), id);
+    return operation == ACL_WRITE ? check_transactions_enabled(r) : 0;
 }
 
 int

@@ -5,6 +5,7 @@
 #ifndef API_REQUEST_CHECKS_H
 #define API_REQUEST_CHECKS_H
 
+#include "partition/producer_state.h"
 #include "security/acl.h"
 
 struct api_request;
@@ -61,8 +62,6 @@ int check_topic_acl(const struct api_request *r, enum acl_operation operation, c
  */
 int check_topic_create(const struct api_request *r, const char *topic);
 
-enum { PRODUCER_ID_BITS = 49 }; /* the lower bits of a producer id, which are random */
-
 /**
  * Returns the upper bits of the producer ids that this client is given: a hash of its principal,
  * which is never 0. Every broker can thus check an id without a record of its owner.
@@ -75,6 +74,17 @@ int64_t request_producer_id_owner(const struct api_request *r);
  * -BUS_ERR_CLUSTER_AUTHORIZATION_FAILED.
  */
 int check_producer_id(const struct api_request *r, int64_t id);
+
+/** Returns 0, or UNSUPPORTED_VERSION if metadata.version is too low for transactions. */
+int check_transactions_enabled(const struct api_request *r);
+
+/**
+ * Checks a transactional id, and its ACLs for an operation. Returns 0, INVALID_REQUEST,
+ * TRANSACTIONAL_ID_AUTHORIZATION_FAILED or, for ACL_WRITE, an error of
+ * check_transactions_enabled().
+ */
+int check_transactional_id(
+    const struct api_request *r, enum acl_operation operation, const char *id);
 
 /** Returns true if the client is a super user; see api/request/authorize.h. */
 bool request_is_admin(const struct api_request *r);

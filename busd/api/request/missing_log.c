@@ -66,13 +66,3 @@ missing_log_group(const struct api_request *r, const char *name)
             "it; '" BUSCTL " group list' shows the existing groups",
             r->info->name, r->session->name, name);
 }
-
-void
-missing_log_transactions(const struct api_request *r)
-{
-    if (should_log(r, 0))
-        trace(TRACE_NOTICE,
-            "%s request from %s, client id \"%.100s\": transactions are not supported: remove "
-            "transactional.id from the producer's settings",
-            r->info->name, r->session->name, r->header.client_id ? r->header.client_id : "");
-}

@@ -19,7 +19,4 @@ void missing_log_topic_id(const struct api_request *r, const struct uuid *id);
 /** Logs a request for a missing group. */
 void missing_log_group(const struct api_request *r, const char *name);
 
-/** Logs a request of a transactional producer. */
-void missing_log_transactions(const struct api_request *r);
-
 #endif

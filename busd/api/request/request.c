@@ -353,3 +353,9 @@ request_error_text(struct api_request *r)
     const char *text = err_text();
     return arena_string(&r->arena, text, strlen(text));
 }
+
+const char *
+request_private_error_text(struct api_request *r, int rc)
+{
+    return rc < 0 && r->session->listener_kind == API_LISTENER_UNIX ? request_error_text(r) : NULL;
+}

@@ -28,6 +28,7 @@ enum {
 struct api {
     struct api_deps deps;
     int64_t started_ms;
+    uint64_t session_serial; /* the last one that was assigned */
     uint8_t sasl_secret[32]; /* see security/scram.h; derived on first use */
     bool has_sasl_secret;
     struct login_limiter *limiter;      /* owned */
@@ -147,6 +148,9 @@ bool request_add_fd(struct api_request *r, int fd);
  * memory.
  */
 const char *request_error_text(struct api_request *r);
+
+/** Like request_error_text(), for a private tag. Returns NULL over TCP, or unless `rc` < 0. */
+const char *request_private_error_text(struct api_request *r, int rc);
 
 /** Encodes the response to the request with this header. Returns 0 or an error. Thread: any. */
 int response_encode(const struct api_info *info, const struct request_header *header,

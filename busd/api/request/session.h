@@ -39,6 +39,7 @@ struct session_member;
 struct share_session;
 struct shares;
 struct task_queue;
+struct txns;
 struct client_quota;
 struct worker;
 
@@ -171,6 +172,7 @@ struct session {
     bool authenticated; /* if false, only ApiVersions and SASL requests are allowed */
 
     /* Private to the API. */
+    uint64_t serial;                    /* orders the sessions by their first requests */
     struct api_request *requests;       /* FIFO of requests that have no response yet */
     int request_count;                  /* length of that queue */
     struct api_attachment *attachments; /* hash table by partition key */
@@ -183,6 +185,7 @@ struct session {
     const struct scram_credential *credential; /* in `sasl`; NULL until the login */
     struct group_pending_id *pending_ids;      /* list of member ids issued but not yet joined */
     struct session_member *member;             /* owned; from LeaveOnDisconnect; may be NULL */
+    char *transactional_id;                    /* owned; from AbortOnDisconnect; may be NULL */
     struct share_session *share_sessions;      /* list of those that it has opened */
     struct client_quota *client_quota;         /* usage of its user; NULL if no quota has applied */
 
@@ -244,6 +247,7 @@ struct api_deps {
     struct offsets *offsets;            /* committed offsets and stored group metadata */
     struct coordinator *coordinator;
     struct shares *shares;
+    struct txns *txns;
     struct worker *validator;          /* see api/request/request_job.h */
     struct worker *auth_worker;        /* compares passwords */
     const struct user_resolver *names; /* resolves users and groups in access lists */

@@ -3,11 +3,8 @@
  */
 #include "api/request/unsupported.h"
 
-#include "api/request/missing_log.h"
 #include "api/request/request.h"
 #include "base/err.h"
-
-enum { RDKAFKA_UNSUPPORTED_FEATURE = -165 }; /* "Required feature not supported by broker" */
 
 /* The requests of Kafka 4 that kafka.messages lacks, by API key. */
 static const char *const names[] = {
@@ -15,11 +12,6 @@ static const char *const names[] = {
     [5] = "StopReplica",
     [6] = "UpdateMetadata",
     [7] = "ControlledShutdown",
-    [24] = "AddPartitionsToTxn",
-    [25] = "AddOffsetsToTxn",
-    [26] = "EndTxn",
-    [27] = "WriteTxnMarkers",
-    [28] = "TxnOffsetCommit",
     [34] = "AlterReplicaLogDirs",
     [38] = "CreateDelegationToken",
     [39] = "RenewDelegationToken",
@@ -70,16 +62,4 @@ unsupported_request(const struct api_request *r)
         "%s request (API key %d version %d) from client id \"%.100s\" is not supported%s; see "
         "shmbus-kafka(7)",
         name ? name : "unknown", key, version, client, r->info ? " on this listener" : "");
-}
-
-/*
- * Kafka has no error code for this. Most clients give up on UNSUPPORTED_VERSION and show the
- * message of FindCoordinator. librdkafka retries every code of Kafka's that does not blame the
- * application, and gives up only on its own code for a missing feature, from InitProducerId.
- */
-int16_t
-unsupported_transactions(const struct api_request *r)
-{
-    missing_log_transactions(r);
-    return r->session->is_librdkafka ? RDKAFKA_UNSUPPORTED_FEATURE : BUS_ERR_UNSUPPORTED_VERSION;
 }

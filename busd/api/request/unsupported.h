@@ -4,8 +4,6 @@
 #ifndef API_REQUEST_UNSUPPORTED_H
 #define API_REQUEST_UNSUPPORTED_H
 
-#include <stdint.h>
-
 struct api_request;
 
 /**
@@ -13,8 +11,5 @@ struct api_request;
  * id. The protocol has no response for this, so the caller closes the connection and logs it.
  */
 int unsupported_request(const struct api_request *r);
-
-/** Logs a transactional producer's request. Returns the error code for the response. */
-int16_t unsupported_transactions(const struct api_request *r);
 
 #endif

@@ -178,4 +178,13 @@ int offsets_store_group(struct offsets *offsets, const char *group,
 int offsets_put_group(const struct offsets *offsets, struct state_log_job *job, const char *group,
     const struct group_metadata_value *metadata);
 
+/** Returns what a commit of `item` would store now, without its time. Borrows the metadata. */
+struct offsets_position offsets_position_of(
+    const struct offsets *offsets, const struct offsets_item *item);
+
+/** Adds the commit of such a position to a job. Returns 0 or a negative error. */
+int offsets_put_position(const struct offsets *offsets, struct state_log_job *job,
+    const char *group, const char *topic, int32_t partition,
+    const struct offsets_position *position);
+
 #endif

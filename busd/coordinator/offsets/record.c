@@ -38,36 +38,59 @@ read_epoch_of(const struct metadata_image *image, const struct topic_image *topi
     return item->leader_epoch >= 0 && item->leader_epoch < current ? item->leader_epoch : current;
 }
 
-int
-offsets_put_commit(const struct offsets *o, struct state_log_job *job,
-    const struct offsets_commit *commit, const struct offsets_item *item, int64_t wall_ms)
+struct offsets_position
+offsets_position_of(const struct offsets *o, const struct offsets_item *item)
 {
-    struct offset_commit_key key = {
-        .group = commit->group, .topic = item->topic, .partition = item->partition};
-    struct offset_commit_value value = {
-        .offset = item->offset,
+    return (struct offsets_position){.offset = item->offset,
         .leader_epoch = item->leader_epoch,
-        .metadata = item->metadata ? item->metadata : "",
+        .read_epoch = read_epoch_of(o->image, image_find_topic(o->image, item->topic), item),
+        .metadata = item->metadata ? item->metadata : ""};
+}
+
+static int
+put_commit(const struct offsets *o, struct state_log_job *job, struct offset_commit_key key,
+    const struct offsets_position *position, int64_t wall_ms, int64_t retention_ms)
+{
+    struct offset_commit_value value = {
+        .offset = position->offset,
+        .leader_epoch = position->leader_epoch,
+        .read_epoch = position->read_epoch,
+        .metadata = position->metadata,
         .commit_timestamp = wall_ms,
         .expire_timestamp = -1,
     };
-    if (commit->retention_ms >= 0 &&
-        __builtin_add_overflow(wall_ms, commit->retention_ms, &value.expire_timestamp))
+    if (retention_ms >= 0 && __builtin_add_overflow(wall_ms, retention_ms, &value.expire_timestamp))
         value.expire_timestamp = INT64_MAX;
     value.expiry = value.expire_timestamp;
-    const struct topic_image *topic = image_find_topic(o->image, item->topic);
-    value.read_epoch = read_epoch_of(o->image, topic, item);
+    const struct topic_image *topic = image_find_topic(o->image, key.topic);
     /* In a cluster, a topic can be deleted and recreated while its offsets have no coordinator to
      * write tombstones. The id keeps the new topic from inheriting them. */
     bool has_id = topic && !state_log_is_single_broker(o->log);
     if (has_id)
         value.topic_id = topic->id;
     int16_t version = has_id || value.read_epoch > 0 ? VALUE_COMMIT_TAGGED
-                      : commit->retention_ms >= 0    ? VALUE_COMMIT_EXPIRES
+                      : retention_ms >= 0            ? VALUE_COMMIT_EXPIRES
                                                      : VALUE_COMMIT;
     return state_log_job_add(job,
         &(struct state_log_message){&offset_commit_key_schema, KEY_COMMIT, &key},
         &(struct state_log_message){&offset_commit_value_schema, version, &value});
+}
+
+int
+offsets_put_commit(const struct offsets *o, struct state_log_job *job,
+    const struct offsets_commit *commit, const struct offsets_item *item, int64_t wall_ms)
+{
+    const struct offset_commit_key key = {commit->group, item->topic, item->partition};
+    const struct offsets_position position = offsets_position_of(o, item);
+    return put_commit(o, job, key, &position, wall_ms, commit->retention_ms);
+}
+
+int
+offsets_put_position(const struct offsets *o, struct state_log_job *job, const char *group,
+    const char *topic, int32_t partition, const struct offsets_position *position)
+{
+    const struct offset_commit_key key = {group, topic, partition};
+    return put_commit(o, job, key, position, clock_source_wall_ms(o->clock), -1);
 }
 
 int

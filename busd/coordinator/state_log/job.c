@@ -6,6 +6,7 @@
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "coordinator/state_log/object.h"
 #include "coordinator/state_log/state_log_internal.h"
 #include "protocol/wire.h"
 #include "record/builder.h"
@@ -188,4 +189,41 @@ void
 state_log_job_cancel_callback(struct state_log_job *job)
 {
     job->callback.done = NULL;
+}
+
+/* ---- barriers -------------------------------------------------------------------------------- */
+
+static void
+on_barrier_done(void *context, int rc)
+{
+    struct state_log_barrier *barrier = context;
+    barrier->job = NULL;
+    barrier->rc = rc;
+    task_wake(barrier->task);
+}
+
+void
+state_log_barrier_start(
+    struct state_log *log, int32_t partition, struct state_log_barrier *barrier, struct task *task)
+{
+    static const uint8_t key[] = {STATE_LOG_BARRIER >> 8, STATE_LOG_BARRIER & 0xff, 0, 0};
+    const struct state_log_record tombstone = {{key, sizeof key}, {.len = -1}};
+    *barrier = (struct state_log_barrier){.task = task};
+    if (log->partition_count == 0 || log->partitions[partition].epoch < 0)
+        return;
+    struct state_log_job *job = state_log_job_new(log, partition);
+    barrier->rc = job ? state_log_job_add_record(job, &tombstone) : -BUS_ERR_NO_MEMORY;
+    if (barrier->rc == 0)
+        state_log_job_queue(
+            barrier->job = job, &(struct state_log_callback){on_barrier_done, barrier});
+    else if (job)
+        state_log_job_free(job);
+}
+
+void
+state_log_barrier_cancel(struct state_log_barrier *barrier)
+{
+    if (barrier->job)
+        state_log_job_cancel_callback(barrier->job);
+    barrier->job = NULL;
 }

@@ -11,6 +11,7 @@
 struct arena;
 struct buf;
 struct state_log_job;
+struct task;
 
 /* ---- keys and values ------------------------------------------------------------------------- */
 
@@ -95,5 +96,27 @@ int state_log_job_continue(struct state_log_job **job);
 
 /** Cancels the callback of a queued job that has not completed. The change still takes place. */
 void state_log_job_cancel_callback(struct state_log_job *job);
+
+/* ---- barriers -------------------------------------------------------------------------------- */
+
+/**
+ * A write without effect, which a deposed coordinator cannot commit. Its success proves that this
+ * broker knew all changes of the partition when it started. Idle when zeroed.
+ */
+struct state_log_barrier {
+    struct state_log_job *job; /* NULL once it has ended */
+    int rc;                    /* then as for struct state_log_callback, or NO_MEMORY */
+    struct task *task;
+};
+
+/**
+ * Starts a barrier, which must not move, in a partition that is ready. Wakes `task` when it ends,
+ * unless it ends at once, as it does if the partition is not replicated.
+ */
+void state_log_barrier_start(
+    struct state_log *log, int32_t partition, struct state_log_barrier *barrier, struct task *task);
+
+/** Ends a barrier, if it has not ended. */
+void state_log_barrier_cancel(struct state_log_barrier *barrier);
 
 #endif

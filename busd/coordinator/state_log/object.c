@@ -323,6 +323,7 @@ start_write(struct state_log_object *object)
     struct state_log_job *job = state_log_job_new(partition->state_log, partition->index);
     if (!job)
         return -BUS_ERR_NO_MEMORY;
+    state_log_job_charge(job, fair_share_user(&object->space), 0);
     int rc = encode_object(object, job);
     if (rc < 0) {
         state_log_job_free(job);
@@ -331,7 +332,6 @@ start_write(struct state_log_object *object)
     DL_DELETE(partition->touched, object);
     object->has_changed = false;
     object->job = job;
-    state_log_job_charge(job, fair_share_user(&object->space), 0);
     state_log_job_queue(job, &(struct state_log_callback){on_write_done, object});
     return 0;
 }

@@ -33,6 +33,7 @@ enum state_log_type {
     STATE_LOG_SHARE_PARTITION = 1003, /* the name is the group's id; see share/entry.c */
     STATE_LOG_TRANSACTION = 1004,     /* the name is the transactional id, and there is no suffix */
     STATE_LOG_PENDING_OFFSETS = 1005, /* see coordinator/txn/pending_offsets.c */
+    STATE_LOG_BARRIER = 1006,         /* only tombstones; see struct state_log_barrier */
 };
 
 /** The key of an entry. Everything is borrowed. */

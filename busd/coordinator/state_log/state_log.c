@@ -101,13 +101,24 @@ state_log_partition_for(const struct state_log *log, const char *name)
 int
 state_log_ready(const struct state_log *log, const char *name)
 {
-    if (log->partition_count == 0)
-        return state_log_is_single_broker(log)
-                   ? 0
-                   : err_set(BUS_ERR_NOT_COORDINATOR,
-                         OFFSETS_TOPIC " does not exist yet: find the coordinator again");
-    const struct state_log_partition *partition =
-        &log->partitions[state_log_partition_for(log, name)];
+    if (log->partition_count == 0 && state_log_is_single_broker(log))
+        return 0;
+    return state_log_partition_ready(log, state_log_partition_for(log, name));
+}
+
+int32_t
+state_log_partition_count(const struct state_log *log)
+{
+    return log->partition_count;
+}
+
+int
+state_log_partition_ready(const struct state_log *log, int32_t index)
+{
+    if (index < 0 || index >= log->partition_count)
+        return err_set(BUS_ERR_NOT_COORDINATOR,
+            OFFSETS_TOPIC " does not exist yet: find the coordinator again");
+    const struct state_log_partition *partition = &log->partitions[index];
     int rc = state_log_check_leader(partition);
     if (rc < 0 || partition->ready)
         return rc;

@@ -66,6 +66,12 @@ int32_t state_log_partition_for(const struct state_log *log, const char *name);
  */
 int state_log_ready(const struct state_log *log, const char *name);
 
+/** Like state_log_ready(), for the names of a partition, which need not exist. */
+int state_log_partition_ready(const struct state_log *log, int32_t partition);
+
+/** Returns the number of partitions of __consumer_offsets, or 0 if the topic does not exist. */
+int32_t state_log_partition_count(const struct state_log *log);
+
 /**
  * Returns the node id of a name's coordinator, or COORDINATOR_NOT_AVAILABLE if it has none. In a
  * cluster without __consumer_offsets, proposes that topic and returns COORDINATOR_LOAD_IN_PROGRESS.

@@ -15,7 +15,7 @@ static struct batch_metadata original;
 static struct batch_metadata
 batch(int64_t id, int16_t epoch, int32_t first, int32_t count, int64_t offset)
 {
-    return (struct batch_metadata){id, epoch, first, count - 1, offset, -1};
+    return (struct batch_metadata){id, epoch, first, count - 1, offset, -1, false};
 }
 
 static int

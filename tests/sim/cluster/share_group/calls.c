@@ -102,7 +102,7 @@ repeat_call(struct observed_queue *q, int topic)
         return;
     SIM_TRACE("fault: node %d gets a late copy of call %d of %s/%s, serial %" PRId64, coordinator,
         q->copy.call, q->copy.group_id, sim_topic_name(topic), q->copy.serial);
-    struct peer_calls *calls = &sim_broker_enter(coordinator)->shares->calls;
+    struct peer_calls *calls = &sim_broker_enter(coordinator)->calls;
     calls->serve(calls->context, (struct peer_caller){.id = q->copy.id}, &q->copy);
     sim_broker_leave();
     int32_t leader = sim_partition(sim_topic_name(topic))->leader;

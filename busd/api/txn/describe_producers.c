@@ -1,70 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
- * ListTransactions, DescribeTransactions and DescribeProducers. Transactions are not supported, so
- * the first two find nothing; the third lists idempotent producers.
+ * DescribeProducers (KIP-664): the idempotent producers of a partition, and its open transactions.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/request_job.h"
 #include "base/err.h"
+#include "coordinator/txn/txns.h"
+#include "partition/log_cache.h"
 #include "partition/producer_state.h"
 #include "partition/producer_tracker.h"
 #include "protocol/wire.h"
 #include "storage/log/log.h"
-
-#include <string.h>
-
-/* ---- ListTransactions ----------------------------------------------------------------------- */
-
-static bool
-is_transaction_state(const char *name)
-{
-    static const char *const states[] = {"Empty", "Ongoing", "PrepareCommit", "PrepareAbort",
-        "CompleteCommit", "CompleteAbort", "PrepareEpochFence", "Dead"};
-    for (size_t i = 0; i < sizeof states / sizeof states[0]; i++)
-        if (strcmp(states[i], name) == 0)
-            return true;
-    return false;
-}
-
-int
-handle_list_transactions(struct api_request *r)
-{
-    const struct list_transactions_request *request = r->message;
-    struct list_transactions_response *out = r->response;
-    out->unknown_state_filters =
-        arena_array(&r->arena, (size_t)request->state_filters_count, sizeof(char *));
-    if (!out->unknown_state_filters)
-        return -BUS_ERR_NO_MEMORY;
-    for (int32_t i = 0; i < request->state_filters_count; i++)
-        if (!is_transaction_state(request->state_filters[i]))
-            out->unknown_state_filters[out->unknown_state_filters_count++] =
-                request->state_filters[i];
-    return HANDLED_DONE;
-}
-
-/* ---- DescribeTransactions ------------------------------------------------------------------- */
-
-int
-handle_describe_transactions(struct api_request *r)
-{
-    const struct describe_transactions_request *request = r->message;
-    struct describe_transactions_response *out = r->response;
-    out->transaction_states = wire_array(&describe_transactions_response_state_schema, &r->arena,
-        (size_t)request->transactional_ids_count);
-    if (!out->transaction_states)
-        return -BUS_ERR_NO_MEMORY;
-    for (int32_t i = 0; i < request->transactional_ids_count; i++) {
-        const char *id = request->transactional_ids[i];
-        struct describe_transactions_response_state *entry =
-            &out->transaction_states[out->transaction_states_count++];
-        entry->transactional_id = id;
-        entry->error_code = request_error_code(
-            r, id[0] == '\0' ? -BUS_ERR_INVALID_REQUEST : -BUS_ERR_TRANSACTIONAL_ID_NOT_FOUND);
-    }
-    return HANDLED_DONE;
-}
-
-/* ---- DescribeProducers ---------------------------------------------------------------------- */
+#include "storage/log/transactions.h"
 
 /** The next partition to describe. */
 struct listing_cursor {
@@ -74,7 +21,39 @@ struct listing_cursor {
 struct listing {
     struct api_request *r;
     struct describe_producers_response_topic_partition *entry;
+    struct log *log;
+    const struct producer_state *state;
+    size_t capacity; /* of the entry's producers */
 };
+
+static void
+describe_transaction(const struct listing *l, const struct open_txn *txn,
+    struct describe_producers_response_topic_partition_producer *out)
+{
+    out->producer_id = txn->producer_id;
+    out->producer_epoch = txn->producer_epoch;
+    out->coordinator_epoch = txn_route_of(&l->r->api->deps.txns->deps, txn->producer_id).epoch;
+    out->current_txn_start_offset = txn->first_offset;
+}
+
+static void
+count_transaction(void *context, const struct open_txn *txn)
+{
+    struct listing *l = context;
+    (void)txn;
+    l->capacity++;
+}
+
+/** Adds an open transaction whose producer's state has expired or was evicted. */
+static void
+add_transaction(void *context, const struct open_txn *txn)
+{
+    struct listing *l = context;
+    if (!producer_state_has(l->state, txn->producer_id) &&
+        (size_t)l->entry->active_producers_count < l->capacity)
+        describe_transaction(
+            l, txn, &l->entry->active_producers[l->entry->active_producers_count++]);
+}
 
 static void
 add_producer(void *context, const struct producer_info *producer)
@@ -86,17 +65,24 @@ add_producer(void *context, const struct producer_info *producer)
     out->producer_epoch = producer->epoch;
     out->last_sequence = producer->last_sequence;
     out->last_timestamp = request_wall_ms(l->r) - producer->idle_ms;
+    struct open_txn txn;
+    if (log_find_open_txn(l->log, producer->producer_id, &txn))
+        describe_transaction(l, &txn, out);
 }
 
 static int
 add_producers(void *context, const struct producer_state *state)
 {
     struct listing *l = context;
+    l->state = state;
+    l->capacity = state->count;
+    log_each_open_txn(l->log, count_transaction, l);
     l->entry->active_producers = wire_array(
-        &describe_producers_response_topic_partition_producer_schema, &l->r->arena, state->count);
+        &describe_producers_response_topic_partition_producer_schema, &l->r->arena, l->capacity);
     if (!l->entry->active_producers)
         return -BUS_ERR_NO_MEMORY;
     producer_state_each(state, request_now_ms(l->r), add_producer, l);
+    log_each_open_txn(l->log, add_transaction, l);
     return 0;
 }
 
@@ -106,13 +92,13 @@ list_producers(struct api_request *r, const char *name, int32_t partition,
     struct describe_producers_response_topic_partition *entry)
 {
     const struct topic_image *topic = request_find_topic(r, name);
-    struct listing listing = {r, entry};
     struct cached_log *log;
     int rc = topic ? check_topic_read(r, topic) : request_missing_topic(r, name);
     if (rc == 0)
         rc = request_get_log(r, topic, partition, &log);
     if (rc == 0)
-        rc = trackers_inspect(r->api->deps.trackers, log, add_producers, &listing);
+        rc = trackers_inspect(r->api->deps.trackers, log, add_producers,
+            &(struct listing){.r = r, .entry = entry, .log = log->log});
     return rc;
 }
 

@@ -1,0 +1,87 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * InitProducerId: issues ids to idempotent and transactional producers.
+ */
+#include "api/request/authorize.h"
+#include "api/request/checks.h"
+#include "api/request/handlers.h"
+#include "api/txn/txn_request.h"
+#include "base/clock.h"
+#include "base/err.h"
+#include "metadata/image.h"
+
+#include <sys/random.h>
+
+static bool
+may_be_idempotent(const struct api_request *r)
+{
+    return authorize(r, ACL_IDEMPOTENT_WRITE, ACL_CLUSTER, ACL_CLUSTER_NAME, true) ||
+           authorize_any(r, ACL_WRITE, ACL_TOPIC, true);
+}
+
+static int
+check_request(const struct api_request *r)
+{
+    const struct init_producer_id_request *request = r->message;
+    int64_t max_ms = settings_int(&request_cluster(r)->settings, BROKER_TRANSACTION_MAX_TIMEOUT_MS);
+    if ((request->producer_id == -1) != (request->producer_epoch == -1))
+        return err_set(BUS_ERR_INVALID_REQUEST, "the producer id and epoch must be given together");
+    if (!request->transactional_id)
+        return may_be_idempotent(r) ? 0
+                                    : err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+                                          "%s may write to no topic", r->session->name);
+    int rc = txn_request_authorize(r, ACL_WRITE, request->transactional_id);
+    if (rc == 0 &&
+        (request->transaction_timeout_ms <= 0 || request->transaction_timeout_ms > max_ms))
+        return err_set(BUS_ERR_INVALID_TRANSACTION_TIMEOUT,
+            "invalid transaction.timeout.ms=%d: expected 1 to %lld (transaction.max.timeout.ms)",
+            request->transaction_timeout_ms, (long long)max_ms);
+    return rc;
+}
+
+/**
+ * Returns the lower bits of a new id, or -1. A counter would repeat itself after the host was
+ * rolled back, and leaders would drop the new producer's records as duplicates. A virtual machine
+ * that is resumed from a snapshot may repeat its random bytes too, but not at the same nanosecond.
+ */
+static int64_t
+draw_id(void)
+{
+    uint64_t bits;
+    if (getrandom(&bits, sizeof bits, 0) != (ssize_t)sizeof bits)
+        return -1;
+    return (int64_t)((bits + (uint64_t)clock_mono_ns()) % (UINT64_C(1) << PRODUCER_ID_BITS));
+}
+
+static void
+respond(struct api_request *r, int rc, struct txn_producer producer)
+{
+    struct init_producer_id_response *out = r->response;
+    out->error_message = request_private_error_text(r, rc);
+    out->error_code = txn_request_error_code(r, rc);
+    out->producer_id = producer.id;
+    out->producer_epoch = producer.epoch;
+}
+
+int
+handle_init_producer_id(struct api_request *r)
+{
+    const struct init_producer_id_request *request = r->message;
+    int64_t id = request_producer_id_owner(r) | draw_id();
+    int rc = check_request(r);
+    /* Clients retry this error, whereas some give up on COORDINATOR_NOT_AVAILABLE. */
+    if (rc == 0 && id < 0)
+        rc = err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, "cannot get random bytes: retry");
+    if (rc == 0 && !request->transactional_id) {
+        /* As in Kafka, a producer that has an id but lost its sequence also gets a new id. */
+        respond(r, 0, (struct txn_producer){id, 0});
+        return HANDLED_DONE;
+    }
+    if (rc == 0 && request->abort_on_disconnect)
+        rc = txn_request_abort_on_disconnect(r->session, request->transactional_id);
+    const struct txn_op op = {.type = TXN_OP_INIT,
+        .producer = {request->producer_id, request->producer_epoch},
+        .principal = authorize_principal(r->api, r->session),
+        .new_id = id,
+        .timeout_ms = request->transaction_timeout_ms};
+    return txn_request_submit(r, rc, request->transactional_id, &op, respond);
+}

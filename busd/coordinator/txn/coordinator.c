@@ -1,0 +1,574 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The entries of transactional ids: their operations, timers and storage.
+ */
+#include "coordinator/txn/coordinator.h"
+
+#include "base/check.h"
+#include "base/list.h"
+#include "base/math.h"
+#include "base/trace.h"
+#include "controller/controller.h"
+#include "coordinator/state_log/job.h"
+#include "partition/producer_state.h"
+#include "protocol/arena.h"
+#include "runtime/clock_source.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    COMPLETE_DELAY_MS = 1000, /* the next transaction usually makes that write unnecessary */
+    /* A loaded id is kept at least this long, since its age comes from wall clocks. */
+    LOADED_LIFETIME_MIN_MS = 3600000,
+    VALUE_BASE_BYTES = 64, /* of a TransactionValue, without the owner */
+    VALUE_PARTITION_BYTES = 21,
+    VALUE_ARENA_BYTES_MAX = 64 << 20,
+};
+
+static int64_t
+setting(const struct txn_deps *deps, enum broker_setting id)
+{
+    return settings_int(&deps->controller->image.settings, id);
+}
+
+static struct txn_entry *
+find_entry(const struct txn_coordinator *c, const char *id)
+{
+    struct txn_entry *e;
+    HASH_FIND(hh, c->entries, id, strlen(id), e);
+    return e;
+}
+
+const struct txn_entry *
+txn_coordinator_find(const struct txn_coordinator *c, const char *id)
+{
+    const struct txn_entry *e = find_entry(c, id);
+    return e && e->txn.state != TXN_DEAD ? e : NULL;
+}
+
+/** Follows a call of the state machine: schedules the write of a change. */
+static void
+record_changes(struct txn_entry *e)
+{
+    struct txn_coordinator *c = e->coordinator;
+    if (e->txn.decision_version > e->touched_version)
+        e->decided_ms = txn_now_ms(c->deps);
+    if (e->txn.version > e->touched_version)
+        state_log_touch(e->object);
+    e->touched_version = e->txn.version;
+    if (e->txn.partitions && !e->prev) {
+        DL_APPEND(c->active, e);
+    } else if (!e->txn.partitions && e->prev) {
+        DL_DELETE(c->active, e);
+        e->prev = NULL;
+    }
+}
+
+/* ---- operations ------------------------------------------------------------------------------ */
+
+static int
+reserve_space(struct txn_entry *e, const char *account, const char *owner, size_t partitions)
+{
+    size_t bytes = VALUE_BASE_BYTES + strlen(owner) + partitions * VALUE_PARTITION_BYTES;
+    return state_log_reserve(e->object, account, bytes) < 0 ? -BUS_ERR_POLICY_VIOLATION : 0;
+}
+
+/** Adjusts a random producer id for txn_route_of(), and leaves room for its successors. */
+static int64_t
+adjust_producer_id(const struct txn_entry *e, int64_t id)
+{
+    int32_t step = e->txn.id_step;
+    id &= ~(INT64_C(1) << (PRODUCER_ID_BITS - 1));
+    return id - id % step + step + state_log_partition_for(e->coordinator->deps->state_log, e->id);
+}
+
+static int
+apply_init(struct txn_entry *e, const struct txn_op *op)
+{
+    bool is_new = e->txn.state == TXN_DEAD;
+    int rc = is_new ? reserve_space(e, op->account, op->principal, 0) : 0;
+    if (rc < 0)
+        return rc;
+    if (is_new && !(e->owner = strdup(op->principal)))
+        return err_no_memory();
+    /* Leaders accept a producer id only from the user that it was issued to. */
+    bool needs_id = is_new || (e->txn.producer.id ^ op->new_id) >> PRODUCER_ID_BITS != 0;
+    rc =
+        txn_init_producer(&e->txn, op->producer, needs_id ? adjust_producer_id(e, op->new_id) : -1);
+    if (rc == 0 && e->txn.admitted_count == 0) {
+        e->timeout_ms = op->timeout_ms;
+        e->start_time_ms = clock_source_wall_ms(e->coordinator->deps->clock);
+        e->connection = op->connection;
+    }
+    return rc;
+}
+
+static int
+apply_add(struct txn_entry *e, const struct txn_op *op)
+{
+    const struct txn_deps *deps = e->coordinator->deps;
+    size_t new_count = 0;
+    for (size_t i = 0; op->may_add && i < op->partition_count; i++)
+        new_count += !txn_find(&e->txn, &op->partitions[i]);
+    int rc = txn_check_producer(&e->txn, op->producer);
+    if (rc == 0 && new_count > 0)
+        rc = reserve_space(e, op->account, e->owner, HASH_COUNT(e->txn.partitions) + new_count);
+    bool was_open = e->txn.admitted_count > 0;
+    for (size_t i = 0; rc == 0 && i < op->partition_count; i++)
+        rc = txn_admit(&e->txn, &op->partitions[i], op->may_add);
+    if (!was_open && e->txn.admitted_count > 0) {
+        e->opened_ms = txn_now_ms(deps);
+        e->start_time_ms = clock_source_wall_ms(deps->clock);
+    }
+    return rc;
+}
+
+static int
+apply_request(struct txn_entry *e, const struct txn_op *op)
+{
+    bool is_v1 = op->type == TXN_OP_ADD || (op->type == TXN_OP_END && op->ending == TXN_ENDING_V1);
+    if (is_v1 && op->connection < e->connection && txn_check_producer(&e->txn, op->producer) == 0)
+        return err_set(BUS_ERR_NETWORK_EXCEPTION,
+            "the producer has continued on a later connection, so this request may belong to an "
+            "earlier transaction");
+    if (op->type == TXN_OP_INIT)
+        return apply_init(e, op);
+    if (op->type == TXN_OP_END)
+        return txn_end(&e->txn, op->producer, op->commits, op->ending);
+    return apply_add(e, op);
+}
+
+/** Tries to apply an operation, and sets the version for which its response has to wait. */
+static void
+apply_op(struct txn_entry *e, struct txn_op *op)
+{
+    const struct txn_deps *deps = e->coordinator->deps;
+    op->rc = apply_request(e, op);
+    if (op->rc == TXN_WAIT) {
+        marker_senders_request_flush(&e->markers);
+        return;
+    }
+    if (op->rc == 0 && op->type == TXN_OP_ADMIT) {
+        /* The leader recognizes a deposed coordinator by its epoch (P2). */
+        uint64_t added = txn_find(&e->txn, op->partitions)->version;
+        op->version = added > e->txn.decision_version ? added : e->txn.decision_version;
+    } else {
+        op->version = ++e->txn.version; /* a deposed coordinator cannot store it (C3) */
+    }
+    op->expires_ms = txn_now_ms(deps) + setting(deps, BROKER_OFFSETS_COMMIT_TIMEOUT_MS);
+    if (op->rc < 0) {
+        err_save(op->error, sizeof op->error);
+        return;
+    }
+    op->producer = e->txn.producer;
+    e->used_ms = txn_now_ms(deps);
+    if (op->type != TXN_OP_ADMIT && op->connection >= e->connection) {
+        e->connection = op->connection;
+        e->has_disconnected = false;
+    }
+}
+
+void
+txn_op_cancel(struct txn_op *op)
+{
+    if (op->entry)
+        DL_DELETE(op->entry->ops, op);
+    op->entry = NULL;
+}
+
+static void
+finish_op(struct txn_op *op, int rc)
+{
+    err_prefix(rc, "transactional id %.100s", op->entry->id);
+    txn_op_cancel(op);
+    op->done(op, rc);
+}
+
+static void
+advance_op(struct txn_entry *e, struct txn_op *op)
+{
+    const struct txn_deps *deps = e->coordinator->deps;
+    int rc = state_log_ready(deps->state_log, e->id);
+    if (rc == 0 && op->rc == TXN_WAIT) {
+        apply_op(e, op);
+        record_changes(e);
+    }
+    if (rc < 0)
+        finish_op(op, rc);
+    else if (op->rc != TXN_WAIT && e->stored_version >= op->version)
+        finish_op(op, op->rc < 0 ? err_set((enum bus_err) - op->rc, "%s", op->error) : 0);
+    else if (txn_now_ms(deps) < op->expires_ms)
+        return;
+    else if (op->rc == TXN_WAIT)
+        finish_op(op, err_set(BUS_ERR_CONCURRENT_TRANSACTIONS,
+                          "the markers of the previous transaction are not committed yet: retry"));
+    else
+        finish_op(op, err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE,
+                          "the write to " OFFSETS_TOPIC " has timed out: retry"));
+}
+
+/* ---- entries --------------------------------------------------------------------------------- */
+
+static void
+free_entry(struct txn_entry *e)
+{
+    struct txn_coordinator *c = e->coordinator;
+    while (e->ops)
+        finish_op(e->ops, err_set(BUS_ERR_NOT_COORDINATOR,
+                              "this broker has ceased to be its coordinator: retry"));
+    if (e->prev)
+        DL_DELETE(c->active, e);
+    HASH_DEL(c->entries, e);
+    marker_senders_fini(&e->markers);
+    state_log_close(&e->object);
+    task_fini(&e->task);
+    txn_reset(&e->txn);
+    free(e->owner);
+    free(e);
+}
+
+/** Returns when the entry changes without a request, or INT64_MAX. */
+static int64_t
+timer_ms(const struct txn_entry *e)
+{
+    if (e->txn.marker_count > 0 || e->txn.state == TXN_DEAD)
+        return INT64_MAX;
+    if (e->txn.admitted_count > 0)
+        return e->opened_ms + (e->has_disconnected ? 0 : e->timeout_ms);
+    if (txn_is_prepared(&e->txn))
+        return e->decided_ms + COMPLETE_DELAY_MS;
+    int64_t lifetime_ms = setting(e->coordinator->deps, BROKER_TRANSACTIONAL_ID_EXPIRATION_MS);
+    return e->ops ? INT64_MAX : e->used_ms + lifetime_ms;
+}
+
+static void
+abort_transaction(struct txn_entry *e, const char *reason)
+{
+    trace(
+        TRACE_INFO, "transactional id %.100s: aborting the transaction, because %s", e->id, reason);
+    txn_abort(&e->txn);
+    record_changes(e);
+}
+
+static void
+on_timer(struct txn_entry *e)
+{
+    if (e->txn.admitted_count > 0) {
+        abort_transaction(e, e->has_disconnected ? "its producer has ended"
+                                                 : "it has exceeded transaction.timeout.ms");
+    } else if (txn_is_prepared(&e->txn)) {
+        txn_complete(&e->txn);
+        record_changes(e);
+    } else {
+        txn_reset(&e->txn);
+    }
+}
+
+static void
+run_entry(void *context)
+{
+    struct txn_entry *e = context;
+    int64_t now_ms = txn_now_ms(e->coordinator->deps), deadline_ms = INT64_MAX;
+    /* These tasks run before the response to EndTxn, so the client finds the local markers. */
+    if (e->stored_version >= e->txn.decision_version && marker_senders_start(&e->markers) < 0)
+        deadline_ms = now_ms + PEER_CALL_POLL_MS;
+    for (struct txn_op *op = e->ops, *next; op; op = next) {
+        next = op->next;
+        advance_op(e, op);
+    }
+    if (now_ms >= timer_ms(e))
+        on_timer(e);
+    if (e->txn.state == TXN_DEAD && !e->ops) {
+        if (e->owner)
+            state_log_delete(&e->object);
+        free_entry(e);
+        return;
+    }
+    deadline_ms = min_i64(deadline_ms, timer_ms(e));
+    for (const struct txn_op *op = e->ops; op; op = op->next)
+        deadline_ms = min_i64(deadline_ms, op->expires_ms);
+    task_set_deadline(&e->task, deadline_ms == INT64_MAX ? -1 : deadline_ms);
+}
+
+/** Creates a dead entry. Returns NULL, and sets `*rc`, after a failure. */
+static struct txn_entry *
+add_entry(struct txn_coordinator *c, const char *id, int *rc)
+{
+    size_t length = strlen(id);
+    struct txn_entry *e = calloc(1, sizeof *e + length + 1);
+    if (e) {
+        memcpy(e->id, id, length);
+        HASH_ADD_KEYPTR(hh, c->entries, e->id, length, e);
+    }
+    if (!e || !hash_added(&e->hh)) {
+        free(e);
+        *rc = err_no_memory();
+        return NULL;
+    }
+    e->coordinator = c;
+    e->markers = (struct marker_senders){
+        .deps = c->deps, .transactional_id = e->id, .txn = &e->txn, .owner = &e->task};
+    txn_reset(&e->txn);
+    e->touched_version = e->txn.version;
+    const struct state_log_key key = {.type = STATE_LOG_TRANSACTION, .name = id};
+    if ((*rc = task_init(&e->task, c->deps->tasks, TASK_SYSTEM, run_entry, e)) < 0 ||
+        (*rc = state_log_open(c->deps->state_log, &key, e, &e->object)) < 0) {
+        free_entry(e);
+        return NULL;
+    }
+    e->txn.id_step = state_log_partition_count(c->deps->state_log);
+    task_wake(&e->task);
+    return e;
+}
+
+void
+txn_coordinator_submit(struct txn_coordinator *c, const char *id, struct txn_op *op)
+{
+    int rc = 0;
+    struct txn_entry *e = find_entry(c, id);
+    if (!e &&
+        ((rc = state_log_ready(c->deps->state_log, id)) < 0 || !(e = add_entry(c, id, &rc)))) {
+        op->done(op, rc);
+        return;
+    }
+    op->entry = e;
+    op->rc = TXN_WAIT;
+    op->expires_ms = txn_now_ms(c->deps) + TXN_PARK_MS;
+    DL_APPEND(e->ops, op);
+    task_wake(&e->task);
+    /* A request must not overtake those that wait. The first batches of a chain need not wait. */
+    if (op == e->ops || op->type == TXN_OP_ADMIT)
+        advance_op(e, op);
+}
+
+void
+txn_coordinator_on_disconnect(struct txn_coordinator *c, const char *id, uint64_t connection)
+{
+    struct txn_entry *e = find_entry(c, id);
+    if (!e || e->connection != connection)
+        return;
+    /* This remains set, since a batch that is still in flight may open a transaction. */
+    e->has_disconnected = true;
+    task_wake(&e->task);
+}
+
+/* ---- calls ----------------------------------------------------------------------------------- */
+
+struct admit_call {
+    struct txn_op op; /* must be first: the callback casts it back */
+    const struct txn_deps *deps;
+    struct peer_caller caller;
+    struct txn_partition partition;
+    char account[];
+};
+
+static void
+on_admit_done(struct txn_op *op, int rc)
+{
+    struct admit_call *call = (struct admit_call *)op;
+    const struct peer_call_response response = {
+        .coordinator_epoch = txn_route_of(call->deps, op->producer.id).epoch};
+    peer_call_respond(call->deps->calls, call->caller, rc, &response);
+    free(call);
+}
+
+void
+txn_coordinator_serve_admit(
+    struct txn_coordinator *c, struct peer_caller caller, const struct peer_call_request *request)
+{
+    const struct txn_partition partition = {request->topic_id, request->partition};
+    size_t length = strlen(request->user);
+    struct admit_call *call = NULL;
+    int rc = 0;
+    if (strlen(request->transactional_id) > TXN_ID_BYTES_MAX)
+        rc = err_set(BUS_ERR_INVALID_REQUEST, "the transactional id is too long");
+    else if (!txn_partition_info(c->deps, &partition)) /* its marker would be omitted */
+        rc = err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, "it does not know the partition yet");
+    else if (!(call = calloc(1, sizeof *call + length + 1)))
+        rc = err_no_memory();
+    if (!call) {
+        peer_call_respond(c->deps->calls, caller, rc, NULL);
+        return;
+    }
+    call->op = (struct txn_op){.type = TXN_OP_ADMIT,
+        .producer = {request->producer_id, request->producer_epoch},
+        .account = memcpy(call->account, request->user, length),
+        .partitions = &call->partition,
+        .partition_count = 1,
+        .may_add = request->flags & TXN_FLAG_ADD,
+        .done = on_admit_done};
+    call->deps = c->deps;
+    call->caller = caller;
+    call->partition = partition;
+    txn_coordinator_submit(c, request->transactional_id, &call->op);
+}
+
+/** Returns 1 if the transaction of a TXN_CALL_QUERY will get a marker, 0 if not, or an error. */
+static int
+query_entry(struct txn_entry *e, const struct peer_call_request *request)
+{
+    const struct txn *txn = &e->txn;
+    const struct txn_registration *p =
+        txn_find(txn, &(struct txn_partition){request->topic_id, request->partition});
+    bool aborts = request->flags & TXN_FLAG_ABORT;
+    if (p && p->marker != TXN_MARKER_NONE && txn->decided.id == request->producer_id) {
+        if (aborts && txn->state == TXN_PREPARE_COMMIT &&
+            txn->decided.epoch == request->producer_epoch)
+            return err_set(BUS_ERR_INVALID_TXN_STATE,
+                "the transaction is committed, and its markers are being written");
+        return 1;
+    }
+    if (!p || !p->is_admitted || txn->producer.id != request->producer_id ||
+        txn->producer.epoch != request->producer_epoch)
+        return 0;
+    if (aborts && txn->marker_count == 0)
+        abort_transaction(e, "an administrator has requested that");
+    return 1;
+}
+
+void
+txn_coordinator_serve_query(
+    struct txn_coordinator *c, struct peer_caller caller, const struct peer_call_request *request)
+{
+    int64_t id = request->producer_id;
+    int32_t count = state_log_partition_count(c->deps->state_log);
+    int rc = state_log_partition_ready(c->deps->state_log, count > 0 ? (int32_t)(id % count) : 0);
+    for (struct txn_entry *e = c->active; e && rc == 0; e = e->next)
+        if (e->txn.producer.id == id || e->txn.decided.id == id)
+            rc = query_entry(e, request);
+    const struct peer_call_response response = {
+        .coordinator_epoch = txn_route_of(c->deps, id).epoch, .is_orphan = rc == 0};
+    peer_call_respond(c->deps->calls, caller, rc < 0 ? rc : 0, &response);
+}
+
+/* ---- the state log --------------------------------------------------------------------------- */
+
+static int
+encode_entry(void *context, void *state, struct buf *out, struct state_log_job *job)
+{
+    struct txn_entry *e = state;
+    const struct txn *txn = &e->txn;
+    (void)context;
+    (void)job;
+    e->encoded_version = txn->version;
+    if (txn->state == TXN_DEAD)
+        return STATE_LOG_TOMBSTONE;
+    struct transaction_value value = {.state = (int8_t)txn->state,
+        .producer_id = txn->producer.id,
+        .producer_epoch = txn->producer.epoch,
+        .previous_id = txn->previous.id,
+        .previous_epoch = txn->previous.epoch,
+        .decided_id = txn->decided.id,
+        .decided_epoch = txn->decided.epoch,
+        .ending = (int8_t)txn->ending,
+        .timeout_ms = e->timeout_ms,
+        .start_time_ms = e->start_time_ms,
+        .owner = e->owner,
+        .partitions = calloc(HASH_COUNT(txn->partitions) + 1, sizeof *value.partitions)};
+    if (!value.partitions)
+        return err_no_memory();
+    for (const struct txn_registration *p = txn->partitions; p; p = p->hh.next)
+        value.partitions[value.partitions_count++] =
+            (struct transaction_value_partition){p->partition.topic_id, p->partition.index};
+    int rc =
+        state_log_encode(&(struct state_log_message){&transaction_value_schema, 0, &value}, out);
+    free(value.partitions);
+    return rc;
+}
+
+static void
+on_stored(void *context, void *state)
+{
+    struct txn_entry *e = state;
+    (void)context;
+    e->stored_version = e->encoded_version;
+    run_entry(e);
+}
+
+static bool
+is_valid_producer(const struct txn_coordinator *c, const char *id, struct txn_producer producer)
+{
+    const struct state_log *log = c->deps->state_log;
+    return producer.id >= 0 && producer.id < INT64_MAX - INT32_MAX && producer.epoch >= 0 &&
+           producer.epoch <= TXN_EPOCH_MAX &&
+           producer.id % state_log_partition_count(log) == state_log_partition_for(log, id);
+}
+
+static int
+restore_entry(struct txn_coordinator *c, const char *id, const struct transaction_value *value)
+{
+    const struct txn_producer producer = {value->producer_id, value->producer_epoch};
+    const struct txn_producer decided = {value->decided_id, value->decided_epoch};
+    if (value->state < TXN_EMPTY || value->state >= TXN_DEAD || value->ending < TXN_ENDING_V1 ||
+        value->ending > TXN_ENDING_FORCED || value->timeout_ms <= 0 || value->start_time_ms < 0 ||
+        !is_valid_producer(c, id, producer) ||
+        (value->state > TXN_ONGOING && !is_valid_producer(c, id, decided)))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "a field is out of range");
+    int rc = 0;
+    struct txn_entry *e = add_entry(c, id, &rc);
+    if (!e || !(e->owner = strdup(value->owner)))
+        return e ? err_no_memory() : rc;
+    e->txn.state = (enum txn_state)value->state;
+    e->txn.ending = (enum txn_ending)value->ending;
+    e->txn.producer = producer;
+    e->txn.previous = (struct txn_producer){value->previous_id, value->previous_epoch};
+    e->txn.decided = decided;
+    e->timeout_ms = value->timeout_ms;
+    e->start_time_ms = value->start_time_ms;
+    e->opened_ms = e->decided_ms = txn_now_ms(c->deps);
+    int64_t age_ms = min_i64(clock_source_wall_ms(c->deps->clock) - value->start_time_ms,
+        setting(c->deps, BROKER_TRANSACTIONAL_ID_EXPIRATION_MS) - LOADED_LIFETIME_MIN_MS);
+    e->used_ms = e->opened_ms - max_i64(age_ms, 0);
+    for (int32_t i = 0; rc == 0 && i < value->partitions_count; i++)
+        rc = txn_restore_partition(&e->txn,
+            &(struct txn_partition){value->partitions[i].topic_id, value->partitions[i].index});
+    record_changes(e);
+    return rc;
+}
+
+static int
+load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
+{
+    struct transaction_value value;
+    struct arena arena;
+    arena_init(&arena, VALUE_ARENA_BYTES_MAX);
+    int rc = key->suffix.len > 0
+                 ? err_set(BUS_ERR_CORRUPT_MESSAGE, "its key is malformed")
+                 : state_log_decode(&transaction_value_schema, encoded, &value, &arena);
+    if (rc == 0)
+        rc = restore_entry(context, key->name, &value);
+    arena_fini(&arena);
+    if (rc != -BUS_ERR_CORRUPT_MESSAGE)
+        return rc;
+    trace(TRACE_ERROR, "transactional id %.100s: ignoring its corrupt state: %s", key->name,
+        err_text());
+    return 0;
+}
+
+static void
+unload_partition(void *context, int32_t partition)
+{
+    struct txn_coordinator *c = context;
+    for (struct txn_entry *e = c->entries, *next; e; e = next) {
+        next = e->hh.next;
+        if (state_log_partition_for(c->deps->state_log, e->id) == partition)
+            free_entry(e);
+    }
+}
+
+void
+txn_coordinator_init(struct txn_coordinator *c, const struct txn_deps *deps)
+{
+    *c = (struct txn_coordinator){.deps = deps,
+        .owner = {
+            STATE_LOG_TRANSACTION, load_entry, unload_partition, encode_entry, on_stored, c, NULL}};
+}
+
+void
+txn_coordinator_fini(struct txn_coordinator *c)
+{
+    while (c->entries)
+        free_entry(c->entries);
+    MUST(!c->active);
+}

@@ -1,0 +1,91 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * What the modules of transactions have in common: the components that they use, and their calls.
+ * Each call names a partition, and a transaction by the producer id and epoch of its batches.
+ *
+ * - TXN_CALL_ADMIT, from a leader to the coordinator: may the transaction write to the partition?
+ *   Also sends TransactionalId, and the User that pays for a registration.
+ * - TXN_CALL_QUERY, likewise: is the transaction an orphan, for which no marker will come?
+ * - TXN_CALL_MARK, from the coordinator to the leader in LeaderEpoch: appends a marker, and
+ *   responds when that is committed. HasNext: a later transaction of the producer is open there.
+ * - TXN_CALL_FLUSH, likewise: withdraws TXN_FLAG_LAZY from that call.
+ *
+ * All that a coordinator sends has its CoordinatorEpoch. Thread: event loop.
+ */
+#ifndef COORDINATOR_TXN_DEPS_H
+#define COORDINATOR_TXN_DEPS_H
+
+#include "coordinator/txn/transaction.h"
+#include "replication/call.h"
+
+struct clock_source;
+struct log_cache;
+struct offsets;
+struct partition_info;
+struct state_log;
+struct task_queue;
+
+enum {
+    TXN_ID_BYTES_MAX = 1024,
+    TXN_PARK_MS = 1000, /* how long a request waits where Kafka has the client back off */
+};
+
+/** The bits of PeerCallRequest.Flags. */
+enum {
+    TXN_FLAG_ADD = 1,    /* ADMIT: register the partition if necessary (V2) */
+    TXN_FLAG_ABORT = 2,  /* QUERY: abort the transaction if it is undecided */
+    TXN_FLAG_COMMIT = 4, /* MARK: the decision */
+    TXN_FLAG_RAISE = 8,  /* MARK: the marker has the next epoch */
+    TXN_FLAG_LAZY = 16,  /* MARK: the flush of the next transaction is expected to cover it */
+};
+
+/** Everything is borrowed. */
+struct txn_deps {
+    const struct clock_source *clock;
+    struct task_queue *tasks;
+    struct controller *controller;
+    struct log_cache *cache;
+    struct replication *replication;
+    struct peer_calls *calls;
+    struct state_log *state_log;
+    struct offsets *offsets;
+};
+
+/** The leader of a partition of the state log. Both fields are -1 if that topic does not exist. */
+struct txn_route {
+    int32_t node; /* -1 if it has none */
+    int32_t epoch;
+};
+
+/** Returns a producer's coordinator: the id modulo their count is its state log partition. */
+struct txn_route txn_route_of(const struct txn_deps *deps, int64_t producer_id);
+
+/**
+ * Returns 0, or COORDINATOR_NOT_AVAILABLE while the image may be older than one on which this
+ * broker has acted before its restart.
+ */
+int txn_check_image(const struct txn_deps *deps);
+
+/**
+ * Returns 0 if `epoch` is that of the producer's coordinator in this broker's image, and otherwise
+ * NOT_COORDINATOR or an error of txn_check_image() (P2, P4).
+ */
+int txn_check_coordinator(const struct txn_deps *deps, int64_t producer_id, int32_t epoch);
+
+/** Returns the metadata of a partition (borrowed), or NULL. */
+const struct partition_info *txn_partition_info(
+    const struct txn_deps *deps, const struct txn_partition *partition);
+
+/** Returns true for a partition of the state log. */
+bool txn_partition_has_offsets(const struct txn_deps *deps, const struct txn_partition *partition);
+
+/** Returns the partition of the state log for a group. Its topic id is zero if there is none. */
+struct txn_partition txn_partition_of_group(const struct txn_deps *deps, const char *group);
+
+/** Returns a request with the fields that all calls have. */
+struct peer_call_request txn_call_request(
+    enum peer_call_type type, const struct txn_partition *partition, struct txn_producer producer);
+
+/** Returns the monotonic time in milliseconds. */
+int64_t txn_now_ms(const struct txn_deps *deps);
+
+#endif

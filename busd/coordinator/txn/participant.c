@@ -1,0 +1,375 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Admissions and markers. A marker is appended when its call arrives, or never. The calls of a
+ * coordinator arrive in order, so a repeated marker cannot end the next transaction (C5).
+ */
+#include "coordinator/txn/participant.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/list.h"
+#include "controller/controller.h"
+#include "coordinator/state_log/job.h"
+#include "coordinator/txn/pending_offsets.h"
+#include "partition/log_cache.h"
+#include "replication/replica.h"
+#include "replication/replication.h"
+#include "runtime/clock_source.h"
+#include "shm/append.h"
+#include "storage/log/log.h"
+#include "storage/log/transactions.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    LOCK_TIMEOUT_MS = 2,
+    LAZY_MS = 2, /* the next batches of a chain would otherwise wait for the marker's own flush */
+};
+
+/* ---- questions ------------------------------------------------------------------------------- */
+
+static void
+begin_question(const struct txn_deps *deps, struct txn_question **list, struct txn_question *q)
+{
+    if (q->list)
+        return;
+    q->list = list;
+    q->expires_ms = txn_now_ms(deps) + TXN_PARK_MS;
+    DL_APPEND(*list, q);
+}
+
+void
+txn_question_end(struct txn_question *q)
+{
+    if (q->list)
+        DL_DELETE(*q->list, q);
+    q->list = NULL;
+    peer_call_end(&q->call);
+}
+
+static void
+void_answers(struct txn_question *list, const struct txn_partition *partition, int64_t producer_id)
+{
+    for (struct txn_question *q = list; q; q = q->next) {
+        if (q->producer.id != producer_id || memcmp(&q->partition, partition, sizeof *partition))
+            continue;
+        peer_call_end(&q->call);
+        task_wake(q->task);
+    }
+}
+
+/** Starts or checks the call to the coordinator on `node`. Returns like peer_call_check(). */
+static int
+call_coordinator(
+    const struct txn_deps *deps, struct txn_question *q, enum peer_call_type type, int32_t node)
+{
+    const struct partition_info *info = txn_partition_info(deps, &q->partition);
+    if (!info || (q->call.calls && q->leader_epoch != info->leader_epoch))
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition's leader has changed");
+    int rc = 0;
+    if (!q->call.calls) {
+        struct peer_call_request request = txn_call_request(type, &q->partition, q->producer);
+        request.flags = (int8_t)q->flags;
+        if (type == TXN_CALL_ADMIT) {
+            request.transactional_id = q->transactional_id;
+            request.user = q->account;
+        }
+        q->leader_epoch = info->leader_epoch;
+        rc = peer_call_start(deps->calls, &q->call, node, &request, q->task);
+    }
+    if (rc == 0)
+        rc = peer_call_check(&q->call, node);
+    return rc != 0
+               ? rc
+               : txn_check_coordinator(deps, q->producer.id, q->call.response.coordinator_epoch);
+}
+
+/* ---- admissions ------------------------------------------------------------------------------ */
+
+/** Returns TXN_WAIT for a while, and then an error with the text of the last one. */
+static int
+wait_or_fail(const struct txn_deps *deps, const struct txn_question *q)
+{
+    if (txn_now_ms(deps) < q->expires_ms)
+        return TXN_WAIT;
+    err_prefix(-BUS_ERR_COORDINATOR_NOT_AVAILABLE, "the transaction coordinator is not ready");
+    return err_hint(-BUS_ERR_COORDINATOR_NOT_AVAILABLE, "retry");
+}
+
+static int
+request_admission(const struct txn_deps *deps, struct txn_question *q)
+{
+    if (txn_now_ms(deps) < q->retry_ms)
+        return TXN_WAIT;
+    int32_t node = state_log_find_coordinator(deps->state_log, q->transactional_id);
+    int rc = node < 0 ? node : call_coordinator(deps, q, TXN_CALL_ADMIT, node);
+    switch (rc) {
+    case PEER_CALL_PENDING:
+        return TXN_WAIT;
+    case -BUS_ERR_PRODUCER_FENCED: /* as in Kafka, only the coordinator's responses have it */
+        return -BUS_ERR_INVALID_PRODUCER_EPOCH;
+    case 0:
+    case -BUS_ERR_INVALID_PRODUCER_ID_MAPPING:
+    case -BUS_ERR_TRANSACTION_ABORTABLE:
+    case -BUS_ERR_POLICY_VIOLATION:
+        return rc;
+    default:
+        peer_call_end(&q->call);
+        q->retry_ms = txn_now_ms(deps) + TXN_RETRY_MS;
+        return wait_or_fail(deps, q);
+    }
+}
+
+int
+txn_participant_admit(struct txn_participant *p, struct txn_question *q, struct log *log)
+{
+    struct open_txn open;
+    int rc = 0;
+    begin_question(p->deps, &p->admissions, q);
+    if (!log || !log_find_open_txn(log, q->producer.id, &open)) {
+        rc = request_admission(p->deps, q);
+    } else if (q->producer.epoch < open.producer_epoch) {
+        rc = err_set(BUS_ERR_INVALID_PRODUCER_EPOCH,
+            "producer %" PRId64 " is at epoch %d, but the batch has the older epoch %d: abort the "
+            "transaction",
+            q->producer.id, open.producer_epoch, q->producer.epoch);
+    } else if (q->producer.epoch > open.producer_epoch) {
+        err_set(BUS_ERR_CONCURRENT_TRANSACTIONS, "the previous transaction has no marker yet");
+        rc = wait_or_fail(p->deps, q);
+    }
+    if (rc == 0) /* with V1, this write would join an orphan of the same epoch */
+        void_answers(p->queries, &q->partition, q->producer.id);
+    return rc;
+}
+
+/* ---- markers --------------------------------------------------------------------------------- */
+
+/** A marker from its append until its commit. */
+struct marker_write {
+    struct txn_participant *participant;
+    struct marker_write *prev, *next;
+    struct peer_caller caller; /* its id is 0 for an orphan */
+    struct txn_partition partition;
+    struct txn_marker marker;
+    bool has_next;    /* a later transaction of the producer is open */
+    int64_t flush_ms; /* no flush is requested before this time */
+    struct task task;
+    struct waiter waiter;
+
+    struct cached_log *log; /* pinned; NULL for offsets */
+    int32_t leader_epoch;
+    int64_t end_offset;
+
+    struct state_log_barrier barrier; /* takes the place of offsets that are not there */
+    uint64_t unload_count;            /* of the pending offsets, at the start */
+};
+
+static void
+free_write(struct marker_write *w)
+{
+    DL_DELETE(w->participant->writes, w);
+    wait_list_remove(&w->waiter);
+    state_log_barrier_cancel(&w->barrier);
+    task_fini(&w->task);
+    if (w->log)
+        log_cache_unpin(w->log);
+    free(w);
+}
+
+static int
+append_marker(struct marker_write *w, struct txn_producer producer)
+{
+    const struct txn_deps *deps = w->participant->deps;
+    const struct topic_image *topic =
+        image_find_topic_by_id(&deps->controller->image, &w->partition.topic_id);
+    struct cached_log *log;
+    int rc = replication_get_leader_log(deps->replication, topic, w->partition.index, &log);
+    if (rc < 0 || (rc = replica_check_append(log, true)) < 0)
+        return rc;
+    log_cache_pin(w->log = log);
+    struct open_txn open;
+    bool is_open = log_find_open_txn(log->log, producer.id, &open);
+    w->has_next = is_open && open.producer_epoch > producer.epoch;
+    if (w->has_next) {
+        struct log_bounds bounds = {0};
+        rc = log_bounds(log->log, &bounds);
+        w->leader_epoch = bounds.leader_epoch;
+        w->end_offset = bounds.end_offset;
+        return rc;
+    }
+    if (is_open && open.producer_epoch < producer.epoch)
+        w->marker.commits = false; /* an orphan, which has kept this transaction out (P3) */
+    uint8_t bytes[BATCH_MARKER_BYTES];
+    struct append_result result;
+    batch_write_marker(bytes, &w->marker, clock_source_wall_ms(deps->clock));
+    const struct append_batch batch = {
+        .bytes = bytes, .size_bytes = sizeof bytes, .offset_count = 1, .flush = w->flush_ms == 0};
+    rc = log_append(log->log, &batch, LOCK_TIMEOUT_MS, &result);
+    if (rc != LOG_APPENDED)
+        return rc < 0 ? rc : err_set(BUS_ERR_REQUEST_TIMED_OUT, "the append lock is busy");
+    replica_on_append(log);
+    w->leader_epoch = result.leader_epoch;
+    w->end_offset = result.base_offset + 1;
+    return 0;
+}
+
+/** Returns like replica_check_commit(). */
+static int
+check_marker(struct marker_write *w, bool flushes)
+{
+    if (!log_cache_is_live(w->log))
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition was deleted or has moved");
+    wait_list_add(&w->log->commit_waiters, &w->waiter, &w->task);
+    if (!flushes && replica_committed_offset(w->log) < w->end_offset)
+        return REPLICA_PENDING;
+    int rc = replica_check_not_lost(w->log, w->end_offset);
+    if (rc == 0)
+        rc = replica_check_commit(w->log, w->leader_epoch, w->end_offset);
+    /* Also without flush.on.ack: if a power loss took this marker, the next transaction of a V1
+     * producer would commit the aborted records. */
+    return rc == 0 && !w->marker.commits ? replica_check_flush(w->log, w->end_offset) : rc;
+}
+
+static int
+decide_offsets(struct marker_write *w, struct txn_producer producer)
+{
+    struct pending_offsets *offsets = w->participant->offsets;
+    struct state_log *log = w->participant->deps->state_log;
+    int32_t index = w->partition.index;
+    int rc = state_log_partition_ready(log, index);
+    if (rc < 0)
+        return rc;
+    w->unload_count = offsets->unload_count;
+    w->has_next = pending_offsets_decide(offsets, index, producer, w->marker.commits);
+    if (!pending_offsets_find_decided(offsets, index, producer.id, false))
+        state_log_barrier_start(log, index, &w->barrier, &w->task);
+    return 0;
+}
+
+/** Returns like check_marker(). */
+static int
+check_offsets(struct marker_write *w, bool flushes)
+{
+    struct pending_offsets *offsets = w->participant->offsets;
+    struct wait_list *list =
+        pending_offsets_find_decided(offsets, w->partition.index, w->marker.producer_id, flushes);
+    if (w->unload_count != offsets->unload_count || w->barrier.rc < 0)
+        return err_set(BUS_ERR_NOT_COORDINATOR, "cannot write to " OFFSETS_TOPIC "-%" PRId32,
+            w->partition.index);
+    if (list)
+        wait_list_add(list, &w->waiter, &w->task);
+    return list || w->barrier.job ? REPLICA_PENDING : 0;
+}
+
+static void
+await_commit(void *context)
+{
+    struct marker_write *w = context;
+    const struct txn_deps *deps = w->participant->deps;
+    int64_t now_ms = txn_now_ms(deps);
+    bool flushes = now_ms >= w->flush_ms;
+    int rc = w->log ? check_marker(w, flushes) : check_offsets(w, flushes);
+    if (rc == REPLICA_PENDING) {
+        task_set_deadline(&w->task, flushes ? now_ms + PEER_CALL_POLL_MS : w->flush_ms);
+        return;
+    }
+    if (w->caller.id != 0)
+        peer_call_respond(
+            deps->calls, w->caller, rc, &(struct peer_call_response){.has_next = w->has_next});
+    free_write(w);
+}
+
+/** Appends the marker for a partition that exists. After 0, the caller gets a response later. */
+static int
+write_marker(struct txn_participant *p, struct peer_caller caller,
+    const struct txn_partition *partition, struct txn_producer producer, int flags)
+{
+    struct marker_write *w = calloc(1, sizeof *w);
+    if (!w)
+        return err_no_memory();
+    DL_APPEND(p->writes, w);
+    w->participant = p;
+    w->caller = caller;
+    w->partition = *partition;
+    w->marker = (struct txn_marker){.producer_id = producer.id,
+        .producer_epoch = (int16_t)(producer.epoch + (flags & TXN_FLAG_RAISE ? 1 : 0)),
+        .coordinator_epoch = txn_route_of(p->deps, producer.id).epoch,
+        .commits = flags & TXN_FLAG_COMMIT};
+    w->flush_ms = flags & TXN_FLAG_LAZY ? txn_now_ms(p->deps) + LAZY_MS : 0;
+    int rc = task_init(&w->task, p->deps->tasks, TASK_REQUEST, await_commit, w);
+    if (rc == 0)
+        rc = txn_partition_has_offsets(p->deps, partition) ? decide_offsets(w, producer)
+                                                           : append_marker(w, producer);
+    if (rc < 0) {
+        free_write(w);
+        return rc;
+    }
+    void_answers(p->admissions, partition, producer.id);
+    void_answers(p->queries, partition, producer.id);
+    await_commit(w);
+    return 0;
+}
+
+void
+txn_participant_serve_mark(
+    struct txn_participant *p, struct peer_caller caller, const struct peer_call_request *request)
+{
+    const struct txn_partition partition = {request->topic_id, request->partition};
+    const struct txn_producer producer = {request->producer_id, request->producer_epoch};
+    const struct partition_info *info = txn_partition_info(p->deps, &partition);
+    int rc = txn_check_coordinator(p->deps, producer.id, request->coordinator_epoch);
+    if (producer.id < 0 || producer.epoch < 0 || producer.epoch > TXN_EPOCH_MAX)
+        rc = err_set(BUS_ERR_INVALID_REQUEST, "the marker has an invalid producer");
+    else if (!info || info->leader_epoch != request->leader_epoch)
+        rc = err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition's leader is changing");
+    if (rc == 0)
+        rc = write_marker(p, caller, &partition, producer, request->flags);
+    if (rc < 0)
+        peer_call_respond(p->deps->calls, caller, rc, NULL);
+}
+
+void
+txn_participant_serve_flush(
+    struct txn_participant *p, struct peer_caller caller, const struct peer_call_request *request)
+{
+    for (struct marker_write *w = p->writes; w; w = w->next) {
+        if (w->marker.producer_id != request->producer_id || w->flush_ms == 0)
+            continue;
+        w->flush_ms = 0;
+        task_wake(&w->task);
+    }
+    peer_call_respond(p->deps->calls, caller, 0, NULL);
+}
+
+int
+txn_participant_abort_orphan(struct txn_participant *p, struct txn_question *q)
+{
+    if (txn_now_ms(p->deps) < q->retry_ms)
+        return TXN_WAIT;
+    bool is_void = q->list && !q->call.calls;
+    if (is_void || !txn_partition_info(p->deps, &q->partition)) {
+        txn_question_end(q);
+        return TXN_NOT_ORPHAN;
+    }
+    struct txn_route route = txn_route_of(p->deps, q->producer.id);
+    bool has_coordinator = route.epoch >= 0;
+    begin_question(p->deps, &p->queries, q);
+    int rc = has_coordinator ? call_coordinator(p->deps, q, TXN_CALL_QUERY, route.node)
+                             : txn_check_image(p->deps);
+    if (rc == PEER_CALL_PENDING)
+        return TXN_WAIT;
+    if (rc == 0 && has_coordinator && !q->call.response.is_orphan)
+        rc = TXN_NOT_ORPHAN;
+    txn_question_end(q);
+    q->retry_ms = txn_now_ms(p->deps) + TXN_RETRY_MS;
+    return rc != 0 ? rc : write_marker(p, (struct peer_caller){0}, &q->partition, q->producer, 0);
+}
+
+void
+txn_participant_fini(struct txn_participant *p)
+{
+    MUST(!p->admissions && !p->queries);
+    while (p->writes)
+        free_write(p->writes);
+}

@@ -1,0 +1,285 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The transitions of a transactional id.
+ */
+#include "coordinator/txn/transaction.h"
+
+#include "base/check.h"
+#include "base/err.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+
+enum { CHAIN_PARTITIONS_MAX = 64 }; /* each decision stores them all, whether it uses them or not */
+
+static bool
+is_same(struct txn_producer a, struct txn_producer b)
+{
+    return a.id == b.id && a.epoch == b.epoch && a.epoch >= 0;
+}
+
+bool
+txn_is_prepared(const struct txn *txn)
+{
+    return txn->state == TXN_PREPARE_COMMIT || txn->state == TXN_PREPARE_ABORT;
+}
+
+static bool
+is_chained(const struct txn *txn)
+{
+    return txn_is_prepared(txn) && txn->ending == TXN_ENDING_CHAINED;
+}
+
+enum txn_state
+txn_visible_state(const struct txn *txn)
+{
+    if (!txn_is_prepared(txn) || txn->marker_count > 0)
+        return txn->state;
+    if (txn->admitted_count > 0)
+        return TXN_ONGOING;
+    return txn->state == TXN_PREPARE_COMMIT ? TXN_COMPLETE_COMMIT : TXN_COMPLETE_ABORT;
+}
+
+const char *
+txn_state_name(enum txn_state state)
+{
+    static const char *const names[] = {"Empty", "Ongoing", "PrepareCommit", "PrepareAbort",
+        "CompleteCommit", "CompleteAbort", "Dead"};
+    return names[state];
+}
+
+/* ---- partitions ------------------------------------------------------------------------------ */
+
+struct txn_registration *
+txn_find(const struct txn *txn, const struct txn_partition *partition)
+{
+    struct txn_registration *found;
+    HASH_FIND(hh, txn->partitions, partition, sizeof *partition, found);
+    return found;
+}
+
+static struct txn_registration *
+add_registration(struct txn *txn, const struct txn_partition *partition)
+{
+    struct txn_registration *added = calloc(1, sizeof *added);
+    if (!added)
+        return NULL;
+    added->partition = *partition;
+    HASH_ADD(hh, txn->partitions, partition, sizeof *partition, added);
+    if (hash_added(&added->hh))
+        return added;
+    free(added);
+    return NULL;
+}
+
+static void
+set_admitted(struct txn *txn, struct txn_registration *partition)
+{
+    txn->admitted_count += !partition->is_admitted;
+    partition->is_admitted = true;
+}
+
+/** Enters one of the states that have no partitions. */
+static void
+enter_idle_state(struct txn *txn, enum txn_state state)
+{
+    struct txn_registration *partition = txn->partitions, *next;
+    HASH_CLEAR(hh, txn->partitions);
+    for (; partition; partition = next) {
+        next = partition->hh.next;
+        free(partition);
+    }
+    txn->admitted_count = txn->marker_count = 0;
+    txn->state = state;
+    txn->version++;
+}
+
+void
+txn_reset(struct txn *txn)
+{
+    enter_idle_state(txn, TXN_DEAD);
+    txn->producer = txn->previous = txn->decided = (struct txn_producer){-1, -1};
+}
+
+int
+txn_restore_partition(struct txn *txn, const struct txn_partition *partition)
+{
+    if (txn_find(txn, partition) || (txn->state != TXN_ONGOING && !txn_is_prepared(txn)))
+        return 0;
+    struct txn_registration *added = add_registration(txn, partition);
+    if (!added)
+        return err_no_memory();
+    if (txn->state == TXN_ONGOING) {
+        set_admitted(txn, added);
+    } else {
+        added->marker = TXN_MARKER_DUE;
+        txn->marker_count++;
+    }
+    return 0;
+}
+
+int
+txn_admit(struct txn *txn, const struct txn_partition *partition, bool may_add)
+{
+    bool keeps_partitions = txn->state == TXN_ONGOING || is_chained(txn);
+    struct txn_registration *found = keeps_partitions ? txn_find(txn, partition) : NULL;
+    if (!found) {
+        if (!may_add)
+            return err_set(BUS_ERR_TRANSACTION_ABORTABLE,
+                "the partition was not added to an open transaction: abort the transaction");
+        if (txn->marker_count > 0)
+            return TXN_WAIT;
+        if (txn_is_prepared(txn) && !keeps_partitions)
+            txn_complete(txn);
+        if (!(found = add_registration(txn, partition)))
+            return err_no_memory();
+        txn->state = TXN_ONGOING;
+        found->version = ++txn->version;
+    }
+    set_admitted(txn, found);
+    return 0;
+}
+
+/* ---- decisions ------------------------------------------------------------------------------- */
+
+static void
+raise_epoch(struct txn *txn)
+{
+    txn->previous = txn->producer;
+    if (txn->producer.epoch < TXN_EPOCH_MAX)
+        txn->producer.epoch++;
+    else
+        txn->producer = (struct txn_producer){txn->producer.id + txn->id_step, 0};
+}
+
+static void
+decide(struct txn *txn, bool commits, enum txn_ending ending)
+{
+    MUST(txn->marker_count == 0);
+    if (ending == TXN_ENDING_CHAINED && (txn->producer.epoch == TXN_EPOCH_MAX ||
+                                            HASH_COUNT(txn->partitions) > CHAIN_PARTITIONS_MAX))
+        ending = TXN_ENDING_V2;
+    txn->state = commits ? TXN_PREPARE_COMMIT : TXN_PREPARE_ABORT;
+    txn->ending = ending;
+    txn->decided = txn->producer;
+    if (ending != TXN_ENDING_V1)
+        raise_epoch(txn);
+    for (struct txn_registration *p = txn->partitions; p; p = p->hh.next) {
+        p->marker = p->is_admitted ? TXN_MARKER_DUE : TXN_MARKER_NONE;
+        p->is_admitted = false;
+    }
+    txn->marker_count = txn->admitted_count;
+    txn->admitted_count = 0;
+    txn->decision_version = ++txn->version;
+}
+
+void
+txn_abort(struct txn *txn)
+{
+    decide(txn, false, TXN_ENDING_FORCED);
+}
+
+void
+txn_on_marker_committed(struct txn *txn, struct txn_registration *partition, bool has_next)
+{
+    MUST(partition->marker == TXN_MARKER_SENDING && txn->marker_count > 0);
+    partition->marker = TXN_MARKER_NONE;
+    txn->marker_count--;
+    if (has_next && is_chained(txn))
+        set_admitted(txn, partition);
+}
+
+void
+txn_complete(struct txn *txn)
+{
+    MUST(txn_is_prepared(txn) && txn->marker_count == 0 && txn->admitted_count == 0);
+    enter_idle_state(txn, txn_visible_state(txn));
+}
+
+/* ---- requests -------------------------------------------------------------------------------- */
+
+static int
+fail_fenced(struct txn_producer producer)
+{
+    return err_set(BUS_ERR_PRODUCER_FENCED,
+        "a newer producer with this transactional id has fenced producer %" PRId64
+        " in epoch %d: close the producer",
+        producer.id, producer.epoch);
+}
+
+static int
+fail_aborted(enum bus_err code)
+{
+    return err_set(code,
+        "busd has aborted the transaction, because it exceeded transaction.timeout.ms, its "
+        "producer disconnected, or an administrator requested that: abort the transaction");
+}
+
+int
+txn_check_producer(const struct txn *txn, struct txn_producer producer)
+{
+    if (is_same(producer, txn->producer))
+        return 0;
+    if (producer.id < 0 || (producer.id != txn->producer.id && producer.id != txn->previous.id))
+        return err_set(BUS_ERR_INVALID_PRODUCER_ID_MAPPING,
+            "producer %" PRId64 " does not have this transactional id, which may have expired "
+            "(transactional.id.expiration.ms): close the producer",
+            producer.id);
+    bool was_aborted = is_same(producer, txn->previous) && is_same(producer, txn->decided) &&
+                       txn->ending == TXN_ENDING_FORCED;
+    return was_aborted ? fail_aborted(BUS_ERR_PRODUCER_FENCED) : fail_fenced(producer);
+}
+
+int
+txn_init_producer(struct txn *txn, struct txn_producer claimed, int64_t new_id)
+{
+    MUST(new_id >= 0 || txn->state != TXN_DEAD);
+    bool recovers = claimed.id >= 0 && txn->state != TXN_DEAD;
+    if (recovers && !is_same(claimed, txn->producer) && !is_same(claimed, txn->previous))
+        return fail_fenced(claimed);
+    if (txn->marker_count > 0)
+        return TXN_WAIT;
+    if (recovers && is_same(claimed, txn->previous))
+        return 0; /* the epoch was raised already, by an abort or by this request */
+    if (txn->admitted_count > 0) {
+        txn_abort(txn);
+    } else {
+        raise_epoch(txn);
+        if (new_id >= 0)
+            txn->producer = (struct txn_producer){new_id, 0};
+        enter_idle_state(txn, TXN_EMPTY);
+    }
+    if (!recovers)
+        txn->previous.epoch = -1;
+    return txn->marker_count > 0 ? TXN_WAIT : 0;
+}
+
+static int
+repeat_decision(const struct txn *txn, bool commits)
+{
+    if (commits == (txn->state == TXN_PREPARE_COMMIT || txn->state == TXN_COMPLETE_COMMIT))
+        return 0;
+    if (txn->ending == TXN_ENDING_FORCED)
+        return fail_aborted(BUS_ERR_TRANSACTION_ABORTABLE);
+    return err_set(BUS_ERR_INVALID_TXN_STATE, "the transaction is already %s: close the producer",
+        commits ? "aborted" : "committed");
+}
+
+int
+txn_end(struct txn *txn, struct txn_producer producer, bool commits, enum txn_ending ending)
+{
+    bool is_v1 = ending == TXN_ENDING_V1;
+    bool is_decided = txn->state != TXN_EMPTY && txn->state != TXN_ONGOING;
+    if (is_decided && is_same(producer, txn->decided) &&
+        is_same(producer, is_v1 ? txn->producer : txn->previous))
+        return repeat_decision(txn, commits);
+    int rc = txn_check_producer(txn, producer);
+    if (rc < 0)
+        return rc;
+    if (txn->marker_count > 0)
+        return TXN_WAIT;
+    /* With V2, the producer cannot know whether a batch that failed has opened the transaction. */
+    if (txn->admitted_count == 0 && (is_v1 || (commits && !is_chained(txn))))
+        return err_set(BUS_ERR_INVALID_TXN_STATE, "no transaction is open: close the producer");
+    decide(txn, commits, ending);
+    return 0;
+}
