@@ -279,6 +279,8 @@ libclient_la_SOURCES += \
 	libbus/producer/sender_wake.h \
 	libbus/producer/topic_metadata.c \
 	libbus/producer/topic_metadata.h \
+	libbus/producer/txn_state.c \
+	libbus/producer/txn_state.h \
 	libbus/producer/writer_append.c \
 	libbus/producer/writer_append.h \
 	libbus/producer/writer_attach.c \
@@ -333,6 +335,8 @@ libclient_la_SOURCES += \
 	libbus/consumer/rebalance.c \
 	libbus/consumer/rebalance.h \
 	libbus/consumer/report.c \
+	libbus/consumer/rewind.c \
+	libbus/consumer/rewind.h \
 	libbus/consumer/saved_position.c \
 	libbus/consumer/shared.c \
 	libbus/consumer/shared.h \
@@ -371,6 +375,13 @@ libclient_la_SOURCES += \
 	libbus/reqrep/find_readers.h \
 	libbus/reqrep/requester.c \
 	libbus/reqrep/responder.c
+
+libclient_la_SOURCES += \
+	libbus/transaction/input.c \
+	libbus/transaction/input.h \
+	libbus/transaction/link.c \
+	libbus/transaction/link.h \
+	libbus/transaction/transaction.c
 
 # ---- libbus.so; libbus.map selects the exported symbols -----------------------------------------
 

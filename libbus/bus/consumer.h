@@ -325,7 +325,7 @@ enum bus_rebalance {
  * Called on a rebalance, from within bus_poll() or bus_unsubscribe(), with only the partitions that
  * the member gains or loses. The only consumer functions that it may call are bus_commit_sync(),
  * bus_commit_offsets(), bus_committed(), bus_position() and, for BUS_ASSIGNED, the seek functions.
- * `assignments` is borrowed for the call.
+ * It may also commit or abort a transaction. `assignments` is borrowed for the call.
  */
 typedef void bus_rebalance_callback(void *context, struct bus_consumer *consumer,
     enum bus_rebalance event, const struct bus_assignment *assignments, size_t count);

@@ -16,6 +16,7 @@
 #define BUS_PRODUCER_H
 
 #include <bus/client.h>
+#include <bus/consumer.h>
 
 #ifdef __cplusplus
 extern "C" {
@@ -93,7 +94,8 @@ int bus_producer_open(
  * Flushes for at most `timeout_ms`, then closes the producer. Records that are still undelivered
  * are reported to the callback with TIMED_OUT, and the call fails with TIMED_OUT or with the error
  * of bus_flush(). The handle is freed in any case. A record that a callback sends during the close
- * is either reported too or rejected with WRONG_STATE. Thread: owner. Blocks: up to the timeout.
+ * is either reported too or rejected with WRONG_STATE. An open transaction is aborted instead of
+ * flushed. Thread: owner. Blocks: up to the timeout.
  */
 int bus_producer_close(struct bus_producer **producer, int timeout_ms);
 
@@ -246,6 +248,68 @@ int bus_loan_commit(struct bus_loan *loan, struct bus_delivery *delivery);
 
 /** Cancels a loan without publishing it. Thread: the one that called bus_loan(). Blocks: no. */
 void bus_loan_abort(struct bus_loan *loan);
+
+/* ---- transactions ---------------------------------------------------------------------------- */
+
+/*
+ * A producer with a `transactional.id` sends only within a transaction; other sends fail with
+ * INVALID_TXN_STATE. See "Transactions" in libbus(3). After a failure of the following functions:
+ * - REQUEST_TIMED_OUT: repeat the same call, which continues where this one has stopped.
+ * - TRANSACTION_ABORTABLE: abort the transaction, and repeat it.
+ * - Any other error would recur. Its text says whether to abort or to close the producer, as after
+ *   PRODUCER_FENCED. Closing is always valid.
+ *
+ * Thread, for all of them: any, but not in a delivery callback, and the consumer's owner if there
+ * is a consumer. A call that overlaps with another one fails with WRONG_STATE. A timeout does not
+ * cover the time to connect to the local busd and to look up a coordinator.
+ */
+
+/**
+ * Fences all earlier producers with the same `transactional.id`, and ends their transaction. The
+ * first bus_transaction_begin() does that too, so the call is needed only before bus_committed()
+ * finds the offsets for bus_assign(). Later calls do nothing. Fails with INVALID_CONFIG,
+ * INVALID_TRANSACTION_TIMEOUT or TRANSACTIONAL_ID_AUTHORIZATION_FAILED. Thread: see above. Blocks:
+ * up to the timeout.
+ */
+int bus_transaction_init(struct bus_producer *producer, int timeout_ms);
+
+/**
+ * Begins a transaction, which includes the records that any thread sends until its commit or abort.
+ * Fails like bus_transaction_init(), or with INVALID_TXN_STATE if the last one has not ended.
+ * Thread: see above. Blocks: the first time, up to `max.block.ms`.
+ */
+int bus_transaction_begin(struct bus_producer *producer);
+
+/**
+ * Flushes the transaction's records, and commits them atomically with the positions of `consumer`.
+ * The consumer may be NULL. Otherwise it needs a `group.id`, isolation.level=read_committed and
+ * enable.auto.commit=false. On success, the records, the offsets and the records that the consumer
+ * has read are on stable storage.
+ *
+ * The commit fails if an accepted record has failed, if `transaction.timeout.ms` has passed, or if
+ * the consumer has lost a partition with uncommitted records. After REQUEST_TIMED_OUT, it may or
+ * may not take effect. Thread: see above. Blocks: up to the timeout.
+ */
+int bus_transaction_commit(
+    struct bus_producer *producer, struct bus_consumer *consumer, int timeout_ms);
+
+/**
+ * Like bus_transaction_commit(), but commits `count` offsets of the consumer's partitions instead
+ * of its positions, unless `offsets` is NULL. A repeated call keeps the offsets of the first one.
+ * Thread: see above. Blocks: up to the timeout.
+ */
+int bus_transaction_commit_offsets(struct bus_producer *producer, struct bus_consumer *consumer,
+    const struct bus_assignment *offsets, size_t count, int timeout_ms);
+
+/**
+ * Aborts the open transaction, if there is one. Its undelivered records are reported to the
+ * callback with TRANSACTION_ABORTABLE. Unless `consumer` is NULL, each of its partitions returns to
+ * its last commit, or else to where the consumer began to read it; as after bus_seek(), the records
+ * of the last poll become invalid. Fails with INVALID_TXN_STATE while a commit may have taken
+ * effect. Thread: see above. Blocks: up to the timeout.
+ */
+int bus_transaction_abort(
+    struct bus_producer *producer, struct bus_consumer *consumer, int timeout_ms);
 
 #ifdef __cplusplus
 }

@@ -228,11 +228,18 @@ router_find_leader(struct bus *bus, const char *name, int32_t partition, bool re
 int
 router_find_coordinator(struct bus *bus, const char *group, int64_t deadline_ns, int32_t *node)
 {
+    return router_find_coordinator_of(bus, COORDINATOR_OF_GROUP, group, deadline_ns, node);
+}
+
+int
+router_find_coordinator_of(struct bus *bus, enum coordinator_type type, const char *key,
+    int64_t deadline_ns, int32_t *node)
+{
     *node = router_local_node(bus);
     if (!router_is_cluster(bus))
         return 0;
     struct find_coordinator_request request = {
-        .coordinator_keys = &group, .coordinator_keys_count = 1};
+        .key_type = (int8_t)type, .coordinator_keys = &key, .coordinator_keys_count = 1};
     struct conn_response *response;
     int rc = conn_call(bus->conn, API_FIND_COORDINATOR, &request, 0, deadline_ns, &response);
     if (rc < 0)

@@ -68,6 +68,13 @@ int router_find_leader(struct bus *bus, const char *topic, int32_t partition, bo
  */
 int router_find_coordinator(struct bus *bus, const char *group, int64_t deadline_ns, int32_t *node);
 
+/** The KeyType of FindCoordinator. */
+enum coordinator_type { COORDINATOR_OF_GROUP = 0, COORDINATOR_OF_TRANSACTION = 1 };
+
+/** Like router_find_coordinator(), for a group or a transactional id. */
+int router_find_coordinator_of(struct bus *bus, enum coordinator_type type, const char *key,
+    int64_t deadline_ns, int32_t *node);
+
 /**
  * Lists the brokers that are alive, the local one first. Returns their number, or an error of
  * conn_call(). Blocks: one local round trip, or like CONN_WAIT_RESTART.

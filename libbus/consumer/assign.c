@@ -171,6 +171,8 @@ open_reader(const struct bus_consumer *consumer, const char *topic, int32_t part
     int rc = reader_open(*reader, &consumer->context, offset, -1, strict, deadline_ns);
     if (rc < 0)
         reader_free(reader);
+    else
+        rewind_set(*reader);
     return rc;
 }
 
@@ -331,6 +333,7 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
         return rc;
     }
     autocommit_final(consumer, consumer->readers, consumer->count, consumer_deadline_ns(consumer));
+    rewind_drop_readers(consumer, consumer->readers, consumer->count);
     autocommit_start(consumer);
     fd_watcher_lock(&consumer->watcher);
     struct new_assignment old = {consumer->readers, consumer->count, consumer->whole_topics.first};

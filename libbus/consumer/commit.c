@@ -238,6 +238,8 @@ record_result(struct bus_consumer *consumer, uint64_t seq, int rc)
         if (reader->commit_seq != seq)
             continue;
         reader->committed = rc == 0 ? reader->sent : -1;
+        if (rc == 0)
+            reader->rewind_offset = reader->sent;
         reader->sent = -1;
     }
 }
@@ -294,9 +296,9 @@ should_commit(const struct partition_reader *reader, enum commit_scope scope)
     return scope == COMMIT_CURRENT && reader_is_current(reader);
 }
 
-static size_t
-list_positions(struct partition_reader *const *readers, size_t count, enum commit_scope scope,
-    struct bus_assignment *list)
+size_t
+commit_list_positions(struct partition_reader *const *readers, size_t count,
+    enum commit_scope scope, struct bus_assignment *list)
 {
     size_t used = 0;
     for (size_t i = 0; i < count; i++)
@@ -315,7 +317,7 @@ commit_positions(struct bus_consumer *consumer, struct partition_reader *const *
     if (!list)
         return err_no_memory();
     reader_detect_deletions(readers, count, deadline_ns);
-    size_t used = list_positions(readers, count, scope, list);
+    size_t used = commit_list_positions(readers, count, scope, list);
     int rc = commit_list(consumer, list, used, flags, deadline_ns);
     free(list);
     return rc;
@@ -597,7 +599,8 @@ commit_positions_async(struct bus_consumer *consumer, enum commit_scope scope,
     struct filtered_offsets filtered = {.list = calloc(consumer->count + 1, sizeof *filtered.list)};
     if (!filtered.list)
         return err_no_memory();
-    filtered.count = list_positions(consumer->readers, consumer->count, scope, filtered.list);
+    filtered.count =
+        commit_list_positions(consumer->readers, consumer->count, scope, filtered.list);
     int rc = filtered.count > 0 || done ? enqueue_commit(consumer, &filtered, done, context) : 0;
     free(filtered.list);
     return rc;

@@ -25,6 +25,10 @@ enum commit_scope {
 /** Returns 0 if the consumer can have committed offsets, or INVALID_GROUP_ID or WRONG_STATE. */
 int commit_check_group(const struct bus_consumer *consumer);
 
+/** Lists the positions that `scope` selects. `list` has room for `count`. Returns their number. */
+size_t commit_list_positions(struct partition_reader *const *readers, size_t count,
+    enum commit_scope scope, struct bus_assignment *list);
+
 /**
  * Commits the readers' positions. Returns 0, or fails as bus_commit_sync() does. Thread: owner.
  * Blocks: until `deadline_ns`.

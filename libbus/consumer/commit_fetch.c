@@ -88,7 +88,9 @@ commit_fetch(struct bus_consumer *consumer, int32_t member_epoch, struct bus_ass
     struct offset_fetch_request_group group = {.group_id = consumer->settings.group_id,
         .member_id = member_epoch < 0 ? NULL : consumer->membership->id,
         .member_epoch = member_epoch};
-    struct offset_fetch_request request = {.groups = &group, .groups_count = 1};
+    struct offset_fetch_request request = {.groups = &group,
+        .groups_count = 1,
+        .require_stable = consumer->settings.isolation_level == SETTING_READ_COMMITTED};
     struct routed_call call = {
         API_OFFSET_FETCH, &request, CONN_WAIT_RESTART | CONN_RETRY, group_error};
     struct conn_response *response = NULL;
@@ -118,6 +120,11 @@ bus_committed(struct bus_consumer *consumer, const char *topic, int32_t partitio
     do
         rc = commit_fetch(consumer, -1, &committed, &epoch, 1, deadline_ns);
     while (rc == 0 && committed.offset == COMMIT_UNSTABLE && router_pause(deadline_ns));
+    if (rc == 0 && committed.offset == COMMIT_UNSTABLE &&
+        consumer->settings.isolation_level == SETTING_READ_COMMITTED)
+        return err_set(BUS_ERR_UNSTABLE_OFFSET_COMMIT,
+            "%s-%d has an offset in an open transaction, or has no leader: retry later", topic,
+            partition);
     if (rc == 0 && committed.offset == COMMIT_UNSTABLE)
         return err_set(BUS_ERR_LEADER_NOT_AVAILABLE,
             "%s-%d may have lost records after the commit, and has no leader that can report how "

@@ -6,7 +6,7 @@
 
 #include "consumer/consumer.h"
 
-/** Instead of an offset: the coordinator cannot validate it until the leader responds. */
+/** Instead of an offset: the coordinator waits for the partition's leader, or for a transaction. */
 #define COMMIT_UNSTABLE INT64_MIN
 
 /**

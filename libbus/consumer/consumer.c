@@ -104,9 +104,12 @@ bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, in
     if (rc < 0)
         return rc;
     fd_watcher_lock(&consumer->watcher);
+    bool has_records = rewind_has_records(consumer, reader);
     rc = reader_resolve(reader, &consumer->context, consumer_deadline_ns(consumer), &offset);
     if (rc == 0)
         rc = reader_seek(reader, &consumer->context, offset);
+    if (!has_records)
+        rewind_set(reader);
     consumer_unpark(consumer, reader);
     consumer_unlock_changed(consumer);
     return rc;

@@ -12,6 +12,7 @@
 #include "consumer/commit_queue.h"
 #include "consumer/consumer_eventfd.h"
 #include "consumer/consumer_wait.h"
+#include "consumer/rewind.h"
 #include "reader/context.h"
 
 #include <bus/consumer.h>
@@ -58,6 +59,7 @@ struct bus_consumer {
     struct worker *worker;         /* owned; NULL: not subscribed to a share group */
     struct commit_queue commits;
     struct autocommit autocommit;
+    struct consumer_rewind rewind;
     struct consumer_counters counters;
     _Atomic uint32_t group_word; /* bumped when the group or a commit needs the application */
     uint32_t group_seen;

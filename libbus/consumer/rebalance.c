@@ -111,6 +111,7 @@ install_readers(
     consumer_set_readers(consumer, list->items, list->count);
     consumer_unlock_changed(consumer);
     list->items = NULL;
+    rewind_drop_readers(consumer, revoked->items, revoked->count);
     for (size_t i = 0; i < revoked->count; i++)
         reader_free(&revoked->items[i]);
     free(before);
@@ -177,6 +178,7 @@ open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry,
         reader_free(reader);
         return err_prefix(rc, "%s-%d", entry->topic, entry->partition);
     }
+    rewind_set(*reader);
     (*reader)->committed = entry->offset;
     (*reader)->lacks_position = entry->offset < 0 && reset == SETTING_RESET_NONE;
     return 0;

@@ -9,6 +9,7 @@
 #include "base/math.h"
 #include "producer/idempotence.h"
 #include "producer/partition_writer.h"
+#include "producer/produce_request.h"
 #include "producer/producer.h"
 #include "producer/producer_batch.h"
 #include "producer/replicated_ack.h"
@@ -468,6 +469,24 @@ writer_send_or_hold(struct partition_writer *writer)
         writer->linger_deadline_ns = producer_coarse_ns() + HOLD_MS_MAX * NS_PER_MS;
         sender_wake(writer, writer->linger_deadline_ns);
     }
+}
+
+void
+writer_discard(struct partition_writer *writer)
+{
+    int rc = err_set(BUS_ERR_TRANSACTION_ABORTABLE,
+        "%s-%d: the transaction was aborted before the record was delivered", writer->topic->name,
+        writer->partition);
+    for (struct producer_batch *batch = writer->queue; batch; batch = batch->next)
+        if (batch->state == BATCH_WAITING ||
+            (batch->state == BATCH_IN_FLIGHT && produce_request_cancel(batch)))
+            producer_batch_complete(batch, rc);
+    if (writer->has_builder && builder_count(&writer->builder) > 0) {
+        fail_batch(writer, rc, NULL);
+        builder_reset(&writer->builder, &writer->topic->producer->builder_options);
+    }
+    writer_collect_batches(writer);
+    writer_check_invariants(writer);
 }
 
 int

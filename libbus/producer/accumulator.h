@@ -66,6 +66,12 @@ int writer_send_with_waiter(
     struct partition_writer *writer, struct send_waiter *waiter, struct bus_delivery *delivery);
 
 /**
+ * Fails the writer's undelivered records with TRANSACTION_ABORTABLE, except those whose response
+ * has just arrived. Writer lock held.
+ */
+void writer_discard(struct partition_writer *writer);
+
+/**
  * Closes the writer permanently and fails its incomplete batches with TIMED_OUT. Returns that error
  * if there were any, else 0. Writer lock held.
  */

@@ -46,9 +46,9 @@ idempotence_init(struct bus_producer *producer)
     if (settings->enable_idempotence != SETTING_IDEMPOTENCE_TRUE || possible)
         return 0;
     return err_set(BUS_ERR_INVALID_CONFIG,
-        "enable.idempotence requires acks=all, max.in.flight.requests.per.connection of at most "
+        "%s requires acks=all, max.in.flight.requests.per.connection of at most "
         "%d, and retries greater than 0",
-        IN_FLIGHT_MAX);
+        producer->txn.id ? "transactional.id" : "enable.idempotence", IN_FLIGHT_MAX);
 }
 
 /* Stores the id that busd assigned, unless another writer already stored one. */
@@ -106,7 +106,7 @@ int
 idempotence_acquire_id(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
     struct bus_producer *producer = writer->topic->producer;
-    if (is_idempotent(writer))
+    if (is_idempotent(writer) || producer->txn.id) /* see producer_txn_join() */
         return 0;
     int rc = fetch_id(producer, flags, deadline_ns);
     if (rc < 0)
@@ -123,7 +123,7 @@ void
 idempotence_retire(const struct partition_writer *writer)
 {
     struct bus_producer *producer = writer->topic->producer;
-    if (!is_idempotent(writer) ||
+    if (!is_idempotent(writer) || producer->txn.id ||
         writer->idempotence.producer_id != producer->idempotence.producer_id)
         return;
     if (writer->idempotence.epoch == INT16_MAX)
@@ -196,6 +196,8 @@ idempotence_may_retry(struct producer_batch *batch, int rc)
         batch->is_in_doubt = true;
         return again;
     }
+    if (batch->writer->topic->producer->txn.id) /* only an abort can close the gap */
+        return !is_oldest_unsent(batch);
     if (is_oldest_unsent(batch))
         batch->writer->idempotence.needs_resequence = true;
     return true;
@@ -217,7 +219,7 @@ idempotence_batch_failed(struct partition_writer *writer)
 {
     /* If batches are outstanding, only busd knows whether they are in the log; see the top of this
      * file. */
-    if (is_idempotent(writer) && writer->unsent == 0)
+    if (is_idempotent(writer) && writer->unsent == 0 && !writer->topic->producer->txn.id)
         writer->idempotence.needs_resequence = true;
 }
 

@@ -5,6 +5,7 @@
  * log, and with acks=all the writer needs a copy anyway, to send it again after a fail-over.
  */
 #include "base/backoff.h"
+#include "base/bytes.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "process/fork.h"
@@ -288,6 +289,14 @@ commit_private(struct loan *loan, struct bus_delivery *delivery)
         return rc;
     writer_lock(writer);
     writer_send(writer);
+    if (producer->txn.id) {
+        rc = producer_txn_join(writer); /* another thread may have ended the transaction */
+        if (rc < 0) {
+            writer_unlock(writer);
+            return rc;
+        }
+        bytes_put_i16(loan->bytes + BATCH_AT_ATTRIBUTES, BATCH_ATTR_TRANSACTIONAL);
+    }
     struct producer_batch *batch = producer_batch_new(writer, BATCH_WAITING);
     if (batch) {
         idempotence_stamp_bytes(writer, loan->bytes);

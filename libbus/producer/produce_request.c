@@ -84,7 +84,7 @@ produce_request_send(struct producer_batch *batch)
     struct produce_request_topic topic = {
         .name = writer->topic->name, .partition_data = &partition, .partition_data_count = 1};
     /* Request a response even with acks=0, so that the offset is known, as for a direct append. */
-    struct produce_request request = {
+    struct produce_request request = {.transactional_id = producer->txn.id,
         .acks = settings->acks == SETTING_ACKS_ALL ? ACKS_ALL_ON_WIRE : ACKS_LEADER_ON_WIRE,
         .timeout_ms = (int32_t)settings->request_timeout_ms,
         .topic_data = &topic,

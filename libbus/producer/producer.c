@@ -108,7 +108,9 @@ bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_p
         free(new_producer);
         return err_prefix(rc, "compression.level");
     }
-    rc = idempotence_init(new_producer);
+    rc = producer_txn_init(new_producer);
+    if (rc == 0)
+        rc = idempotence_init(new_producer);
     if (rc < 0) {
         free(new_producer);
         return rc;
@@ -119,6 +121,7 @@ bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_p
     new_producer->builder_options = BUILDER_OPTIONS_PLAIN;
     new_producer->builder_options.codec = new_producer->settings.compression_type;
     new_producer->builder_options.level = (int)new_producer->settings.compression_level;
+    new_producer->builder_options.attributes = new_producer->txn.id ? BATCH_ATTR_TRANSACTIONAL : 0;
     if (new_producer->linger_ns == 0 && new_producer->settings.compression_type == CODEC_NONE &&
         new_producer->settings.direct != SETTING_DIRECT_NEVER && batch_plain_is_supported())
         new_producer->short_path = SHORT_PATH_PLAIN;
@@ -252,6 +255,22 @@ bus_flush(struct bus_producer *producer, int timeout_ms)
     return rc == 0 ? 0 : err_set((enum bus_err) - rc, "%s", description);
 }
 
+static int
+discard_writer(struct partition_writer *writer, void *context)
+{
+    (void)context;
+    writer_lock(writer);
+    writer_discard(writer);
+    writer_unlock(writer);
+    return 0;
+}
+
+void
+producer_discard_records(struct bus_producer *producer)
+{
+    for_each_writer(producer, discard_writer, NULL);
+}
+
 /* Fails the writer's incomplete batches on close. The producer's threads have stopped. */
 static int
 abandon_writer(struct partition_writer *writer, void *context)
@@ -286,6 +305,8 @@ bus_producer_close(struct bus_producer **producer, int timeout_ms)
     *producer = NULL;
     if (!old || fork_is_inherited(old->fork_depth))
         return 0;
+    if (old->txn.close)
+        old->txn.close(old, timeout_ms);
     int rc = bus_flush(old, timeout_ms);
     char description[ERR_TEXT_BYTES_MAX];
     memcpy(description, err_text(), sizeof description);

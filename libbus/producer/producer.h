@@ -20,6 +20,7 @@
 #include "producer/flush_pool.h"
 #include "producer/idempotence.h"
 #include "producer/sender.h"
+#include "producer/txn_state.h"
 #include "record/builder.h"
 
 #include <bus/producer.h>
@@ -77,7 +78,11 @@ struct bus_producer {
     struct delivery_queue delivery; /* partly atomic */
     int first_error;                /* since the last flush */
     char first_error_text[ERR_TEXT_BYTES_MAX];
+    struct producer_txn txn;
 };
+
+/** Calls writer_discard() for all writers. A flush then reports the records. No lock held. */
+void producer_discard_records(struct bus_producer *producer);
 
 /** Returns the writer of a partition below `writers_end`, or NULL if it has none yet. */
 static inline struct partition_writer *

@@ -113,10 +113,10 @@ producer_batch_complete(struct producer_batch *batch, int rc)
 {
     batch->rc = rc;
     if (rc < 0) {
+        writer_report_failure(batch->writer, batch->records, rc);
         free(batch->error_text);
         batch->error_text = strdup(err_text());
         batch->base_offset = -1;
-        writer_report_failure(batch->writer, batch->records, rc);
     } else if (batch->records > 0) {
         writer_count_batch(
             &batch->writer->counters, !batch->was_acked_by_broker, batch->records, batch->size);

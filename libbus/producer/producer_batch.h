@@ -59,7 +59,7 @@ struct producer_batch {
     bool has_null_key;              /* at least one record has no key */
     bool was_acked_by_broker;       /* in a Produce response; otherwise it was appended in place */
     bool is_in_doubt;               /* may already be in the log; only busd knows */
-    bool has_response;              /* in producer->sender.responded; under producer->lock */
+    bool has_response;              /* awaits the sender; set under producer->lock */
     struct conn_response *response; /* owned: the response, until the sender handles it */
     int rc;                         /* result of the request, then of the delivery */
     char *error_text;               /* owned; may be NULL */

@@ -184,7 +184,7 @@ find_busy_writer(const struct bus_topic *topic)
     for (int32_t i = 0; i < topic_writers_end(topic); i++) {
         struct partition_writer *writer = topic_writer(topic, i);
         if (writer && (writer->batches_delivered < writer->batches_created || writer->ack.conn ||
-                          builder_count(&writer->builder) > 0))
+                          builder_count(&writer->builder) > 0 || producer_txn_has_writer(writer)))
             return writer;
     }
     return NULL;

@@ -351,15 +351,14 @@ process_responses(struct bus_producer *producer)
     pthread_mutex_lock(&producer->lock);
     struct producer_batch *batch = producer->sender.responded;
     producer->sender.responded = NULL;
-    for (struct producer_batch *p = batch; p; p = p->next_responded) {
-        p->has_response = false;
+    for (struct producer_batch *p = batch; p; p = p->next_responded)
         p->writer->topic->pins++;
-    }
     pthread_mutex_unlock(&producer->lock);
     while (batch) {
         struct producer_batch *next = batch->next_responded;
         struct partition_writer *writer = batch->writer;
         writer_lock(writer);
+        batch->has_response = false; /* until now, it kept an abort from freeing the batch */
         produce_handle_response(batch, clock_mono_ns());
         writer_collect_batches(writer);
         writer_check_invariants(writer);

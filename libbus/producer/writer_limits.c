@@ -197,8 +197,13 @@ writer_try_direct(struct partition_writer *writer)
 int
 writer_update_limits(struct partition_writer *writer)
 {
-    if (writer->mode == WRITE_VIA_BROKER && writer->unsent == 0)
-        writer_try_direct(writer);
+    if (writer->mode == WRITE_VIA_BROKER) {
+        int rc = writer->topic->producer->txn.id ? producer_txn_join(writer) : 0;
+        if (rc < 0)
+            return rc;
+        if (writer->unsent == 0)
+            writer_try_direct(writer);
+    }
     if (writer->mode == WRITE_DIRECT)
         return read_mapped_limits(writer);
     if (writer->mode != WRITE_VIA_BROKER || !writer->limits.is_stale)

@@ -42,8 +42,9 @@ void writer_try_direct(struct partition_writer *writer);
 
 /**
  * Applies the current limits to the next batch, and may switch between direct and via-broker mode.
- * Returns 0 or NO_MEMORY. Builder empty, writer lock held. Blocks: occasionally in via-broker mode,
- * for a response.
+ * Since that precedes every batch, a transactional writer also joins its transaction here. Fails
+ * with NO_MEMORY or like producer_txn_join(). Builder empty, writer lock held. Blocks: occasionally
+ * in via-broker mode, for a response.
  */
 int writer_update_limits(struct partition_writer *writer);
 

@@ -15,7 +15,7 @@
 static const char *const path_reasons[] = {
     [PATH_NOT_ATTACHED] = "the partition is not attached yet",
     [PATH_DIRECT] = "the log is mapped for writing",
-    [PATH_NEVER] = "the producer has direct=never",
+    [PATH_NEVER] = "the producer has direct=never or a transactional.id",
     [PATH_NOT_LEADER] = "the local broker does not lead the partition",
     [PATH_TIME_NAMESPACE] =
         "the partition is replicated, and the process is in another time namespace than busd",
@@ -113,6 +113,11 @@ void
 writer_report_failure(struct partition_writer *writer, uint32_t records, int rc)
 {
     counter_add(&writer->counters.failed_records, records);
+    if (writer->topic->producer->txn.id) {
+        if (!producer_txn_fail(writer->topic->producer, rc))
+            return;
+        err_hint(rc, "abort the transaction");
+    }
     log_problem(writer, &writer->report.logged_failure, rc, BUS_LOG_ERROR, "records have failed");
 }
 

@@ -47,7 +47,7 @@ void writer_set_path(struct partition_writer *writer, int reason);
 /** Logs that records are delayed by the error `rc`, unless that continues an earlier message. */
 void writer_report_delay(struct partition_writer *writer, int rc);
 
-/** Counts records that have failed with the error `rc`, and logs that like a delay. */
+/** Counts records that have failed with `rc`, logs that like a delay, and fails a transaction. */
 void writer_report_failure(struct partition_writer *writer, uint32_t records, int rc);
 
 /** Adds a writer's counters to `sum`. Thread: any; needs no lock. */

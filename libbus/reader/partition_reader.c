@@ -170,6 +170,10 @@ reader_record_reset(struct partition_reader *reader, int64_t from)
     if (reader->reset_from < 0)
         reader->reset_from = from;
     reader->reset_to = reader->position;
+    if (reader->position < from) {
+        reader->has_lost_records |= from > reader->rewind_offset;
+        reader->rewind_offset = min_i64(reader->rewind_offset, reader->position);
+    }
 }
 
 int

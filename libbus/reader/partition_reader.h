@@ -85,6 +85,10 @@ struct partition_reader {
     struct lookahead lookahead;
     bool has_progressed; /* a read passed batches without returning them; the owner clears it */
 
+    /* See consumer/rewind.h. The reader changes them only when a reset takes it back. */
+    int64_t rewind_offset;
+    bool has_lost_records; /* the log has lost records that were read from `rewind_offset` on */
+
     /* The consumer's state of the partition, which the reader only initializes. */
     struct partition_reader *prev, *next; /* in consumer->wait.awake, unless it is parked */
     int64_t committed;                    /* the group's committed offset; -1: unknown */

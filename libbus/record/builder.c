@@ -190,7 +190,7 @@ builder_seal(const struct batch_builder *b, uint8_t *p, size_t bytes, int codec)
         .length = (int32_t)(bytes - BATCH_OVERHEAD_BYTES),
         .leader_epoch = -1,
         .magic = BATCH_MAGIC,
-        .attributes = (int16_t)(codec | (b->options.log_append ? BATCH_ATTR_LOG_APPEND : 0)),
+        .attributes = (int16_t)(codec | b->options.attributes),
         .last_offset_delta = b->count - 1,
         .base_timestamp = b->base_timestamp,
         .max_timestamp = b->max_timestamp,

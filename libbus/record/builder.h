@@ -46,7 +46,7 @@ struct builder_record {
 struct builder_options {
     int codec;              /* enum codec */
     int level;              /* 0: the codec's default */
-    bool log_append;        /* sets BATCH_ATTR_LOG_APPEND */
+    int16_t attributes;     /* BATCH_ATTR_LOG_APPEND, BATCH_ATTR_TRANSACTIONAL */
     int64_t producer_id;    /* -1: none */
     int16_t producer_epoch; /* -1: none */
     int32_t base_sequence;  /* -1: none */

@@ -24,7 +24,7 @@ awk '
         layer_of(4, "libbus/reader")
         layer_of(5, "libbus/worker")
         layer_of(6, "libbus/producer libbus/consumer libbus/admin")
-        layer_of(7, "libbus/reqrep")
+        layer_of(7, "libbus/reqrep libbus/transaction")
         layer_of(5, "busd/runtime busd/metastore busd/metrics")
         layer_of(6, "busd/config busd/storage/segment busd/transport")
         layer_of(7, "busd/quota busd/storage/cleaner busd/storage/shm busd/storage/txn busd/raft")
@@ -118,7 +118,7 @@ awk '
             next
         else if (layer[other] >= layer[own])
             report(own " (layer " layer[own] ") includes " header " (layer " layer[other] ")")
-        else if (own ~ /^busd/ && other ~ /^libbus\/(group|client|reader|worker|producer|consumer|admin|reqrep)$/)
+        else if (own ~ /^busd/ && other ~ /^libbus\/(group|client|reader|worker|producer|consumer|admin|reqrep|transaction)$/)
             report("busd must not use the client library: " header)
         else if (own ~ /^tools/ && other !~ /^(tools\/|libbus\/(base|process|record|shm|text)$)/)
             report("a tool may use only <bus/...>, base, process, record, shm and text: " header)

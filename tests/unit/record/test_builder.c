@@ -277,8 +277,10 @@ test_options(void)
 {
     struct batch_builder b;
     struct batch_header h;
-    const struct builder_options options = {
-        .log_append = true, .producer_id = 9, .producer_epoch = 3, .base_sequence = 77};
+    const struct builder_options options = {.attributes = BATCH_ATTR_LOG_APPEND,
+        .producer_id = 9,
+        .producer_epoch = 3,
+        .base_sequence = 77};
     CU_ASSERT_EQUAL_FATAL(builder_init(&b, CAPACITY, BYTES_MAX), 0);
     builder_reset(&b, &options);
     CU_ASSERT_EQUAL(builder_append(&b, &plain), BUILDER_OK);

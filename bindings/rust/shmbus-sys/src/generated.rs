@@ -913,6 +913,11 @@ extern "C" {
     pub fn bus_loan(topic: *mut bus_topic, message: *const bus_message, loan: *mut bus_loan) -> c_int;
     pub fn bus_loan_commit(loan: *mut bus_loan, delivery: *mut bus_delivery) -> c_int;
     pub fn bus_loan_abort(loan: *mut bus_loan);
+    pub fn bus_transaction_init(producer: *mut bus_producer, timeout_ms: c_int) -> c_int;
+    pub fn bus_transaction_begin(producer: *mut bus_producer) -> c_int;
+    pub fn bus_transaction_commit(producer: *mut bus_producer, consumer: *mut bus_consumer, timeout_ms: c_int) -> c_int;
+    pub fn bus_transaction_commit_offsets(producer: *mut bus_producer, consumer: *mut bus_consumer, offsets: *const bus_assignment, count: usize, timeout_ms: c_int) -> c_int;
+    pub fn bus_transaction_abort(producer: *mut bus_producer, consumer: *mut bus_consumer, timeout_ms: c_int) -> c_int;
     pub fn bus_requester_open(bus: *mut bus, config: *const bus_config, service: *const c_char, requester: *mut *mut bus_requester) -> c_int;
     pub fn bus_requester_close(requester: *mut *mut bus_requester);
     pub fn bus_request(requester: *mut bus_requester, request: *const bus_message, reply: *mut bus_record, timeout_ms: c_int) -> c_int;

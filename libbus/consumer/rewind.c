@@ -1,0 +1,81 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Tracking and rewinding uncommitted records; see rewind.h.
+ */
+#include "consumer/rewind.h"
+
+#include "base/err.h"
+#include "consumer/consumer.h"
+#include "reader/partition_reader.h"
+
+static uint64_t
+count_records(const struct bus_consumer *consumer)
+{
+    const struct reader_counters *counters = &consumer->context.counters;
+    return counter_get(&counters->direct_records) + counter_get(&counters->broker_records);
+}
+
+void
+rewind_set(struct partition_reader *reader)
+{
+    reader->rewind_offset = reader->position;
+    reader->has_lost_records = false;
+}
+
+/* A position also moves past markers and aborted records, so it alone does not show this. */
+bool
+rewind_has_records(const struct bus_consumer *consumer, const struct partition_reader *reader)
+{
+    return (reader->position != reader->rewind_offset || reader->has_lost_records) &&
+           count_records(consumer) != consumer->rewind.records && !reader_is_deleted(reader);
+}
+
+void
+rewind_drop_readers(
+    struct bus_consumer *consumer, struct partition_reader *const *readers, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        consumer->rewind.has_lost_partition |= rewind_has_records(consumer, readers[i]);
+}
+
+int
+rewind_check(const struct bus_consumer *consumer)
+{
+    if (consumer->rewind.has_lost_partition)
+        return err_set(BUS_ERR_TRANSACTION_ABORTABLE,
+            "the consumer has lost a partition whose records it had returned");
+    for (size_t i = 0; i < consumer->count; i++) {
+        const struct partition_reader *reader = consumer->readers[i];
+        if (reader->has_lost_records)
+            return err_set(BUS_ERR_TRANSACTION_ABORTABLE,
+                "%s-%d has lost records that the consumer had returned", reader->topic,
+                reader->partition);
+    }
+    return 0;
+}
+
+void
+rewind_committed(struct bus_consumer *consumer)
+{
+    for (size_t i = 0; i < consumer->count; i++)
+        if (rewind_has_records(consumer, consumer->readers[i]))
+            return;
+    consumer->rewind.records = count_records(consumer);
+}
+
+void
+rewind_readers(struct bus_consumer *consumer)
+{
+    fd_watcher_lock(&consumer->watcher);
+    for (size_t i = 0; i < consumer->count; i++) {
+        struct partition_reader *reader = consumer->readers[i];
+        reader->has_lost_records = false;
+        if (reader->position == reader->rewind_offset)
+            continue;
+        /* Unlike a seek, this keeps the leader epoch, so a truncation is still detected. */
+        reader_set_position(reader, reader->rewind_offset);
+        reader->jump.end = 0;
+        consumer_unpark(consumer, reader);
+    }
+    consumer_unlock_changed(consumer);
+    consumer->rewind = (struct consumer_rewind){.records = count_records(consumer)};
+}

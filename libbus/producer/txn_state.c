@@ -1,0 +1,123 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The writers' part of a transaction; see txn_state.h.
+ */
+#include "producer/txn_state.h"
+
+#include "producer/partition_writer.h"
+#include "producer/producer.h"
+
+/* Records are read only after the commit, which ends the wait. A batch for each record would cost
+ * a flush for every five of them. */
+enum { LINGER_MS_DEFAULT = 10 };
+
+int
+producer_txn_init(struct bus_producer *producer)
+{
+    struct settings *settings = &producer->settings;
+    if (!*settings->transactional_id)
+        return 0;
+    if (settings->direct == SETTING_DIRECT_REQUIRE)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "transactional.id conflicts with direct=require: only busd appends to a transaction");
+    if (settings->enable_idempotence == SETTING_IDEMPOTENCE_FALSE)
+        return err_set(
+            BUS_ERR_INVALID_CONFIG, "transactional.id conflicts with enable.idempotence=false");
+    settings->enable_idempotence = SETTING_IDEMPOTENCE_TRUE;
+    settings->direct = SETTING_DIRECT_NEVER;
+    if (settings->linger_ms == 0)
+        settings->linger_ms = LINGER_MS_DEFAULT;
+    producer->txn.id = settings->transactional_id;
+    return 0;
+}
+
+bool
+producer_txn_has_writer(const struct partition_writer *writer)
+{
+    const struct bus_producer *producer = writer->topic->producer;
+    return producer->txn.id && writer->idempotence.sequence > 0 &&
+           writer->idempotence.producer_id == producer->idempotence.producer_id &&
+           writer->idempotence.epoch == producer->idempotence.first_epoch;
+}
+
+int
+producer_txn_join(struct partition_writer *writer)
+{
+    struct bus_producer *producer = writer->topic->producer;
+    const struct producer_txn *txn = &producer->txn;
+    struct writer_idempotence *own = &writer->idempotence;
+    pthread_mutex_lock(&producer->lock);
+    int rc = txn->phase == TXN_PHASE_OPEN && txn->error == 0 ? 0 : producer_txn_reject(txn);
+    if (rc == 0 && !producer_txn_has_writer(writer)) {
+        own->id_accepted &= own->producer_id == producer->idempotence.producer_id;
+        own->producer_id = producer->idempotence.producer_id;
+        own->epoch = producer->idempotence.first_epoch;
+        own->sequence = 0;
+    }
+    pthread_mutex_unlock(&producer->lock);
+    return rc;
+}
+
+bool
+producer_txn_fail(struct bus_producer *producer, int rc)
+{
+    struct producer_txn *txn = &producer->txn;
+    pthread_mutex_lock(&producer->lock);
+    bool is_aborting = txn->phase == TXN_PHASE_ABORTING;
+    if (txn->error == 0 && !is_aborting) {
+        txn->error = rc;
+        err_save(txn->error_text, sizeof txn->error_text);
+    }
+    pthread_mutex_unlock(&producer->lock);
+    return !is_aborting;
+}
+
+/* Returns true if the same transaction may succeed after an abort. */
+static bool
+is_repeatable(int rc)
+{
+    switch (-rc) {
+    case BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION:
+        return false;
+    case BUS_ERR_TRANSACTION_ABORTABLE:
+    case BUS_ERR_INVALID_TXN_STATE:
+    case BUS_ERR_INVALID_PRODUCER_EPOCH:
+    case BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER:
+    case BUS_ERR_UNKNOWN_PRODUCER_ID:
+    case BUS_ERR_ILLEGAL_GENERATION:
+    case BUS_ERR_UNKNOWN_MEMBER_ID:
+    case BUS_ERR_STALE_MEMBER_EPOCH:
+    case BUS_ERR_FENCED_MEMBER_EPOCH:
+    case BUS_ERR_GROUP_ID_NOT_FOUND:
+    case BUS_ERR_REBALANCE_IN_PROGRESS:
+        return true;
+    default:
+        return bus_err_retriable(rc);
+    }
+}
+
+int
+producer_txn_reject(const struct producer_txn *txn)
+{
+    static const char *const texts[] = {
+        [TXN_PHASE_NEW] = "no transaction is open: begin one, and retry",
+        [TXN_PHASE_READY] = "no transaction is open: begin one, and retry",
+        [TXN_PHASE_OPEN] = "a transaction is already open: commit or abort it first",
+        [TXN_PHASE_PREPARING] = "a commit has not finished: retry it, or abort the transaction",
+        [TXN_PHASE_COMMITTING] = "a commit may have taken effect: retry it, or close the producer",
+        [TXN_PHASE_ABORTING] = "an abort has not finished: retry it, or close the producer",
+    };
+    if (txn->error == 0)
+        return err_set(
+            BUS_ERR_INVALID_TXN_STATE, "transactional id %s: %s", txn->id, texts[txn->phase]);
+    enum bus_err code = (enum bus_err) - txn->error;
+    const char *hint = "abort the transaction, and correct the cause before repeating it";
+    if (txn->phase == TXN_PHASE_FATAL) {
+        hint = "close the producer";
+    } else if (is_repeatable(txn->error)) {
+        code = BUS_ERR_TRANSACTION_ABORTABLE;
+        hint = "abort the transaction, and repeat it";
+    }
+    /* The limits leave room for the hint. */
+    int rc = err_set(code, "%.320s", txn->error_text);
+    return err_hint(err_prefix(rc, "transactional id %.100s", txn->id), "%s", hint);
+}

@@ -1,0 +1,316 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * TxnOffsetCommit, and the wait for the records that were read; see input.h.
+ */
+#include "transaction/input.h"
+
+#include "base/backoff.h"
+#include "consumer/commit.h"
+#include "consumer/commit_filter.h"
+#include "consumer/membership.h"
+#include "consumer/reader_array.h"
+#include "reader/partition_reader.h"
+#include "reader/reader_source.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    REQUEST_BYTES_MAX = 64 << 20,
+    PAUSE_US_MIN = 50, /* between requests to a leader whose flush has not ended */
+    PAUSE_US_MAX = 10000,
+};
+
+/* One offset of the request, and the reader of its partition. */
+struct input_iter {
+    int32_t topic_index, partition_index;
+    const struct txn_offset_commit_request_topic_partition *entry;
+    struct partition_reader *reader;
+};
+
+void
+txn_input_init(struct txn_input *input, struct bus *bus)
+{
+    *input = (struct txn_input){.link = {.bus = bus, .type = COORDINATOR_OF_GROUP}};
+    arena_init(&input->arena, REQUEST_BYTES_MAX);
+}
+
+void
+txn_input_fini(struct txn_input *input)
+{
+    link_close(&input->link);
+    arena_fini(&input->arena);
+}
+
+void
+txn_input_clear(struct txn_input *input)
+{
+    link_cancel(&input->link);
+    arena_reset(&input->arena);
+    input->request = (struct txn_offset_commit_request){0};
+    input->is_stored = false;
+}
+
+/* Advances an iterator, which starts zeroed, to the next offset that has a reader. */
+static bool
+next_input(
+    const struct txn_input *input, const struct bus_consumer *consumer, struct input_iter *it)
+{
+    while (it->topic_index < input->request.topics_count) {
+        const struct txn_offset_commit_request_topic *topic =
+            &input->request.topics[it->topic_index];
+        it->entry = &topic->partitions[it->partition_index++];
+        if (it->partition_index == topic->partitions_count) {
+            it->topic_index++;
+            it->partition_index = 0;
+        }
+        if (consumer_find_reader(consumer, topic->name, it->entry->partition_index, &it->reader) ==
+            0)
+            return true;
+    }
+    return false;
+}
+
+/* ---- the request ----------------------------------------------------------------------------- */
+
+static const char *
+copy_string(struct txn_input *input, const char *text)
+{
+    return arena_string(&input->arena, text, strlen(text));
+}
+
+/* The coordinator validates the member, which fences one that has lost its partitions (KIP-447). */
+static int
+set_member(struct txn_input *input, const struct bus_consumer *consumer)
+{
+    struct txn_offset_commit_request *request = &input->request;
+    struct membership *membership = consumer->membership;
+    const char *instance = copy_string(input, consumer->settings.group_instance_id);
+    request->group_id = copy_string(input, consumer->settings.group_id);
+    request->member_id = copy_string(input, membership ? membership->id : "");
+    if (!instance || !request->group_id || !request->member_id)
+        return err_no_memory();
+    request->group_instance_id = membership && *instance ? instance : NULL;
+    request->generation_id = membership ? membership_epoch(membership) : -1;
+    if (request->generation_id == 0)
+        return err_set(BUS_ERR_UNKNOWN_MEMBER_ID,
+            "the consumer has lost its partitions in group %s", request->group_id);
+    return 0;
+}
+
+static int
+set_offsets(struct txn_input *input, const struct bus_consumer *consumer,
+    const struct bus_assignment *sorted, size_t count)
+{
+    struct txn_offset_commit_request *request = &input->request;
+    struct txn_offset_commit_request_topic *topic = NULL;
+    struct txn_offset_commit_request_topic_partition *entries =
+        arena_array(&input->arena, count, sizeof *entries);
+    request->topics = arena_array(&input->arena, count, sizeof *topic);
+    if (!entries || !request->topics)
+        return err_no_memory();
+    for (size_t i = 0; i < count; i++) {
+        struct partition_reader *reader;
+        int rc = consumer_find_reader(consumer, sorted[i].topic, sorted[i].partition, &reader);
+        if (rc < 0)
+            return rc;
+        entries[i] =
+            (struct txn_offset_commit_request_topic_partition){.partition_index = reader->partition,
+                .committed_offset = sorted[i].offset,
+                .committed_leader_epoch = reader_leader_epoch(reader, sorted[i].offset),
+                .committed_metadata = "",
+                .topic_id = reader->topic_id};
+        if (!topic || strcmp(topic->name, reader->topic) != 0) {
+            topic = &request->topics[request->topics_count++];
+            *topic = (struct txn_offset_commit_request_topic){
+                .name = copy_string(input, reader->topic), .partitions = &entries[i]};
+        }
+        if (!topic->name)
+            return err_no_memory();
+        topic->partitions_count++;
+    }
+    return 0;
+}
+
+static int
+build_request(struct txn_input *input, const struct bus_consumer *consumer,
+    const struct bus_assignment *offsets, size_t count)
+{
+    struct filtered_offsets found = {0};
+    int rc = 0;
+    if (offsets)
+        rc = commit_filter(consumer, offsets, count, &found);
+    else if ((found.list = calloc(consumer->count + 1, sizeof *found.list)))
+        found.count =
+            commit_list_positions(consumer->readers, consumer->count, COMMIT_MOVED, found.list);
+    else
+        return err_no_memory();
+    if (rc < 0)
+        return rc;
+    qsort(found.list, found.count, sizeof *found.list, compare_assignments);
+    if (found.count > 0 && (rc = set_member(input, consumer)) == 0)
+        rc = set_offsets(input, consumer, found.list, found.count);
+    free(found.list);
+    return rc;
+}
+
+static int16_t
+commit_error(const void *response)
+{
+    const struct txn_offset_commit_response *body = response;
+    for (int32_t i = 0; i < body->topics_count; i++)
+        for (int32_t j = 0; j < body->topics[i].partitions_count; j++)
+            if (body->topics[i].partitions[j].error_code != 0)
+                return body->topics[i].partitions[j].error_code;
+    return 0;
+}
+
+static int
+await_stored(struct txn_input *input, int64_t deadline_ns)
+{
+    const struct routed_call call = {API_TXN_OFFSET_COMMIT, &input->request, 0, commit_error};
+    struct conn_response *response = NULL;
+    int rc = link_call(&input->link, input->request.group_id, &call, deadline_ns, &response);
+    if (rc == 0) {
+        const struct txn_offset_commit_response *body = response->message;
+        rc = conn_server_error(commit_error(body), body->error_message);
+    }
+    conn_response_free(&response);
+    input->is_stored = rc == 0;
+    if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) /* the next commit leaves that topic out */
+        rc = -BUS_ERR_TRANSACTION_ABORTABLE;
+    return err_prefix(rc, "the offsets of group %s", input->request.group_id);
+}
+
+/* ---- the records that were read -------------------------------------------------------------- */
+
+/* Returns true if only the leader knows whether the records before the offset are committed. */
+static bool
+needs_leader(const struct input_iter *it)
+{
+    const struct partition_reader *reader = it->reader;
+    const struct shm_partition *mapping = &reader->attachment.mapping;
+    if (it->entry->committed_offset <= reader->rewind_offset ||
+        it->entry->committed_leader_epoch < 0 || reader_is_deleted(reader))
+        return false;
+    if (!reader_maps_whole_log(reader) || reader_is_fenced(reader) || reader->truncated_at >= 0)
+        return true;
+    /* Relaxed: the flags publish no other data. */
+    uint32_t flags = atomic_load_explicit(&mapping->control->flags, memory_order_relaxed);
+    return (flags & SHM_FLAG_FLUSH_ON_ACK) &&
+           cursor_isolation_end(mapping, CURSOR_DURABLE) < it->entry->committed_offset;
+}
+
+/* The reader has verified the batches, so the leader need not read any. */
+static struct resolve_appends_request
+resolve_request(const struct input_iter *it)
+{
+    return (struct resolve_appends_request){.topic_id = it->entry->topic_id,
+        .partition = it->entry->partition_index,
+        .leader_epoch = it->entry->committed_leader_epoch,
+        .end_offset = it->entry->committed_offset,
+        .base_offset = INT64_MAX};
+}
+
+/* Makes the leader flush while the transaction's batches do. await_records() repeats it. */
+static void
+request_flush(struct bus *bus, const struct input_iter *it)
+{
+    struct resolve_appends_request request = resolve_request(it);
+    struct conn *conn = bus->conn;
+    int32_t leader = it->reader->route.leader;
+    if (it->reader->source == SOURCE_LOCAL || (leader >= 0 && router_conn(bus, leader, &conn) == 0))
+        (void)conn_start(conn, API_RESOLVE_APPENDS, &request, NULL, NULL, NULL);
+}
+
+/* The router's pause is longer than a flush, so await_records() retries that error itself. */
+static int16_t
+resolve_error(const void *response)
+{
+    const struct resolve_appends_response *body = response;
+    return body->error_code == BUS_ERR_OFFSET_NOT_AVAILABLE ? 0 : body->error_code;
+}
+
+static int
+query_leader(struct bus *bus, const struct input_iter *it)
+{
+    const struct partition_reader *reader = it->reader;
+    struct resolve_appends_request request = resolve_request(it);
+    const struct routed_call call = {API_RESOLVE_APPENDS, &request, 0, resolve_error};
+    struct conn_response *response;
+    int rc = router_call_leader(
+        bus, reader->topic, reader->partition, &call, reader_deadline_ns(), &response);
+    if (rc < 0)
+        return rc;
+    const struct resolve_appends_response *body = response->message;
+    rc = conn_server_error(body->error_code, body->error_message);
+    /* The epoch of an unreplicated log is that of its control page, and need have no records. */
+    bool lacks_epoch = reader->source != SOURCE_LOCAL && body->last_epoch >= 0 &&
+                       body->last_epoch < request.leader_epoch;
+    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ||
+        (rc == 0 && (body->end_offset < request.end_offset || lacks_epoch)))
+        rc = err_set(BUS_ERR_TRANSACTION_ABORTABLE, "the log has lost some of them");
+    conn_response_free(&response);
+    return rc;
+}
+
+static int
+await_records(struct bus *bus, const struct input_iter *it, int64_t deadline_ns)
+{
+    for (int64_t pause_us = 0; needs_leader(it);) {
+        int rc = err_prefix(query_leader(bus, it), "the records that were read from %s-%d",
+            it->reader->topic, it->reader->partition);
+        if (rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+            return 0; /* no consumer can read them again */
+        if (!bus_err_retriable(rc))
+            return rc;
+        if (clock_mono_ns() >= deadline_ns)
+            return -BUS_ERR_TIMED_OUT;
+        pause_us = backoff_next(pause_us, PAUSE_US_MIN, PAUSE_US_MAX);
+        nanosleep(&(struct timespec){.tv_nsec = pause_us * 1000}, NULL);
+    }
+    return 0;
+}
+
+/* ---- the steps of a commit ------------------------------------------------------------------- */
+
+int
+txn_input_start(struct txn_input *input, struct bus_consumer *consumer,
+    const struct bus_assignment *offsets, size_t count)
+{
+    const struct routed_call call = {API_TXN_OFFSET_COMMIT, &input->request, 0, commit_error};
+    reader_detect_deletions(consumer->readers, consumer->count, reader_deadline_ns());
+    /* After a seek, a reader may have returned records and be at its committed offset again. */
+    for (size_t i = 0; i < consumer->count; i++)
+        if (rewind_has_records(consumer, consumer->readers[i]))
+            consumer->readers[i]->committed = -1;
+    int rc = rewind_check(consumer);
+    if (rc == 0)
+        rc = build_request(input, consumer, offsets, count);
+    if (rc < 0 || input->request.topics_count == 0)
+        return rc;
+    for (struct input_iter it = {0}; next_input(input, consumer, &it);)
+        if (needs_leader(&it))
+            request_flush(consumer->bus, &it);
+    (void)link_start(&input->link, input->request.group_id, &call); /* await_stored() retries */
+    return 0;
+}
+
+int
+txn_input_await(struct txn_input *input, struct bus_consumer *consumer, int64_t deadline_ns)
+{
+    int rc = rewind_check(consumer); /* the application may have polled since the start */
+    if (rc == 0 && input->request.topics_count > 0 && !input->is_stored)
+        rc = await_stored(input, deadline_ns);
+    for (struct input_iter it = {0}; rc == 0 && next_input(input, consumer, &it);)
+        rc = await_records(consumer->bus, &it, deadline_ns);
+    return rc;
+}
+
+void
+txn_input_committed(const struct txn_input *input, struct bus_consumer *consumer)
+{
+    for (struct input_iter it = {0}; next_input(input, consumer, &it);)
+        it.reader->committed = it.reader->rewind_offset = it.entry->committed_offset;
+    counter_add(&consumer->counters.commits, input->request.topics_count > 0);
+    rewind_committed(consumer);
+}
