@@ -15,6 +15,7 @@ CXX_INCLUDES = \
 	bindings/cpp/include/shmbus/record.hpp \
 	bindings/cpp/include/shmbus/reqrep.hpp \
 	bindings/cpp/include/shmbus/shmbus.hpp \
+	bindings/cpp/include/shmbus/transaction.hpp \
 	bindings/cpp/include/shmbus/types.hpp
 CMAKE_PACKAGE = bindings/cpp/shmbus-config.cmake bindings/cpp/shmbus-config-version.cmake
 CXX_TEMPLATES = \

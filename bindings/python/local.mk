@@ -32,9 +32,11 @@ EXTRA_DIST += \
 	bindings/python/tests/test_process.py \
 	bindings/python/tests/test_producer.py \
 	bindings/python/tests/test_queue.py \
-	bindings/python/tests/test_reqrep.py
+	bindings/python/tests/test_reqrep.py \
+	bindings/python/tests/test_transaction.py
 
 EXTRA_DIST += \
+	examples/exactly_once/upper.py \
 	examples/frames/viewer.py \
 	examples/hello/hello.py \
 	examples/latest/latest.py \
@@ -60,7 +62,8 @@ bindings_python__native_la_SOURCES = \
 	bindings/python/src/outgoing.c \
 	bindings/python/src/producer.c \
 	bindings/python/src/producer.h \
-	bindings/python/src/reqrep.c
+	bindings/python/src/reqrep.c \
+	bindings/python/src/transaction.c
 bindings_python__native_la_CPPFLAGS = -I$(srcdir)/libbus $(PYTHON_CPPFLAGS)
 bindings_python__native_la_LIBADD = libbus.la
 bindings_python__native_la_LDFLAGS = $(AM_LDFLAGS) -module -shared -avoid-version -shrext .abi3.so \

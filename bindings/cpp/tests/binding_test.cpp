@@ -543,6 +543,34 @@ TEST_F(Binding, RequestAndReply)
     CHECK(!requester.poll(0s));
 }
 
+TEST_F(Binding, TransactionsCommitOrRewind)
+{
+    send_three();
+    Config config{{"transactional.id", name}, {"group.id", name},
+        {"isolation.level", "read_committed"}, {"enable.auto.commit", "false"}};
+    Producer writer(bus, config);
+    Topic out = writer.topic(name);
+    Consumer consumer = reader(config);
+    FAILS(INVALID_TXN_STATE, out.send({}));
+    {
+        Transaction dropped(writer, consumer);
+        FAILS(INVALID_TXN_STATE, Transaction(writer));
+        first(consumer);
+        out.send({.value = "aborted"});
+    }
+    Transaction transaction(writer, consumer);
+    OwnedRecord again = first(consumer);
+    out.send_async({.value = "A"});
+    transaction.commit();
+    FAILS(WRONG_STATE, transaction.abort());
+    OwnedRecord next = first(consumer);
+    CHECK(again.value == "a" && next.value == "A" && consumer.committed(name, 0) >= 3);
+    Transaction last(writer, consumer);
+    consumer.close();
+    FAILS(WRONG_STATE, last.commit());
+    last.abort();
+}
+
 TEST_F(Binding, Administration)
 {
     send_three();

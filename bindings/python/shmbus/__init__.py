@@ -51,7 +51,7 @@ from ._client import (
     check_library_version as _check_library_version,
 )
 from ._consumer import Consumer
-from ._producer import Delivery, Loan, Producer
+from ._producer import Delivery, Loan, Producer, Transaction
 from ._queue import Job, Queue
 from ._reqrep import Requester, Responder, Server
 
@@ -87,5 +87,6 @@ __all__ = [
     "TIMESTAMP_NOT_AVAILABLE",
     "TopicInfo",
     "TopicPartition",
+    "Transaction",
     "library_version",
 ]

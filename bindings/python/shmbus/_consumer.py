@@ -368,6 +368,10 @@ class Consumer:
             for topic, partition, _ in to_tuples(partitions)
         ]
 
+    def consumer_group_metadata(self) -> Consumer:
+        """Returns what Producer.send_offsets_to_transaction() needs, which is the consumer."""
+        return self
+
     def get_watermark_offsets(self, partition: TopicPartition) -> tuple[int, int]:
         """Returns the offset of a partition's oldest record, and the offset after its newest."""
         where = self._open_connection(), *to_tuples([partition])[0][:2]
@@ -440,6 +444,10 @@ class Consumer:
             elif partition == PARTITION_ALL:
                 count = len(_native.fetch_topics(connection, topic)[0][1])
                 missing += [(topic, i) for i in range(count) if (topic, i) not in named]
+        if group and connection.setting("isolation.level") == "read_committed":
+            for each in missing:  # this call waits for the offsets of an open transaction
+                if each[1] != PARTITION_ALL and (offset := self._native.committed(*each)) >= 0:
+                    stored[each] = offset
         for topic, partition in missing:
             if reset == "none" and partition != PARTITION_ALL and (topic, partition) not in stored:
                 raise ValueError(

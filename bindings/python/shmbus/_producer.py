@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The producer and its loans."""
+"""The producer with its loans and transactions."""
 
 from __future__ import annotations
 
@@ -12,8 +12,11 @@ from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping, NamedTuple, 
 from . import _native
 from ._asyncio import Worker, new_future, result_of
 from ._client import (
+    OFFSET_INVALID,
     PARTITION_ANY,
+    ErrorCode,
     Path,
+    TopicPartition,
     check_callback,
     connect,
     deadline_of,
@@ -22,7 +25,9 @@ from ._client import (
     logger,
     slice_ms,
     to_path,
+    to_tuples,
 )
+from ._consumer import Consumer
 from ._native import Error, Message
 
 if TYPE_CHECKING:
@@ -61,6 +66,23 @@ def header_pairs(headers: Headers) -> tuple[tuple[str, Data], ...] | None:
     return tuple((name, value) for name, value in pairs)
 
 
+def _repeat(timeout: float | None, function: Callable[..., None], *arguments: Any) -> None:
+    """Makes a call of a transaction in slices, between which signal handlers can run."""
+    deadline = deadline_of(timeout)
+    while True:
+        wait_ms = slice_ms(deadline)
+        try:
+            return function(*arguments, wait_ms)
+        except Error as error:
+            if error.code != ErrorCode.REQUEST_TIMED_OUT or wait_ms == 0:
+                raise
+
+
+def _check_consumer(consumer: object) -> None:
+    if not isinstance(consumer, Consumer):
+        raise TypeError(f"expected a Consumer, not {type(consumer).__name__}")
+
+
 class Producer:
     """Writes records to topics.
 
@@ -87,6 +109,9 @@ class Producer:
         self._reports: collections.deque[_native._Report] = collections.deque()
         self._worker = Worker()
         self._awaiting: dict[asyncio.AbstractEventLoop, int] = {}  # the tasks in send_async()
+        self._max_block = int(connection.setting("max.block.ms") or 0) / 1000
+        self._input: Consumer | None = None  # of the open transaction
+        self._offsets: dict[tuple[str, int], int] | None = None  # None: the positions of `_input`
 
     def __enter__(self) -> Producer:
         return self
@@ -264,7 +289,7 @@ class Producer:
         """Aborts an open loan, flushes, and closes the producer. Does nothing if it is closed.
 
         Records that are still pending after the timeout fail with TIMED_OUT. Raises like flush();
-        the producer is closed in any case.
+        the producer is closed in any case. An open transaction is aborted.
         """
         deadline = deadline_of(timeout)
         try:
@@ -355,6 +380,74 @@ class Producer:
             await result_of(self._worker.submit(self._finish_close, deadline), "closing a producer")
             self._report_close()
 
+    def transaction(
+        self, consumer: Consumer | None = None, timeout: float | None = None
+    ) -> Transaction:
+        """Returns a transaction for `with` or `async with`. The producer needs a transactional.id.
+
+        The statement commits its records atomically with the positions of `consumer`, which needs a
+        group.id, isolation.level=read_committed and enable.auto.commit=false. After an exception,
+        also one of the commit, it aborts, rewinds the consumer, and lets the exception propagate.
+        If that is TRANSACTION_ABORTABLE, continue to consume. `timeout` limits the commit.
+        """
+        return Transaction(self, consumer, timeout)
+
+    def init_transactions(self, timeout: float | None = None) -> None:
+        """Fences earlier producers with this transactional.id, as the first transaction would.
+
+        Call it before Consumer.assign(), so that they cannot change the committed offsets later.
+        """
+        _repeat(timeout, self._native.init_transactions)
+
+    def begin_transaction(self, consumer: Consumer | None = None) -> None:
+        """Begins a transaction, which also commits or rewinds the positions of `consumer`.
+
+        The first call waits for busd, up to `max.block.ms`.
+        """
+        if consumer is not None:
+            _check_consumer(consumer)
+        self.init_transactions(self._max_block)
+        self._native.begin_transaction()
+        self._input, self._offsets = consumer, None
+
+    def send_offsets_to_transaction(
+        self,
+        positions: Iterable[TopicPartition],
+        group_metadata: Consumer,
+        timeout: float | None = None,
+    ) -> None:
+        """Makes the open transaction commit these offsets, instead of all positions.
+
+        `group_metadata` is from Consumer.consumer_group_metadata(). A transaction has at most one
+        consumer. The commit sends the offsets and raises their errors, so `timeout` has no effect.
+        """
+        _check_consumer(group_metadata)
+        if self._input not in (None, group_metadata):
+            raise ValueError("the transaction already has another consumer")
+        added = {each[:2]: each[2] for each in to_tuples(positions) if each[2] != OFFSET_INVALID}
+        self._input, self._offsets = group_metadata, {**(self._offsets or {}), **added}
+
+    def commit_transaction(self, timeout: float | None = None) -> None:
+        """Flushes and commits the transaction, and runs the callbacks of its records.
+
+        After REQUEST_TIMED_OUT or KeyboardInterrupt, it may or may not take effect: repeat the
+        call. After TRANSACTION_ABORTABLE, call abort_transaction(). The text of any other error,
+        such as PRODUCER_FENCED, says whether to abort or to close the producer.
+        """
+        self._worker.join(deadline_of(None))
+        self._end_transaction(True, timeout)
+        self._run_callbacks(0)
+
+    def abort_transaction(self, timeout: float | None = None) -> None:
+        """Aborts the open transaction, if any, and rewinds its consumer to the last commit.
+
+        The callbacks of undelivered records get TRANSACTION_ABORTABLE. After REQUEST_TIMED_OUT,
+        repeat the call. After any other error, close the producer.
+        """
+        self._worker.join(deadline_of(None))
+        self._end_transaction(False, timeout)
+        self._run_callbacks(0)
+
     def partitions(self, topic: str) -> int:
         """Returns the number of partitions of a topic. Opens it, as its first record would."""
         if not isinstance(topic, str):
@@ -376,6 +469,18 @@ class Producer:
     def counters(self) -> dict[str, int]:
         """Returns the fields of libbus's struct bus_producer_counters."""
         return self._native.counters()
+
+    def _end_transaction(self, commits: bool, timeout: float | None) -> None:
+        consumer, offsets = None, None
+        if self._input and (commits or not self._input.closed):
+            consumer = self._input._native
+        if self._offsets is not None:
+            offsets = tuple((*where, offset) for where, offset in self._offsets.items())
+        try:
+            _repeat(timeout, self._native.end_transaction, commits, consumer, offsets)
+        finally:
+            self._native.take_error()  # the result of the transaction includes its records
+        self._input = self._offsets = None
 
     def _finish_close(self, deadline: float) -> None:
         try:
@@ -414,6 +519,54 @@ class Producer:
                 partition, offset, timestamp = position
                 callback(error, Message(topic, partition, offset, timestamp, key, value, headers))
         return count
+
+
+class Transaction:
+    """The context manager that Producer.transaction() returns.
+
+    Cancelling a task during the commit does not withdraw the commit; a failure is then logged.
+    """
+
+    def __init__(
+        self, producer: Producer, consumer: Consumer | None, timeout: float | None
+    ) -> None:
+        self._producer, self._consumer, self._timeout = producer, consumer, timeout
+
+    def __enter__(self) -> None:
+        self._producer.begin_transaction(self._consumer)
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._producer._worker.join(deadline_of(None))
+        self._end(kind)
+        self._producer.poll()
+
+    async def __aenter__(self) -> None:
+        producer = self._producer
+        ready = producer._worker.submit(producer.init_transactions, producer._max_block)
+        await result_of(ready, "beginning a transaction")
+        self.__enter__()
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        ended = self._producer._worker.submit(self._end, kind)
+        if self._consumer:  # its polls then wait in the event loop
+            ended = self._consumer._worker.submit(ended.result)
+        await result_of(ended, "a transaction")
+        self._producer.poll()
+
+    def _end(self, kind: type[BaseException] | None) -> None:
+        end = self._producer._end_transaction
+        if kind is None:
+            try:
+                end(True, self._timeout)
+            except Error as error:
+                if error.code != ErrorCode.REQUEST_TIMED_OUT:
+                    end(False, self._timeout)
+                raise
+        elif issubclass(kind, Exception):
+            end(False, self._timeout)
+        else:  # after Ctrl-C or a cancellation, neither wait long nor replace the exception
+            with contextlib.suppress(Error):
+                end(False, 1.0)
 
 
 class Loan:

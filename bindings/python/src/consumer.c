@@ -474,6 +474,31 @@ consumer_commit(struct consumer *self, PyObject *args)
     return result;
 }
 
+PyObject *
+consumer_end_transaction(PyObject *consumer, struct bus_producer *producer, bool commits,
+    PyObject *offsets, int timeout_ms)
+{
+    struct consumer *self = (struct consumer *)consumer;
+    PyObject *result = NULL;
+    size_t count = 0;
+    struct bus_assignment *list = NULL;
+    enum state outer;
+    if (offsets != Py_None && !(list = offsets_parse(offsets, &count)))
+        return NULL;
+    if (enter(self, IN_CALLBACK, &outer)) {
+        self->can_rewind = false;
+        PyThreadState *thread = PyEval_SaveThread();
+        int rc = commits ? bus_transaction_commit_offsets(
+                               producer, self->handle, list, count, timeout_ms)
+                         : bus_transaction_abort(producer, self->handle, timeout_ms);
+        PyEval_RestoreThread(thread);
+        leave(self, outer);
+        result = none_or_error(rc);
+    }
+    free(list);
+    return result;
+}
+
 /* ---- calls for one partition ----------------------------------------------------------------- */
 
 /* Calls a function with (topic, partition, offset or time). */

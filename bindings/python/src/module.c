@@ -10,7 +10,8 @@ enum { YIELD_NS = 200 * 1000 };
 
 unsigned fork_count;
 PyObject *connection_type, *message_type, *held_value_type, *loan_type, *loan_value_type;
-static PyObject *consumer_type, *producer_type, *requester_type, *responder_type, *error_type;
+PyObject *consumer_type;
+static PyObject *producer_type, *requester_type, *responder_type, *error_type;
 
 PyObject *
 new_reference(PyObject *object)

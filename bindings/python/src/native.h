@@ -71,6 +71,7 @@ enum { WAIT_SLICE_MS = 100 };
 extern unsigned fork_count;
 
 extern PyObject *connection_type, *message_type, *held_value_type, *loan_type, *loan_value_type;
+extern PyObject *consumer_type;
 
 /** Returns a new reference. Py_RETURN_NONE of newer headers would not add one. */
 PyObject *new_reference(PyObject *object);
@@ -157,6 +158,15 @@ bool messages_keep_jobs(PyObject *list, const struct bus_record *records);
 
 /** Returns the record of a Message for bus_ack(), or NULL if it is not a job. Sets no error. */
 const struct bus_record *message_job(PyObject *message);
+
+/* ---- consumer.c ------------------------------------------------------------------------------ */
+
+/**
+ * Commits or aborts a transaction with a native Consumer, after waiting for its turn. `offsets` is
+ * a tuple of (topic, partition, offset), or None for the positions. Returns None.
+ */
+PyObject *consumer_end_transaction(PyObject *consumer, struct bus_producer *producer, bool commits,
+    PyObject *offsets, int timeout_ms);
 
 /* ---- the definitions that module.c registers ------------------------------------------------- */
 

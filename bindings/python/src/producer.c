@@ -247,6 +247,12 @@ enter(struct producer *self, bool is_flush)
     return true;
 }
 
+bool
+producer_enter(struct producer *producer)
+{
+    return enter(producer, false);
+}
+
 void
 producer_leave(struct producer *producer)
 {
@@ -760,6 +766,9 @@ static PyMethodDef methods[] = {
     METHOD("produce", producer_produce, METH_VARARGS, NULL),
     METHOD("produce_many", producer_produce_many, METH_VARARGS, NULL),
     METHOD("loan", producer_loan, METH_VARARGS, NULL),
+    METHOD("init_transactions", producer_init_transactions, METH_VARARGS, NULL),
+    METHOD("begin_transaction", producer_begin_transaction, METH_NOARGS, NULL),
+    METHOD("end_transaction", producer_end_transaction, METH_VARARGS, NULL),
     METHOD("flush", producer_flush, METH_VARARGS, NULL),
     METHOD("reports", producer_reports, METH_VARARGS, NULL),
     METHOD("reports_fd", producer_reports_fd, METH_NOARGS, NULL),

@@ -70,6 +70,9 @@ bool buffer_borrow(PyObject *object, const char *what, struct py_buffer *view);
  */
 struct bus_topic *producer_enter_topic(struct producer *producer, PyObject *name);
 
+/** Like producer_enter_topic(), without a topic. */
+bool producer_enter(struct producer *producer);
+
 /** Ends a use of the producer, which may then be closed. Thread: any. */
 void producer_leave(struct producer *producer);
 
@@ -99,5 +102,14 @@ PyObject *producer_loan(struct producer *producer, PyObject *args);
 
 /** Aborts a loan unless it has ended. Does not wait for its thread, and cannot fail. */
 void loan_abort(struct loan *loan);
+
+/** Implements Producer.init_transactions(timeout_ms). */
+PyObject *producer_init_transactions(struct producer *producer, PyObject *args);
+
+/** Implements Producer.begin_transaction(), which does not block after init_transactions(). */
+PyObject *producer_begin_transaction(struct producer *producer, PyObject *args);
+
+/** Implements Producer.end_transaction(commits, consumer or None, offsets or None, timeout_ms). */
+PyObject *producer_end_transaction(struct producer *producer, PyObject *args);
 
 #endif

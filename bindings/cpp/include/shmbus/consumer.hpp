@@ -562,6 +562,8 @@ public:
     }
 
 private:
+    friend class Transaction;
+
     detail::ConsumerCall call() const
     {
         return detail::ConsumerCall(state_);

@@ -518,6 +518,8 @@ public:
     }
 
 private:
+    friend class Transaction;
+
     detail::ProducerOwner &owner() const
     {
         if (!owner_)

@@ -9,6 +9,7 @@
 #include <shmbus/producer.hpp>
 #include <shmbus/queue.hpp>
 #include <shmbus/reqrep.hpp>
+#include <shmbus/transaction.hpp>
 
 /**
  * The C++20 binding of libbus, the client library of shmbus.

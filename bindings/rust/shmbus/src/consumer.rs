@@ -370,7 +370,7 @@ impl Consumer {
 
     /// Returns the C handle for a call that invalidates the records.
     #[inline]
-    fn invalidate(&mut self) -> Result<*mut sys::bus_consumer> {
+    pub(crate) fn invalidate(&mut self) -> Result<*mut sys::bus_consumer> {
         let raw = self.0.raw.get()?;
         self.0.records.clear();
         Ok(raw)

@@ -13,6 +13,7 @@ mod producer;
 mod queue;
 mod record;
 mod reqrep;
+mod transaction;
 
 pub use admin::{
     Admin, CommittedOffset, GroupInfo, MemberInfo, PartitionInfo, PartitionOffsets, TopicInfo,

@@ -139,6 +139,10 @@ impl Producer {
         Ok(shared.as_ref().expect("closing consumes the producer"))
     }
 
+    pub(crate) fn raw(&self) -> Result<*mut sys::bus_producer> {
+        Ok(self.shared()?.raw)
+    }
+
     /// Looks up a topic. Fails with [`ErrorCode::UNKNOWN_TOPIC_OR_PARTITION`] if it does not exist.
     pub fn topic(&self, name: &str) -> Result<Topic> {
         let producer = self.shared()?.clone();

@@ -502,3 +502,32 @@ fn request_and_reply() -> Result<()> {
     assert!(requester.poll(Duration::ZERO)?.is_none());
     Ok(())
 }
+
+#[test]
+fn transactions_commit_or_rewind() -> Result<()> {
+    let (input, output) = (Fixture::with_three("txn-in")?, Fixture::new("txn-out")?);
+    let config = Config::new()
+        .set("transactional.id", "rust")
+        .set("group.id", "txn")
+        .set("isolation.level", "read_committed")
+        .set("enable.auto.commit", false);
+    let producer = Producer::new(&input.bus, &config)?;
+    let topic = producer.topic(output.name)?;
+    let send = |value: &str| topic.send(&Message::new().value(value));
+    let mut consumer = Consumer::new(&input.bus, &config)?;
+    consumer.assign(&[TopicPartition::all(input.name)])?;
+    fails(ErrorCode::INVALID_TXN_STATE, send("outside"));
+    let nested = || send("failed").and(producer.begin_transaction());
+    fails(ErrorCode::INVALID_TXN_STATE, producer.transaction(nested));
+    panics(|| {
+        producer.transaction_with(&mut consumer, |consumer| -> Result<()> {
+            send(&first(consumer)?)?;
+            panic!("ours")
+        })
+    });
+    producer.transaction_with(&mut consumer, |consumer| send(&first(consumer)?.to_uppercase()))?;
+    assert_eq!(consumer.committed(input.name, 0)?, Some(3));
+    consumer.assign(&[TopicPartition::all(output.name)])?;
+    assert_eq!(first(&mut consumer)?, "A");
+    Ok(())
+}

@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+/** @file
+ * Transactions, for exactly-once processing. */
+#pragma once
+
+#include <shmbus/consumer.hpp>
+#include <shmbus/producer.hpp>
+
+namespace shmbus {
+
+/// @cond
+namespace detail {
+
+struct TransactionState : Resource {
+    std::shared_ptr<ProducerState> producer; // set while the transaction is open
+    std::shared_ptr<ConsumerState> consumer; // may be null
+
+    void end(bool commits, Timeout timeout)
+    {
+        Call call(Context::ready);
+        std::optional<ConsumerCall> turn;
+        if (consumer)
+            turn.emplace(consumer)->invalidate();
+        bus_consumer *input = consumer ? consumer->raw : nullptr;
+        if (commits && (producer->closed.load(std::memory_order_relaxed) || (consumer && !input)))
+            fail(BUS_ERR_WRONG_STATE,
+                "the producer or the consumer is closed: abort the transaction");
+        auto function = commits ? bus_transaction_commit : bus_transaction_abort;
+        check(function(producer->raw, input, timeout.milliseconds()));
+        producer.reset();
+    }
+
+    ~TransactionState() override
+    {
+        try {
+            if (producer)
+                end(false, forever);
+        } catch (const std::exception &) { // the producer's next transaction then cannot begin
+        }
+    }
+};
+
+} // namespace detail
+/// @endcond
+
+/**
+ * A transaction of a producer with a `transactional.id`. It includes the records that any thread
+ * sends until it ends. The destructor is like `abort()` unless it has ended, but ignores errors.
+ */
+class Transaction {
+public:
+    /** Begins a transaction. The first one fences earlier producers, within `max.block.ms`. */
+    explicit Transaction(const Producer &producer) : Transaction(producer, nullptr)
+    {
+    }
+
+    /**
+     * Begins a transaction that also commits or rewinds the positions of `consumer`, which needs a
+     * `group.id`, isolation.level=read_committed and enable.auto.commit=false. Ending the
+     * transaction invalidates the consumer's records.
+     */
+    Transaction(const Producer &producer, Consumer &consumer)
+        : Transaction(producer, state_of(consumer))
+    {
+    }
+
+    /**
+     * Flushes and commits. After BUS_ERR_REQUEST_TIMED_OUT, that may or may not take effect: call
+     * it again. After BUS_ERR_TRANSACTION_ABORTABLE, abort and repeat the transaction. The text of
+     * any other error, such as BUS_ERR_PRODUCER_FENCED, says whether to abort or to close the
+     * producer.
+     */
+    void commit(Timeout timeout = forever)
+    {
+        end(true, timeout);
+    }
+
+    /** Aborts, and rewinds the consumer. After BUS_ERR_REQUEST_TIMED_OUT, call it again. */
+    void abort(Timeout timeout = forever)
+    {
+        end(false, timeout);
+    }
+
+private:
+    Transaction(const Producer &producer, std::shared_ptr<detail::ConsumerState> consumer)
+        : state_(new detail::TransactionState)
+    {
+        detail::Call call(detail::Context::ready);
+        detail::check(bus_transaction_begin(producer.owner().state->raw));
+        state_->producer = producer.owner().state;
+        state_->consumer = std::move(consumer);
+    }
+
+    static std::shared_ptr<detail::ConsumerState> state_of(Consumer &consumer)
+    {
+        detail::ConsumerCall turn(consumer.state_);
+        return consumer.state_;
+    }
+
+    void end(bool commits, Timeout timeout)
+    {
+        if (!state_)
+            detail::fail(BUS_ERR_WRONG_STATE, "the transaction has ended or was moved from");
+        state_->end(commits, timeout);
+        state_.reset();
+    }
+
+    std::unique_ptr<detail::TransactionState, detail::Destroy> state_;
+};
+
+} // namespace shmbus
