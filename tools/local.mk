@@ -164,6 +164,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/bench/request.c \
 	tools/busctl/bench/suite.c \
 	tools/busctl/bench/throughput.c \
+	tools/busctl/bench/transaction.c \
 	tools/busctl/bench/workers.c \
 	tools/busctl/bench/workers.h
 

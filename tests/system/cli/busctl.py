@@ -769,6 +769,7 @@ COMMANDS = [
     ["bench", "latency"],
     ["bench", "request"],
     ["bench", "queue"],
+    ["bench", "transaction"],
     ["bench", "throughput"],
     ["bench", "durable"],
     ["config", "list"],

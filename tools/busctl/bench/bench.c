@@ -326,6 +326,39 @@ bench_topic_close(struct bench *bench, struct bench_topic *topic)
     bus_close(&bus);
 }
 
+void
+bench_delete_group(const struct bench *bench, const struct bench_topic *topic)
+{
+    struct bus *bus;
+    if (!topic->is_temporary || ctl_connect(bench->ctl, &bus) != CTL_OK)
+        return;
+    int rc = bus_group_delete(bus, topic->name);
+    if (rc < 0 && rc != -BUS_ERR_GROUP_ID_NOT_FOUND)
+        ctl_fail_bus(bench->ctl, rc, topic->name);
+    bus_close(&bus);
+}
+
+int
+bench_find_directory(const struct bench *bench, char *directory, size_t size)
+{
+    struct bus *bus;
+    struct bus_status status;
+    if (bench->directory) {
+        snprintf(directory, size, "%s", bench->directory);
+        return CTL_OK;
+    }
+    int code = ctl_connect(bench->ctl, &bus);
+    if (code != CTL_OK)
+        return code;
+    int rc = bus_status(bus, &status);
+    if (rc < 0)
+        code = ctl_fail_bus(bench->ctl, rc, NULL);
+    else
+        snprintf(directory, size, "%s", status.data_dir);
+    bus_close(&bus);
+    return code;
+}
+
 const int *
 bench_cpus(const struct bench *bench, int count)
 {

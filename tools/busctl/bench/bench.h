@@ -150,6 +150,13 @@ void bench_print_placement(const struct bench *bench);
 /** Deletes the topic if it is temporary. */
 void bench_topic_close(struct bench *bench, struct bench_topic *topic);
 
+/** Deletes the group that has the name of a temporary topic, if there is one. */
+void bench_delete_group(const struct bench *bench, const struct bench_topic *topic);
+
+/** Copies --directory, or else busd's data directory, for the disk baseline. Returns an exit code.
+ */
+int bench_find_directory(const struct bench *bench, char *directory, size_t size);
+
 /**
  * Returns the CPUs for `count` workers, or NULL if they are not to be pinned. The array is valid
  * until the next call.

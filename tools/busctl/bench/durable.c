@@ -154,29 +154,6 @@ measure(struct durable *durable, struct results *results, int64_t run)
     return code;
 }
 
-/** Chooses the directory for the disk baseline: --directory, or else busd's data directory. */
-static int
-find_directory(struct durable *durable)
-{
-    struct bench *bench = &durable->bench;
-    struct bus *bus;
-    struct bus_status status;
-    if (bench->directory) {
-        snprintf(durable->directory, sizeof durable->directory, "%s", bench->directory);
-        return CTL_OK;
-    }
-    int code = ctl_connect(bench->ctl, &bus);
-    if (code != CTL_OK)
-        return code;
-    int rc = bus_status(bus, &status);
-    if (rc < 0)
-        code = ctl_fail_bus(bench->ctl, rc, NULL);
-    else
-        snprintf(durable->directory, sizeof durable->directory, "%s", status.data_dir);
-    bus_close(&bus);
-    return code;
-}
-
 static void
 print_results(struct bench *bench, struct results *results)
 {
@@ -234,7 +211,7 @@ run(struct ctl *ctl, struct opts *opts)
     if (code < 0)
         return opts->exit_code;
     if (code == CTL_OK)
-        code = find_directory(&durable);
+        code = bench_find_directory(&durable.bench, durable.directory, sizeof durable.directory);
     if (code == CTL_OK)
         code = bench_repeat(&durable.bench, run_once, &durable.bench.runs);
     if (code == CTL_OK)

@@ -260,18 +260,6 @@ print_results(struct queue_bench *self)
     out_end(out);
 }
 
-static void
-delete_group(const struct queue_bench *self)
-{
-    struct bus *bus;
-    if (!self->topic.is_temporary || ctl_connect(self->bench.ctl, &bus) != CTL_OK)
-        return;
-    int rc = bus_group_delete(bus, self->topic.name);
-    if (rc < 0 && rc != -BUS_ERR_GROUP_ID_NOT_FOUND)
-        ctl_fail_bus(self->bench.ctl, rc, self->topic.name);
-    bus_close(&bus);
-}
-
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
@@ -290,7 +278,7 @@ run(struct ctl *ctl, struct opts *opts)
         code = bench_repeat(bench, run_once, &bench->runs);
     if (code == CTL_OK)
         print_results(&self);
-    delete_group(&self);
+    bench_delete_group(bench, &self.topic);
     bench_topic_close(bench, &self.topic);
     bench_fini(bench);
     return code;
