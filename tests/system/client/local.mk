@@ -7,7 +7,8 @@ CLIENT_TESTS = \
 	tests/system/client/many_partitions.py \
 	tests/system/client/producer_api.py \
 	tests/system/client/queues.py \
-	tests/system/client/reqrep.py
+	tests/system/client/reqrep.py \
+	tests/system/client/transactions.py
 TESTS += $(CLIENT_TESTS)
 EXTRA_DIST += $(CLIENT_TESTS)
 
@@ -34,6 +35,10 @@ tests_system_client_queues_SOURCES = tests/system/client/queues.c
 check_PROGRAMS += tests/system/client/reqrep
 tests_system_client_reqrep_LDADD = libbus.la
 tests_system_client_reqrep_SOURCES = tests/system/client/reqrep.c
+
+check_PROGRAMS += tests/system/client/transactions
+tests_system_client_transactions_LDADD = libbus.la
+tests_system_client_transactions_SOURCES = tests/system/client/transactions.c
 
 check_PROGRAMS += tests/system/lib/worker
 tests_system_lib_worker_LDADD = $(LIBBUS_LAYERS)

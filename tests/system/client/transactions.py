@@ -1,0 +1,329 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The transactional producer of libbus on one broker and on three, with transactions.c."""
+
+import contextlib
+import itertools
+import os
+import signal
+import subprocess
+
+import cluster
+import harness
+import tap
+
+PROGRAM = harness.BUILD / "tests/system/client/transactions"
+numbers = itertools.count()
+
+
+class Client:
+    def __init__(self, broker, uid, *arguments):
+        env = broker.environment()
+        env = env if uid == os.getuid() else harness.without_leak_check(env)
+        command = [PROGRAM, broker.socket, uid, *arguments]
+        self.process = broker.spawn(command, "client", stdin=subprocess.PIPE, env=env)
+        self.sent = 0
+
+    def start(self, *commands):
+        self.process.popen.stdin.write("".join(f"{each}\n" for each in commands).encode())
+        self.process.popen.stdin.flush()
+        self.sent += len(commands)
+
+    def results(self, count=1):
+        self.process.until(lambda process: len(process.lines()) == self.sent, "a result")
+        return self.process.lines()[-count:]
+
+    def run(self, *commands):
+        """Runs commands that must succeed, and returns the values of the last one."""
+        self.start(*commands)
+        results = self.results(len(commands))
+        assert all(each.startswith("OK") for each in results), list(zip(commands, results))
+        return results[-1].split()[1:]
+
+    def fails(self, command, error, *phrases):
+        self.start(command)
+        (result,) = self.results()
+        assert result.startswith(f"{error} ") and all(each in result for each in phrases), result
+
+
+class Pipeline:
+    """An input and an output topic. Its clients must exit cleanly, unless killed."""
+
+    def __init__(self, broker, values="", *options, name=None):
+        self.broker, self.name, self.clients = broker, name or f"pipe{next(numbers)}", []
+        self.input, self.output = f"{self.name}.in", f"{self.name}.out"
+        for topic in (self.input, self.output):
+            broker.busctl("topic", "create", topic, "-p", 1, *options)
+        if values:
+            self.feed(values)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, failure, *_):
+        for client in self.clients:
+            with contextlib.suppress(BrokenPipeError):
+                client.process.popen.stdin.close()
+            if failure:
+                client.process.kill()
+            assert client.process.wait() in (0, -signal.SIGKILL) or failure, client.process.tail()
+
+    def feed(self, values, *options, topic=None):
+        stdin = "".join(f"{value}\n" for value in values)
+        self.broker.busctl("produce", *options, topic or self.input, stdin=stdin)
+
+    def client(self, *settings, uid=os.getuid(), reads=None):
+        defaults = [f"transactional.id={self.name}", f"group.id={self.name}"]
+        defaults += ["isolation.level=read_committed", "enable.auto.commit=false"]
+        defaults += ["transaction.timeout.ms=900000"]  # so that only the tested event aborts
+        topics = reads or self.input, self.output
+        self.clients.append(Client(self.broker, uid, *topics, *defaults, *settings))
+        return self.clients[-1]
+
+    def reader(self):
+        reader = self.client(f"group.id=reader{next(numbers)}", reads=self.output)
+        reader.run("subscribe")
+        return reader
+
+    def expect(self, values):
+        """Appends "." to the output. It arrives only after all earlier transactions have ended."""
+        self.feed(".", topic=self.output)
+        found = self.reader().run(f"poll {len(values) + 1}")
+        assert found == [*values, "."], found
+
+
+def commits_and_aborts(bus):
+    with Pipeline(bus, "abcd") as pipe:
+        client = pipe.client()
+        client.run("begin", "commit", "abort", "subscribe", "poll 2")
+        assert client.run("begin", "send x", "queue x", "abort", "committed") == ["-1"]
+        assert client.run("poll 2") == ["a", "b"]
+        assert client.run("begin", "send A", "send B", "fork", "commit", "committed") == ["2"]
+        assert client.run("poll 1", "seek 0", "begin", "queue x", "abort", "poll 1") == ["c"]
+        assert client.run("begin", "commit", "committed") == ["3"]
+        assert client.run("seek 1", "poll 2", "abort", "poll 1") == ["b"]
+        client.run("begin", "queue C", "commit", "begin", "send x", "queue x", "close")
+        pipe.expect("ABC")
+
+
+def mistakes(bus):
+    with Pipeline(bus, "a") as pipe:
+        client = pipe.client()
+        for _ in range(2):
+            for command in ("send x", "queue x", "commit"):
+                client.fails(command, "INVALID_TXN_STATE", "begin one, and retry")
+            client.run("begin", "queue A")
+            client.fails("begin", "INVALID_TXN_STATE", "commit or abort")
+            client.run("commit")
+        pipe.client("transactional.id=").fails("begin", "INVALID_CONFIG", "transactional.id")
+        patient = pipe.client("transaction.timeout.ms=2000000000")
+        patient.fails("begin", "INVALID_TRANSACTION_TIMEOUT", "close the producer")
+        for setting in ("isolation.level=read_uncommitted", "enable.auto.commit=true"):
+            wrong = pipe.client(setting, "auto.commit.interval.ms=900000")
+            wrong.run("subscribe", "poll 1", "begin", "send x")
+            wrong.fails("commit", "INVALID_CONFIG", "read_committed", "abort the transaction")
+            wrong.process.popen.stdin.close()
+            assert wrong.process.wait() == 0 and client.run("committed") == ["-1"]
+        for setting in ("acks=1", "direct=require", "enable.idempotence=false"):
+            done = bus.run(PROGRAM, bus.socket, os.getuid(), "", "", "transactional.id=a", setting)
+            harness.expect_failure(done, 1, "transactional.id", setting.split("=")[0])
+        pipe.expect("AA")
+
+
+def fencing(bus):
+    with Pipeline(bus, "a") as pipe:
+        new = pipe.client()
+        new.run("begin", "send x")
+        # The coordinator, the leader and the group's coordinator each notice it first.
+        for commands in (["committed"], ["queue x"], ["subscribe", "poll 1"]):
+            old, new = new, pipe.client()
+            new.run("begin", "send A", "commit", "begin", "send x")
+            old.run(*commands)
+            for command in ("commit", "abort", "begin", "send x"):
+                old.fails(command, "PRODUCER_FENCED", "close the producer")
+        assert new.run("abort", "committed") == ["-1"]
+        pipe.expect("AAA")
+
+
+def expiry(bus):
+    with Pipeline(bus) as pipe:
+        client, reader = pipe.client("transaction.timeout.ms=300"), pipe.reader()
+        for sends_more in (False, True):
+            client.start("begin", "send x")  # on a slow machine, even this send is too late
+            client.results()
+            pipe.feed(".", topic=pipe.output)
+            assert reader.run("poll 1") == ["."]
+            if sends_more:
+                client.start("send x")
+                assert "abort the transaction" in client.results()[0]
+            client.fails("commit", "TRANSACTION_ABORTABLE", "timeout", "abort the transaction")
+            client.run("abort")
+        pipe.feed("A")
+        client.run("subscribe", "copy A")
+        assert reader.run("poll 1") == ["A"]
+
+
+def lost_partition(bus):
+    with Pipeline(bus, "ab") as pipe:
+        client = pipe.client()
+        client.run("subscribe")
+        for rejoins, value in zip((False, True), "ab"):
+            client.run("poll 1", "begin", "send x")
+            (group,) = bus.json("group", "describe", "-m", pipe.name)
+            bus.busctl("group", "remove-member", pipe.name, group["members"][0]["member"])
+            if rejoins:  # the coordinator would now accept the offset
+                assert client.run("poll 1") == [value]
+            client.fails("commit", "TRANSACTION_ABORTABLE", "abort the transaction, and repeat")
+            client.run("abort", f"copy {value}")
+        pipe.expect("ab")
+
+
+def missing_rights(bus):
+    if os.geteuid() != 0:
+        raise tap.Skip("acting as another user requires root")
+    uid = harness.unprivileged_uid()
+    with Pipeline(bus, "a", "-c", "access.write=*") as pipe:
+        pipe.client().run("begin")
+        error = "TRANSACTIONAL_ID_AUTHORIZATION_FAILED"
+        pipe.client(uid=uid).fails("begin", error, "close the producer")
+        client = pipe.client("transactional.id=own", uid=uid)
+        client.run("begin", "send A", "commit", "begin", "send x")
+        bus.busctl("acl", "add", "nobody", "-d", "-t", pipe.output, "-o", "write")
+        for command in ("send x", "queue x", "commit"):
+            client.fails(command, "TOPIC_AUTHORIZATION_FAILED", "abort the transaction")
+        client.run("abort")
+        pipe.expect("A")
+
+
+def killed_producer(bus):
+    with Pipeline(bus) as pipe:
+        client = pipe.client()
+        client.run("begin", "send x")
+        client.process.kill()
+        pipe.expect("")
+        client = pipe.client()
+        client.run("begin", "send A", "commit", "begin", "send x")
+        client.process.kill()
+        pipe.expect(".A")
+
+
+def other_thread(bus):
+    with Pipeline(bus) as pipe:
+        pipe.client().run("race 20", "begin", "send .", "commit")
+        reader, found = pipe.reader(), []
+        while "." not in found:
+            found += reader.run("poll 1")
+        assert [each for each in found if each != "other"] == ["kept"] * 20 + ["."], found
+
+
+def unflushed_input(bus):
+    """The flush of the input is held, so the commit stays pending with its offset stored."""
+    with Pipeline(bus, "a", name="held") as pipe:
+        client, other = pipe.client(), pipe.client("default.api.timeout.ms=100")
+        client.run("subscribe", "copy a")
+        HOLD.touch()
+        try:
+            pipe.feed("b", "-X", "acks=1")
+            client.run("poll 1", "begin", "send b")
+            waits = lambda: client.start("commit 50") or "read from held" in client.results()[0]
+            harness.until(waits, "the wait for the input", detail=client.process.tail)
+            other.start("committed")
+            assert not other.results()[0].startswith("OK")
+        finally:
+            HOLD.unlink()
+        assert client.run("commit", "committed") == ["2"]
+        pipe.expect("ab")
+
+
+def unknown_result(bus):
+    with Pipeline(bus) as pipe:
+        client = pipe.client()
+        client.run("begin", "send A")
+        with bus.paused():
+            client.fails("commit 10", "REQUEST_TIMED_OUT", "may have taken effect", "retry")
+            for command in ("abort", "begin", "send x"):
+                client.fails(command, "INVALID_TXN_STATE", "retry it, or close the producer")
+        client.run("commit", "begin", "send x")
+        with bus.paused():
+            client.run("queue x")
+            client.fails("commit 10", "REQUEST_TIMED_OUT", "retry the commit, or abort")
+            client.fails("abort 10", "REQUEST_TIMED_OUT", "retry the abort")
+        client.run("abort", "begin", "queue B", "commit")
+        pipe.expect("AB")
+
+
+def restart(bus):
+    with Pipeline(bus, "ab") as pipe:
+        client = pipe.client()
+        client.run("subscribe")
+        for end in (bus.kill, bus.stop):
+            client.run("poll 1", "begin", "send A")
+            end()
+            client.start("queue B", "commit")
+            bus.start()
+            assert client.results(2) == ["OK", "OK"], client.process.tail()
+        assert client.run("committed") == ["2"]
+        pipe.expect("ABAB")
+
+
+def benchmark(bus):
+    (row,) = bus.json("bench", "transaction", "--count", 5, "--runs", 1)
+    assert row["commit_p50_flushes"] > 0 and row["throughput_percent"] > 0, row
+    assert "busctl-bench" not in bus.busctl("group", "list").stdout
+
+
+def new_producer_id(bus):
+    with Pipeline(bus, "abcdefgh") as pipe:
+        client = pipe.client()
+        for _ in range(8):
+            client.run("epochs 4095")
+        client.run("epochs 3", "subscribe", "copy h")
+        pipe.expect("abcdefgh")
+        batches = bus.json("log", "dump", bus.partition_dir(pipe.output))
+        assert len({batch["producer_id"] for batch in batches[:-1]}) == 2, batches
+
+
+def fail_overs(brokers):
+    """Each broker is killed in turn, so both leaders and both coordinators move."""
+    values = [str(i) for i in range(90)]
+    with Pipeline(brokers.node(1), "", "-r", 3) as pipe:
+        client, reader = pipe.client(), pipe.reader()
+        client.start("subscribe", f"copy {values[-1]}")
+        for start, broker in zip((0, 30, 60), reversed(list(brokers))):
+            pipe.feed(values[start : start + 30])
+            reader.run("poll 1")
+            broker.kill()
+            if broker is not pipe.broker:
+                reader.run("poll 29")
+            broker.start()
+            brokers.wait_healthy()
+        assert client.results() == ["OK"], client.process.tail()
+        pipe.expect(values)
+        for broker in brokers:  # two of them tunnel the connection to the coordinator
+            pipe.broker = broker
+            doomed = pipe.client()
+            doomed.run("begin", "send x")
+            doomed.process.kill()
+            values.append(".")
+            pipe.expect(values)
+
+
+with harness.Bus(settings={**harness.SMALL_SEGMENTS, "socket.mode": "0666"}) as one:
+    HOLD = one.directory / "hold"
+    one.directory.chmod(0o755)
+    one.start(env=one.environment(fault="before:fdatasync@held.in-0:1+:hold", when=HOLD))
+    tap.run("a commit includes the offsets; an abort or a close does not", commits_and_aborts, one)
+    tap.run("sends outside a transaction, and wrong settings", mistakes, one)
+    tap.run("a fenced producer can only be closed", fencing, one)
+    tap.run("a producer continues after its transaction has expired", expiry, one)
+    tap.run("a commit after a lost partition is abortable", lost_partition, one)
+    tap.run("missing rights for the id and for a topic", missing_rights, one)
+    tap.run("the transaction of a killed producer is aborted at once", killed_producer, one)
+    tap.run("another thread sends during commits and aborts", other_thread, one)
+    tap.run("a commit waits until its input is flushed", unflushed_input, one)
+    tap.run("a call that has timed out can be repeated", unknown_result, one)
+    tap.run("a transaction survives a restart of busd", restart, one)
+    tap.run("bench transaction", benchmark, one)
+    tap.run("the producer id changes when its epochs are used up", new_producer_id, one)
+with cluster.Cluster(3) as three:
+    tap.run("each record is copied once, across fail-overs", fail_overs, three)
+tap.done()
