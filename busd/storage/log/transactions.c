@@ -199,7 +199,7 @@ scan_batch(struct log *log, struct segment *segment, struct batch_reader *reader
 {
     const struct batch_header *header = &reader->batch;
     bool is_control = header->attributes & BATCH_ATTR_CONTROL;
-    /* Corruption would have to hit two fields to disguise a batch as such a one. */
+    /* Corruption would have to hit two fields to make a transactional batch look plain. */
     if (header->producer_id == -1 && !is_control && !batch_has_txn_records(header))
         return 1;
     int rc = log_verify_batch(segment, reader);
@@ -374,11 +374,13 @@ prepare_save(struct log *log, struct txn_save *save)
     struct shm_tail tail;
     if (!txns || txns->needs_rebuild || log_tail(log, &tail) < 0)
         return SAVE_SKIPPED;
-    recent_txns_forget(&txns->recent, log->start_offset); /* even if every save fails */
+    /* The start offset of a memory topic is not saved, and can fall back to its first segment. */
+    int64_t deleted_offset = log->segments[0]->base_offset;
+    recent_txns_forget(&txns->recent, deleted_offset); /* even if every save fails */
     int64_t offset = max_i64(log_read_limit(log, &tail, LOG_READ_DURABLE), txns->saved_offset);
     if (txn_index_starts_below(&txns->index, txns->compacted_offset) ||
-        txn_index_is_mostly_below(&txns->index, log->start_offset))
-        save->min_offset = max_i64(txns->compacted_offset, log->start_offset);
+        txn_index_is_mostly_below(&txns->index, deleted_offset))
+        save->min_offset = max_i64(txns->compacted_offset, deleted_offset);
     if (offset < txns->recent.min_offset || (offset == txns->saved_offset && save->min_offset == 0))
         return SAVE_SKIPPED;
     save->version = txns->version;

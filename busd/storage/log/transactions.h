@@ -26,7 +26,8 @@ void log_each_open_txn(
  * Calls `visit`, which must not call into the log, for each aborted transaction that overlaps the
  * offsets from `from_offset` up to but excluding `to_offset`, in the order of their markers. The
  * list is final if `to_offset` is at most the last stable offset. Compaction and retention remove
- * entries with their records, so to filter a slice, use log_read_options.on_aborted instead.
+ * entries with their records, so to filter a slice, call it before log_read(), or use
+ * log_read_options.on_aborted.
  *
  * Returns 0, or an error if the list is incomplete: PARTITION_OFFLINE, KAFKA_STORAGE_ERROR (retry),
  * or CORRUPT_MESSAGE if a marker may be lost. Blocks: to read the index.

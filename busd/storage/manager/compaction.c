@@ -148,7 +148,8 @@ cleanable_limit(struct log *log)
     pthread_mutex_lock(&log->mutex);
     if (log_is_replicated(log) && log->replicated_offset < limit)
         limit = log->replicated_offset;
-    if (log->txns)
+    /* A request waits for the next transaction checkpoint, unless that cannot be saved. */
+    if (log->txns && !log->txns->save_failed)
         limit = min_i64(limit, log->txns->saved_offset);
     pthread_mutex_unlock(&log->mutex);
     return limit;

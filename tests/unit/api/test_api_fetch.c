@@ -4,8 +4,10 @@
 #include "api/request/request.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "partition/log_cache.h"
 #include "record/batch.h"
 #include "record/codec.h"
+#include "record/transactions.h"
 #include "runtime/worker.h"
 #include "shm/append.h"
 #include "storage/manager/manager.h"
@@ -478,6 +480,64 @@ test_wakes(void)
     tear_down();
 }
 
+/** Appends a producer's transactional record or its ABORT marker, without a coordinator. */
+static void
+append_transactional(int64_t producer_id, bool is_marker)
+{
+    uint8_t bytes[BATCH_MARKER_BYTES];
+    struct append_result result;
+    batch_write_marker(bytes, &(struct txn_marker){.producer_id = producer_id}, 0);
+    if (!is_marker)
+        bytes[BATCH_AT_ATTRIBUTES + 1] = BATCH_ATTR_TRANSACTIONAL;
+    batch_seal(bytes, sizeof bytes);
+    struct cached_log *log = log_cache_find(f.api->deps.cache, api_fixture_topic_id(&f, "t").b, 0);
+    const struct append_batch batch = {bytes, sizeof bytes, 1, false};
+    CU_ASSERT_EQUAL(log_append(log->log, &batch, 1000, &result), LOG_APPENDED);
+}
+
+static void
+test_aborted_lists(void)
+{
+    enum { ENTRIES = 4 };
+    static const int64_t offsets[ENTRIES] = {4, 99, 0, 5}, counts[ENTRIES] = {1, 0, 2, 0};
+    struct fetch_request_topic_partition partitions[ENTRIES];
+    set_up();
+    produce(1);
+    append_transactional(7, false);
+    append_transactional(8, false);
+    append_transactional(8, true);
+    append_transactional(7, true);
+    append_transactional(9, false);
+    for (int i = 0; i < ENTRIES; i++)
+        partitions[i] = (struct fetch_request_topic_partition){.current_leader_epoch = -1,
+            .fetch_offset = offsets[i],
+            .last_fetched_epoch = -1,
+            .partition_max_bytes = 1 << 20};
+    struct fetch_request_topic topic = {
+        .topic = "t", .partitions = partitions, .partitions_count = ENTRIES};
+    struct fetch_request request = {.replica_id = -1,
+        .max_bytes = 1 << 20,
+        .isolation_level = 1,
+        .session_epoch = -1,
+        .topics = &topic,
+        .topics_count = 1,
+        .rack_id = ""};
+    api_fixture_send(&f, 0, API_FETCH, 12, &request);
+    const struct fetch_response *response = api_fixture_response(&f, 0);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(response);
+    const struct fetch_response_topic_partition *out = response->responses[0].partitions;
+    for (int i = 0; i < ENTRIES; i++)
+        CU_ASSERT_EQUAL_FATAL(out[i].aborted_transactions_count, counts[i]);
+    CU_ASSERT_EQUAL(out[0].aborted_transactions[0].producer_id, 7);
+    CU_ASSERT_EQUAL(out[2].aborted_transactions[0].first_offset, 1);
+    CU_ASSERT_EQUAL(out[2].aborted_transactions[1].first_offset, 2);
+    CU_ASSERT(out[3].last_stable_offset == 5 && out[3].high_watermark == 6);
+    struct fetch_args uncommitted = from(0);
+    out = fetch(&uncommitted);
+    CU_ASSERT(out->last_stable_offset == 5 && out->aborted_transactions_count == -1);
+    tear_down();
+}
+
 /** A request whose reads are slow backs off, even if it is woken. */
 static void
 test_backs_off(void)
@@ -835,6 +895,7 @@ static const struct unit_case cases[] = {
     {"rejects far more partitions than exist", test_too_many},
     {"reports a diverging epoch after truncation", test_divergence},
     {"does not return zstd to old clients", test_zstd_for_old_clients},
+    {"lists the aborted transactions of each slice by first offset", test_aborted_lists},
     {"waits for max_wait_ms", test_times_out},
     {"waits no longer than fetch.max.wait.ms", test_longest_wait},
     {"responds when records arrive", test_wakes},

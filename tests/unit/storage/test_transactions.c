@@ -12,7 +12,7 @@
 #include "unit/unit.h"
 
 #include <stdio.h>
-#include <stdlib.h>
+#include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -215,7 +215,8 @@ test_large_index(void)
 
     CU_ASSERT_EQUAL(log_delete_records(f->storage->log, 2001, &start), 0);
     txn_log_flush(f);
-    CU_ASSERT_EQUAL(saved_entries(), 501);
+    CU_ASSERT_EQUAL(
+        saved_entries(), (f->end_offset - f->storage->log->segments[0]->base_offset) / 2 + 1);
     txn_log_check(f);
     txn_log_free(f);
 }
@@ -313,6 +314,46 @@ test_compaction(void)
     CU_ASSERT_EQUAL(saved_entries(), 0);
     check_compaction("AbB!c!d"); /* sets the delete horizons */
     check_compaction("bB!d");    /* the last batch of a segment stays */
+    txn_log_free(f);
+}
+
+static void
+test_skipped_segment(void)
+{
+    f = txn_log_new(LOG_ROLE_UNREPLICATED, SHM_FLAG_COMPACTED, 0);
+    txn_log_append(f, "ab.");
+    txn_log_compact(f); /* only rolls */
+    txn_log_append(f, "!aB.");
+    fixture_disk.bad_inode = fixture_inode(f->storage->log, FIRST_SEGMENT);
+    for (int i = 0; i < 3; i++)
+        txn_log_compact(f);
+    fixture_disk.bad_inode = 0;
+    CU_ASSERT_STRING_EQUAL(txn_log_remaining(f), "ab.!aB.");
+    txn_log_check(f);
+    for (int i = 0; i < 3; i++)
+        txn_log_compact(f);
+    check_compaction(".");
+    txn_log_free(f);
+}
+
+/* A directory in the place of the new checkpoint makes every save fail, as a full disk does. */
+static void
+test_failing_saves(void)
+{
+    f = txn_log_new(LOG_ROLE_UNREPLICATED, SHM_FLAG_COMPACTED, 0);
+    txn_log_append(f, "aAb!b.");
+    txn_log_flush(f);
+    CU_ASSERT_EQUAL(mkdir(fixture_path(f->storage, TXN_CHECKPOINT_FILE ".new"), 0700), 0);
+    for (int i = 0; i < 3; i++)
+        txn_log_compact(f);
+    txn_log_append(f, "c!c.");
+    check_compaction("!b.c!c."); /* the first marker still has its entry */
+    txn_log_reopen(f, true);
+    txn_log_check(f);
+    CU_ASSERT_EQUAL(rmdir(fixture_path(f->storage, TXN_CHECKPOINT_FILE ".new")), 0);
+    txn_log_compact(f);
+    txn_log_compact(f);
+    check_compaction(".");
     txn_log_free(f);
 }
 
@@ -435,9 +476,7 @@ test_random_histories(void)
 {
     static const uint32_t flags[] = {0, SHM_FLAG_COMPACTED, SHM_FLAG_MEMORY};
     unsigned failures = CU_get_number_of_failures();
-    for (unsigned seed = 0; seed < (getenv("N") ? (unsigned)atoi(getenv("N")) : 24) &&
-                            CU_get_number_of_failures() == failures;
-         seed++) {
+    for (unsigned seed = 0; seed < 24 && CU_get_number_of_failures() == failures; seed++) {
         f = txn_log_new(
             seed % 2 ? LOG_ROLE_FOLLOWER : LOG_ROLE_UNREPLICATED, flags[seed % 3], seed);
         for (int step = 0; step < 60 && CU_get_number_of_failures() == failures; step++) {
@@ -460,6 +499,8 @@ static const struct unit_case cases[] = {
     {"a corrupt marker exposes no aborted record", test_corrupt_marker},
     {"a marker ends a forged transaction", test_forged_batches},
     {"compaction removes aborted records, then entries, then markers", test_compaction},
+    {"an unreadable segment keeps its entries and markers", test_skipped_segment},
+    {"a log whose index cannot be saved stays correct", test_failing_saves},
     {"a crash or failure at any call leaves a correct index", test_fault_at_every_call},
     {"random histories match the model", test_random_histories},
     {NULL, NULL},
