@@ -220,7 +220,8 @@ save_by_hand(const struct producer_state *state, int64_t end_offset, int64_t dur
 static void
 test_diverged_snapshot(void)
 {
-    static const struct batch_metadata lost[] = {{5, 0, 0, 0, 0, -1}, {5, 0, 1, 0, 1, -1}};
+    static const struct batch_metadata lost[] = {
+        {5, 0, 0, 0, 0, -1, false}, {5, 0, 1, 0, 1, -1, false}};
     struct producer_state state;
     int64_t offset;
     set_up(NULL);
@@ -244,7 +245,7 @@ test_diverged_snapshot(void)
 static void
 test_read_again(void)
 {
-    static const struct batch_metadata first = {5, 0, 0, 0, 0, -1};
+    static const struct batch_metadata first = {5, 0, 0, 0, 0, -1, false};
     struct producer_state state;
     int64_t offset;
     set_up(NULL);
