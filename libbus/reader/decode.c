@@ -40,18 +40,23 @@ verify_below(const struct partition_reader *reader, const struct reader_context 
                : reader->live_from;
 }
 
-/*
- * Handles a cursor that has returned `rc` instead of a batch. Returns like advance(), but leaves
- * CORRUPT_MESSAGE to the caller.
- */
+/* Handles CURSOR_EMPTY. Returns like advance(). */
 static inline int
-handle_no_batch(struct partition_reader *reader, const struct reader_context *context, int rc)
+handle_end(struct partition_reader *reader)
 {
     /* What is below the local high watermark is valid even if the replica has left the ISR. */
-    if (rc == CURSOR_EMPTY)
-        return reader->source != SOURCE_LOCAL && reader_route_is_stale(reader)
-                   ? reader_check_replica(reader)
-                   : 0;
+    return reader->source != SOURCE_LOCAL && reader_route_is_stale(reader)
+               ? reader_check_replica(reader)
+               : 0;
+}
+
+/*
+ * Handles CURSOR_FENCED or an error of a cursor. Returns like advance(), but leaves CORRUPT_MESSAGE
+ * to the caller.
+ */
+static int
+handle_failure(struct partition_reader *reader, const struct reader_context *context, int rc)
+{
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
         return reader_handle_out_of_range(reader, context);
     if (rc == CURSOR_FENCED || rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER ||
@@ -62,7 +67,7 @@ handle_no_batch(struct partition_reader *reader, const struct reader_context *co
 
 /*
  * Skips a batch that has no records for the reader, or stays before one of an open transaction.
- * Returns LOOKAHEAD_DELIVER for any other batch, and otherwise like handle_no_batch().
+ * Returns LOOKAHEAD_DELIVER for any other batch, and otherwise like handle_failure().
  */
 static __attribute__((noinline)) int
 filter_batch(struct partition_reader *reader, const struct reader_context *context,
@@ -95,10 +100,10 @@ filter_batch(struct partition_reader *reader, const struct reader_context *conte
     /* Unless the first cursor is out of range too, the control page is corrupt. */
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE && reader->source == SOURCE_LOCAL)
         rc = CURSOR_FENCED;
-    return handle_no_batch(reader, context, rc);
+    return rc == CURSOR_EMPTY ? handle_end(reader) : handle_failure(reader, context, rc);
 }
 
-/* Starts reading a batch, unless filter_batch() handles it. Returns like handle_no_batch(). */
+/* Starts reading a batch, unless filter_batch() handles it. Returns like handle_failure(). */
 static int
 begin_batch(struct partition_reader *reader, const struct reader_context *context,
     const uint8_t *bytes, const struct batch_header *header)
@@ -155,8 +160,10 @@ advance_in_place(struct partition_reader *reader, const struct reader_context *c
     const uint8_t *bytes;
     struct batch_header header;
     int rc = cursor_next(&reader->cursor, &bytes, &header);
+    if (rc == CURSOR_EMPTY)
+        return handle_end(reader);
     rc = rc == CURSOR_BATCH ? begin_batch(reader, context, bytes, &header)
-                            : handle_no_batch(reader, context, rc);
+                            : handle_failure(reader, context, rc);
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? reader_handle_corruption(reader, context) : rc;
 }
 
@@ -547,7 +554,7 @@ skip_in_place(struct partition_reader *reader, struct reader_context *context, i
     int rc = reader_skip_mapped(reader, context, end);
     if (rc == 0)
         return 1;
-    rc = handle_no_batch(reader, context, rc);
+    rc = handle_failure(reader, context, rc);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         rc = reader_handle_corruption(reader, context);
     reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;

@@ -84,9 +84,33 @@ supersede(
         counter_add(&context->counters.superseded_records, (uint64_t)(offset - from));
 }
 
+/* Moves to `end - 1` if only plain batches of the current segment lead there, as is usual. */
+static bool
+skip_plain(struct cursor *cursor, int64_t end)
+{
+    struct batch_range range;
+    struct batch_iter it;
+    if (!cursor_peek(cursor, &range))
+        return false;
+    while (batch_iter_init_plain(&it, range.at, (size_t)(range.end - range.at)) &&
+           it.base_offset == range.offset) {
+        range.offset += it.last_delta;
+        if (range.offset == end - 1)
+            return end <= range.end_offset && cursor_advance(cursor, &range, cursor->last_bytes);
+        range.offset++;
+        range.at = it.end;
+    }
+    return false;
+}
+
 int
 reader_skip_mapped(struct partition_reader *reader, struct reader_context *context, int64_t end)
 {
+    if (skip_plain(&reader->cursor, end)) {
+        reader->iter_state = ITER_BETWEEN_BATCHES;
+        supersede(reader, context, reader->position, end - 1);
+        return 0;
+    }
     struct cursor last;
     int rc = search_mapped(reader, context, reader->cursor.offset, end, &last);
     if (last.segment) {
