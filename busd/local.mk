@@ -323,6 +323,8 @@ libbusd_la_SOURCES += \
 	busd/partition/append_watcher.h \
 	busd/partition/idle_scan.c \
 	busd/partition/idle_scan.h \
+	busd/partition/aborted_list.c \
+	busd/partition/aborted_list.h \
 	busd/partition/log_cache.c \
 	busd/partition/log_cache.h \
 	busd/partition/producer_snapshot.c \
@@ -476,6 +478,8 @@ libbusd_la_SOURCES += \
 	busd/share/leader.h \
 	busd/share/partition.c \
 	busd/share/partition.h \
+	busd/share/reader.c \
+	busd/share/reader.h \
 	busd/share/share.c \
 	busd/share/share.h \
 	busd/share/stats.c \

@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "console/view.h"
+#include "partition/aborted_list.h"
 #include "partition/log_cache.h"
 #include "record/batch_iter.h"
 #include "runtime/async_job.h"
@@ -31,6 +32,9 @@ struct records_job {
     bool needs_scan;            /* as the last step of that lookup has returned */
     struct log_slice slice;
     struct log_bounds bounds;
+    struct aborted_list aborted; /* in the slice */
+    bool has_aborted_list;
+    struct open_txns open;
     int64_t next_offset; /* of the next record to add */
     int32_t records_left;
     int64_t bytes_left;
@@ -62,14 +66,29 @@ describe_bytes(struct records_job *job, const uint8_t *data, int32_t size, int32
     return value;
 }
 
-static int
-add_record(struct records_job *job, json_t *records, const struct record *record)
+/** Returns the status of a batch's transaction, or NULL if it has committed or there is none. */
+static const char *
+transaction_status(const struct records_job *job, const struct batch_header *header)
 {
-    json_t *entry = json_pack("{sI sI so so si s[]}", "offset", (json_int_t)record->offset,
+    const struct open_txn *open = open_txns_find(&job->open, header->producer_id);
+    if (!batch_has_txn_records(header))
+        return NULL;
+    if (open && open->first_offset <= header->base_offset)
+        return "open";
+    if (!job->has_aborted_list)
+        return "unknown";
+    return aborted_list_contains(&job->aborted, header) ? "aborted" : NULL;
+}
+
+static int
+add_record(
+    struct records_job *job, json_t *records, const struct record *record, const char *transaction)
+{
+    json_t *entry = json_pack("{sI sI so so si s[] ss*}", "offset", (json_int_t)record->offset,
         "timestamp", (json_int_t)record->timestamp, "key",
         describe_bytes(job, record->key, record->key_bytes, KEY_BYTES_MAX), "value",
         describe_bytes(job, record->value, record->value_bytes, VALUE_BYTES_MAX), "header_count",
-        record->header_count, "headers");
+        record->header_count, "headers", "transaction", transaction);
     if (json_array_append_new(records, entry) < 0)
         return err_no_memory();
     struct record_header_cursor cursor = {0};
@@ -124,8 +143,9 @@ add_batch(struct records_job *job, json_t *records, const uint8_t *batch,
     int rc = batch_iter_init(
         &iter, batch, batch_bytes(header), header, &scratch, DECOMPRESSED_BYTES_MAX);
     while (rc >= 0 && has_room(job) && (rc = batch_iter_next(&iter, &record)) > 0)
-        if (record.offset >= job->next_offset && record_matches(job, &record))
-            rc = add_record(job, records, &record);
+        if (batch_has_data(header) && record.offset >= job->next_offset &&
+            record_matches(job, &record))
+            rc = add_record(job, records, &record, transaction_status(job, header));
     if (rc == 0 && has_room(job))
         job->next_offset = batch_next_offset(header);
     job->decompressed_bytes += scratch.length;
@@ -183,6 +203,8 @@ free_job(struct async_job *base)
     struct records_job *job = (struct records_job *)base;
     time_lookup_free(&job->lookup);
     log_slice_release(&job->slice);
+    free(job->aborted.items);
+    open_txns_clear(&job->open);
     buf_fini(&job->text);
     free(job);
 }
@@ -221,6 +243,32 @@ seek(struct records_job *job, struct log *log, const struct peer_console_request
     }
     job->next_offset = offset < start ? start : offset > end ? end : offset;
     return rc;
+}
+
+static void
+add_open_txn(void *context, const struct open_txn *txn)
+{
+    struct records_job *job = context;
+    if (job->rc == 0)
+        job->rc = open_txns_add(&job->open, txn);
+}
+
+/** Finds the batches of the page, and the transactions that have not committed. */
+static int
+read_slice(struct records_job *job, struct log *log)
+{
+    struct log_read_options options = {.offset = job->next_offset,
+        .max_bytes = job->search_bytes > 0 ? SEARCH_SLICE_BYTES : SLICE_BYTES,
+        .isolation = LOG_READ_VISIBLE,
+        .at_least_one = true,
+        .skip_empty = true};
+    int rc = log_read(log, &options, &job->slice);
+    if (rc < 0)
+        return rc;
+    log_each_open_txn(log, add_open_txn, job);
+    job->has_aborted_list =
+        aborted_list_load(&job->aborted, log, job->next_offset, job->slice.next_offset) == 0;
+    return job->rc;
 }
 
 int
@@ -262,13 +310,8 @@ view_records(struct view *view)
         previous->lookup = NULL;
     }
     rc = seek(job, log->log, query);
-    struct log_read_options options = {.offset = job->next_offset,
-        .max_bytes = search_bytes > 0 ? SEARCH_SLICE_BYTES : SLICE_BYTES,
-        .isolation = LOG_READ_VISIBLE,
-        .at_least_one = true,
-        .skip_empty = true};
     if (rc == 0 && !job->lookup)
-        rc = log_read(log->log, &options, &job->slice);
+        rc = read_slice(job, log->log);
     if (rc < 0) {
         free_job(&job->job);
         return rc;

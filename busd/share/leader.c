@@ -20,6 +20,7 @@
 #include "replication/replica.h"
 #include "runtime/clock_source.h"
 #include "share/dead_letter.h"
+#include "share/reader.h"
 #include "share/stats.h"
 #include "storage/log/log.h"
 
@@ -172,8 +173,9 @@ first_offset(const struct share_leader *l, const struct log_bounds *bounds)
     int64_t start = settings_source(&s, GROUP_SHARE_AUTO_OFFSET_RESET) == SETTING_FROM_DEFAULT
                         ? l->start
                         : settings_int(&s, GROUP_SHARE_AUTO_OFFSET_RESET);
-    return start == SHARE_START_EARLIEST || l->call.response.is_added ? bounds->start_offset
-                                                                      : bounds->visible_offset;
+    return start == SHARE_START_EARLIEST || l->call.response.is_added
+               ? bounds->start_offset
+               : share_visible_end(l->table->deps, &l->key, bounds);
 }
 
 /** S2: from the end of the epoch in which the state was written, the log may have new records. */
@@ -377,7 +379,8 @@ wake_next_request(struct share_leader *l, const struct share_config *config)
         return;
     }
     trim(l, &bounds);
-    if (share_partition_peek(&l->state, config) < bounds.visible_offset)
+    if (share_partition_peek(&l->state, config) <
+        share_visible_end(l->table->deps, &l->key, &bounds))
         task_wake(l->record_waiters.head->task);
     else if (log->readers > 0)
         (void)log_cache_ensure_watched(log);
@@ -500,29 +503,6 @@ share_leaders_fini(struct share_leaders *leaders)
         free_leader(leaders->by_key);
 }
 
-static bool
-take_timestamp(void *timestamp, const struct batch_header *batch)
-{
-    *(int64_t *)timestamp = batch->max_timestamp;
-    return false;
-}
-
-/** Returns the largest timestamp of the batch at `offset`, or -1. */
-static int64_t
-read_timestamp(const struct share_deps *deps, const struct share_key *key, int64_t offset)
-{
-    int64_t timestamp = -1;
-    struct cached_log *log;
-    struct log_bounds bounds;
-    struct log_slice slice = {.fd = -1};
-    const struct log_read_options options = {
-        .offset = offset, .at_least_one = true, .on_batch = take_timestamp, .context = &timestamp};
-    if (share_open_log(deps, key, &log, &bounds) == 0)
-        (void)log_read(log->log, &options, &slice);
-    log_slice_release(&slice);
-    return timestamp;
-}
-
 /** Reads the offsets of a partition that this broker leads, without keeping its log open. */
 static int
 read_offsets(
@@ -552,9 +532,9 @@ share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
         task_wake(&l->task);
     }
     response.acquired = l ? l->state.counts[SHARE_ACQUIRED] : 0;
-    int64_t offset = max_i64(request->offset, log.start_offset);
-    if (rc == 0 && request->timestamp < 0 && offset < log.high_watermark)
-        response.timestamp = read_timestamp(leaders->deps, &key, offset);
+    if (rc == 0)
+        share_describe_log(
+            leaders->deps, &key, max_i64(request->offset, log.start_offset), &response);
     peer_call_respond(leaders->calls, caller, rc, &response);
 }
 
@@ -666,9 +646,8 @@ acquire_batch(void *context, const struct batch_header *batch)
 {
     struct scan *scan = context;
     int64_t end = batch_next_offset(batch);
-    bool has_records = batch->count > 0 && !(batch->attributes & BATCH_ATTR_CONTROL);
     return share_partition_acquire(scan->state, &scan->config, scan->acquisition,
-               has_records ? batch->base_offset : end, end) == 0 &&
+               batch->count > 0 ? batch->base_offset : end, end) == 0 &&
            scan->acquisition->remaining > 0 &&
            share_partition_peek(scan->state, &scan->config) == end;
 }
@@ -711,8 +690,9 @@ share_acquire(struct share_handle *handle, struct cached_log *log,
     options.context = &scan;
     int64_t record_count = acquisition->record_count;
     acquisition->holder = handle->holder;
-    if (options.offset < bounds.visible_offset)
-        rc = log_read(log->log, &options, slice);
+    if (options.offset < share_visible_end(l->table->deps, &l->key, &bounds))
+        rc = share_read(l->table->deps, &l->key, log->log, &options,
+            min_i64(acquisition->remaining, scan.config.unfinished_max), slice);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && replica_expects_repair(log, options.offset))
         rc = err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "the batch is being repaired");
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)

@@ -93,8 +93,9 @@ int share_prepare(
  * `acquisition`.
  *
  * Returns 0; PEER_CALL_PENDING if it has found only offsets without records, and should be called
- * again; or an error of log_read(), with nothing acquired. The records of a batch that is corrupt
- * and cannot be repaired are rejected, so CORRUPT_MESSAGE does not persist.
+ * again; or an error of share_read(), with nothing acquired. The records of a batch that is corrupt
+ * and cannot be repaired are rejected, so CORRUPT_MESSAGE persists only at a transaction whose
+ * marker may be corrupt.
  */
 int share_acquire(struct share_handle *handle, struct cached_log *log,
     struct share_acquisition *acquisition, const struct log_read_options *limits,

@@ -8,6 +8,7 @@ import { PAGE_RECORDS, fill, follow, isOpen, merge, newScan, stop } from "./scan
 
 const FORMATS = { auto: "Auto", text: "Text", json: "JSON", hex: "Hex" };
 const STARTS = { newest: "Newest", oldest: "Oldest", offset: "Offset", timestamp: "Time" };
+const TRANSACTIONS = { aborted: "aborted", open: "uncommitted when read", unknown: "may be aborted" };
 const ERRORS_MAX = 5;
 
 let shown = {}; // the `query`, its `scan`, and whether it `isLive`
@@ -136,6 +137,7 @@ function record(topic, r) {
     h("div.meta",
       h("b", h("a", { href: address("records", { topic, partition, offset }) }, count(offset))),
       h("span.partition.muted", `partition ${partition}`), muted(dateTime(r.timestamp)),
+      r.transaction && badge(TRANSACTIONS[r.transaction], "warn"),
       r.key && h("span", muted("key "), shortField(r.key)), r.headers.map(header),
       more > 0 && badge(`${count(more)} more headers`), originLink(r),
       r.value && h("span.size.muted.minor", bytes(r.value.size))),

@@ -1,0 +1,127 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Applies share.isolation.level to reads of a log; see reader.h.
+ */
+#include "share/reader.h"
+
+#include "base/err.h"
+#include "base/math.h"
+#include "controller/controller.h"
+#include "metadata/group_settings.h"
+#include "partition/aborted_list.h"
+#include "partition/log_cache.h"
+#include "protocol/messages.h"
+
+#include <stdlib.h>
+
+enum {
+    LEVEL_READ_COMMITTED = 1,   /* of share.isolation.level */
+    SKIPPED_OFFSETS_MAX = 1024, /* in one read */
+    DESCRIBE_READS_MAX = 4,
+    DESCRIBE_READ_BYTES = 64 << 10,
+};
+
+static bool
+reads_committed(const struct share_deps *deps, const struct share_key *key)
+{
+    struct settings settings = image_group_layer(&deps->controller->image, key->group);
+    return settings_int(&settings, GROUP_SHARE_ISOLATION_LEVEL) == LEVEL_READ_COMMITTED;
+}
+
+int64_t
+share_visible_end(
+    const struct share_deps *deps, const struct share_key *key, const struct log_bounds *bounds)
+{
+    return bounds->stable_offset < bounds->visible_offset && reads_committed(deps, key)
+               ? bounds->stable_offset
+               : bounds->visible_offset;
+}
+
+/** The context of filter_batch(). */
+struct filter {
+    const struct log_read_options *options;
+    struct aborted_list aborted;
+    int64_t end; /* of the range that `aborted` covers */
+};
+
+static bool
+filter_batch(void *context, const struct batch_header *batch)
+{
+    const struct filter *filter = context;
+    struct batch_header seen = *batch;
+    /* Compaction has removed the end of the range, so only that gap can be reported. */
+    if (batch->base_offset >= filter->end)
+        seen = (struct batch_header){.base_offset = batch->base_offset - 1, .max_timestamp = -1};
+    else if (!batch_has_data(batch) || aborted_list_contains(&filter->aborted, batch))
+        seen.count = 0;
+    return filter->options->on_batch(filter->options->context, &seen) &&
+           batch_next_offset(batch) < filter->end;
+}
+
+int
+share_read(const struct share_deps *deps, const struct share_key *key, struct log *log,
+    const struct log_read_options *options, int64_t max_records, struct log_slice *slice)
+{
+    struct filter filter = {.options = options, .end = INT64_MAX};
+    struct log_read_options filtered = *options;
+    struct log_bounds bounds;
+    int rc = 0;
+    *slice = (struct log_slice){.fd = -1, .next_offset = options->offset};
+    filtered.isolation = reads_committed(deps, key) ? LOG_READ_STABLE : LOG_READ_VISIBLE;
+    filtered.on_batch = filter_batch;
+    filtered.context = &filter;
+    /* The list is read first, because compaction removes an entry only after its records. */
+    if (filtered.isolation == LOG_READ_STABLE && (rc = log_bounds(log, &bounds)) == 0) {
+        filter.end =
+            min_i64(bounds.stable_offset, options->offset + max_records + SKIPPED_OFFSETS_MAX);
+        rc = aborted_list_load(&filter.aborted, log, options->offset, filter.end);
+        /* The records before a transaction whose marker is corrupt can still be read. */
+        while (rc == -BUS_ERR_CORRUPT_MESSAGE && filter.end > options->offset + 1) {
+            filter.end -= (filter.end - options->offset) / 2;
+            rc = aborted_list_load(&filter.aborted, log, options->offset, filter.end);
+        }
+    }
+    if (rc == 0)
+        rc = log_read(log, &filtered, slice);
+    free(filter.aborted.items);
+    return rc;
+}
+
+static bool
+stop_at_records(void *last, const struct batch_header *batch)
+{
+    *(struct batch_header *)last = *batch;
+    return batch->count == 0;
+}
+
+void
+share_describe_log(const struct share_deps *deps, const struct share_key *key, int64_t offset,
+    struct peer_call_response *response)
+{
+    struct cached_log *log = log_cache_find(deps->cache, key->topic_id.b, key->partition);
+    struct log_bounds bounds;
+    bool needs_read = response->timestamp < 0 && offset < response->end_offset;
+    /* The log of an idle queue stays closed. */
+    if (needs_read ? share_open_log(deps, key, &log, &bounds) < 0
+                   : !log || log_bounds(log->log, &bounds) < 0)
+        return;
+    response->end_offset = share_visible_end(deps, key, &bounds);
+    struct batch_header last = {.base_offset = offset - 1, .max_timestamp = -1};
+    struct log_read_options options = {.offset = offset,
+        .max_bytes = DESCRIBE_READ_BYTES,
+        .at_least_one = true,
+        .on_batch = stop_at_records,
+        .context = &last};
+    for (int i = 0; needs_read && i < DESCRIBE_READS_MAX; i++) {
+        struct log_slice slice;
+        int rc = share_read(deps, key, log->log, &options, 1, &slice);
+        log_slice_release(&slice);
+        response->timestamp = last.max_timestamp;
+        options.offset = batch_next_offset(&last);
+        if (rc < 0 || last.count > 0)
+            return;
+        if (options.offset >= response->end_offset) {
+            response->end_offset = offset;
+            return;
+        }
+    }
+}
