@@ -115,7 +115,8 @@ libbusctl_la_SOURCES += \
 	tools/busctl/log/verify.c \
 	tools/busctl/log/verify.h \
 	tools/busctl/log/verify_command.c \
-	tools/busctl/log/verify_index.c
+	tools/busctl/log/verify_index.c \
+	tools/busctl/log/verify_transactions.c
 
 libbusctl_la_SOURCES += \
 	tools/busctl/security/acl.c \

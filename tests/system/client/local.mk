@@ -3,6 +3,7 @@
 
 CLIENT_TESTS = \
 	tests/system/client/embedding.py \
+	tests/system/client/isolation.py \
 	tests/system/client/latest.py \
 	tests/system/client/many_partitions.py \
 	tests/system/client/producer_api.py \

@@ -45,6 +45,7 @@ struct range_spec {
     struct start_spec from;
     struct start_spec to; /* exclusive; valid if `has_end` */
     bool has_end;
+    const char *isolation_level; /* at which START_TAIL counts; borrowed; set after parsing */
 };
 
 /**

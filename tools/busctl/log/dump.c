@@ -6,6 +6,7 @@
 #include "busctl/log/segment_file.h"
 #include "busctl/log/segment_list.h"
 #include "record/codec.h"
+#include "record/transactions.h"
 
 #include <stdlib.h>
 
@@ -37,6 +38,18 @@ reached_limit(const struct dump *dump)
     return dump->count == 0;
 }
 
+/** Returns the part that a batch has in a transaction, or NULL if it has none. */
+static const char *
+transaction_part(const uint8_t *bytes, const struct batch_header *header)
+{
+    struct txn_marker marker;
+    if (batch_read_marker(bytes, header, &marker) > 0)
+        return marker.commits ? "commit" : "abort";
+    if (header->attributes & BATCH_ATTR_CONTROL)
+        return "control";
+    return header->attributes & BATCH_ATTR_TRANSACTIONAL ? "data" : NULL;
+}
+
 static void
 print_batch(struct ctl *ctl, struct dump *dump, const struct segment_file *file, int64_t position,
     const uint8_t *bytes, const struct batch_header *header)
@@ -56,6 +69,8 @@ print_batch(struct ctl *ctl, struct dump *dump, const struct segment_file *file,
         header->attributes & BATCH_ATTR_LOG_APPEND ? "LogAppendTime" : "CreateTime");
     out_integer(ctl->out, "leader_epoch", header->leader_epoch);
     out_integer(ctl->out, "producer_id", header->producer_id);
+    out_integer(ctl->out, "producer_epoch", header->producer_epoch);
+    out_text(ctl->out, "transaction", transaction_part(bytes, header));
     out_integer(ctl->out, "attributes", header->attributes);
     out_boolean(ctl->out, "crc_ok", crc_ok);
     out_text(ctl->out, "file", file->path);
@@ -63,7 +78,7 @@ print_batch(struct ctl *ctl, struct dump *dump, const struct segment_file *file,
 }
 
 static int
-print_record(struct ctl *ctl, const struct record *record)
+print_record(struct ctl *ctl, const struct record *record, const char *transaction)
 {
     size_t count = record->header_count > 0 ? (size_t)record->header_count : 0;
     struct out_pair *pairs = calloc(count + 1, sizeof *pairs);
@@ -81,6 +96,7 @@ print_record(struct ctl *ctl, const struct record *record)
     out_bytes(ctl->out, "key", record->key, record->key ? (size_t)record->key_bytes : 0);
     out_bytes(ctl->out, "value", record->value, record->value ? (size_t)record->value_bytes : 0);
     out_pairs(ctl->out, "headers", pairs, filled);
+    out_text(ctl->out, "transaction", transaction);
     out_end(ctl->out);
     free(pairs);
     return CTL_OK;
@@ -98,7 +114,7 @@ print_records(struct ctl *ctl, struct dump *dump, struct segment_file *file, con
         if (record.offset < dump->from)
             continue;
         dump->count -= dump->count > 0;
-        int code = print_record(ctl, &record);
+        int code = print_record(ctl, &record, transaction_part(bytes, header));
         if (code != CTL_OK)
             return code;
     }
@@ -170,6 +186,25 @@ print_entry(struct out *out, enum index_file_kind kind, const struct index_file_
     out_end(out);
 }
 
+static int
+print_aborted(struct ctl *ctl, struct dump *dump, const struct index_file *index, size_t at)
+{
+    struct aborted_txn txn;
+    if (index->used - at < ABORTED_TXN_BYTES || !aborted_txn_read(index->bytes + at, &txn))
+        return ctl_fail(
+            ctl, "%s: position %zu: the entry is invalid" TXN_INDEX_HINT, index->path, at);
+    if (txn.last_offset < dump->from)
+        return CTL_OK;
+    dump->count -= dump->count > 0;
+    out_object(ctl->out, NULL);
+    out_integer(ctl->out, "producer_id", txn.producer_id);
+    out_integer(ctl->out, "first_offset", txn.first_offset);
+    out_integer(ctl->out, "last_offset", txn.last_offset);
+    out_integer(ctl->out, "stable_offset", txn.stable_offset);
+    out_end(ctl->out);
+    return CTL_OK;
+}
+
 /** Prints index entries with absolute offsets, or relative ones if the name has no base offset. */
 static int
 dump_index(struct ctl *ctl, struct dump *dump, const char *path)
@@ -185,6 +220,10 @@ dump_index(struct ctl *ctl, struct dump *dump, const char *path)
         code = ctl_fail(ctl, "%s: no such file", path);
     for (size_t at = 0; code == CTL_OK && at < index.used && !reached_limit(dump);
          at += index.entry_bytes) {
+        if (index.kind == INDEX_FILE_TXN) {
+            code = print_aborted(ctl, dump, &index, at);
+            continue;
+        }
         if (!index_file_entry(&index, at, &entry)) {
             code = ctl_fail(
                 ctl, "%s: position %zu: the last entry is truncated" INDEX_FILE_HINT, path, at);

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/trusted_path.h"
+#include "record/transactions.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -32,6 +33,8 @@ index_file_kind(const char *path)
     const char *suffix = suffix_of(path);
     if (strcmp(suffix, ".index") == 0)
         return INDEX_FILE_OFFSET;
+    if (strcmp(suffix, ".txnindex") == 0)
+        return INDEX_FILE_TXN;
     return strcmp(suffix, ".timeindex") == 0 ? INDEX_FILE_TIME : INDEX_FILE_NONE;
 }
 
@@ -74,6 +77,8 @@ index_file_open(struct index_file *index, const char *path)
     struct stat status;
     *index = (struct index_file){.kind = index_file_kind(path)};
     index->entry_bytes = index->kind == INDEX_FILE_TIME ? TIME_ENTRY_BYTES : OFFSET_ENTRY_BYTES;
+    if (index->kind == INDEX_FILE_TXN)
+        index->entry_bytes = ABORTED_TXN_BYTES;
     if (snprintf(index->path, sizeof index->path, "%s", path) >= (int)sizeof index->path)
         return err_sys(ENAMETOOLONG, "%.100s…", path);
     int fd = trusted_path_open(index->path, TRUSTED_REGULAR);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Offline access to a segment's offset and time indexes. They are small and are read whole.
+ * Offline access to offset, time and transaction indexes. They are small and are read whole.
  */
 #ifndef BUSCTL_LOG_INDEX_FILE_H
 #define BUSCTL_LOG_INDEX_FILE_H
@@ -13,10 +13,12 @@ enum index_file_kind {
     INDEX_FILE_NONE = 0, /* not the name of an index file */
     INDEX_FILE_OFFSET,   /* .index */
     INDEX_FILE_TIME,     /* .timeindex */
+    INDEX_FILE_TXN,      /* .txnindex: decode its entries with aborted_txn_read() */
 };
 
 /* The hint appended to errors about an index. */
 #define INDEX_FILE_HINT ": stop busd and delete the index file; busd will rebuild it"
+#define TXN_INDEX_HINT ": stop busd and replace the index with an empty file; busd will rebuild it"
 
 struct index_file {
     char path[PATH_MAX];

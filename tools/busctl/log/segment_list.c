@@ -173,8 +173,8 @@ dir_length(const char *path)
     return slash ? (size_t)(slash - path) : 0;
 }
 
-static bool
-is_same_dir(const struct segment_list *list, size_t a, size_t b)
+bool
+segment_list_is_same_dir(const struct segment_list *list, size_t a, size_t b)
 {
     const char *one = list->files[a].path, *other = list->files[b].path;
     return dir_length(one) == dir_length(other) && strncmp(one, other, dir_length(one)) == 0;
@@ -194,7 +194,7 @@ segment_list_init(struct segment_list *list, const char *path)
             path);
     size_t kept = 0;
     for (size_t first = 0, end; first < list->count; first = end) {
-        for (end = first + 1; end < list->count && is_same_dir(list, first, end);)
+        for (end = first + 1; end < list->count && segment_list_is_same_dir(list, first, end);)
             end++;
         size_t left = link_files(list->files + first, end - first);
         memmove(list->files + kept, list->files + first, left * sizeof *list->files);
@@ -211,7 +211,7 @@ static size_t
 dir_end(const struct segment_list *list, size_t i)
 {
     size_t end = i + 1;
-    while (end < list->count && is_same_dir(list, i, end))
+    while (end < list->count && segment_list_is_same_dir(list, i, end))
         end++;
     return end;
 }

@@ -31,6 +31,9 @@ struct segment_list {
  */
 int segment_list_init(struct segment_list *list, const char *path);
 
+/** Returns true if the files `a` and `b` are in one directory. */
+bool segment_list_is_same_dir(const struct segment_list *list, size_t a, size_t b);
+
 /** Returns true if busd has replaced or deleted file `i` or its successor since the scan. */
 bool segment_list_is_stale(const struct segment_list *list, size_t i);
 

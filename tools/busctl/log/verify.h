@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The checks made by `log verify` on a segment and its two indexes.
+ * The checks made by `log verify` on a segment and its indexes.
  */
 #ifndef BUSCTL_LOG_VERIFY_H
 #define BUSCTL_LOG_VERIFY_H
@@ -45,5 +45,12 @@ int verify_segment(struct verify *verify, const struct segment_entry *entry);
  * missing index is not an error. Returns 0 or a read error.
  */
 int verify_indexes(struct verify *verify, struct segment_file *file, int64_t end);
+
+/**
+ * Checks the index of aborted transactions, if there is one, against the files [first, end) of the
+ * list. They are all the segments of one directory, and are intact. Returns 0 or a read error.
+ */
+int verify_transactions(
+    struct verify *verify, const struct segment_list *list, size_t first, size_t end);
 
 #endif

@@ -5,6 +5,9 @@
 #include "busctl/log/index_file.h"
 #include "busctl/log/verify.h"
 
+#include <libgen.h>
+#include <stdio.h>
+
 static const struct opt_def options[] = {
     {'C', "compacted", NULL,
         "allow offset gaps everywhere; for compacted segments that were moved out of their "
@@ -40,21 +43,25 @@ verify_file(struct verify *verify, const struct segment_list *list, size_t i)
     return segment_list_is_stale(list, i) ? FILE_MOVED : verify_segment(verify, &list->files[i]);
 }
 
-/** Checks everything under `path`. An index can only be checked together with its segment. */
+/** Checks everything under `path`. An index can only be checked together with its segments. */
 static int
 verify_path(struct ctl *ctl, struct verify *verify, const char *path)
 {
     struct segment_list list;
     char segment[PATH_MAX];
     int code = CTL_OK;
-    if (index_file_kind(path) != INDEX_FILE_NONE && index_file_sibling(path, ".log", segment))
+    if (index_file_kind(path) == INDEX_FILE_TXN &&
+        snprintf(segment, PATH_MAX, "%s", path) < PATH_MAX)
+        path = dirname(segment);
+    else if (index_file_kind(path) != INDEX_FILE_NONE && index_file_sibling(path, ".log", segment))
         path = segment;
     if (segment_list_init(&list, path) < 0)
         code = ctl_fail(ctl, "%s", bus_error());
     for (size_t i = 0; i < list.count; i++)
         verify->progress.total += list.files[i].size;
     bool listed = true;
-    for (size_t i = 0; i < list.count && listed;) {
+    int64_t corruptions = verify->corruptions; /* before file `first` */
+    for (size_t i = 0, first = 0; i < list.count && listed;) {
         int rc = verify_file(verify, &list, i);
         if (rc == FILE_MOVED) {
             rc = segment_list_refresh(&list, i);
@@ -62,6 +69,13 @@ verify_path(struct ctl *ctl, struct verify *verify, const char *path)
         } else {
             verify->corruptions += rc < 0; /* a read error does not stop the other files */
             i++;
+        }
+        if (listed && i > first &&
+            (i == list.count || !segment_list_is_same_dir(&list, first, i))) {
+            if (list.from_scan && verify->corruptions == corruptions)
+                rc = verify_transactions(verify, &list, first, i);
+            first = i;
+            corruptions = verify->corruptions;
         }
         if (rc < 0) {
             progress_clear(&verify->progress);

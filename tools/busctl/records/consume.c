@@ -15,10 +15,10 @@
 
 enum {
     POLL_RECORDS_MAX = 1000,
-    WAIT_MS = 1000, /* poll timeout, after which the ends and patterns are checked again */
+    WAIT_MS = 1000, /* poll timeout, after which the patterns are checked again */
 };
 
-enum { OPT_DURABLE = OPT_LONG };
+enum { OPT_DURABLE = OPT_LONG, OPT_COMMITTED };
 
 struct consume {
     struct bus_config *config; /* owned */
@@ -30,7 +30,8 @@ struct consume {
     const char *format_text;
     struct format format;
     struct range_spec spec;
-    int64_t count; /* records to print; -1: no limit */
+    int64_t count;     /* records to print; -1: no limit */
+    int isolation_key; /* of the option that has set isolation.level, or 0 */
     bool exit_at_end;
     bool is_latest; /* consume.mode=latest */
     struct consume_topics topics;
@@ -63,6 +64,8 @@ static const struct opt_def options[] = {
         "default: %s\\n",
         OPT_NOTHING},
     {OPT_DURABLE, "durable", NULL, "read only records that are on stable storage", OPT_NOTHING},
+    {OPT_COMMITTED, "committed", NULL,
+        "skip the records of aborted transactions, and wait for open ones to end", OPT_NOTHING},
     {'X', "set", "NAME=VALUE",
         "set a consumer setting (see 'config list -s consumer'); may be repeated",
         OPT_CLIENT_SETTING},
@@ -109,7 +112,12 @@ parse_option(struct opts *opts, struct consume *consume, int key)
         consume->format_text = opts->value;
         return CTL_OK;
     case OPT_DURABLE:
-        return opts_config(opts, consume->config, "isolation.level", "read_durable");
+    case OPT_COMMITTED:
+        if (consume->isolation_key != 0 && consume->isolation_key != key)
+            return ctl_usage(opts->ctl, "--committed cannot be used with --durable");
+        consume->isolation_key = key;
+        return opts_config(opts, consume->config, "isolation.level",
+            key == OPT_DURABLE ? "read_durable" : "read_committed");
     default:
         consume->has_reset_policy |= strncmp(opts->value, reset_name, strlen(reset_name)) == 0;
         return opts_config_pair(opts, consume->config);
@@ -177,6 +185,7 @@ parse(struct opts *opts, struct consume *consume)
         return ctl_usage(opts->ctl, "-o: %s", bus_error());
     if (consume->is_latest && (consume->spec.has_end || (consume->group && consume->exit_at_end)))
         return ctl_usage(opts->ctl, "-l cannot be used with a range, or with both -G and -e");
+    consume->spec.isolation_level = bus_config_get(consume->config, "isolation.level");
     /* A range covers only the records that exist now. */
     consume->exit_at_end |= consume->spec.has_end;
     if (consume->group)
@@ -265,10 +274,11 @@ consume_loop(struct ctl *ctl, struct consume *consume)
         if (got == 0) {
             if (fflush(stdout) != 0)
                 return CTL_FAILED;
-            /* A partition may end with batches that compaction has emptied. */
+            /* A partition may end with markers, or batches that compaction has emptied. */
             if (is_finished(consume, NULL))
                 return CTL_OK;
-            got = poll_topics(consume, records, WAIT_MS);
+            got =
+                poll_topics(consume, records, consume->exit_at_end ? CONSUME_END_WAIT_MS : WAIT_MS);
         }
         if (got < 0)
             return ctl_fail_bus(ctl, got, topics->count == 1 ? topics->items[0].topic : NULL);

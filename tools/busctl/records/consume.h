@@ -9,6 +9,9 @@
 #include "busctl/records/format.h"
 #include "text/topic_pattern.h"
 
+/** The poll timeout before an end. A poll that only passes markers or aborted records runs out. */
+enum { CONSUME_END_WAIT_MS = 20 };
+
 /** The range of offsets to read from one partition. */
 struct consume_range {
     int32_t partition;

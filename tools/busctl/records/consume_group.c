@@ -23,8 +23,9 @@ enum {
 struct assigned_partition {
     const char *topic; /* owned */
     int32_t partition;
-    bool is_removed; /* only within remove_partitions() */
-    int64_t end;     /* the log end at the time of the assignment */
+    bool is_removed;  /* only within remove_partitions() */
+    int64_t end;      /* the log end at the time of the assignment */
+    int64_t position; /* at the last check of has_moved() */
 };
 
 struct group_consumer {
@@ -108,8 +109,13 @@ add_partition(struct group_consumer *g, const struct bus_assignment *one)
     }
     struct assigned_partition *assigned = &g->assigned[g->assigned_count++];
     *assigned = (struct assigned_partition){.topic = topic, .partition = one->partition};
-    if (bus_end_offset(g->consumer, topic, one->partition, &assigned->end) < 0)
+    int rc = g->request->exit_at_end
+                 ? bus_end_offset(g->consumer, topic, one->partition, &assigned->end)
+                 : 0;
+    if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         assigned->end = one->offset;
+    else if (rc < 0 && g->code == CTL_OK)
+        g->code = ctl_fail_bus(g->ctl, rc, NULL);
 }
 
 /** Flushes stdout and commits the printed records. Retriable errors are fatal only if `last`. */
@@ -233,6 +239,20 @@ poll_and_print(struct group_consumer *g, int timeout_ms, int *got)
     return g->code == CTL_OK ? print_records(g, records, *got) : g->code;
 }
 
+/** Returns true if a position has changed since the last call. Markers move it without output. */
+static bool
+has_moved(struct group_consumer *g)
+{
+    bool any_moved = false;
+    for (size_t i = 0; i < g->assigned_count; i++) {
+        struct assigned_partition *assigned = &g->assigned[i];
+        int64_t before = assigned->position;
+        (void)bus_position(g->consumer, assigned->topic, assigned->partition, &assigned->position);
+        any_moved |= assigned->position != before;
+    }
+    return any_moved;
+}
+
 static int
 consume_loop(struct group_consumer *g)
 {
@@ -245,12 +265,13 @@ consume_loop(struct group_consumer *g)
                 return CTL_OK;
             if (fflush(stdout) != 0)
                 return CTL_FAILED;
-            code = poll_and_print(g, WAIT_MS, &got);
+            code = poll_and_print(g, g->request->exit_at_end ? CONSUME_END_WAIT_MS : WAIT_MS, &got);
         }
         /* Each commit waits for stable storage, so skip it when nothing has changed. */
-        if (code == CTL_OK && g->needs_commit && clock_mono_ms() >= g->commit_ms &&
-            bus_connected(g->bus))
-            code = commit(g, false);
+        if (code == CTL_OK && clock_mono_ms() >= g->commit_ms && bus_connected(g->bus)) {
+            g->needs_commit |= has_moved(g);
+            code = g->needs_commit ? commit(g, false) : CTL_OK;
+        }
         report_no_assignment(g);
     }
     return code;

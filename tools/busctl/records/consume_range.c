@@ -5,19 +5,88 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "busctl/cli/partition_list.h"
 #include "busctl/output/text.h"
 
 #include <stdlib.h>
 #include <string.h>
 
+enum { POLL_RECORDS_MAX = 256, COUNT_TIMEOUT_MS = 30000 };
+
 /**
- * Resolves `start` in one partition to an offset, BUS_OFFSET_BEGINNING or BUS_OFFSET_END. Relative
- * positions use the log end in `state`.
+ * Reads up to `max` records from `at->offset` to `end`, and moves that offset past them. Returns
+ * their number or an error.
+ */
+static int64_t
+count_records(struct bus_consumer *consumer, struct bus_assignment *at, int64_t end, int64_t max)
+{
+    struct bus_record records[POLL_RECORDS_MAX];
+    int64_t count = 0, moved_ms = clock_mono_ms();
+    int rc = bus_seek(consumer, at->topic, at->partition, at->offset);
+    for (int wait_ms = 0; rc >= 0 && count < max && at->offset < end;) {
+        int64_t from = at->offset;
+        rc = bus_poll(consumer, records, (int)min_i64(max - count, POLL_RECORDS_MAX), wait_ms);
+        for (int i = 0; i < rc; i++)
+            count += records[i].offset < end;
+        wait_ms = rc > 0 ? 0 : CONSUME_END_WAIT_MS;
+        if (rc >= 0)
+            rc = bus_position(consumer, at->topic, at->partition, &at->offset);
+        if (at->offset > from)
+            moved_ms = clock_mono_ms();
+        else if (clock_mono_ms() - moved_ms > COUNT_TIMEOUT_MS)
+            rc = err_set(BUS_ERR_TIMED_OUT, "timed out reading %s-%d", at->topic, at->partition);
+    }
+    return rc < 0 ? rc : count;
+}
+
+/**
+ * Moves `at` back from the end of a partition by `count` records, but not before `start`. Markers,
+ * aborted records and compaction leave offsets without records, so it reads ever longer ranges.
  */
 static int
-find_offset(struct bus *bus, const char *topic, int32_t partition, const struct start_spec *start,
-    const struct bus_partition_state *state, int64_t *offset)
+move_back(struct bus_consumer *consumer, struct bus_assignment *at, int64_t start, int64_t count)
+{
+    for (int64_t end = at->offset; count > 0 && at->offset > start;) {
+        int64_t to = at->offset, from = to - min_i64(max_i64(count, end - to), to - start);
+        at->offset = from;
+        int64_t found = count_records(consumer, at, to, INT64_MAX);
+        at->offset = from;
+        int64_t rc = found > count ? count_records(consumer, at, to, found - count) : found;
+        /* The command prints the records before the corruption, and then reports it. */
+        if (rc < 0)
+            return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : (int)rc;
+        count -= found;
+    }
+    return 0;
+}
+
+/** Sets `at->offset` to where the last `count` records begin. The log begins at `start`. */
+static int
+find_tail(struct bus *bus, const char *isolation_level, struct bus_assignment *at, int64_t start,
+    int64_t count)
+{
+    struct bus_consumer *consumer = NULL;
+    struct bus_config *config = bus_config_new();
+    int rc = config ? bus_config_set(config, "isolation.level", isolation_level) : err_no_memory();
+    at->offset = BUS_OFFSET_END;
+    if (rc == 0 && (rc = bus_config_set(config, "auto.offset.reset", "earliest")) == 0)
+        rc = bus_consumer_open(bus, config, &consumer);
+    if (rc == 0 && (rc = bus_assign(consumer, at, 1)) == 0)
+        rc = bus_position(consumer, at->topic, at->partition, &at->offset);
+    if (rc == 0)
+        rc = move_back(consumer, at, start, count);
+    bus_consumer_close(&consumer);
+    bus_config_free(&config);
+    return rc;
+}
+
+/**
+ * Resolves `start` in one partition to an offset, BUS_OFFSET_BEGINNING or BUS_OFFSET_END.
+ */
+static int
+find_offset(struct bus *bus, struct bus_assignment at, const char *isolation_level,
+    const struct start_spec *start, const struct bus_partition_state *state, int64_t *offset)
 {
     int64_t length = state->end_offset - state->log_start_offset;
     int rc = 0;
@@ -32,12 +101,14 @@ find_offset(struct bus *bus, const char *topic, int32_t partition, const struct 
         *offset = start->value;
         break;
     case START_TAIL:
-        *offset =
-            start->value < length ? state->end_offset - start->value : state->log_start_offset;
+        at.offset = state->log_start_offset;
+        if (start->value < length)
+            rc = find_tail(bus, isolation_level, &at, state->log_start_offset, start->value);
+        *offset = at.offset;
         break;
     case START_TIME:
         rc = bus_offset_find(
-            bus, topic, partition, start->value > 0 ? start->value : 0, offset, NULL);
+            bus, at.topic, at.partition, start->value > 0 ? start->value : 0, offset, NULL);
         if (rc == 0 && *offset < 0)
             *offset = BUS_OFFSET_END;
         break;
@@ -64,16 +135,17 @@ find_range(
     struct bus *bus, const char *topic, const struct range_spec *spec, struct consume_range *range)
 {
     struct bus_partition_state before = {0};
+    const struct bus_assignment at = {.topic = topic, .partition = range->partition};
     range->stop = INT64_MAX;
     int rc = bus_partition_state(bus, topic, range->partition, &before);
     if (rc == 0)
-        rc = find_offset(bus, topic, range->partition, &spec->from, &before, &range->offset);
+        rc = find_offset(bus, at, spec->isolation_level, &spec->from, &before, &range->offset);
     /* No record is that recent. Start at the earlier log end, to include any appended since. */
     if (rc == 0 && spec->from.kind == START_TIME && range->offset == BUS_OFFSET_END &&
         !spec->has_end)
         range->offset = before.end_offset;
     if (rc == 0 && spec->has_end)
-        rc = find_offset(bus, topic, range->partition, &spec->to, &before, &range->stop);
+        rc = find_offset(bus, at, spec->isolation_level, &spec->to, &before, &range->stop);
     if (range->stop == BUS_OFFSET_END)
         range->stop = INT64_MAX;
     if (spec->has_end && range->offset == BUS_OFFSET_END)

@@ -23,6 +23,7 @@ enum {
     OPT_INTO,
     OPT_CREATE,
     OPT_KEEP,
+    OPT_UNCOMMITTED,
     OPT_ACKS,
     OPT_COMPRESSION,
     OPT_LINGER
@@ -46,6 +47,8 @@ static const struct opt_def options[] = {
         OPT_NOTHING},
     {OPT_KEEP, "keep-timestamps", NULL,
         "keep the original timestamps; default: the time of the replay", OPT_NOTHING},
+    {OPT_UNCOMMITTED, "uncommitted", NULL,
+        "also replay the records of aborted and open transactions", OPT_NOTHING},
     {'n', "dry-run", NULL, "only report the number of records and bytes, and the duration",
         OPT_NOTHING},
     {OPT_ACKS, "acks", "0|1|all", "acknowledgement level; default: all (on stable storage)",
@@ -101,6 +104,9 @@ parse_replay_option(struct opts *opts, struct replay *replay, int key)
         return set_speed(opts, replay);
     case OPT_CREATE:
         replay->create = true;
+        return CTL_OK;
+    case OPT_UNCOMMITTED:
+        replay->sources.isolation_level = "read_uncommitted";
         return CTL_OK;
     case OPT_KEEP:
         replay->keep_timestamps = true;
@@ -345,6 +351,7 @@ static int
 run_connected(struct ctl *ctl, struct replay *replay, struct bus *bus)
 {
     struct consume_ranges *ranges = &replay->sources.ranges;
+    replay->spec.isolation_level = replay->sources.isolation_level;
     int code = consume_ranges_init(ctl, bus, ranges, replay->partitions, &replay->spec);
     if (code == CTL_OK)
         code = replay_sources_open(ctl, bus, &replay->sources);
@@ -365,7 +372,8 @@ run_connected(struct ctl *ctl, struct replay *replay, struct bus *bus)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    static struct replay replay = {.speed = 1, .first_ms = -1, .last_ms = -1};
+    static struct replay replay = {
+        .speed = 1, .first_ms = -1, .last_ms = -1, .sources.isolation_level = "read_committed"};
     struct bus *bus;
     replay.config = bus_config_new();
     if (!replay.config)

@@ -27,6 +27,7 @@ struct replay_source {
 struct replay_sources {
     struct consume_ranges ranges;
     struct replay_source *items; /* owned; one per range */
+    const char *isolation_level; /* static */
     struct merge merge;
     int poll_records;
     bool was_interrupted;   /* a signal arrived before the end of a partition */

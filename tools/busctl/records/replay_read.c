@@ -10,7 +10,6 @@ enum {
     RECORDS_BUFFERED = 32768, /* approximate total over all partitions */
     POLL_RECORDS_MAX = 1000,
     POLL_RECORDS_MIN = 16,
-    WAIT_MS = 200, /* poll timeout, after which signals and the end are checked */
 };
 
 static int
@@ -37,6 +36,8 @@ source_open(struct ctl *ctl, struct bus *bus, struct replay_sources *sources, si
     }
     /* If retention deletes records during the replay, fail instead of skipping them silently. */
     int rc = bus_config_set(config, "auto.offset.reset", "none");
+    if (rc == 0)
+        rc = bus_config_set(config, "isolation.level", sources->isolation_level);
     if (rc == 0)
         rc = bus_consumer_open(bus, config, &source->consumer);
     bus_config_free(&config);
@@ -100,8 +101,9 @@ static int
 poll_source(struct ctl *ctl, struct replay_sources *sources, struct replay_source *source)
 {
     source->at = source->count = 0;
-    while (!interrupted() && !at_end(sources, source)) {
-        int got = bus_poll(source->consumer, source->records, sources->poll_records, WAIT_MS);
+    for (int wait_ms = 0; !interrupted() && !at_end(sources, source);
+         wait_ms = CONSUME_END_WAIT_MS) {
+        int got = bus_poll(source->consumer, source->records, sources->poll_records, wait_ms);
         if (got < 0)
             return ctl_fail_bus(ctl, got, sources->ranges.topic);
         /* Records appended after the command started are not part of the range. */
