@@ -58,9 +58,19 @@ producer_txn_join(struct partition_writer *writer)
 }
 
 bool
+producer_txn_is_fatal(int rc)
+{
+    return rc == -BUS_ERR_PRODUCER_FENCED || rc == -BUS_ERR_INVALID_PRODUCER_ID_MAPPING ||
+           rc == -BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
+}
+
+bool
 producer_txn_fail(struct bus_producer *producer, int rc)
 {
     struct producer_txn *txn = &producer->txn;
+    if (rc == -BUS_ERR_INVALID_PRODUCER_EPOCH) /* the abort shows which */
+        err_set(BUS_ERR_INVALID_PRODUCER_EPOCH,
+            "a newer producer has fenced this one, or busd has ended the transaction");
     pthread_mutex_lock(&producer->lock);
     bool is_aborting = txn->phase == TXN_PHASE_ABORTING;
     if (txn->error == 0 && !is_aborting) {
@@ -68,6 +78,8 @@ producer_txn_fail(struct bus_producer *producer, int rc)
         err_save(txn->error_text, sizeof txn->error_text);
     }
     pthread_mutex_unlock(&producer->lock);
+    if (!is_aborting)
+        err_hint(rc, producer_txn_is_fatal(rc) ? "close the producer" : "abort the transaction");
     return !is_aborting;
 }
 
@@ -109,15 +121,14 @@ producer_txn_reject(const struct producer_txn *txn)
     if (txn->error == 0)
         return err_set(
             BUS_ERR_INVALID_TXN_STATE, "transactional id %s: %s", txn->id, texts[txn->phase]);
+    /* The limits leave room for the hint, which busd's text may have already. */
     enum bus_err code = (enum bus_err) - txn->error;
-    const char *hint = "abort the transaction, and correct the cause before repeating it";
-    if (txn->phase == TXN_PHASE_FATAL) {
-        hint = "close the producer";
-    } else if (is_repeatable(txn->error)) {
-        code = BUS_ERR_TRANSACTION_ABORTABLE;
-        hint = "abort the transaction, and repeat it";
-    }
-    /* The limits leave room for the hint. */
-    int rc = err_set(code, "%.320s", txn->error_text);
-    return err_hint(err_prefix(rc, "transactional id %.100s", txn->id), "%s", hint);
+    int rc =
+        err_prefix(err_set(code, "%.320s", txn->error_text), "transactional id %.100s", txn->id);
+    if (txn->phase == TXN_PHASE_FATAL || producer_txn_is_fatal(rc))
+        return err_hint(rc, "close the producer");
+    err_hint(rc, "abort the transaction");
+    return is_repeatable(rc)
+               ? err_set(BUS_ERR_TRANSACTION_ABORTABLE, "%s, and repeat it", err_text())
+               : err_set(code, "%s, and correct the cause before repeating it", err_text());
 }

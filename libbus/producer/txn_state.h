@@ -48,9 +48,13 @@ int producer_txn_join(struct partition_writer *writer);
 /** Returns true if the writer has sequence numbers in the current epoch. producer->lock held. */
 bool producer_txn_has_writer(const struct partition_writer *writer);
 
+/** Returns true if the error means that the producer has lost its transactional id. */
+bool producer_txn_is_fatal(int rc);
+
 /**
  * Records that the transaction cannot be committed because of `rc` and this thread's error text,
- * unless it has failed before. Returns false if it is being aborted anyway. Thread: any.
+ * unless it has failed before. Returns false if it is being aborted anyway, and otherwise adds a
+ * hint to the text. Thread: any.
  */
 bool producer_txn_fail(struct bus_producer *producer, int rc);
 

@@ -113,11 +113,8 @@ void
 writer_report_failure(struct partition_writer *writer, uint32_t records, int rc)
 {
     counter_add(&writer->counters.failed_records, records);
-    if (writer->topic->producer->txn.id) {
-        if (!producer_txn_fail(writer->topic->producer, rc))
-            return;
-        err_hint(rc, "abort the transaction");
-    }
+    if (writer->topic->producer->txn.id && !producer_txn_fail(writer->topic->producer, rc))
+        return;
     log_problem(writer, &writer->report.logged_failure, rc, BUS_LOG_ERROR, "records have failed");
 }
 

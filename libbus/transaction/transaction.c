@@ -210,9 +210,7 @@ static int
 explain_failure(struct bus_producer *producer, int64_t deadline_ns)
 {
     int rc = get_failure(producer);
-    if (rc != -BUS_ERR_INVALID_PRODUCER_EPOCH && rc != -BUS_ERR_PRODUCER_FENCED &&
-        rc != -BUS_ERR_INVALID_PRODUCER_ID_MAPPING &&
-        rc != -BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+    if (rc != -BUS_ERR_INVALID_PRODUCER_EPOCH && !producer_txn_is_fatal(rc))
         return reject_call(producer);
     rc = end_txn(producer, false, deadline_ns);
     if (rc < 0)

@@ -140,7 +140,10 @@ def fencing(bus):
             old.run(*commands)
             for command in ("commit", "abort", "begin", "send x"):
                 old.fails(command, "PRODUCER_FENCED", "close the producer")
-        assert new.run("abort", "committed") == ["-1"]
+        pipe.client().run("begin")
+        new.fails("send x", "INVALID_PRODUCER_EPOCH", "abort the transaction")
+        new.fails("abort", "PRODUCER_FENCED", "close the producer")
+        assert new.run("committed") == ["-1"]
         pipe.expect("AAA")
 
 
@@ -224,10 +227,11 @@ def unflushed_input(bus):
         try:
             pipe.feed("b", "-X", "acks=1")
             client.run("poll 1", "begin", "send b")
-            waits = lambda: client.start("commit 50") or "read from held" in client.results()[0]
-            harness.until(waits, "the wait for the input", detail=client.process.tail)
-            other.start("committed")
+            client.fails("commit 100", "REQUEST_TIMED_OUT", "retry the commit, or abort")
+            is_pending = lambda: other.start("committed") or other.results() != ["OK 1"]
+            harness.until(is_pending, "the pending offset")
             assert not other.results()[0].startswith("OK")
+            client.fails("commit 100", "REQUEST_TIMED_OUT", "retry the commit, or abort")
         finally:
             HOLD.unlink()
         assert client.run("commit", "committed") == ["2"]
@@ -263,6 +267,29 @@ def restart(bus):
             assert client.results(2) == ["OK", "OK"], client.process.tail()
         assert client.run("committed") == ["2"]
         pipe.expect("ABAB")
+
+
+def lost_input(bus):
+    """A power loss takes back a record that was read, and its producer sends it again."""
+    for polls in (False, True):
+        with Pipeline(bus, "a") as pipe:
+            client = pipe.client()
+            client.run("subscribe", "copy a")
+            pipe.feed("b", "-X", "acks=1")
+            client.run("poll 1", "begin", "send b")
+            lost = bus.json("log", "dump", bus.partition_dir(pipe.input))[-1]
+            bus.kill()
+            bus.remove_shared_memory()
+            with open(lost["file"], "r+b") as segment:
+                segment.seek(lost["position"])
+                segment.write(bytes(lost["bytes"]))
+            bus.start()
+            pipe.feed("b")
+            if polls:
+                assert client.run("poll 1") == ["b"]
+            client.fails("commit", "TRANSACTION_ABORTABLE", "has lost")
+            client.run("abort", "copy b")
+            pipe.expect("ab")
 
 
 def benchmark(bus):
@@ -307,7 +334,8 @@ def fail_overs(brokers):
             pipe.expect(values)
 
 
-with harness.Bus(settings={**harness.SMALL_SEGMENTS, "socket.mode": "0666"}) as one:
+SETTINGS = {**harness.SMALL_SEGMENTS, "socket.mode": "0666", "flush.interval.ms": 3600000}
+with harness.Bus(settings=SETTINGS) as one:
     HOLD = one.directory / "hold"
     one.directory.chmod(0o755)
     one.start(env=one.environment(fault="before:fdatasync@held.in-0:1+:hold", when=HOLD))
@@ -322,8 +350,11 @@ with harness.Bus(settings={**harness.SMALL_SEGMENTS, "socket.mode": "0666"}) as 
     tap.run("a commit waits until its input is flushed", unflushed_input, one)
     tap.run("a call that has timed out can be repeated", unknown_result, one)
     tap.run("a transaction survives a restart of busd", restart, one)
+    tap.run("a commit is abortable if its input was lost", lost_input, one)
     tap.run("bench transaction", benchmark, one)
-    tap.run("the producer id changes when its epochs are used up", new_producer_id, one)
+with harness.Bus(settings={**harness.SMALL_SEGMENTS, "log.flush.on.ack": "false"}) as fast:
+    fast.start()
+    tap.run("the producer id changes when its epochs are used up", new_producer_id, fast)
 with cluster.Cluster(3) as three:
     tap.run("each record is copied once, across fail-overs", fail_overs, three)
 tap.done()
