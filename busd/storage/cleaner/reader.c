@@ -76,9 +76,9 @@ enforce_max_rate(struct cleaner_job *job, size_t bytes)
     while (!cleaner_should_stop(job)) {
         int64_t elapsed_ns = clock_mono_ns() - job->start_ns;
         double due_ns = (double)io_bytes / (double)job->max_rate * 1e9;
-        if ((double)elapsed_ns >= due_ns)
-            return;
         double left_ns = due_ns - (double)elapsed_ns;
+        if (left_ns < 1)
+            return;
         struct timespec pause = {
             .tv_nsec = left_ns < RATE_SLEEP_MS * 1e6 ? (long)left_ns : RATE_SLEEP_MS * 1000000L};
         nanosleep(&pause, NULL);
