@@ -9,7 +9,7 @@ tests_sim_sim_LDFLAGS = $(AM_LDFLAGS) \
 	-Wl,--wrap=clock_gettime,--wrap=nanosleep,--wrap=poll,--wrap=sched_yield,--wrap=getrandom \
 	-Wl,--wrap=stat,--wrap=fstat,--wrap=statx,--wrap=shm_boot_id,--wrap=shm_dir_open \
 	-Wl,--wrap=fdatasync,--wrap=fsync,--wrap=syncfs,--wrap=fallocate,--wrap=statvfs \
-	-Wl,--wrap=mdb_txn_commit,--wrap=quorum_new,--wrap=peer_call_start \
+	-Wl,--wrap=mdb_txn_commit,--wrap=quorum_new,--wrap=peer_call_start,--wrap=txn_init_producer \
 	-Wl,--wrap=pthread_mutex_lock,--wrap=pthread_mutex_trylock,--wrap=pthread_mutex_unlock \
 	-Wl,--wrap=pthread_mutex_destroy,--wrap=log_open,--wrap=log_verify_tail,--wrap=log_rebuild \
 	-Wl,--wrap=log_clear_loss,--wrap=controller_count_restart,--wrap=generation_roll \
@@ -92,6 +92,24 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/share_group/share_group.c \
 	tests/sim/cluster/share_group/worker.c \
 	tests/sim/cluster/share_group/worker.h \
+	tests/sim/cluster/transaction/calls.c \
+	tests/sim/cluster/transaction/calls.h \
+	tests/sim/cluster/transaction/ledger.c \
+	tests/sim/cluster/transaction/ledger.h \
+	tests/sim/cluster/transaction/link.c \
+	tests/sim/cluster/transaction/link.h \
+	tests/sim/cluster/transaction/logs.c \
+	tests/sim/cluster/transaction/logs.h \
+	tests/sim/cluster/transaction/member.c \
+	tests/sim/cluster/transaction/member.h \
+	tests/sim/cluster/transaction/producer.c \
+	tests/sim/cluster/transaction/producer.h \
+	tests/sim/cluster/transaction/races.c \
+	tests/sim/cluster/transaction/reader.c \
+	tests/sim/cluster/transaction/reader.h \
+	tests/sim/cluster/transaction/transaction.c \
+	tests/sim/cluster/transaction/workload.c \
+	tests/sim/cluster/transaction/workload.h \
 	tests/sim/group_client.c \
 	tests/sim/group_sim.h \
 	tests/sim/group_watch.c \
@@ -104,9 +122,12 @@ EXTRA_DIST += tests/sim/planted_bugs.sh tests/sim/seeds tests/sim/short.sh
 
 # Part of `make soak`. A planted bug may leave a variable unused, hence -w.
 planted-bugs: $(BUILT_SOURCES)
-	$(MAKE) $(AM_MAKEFLAGS) tests/sim/sim
+	$(MAKE) $(AM_MAKEFLAGS) all-for-check
+	$(AM_TESTS_ENVIRONMENT) \
 	COMPILE='$(CC) $(DEFS) $(DEFAULT_INCLUDES) $(AM_CPPFLAGS) $(CPPFLAGS) $(libbusd_la_CFLAGS) $(CFLAGS) -w' \
 	LINK='$(LIBTOOL) --silent --tag=CC --mode=link $(CC) $(AM_CFLAGS) $(CFLAGS) $(tests_sim_sim_LDFLAGS) $(LDFLAGS)' \
 	INPUTS='$(tests_sim_sim_OBJECTS) $(tests_sim_sim_LDADD) $(LIBS)' \
+	LIBBUS_LINK='$(LIBTOOL) --silent --tag=CC --mode=link $(CC) $(AM_CFLAGS) $(CFLAGS) $(LDFLAGS)' \
+	LIBBUS_INPUTS='$(LIBBUS_LAYERS) $(LIBS)' \
 	$(BASH) $(srcdir)/tests/sim/planted_bugs.sh $(srcdir)
 PHONY += planted-bugs

@@ -12,7 +12,8 @@
 #include <string.h>
 
 static const struct sim_model *const models[] = {&sim_groups, &sim_producers, &sim_share_partition,
-    &sim_cluster, &sim_bad_host, &sim_consumer_group, &sim_share_group};
+    &sim_cluster, &sim_bad_host, &sim_consumer_group, &sim_share_group, &sim_transaction,
+    &sim_transaction_bad_host, &sim_transaction_race};
 
 enum {
     MODELS = sizeof models / sizeof models[0],
@@ -215,15 +216,18 @@ run_regression_seeds(const struct options *options)
 static int
 usage(void)
 {
-    printf("Usage: sim [--model NAME] [--seed N] [--seeds N] [--steps N] [--brokers 3|5]\n"
+    printf("Usage: sim [--model NAME] [--seed N] [--seeds N] [--steps N] [--brokers 1|3|5]\n"
            "           [--fault NAME] [--verbose]\n\n"
            "Without options, runs every model with its default seeds, then the regression\n"
            "seeds in tests/sim/seeds. Models:\n\n");
     for (size_t i = 0; i < MODELS; i++)
-        printf("  %-14s %s\n", models[i]->name, models[i]->invariant);
+        printf("  %-20s %s\n", models[i]->name, models[i]->invariant);
     printf("\nThe faults of %s:\n\n", sim_bad_host.name);
     for (size_t i = 0; sim_bad_host.fault_name(i); i++)
         printf("  %s\n", sim_bad_host.fault_name(i));
+    printf("\nThe scripts of %s, also for --fault:\n\n", sim_transaction_race.name);
+    for (size_t i = 0; sim_transaction_race.fault_name(i); i++)
+        printf("  %s\n", sim_transaction_race.fault_name(i));
     printf("\nExamples:\n"
            "  sim --model groups --seed 42 --steps 3000 --verbose   trace one history\n"
            "  sim --model producers --seed 1000 --seeds 100000      search for failures\n");
@@ -262,8 +266,8 @@ read_options(int argc, char **argv, struct options *options)
             options->steps = strtoll(optarg, NULL, 10);
             break;
         case 'b':
-            if (strcmp(optarg, "3") != 0 && strcmp(optarg, "5") != 0) {
-                fprintf(stderr, "sim: invalid --brokers %s: expected 3 or 5\n", optarg);
+            if (strcmp(optarg, "1") != 0 && strcmp(optarg, "3") != 0 && strcmp(optarg, "5") != 0) {
+                fprintf(stderr, "sim: invalid --brokers %s: expected 1, 3 or 5\n", optarg);
                 return 2 + 2;
             }
             options->brokers = optarg[0] - '0';
@@ -279,6 +283,11 @@ read_options(int argc, char **argv, struct options *options)
         default:
             return 2 + 2;
         }
+    if (options->brokers == 1 &&
+        (!options->model || strcmp(options->model, sim_transaction.name) != 0)) {
+        fprintf(stderr, "sim: --brokers 1 requires --model %s\n", sim_transaction.name);
+        return 2 + 2;
+    }
     return 1;
 }
 

@@ -3,30 +3,38 @@
 # `make planted-bugs`: shows that the cluster simulator finds bugs. Each bug is a substitution in a
 # copy of one source file, whose object replaces the real one in a copy of the simulator. Runs in the
 # build directory, with the commands in COMPILE and LINK and the simulator's objects in INPUTS.
-# BUGS=PATTERN selects the bugs whose names or files match.
+# BUGS=PATTERN selects the bugs whose names or files match, and SEEDS=N limits the search.
 set -eu
 srcdir=${1:?run make planted-bugs}
-seeds_max=500
+seeds_max=${SEEDS:-500}
 work=$(mktemp -d planted.XXXXXX)
 trap 'rm -rf "$work"' EXIT
 bad=0
 default_model=cluster
+fault_model='bad-host'
 
-# plant NAME FILE OLD NEW FAILURE [FAULT]: replaces OLD, which must occur once, and requires a seed
-# that passes without the bug and fails with it, with a message that matches FAILURE. With a FAULT,
-# the seeds are those of the model bad-host with that fault, and otherwise of default_model.
-plant() {
-    local name=$1 file=$2 old=$3 new=$4 failure=$5 text seed model=(--model "$default_model")
-    [ $# -lt 6 ] || model=(--model bad-host --fault "$6")
-    [[ "$name $file" =~ ${BUGS:-.} ]] || return 0
-    text=$(<"$srcdir/$file")
+# compile_bug NAME FILE OLD NEW: replaces OLD, which must occur once, and compiles the result to
+# bug.o. Fails if the bug is not selected or does not apply.
+compile_bug() {
+    local name=$1 file=$2 old=$3 new=$4 text
+    [[ "$name $file" =~ ${BUGS:-.} ]] || return 1
+    text=$(<"$srcdir/$file") || text=
     if [[ $text != *"$old"* || $text == *"$old"*"$old"* ]]; then
         echo "not ok - $name: $file must contain this exactly once; update $0: $old"
         bad=1
-        return
+        return 1
     fi
     printf '%s\n' "${text%%"$old"*}$new${text#*"$old"}" >"$work/bug.c"
-    eval "$COMPILE -c -o $work/bug.o $work/bug.c"
+    eval "$COMPILE -fPIC -c -o $work/bug.o $work/bug.c" || exit 1
+}
+
+# plant NAME FILE OLD NEW FAILURE [FAULT]: requires a seed that passes without the bug and fails
+# with it, with a message that matches FAILURE. With a FAULT, the seeds are those of fault_model
+# with that fault, and otherwise of default_model.
+plant() {
+    local name=$1 failure=$5 seed model=(--model "$default_model")
+    [ $# -lt 6 ] || model=(--model "$fault_model" --fault "$6")
+    compile_bug "$@" || return 0
     eval "$LINK -Wl,--allow-multiple-definition -o $work/sim $work/bug.o $INPUTS"
     for ((seed = 1; seed <= seeds_max; seed++)); do
         if ! "$work/sim" "${model[@]}" --seed "$seed" >"$work/out" 2>&1 &&
@@ -39,6 +47,22 @@ plant() {
     done
     echo "not ok - $name: not found by $seeds_max seeds"
     bad=1
+}
+
+# plant_in_libbus NAME FILE OLD NEW CASE TEST: for code that the simulator does not run. Links the
+# bug with LIBBUS_INPUTS, and requires that CASE of the system test TEST fails only with that library.
+plant_in_libbus() {
+    local name=$1 case=$5 test=$srcdir/$6
+    compile_bug "$@" || return 0
+    eval "$LIBBUS_LINK -Wl,--allow-multiple-definition -rpath /unused -o $work/libbug.la \
+        $work/bug.o $LIBBUS_INPUTS" >/dev/null
+    if ! LD_PRELOAD=$PWD/$work/.libs/libbug.so "$PYTHON" "$test" >"$work/out" 2>&1 &&
+        grep -q "^not ok.*$case" "$work/out" && "$PYTHON" "$test" >/dev/null; then
+        echo "ok - $name: found by $6"
+    else
+        echo "not ok - $name: not found by $6"
+        bad=1
+    fi
 }
 
 plant "acknowledge before the followers flush" busd/replication/isr.c \
@@ -340,4 +364,76 @@ plant "queues: wake no worker for a released record" busd/share/leader.c \
 plant "queues: name a location in the wrong segment" busd/api/share/share_fetch.c \
     '.segment_offset = found->slice.segment_offset' '.segment_offset = 0' \
     'Q4: '
+
+# The rules C1 to P5 are those of docs/design/transactions.md.
+default_model=transaction
+fault_model='transaction-race'
+txn=busd/coordinator/txn
+plant "transactions: C1: admit before the partition is stored" $txn/coordinator.c \
+    'txn_find(&e->txn, op->partitions)->version;' '0;' \
+    'T2: ' lost-registration
+plant "transactions: C1: send markers before the decision is stored" $txn/coordinator.c \
+    'e->stored_version >= e->txn.decision_version &&' '' \
+    'T2: ' lost-decision
+plant "transactions: C2: go on before a marker is committed" $txn/participant.c \
+    'w->log ? check_marker(w, flushes) :' 'w->log ? 0 :' \
+    'T2: ' lost-marker
+plant "transactions: C3: answer a repeated request from memory" $txn/coordinator.c \
+    'op->version = ++e->txn.version;' 'op->version = e->txn.version;' \
+    'T2: ' deposed-coordinator
+plant "transactions: C4: serve a connection that the producer has left" $txn/coordinator.c \
+    'is_v1 && op->connection < e->connection' 'false' \
+    'T2: ' late-commit
+plant "transactions: P1: append without an admission" $txn/participant.c \
+    'rc = request_admission(p->deps, q);' 'rc = q->flags ? request_admission(p->deps, q) : 0;' \
+    'T3: ' late-batch
+plant "transactions: P2: keep an admission after a marker" $txn/participant.c \
+    'void_answers(p->admissions, partition, producer.id);' '' \
+    'T3: ' late-admission
+plant "transactions: P3: append before the previous marker" $txn/participant.c \
+    'q->producer.epoch > open.producer_epoch' 'false' \
+    'T2: ' overtaken-marker
+plant "transactions: P4: accept the marker of an earlier coordinator" $txn/participant.c \
+    'txn_check_coordinator(p->deps, producer.id, request->coordinator_epoch)' '0' \
+    'T2: ' old-coordinator-epoch
+plant "transactions: P4: accept a marker for an earlier leader epoch" $txn/participant.c \
+    'info->leader_epoch != request->leader_epoch' 'false' \
+    'T2: ' old-leader-epoch
+plant "transactions: P5: confirm a marker at once if nothing is open" $txn/participant.c \
+    'if (w->has_next) {' \
+    'if (!is_open) { log_cache_unpin(log); w->log = NULL; return 0; } if (w->has_next) {' \
+    'T2: ' lost-marker
+plant "transactions: P5: repeat a marker into the next transaction" $txn/participant.c \
+    'if (w->has_next) {' 'if (false) {' \
+    'T2: ' chain-takeover
+plant "transactions: forget a chain at a takeover" $txn/transaction.c \
+    'has_next && is_chained(txn)' 'false' \
+    'T2: ' chain-takeover
+plant "transactions: check the member before the admission" busd/api/group/offset_commit.c \
+    'if (rc == 0 && change->waited)' 'if (false)' \
+    'T4: ' replaced-member
+plant "transactions: C6: let a fenced producer recover" $txn/transaction.c \
+    'txn->previous.epoch = -1;' ';' \
+    'T[23]: '
+plant "transactions: ignore RequireStable" busd/api/group/offset_fetch.c \
+    'return request->require_stable' 'return false' \
+    'T2: .* stable offset|T4: '
+plant "transactions: abort no orphan" $txn/orphans.c \
+    'txn->is_querying = true;' '' \
+    'T5: '
+plant "transactions: map aborted keys in the cleaner" busd/storage/cleaner/compact.c \
+    'txn_filter_is_aborted(&job->filter.txns, header)' 'false' \
+    'T1: '
+plant "transactions: keep an index entry past its marker" busd/storage/cleaner/txn_filter.c \
+    '!txn_filter_is_aborted(filter, header);' 'true;' \
+    'T6: '
+plant "transactions: take a marker above the high watermark as final" busd/storage/txn/recent.c \
+    'if (at < recent->count) {' 'if (false) {' \
+    'T3: .* LSO'
+plant_in_libbus "transactions: keep an old segment during the look-ahead" libbus/reader/lookahead.c \
+    'lookahead->checked_segment == lookahead->cursor.segments_entered' 'true' \
+    'stalls across two compactions' tests/system/client/isolation.py
+plant_in_libbus "transactions: commit after losing a partition" libbus/consumer/rewind.c \
+    'if (consumer->rewind.has_lost_partition)' 'if (false)' \
+    'after a lost partition' tests/system/client/transactions.py
 exit "$bad"

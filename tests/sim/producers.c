@@ -266,7 +266,7 @@ flush(struct model *w)
 static void
 produce(struct model *w, const struct message *m)
 {
-    struct batch_metadata batch = {m->id, m->epoch, m->first, m->records - 1, 0, -1};
+    struct batch_metadata batch = {m->id, m->epoch, m->first, m->records - 1, 0, -1, false};
     struct batch_metadata known;
     scan_log(w);
     int rc = producer_state_check(&w->state, &batch, &known);

@@ -40,6 +40,9 @@ extern const struct sim_model sim_cluster;
 extern const struct sim_model sim_bad_host;
 extern const struct sim_model sim_consumer_group;
 extern const struct sim_model sim_share_group;
+extern const struct sim_model sim_transaction;
+extern const struct sim_model sim_transaction_bad_host;
+extern const struct sim_model sim_transaction_race;
 
 /** Returns a random number in [0, below). */
 uint32_t sim_pick(struct sim *sim, uint32_t below);

@@ -55,7 +55,7 @@ struct process {
     struct controller controller;
     struct controller_listener listener;
     struct transport *transport;
-    struct worker *flusher, *checkpointer, *deleter, *maintenance;
+    struct worker *flusher, *checkpointer, *deleter, *maintenance, *cleaner;
     struct broker broker;
     char data_dir[HOST_PATH_BYTES + 8];
     struct sim_session *sessions;
@@ -133,6 +133,19 @@ wake_deleter(void *context)
 }
 
 static void
+wake_cleaner(void *context)
+{
+    worker_wake(((struct process *)context)->cleaner);
+}
+
+static void
+run_cleaner(void *context)
+{
+    while (log_manager_compact(((struct process *)context)->manager))
+        continue;
+}
+
+static void
 start_background_flushes(void *context)
 {
     (void)log_manager_flush(((struct process *)context)->manager);
@@ -188,12 +201,14 @@ open_storage(struct process *p)
     p->checkpointer = start_worker(p, "checkpointer", start_background_flushes, 0);
     p->deleter = start_worker(p, "deleter", run_deleter, 0);
     p->maintenance = start_worker(p, "maintenance", run_maintenance, MAINTENANCE_TICK_MS);
+    p->cleaner = start_worker(p, "cleaner", run_cleaner, 0);
     const struct log_manager_options manager = {.data_dir = p->data_dir,
         .checkpoints = {load_checkpoint, save_checkpoints, drop_checkpoint, p},
         .flusher = p->flusher,
         .wake_maintenance = wake_maintenance,
         .wake_flusher = wake_flusher,
         .wake_deleter = wake_deleter,
+        .wake_cleaner = wake_cleaner,
         .context = p,
         .clock = clock_monitor_age_clock(&p->clock_monitor),
         .append_lock_timeout_ms = settings_int(&p->settings, BROKER_APPEND_LOCK_TIMEOUT_MS)};
@@ -349,6 +364,7 @@ close_process(struct process *p)
     metastore_close(&p->metastore);
     log_manager_close(&p->manager);
     clock_monitor_fini(&p->clock_monitor);
+    worker_stop(&p->cleaner);
     worker_stop(&p->maintenance);
     worker_stop(&p->deleter);
     worker_stop(&p->checkpointer);

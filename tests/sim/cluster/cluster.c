@@ -10,11 +10,12 @@
  *     faults.c   chooses the faults
  *     checks/    Raft, R1 to R4 and the history of the clients
  *
- * Three more models use these parts:
+ * Further models use these parts:
  *
  *     bad_host/        one faulty host in a calm cluster
  *     consumer_group/  consumer groups with members of every protocol
  *     share_group/     share groups and their workers
+ *     transaction/     transactions, and exactly-once processing
  */
 #include "sim/cluster/cluster.h"
 
@@ -49,7 +50,8 @@ void
 sim_cluster_init(void)
 {
     cluster.sim->now_ms = START_MS;
-    cluster.size = random_chance(60) ? 3 : 5;
+    if (cluster.size == 0)
+        cluster.size = random_chance(60) ? 3 : 5;
     if (cluster.sim->brokers > 0)
         cluster.size = cluster.sim->brokers;
     SIM_TRACE("%d brokers, steps of up to %" PRId64 " ms, sessions of %" PRId64 " ms, retention %d",
@@ -76,10 +78,25 @@ void
 sim_cluster_step(void)
 {
     sim_cluster_step_brokers();
+    if (cluster.workload)
+        cluster.workload->step();
     for (int topic = 0; topic < TOPICS; topic++)
         for (size_t i = 0; i < CLIENTS && sim_partition(sim_topic_name(topic)); i++)
             clients[i]->step(topic);
     cluster.sim->step++;
+}
+
+const char *
+sim_cluster_leader_problem(void)
+{
+    const struct topic_image *topic;
+    for (size_t t = 0; (topic = image_topic_at(sim_metadata(), t)); t++)
+        for (int32_t i = 0; i < topic->partition_count; i++) {
+            const struct partition_info *p = &topic->partitions[i];
+            if (p->leader < 0 || p->isr_count < p->replica_count || p->target.count > 0)
+                return "a partition lacks its leader or an in-sync replica, or is moving";
+        }
+    return sim_operator_problem();
 }
 
 const char *
@@ -92,7 +109,7 @@ sim_cluster_problem(void)
         for (size_t i = 0; i < CLIENTS && !problem; i++)
             if (!clients[i]->has_recovered(topic))
                 problem = clients[i]->problem;
-    return problem;
+    return problem || !cluster.workload ? problem : cluster.workload->find_problem();
 }
 
 void

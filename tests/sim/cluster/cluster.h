@@ -4,7 +4,7 @@
 #ifndef SIM_CLUSTER_CLUSTER_H
 #define SIM_CLUSTER_CLUSTER_H
 
-/** Chooses the number of hosts, and starts the first broker. Set the other parameters first. */
+/** Chooses the number of hosts if it is 0, and starts the first broker. Set the rest first. */
 void sim_cluster_init(void);
 
 /** Runs each broker and the checks once. The caller advances the clock. */
@@ -12,6 +12,9 @@ void sim_cluster_step_brokers(void);
 
 /** Works like sim_cluster_step_brokers(), then runs each client once, and counts the step. */
 void sim_cluster_step(void);
+
+/** Returns what the brokers, leaders and ISRs still lack for a full recovery, or NULL. */
+const char *sim_cluster_leader_problem(void);
 
 /** Returns what the cluster or a client still lacks for a full recovery, or NULL. */
 const char *sim_cluster_problem(void);

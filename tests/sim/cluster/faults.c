@@ -226,12 +226,12 @@ static const struct fault {
     {"slow disk", slow_disk},
     {"failing commits", fail_commits},
     {"failing flushes", fail_flushes},
-    {"lost disk", lose_disk},
+    {"lost disk", lose_disk}, /* the last three destroy committed records */
     {"lost tail", lose_tail},
     {"lost tail within a boot", lose_unflushed_in_same_boot},
 };
 
-enum { FAULTS = sizeof faults / sizeof faults[0], CONTROLLER_FAULTS = 4 };
+enum { FAULTS = sizeof faults / sizeof faults[0], CONTROLLER_FAULTS = 4, LOSS_FAULTS = 3 };
 
 static bool is_used[FAULTS];
 static uint32_t steps_per_fault;
@@ -291,7 +291,7 @@ sim_faults_step(void)
             random_chance(controller_percent))
             inject(&faults[random_below(CONTROLLER_FAULTS)], node);
     }
-    uint32_t kind = random_below(FAULTS);
+    uint32_t kind = random_below(cluster.keeps_records ? FAULTS - LOSS_FAULTS : FAULTS);
     if (!cluster.is_calm && is_used[kind] && random_below(steps_per_fault) == 0)
         inject(&faults[kind], random_node());
 }

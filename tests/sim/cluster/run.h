@@ -15,6 +15,12 @@ enum {
     TOPICS = 3, /* that clients write to; each has one partition */
 };
 
+/** Applications that a model adds to a run. */
+struct sim_workload {
+    void (*step)(void);
+    const char *(*find_problem)(void); /* returns what they lack for a full recovery, or NULL */
+};
+
 struct sim_cluster {
     struct sim *sim;             /* NULL outside a run */
     const char *dir;             /* has all files of the run */
@@ -29,6 +35,10 @@ struct sim_cluster {
     bool has_one_bad_host;
     int32_t bad_host;   /* its node id, once it is chosen; otherwise 0 */
     bool keeps_writing; /* the clients whose waits are timed write also when it is calm */
+    /* The models with transactions. */
+    const struct sim_workload *workload; /* NULL in the others */
+    bool has_compaction;                 /* the topics are compacted */
+    bool keeps_records;                  /* no setting or fault may cost a committed record */
 };
 
 extern struct sim_cluster cluster;

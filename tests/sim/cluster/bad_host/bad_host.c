@@ -35,6 +35,7 @@ static const struct host_fault *faults[FAULTS_MAX]; /* sorted by name */
 static size_t fault_count;
 
 static const struct host_fault *fault; /* of this run */
+static const struct sim_workload *added_workload;
 static bool is_fault_active;
 static int chosen_topic;
 
@@ -50,8 +51,8 @@ bad_host_add_fault(const struct host_fault *added)
     faults[at] = added;
 }
 
-static const char *
-fault_name(size_t index)
+const char *
+bad_host_fault_name(size_t index)
 {
     return index < fault_count ? faults[index]->name : NULL;
 }
@@ -134,6 +135,7 @@ set_up(void)
     cluster.write_percent = 2U << random_below(3);
     cluster.has_retention = fault->has_retention;
     cluster.has_one_bad_host = cluster.is_calm = true;
+    cluster.workload = added_workload;
     sim_cluster_init();
     const char *problem = run_until_solved(sim_cluster_problem);
     SIM_MUST(!problem, "the cluster does not form: %s", problem ? problem : "");
@@ -306,10 +308,10 @@ run_cluster(void)
     sim_cluster_finish();
 }
 
-/** Consecutive seeds take the faults in turn. */
-static void
-run(struct sim *sim)
+void
+bad_host_run(struct sim *sim, const struct sim_workload *workload)
 {
+    added_workload = workload;
     fault = faults[sim->seed % fault_count];
     for (size_t i = 0; sim->fault && i < fault_count; i++)
         if (strcmp(faults[i]->name, sim->fault) == 0)
@@ -318,11 +320,17 @@ run(struct sim *sim)
     sim_run_in_child(sim, run_cluster);
 }
 
+static void
+run(struct sim *sim)
+{
+    bad_host_run(sim, NULL);
+}
+
 const struct sim_model sim_bad_host = {
     .name = "bad-host",
     .invariant = "one bad host costs no record and at most 15 s, and health names it",
     .steps = 200, /* the most before the fault */
     .seeds = 30,
     .run = run,
-    .fault_name = fault_name,
+    .fault_name = bad_host_fault_name,
 };

@@ -45,6 +45,12 @@ struct host_fault {
 /** Adds a fault to the table; see HOST_FAULT(). */
 void bad_host_add_fault(const struct host_fault *fault);
 
+/** Returns the name of a fault, or NULL after the last. */
+const char *bad_host_fault_name(size_t index);
+
+/** Runs a seed, with `workload` unless that is NULL. Consecutive seeds take the faults in turn. */
+void bad_host_run(struct sim *sim, const struct sim_workload *workload);
+
 /** Returns a topic, below TOPICS, of which the bad host has a replica. */
 int bad_host_topic(void);
 

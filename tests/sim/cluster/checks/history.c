@@ -68,7 +68,7 @@ static struct topic {
     int64_t committed_end;
     int32_t losses; /* counts the faults that can take records that are visible, but not flushed */
     int32_t lowest_min_isr;
-    bool may_lose;
+    bool may_lose, has_excused_commit;
 } topics[TOPICS + 1];
 
 #define EACH_TOPIC(t) for (struct topic *t = topics; t <= &topics[TOPIC_OFFSETS]; t++)
@@ -104,9 +104,20 @@ flushes(const struct topic_image *image)
 struct sim_value
 sim_batch_value(const uint8_t *batch, size_t n)
 {
-    struct sim_value value;
-    memcpy(&value, batch + n - 1 - sizeof value, sizeof value);
+    struct sim_value value = {.writer = WRITER_TRANSACTIONAL}; /* a marker has no known age */
+    if (!(batch[BATCH_AT_ATTRIBUTES + 1] & BATCH_ATTR_CONTROL))
+        memcpy(&value, batch + n - 1 - sizeof value, sizeof value);
     return value;
+}
+
+/** Returns the CRC, or if compaction may change that, a hash of the fields that it keeps. */
+static uint32_t
+identify_batch(const struct batch_header *h)
+{
+    if (!cluster.has_compaction)
+        return h->crc;
+    uint32_t producer = (uint32_t)h->producer_id * 65599 + (uint32_t)h->producer_epoch;
+    return (producer * 65599 + (uint32_t)h->base_sequence) * 65599 + (uint32_t)h->last_offset_delta;
 }
 
 static const struct record *
@@ -119,11 +130,11 @@ add_record(struct topic *t, int32_t node, int64_t offset, const struct batch_hea
         record = record->next;
     if (!record) {
         MUST((record = malloc(sizeof *record)));
-        *record = (struct record){header->leader_epoch, header->crc,
+        *record = (struct record){header->leader_epoch, identify_batch(header),
             sim_batch_value(batch, batch_bytes(header)), t->losses, position->records};
         position->records = record;
     }
-    SIM_MUST(record->crc == header->crc,
+    SIM_MUST(record->crc == identify_batch(header),
         "R1: %s: node %d has another record at offset %" PRId64 " of epoch %d", t->name, node,
         offset, record->epoch);
     return record;
@@ -168,8 +179,8 @@ sim_history_add_ack(int topic, int64_t offset, const struct buf *batch)
     struct batch_header header;
     MUST(batch_header_read(batch->data, batch->length, &header) == BATCH_OK);
     sim_digest(cluster.sim, (uint64_t)offset);
-    SIM_MUST(add_committed(
-                 &topics[topic], offset, header.crc, sim_batch_value(batch->data, batch->length)),
+    SIM_MUST(add_committed(&topics[topic], offset, identify_batch(&header),
+                 sim_batch_value(batch->data, batch->length)),
         "R2: %s: a batch is acknowledged at offset %" PRId64 ", where another one is committed",
         topics[topic].name, offset);
 }
@@ -193,8 +204,8 @@ sim_history_add_durable_read(int topic, int32_t node, const uint8_t *batch, size
     struct batch_header header;
     sim_history_add_read(topic, node, batch, n);
     MUST(batch_header_read(batch, n, &header) == BATCH_OK);
-    SIM_MUST(header.count == 0 ||
-                 add_committed(t, header.base_offset, header.crc, sim_batch_value(batch, n)),
+    SIM_MUST(header.count == 0 || add_committed(t, header.base_offset, identify_batch(&header),
+                                      sim_batch_value(batch, n)),
         "R2: %s: node %d returns a durable batch at offset %" PRId64 ", where another is committed",
         t->name, node, header.base_offset);
 }
@@ -205,7 +216,8 @@ static void
 set_record(struct topic *t, int32_t node, int64_t offset, const struct record *record)
 {
     struct position *position = position_at(t, offset);
-    if (position->on[node] != record && t->replicas[node].durable_offset > offset)
+    bool is_compacted = cluster.has_compaction && !record;
+    if (position->on[node] != record && !is_compacted && t->replicas[node].durable_offset > offset)
         t->replicas[node].durable_offset = offset;
     position->on[node] = record;
 }
@@ -296,6 +308,7 @@ sim_history_check_deleted(int64_t age_ms)
             const struct replica_copy *r = &t->replicas[node];
             const struct record *oldest = position_at(t, r->bounds.start_offset)->on[node];
             SIM_MUST(!r->is_open || r->bounds.start_offset == r->bounds.end_offset || !oldest ||
+                         oldest->value.writer == WRITER_TRANSACTIONAL ||
                          sim_now() - oldest->value.created_ms <= age_ms,
                 "%s: node %d has not deleted its old records", t->name, node);
         }
@@ -439,6 +452,12 @@ sim_history_add_corruption(int topic, int32_t node)
     topics[topic].replicas[node].needs_repair = true;
 }
 
+bool
+sim_history_needs_repair(int topic, int32_t node)
+{
+    return topics[topic].replicas[node].needs_repair;
+}
+
 static bool
 is_readable(const struct topic_image *image, int32_t node)
 {
@@ -479,8 +498,15 @@ void
 sim_history_excuse(int topic, int64_t offset)
 {
     struct position *position = position_at(&topics[topic], offset);
+    topics[topic].has_excused_commit |= position->is_committed;
     position->is_excused = true;
     position->is_committed = false;
+}
+
+bool
+sim_history_has_excused_commit(int topic)
+{
+    return topics[topic].has_excused_commit;
 }
 
 bool
@@ -519,9 +545,11 @@ check_has_committed(struct topic *t, const struct topic_image *image, int32_t no
     for (; i < t->committed_end; i++) {
         const struct position *position = &t->positions[i];
         const struct record *own = position->on[node];
-        SIM_MUST(!position->is_committed || (i >= bounds->start_offset && i < bounds->end_offset &&
-                                                own && own->crc == position->committed_crc &&
-                                                (!must_be_durable || i < r->durable_offset)),
+        /* transaction/logs.c checks what compaction removes. */
+        bool is_same = own ? own->crc == position->committed_crc : cluster.has_compaction;
+        SIM_MUST(
+            !position->is_committed || (i >= bounds->start_offset && i < bounds->end_offset &&
+                                           is_same && (!must_be_durable || i < r->durable_offset)),
             "R2: %s: node %d can be elected, but lacks the committed offset %" PRId64
             "; its log ends at %" PRId64 " and is durable below %" PRId64,
             t->name, node, i, bounds->end_offset, r->durable_offset);
@@ -683,7 +711,7 @@ check_order(const struct topic *t)
     int32_t next_sequences[WRITERS] = {0};
     for (int64_t i = 0; i < t->committed_end; i++) {
         struct sim_value value = t->positions[i].committed_value;
-        if (!t->positions[i].is_committed)
+        if (!t->positions[i].is_committed || value.writer == WRITER_TRANSACTIONAL)
             continue;
         MUST(value.writer >= 0 && value.writer < WRITERS);
         SIM_MUST(value.sequence >= next_sequences[value.writer],

@@ -24,6 +24,9 @@ enum { TOPIC_OFFSETS = TOPICS };
 /** The producers of a topic. Each numbers its batches, and appends each of them at most once. */
 enum sim_writer { WRITER_IDEMPOTENT, WRITER_ACKS_ONE, WRITER_DIRECT, WRITERS };
 
+/** The writer of transactional batches and markers, whose order transaction/ checks. */
+enum { WRITER_TRANSACTIONAL = -1 };
+
 /** The end of the value of a record. Each batch has one record. */
 struct sim_value {
     int32_t writer, sequence;
@@ -57,11 +60,17 @@ void sim_history_add_loss(int topic, int32_t node);
 /** Records that a running replica has a corrupt batch, which busd must repair or replace. */
 void sim_history_add_corruption(int topic, int32_t node);
 
+/** Returns true from then until sim_history_is_repaired() has found the replica readable. */
+bool sim_history_needs_repair(int topic, int32_t node);
+
 /** Returns true if all those replicas of a topic are readable again. The reads start repairs. */
 bool sim_history_is_repaired(int topic);
 
 /** Records that no replica has an intact copy of the batch at `offset`. No rule applies to it. */
 void sim_history_excuse(int topic, int64_t offset);
+
+/** Returns true if sim_history_excuse() was called for a committed record of a topic. */
+bool sim_history_has_excused_commit(int topic);
 
 /** Returns true if the record at `offset` has been acknowledged or committed. */
 bool sim_history_is_committed(int topic, int64_t offset);

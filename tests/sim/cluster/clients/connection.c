@@ -19,8 +19,10 @@ on_response(struct session *session, struct encoded_response *response)
 {
     struct sim_connection *c = (struct sim_connection *)session;
     size_t at = FRAME_PREFIX_BYTES;
-    MUST(c->state == REQUEST_DISPATCHED && !response->close);
-    if (!sim_host_current()->is_dying) {
+    MUST(c->state == REQUEST_DISPATCHED && (!response->close || c->may_be_closed));
+    if (response->close) {
+        c->deadline_ms = sim_now();
+    } else if (!sim_host_current()->is_dying) {
         buf_clear(&c->frame);
         for (size_t i = 0; i < response->region_count; at = response->regions[i++].at) {
             buf_put(&c->frame, response->frame.data + at, response->regions[i].at - at);
@@ -179,6 +181,14 @@ void
 sim_end_wait(struct sim_connection *c)
 {
     c->ends_wait = true;
+}
+
+void
+sim_connection_fini(struct sim_connection *c)
+{
+    sim_disconnect(c);
+    buf_fini(&c->frame);
+    arena_fini(&c->arena);
 }
 
 void

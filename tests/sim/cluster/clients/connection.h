@@ -21,6 +21,7 @@ struct sim_connection {
      * leader that the broker there names for this topic, and leaves it when that changes. */
     const char *topic;
     int64_t timeout_ms; /* of the next requests; 0 for some of the brokers' sessions */
+    bool may_be_closed; /* the broker may close it in place of a response */
     /* Private. */
     int32_t home; /* that healthy host, or 0 */
     enum { REQUEST_NONE, REQUEST_QUEUED, REQUEST_DISPATCHED, REQUEST_ANSWERED } state;
@@ -64,5 +65,8 @@ void sim_end_wait(struct sim_connection *c);
 
 /** Closes the connection, so that the next request goes to a random broker. */
 void sim_disconnect(struct sim_connection *c);
+
+/** Closes a connection that has received no descriptors, and frees its memory. */
+void sim_connection_fini(struct sim_connection *c);
 
 #endif

@@ -38,6 +38,7 @@ struct endpoint {
     uint64_t connection;          /* 0 if there is none */
     uint8_t key[PEER_KEY_BYTES];  /* of the peer */
     struct peer_frame *in_flight; /* to this end */
+    struct peer_frame *held;      /* likewise; see sim_network_hold_calls() */
     size_t in_flight_bytes;
     int64_t opened_ms, heard_ms;
     bool awaits_window;
@@ -70,6 +71,8 @@ struct transport {
 static struct transport *transports[NODES];
 static int64_t blocked_until_ms[NODES][NODES], delayed_until_ms[NODES][NODES]; /* from, to */
 static int64_t dials_blocked_until_ms[NODES][NODES];
+static int64_t control_blocked_until_ms[NODES];
+static int64_t (*hold_call)(int32_t from, int32_t to, const struct peer_call_request *request);
 static unsigned stall_bits[NODES][NODES];
 static uint32_t loss_percent[NODES][NODES];
 static uint64_t last_connection;
@@ -142,6 +145,8 @@ close_endpoint(struct transport *t, struct endpoint *end)
     struct endpoint *other = other_end(t, end);
     while (other && other->in_flight && random_chance(60)) /* they were not yet sent */
         discard_frame(&other->in_flight, other->in_flight->prev);
+    while (end->held)
+        discard_frame(&end->held, end->held);
     while (end->in_flight)
         discard_frame(&end->in_flight, end->in_flight);
     add_event(t, end, new_frame(end, TRANSPORT_CLOSED));
@@ -171,6 +176,9 @@ is_blocked(int32_t from, int32_t to)
 static bool
 is_dial_blocked(const struct transport *t, const struct endpoint *end)
 {
+    if (end->channel == PEER_CONTROL && (sim_fault_lasts(control_blocked_until_ms[t->self.node]) ||
+                                            sim_fault_lasts(control_blocked_until_ms[end->peer])))
+        return true;
     return sim_fault_lasts(end->is_outbound ? dials_blocked_until_ms[t->self.node][end->peer]
                                             : dials_blocked_until_ms[end->peer][t->self.node]);
 }
@@ -268,6 +276,11 @@ receive(struct transport *t, struct endpoint *end)
         end->in_flight_bytes -= frame->bytes.length;
         add_event(t, end, frame);
     }
+    for (struct peer_frame *frame;
+         is_open && (frame = end->held) && !sim_fault_lasts(frame->due_ms);) {
+        DL_DELETE(end->held, frame);
+        add_event(t, end, frame);
+    }
     if (is_open && other && !sim_fault_lasts(peer->paused_until_ms) &&
         (!is_stalled(t, end) || (stalls_at(t, end) & STALL_TRICKLES)))
         end->heard_ms = sim_now();
@@ -301,6 +314,28 @@ void
 sim_network_block_dials(int32_t from, int32_t to, int64_t until_ms)
 {
     dials_blocked_until_ms[from][to] = until_ms;
+}
+
+void
+sim_network_block_control(int32_t node, int64_t until_ms)
+{
+    control_blocked_until_ms[node] = until_ms;
+}
+
+void
+sim_network_hold_calls(
+    int64_t (*hold)(int32_t from, int32_t to, const struct peer_call_request *request))
+{
+    hold_call = hold;
+}
+
+void
+sim_network_release_calls(void)
+{
+    for (int32_t node = 1; node <= cluster.size; node++)
+        for (int i = 0; transports[node] && i < ENDPOINTS; i++)
+            for (struct peer_frame *f = transports[node]->endpoints[i].held; f; f = f->next)
+                f->due_ms = sim_now();
 }
 
 void
@@ -457,8 +492,14 @@ transport_send(
     frame->due_ms = sim_now() + random_between(0, is_delayed ? cluster.session_ms : 2);
     frame->resent_ms = sim_now() + draw_loss_ms(t->self.node, end->peer);
     frame->large = classify(type, message);
-    DL_APPEND(other->in_flight, frame);
-    other->in_flight_bytes += frame->bytes.length;
+    if (hold_call && (type == PEER_CALL_REQUEST || type == PEER_CALL_RESPONSE)) {
+        frame->due_ms += t->host->io_ms + hold_call(t->self.node, end->peer,
+                                              type == PEER_CALL_REQUEST ? message : NULL);
+        DL_APPEND(other->held, frame);
+    } else {
+        DL_APPEND(other->in_flight, frame);
+        other->in_flight_bytes += frame->bytes.length;
+    }
     sim_digest(cluster.sim, crc32c(frame->bytes.data, frame->bytes.length));
 }
 

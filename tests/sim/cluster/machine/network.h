@@ -11,6 +11,8 @@
 #include "sim/cluster/machine/host.h"
 #include "transport/transport.h"
 
+struct peer_call_request;
+
 /** Creates the transport of the current host, with the key by which the others know it. */
 struct transport *sim_transport_new(const uint8_t key[PEER_KEY_BYTES]);
 
@@ -22,6 +24,19 @@ void sim_network_block(int32_t from, int32_t to, int64_t until_ms);
 
 /** Lets nothing pass on the connections that `from` dials to `to`, until `until_ms`. */
 void sim_network_block_dials(int32_t from, int32_t to, int64_t until_ms);
+
+/** Lets nothing pass on the control connections of a host, until `until_ms`. */
+void sim_network_block_control(int32_t node, int64_t until_ms);
+
+/**
+ * Sets a function that returns for how many milliseconds a call is held back, or its response if
+ * `request` is NULL. The calls of a connection keep their order, but other messages overtake them.
+ */
+void sim_network_hold_calls(
+    int64_t (*hold)(int32_t from, int32_t to, const struct peer_call_request *request));
+
+/** Lets the calls and responses pass that are being held back. */
+void sim_network_release_calls(void);
 
 /** The messages that are too large to pass. Each holds up the later ones of its connection. */
 enum {

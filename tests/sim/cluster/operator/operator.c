@@ -27,7 +27,12 @@ configure(int32_t via)
     sim_settings_add(&s, "cluster.voters", random_chance(50) ? 3 : 5);
     sim_settings_add(&s, "log.retention.check.interval.ms", 500);
     sim_settings_add(&s, "log.initial.task.delay.ms", 0);
-    sim_settings_add(&s, "log.cleaner.threads", 0);
+    sim_settings_add(&s, "log.cleaner.threads", cluster.has_compaction);
+    if (cluster.has_compaction) {
+        sim_settings_add(&s, "log.cleaner.backoff.ms", 500);
+        sim_settings_add(&s, "log.cleaner.dedupe.buffer.size", 1 << 16);
+        sim_settings_add(&s, "log.cleaner.io.busy.bytes.per.second", 0);
+    }
     sim_settings_add(&s, "offsets.topic.num.partitions", 1);
     sim_settings_add(&s, "offsets.topic.segment.bytes", 1 << 20);
     sim_settings_add(&s, "message.max.bytes", 4096); /* keeps the preallocated files small */

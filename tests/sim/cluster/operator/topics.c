@@ -24,18 +24,19 @@ static bool creates_offsets_topic;
 void
 sim_topics_init(void)
 {
-    move_percent = random_chance(40) ? 0 : 1U << random_below(5);
-    creates_offsets_topic = random_chance(90) || cluster.has_one_bad_host;
+    move_percent = random_chance(40) || cluster.size == 1 ? 0 : 1U << random_below(5);
+    creates_offsets_topic = random_chance(90) || cluster.has_one_bad_host || cluster.workload;
     for (int t = 0; t < TOPICS; t++) {
         struct topic_plan *plan = &plans[t];
         plan->factor = random_chance(20) ? 2 : random_chance(60) ? 3 : cluster.size;
         plan->first_factor =
             random_chance(70) ? plan->factor : (int32_t)random_between(1, plan->factor);
         plan->min_isr = random_chance(40) ? 0 : (int32_t)random_between(1, plan->factor);
-        plan->segment_ms = cluster.has_retention || random_chance(30) ? 1500 : INT32_MAX;
-        plan->flushes = random_chance(70);
-        plan->allows_unclean = random_chance(10);
-        if (cluster.has_unreplicated_topic && t == 0)
+        plan->segment_ms =
+            cluster.has_retention || cluster.has_compaction || random_chance(30) ? 1500 : INT32_MAX;
+        plan->flushes = random_chance(70) || cluster.keeps_records;
+        plan->allows_unclean = random_chance(10) && !cluster.keeps_records;
+        if ((cluster.has_unreplicated_topic && t == 0) || cluster.size == 1)
             plan->factor = plan->first_factor = plan->min_isr = 1;
         if (cluster.has_one_bad_host)
             *plan = (struct topic_plan){.first_factor = 3,
@@ -70,6 +71,11 @@ create(int32_t via, int t)
     sim_settings_add(&s, "segment.preallocate.bytes", 1 << 16);
     sim_settings_add(&s, "segment.ms", plan->segment_ms);
     sim_settings_add(&s, "retention.ms", sim_retention_ms());
+    if (cluster.has_compaction) {
+        s.changes[s.count++] = (struct setting_change){"cleanup.policy", "compact", SETTING_OP_SET};
+        sim_settings_add(&s, "min.cleanable.dirty.ratio", 0);
+        sim_settings_add(&s, "delete.retention.ms", 3000);
+    }
     if (plan->min_isr > 0)
         sim_settings_add(&s, "min.insync.replicas", plan->min_isr);
     sim_propose(via, &(struct metadata_record){.type = METADATA_TOPIC_CREATE,
@@ -92,7 +98,8 @@ create_offsets_topic(int32_t via)
     sim_propose(via, &(struct metadata_record){.type = METADATA_TOPIC_CREATE,
                          .name = OFFSETS_TOPIC,
                          .id = {{TOPICS + 1}},
-                         .topic.partition_count = 1,
+                         /* checks/history.c would notice a loss only in the first. */
+                         .topic.partition_count = cluster.keeps_records ? 2 : 1,
                          .settings = s.changes,
                          .setting_count = s.count});
 }

@@ -70,11 +70,11 @@ __wrap_peer_call_start(struct peer_calls *calls, struct peer_call *call, int32_t
     struct peer_call_request *request, struct task *task)
 {
     int rc = __real_peer_call_start(calls, call, node, request, task);
-    int topic = share_topic_index(&request->topic_id);
     if (rc == 0 && request->call == SHARE_CALL_APPEND)
         calls_threaten(node);
     if (rc == 0 && (request->call == SHARE_CALL_LOAD || request->call == SHARE_CALL_STORE))
-        observe(sim_host_current()->node, share_plan_find(request->group_id), topic, request);
+        observe(sim_host_current()->node, share_plan_find(request->group_id),
+            share_topic_index(&request->topic_id), request);
     return rc;
 }
 

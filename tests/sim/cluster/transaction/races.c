@@ -1,0 +1,441 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The model "transaction-race": scripts for the races that random faults reach only rarely. Each
+ * arranges one race, and leaves the verdict to the checks of the model "transaction".
+ */
+#include "base/check.h"
+#include "base/trace.h"
+#include "coordinator/state_log/state_log.h"
+#include "sim/cluster/checks/metadata.h"
+#include "sim/cluster/cluster.h"
+#include "sim/cluster/machine/network.h"
+#include "sim/cluster/operator/operator.h"
+#include "sim/cluster/transaction/calls.h"
+#include "sim/cluster/transaction/logs.h"
+#include "sim/cluster/transaction/member.h"
+
+#include <string.h>
+
+/* The nodes, by their roles at the start. LEADER leads the topics A and B. */
+enum { COORDINATOR = 1, LEADER = 2, SPARE = 3 };
+enum { TOPIC_A, TOPIC_B };
+
+enum {
+    STEP_MS = 40,
+    SESSION_MS = 2000, /* the default of broker.session.timeout.ms */
+    REACTION_MS = 700, /* enough for a request and its write */
+    SHORT_TIMEOUT_MS = 2500,
+    WAIT_MS_MAX = 30000,
+};
+
+static struct sim_txn_id ids[2] = {{"producer-1", true, 0}, {"rival", true, 0}};
+static struct sim_producer producer, rival;
+static enum { HOLD_NOTHING, HOLD_MARKERS, HOLD_ADMISSIONS } held; /* from COORDINATOR to LEADER */
+
+/* ---- the actions ----------------------------------------------------------------------------- */
+
+static int64_t
+on_message(int32_t from, int32_t to, const struct peer_call_request *request)
+{
+    bool holds =
+        from == COORDINATOR && to == LEADER && held == (request ? HOLD_MARKERS : HOLD_ADMISSIONS);
+    return holds ? WAIT_MS_MAX : 0;
+}
+
+/** Runs everything but the clients once. Returns false if the run has failed. */
+static bool
+step(int64_t deadline_ms, const char *awaited)
+{
+    SIM_MUST(sim_now() < deadline_ms, "T5: the script waits in vain for %s", awaited);
+    if (cluster.sim->failed)
+        return false;
+    cluster.sim->now_ms += random_between(1, STEP_MS);
+    cluster.sim->step++;
+    sim_cluster_step_brokers();
+    logs_step();
+    links_step();
+    return true;
+}
+
+/** Runs a step, and then the statement that follows, until a condition holds. */
+#define UNTIL(condition)                                                                           \
+    for (int64_t deadline = sim_now() + WAIT_MS_MAX; !(condition) && step(deadline, #condition);)
+
+static void
+pause_for(int64_t ms)
+{
+    int64_t end_ms = sim_now() + ms;
+    UNTIL(sim_now() >= end_ms)
+    {
+    }
+}
+
+/** Runs a producer until it is about to send the request of `state`, or is idle. */
+static void
+run_to(struct sim_producer *p, enum sim_producer_state state)
+{
+    UNTIL(p->state == state || p->state <= PRODUCER_IDLE)
+    {
+        sim_producer_send(p);
+        sim_producer_receive(p);
+    }
+}
+
+/** Sends the producer's next request, and takes the response if that comes soon. */
+static void
+try_request(void)
+{
+    sim_producer_send(&producer);
+    pause_for(REACTION_MS);
+    sim_producer_receive(&producer);
+}
+
+static void
+release_calls(void)
+{
+    held = HOLD_NOTHING;
+    sim_network_release_calls();
+    pause_for(REACTION_MS);
+}
+
+static bool
+is_led_by(const char *topic, int32_t partition, int32_t leader)
+{
+    for (int32_t node = 1; node <= cluster.size; node++) {
+        const struct metadata_image *image = &sim_broker(node)->controller->image;
+        if (image_find_topic(image, topic)->partitions[partition].leader != leader)
+            return false;
+    }
+    return true;
+}
+
+static void
+move_leader(const char *topic, int32_t partition, int32_t successor)
+{
+    UNTIL(is_led_by(topic, partition, successor))
+    {
+        for (int32_t node = 1; node <= cluster.size; node++)
+            txn_calls_hand_over(node, topic, partition, successor);
+    }
+}
+
+static int32_t
+partition_of(const char *name)
+{
+    return state_log_partition_for(sim_broker(SPARE)->state_log, name);
+}
+
+static void
+move_coordinator(int32_t successor)
+{
+    move_leader(OFFSETS_TOPIC, partition_of(ids->name), successor);
+}
+
+/** Keeps what a broker appends from its followers. Its calls still pass. */
+static void
+stall_replication(int32_t node)
+{
+    for (int32_t other = 1; other <= cluster.size; other++)
+        sim_network_stall(node, other, STALL_RECORDS | STALL_TRICKLES);
+}
+
+/** The producer may fail only if it `times_out`. */
+static void
+start(enum sim_txn_protocol protocol, bool times_out)
+{
+    ids->is_steady = !times_out;
+    sim_producer_start(&producer, ids, protocol);
+    if (times_out)
+        producer.timeout_ms = SHORT_TIMEOUT_MS;
+    run_to(&producer, PRODUCER_IDLE);
+}
+
+/** Begins a transaction that writes to A and then to B, and runs it up to `state`. */
+static void
+begin(bool commits, enum sim_producer_state state)
+{
+    struct sim_txn *txn = ledger_add_txn(producer.producer_id, producer.timeout_ms);
+    struct sim_txn_plan plan = {.record_count = 2, .commits = commits};
+    plan.records[0] = ledger_add_record(txn, TOPIC_A, 0, KEY_UNIQUE);
+    plan.records[1] = ledger_add_record(txn, TOPIC_B, STAGE_NONE, KEY_UNIQUE);
+    if (producer.state == PRODUCER_IDLE)
+        sim_producer_begin(&producer, &plan);
+    run_to(&producer, state);
+}
+
+/* ---- the scripts ----------------------------------------------------------------------------- */
+
+/* C1: the coordinator fails before the registration of a partition is committed. */
+static void
+lose_registration(void)
+{
+    start(PROTOCOL_V2, false);
+    begin(true, PRODUCER_PRODUCING);
+    stall_replication(COORDINATOR);
+    try_request();
+    sim_broker_crash(COORDINATOR, CRASH_KILL, WAIT_MS_MAX);
+}
+
+/* C1: the same for a decision. The successor aborts before the producer retries. */
+static void
+lose_decision(void)
+{
+    start(PROTOCOL_V2, true);
+    begin(true, PRODUCER_ENDING);
+    stall_replication(COORDINATOR);
+    try_request();
+    sim_broker_crash(COORDINATOR, CRASH_KILL, WAIT_MS_MAX);
+    pause_for(SESSION_MS + SHORT_TIMEOUT_MS);
+}
+
+/* C2, P5: a leader fails with an uncommitted marker, which a new coordinator has repeated. */
+static void
+lose_marker(void)
+{
+    start(PROTOCOL_V2, false);
+    begin(true, PRODUCER_ENDING);
+    stall_replication(LEADER);
+    run_to(&producer, PRODUCER_IDLE);
+    move_coordinator(SPARE);
+    pause_for(3 * REACTION_MS);
+    sim_broker_crash(LEADER, CRASH_KILL, WAIT_MS_MAX);
+}
+
+/* C3: to a deposed coordinator, the commit looks like a repetition of the previous one. */
+static void
+use_deposed_coordinator(void)
+{
+    start(PROTOCOL_V1, true);
+    begin(true, PRODUCER_IDLE);
+    pause_for(2 * REACTION_MS);
+    struct link old = producer.coordinator;
+    producer.coordinator.connection = NULL;
+    sim_network_block_control(COORDINATOR, sim_now() + WAIT_MS_MAX);
+    const struct partition_info *p = sim_partition(OFFSETS_TOPIC) + partition_of(ids->name);
+    UNTIL(p->leader != COORDINATOR)
+    {
+    }
+    begin(true, PRODUCER_ENDING);
+    link_close(&producer.coordinator);
+    producer.coordinator = old;
+    try_request();
+}
+
+/* C4: a commit that the producer has repeated arrives during the next transaction. */
+static void
+delay_commit(void)
+{
+    start(PROTOCOL_V1, false);
+    begin(true, PRODUCER_ENDING);
+    producer.coordinator.next_delay_ms = 3 * REACTION_MS;
+    run_to(&producer, PRODUCER_IDLE);
+    begin(false, PRODUCER_ENDING);
+    UNTIL(!links_step())
+    {
+    }
+}
+
+/* P1: a batch arrives after the abort of its transaction. */
+static void
+delay_batch(void)
+{
+    start(PROTOCOL_V1, false);
+    begin(false, PRODUCER_PRODUCING);
+    producer.leaders[TOPIC_A].next_delay_ms = 2 * REACTION_MS;
+    try_request();
+    sim_producer_give_up(&producer);
+    run_to(&producer, PRODUCER_INITIALIZING);
+    UNTIL(!links_step())
+    {
+    }
+}
+
+/* P2: the same for its admission. */
+static void
+delay_admission(void)
+{
+    start(PROTOCOL_V1, false);
+    begin(false, PRODUCER_PRODUCING);
+    held = HOLD_ADMISSIONS;
+    try_request();
+    sim_producer_give_up(&producer);
+    run_to(&producer, PRODUCER_IDLE);
+    release_calls();
+}
+
+/* P3: the next batch of a chain arrives before the marker. */
+static void
+overtake_marker(void)
+{
+    start(PROTOCOL_CHAIN, false);
+    held = HOLD_MARKERS;
+    begin(true, PRODUCER_IDLE);
+    begin(false, PRODUCER_PRODUCING);
+    try_request();
+    release_calls();
+}
+
+/* P4: the marker of an earlier coordinator arrives during the next transaction. */
+static void
+delay_marker_past_coordinator(void)
+{
+    start(PROTOCOL_V1, false);
+    held = HOLD_MARKERS;
+    begin(true, PRODUCER_IDLE);
+    move_coordinator(SPARE);
+    begin(false, PRODUCER_ENDING);
+    release_calls();
+}
+
+/* P4: the same for a marker that was sent to a broker which leads again. */
+static void
+delay_marker_past_leader(void)
+{
+    start(PROTOCOL_V1, false);
+    held = HOLD_MARKERS;
+    begin(true, PRODUCER_IDLE);
+    move_leader(sim_topic_name(TOPIC_A), 0, SPARE);
+    move_leader(sim_topic_name(TOPIC_B), 0, SPARE);
+    begin(false, PRODUCER_ENDING);
+    move_leader(sim_topic_name(TOPIC_A), 0, LEADER);
+    release_calls();
+}
+
+/* P5: a new coordinator repeats the markers of a chain whose next transaction is open. */
+static void
+take_over_chain(void)
+{
+    start(PROTOCOL_CHAIN, false);
+    begin(true, PRODUCER_IDLE);
+    begin(true, PRODUCER_ENDING);
+    move_coordinator(SPARE);
+    pause_for(REACTION_MS);
+}
+
+/** Joins the group of the first stage, reads, and runs a transaction up to its offset. */
+static void
+transform(struct sim_producer *p, struct stage_member *m)
+{
+    stage_member_start(m, 0);
+    m->session_ms = SESSION_MS;
+    UNTIL(m->reader.input_count > 0)
+    {
+        stage_member_step(m, false, false);
+    }
+    struct sim_txn *txn = ledger_add_txn(p->producer_id, p->timeout_ms);
+    struct sim_txn_plan plan = {.records = {ledger_add_record(txn, TOPIC_B, 1, KEY_UNIQUE)},
+        .record_count = 1,
+        .commits = true,
+        .offset = stage_member_take_inputs(m, txn)};
+    stage_member_stop(m);
+    if (p->state == PRODUCER_IDLE)
+        sim_producer_begin(p, &plan);
+    run_to(p, PRODUCER_SENDING_OFFSET);
+}
+
+/* KIP-447: a member loses its partition while its offset waits for the admission. */
+static void
+replace_member(void)
+{
+    struct stage_member member;
+    stage_member_start(&member, 0);
+    int32_t group_partition = partition_of(member.link.name);
+    move_leader(OFFSETS_TOPIC, group_partition, LEADER);
+    move_leader(sim_topic_name(TOPIC_B), 0, SPARE);
+    MUST(partition_of(ids->name) != group_partition);
+    start(PROTOCOL_V2, false);
+    sim_producer_start(&rival, &ids[1], PROTOCOL_V2);
+    run_to(&rival, PRODUCER_IDLE);
+    begin(true, PRODUCER_IDLE);
+    transform(&producer, &member);
+    held = HOLD_ADMISSIONS;
+    sim_producer_send(&producer);
+    transform(&rival, &member);
+    release_calls();
+    run_to(&rival, PRODUCER_IDLE);
+}
+
+/* ---- a run ----------------------------------------------------------------------------------- */
+
+static const struct race {
+    const char *name;
+    void (*run)(void);
+} races[] = {
+    {"lost-registration", lose_registration},
+    {"lost-decision", lose_decision},
+    {"lost-marker", lose_marker},
+    {"deposed-coordinator", use_deposed_coordinator},
+    {"late-commit", delay_commit},
+    {"late-batch", delay_batch},
+    {"late-admission", delay_admission},
+    {"overtaken-marker", overtake_marker},
+    {"old-coordinator-epoch", delay_marker_past_coordinator},
+    {"old-leader-epoch", delay_marker_past_leader},
+    {"chain-takeover", take_over_chain},
+    {"replaced-member", replace_member},
+};
+
+enum { RACES = sizeof races / sizeof races[0] };
+
+static const struct race *race;
+
+static void
+run_race(void)
+{
+    if (cluster.sim->verbose)
+        trace_open(TRACE_INFO);
+    cluster.size = 3;
+    cluster.step_ms = STEP_MS;
+    cluster.session_ms = SESSION_MS;
+    /* The first gives the default timeouts, and three replicas. */
+    cluster.has_one_bad_host = cluster.keeps_records = cluster.is_calm = true;
+    sim_cluster_init();
+    UNTIL(sim_partition(OFFSETS_TOPIC) && !sim_cluster_leader_problem())
+    {
+        sim_operator_step();
+    }
+    if (cluster.sim->failed)
+        return;
+    move_coordinator(COORDINATOR);
+    move_leader(sim_topic_name(TOPIC_A), 0, LEADER);
+    move_leader(sim_topic_name(TOPIC_B), 0, LEADER);
+    sim_network_hold_calls(on_message);
+    cluster.is_calm = false;
+    SIM_TRACE("the script %s begins", race->name);
+    race->run();
+    run_to(&producer, PRODUCER_IDLE);
+    pause_for(REACTION_MS);
+    UNTIL(!logs_have_open_txn())
+    {
+    }
+    ledger_trace();
+    if (!cluster.sim->failed)
+        sim_brokers_close();
+}
+
+static const char *
+race_name(size_t index)
+{
+    return index < RACES ? races[index].name : NULL;
+}
+
+/** Consecutive seeds take the scripts in turn. */
+static void
+run(struct sim *sim)
+{
+    race = &races[sim->seed % RACES];
+    for (size_t i = 0; sim->fault && i < RACES; i++)
+        if (strcmp(races[i].name, sim->fault) == 0)
+            race = &races[i];
+    sim->fault = race->name;
+    sim->brokers = 0;
+    sim_run_in_child(sim, run_race);
+}
+
+const struct sim_model sim_transaction_race = {
+    .name = "transaction-race",
+    .invariant = "no late message or lost write changes how a transaction ends",
+    .steps = 1,
+    .seeds = RACES,
+    .run = run,
+    .fault_name = race_name,
+};
