@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The state machine of a share-partition. Each change splits ranges at its boundaries, changes
  * whole ranges, and ends with normalize(). A finished range is one that has been made empty.
+ * Acquisitions are the exception: a request makes one for each batch or range, so they must not
+ * pass over all ranges.
  */
 #include "share/partition.h"
 
@@ -86,6 +88,15 @@ continues(const struct share_range *a, const struct share_range *b)
            a->holder == b->holder && a->deadline_ms == b->deadline_ms;
 }
 
+/** Updates `first_available`, given that no range before `index` is available. */
+static void
+find_available(struct share_partition *p, size_t index)
+{
+    while (p->counts[SHARE_AVAILABLE] > 0 && p->ranges[index].state != SHARE_AVAILABLE)
+        index++;
+    p->first_available = index;
+}
+
 /** Removes the empty ranges, merges equal neighbours, and counts the records. */
 static void
 normalize(struct share_partition *p)
@@ -103,6 +114,7 @@ normalize(struct share_partition *p)
             p->ranges[kept++] = *range;
     }
     p->range_count = kept;
+    find_available(p, 0);
 }
 
 static void
@@ -125,9 +137,8 @@ set_state(struct share_range *range, enum share_state state, int64_t deadline_ms
 int64_t
 share_partition_peek(const struct share_partition *p, const struct share_config *config)
 {
-    for (size_t i = 0; p->counts[SHARE_AVAILABLE] > 0; i++)
-        if (p->ranges[i].state == SHARE_AVAILABLE)
-            return p->ranges[i].first;
+    if (p->counts[SHARE_AVAILABLE] > 0)
+        return p->ranges[p->first_available].first;
     return share_partition_unfinished(p) < config->unfinished_max ? p->next : INT64_MAX;
 }
 
@@ -135,11 +146,13 @@ share_partition_peek(const struct share_partition *p, const struct share_config 
 static void
 skip_to(struct share_partition *p, int64_t offset)
 {
+    p->next = max_i64(p->next, offset);
+    p->has_changed = true;
+    if (p->counts[SHARE_AVAILABLE] == 0)
+        return;
     for (size_t i = 0; i < p->range_count && p->ranges[i].first < offset; i++)
         if (p->ranges[i].state == SHARE_AVAILABLE)
             p->ranges[i].first = min_i64(offset, p->ranges[i].end);
-    p->next = max_i64(p->next, offset);
-    p->has_changed = true;
     normalize(p);
 }
 
@@ -156,13 +169,38 @@ add_delivery(struct share_acquisition *a, const struct share_range *range)
     a->remaining -= range->end - range->first;
 }
 
+static void
+take_new(struct share_partition *p, const struct share_range *taken)
+{
+    if (p->range_count > 0 && continues(&p->ranges[p->range_count - 1], taken))
+        p->ranges[p->range_count - 1].end = taken->end;
+    else
+        p->ranges[p->range_count++] = *taken;
+    p->next = taken->end;
+}
+
+/** Replaces the beginning of the first available range. */
+static void
+take_available(struct share_partition *p, const struct share_range *taken)
+{
+    size_t i = p->first_available;
+    if (taken->end < p->ranges[i].end && i > 0 && continues(&p->ranges[i - 1], taken)) {
+        p->ranges[i - 1].end = p->ranges[i].first = taken->end;
+    } else {
+        split(p, taken->end);
+        p->ranges[i] = *taken;
+    }
+    p->counts[SHARE_AVAILABLE] -= taken->end - taken->first;
+    find_available(p, i);
+}
+
 /** Acquires from the available range, or the new records, at `offset`; at most up to `end`. */
 static void
 acquire_range(struct share_partition *p, const struct share_config *config,
     struct share_acquisition *a, int64_t offset, int64_t end)
 {
     bool is_new = offset == p->next;
-    size_t i = find(p, offset);
+    size_t i = p->first_available;
     int32_t failures = is_new ? 0 : p->ranges[i].deliveries;
     bool is_alone = failures > 0 &&
                     (failures >= ALONE_AFTER_FAILURES || failures + 1 >= config->deliveries_max);
@@ -177,17 +215,14 @@ acquire_range(struct share_partition *p, const struct share_config *config,
             return;
         count = 1;
     }
-    if (is_new) {
-        p->next += count;
-        p->ranges[p->range_count++] = (struct share_range){.first = offset, .end = p->next};
-    } else {
-        split(p, offset + count);
-    }
-    set_state(&p->ranges[i], SHARE_ACQUIRED, a->now_ms + config->lock_ms);
-    p->ranges[i].holder = a->holder;
-    p->ranges[i].deliveries++;
-    add_delivery(a, &p->ranges[i]);
-    normalize(p);
+    const struct share_range taken = {offset, offset + count, a->now_ms + config->lock_ms,
+        a->holder, failures + 1, SHARE_ACQUIRED};
+    if (is_new)
+        take_new(p, &taken);
+    else
+        take_available(p, &taken);
+    p->counts[SHARE_ACQUIRED] += count;
+    add_delivery(a, &taken);
 }
 
 int

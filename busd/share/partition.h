@@ -61,6 +61,7 @@ struct share_partition {
     int64_t next;
     struct share_range *ranges; /* owned; ascending */
     size_t range_count, range_capacity;
+    size_t first_available;       /* the index of the first available range, if there is one */
     int64_t counts[SHARE_STATES]; /* of records */
     /* The caller resets these when it has acted on them. */
     bool has_changed; /* in a way that should be stored */

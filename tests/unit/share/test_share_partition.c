@@ -71,6 +71,20 @@ test_modes(void)
 }
 
 static void
+test_fragments(void)
+{
+    reset();
+    ASSERT_ACQUIRES(ANNA, 8, "0-7x1 ");
+    CU_ASSERT_EQUAL(ack(ANNA, 1, 4, SHARE_ACK_RELEASE), 0);
+    CU_ASSERT_EQUAL(ack(ANNA, 6, 7, SHARE_ACK_RELEASE), 0);
+    CU_ASSERT_STRING_EQUAL(acquire_as(BEN, SHARE_RECORD_LIMIT, 9, 1, 2), "1-1x2 ");
+    CU_ASSERT_STRING_EQUAL(acquire_as(BEN, SHARE_RECORD_LIMIT, 9, 2, 3), "2-2x2 ");
+    ASSERT_ACQUIRES(BEN, 9, "3-3x2 6-6x2 8-9x1 ");
+    CU_ASSERT(p.counts[SHARE_ACQUIRED] == 10 && p.counts[SHARE_AVAILABLE] == 0);
+    CU_ASSERT_EQUAL(ack(BEN, 1, 4, SHARE_ACK_ACCEPT), 0);
+}
+
+static void
 test_slow_record(void)
 {
     reset();
@@ -175,6 +189,7 @@ test_stored_state(void)
 
 static const struct unit_case cases[] = {
     {"batch_optimized ends at a batch, but not beyond the limit", test_modes},
+    {"released ranges are acquired in order, across batches", test_fragments},
     {"a slow record does not stop its partition", test_slow_record},
     {"an invalid acknowledgement changes nothing", test_invalid_acks},
     {"a record that has failed twice is acquired alone", test_poison_record},
