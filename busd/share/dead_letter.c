@@ -6,6 +6,7 @@
 #include "base/array.h"
 #include "base/backoff.h"
 #include "base/err.h"
+#include "base/topic_id.h"
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "metadata/group_settings.h"
@@ -44,7 +45,7 @@ struct letter_source {
 
 struct letter_job {
     struct async_job job; /* must be first */
-    char topic[CLUSTER_TOPIC_NAME_MAX + 1], partition[NUMBER_BYTES];
+    char topic[CLUSTER_TOPIC_NAME_MAX + 1], topic_id[TOPIC_ID_BYTES], partition[NUMBER_BYTES];
     char group[SHARE_GROUP_ID_BYTES_MAX + 1];
     int64_t wall_ms;
     struct letter_source sources[RANGES_MAX];
@@ -73,6 +74,8 @@ copy_record(struct letter_job *job, const struct record *from, struct builder_re
 {
     struct record_header_cursor cursor = {0};
     struct record_header h;
+    letter->headers = memcpy(job->headers, letter->headers, OWN_HEADERS * sizeof *job->headers);
+    letter->header_count = OWN_HEADERS;
     letter->key = from->key;
     letter->key_bytes = from->key_bytes;
     letter->value = from->value;
@@ -92,7 +95,7 @@ add_letter(struct letter_job *job, struct letter_source *source, const struct re
         return -BUS_ERR_NO_MEMORY;
     snprintf(offset, sizeof offset, "%" PRId64, source->written_end);
     snprintf(count, sizeof count, "%" PRId32, source->range.deliveries);
-    const struct builder_header own[OWN_HEADERS] = {
+    const struct builder_header own[OWN_HEADERS + 1] = {
         text_header("__dlq.errors.topic", job->topic),
         text_header("__dlq.errors.partition", job->partition),
         text_header("__dlq.errors.offset", offset),
@@ -101,12 +104,12 @@ add_letter(struct letter_job *job, struct letter_source *source, const struct re
         text_header("__dlq.errors.message", source->range.state == SHARE_REJECTED
                                                 ? "the record was rejected"
                                                 : "the record has reached the delivery limit"),
+        /* Only without a copy: a reader then needs the record, and the name may be reused. */
+        text_header("__dlq.errors.topic.id", job->topic_id),
     };
-    memcpy(job->headers, own, sizeof own);
-    const struct builder_record bare = {
-        job->wall_ms, NULL, -1, NULL, -1, job->headers, OWN_HEADERS};
+    const struct builder_record bare = {job->wall_ms, NULL, -1, NULL, -1, own, OWN_HEADERS + 1};
     struct builder_record letter = bare;
-    if (record)
+    if (record && (record->key_bytes >= 0 || record->value_bytes >= 0 || copied > 0))
         copy_record(job, record, &letter);
     int rc = builder_append(&job->builder, &letter);
     if (rc == -BUS_ERR_MESSAGE_TOO_LARGE)
@@ -265,6 +268,7 @@ start_job(struct dead_letters *letters)
     job->job = (struct async_job){.run = build_batch, .free = free_job};
     job->wall_ms = clock_source_wall_ms(deps->clock);
     snprintf(job->topic, sizeof job->topic, "%s", log_options(log->log)->topic);
+    topic_id_text(key->topic_id.b, job->topic_id);
     snprintf(job->partition, sizeof job->partition, "%" PRId32, key->partition);
     snprintf(job->group, sizeof job->group, "%s", key->group);
     rc = choose_target(letters, settings_text(&group, GROUP_DEAD_LETTER_TOPIC_NAME), job);

@@ -494,6 +494,25 @@ def dead_letters_wait(bus, client):
     bus.wait_problem("dead_letters_unwritable", present=False)
 
 
+@with_bus(**{"request.timeout.ms": 1000})
+def dead_letters_flush_hangs(bus, client):
+    """Health reports the write after three seconds, so any time-out of a request has passed."""
+    armed = bus.directory / "armed"
+    restart(bus, client, env=bus.environment(fault="before:fdatasync@dlq-0:1+:hold", when=armed))
+    queue = Queue(bus, client, "t", errors_deadletterqueue_topic_name="dlq")
+    fixture.create(client, "dlq", errors_deadletterqueue_group_enable="true")
+    share.send(client, "dlq", b"opens the log")
+    queue.send(b"a")
+    armed.touch()
+    with queue.worker() as anna:
+        assert len(anna.take()) == 1 and anna.ack(batch(0, 0, REJECT)) == 0
+        bus.wait_problem("dead_letters_unwritable")
+        expect_fields(queue.offsets(), {"StartOffset": 0, "Dead": 1})
+        armed.unlink()
+        queue.wait_start(1)
+    expect_equal(len(read_letters(client, 2)), 2)
+
+
 @with_bus(**{"super.users": ""})
 def rights(bus, client):
     def deny(kind, name):
@@ -554,5 +573,6 @@ tap.run("a corrupt batch does not stop its partition", corruption, "unix")
 tap.run("a state that cannot be stored is reported", state_too_large, "unix")
 tap.run("a poison record reaches the dead-letter topic alone", dead_letters, "unix")
 tap.run("a queue waits for its dead-letter topic, and loses nothing", dead_letters_wait, "unix")
+tap.run("a dead letter is written once while its flush hangs", dead_letters_flush_hangs, "unix")
 tap.run("workers need the rights on the topic and on the group", rights, "tcp")
 fixture.done(wire_client.SHARE)

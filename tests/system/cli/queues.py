@@ -195,6 +195,17 @@ def retries_without_copies(bus):
     assert [job[1] for job in read(bus, "bare", 3)] == [b"job 1", b"job 2"]
 
 
+def retries_after_recreation(bus):
+    create(bus, "again", 3)
+    bus.busctl("config", "set", "-g", "again", "errors.deadletterqueue.copy.record.enable=false")
+    reject_all(bus, "again", 3)
+    bus.busctl("topic", "delete", "--yes", "again")
+    create(bus, "again", 2)
+    done = bus.busctl("queue", "retry", "again")
+    assert "0 jobs" in done.stdout and done.stderr.count("is lost") == 3, done
+    assert counts(describe(bus, "again")) == (2, 0, 0, 0)
+
+
 def retry_stops(bus):
     create(bus, "stops", 2)
     bus.busctl("topic", "create", "victim")
@@ -289,6 +300,7 @@ with harness.Bus(settings={**harness.SMALL_SEGMENTS, **SETTINGS}) as single:
         ("queue retry sends each job back once, as it was", retries_exactly),
         ("two runs of queue retry at once send each job once", retries_concurrently),
         ("queue retry sends the original if a letter has no copy", retries_without_copies),
+        ("queue retry takes no original from a new topic of that name", retries_after_recreation),
         ("queue retry stops at a forged letter, and repeats nothing", retry_stops),
         ("queue create protects the dead letters like the jobs", protects_letters),
         ("queue reset and delete", resets_and_deletes),

@@ -7,6 +7,7 @@
  */
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/topic_id.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/interrupt.h"
 #include "busctl/cli/number.h"
@@ -29,6 +30,8 @@ static const char *const header_names[LETTER_HEADERS] = {"__dlq.errors.topic",
 struct letter {
     char headers[LETTER_HEADERS][TEXT_BYTES];
     int64_t partition, offset;
+    bool has_copy;
+    char topic_id[TEXT_BYTES]; /* busd adds this header instead of a copy; otherwise empty */
 };
 
 /** A job that was sent. After a fail-over, busd may have written its letter again. */
@@ -56,23 +59,50 @@ static const char *const examples[] = {
 
 /* ---- one letter ------------------------------------------------------------------------------ */
 
+/** Copies the value of header `index`. Returns false if that is not a text with this name. */
+static bool
+read_header(const struct bus_record *record, int32_t index, const char *name, char text[TEXT_BYTES])
+{
+    struct bus_record_header h;
+    text[0] = '\0';
+    if (bus_record_header(record, index, &h) < 0 || !h.value || h.value_size >= TEXT_BYTES ||
+        h.key_size != strlen(name) || memcmp(h.key, name, h.key_size) != 0)
+        return false;
+    snprintf(text, TEXT_BYTES, "%.*s", (int)h.value_size, (const char *)h.value);
+    return true;
+}
+
 /** A writer of the dead-letter topic must not make this user write to just any topic. */
 static int
 parse_letter(const struct queue *queue, const struct bus_record *record, struct letter *letter)
 {
-    struct bus_record_header h;
-    for (int32_t i = 0; i < LETTER_HEADERS; i++) {
-        if (bus_record_header(record, i, &h) < 0 || !h.value || h.value_size >= TEXT_BYTES ||
-            h.key_size != strlen(header_names[i]) ||
-            memcmp(h.key, header_names[i], h.key_size) != 0)
+    for (int32_t i = 0; i < LETTER_HEADERS; i++)
+        if (!read_header(record, i, header_names[i], letter->headers[i]))
             return err_set(BUS_ERR_INVALID_RECORD, "it is not a dead letter");
-        snprintf(letter->headers[i], TEXT_BYTES, "%.*s", (int)h.value_size, (const char *)h.value);
-    }
+    bool has_id = read_header(record, LETTER_HEADERS, "__dlq.errors.topic.id", letter->topic_id);
+    letter->has_copy =
+        record->key || record->value || record->header_count > LETTER_HEADERS + has_id;
     if (strcmp(letter->headers[GROUP], queue->name) != 0 ||
         !queue_reads_topic(queue->commits, letter->headers[TOPIC]))
         return err_set(BUS_ERR_INVALID_RECORD, "it is the dead letter of another group or topic");
     int rc = number_parse(letter->headers[PARTITION], 0, INT32_MAX, &letter->partition);
     return rc < 0 ? rc : number_parse(letter->headers[OFFSET], 0, INT64_MAX, &letter->offset);
+}
+
+/** Returns 1 if the letter is about the topic that has its name now, 0 if not, or an error. */
+static int
+is_same_topic(const struct retry *r, const struct letter *letter)
+{
+    struct bus_topics *topics;
+    char id[TOPIC_ID_BYTES];
+    if (!letter->topic_id[0])
+        return err_set(BUS_ERR_INVALID_RECORD, "it has neither a copy of its job nor a topic id");
+    int rc = bus_topics_fetch(r->bus, letter->headers[TOPIC], &topics);
+    if (rc < 0)
+        return rc;
+    rc = strcmp(topic_id_text(bus_topics_id(topics, 0), id), letter->topic_id) == 0;
+    bus_topics_free(&topics);
+    return rc;
 }
 
 /** Reads the job of a letter that has no copy. Returns 1, 0 if it was deleted, or an error. */
@@ -82,7 +112,10 @@ read_original(struct retry *r, const struct letter *letter, struct bus_record *j
     const struct bus_assignment at = {.topic = letter->headers[TOPIC],
         .partition = (int32_t)letter->partition,
         .offset = letter->offset};
-    int rc = bus_assign(r->originals, &at, 1);
+    int rc = is_same_topic(r, letter);
+    if (rc <= 0)
+        return rc;
+    rc = bus_assign(r->originals, &at, 1);
     if (rc == 0 && (rc = bus_poll(r->originals, job, 1, READ_TIMEOUT_MS)) == 0)
         return err_set(BUS_ERR_TIMED_OUT, "timed out reading its job from %s", at.topic);
     return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? 0 : rc < 0 ? rc : job->offset == letter->offset;
@@ -151,7 +184,7 @@ retry_letter(struct retry *r, const struct bus_record *record)
     int rc = parse_letter(&r->queue, record, &letter);
     if (rc < 0)
         return rc;
-    if (record->key || record->value || record->header_count > LETTER_HEADERS)
+    if (letter.has_copy)
         return send_once(r, &letter, record, LETTER_HEADERS);
     if ((rc = read_original(r, &letter, &original)) == 0)
         ctl_note(r->ctl,
