@@ -48,6 +48,22 @@ add_resource(struct api_request *r, enum resource_type type, const char *name)
     return 0;
 }
 
+/**
+ * Returns true if a topic may hide a group from the client. Only the group's coordinator knows
+ * which topics it reads, but any broker answers this request.
+ */
+static bool
+may_have_hidden_groups(const struct api_request *r)
+{
+    const struct metadata_image *image = request_cluster(r);
+    for (size_t i = 0; i < image->topic_count; i++) {
+        const struct topic_image *topic = image_topic_at(image, i);
+        if (!topic_name_is_internal(topic->name) && check_topic_describe(r, topic) < 0)
+            return true;
+    }
+    return false;
+}
+
 static int
 list_resources(struct api_request *r, int types)
 {
@@ -59,9 +75,12 @@ list_resources(struct api_request *r, int types)
     out->config_resources = wire_array(&list_config_resources_response_config_resource_schema,
         &r->arena, groups + brokers + topics);
     int rc = out->config_resources ? 0 : -BUS_ERR_NO_MEMORY;
+    bool needs_acl = groups > 0 && may_have_hidden_groups(r);
     for (size_t i = 0; rc == 0 && i < groups; i++) {
         const char *name = image->group_settings.items[i]->name;
-        if (authorize(r, ACL_DESCRIBE_CONFIGS, ACL_GROUP, name, true))
+        enum acl_result result =
+            authorize_query(r->api, r->session, ACL_DESCRIBE_CONFIGS, ACL_GROUP, name);
+        if (result == ACL_ALLOWED || (result == ACL_NO_MATCH && !needs_acl))
             rc = add_resource(r, RESOURCE_GROUP, name);
     }
     for (size_t i = 0; rc == 0 && i < brokers; i++)

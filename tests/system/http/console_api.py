@@ -301,6 +301,27 @@ def anonymous(_):
         link.close()
 
 
+def anonymous_reader(_):
+    if os.geteuid() != 0:
+        raise tap.Skip("connecting as another user requires root")
+    settings = {**web.LISTENER, "socket.mode": "0600", "http.anonymous.access": "read"}
+    with harness.Bus(settings=settings) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "open")
+        bus.busctl("topic", "create", "writable", "-caccess.read=self")
+        bus.busctl("topic", "create", "closed", "-caccess.read=self", "-caccess.write=self")
+        link = web.connect(bus)
+        link.close()
+        with harness.as_user(harness.NOBODY):
+            link.connect()
+        shown = {topic["name"] for topic in web.request(link, "/api/topics").json()["topics"]}
+        assert shown == {"open", "writable"}, shown
+        for topic, status in (("open", 200), ("writable", 403), ("closed", 403)):
+            response = web.request(link, f"/api/records?topic={topic}")
+            assert response.status == status, (topic, response)
+        link.close()
+
+
 def bad_requests(brokers):
     for status, word, view, parameters in (
         (404, "endpoint", "nothing", {}),
@@ -373,6 +394,7 @@ with cluster.Cluster(0, settings=SETTINGS) as three:
     tap.run("groups and clients of other brokers", groups_and_clients, three)
     tap.run("every broker applies the ACLs to the HTTP client", acls, three)
     tap.run("http.anonymous.access=describe does not allow reading records", anonymous, three)
+    tap.run("http.anonymous.access=read does not override access.read", anonymous_reader, three)
     tap.run("bad requests get clear errors", bad_requests, three)
     tap.run("long views come in pages", paging, three)
     tap.run("a broker that is stopped or killed", failed_broker, three)

@@ -325,6 +325,19 @@ test_group_rights(void)
         &f, 1, API_LIST_CONFIG_RESOURCES, 1, &(struct list_config_resources_request){&type, 1});
     CU_ASSERT_EQUAL_FATAL(listed->config_resources_count, 1);
     CU_ASSERT_STRING_EQUAL(listed->config_resources[0].resource_name, "mine");
+
+    /* A group without an ACL may read the topic that the client cannot. */
+    const struct list_config_resources_request list = {&type, 1};
+    CU_ASSERT_EQUAL(set(GROUP, "plain", session_name, "1m"), 0);
+    api_fixture_create_topic(&f, "t", 1, NULL);
+    listed = api_fixture_call(&f, 1, API_LIST_CONFIG_RESOURCES, 1, &list);
+    CU_ASSERT_EQUAL(listed->config_resources_count, 2);
+    CU_ASSERT_EQUAL(set(TOPIC, "t", "access.read", "self"), 0);
+    listed = api_fixture_call(&f, 1, API_LIST_CONFIG_RESOURCES, 1, &list);
+    CU_ASSERT_EQUAL_FATAL(listed->config_resources_count, 1);
+    CU_ASSERT_STRING_EQUAL(listed->config_resources[0].resource_name, "mine");
+    listed = api_fixture_call(&f, 0, API_LIST_CONFIG_RESOURCES, 1, &list);
+    CU_ASSERT_EQUAL(listed->config_resources_count, 3);
     api_fixture_fini(&f);
 }
 
