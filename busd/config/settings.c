@@ -9,6 +9,7 @@
 #include "base/suggest.h"
 #include "config/setting_value.h"
 
+#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -275,20 +276,39 @@ settings_source(const struct settings *settings, unsigned id)
     return find_effective(&settings, &id) ? settings->source : SETTING_FROM_DEFAULT;
 }
 
+static bool
+is_integral(const struct setting_def *def)
+{
+    return def->type == SETTING_BOOL || def->type == SETTING_INT || def->type == SETTING_LONG ||
+           def->type == SETTING_ENUM;
+}
+
+/* Parsed once, because each request reads many. Those of topics and groups are among them. */
+static int64_t integral_defaults[BROKER_SETTINGS];
+
+static void
+parse_integral_defaults(void)
+{
+    for (unsigned id = 0; id < BROKER_SETTINGS; id++) {
+        const struct setting_def *def = &broker_defs[id];
+        struct setting_value value;
+        if (!is_integral(def))
+            continue;
+        MUST(setting_value_parse(def, def->default_value, &value) == 0);
+        integral_defaults[id] = value.number;
+    }
+}
+
 int64_t
 settings_int(const struct settings *settings, unsigned id)
 {
-    MUST(id < settings->table->count);
-    enum setting_type type = settings->table->defs[id].type;
-    MUST(type == SETTING_BOOL || type == SETTING_INT || type == SETTING_LONG ||
-         type == SETTING_ENUM);
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    MUST(id < settings->table->count && is_integral(&settings->table->defs[id]));
     const struct setting_value *value = find_effective(&settings, &id);
     if (value)
         return value->number;
-    struct setting_value default_value;
-    MUST(setting_value_parse(&settings->table->defs[id], settings->table->defs[id].default_value,
-             &default_value) == 0);
-    return default_value.number;
+    pthread_once(&once, parse_integral_defaults);
+    return integral_defaults[settings->table->parent_first + id];
 }
 
 bool
