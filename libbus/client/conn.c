@@ -78,6 +78,7 @@ init_sync(struct conn *conn)
     pthread_cond_init(&conn->changed, &monotonic);
     pthread_condattr_destroy(&monotonic);
     pthread_mutex_init(&conn->lock, NULL);
+    pthread_mutex_init(&conn->callback_lock, NULL);
     pthread_mutex_init(&conn->tasks_lock, NULL);
 }
 
@@ -93,6 +94,7 @@ conn_free(struct conn *conn)
     buf_fini(&conn->out);
     pthread_cond_destroy(&conn->changed);
     pthread_mutex_destroy(&conn->tasks_lock);
+    pthread_mutex_destroy(&conn->callback_lock);
     pthread_mutex_destroy(&conn->lock);
     free(conn);
 }
@@ -332,11 +334,13 @@ conn_start(struct conn *conn, int16_t api_key, const void *request, conn_callbac
 void
 conn_cancel(struct conn *conn, uint64_t id)
 {
+    pthread_mutex_lock(&conn->callback_lock);
     pthread_mutex_lock(&conn->lock);
     for (struct call *call = conn->head; call; call = call->next)
         if (call->id == id)
             call->callback = NULL;
     pthread_mutex_unlock(&conn->lock);
+    pthread_mutex_unlock(&conn->callback_lock);
 }
 
 static struct timespec
@@ -375,7 +379,7 @@ conn_await_attempt(struct conn *conn, int64_t deadline_ns)
     return await_connection(conn, true, deadline_ns);
 }
 
-/* A thread that is waiting in conn_call(). The callback fills it in under the connection's lock. */
+/* A thread that is waiting in conn_call(). The callback fills it in. */
 struct waiter {
     pthread_mutex_t lock;
     pthread_cond_t completed;

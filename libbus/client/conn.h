@@ -40,7 +40,7 @@ int conn_response_take_fd(struct conn_response *response, int index);
 /**
  * Called once for each call that conn_start() accepted, unless it was cancelled. On success, `rc`
  * is 0 and the callback owns `response`. Otherwise `rc` is negative, `response` is NULL and the
- * error message is set. Runs on the connection's thread with its lock held, so it may take only
+ * error message is set. Runs on the connection's thread with a lock held, so it may take only
  * leaf locks and must not call any conn_ function.
  */
 typedef void conn_callback(void *context, int rc, struct conn_response *response);
@@ -64,7 +64,7 @@ int conn_open(const struct settings *settings, struct conn **conn);
  * Creates a connection to broker `node`, through the local busd, and starts the thread, which
  * connects in the background. While the broker is unreachable, calls fail with DAEMON_UNAVAILABLE,
  * and each such call brings the next attempt forward. The local busd closes the connection when the
- * broker is fenced. Another broker passes no file descriptors. Fails with NO_MEMORY or SYSTEM.
+ * broker is fenced. Its responses carry no file descriptors. Fails with NO_MEMORY or SYSTEM.
  * Thread: any. Blocks: no.
  */
 int conn_open_routed(const struct settings *settings, int32_t node, struct conn **conn);

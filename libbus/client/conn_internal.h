@@ -55,6 +55,12 @@ struct conn {
     conn_observer *observer; /* may be NULL */
     void *observer_context;
 
+    /*
+     * Held, instead of `lock`, while a response's callback runs: the thread that it wakes often
+     * sends its next request at once. Taken before `lock`.
+     */
+    pthread_mutex_t callback_lock;
+
     pthread_mutex_t tasks_lock; /* held while the tasks run; taken before any other lock */
     struct conn_task *tasks;
 

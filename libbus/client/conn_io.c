@@ -218,13 +218,15 @@ dispatch_response(struct conn *conn, const uint8_t *frame, size_t bytes)
     rc = take_fds(conn, call->api, response);
     if (rc < 0)
         conn_response_free(&response);
+    pthread_mutex_lock(&conn->callback_lock);
     pthread_mutex_lock(&conn->lock);
     DL_DELETE(conn->head, call);
+    pthread_mutex_unlock(&conn->lock);
     if (call->callback) {
         call->callback(call->context, rc, response);
         response = NULL;
     }
-    pthread_mutex_unlock(&conn->lock);
+    pthread_mutex_unlock(&conn->callback_lock);
     conn_response_free(&response);
     free(call);
     /* A response without its fds is unusable. Disconnect, so that a retrying caller does not spin.
@@ -267,14 +269,9 @@ collect_fds(struct conn *conn, struct msghdr *message)
         conn->fds_lost = true;
 }
 
-/* Reads from the socket once and dispatches all complete frames. */
-static int
-receive(struct conn *conn)
+static ssize_t
+recv_with_fds(struct conn *conn, void *space, size_t available)
 {
-    size_t available;
-    uint8_t *space = frame_reader_space(&conn->reader, &available);
-    if (!space)
-        return -BUS_ERR_NO_MEMORY;
     union {
         struct cmsghdr align;
         char bytes[CMSG_SPACE(sizeof(int) * CONN_FDS_MAX)];
@@ -289,6 +286,20 @@ receive(struct conn *conn)
     if (n > 0)
         collect_fds(conn, &message);
     fd_end();
+    return n;
+}
+
+/* Reads from the socket once and dispatches all complete frames. */
+static int
+receive(struct conn *conn)
+{
+    size_t available;
+    uint8_t *space = frame_reader_space(&conn->reader, &available);
+    if (!space)
+        return -BUS_ERR_NO_MEMORY;
+    /* Only the connection of the bus attaches. The others save the system call in fd_begin(). */
+    ssize_t n = conn->node < 0 ? recv_with_fds(conn, space, available)
+                               : recv(conn->fd, space, available, 0);
     if (n < 0 && (errno == EAGAIN || errno == EINTR))
         return 0;
     if (n <= 0 && is_tunneled(conn))
