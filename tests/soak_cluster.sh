@@ -1,6 +1,7 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # `make soak-cluster`: injects 200 faults into clusters of 5 brokers, and 1000 into clusters of 3.
+# Before that, it injects 400 faults into the brokers and workers of a queue.
 # One cluster with its clients keeps two cores busy, so nothing else should run. Runs in the build
 # directory, and leaves the logs of a failed cluster in soak-failures/.
 set -u
@@ -17,6 +18,16 @@ faults() {
     echo "soak: $(grep -c '^# round' "$log") of $2 rounds on $1 brokers passed"
 }
 
+# queue_faults ROUNDS
+queue_faults() {
+    local log=soak-queues.log seed=$RANDOM
+    echo "soak: $1 faults of a queue on 1 and on 3 brokers with SHMBUS_SEED=$seed; see $log"
+    SHMBUS_ROUNDS=$1 SHMBUS_SEED=$seed \
+        "$PYTHON" "$top_srcdir/tests/system/fault/queue_faults.py" >"$log" 2>&1 || status=1
+    grep '^not ok\|# SKIP' "$log" && status=1
+}
+
+queue_faults 200
 faults 5 200
 faults 3 1000
 exit "$status"

@@ -70,6 +70,7 @@ SYSTEM_TESTS = \
 	tests/system/fault/kill_steps.py \
 	tests/system/fault/offsets_crash.py \
 	tests/system/fault/power_loss.py \
+	tests/system/fault/queue_faults.py \
 	tests/system/fault/rollback.py \
 	tests/system/fault/shared_memory.py \
 	tests/system/fault/stopped_writer.py \
@@ -81,6 +82,7 @@ SYSTEM_TESTS = \
 	tests/system/group/members.py \
 	tests/system/group/subscriptions.py \
 	tests/system/lib/checker_test.py \
+	tests/system/lib/queue_checker_test.py \
 	tests/system/http/console.py \
 	tests/system/http/console_api.py \
 	tests/system/http/metrics.py \
@@ -117,6 +119,8 @@ EXTRA_DIST += \
 	tests/system/lib/harness.py \
 	tests/system/lib/history.py \
 	tests/system/lib/kafka_wire.py \
+	tests/system/lib/queue_checker.py \
+	tests/system/lib/queue_wire_client.py \
 	tests/system/lib/rdkafka_worker.py \
 	tests/system/lib/scram.py \
 	tests/system/lib/small_disk.py \
@@ -132,6 +136,10 @@ tests_system_fault_hostile_SOURCES = tests/system/fault/hostile.c
 check_PROGRAMS += tests/system/lib/member
 tests_system_lib_member_LDADD = libbus.la
 tests_system_lib_member_SOURCES = tests/system/lib/member.c
+
+check_PROGRAMS += tests/system/lib/queue_client
+tests_system_lib_queue_client_LDADD = libbus.la
+tests_system_lib_queue_client_SOURCES = tests/system/lib/queue_client.c
 
 check_PROGRAMS += tests/system/storage/recycler
 tests_system_storage_recycler_LDADD = libbus.la

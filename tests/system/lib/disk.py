@@ -16,10 +16,11 @@ class Disk:
         self.live.mkdir()
         bus.data = self.live / "data"
 
-    def start(self, fault=None, when=None):
+    def start(self, fault=None, when=None, preexec=None):
         shutil.rmtree(self.shadow, ignore_errors=True)
         powerloss.begin(str(self.live), str(self.shadow))
-        self.bus.start(env=self.bus.environment(shadow=self.shadow, fault=fault, when=when))
+        env = self.bus.environment(shadow=self.shadow, fault=fault, when=when)
+        self.bus.start(env=env, preexec=preexec)
 
     def lose_power(self, seed):
         """Stops busd, computes what the disk retains, then kills busd and drops shared memory."""

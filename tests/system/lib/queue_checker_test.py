@@ -1,0 +1,43 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests that queue_checker.py finds each violation in a history that was altered to have it."""
+
+import tap
+from queue_checker import Checker, Fault, Letter, Limits, Record
+
+LIMITS = Limits(deliveries=3, unfinished=2, lock_s=100, backoff_s=1)
+LOG = [Record(job, 0, offset, 0) for offset, job in enumerate(("a0", "o1", "r2", "a3"))]
+LETTERS = [Letter("r2", 0, 2, 1)]
+GOOD = (
+    "submit 1 a0 o1 r2;committed 1 a0 o1 r2;take 2 a0 0 0 1;take 2 o1 0 1 1;confirmed 3;"
+    "take 5 o1 0 1 2;take 5 r2 0 2 1;confirmed 6;submit 20 a3;take 21 a3 0 3 1;failed 22;"
+    "request 1 1 x;request 1 2 y;reply 2 2 y;unanswered 3 1"
+)
+
+
+def expect(problem, old="", new="", more="", name=None, **changes):
+    histories = {"first": GOOD.replace(old, new).split(";"), "other": filter(None, more.split(";"))}
+    facts = {"log": LOG, "letters": LETTERS, "faults": [], "limits": LIMITS, **changes}
+    found = Checker(histories, **facts).problems
+    is_right = any(text.startswith(problem) for text in found) if problem else not found
+    tap.case(name or problem, is_right, found)
+
+
+expect(None, name="a correct history passes")
+expect("Q1: lost from the log", log=LOG[1:])
+expect("Q1: skipped", "take 2 a0 0 0 1;")
+expect("Q1: skipped", letters=[], name="Q1: a rejected job without a letter")
+expect("Q1: dead without a cause", letters=[*LETTERS, Letter("a3", 0, 3, 1)])
+expect("Q2: finished twice", more="take 30 a0 0 0 1;confirmed 31")
+expect("Q2: accepted and dead", letters=[*LETTERS, Letter("a0", 0, 0, 3)])
+expect("Q2: delivered after its end", more="take 9 a0 0 0 2")
+expect("Q3: beyond the delivery limit", more="take 30 a3 0 3 4")
+expect("Q3: a repeated count", more="take 2 a0 0 0 1")
+expect(None, more="take 2 a0 0 0 1", faults=[Fault(1, 2, True)], name="a new load repeats counts")
+expect("Q3: delivered while held or delayed", "take 5 o1", "take 3.5 o1")
+expect("Q3: a skipped count", "o1 0 1 2", "o1 0 1 3")
+expect("Q4: wrong bytes", "a0 0 0 1", "a0 0 1 1")
+expect("Q4: wrong bytes", more="take 2 a9 0 0 1", name="Q4: a job that was never submitted")
+expect("Q5: too many unfinished", "take 5 r2", "take 2 r2")
+expect("Q6: a second result", "unanswered 3 1", "reply 3 2 y")
+expect("Q6: the reply to another request", "reply 2 2 y", "reply 2 2 x")
+tap.done()
