@@ -48,6 +48,7 @@ if WITH_DAEMON
 include busd/local.mk
 include tools/local.mk
 endif
+include tools/forward/local.mk
 include man/local.mk
 include bindings/local.mk
 include examples/local.mk
@@ -246,6 +247,7 @@ soak: all-for-check
 	@$(AM_TESTS_ENVIRONMENT) $(BASH) $(srcdir)/tests/packages/client_only.sh
 	$(BASH) $(srcdir)/tests/arm64.sh
 	$(MAKE) $(AM_MAKEFLAGS) soak-cluster
+	SHMBUS_ROUNDS=40 SHMBUS_TEST_LIMIT_S=7200 $(MAKE) $(AM_MAKEFLAGS) check TESTS=tests/system/forward/faults.py
 	$(BASH) $(srcdir)/tests/soak.sh $(SOAK_MINUTES)
 
 # For tests/lint/dist.sh.

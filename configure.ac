@@ -38,7 +38,7 @@ AS_IF([test -z "$PKG_CONFIG"], [AC_MSG_ERROR([pkg-config is missing: apt-get ins
 # ---- options ---------------------------------------------------------------------------------
 
 AC_ARG_ENABLE([daemon],
-    [AS_HELP_STRING([--disable-daemon], [build only libbus and its bindings, without busd and busctl])])
+    [AS_HELP_STRING([--disable-daemon], [build libbus and its bindings, without busd and busctl])])
 AM_CONDITIONAL([WITH_DAEMON], [test "x$enable_daemon" != xno])
 AC_ARG_ENABLE([werror], [AS_HELP_STRING([--enable-werror], [warnings are errors (for CI)])])
 AC_ARG_ENABLE([asan],
@@ -238,9 +238,9 @@ PKG_CHECK_MODULES([CUNIT], [cunit], [have_cunit=yes],
     [have_cunit=no
      AC_MSG_NOTICE([CUnit is missing, so make check will fail: apt-get install libcunit1-dev])])
 AM_CONDITIONAL([HAVE_CUNIT], [test "x$have_cunit" = xyes])
-PKG_CHECK_MODULES([RDKAFKA], [rdkafka], [have_rdkafka=yes],
+PKG_CHECK_MODULES([RDKAFKA], [rdkafka >= 2.0], [have_rdkafka=yes],
     [have_rdkafka=no
-     AC_MSG_NOTICE([librdkafka is missing, so bench_kafka is not built: apt-get install librdkafka-dev])])
+     AC_MSG_NOTICE([librdkafka 2 is missing, so shmbus-forward is not built: apt-get install librdkafka-dev])])
 AM_CONDITIONAL([HAVE_RDKAFKA], [test "x$have_rdkafka" = xyes])
 
 # ---- bindings --------------------------------------------------------------------------------

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # The manual pages and the sample busd.conf. man/mangen.c fills the tables of each NAME.in.
 
-MAN_PAGES = \
+DAEMON_PAGES = \
 	man/busctl.1 \
 	man/busd.8 \
 	man/busd.conf.5 \
@@ -9,11 +9,15 @@ MAN_PAGES = \
 	man/shmbus-format.7 \
 	man/shmbus-kafka.7 \
 	man/shmbus-metrics.7
+MAN_PAGES = $(DAEMON_PAGES) man/shmbus-forward.1
 if WITH_DAEMON
-man_MANS = $(MAN_PAGES)
+man_MANS = $(DAEMON_PAGES)
 doc_DATA = man/busd.conf
 else
 man_MANS = man/libbus.3
+endif
+if HAVE_RDKAFKA
+man_MANS += man/shmbus-forward.1
 endif
 MAN_INPUTS = $(MAN_PAGES:=.in) man/busd.conf.in
 

@@ -32,6 +32,8 @@ install_files() {
     rm -rf "$bundle"/lib/python3*
     # The static library would need the development packages of this system.
     find "$bundle" \( -name '*.la' -o -name '*.a' \) -delete
+    # librdkafka would bring Cyrus SASL, which loads the plug-ins of this system.
+    find "$bundle" -name 'shmbus-forward*' -delete
     # shellcheck disable=SC2016 # pkg-config expands it
     sed -i -e 's,^prefix=.*,prefix=${pcfiledir}/../..,' -e '/\.private:/d' \
         "$bundle/lib/pkgconfig/libbus.pc"

@@ -53,7 +53,7 @@ awk '
             "tools/busctl/log tools/busctl/security tools/busctl/config tools/busctl/cluster " \
             "tools/busctl/bench")
         layer_of(28, "tools/busctl/top tools/busctl/queue")
-        layer_of(29, "tools/busctl tools/demo")
+        layer_of(29, "tools/busctl tools/demo tools/forward")
 
         # A part and its component may include each other, but two parts may not.
         part_of["busd/replication/mirror"] = part_of["busd/replication/scrub"] = "busd/replication"
@@ -69,6 +69,7 @@ awk '
         allowed["jansson.h"] = "^busd/console/|^tools/busctl/(output/out_json|records/produce_json)\\.c"
         allowed["pcre2.h"] = "^busd/api/group/pattern\\.c"
         allowed["ncurses.h"] = "^tools/busctl/top/(screen|terminfo)\\.c"
+        allowed["librdkafka/rdkafka.h"] = "^tools/forward/remote\\.h"
         allowed["uthash.h"] = "^libbus/base/hash\\.h"
         allowed["utlist.h"] = "^libbus/base/list\\.h"
         allowed["CUnit/CUnit.h"] = "^tests/"

@@ -8,7 +8,7 @@ cd "$(dirname "$0")/../.."
 export DEBIAN_FRONTEND=noninteractive
 trap 'echo "lifecycle.sh: line $LINENO failed: $BASH_COMMAND" >&2' ERR
 [ -e /run/systemd/container ] || { echo "run bare.sh instead" >&2 && exit 1; }
-packages=(shmbus libbus0 libbus-dev python3-shmbus)
+packages=(shmbus shmbus-forward libbus0 libbus-dev python3-shmbus)
 
 # install_from DIRECTORY: installs the packages in that directory.
 install_from() {
@@ -86,11 +86,23 @@ usermod -aG shmbus anna
 shmbusctl topic create kept
 echo first | as_anna shmbusctl produce kept
 
+echo "== forward a topic with the template unit"
+busd --data /root/center --socket /root/center.sock --config /dev/null --set listeners=127.0.0.1:9194 &
+center=$!
+install -d -m 750 -g shmbus-forward /etc/shmbus/forward
+printf '%s\n' 'OPTIONS=--to 127.0.0.1:9194 --prefix site7.' 'TOPICS=^ke[p]t' >/etc/shmbus/forward/up.conf
+systemctl start shmbus-forward@up
+wait_until shmbusctl --socket /root/center.sock topic describe site7.kept
+[ "$(timeout 60 shmbusctl --socket /root/center.sock consume -c 1 site7.kept)" = first ]
+kill "$center"
+wait "$center"
+old_forwarder=$(systemctl show -P MainPID shmbus-forward@up)
+
 echo "== upgrade, with a producer and a consumer running"
 mkdir /tmp/newer
 for package in "${packages[@]}"; do
     dpkg-deb --raw-extract "build/deb/$package"_*.deb "/tmp/newer/$package"
-    sed -i -E 's/^Version: .*/&+1/; s/(libbus0 \(= [^)]*)/\1+1/' "/tmp/newer/$package/DEBIAN/control"
+    sed -i -E 's/^Version: .*/&+1/; s/((libbus0|shmbus) \(= [^)]*)/\1+1/' "/tmp/newer/$package/DEBIAN/control"
     dpkg-deb --build "/tmp/newer/$package" /tmp/newer
 done
 echo 'num.partitions = 7' >>/etc/shmbus/busd.conf
@@ -104,6 +116,8 @@ old_daemon=$(systemctl show -P MainPID shmbus)
 install_from /tmp/newer
 systemctl is-active shmbus
 [ "$(systemctl show -P MainPID shmbus)" != "$old_daemon" ]
+systemctl is-active shmbus-forward@up
+[ "$(systemctl show -P MainPID shmbus-forward@up)" != "$old_forwarder" ]
 echo after >&3
 exec 3>&-
 wait "$producer"
@@ -116,6 +130,8 @@ shmbusctl topic create seven
 echo "== remove, and install again"
 apt-get -qy remove "${packages[@]}"
 [ "$(systemctl show -P ActiveState shmbus)" = inactive ]
+[ "$(systemctl show -P ActiveState shmbus-forward@up)" = inactive ]
+rm -r /etc/shmbus/forward
 [ ! -e /usr/bin/shmbusctl ]
 [ -e /etc/shmbus/busd.conf ]
 install_from /tmp/newer

@@ -11,6 +11,9 @@ EXTRA_DIST += \
 	debian/libbus0.symbols \
 	debian/python3-shmbus.install \
 	debian/rules \
+	debian/shmbus-forward.install \
+	debian/shmbus-forward.postinst \
+	debian/shmbus-forward.prerm \
 	debian/shmbus.docs \
 	debian/shmbus.install \
 	debian/shmbus.lintian-overrides \

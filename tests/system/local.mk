@@ -75,6 +75,9 @@ SYSTEM_TESTS = \
 	tests/system/fault/shared_memory.py \
 	tests/system/fault/stopped_writer.py \
 	tests/system/fault/stuck_clients.py \
+	tests/system/forward/errors.py \
+	tests/system/forward/faults.py \
+	tests/system/forward/records.py \
 	tests/system/group/groups.py \
 	tests/system/group/groups_wire.py \
 	tests/system/group/local_members.py \
@@ -115,6 +118,7 @@ EXTRA_DIST += \
 	tests/system/lib/cluster.py \
 	tests/system/lib/cluster_load.py \
 	tests/system/lib/disk.py \
+	tests/system/lib/forwarding.py \
 	tests/system/lib/group_member.py \
 	tests/system/lib/harness.py \
 	tests/system/lib/history.py \

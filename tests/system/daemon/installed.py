@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 
+import forwarding
 import harness
 import tap
 
@@ -146,6 +147,18 @@ def unit_and_completion():
         run("bash", "-n", next(root.rglob(name)))
     for name in "busctl.fish", "shmbusctl.fish", "_shmbusctl":
         assert "shmbusctl busctl" in installed_file(name).read_text().replace(" -c ", " "), name
+
+
+def forwarder():
+    unit = installed_file("shmbus-forward@.service").read_text()
+    program = root / re.search(r"(?m)^ExecStart=/(\S+)", unit)[1]
+    page = installed_file("shmbus-forward.1").read_text()
+    for option in re.findall(r" -(-[a-z-]+)", run(program, "--help")):
+        assert f"Fl {option}" in page, option
+    user = re.search(r"(?m)^User=(.*)", unit)[1]
+    assert f"m {user} shmbus\n" in installed_file("shmbus-forward.conf").read_text()
+    for other in installed_file("busd"), next(root.rglob("bin/shmbusctl")):
+        assert "rdkafka" not in run("ldd", other)
 
 
 def sample_configuration():
@@ -294,6 +307,7 @@ try:
     copy_build_directory()
     tap.run("install: programs, library, headers and manual pages", installs_everything)
     tap.run("install: systemd unit and completions", unit_and_completion)
+    forwarding.run("install: shmbus-forward, its unit and its manual", forwarder)
     tap.run("install: the sample busd.conf", sample_configuration)
     tap.run("libbus.so exports only bus_ symbols", exported_symbols)
     tap.run(

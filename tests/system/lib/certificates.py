@@ -18,8 +18,8 @@ def openssl(directory, *arguments):
     subprocess.run(["openssl", *arguments], cwd=directory, check=True, capture_output=True)
 
 
-def certificate(directory, name, subject, key=KEY):
-    (directory / "ext").write_text("subjectAltName=DNS:localhost,IP:127.0.0.1\n")
+def certificate(directory, name, subject, key=KEY, address="127.0.0.1"):
+    (directory / "ext").write_text(f"subjectAltName=DNS:localhost,IP:{address}\n")
     openssl(directory, "req", *key, "-keyout", f"{name}.key", "-out", "csr", "-subj", subject)
     signed = [
         "-CA",

@@ -136,6 +136,18 @@ def _stuck_consumers(history, complete):
                 )
 
 
+def check_copy(history, name, duplicates_allowed=False):
+    """Like check(), for a consumer that has read a whole copy of the topic, with other offsets.
+    With `duplicates_allowed`, the first copies of the values must be in order."""
+    violations = [*history.violations, *_values(history, [name], duplicates_allowed)]
+    first = {}
+    for read in history.reads[name]:
+        first.setdefault(read[2:], read)
+    copy = History()
+    copy.reads[name] = list(first.values())
+    return violations + list(_order(copy))
+
+
 def check(history, complete=(), duplicates_allowed=False):
     """Returns a description of each violation, or [] for a valid history.
 

@@ -73,4 +73,17 @@ expect(
     check(reads=GOOD_READS + ["read 1 0 1 2"], more_reads=HEALED + GOOD_READS),
     "stuck",
 )
+
+
+def check_copy(*sequence, **options):
+    history = checker.History()
+    history.add_producer(["send 1 0", "ack 1 0 0 0", "send 1 1", "ack 1 1 0 1"])
+    history.add_consumer("copy", [f"read 0 {2 * i} 1 {seq}" for i, seq in enumerate(sequence)])
+    return checker.check_copy(history, "copy", **options)
+
+
+tap.case("a copy may repeat its values", check_copy(0, 1, 0, 1, duplicates_allowed=True) == [])
+expect("an exact copy repeats a value", check_copy(0, 1, 1), "duplicate")
+expect("a copy lacks a value", check_copy(0), "lost")
+expect("a value passes another in a copy", check_copy(1, 0, 1, duplicates_allowed=True), "reordered")
 tap.done()

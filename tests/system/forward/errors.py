@@ -1,0 +1,186 @@
+# SPDX-License-Identifier: Apache-2.0
+"""shmbus-forward names the cause of each failure, and skips nothing silently."""
+
+import certificates
+import forwarding
+import harness
+import tap
+from forwarding import GROUP, ONCE, create, expect, send, values
+
+LARGE = "x" * 1100000
+
+
+def usage():
+    with harness.Bus(settings={"listeners": "127.0.0.1:0"}) as bus:
+        bus.start()
+        to = "--to", "127.0.0.1:1"
+        for arguments, text, message in (
+            (("t",), "", "either --to or --from"),
+            ((*to, "--from", "b:1", "t"), "", "either --to or --from"),
+            (to, "", "expected a topic"),
+            ((*to, "--rate", "fast", "t"), "", "invalid --rate"),
+            ((*to, "--prefix", "a/", "t"), "", "invalid --prefix"),
+            ((*to, "--nope", "t"), "", "unknown option --nope"),
+            ((*to, "^("), "", "^("),
+            ((*to, "-F", bus.directory, "t"), "", "cannot read"),
+            ((*to, "t"), "\nnope=1", "stdin:2: No such configuration property"),
+            ((*to, "t"), "acks", "expected NAME=VALUE"),
+            ((*to, "t"), "enable.idempotence=false", "must be true"),
+            (("--to", f"127.0.0.1:{bus.kafka()[0][1]}", "t"), "", "is the local cluster"),
+        ):
+            command = forwarding.PROGRAM, "--socket", bus.socket, "-F", "/dev/stdin", *arguments
+            harness.expect_failure(bus.run(*command, stdin=text), 2, message)
+
+
+def cannot_connect():
+    with forwarding.link(hosts=True) as link, certificates.temporary_directory() as other:
+        certificates.Authority(other)
+        create(link.edge, "t")
+        send(link.edge, "t", "abc")
+        for address, properties, message in (
+            ("center.invalid:9093", {}, "Failed to resolve 'center.invalid"),
+            (f"{link.center.address}:1", {}, "Connection refused"),
+            (None, {"ssl.ca.location": other / "ca.pem"}, "certificate verify failed"),
+            (None, {"sasl.password": "wrong"}, "SASL authentication error"),
+        ):
+            forwarder = link.forward("--to", ONCE, "t", address=address, properties=properties)
+            forwarder.wait_for_line(message)
+            link.wait_lag(t=3)
+            assert forwarder.stop() == 0
+        link.center.stop()
+        link.edge.stop()
+        forwarder = link.forward("--to", ONCE, "t")
+        forwarder.wait_for_line("waiting for busd")
+        link.edge.start()
+        forwarder.wait_for_line("Connection refused")
+        link.center.start()
+        expect(link.center, "t", "abc")
+        link.wait_lag(t=0)
+
+
+def missing_rights(*mode):
+    """Grants exactly the rights that the manual lists."""
+    with forwarding.link() as link:
+
+        def grant(*arguments):
+            link.center.busctl("acl", "add", "site", *arguments)
+
+        link.center.busctl("config", "set", "allow.everyone.if.no.acl.found=false")
+        for topic in "free", "new", "old":
+            create(link.edge, topic)
+            send(link.edge, topic, "ab")
+        create(link.center, "s.old")
+        grant("-t", "s.free", "-o", "create,write")
+        grant("-t", "s.new", "-o", "write")
+        grant("-t", "s.*", "-o", "read" if mode else "describe")
+        forwarder = link.forward("--to", *mode, "--prefix", "s.", "^")
+        if mode:
+            forwarder.wait_for_line("(?i)transactional.id.*grant the rights")
+            grant("-g", "s.*", "-o", "read")
+            grant("--transactional-id", "s.*", "-o", "write")
+        forwarder.wait_for_line("new-0 waits at offset 0: .*cannot create.*grant the rights")
+        forwarder.wait_for_line("old-0 waits at offset 0: .*authorization.*grant the rights")
+        link.wait_lag(free=0, new=2, old=2)
+        grant("-t", "s.*", "-o", "create,write")
+        for topic in "s.free", "s.new", "s.old":
+            expect(link.center, topic, "ab", repeats=not mode)
+
+
+def too_large(direction, *mode):
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        for topic, sent in ("first", [LARGE, *"cd"]), ("middle", [*"ab", LARGE, *"cd"]):
+            create(source, topic, "-c", "max.message.bytes=2m")
+            create(target, topic)
+            send(source, topic, sent)
+        forwarder = link.forward(direction, *mode, "first", "middle")
+        forwarder.wait_for_line("first-0 waits at offset 0: .*max.message.bytes")
+        forwarder.wait_for_line("middle-0 waits at offset 2: .*max.message.bytes")
+        expect(target, "middle", "ab", repeats=not mode)
+        assert values(target, "first") == []
+
+        target.busctl("topic", "alter", "first", "-c", "max.message.bytes=2m")
+        expect(target, "first", [LARGE, *"cd"], repeats=not mode)
+        assert forwarder.stop() == 0
+        group = source.json("group", "list")[0]["group"]
+        reset = "group", "reset", group, "middle:0", "--to", "offset", 3, "--execute"
+        harness.until(lambda: source.busctl(*reset, check=False).returncode == 0, "an empty group")
+        link.forward(direction, *mode, "first", "middle")
+        expect(target, "middle", "abcd", repeats=not mode)
+
+
+def invalid_in_batch():
+    with forwarding.link() as link:
+        create(link.edge, "t")
+        create(link.center, "t", "-c", "cleanup.policy=compact")
+        send(link.edge, "t", [f"{n}:{n}" for n in range(100)], "-k", ":")
+        send(link.edge, "t", ["no key"])
+        send(link.edge, "t", ["k:later"], "-k", ":")
+        link.forward("--to", "t").wait_for_line("t-0 waits at offset 100")
+        link.wait_lag(t=2)
+        expect(link.center, "t", map(str, range(100)), repeats=True)
+
+
+def few_partitions():
+    with forwarding.link() as link:
+        create(link.edge, "t", "-p", 2)
+        create(link.center, "t")
+        send(link.edge, "t", "a", "-p", 1)
+        link.forward("--to", ONCE, "t").wait_for_line("t-1 waits .*needs as many partitions")
+        link.center.busctl("topic", "alter", "t", "-p", 2)
+        expect(link.center, "t", "a")
+
+
+def retention():
+    with forwarding.link(start=False) as link:
+        edge, check = link.edge, "unread_records_expiring"
+        for name in "log.retention.check.interval.ms", "log.initial.task.delay.ms":
+            edge.settings[name] = "1h"  # so that nothing is deleted for its age
+        edge.start()
+        create(edge, "t", "-c", "retention.bytes=100m", "-c", "segment.bytes=1m")
+        sent = [f"{n:0100000}" for n in range(50)]
+        send(edge, "t", sent)
+        forwarder = link.forward("--to", "t")
+        link.wait_lag(t=50)
+        edge.wait_problem(check, present=False)
+        edge.busctl("topic", "alter", "t", "-c", "retention.ms=2")
+        edge.wait_problem(check)
+        edge.busctl("topic", "alter", "t", "-c", "retention.ms")
+        edge.wait_problem(check, present=False)
+        edge.busctl("topic", "alter", "t", "-c", "retention.bytes=6m")
+        edge.wait_problem(check)
+        assert f"{GROUP} in t" in edge.busctl("health", "-t", 60, check=False).stdout
+        assert edge.partitions("t")[0]["start_offset"] == 0
+
+        edge.busctl("topic", "delete-records", "--yes", "t:0", "--before", "offset", 48)
+        link.start_center()
+        forwarder.wait_for_line("t-0: skipped 48 records from offset 0")
+        expect(link.center, "t", sent[48:])
+        edge.wait_problem(check, present=False)
+
+
+def remote_retention():
+    with forwarding.link() as link:
+        create(link.center, "t")
+        send(link.center, "t", "a")
+        forwarder = link.forward("--from", ONCE, "t")
+        expect(link.edge, "t", "a")
+        assert forwarder.stop() == 0
+        send(link.center, "t", "bcd")
+        link.center.busctl("topic", "delete-records", "--yes", "t:0", "--before", "offset", 3)
+        link.forward("--from", ONCE, "t").wait_for_line("t-0: skipped 2 records from offset 1")
+        expect(link.edge, "t", "ad")
+
+
+forwarding.run("invalid arguments and settings", usage)
+forwarding.run("a wrong address, certificate or password", cannot_connect, needs=("ip",))
+forwarding.run("missing rights, at least once", missing_rights)
+forwarding.run("missing rights, exactly once", missing_rights, ONCE)
+forwarding.run("a record that is too large, at least once", too_large, "--to")
+forwarding.run("a record that is too large, exactly once", too_large, "--to", ONCE)
+forwarding.run("a record that is too large, with --from", too_large, "--from")
+forwarding.run("the invalid record of a batch is found", invalid_in_batch)
+forwarding.run("--exactly-once waits for enough partitions", few_partitions)
+forwarding.run("health warns of retention, and skipped records are counted", retention)
+forwarding.run("--from counts skipped records", remote_retention)
+tap.done()

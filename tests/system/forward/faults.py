@@ -1,0 +1,188 @@
+# SPDX-License-Identifier: Apache-2.0
+"""shmbus-forward loses and reorders nothing when its link is cut, when it or either cluster is
+killed, and when the edge loses power. With --exactly-once, it also repeats nothing.
+
+SHMBUS_ROUNDS repeats the faults in a random order, and SHMBUS_SEED repeats that order."""
+
+import os
+import random
+
+import checker
+import disk
+import forwarding
+import harness
+import tap
+from forwarding import COMMITTED, GROUP, ONCE, create, expect, send
+
+ROUNDS = int(os.environ.get("SHMBUS_ROUNDS", 1))
+SEED = int(os.environ.get("SHMBUS_SEED", random.randrange(1 << 30)))
+
+# A cut outlasts all of these.
+TIMEOUTS = {
+    "message.timeout.ms": 2000,
+    "transaction.timeout.ms": 3000,
+    "socket.timeout.ms": 2000,
+    "socket.connection.setup.timeout.ms": 3000,
+    "session.timeout.ms": 2000,
+    "heartbeat.interval.ms": 200,
+}
+
+
+class Scenario:
+    def __init__(self, link, direction, mode):
+        self.link, self.direction, self.mode = link, direction, mode
+        self.random = random.Random(SEED)
+        self.disk = disk.Disk(link.edge)
+        self.source, self.target = link.ends(direction)
+        self.producers = []
+        self.disk.start()
+        link.start_center()
+        for bus in link.edge, link.center:
+            create(bus, "t", "-p", 3)
+        self.start_forwarder()
+        self.start_producer()
+
+    def start_forwarder(self):
+        self.forwarder = self.link.forward(
+            self.direction, *self.mode, "t", properties=TIMEOUTS, env=self.shadowed()
+        )
+
+    def shadowed(self):
+        return self.link.edge.environment(shadow=self.disk.shadow)
+
+    def start_producer(self):
+        settings = "direct=never", "worker.pause_us=10000", "worker.partition=-1"
+        self.producers.append(self.source.worker("produce", "t", len(self.producers), 0, *settings))
+
+    def wait_for_progress(self):
+        def end():
+            return sum(partition["end_offset"] for partition in self.target.partitions("t"))
+
+        goal = end() + self.random.randrange(10, 80)
+        self.forwarder.until(lambda _: end() >= goal, "more records at the target")
+
+    def cut(self):
+        """Cuts only the way back, so that the center may have what it cannot acknowledge."""
+        self.link.hosts.cut(self.link.center, self.link.edge)
+        count = self.random.choice((30, 200, 1000)) if ROUNDS > 1 else 300
+        self.producers[-1].wait_for_lines("ack", count)
+        self.link.hosts.heal()
+
+    def kill_forwarder(self):
+        self.forwarder.kill()
+        self.start_forwarder()
+
+    def kill_center(self):
+        self.link.center.kill()
+        self.link.center.start()
+
+    def kill_edge(self):
+        self.link.edge.kill()
+        self.link.edge.start(env=self.shadowed())
+
+    def lose_power(self):
+        self.forwarder.kill()
+        self.producers[-1].kill()
+        self.disk.lose_power(self.random.randrange(1000))
+        self.disk.start()
+        self.start_producer()
+        self.start_forwarder()
+
+    def check(self):
+        self.producers[-1].stop()
+        history = checker.History()
+        for producer in self.producers:
+            history.add_producer(producer.lines())
+        reader = self.target.worker("consume", "t", 0, 0, COMMITTED)
+
+        def has_all(_):
+            history.reads.clear()
+            history.add_consumer("target", reader.lines())
+            return {read[2:] for read in history.reads["target"]} >= set(history.acked)
+
+        reader.until(has_all, "all acknowledged records")
+        violations = checker.check_copy(history, "target", duplicates_allowed=not self.mode)
+        assert not violations, violations[:10]
+
+
+def faults(direction, *mode):
+    with forwarding.link(hosts=True, start=False) as link:
+        s = Scenario(link, direction, mode)
+        kinds = [s.cut, s.kill_forwarder, s.kill_center, s.kill_edge, s.lose_power] * ROUNDS
+        for fault in s.random.sample(kinds, len(kinds)):
+            s.wait_for_progress()
+            print(f"# seed {SEED}: {fault.__name__}", flush=True)
+            fault()
+        s.wait_for_progress()
+        s.check()
+
+
+def reused_offsets(*mode):
+    with forwarding.link(start=False) as link:
+        edge, center = link.edge, link.center
+        edge.settings["flush.interval.ms"] = 3600000
+        storage = disk.Disk(edge)
+        storage.start()
+        link.start_center()
+        create(edge, "t")
+        create(edge, "memory", "--memory", "4m")
+        for topic in "t", "memory":
+            send(edge, topic, "ab", "-X", "direct=never")
+            edge.busctl("topic", "alter", topic, "-c", "flush.on.ack=false")  # or commits flush
+            send(edge, topic, "cd", "-X", "direct=never", "--acks", 1)
+        forwarder = link.forward("--to", *mode, "^")
+        link.wait_lag(t=0, memory=0)
+        assert forwarder.stop() == 0
+        if mode:  # only the positions at the target remain
+            edge.busctl("group", "delete", GROUP)
+        storage.lose_power(0)
+        storage.start()
+        assert forwarding.values(edge, "t") == list("ab")
+        for topic in "t", "memory":
+            send(edge, topic, "efghi")
+        link.forward("--to", *mode, "^")
+        for topic in "t", "memory":
+            expect(center, topic, "abcdefghi")
+
+
+def expired_offsets(direction):
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        send(source, "t", "ab")
+        forwarder = link.forward(direction, ONCE, "t")
+        expect(target, "t", "ab")
+        if direction == "--to":
+            link.wait_lag(t=0)
+        assert forwarder.stop() == 0
+        delete = "group", "delete", link.center.json("group", "list")[0]["group"]
+        harness.until(lambda: not link.center.busctl(*delete, check=False).returncode, "no member")
+        send(source, "t", "c")
+        link.forward(direction, ONCE, "t")
+        expect(target, "t", "abc")
+
+
+def slow_link():
+    """The backlog needs three times the timeout of a transaction."""
+    with forwarding.link(hosts=True) as link:
+        link.hosts.limit_rate(link.center, "100kbit")
+        sent = [f"{n:01000}" for n in range(600)]
+        create(link.edge, "t")
+        send(link.edge, "t", sent)
+        forwarder = link.forward("--to", ONCE, "t", properties={"transaction.timeout.ms": 16000})
+        forwarder.until(lambda _: link.lag() == {"t": 0}, "the end of the backlog", 600)
+        expect(link.center, "t", sent)
+
+
+IP = {"needs": ("ip",)}
+forwarding.run("--to survives all faults, at least once", faults, "--to", **IP)
+forwarding.run("--to survives all faults, exactly once", faults, "--to", ONCE, **IP)
+forwarding.run("--from survives all faults, exactly once", faults, "--from", ONCE, **IP)
+forwarding.run("offsets that a power loss frees, at least once", reused_offsets)
+forwarding.run("offsets that a power loss frees, exactly once", reused_offsets, ONCE)
+for way in "--to", "--from":
+    forwarding.run(f"{way} repeats nothing if the center forgets its offsets", expired_offsets, way)
+if ROUNDS > 1:
+    forwarding.run("--from survives all faults, at least once", faults, "--from", **IP)
+    forwarding.run("a slow link catches up", slow_link, **IP)
+tap.done()

@@ -1,0 +1,146 @@
+# SPDX-License-Identifier: Apache-2.0
+"""shmbus-forward: what arrives at the target, in both directions."""
+
+import json
+import time
+
+import cluster_load
+import forwarding
+import harness
+import tap
+from forwarding import ONCE, create, expect, records, send, values
+
+REFRESH = {"topic.metadata.refresh.interval.ms": 300, "metadata.max.age.ms": 60000}
+
+
+def fields(direction):
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        headers = [{"key": "h", "value": value} for value in ("1", "", None)]
+        rows = [
+            {"key": key, "value": value, "headers": headers[:n], "timestamp": 1000 + n}
+            for key in ("k", "", None)
+            for n, value in enumerate(("v", "", None, "x" * 1500000))
+        ]
+        create(source, "s.all", "-p", 3, "-c", "max.message.bytes=2m")
+        send(source, "s.all", map(json.dumps, rows), "-J")
+        create(source, "other")
+        send(source, "other", "a")
+        forwarder = link.forward(direction, "--prefix", "p.", r"^s\.", properties=REFRESH)
+
+        def count():
+            return sum(p["end_offset"] for p in target.partitions("p.s.all"))
+
+        harness.until(lambda: "p.s.all" in target.busctl("topic", "list").stdout, "the topic")
+        harness.until(lambda: count() >= len(rows), "all records")
+        origin = {"key": "shmbus.origin", "value": source.json("status")[0]["cluster_id"]}
+        assert records(target, "p.s.all") == [
+            {**row, "topic": "p.s.all", "headers": [*row["headers"], origin]}
+            for row in records(source, "s.all")
+        ]
+
+        create(target, "p.s.narrow", "-p", 2)
+        create(source, "s.narrow", "-p", 4)
+        create(source, "s.later", "-p", 2, "-c", "cleanup.policy=compact")
+        send(source, "s.narrow", "abc", "-p", 3)
+        send(source, "s.later", "a", "--key", "k")
+        expect(target, "p.s.narrow", "abc")
+        assert {row["partition"] for row in records(target, "p.s.narrow")} == {1}
+        expect(target, "p.s.later", "a")
+        assert len(target.partitions("p.s.later")) == 2
+        target.busctl("topic", "compact", "p.s.later")  # fails for another cleanup.policy
+        assert "other" not in target.busctl("topic", "list").stdout
+        assert forwarder.stop() == 0
+
+
+def loop():
+    with forwarding.link() as link:
+        for bus in link.edge, link.center:
+            create(bus, "t")
+        link.forward("--to", "^")
+        link.forward("--from", "t", name="down")
+        # A record that came back would arrive before the next one from the other side.
+        for n, (source, target) in enumerate(map(link.ends, ("--to", "--from", "--to"))):
+            send(source, "t", "abc"[n])
+            expect(target, "t", "abc"[: n + 1])
+        link.wait_lag(t=0, **{"shmbus-forward.down": 0})
+        assert "shmbus-forward" not in link.center.busctl("topic", "list").stdout
+
+
+def recreated(direction):
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        sent = ""
+        for text in "ab", "cde", "f":
+            source.busctl("topic", "delete", "--if-exists", "t")
+            create(source, "t")
+            send(source, "t", text)
+            forwarder = link.forward(direction, ONCE, "t")
+            sent += text
+            expect(target, "t", sent)
+            assert forwarder.stop() == 0
+
+
+TRANSACTIONS = """
+import confluent_kafka, sys
+producer = confluent_kafka.Producer({"bootstrap.servers": sys.argv[1], "transactional.id": "x"})
+producer.init_transactions()
+for value in "aXbY":
+    producer.begin_transaction()
+    producer.produce("t", value)
+    producer.flush()
+    producer.commit_transaction() if value.islower() else producer.abort_transaction()
+"""
+
+
+def aborted(direction):
+    if not cluster_load.has_librdkafka():
+        raise tap.Skip("python3-confluent-kafka is not installed")
+    with forwarding.link(start=False) as link:
+        source, target = link.ends(direction)
+        link.edge.settings["listeners"] = "127.0.0.1:0"
+        link.center.settings["listeners"] += ",127.0.0.1:0"
+        link.edge.start()
+        link.start_center()
+        create(source, "t")
+        link.forward(direction, "t")
+        address = f"127.0.0.1:{source.kafka()[-1][1]}"
+        done = source.run(cluster_load.PYTHON, "-c", TRANSACTIONS, address)
+        assert done.returncode == 0, done
+        if direction == "--to":
+            link.wait_lag(t=0)
+        expect(target, "t", "ab")
+
+
+def standby():
+    with forwarding.link() as link:
+        create(link.edge, "t")
+        send(link.edge, "t", "a")
+        first = link.forward("--to", ONCE, "t")
+        expect(link.center, "t", "a")
+        link.forward("--to", ONCE, "t").wait_for_line("another forwarder runs this link")
+        first.kill()
+        send(link.edge, "t", "b")
+        expect(link.center, "t", "ab")
+
+
+def rate(direction):
+    """Checks only that the link is not too fast, which no load can cause."""
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        send(source, "t", ["x" * 100] * 5000)
+        start = time.monotonic()
+        link.forward(direction, "--rate", 1000, "t")
+        harness.until(lambda: len(values(target, "t")) > 10, "three rounds")
+        assert len(values(target, "t")) <= 10 * (time.monotonic() - start + 1)
+
+
+for way in "--to", "--from":
+    forwarding.run(f"{way}: all fields arrive, in new topics and in narrower ones", fields, way)
+    forwarding.run(f"{way}: a recreated topic is forwarded from its beginning", recreated, way)
+    forwarding.run(f"{way}: --rate limits the link", rate, way)
+    forwarding.run(f"{way}: aborted records are not forwarded", aborted, way)
+forwarding.run("no record returns to its origin", loop)
+forwarding.run("a second forwarder waits, and takes over", standby)
+tap.done()
