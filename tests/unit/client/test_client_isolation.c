@@ -245,7 +245,7 @@ append(enum kind kind, int64_t producer, int count)
     batch_patch(copy.bytes + copy.size, copy.end, 0);
     pthread_mutex_lock(&lock);
     shm_partition_tail(&fake.mapping, &before);
-    if (!before.has_spare)
+    if (before.position + batch.size_bytes > SEGMENT_BYTES) /* too late for a prefetch */
         CU_ASSERT_EQUAL(shm_fixture_spare(&fake.fixture, &fake.mapping), 0);
     CU_ASSERT_EQUAL(shm_append(&fake.mapping, &batch, INT64_MAX, &result), APPEND_DONE);
     shm_partition_tail(&fake.mapping, &after);
@@ -484,12 +484,14 @@ test_two_compactions(void)
         fill_until_segment(seq);
         struct entry *aborted = append(DATA, 1, 2);
         expect_idle_at(0);
-        fill_until_segment(seq + 2);
+        /* A wait releases deleted files at most once a second, which would hide the case. */
+        CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 1), 0);
+        fill_until_segment(seq + 1);
         struct entry *marker = append(ABORT, 1, 1);
         append(DATA, 1, 1);
         append(COMMIT, 1, 1);
         append(COMMIT, 2, 1);
-        fill_until_segment(seq + 3);
+        fill_until_segment(seq + 2);
         aborted->is_removed = marker->is_removed = true;
         rewrite(aborted, true);
         rewrite(marker, true);
