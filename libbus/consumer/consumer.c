@@ -105,9 +105,8 @@ bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, in
         return rc;
     fd_watcher_lock(&consumer->watcher);
     bool has_records = rewind_has_records(consumer, reader);
-    rc = reader_resolve(reader, &consumer->context, consumer_deadline_ns(consumer), &offset);
-    if (rc == 0)
-        rc = reader_seek(reader, &consumer->context, offset);
+    rc =
+        reader_resolve_and_seek(reader, &consumer->context, consumer_deadline_ns(consumer), offset);
     if (!has_records)
         rewind_set(reader);
     consumer_unpark(consumer, reader);

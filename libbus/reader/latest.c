@@ -246,25 +246,28 @@ scan_fetched(const struct partition_reader *reader, const struct reader_context 
 }
 
 int
-reader_find_last(struct partition_reader *reader, const struct reader_context *context,
-    int64_t start, int64_t end, int64_t deadline_ns, int64_t *offset)
+reader_seek_last(struct partition_reader *reader, const struct reader_context *context,
+    int64_t start, int64_t end, int64_t deadline_ns)
 {
     struct cursor cursor;
     int64_t page_end, last = -1;
     if (reader_maps_whole_log(reader) && reader_page_end(reader, context, &page_end) == 0 &&
         page_end >= end && search_mapped(reader, context, start, end, &cursor) == 0) {
-        *offset = cursor.segment ? cursor.offset - 1 : end;
-        cursor_fini(&cursor);
-        return 0;
+        int rc = reader_seek(reader, context, cursor.segment ? cursor.offset - 1 : end);
+        /* The first read then needs no second lookup by busd. */
+        if (cursor.segment) {
+            cursor_unread(&cursor, reader->position);
+            reader->cursor = cursor;
+        }
+        return rc;
     }
     int rc = 0;
     start = max_i64(start, 0);
     for (int64_t from = end - 1, to = end; rc == 0 && last < 0 && to > start;
          to = from, from = widen(start, from, end))
         rc = scan_fetched(reader, context, from, to, deadline_ns, &last);
-    *offset = last >= 0 ? last : end;
-    /* Retention has deleted the remaining offsets meanwhile. */
-    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
-        return 0;
+    /* Retention may have deleted the remaining offsets meanwhile. */
+    if (rc == 0 || rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
+        return reader_seek(reader, context, last >= 0 ? last : end);
     return err_prefix(rc, "cannot find the last record of %s-%d", reader->topic, reader->partition);
 }

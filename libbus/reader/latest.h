@@ -10,12 +10,12 @@
 #include "reader/partition_reader.h"
 
 /**
- * Gets the last offset in [start, end) that has a record at the reader's isolation level, or `end`
- * if none has. Keeps the reader's records valid. Fails as router_call_leader() does. Watcher lock
- * held. Blocks: until `deadline_ns`.
+ * Seeks to the last offset in [start, end) that has a record at the reader's isolation level, or to
+ * `end` if none has. Fails as router_call_leader() does. Watcher lock held. Blocks: until
+ * `deadline_ns`.
  */
-int reader_find_last(struct partition_reader *reader, const struct reader_context *context,
-    int64_t start, int64_t end, int64_t deadline_ns, int64_t *offset);
+int reader_seek_last(struct partition_reader *reader, const struct reader_context *context,
+    int64_t start, int64_t end, int64_t deadline_ns);
 
 /**
  * Moves the position of an attached reader to the newest record below `end`, if it has not read

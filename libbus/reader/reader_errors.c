@@ -49,11 +49,9 @@ reader_handle_out_of_range(struct partition_reader *reader, const struct reader_
     bool earliest = context->settings->auto_offset_reset == SETTING_RESET_EARLIEST;
     int64_t from = reader->position;
     int64_t offset = earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END;
-    int rc = reader_reads_committed(context)
-                 ? reader_resolve(reader, context, reader_deadline_ns(), &offset)
-                 : 0;
-    if (rc == 0)
-        rc = reader_seek(reader, context, offset);
+    int rc = !reader_reads_committed(context)
+                 ? reader_seek(reader, context, offset)
+                 : reader_resolve_and_seek(reader, context, reader_deadline_ns(), offset);
     if (rc < 0)
         return reader_fail(reader, rc);
     reader_record_reset(reader, from);

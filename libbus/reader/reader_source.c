@@ -305,18 +305,20 @@ resolve_bound(struct partition_reader *reader, const struct reader_context *cont
 }
 
 int
-reader_resolve(struct partition_reader *reader, const struct reader_context *context,
-    int64_t deadline_ns, int64_t *offset)
+reader_resolve_and_seek(struct partition_reader *reader, const struct reader_context *context,
+    int64_t deadline_ns, int64_t offset)
 {
-    if (*offset != BUS_OFFSET_LAST)
-        return resolve_bound(reader, context, deadline_ns, offset);
+    if (offset != BUS_OFFSET_LAST) {
+        int rc = resolve_bound(reader, context, deadline_ns, &offset);
+        return rc < 0 ? rc : reader_seek(reader, context, offset);
+    }
     int64_t end = BUS_OFFSET_END;
     int64_t start =
         reader_maps_whole_log(reader) ? reader_page_start(reader) : BUS_OFFSET_BEGINNING;
     int rc = resolve_bound(reader, context, deadline_ns, &start);
     if (rc == 0)
         rc = resolve_bound(reader, context, deadline_ns, &end);
-    return rc < 0 ? rc : reader_find_last(reader, context, start, end, deadline_ns, offset);
+    return rc < 0 ? rc : reader_seek_last(reader, context, start, end, deadline_ns);
 }
 
 /* Requests the bounds that show whether the position is in range. Fails as list_offsets() does. */
@@ -438,8 +440,7 @@ reader_open(struct partition_reader *reader, const struct reader_context *contex
         return rc;
     if (!is_bound)
         return strict ? check_range(reader, deadline_ns) : 0;
-    rc = reader_resolve(reader, context, deadline_ns, &offset);
-    return rc < 0 ? rc : reader_seek(reader, context, offset);
+    return reader_resolve_and_seek(reader, context, deadline_ns, offset);
 }
 
 /* ---- fetching -------------------------------------------------------------------------------- */
@@ -464,9 +465,7 @@ reset_position(struct partition_reader *reader, const struct reader_context *con
     bool earliest = context->settings->auto_offset_reset == SETTING_RESET_EARLIEST;
     int64_t offset = earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END;
     int64_t from = reader->position;
-    int rc = reader_resolve(reader, context, reader_deadline_ns(), &offset);
-    if (rc == 0)
-        rc = reader_seek(reader, context, offset);
+    int rc = reader_resolve_and_seek(reader, context, reader_deadline_ns(), offset);
     if (rc < 0)
         return reader_fail(reader, rc);
     reader_record_reset(reader, from);

@@ -69,12 +69,12 @@ int reader_find_end(
     struct partition_reader *reader, const struct reader_context *context, int64_t *end);
 
 /**
- * Replaces BUS_OFFSET_BEGINNING, BUS_OFFSET_END or BUS_OFFSET_LAST with an offset, if reader_seek()
- * could not take it from the control page. Fails as list_offsets() does. Watcher lock held.
- * Blocks: until `deadline_ns`.
+ * Seeks to an offset, BUS_OFFSET_BEGINNING, BUS_OFFSET_END or BUS_OFFSET_LAST, and queries the
+ * leader for what the control page does not show. Fails as reader_seek() or list_offsets() does.
+ * Watcher lock held. Blocks: until `deadline_ns`.
  */
-int reader_resolve(struct partition_reader *reader, const struct reader_context *context,
-    int64_t deadline_ns, int64_t *offset);
+int reader_resolve_and_seek(struct partition_reader *reader, const struct reader_context *context,
+    int64_t deadline_ns, int64_t offset);
 
 /**
  * Requests the end of a leader epoch from the leader. `end` is -1 if its response does not say.

@@ -137,6 +137,10 @@ find_range(
     struct bus_partition_state before = {0};
     const struct bus_assignment at = {.topic = topic, .partition = range->partition};
     range->stop = INT64_MAX;
+    if (spec->from.kind == START_TAIL && spec->from.value == 1 && !spec->has_end) {
+        range->offset = BUS_OFFSET_LAST;
+        return 0;
+    }
     int rc = bus_partition_state(bus, topic, range->partition, &before);
     if (rc == 0)
         rc = find_offset(bus, at, spec->isolation_level, &spec->from, &before, &range->offset);
