@@ -55,8 +55,10 @@ learn(struct fuzzer *f, int16_t key, const void *response)
         }
     } else if (key == API_INIT_PRODUCER_ID) {
         const struct init_producer_id_response *assigned = response;
-        if (assigned->error_code == 0)
+        if (assigned->error_code == 0) {
             maker->producer_id = assigned->producer_id;
+            maker->producer_epoch = assigned->producer_epoch;
+        }
     }
 }
 
@@ -188,7 +190,11 @@ send_one(struct fuzzer *f, struct buf *frame)
     if (mangled)
         mangle(maker, frame);
     int rc = dispatch(f, session, frame->data, frame->length);
-    if (rc == API_RESPONDED && !mangled)
+    /* A transactional producer gets its id only after a write. */
+    bool awaits = rc == API_PARKED && api->key == API_INIT_PRODUCER_ID;
+    if (awaits)
+        await_response(f, session);
+    if ((rc == API_RESPONDED || (awaits && session->responses == 1)) && !mangled)
         check_response(f, session, api, version);
     if (how & 64)
         fuzz_fixture_advance(&f->fixture, STEP_MS);

@@ -118,7 +118,8 @@ build_batch(struct request_maker *maker, struct batch_builder *builder)
         options.codec = CODEC_NONE;
     if (maker_below(maker, 3) == 0) {
         options.producer_id = maker->producer_id;
-        options.producer_epoch = 0;
+        options.producer_epoch = maker->producer_epoch;
+        options.attributes = maker_below(maker, 2) == 0 ? BATCH_ATTR_TRANSACTIONAL : 0;
         options.base_sequence = (int32_t)maker_below(maker, 8);
     }
     builder_reset(builder, &options);
@@ -216,6 +217,7 @@ static const struct field_hint {
     {"permission_type", NULL, 2, 3},
     {"principal", "User:anna", 0, 0},
     {"producer_epoch", NULL, -1, 0},
+    {"producer_id", NULL, -1, -1},
     {"protocol_name", "range", 0, 0},
     {"protocol_type", "consumer", 0, 0},
     {"rebalance_timeout_ms", NULL, 1000, 60000},
@@ -235,6 +237,8 @@ static const struct field_hint {
     {"subscribed_topic_regex", "t.*", 0, 0},
     {"topic", "t", 0, 0},
     {"topic_name", "t", 0, 0},
+    {"transaction_timeout_ms", NULL, 1000, 60000},
+    {"transactional_id", "g", 0, 0},
 };
 
 /** Returns the field's hint, or NULL if it has none or should be random this time. */
@@ -254,6 +258,10 @@ plausible_number(struct request_maker *maker, const struct field *field)
         return maker->generation;
     if (strcmp(field->name, "member_epoch") == 0 && maker_below(maker, 2) != 0)
         return maker->generation;
+    if (strcmp(field->name, "producer_id") == 0 && maker_below(maker, 4) != 0)
+        return maker->producer_id;
+    if (strcmp(field->name, "producer_epoch") == 0 && maker_below(maker, 4) != 0)
+        return maker->producer_epoch;
     const struct field_hint *hint = find_hint(maker, field);
     if (!hint || hint->text)
         return number(maker);

@@ -23,6 +23,7 @@ struct request_maker {
     char member_id[MAKER_NAME_BYTES]; /* assigned by a group */
     int32_t generation;               /* of that group */
     int64_t producer_id;              /* assigned by busd */
+    int16_t producer_epoch;
 };
 
 /** Returns the next input byte. */

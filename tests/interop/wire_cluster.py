@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests the APIs for the cluster, log directories, producers and transactions, in every version."""
+"""Tests the APIs for the cluster, log directories and producers, in every version."""
 
 import wire_client
 from wire_client import batches, fixture
@@ -219,24 +219,6 @@ def producers(bus, own):
             expect_equal(row, {"PartitionIndex": index, "ErrorCode": error})
 
 
-@with_bus()
-def transactions(bus, _):
-    for version, client in each_version(bus, "ListTransactions"):
-        filters = {"ProducerIdFilters": [1], "DurationFilter": 5}
-        response = client.call(
-            "ListTransactions", version, StateFilters=["Ongoing", "Odd"], **filters
-        )
-        head = {"ThrottleTimeMs": 0, "ErrorCode": 0}
-        expect_equal(response, {**head, "UnknownStateFilters": ["Odd"], "TransactionStates": []})
-    for version, client in each_version(bus, "DescribeTransactions"):
-        response = client.call("DescribeTransactions", version, TransactionalIds=["x", ""])
-        assert response.pop("ThrottleTimeMs") == 0
-        found = [
-            (row["TransactionalId"], row["ErrorCode"]) for row in response["TransactionStates"]
-        ]
-        expect_equal(found, [("x", 105), ("", 42)])
-
-
 fixture.run("DescribeCluster: every version", describe_cluster)
 fixture.run("DescribeLogDirs: every version", log_dirs)
 fixture.run("ElectLeaders: every version", elections)
@@ -245,5 +227,4 @@ fixture.run("DescribeQuorum: every version", quorum)
 fixture.run("UpdateFeatures: every version", features)
 fixture.run("UnregisterBroker", unregister)
 fixture.run("DescribeProducers", producers)
-fixture.run("List- and DescribeTransactions", transactions)
 fixture.done(wire_client.CLUSTER)

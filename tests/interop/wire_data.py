@@ -38,15 +38,15 @@ def api_versions(bus, _):
         )
         rows = response.pop("ApiKeys")
         own = since(version, 3, NodeId=1) if bus.transport == "unix" else {}
-        features = ("group.version", "share.version")
-        supported = [{"Name": f, "MinVersion": 0, "MaxVersion": 1} for f in features]
-        finalized = [{"Name": f, "MaxVersionLevel": 1, "MinVersionLevel": 1} for f in features]
+        features = (("group.version", 1), ("share.version", 1), ("transaction.version", 2))
+        supported = [{"Name": f, "MinVersion": 0, "MaxVersion": n} for f, n in features]
+        finalized = [{"Name": f, "MaxVersionLevel": n, "MinVersionLevel": n} for f, n in features]
         expect_equal(
             response,
             {
                 "ErrorCode": 0,
                 **since(version, 1, ThrottleTimeMs=0),
-                **since(version, 3, FinalizedFeaturesEpoch=4, FinalizedFeatures=finalized),
+                **since(version, 3, FinalizedFeaturesEpoch=5, FinalizedFeatures=finalized),
                 **since(version, 4, SupportedFeatures=supported),
                 **own,
             },
@@ -362,14 +362,16 @@ def producer_ids(bus, _):
                 "ProducerEpoch": -1,
                 **values,
             }
-            return client.call("InitProducerId", version, **fields)
+            response = client.call("InitProducerId", version, **fields)
+            if bus.transport == "unix":
+                fixture.pop_error_message(response)
+            return response
 
         for values in ({}, {"ProducerId": 5, "ProducerEpoch": 2}):
             response = request(**values)
             ids.add(response["ProducerId"])
             expect_fields(response, {"ThrottleTimeMs": 0, "ErrorCode": 0, "ProducerEpoch": 0})
         expect_equal(request(TransactionalId=""), {**rejected, "ErrorCode": 42})
-        expect_equal(request(TransactionalId="tx"), {**rejected, "ErrorCode": 35})
         if version >= 3:
             expect_equal(request(ProducerId=5), {**rejected, "ErrorCode": 42})
             expect_equal(request(ProducerEpoch=5), {**rejected, "ErrorCode": 42})

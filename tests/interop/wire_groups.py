@@ -64,7 +64,7 @@ def coordinator(bus, client):
     here = {"NodeId": NODE, "Host": node["Host"], "Port": node["Port"]}
     nowhere = {"NodeId": -1, "Host": "", "Port": -1}
     for version, client in each_version(bus, "FindCoordinator"):
-        for key_type, error in ((0, 0), (1, 35), (2, 42), (7, 42)):
+        for key_type, error in ((0, 0), (1, 0), (2, 42), (7, 42)):
             if version == 0 and key_type:
                 continue
             response = client.call(

@@ -15,7 +15,7 @@ TOPICS = (
 CLUSTER = (
     "DescribeCluster", "DescribeLogDirs", "ElectLeaders", "AlterPartitionReassignments",
     "ListPartitionReassignments", "DescribeQuorum", "UpdateFeatures", "UnregisterBroker",
-    "DescribeProducers", "ListTransactions", "DescribeTransactions",
+    "DescribeProducers",
 )  # fmt: skip
 SECURITY = (
     "SaslHandshake", "SaslAuthenticate", "DescribeAcls", "CreateAcls", "DeleteAcls",
@@ -26,6 +26,10 @@ SHARE = (
     "ShareGroupHeartbeat", "ShareGroupDescribe", "ShareFetch", "ShareAcknowledge",
     "DescribeShareGroupOffsets", "AlterShareGroupOffsets", "DeleteShareGroupOffsets",
 )  # fmt: skip
+TRANSACTIONS = (
+    "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn", "WriteTxnMarkers", "TxnOffsetCommit",
+    "DescribeTransactions", "ListTransactions",
+)  # fmt: skip
 
 # The APIs that each test covers. Every test finally checks that it omitted no version.
-DRIVEN = DATA + READING + GROUPS + TOPICS + CLUSTER + SECURITY + SHARE
+DRIVEN = DATA + READING + GROUPS + TOPICS + CLUSTER + SECURITY + SHARE + TRANSACTIONS

@@ -39,7 +39,6 @@ SETTINGS = {
 
 # The errors of valid requests that need what the fixture lacks, such as a broker that is down.
 EXPECTED_ERRORS = {
-    "DescribeTransactions": {105},  # TRANSACTIONAL_ID_NOT_FOUND
     "ElectLeaders": {84},  # ELECTION_NOT_NEEDED
     "RecoverCluster": {42},  # INVALID_REQUEST
     "ReplaceBroker": {42},
@@ -255,7 +254,10 @@ VARIANTS = {
     ],
     "CreateTopics": [{"assignments": [], "num_partitions": 1, "replication_factor": 1}],
     "DescribeConfigs": [BROKER_SETTING, GROUP_SETTING],
+    "EndTxn": [{"committed": 1, "chain": 1, "abort_on_disconnect": 1}],
+    "FindCoordinator": [{"key_type": 1}],
     "IncrementalAlterConfigs": [BROKER_SETTING, GROUP_SETTING],
+    "InitProducerId": [{"transactional_id": "initialized"}],
     "Produce": [{"acks": -1}],
     "Rebalance": [{"action": 1, "factor": 1}],
 }
@@ -327,6 +329,7 @@ class Fixture:
             "layout_version": 1,
             "copied.partitions": 1,
             "is_cancel": 1,
+            "transaction_timeout_ms": 60000,
             **self.state,
         }
 
@@ -345,6 +348,8 @@ class Fixture:
             return {"group_ids": [self.join_consumer_group()["group_id"]]}
         if "Share" in name:
             return self.prepare_share_group(name)
+        if "Txn" in name or "Transactions" in name:
+            return self.begin_transaction()
         if name in ("DeleteGroups", "OffsetDelete"):
             group = next(self.names)
             self.call("OffsetCommit", 0, group_id=group)
@@ -442,6 +447,15 @@ class Fixture:
             response = self.call("ShareFetch", **values, **listing, share_session_epoch=epoch)
             if response["responses"][0]["partitions"][0]["acquired_records"]:
                 return {**values, "share_session_epoch": epoch + 1, "acknowledge_types": [2]}
+
+    def begin_transaction(self):
+        """Begins a transaction with the partition and the group. Returns its values."""
+        values = {"transactional_id": "t", "transactional_ids": ["t"]}
+        new = self.brokers.until(lambda: self.try_call("InitProducerId", **values), "an epoch")
+        values.update(producer_id=new["producer_id"], producer_epoch=new["producer_epoch"])
+        self.call("AddPartitionsToTxn", **values)
+        self.call("AddOffsetsToTxn", **values)
+        return values
 
     def append(self):
         response = self.brokers.until(lambda: self.try_call("Produce", acks=-1), "a leader")

@@ -105,8 +105,8 @@ test_ids(void)
         varying |= response.producer_id ^ first;
     }
     CU_ASSERT_EQUAL(varying, (INT64_C(1) << 49) - 1);
-    struct init_producer_id_response rejected = init_id("mine");
-    CU_ASSERT_EQUAL(rejected.error_code, BUS_ERR_UNSUPPORTED_VERSION);
+    struct init_producer_id_response rejected = init_id("");
+    CU_ASSERT_EQUAL(rejected.error_code, BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(rejected.producer_id, -1);
     tear_down();
 }

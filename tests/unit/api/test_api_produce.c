@@ -37,7 +37,6 @@ struct produce_args {
     const char *topic;
     int32_t partition;
     struct bytes records;
-    const char *transactional_id;
     int32_t timeout_ms;
 };
 
@@ -47,7 +46,7 @@ post(const struct produce_args *s)
     struct produce_request_topic_partition partition = {s->partition, s->records};
     struct produce_request_topic topic = {
         .name = s->topic, .partition_data = &partition, .partition_data_count = 1};
-    struct produce_request request = {s->transactional_id, s->acks, s->timeout_ms, &topic, 1};
+    struct produce_request request = {NULL, s->acks, s->timeout_ms, &topic, 1};
     return api_fixture_send(&f, s->client, API_PRODUCE, s->version, &request);
 }
 
@@ -295,9 +294,6 @@ test_targets(void)
     s = good;
     s.acks = 2;
     CU_ASSERT_EQUAL(produce(&s)->error_code, BUS_ERR_INVALID_REQUIRED_ACKS);
-    s = good;
-    s.transactional_id = "x";
-    CU_ASSERT_EQUAL(produce(&s)->error_code, BUS_ERR_INVALID_TXN_STATE);
     api_fixture_create_topic(&f, "__consumer_offsets", 1, NULL);
     s = good;
     s.topic = "__consumer_offsets";
