@@ -113,6 +113,7 @@ QUICK_TESTS = \
 	tests/interop/wire_groups.py \
 	tests/interop/wire_security.py \
 	tests/interop/wire_topics.py \
+	tests/interop/wire_txn.py \
 	tests/fuzz/run.sh \
 	$(LINTS)
 
@@ -149,6 +150,7 @@ ASAN_TESTS = \
 	tests/interop/wire_read.py \
 	tests/interop/wire_security.py \
 	tests/interop/wire_topics.py \
+	tests/interop/wire_txn.py \
 	tests/system/daemon/admin.py \
 	tests/system/daemon/background.py \
 	tests/system/cli/backup.py \

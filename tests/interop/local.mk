@@ -11,6 +11,8 @@ INTEROP_TESTS = \
 	tests/interop/path_equality.py \
 	tests/interop/pinned.py \
 	tests/interop/segment_read.py \
+	tests/interop/txn_chain.py \
+	tests/interop/txn_clients.py \
 	tests/interop/unsupported.py \
 	tests/interop/wire_bad_data.py \
 	tests/interop/wire_cluster.py \
@@ -21,9 +23,14 @@ INTEROP_TESTS = \
 	tests/interop/wire_security.py \
 	tests/interop/wire_share.py \
 	tests/interop/wire_share_cluster.py \
-	tests/interop/wire_topics.py
+	tests/interop/wire_topics.py \
+	tests/interop/wire_txn.py
 TESTS += $(INTEROP_TESTS)
 EXTRA_DIST += $(INTEROP_TESTS)
+
+check_PROGRAMS += tests/interop/transformer
+tests_interop_transformer_LDADD = libbus.la
+tests_interop_transformer_SOURCES = tests/interop/transformer.c
 
 # Not the whole directory clients: make dist would add node_modules from the build directory.
 EXTRA_DIST += \

@@ -50,14 +50,6 @@ def delete_group(client, group):
     return client.call("DeleteGroups", 2, GroupsNames=[group])["Results"][0]["ErrorCode"]
 
 
-def restart(bus, client, **options):
-    bus.kill()
-    bus.start(**options)
-    bus.address = bus.socket
-    client.close()
-    client.__init__(bus.address)
-
-
 # ---- members ------------------------------------------------------------------------------------
 
 
@@ -331,7 +323,7 @@ def crash(bus, client):
         anna.take()
         delayed = batch(4, 4, RELEASE, DelayMs=3600000)
         assert anna.ack(batch(1, 3, ACCEPT, RELEASE, REJECT), delayed) == 0
-        restart(bus, client)
+        fixture.restart(bus, client)
     assert heartbeat(client, "t", "m", epoch)["ErrorCode"] == 0
     queue.send(b"f")
     with queue.worker() as ben:
@@ -354,7 +346,7 @@ def power_loss(bus, client):
         bus.kill()
     segment.write_bytes(kept)
     bus.remove_shared_memory()
-    restart(bus, client, preexec=harness.fake_reboot(bus.directory))
+    fixture.restart(bus, client, preexec=harness.fake_reboot(bus.directory))
     assert queue.send(b"new", b"newer") == 1
     for group in ("t", "reset"):
         taken = share.Worker(client, group, queue.id).take()
@@ -409,7 +401,7 @@ def corruption(bus, client):
     assert bus.stop() == 0
     (segment,) = bus.partition_dir("t").glob("0*0.log")
     segment.write_bytes(segment.read_bytes().replace(b"corrupt", b"Corrupt"))
-    restart(bus, client)
+    fixture.restart(bus, client)
     with queue.worker() as anna:
         expect_fields(share.rows(anna.fetch())[0], {"ErrorCode": CORRUPT_MESSAGE})
         expect_equal(anna.take(), [(1, b"intact", 1)])
@@ -483,7 +475,7 @@ def dead_letters_wait(bus, client):
         assert len(anna.take()) == 2 and anna.ack(batch(0, 1, REJECT)) == 0
         bus.wait_problem("dead_letters_unwritable")
         assert anna.take(MaxWaitMs=0) == []
-        restart(bus, client)
+        fixture.restart(bus, client)
     expect_fields(queue.offsets(), {"StartOffset": 0, "Dead": 2})
     with queue.worker() as ben:
         ben.start_fetch()

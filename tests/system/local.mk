@@ -129,6 +129,7 @@ EXTRA_DIST += \
 	tests/system/lib/scram.py \
 	tests/system/lib/small_disk.py \
 	tests/system/lib/tap.py \
+	tests/system/lib/txn_checker.py \
 	tests/system/lib/web.py \
 	tests/system/lib/wire_member.py \
 	tests/system/lib/workload.py

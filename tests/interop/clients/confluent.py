@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs a job from kafka_clients.py with confluent-kafka (librdkafka); see JOBS.md."""
 
+import itertools
 import signal
 import sys
 
@@ -178,6 +179,76 @@ def group(work):
     consumer.close()
 
 
+def transact(work):
+    producer = confluent_kafka.Producer(settings(work, **{"transactional.id": work["id"]}))
+    producer.list_topics(work["topic"], 60)  # librdkafka would otherwise query it after a second
+    producer.init_transactions(60)
+    for transaction in work["transactions"]:
+        producer.begin_transaction()
+        for one in transaction["records"]:
+            producer.produce(work["topic"], job.decode(one["value"]), partition=one["partition"])
+        producer.flush(60)
+        (producer.commit_transaction if transaction["commits"] else producer.abort_transaction)(60)
+
+
+def retry(call, *arguments):
+    while True:
+        try:
+            return call(*arguments)
+        except confluent_kafka.KafkaException as error:
+            if not error.args[0].retriable():
+                raise
+
+
+def copy_batch(work, producer, member, batch, number):
+    """Runs one transaction, and returns true if it has committed."""
+    txn = f"{work['name']}.{number}"
+    ends = {message.partition(): message.offset() + 1 for message in batch}
+    offsets = [TopicPartition(work["input"], *end) for end in ends.items()]
+    producer.begin_transaction()
+    try:
+        for message in batch:
+            partition = message.offset() % work["partitions"]
+            producer.produce(work["output"], f"{message.value().decode()}/{txn}", None, partition)
+        retry(producer.send_offsets_to_transaction, offsets, member)
+        if number % 5:
+            job.emit({"event": "committing", "txn": txn, "count": len(batch)})
+            retry(producer.commit_transaction)
+            job.emit({"event": "committed", "txn": txn})
+            return True
+        producer.flush(1)
+    except confluent_kafka.KafkaException as error:
+        if not error.args[0].txn_requires_abort():
+            raise
+    retry(producer.abort_transaction)
+    job.emit({"event": "aborted", "txn": txn})
+    return False
+
+
+def transform(work):
+    common = settings(work, **{"reconnect.backoff.max.ms": 200})
+    own = {"transactional.id": work["id"], "transaction.timeout.ms": work["timeout_ms"]}
+    producer = confluent_kafka.Producer({**common, **own})
+    retry(producer.init_transactions)
+    own = {"group.id": work["group"], "auto.offset.reset": "earliest", "enable.auto.commit": False}
+    own.update({"session.timeout.ms": work["session_ms"], "heartbeat.interval.ms": 200})
+    consumer = confluent_kafka.Consumer({**common, **own, "fetch.wait.max.ms": 100})
+    batch, member = [], None
+
+    def assigned(*_):
+        nonlocal member
+        member = consumer.consumer_group_metadata()
+
+    consumer.subscribe([work["input"]], on_assign=assigned, on_revoke=lambda *_: batch.clear())
+    for number in itertools.count(1):
+        while (message := consumer.poll(0 if batch else 1)) is not None or not batch:
+            if message is not None:
+                raise_for(message.error())
+                batch.append(message)
+        if copy_batch(work, producer, member, batch, number):
+            batch.clear()
+
+
 def wait_all(futures):
     for future in futures.values():
         future.result(30)
@@ -218,5 +289,5 @@ def administer(work):
 
 
 if __name__ == "__main__":
-    operations = (produce, stream, consume, time, group)
+    operations = (produce, stream, consume, time, group, transact, transform)
     job.run(sys.argv[1], {"admin": administer, **{one.__name__: one for one in operations}})

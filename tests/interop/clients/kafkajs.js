@@ -42,7 +42,7 @@ CompressionCodecs[CompressionTypes.ZSTD] = () => ({
 function open(work) {
   const options = {
     clientId: 'interop-kafkajs',
-    brokers: [work.servers],
+    brokers: work.servers.split(','),
     logLevel: logLevel.ERROR,
     retry: { retries: 8 },
   };
@@ -183,6 +183,77 @@ async function group(work) {
   });
   await ended;
   await consumer.disconnect();
+}
+
+async function transact(work) {
+  const producer = open(work).producer({ transactionalId: work.id, idempotent: true });
+  await producer.connect();
+  for (const { records, commits } of work.transactions) {
+    const transaction = await producer.transaction();
+    const messages = records.map(({ partition, value }) => ({ partition, value: decode(value) }));
+    await transaction.send({ topic: work.topic, messages });
+    await (commits ? transaction.commit() : transaction.abort());
+  }
+  await producer.disconnect();
+}
+
+// Runs one transaction, and returns true if it has committed. Each partition gets its own send(),
+// because kafkajs retries by broker, and so repeats or omits a partition whose leader has changed.
+async function copyBatch(work, producer, batch, end, number) {
+  const txn = `${work.name}.${number}`;
+  const transaction = await producer.transaction();
+  for (let partition = 0; partition < work.partitions; partition += 1) {
+    const messages = batch
+      .filter(({ offset }) => offset % work.partitions === partition)
+      .map(({ value }) => ({ partition, value: `${value}/${txn}` }));
+    if (messages.length) await transaction.send({ topic: work.output, messages });
+  }
+  const topics = [{ topic: work.input, partitions: [end] }];
+  await transaction.sendOffsets({ consumerGroupId: work.group, topics });
+  const commits = number % 5 !== 0;
+  if (commits) emit({ event: 'committing', txn, count: batch.length });
+  await (commits ? transaction.commit() : transaction.abort());
+  emit({ event: commits ? 'committed' : 'aborted', txn });
+  return commits;
+}
+
+// kafkajs predates KIP-447 and KIP-360. So a group has one transactional id, which is initialized
+// before the offsets are fetched, and any error ends the process.
+async function transform(work) {
+  const kafka = open(work);
+  const retry = { retries: 20, initialRetryTime: 50, maxRetryTime: 200 };
+  const producer = kafka.producer({
+    transactionalId: work.id,
+    transactionTimeout: work.timeout_ms,
+    idempotent: true,
+    retry,
+  });
+  await producer.connect();
+  await (await producer.transaction()).abort();
+  const consumer = kafka.consumer({
+    groupId: work.group,
+    sessionTimeout: work.session_ms,
+    heartbeatInterval: 200,
+    maxWaitTimeInMs: 100,
+    retry,
+  });
+  await consumer.connect();
+  await consumer.subscribe({ topics: [work.input], fromBeginning: true });
+  const ends = {}; // after a rebalance, kafkajs does not wait for the offsets of the last commit
+  let number = 0;
+  async function copy({ partition, messages }) {
+    const batch = messages.filter(({ offset }) => Number(offset) >= (ends[partition] || 0));
+    if (!batch.length) return;
+    ends[partition] = Number(batch.at(-1).offset) + 1;
+    const end = { partition, offset: String(ends[partition]) };
+    do number += 1;
+    while (!(await copyBatch(work, producer, batch, end, number)));
+  }
+  await new Promise((_, reject) => {
+    consumer.on(consumer.events.CRASH, (event) => reject(event.payload.error));
+    const eachBatch = ({ batch }) => new Promise((resolve) => copy(batch).then(resolve, reject));
+    consumer.run({ autoCommit: false, eachBatch }).catch(reject);
+  });
 }
 
 // Kafka's range assignor, which kafkajs lacks. It needs one to join a group with the other clients.
@@ -343,4 +414,5 @@ async function administer(work) {
   await admin.disconnect();
 }
 
-zstd.init().then(() => run({ produce, consume, time, group, admin: administer }));
+const operations = { produce, consume, time, group, transact, transform, admin: administer };
+zstd.init().then(() => run(operations));

@@ -53,6 +53,19 @@ async function produce(work) {
   await producer.close();
 }
 
+async function transact(work) {
+  // By default, this client claims the producer id 0, which is fenced if the id was used before.
+  const identity = { transactionalId: work.id, producerId: -1n, producerEpoch: -1 };
+  const producer = new Producer(settings(work, { idempotent: true, ...identity }));
+  for (const { records, commits } of work.transactions) {
+    const transaction = await producer.beginTransaction();
+    const messages = records.map((r) => ({ ...r, topic: work.topic, value: decode(r.value) }));
+    await transaction.send({ messages });
+    await (commits ? transaction.commit() : transaction.abort());
+  }
+  await producer.close();
+}
+
 function toRecord(message) {
   return {
     partition: message.partition,
@@ -261,4 +274,4 @@ async function administer(work) {
   await admin.close();
 }
 
-run({ produce, consume, time, group, admin: administer });
+run({ produce, consume, time, group, transact, admin: administer });

@@ -73,6 +73,20 @@ async function produce(work) {
   await disconnected(producer);
 }
 
+async function transact(work) {
+  const producer = new kafka.Producer(settings(work, { 'transactional.id': work.id }));
+  const call = (name, ...args) => promisify((callback) => producer[name](...args, callback));
+  await connected(producer);
+  await call('initTransactions', 60000);
+  for (const { records, commits } of work.transactions) {
+    await call('beginTransaction');
+    for (const one of records) producer.produce(work.topic, one.partition, decode(one.value));
+    await call('flush', 60000);
+    await call(commits ? 'commitTransaction' : 'abortTransaction', 60000);
+  }
+  await disconnected(producer);
+}
+
 function toRecord(message) {
   const headers = (message.headers || []).flatMap((one) => Object.entries(one));
   return {
@@ -172,4 +186,4 @@ async function administer(work) {
   admin.disconnect();
 }
 
-run({ produce, consume, time, group, admin: administer });
+run({ produce, consume, time, group, transact, admin: administer });

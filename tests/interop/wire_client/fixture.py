@@ -51,6 +51,15 @@ def with_bus(**settings):
     return decorate
 
 
+def restart(bus, client, **options):
+    """Kills and starts busd, and reconnects the client to the Unix socket."""
+    bus.kill()
+    bus.start(**options)
+    bus.address = bus.socket
+    client.close()
+    client.__init__(bus.address)
+
+
 def run(name, case):
     """Runs the case over the Unix socket, then over TCP."""
     for transport in TRANSPORTS:

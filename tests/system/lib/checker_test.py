@@ -3,6 +3,8 @@
 
 import checker
 import tap
+import txn_checker
+from txn_checker import ABORT, COMMIT, Entry
 
 GOOD_SENDS = [
     "send 1 0",
@@ -86,4 +88,52 @@ tap.case("a copy may repeat its values", check_copy(0, 1, 0, 1, duplicates_allow
 expect("an exact copy repeats a value", check_copy(0, 1, 1), "duplicate")
 expect("a copy lacks a value", check_copy(0), "lost")
 expect("a value passes another in a copy", check_copy(1, 0, 1, duplicates_allowed=True), "reordered")
+
+# ---- transactions -------------------------------------------------------------------------------
+
+P0, P1 = ("out", 0), ("out", 1)
+
+
+def events(txn, *names, count=2):
+    return [{"event": name, "txn": txn, "count": count} for name in names]
+
+
+ABORTED, COMMITTED = events("a.1", "aborted"), events("a.2", "committing", "committed")
+FIRST = ["1/a.1", ABORT, "1/a.2", COMMIT]
+
+
+def check_txns(printed=ABORTED + COMMITTED, first=FIRST, second=("2/a.2", COMMIT), **changes):
+    """Checks the history of one transformer, which writes to the logs `first` and `second`."""
+    history = txn_checker.History(inputs=changes.get("inputs", ["1", "2"]))
+    history.add_transformer(printed)
+    epochs = changes.get("epochs", {})
+    for partition, values in ((P0, first), (P1, second)):
+        history.logs[partition] = [Entry(n, 7, epochs.get(n, 3), v) for n, v in enumerate(values)]
+    history.reads["c", P0] = changes.get("reads", [(2, "1/a.2")])
+    history.bounds[P0] = changes.get("bounds", {(0, 1), (2, 2), (2, 3), (4, 4)})
+    history.offsets[P0] = changes.get("offset", 3)
+    return txn_checker.check(history)
+
+
+tap.case("valid transactions", check_txns() == [], check_txns())
+unknown = check_txns(events("a.1", "committing") + events("a.2", "committing"))
+tap.case("a commit without a response may go either way", unknown == [], unknown)
+expect("an aborted read", check_txns(reads=[(0, "1/a.1"), (2, "1/a.2")]), "T1")
+expect("a reader misses a record", check_txns(reads=[]), "T1")
+expect("a reader repeats a record", check_txns(reads=[(2, "1/a.2")] * 2), "T1")
+expect("a torn transaction", check_txns(second=["2/a.2", ABORT], inputs=["1"]), "T2")
+expect("a lost commit", check_txns(events("a.1", "committing", "committed") + COMMITTED), "T2")
+expect("a visible abort", check_txns(events("a.2", "committing", "aborted")), "T2")
+expect("a commit without a request", check_txns(ABORTED), "T2")
+expect("a commit without its offset", check_txns(offset=2), "T2")
+expect("a batch after its marker", check_txns(first=FIRST + ["2/a.1", ABORT]), "T3")
+expect("an epoch falls", check_txns(epochs={2: 2}), "T3")
+expect("a fenced producer commits", check_txns(ABORTED + [txn_checker.FENCED] + COMMITTED), "T3")
+expect("the LSO exceeds the end", check_txns(bounds={(4, 2)}), "T3")
+expect("the LSO passes an open transaction", check_txns(bounds={(3, 3)}), "T3")
+expect("the LSO falls", check_txns(bounds={(0, 4)}), "T3")
+expect("an input is lost", check_txns(inputs=["1", "2", "3"]), "T4")
+expect("an input is duplicated", check_txns(second=["1/a.2", COMMIT], inputs=["1"]), "T4")
+expect("an output has no input", check_txns(inputs=["1"]), "T4")
+expect("a transaction hangs", check_txns(first=FIRST + ["2/a.3"]), "T5")
 tap.done()

@@ -166,12 +166,14 @@ class Cluster:
 
     # ---- brokers ----
 
+    def address(self, node):
+        return f"192.0.2.{node}" if self.hosts else f"{self._subnet}.{node}"
+
     def prepare(self, settings=None):
         """Returns a new broker that is neither started nor invited."""
         node = self._last_node = self._last_node + 1
         network = self._new_network() if self.hosts else None
-        address = f"192.0.2.{node}" if self.hosts else f"{self._subnet}.{node}"
-        broker = Broker(node, address, network, {**self.settings, **(settings or {})})
+        broker = Broker(node, self.address(node), network, {**self.settings, **(settings or {})})
         broker.on_topic_created = self._wait_known
         self._cleanup.enter_context(broker)
         self.brokers.append(broker)
