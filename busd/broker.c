@@ -242,6 +242,7 @@ open_transactions(struct broker *broker, const struct broker_options *options)
         .tasks = broker->tasks,
         .controller = options->api.controller,
         .cache = &broker->cache,
+        .trackers = broker->trackers,
         .replication = broker->replication,
         .calls = &broker->calls,
         .state_log = broker->state_log,

@@ -387,6 +387,19 @@ trackers_record_append(struct producer_trackers *trackers, const struct cached_l
     pthread_mutex_unlock(&trackers->lock);
 }
 
+void
+trackers_record_marker(
+    struct producer_trackers *trackers, const struct cached_log *log, int64_t offset)
+{
+    pthread_mutex_lock(&trackers->lock);
+    struct producer_tracker *tracker = find_tracker(trackers, log->log);
+    if (tracker && !tracker->loaded && tracker->next_offset == offset) {
+        tracker->next_offset++; /* apply_batch() does nothing else for a marker */
+        tracker_mark_dirty(trackers, tracker);
+    }
+    pthread_mutex_unlock(&trackers->lock);
+}
+
 /** Looks up a log's tracker without applying new batches. The caller holds `lock`. */
 static int
 get_reconciled_tracker(

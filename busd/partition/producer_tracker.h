@@ -69,6 +69,10 @@ int trackers_check_batch(struct producer_trackers *trackers, struct cached_log *
 void trackers_record_append(struct producer_trackers *trackers, const struct cached_log *log,
     const struct batch_metadata *batch);
 
+/** Records that a marker was appended at `offset`, so that the next check need not read the log. */
+void trackers_record_marker(
+    struct producer_trackers *trackers, const struct cached_log *log, int64_t offset);
+
 /**
  * Brings a log's producer state up to date and calls `inspect` on it. Returns the callback's
  * result, TRACKER_CATCHING_UP, or an error as for trackers_check_batch().

@@ -21,6 +21,7 @@ struct clock_source;
 struct log_cache;
 struct offsets;
 struct partition_info;
+struct producer_trackers;
 struct state_log;
 struct task_queue;
 
@@ -44,6 +45,7 @@ struct txn_deps {
     struct task_queue *tasks;
     struct controller *controller;
     struct log_cache *cache;
+    struct producer_trackers *trackers;
     struct replication *replication;
     struct peer_calls *calls;
     struct state_log *state_log;

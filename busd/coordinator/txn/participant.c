@@ -11,6 +11,7 @@
 #include "coordinator/state_log/job.h"
 #include "coordinator/txn/pending_offsets.h"
 #include "partition/log_cache.h"
+#include "partition/producer_tracker.h"
 #include "replication/replica.h"
 #include "replication/replication.h"
 #include "runtime/clock_source.h"
@@ -208,6 +209,7 @@ append_marker(struct marker_write *w, struct txn_producer producer)
     rc = log_append(log->log, &batch, LOCK_TIMEOUT_MS, &result);
     if (rc != LOG_APPENDED)
         return rc < 0 ? rc : err_set(BUS_ERR_REQUEST_TIMED_OUT, "the append lock is busy");
+    trackers_record_marker(deps->trackers, log, result.base_offset);
     replica_on_append(log);
     w->leader_epoch = result.leader_epoch;
     w->end_offset = result.base_offset + 1;
