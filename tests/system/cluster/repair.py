@@ -9,6 +9,8 @@ import cluster_load
 import history
 import tap
 
+from wire_client import connection, txn
+
 COUNT = 4000
 PRODUCER = ("acks=all", "enable.idempotence=true", "worker.size=1500", "batch.size=8000")
 SETTINGS = {
@@ -293,6 +295,43 @@ def coordinator_awaits_repair():
     assert topic["Partitions"][0]["CommittedOffset"] == 8, topic
 
 
+def abort_marker_is_lost():
+    """The producer's next COMMIT must not apply to the records that the lost marker aborted."""
+    leader.busctl("topic", "create", "x", "-r", 1)
+    with connection.Client(leader.socket) as client:
+        found = txn.call(client, "FindCoordinator", 3, Key="x", KeyType=1)
+    owner = next(broker for broker in brokers if broker.node == found["NodeId"])
+    move("x", owner)
+    wait_moved("x", owner)
+    with connection.Client(owner.socket) as client:
+        brokers.until(lambda: brokers.partition("x", via=owner)["leader"] == owner.node, "the role")
+        brokers.until(lambda: txn.fetch(client, "x")["ErrorCode"] == 0, "the log")
+        writer = txn.start(client, "x", txn.V1)
+        writer.send("x", "aborted")
+        writer.send("x", "aborted and lost")
+        assert writer.abort() == 0
+        writer.send("x", "lost")
+        writer.send("x", "committed")
+        assert writer.commit() == 0
+    brokers.until(lambda: len(stored(owner, "x")) == 6, "the last marker")
+    originals["x"] = stored(owner, "x")
+    # An unreplicated log does not verify again what it has appended, until it is reopened.
+    assert owner.stop() == 0, owner.busd.tail()
+    for index in (1, 2, 3):
+        flip(owner, index, topic="x")
+    owner.start()
+    brokers.wait_isr("x", [owner])
+    successor = brokers.others(owner)[0]
+    move("x", successor)
+    wait_moved("x", successor)
+    command = ("consume", "-e", "x", "-X", "isolation.level=read_committed")
+    assert successor.busctl(*command).stdout == "committed\n"
+    with connection.Client(successor.socket) as client:
+        aborted = txn.fetch(client, "x", IsolationLevel=1)["AbortedTransactions"]
+    assert aborted == [{"ProducerId": writer.id, "FirstOffset": 0}], aborted
+    brokers.wait_healthy()
+
+
 def operator_gives_up():
     leader.busctl("topic", "create", "g", "-r", 2)
     move("g", leader, second)
@@ -342,6 +381,7 @@ with cluster.Cluster(3, settings=SETTINGS) as brokers:
     tap.run("corruption that the cleaner finds is repaired", cleaner_finds_corruption)
     tap.run("a leader that cannot be repaired blocks no new replica", move_waits_for_repair)
     tap.run("a coordinator does not skip a corrupt commit", coordinator_awaits_repair)
+    tap.run("a lost ABORT marker is written again", abort_marker_is_lost)
     tap.run("only the operator gives up a copy on a broker that is down", operator_gives_up)
     is_clean = all(broker.stop() == 0 for broker in brokers if broker.is_running())
     tap.case("the brokers shut down cleanly", is_clean, brokers.logs())
