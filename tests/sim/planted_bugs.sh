@@ -420,12 +420,18 @@ plant "transactions: ignore RequireStable" busd/api/group/offset_fetch.c \
     'T2: .* stable offset|T4: '
 plant "transactions: abort no orphan" $txn/orphans.c \
     'txn->is_querying = true;' '' \
-    'T5: '
+    'T5: ' orphan
+plant "transactions: fetch a stable offset without a write" busd/api/group/offset_fetch.c \
+    'request->require_stable && !f->barrier.task' 'false' \
+    'T2: .* stable offset' stale-offset
 plant "transactions: map aborted keys in the cleaner" busd/storage/cleaner/compact.c \
     'txn_filter_is_aborted(&job->filter.txns, header)' 'false' \
     'T1: '
-plant "transactions: keep an index entry past its marker" busd/storage/cleaner/txn_filter.c \
-    '!txn_filter_is_aborted(filter, header);' 'true;' \
+plant "transactions: keep an index entry past its marker" busd/storage/manager/compaction.c \
+    'int rc = copy_sources(new_job, snapshot);' \
+    'int rc = copy_sources(new_job, snapshot);
+#define log_each_aborted_txn(l, from, ...) log_each_aborted_txn(l, new_job->clean_offset, __VA_ARGS__)
+#define txns_compacted(...)' \
     'T6: '
 plant "transactions: take a marker above the high watermark as final" busd/storage/txn/recent.c \
     'if (at < recent->count) {' 'if (false) {' \

@@ -9,6 +9,7 @@
 #include "sim/cluster/checks/history.h"
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/machine/disk.h"
+#include "storage/txn/checkpoint.h"
 
 #include <fcntl.h>
 #include <glob.h>
@@ -163,6 +164,8 @@ corrupt_other_file(int32_t node)
     glob_t files = {0};
     begin_loss(node);
     partition_path(node, names[random_chance(40) ? 0 : random_below(4)], pattern);
+    if (cluster.workload && random_chance(80))
+        partition_path(node, random_chance(50) ? TXN_INDEX_FILE : TXN_CHECKPOINT_FILE, pattern);
     glob(pattern, 0, NULL, &files);
     const char *path = files.gl_pathc ? files.gl_pathv[random_below((uint32_t)files.gl_pathc)] : "";
     if (stat(path, &status) == 0 && status.st_size > 0)

@@ -46,10 +46,10 @@ static struct copy {
 
 /**
  * With V1, a marker does not show which transaction it ends. That is the one that was registered
- * when the marker first appeared on any replica.
+ * when the leader appended it. Returns NULL if that append was not observed.
  */
 static const struct sim_txn *
-find_ended_txn(int topic, const struct batch_header *header)
+find_ended_txn(const struct copy *c, const struct batch_header *header)
 {
     static struct known_markers {
         struct known_marker {
@@ -58,13 +58,14 @@ find_ended_txn(int topic, const struct batch_header *header)
         } * at;
         size_t count, capacity;
     } topics[TOPICS];
-    struct known_markers *known = &topics[topic];
+    struct known_markers *known = &topics[c->topic];
     size_t offset = (size_t)header->base_offset;
     MUST(ARRAY_RESERVE(known->at, known->capacity, offset + 1));
     while (known->count <= offset)
         known->at[known->count++] = (struct known_marker){0};
     struct known_marker *marker = &known->at[offset];
-    if (marker->next_epoch <= header->leader_epoch)
+    if (c->is_valid && c->bounds.role != LOG_ROLE_FOLLOWER &&
+        marker->next_epoch <= header->leader_epoch)
         *marker = (struct known_marker){
             header->leader_epoch + 1, ledger_registered_txn(header->producer_id)};
     return marker->next_epoch == header->leader_epoch + 1 ? marker->txn : NULL;
@@ -95,7 +96,7 @@ add_batch(struct copy *c, const uint8_t *batch, const struct batch_header *heade
         .record = record,
         .marker_offset = record ? OPEN : header->base_offset,
         .commits = marker.commits,
-        .ended = record ? NULL : find_ended_txn(c->topic, header)};
+        .ended = record ? NULL : find_ended_txn(c, header)};
     while (!record && (entry = previous_entry(c, entry)) && entry->record) {
         entry->marker_offset = header->base_offset;
         entry->commits = marker.commits;

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/trace.h"
 #include "coordinator/state_log/state_log.h"
+#include "coordinator/txn/txns.h"
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/cluster.h"
 #include "sim/cluster/machine/network.h"
@@ -130,6 +131,17 @@ move_coordinator(int32_t successor)
     move_leader(OFFSETS_TOPIC, partition_of(ids->name), successor);
 }
 
+/** Replaces the coordinator of a name, which does not learn of that while its lease lasts. */
+static void
+depose(const char *name)
+{
+    int32_t partition = partition_of(name), node = sim_partition(OFFSETS_TOPIC)[partition].leader;
+    sim_network_block_control(node, sim_now() + WAIT_MS_MAX);
+    UNTIL(sim_partition(OFFSETS_TOPIC)[partition].leader != node)
+    {
+    }
+}
+
 /** Keeps what a broker appends from its followers. Its calls still pass. */
 static void
 stall_replication(int32_t node)
@@ -209,11 +221,7 @@ use_deposed_coordinator(void)
     pause_for(2 * REACTION_MS);
     struct link old = producer.coordinator;
     producer.coordinator.connection = NULL;
-    sim_network_block_control(COORDINATOR, sim_now() + WAIT_MS_MAX);
-    const struct partition_info *p = sim_partition(OFFSETS_TOPIC) + partition_of(ids->name);
-    UNTIL(p->leader != COORDINATOR)
-    {
-    }
+    depose(ids->name);
     begin(true, PRODUCER_ENDING);
     link_close(&producer.coordinator);
     producer.coordinator = old;
@@ -354,6 +362,55 @@ replace_member(void)
     run_to(&rival, PRODUCER_IDLE);
 }
 
+/* A deposed group coordinator knows neither a pending offset nor its commit. */
+static void
+fetch_from_deposed_coordinator(void)
+{
+    struct stage_member member;
+    struct offset_query query = {0};
+    start(PROTOCOL_V2, false);
+    begin(true, PRODUCER_IDLE);
+    transform(&producer, &member);
+    move_leader(OFFSETS_TOPIC, partition_of(member.link.name), SPARE);
+    UNTIL(offset_query_step(&query, 0) >= 0)
+    {
+    }
+    producer.plan.offset.member_id[0] = '\0'; /* its session would expire */
+    producer.plan.offset.member_epoch = -1;
+    depose(member.link.name);
+    run_to(&producer, PRODUCER_IDLE);
+    UNTIL(offset_query_step(&query, 0) >= 0)
+    {
+    }
+    link_close(&query.link);
+}
+
+/* As after a restore, the coordinator does not know a transaction with a batch and an offset. */
+static void
+leave_orphan(void)
+{
+    struct stage_member member;
+    struct offset_query query = {0};
+    start(PROTOCOL_V2, false);
+    begin(true, PRODUCER_IDLE);
+    transform(&producer, &member);
+    run_to(&producer, PRODUCER_ENDING);
+    sim_producer_stop(&producer);
+    if (cluster.sim->failed)
+        return;
+    txn_reset(&sim_broker(COORDINATOR)->txns->coordinator.entries->txn);
+    producer.txn->timeout_ms = 0;
+    int64_t lost_ms = sim_now();
+    UNTIL(!logs_have_open_txn())
+    {
+        logs_check_age(lost_ms);
+    }
+    UNTIL(offset_query_step(&query, 0) >= 0)
+    {
+    }
+    link_close(&query.link);
+}
+
 /* ---- a run ----------------------------------------------------------------------------------- */
 
 static const struct race {
@@ -372,6 +429,8 @@ static const struct race {
     {"old-leader-epoch", delay_marker_past_leader},
     {"chain-takeover", take_over_chain},
     {"replaced-member", replace_member},
+    {"stale-offset", fetch_from_deposed_coordinator},
+    {"orphan", leave_orphan},
 };
 
 enum { RACES = sizeof races / sizeof races[0] };
