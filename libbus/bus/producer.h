@@ -260,8 +260,8 @@ void bus_loan_abort(struct bus_loan *loan);
  *   PRODUCER_FENCED. Closing is always valid.
  *
  * Thread, for all of them: any, but not in a delivery callback, and the consumer's owner if there
- * is a consumer. A call that overlaps with another one fails with WRONG_STATE. A timeout does not
- * cover the time to connect to the local busd and to look up a coordinator.
+ * is a consumer. A call that overlaps with another one fails with WRONG_STATE. A call may exceed
+ * its timeout by a second or two while the local busd does not respond.
  */
 
 /**

@@ -41,10 +41,8 @@ connect_to_coordinator(struct coordinator_link *link, const char *key)
     if (node != link->node)
         link_close(link);
     link->node = node;
-    if (!link->conn)
-        rc = router_is_cluster(link->bus)
-                 ? conn_open_routed(&link->bus->settings, node, &link->conn)
-                 : conn_open(&link->bus->settings, &link->conn);
+    if (!link->conn) /* unlike conn_open(), this does not wait for a busd that is stopped */
+        rc = conn_open_routed(&link->bus->settings, node, &link->conn);
     return rc < 0 ? rc : conn_await_attempt(link->conn, deadline_ns);
 }
 

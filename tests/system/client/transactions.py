@@ -220,6 +220,8 @@ def other_thread(bus):
 
 def unflushed_input(bus):
     """The flush of the input is held, so the commit stays pending with its offset stored."""
+    if not harness.SHIM.exists():
+        raise tap.Skip("the fault shim is not built with --disable-daemon")
     with Pipeline(bus, "a", name="held") as pipe:
         client, other = pipe.client(), pipe.client("default.api.timeout.ms=100")
         client.run("subscribe", "copy a")
