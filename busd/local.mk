@@ -738,7 +738,7 @@ busd_busd_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS)
 busd_busd_LDADD = $(BUSD_LAYERS)
 busd_busd_SOURCES = busd/main.c
 
-dist_pkgdata_DATA = busd/metrics/rules.yml
+dist_pkgdata_DATA = busd/metrics/dashboard.json busd/metrics/rules.yml
 
 # ---- systemd ------------------------------------------------------------------------------------
 

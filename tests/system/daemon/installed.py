@@ -124,7 +124,8 @@ def installs_everything():
     make("install")
     for page in PAGES:
         assert installed_file(page.split("/")[1]).match(f"man/{page}"), files()
-    for name in ("bin/busctl", "bin/shmbusctl", "sbin/busd", "lib/libbus.so", "shmbus/rules.yml"):
+    monitoring = "shmbus/rules.yml", "shmbus/dashboard.json"
+    for name in ("bin/busctl", "bin/shmbusctl", "sbin/busd", "lib/libbus.so", *monitoring):
         assert any(path.endswith(name) for path in files()), (name, files())
     headers = {path.name for path in (harness.SOURCE / "libbus/bus").iterdir()}
     assert {path.name for path in installed_file("bus.h").parent.iterdir()} == headers

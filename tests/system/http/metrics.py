@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests /metrics: its values, its format, what the ACLs hide, and the rules for Prometheus."""
+"""Tests /metrics: its values, its format, what the ACLs hide, the rules, and the dashboard."""
 
 import collections
 import contextlib
@@ -8,6 +8,7 @@ import os
 import re
 import signal
 import socket
+import string
 import struct
 import subprocess
 import urllib.parse
@@ -24,6 +25,7 @@ os.environ["PATH"] += f":{harness.BUILD}/tests/prometheus/usr/bin"
 
 OFFSET_COMMIT = 8
 RULES = harness.SOURCE / "busd/metrics/rules.yml"
+DASHBOARD = harness.SOURCE / "busd/metrics/dashboard.json"
 DEFINITIONS = re.findall(
     r'^X\(\w+, "(\w+)", (\w+), \w+,\s+"([\w,]*)"',
     (harness.SOURCE / "busd/metrics/metrics.def").read_text(),
@@ -279,7 +281,8 @@ def rules_pass_their_tests(bus):
 
 @contextlib.contextmanager
 def prometheus(bus):
-    """Starts a Prometheus that scrapes busd as anna. Yields a function that evaluates a query."""
+    """Starts a Prometheus that scrapes busd as anna. Yields a function that evaluates a query,
+    and returns the values of the series that have the given labels."""
     job = {
         "job_name": "shmbus",
         "basic_auth": {"username": ANNA[0], "password": ANNA[1]},
@@ -296,13 +299,37 @@ def prometheus(bus):
     server.wait_for_line("ready to receive")
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
-    def query(expression):
+    def query(expression, labels=()):
         url = f"http://{address}/api/v1/query?query={urllib.parse.quote(expression)}"
         with opener.open(url, timeout=harness.TIMEOUT_S) as response:
-            return [float(row["value"][1]) for row in json.load(response)["data"]["result"]]
+            rows = json.load(response)["data"]["result"]
+        return [float(row["value"][1]) for row in rows if set(labels) <= set(row["metric"])]
 
     yield query
     server.kill()
+
+
+def dashboard_queries():
+    """Yields each query as Grafana sends it, with the labels that Grafana reads from the result."""
+    dashboard = json.loads(DASHBOARD.read_text())
+    values = {"__rate_interval": "1m"}
+    for variable in dashboard["templating"]["list"]:
+        if variable["type"] == "query":
+            series, label = re.fullmatch(r"label_values\((.*), (\w+)\)", variable["query"]).groups()
+            yield string.Template(series).substitute(values), [label]
+            values[variable["name"]] = variable.get("allValue", "shmbus")
+    for panel in dashboard["panels"]:
+        for target in panel["targets"] if panel["type"] != "row" else ():
+            labels = re.findall(r"{{(\w+)}}", target.get("legendFormat", ""))
+            yield string.Template(target["expr"]).substitute(values), labels
+
+
+def exporter_queries():
+    """Returns the queries by which the manual replaces the metrics of kafka_exporter."""
+    manual = (harness.SOURCE / "man/shmbus-metrics.7.in").read_text()
+    queries = re.findall(r'^\.It Sy kafka_\w+\n\.Li "(.*)"$', manual, re.M)
+    assert len(queries) == manual.count(".It Sy kafka_") > 0
+    return [(query, []) for query in queries]
 
 
 def prometheus_scrapes(bus):
@@ -311,6 +338,8 @@ def prometheus_scrapes(bus):
         lag = 'shmbus:group_lag_records{group="größe"}'
         harness.until(lambda: query(lag) == [203], "the lag")
         harness.until(lambda: query('ALERTS{alertname="ShmbusUnderMinIsr"}'), "a pending alert")
+        for expression, labels in *dashboard_queries(), *exporter_queries():
+            harness.until(lambda: query(expression, labels), f"data for {expression}")
 
 
 # ---- many partitions ----------------------------------------------------------------------------
@@ -409,7 +438,7 @@ def main():
         tap.run("the definitions", matches_the_definitions, bus)
         tap.run("promtool check metrics", satisfies_promtool, bus, needs=["promtool"])
         tap.run("promtool test rules", rules_pass_their_tests, bus, needs=["promtool"])
-        tap.run("Prometheus scrapes busd", prometheus_scrapes, bus, needs=["prometheus"])
+        tap.run("queries in Prometheus", prometheus_scrapes, bus, needs=["prometheus"])
         assert bus.stop() == 0, bus.busd.tail()
     tap.run("closed logs", closed_logs)
     tap.run("unread responses", unread_responses)
