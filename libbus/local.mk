@@ -14,7 +14,8 @@ businclude_HEADERS = \
 	libbus/bus/groups.h \
 	libbus/bus/producer.h \
 	libbus/bus/reqrep.h \
-	libbus/bus/security.h
+	libbus/bus/security.h \
+	libbus/bus/transactions.h
 
 # ---- base and process ---------------------------------------------------------------------------
 
@@ -347,6 +348,8 @@ libclient_la_SOURCES += \
 	libbus/admin/backup.c \
 	libbus/admin/backup_file.c \
 	libbus/admin/backup_file.h \
+	libbus/admin/backup_filter.c \
+	libbus/admin/backup_filter.h \
 	libbus/admin/clients.c \
 	libbus/admin/cluster.c \
 	libbus/admin/compact.c \
@@ -366,6 +369,7 @@ libclient_la_SOURCES += \
 	libbus/admin/balance.c \
 	libbus/admin/restore.c \
 	libbus/admin/topics.c \
+	libbus/admin/transactions.c \
 	libbus/admin/users.c
 
 libclient_la_SOURCES += \

@@ -64,6 +64,13 @@ libbusctl_la_SOURCES += \
 	tools/busctl/group/reset.c
 
 libbusctl_la_SOURCES += \
+	tools/busctl/transaction/abort.c \
+	tools/busctl/transaction/describe.c \
+	tools/busctl/transaction/list.c \
+	tools/busctl/transaction/transaction.c \
+	tools/busctl/transaction/transaction.h
+
+libbusctl_la_SOURCES += \
 	tools/busctl/queue/create.c \
 	tools/busctl/queue/delete.c \
 	tools/busctl/queue/describe.c \

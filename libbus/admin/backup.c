@@ -1,15 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Admin API: making a backup. It fetches the batches of each partition from the leader and writes
- * them, unchanged, into segment files.
+ * them into segment files; backup_filter.h says what it omits.
  *
  * The order makes it consistent without stopping any client. The committed offsets come first, so
- * the logs reach at least as far. The metadata comes last, so it knows every leader epoch in
- * the logs.
+ * the logs reach at least as far, and have the output of the transactions that committed them. The
+ * metadata comes last, so it knows every leader epoch in the logs.
  */
 #include "admin/backup_file.h"
-#include "base/check.h"
+#include "admin/backup_filter.h"
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/file.h"
+#include "base/math.h"
+#include "base/programs.h"
 #include "client/list_offsets.h"
 #include "client/router.h"
 #include "protocol/wire.h"
@@ -28,9 +31,9 @@
 enum {
     FETCH_BYTES = 4 << 20,
     SEGMENT_BYTES = 64 << 20, /* small, because retention deletes whole segments */
-    UNPACKED_BYTES_MAX = 100 << 20,
-    NAME_BYTES = 320, /* of a path within the backup */
-    ATTEMPTS_MAX = 5, /* for a partition that retention or a truncation overtakes */
+    STALL_MINUTES_MAX = 20,   /* above the default of transaction.max.timeout.ms */
+    NAME_BYTES = 320,         /* of a path within the backup */
+    ATTEMPTS_MAX = 5,         /* for a partition that retention or a truncation overtakes */
 };
 
 struct backup {
@@ -140,7 +143,7 @@ finish_log(struct copy *copy, int64_t end)
 
 /* ---- partitions ------------------------------------------------------------------------------ */
 
-/** Returns the size of the valid batches at the start of `data` that fit into one segment. */
+/** Returns the size of the batches at the start of `data` that fit into one segment. */
 static size_t
 take_batches(struct copy *copy, const uint8_t *data, size_t size)
 {
@@ -148,8 +151,7 @@ take_batches(struct copy *copy, const uint8_t *data, size_t size)
     struct batch_header batch;
     while (at < size && batch_header_read(data + at, size - at, &batch) == BATCH_OK &&
            batch_next_offset(&batch) > copy->offset &&
-           batch_next_offset(&batch) - 1 - copy->base_offset <= INT32_MAX &&
-           batch_crc_ok(data + at, batch_bytes(&batch))) {
+           batch_next_offset(&batch) - 1 - copy->base_offset <= INT32_MAX) {
         copy->has_gaps |=
             batch.base_offset > copy->offset || batch.count <= batch.last_offset_delta;
         copy->offset = batch_next_offset(&batch);
@@ -160,59 +162,33 @@ take_batches(struct copy *copy, const uint8_t *data, size_t size)
     return at;
 }
 
-/** Appends a batch without the records before the log start, which DeleteRecords has deleted. */
-static int
-store_trimmed(struct copy *copy, const uint8_t *data, struct batch_header *header)
-{
-    struct buf unpacked = {0}, batch = {0};
-    struct batch_iter it;
-    struct record record;
-    int rc = batch_iter_init(&it, data, batch_bytes(header), header, &unpacked, UNPACKED_BYTES_MAX);
-    const uint8_t *kept = it.at;
-    while (rc == 0 && it.remaining > 0 && (rc = batch_iter_next(&it, &record)) == 1) {
-        rc = 0;
-        if (record.offset < copy->offset) {
-            kept = it.at;
-            header->count--;
-        }
-    }
-    size_t bytes = rc == 0 ? (size_t)(it.end - kept) : 0;
-    header->attributes &= ~BATCH_ATTR_CODEC;
-    header->length = (int32_t)(BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES + bytes);
-    buf_extend(&batch, BATCH_HEADER_BYTES);
-    buf_put(&batch, kept, bytes);
-    if (rc == 0 && buf_failed(&batch))
-        rc = err_no_memory();
-    if (rc == 0) {
-        batch_header_write(batch.data, header);
-        batch_seal(batch.data, batch.length);
-        bytes = take_batches(copy, batch.data, batch.length);
-        MUST(bytes == batch.length);
-        rc = backup_file_write(&copy->segment, batch.data, bytes);
-    }
-    buf_fini(&unpacked);
-    buf_fini(&batch);
-    return rc;
-}
-
 /** Appends batches to the log. The next request fetches again what this leaves. */
 static int
 store_batches(struct copy *copy, const uint8_t *data, size_t size)
 {
     struct batch_header first;
-    if (batch_header_read(data, size, &first) == BATCH_OK) {
+    if (size > 0 && batch_header_read(data, size, &first) == BATCH_OK) {
         bool rolls = copy->segment.fd < 0 || copy->segment.bytes >= SEGMENT_BYTES ||
                      batch_next_offset(&first) - 1 - copy->base_offset > INT32_MAX;
         int rc = rolls ? roll_segment(copy, first.base_offset) : 0;
         if (rc < 0)
             return rc;
-        if (first.base_offset < copy->offset && batch_next_offset(&first) > copy->offset &&
-            batch_crc_ok(data, batch_bytes(&first)))
-            return store_trimmed(copy, data, &first);
         if ((size = take_batches(copy, data, size)) > 0)
             return backup_file_write(&copy->segment, data, size);
     }
     return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt data at offset %" PRId64, copy->offset);
+}
+
+static int
+store_fetched(struct copy *copy, struct fetch_response_topic_partition *fetched)
+{
+    struct buf kept = {0};
+    bool is_state_log = strcmp(copy->topic->name, OFFSETS_TOPIC) == 0;
+    int rc = backup_filter(fetched, copy->offset, is_state_log, &kept);
+    if (rc == 0)
+        rc = store_batches(copy, kept.data, kept.length);
+    buf_fini(&kept);
+    return rc;
 }
 
 static int16_t
@@ -227,11 +203,11 @@ fetch_error(const void *response)
 }
 
 /**
- * Copies the next batches, and sets `*high_watermark`. Returns 0, 1 if there are none, or a
+ * Copies the next batches, and sets `*stable_offset`. Returns 0, 1 if there are none, or a
  * failure: OFFSET_OUT_OF_RANGE if the log no longer continues the copy.
  */
 static int
-fetch_batches(struct copy *copy, int64_t *high_watermark)
+fetch_batches(struct copy *copy, int64_t *stable_offset)
 {
     struct fetch_request_topic_partition partition = {.partition = copy->partition,
         .current_leader_epoch = -1,
@@ -247,6 +223,7 @@ fetch_batches(struct copy *copy, int64_t *high_watermark)
     wire_init(&fetch_request_schema, &request);
     request.max_wait_ms = 500;
     request.min_bytes = 1;
+    request.isolation_level = ISOLATION_LEVEL_COMMITTED;
     request.topics = &topic;
     request.topics_count = 1;
     const struct routed_call call = {
@@ -260,14 +237,12 @@ fetch_batches(struct copy *copy, int64_t *high_watermark)
     const struct fetch_response *body = response->message;
     rc = conn_server_error(fetch_error(body), NULL);
     if (rc == 0) {
-        const struct fetch_response_topic_partition *entry = body->responses[0].partitions;
-        *high_watermark = entry->high_watermark;
+        struct fetch_response_topic_partition *entry = body->responses[0].partitions;
+        *stable_offset = entry->last_stable_offset;
         if (entry->diverging_epoch)
             rc = err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "the log was truncated");
         else
-            rc = entry->records.len > 0
-                     ? store_batches(copy, entry->records.data, (size_t)entry->records.len)
-                     : 1;
+            rc = entry->records.len > 0 ? store_fetched(copy, entry) : 1;
     }
     conn_response_free(&response);
     return rc;
@@ -284,24 +259,44 @@ find_offset(const struct copy *copy, int64_t which, int64_t *offset)
     return rc;
 }
 
+/**
+ * Handles a response without batches below `*end`: a transaction is open there, or the log has a
+ * new leader and may have become shorter. Returns 0 to fetch again.
+ */
+static int
+check_stall(const struct copy *copy, int64_t progress_ms, int64_t *end)
+{
+    if (clock_mono_ms() - progress_ms > STALL_MINUTES_MAX * 60000)
+        return err_set(BUS_ERR_REQUEST_TIMED_OUT,
+            "the transaction at offset %" PRId64 " has not ended in %d minutes: see " BUSCTL
+            " health",
+            copy->offset, STALL_MINUTES_MAX);
+    int64_t new_end;
+    int rc = find_offset(copy, BUS_OFFSET_END, &new_end);
+    *end = min_i64(*end, new_end);
+    return rc;
+}
+
 static int
 copy_log(struct copy *copy)
 {
-    int64_t end = 0;
+    int64_t end = 0, progress_ms = clock_mono_ms();
     int rc = find_offset(copy, BUS_OFFSET_BEGINNING, &copy->offset);
     if (rc == 0)
         rc = find_offset(copy, BUS_OFFSET_END, &end);
     while (rc == 0 && copy->offset < end) {
-        int64_t high_watermark = 0;
-        rc = fetch_batches(copy, &high_watermark);
-        /* Only batches without records remain, unless a new leader's watermark is still behind. */
-        if (rc == 1 && high_watermark >= end)
+        int64_t stable_offset = 0;
+        rc = fetch_batches(copy, &stable_offset);
+        /* Only batches without records remain. */
+        if (rc == 1 && stable_offset >= end)
             return finish_log(copy, end);
         if (rc == 1)
-            rc = find_offset(copy, BUS_OFFSET_END, &end);
+            rc = check_stall(copy, progress_ms, &end);
+        else
+            progress_ms = clock_mono_ms();
         /* Compaction may have replaced a record below the end by one above it. */
-        if (copy->topic->is_compacted && copy->offset < end && high_watermark > end)
-            end = high_watermark;
+        if (copy->topic->is_compacted && copy->offset < end && stable_offset > end)
+            end = stable_offset;
     }
     return rc < 0 ? rc : finish_log(copy, end);
 }

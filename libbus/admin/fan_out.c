@@ -137,3 +137,27 @@ fan_out_run(const struct fan_out *fan_out, int *errors)
     free(progress.chunk);
     return rc;
 }
+
+int
+fan_out_brokers(struct bus *bus, fan_out_query *query, void *context, int64_t deadline_ns)
+{
+    int64_t loading_until_ns = (clock_mono_ns() + deadline_ns) / 2;
+    int64_t retry_until_ns = router_retry_deadline_ns(bus, CONN_WAIT_RESTART, deadline_ns);
+    int rc;
+    bool retry;
+    do {
+        int32_t nodes[ROUTER_NODES_MAX];
+        int count = router_list_nodes(bus, deadline_ns, nodes);
+        if (count < 0)
+            return count;
+        rc = 0;
+        for (int i = 0; rc == 0 && i < count; i++)
+            rc = query(context, bus, nodes[i], i == 0, deadline_ns);
+        if (rc == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
+            retry = router_pause(loading_until_ns);
+        else
+            retry = (router_is_retriable(rc) || rc == -BUS_ERR_NETWORK_EXCEPTION) &&
+                    router_is_cluster(bus) && router_pause(retry_until_ns);
+    } while (retry);
+    return rc;
+}

@@ -33,4 +33,14 @@ struct fan_out {
  */
 int fan_out_run(const struct fan_out *fan_out, int *errors);
 
+/** Queries one broker. With `is_first`, it discards earlier results. Returns 0 or an error. */
+typedef int fan_out_query(
+    void *context, struct bus *bus, int32_t node, bool is_first, int64_t deadline_ns);
+
+/**
+ * Queries every live broker. Starts again if one fails, since another then takes over what it has
+ * coordinated. Returns 0 or the last error. Blocks: until the deadline.
+ */
+int fan_out_brokers(struct bus *bus, fan_out_query *query, void *context, int64_t deadline_ns);
+
 #endif

@@ -5,7 +5,6 @@
 #include "admin/group_request.h"
 #include "base/array.h"
 #include "base/bytes.h"
-#include "base/clock.h"
 #include "base/err.h"
 #include "base/programs.h"
 #include "protocol/wire.h"
@@ -359,8 +358,13 @@ by_name(const void *a, const void *b)
 
 /* Adds the groups that one broker coordinates. */
 static int
-list_broker(struct bus *bus, int32_t node, struct bus_groups *groups, int64_t deadline_ns)
+list_broker(void *context, struct bus *bus, int32_t node, bool is_first, int64_t deadline_ns)
 {
+    struct bus_groups *groups = context;
+    if (is_first) {
+        response_list_fini(&groups->responses);
+        groups->count = 0;
+    }
     struct list_groups_request request = {0};
     void *message;
     int rc = response_list_call(
@@ -377,30 +381,10 @@ list_broker(struct bus *bus, int32_t node, struct bus_groups *groups, int64_t de
     return rc;
 }
 
-/* Starts again if a broker fails, since another one then takes over its groups. */
 static int
 list_all(struct bus *bus, struct bus_groups *groups, int64_t deadline_ns)
 {
-    int64_t loading_until_ns = (clock_mono_ns() + deadline_ns) / 2;
-    int64_t retry_until_ns = router_retry_deadline_ns(bus, CONN_WAIT_RESTART, deadline_ns);
-    int rc;
-    bool retry;
-    do {
-        int32_t nodes[ROUTER_NODES_MAX];
-        int count = router_list_nodes(bus, deadline_ns, nodes);
-        if (count < 0)
-            return count;
-        response_list_fini(&groups->responses);
-        groups->count = 0;
-        rc = 0;
-        for (int i = 0; rc == 0 && i < count; i++)
-            rc = list_broker(bus, nodes[i], groups, deadline_ns);
-        if (rc == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
-            retry = router_pause(loading_until_ns);
-        else
-            retry = (router_is_retriable(rc) || rc == -BUS_ERR_NETWORK_EXCEPTION) &&
-                    router_is_cluster(bus) && router_pause(retry_until_ns);
-    } while (retry);
+    int rc = fan_out_brokers(bus, list_broker, groups, deadline_ns);
     if (rc < 0 || groups->count == 0)
         return rc;
     /* A group whose coordinator has just changed may be listed twice. */

@@ -520,7 +520,8 @@ int bus_cluster_upgrade(struct bus *bus, bool force);
  * before the call. Returns the number of bytes written. Fails with CLUSTER_AUTHORIZATION_FAILED
  * unless the caller is a super user, and if any partition cannot be read; bus_restore() then
  * rejects the directory. Fails with PERMISSION if a user other than the caller or root could modify
- * or replace `dir`. Blocks: until the copy is on stable storage.
+ * or replace `dir`. The copy has no aborted records. Blocks: until the transactions that are open
+ * in each partition have ended, and the copy is on stable storage.
  */
 int64_t bus_backup(struct bus *bus, const char *dir);
 

@@ -40,5 +40,6 @@
 #include <bus/producer.h>
 #include <bus/reqrep.h>
 #include <bus/security.h>
+#include <bus/transactions.h>
 
 #endif

@@ -335,9 +335,10 @@ router_call_node(struct bus *bus, int32_t node, const struct routed_call *call, 
     return conn_call(conn, call->api_key, call->request, flags, deadline_ns, response);
 }
 
-/* The receiver of a routed call: the coordinator of `group`, or else the leader of a partition. */
+/* The receiver of a routed call: the coordinator of `key`, or else the leader of a partition. */
 struct target {
-    const char *group, *topic;
+    const char *key, *topic;
+    enum coordinator_type type;
     int32_t partition;
 };
 
@@ -345,8 +346,8 @@ static int
 find_target(
     struct bus *bus, const struct target *target, bool refresh, int64_t deadline_ns, int32_t *node)
 {
-    if (target->group)
-        return router_find_coordinator(bus, target->group, deadline_ns, node);
+    if (target->key)
+        return router_find_coordinator_of(bus, target->type, target->key, deadline_ns, node);
     struct partition_route route;
     int rc =
         router_find_leader(bus, target->topic, target->partition, refresh, deadline_ns, &route);
@@ -398,6 +399,14 @@ int
 router_call_coordinator(struct bus *bus, const char *group, const struct routed_call *call,
     int64_t deadline_ns, struct conn_response **response)
 {
-    const struct target target = {.group = group};
+    const struct target target = {.key = group, .type = COORDINATOR_OF_GROUP};
+    return call_target(bus, &target, call, deadline_ns, response);
+}
+
+int
+router_call_txn_coordinator(struct bus *bus, const char *id, const struct routed_call *call,
+    int64_t deadline_ns, struct conn_response **response)
+{
+    const struct target target = {.key = id, .type = COORDINATOR_OF_TRANSACTION};
     return call_target(bus, &target, call, deadline_ns, response);
 }

@@ -128,4 +128,8 @@ int router_call_leader(struct bus *bus, const char *topic, int32_t partition,
 int router_call_coordinator(struct bus *bus, const char *group, const struct routed_call *call,
     int64_t deadline_ns, struct conn_response **response);
 
+/** Like router_call_leader(), for the coordinator of a transactional id. */
+int router_call_txn_coordinator(struct bus *bus, const char *id, const struct routed_call *call,
+    int64_t deadline_ns, struct conn_response **response);
+
 #endif

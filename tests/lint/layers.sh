@@ -39,8 +39,9 @@ awk '
         layer_of(16, "busd/share")
         layer_of(17, "busd/api/request")
         layer_of(18, "busd/api/data busd/api/group busd/api/admin busd/api/security " \
-            "busd/api/share busd/api/status")
+            "busd/api/share")
         layer_of(18.5, "busd/api/txn")
+        layer_of(18.7, "busd/api/status")
         layer_of(19, "busd/api")
         layer_of(20, "busd/network/socket")
         layer_of(21, "busd/network")
@@ -52,7 +53,7 @@ awk '
         layer_of(27, "tools/busctl/topic tools/busctl/group tools/busctl/records " \
             "tools/busctl/log tools/busctl/security tools/busctl/config tools/busctl/cluster " \
             "tools/busctl/bench")
-        layer_of(28, "tools/busctl/top tools/busctl/queue")
+        layer_of(28, "tools/busctl/top tools/busctl/queue tools/busctl/transaction")
         layer_of(29, "tools/busctl tools/demo tools/forward")
 
         # A part and its component may include each other, but two parts may not.

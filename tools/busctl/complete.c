@@ -91,6 +91,21 @@ offer_groups(const struct completion *completion, enum opt_complete kind)
     bus_close(&bus);
 }
 
+static void
+offer_transactional_ids(const struct completion *completion)
+{
+    struct bus_transactions *all;
+    struct bus_transaction_state state;
+    struct bus *bus = connect_with_short_timeout(completion);
+    if (bus && bus_transactions_fetch(bus, NULL, &all) == 0) {
+        for (size_t i = 0; bus_transactions_get(all, i, &state) == 0; i++)
+            if (is_shell_safe(state.transactional_id))
+                offer(completion, state.transactional_id, "");
+        bus_transactions_free(&all);
+    }
+    bus_close(&bus);
+}
+
 static bool
 is_of_kind(const struct setting *setting, enum opt_complete kind)
 {
@@ -174,6 +189,9 @@ offer_kind(const struct completion *completion, enum opt_complete kind)
     case OPT_GROUP:
     case OPT_QUEUE:
         offer_groups(completion, kind);
+        return;
+    case OPT_TRANSACTIONAL_ID:
+        offer_transactional_ids(completion);
         return;
     case OPT_FILE:
         puts(":files");

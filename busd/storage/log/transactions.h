@@ -3,8 +3,7 @@
  * markers, and log_bounds() reports the last stable offset. A transaction is open if the log has no
  * marker for it, not even above the high watermark.
  *
- * A log that has never had a transactional batch has no files for them, and is not searched. To
- * give a restored directory its index, create TXN_INDEX_FILE empty before the log is first opened.
+ * A log that has never had a transactional batch has no files for them, and is not searched.
  *
  * Thread: any. Blocks: briefly.
  */

@@ -19,6 +19,7 @@ enum opt_complete {
     OPT_TOPIC,
     OPT_GROUP,
     OPT_QUEUE,
+    OPT_TRANSACTIONAL_ID,
     OPT_FILE,
     OPT_TOPIC_SETTING,  /* name=value */
     OPT_QUEUE_SETTING,  /* name=value */

@@ -11,6 +11,8 @@ const struct opt_def acl_options[] = {
     {'t', "topic", "NAME", "the resource is this topic; '*' means all, 'orders-*' is a prefix",
         OPT_TOPIC},
     {'g', "group", "NAME", "the resource is this consumer group", OPT_GROUP},
+    {'T', "transactional-id", "NAME", "the resource is this transactional id",
+        OPT_TRANSACTIONAL_ID},
     {'C', "cluster", NULL, "the resource is the cluster (creating topics, managing ACLs and users)",
         OPT_NOTHING},
     {'o', "operation", "LIST",
@@ -126,6 +128,8 @@ parse_option(struct opts *opts, struct acl_args *plan, int key)
         return add_resource(opts, plan, BUS_ACL_TOPIC, (char *)opts->value);
     case 'g':
         return add_resource(opts, plan, BUS_ACL_GROUP, (char *)opts->value);
+    case 'T':
+        return add_resource(opts, plan, BUS_ACL_TRANSACTIONAL_ID, (char *)opts->value);
     case 'C':
         return add_resource(opts, plan, BUS_ACL_CLUSTER, cluster);
     case 'o':

@@ -8,6 +8,7 @@ enum { PRINCIPAL_BYTES = 310 };
 static const char *const examples[] = {
     "$0 acl add anna -t orders -o write",
     "$0 acl add User:anna -t 'orders-*' -g 'billing-*' -o read",
+    "$0 acl add anna -T 'billing-*' -o write",
     "$0 acl add guest -d -t '*' -o all -H 192.0.2.7",
     "$0 acl add anna -C -o create",
     NULL,
@@ -62,7 +63,8 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = opts_expect(opts, 1, -1, "principal, such as anna or User:*");
     if (code == CTL_OK && plan.resource_count == 0)
-        code = ctl_usage(ctl, "missing resource: specify --topic, --group or --cluster");
+        code = ctl_usage(
+            ctl, "missing resource: specify --topic, --group, --transactional-id or --cluster");
     if (code == CTL_OK && plan.operation_count == 0)
         code = ctl_usage(ctl, "missing operation: specify one, as in --operation read");
     return code == CTL_OK ? add_all(ctl, &plan, opts_arguments(opts)) : code;

@@ -765,6 +765,33 @@ zero_default!(bus_acl);
 
 opaque!(bus_acls);
 
+opaque!(bus_transactions);
+
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct bus_transaction_state {
+    pub transactional_id: *const c_char,
+    pub state: *const c_char,
+    pub producer_id: i64,
+    pub start_ms: i64,
+    pub producer_epoch: i32,
+    pub timeout_ms: i32,
+    pub partitions: i32,
+    pub reserved: [u64; 3],
+}
+zero_default!(bus_transaction_state);
+
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct bus_open_transaction {
+    pub producer_id: i64,
+    pub first_offset: i64,
+    pub producer_epoch: i32,
+    pub coordinator_epoch: i32,
+    pub reserved: [u64; 3],
+}
+zero_default!(bus_open_transaction);
+
 extern "C" {
     pub fn bus_topic_create(bus: *mut bus, topic: *const c_char, partitions: i32, settings: *const bus_setting, setting_count: usize) -> c_int;
     pub fn bus_topic_create_replicated(bus: *mut bus, topic: *const c_char, partitions: i32, replication_factor: i32, settings: *const bus_setting, setting_count: usize) -> c_int;
@@ -941,4 +968,12 @@ extern "C" {
     pub fn bus_acls_fetch(bus: *mut bus, filter: *const bus_acl, acls: *mut *mut bus_acls) -> c_int;
     pub fn bus_acls_free(acls: *mut *mut bus_acls);
     pub fn bus_acls_get(acls: *const bus_acls, index: usize, acl: *mut bus_acl) -> c_int;
+    pub fn bus_transactions_fetch(bus: *mut bus, transactional_id: *const c_char, transactions: *mut *mut bus_transactions) -> c_int;
+    pub fn bus_transactions_free(transactions: *mut *mut bus_transactions);
+    pub fn bus_transactions_count(transactions: *const bus_transactions) -> usize;
+    pub fn bus_transactions_get(transactions: *const bus_transactions, index: usize, state: *mut bus_transaction_state) -> c_int;
+    pub fn bus_transactions_partition(transactions: *const bus_transactions, transaction: usize, index: usize, partition: *mut bus_topic_partition) -> c_int;
+    pub fn bus_transactional_id_fence(bus: *mut bus, transactional_id: *const c_char) -> c_int;
+    pub fn bus_open_transactions_find(bus: *mut bus, topic: *const c_char, partition: i32, open: *mut bus_open_transaction, capacity: usize) -> c_int;
+    pub fn bus_open_transaction_abort(bus: *mut bus, topic: *const c_char, partition: i32, open: *const bus_open_transaction) -> c_int;
 }
