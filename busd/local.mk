@@ -609,6 +609,7 @@ libbusd_la_SOURCES += \
 	busd/api/status/health_resources.c \
 	busd/api/status/health_survey.c \
 	busd/api/status/health_survey.h \
+	busd/api/status/health_transactions.c \
 	busd/api/status/viewer.h \
 	busd/api/txn/describe_producers.c \
 	busd/api/txn/describe_transactions.c \
@@ -689,6 +690,7 @@ libbusd_la_SOURCES += \
 	busd/console/internal.h \
 	busd/console/records.c \
 	busd/console/topics.c \
+	busd/console/transactions.c \
 	busd/console/view.c \
 	busd/console/view.h
 

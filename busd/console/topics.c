@@ -63,9 +63,12 @@ describe_offsets(struct view *view, const struct topic_image *topic, int32_t par
         rc = err_set(BUS_ERR_OFFSET_NOT_AVAILABLE, "the followers have not caught up yet");
     if (rc < 0)
         return json_pack("{si so}", "partition", partition, "error", view_text(err_text()));
-    return json_pack("{si sI sI sI}", "partition", partition, "start_offset",
+    json_t *offsets = json_pack("{si sI sI sI}", "partition", partition, "start_offset",
         (json_int_t)stats.start_offset, "end_offset", (json_int_t)stats.high_watermark, "bytes",
         (json_int_t)stats.bytes);
+    if (stats.stable_offset >= 0)
+        view_set(view, offsets, "stable_offset", json_integer(stats.stable_offset));
+    return offsets;
 }
 
 int

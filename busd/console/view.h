@@ -114,6 +114,9 @@ int view_offsets(struct view *view);
 /** Lists the groups that this broker coordinates, with their members and committed offsets. */
 int view_groups(struct view *view);
 
+/** Lists the transactional ids that this broker coordinates, with their partitions. */
+int view_transactions(struct view *view);
+
 /** Finds records of a partition that this broker leads, and sets view->job to decode them. */
 int view_records(struct view *view);
 

@@ -8,6 +8,7 @@
 #include "base/clock.h"
 #include "base/math.h"
 #include "controller/controller.h"
+#include "coordinator/txn/txns.h"
 #include "metastore/metastore.h"
 #include "partition/log_cache.h"
 #include "storage/shm/shm_dir.h"
@@ -99,6 +100,19 @@ read_cluster(const struct controller *controller, double *values)
 }
 
 static void
+read_transactions(const struct txns *txns, double *values)
+{
+    int64_t now_ms = txn_now_ms(&txns->deps), oldest_ms = now_ms;
+    for (const struct txn_entry *e = txns->coordinator.active; e; e = e->next) {
+        if (!txn_is_unfinished(&e->txn))
+            continue;
+        values[METRIC_TXN_OPEN]++;
+        oldest_ms = min_i64(oldest_ms, e->opened_ms);
+    }
+    values[METRIC_TXN_OLDEST_AGE] = (double)(now_ms - oldest_ms) / 1e3;
+}
+
+static void
 put_samples(
     struct http_request *r, enum metric metric, double value, const struct health_report *health)
 {
@@ -151,6 +165,7 @@ metrics_put_broker(struct http_request *r)
     read_space(deps->data_dir, &values[METRIC_DISK_SIZE], &values[METRIC_DISK_AVAILABLE]);
     read_space(SHM_DIR_PARENT, &values[METRIC_SHM_SIZE], &values[METRIC_SHM_AVAILABLE]);
     read_cluster(deps->controller, values);
+    read_transactions(deps->txns, values);
 
     bool sees_broker = http_may_describe(r, ACL_CLUSTER, ACL_CLUSTER_NAME);
     enum metric metric = 0;

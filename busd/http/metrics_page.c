@@ -66,7 +66,10 @@ put_partition(struct http_request *r, const struct topic_image *topic, int32_t i
     if (s->metric != METRIC_IS_LEADER &&
         log_cache_stats(r->api->deps.cache, topic, index, &stats) < 0)
         return; /* the health checks report it */
+    if (s->metric == METRIC_STABLE_OFFSET && stats.stable_offset < 0)
+        return;
     int64_t value = s->metric == METRIC_START_OFFSET     ? stats.start_offset
+                    : s->metric == METRIC_STABLE_OFFSET  ? stats.stable_offset
                     : s->metric == METRIC_HIGH_WATERMARK ? stats.high_watermark
                     : s->metric == METRIC_END_OFFSET     ? stats.end_offset
                     : s->metric == METRIC_PARTITION_SIZE ? stats.bytes

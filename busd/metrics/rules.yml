@@ -109,11 +109,30 @@ groups:
           summary: "A producer on {{ $labels.instance }} has blocked a partition and was evicted."
           description: "The log of busd names the partition and the thread."
 
+      - alert: ShmbusOldTransaction
+        expr: >
+          max by (job, topic, partition) (
+            shmbus_partition_high_watermark - shmbus_partition_last_stable_offset > 0
+            and changes(shmbus_partition_last_stable_offset[2m]) == 0
+            and shmbus_partition_is_leader == 1)
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            An open transaction keeps {{ $value }} records of
+            {{ $labels.topic }}-{{ $labels.partition }} from read_committed consumers.
+          description: "Find it with 'shmbusctl transaction list {{ $labels.topic }}'."
+
+      # With transactions, a group that has read all that it can still has a lag: the offsets after
+      # the last stable one, and the last markers and aborted records before it.
       - alert: ShmbusGroupStalled
         expr: >
           shmbus:group_lag_records > 0
           and on (job, group, topic, partition) changes(shmbus_group_committed_offset[5m]) == 0
           and on (job, group) shmbus_group_members > 0
+          unless on (job, group, topic, partition) (
+            max by (job, topic, partition) (shmbus_partition_last_stable_offset)
+            - on (job, topic, partition) group_right shmbus_group_committed_offset < 100)
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -20,6 +20,7 @@ SYSTEM_TESTS = \
 	tests/system/cli/terminal.py \
 	tests/system/cli/top.py \
 	tests/system/cli/tour.py \
+	tests/system/cli/transactions.py \
 	tests/system/cluster/addresses.py \
 	tests/system/cluster/admin.py \
 	tests/system/cluster/consumer.py \

@@ -9,6 +9,8 @@
 #include "coordinator/group/summary.h"
 #include "coordinator/offsets/offsets.h"
 #include "partition/log_cache.h"
+#include "record/batch_header.h"
+#include "storage/log/log.h"
 #include "storage/manager/manager.h"
 
 #include <string.h>
@@ -42,6 +44,31 @@ is_checked_topic(void *context, const char *name, size_t n)
     return strlen(check->topic->name) == n && memcmp(check->topic->name, name, n) == 0;
 }
 
+static bool
+skip_marker(void *context, const struct batch_header *batch)
+{
+    int64_t *offset = context;
+    if (!(batch->attributes & BATCH_ATTR_CONTROL))
+        return false;
+    *offset = batch_next_offset(batch);
+    return true;
+}
+
+/** A group that commits the offset after its last record stays before that record's marker. */
+static bool
+has_expiring_records(struct log *log, int64_t offset)
+{
+    enum { MARKERS_MAX = 50, MARKERS_BYTES = 4096 }; /* limit what the event loop reads */
+    int64_t expiring_offset = log_expiring_offset(log);
+    const struct log_read_options options = {
+        .offset = offset, .max_bytes = MARKERS_BYTES, .on_batch = skip_marker, .context = &offset};
+    struct log_slice slice;
+    if (offset < expiring_offset && expiring_offset - offset <= MARKERS_MAX &&
+        log_read(log, &options, &slice) == LOG_READ_OK)
+        log_slice_release(&slice);
+    return offset < expiring_offset;
+}
+
 static int
 check_offset(
     void *context, const char *name, int32_t partition, const struct offsets_position *position)
@@ -54,7 +81,7 @@ check_offset(
         settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY)
         return 0;
     const struct cached_log *log = log_cache_find(s->api->deps.cache, topic->id.b, partition);
-    if (!log || position->offset >= log_expiring_offset(log->log))
+    if (!log || !has_expiring_records(log->log, position->offset))
         return 0;
     check->topic = topic;
     if (viewer_sees_topic(&s->viewer, topic) &&

@@ -10,6 +10,7 @@
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/request.h"
+#include "api/txn/txn_request.h"
 
 /** Initialize `api` and `session` of the request. Without a session, it may see everything. */
 struct viewer {
@@ -37,6 +38,14 @@ viewer_sees_group(const struct viewer *viewer, const char *group, bool is_own_cl
         r->session ? authorize_query(r->api, r->session, ACL_DESCRIBE, ACL_GROUP, group)
                    : ACL_ALLOWED;
     return result == ACL_ALLOWED || (result == ACL_NO_MATCH && is_own_client);
+}
+
+/** Returns true if the viewer may describe a transactional id that this broker coordinates. */
+static inline bool
+viewer_sees_transactional_id(const struct viewer *viewer, const char *id)
+{
+    return !viewer->request.session ||
+           txn_request_authorize(&viewer->request, ACL_DESCRIBE, id) == 0;
 }
 
 /** Returns true if the viewer may know that a topic exists. */

@@ -6,7 +6,7 @@ import { address, empty, h, muted, render } from "./dom.js";
 import { timeOfDay } from "./format.js";
 import { model, poll } from "./model.js";
 import { clientsPage, groupPage, groupsPage } from "./pages.js";
-import { overviewPage, topicPage, topicsPage } from "./pages.js";
+import { overviewPage, topicPage, topicsPage, transactionsPage } from "./pages.js";
 import { recordsPage } from "./records.js";
 
 const POLL_MS = 2000;
@@ -18,10 +18,11 @@ const PAGES = new Map([
   ["topic", ["Topics", topicPage]],
   ["groups", ["Groups", groupsPage]],
   ["group", ["Groups", groupPage]],
+  ["transactions", ["Transactions", transactionsPage]],
   ["clients", ["Clients", clientsPage]],
   ["records", ["Records", recordsPage]],
 ]);
-const TABS = ["", "topics", "groups", "clients", "records"];
+const TABS = ["", "topics", "groups", "transactions", "clients", "records"];
 
 function route() {
   const [, name, query] = location.hash.match(/^#\/(\w*)\??(.*)/) ?? [];
@@ -91,13 +92,13 @@ let timer = null; // null during a poll
 async function refresh() {
   clearTimeout(timer);
   timer = null;
-  await poll(route().name === "clients");
+  await poll(route().name);
   timer = setTimeout(refresh, POLL_MS);
   draw();
 }
 
 addEventListener("hashchange", () => {
-  if (timer && route().name === "clients") refresh();
+  if (timer && ["clients", "transactions"].includes(route().name)) refresh();
   draw();
   scrollTo(0, 0);
 });

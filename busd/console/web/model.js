@@ -54,13 +54,15 @@ async function getEntries(view, parameters, key, lists) {
 }
 
 /** Adds what a broker reports about itself. Sets `error` if anything is missing. */
-async function askBroker(broker, wantsClients) {
+async function askBroker(broker, page) {
   const where = { broker: broker.id };
   Object.assign(broker, { problems: [], groups: [], offsets: [], clients: null });
   try {
     Object.assign(broker, await get("broker", where), { hasAnswered: true });
     broker.offsets = await getPages("offsets", where);
-    if (wantsClients) broker.clients = await getEntries("clients", where, "index", ["topics"]);
+    if (page === "clients") broker.clients = await getEntries(page, where, "index", ["topics"]);
+    if (page === "transactions")
+      broker.transactions = await getEntries(page, where, "producer_id", ["partitions"]);
     broker.groups = await getEntries("groups", where, "name", ["members", "offsets"]);
   } catch (error) {
     broker.error = error.message;
@@ -191,13 +193,13 @@ function update(cluster, topicList) {
   ageHistories(model.updatedMs);
 }
 
-/** Updates the model. Listing clients costs the brokers more, so it is done only on request. */
-export async function poll(wantsClients) {
+/** Updates the model. Clients and transactions are listed only for the page of that name. */
+export async function poll(page) {
   try {
     const cluster = await get("cluster");
     const [topics] = await Promise.all([
       getEntries("topics", {}, "id", ["partitions"]),
-      ...cluster.brokers.map((broker) => askBroker(broker, wantsClients)),
+      ...cluster.brokers.map((broker) => askBroker(broker, page)),
     ]);
     update(cluster, topics);
   } catch (error) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The pages that show the model: the overview, topics, groups and clients.
+// The pages that show the model: the overview, topics, groups, transactions and clients.
 
 import { chart } from "./charts.js";
 import { address, compare, h, redraw } from "./dom.js";
@@ -235,10 +235,13 @@ export function topicPage(parameters) {
     h("a", { href: browse(p.partition), title: "Browse the records" }, p.partition),
     p.error && h("span.name.muted", ` ${p.error}`),
   ];
+  const stable = (p) => p.log?.stable_offset;
+  const hasTransactions = topic.partitions.some((p) => stable(p) != null);
   const columns = [
     { title: "Partition", order: (p) => p.partition, cell: number },
     { title: "Brokers", order: (p) => p.leader, cell: replicas },
     numberColumn("Start offset", (p) => p.log?.start_offset, count, true),
+    ...(hasTransactions ? [numberColumn("Last stable offset", stable, count, true)] : []),
     numberColumn("End offset", (p) => p.log?.end_offset, count),
     numberColumn("Size", (p) => p.log?.bytes, bytes, true),
     numberColumn("Records/s", (p) => p.recordRate, rate, true),
@@ -361,6 +364,35 @@ export function groupPage(parameters) {
     card("Offsets", null,
       table(isQueue ? "jobs" : "offsets", offsets, group.offsets, "The group has no offsets.")),
   ];
+}
+
+// ---- transactions ------------------------------------------------------------------------------
+
+function transactionPartitions({ partitions }) {
+  const numbers = new Map(partitions.map(({ topic }) => [topic, []]));
+  partitions.forEach(({ topic, partition }) => numbers.get(topic).push(partition));
+  return h("div.list", [...numbers].map(([topic, list]) =>
+    h("span", link("topic", topic), muted(" ", format.ranges(list)))));
+}
+
+export function transactionsPage() {
+  const rows = model.brokers
+    .flatMap((broker) => (broker.transactions ?? []).map((t) => ({ ...t, coordinator: broker.id })))
+    .sort((a, b) => compare(a.id, b.id));
+  const state = (t) => badge(t.state, t.age_ms == null ? "" : "accent");
+  const columns = [
+    textColumn("Transactional id", (t) => t.id),
+    { title: "State", order: (t) => t.state, cell: state },
+    { title: "Partitions", cell: transactionPartitions, isMinor: true },
+    textColumn("Producer id", (t) => t.producer_id, true),
+    numberColumn("Coordinator", (t) => t.coordinator, (id) => `broker ${id}`, true),
+    numberColumn("Time-out", (t) => t.timeout_ms, duration, true),
+    numberColumn("Open for", (t) => t.age_ms, duration),
+  ];
+  const text = (t) => [t.id, t.producer_id, ...t.partitions.map((p) => p.topic)].join(" ");
+  const isLoading = model.brokers.every((broker) => !broker.transactions);
+  return listCard("Transactions", columns, rows, text,
+    isLoading ? "Loading…" : "There are no transactional ids that you may see.");
 }
 
 // ---- clients -----------------------------------------------------------------------------------

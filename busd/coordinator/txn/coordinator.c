@@ -9,6 +9,7 @@
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "coordinator/state_log/job.h"
+#include "metrics/metrics.h"
 #include "partition/producer_state.h"
 #include "protocol/arena.h"
 #include "runtime/clock_source.h"
@@ -52,8 +53,10 @@ static void
 record_changes(struct txn_entry *e)
 {
     struct txn_coordinator *c = e->coordinator;
-    if (e->txn.decision_version > e->touched_version)
+    if (e->txn.decision_version > e->touched_version) {
         e->decided_ms = txn_now_ms(c->deps);
+        metrics_add(e->txn.state == TXN_PREPARE_COMMIT ? METRIC_TXN_COMMITS : METRIC_TXN_ABORTS, 1);
+    }
     if (e->txn.version > e->touched_version)
         state_log_touch(e->object);
     e->touched_version = e->txn.version;

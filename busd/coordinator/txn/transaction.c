@@ -29,6 +29,12 @@ is_chained(const struct txn *txn)
     return txn_is_prepared(txn) && txn->ending == TXN_ENDING_CHAINED;
 }
 
+bool
+txn_is_unfinished(const struct txn *txn)
+{
+    return txn->admitted_count > 0 || txn->marker_count > 0;
+}
+
 enum txn_state
 txn_visible_state(const struct txn *txn)
 {

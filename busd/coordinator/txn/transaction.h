@@ -88,6 +88,9 @@ struct txn_registration *txn_find(const struct txn *txn, const struct txn_partit
 /** Returns true in the two Prepare states. */
 bool txn_is_prepared(const struct txn *txn);
 
+/** Returns true while a transaction is open, or a decided one lacks a marker. */
+bool txn_is_unfinished(const struct txn *txn);
+
 /** Returns the state as Kafka would report it, which has neither chains nor a lazy completion. */
 enum txn_state txn_visible_state(const struct txn *txn);
 

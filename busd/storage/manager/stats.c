@@ -22,11 +22,13 @@ log_take_stats(struct log *log, struct partition_stats *stats, struct log_append
     total->records += log->appended_records;
     total->bytes += log->appended_bytes;
     log->appended_records = log->appended_bytes = 0;
+    bool has_transactions = log->txns != NULL;
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0)
         return rc;
     log_usage(log, &usage);
     *stats = (struct partition_stats){.start_offset = bounds.start_offset,
+        .stable_offset = has_transactions ? bounds.stable_offset : -1,
         .high_watermark = bounds.visible_offset,
         .end_offset = bounds.end_offset,
         .bytes = usage.bytes};
@@ -92,6 +94,7 @@ log_peek_stats(
     if (rc != 0)
         checkpoint = (struct log_checkpoint){0};
     *stats = (struct partition_stats){.start_offset = checkpoint.log_start_offset,
+        .stable_offset = -1,
         .high_watermark = checkpoint.durable_offset,
         .end_offset = checkpoint.durable_offset};
     char *dir = log_dir(manager, options);

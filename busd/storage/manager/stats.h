@@ -15,6 +15,7 @@ struct log_options;
 
 struct partition_stats {
     int64_t start_offset;
+    int64_t stable_offset;  /* the last stable offset, or -1 if the log has had no transaction */
     int64_t high_watermark; /* the end offset if the log is unreplicated */
     int64_t end_offset;
     int64_t bytes; /* as in struct log_usage */
@@ -34,7 +35,8 @@ int log_take_stats(struct log *log, struct partition_stats *stats, struct log_ap
 
 /**
  * Derives the state of a log that is not open from its checkpoint and its directory. Returns false
- * if only a recovery can tell, because records follow the checkpoint. Blocks: on disk I/O.
+ * if only a recovery can tell, because records follow the checkpoint or the log has transactions.
+ * Blocks: on disk I/O.
  */
 bool log_peek_stats(
     struct log_manager *manager, const struct log_options *options, struct partition_stats *stats);

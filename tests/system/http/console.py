@@ -14,7 +14,7 @@ import tap
 import web
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
-from wire_client import batches, connection  # noqa: E402
+from wire_client import batches, connection, txn  # noqa: E402
 
 SETTINGS = {"offsets.topic.num.partitions": 3, "group.initial.rebalance.delay.ms": 0}
 TIME = 1700000000000
@@ -122,6 +122,23 @@ def queues(page, brokers):
     page.wait_for_text("share group", "oldest unfinished job", "jobs.dead")
     assert len(rows(page, "jobs")) == 3
     first.busctl("queue", "delete", "jobs")
+
+
+def open_transactions(page, brokers):
+    brokers.node(1).busctl("topic", "create", "atomic", "-r", 1)
+    with connection.Client(brokers.leader("atomic").socket) as leader:
+        found = txn.call(leader, "FindCoordinator", 3, Key=HOSTILE, KeyType=1)
+        with connection.Client(brokers.node(found["NodeId"]).socket) as coordinator:
+            producer = txn.start(coordinator, HOSTILE, txn.V2)
+        producer.client = leader
+        producer.send("atomic", "x")
+    page.click("nav a[href='#/transactions']")
+    expected = ["Ongoing", "atomic 0", str(producer.id)]
+    page.until(lambda: row(page, "transactions", HOSTILE)[1:4] == expected, "the transaction")
+    assert_inert(page)
+    page.click("#transactions a")
+    page.until(lambda: row(page, "partitions", "0")[2:5] == ["0", "0", "1"], "the stable offset")
+    brokers.node(1).busctl("topic", "delete", "atomic")
 
 
 def offsets_shown(page):
@@ -250,6 +267,7 @@ def dark_and_narrow(page, _):
         ("topics", {}, "Volume"),
         ("topic", {"name": "t"}, "Browse records"),
         ("groups", {}, HOSTILE),
+        ("transactions", {}, "Ongoing"),
         ("records", {"topic": HOSTILE_TOPIC}, "reversed"),
         ("", {}, "Leaders and replicas"),
     ):
@@ -306,6 +324,7 @@ def main():
                 ("throughput includes partitions that other brokers lead", throughput),
                 ("groups and clients, also with hostile names", groups_and_clients),
                 ("queues show their jobs", queues),
+                ("transactions, and the last stable offset", open_transactions),
                 ("the record browser seeks by offset and by time", seeking),
                 ("it merges and searches all partitions", all_partitions),
                 ("it follows a topic live", live_tail),

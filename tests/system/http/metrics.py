@@ -11,6 +11,7 @@ import socket
 import string
 import struct
 import subprocess
+import sys
 import urllib.parse
 import urllib.request
 
@@ -19,6 +20,9 @@ import harness
 import kafka_wire as wire
 import tap
 import web
+
+sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
+from wire_client import connection, txn  # noqa: E402
 
 # ./quickstart unpacks Prometheus there, because installing its package would start a service.
 os.environ["PATH"] += f":{harness.BUILD}/tests/prometheus/usr/bin"
@@ -159,6 +163,27 @@ def counts_evictions(bus):
     scrape = Scrape(bus)
     assert scrape("writer_evictions_total") >= 1
     assert scrape("topic_appended_records_total", topic="t") == 304
+
+
+def reports_transactions(bus):
+    def counts():
+        scrape = Scrape(bus)
+        names = "open_transactions", "transaction_commits_total", "transaction_aborts_total"
+        return [scrape(name) for name in names] + scrape.values("partition_last_stable_offset")
+
+    bus.busctl("topic", "create", "atomic")
+    with connection.Client(bus.socket) as client:
+        producer = txn.start(client, "p", txn.V2)
+        assert counts() == [0, 0, 0]
+        for end in producer.commit, producer.abort, producer.commit:
+            producer.send("atomic", "x")
+            assert end() == 0
+        producer.send("atomic", "x")
+        assert counts() == [1, 2, 1, 6], counts()
+        harness.until(lambda: Scrape(bus)("oldest_transaction_age_seconds") > 0, "an age")
+        bus.busctl("transaction", "abort", "p")
+        harness.until(lambda: counts() == [0, 2, 2, 8], "the abort")
+        assert Scrape(bus)("oldest_transaction_age_seconds") == 0
 
 
 def reports_space(bus):
@@ -433,6 +458,7 @@ def main():
         tap.run("groups and their lag", reports_groups, bus)
         tap.run("errors and connections", counts_errors, bus)
         tap.run("evictions", counts_evictions, bus)
+        tap.run("transactions", reports_transactions, bus)
         tap.run("free space", reports_space, bus)
         tap.run("the ACLs", follows_the_acls, bus)
         tap.run("the definitions", matches_the_definitions, bus)

@@ -124,3 +124,29 @@ tests:
         exp_samples:
           - {labels: '{alertname="ShmbusOldJobs",group="a"}', value: 1}
           - {labels: '{alertname="ShmbusDeadLetters",group="b"}', value: 1}
+
+  - name: transactions
+    interval: 1m
+    input_series:
+      # A transaction stays open, and the group waits for it.
+      - {series: 'shmbus_partition_is_leader{topic="a"}', values: 1x20}
+      - {series: 'shmbus_partition_high_watermark{topic="a"}', values: 500+10x20}
+      - {series: 'shmbus_partition_last_stable_offset{topic="a"}', values: 50x20}
+      - {series: 'shmbus_group_committed_offset{group="g",topic="a"}', values: 50x20}
+      # Transactions overlap but end, and the group has stopped.
+      - {series: 'shmbus_partition_is_leader{topic="b"}', values: 1x20}
+      - {series: 'shmbus_partition_high_watermark{topic="b"}', values: 500+10x20}
+      - {series: 'shmbus_partition_last_stable_offset{topic="b"}', values: 495+10x20}
+      - {series: 'shmbus_group_committed_offset{group="g",topic="b"}', values: 50x20}
+      # The group has read all but the last marker.
+      - {series: 'shmbus_partition_is_leader{topic="c"}', values: 1x20}
+      - {series: 'shmbus_partition_high_watermark{topic="c"}', values: 51x20}
+      - {series: 'shmbus_partition_last_stable_offset{topic="c"}', values: 51x20}
+      - {series: 'shmbus_group_committed_offset{group="g",topic="c"}', values: 50x20}
+      - {series: 'shmbus_group_members{group="g"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, topic) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="ShmbusOldTransaction",topic="a"}', value: 1}
+          - {labels: '{alertname="ShmbusGroupStalled",topic="b"}', value: 1}
