@@ -285,14 +285,12 @@ load_files(struct log *log, int64_t start_offset)
     (void)resize_index_file(log, txns->index.count);
 }
 
-int
-txns_load(struct log *log)
+/* Requires file_lock, and releases it. */
+static int
+load_and_unlock(struct log *log)
 {
     struct log_txns *txns = log->txns;
-    if (!txns)
-        return 0;
     int64_t offset = max_i64(log->start_offset, log->segments[0]->base_offset);
-    pthread_mutex_lock(&txns->file_lock);
     txns->version++;
     clear_state(txns);
     load_files(log, offset);
@@ -306,6 +304,25 @@ txns_load(struct log *log)
     while (rc == 0 && offset < log->end_offset)
         rc = scan_run(log, &offset);
     return err_prefix(rc, "cannot read the transactions at offset %" PRId64, offset);
+}
+
+int
+txns_load(struct log *log)
+{
+    if (!log->txns)
+        return 0;
+    pthread_mutex_lock(&log->txns->file_lock);
+    return load_and_unlock(log);
+}
+
+/* A save holds file_lock across flushes, and the event loop may be waiting for log->mutex. */
+int
+txns_maintain(struct log *log)
+{
+    struct log_txns *txns = log->txns;
+    if (!txns || !txns->needs_rebuild || pthread_mutex_trylock(&txns->file_lock) != 0)
+        return 0;
+    return load_and_unlock(log);
 }
 
 int

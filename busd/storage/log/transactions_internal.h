@@ -40,6 +40,9 @@ int txns_truncate(struct log *log);
  */
 int txns_load(struct log *log);
 
+/** Works like txns_load() if a rebuild is due and no save is running; otherwise returns 0. */
+int txns_maintain(struct log *log);
+
 /** Reports that corrupt batches below `end_offset`, from `offset` on, have been repaired. */
 void txns_repaired(struct log *log, int64_t offset, int64_t end_offset);
 

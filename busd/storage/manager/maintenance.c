@@ -228,7 +228,7 @@ run_maintenance(struct log *log, bool *more)
         rc = rebuild_generation(log, &tail);
     else if (rc == 0 && tail.state == SHM_STATE_OPEN && capacity_is_too_small(log))
         rc = log_evict(log);
-    if (rc == 0 && log->txns && log->txns->needs_rebuild && txns_load(log) < 0)
+    if (rc == 0 && txns_maintain(log) < 0)
         rc = log_mark_corrupt(log, err_text());
     if (rc == 0) {
         log_record_arrivals(log);
