@@ -140,9 +140,14 @@ open_txns_next(const struct open_txn *txn)
 int
 open_txns_add(struct open_txns *set, const struct open_txn *txn)
 {
-    if (find_node(set, txn->producer_id))
+    struct open_txn_node *node = find_node(set, txn->producer_id);
+    if (node) {
+        /* The epochs differ if a marker is unreadable. With the earlier one, a leader would take
+         * the current transaction for an orphan, and abort it. */
+        node->txn.producer_epoch = txn->producer_epoch;
         return 0;
-    struct open_txn_node *node = calloc(1, sizeof *node);
+    }
+    node = calloc(1, sizeof *node);
     if (!node)
         return err_no_memory();
     node->txn = *txn;

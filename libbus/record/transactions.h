@@ -75,8 +75,8 @@ bool aborted_txn_read(const void *p, struct aborted_txn *txn);
 struct open_txn {
     int64_t producer_id;
     int64_t first_offset;
-    int16_t producer_epoch;
-    int64_t timestamp_ms; /* the batch's largest timestamp, which the producer may have chosen */
+    int16_t producer_epoch; /* but this is that of the last */
+    int64_t timestamp_ms;   /* the batch's largest timestamp, which the producer may have chosen */
 };
 
 /** The transactions that are open at some offset of a log. A zeroed set is empty. */
@@ -97,8 +97,8 @@ const struct open_txn *open_txns_first(const struct open_txns *set);
 const struct open_txn *open_txns_next(const struct open_txn *txn);
 
 /**
- * Adds a copy of `txn`, unless its producer has an open transaction. Transactions must be added in
- * the order of their first offsets. Returns 0 or NO_MEMORY.
+ * Adds a copy of `txn`, unless its producer has an open transaction, which then takes its epoch.
+ * Transactions must be added in the order of their first offsets. Returns 0 or NO_MEMORY.
  */
 int open_txns_add(struct open_txns *set, const struct open_txn *txn);
 
