@@ -424,6 +424,9 @@ plant "transactions: abort no orphan" $txn/orphans.c \
 plant "transactions: fetch a stable offset without a write" busd/api/group/offset_fetch.c \
     'request->require_stable && !f->barrier.task' 'false' \
     'T2: .* stable offset' stale-offset
+plant "transactions: keep the epoch from before a corrupt marker" libbus/record/transactions.c \
+    'node->txn.producer_epoch = txn->producer_epoch;' '' \
+    'T2: ' corrupt-marker
 plant "transactions: map aborted keys in the cleaner" busd/storage/cleaner/compact.c \
     'txn_filter_is_aborted(&job->filter.txns, header)' 'false' \
     'T1: '

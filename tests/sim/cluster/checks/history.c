@@ -134,7 +134,7 @@ add_record(struct topic *t, int32_t node, int64_t offset, const struct batch_hea
             sim_batch_value(batch, batch_bytes(header)), t->losses, position->records};
         position->records = record;
     }
-    SIM_MUST(record->crc == identify_batch(header),
+    SIM_MUST(record->crc == identify_batch(header) || position->is_excused,
         "R1: %s: node %d has another record at offset %" PRId64 " of epoch %d", t->name, node,
         offset, record->epoch);
     return record;

@@ -36,7 +36,8 @@ static struct copy {
     bool is_valid;
     int32_t starts;
     struct log_bounds bounds;
-    int64_t bytes; /* of the log */
+    int64_t bytes;            /* of the log */
+    int64_t first_end_offset; /* when it was last read from its start */
     struct entry *entries;
     size_t count, capacity;
     size_t visible, stable; /* the number of entries below the visible end, and below the LSO */
@@ -159,14 +160,28 @@ check_visible(const struct copy *c, struct entry *entry)
         sim_topic_name(c->topic), c->node, previous->offset, entry->offset);
 }
 
+/** After a restart, the high watermark may be below a marker that is known to be committed. */
+static bool
+may_be_stable(const struct copy *c, const struct entry *entry)
+{
+    int64_t marker = entry->marker_offset;
+    return marker < c->bounds.visible_offset ||
+           (marker < c->first_end_offset &&
+               (sim_history_is_committed(c->topic, marker) || sim_history_may_lose(c->topic)));
+}
+
 static void
 check_stable_offset(struct copy *c)
 {
     const struct log_bounds *bounds = &c->bounds;
     while (c->stable < c->count && c->entries[c->stable].marker_offset < bounds->visible_offset)
         c->stable++;
+    size_t at = c->stable;
+    while (at < c->count && c->entries[at].offset < bounds->stable_offset &&
+           may_be_stable(c, &c->entries[at]))
+        at++;
     int64_t expected =
-        min_i64(bounds->visible_offset, c->stable < c->count ? c->entries[c->stable].offset : OPEN);
+        min_i64(bounds->visible_offset, at < c->count ? c->entries[at].offset : OPEN);
     /* A transaction stays open when retention deletes its records. */
     bool starts_earlier = bounds->start_offset > 0 && bounds->stable_offset <= bounds->start_offset;
     SIM_MUST(bounds->stable_offset == expected || starts_earlier,
@@ -239,6 +254,7 @@ update_copy(struct copy *c, struct log *log)
                   old.start_offset == c->bounds.start_offset &&
                   read_batches(c, log, old.end_offset) && c->bytes == usage.bytes;
     if (!c->is_valid) {
+        c->first_end_offset = c->bounds.end_offset;
         c->count = c->visible = c->stable = 0;
         if (!read_batches(c, log, c->bounds.start_offset))
             return false;

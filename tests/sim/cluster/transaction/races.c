@@ -6,13 +6,16 @@
 #include "base/trace.h"
 #include "coordinator/state_log/state_log.h"
 #include "coordinator/txn/txns.h"
+#include "sim/cluster/checks/history.h"
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/cluster.h"
+#include "sim/cluster/machine/disk.h"
 #include "sim/cluster/machine/network.h"
 #include "sim/cluster/operator/operator.h"
 #include "sim/cluster/transaction/calls.h"
 #include "sim/cluster/transaction/logs.h"
 #include "sim/cluster/transaction/member.h"
+#include "storage/log/transactions_internal.h"
 
 #include <string.h>
 
@@ -319,6 +322,31 @@ take_over_chain(void)
     pause_for(REACTION_MS);
 }
 
+/* A leader reads its transactions again, as at a start, while the previous marker is corrupt. */
+static void
+corrupt_marker(void)
+{
+    start(PROTOCOL_V2, false);
+    begin(true, PRODUCER_IDLE);
+    begin(true, PRODUCER_ENDING);
+    held = HOLD_MARKERS;
+    run_to(&producer, PRODUCER_IDLE);
+    if (cluster.sim->failed)
+        return;
+    const struct uuid *id = &image_find_topic(sim_metadata(), sim_topic_name(TOPIC_A))->id;
+    struct log *log = log_cache_find(&sim_broker_enter(LEADER)->cache, id->b, 0)->log;
+    struct log_slice slice;
+    MUST(log_read(log, &(struct log_read_options){.offset = 1, .max_bytes = BATCH_MARKER_BYTES},
+             &slice) == 0);
+    sim_disk_flip_bit(slice.fd, slice.position + BATCH_AT_CRC, 0);
+    sim_history_add_corruption(TOPIC_A, LEADER);
+    log_slice_release(&slice);
+    log->txns->needs_rebuild = true;
+    MUST(txns_maintain(log) == 0);
+    sim_broker_leave();
+    release_calls();
+}
+
 /** Joins the group of the first stage, reads, and runs a transaction up to its offset. */
 static void
 transform(struct sim_producer *p, struct stage_member *m)
@@ -431,6 +459,7 @@ static const struct race {
     {"replaced-member", replace_member},
     {"stale-offset", fetch_from_deposed_coordinator},
     {"orphan", leave_orphan},
+    {"corrupt-marker", corrupt_marker},
 };
 
 enum { RACES = sizeof races / sizeof races[0] };

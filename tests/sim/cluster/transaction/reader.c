@@ -58,6 +58,7 @@ static bool
 may_be_truncated(int topic, const struct batch_header *header)
 {
     return header->count > 0 && ledger_is_strict() &&
+           !sim_history_is_excused(topic, header->base_offset, header->base_offset + 1) &&
            (!sim_history_is_committed(topic, header->base_offset) ||
                sim_history_epoch_at(topic, header->base_offset) != header->leader_epoch);
 }
