@@ -435,6 +435,7 @@ test_times_out(void)
     produce(3);
     struct fetch_args a = from(3);
     CU_ASSERT_EQUAL(fetch(&a)->records.len, 0);
+    int64_t idle_deadline_ms = f.armed_ms;
     a.wait_ms = 500;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
     CU_ASSERT(f.armed_ms > f.mono_ms && f.armed_ms <= f.mono_ms + 500);
@@ -444,7 +445,7 @@ test_times_out(void)
     CU_ASSERT_EQUAL(partition_result(0)->error_code, 0);
     CU_ASSERT_EQUAL(partition_result(0)->records.len, 0);
     CU_ASSERT_EQUAL(partition_result(0)->high_watermark, 3);
-    CU_ASSERT_EQUAL(f.armed_ms, -1);
+    CU_ASSERT_EQUAL(f.armed_ms, idle_deadline_ms);
     tear_down();
 }
 
@@ -620,11 +621,13 @@ test_ends_early(void)
 {
     set_up();
     struct fetch_args a = from(0);
-    a.wait_ms = 5000;
+    int64_t idle_deadline_ms = f.armed_ms;
+    a.wait_ms = 500;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+    CU_ASSERT_NOT_EQUAL(f.armed_ms, idle_deadline_ms);
     api_session_closed(f.api, &f.clients[0].session);
     CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
-    CU_ASSERT_EQUAL(f.armed_ms, -1);
+    CU_ASSERT_EQUAL(f.armed_ms, idle_deadline_ms);
     a.client = 1;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
     struct metadata_record record = {

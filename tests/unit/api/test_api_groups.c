@@ -195,7 +195,7 @@ test_find(void)
     struct find_coordinator_request request = {.key = "g", .key_type = 1};
     const struct find_coordinator_response *response =
         api_fixture_call(&f, 0, API_FIND_COORDINATOR, 2, &request);
-    CU_ASSERT_EQUAL(response->error_code, BUS_ERR_UNSUPPORTED_VERSION);
+    CU_ASSERT_EQUAL(response->node_id, API_FIXTURE_NODE);
     request.key_type = 9;
     response = api_fixture_call(&f, 0, API_FIND_COORDINATOR, 2, &request);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_INVALID_REQUEST);

@@ -2,6 +2,7 @@
  * Metadata, CreateTopics, DeleteTopics, CreatePartitions.
  */
 #include "base/err.h"
+#include "coordinator/txn/orphans.h"
 #include "unit/fixture/api.h"
 
 #include <string.h>
@@ -420,6 +421,7 @@ count_time_slices(int rc)
     for (; rc == API_PARKED && f.clients[0].response_count == 0 && count < 100; count++)
         api_fixture_advance(&f, 1);
     CU_ASSERT_EQUAL(f.clients[0].response_count, 1);
+    api_fixture_advance(&f, TXN_SCAN_INTERVAL_MS); /* or that scan takes a slice of the next */
     return count;
 }
 
