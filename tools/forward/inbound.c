@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * --from. A round appends records to the local topics, and then their positions to a compacted
  * local topic, where no outage lets them expire. If anything fails, new clients start from there.
+ *
+ * A round is a transaction even without --exactly-once: otherwise, a record could pass an earlier
+ * one that has failed.
  */
 #include "forward/inbound.h"
 
@@ -14,12 +17,16 @@
 #include <stdlib.h>
 #include <string.h>
 
+/* The metadata of our commits in the remote group. An operator's reset has none. */
+static const char own_commit[] = "forwarded";
+
 /* The last record that was forwarded from a remote partition. */
 struct position {
     UT_hash_handle hh;
     int64_t offset; /* -1 if there is none */
     int64_t timestamp_ms;
     bool is_changed;          /* in this round */
+    bool is_in_group;         /* the remote group is known to have had an offset */
     struct bus_topic *target; /* NULL before the first record */
     char key[];               /* "TOPIC-PARTITION" */
 };
@@ -31,7 +38,7 @@ struct inbound {
     struct bus_topic *position_topic;
     struct position *positions;
     rd_kafka_topic_partition_list_t *round; /* the offsets to commit; NULL between rounds */
-    int64_t round_bytes;
+    int64_t round_start_ms, round_bytes;
     int64_t retry_ms; /* when to start again for a paused partition; INT64_MAX if there is none */
     int64_t backoff_ms;
     int rebalance_rc;
@@ -62,6 +69,16 @@ position_of(struct inbound *in, const char *topic, int32_t partition)
     char key[NAME_BYTES];
     snprintf(key, sizeof key, "%s-%d", topic, partition);
     return position_by_key(in, key, (unsigned)strlen(key));
+}
+
+static void
+free_positions(struct inbound *in)
+{
+    while (in->positions) {
+        struct position *p = in->positions;
+        HASH_DEL(in->positions, p);
+        free(p);
+    }
 }
 
 static int
@@ -114,6 +131,52 @@ origin_header(const struct inbound *in)
     return (struct bus_header){ORIGIN_HEADER, id, strlen(id)};
 }
 
+static void
+on_commit(rd_kafka_t *client, rd_kafka_resp_err_t code, rd_kafka_topic_partition_list_t *list,
+    void *context)
+{
+    (void)client;
+    for (int i = 0; !code && list && i < list->cnt; i++) {
+        struct position *p = position_of(context, list->elems[i].topic, list->elems[i].partition);
+        if (p && !list->elems[i].err)
+            p->is_in_group = true;
+    }
+}
+
+/*
+ * librdkafka keeps its offset if a topic is recreated between two fetches. But the deletion also
+ * removes the group's offsets. This then fails, and the next assignment checks the log.
+ */
+static int
+check_group_offsets(struct inbound *in)
+{
+    rd_kafka_topic_partition_list_t *list = NULL;
+    int rc = remote_code(rd_kafka_assignment(in->consumer.client, &list));
+    if (rc < 0)
+        return rc;
+    rc = remote_code(rd_kafka_committed(in->consumer.client, list, CALL_TIMEOUT_MS));
+    for (int i = 0; rc == 0 && i < list->cnt; i++) {
+        const struct position *p = position_of(in, list->elems[i].topic, list->elems[i].partition);
+        if (p && p->is_in_group && list->elems[i].offset < 0)
+            rc = err_set(BUS_ERR_WRONG_STATE, "%s or its committed offset was deleted", p->key);
+    }
+    rd_kafka_topic_partition_list_destroy(list);
+    return rc;
+}
+
+static int
+begin_round(struct inbound *in)
+{
+    int64_t start_ms = clock_mono_ms();
+    int rc = check_group_offsets(in);
+    in->round_start_ms += clock_mono_ms() - start_ms; /* a round trip may outlast ROUND_MS */
+    if (rc == 0)
+        rc = bus_transaction_begin(in->producer);
+    if (rc == 0)
+        in->round = rd_kafka_topic_partition_list_new(1);
+    return rc;
+}
+
 static int
 commit_round(struct inbound *in)
 {
@@ -137,9 +200,8 @@ commit_round(struct inbound *in)
         p->is_changed = false;
     }
     if (rc == 0)
-        rc = in->link->is_exactly_once ? bus_transaction_commit(in->producer, NULL, CALL_TIMEOUT_MS)
-                                       : bus_flush(in->producer, CALL_TIMEOUT_MS);
-    /* This commit only shows the lag at the remote cluster, so it may fail. */
+        rc = bus_transaction_commit(in->producer, NULL, CALL_TIMEOUT_MS);
+    /* The remote group does not decide where to continue, so this commit may fail. */
     if (rc == 0 && in->round->cnt > 0)
         rd_kafka_commit(in->consumer.client, in->round, true);
     if (rc == 0 && in->retry_ms == INT64_MAX)
@@ -162,15 +224,14 @@ create_topic(struct inbound *in, const char *name, int32_t partitions,
     return bus_producer_topic(in->producer, name, topic);
 }
 
-/* With --exactly-once, this fences the previous forwarder of the link. */
+/* This fences the previous forwarder of the link. */
 static int
 open_producer(struct inbound *in)
 {
     static const struct topic_settings compacted = {
         .items = {{"cleanup.policy", "compact"}, {"segment.bytes", "1048576"}}, .count = 2};
     const struct link *link = in->link;
-    const char *const settings[] = {
-        "linger.ms", "5", link->is_exactly_once ? "transactional.id" : NULL, link->name, NULL};
+    const char *const settings[] = {"linger.ms", "5", "transactional.id", link->name, NULL};
     struct bus_config *config;
     int rc = link_config(settings, &config);
     if (rc == 0)
@@ -180,7 +241,7 @@ open_producer(struct inbound *in)
         rc = bus_producer_topic(in->producer, link->name, &in->position_topic);
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         rc = create_topic(in, link->name, 1, &compacted, &in->position_topic);
-    if (rc == 0 && link->is_exactly_once)
+    if (rc == 0)
         rc = bus_transaction_init(in->producer, CALL_TIMEOUT_MS);
     return rc;
 }
@@ -199,6 +260,7 @@ choose_offset(struct inbound *in, rd_kafka_topic_partition_t *entry)
     struct position *p = position_of(in, entry->topic, entry->partition);
     if (!p)
         return err_no_memory();
+    p->is_in_group = entry->offset >= 0;
     int64_t start, end;
     int rc = remote_code(rd_kafka_query_watermark_offsets(
         in->consumer.client, entry->topic, entry->partition, &start, &end, CALL_TIMEOUT_MS));
@@ -210,8 +272,10 @@ choose_offset(struct inbound *in, rd_kafka_topic_partition_t *entry)
         entry->offset = start;
         return 0;
     }
-    /* The group is further only if the operator has skipped records. */
-    bool skips = entry->offset > next && entry->offset <= end;
+    /* Our own commit is further if the local cluster has lost records, as in a restore. */
+    bool is_own = entry->metadata_size == strlen(own_commit) &&
+                  memcmp(entry->metadata, own_commit, entry->metadata_size) == 0;
+    bool skips = !is_own && entry->offset > next && entry->offset <= end;
     if (skips)
         next = entry->offset;
     if (next > 0 && next < start)
@@ -224,7 +288,11 @@ choose_offset(struct inbound *in, rd_kafka_topic_partition_t *entry)
 static int
 assign(struct inbound *in, rd_kafka_topic_partition_list_t *list)
 {
-    int rc = in->producer ? 0 : open_producer(in);
+    /* If a source has gained partitions, its target may have too. A new producer sees them. */
+    if (in->producer)
+        bus_producer_close(&in->producer, 0);
+    free_positions(in);
+    int rc = open_producer(in);
     if (rc == 0)
         rc = load_positions(in);
     if (rc == 0)
@@ -335,16 +403,18 @@ forward_record(struct inbound *in, const rd_kafka_message_t *m)
         return remote_code(
             rd_kafka_seek(m->rkt, m->partition, RD_KAFKA_OFFSET_BEGINNING, CALL_TIMEOUT_MS));
     }
-    if (!in->round) {
-        int rc = in->link->is_exactly_once ? bus_transaction_begin(in->producer) : 0;
-        if (rc < 0)
-            return rc;
-        in->round = rd_kafka_topic_partition_list_new(1);
-    }
+    int rc = in->round ? 0 : begin_round(in);
+    if (rc < 0)
+        return rc;
     if (append(in, p, m) < 0)
         return reject_record(in, m);
-    if (!p->is_changed)
-        rd_kafka_topic_partition_list_add(in->round, topic, m->partition);
+    if (!p->is_changed) {
+        rd_kafka_topic_partition_t *entry =
+            rd_kafka_topic_partition_list_add(in->round, topic, m->partition);
+        entry->metadata = rd_kafka_mem_malloc(in->consumer.client, sizeof own_commit);
+        entry->metadata_size = strlen(own_commit);
+        memcpy(entry->metadata, own_commit, sizeof own_commit);
+    }
     rd_kafka_topic_partition_list_set_offset(in->round, topic, m->partition, m->offset + 1);
     p->offset = m->offset;
     p->timestamp_ms = timestamp_ms;
@@ -353,8 +423,15 @@ forward_record(struct inbound *in, const rd_kafka_message_t *m)
 }
 
 static int
-handle_error(const rd_kafka_message_t *m)
+handle_error(struct inbound *in, const rd_kafka_message_t *m)
 {
+    /* librdkafka would continue after the batch that it cannot decode. */
+    if (m->rkt &&
+        (m->err == RD_KAFKA_RESP_ERR__BAD_MSG || m->err == RD_KAFKA_RESP_ERR__BAD_COMPRESSION ||
+            m->err == RD_KAFKA_RESP_ERR__NOT_IMPLEMENTED)) {
+        err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", rd_kafka_message_errstr(m));
+        return reject_record(in, m);
+    }
     /* librdkafka recovers from the other errors, such as a missing topic or right. */
     if (m->err < 0 && m->err != RD_KAFKA_RESP_ERR__PARTITION_EOF)
         return err_set(BUS_ERR_NETWORK_EXCEPTION, "%s", rd_kafka_message_errstr(m));
@@ -366,24 +443,25 @@ handle_error(const rd_kafka_message_t *m)
 static int
 run_round(struct inbound *in)
 {
-    int64_t start_ms = clock_mono_ms(), left_ms = ROUND_MS, previous_bytes = in->round_bytes;
+    int64_t left_ms = ROUND_MS, previous_bytes = in->round_bytes;
     int rc = 0;
+    in->round_start_ms = clock_mono_ms();
     in->round_bytes = 0;
     while (rc == 0 && left_ms > 0 && link_transfer_ms(in->link, in->round_bytes) < ROUND_MS) {
         rd_kafka_message_t *m = rd_kafka_consumer_poll(in->consumer.client, (int)left_ms);
         rc = in->rebalance_rc;
         if (m && rc == 0)
-            rc = m->err ? handle_error(m) : forward_record(in, m);
+            rc = m->err ? handle_error(in, m) : forward_record(in, m);
         if (m)
             rd_kafka_message_destroy(m);
-        left_ms = start_ms + ROUND_MS - clock_mono_ms();
+        left_ms = in->round_start_ms + ROUND_MS - clock_mono_ms();
     }
     rd_kafka_poll(in->consumer.client, 0);
     if (rc == 0)
         rc = commit_round(in);
     if (previous_bytes > 0 && in->round_bytes == 0)
         link_release_memory();
-    link_sleep_until(start_ms + link_transfer_ms(in->link, in->round_bytes));
+    link_sleep_until(in->round_start_ms + link_transfer_ms(in->link, in->round_bytes));
     return rc;
 }
 
@@ -397,6 +475,7 @@ subscribe(struct inbound *in)
     if (rc < 0)
         return rc;
     rd_kafka_conf_set_rebalance_cb(conf, on_rebalance);
+    rd_kafka_conf_set_offset_commit_cb(conf, on_commit);
     rd_kafka_conf_set_opaque(conf, in);
     rc = remote_open(&in->consumer, RD_KAFKA_CONSUMER, conf);
     while (rc == 0 && !link_is_stopping())
@@ -425,11 +504,7 @@ close_clients(struct inbound *in)
     if (in->round)
         rd_kafka_topic_partition_list_destroy(in->round);
     remote_close(&in->consumer);
-    while (in->positions) {
-        struct position *p = in->positions;
-        HASH_DEL(in->positions, p);
-        free(p);
-    }
+    free_positions(in);
 }
 
 int

@@ -83,6 +83,9 @@ static const struct preset {
     {"auto.offset.reset", "error", true},
     {"isolation.level", "read_committed", true},
     {"partition.assignment.strategy", "range", true},
+    {"check.crcs", "true", false}, /* or a corrupt record would get a new, valid checksum */
+    /* librdkafka's patterns also match internal topics. */
+    {"topic.blacklist", "^__consumer_offsets$,^__transaction_state$,^__share_group_state$", false},
     {"client.id", "shmbus-forward", false},
     {"log.thread.name", "false", false},
     {"socket.keepalive.enable", "true", false},

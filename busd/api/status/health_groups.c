@@ -32,7 +32,9 @@ add_group(const struct survey *s, struct subjects *stalled, const struct group *
 
 struct expiry_check {
     struct survey *survey;
-    const struct group *group;
+    const struct groups *groups;
+    const char *id;
+    const struct group *group;       /* NULL if it has no members */
     const struct topic_image *topic; /* the last one that was looked up in the subscriptions */
     struct subjects subjects;
 };
@@ -80,30 +82,42 @@ check_offset(
     if (!topic || topic == check->topic || position->offset < 0 ||
         settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY)
         return 0;
+    /* With metadata, it is a remote forwarder's position, which may be in another log. */
+    if (!check->group && *position->metadata)
+        return 0;
     const struct cached_log *log = log_cache_find(s->api->deps.cache, topic->id.b, partition);
     if (!log || !has_expiring_records(log->log, position->offset))
         return 0;
     check->topic = topic;
     if (viewer_sees_topic(&s->viewer, topic) &&
-        subscription_each_topic(check->group, is_checked_topic, check) != SUBSCRIPTION_ALL)
+        (!check->group ||
+            subscription_each_topic(check->group, is_checked_topic, check) != SUBSCRIPTION_ALL))
         subjects_add(&check->subjects, "%.150s in %.150s",
-            viewer_sees_group(&s->viewer, check->group->id, false) ? check->group->id
-                                                                   : "a hidden group",
-            name);
+            viewer_sees_group(&s->viewer, check->id, false) ? check->id : "a hidden group", name);
     return 0;
 }
 
-/* A group without members is left out, because most of those are abandoned. */
+/* Most groups without members are abandoned. That of a forwarder means that its link is down. */
+static int
+check_group(void *context, const char *id)
+{
+    static const char forwarder[] = "shmbus-forward.";
+    struct expiry_check *check = context;
+    const struct group *group = groups_find(check->groups, id);
+    check->id = id;
+    check->group = group && group_member_count(group) > 0 ? group : NULL;
+    check->topic = NULL;
+    if (!check->group && strncmp(id, forwarder, strlen(forwarder)) != 0)
+        return 0;
+    return offsets_each(check->survey->api->deps.offsets, id, check_offset, check);
+}
+
 static void
 check_expiry(struct survey *s, const struct groups *groups)
 {
-    struct expiry_check check = {.survey = s};
-    while ((check.group = groups_next(groups, check.group))) {
-        check.topic = NULL;
-        if (group_member_count(check.group) > 0 &&
-            offsets_each(s->api->deps.offsets, check.group->id, check_offset, &check) < 0)
-            s->is_out_of_memory = true;
-    }
+    struct expiry_check check = {.survey = s, .groups = groups};
+    if (offsets_each_name(s->api->deps.offsets, check_group, &check) < 0)
+        s->is_out_of_memory = true;
     survey_add_subjects(s, &check.subjects,
         "groups whose unread records have used up half of their retention or more",
         health_warning("unread_records_expiring",

@@ -147,6 +147,7 @@ def retention():
         edge.wait_problem(check)
         edge.busctl("topic", "alter", "t", "-c", "retention.ms")
         edge.wait_problem(check, present=False)
+        assert forwarder.stop() == 0  # the warning must not depend on it
         edge.busctl("topic", "alter", "t", "-c", "retention.bytes=6m")
         edge.wait_problem(check)
         assert f"{GROUP} in t" in edge.busctl("health", "-t", 60, check=False).stdout
@@ -154,9 +155,27 @@ def retention():
 
         edge.busctl("topic", "delete-records", "--yes", "t:0", "--before", "offset", 48)
         link.start_center()
-        forwarder.wait_for_line("t-0: skipped 48 records from offset 0")
+        link.forward("--to", "t").wait_for_line("t-0: skipped 48 records from offset 0")
         expect(link.center, "t", sent[48:])
         edge.wait_problem(check, present=False)
+
+
+def corrupt_source():
+    """Changes a batch that the center has verified, so that only the forwarder can notice."""
+    with forwarding.link() as link:
+        for topic in "t", "other":
+            create(link.center, topic)
+        for value in "a", "hello", "c":
+            send(link.center, "t", [value], "-X", "direct=never")
+        link.forward("--from", "--prefix", "first.", "t", name="first")
+        expect(link.edge, "first.t", ["a", "hello", "c"])
+        with open(link.center.partition_dir("t") / f"{0:020}.log", "r+b") as segment:
+            segment.seek(segment.read(4096).index(b"hello"))
+            segment.write(b"J")
+        link.forward("--from", "t", "other").wait_for_line("t-0 waits at offset 1: .*CRC")
+        send(link.center, "other", "x")
+        expect(link.edge, "other", "x")
+        expect(link.edge, "t", "a")
 
 
 def remote_retention():
@@ -183,4 +202,5 @@ forwarding.run("the invalid record of a batch is found", invalid_in_batch)
 forwarding.run("--exactly-once waits for enough partitions", few_partitions)
 forwarding.run("health warns of retention, and skipped records are counted", retention)
 forwarding.run("--from counts skipped records", remote_retention)
+forwarding.run("--from stops at a corrupt batch", corrupt_source)
 tap.done()

@@ -101,7 +101,8 @@ class Scenario:
             return {read[2:] for read in history.reads["target"]} >= set(history.acked)
 
         reader.until(has_all, "all acknowledged records")
-        violations = checker.check_copy(history, "target", duplicates_allowed=not self.mode)
+        repeats = self.direction == "--to" and not self.mode
+        violations = checker.check_copy(history, "target", duplicates_allowed=repeats)
         assert not violations, violations[:10]
 
 
@@ -162,6 +163,21 @@ def expired_offsets(direction):
         expect(target, "t", "abc")
 
 
+def lost_positions():
+    """The edge is behind the center's group, as after a restore. That is no request to skip."""
+    with forwarding.link() as link:
+        create(link.center, "t")
+        send(link.center, "t", "ab")
+        forwarder = link.forward("--from", "t")
+        link.wait_remote_offset(2)
+        assert forwarder.stop() == 0
+        for topic in "t", GROUP:
+            link.edge.busctl("topic", "delete", topic)
+        send(link.center, "t", "c")
+        link.forward("--from", "t")
+        expect(link.edge, "t", "abc")
+
+
 def slow_link():
     """The backlog needs three times the timeout of a transaction."""
     with forwarding.link(hosts=True) as link:
@@ -177,12 +193,12 @@ def slow_link():
 IP = {"needs": ("ip",)}
 forwarding.run("--to survives all faults, at least once", faults, "--to", **IP)
 forwarding.run("--to survives all faults, exactly once", faults, "--to", ONCE, **IP)
-forwarding.run("--from survives all faults, exactly once", faults, "--from", ONCE, **IP)
+forwarding.run("--from survives all faults, exactly once", faults, "--from", **IP)
 forwarding.run("offsets that a power loss frees, at least once", reused_offsets)
 forwarding.run("offsets that a power loss frees, exactly once", reused_offsets, ONCE)
 for way in "--to", "--from":
     forwarding.run(f"{way} repeats nothing if the center forgets its offsets", expired_offsets, way)
+forwarding.run("--from fetches again what the edge has lost", lost_positions)
 if ROUNDS > 1:
-    forwarding.run("--from survives all faults, at least once", faults, "--from", **IP)
     forwarding.run("a slow link catches up", slow_link, **IP)
 tap.done()

@@ -2,6 +2,7 @@
 """shmbus-forward: what arrives at the target, in both directions."""
 
 import json
+import signal
 import time
 
 import cluster_load
@@ -28,14 +29,10 @@ def fields(direction):
         send(source, "other", "a")
         forwarder = link.forward(direction, "--prefix", "p.", r"^s\.", properties=REFRESH)
 
-        def count():
-            return sum(p["end_offset"] for p in target.partitions("p.s.all"))
-
-        harness.until(lambda: "p.s.all" in target.busctl("topic", "list").stdout, "the topic")
-        harness.until(lambda: count() >= len(rows), "all records")
+        harness.until(lambda: len(records(target, "p.s.all")) >= len(rows), "all records")
         origin = {"key": "shmbus.origin", "value": source.json("status")[0]["cluster_id"]}
-        assert records(target, "p.s.all") == [
-            {**row, "topic": "p.s.all", "headers": [*row["headers"], origin]}
+        assert [{**row, "offset": None} for row in records(target, "p.s.all")] == [
+            {**row, "topic": "p.s.all", "offset": None, "headers": [*row["headers"], origin]}
             for row in records(source, "s.all")
         ]
 
@@ -79,6 +76,30 @@ def recreated(direction):
             sent += text
             expect(target, "t", sent)
             assert forwarder.stop() == 0
+
+
+def changed_while_running():
+    with forwarding.link() as link:
+        source, target = link.center, link.edge
+        create(source, "t")
+        send(source, "t", "ab")
+        # With a committed offset, the pattern also matches __consumer_offsets.
+        forwarder = link.forward("--from", "^.*", properties=REFRESH)
+        link.wait_remote_offset(2)
+        for bus in target, source:
+            bus.busctl("topic", "alter", "t", "-p", 2)
+        send(source, "t", "z", "-p", 1)
+        expect(target, "t", "abz")
+        assert records(target, "t")[-1]["partition"] == 1
+        link.wait_remote_offset(3)
+
+        forwarder.signal(signal.SIGSTOP)
+        source.busctl("topic", "delete", "t")
+        create(source, "t", "-p", 2)
+        send(source, "t", "cde", "-p", 0)
+        send(source, "t", "xy", "-p", 1)
+        forwarder.signal(signal.SIGCONT)
+        expect(target, "t", "abcdezxy")
 
 
 TRANSACTIONS = """
@@ -141,6 +162,7 @@ for way in "--to", "--from":
     forwarding.run(f"{way}: a recreated topic is forwarded from its beginning", recreated, way)
     forwarding.run(f"{way}: --rate limits the link", rate, way)
     forwarding.run(f"{way}: aborted records are not forwarded", aborted, way)
+forwarding.run("--from: a topic grows and is recreated while it is read", changed_while_running)
 forwarding.run("no record returns to its origin", loop)
 forwarding.run("a second forwarder waits, and takes over", standby)
 tap.done()

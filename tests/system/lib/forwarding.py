@@ -75,6 +75,16 @@ class Link:
     def wait_lag(self, **lag):
         harness.until(lambda: self.lag() == lag, f"the lag {lag}", detail=self.lag)
 
+    def wait_remote_offset(self, total):
+        """Waits until the offsets of the center's only group add up to `total`."""
+        group = harness.until(lambda: self.center.json("group", "list"), "a group")[0]["group"]
+
+        def committed():
+            rows = self.center.json("group", "describe", group)[0]["partitions"]
+            return sum(row["committed"] or 0 for row in rows)
+
+        harness.until(lambda: committed() == total, f"the remote offset {total}")
+
 
 @contextlib.contextmanager
 def link(hosts=False, start=True):
