@@ -22,7 +22,7 @@ check_offset(const struct offset_query *q, const struct offset_fetch_response_to
 {
     int64_t expected = -1;
     if (got->metadata && got->metadata[0]) {
-        struct sim_txn *txn = ledger_txn(atoi(got->metadata));
+        struct sim_txn *txn = ledger_txn((int)strtol(got->metadata, NULL, 10));
         ledger_decide(txn, true, "its offset");
         expected = txn->inputs[txn->input_count - 1]->offset + 1;
     }
