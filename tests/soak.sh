@@ -13,7 +13,7 @@ SHMBUS_LAPS=1000000 SHMBUS_TEST_LIMIT_S=14400 make -s check TESTS=tests/system/s
 
 echo "soak: a chain of transformers survives 100 kills, and a producer uses up its epochs"
 SHMBUS_KILLS=100 SHMBUS_ALL_EPOCHS=yes SHMBUS_TEST_LIMIT_S=14400 \
-    make -s check TESTS="tests/interop/txn_chain.py tests/interop/wire_txn.py"
+    make -s check TESTS="tests/interop/txn/chain.py tests/interop/wire_txn.py"
 
 SECONDS=0
 rounds=0

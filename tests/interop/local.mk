@@ -11,7 +11,7 @@ INTEROP_TESTS = \
 	tests/interop/path_equality.py \
 	tests/interop/pinned.py \
 	tests/interop/segment_read.py \
-	tests/interop/txn_chain.py \
+	tests/interop/txn/chain.py \
 	tests/interop/txn_clients.py \
 	tests/interop/unsupported.py \
 	tests/interop/wire_bad_data.py \
@@ -28,9 +28,9 @@ INTEROP_TESTS = \
 TESTS += $(INTEROP_TESTS)
 EXTRA_DIST += $(INTEROP_TESTS)
 
-check_PROGRAMS += tests/interop/transformer
-tests_interop_transformer_LDADD = libbus.la
-tests_interop_transformer_SOURCES = tests/interop/transformer.c
+check_PROGRAMS += tests/interop/txn/transformer
+tests_interop_txn_transformer_LDADD = libbus.la
+tests_interop_txn_transformer_SOURCES = tests/interop/txn/transformer.c
 
 # Not the whole directory clients: make dist would add node_modules from the build directory.
 EXTRA_DIST += \

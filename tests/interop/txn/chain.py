@@ -13,6 +13,7 @@ import os
 import random
 import signal
 import subprocess
+import sys
 
 import cluster
 import cluster_load
@@ -21,6 +22,7 @@ import tap
 import txn_checker
 import waiting
 
+sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 import jobs
 from wire_client import connection, txn
 
@@ -61,7 +63,7 @@ class Transformer:
         name, source = f"p{len(chain.processes)}", TOPICS[TOPICS.index(client) - 1]
         broker = chain.random.choice(chain.brokers.running())
         if client == "libbus":
-            command = [harness.BUILD / "tests/interop/transformer", name, source, client]
+            command = [harness.BUILD / "tests/interop/txn/transformer", name, source, client]
             command += [PARTITIONS, f"socket.path={broker.socket}", "daemon.wait.ms=600000"]
             command += [f"transactional.id={self.id}", f"transaction.timeout.ms={timeout_ms}"]
             command += [f"group.id={client}", f"session.timeout.ms={SESSION_MS}"]
