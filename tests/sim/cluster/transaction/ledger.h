@@ -12,7 +12,8 @@
  * T5  Once the cluster has recovered, no transaction outlasts its timeout by more than 10 s.
  * T6  The index of each replica has the aborted ranges of its log.
  *
- * Once the faults may have cost committed records, only T5, T6 and the rule of the LSO apply.
+ * Once the faults may have cost committed records, only T5, T6 and the rule of the LSO apply, and
+ * to a log with a gap only T5.
  */
 #ifndef SIM_CLUSTER_TRANSACTION_LEDGER_H
 #define SIM_CLUSTER_TRANSACTION_LEDGER_H

@@ -34,6 +34,7 @@ static struct copy {
     int topic;
     int32_t node;
     bool is_valid;
+    bool has_gap; /* some offset has no record */
     int32_t starts;
     struct log_bounds bounds;
     int64_t bytes;            /* of the log */
@@ -124,6 +125,8 @@ read_batches(struct copy *c, struct log *log, int64_t offset)
         for (size_t at = 0; at < bytes.length; at += batch_bytes(&header)) {
             MUST(batch_header_read(bytes.data + at, bytes.length - at, &header) == BATCH_OK);
             add_batch(c, bytes.data + at, &header);
+            c->has_gap |= header.base_offset > offset || header.count == 0;
+            offset = batch_next_offset(&header);
         }
         c->bytes += (int64_t)bytes.length;
     }
@@ -255,6 +258,7 @@ update_copy(struct copy *c, struct log *log)
                   read_batches(c, log, old.end_offset) && c->bytes == usage.bytes;
     if (!c->is_valid) {
         c->first_end_offset = c->bounds.end_offset;
+        c->has_gap = false;
         c->count = c->visible = c->stable = 0;
         if (!read_batches(c, log, c->bounds.start_offset))
             return false;
@@ -263,6 +267,11 @@ update_copy(struct copy *c, struct log *log)
     c->bytes = usage.bytes;
     while (c->visible < c->count && c->entries[c->visible].offset < c->bounds.visible_offset)
         check_visible(c, &c->entries[c->visible++]);
+    /* busd may remember a marker that the log has lost. Its own LSO must still reach the end. */
+    if (c->has_gap && sim_history_may_lose(c->topic)) {
+        c->stable = c->count;
+        return true;
+    }
     check_stable_offset(c);
     bool has_abort = false;
     for (size_t i = old_count; i < c->count; i++)
