@@ -3,6 +3,7 @@
 KIP-98 (V1) and KIP-890 (V2). With SHMBUS_ALL_EPOCHS=yes, producers also use up their epochs."""
 
 import concurrent.futures
+import contextlib
 import copy
 import itertools
 import os
@@ -522,22 +523,43 @@ def expiry(bus, client):
     expect_equal((busy.commit(), read_committed(client, t)), (0, ["value"]))
 
 
-@with_bus()
-def orphan(bus, client):
-    """The coordinator has an older state than the partition. The next transaction of the same
-    producer id must not commit the forgotten record."""
-    t, saved = new_topic(client), bus.directory / "saved"
-    producer = txn.start(client, t, V2)
+@contextlib.contextmanager
+def forgotten(bus, client, topic):
+    """Only the topic keeps what the block writes, as after an unclean election in the state log."""
+    saved = bus.directory / "saved"
     assert bus.stop() == 0
     shutil.copytree(bus.data, saved)
     fixture.restart(bus, client)
-    producer.send(t, "orphan")
+    yield
     assert bus.stop() == 0
     bus.remove_shared_memory()
-    shutil.copytree(bus.partition_dir(t), saved / "topics" / f"{t}-0", dirs_exist_ok=True)
+    shutil.copytree(bus.partition_dir(topic), saved / "topics" / f"{topic}-0", dirs_exist_ok=True)
     shutil.rmtree(bus.data)
     saved.rename(bus.data)
     fixture.restart(bus, client)
+
+
+@with_bus()
+def reused_epoch(bus, client):
+    for t, producer in each_protocol(client):
+        with forgotten(bus, client, t):
+            producer = fence(producer)
+            producer.send(t, "first")
+            expect_equal((producer.commit(), read_committed(client, t)), (0, ["first"]))
+        producer = fence(producer)
+        expect_equal((producer.add(t), producer.produce(t, "second")), (0, INVALID_EPOCH))
+        expect_equal(producer.init(), 0)
+        producer.send(t, "second")
+        expect_equal((producer.commit(), read_committed(client, t)), (0, ["first", "second"]))
+
+
+@with_bus()
+def orphan(bus, client):
+    """The next transaction of the same producer id must not commit the forgotten record."""
+    t = new_topic(client)
+    producer = txn.start(client, t, V2)
+    with forgotten(bus, client, t):
+        producer.send(t, "orphan")
     producer = fence(producer)
     producer.send(t, "next")
     bus.busd.wait_for_line("no coordinator knows it")
@@ -600,6 +622,7 @@ tap.run("each request needs its rights", rights, "tcp")
 tap.run("without an ACL, an id belongs to its first user", another_user, "tcp")
 tap.run("open and decided transactions survive a kill of busd", restart, "unix")
 tap.run("an id expires unless its transaction is open", expiry, "unix")
+tap.run("a batch in an epoch that is issued again is no duplicate", reused_epoch, "unix")
 tap.run("an orphan is aborted", orphan, "unix")
 tap.run("transactions need metadata.version 5", old_version, "unix")
 if os.environ.get("SHMBUS_ALL_EPOCHS") == "yes":

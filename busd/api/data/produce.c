@@ -369,6 +369,20 @@ check_transaction(struct api_request *r, struct produce_partition *partition, st
 }
 
 /**
+ * Returns PRODUCER_STATE_DUPLICATE, or an error if the original's transaction has ended. A
+ * coordinator that has lost state issues an epoch again, and the batch then has other records.
+ */
+static int
+check_txn_duplicate(struct log *log, const struct batch_metadata *original)
+{
+    struct open_txn open;
+    if (log_find_open_txn(log, original->producer_id, &open))
+        return PRODUCER_STATE_DUPLICATE;
+    return err_set(BUS_ERR_INVALID_PRODUCER_EPOCH,
+        "an earlier transaction has used this epoch and sequence number: abort the transaction");
+}
+
+/**
  * Appends a batch, unless it is a duplicate, in which case it reports the original's offset.
  * Returns like log_append(); LOG_APPEND_BUSY also means that the producer tracker is catching up,
  * or that the batch is not admitted yet.
@@ -390,6 +404,8 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
     if (rc != 0)
         return rc < 0 ? rc : LOG_APPEND_BUSY;
     rc = idempotent ? check_sequence(r, partition, log, &original) : PRODUCER_STATE_NEW;
+    if (rc == PRODUCER_STATE_DUPLICATE && partition->admission)
+        rc = check_txn_duplicate(log->log, &original);
     if (rc == PRODUCER_STATE_DUPLICATE) {
         result->base_offset = original.base_offset;
         result->log_append_time_ms = original.append_time_ms;
