@@ -428,6 +428,25 @@ def deleted_topic(_, client):
         expect_equal(list_offset(client, deleted, 0), 0)
 
 
+@with_bus(**{"flush.interval.ms": 3600000})
+def unflushed_input(bus, client):
+    t, switch = new_topic(client), bus.directory / "switch"
+    env = bus.environment(fault=f"before:fdatasync@{t}-0:1+:EIO", when=switch)
+    fixture.restart(bus, client, env=env)
+    producer = txn.start(client, t, V2)
+    bus.busctl("produce", t, stdin="flushed\n")
+    producer.send_offset(t, t, 1)
+    switch.touch()
+    bus.busctl("produce", "-X", "acks=1", t, stdin="not flushed\n")
+    bus.busctl("config", "set", "offsets.commit.timeout.ms=300")
+    own = {"TransactionalId": t, "ProducerId": producer.id, "ProducerEpoch": producer.epoch}
+    topics = [{"Name": t, "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 2}]}]
+    for _ in ("the flush fails", "the partition is offline"):
+        response = client.call("TxnOffsetCommit", 5, GroupId=t, Topics=topics, **own)
+        expect_equal(txn.errors(response), [txn.NOT_AVAILABLE])
+    fixture.restart(bus, client)
+
+
 # ---- rights -------------------------------------------------------------------------------------
 
 TOPIC, GROUP, CLUSTER, TRANSACTIONAL_ID = 2, 3, 4, 5
@@ -618,6 +637,7 @@ tap.run("a write outside a transaction is rejected", outside_transaction, "tcp")
 tap.run("a delayed EndTxn does not end the next transaction", delayed_end, "tcp")
 tap.run("a stale member commits no offset", stale_member, "tcp")
 tap.run("a transaction outlives a deleted topic", deleted_topic, "tcp")
+tap.run("no offset is accepted for input whose flush has failed", unflushed_input, "unix")
 tap.run("each request needs its rights", rights, "tcp")
 tap.run("without an ACL, an id belongs to its first user", another_user, "tcp")
 tap.run("open and decided transactions survive a kill of busd", restart, "unix")

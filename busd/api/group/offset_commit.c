@@ -321,6 +321,8 @@ add_commit_partitions(struct api_request *r)
 
 /**
  * Returns true, and requests a flush, if records below the committed offset are not yet durable.
+ * After a failed flush, only a transaction waits: their producer will send those records again, so
+ * its output would be committed twice.
  */
 static bool
 waits_for_records(struct api_request *r, const struct offsets_item *item)
@@ -328,15 +330,17 @@ waits_for_records(struct api_request *r, const struct offsets_item *item)
     const struct topic_image *topic = request_find_topic(r, item->topic);
     struct cached_log *log;
     struct log_bounds bounds;
+    bool is_transactional = change_of(r)->admission != NULL;
     if (!topic || request_get_log(r, topic, item->partition, &log) < 0 ||
         !log_cache_flushes_on_ack(log) || log_bounds(log->log, &bounds) < 0)
         return false;
     int64_t end = item->offset < bounds.end_offset ? item->offset : bounds.end_offset;
-    if (bounds.state == SHM_STATE_OFFLINE || bounds.durable_offset >= end)
+    if (bounds.durable_offset >= end)
         return false;
-    log_cache_request_flush(log, end);
-    if (log_bounds(log->log, &bounds) < 0 || bounds.state == SHM_STATE_OFFLINE ||
-        bounds.durable_offset >= end)
+    if (bounds.state != SHM_STATE_OFFLINE)
+        log_cache_request_flush(log, end);
+    if (log_bounds(log->log, &bounds) < 0 || bounds.durable_offset >= end ||
+        (bounds.state == SHM_STATE_OFFLINE && !is_transactional))
         return false;
     request_wait(r, &log->flush_waiters);
     return true;
