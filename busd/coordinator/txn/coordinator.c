@@ -48,6 +48,35 @@ txn_coordinator_find(const struct txn_coordinator *c, const char *id)
     return e && e->txn.state != TXN_DEAD ? e : NULL;
 }
 
+/** Links or unlinks an entry. An active one moves to the bucket of its current producer id. */
+static void
+set_active(struct txn_entry *e, bool is_active)
+{
+    struct txn_coordinator *c = e->coordinator;
+    struct txn_entry **bucket = is_active ? &c->buckets[txn_bucket_of(e->txn.producer.id)] : NULL;
+    if (bucket == e->bucket)
+        return;
+    if (e->bucket) {
+        DL_DELETE(c->active, e);
+        DL_DELETE2(*e->bucket, e, bucket_prev, bucket_next);
+    }
+    e->bucket = bucket;
+    if (bucket) {
+        DL_APPEND(c->active, e);
+        DL_APPEND2(*bucket, e, bucket_prev, bucket_next);
+    }
+}
+
+/** Returns the active entry that has this producer id, or NULL. */
+static struct txn_entry *
+find_active(const struct txn_coordinator *c, int64_t id)
+{
+    struct txn_entry *e = c->buckets[txn_bucket_of(id)];
+    while (e && e->txn.producer.id != id)
+        e = e->bucket_next;
+    return e;
+}
+
 /** Follows a call of the state machine: schedules the write of a change. */
 static void
 record_changes(struct txn_entry *e)
@@ -60,12 +89,7 @@ record_changes(struct txn_entry *e)
     if (e->txn.version > e->touched_version)
         state_log_touch(e->object);
     e->touched_version = e->txn.version;
-    if (e->txn.partitions && !e->prev) {
-        DL_APPEND(c->active, e);
-    } else if (!e->txn.partitions && e->prev) {
-        DL_DELETE(c->active, e);
-        e->prev = NULL;
-    }
+    set_active(e, e->txn.partitions != NULL);
 }
 
 /* ---- operations ------------------------------------------------------------------------------ */
@@ -220,8 +244,7 @@ free_entry(struct txn_entry *e)
     while (e->ops)
         finish_op(e->ops, err_set(BUS_ERR_NOT_COORDINATOR,
                               "this broker has ceased to be its coordinator: retry"));
-    if (e->prev)
-        DL_DELETE(c->active, e);
+    set_active(e, false);
     HASH_DEL(c->entries, e);
     marker_senders_fini(&e->markers);
     state_log_close(&e->object);
@@ -437,9 +460,11 @@ txn_coordinator_serve_query(
     int64_t id = request->producer_id;
     int32_t count = state_log_partition_count(c->deps->state_log);
     int rc = state_log_partition_ready(c->deps->state_log, count > 0 ? (int32_t)(id % count) : 0);
-    for (struct txn_entry *e = c->active; e && rc == 0; e = e->next)
-        if (e->txn.producer.id == id || e->txn.decided.id == id)
-            rc = query_entry(e, request);
+    struct txn_entry *e = find_active(c, id);
+    if (!e && id < INT64_MAX - INT32_MAX) /* the decision may have used up the epochs of `id` */
+        e = find_active(c, id + count);
+    if (e && rc == 0)
+        rc = query_entry(e, request);
     const struct peer_call_response response = {
         .coordinator_epoch = txn_route_of(c->deps, id).epoch, .is_orphan = rc == 0};
     peer_call_respond(c->deps->calls, caller, rc < 0 ? rc : 0, &response);

@@ -29,7 +29,8 @@ struct txn_entry {
     struct marker_senders markers;
     struct txn_op *ops; /* list of those in progress, oldest first */
     struct task task;
-    struct txn_entry *prev, *next; /* in txn_coordinator.active; `prev` is NULL otherwise */
+    struct txn_entry *prev, *next;                         /* in txn_coordinator.active */
+    struct txn_entry **bucket, *bucket_prev, *bucket_next; /* `bucket` is NULL unless active */
     UT_hash_handle hh;
     char id[];
 };
@@ -37,8 +38,9 @@ struct txn_entry {
 struct txn_coordinator {
     const struct txn_deps *deps;
     struct state_log_owner owner;
-    struct txn_entry *entries; /* owned; hash table by id */
-    struct txn_entry *active;  /* list of those that have registered partitions */
+    struct txn_entry *entries;              /* owned; hash table by id */
+    struct txn_entry *active;               /* list of those that have registered partitions */
+    struct txn_entry *buckets[TXN_BUCKETS]; /* the active ones by txn.producer.id */
 };
 
 /** Initializes a coordinator. The caller adds its `owner` to the state log. */

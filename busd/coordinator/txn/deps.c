@@ -85,6 +85,12 @@ txn_call_request(
         .producer_epoch = producer.epoch};
 }
 
+size_t
+txn_bucket_of(int64_t producer_id)
+{
+    return hash_bytes(&producer_id, sizeof producer_id) % TXN_BUCKETS;
+}
+
 int64_t
 txn_now_ms(const struct txn_deps *deps)
 {

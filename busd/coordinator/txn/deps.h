@@ -90,4 +90,10 @@ struct peer_call_request txn_call_request(
 /** Returns the monotonic time in milliseconds. */
 int64_t txn_now_ms(const struct txn_deps *deps);
 
+/* An index by producer id is an array of lists. Unlike with uthash, adding to it cannot fail. */
+enum { TXN_BUCKETS = 4096 };
+
+/** Returns the list of a producer id, below TXN_BUCKETS. Clients cannot predict it. */
+size_t txn_bucket_of(int64_t producer_id);
+
 #endif

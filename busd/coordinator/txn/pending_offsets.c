@@ -41,7 +41,7 @@ enum pending_step {
 /** The offsets of one group in one transaction. */
 struct pending_entry {
     struct pending_group *group;
-    struct pending_entry *prev, *next;
+    struct pending_entry *prev, *next, *bucket_prev, *bucket_next;
     struct txn_producer producer;
     enum pending_step step;
     bool commits;                   /* once it is decided */
@@ -69,6 +69,12 @@ entries_of(const struct pending_offsets *table, const char *name)
     if (table->groups)
         HASH_FIND(hh, table->groups, name, strlen(name), group);
     return group ? group->entries : NULL;
+}
+
+static struct pending_entry **
+bucket_of(struct pending_offsets *table, int64_t producer_id)
+{
+    return &table->buckets[txn_bucket_of(producer_id)];
 }
 
 static struct pending_entry *
@@ -99,6 +105,8 @@ free_entry(struct pending_offsets *table, struct pending_entry *e)
         next = offset->hh.next;
         free(offset);
     }
+    struct pending_entry **bucket = bucket_of(table, e->producer.id);
+    DL_DELETE2(*bucket, e, bucket_prev, bucket_next);
     DL_DELETE(e->group->entries, e);
     if (!e->group->entries) {
         HASH_DEL(table->groups, e->group);
@@ -140,6 +148,8 @@ add_entry(struct pending_offsets *table, const char *group, struct txn_producer 
         *rc = err_no_memory();
         return NULL;
     }
+    struct pending_entry **bucket = bucket_of(table, producer.id);
+    DL_APPEND2(*bucket, e, bucket_prev, bucket_next);
     DL_APPEND(e->group->entries, e);
     memcpy(e->user, user, length);
     e->producer = producer;
@@ -289,7 +299,7 @@ pending_offsets_decide(
     struct pending_offsets *table, int32_t partition, struct txn_producer producer, bool commits)
 {
     bool has_next = false;
-    for (struct pending_entry *e = NULL; (e = next_entry(table, e));) {
+    for (struct pending_entry *e = *bucket_of(table, producer.id); e; e = e->bucket_next) {
         if (e->producer.id != producer.id || e->group->partition != partition ||
             e->step != PENDING_OPEN)
             continue;
@@ -309,7 +319,7 @@ pending_offsets_find_decided(
     struct pending_offsets *table, int32_t partition, int64_t producer_id, bool writes)
 {
     struct wait_list *list = NULL;
-    for (struct pending_entry *e = NULL; (e = next_entry(table, e));) {
+    for (struct pending_entry *e = *bucket_of(table, producer_id); e; e = e->bucket_next) {
         if (e->producer.id != producer_id || e->group->partition != partition ||
             e->step == PENDING_OPEN)
             continue;

@@ -20,6 +20,7 @@ struct pending_offsets {
     struct pending_group *groups; /* owned; hash table by name */
     uint64_t serial;              /* of the last change of any entry */
     uint64_t unload_count;        /* entries that were dropped without being deleted */
+    struct pending_entry *buckets[TXN_BUCKETS]; /* the entries by producer id */
 };
 
 /** Initializes an empty table. The caller adds its `owner` to the state log. */
