@@ -585,6 +585,27 @@ def orphan(bus, client):
     expect_equal((producer.commit(), read_committed(client, t)), (0, ["next"]))
 
 
+@with_bus()
+def stalled_chain(bus, client):
+    """One partition cannot flush a marker, while the next transaction is open in another."""
+    t, bad, switch = new_topic(client), new_topic(client), bus.directory / "switch"
+    env = bus.environment(fault=f"before:fdatasync@{bad}-0:1+:EIO", when=switch)
+    fixture.restart(bus, client, env=env)
+    producer = txn.start(client, t, V2)
+    for topic in (t, bad):
+        producer.send(topic, "first")
+    switch.touch()
+    expect_equal(producer.commit(Chain=True), 0)
+    producer.send(t, "abandoned")
+    harness.until(lambda: write_marker(client, producer, t) == 0, "the abort")
+    expect_equal(read_committed(client, t), ["first"])
+    fixture.restart(bus, client)
+    expect_equal((producer.commit(), producer.abort()), (ABORTABLE, 0))
+    producer.send(t, "next")
+    expect_equal((producer.commit(), read_committed(client, t)), (0, ["first", "next"]))
+    expect_equal(read_committed(client, bad), ["first"])
+
+
 @with_bus(**{"log.flush.on.ack": "false"})
 def last_epoch(bus, client):
     for t, producer in each_protocol(client):
@@ -644,6 +665,7 @@ tap.run("open and decided transactions survive a kill of busd", restart, "unix")
 tap.run("an id expires unless its transaction is open", expiry, "unix")
 tap.run("a batch in an epoch that is issued again is no duplicate", reused_epoch, "unix")
 tap.run("an orphan is aborted", orphan, "unix")
+tap.run("a marker that cannot be written does not prevent the next abort", stalled_chain, "unix")
 tap.run("transactions need metadata.version 5", old_version, "unix")
 if os.environ.get("SHMBUS_ALL_EPOCHS") == "yes":
     tap.run("the producer id changes after the last epoch", last_epoch, "unix")

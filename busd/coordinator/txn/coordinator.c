@@ -92,6 +92,13 @@ record_changes(struct txn_entry *e)
     set_active(e, e->txn.partitions != NULL);
 }
 
+/** Until txn_abandon() is stored, the entry must stay active, and report no orphan (C1). */
+static bool
+is_abandoning(const struct txn_entry *e)
+{
+    return e->stored_version < e->abandon_version;
+}
+
 /* ---- operations ------------------------------------------------------------------------------ */
 
 static int
@@ -171,7 +178,7 @@ static void
 apply_op(struct txn_entry *e, struct txn_op *op)
 {
     const struct txn_deps *deps = e->coordinator->deps;
-    op->rc = apply_request(e, op);
+    op->rc = is_abandoning(e) ? TXN_WAIT : apply_request(e, op);
     if (op->rc == TXN_WAIT) {
         marker_senders_request_flush(&e->markers);
         return;
@@ -258,10 +265,11 @@ free_entry(struct txn_entry *e)
 static int64_t
 timer_ms(const struct txn_entry *e)
 {
-    if (e->txn.marker_count > 0 || e->txn.state == TXN_DEAD)
-        return INT64_MAX;
+    bool has_markers = e->txn.marker_count > 0; /* they usually take less time than an orphan */
     if (e->txn.admitted_count > 0)
-        return e->opened_ms + (e->has_disconnected ? 0 : e->timeout_ms);
+        return e->opened_ms + (e->has_disconnected && !has_markers ? 0 : e->timeout_ms);
+    if (has_markers || is_abandoning(e) || e->txn.state == TXN_DEAD)
+        return INT64_MAX;
     if (txn_is_prepared(&e->txn))
         return e->decided_ms + COMPLETE_DELAY_MS;
     int64_t lifetime_ms = setting(e->coordinator->deps, BROKER_TRANSACTIONAL_ID_EXPIRATION_MS);
@@ -273,7 +281,13 @@ abort_transaction(struct txn_entry *e, const char *reason)
 {
     trace(
         TRACE_INFO, "transactional id %.100s: aborting the transaction, because %s", e->id, reason);
-    txn_abort(&e->txn);
+    if (e->txn.marker_count == 0) {
+        txn_abort(&e->txn);
+    } else {
+        txn_abandon(&e->txn);
+        e->abandon_version = e->txn.version;
+        metrics_add(METRIC_TXN_ABORTS, 1);
+    }
     record_changes(e);
 }
 
@@ -447,8 +461,9 @@ query_entry(struct txn_entry *e, const struct peer_call_request *request)
     }
     if (!p || !p->is_admitted || txn->producer.id != request->producer_id ||
         txn->producer.epoch != request->producer_epoch)
-        return 0;
-    if (aborts && txn->marker_count == 0)
+        return is_abandoning(e);
+    if (aborts &&
+        (txn->marker_count == 0 || txn_now_ms(e->coordinator->deps) >= e->decided_ms + TXN_PARK_MS))
         abort_transaction(e, "an administrator has requested that");
     return 1;
 }

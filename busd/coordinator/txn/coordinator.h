@@ -24,6 +24,7 @@ struct txn_entry {
     uint64_t connection;   /* the latest one that has changed the id (C4), or 0 */
     bool has_disconnected; /* the producer has closed that connection */
     uint64_t touched_version, encoded_version, stored_version;
+    uint64_t abandon_version; /* of the last txn_abandon() */
     struct txn_coordinator *coordinator;
     struct state_log_object *object;
     struct marker_senders markers;

@@ -81,9 +81,10 @@ run_sender(void *context)
     int64_t now_ms = txn_now_ms(senders->deps);
     int rc = now_ms < s->retry_ms ? PEER_CALL_PENDING : send_marker(s);
     if (rc == 0) {
-        txn_on_marker_committed(senders->txn, s->registration, s->call.response.has_next);
+        bool has_next = s->call.response.has_next; /* that transaction needs its time-out */
+        txn_on_marker_committed(senders->txn, s->registration, has_next);
         free_sender(s);
-        if (senders->count == 0)
+        if (senders->count == 0 || has_next)
             task_wake(senders->owner);
         return;
     }

@@ -185,6 +185,18 @@ txn_abort(struct txn *txn)
 }
 
 void
+txn_abandon(struct txn *txn)
+{
+    MUST(is_chained(txn));
+    for (struct txn_registration *p = txn->partitions; p; p = p->hh.next)
+        p->is_admitted = false;
+    txn->admitted_count = 0;
+    txn->ending = TXN_ENDING_FORCED;
+    raise_epoch(txn);
+    txn->version++;
+}
+
+void
 txn_on_marker_committed(struct txn *txn, struct txn_registration *partition, bool has_next)
 {
     MUST(partition->marker == TXN_MARKER_SENDING && txn->marker_count > 0);
@@ -220,6 +232,14 @@ fail_aborted(enum bus_err code)
         "producer disconnected, or an administrator requested that: abort the transaction");
 }
 
+/** Returns true if the coordinator has ended this producer's transaction, and it may continue. */
+static bool
+was_aborted(const struct txn *txn, struct txn_producer producer)
+{
+    return txn->ending == TXN_ENDING_FORCED && txn->state != TXN_EMPTY &&
+           txn->state != TXN_ONGOING && is_same(producer, txn->previous);
+}
+
 int
 txn_check_producer(const struct txn *txn, struct txn_producer producer)
 {
@@ -230,9 +250,8 @@ txn_check_producer(const struct txn *txn, struct txn_producer producer)
             "producer %" PRId64 " does not have this transactional id, which may have expired "
             "(transactional.id.expiration.ms): close the producer",
             producer.id);
-    bool was_aborted = is_same(producer, txn->previous) && is_same(producer, txn->decided) &&
-                       txn->ending == TXN_ENDING_FORCED;
-    return was_aborted ? fail_aborted(BUS_ERR_PRODUCER_FENCED) : fail_fenced(producer);
+    return was_aborted(txn, producer) ? fail_aborted(BUS_ERR_PRODUCER_FENCED)
+                                      : fail_fenced(producer);
 }
 
 int
@@ -264,8 +283,6 @@ repeat_decision(const struct txn *txn, bool commits)
 {
     if (commits == (txn->state == TXN_PREPARE_COMMIT || txn->state == TXN_COMPLETE_COMMIT))
         return 0;
-    if (txn->ending == TXN_ENDING_FORCED)
-        return fail_aborted(BUS_ERR_TRANSACTION_ABORTABLE);
     return err_set(BUS_ERR_INVALID_TXN_STATE, "the transaction is already %s: close the producer",
         commits ? "aborted" : "committed");
 }
@@ -274,6 +291,8 @@ int
 txn_end(struct txn *txn, struct txn_producer producer, bool commits, enum txn_ending ending)
 {
     bool is_v1 = ending == TXN_ENDING_V1;
+    if (!is_v1 && was_aborted(txn, producer))
+        return commits ? fail_aborted(BUS_ERR_TRANSACTION_ABORTABLE) : 0;
     bool is_decided = txn->state != TXN_EMPTY && txn->state != TXN_ONGOING;
     if (is_decided && is_same(producer, txn->decided) &&
         is_same(producer, is_v1 ? txn->producer : txn->previous))

@@ -30,7 +30,7 @@ enum txn_ending {
     TXN_ENDING_V1 = 0,
     TXN_ENDING_V2 = 1,
     TXN_ENDING_CHAINED = 2, /* V2, and its partitions stay registered for the next epoch */
-    TXN_ENDING_FORCED = 3,  /* aborted by the coordinator */
+    TXN_ENDING_FORCED = 3,  /* the coordinator has aborted it, or abandoned the next one */
 };
 
 struct txn_producer {
@@ -122,6 +122,12 @@ int txn_end(struct txn *txn, struct txn_producer producer, bool commits, enum tx
 
 /** Aborts the open transaction, and lets its producer recover (C6). marker_count must be 0. */
 void txn_abort(struct txn *txn);
+
+/**
+ * Like txn_abort(), for the open transaction of a chain while marker_count is not 0. The state
+ * holds one decision, so it only raises the epoch. The leaders then abort it as an orphan.
+ */
+void txn_abandon(struct txn *txn);
 
 /**
  * Records that a partition's marker is committed. `has_next` says that the next transaction of a
