@@ -257,7 +257,7 @@ void bus_loan_abort(struct bus_loan *loan);
  * - REQUEST_TIMED_OUT: repeat the same call, which continues where this one has stopped.
  * - TRANSACTION_ABORTABLE: abort the transaction, and repeat it.
  * - Any other error would recur. Its text says whether to abort or to close the producer, as after
- *   PRODUCER_FENCED. Closing is always valid.
+ *   PRODUCER_FENCED. Closing is always valid, but the consumer must then be closed too.
  *
  * Thread, for all of them: any, but not in a delivery callback, and the consumer's owner if there
  * is a consumer. A call that overlaps with another one fails with WRONG_STATE. A call may exceed

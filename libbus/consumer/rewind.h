@@ -19,6 +19,7 @@ struct partition_reader;
 struct consumer_rewind {
     uint64_t records;        /* returned by polls when all of them were last committed or rewound */
     bool has_lost_partition; /* a reader with uncommitted records was freed */
+    uint64_t producer; /* the serial of one that has neither committed nor rewound them, or 0 */
 };
 
 /** Makes the reader's position the one to which an abort returns. */

@@ -17,8 +17,11 @@
 
 #include <stdlib.h>
 
+static _Atomic uint64_t last_serial; /* relaxed: it publishes nothing */
+
 struct transaction {
-    bool is_busy; /* a call is running; under producer->lock */
+    uint64_t serial; /* identifies the producer, also after it is closed */
+    bool is_busy;    /* a call is running; under producer->lock */
     struct coordinator_link link;
     struct txn_input input;
     uintptr_t consumer; /* of the unfinished commit; only for comparison */
@@ -164,9 +167,25 @@ end_txn(struct bus_producer *producer, bool commits, int64_t deadline_ns)
 
 /* ---- committing ------------------------------------------------------------------------------ */
 
-static int
-check_consumer(struct bus_consumer *consumer)
+/*
+ * Records that the consumer's positions depend on this producer's transaction. Returns false if
+ * another producer has left them in doubt: its commit or its successor may have moved the offsets,
+ * so a commit could skip records, and a rewind could repeat some.
+ */
+static bool
+claim_consumer(const struct bus_producer *producer, struct bus_consumer *consumer)
 {
+    if (consumer->rewind.producer == 0)
+        consumer->rewind.producer = producer->txn.calls->serial;
+    return consumer->rewind.producer == producer->txn.calls->serial;
+}
+
+static int
+check_consumer(const struct bus_producer *producer, struct bus_consumer *consumer)
+{
+    if (!claim_consumer(producer, consumer))
+        return err_set(BUS_ERR_WRONG_STATE, "its consumer must be closed, because another producer "
+                                            "has neither committed nor rewound it");
     int rc = commit_check_group(consumer);
     if (rc < 0)
         return rc;
@@ -195,7 +214,7 @@ start_commit(struct bus_producer *producer, struct bus_consumer *consumer,
     calls->input.request.transactional_id = producer->txn.id;
     calls->input.request.producer_id = producer->idempotence.producer_id;
     calls->input.request.producer_epoch = producer->idempotence.first_epoch;
-    int rc = check_consumer(consumer);
+    int rc = check_consumer(producer, consumer);
     if (rc == 0 && get_failure(producer) == 0)
         rc = txn_input_start(&calls->input, consumer, offsets, count);
     if (rc < 0)
@@ -262,8 +281,10 @@ commit(struct bus_producer *producer, struct bus_consumer *consumer, int64_t dea
         err_prefix(rc, "the commit may have taken effect");
     if (rc < 0)
         return fail_call(producer, rc);
-    if (consumer)
+    if (consumer) {
         txn_input_committed(&calls->input, consumer);
+        consumer->rewind.producer = 0;
+    }
     set_state(producer, TXN_PHASE_READY, 0);
     return 0;
 }
@@ -318,6 +339,7 @@ enter_call(struct bus_producer *producer, const struct bus_consumer *consumer)
     int rc = 0;
     pthread_mutex_lock(&producer->lock);
     if (!txn->calls && (txn->calls = calloc(1, sizeof *txn->calls))) {
+        txn->calls->serial = atomic_fetch_add_explicit(&last_serial, 1, memory_order_relaxed) + 1;
         txn->calls->link.bus = producer->bus;
         txn->calls->link.type = COORDINATOR_OF_TRANSACTION;
         txn_input_init(&txn->calls->input, producer->bus);
@@ -398,7 +420,8 @@ bus_transaction_abort(struct bus_producer *producer, struct bus_consumer *consum
         return rc;
     rc = abort_open(producer, poll_deadline_ns(timeout_ms));
     /* An abort that has begun cannot turn into a commit. */
-    if (consumer && (rc == 0 || producer->txn.phase == TXN_PHASE_ABORTING))
+    if (consumer && claim_consumer(producer, consumer) &&
+        (rc == 0 || producer->txn.phase == TXN_PHASE_ABORTING))
         rewind_readers(consumer);
     return leave_call(producer, rc);
 }

@@ -389,6 +389,9 @@ class Producer:
         group.id, isolation.level=read_committed and enable.auto.commit=false. After an exception,
         also one of the commit, it aborts, rewinds the consumer, and lets the exception propagate.
         If that is TRANSACTION_ABORTABLE, continue to consume. `timeout` limits the commit.
+
+        REQUEST_TIMED_OUT rewinds nothing: repeat the statement if its block has not run, and
+        otherwise the commit or abort. If the producer must be closed, close the consumer too.
         """
         return Transaction(self, consumer, timeout)
 

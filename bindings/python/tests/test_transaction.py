@@ -52,6 +52,21 @@ class TransactionTest(BusTest):
         with self.raises("PRODUCER_FENCED", "close the producer"), self.writer.transaction():
             self.writer.produce(self.out, "fenced")
 
+    def test_a_new_producer_cannot_skip_the_input_of_a_fenced_one(self):
+        successor = self.transactional()
+        with self.raises("PRODUCER_FENCED"), self.writer.transaction(self.input):
+            self.writer.send(self.out, self.input.poll(TIMEOUT).value())
+            successor.init_transactions()
+        for _ in range(2):
+            with self.raises("WRONG_STATE", "must be closed"), successor.transaction(self.input):
+                successor.send(self.out, self.input.poll(TIMEOUT).value())
+        self.input.close()
+        self.input = self.member(COMMITTED)
+        for writer in (successor, self.transactional()):
+            with writer.transaction(self.input):
+                writer.send(self.out, self.input.poll(TIMEOUT).value())
+        self.assertEqual((self.output(2), self.committed()), (["a", "b"], 2))
+
     def test_the_methods_of_confluent_kafka(self):
         writer, group = self.writer, self.input.consumer_group_metadata()
         writer.init_transactions(TIMEOUT)
