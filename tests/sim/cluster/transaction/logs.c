@@ -128,6 +128,7 @@ read_batches(struct copy *c, struct log *log, int64_t offset)
             c->has_gap |= header.base_offset > offset || header.count == 0;
             offset = batch_next_offset(&header);
         }
+        c->has_gap |= options.offset > offset;
         c->bytes += (int64_t)bytes.length;
     }
     return true;
