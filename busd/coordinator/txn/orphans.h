@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The search for orphans: open transactions that no coordinator knows. An unclean election,
+ * The search for orphans: open transactions that no coordinator knows. An unclean election
  * or a power loss on a topic that does not flush can leave one. A periodic scan lists the
  * open transactions of the partitions that this broker leads, and queries the coordinator about
  * those that the previous scan has found too.

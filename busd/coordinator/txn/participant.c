@@ -25,7 +25,7 @@
 
 enum {
     LOCK_TIMEOUT_MS = 2,
-    LAZY_MS = 2, /* the next batches of a chain would otherwise wait for the marker's own flush */
+    LAZY_MS = 10, /* the next batches of a chain would otherwise wait for the marker's own flush */
 };
 
 /* ---- questions ------------------------------------------------------------------------------- */
