@@ -72,7 +72,7 @@ struct bus_open_transaction {
     int64_t producer_id;
     int64_t first_offset; /* read_committed consumers stop here */
     int32_t producer_epoch;
-    int32_t coordinator_epoch; /* of the producer's last marker in the partition, or -1 */
+    int32_t coordinator_epoch; /* of the producer's coordinator, or -1 */
     uint64_t reserved[3];
 };
 

@@ -78,6 +78,9 @@ def aborts(bus, client):
         assert producer.commit() != 0
         assert txn.read_committed(client, "c") == txn.read_committed(client, "d") == []
     fails(bus, 1, "no open transaction", "abort", "-t", "c", "-P", producer.id)
+    bus.busctl("topic", "create", "forced")
+    bus.busctl("transaction", "abort", "-t", "forced", "-P", 7, "--force")
+    assert txn.fetch(client, "forced")["HighWatermark"] == 1
     fails(bus, 1, "does not exist", "abort", "missing")
     assert "missing" not in states(bus)
     idle = begin(client, "idle")

@@ -11,6 +11,8 @@ static const struct opt_def options[] = {
     {'t', "topic", "TOPIC[:PARTITIONS]", "instead of ID: the transaction is open in this topic",
         OPT_TOPIC},
     {'P', "producer-id", "N", "with --topic: the producer of the transaction", OPT_NOTHING},
+    {OPT_LONG, "force", NULL, "with --topic: write a marker even if busd knows no transaction",
+        OPT_NOTHING},
     {0},
 };
 
@@ -45,7 +47,8 @@ abort_by_id(struct ctl *ctl, struct bus *bus, const char *id)
 
 /** Visits every partition: only a transaction that a coordinator knows ends in all at once. */
 static int
-abort_by_producer(struct ctl *ctl, struct bus *bus, const char *topic, int64_t producer_id)
+abort_by_producer(
+    struct ctl *ctl, struct bus *bus, const char *topic, int64_t producer_id, bool is_forced)
 {
     struct partition_list partitions = {0};
     int code = partition_list_add(ctl, bus, &partitions, topic);
@@ -54,6 +57,10 @@ abort_by_producer(struct ctl *ctl, struct bus *bus, const char *topic, int64_t p
         struct bus_topic_partition at = partitions.items[i];
         struct bus_open_transaction open;
         int rc = transaction_find_open(bus, at, producer_id, &open);
+        if (rc == 0 && is_forced) {
+            open = (struct bus_open_transaction){.producer_id = producer_id};
+            rc = 1;
+        }
         is_found |= rc > 0;
         if (rc > 0)
             rc = bus_open_transaction_abort(bus, at.topic, at.partition, &open);
@@ -75,24 +82,29 @@ run(struct ctl *ctl, struct opts *opts)
 {
     const char *topic = NULL;
     int64_t producer_id = -1;
+    bool is_forced = false;
     struct bus *bus;
     for (int key; (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return opts->exit_code;
         if (key == 't')
             topic = opts->value;
+        else if (key == OPT_LONG)
+            is_forced = true;
         else if (opts_number(opts, "--producer-id", 0, INT64_MAX, &producer_id) != CTL_OK)
             return CTL_USAGE;
     }
     if ((topic != NULL) != (producer_id >= 0))
         return ctl_usage(ctl, "--topic and --producer-id must be used together");
+    if (is_forced && !topic)
+        return ctl_usage(ctl, "--force needs --topic and --producer-id");
     int id_count = topic ? 0 : 1;
     int code = opts_expect(opts, id_count, id_count, "transactional id");
     if (code == CTL_OK)
         code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
-    code = topic ? abort_by_producer(ctl, bus, topic, producer_id)
+    code = topic ? abort_by_producer(ctl, bus, topic, producer_id, is_forced)
                  : abort_by_id(ctl, bus, opts_arguments(opts)[0]);
     bus_close(&bus);
     return code;
