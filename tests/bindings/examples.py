@@ -83,7 +83,7 @@ def kafkajs():
 
 def all_are_covered():
     tested = {"frames", "hello", "kafkajs", "request_reply"}
-    tested |= {"latest", "workers"}  # by bindings/python/tests
+    tested |= {"exactly_once", "latest", "workers"}  # by bindings/python/tests
     present = {path.name for path in EXAMPLES.iterdir() if path.is_dir()} - {"build", "target"}
     assert present == tested, present ^ tested
 
