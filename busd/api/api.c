@@ -32,6 +32,7 @@ api_new(const struct api_deps *deps, struct api **out)
     }
     api->deps = *deps;
     api->limiter = limiter;
+    api->postponed_ms = -1;
     api->started_ms = clock_source_mono_ms(deps->clock);
     *out = api;
     return 0;

@@ -287,6 +287,8 @@ attach_reauthorize(struct api *api)
     if (log_manager_for_each_grant(api->deps.manager, reauthorize_grant, &state) < 0)
         record_failure(&state);
     api->revocation_failed = state.failed;
+    if (!state.busy || api->postponed_ms < 0)
+        api->postponed_ms = state.busy ? clock_source_mono_ms(api->deps.clock) : -1;
     replication_set_revoking(api->deps.replication, state.busy || state.failed);
     int64_t retry_ms =
         clock_source_mono_ms(api->deps.clock) + (state.busy ? LOG_RETRY_MS : REVOKE_RETRY_MS);

@@ -149,6 +149,11 @@ resume_iteration(struct api_request *r)
         return HANDLED_PARKED;
     if (iter->error < 0)
         return err_prefix(iter->error, "cannot complete %s request", r->info->name);
+    /* After the response, no client of this broker should have access that the change revokes. */
+    if (r->api->postponed_ms >= iter->started_ms && proposal_iter_may_wait(r)) {
+        r->deadline_ms = request_now_ms(r) + LOG_RETRY_MS;
+        return HANDLED_PARKED;
+    }
     return iter->ops->end ? iter->ops->end(r) : HANDLED_DONE;
 }
 

@@ -38,6 +38,7 @@ struct api {
     size_t usage_count;                 /* of all activities */
     uint64_t reauthorize_pass;          /* number of reauthorization passes so far */
     bool revocation_failed;             /* the last pass failed; has been logged */
+    int64_t postponed_ms;               /* since when a revocation waits for maintenance, or -1 */
     struct task reauthorize_task;       /* retries revocations that had to be postponed */
     struct wait_list validator_waiters; /* requests that wait for a slot at the validator */
     struct partition_limits partition_limits;

@@ -6,6 +6,7 @@
 #include "shm/append.h"
 #include "shm/partition.h"
 #include "shm/segment.h"
+#include "storage/log/log_internal.h"
 #include "unit/fixture/api.h"
 
 #include <fcntl.h>
@@ -493,6 +494,32 @@ test_revoked_writer_keeps_lock_file(void)
 }
 
 static void
+test_change_awaits_revocation(void)
+{
+    enum { RESOURCE_TOPIC = 2 };
+    struct incremental_alter_configs_request_resource_config config = {"flush.messages", 0, "1"};
+    struct incremental_alter_configs_request_resource resource = {RESOURCE_TOPIC, "t", &config, 1};
+    const struct incremental_alter_configs_request request = {&resource, 1, false};
+    set_up(NULL);
+    CU_ASSERT_EQUAL_FATAL(attach_to(0, "t", 0, WRITE)->access, WRITE);
+    struct uuid id = api_fixture_topic_id(&f, "t");
+    struct log *log = log_cache_find(&f.broker.cache, id.b, 0)->log;
+    uint32_t generation = log->generation_number;
+    pthread_mutex_lock(&log->maintenance_lock);
+    api_fixture_send(&f, 2, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
+    const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
+    while (settings_int(&topic->settings, TOPIC_FLUSH_MESSAGES) != 1)
+        api_fixture_advance(&f, 0);
+    api_fixture_advance(&f, LOG_RETRY_MS);
+    CU_ASSERT_PTR_NULL(api_fixture_response(&f, 2));
+    pthread_mutex_unlock(&log->maintenance_lock);
+    api_fixture_advance(&f, LOG_RETRY_MS);
+    CU_ASSERT_PTR_NOT_NULL(api_fixture_response(&f, 2));
+    CU_ASSERT(log->generation_number > generation);
+    tear_down();
+}
+
+static void
 test_unnamed_doorbell_is_sealed(void)
 {
     int fd = shm_doorbell_create(NULL);
@@ -523,6 +550,7 @@ static const struct unit_case cases[] = {
     {"does not evict without a stall", test_stall_rejects},
     {"one user cannot keep all partitions open", test_open_partitions_are_shared},
     {"a revoked writer cannot lock later writers out", test_revoked_writer_keeps_lock_file},
+    {"the response to a change follows its revocations", test_change_awaits_revocation},
     {"a reader cannot resize or seal the doorbell of a mirror", test_unnamed_doorbell_is_sealed},
     {NULL, NULL},
 };
