@@ -144,23 +144,19 @@ on_commit(rd_kafka_t *client, rd_kafka_resp_err_t code, rd_kafka_topic_partition
 }
 
 /*
- * librdkafka keeps its offset if a topic is recreated between two fetches. But the deletion also
- * removes the group's offsets. This then fails, and the next assignment checks the log.
+ * Reads the group's offsets into `list`, and fails if the deletion of a topic has removed one. A
+ * recreated topic needs a new client: librdkafka keeps its fetch offset, and version 2.8 can no
+ * longer find the topic's leaders.
  */
 static int
-check_group_offsets(struct inbound *in)
+fetch_group_offsets(struct inbound *in, rd_kafka_topic_partition_list_t *list)
 {
-    rd_kafka_topic_partition_list_t *list = NULL;
-    int rc = remote_code(rd_kafka_assignment(in->consumer.client, &list));
-    if (rc < 0)
-        return rc;
-    rc = remote_code(rd_kafka_committed(in->consumer.client, list, CALL_TIMEOUT_MS));
+    int rc = remote_code(rd_kafka_committed(in->consumer.client, list, CALL_TIMEOUT_MS));
     for (int i = 0; rc == 0 && i < list->cnt; i++) {
         const struct position *p = position_of(in, list->elems[i].topic, list->elems[i].partition);
         if (p && p->is_in_group && list->elems[i].offset < 0)
             rc = err_set(BUS_ERR_WRONG_STATE, "%s or its committed offset was deleted", p->key);
     }
-    rd_kafka_topic_partition_list_destroy(list);
     return rc;
 }
 
@@ -168,7 +164,12 @@ static int
 begin_round(struct inbound *in)
 {
     int64_t start_ms = clock_mono_ms();
-    int rc = check_group_offsets(in);
+    rd_kafka_topic_partition_list_t *list = NULL;
+    int rc = remote_code(rd_kafka_assignment(in->consumer.client, &list));
+    if (rc < 0)
+        return rc;
+    rc = fetch_group_offsets(in, list);
+    rd_kafka_topic_partition_list_destroy(list);
     in->round_start_ms += clock_mono_ms() - start_ms; /* a round trip may outlast ROUND_MS */
     if (rc == 0)
         rc = bus_transaction_begin(in->producer);
@@ -288,15 +289,16 @@ choose_offset(struct inbound *in, rd_kafka_topic_partition_t *entry)
 static int
 assign(struct inbound *in, rd_kafka_topic_partition_list_t *list)
 {
+    int rc = fetch_group_offsets(in, list);
+    if (rc < 0)
+        return rc;
     /* If a source has gained partitions, its target may have too. A new producer sees them. */
     if (in->producer)
         bus_producer_close(&in->producer, 0);
     free_positions(in);
-    int rc = open_producer(in);
+    rc = open_producer(in);
     if (rc == 0)
         rc = load_positions(in);
-    if (rc == 0)
-        rc = remote_code(rd_kafka_committed(in->consumer.client, list, CALL_TIMEOUT_MS));
     for (int i = 0; rc == 0 && i < list->cnt; i++)
         rc = choose_offset(in, &list->elems[i]);
     return rc;
