@@ -330,7 +330,7 @@ def crash(bus, client):
         expect_equal(ben.take(), [(0, b"a", 1), (2, b"c", 2), (5, b"f", 1)])
 
 
-@with_bus()
+@with_bus(**{"flush.interval.ms": 3600000})
 def power_loss(bus, client):
     """The log loses records that the group has finished, and new ones get their offsets."""
     if not harness.has_mount_namespaces():

@@ -115,7 +115,7 @@ def commit_past_lost_tail():
     if not harness.has_mount_namespaces():
         raise tap.Skip("cannot create a mount namespace")
     with harness.Bus() as bus:
-        start_bus(bus)
+        start_bus(bus, flush_interval_ms=3600000)  # a reboot loses only what is not flushed
         bus.busctl("topic", "create", "t", "-c", "flush.on.ack=false")
         send(bus, "t", 2)
         log = bus.partition_dir("t") / f"{0:020d}.log"
