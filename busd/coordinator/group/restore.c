@@ -7,11 +7,11 @@
 #include <stdlib.h>
 #include <string.h>
 
-/** Copies a string, treating NULL and "" as absent. Returns false if out of memory. */
+/** Copies a string, which may be NULL. Returns false if out of memory. */
 static bool
 copy_text(struct groups *groups, struct group *group, char **to, const char *from)
 {
-    if (!from || from[0] == '\0')
+    if (!from)
         return true;
     groups_set_string(groups, group, to, strdup(from));
     return *to != NULL;

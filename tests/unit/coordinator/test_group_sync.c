@@ -323,6 +323,18 @@ test_restore_empty(void)
 }
 
 static void
+test_restore_empty_protocol(void)
+{
+    group_fx_init(&fx);
+    struct group_image image = saved;
+    image.protocol = "";
+    CU_ASSERT_EQUAL(groups_restore(&fx.groups, fx.now_ms, &image), 0);
+    CU_ASSERT_EQUAL(sync_as("one", 7, "consumer", ""), BUS_ERR_NONE);
+    CU_ASSERT_STRING_EQUAL(fx.clients[11].assignment, "a1");
+    group_fx_fini(&fx);
+}
+
+static void
 test_restore_invalid(void)
 {
     group_fx_init(&fx);
@@ -359,6 +371,7 @@ static const struct unit_case cases[] = {
     {"a commit counts as a heartbeat", test_commit_keeps_alive},
     {"a restored group continues in its generation", test_restore},
     {"a restored empty group continues its generation count", test_restore_empty},
+    {"a protocol with an empty name is restored", test_restore_empty_protocol},
     {"an invalid saved group is rejected", test_restore_invalid},
     {NULL, NULL},
 };
