@@ -492,6 +492,8 @@ libbusd_la_SOURCES += \
 	busd/api/request/authorize.h \
 	busd/api/request/checks.c \
 	busd/api/request/checks.h \
+	busd/api/request/denial.c \
+	busd/api/request/denial.h \
 	busd/api/request/handlers.h \
 	busd/api/request/metadata_topic.c \
 	busd/api/request/metadata_topic.h \

@@ -44,7 +44,8 @@ parse_records(struct http_request *r, struct peer_console_request *query, int32_
         return err_set(BUS_ERR_INVALID_ARGUMENT, "give either offset or timestamp, not both");
     query->search = http_parameter(r, "search");
     if (r->only_describes)
-        return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+        return deny_request(&(struct api_request){.api = r->api, .session = r->session},
+            BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
             "reading records requires a login, or http.anonymous.access=read");
     const struct topic_image *topic = image_find_topic(http_cluster(r), query->topic);
     const struct partition_info *partition =

@@ -133,7 +133,7 @@ add_group(struct listing *l, const char *id, struct group_summary summary)
     struct view *view = l->view;
     /* Hidden groups count as entries, so that a page authorizes only the groups within it. */
     if (view->is_full || !view_next_entry(view) ||
-        coordinator_check_access(&view->request, id, ACL_DESCRIBE))
+        !coordinator_allows(&view->request, id, ACL_DESCRIBE))
         return NULL;
     json_t *entry = view_append(view, l->groups,
         json_pack("{so ss ss si so}", "name", view_text(id), "type", summary.type, "state",

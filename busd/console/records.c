@@ -284,14 +284,14 @@ view_records(struct view *view)
         return err_set(
             BUS_ERR_INVALID_ARGUMENT, "search must be at most %d bytes long", SEARCH_BYTES_MAX);
     /* The answer must not reveal whether a hidden topic exists. */
-    int rc = check_topic_acl(r, ACL_DESCRIBE, query->topic, "describe", true);
+    int rc = topic ? check_topic_read(r, topic)
+                   : check_topic_acl(r, ACL_DESCRIBE, query->topic, "describe", true);
     if (rc < 0)
         return rc;
     if (!topic)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "there is no topic %s", query->topic);
     struct cached_log *log;
-    if ((rc = check_topic_read(r, topic)) < 0 ||
-        (rc = request_get_log(r, topic, query->partition, &log)) < 0)
+    if ((rc = request_get_log(r, topic, query->partition, &log)) < 0)
         return rc;
 
     struct records_job *job = malloc(sizeof *job);

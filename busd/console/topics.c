@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The views of the topics and of their offsets. They follow the rules of Metadata and ListOffsets.
  */
+#include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "base/err.h"
 #include "base/topic_id.h"
@@ -18,7 +19,7 @@ describe_topic(struct view *view, json_t *topics, const struct topic_image *topi
     json_t *entry = view_append(view, topics,
         json_pack("{ss ss sb}", "name", topic->name, "id", topic_id_text(topic->id.b, id),
             "internal", topic_name_is_internal(topic->name)));
-    if (check_topic_acl(&view->request, ACL_DESCRIBE_CONFIGS, topic->name, "describe", true) == 0)
+    if (authorize(&view->request, ACL_DESCRIBE_CONFIGS, ACL_TOPIC, topic->name, true))
         view_set(view, entry, "settings",
             json_pack("{ss ss sI sI}", "cleanup.policy",
                 settings_text(settings, TOPIC_CLEANUP_POLICY), "storage.type",
@@ -80,7 +81,7 @@ view_offsets(struct view *view)
     json_t *topics = view_set(view, view->page, "topics", json_array());
     for (size_t i = 0; i < image->topic_count && !view->is_full; i++) {
         const struct topic_image *topic = image_topic_at(image, i);
-        if (check_topic_describe(r, topic) < 0 || !view_next_entry(view))
+        if (!request_may_see_offsets(r, topic) || !view_next_entry(view))
             continue;
         json_t *entry = view_append(view, topics, json_pack("{ss}", "name", topic->name));
         json_t *partitions = view_set(view, entry, "partitions", json_array());

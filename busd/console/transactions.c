@@ -39,8 +39,7 @@ view_transactions(struct view *view)
     json_t *transactions = view_set(view, view->page, "transactions", json_array());
     for (const struct txn_entry *e = r->api->deps.txns->coordinator.entries; e && !view->is_full;
          e = e->hh.next)
-        if (e->txn.state != TXN_DEAD && txn_request_authorize(r, ACL_DESCRIBE, e->id) == 0 &&
-            view_next_entry(view))
+        if (e->txn.state != TXN_DEAD && txn_request_may_describe(r, e->id) && view_next_entry(view))
             describe_transaction(view, transactions, e);
     return 0;
 }

@@ -10,6 +10,7 @@
 #include "http/internal.h"
 
 #include "api/api.h"
+#include "api/request/authorize.h"
 #include "api/request/request.h"
 #include "api/security/password_check.h"
 #include "base/clock.h"
@@ -23,8 +24,6 @@
 #include "security/sasl.h"
 #include "text/base64.h"
 
-#include <grp.h>
-#include <pwd.h>
 #include <stdio.h>
 #include <string.h>
 #include <strings.h>
@@ -221,19 +220,6 @@ is_own_host(const struct http_server *server, const char *header)
            strcasecmp(host, server->endpoint.host) == 0 || strcasecmp(host, own) == 0;
 }
 
-/** Fills in the groups from the user database, because a TCP socket records only its uid. */
-static void
-load_groups(struct session *session)
-{
-    char buffer[16384];
-    struct passwd user, *found = NULL;
-    int count = API_GROUPS_MAX;
-    if (getpwuid_r(session->uid, &user, buffer, sizeof buffer, &found) != 0 || !found)
-        return;
-    getgrouplist(user.pw_name, user.pw_gid, session->groups, &count);
-    session->group_count = count < API_GROUPS_MAX ? count : API_GROUPS_MAX;
-}
-
 /**
  * Makes the session that of the local user. Returns true if that user may use the Unix socket. Root
  * is not admitted, because a forwarder that runs as root would let in every user.
@@ -251,7 +237,7 @@ login_as_local_user(struct http_connection *c)
         return true;
     if (session->uid == 0 || !is_open)
         return false;
-    load_groups(session);
+    authorize_load_groups(c->request.api, session);
     return !server->options.is_system || api_check_service_member(c->request.api, session) == 0;
 }
 

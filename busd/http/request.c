@@ -85,7 +85,7 @@ http_may_describe(const struct http_request *r, enum acl_resource resource, cons
     if (!r->is_admitted)
         return false;
     if (resource == ACL_GROUP)
-        return coordinator_check_access(&checked, name, ACL_DESCRIBE) == BUS_ERR_NONE;
+        return coordinator_allows(&checked, name, ACL_DESCRIBE);
     const struct topic_image *topic =
         resource == ACL_TOPIC ? request_find_topic(&checked, name) : NULL;
     return topic ? request_may_describe(&checked, topic)

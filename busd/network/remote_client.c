@@ -34,6 +34,9 @@ remote_client_describe(
     message->address = session->address;
     message->is_tcp = session->listener != NULL;
     if (message->is_tcp) {
+        const struct socket_owner *owner = authorize_socket_owner(api, session);
+        message->owner = owner->principal;
+        message->is_owner_admin = owner->is_admin;
         message->principal = session->principal;
         message->account = session->account;
         message->is_tls = session->listener->tls;
@@ -143,6 +146,8 @@ read_identity(struct remote_connection *remote, const struct peer_tunnel_open *m
     bool is_named = strncmp(message->principal, "User:", strlen("User:")) == 0;
     if (!copy_text(session->principal, sizeof session->principal, message->principal) ||
         !copy_text(session->account, sizeof session->account, message->account) ||
+        !copy_text(session->owner.principal, sizeof session->owner.principal,
+            message->owner ? message->owner : "") ||
         !copy_text(remote->address, sizeof remote->address, message->address))
         return false;
     if (message->is_tcp) {
@@ -154,6 +159,7 @@ read_identity(struct remote_connection *remote, const struct peer_tunnel_open *m
             .sasl = message->is_sasl};
         session->listener = &remote->info;
         session->authenticated = !message->is_sasl;
+        session->owner.is_admin = message->is_owner_admin;
         /* An anonymous client's account is a uid or an address, which only its broker knows. */
         if (!is_named || strcmp(message->account, message->principal) != 0)
             snprintf(session->account, sizeof session->account, "%.64s on broker %d",

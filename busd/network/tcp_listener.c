@@ -205,11 +205,13 @@ check_own_user(const struct connection *c, int lookup, uid_t uid)
 }
 
 /**
- * Looks up the user of a local client, for admission to a default endpoint and for accounting. The
- * uid does not become part of the session, because any forwarder lends its own to its clients.
+ * Looks up the user of a local client, for admission to a default endpoint, for accounting and for
+ * authorize_socket_owner(). That user is not the principal, because any forwarder lends its own uid
+ * to its clients.
  */
 static int
-identify_local_user(struct connection *c, const struct tcp_listener *listener)
+identify_local_user(
+    struct connection *c, const struct tcp_listener *listener, const struct address *client)
 {
     uid_t uid = (uid_t)-1;
     int lookup = tcp_peer_uid_read(c->stream.fd, &uid);
@@ -217,6 +219,8 @@ identify_local_user(struct connection *c, const struct tcp_listener *listener)
         size_t used = strlen(c->name);
         snprintf(c->name + used, sizeof c->name - used, ", uid %u", (unsigned)uid);
         snprintf(c->session.account, sizeof c->session.account, "uid %u", (unsigned)uid);
+        if (address_is_loopback(client))
+            c->session.owner = (struct socket_owner){.has_uid = true, .uid = uid};
     }
     if (!listener->is_default)
         return 0;
@@ -257,7 +261,7 @@ identify_client(struct connection *c, uint8_t key[ENTITY_KEY_BYTES])
     c->session.authenticated = !tcp->info.sasl;
     c->session.uid = (uid_t)-1;
     set_network_account(&c->session, &client);
-    return identify_local_user(c, tcp->endpoint->listener);
+    return identify_local_user(c, tcp->endpoint->listener, &client);
 }
 
 void

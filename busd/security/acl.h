@@ -153,6 +153,9 @@ enum acl_result {
  */
 enum acl_result acl_authorize(const struct acl_set *set, const struct acl_action *action);
 
+/** Returns true if a Deny ACL matches the action, so that no Allow ACL can permit it. */
+bool acl_has_deny(const struct acl_set *set, const struct acl_action *action);
+
 /**
  * Returns true if the action is allowed on at least one resource of its type: some Allow ACL
  * applies that no Deny ACL covers completely. The name in `action` is ignored.

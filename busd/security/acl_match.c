@@ -131,16 +131,29 @@ evaluate_prefixes(
     }
 }
 
-enum acl_result
-acl_authorize(const struct acl_set *set, const struct acl_action *action)
+static struct match_result
+evaluate_all(const struct acl_set *set, const struct acl_action *action)
 {
     struct match_result found = {0};
     if (set->count == 0)
-        return ACL_NO_MATCH;
+        return found;
     evaluate_literals(set, action->name, action, &found);
     if (strcmp(action->name, "*") != 0)
         evaluate_literals(set, "*", action, &found);
     evaluate_prefixes(set, action, &found);
+    return found;
+}
+
+bool
+acl_has_deny(const struct acl_set *set, const struct acl_action *action)
+{
+    return evaluate_all(set, action).denied;
+}
+
+enum acl_result
+acl_authorize(const struct acl_set *set, const struct acl_action *action)
+{
+    struct match_result found = evaluate_all(set, action);
     if (found.denied)
         return ACL_DENIED;
     if (found.allowed)

@@ -38,6 +38,8 @@ struct user_resolver {
     bool (*name_of)(void *context, uint32_t uid, char *name, size_t bytes);
     /* Likewise for a group. */
     bool (*group_name_of)(void *context, uint32_t gid, char *name, size_t bytes);
+    /* Stores up to `max` groups of `uid`, and returns their number. If NULL, there are none. */
+    int (*groups_of)(void *context, uint32_t uid, uint32_t *gids, int max);
     void *context;
 };
 

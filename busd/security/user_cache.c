@@ -109,6 +109,24 @@ group_name_of(void *context, uint32_t gid, char *name, size_t bytes)
     return exists;
 }
 
+/** Looks up the groups of a uid. Not cached, so that a former member loses its rights at once. */
+static int
+groups_of(void *context, uint32_t uid, uint32_t *gids, int max)
+{
+    struct passwd user, *found = NULL;
+    char *buffer = malloc(ENTRY_BYTES_MAX);
+    int count = 0;
+    (void)context;
+    if (buffer && getpwuid_r(uid, &user, buffer, ENTRY_BYTES_MAX, &found) == 0 && found) {
+        count = max;
+        /* A list that is only too long also fails, but raises the count. */
+        if (getgrouplist(user.pw_name, user.pw_gid, gids, &count) < 0)
+            count = count > max ? max : 0;
+    }
+    free(buffer);
+    return count;
+}
+
 void
 user_cache_init(struct user_cache *cache)
 {
@@ -116,6 +134,7 @@ user_cache_init(struct user_cache *cache)
                                      .gid_of = gid_of,
                                      .name_of = name_of,
                                      .group_name_of = group_name_of,
+                                     .groups_of = groups_of,
                                      .context = cache}};
 }
 

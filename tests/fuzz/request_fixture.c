@@ -163,6 +163,7 @@ init_session(struct fuzz_fixture *w, int index, uid_t uid, const char *name)
         .name = name,
         .address = local ? "" : "/192.0.2.1",
         .listener = local ? NULL : &listener,
+        .owner.is_admin = !local,
         .authenticated = true,
     };
     snprintf(p->session.principal, sizeof p->session.principal, "User:%s", name);

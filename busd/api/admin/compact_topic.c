@@ -23,7 +23,7 @@ check_start(const struct api_request *r, const struct topic_image *topic)
     bool direct = request_access(r, topic).direct;
     if (authorize(r, ACL_ALTER, ACL_TOPIC, topic->name, direct))
         return 0;
-    return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+    return deny_operation(r, ACL_ALTER, ACL_TOPIC, topic->name,
         "%s is not authorized to start compaction of topic %s: denied by the topic setting "
         "access.direct or by the ACLs",
         r->session->name, topic->name);
@@ -32,7 +32,7 @@ check_start(const struct api_request *r, const struct topic_image *topic)
 static int
 check_request(const struct api_request *r, const struct topic_image *topic, bool start)
 {
-    int rc = request_may_describe(r, topic) ? 0 : check_topic_describe(r, topic);
+    int rc = check_topic_visible(r, topic);
     if (rc == 0 && start)
         rc = check_start(r, topic);
     if (rc == 0 && start && !settings_list_has(&topic->settings, TOPIC_CLEANUP_POLICY, "compact"))

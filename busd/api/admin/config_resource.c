@@ -26,7 +26,7 @@ resource_authorize(
             is_describe ? "describe broker settings" : "change broker settings", is_describe);
     if (authorize(r, operation, ACL_GROUP, name, is_describe))
         return 0;
-    return err_set(BUS_ERR_GROUP_AUTHORIZATION_FAILED,
+    return deny_operation(r, operation, ACL_GROUP, name,
         "%s (%s) is not authorized to %s group %.100s: requires an ACL for %s on the group, or "
         "being a super user",
         r->session->name, authorize_principal(r->api, r->session), what, name,
@@ -40,7 +40,7 @@ find_topic(const struct api_request *r, struct resource *resource)
     if (!resource->topic)
         return request_missing_topic(r, resource->name);
     resource->settings = resource->topic->settings;
-    return request_may_describe(r, resource->topic) ? 0 : check_topic_describe(r, resource->topic);
+    return check_topic_visible(r, resource->topic);
 }
 
 static bool

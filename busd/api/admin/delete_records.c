@@ -32,7 +32,7 @@ check_delete(const struct api_request *r, const struct topic_image *topic)
 {
     bool direct = request_access(r, topic).direct;
     if (!authorize(r, ACL_DELETE, ACL_TOPIC, topic->name, direct))
-        return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+        return deny_operation(r, ACL_DELETE, ACL_TOPIC, topic->name,
             "%s is not authorized to delete records of topic %s: denied by the topic setting "
             "access.direct or by the ACLs",
             r->session->name, topic->name);

@@ -106,7 +106,7 @@ add_topic(struct api_request *r, struct page *page, const char *name, int32_t fi
     const struct topic_image *topic = image_find_topic(request_cluster(r), name);
     out->name = name;
     /* Do not reveal whether the topic exists to a client that may not describe it. */
-    if (!authorize(r, ACL_DESCRIBE, ACL_TOPIC, name, true)) {
+    if (check_topic_acl(r, ACL_DESCRIBE, name, "describe", true) < 0) {
         out->error_code = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
         return 0;
     }
@@ -114,7 +114,7 @@ add_topic(struct api_request *r, struct page *page, const char *name, int32_t fi
         return fill_topic(r, page, topic, first, out);
     int rc = topic_check_name(name);
     if (rc == 0)
-        rc = topic ? -BUS_ERR_TOPIC_AUTHORIZATION_FAILED : request_missing_topic(r, name);
+        rc = topic ? check_topic_visible(r, topic) : request_missing_topic(r, name);
     out->error_code = request_error_code(r, rc);
     return 0;
 }

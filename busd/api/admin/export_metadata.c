@@ -155,7 +155,7 @@ handle_export_metadata(struct api_request *r)
     struct export_metadata_response *out = r->response;
     int rc;
     if (!request_is_admin(r))
-        rc = err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+        rc = deny_request(r, BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
             "%s is not authorized to make a backup: only super users are, because it includes the "
             "credentials of all users",
             r->session->name);

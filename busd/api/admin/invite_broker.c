@@ -27,7 +27,7 @@ check_super_user(struct api_request *r, const char *what)
 {
     if (authorize_is_super(r->api, r->session))
         return 0;
-    return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+    return deny_request(r, BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
         "%s is not authorized to %s: only root, busd's user, the group " ADMIN_GROUP
         " and super.users are",
         r->session->name, what);

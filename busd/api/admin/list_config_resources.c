@@ -58,7 +58,7 @@ may_have_hidden_groups(const struct api_request *r)
     const struct metadata_image *image = request_cluster(r);
     for (size_t i = 0; i < image->topic_count; i++) {
         const struct topic_image *topic = image_topic_at(image, i);
-        if (!topic_name_is_internal(topic->name) && check_topic_describe(r, topic) < 0)
+        if (!topic_name_is_internal(topic->name) && !request_may_see_offsets(r, topic))
             return true;
     }
     return false;

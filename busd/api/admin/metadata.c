@@ -134,20 +134,14 @@ has_early_ids(const struct api_request *r)
     return false;
 }
 
-/** Returns true if the client may know whether the requested topic exists. */
-static bool
-may_describe(const struct api_request *r, const struct metadata_request_topic *requested)
-{
-    return !requested->name || authorize(r, ACL_DESCRIBE, ACL_TOPIC, requested->name, true);
-}
-
 static int
 add_named(struct api_request *r, struct metadata_response_topic *out, int32_t index, bool rejected)
 {
     const struct metadata_request *request = r->message;
     const struct metadata_request_topic *requested = &request->topics[index];
     int rc = 0;
-    if (!may_describe(r, requested)) {
+    if (requested->name &&
+        check_topic_acl(r, ACL_DESCRIBE, requested->name, "describe", true) < 0) {
         out->error_code = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
         out->name = requested->name;
         return 0;
@@ -159,8 +153,7 @@ add_named(struct api_request *r, struct metadata_response_topic *out, int32_t in
         rc = -BUS_ERR_INVALID_REQUEST;
     if (topic && request_may_describe(r, topic))
         return fill_topic(r, out, topic);
-    out->error_code =
-        topic ? (int16_t)BUS_ERR_TOPIC_AUTHORIZATION_FAILED : request_error_code(r, rc);
+    out->error_code = request_error_code(r, topic ? check_topic_visible(r, topic) : rc);
     out->name = requested->name;
     out->topic_id = requested->topic_id;
     return 0;
@@ -232,7 +225,7 @@ is_missing(const struct api_request *r, int32_t index)
     const struct metadata_request_topic *requested = &request->topics[index];
     return requested->name && !image_find_topic(request_cluster(r), requested->name) &&
            topic_check_name(requested->name) == 0 && !topic_name_is_internal(requested->name) &&
-           may_describe(r, requested);
+           authorize(r, ACL_DESCRIBE, ACL_TOPIC, requested->name, true);
 }
 
 static bool

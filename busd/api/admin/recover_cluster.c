@@ -132,7 +132,7 @@ handle_recover_cluster(struct api_request *r)
     const struct recover_cluster_request *request = r->message;
     struct recover_cluster_response *out = r->response;
     if (!authorize_is_super(r->api, r->session))
-        return fail(r, err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+        return fail(r, deny_request(r, BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
                            "%s is not authorized to recover the cluster: only root, busd's user, "
                            "the group " ADMIN_GROUP " and super.users are",
                            r->session->name));

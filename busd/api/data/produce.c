@@ -227,7 +227,7 @@ check_transactional(struct api_request *r, struct produce_partition *partition,
 {
     const struct produce_request *request = r->message;
     if (!request->transactional_id)
-        return err_set(BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+        return deny_request(r, BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
             "a transactional batch needs a transactional id");
     if (request->acks != ACKS_ALL)
         return err_set(BUS_ERR_INVALID_REQUIRED_ACKS, "a transactional batch needs acks=all");

@@ -118,7 +118,8 @@ continue_list(struct api_request *r)
     while (l->checked < out->groups_count) {
         const struct list_groups_response_group *entry = &out->groups[l->checked++];
         /* A group that has moved to another broker no longer has the subscriptions that hide it. */
-        if (l->sees_all || check_describe(r, entry->group_id) == BUS_ERR_NONE)
+        if (l->sees_all || (coordinator_check_any_group(r, entry->group_id) == BUS_ERR_NONE &&
+                               coordinator_allows(r, entry->group_id, ACL_DESCRIBE)))
             out->groups[l->kept++] = *entry;
         if (request_yields(r, since_ms))
             return HANDLED_PARKED;

@@ -91,8 +91,16 @@ bool
 coordinator_may_read(const struct api_request *r, const char *name)
 {
     const struct topic_image *topic = image_find_topic(request_cluster(r), name);
-    return topic ? check_topic_describe(r, topic) == 0
+    return topic ? request_may_see_offsets(r, topic)
                  : authorize(r, ACL_DESCRIBE, ACL_TOPIC, name, true);
+}
+
+int
+coordinator_check_read(const struct api_request *r, const char *name)
+{
+    const struct topic_image *topic = image_find_topic(request_cluster(r), name);
+    return topic ? check_topic_describe(r, topic)
+                 : check_topic_acl(r, ACL_DESCRIBE, name, "describe", true);
 }
 
 /** An operation on a group, for which the client needs a right on each of the group's topics. */
@@ -143,14 +151,12 @@ coordinator_check_topics(
     const struct api_request *r, const char *id, const struct consumer_names *topics)
 {
     bool has_acl = authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) == ACL_ALLOWED;
-    struct topic_check check = {r, has_acl ? ACL_DESCRIBE : ACL_READ};
-    for (int32_t i = 0; i < topics->count; i++)
-        if (is_forbidden(&check, topics->items[i], strlen(topics->items[i])))
-            return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
-                "%s is not authorized to subscribe to topic %s: check the topic's access.read and "
-                "the ACLs",
-                authorize_principal(r->api, r->session), topics->items[i]);
-    return 0;
+    int rc = 0;
+    for (int32_t i = 0; i < topics->count && rc == 0; i++) {
+        const struct topic_image *topic = has_acl ? NULL : request_find_topic(r, topics->items[i]);
+        rc = topic ? check_topic_read(r, topic) : coordinator_check_read(r, topics->items[i]);
+    }
+    return err_prefix(rc, "cannot subscribe");
 }
 
 bool
@@ -215,7 +221,7 @@ coordinator_check_share_topic(const struct api_request *r, const char *id, const
     if (group &&
         ((topic && share_topic_find(group, &topic->id)) || share_group_subscribes(group, name)))
         return 0;
-    return err_set(BUS_ERR_GROUP_AUTHORIZATION_FAILED,
+    return deny_operation(r, ACL_READ, ACL_GROUP, id,
         "%s is not authorized to add topic %.100s to share group %.100s: that needs the right to "
         "write to the group's dead-letter topic, or an ACL on the group",
         authorize_principal(r->api, r->session), name, id);
@@ -227,32 +233,41 @@ is_hidden(const void *r, const char *topic)
     return !coordinator_may_read(r, topic);
 }
 
-static enum bus_err
-error_unless(bool is_allowed)
+enum bus_err
+coordinator_deny(const struct api_request *r, const char *id, enum acl_operation operation)
 {
-    return is_allowed ? BUS_ERR_NONE : BUS_ERR_GROUP_AUTHORIZATION_FAILED;
+    deny_operation(r, operation, ACL_GROUP, id,
+        "%s is not authorized to use group %.200s: check the ACLs, and the rights on its topics",
+        authorize_principal(r->api, r->session), id);
+    return BUS_ERR_GROUP_AUTHORIZATION_FAILED;
 }
 
 enum bus_err
 coordinator_check_acls(const struct api_request *r, const char *id, enum acl_operation operation)
 {
-    return error_unless(authorize(r, operation, ACL_GROUP, id, true));
+    return authorize(r, operation, ACL_GROUP, id, true) ? BUS_ERR_NONE
+                                                        : coordinator_deny(r, id, operation);
+}
+
+bool
+coordinator_allows(const struct api_request *r, const char *id, enum acl_operation operation)
+{
+    enum acl_result result = authorize_query(r->api, r->session, operation, ACL_GROUP, id);
+    if (result != ACL_NO_MATCH)
+        return result == ACL_ALLOWED;
+    const struct share_group *share_group = coordinator_find_share(r, id);
+    if (share_group)
+        return allows_share_group(r, share_group, operation);
+    const struct group *group = coordinator_find(r, id);
+    if (group && group_member_count(group) > 0)
+        return coordinator_allows_topics(r, group, operation);
+    return operation != ACL_DESCRIBE || !offsets_all_topics(r->api->deps.offsets, id, is_hidden, r);
 }
 
 enum bus_err
 coordinator_check_access(const struct api_request *r, const char *id, enum acl_operation operation)
 {
-    enum acl_result result = authorize_query(r->api, r->session, operation, ACL_GROUP, id);
-    if (result != ACL_NO_MATCH)
-        return error_unless(result == ACL_ALLOWED);
-    const struct share_group *share_group = coordinator_find_share(r, id);
-    if (share_group)
-        return error_unless(allows_share_group(r, share_group, operation));
-    const struct group *group = coordinator_find(r, id);
-    if (group && group_member_count(group) > 0)
-        return error_unless(coordinator_allows_topics(r, group, operation));
-    return error_unless(
-        operation != ACL_DESCRIBE || !offsets_all_topics(r->api->deps.offsets, id, is_hidden, r));
+    return coordinator_allows(r, id, operation) ? BUS_ERR_NONE : coordinator_deny(r, id, operation);
 }
 
 enum bus_err
@@ -263,7 +278,7 @@ coordinator_check_join(const struct api_request *r, const char *id, struct bytes
         return error;
     if (metadata.len > JOINING_BYTES_MAX || subscription_is_too_long(metadata))
         return BUS_ERR_INVALID_REQUEST;
-    return error_unless(allows_subscription(r, metadata));
+    return allows_subscription(r, metadata) ? BUS_ERR_NONE : coordinator_deny(r, id, ACL_READ);
 }
 
 uint64_t
@@ -288,26 +303,32 @@ may_act_for_consumer(const struct api_request *r, const struct consumer_member *
            allows_interest(r, member);
 }
 
-enum bus_err
-coordinator_check_member(const struct api_request *r, const struct group_member_ref *ref)
+static bool
+may_use_member(const struct api_request *r, const struct group_member_ref *ref)
 {
     enum acl_result result =
         authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, ref->group_id);
     if (result != ACL_NO_MATCH)
-        return error_unless(result == ACL_ALLOWED);
+        return result == ACL_ALLOWED;
     const struct group *group = coordinator_find(r, ref->group_id);
     if (!group)
-        return BUS_ERR_NONE;
+        return true;
     if (group->consumer) {
         const struct consumer_member *instance =
             ref->instance_id ? consumer_find_instance(group->consumer, ref->instance_id) : NULL;
-        return error_unless(may_act_for_consumer(
-            r, instance ? instance : consumer_find(group->consumer, ref->member_id)));
+        return may_act_for_consumer(
+            r, instance ? instance : consumer_find(group->consumer, ref->member_id));
     }
     const struct group_member *member = group_member_find(group, ref->member_id);
     if (!member && ref->instance_id)
         member = group_instance_find(group, ref->instance_id);
-    return error_unless(may_act_for(r, member));
+    return may_act_for(r, member);
+}
+
+enum bus_err
+coordinator_check_member(const struct api_request *r, const struct group_member_ref *ref)
+{
+    return may_use_member(r, ref) ? BUS_ERR_NONE : coordinator_deny(r, ref->group_id, ACL_READ);
 }
 
 uint64_t
@@ -353,6 +374,8 @@ coordinator_check_offsets(const struct api_request *r, const char *id, enum acl_
         return error;
     int rc =
         offsets_each(r->api->deps.offsets, id, check_position, &(struct topic_check){r, operation});
+    if (rc == -BUS_ERR_GROUP_AUTHORIZATION_FAILED)
+        return coordinator_deny(r, id, operation);
     return rc == 0 ? BUS_ERR_NONE : (enum bus_err) - rc;
 }
 

@@ -48,6 +48,17 @@ enum bus_err coordinator_missing(const struct api_request *r, const char *group)
 enum bus_err coordinator_check_access(
     const struct api_request *r, const char *group, enum acl_operation operation);
 
+/** Returns true if coordinator_check_access() would succeed. For listings: it logs nothing. */
+bool coordinator_allows(
+    const struct api_request *r, const char *group, enum acl_operation operation);
+
+/** Rejects an operation on a group with deny_operation(). Returns GROUP_AUTHORIZATION_FAILED. */
+enum bus_err coordinator_deny(
+    const struct api_request *r, const char *group, enum acl_operation operation);
+
+/** Checks coordinator_may_read(). Returns 0 or -BUS_ERR_TOPIC_AUTHORIZATION_FAILED. */
+int coordinator_check_read(const struct api_request *r, const char *topic);
+
 /**
  * Authorizes a join like coordinator_check_access(), but also checks the topics in the client's own
  * `metadata`. Otherwise it would be admitted once and rejected at the next rebalance.

@@ -179,7 +179,7 @@ check_commit(const struct api_request *r, struct consumer_member **member)
     if (!error)
         error = coordinator_check_member(r, &claim);
     if (!error && !coordinator_keeps_access(r, request->group_id, request->member_id))
-        error = BUS_ERR_GROUP_AUTHORIZATION_FAILED;
+        error = coordinator_deny(r, request->group_id, ACL_READ);
     /* Before KIP-447, a producer did not know the member for which it committed. */
     bool is_transactional = change_of(r)->admission != NULL;
     if (!error && is_transactional && claim.generation < 0 && !*claim.member_id &&

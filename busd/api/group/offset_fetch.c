@@ -152,8 +152,8 @@ fill_topic(struct api_request *r, const char *group,
         return -BUS_ERR_NO_MEMORY;
     if (!error && by_id && !*out->name)
         error = BUS_ERR_UNKNOWN_TOPIC_ID;
-    if (!error && !coordinator_may_read(r, out->name))
-        error = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
+    if (!error)
+        error = coordinator_error(coordinator_check_read(r, out->name));
     while (out->partitions_count < requested->partition_indexes_count) {
         int32_t partition = requested->partition_indexes[out->partitions_count];
         struct wait_list *unstable = error ? NULL : find_unstable(r, group, out->name, partition);

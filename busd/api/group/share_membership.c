@@ -89,8 +89,8 @@ check_heartbeat(struct api_request *r, const struct consumer_names *topics)
     if (error)
         return err_set(error, "group %.200s: %s", id, bus_err_text((int)error));
     if (member && strcmp(member->identity.principal, authorize_principal(r->api, r->session)) != 0)
-        return err_set(BUS_ERR_GROUP_AUTHORIZATION_FAILED,
-            "member %.200s of group %.200s belongs to another principal", request->member_id, id);
+        return deny_request(
+            r, BUS_ERR_GROUP_AUTHORIZATION_FAILED, "the member id belongs to another principal");
     if (member && topics->count < 0 && request->member_epoch != SHARE_EPOCH_CLOSE)
         return coordinator_check_topics(
             r, id, &(struct consumer_names){member->identity.topics, member->identity.topic_count});

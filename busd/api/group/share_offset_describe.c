@@ -97,7 +97,7 @@ list_all_topics(struct api_request *r, struct describe_share_group_offsets_respo
     int rc = out->topics ? 0 : -BUS_ERR_NO_MEMORY;
     for (const struct share_topic *t = group->topics; t && rc == 0; t = t->hh.next) {
         const struct topic_image *topic = image_find_topic_by_id(request_cluster(r), &t->id);
-        if (topic && check_topic_describe(r, topic) == 0)
+        if (topic && request_may_see_offsets(r, topic))
             rc = list_topic(r, out->group_id, topic, NULL, &out->topics[out->topics_count++]);
     }
     return rc;

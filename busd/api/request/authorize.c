@@ -14,6 +14,10 @@
 #include <string.h>
 
 static const char user_prefix[] = "User:";
+#define ANONYMOUS "ANONYMOUS"
+
+/** The values of allow.everyone.if.no.acl.found. */
+enum allow_everyone { ALLOW_EVERYONE_FALSE, ALLOW_EVERYONE_TRUE, ALLOW_EVERYONE_AUTO };
 
 /* ---- identity -------------------------------------------------------------------------------- */
 
@@ -38,11 +42,21 @@ authorize_principal(const struct api *api, struct session *session)
     if (session->principal[0])
         return session->principal;
     if (session->uid == (uid_t)-1)
-        snprintf(name, sizeof name, "ANONYMOUS");
+        snprintf(name, sizeof name, ANONYMOUS);
     else if (!names->name_of || !names->name_of(names->context, session->uid, name, sizeof name))
         snprintf(name, sizeof name, "%u", (unsigned)session->uid);
     snprintf(session->principal, sizeof session->principal, "%s%s", user_prefix, name);
     return session->principal;
+}
+
+/** Returns true if a password or a certificate names the client. A password may be ANONYMOUS's. */
+static bool
+has_login(const struct api *api, struct session *session)
+{
+    if (session->listener_kind != API_LISTENER_TCP)
+        return false;
+    return (session->listener && session->listener->sasl) ||
+           strcmp(authorize_principal(api, session), "User:" ANONYMOUS) != 0;
 }
 
 int
@@ -136,31 +150,87 @@ authorize_describe(
                 client->groups[i], sizeof client->groups[i], "%u", (unsigned)session->groups[i]);
 }
 
+void
+authorize_load_groups(const struct api *api, struct session *session)
+{
+    const struct user_resolver *names = api->deps.names;
+    if (names->groups_of)
+        session->group_count =
+            names->groups_of(names->context, session->uid, session->groups, API_GROUPS_MAX);
+}
+
+const struct socket_owner *
+authorize_socket_owner(const struct api *api, struct session *session)
+{
+    struct socket_owner *owner = &session->owner;
+    if (!owner->has_uid || owner->principal[0])
+        return owner;
+    struct session user = {.listener_kind = API_LISTENER_UNIX, .uid = owner->uid};
+    authorize_load_groups(api, &user);
+    snprintf(owner->principal, sizeof owner->principal, "%s", authorize_principal(api, &user));
+    /* Being root is not enough: a port forwarder that runs as root serves every user. */
+    owner->is_admin =
+        owner->uid == api->deps.own_uid || authorize_is_member(api, &user, ADMIN_GROUP);
+    return owner;
+}
+
+static bool
+is_socket_of_admin(const struct api *api, struct session *session)
+{
+    const struct socket_owner *owner = authorize_socket_owner(api, session);
+    const char *list = settings_text(&api->deps.controller->image.settings, BROKER_SUPER_USERS);
+    return owner->is_admin || (owner->principal[0] && acl_lists_principal(list, owner->principal));
+}
+
 /* ---- decisions ------------------------------------------------------------------------------- */
 
-/** Returns true if there are no ACLs and access is allowed by default. */
-static bool
-acls_are_unused(const struct api *api)
+static enum allow_everyone
+allow_everyone(const struct api *api)
 {
-    const struct metadata_image *image = &api->deps.controller->image;
-    return image->acls.count == 0 &&
-           settings_bool(&image->settings, BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND);
+    const struct settings *settings = &api->deps.controller->image.settings;
+    return (enum allow_everyone)settings_int(settings, BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND);
+}
+
+bool
+authorize_is_strict(const struct api *api)
+{
+    return allow_everyone(api) == ALLOW_EVERYONE_FALSE;
+}
+
+/** Returns true if the client has no right on a resource without ACLs. */
+static bool
+needs_acl(const struct api *api, struct session *session)
+{
+    return authorize_is_strict(api) ||
+           (allow_everyone(api) == ALLOW_EVERYONE_AUTO && has_login(api, session));
+}
+
+/** Returns true if there are no ACLs and the client needs none. */
+static bool
+acls_are_unused(const struct api *api, struct session *session)
+{
+    return api->deps.controller->image.acls.count == 0 && !needs_acl(api, session);
+}
+
+struct acl_action
+authorize_action(const struct api *api, struct session *session, enum acl_operation operation,
+    enum acl_resource resource, const char *name)
+{
+    return (struct acl_action){
+        authorize_principal(api, session), host_of(session), operation, resource, name};
 }
 
 enum acl_result
 authorize_query(const struct api *api, struct session *session, enum acl_operation operation,
     enum acl_resource resource, const char *name)
 {
-    const struct metadata_image *image = &api->deps.controller->image;
-    if (acls_are_unused(api))
-        return authorize_is_super(api, session) ? ACL_ALLOWED : ACL_NO_MATCH;
     if (authorize_is_super(api, session))
         return ACL_ALLOWED;
-    struct acl_action action = {
-        authorize_principal(api, session), host_of(session), operation, resource, name};
-    enum acl_result result = acl_authorize(&image->acls, &action);
-    bool lenient = settings_bool(&image->settings, BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND);
-    return result == ACL_NO_MATCH && !lenient ? ACL_DENIED : result;
+    if (acls_are_unused(api, session))
+        return ACL_NO_MATCH;
+    struct acl_action action = authorize_action(api, session, operation, resource, name);
+    enum acl_result result = acl_authorize(&api->deps.controller->image.acls, &action);
+    return result == ACL_NO_MATCH && needs_acl(api, session) ? ACL_DENIED : result;
 }
 
 struct topic_access
@@ -182,13 +252,18 @@ authorize_by_settings(
 
 /**
  * Returns true if Kafka's rule applies, by which a resource without ACLs permits every operation.
- * It applies to TCP clients, except on a topic whose access.* settings restrict the client.
+ * It applies to TCP clients, except on a topic whose access.* settings restrict the client. On
+ * the cluster, all but the creation of topics is for administrators, unless the setting is true.
  */
 static bool
-has_kafka_default(const struct api_request *r, enum acl_resource resource, const char *name)
+has_kafka_default(const struct api_request *r, enum acl_operation operation,
+    enum acl_resource resource, const char *name)
 {
     if (r->session->listener_kind != API_LISTENER_TCP)
         return false;
+    if (resource == ACL_CLUSTER)
+        return operation == ACL_CREATE || allow_everyone(r->api) == ALLOW_EVERYONE_TRUE ||
+               is_socket_of_admin(r->api, r->session);
     const struct topic_image *topic =
         resource == ACL_TOPIC ? image_find_topic(request_cluster(r), name) : NULL;
     if (!topic)
@@ -204,7 +279,7 @@ authorize(const struct api_request *r, enum acl_operation operation, enum acl_re
     enum acl_result result = authorize_query(r->api, r->session, operation, resource, name);
     if (result != ACL_NO_MATCH)
         return result == ACL_ALLOWED;
-    return by_default || has_kafka_default(r, resource, name);
+    return by_default || has_kafka_default(r, operation, resource, name);
 }
 
 bool
@@ -212,8 +287,7 @@ authorize_any(const struct api_request *r, enum acl_operation operation, enum ac
     bool by_default)
 {
     const struct acl_set *acls = &r->api->deps.controller->image.acls;
-    struct acl_action action = {
-        authorize_principal(r->api, r->session), host_of(r->session), operation, resource, ""};
+    struct acl_action action = authorize_action(r->api, r->session, operation, resource, "");
     /* The result for the empty name says nothing about specific resources. */
     enum acl_result result = authorize_query(r->api, r->session, operation, resource, "");
     return result == ACL_ALLOWED || (result == ACL_NO_MATCH && by_default) ||
@@ -224,7 +298,7 @@ struct topic_access
 authorize_topic(const struct api *api, struct session *session, const struct topic_image *topic)
 {
     struct topic_access access = authorize_by_settings(api, session, topic);
-    if (acls_are_unused(api))
+    if (acls_are_unused(api, session))
         return access;
     if (access.read)
         access.read = authorize_query(api, session, ACL_READ, ACL_TOPIC, topic->name) != ACL_DENIED;

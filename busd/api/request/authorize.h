@@ -4,10 +4,16 @@
  * - Super users may do everything. These are the principals in super.users, and clients of the Unix
  *   socket that run as root, as busd's own user or in the group shmbus-admin.
  * - Otherwise the ACLs decide (security/acl.h).
- * - If no ACL covers the resource, allow.everyone.if.no.acl.found applies. If it is true, a TCP
- *   client may do anything, as in Kafka, and the handler's default decides on the Unix socket.
+ * - If no ACL covers the resource, allow.everyone.if.no.acl.found applies:
+ *
+ *                             false     auto                              true
+ *       Unix socket           nothing   the handler's default             the handler's default
+ *       TCP, with a login     nothing   nothing                           everything
+ *       TCP, without one      nothing   all but managing the cluster      everything
+ *       ... of an admin's uid nothing   everything                        everything
  *
  * A topic's access.* settings further restrict access to its records; see request_access().
+ * These functions log nothing; a handler that rejects a request uses api/request/denial.h.
  */
 #ifndef API_REQUEST_AUTHORIZE_H
 #define API_REQUEST_AUTHORIZE_H
@@ -21,6 +27,7 @@ struct access_client;
 struct api;
 struct remote_client;
 struct session;
+struct socket_owner;
 struct api_request;
 struct topic_image;
 
@@ -59,19 +66,35 @@ bool authorize_is_super(const struct api *api, struct session *session);
 void authorize_describe(
     const struct api *api, const struct session *session, struct remote_client *client);
 
+/** Fills in the groups of the session's uid from the user database. Blocks: for the lookup. */
+void authorize_load_groups(const struct api *api, struct session *session);
+
+/**
+ * Returns the owner of a TCP client's socket (borrowed), which only decides whether a client
+ * without a login may manage a cluster that has no ACL. Blocks: on first use, to look up the user.
+ */
+const struct socket_owner *authorize_socket_owner(const struct api *api, struct session *session);
+
+/** Returns true if allow.everyone.if.no.acl.found is false. */
+bool authorize_is_strict(const struct api *api);
+
+/** Returns an operation of the session as the ACLs see it. Borrows from `session` and `name`. */
+struct acl_action authorize_action(const struct api *api, struct session *session,
+    enum acl_operation operation, enum acl_resource resource, const char *name);
+
 /** Returns true if super.users lists the principal of the SASL user `name`. */
 bool authorize_names_super_user(const struct api *api, const char *name);
 
 /**
  * Evaluates the ACLs for an operation. ACL_NO_MATCH leaves the decision to the handler; it becomes
- * ACL_DENIED if allow.everyone.if.no.acl.found is false.
+ * ACL_DENIED for a client that gets nothing without an ACL.
  */
 enum acl_result authorize_query(const struct api *api, struct session *session,
     enum acl_operation operation, enum acl_resource resource, const char *name);
 
 /**
- * Returns true if the operation is allowed. If no ACL covers the resource, it is allowed if
- * `by_default` is true, and also for a TCP client that no access.* setting restricts.
+ * Returns true if the operation is allowed. If no ACL covers the resource, the table above
+ * applies, in which `by_default` is the handler's default.
  */
 bool authorize(const struct api_request *r, enum acl_operation operation,
     enum acl_resource resource, const char *name, bool by_default);

@@ -82,34 +82,44 @@ request_has_closed_topic(const struct api_request *r)
     return known->exist;
 }
 
+/**
+ * Rejects an operation on a topic; `setting` is NULL if the ACLs are the cause. A client that may
+ * not describe the name always gets the same message, whatever the operation and whether or not the
+ * topic exists.
+ */
+static int
+deny_topic(const struct api_request *r, enum acl_operation operation, const char *what,
+    const char *topic, const char *setting)
+{
+    bool hidden = !acls_allow_describe(r, topic);
+    if (setting && !hidden)
+        return deny_request(r, BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+            "%s is not authorized to %s topic %s: denied by the topic setting %s", r->session->name,
+            what, topic, setting);
+    return deny_operation(r, operation, ACL_TOPIC, topic,
+        "%s (%s) is not authorized to %s topic %s: denied by the ACLs", r->session->name,
+        authorize_principal(r->api, r->session), hidden ? "describe" : what, topic);
+}
+
+int
+check_topic_visible(const struct api_request *r, const struct topic_image *topic)
+{
+    return request_may_describe(r, topic)
+               ? 0
+               : deny_topic(r, ACL_DESCRIBE, "read", topic->name, "access.read");
+}
+
 int
 check_topic_id(const struct api_request *r, const struct topic_image *topic)
 {
     char id[TOPIC_ID_BYTES];
-    if (request_may_describe(r, topic))
+    int rc = check_topic_visible(r, topic);
+    if (rc == 0)
         return 0;
-    return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+    return err_set((enum bus_err) - rc,
         "%s (%s) is not authorized to describe the topic with id %s: denied by the topic setting "
         "access.read or by the ACLs",
         r->session->name, authorize_principal(r->api, r->session), topic_id_text(topic->id.b, id));
-}
-
-/**
- * Returns an authorization error for a topic; `setting` is NULL if the ACLs are the cause. A client
- * that may not describe the name always gets the same message, whatever the operation and whether
- * or not the topic exists.
- */
-static int
-deny_topic(const struct api_request *r, const char *what, const char *topic, const char *setting)
-{
-    bool hidden = !acls_allow_describe(r, topic);
-    if (setting && !hidden)
-        return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
-            "%s is not authorized to %s topic %s: denied by the topic setting %s", r->session->name,
-            what, topic, setting);
-    return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
-        "%s (%s) is not authorized to %s topic %s: denied by the ACLs", r->session->name,
-        authorize_principal(r->api, r->session), hidden ? "describe" : what, topic);
 }
 
 int
@@ -117,8 +127,8 @@ check_topic_read(const struct api_request *r, const struct topic_image *topic)
 {
     if (request_access(r, topic).read)
         return 0;
-    return deny_topic(
-        r, "read", topic->name, access_from_settings(r, topic).read ? NULL : "access.read");
+    return deny_topic(r, ACL_READ, "read", topic->name,
+        access_from_settings(r, topic).read ? NULL : "access.read");
 }
 
 int
@@ -126,18 +136,25 @@ check_topic_write(const struct api_request *r, const struct topic_image *topic)
 {
     if (request_access(r, topic).via_broker)
         return 0;
-    return deny_topic(r, "write to", topic->name,
+    return deny_topic(r, ACL_WRITE, "write to", topic->name,
         access_from_settings(r, topic).via_broker ? NULL : "access.write");
+}
+
+bool
+request_may_see_offsets(const struct api_request *r, const struct topic_image *topic)
+{
+    /* The offsets of an internal topic reveal no group, and tools list those of all topics. */
+    bool settings_allow = topic_name_is_internal(topic->name) ? settings_allow_describe(r, topic)
+                                                              : access_from_settings(r, topic).read;
+    return settings_allow && acls_allow_describe(r, topic->name);
 }
 
 int
 check_topic_describe(const struct api_request *r, const struct topic_image *topic)
 {
-    /* The offsets of an internal topic reveal no group, and tools list those of all topics. */
-    if (topic_name_is_internal(topic->name) ? !settings_allow_describe(r, topic)
-                                            : !access_from_settings(r, topic).read)
-        return deny_topic(r, "read", topic->name, "access.read");
-    return check_topic_acl(r, ACL_DESCRIBE, topic->name, "describe", true);
+    return request_may_see_offsets(r, topic)
+               ? 0
+               : deny_topic(r, ACL_DESCRIBE, "read", topic->name, "access.read");
 }
 
 int
@@ -147,8 +164,8 @@ check_topic_acl(const struct api_request *r, enum acl_operation operation, const
     if (authorize(r, operation, ACL_TOPIC, topic, by_default))
         return 0;
     if (by_default || !acls_allow_describe(r, topic))
-        return deny_topic(r, what, topic, NULL);
-    return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+        return deny_topic(r, operation, what, topic, NULL);
+    return deny_operation(r, operation, ACL_TOPIC, topic,
         "%s (%s) is not authorized to %s topic %s: requires an ACL for %s, or being root, busd's "
         "own user, a member of the group " ADMIN_GROUP ", or listed in super.users",
         r->session->name, authorize_principal(r->api, r->session), what, topic,
@@ -169,7 +186,7 @@ check_producer_id(const struct api_request *r, int64_t id)
     int64_t owner = id >> PRODUCER_ID_BITS;
     if (owner <= 0 || owner == request_producer_id_owner(r) >> PRODUCER_ID_BITS)
         return 0;
-    return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+    return deny_request(r, BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
         "%s (%s) is not authorized to use producer id %lld: it belongs to another user; create a "
         "new producer",
         r->session->name, authorize_principal(r->api, r->session), (long long)id);
@@ -189,7 +206,7 @@ check_transactional_id(const struct api_request *r, enum acl_operation operation
         return err_set(BUS_ERR_INVALID_REQUEST, "invalid transactional id: expected 1 to %d bytes",
             TXN_ID_BYTES_MAX);
     if (!authorize(r, operation, ACL_TRANSACTIONAL_ID, id, true))
-        return err_set(BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+        return deny_operation(r, operation, ACL_TRANSACTIONAL_ID, id,
             "%s (%s) is not authorized to use transactional id %.100s: close the producer, and add "
             "an ACL",
             r->session->name, authorize_principal(r->api, r->session), id);
@@ -216,9 +233,10 @@ check_cluster_acl(
 {
     if (authorize(r, operation, ACL_CLUSTER, ACL_CLUSTER_NAME, by_default))
         return 0;
-    return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
-        "%s (%s) is not authorized to %s: requires being root, busd's own user, a member of the "
-        "group " ADMIN_GROUP " or listed in super.users, or an ACL for %s on the cluster",
+    return deny_operation(r, operation, ACL_CLUSTER, ACL_CLUSTER_NAME,
+        "%s (%s) is not authorized to %s: requires an ACL for %s on the cluster, being listed in "
+        "super.users, or using the Unix socket as root, busd's own user or a member of the "
+        "group " ADMIN_GROUP,
         r->session->name, authorize_principal(r->api, r->session), what,
         acl_operation_name(operation));
 }
@@ -244,7 +262,7 @@ check_access_settings(
 {
     for (size_t i = 0; i < count; i++)
         if (grants_access(changes[i].name) && !request_is_admin(r))
-            return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+            return deny_request(r, BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
                 "%s is not authorized to change %s: only super users may", r->session->name,
                 changes[i].name);
     return 0;
@@ -368,7 +386,7 @@ int
 request_missing_topic(const struct api_request *r, const char *name)
 {
     if (name && !acls_allow_describe(r, name))
-        return deny_topic(r, "describe", name, NULL);
+        return deny_topic(r, ACL_DESCRIBE, "describe", name, NULL);
     if (metadata_topic_matches(name, NULL))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "topic %s can only be read; see '" BUSCTL " cluster log'", name);

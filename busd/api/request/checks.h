@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Checks shared by the request handlers: authorization, topic and partition lookup, and error
- * reporting.
+ * reporting. A check_*() function that fails for lack of a right logs that, so a listing filters
+ * its entries with request_may_*().
  */
 #ifndef API_REQUEST_CHECKS_H
 #define API_REQUEST_CHECKS_H
@@ -21,6 +22,12 @@ struct topic_access request_access(const struct api_request *r, const struct top
 
 /** Returns true if the topic is visible to the client, which needs read or write access to it. */
 bool request_may_describe(const struct api_request *r, const struct topic_image *topic);
+
+/** Checks request_may_describe(). Returns like check_topic_read(). */
+int check_topic_visible(const struct api_request *r, const struct topic_image *topic);
+
+/** Returns true if check_topic_describe() would succeed. */
+bool request_may_see_offsets(const struct api_request *r, const struct topic_image *topic);
 
 /**
  * Returns true if the access.* settings hide any topic from the client. Scans the topics once for
@@ -97,8 +104,8 @@ int check_cluster_acl(
     const struct api_request *r, enum acl_operation operation, const char *what, bool by_default);
 
 /**
- * Checks the Alter operation on the cluster, which without ACLs only super users and TCP clients
- * have. `what` completes the error message, as in "elect leaders".
+ * Checks the Alter operation on the cluster, which without ACLs is for administrators.
+ * `what` completes the error message, as in "elect leaders".
  */
 int check_cluster_admin(const struct api_request *r, const char *what);
 

@@ -29,14 +29,11 @@ metadata_topic_open(const struct api_request *r, int32_t partition, struct histo
     if (rc < 0)
         return rc;
     /* The topic shows ACLs and users, so it must not be a way around the ACLs of the cluster. */
-    if (!authorize(r, ACL_DESCRIBE, ACL_CLUSTER, ACL_CLUSTER_NAME, false))
-        return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
-            "%s is not authorized to read topic " METADATA_TOPIC
-            ": requires an ACL for Describe on the cluster",
-            r->session->name);
+    if (check_cluster_acl(r, ACL_DESCRIBE, "read topic " METADATA_TOPIC, false) < 0)
+        return -BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
     /* No ACL overrides the access.* settings, and the topic has the names of all others. */
     if (request_has_closed_topic(r))
-        return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+        return deny_request(r, BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
             "%s is not authorized to read topic " METADATA_TOPIC
             ": it names topics whose access.* settings exclude this user; read it as a super user",
             r->session->name);

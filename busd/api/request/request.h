@@ -4,6 +4,7 @@
 #ifndef API_REQUEST_REQUEST_H
 #define API_REQUEST_REQUEST_H
 
+#include "api/request/denial.h"
 #include "api/request/partition_limits.h"
 #include "api/request/session.h"
 #include "protocol/arena.h"
@@ -50,6 +51,7 @@ struct api {
     struct log_limit bad_data_limit;     /* rejected record batches */
     struct log_limit missing_limit;      /* see api/request/missing_log.h */
     struct log_limit throttled_limit;    /* users that exceed a quota */
+    struct denial_log denials;
 };
 
 /** The result of a handler. */

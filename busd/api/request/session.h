@@ -138,6 +138,14 @@ struct remote_client {
     struct broker_address *brokers; /* what that broker advertises to the client */
 };
 
+/** The Unix user that owns the socket of a loopback TCP client; see authorize_socket_owner(). */
+struct socket_owner {
+    bool has_uid; /* false for any other client, and in a tunnel */
+    uid_t uid;
+    char principal[API_PRINCIPAL_BYTES]; /* empty if unknown, or not yet looked up */
+    bool is_admin;                       /* busd's own user, or in the group of administrators */
+};
+
 /**
  * The state of one client connection, as request handlers see it. The connection zeroes it, fills
  * in the public fields, and calls api_session_closed() when it closes.
@@ -170,6 +178,7 @@ struct session {
      * login, otherwise the local uid or the source network. It grants no rights. */
     char account[API_PRINCIPAL_BYTES];
     bool authenticated; /* if false, only ApiVersions and SASL requests are allowed */
+    struct socket_owner owner;
 
     /* Private to the API. */
     uint64_t serial;                    /* orders the sessions by their first requests */

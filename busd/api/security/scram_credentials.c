@@ -218,7 +218,7 @@ check_user_change(const struct api_request *r, const char *name)
     int rc = check_cluster_admin(r, "change users");
     if (rc < 0 || request_is_admin(r) || !authorize_names_super_user(r->api, name))
         return rc;
-    return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+    return deny_request(r, BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
         "%s is not authorized to change User:%.100s, which is listed in super.users: only super "
         "users may",
         r->session->name, name);

@@ -225,7 +225,7 @@ check_request(const struct api_request *r, const struct share_acknowledge_reques
         return err_set(BUS_ERR_INVALID_REQUEST, "GroupId needs 1 to %d bytes, and MemberId 1 to %d",
             SHARE_GROUP_ID_BYTES_MAX, SHARE_MEMBER_ID_BYTES_MAX);
     if (!authorize(r, ACL_READ, ACL_GROUP, request->group_id, true))
-        return err_set(BUS_ERR_GROUP_AUTHORIZATION_FAILED,
+        return deny_operation(r, ACL_READ, ACL_GROUP, request->group_id,
             "%s is not authorized to read group %.200s: check the ACLs",
             authorize_principal(r->api, r->session), request->group_id);
     if (request->share_session_epoch == SHARE_EPOCH_OPEN && has_acks(request))

@@ -44,8 +44,7 @@ viewer_sees_group(const struct viewer *viewer, const char *group, bool is_own_cl
 static inline bool
 viewer_sees_transactional_id(const struct viewer *viewer, const char *id)
 {
-    return !viewer->request.session ||
-           txn_request_authorize(&viewer->request, ACL_DESCRIBE, id) == 0;
+    return !viewer->request.session || txn_request_may_describe(&viewer->request, id);
 }
 
 /** Returns true if the viewer may know that a topic exists. */
@@ -59,7 +58,7 @@ viewer_sees_topic(const struct viewer *viewer, const struct topic_image *topic)
 static inline bool
 viewer_sees_offsets(const struct viewer *viewer, const struct topic_image *topic)
 {
-    return !viewer->request.session || check_topic_describe(&viewer->request, topic) == 0;
+    return !viewer->request.session || request_may_see_offsets(&viewer->request, topic);
 }
 
 #endif

@@ -88,7 +88,7 @@ filter_candidates(struct api_request *r)
     while (listing->checked < listing->candidates) {
         struct list_transactions_response_state entry = out->transaction_states[listing->checked++];
         int rc = txn_coordinator_find(&r->api->deps.txns->coordinator, entry.transactional_id) &&
-                 txn_request_authorize(r, ACL_DESCRIBE, entry.transactional_id) == 0;
+                 txn_request_may_describe(r, entry.transactional_id);
         if (rc == 1 && listing->pattern)
             rc = pattern_match(listing->pattern, entry.transactional_id);
         if (rc < 0) {

@@ -26,9 +26,10 @@ check_request(const struct api_request *r)
     if ((request->producer_id == -1) != (request->producer_epoch == -1))
         return err_set(BUS_ERR_INVALID_REQUEST, "the producer id and epoch must be given together");
     if (!request->transactional_id)
-        return may_be_idempotent(r) ? 0
-                                    : err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
-                                          "%s may write to no topic", r->session->name);
+        return may_be_idempotent(r)
+                   ? 0
+                   : deny_operation(r, ACL_IDEMPOTENT_WRITE, ACL_CLUSTER, ACL_CLUSTER_NAME,
+                         "%s may write to no topic", r->session->name);
     int rc = txn_request_authorize(r, ACL_WRITE, request->transactional_id);
     if (rc == 0 &&
         (request->transaction_timeout_ms <= 0 || request->transaction_timeout_ms > max_ms))

@@ -35,7 +35,8 @@ collect_partitions(struct api_request *r,
     int rc = topic ? check_topic_write(r, topic) : request_missing_topic(r, requested->name);
     size_t count = 0;
     if (rc == 0 && topic_name_is_internal(requested->name))
-        rc = -BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
+        rc = deny_request(r, BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+            "cannot write to topic %s: it is internal to busd", requested->name);
     out->name = requested->name;
     out->partitions_count = requested->partitions_count;
     for (int32_t i = 0; i < requested->partitions_count; i++) {

@@ -14,15 +14,30 @@
 
 enum { FENCED_FROM_VERSION = 2, INIT_FENCED_FROM_VERSION = 4 };
 
+static bool
+may_use_id(const struct api_request *r, enum acl_operation operation, const char *id)
+{
+    enum acl_result result =
+        authorize_query(r->api, r->session, operation, ACL_TRANSACTIONAL_ID, id);
+    if (result != ACL_NO_MATCH)
+        return result == ACL_ALLOWED;
+    const struct txn_entry *e = txn_coordinator_find(&r->api->deps.txns->coordinator, id);
+    return !e || strcmp(e->owner, authorize_principal(r->api, r->session)) == 0;
+}
+
+bool
+txn_request_may_describe(const struct api_request *r, const char *id)
+{
+    return may_use_id(r, ACL_DESCRIBE, id);
+}
+
 int
 txn_request_authorize(const struct api_request *r, enum acl_operation operation, const char *id)
 {
     int rc = check_transactional_id(r, operation, id);
-    const struct txn_entry *e = txn_coordinator_find(&r->api->deps.txns->coordinator, id);
-    if (rc < 0 || !e || strcmp(e->owner, authorize_principal(r->api, r->session)) == 0 ||
-        authorize_query(r->api, r->session, operation, ACL_TRANSACTIONAL_ID, id) == ACL_ALLOWED)
+    if (rc < 0 || may_use_id(r, operation, id))
         return rc;
-    return err_set(BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+    return deny_operation(r, operation, ACL_TRANSACTIONAL_ID, id,
         "transactional id %.100s belongs to another user than %s: close the producer, and choose "
         "another id or share this one with an ACL",
         id, authorize_principal(r->api, r->session));

@@ -19,6 +19,9 @@ struct session;
 int txn_request_authorize(
     const struct api_request *r, enum acl_operation operation, const char *id);
 
+/** Returns true if a listing may show the id; see txn_request_authorize(). Logs nothing. */
+bool txn_request_may_describe(const struct api_request *r, const char *id);
+
 /** Fills in the response from `rc` and err_text(). `producer` is -1, -1 after an error. */
 typedef void txn_request_respond(struct api_request *r, int rc, struct txn_producer producer);
 

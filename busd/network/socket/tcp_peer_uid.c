@@ -89,7 +89,8 @@ parse_response(const struct inet_diag_msg *info, const struct diag_query *query,
     if (info->idiag_state == TCP_LISTEN || info->id.idiag_sport != query->request.id.idiag_sport ||
         info->id.idiag_dport != query->request.id.idiag_dport)
         return TCP_PEER_UID_REMOTE;
-    if (info->idiag_inode == 0)
+    /* A socket that is still connecting has only reused the addresses of the peer. */
+    if (info->idiag_inode == 0 || info->idiag_state == TCP_SYN_SENT)
         return TCP_PEER_UID_CLOSED;
     *uid = info->idiag_uid;
     return TCP_PEER_UID_KNOWN;
@@ -129,5 +130,6 @@ tcp_peer_uid_read(int fd, uid_t *uid)
         return err_sys(errno, "cannot open a netlink socket");
     int rc = query_kernel(netlink, &query, uid);
     close(netlink);
-    return rc == TCP_PEER_UID_REMOTE && !has_peer(fd) ? TCP_PEER_UID_CLOSED : rc;
+    /* After a reset, another user's socket may have taken the same addresses. */
+    return rc >= 0 && !has_peer(fd) ? TCP_PEER_UID_CLOSED : rc;
 }

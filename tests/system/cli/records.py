@@ -242,7 +242,8 @@ def confirmations():
         ["--json topic rm c", '{"topic":"c","result":"deleted"}'],
     ):
         done = bus.busctl(*words.split(), stdin="a password\n")
-        assert done.stdout.splitlines() == expected and not done.stderr, done
+        assert done.stdout.splitlines() == expected, done
+        assert "acl add anna" in done.stderr if words == "user add anna" else not done.stderr, done
     done = bus.busctl("topic", "create", "a", "e", check=False)
     assert (done.returncode, done.stdout) == (1, "topic e: created\n"), done
     for options, difference in (

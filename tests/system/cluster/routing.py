@@ -66,12 +66,17 @@ def addresses(client):
     return {node: (host, port) for node, host, port in client.brokers()}
 
 
-def configure(broker, name, value):
-    """Changes a setting of all brokers."""
+def alter_brokers(client, name, value):
+    """Changes a setting of all brokers, and returns the error code."""
     change = struct.pack(">i", 1) + wire.text(name) + b"\0" + wire.text(str(value))
+    response = client.request(ALTER_CONFIGS, 0, b"\0\0\0\1\4" + wire.text("") + change + b"\0")
+    assert [response.number(fmt) for fmt in "ii"] == [0, 1], response.raw
+    return response.number("h")
+
+
+def configure(broker, name, value):
     with wire.Client(broker.socket) as client:
-        response = client.request(ALTER_CONFIGS, 0, b"\0\0\0\1\4" + wire.text("") + change + b"\0")
-    assert [response.number(fmt) for fmt in "iih"] == [0, 1, 0], response.raw
+        assert alter_brokers(client, name, value) == 0
 
 
 def end_offsets(broker, topic):
@@ -261,6 +266,7 @@ def log_in(client, password):
 def sasl_stays_required(a, edge):
     edge.busctl("user", "add", "bert", stdin=f"{PASSWORD}\n")
     local_topic(a, "berts", "access.read=user:bert")
+    edge.busctl("acl", "add", "*", "-t", "berts", "-o", "read")
     with connect(edge, SASL) as client:
         assert log_in(client, PASSWORD)
         address = addresses(client)[a.node]
@@ -294,6 +300,28 @@ def tls_stays_required(a, edge, authority):
             raise AssertionError("a client without a certificate was served")
         with wire.Client(DEFAULT) as first, wire.Client(addresses(first)[a.node]) as client:
             assert b"secret" not in client.fetch("annas", 0).raw
+
+
+def tunnels_keep_the_default_rights(a, edge, authority):
+    local_topic(a, "no-acl")
+    with edge.on_host():
+        with authority.client(TLS, "anna") as first:
+            with authority.client(addresses(first)[a.node], "anna") as client:
+                assert b"secret" not in client.fetch("no-acl", 0).raw
+        with wire.Client(SASL) as first:
+            assert log_in(first, PASSWORD)
+            with wire.Client(addresses(first)[a.node]) as client:
+                assert log_in(client, PASSWORD) and b"secret" not in client.fetch("no-acl", 0).raw
+        with wire.Client(DEFAULT) as first:
+            address = addresses(first)[a.node]
+        configure(edge, "super.users", "User:daemon")
+        for uid, error in (0, 0), (EDGE_DAEMON, 0), (USERS["mallory"], 31):
+            with harness.as_user(uid):
+                client = wire.Client(address)
+            with client:
+                assert b"secret" in client.fetch("no-acl", 0).raw
+                assert alter_brokers(client, "num.partitions", 1) == error, uid
+        configure(edge, "super.users", "")
 
 
 def default_listeners_on_one_host():
@@ -385,6 +413,7 @@ def main():
         tap.run("those ports are open after a restart", ports_after_restart, brokers, a, b)
         tap.run("a tunnel from a SASL listener requires a login", sasl_stays_required, a, edge)
         tap.run("a tunnel from a TLS listener requires TLS", tls_stays_required, a, edge, authority)
+        tap.run("a tunnel adds no rights", tunnels_keep_the_default_rights, a, edge, authority)
         tap.run("a broker dies during a request", broker_dies, brokers, edge)
         tap.run("a tunnel closes when its broker is fenced", broker_is_fenced, brokers, edge)
     tap.run("brokers on one host share the default listeners", default_listeners_on_one_host)

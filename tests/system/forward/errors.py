@@ -65,7 +65,7 @@ def missing_rights(*mode):
         def grant(*arguments):
             link.center.busctl("acl", "add", "site", *arguments)
 
-        link.center.busctl("config", "set", "allow.everyone.if.no.acl.found=false")
+        link.center.busctl("acl", "remove", "-y")
         for topic in "free", "new", "old":
             create(link.edge, topic)
             send(link.edge, topic, "ab")

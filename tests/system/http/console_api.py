@@ -243,14 +243,15 @@ def acls(brokers):
     first = brokers.node(1)
     first.busctl("user", "add", ANNA[0], stdin=ANNA[1] + "\n")
     first.busctl("topic", "create", "private", "-p", 3, "-r", 3, "-c", "access.read=user:bert")
-    first.busctl("acl", "add", "anna", "-t", "odd", "-o", "describe")
+    first.busctl("acl", "add", "anna", "-t", "odd", "-g", "open", "-o", "describe")
+    first.busctl("acl", "add", "anna", "-t", "private", "-t", "own", "-o", "read")
     first.busctl("acl", "add", "bert", "-t", "t", "-o", "read")
     first.busctl("acl", "add", "bert", "--cluster", "-o", "describe")
     first.busctl("acl", "add", "bert", "--group", "hidden", "-o", "read")
     first.busctl("group", "reset", "hidden", "odd", "--to", 0, "--execute")
     first.busctl("group", "reset", "open", "odd", "t", "--to", 0, "--execute")
     for broker in brokers:
-        harness.until(lambda: len(broker.json("acl", "list")) == 4, "the ACLs")
+        harness.until(lambda: len(broker.json("acl", "list")) == 7, "the ACLs")
 
     def names(view, **options):
         return {entry["name"] for entry in entries(brokers, view, **options)}

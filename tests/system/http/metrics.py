@@ -203,12 +203,15 @@ def follows_the_acls(bus):
     bus.busctl("topic", "create", "private", "-c", "access.read=self", "-c", "access.direct=self")
     assert commit(bus, b"g", "hidden", 0) and commit(bus, b"g", "private", 0)
     assert commit(bus, b"hidden", "t", 0)
+    scrape = Scrape(bus, login=ANNA)
+    assert not any(map(scrape.values, ["broker_info", "partition_end_offset", "group_lag_records"]))
+    bus.busctl("acl", "add", "anna", "-C", "-t", "*", "-g", "*", "-o", "describe")
     assert visible("group_lag_records", "topic") == {"t", "hidden"}
-    bus.busctl("acl", "add", "bert", "-t", "hidden", "-g", "hidden", "-o", "describe")
+    bus.busctl("acl", "add", "anna", "-d", "-t", "hidden", "-g", "hidden", "-o", "describe")
     scrape = Scrape(bus, login=ANNA)
     assert "hidden" not in scrape.text and scrape("has_controller") == 1
     assert visible("partition_end_offset", "topic") >= {"t", "private"}
-    bus.busctl("acl", "add", "bert", "-C", "-o", "describe")
+    bus.busctl("acl", "remove", "anna", "-C", "-o", "describe")
     scrape = Scrape(bus, login=ANNA)
     assert not scrape.values("broker_info") and not scrape.values("disk_size_bytes")
     assert scrape("partition_end_offset", topic="t") == 304

@@ -9,6 +9,7 @@ import cluster
 import harness
 import tap
 
+TOPIC_RIGHTS = "create,write,read,describe-configs"  # as in docs/forwarding.md
 PROGRAM = harness.BUILD / "tools/forward/shmbus-forward"
 GROUP = "shmbus-forward.test"
 COMMITTED = "isolation.level=read_committed"
@@ -49,6 +50,9 @@ class Link:
     def start_center(self):
         self.center.start()
         self.center.busctl("user", "add", "site", stdin=self.properties["sasl.password"] + "\n")
+        self.center.busctl("acl", "add", "site", "-t", "*", "-o", TOPIC_RIGHTS)
+        self.center.busctl("acl", "add", "site", "-g", "*", "-o", "read")
+        self.center.busctl("acl", "add", "site", "-T", "*", "-o", "write")
 
     def forward(self, direction, *arguments, address=None, name="test", properties=None, env=None):
         """Starts a forwarder on the edge's host, and returns it."""

@@ -294,6 +294,7 @@ def log_in(client, user, password, digest="sha256"):
 def sasl_root_is_no_administrator():
     with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0") as bus:
         bus.busctl("user", "add", "root", stdin=f"{PASSWORD}\n")
+        bus.busctl("acl", "add", "root", "-t", "*", "-o", "read,write")
         for topic, readers in ("closed", "self,group:root"), ("named", "user:root"):
             bus.busctl("topic", "create", topic, "-c", f"access.read={readers}")
             bus.busctl("produce", topic, stdin="secret\n")
@@ -437,6 +438,7 @@ def requests_over_tls():
                 assert client.produce("t", wire.batch(values)) == 0
                 assert client.fetch("t", 0).raw.count(values[0]) == 0  # write access only
             bus.busctl("acl", "remove", "-y")
+            bus.busctl("acl", "add", "anna", "-t", "t", "-o", "read,write")
             with c.client(sasl_address) as client:
                 assert handshake(client, "PLAIN") == (0, ["SCRAM-SHA-256", "PLAIN"])
                 assert authenticate(client, b"\0anna\0" + PASSWORD.encode())[0] == 0
@@ -616,6 +618,7 @@ def unauthenticated_connections_are_evicted():
         with running_bus(**settings, **limit) as bus, contextlib.ExitStack() as clients:
             bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
             bus.busctl("topic", "create", "t")
+            bus.busctl("acl", "add", "anna", "-t", "t", "-o", "read,write")
             (address,) = bus.kafka()
             silent = [clients.enter_context(wire.Client(address)) for _ in range(20)]
             with wire.Client(address) as client:
@@ -635,6 +638,7 @@ def kcat_connects():
         with running_bus(listeners=listeners, **c.settings(**mechanisms)) as bus:
             bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
             bus.busctl("topic", "create", "t")
+            bus.busctl("acl", "add", "anna", "ANONYMOUS", "-t", "t", "-o", "read,write")
             ports = [port for _, port in bus.kafka()]
             configs = [
                 (0, "SASL_PLAINTEXT", "SCRAM-SHA-256"),

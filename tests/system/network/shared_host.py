@@ -153,10 +153,14 @@ def delete_topic(client, name):
     return struct.unpack(">h", client.request(wire.DELETE_TOPICS, 1, body).raw[-2:])[0]
 
 
+def alteration(topic, name, value):
+    body = struct.pack(">ib", 1, 2 if topic else 4) + wire.text(topic) + struct.pack(">i", 1)
+    return body + wire.text(name) + b"\0" + wire.text(value) + b"\0"
+
+
 def alter(client, topic, name, value):
     """Changes a setting of a topic, or of the broker if `topic` is empty."""
-    body = struct.pack(">ib", 1, 2 if topic else 4) + wire.text(topic) + struct.pack(">i", 1)
-    body += wire.text(name) + b"\0" + wire.text(value) + b"\0"
+    body = alteration(topic, name, value)
     return struct.unpack_from(">h", client.request(INCREMENTAL_ALTER_CONFIGS, 0, body).raw, 12)[0]
 
 
@@ -173,8 +177,51 @@ def uid_grants_nothing():
             assert delete_topic(client, "t") == 0
 
 
+def only_administrators_manage_brokers():
+    """busd runs as "nobody". Root does not count, because a TCP forwarder may run as root."""
+    settings = {"listeners": "127.0.0.1:9092,[::1]:9092,:9093", "allow.anonymous.remote": "true"}
+    with harness.Bus(settings=settings) as bus:
+        files = {"passwd": f"bert:x:{BERT}:{BERT}::/:\n", "group": "shmbus-admin:x:61012:bert\n"}
+        for name, text in files.items():
+            (bus.directory / name).write_text(text)
+        steps = [harness.bind_mount(bus.directory / name, f"/etc/{name}") for name in files]
+        steps.append(harness.drop_root)
+        command = [bus.program("busd"), *bus.command()[1:]]
+        os.chown(bus.directory, harness.NOBODY, harness.NOBODY)
+        bus.busd = bus.spawn(
+            command, "busd", env=bus.environment(), preexec=lambda: [step() for step in steps]
+        )
+        bus.busd.wait_for_line("ready")
+        bus.busctl("config", "set", f"super.users=User:{CARL}")
+
+        def manages(address, uid):
+            with connect(address, uid) as client:
+                assert create_topic(client, "t", validate_only=True) == 0
+                return {0: True, CLUSTER_DENIED: False}[alter(client, "", "num.partitions", "2")]
+
+        admins = [harness.NOBODY, BERT, CARL]
+        for address in itertools.product(["127.0.0.1", "::1", "::ffff:127.0.0.1"], [9092, 9093]):
+            assert [uid for uid in [0, ANNA, *admins] if manages(address, uid)] == admins, address
+        assert bus.run("ip", "address", "add", "192.0.2.1/32", "dev", "lo").returncode == 0
+        assert not any(manages(("192.0.2.1", 9093), uid) for uid in admins)
+        with connect(bus.kafka()[0], CARL) as client:
+            assert alter(client, "", "num.partitions", "3") == 0
+            bus.busctl("config", "unset", "super.users")
+            assert alter(client, "", "num.partitions", "4") == CLUSTER_DENIED
+        assert bus.stop() == 0, bus.busd.tail()
+
+
+def closed_socket_has_no_owner():
+    """The kernel reports uid 0 for a closed socket, and that is busd's own user here."""
+    with running_bus(TCP) as bus:
+        with bus.paused(), connect(bus.kafka()[0], ANNA) as client:
+            client.send(INCREMENTAL_ALTER_CONFIGS, 0, alteration("", "num.partitions", "2"))
+        bus.busd.wait_for_line("acl add User:ANONYMOUS --cluster -o alter-configs")
+
+
 def kafka_default():
-    with running_bus(TCP) as bus, connect(bus.kafka()[0], ANNA) as client:
+    settings = {**TCP, "allow.everyone.if.no.acl.found": "true"}
+    with running_bus(settings) as bus, connect(bus.kafka()[0], ANNA) as client:
         assert create_topic(client, "t") == 0
         assert alter(client, "t", "retention.ms", "1000") == 0
         assert alter(client, "", "num.partitions", "2") == 0
@@ -407,7 +454,9 @@ def main():
     tap.run("a configured socket and listener admit all local users", configured_daemon)
     tap.run("the system service admits its groups, and has no listener", system_service)
     tap.run("a uid grants no rights over TCP", uid_grants_nothing)
-    tap.run("without ACLs, TCP clients may do what Kafka allows", kafka_default)
+    tap.run("only administrators manage brokers", only_administrators_manage_brokers, needs=["ip"])
+    tap.run("a closed socket is no administrator's", closed_socket_has_no_owner)
+    tap.run("if so configured, TCP clients may do what Kafka allows", kafka_default)
     tap.run("the access settings bind TCP clients", access_settings_bind_tcp_clients)
     tap.run("users share the connections", connections_are_shared, {"max.connections": 40})
     tap.run("users share the open files", connections_are_shared, {}, limit_open_files)

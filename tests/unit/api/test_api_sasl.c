@@ -366,9 +366,21 @@ change_password(int client, const uint8_t *with)
 }
 
 static void
+allow_anna(enum acl_resource resource, const char *name)
+{
+    struct create_acls_request_creation rule = {
+        (int8_t)resource, name, ACL_LITERAL, "User:anna", "*", ACL_ALL, ACL_ALLOW};
+    const struct create_acls_response *added =
+        api_fixture_call(&f, 0, API_CREATE_ACLS, 3, &(struct create_acls_request){&rule, 1});
+    CU_ASSERT_EQUAL(added->results[0].error_code, 0);
+}
+
+static void
 log_in(void)
 {
     set_up(false);
+    allow_anna(ACL_CLUSTER, ACL_CLUSTER_NAME);
+    allow_anna(ACL_TOPIC, "t");
     CU_ASSERT_EQUAL(handshake(1, "SCRAM-SHA-256")->error_code, 0);
     CU_ASSERT_EQUAL(exchange("anna", salted)->error_code, 0);
 }
@@ -421,6 +433,7 @@ test_acls(void)
     static const char *const closed[] = {"access.read=user:anna", "access.write=user:bert", NULL};
     set_up(false);
     api_fixture_create_topic(&f, "t", 1, closed);
+    allow_anna(ACL_TOPIC, "t");
     CU_ASSERT_EQUAL(handshake(1, "SCRAM-SHA-256")->error_code, 0);
     CU_ASSERT_EQUAL(exchange("anna", salted)->error_code, 0);
     struct list_offsets_request_topic_partition p = {.current_leader_epoch = -1, .timestamp = -1};
@@ -435,7 +448,9 @@ test_acls(void)
     CU_ASSERT_EQUAL(added->results[0].error_code, 0);
     a = api_fixture_call(&f, 1, API_LIST_OFFSETS, 5, &request);
     CU_ASSERT_EQUAL(a->topics[0].partitions[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    /* As in Kafka, a SASL user may create topics until ACLs forbid it. */
+    /* With this setting, a SASL user may create topics until ACLs forbid it. */
+    CU_ASSERT_EQUAL(
+        settings_set_named(&f.static_settings, "allow.everyone.if.no.acl.found", "true"), 0);
     struct create_topics_request_topic topic = {
         .name = "x", .num_partitions = 1, .replication_factor = 1};
     struct create_topics_request create = {.topics = &topic, .topics_count = 1};

@@ -108,6 +108,8 @@ test_retriable_error(void)
         .topics_count = 1,
         .rack_id = ""};
     f.clients[1].session.listener_kind = API_LISTENER_TCP;
+    f.clients[1].session.uid = (uid_t)-1;
+    f.clients[1].session.principal[0] = '\0';
     const struct fetch_response *response = api_fixture_call(&f, 1, API_FETCH, 11, &request);
     CU_ASSERT_EQUAL(
         response->responses[0].partitions[0].error_code, BUS_ERR_NOT_LEADER_OR_FOLLOWER);

@@ -134,6 +134,11 @@ set_user(struct ctl *ctl, struct opts *opts, bool is_new)
         code = set_password(ctl, bus, user, &args);
     if (code == CTL_OK)
         code = ctl_done(ctl, "user", user, is_new ? "added" : "password changed");
+    if (code == CTL_OK && is_new && !ctl->json)
+        ctl_note(ctl,
+            "by default, a user has only the rights of its ACLs: grant them with "
+            "'%s acl add %s -t TOPIC -g GROUP -o read,write'",
+            ctl->program, user);
     bus_close(&bus);
     return code;
 }
@@ -164,7 +169,7 @@ const struct command command_user_passwd = {
     .group = "user",
     .name = "passwd",
     .arguments = "USER",
-    .text = "Change a user's password; open connections are not affected.",
+    .text = "Change a user's password, and close the connections that have used it.",
     .options = options,
     .examples = passwd_examples,
     .run = run_passwd,

@@ -1,0 +1,45 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Rejects requests for lack of a right, and logs what would allow them. Most Kafka responses have
+ * only an error code, and the administrator does not see those that have a message.
+ *
+ * Within a minute, each denial is logged once, and each user gets only a part of the lines.
+ * Thread: event loop.
+ */
+#ifndef API_REQUEST_DENIAL_H
+#define API_REQUEST_DENIAL_H
+
+#include "security/acl.h"
+
+#include <bus/errors.h>
+
+struct api_request;
+
+enum {
+    DENIAL_WINDOW_MS = 60000,
+    DENIAL_LINES_MAX = 256,     /* in one window */
+    DENIAL_USER_LINES_MAX = 64, /* of these, for one session.account */
+};
+
+/** The denials that were logged in the current window. A zeroed struct is ready for use. */
+struct denial_log {
+    int64_t window_end_ms; /* on the monotonic clock */
+    int count;
+    struct denial_hashes {
+        uint32_t user, cause;
+    } lines[DENIAL_LINES_MAX];
+};
+
+/**
+ * Rejects a request that an ACL for this operation and resource would allow, and logs the command
+ * that adds that ACL. Sets the message for the client like err_set(). Returns the negative
+ * *_AUTHORIZATION_FAILED of the resource's type.
+ */
+int deny_operation(const struct api_request *r, enum acl_operation operation,
+    enum acl_resource resource, const char *name, const char *format, ...)
+    __attribute__((format(printf, 5, 6)));
+
+/** Rejects a request that no ACL would allow: like err_set(), but also logs the message. */
+int deny_request(const struct api_request *r, enum bus_err code, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+
+#endif
