@@ -263,20 +263,3 @@ cluster_join_open(const struct config *config, const char *data_dir, struct cont
         transport_free(transport);
     return rc;
 }
-
-void
-cluster_join_warn_ignored(const struct config *config, const struct metadata_image *image)
-{
-    for (unsigned id = 0; image->cluster_settings.ends_shared && id < BROKER_SETTINGS; id++) {
-        if (!setting_is_shared(id) || !settings_is_set(&config->settings, id))
-            continue;
-        char own_buffer[SETTING_FORMAT_BYTES], shared_buffer[SETTING_FORMAT_BYTES];
-        const char *own = settings_format(&config->settings, id, own_buffer);
-        const char *shared = settings_format(&image->settings, id, shared_buffer);
-        if (strcmp(own, shared) != 0)
-            trace(TRACE_WARNING,
-                "ignoring %s=%.200s: all brokers share this setting, and the cluster has "
-                "\"%.200s\"; change it with `" BUSCTL " config set`",
-                setting_table_broker.defs[id].name, own, shared);
-    }
-}

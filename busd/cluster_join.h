@@ -7,7 +7,6 @@
 
 struct config;
 struct controller;
-struct metadata_image;
 struct transport;
 
 /** Validates the addresses in the cluster.* settings, without using them. Returns 0 or
@@ -21,8 +20,5 @@ int cluster_join_check_config(const struct config *config);
  */
 int cluster_join_open(const struct config *config, const char *data_dir,
     struct controller *controller, struct transport **transport);
-
-/** Logs a warning for each shared setting in `config` that differs from the cluster's value. */
-void cluster_join_warn_ignored(const struct config *config, const struct metadata_image *image);
 
 #endif

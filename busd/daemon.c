@@ -69,7 +69,6 @@ struct daemon {
     struct metastore *metastore;
     struct controller controller;
     struct controller_listener metadata_listener;
-    bool is_config_compared;     /* with the cluster's shared settings, since it was last read */
     struct transport *transport; /* NULL without a cluster.listener */
     struct join_handler join_handler;
     struct user_cache user_cache;
@@ -321,19 +320,9 @@ apply_settings(struct daemon *d)
     log_manager_configure(d->manager, &config);
 }
 
-/** A joining broker learns the shared settings only after it has started. */
-static void
-compare_config(struct daemon *d)
-{
-    if (!d->is_config_compared)
-        cluster_join_warn_ignored(d->config, &d->controller.image);
-    d->is_config_compared = d->controller.image.cluster_settings.ends_shared;
-}
-
 static void
 on_metadata_changed(void *context, const struct metadata_delta *delta)
 {
-    compare_config(context);
     if (delta->type == METADATA_BROKER_ALTER || delta->type == METADATA_SNAPSHOT)
         apply_settings(context);
 }
@@ -351,7 +340,6 @@ start_controller(struct daemon *d)
         (struct controller_listener){.changed = on_metadata_changed, .context = d};
     controller_listen(&d->controller, &d->metadata_listener);
     set_trace_level(effective_settings(d));
-    compare_config(d);
     settings_log_overrides(effective_settings(d));
     controller_set_boot(&d->controller, &boot);
     int64_t node_id = settings_int(&d->config->settings, BROKER_NODE_ID);
@@ -865,11 +853,7 @@ on_reload(void *context)
             d->config->file[0] ? d->config->file : "no file, command line only");
         settings_log_overrides(effective_settings(d));
         user_cache_clear(&d->user_cache);
-        d->is_config_compared = false;
-        struct metadata_delta delta = {
-            .type = METADATA_BROKER_ALTER, .image = &d->controller.image};
-        for (struct controller_listener *at = d->controller.listeners; at; at = at->next)
-            at->changed(at->context, &delta);
+        controller_reload(&d->controller);
         tcp_listener_reload(d->tcp_listener);
         http_server_reload(d->http);
     }

@@ -51,6 +51,8 @@ libbusd_la_SOURCES += \
 	busd/config/endpoint.c \
 	busd/config/endpoint.h \
 	busd/config/group.def \
+	busd/config/protection.c \
+	busd/config/protection.h \
 	busd/config/setting_changes.c \
 	busd/config/setting_value.c \
 	busd/config/setting_value.h \
@@ -267,6 +269,8 @@ libbusd_la_SOURCES += \
 	busd/metadata/record.h \
 	busd/metadata/replica_set.h \
 	busd/metadata/settings_map.c \
+	busd/metadata/shared_static.c \
+	busd/metadata/shared_static.h \
 	busd/metadata/settings_map.h
 
 libbusd_la_SOURCES += \
@@ -609,6 +613,7 @@ libbusd_la_SOURCES += \
 	busd/api/status/health_progress.c \
 	busd/api/status/health_queues.c \
 	busd/api/status/health_resources.c \
+	busd/api/status/health_settings.c \
 	busd/api/status/health_survey.c \
 	busd/api/status/health_survey.h \
 	busd/api/status/health_transactions.c \

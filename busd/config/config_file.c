@@ -9,6 +9,7 @@
 #include "base/suggest.h"
 #include "base/trace.h"
 #include "base/trusted_path.h"
+#include "config/protection.h"
 #include "text/units.h"
 
 #include <bus/errors.h>
@@ -468,6 +469,8 @@ config_load(const struct config_flags *flags, struct config *config)
         rc = apply_system_defaults(&config->settings);
     if (rc == 0)
         rc = find_token(config);
+    for (unsigned id = 0; rc == 0 && id < BROKER_SETTINGS; id++)
+        rc = settings_check_value(&config->settings, id);
     if (rc == 0)
         rc = settings_check_broker(&config->settings);
     if (rc < 0)

@@ -11,6 +11,7 @@
 
 #include <inttypes.h>
 #include <string.h>
+#include <strings.h>
 
 enum { OFFSETS_BATCH_BYTES_MIN = 128 }; /* a batch with one committed offset and short names */
 
@@ -100,6 +101,24 @@ check_mechanisms(const struct settings *settings)
     return 0;
 }
 
+static int
+check_client_auth(const struct settings *settings)
+{
+    struct endpoint endpoints[LISTENERS_MAX];
+    char buffer[SETTING_FORMAT_BYTES];
+    int count = endpoint_parse_list(settings_text(settings, BROKER_LISTENERS), endpoints);
+    bool has_tls =
+        strncasecmp(settings_text(settings, BROKER_HTTP_LISTENER), "https:", strlen("https:")) == 0;
+    for (int i = 0; i < count; i++)
+        has_tls |= endpoints[i].tls;
+    if (has_tls || count <= 0 ||
+        strcmp(settings_format(settings, BROKER_SSL_CLIENT_AUTH, buffer), "required") != 0)
+        return 0;
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "ssl.client.auth=required has no effect, because no listener uses TLS: use SSL:// or "
+        "SASL_SSL:// in listeners, or remove the setting");
+}
+
 int
 settings_check_broker(const struct settings *settings)
 {
@@ -125,6 +144,8 @@ settings_check_broker(const struct settings *settings)
         rc = check_advertised_listeners(settings);
     if (rc == 0)
         rc = check_mechanisms(settings);
+    if (rc == 0)
+        rc = check_client_auth(settings);
     if (rc < 0)
         return rc;
     if (settings_int(settings, BROKER_TOPIC_MAX_MESSAGE_BYTES) < OFFSETS_BATCH_BYTES_MIN)
@@ -166,19 +187,22 @@ settings_log_changes(const char *owner, const struct settings *current, const st
         bool is_set = settings_is_set(&changed, id);
         if (is_set == settings_is_set(current, id) && strcmp(old, new) == 0)
             continue;
-        trace(TRACE_NOTICE, "%s: %s=%.300s (was %.300s): %s at run time", owner,
+        trace(TRACE_NOTICE, "%s: %s=%.300s (was %.300s): %s %s", owner,
             current->table->defs[id].name, units_display(new), units_display(old),
-            is_set ? "set" : "unset");
+            is_set ? "set" : "unset",
+            current->source == SETTING_FROM_STATIC ? "in the configuration" : "at run time");
     }
 }
 
 void
 settings_log_overrides(const struct settings *broker)
 {
-    const struct settings *cluster = broker->parent, *file = cluster->parent;
+    const struct settings *file = broker;
+    while (file->parent)
+        file = file->parent;
     for (unsigned id = 0; id < BROKER_SETTINGS; id++) {
-        /* membership_warn_ignored() reports the shared settings of a cluster. */
-        if (!settings_is_set(file, id) || (cluster->ends_shared && setting_is_shared(id)))
+        bool is_dynamic = settings_is_set(broker, id) || settings_is_set(broker->parent, id);
+        if (!settings_is_set(file, id) || !is_dynamic)
             continue;
         char own_buffer[SETTING_FORMAT_BYTES], effective_buffer[SETTING_FORMAT_BYTES];
         const char *name = broker->table->defs[id].name;

@@ -7,7 +7,6 @@
 #include "config/endpoint.h"
 #include "text/units.h"
 
-#include <errno.h>
 #include <inttypes.h>
 #include <math.h>
 #include <stdio.h>
@@ -53,11 +52,9 @@ static int
 parse_real(const struct setting_def *def, const char *text, double *real)
 {
     char *end;
-    errno = 0;
-    *real = strtod(text, &end);
+    *real = strtod(text, &end); /* ERANGE is no error: it is also set for subnormal numbers */
     /* The comparisons are negated so that NaN, which fails both, is rejected. */
-    if (errno != 0 || end == text || *end != '\0' || !(*real >= def->min_real) ||
-        !(*real <= def->max_real))
+    if (end == text || *end != '\0' || !(*real >= def->min_real) || !(*real <= def->max_real))
         return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: expected a number from %g to %g", def->name,
             text, def->min_real, def->max_real);
     return 0;
@@ -317,6 +314,7 @@ setting_value_fini(const struct setting_def *def, struct setting_value *value)
 {
     if (value->set && (def->type == SETTING_STRING || def->type == SETTING_LIST))
         free(value->string);
+    free(value->unusable);
     *value = (struct setting_value){0};
 }
 

@@ -12,7 +12,8 @@ struct setting_value {
         double real;    /* DOUBLE */
         char *string;   /* STRING, LIST; owned */
     };
-    bool set;
+    char *unusable; /* owned; the stored form of a value that is set aside, or NULL */
+    bool set;       /* the union is valid; with `unusable`, it holds the safe value */
 };
 
 /**

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "base/suggest.h"
+#include "config/protection.h"
 #include "config/setting_value.h"
 
 #include <pthread.h>
@@ -91,6 +92,8 @@ allocate_values(struct settings *settings)
 static int
 copy_value(struct settings *to, const struct settings *from, unsigned id)
 {
+    if (from->values[id].unusable)
+        return settings_load(to, id, from->values[id].unusable);
     to->values[id] = from->values[id];
     if (from->table->defs[id].type != SETTING_STRING && from->table->defs[id].type != SETTING_LIST)
         return 0;
@@ -110,7 +113,7 @@ settings_copy(struct settings *to, const struct settings *from)
         return 0;
     int rc = allocate_values(to);
     for (unsigned i = 0; rc == 0 && i < from->table->count; i++)
-        if (from->values[i].set)
+        if (settings_is_set(from, i))
             rc = copy_value(to, from, i);
     if (rc < 0)
         settings_fini(to);
@@ -152,22 +155,52 @@ settings_find(const struct setting_table *table, const char *name)
         name);
 }
 
+static int
+set_aside(
+    const struct setting_table *table, unsigned id, const char *stored, struct setting_value *value)
+{
+    const char *safe = setting_safe_value(table, id);
+    setting_value_fini(&table->defs[id], value);
+    int rc = safe ? setting_value_parse(&table->defs[id], safe, value) : 0;
+    if (rc == 0 && !(value->unusable = strdup(stored)))
+        rc = err_no_memory();
+    return rc;
+}
+
 int
-settings_set(struct settings *settings, unsigned id, const char *text)
+settings_load(struct settings *settings, unsigned id, const char *stored)
 {
     MUST(id < settings->table->count);
+    const struct setting_def *def = &settings->table->defs[id];
+    char buffer[SETTING_FORMAT_BYTES];
     struct setting_value value;
-    int rc = setting_value_parse(&settings->table->defs[id], text, &value);
-    if (rc < 0)
-        return rc;
-    rc = allocate_values(settings);
+    int rc = setting_value_parse(def, stored, &value);
+    bool is_canonical = rc == 0 && strcmp(setting_value_format(def, &value, buffer), stored) == 0;
+    if (!is_canonical && rc != -BUS_ERR_NO_MEMORY)
+        rc = set_aside(settings->table, id, stored, &value);
+    if (rc == 0)
+        rc = allocate_values(settings);
     if (rc < 0) {
-        setting_value_fini(&settings->table->defs[id], &value);
+        setting_value_fini(def, &value);
         return rc;
     }
     settings_unset(settings, id);
     settings->values[id] = value;
     return 0;
+}
+
+int
+settings_set(struct settings *settings, unsigned id, const char *text)
+{
+    MUST(id < settings->table->count);
+    const struct setting_def *def = &settings->table->defs[id];
+    char buffer[SETTING_FORMAT_BYTES];
+    struct setting_value value;
+    int rc = setting_value_parse(def, text, &value);
+    if (rc == 0)
+        rc = settings_load(settings, id, setting_value_format(def, &value, buffer));
+    setting_value_fini(def, &value);
+    return rc;
 }
 
 int
@@ -234,6 +267,15 @@ settings_alter(struct settings *settings, unsigned id, enum setting_op op, const
                                    : set_joined(settings, id, "", old, text);
 }
 
+bool
+settings_inherits(const struct settings *settings, unsigned id)
+{
+    /* A new default must not move the segments of a topic that exists. */
+    if (settings->table == &setting_table_topic)
+        return id != TOPIC_STORAGE_TYPE;
+    return !settings->ends_shared || !setting_is_shared(id);
+}
+
 /**
  * Returns the value from the nearest layer that sets it, or NULL if the default applies. Updates
  * `*settings` and `*id` to the last layer searched and the id in its table.
@@ -246,7 +288,7 @@ find_effective(const struct settings **settings, unsigned *id)
         *settings = at;
         if (at->values && at->values[*id].set)
             return &at->values[*id];
-        if (at->ends_shared && setting_is_shared(*id))
+        if (!settings_inherits(at, *id))
             break;
         if (at->parent && at->parent->table != at->table)
             *id += at->table->parent_first;
@@ -258,7 +300,13 @@ bool
 settings_is_set(const struct settings *settings, unsigned id)
 {
     MUST(id < settings->table->count);
-    return settings->values && settings->values[id].set;
+    return settings->values && (settings->values[id].set || settings->values[id].unusable);
+}
+
+bool
+settings_is_set_aside(const struct settings *settings, unsigned id)
+{
+    return settings_is_set(settings, id) && settings->values[id].unusable;
 }
 
 bool
@@ -347,4 +395,12 @@ settings_format(const struct settings *settings, unsigned id, char buffer[SETTIN
     const struct setting_value *value = find_effective(&settings, &id);
     const struct setting_def *def = &settings->table->defs[id];
     return value ? setting_value_format(def, value, buffer) : def->default_value;
+}
+
+const char *
+settings_stored(const struct settings *settings, unsigned id, char buffer[SETTING_FORMAT_BYTES])
+{
+    if (settings_is_set_aside(settings, id))
+        return settings->values[id].unusable;
+    return settings_is_set(settings, id) ? settings_format(settings, id, buffer) : NULL;
 }

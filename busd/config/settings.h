@@ -13,6 +13,8 @@
  *
  *     topic or group -> one broker -> all brokers -> static (file and flags) -> default
  *
+ * In a cluster, the static values of shared settings are replicated; see metadata/shared_static.h.
+ *
  * Thread: event loop. No function blocks.
  */
 #ifndef CONFIG_SETTINGS_H
@@ -151,10 +153,21 @@ void settings_swap(struct settings *a, struct settings *b);
 int settings_find(const struct setting_table *table, const char *name);
 
 /**
- * Parses, validates and stores a value. Returns 0, INVALID_CONFIG (the message gives the name,
- * value and valid range) or NO_MEMORY. On failure the old value is kept.
+ * Parses and validates a value, and passes its stored form to settings_load(), so that a restart
+ * cannot change the result. Returns 0, INVALID_CONFIG (the message gives the name, value and valid
+ * range) or NO_MEMORY. On failure the old value is kept. A value that a user has just given must
+ * also pass settings_check_value().
  */
 int settings_set(struct settings *settings, unsigned id, const char *text);
+
+/**
+ * Sets a value from its stored form. Text that is not the canonical form of a valid value is set
+ * aside: the layer keeps it, but uses setting_safe_value(). Returns 0 or NO_MEMORY.
+ */
+int settings_load(struct settings *settings, unsigned id, const char *stored);
+
+/** Returns true if the layer's own value is set aside; see settings_load(). */
+bool settings_is_set_aside(const struct settings *settings, unsigned id);
 
 /** Sets a value by name. Returns an error of settings_find() or settings_set(), or 0. */
 int settings_set_named(struct settings *settings, const char *name, const char *text);
@@ -178,6 +191,9 @@ void settings_unset(struct settings *settings, unsigned id);
 
 /** Returns true if the setting has a value in this layer itself. */
 bool settings_is_set(const struct settings *settings, unsigned id);
+
+/** Returns true if the layer takes a setting that it lacks from its parent, not from the table. */
+bool settings_inherits(const struct settings *settings, unsigned id);
 
 /** Returns true if no setting has a value in this layer itself. */
 bool settings_is_empty(const struct settings *settings);
@@ -210,6 +226,13 @@ enum { SETTING_FORMAT_BYTES = 48 }; /* large enough for any number */
  * `buffer`, or is borrowed from the layer and valid until the setting changes.
  */
 const char *settings_format(
+    const struct settings *settings, unsigned id, char buffer[SETTING_FORMAT_BYTES]);
+
+/**
+ * Returns the stored form of the layer's own value, also if that is set aside, or NULL if the layer
+ * has none. The result is valid for as long as that of settings_format().
+ */
+const char *settings_stored(
     const struct settings *settings, unsigned id, char buffer[SETTING_FORMAT_BYTES]);
 
 /** Checks that the settings of a topic are mutually consistent. Returns 0 or INVALID_CONFIG. */

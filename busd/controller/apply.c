@@ -3,9 +3,11 @@
  */
 #include "base/check.h"
 #include "base/err.h"
+#include "base/programs.h"
 #include "base/trace.h"
 #include "controller/controller_internal.h"
 #include "metadata/group_settings.h"
+#include "metadata/shared_static.h"
 #include "protocol/arena.h"
 #include "raft/consensus.h"
 
@@ -40,13 +42,31 @@ trace_layer(
     settings_log_changes(owner, &current, next);
 }
 
+/** Logs what a broker's file changes, and on that broker also what it does not. */
+static void
+trace_static_report(int32_t node, const struct metadata_delta *delta)
+{
+    settings_log_changes("broker settings", &delta->image->shared_static, &delta->shared_static);
+    for (unsigned id = 0; node == delta->image->local_node && id < BROKER_SETTINGS; id++) {
+        char buffer[SETTING_FORMAT_BYTES];
+        if (!layers_agree(&delta->node_static->settings, &delta->shared_static, id))
+            trace(TRACE_WARNING,
+                "the static value of %s remains \"%.200s\": all brokers share this setting, so "
+                "change it in the configuration of each, or with `" BUSCTL " config set`",
+                setting_table_broker.defs[id].name,
+                settings_format(&delta->shared_static, id, buffer));
+    }
+}
+
 /** Logs the settings that an uncommitted delta changes. */
 static void
 trace_settings(const struct metadata_record *record, const struct metadata_delta *delta)
 {
     const struct metadata_image *image = delta->image;
     const struct named_settings *named = delta->named;
-    if (delta->type == METADATA_BROKER_ALTER)
+    if (delta->type == METADATA_BROKER_ALTER && delta->node_static)
+        trace_static_report(record->node, delta);
+    else if (delta->type == METADATA_BROKER_ALTER)
         settings_log_changes("broker settings", &image->cluster_settings, &delta->settings);
     if (delta->type == METADATA_BROKER_ALTER && named)
         trace_layer("broker", named->name, image_node_layer(image, record->node), &named->settings);

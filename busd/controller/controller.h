@@ -83,6 +83,9 @@ int controller_open(struct controller *controller, struct metastore *metastore,
 /** Closes the log and frees the image. Does nothing if it is closed. Blocks on disk I/O. */
 void controller_close(struct controller *controller);
 
+/** Notifies the listeners, and later the cluster, that the static settings have been reloaded. */
+void controller_reload(struct controller *controller);
+
 /** Returns true if the cluster has other brokers than this one, or this one has just joined it. */
 bool controller_is_member(const struct controller *controller);
 

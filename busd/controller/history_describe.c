@@ -139,6 +139,9 @@ put_event(
     } else if (record->type == METADATA_USER_REMOVE) {
         buf_printf(text, "user %s: %s password removed", record->name,
             scram_name((enum scram_mechanism)record->user.mechanism));
+    } else if (record->type == METADATA_BROKER_ALTER && record->broker.layer == LAYER_STATIC) {
+        buf_printf(text, "broker %d reported the shared settings of its file", record->node);
+        put_settings(text, record);
     } else if (record->type == METADATA_BROKER_ALTER && record->setting_count > 0) {
         if (record->node == -1)
             buf_printf(text, "broker settings altered");

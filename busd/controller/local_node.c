@@ -7,6 +7,7 @@
 #include "base/trace.h"
 #include "controller/controller_internal.h"
 #include "controller/version.h"
+#include "metadata/shared_static.h"
 #include "metastore/metastore.h"
 #include "raft/consensus.h"
 #include "runtime/clock_source.h"
@@ -103,6 +104,29 @@ propose(struct controller *controller, const struct metadata_record *record)
     return rc < 0 ? registration->retry_ms : INT64_MAX;
 }
 
+/** Reports the shared settings of the file if the image needs them. Returns like propose(). */
+static int64_t
+report_static_settings(struct controller *controller)
+{
+    if (!shared_static_needs_report(&controller->image))
+        return INT64_MAX;
+    struct static_report storage;
+    struct metadata_record record = {.type = METADATA_BROKER_ALTER,
+        .node = controller_node_id(controller),
+        .broker.layer = LAYER_STATIC};
+    shared_static_fill_record(&controller->image, &storage, &record);
+    return propose(controller, &record);
+}
+
+void
+controller_reload(struct controller *controller)
+{
+    struct metadata_delta delta = {.type = METADATA_BROKER_ALTER, .image = &controller->image};
+    for (struct controller_listener *at = controller->listeners; at; at = at->next)
+        at->changed(at->context, &delta);
+    controller_wake(controller);
+}
+
 int64_t
 local_node_register(struct controller *controller)
 {
@@ -120,7 +144,7 @@ local_node_register(struct controller *controller)
         if (!registration->is_done)
             wait_list_wake(&controller->lease_waiters);
         registration->is_done = true;
-        return INT64_MAX;
+        return report_static_settings(controller);
     }
     const struct metadata_record record = {.type = METADATA_NODE_REGISTER,
         .node = node->id,

@@ -12,6 +12,7 @@
 #include "metadata/image_internal.h"
 #include "metadata/placement.h"
 #include "metadata/reassignment.h"
+#include "metadata/shared_static.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -231,9 +232,11 @@ assign_replicas(const struct metadata_image *image, const struct metadata_record
 }
 
 int
-topic_set_default_min_isr(struct settings *settings, int32_t factor)
+topic_store_default_min_isr(struct metadata_delta *delta, int32_t factor)
 {
-    if (factor < 3 || settings_source(settings, TOPIC_MIN_INSYNC_REPLICAS) != SETTING_FROM_DEFAULT)
+    struct settings *settings = &delta->next->settings;
+    if (delta->image->version >= METADATA_VERSION_LAYERS || factor < 3 ||
+        settings_source(settings, TOPIC_MIN_INSYNC_REPLICAS) != SETTING_FROM_DEFAULT)
         return 0;
     return settings_set(settings, TOPIC_MIN_INSYNC_REPLICAS, "2");
 }
@@ -263,8 +266,7 @@ prepare_create(struct metadata_image *image, const struct metadata_record *recor
     if (rc == 0)
         rc = apply_setting_changes(&delta->next->settings, record, true);
     if (rc == 0)
-        rc = topic_set_default_min_isr(
-            &delta->next->settings, delta->next->partitions[0].replica_count);
+        rc = topic_store_default_min_isr(delta, delta->next->partitions[0].replica_count);
     return rc;
 }
 
@@ -395,6 +397,20 @@ apply_node_changes(struct metadata_image *image, const struct metadata_record *r
     return rc;
 }
 
+/** Gives the delta copies of the settings of all brokers. */
+static int
+edit_cluster_settings(const struct metadata_image *image, struct metadata_delta *delta)
+{
+    /* In a cluster, not even appending to a list may depend on this broker's static settings. */
+    settings_init(&delta->shared_static, &setting_table_broker, SETTING_FROM_STATIC,
+        image->shared_static.ends_shared ? NULL : image->shared_static.parent);
+    settings_init(
+        &delta->settings, &setting_table_broker, SETTING_FROM_DYNAMIC, &delta->shared_static);
+    delta->changes_settings = true;
+    int rc = settings_copy(&delta->shared_static, &image->shared_static);
+    return rc < 0 ? rc : settings_copy(&delta->settings, &image->cluster_settings);
+}
+
 static int
 prepare_broker(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
@@ -402,8 +418,10 @@ prepare_broker(struct metadata_image *image, const struct metadata_record *recor
     if (record->node != -1 && !image_find_node(image, record->node))
         return err_set(
             BUS_ERR_INVALID_REQUEST, "broker %" PRId32 " is not part of the cluster", record->node);
-    int rc = settings_copy(&delta->settings, &image->cluster_settings);
-    if (rc == 0)
+    int rc = edit_cluster_settings(image, delta);
+    if (rc == 0 && record->broker.layer == LAYER_STATIC)
+        rc = shared_static_prepare_report(image, record, delta);
+    else if (rc == 0)
         rc = record->node == -1 ? apply_setting_changes(&delta->settings, record, false)
                                 : apply_node_changes(image, record, delta);
     if (rc == 0)
@@ -416,16 +434,9 @@ static int
 prepare_invite(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
 {
-    int rc = settings_copy(&delta->settings, &image->cluster_settings);
-    bool is_first = !image->cluster_settings.ends_shared;
-    for (size_t i = 0; rc == 0 && is_first && i < record->setting_count; i++) {
-        int id = settings_find(&setting_table_broker, record->settings[i].name);
-        if (id < 0)
-            return id;
-        if (setting_is_shared((unsigned)id) && !settings_is_set(&delta->settings, (unsigned)id))
-            rc = settings_alter(
-                &delta->settings, (unsigned)id, record->settings[i].op, record->settings[i].value);
-    }
+    int rc = edit_cluster_settings(image, delta);
+    if (rc == 0 && !image->shared_static.ends_shared)
+        rc = shared_static_prepare_first(image, record, delta);
     return rc < 0 ? rc : node_prepare(image, record, delta);
 }
 
@@ -438,7 +449,11 @@ prepare_upgrade(const struct metadata_image *image, const struct metadata_record
         return err_set(
             BUS_ERR_INVALID_REQUEST, "unknown metadata.version %" PRId32, record->upgrade.version);
     delta->version = record->upgrade.version > image->version ? record->upgrade.version : 0;
-    return 0;
+    if (image->version >= METADATA_VERSION_LAYERS || delta->version < METADATA_VERSION_LAYERS ||
+        !image->shared_static.ends_shared)
+        return 0;
+    int rc = edit_cluster_settings(image, delta);
+    return rc < 0 ? rc : shared_static_prepare_upgrade(record, delta);
 }
 
 static int
@@ -500,13 +515,10 @@ image_prepare(struct metadata_image *image, const struct metadata_record *record
     struct metadata_delta *delta)
 {
     *delta = (struct metadata_delta){.type = record->type, .image = image};
-    /* In a cluster, not even appending to a list may depend on this broker's static settings. */
-    settings_init(&delta->settings, &setting_table_broker, SETTING_FROM_DYNAMIC,
-        image->cluster_settings.ends_shared ? NULL : image->cluster_settings.parent);
     int rc = prepare_record(image, record, delta);
     if (rc < 0)
         metadata_delta_fini(delta);
-    else
+    else if (record->type != METADATA_BROKER_ALTER || record->broker.layer != LAYER_STATIC)
         delta->changes_rights = security_changes_rights(image, record);
     return rc;
 }
@@ -521,6 +533,19 @@ commit_add_partitions(struct metadata_image *image, struct metadata_delta *delta
     topic->partitions = next->partitions;
     topic->partition_count = next->partition_count;
     next->partitions = partitions;
+}
+
+static void
+commit_settings(struct metadata_image *image, struct metadata_delta *delta)
+{
+    if (delta->changes_settings) {
+        settings_swap(&image->cluster_settings, &delta->settings);
+        settings_swap(&image->shared_static, &delta->shared_static);
+    }
+    if (delta->named)
+        image_put_settings(image, &delta->named);
+    if (delta->node_static)
+        settings_map_put(&image->node_static, &delta->node_static);
 }
 
 void
@@ -543,10 +568,6 @@ image_commit(struct metadata_image *image, struct metadata_delta *delta)
     case METADATA_PARTITION_REASSIGN:
         settings_swap(&delta->topic->settings, &delta->next->settings);
         break;
-    case METADATA_BROKER_ALTER:
-    case METADATA_NODE_INVITE:
-        settings_swap(&image->cluster_settings, &delta->settings);
-        break;
     case METADATA_ACL_ADD:
     case METADATA_ACL_REMOVE:
     case METADATA_USER_SET:
@@ -562,8 +583,7 @@ image_commit(struct metadata_image *image, struct metadata_delta *delta)
         change->topic->partitions = change->partitions;
         change->partitions = old;
     }
-    if (delta->named)
-        image_put_settings(image, &delta->named);
+    commit_settings(image, delta);
     if (delta->removes_node)
         image_remove_node(image, delta->node->id);
     else if (delta->node)
@@ -583,6 +603,8 @@ metadata_delta_fini(struct metadata_delta *delta)
     if (delta->committed && delta->type == METADATA_TOPIC_DELETE)
         topic_image_free(&delta->topic);
     settings_fini(&delta->settings);
+    settings_fini(&delta->shared_static);
+    named_settings_free(&delta->node_static);
     named_settings_free(&delta->named);
     security_delta_fini(delta);
     for (size_t i = 0; i < delta->change_count; i++)

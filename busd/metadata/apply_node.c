@@ -237,7 +237,9 @@ prepare_remove(struct metadata_image *image, const struct node_info *old, int32_
     if (!(delta->named = image_edit_node_settings(image, old->id, NULL)))
         return err_no_memory();
     settings_fini(&delta->named->settings);
-    rc = revoke_key(image, delta, old, REVOKED_BY_REMOVAL);
+    rc = image_clear_node_static(image, old->id, delta);
+    if (rc == 0)
+        rc = revoke_key(image, delta, old, REVOKED_BY_REMOVAL);
     if (rc == 0 && delta->admission->next_node_id <= old->id)
         delta->admission->next_node_id = old->id + 1;
     return rc;
@@ -323,6 +325,8 @@ replace_node(struct metadata_image *image, struct metadata_delta *delta,
             "broker %" PRId32 " has replicas, so its replacement needs \"replica\" in node.roles",
             old->id);
     int rc = revoke_key(image, delta, old, REVOKED_BY_REPLACEMENT);
+    if (rc == 0) /* what the new host's file lacks has not been deleted from it */
+        rc = image_clear_node_static(image, old->id, delta);
     if (rc == 0)
         rc = edit_node(delta, &(struct node_info){.id = old->id,
                                   .raft_id = ++delta->admission->last_raft_id,

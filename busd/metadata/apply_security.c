@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "config/protection.h"
 #include "config/settings.h"
 #include "metadata/image.h"
 #include "metadata/record.h"
@@ -14,7 +15,6 @@
 
 #include <inttypes.h>
 #include <stdbool.h>
-#include <string.h>
 
 static int
 check_count_limit(const struct metadata_record *record, enum broker_setting setting,
@@ -90,16 +90,6 @@ security_find_user(struct metadata_image *image, const struct metadata_record *r
                                                                  : "this mechanism");
 }
 
-static bool
-is_rights_setting(const char *name)
-{
-    const struct setting_def *broker = setting_table_broker.defs;
-    return strncmp(name, "access.", strlen("access.")) == 0 ||
-           strncmp(name, "topic.access.", strlen("topic.access.")) == 0 ||
-           strcmp(name, broker[BROKER_SUPER_USERS].name) == 0 ||
-           strcmp(name, broker[BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND].name) == 0;
-}
-
 bool
 security_changes_rights(const struct metadata_image *image, const struct metadata_record *record)
 {
@@ -114,7 +104,7 @@ security_changes_rights(const struct metadata_image *image, const struct metadat
         return false;
     default:
         for (size_t i = 0; i < record->setting_count; i++)
-            if (is_rights_setting(record->settings[i].name))
+            if (setting_controls_rights(record->settings[i].name))
                 return true;
         return false;
     }

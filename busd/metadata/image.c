@@ -22,7 +22,9 @@ image_init(struct metadata_image *image, const struct settings *static_settings)
 {
     *image = (struct metadata_image){.version = METADATA_VERSION_FIRST};
     settings_init(
-        &image->cluster_settings, &setting_table_broker, SETTING_FROM_DYNAMIC, static_settings);
+        &image->shared_static, &setting_table_broker, SETTING_FROM_STATIC, static_settings);
+    settings_init(&image->cluster_settings, &setting_table_broker, SETTING_FROM_DYNAMIC,
+        &image->shared_static);
     image_set_local_node(image, -1);
 }
 
@@ -35,6 +37,8 @@ image_fini(struct metadata_image *image)
     free(image->by_id);
     free(image->nodes);
     settings_fini(&image->cluster_settings);
+    settings_fini(&image->shared_static);
+    settings_map_fini(&image->node_static);
     settings_map_fini(&image->node_settings);
     settings_map_fini(&image->group_settings);
     acl_set_fini(&image->acls);
@@ -64,6 +68,26 @@ image_edit_node_settings(struct metadata_image *image, int32_t node, const struc
     char name[NODE_NAME_BYTES];
     snprintf(name, sizeof name, "%" PRId32, node);
     return settings_map_edit(&image->node_settings, name, &setting_table_broker, parent);
+}
+
+struct settings
+image_node_static(const struct metadata_image *image, int32_t node)
+{
+    char name[NODE_NAME_BYTES];
+    snprintf(name, sizeof name, "%" PRId32, node);
+    return settings_map_layer(&image->node_static, name, &setting_table_broker, NULL);
+}
+
+int
+image_clear_node_static(struct metadata_image *image, int32_t node, struct metadata_delta *delta)
+{
+    char name[NODE_NAME_BYTES];
+    snprintf(name, sizeof name, "%" PRId32, node);
+    delta->node_static = settings_map_edit(&image->node_static, name, &setting_table_broker, NULL);
+    if (!delta->node_static)
+        return err_no_memory();
+    settings_fini(&delta->node_static->settings);
+    return 0;
 }
 
 void
@@ -337,10 +361,46 @@ image_truncation_epoch(const struct metadata_image *image, const struct partitio
     return epoch > partition->leader_epoch ? epoch : partition->truncation_epoch;
 }
 
+static int32_t
+default_min_insync_replicas(const struct partition_info *p)
+{
+    int32_t factor = p->target.count > 0 ? p->target.count : p->replica_count;
+    return factor >= 3 ? 2 : 1;
+}
+
+int32_t
+partition_min_insync_replicas(
+    const struct settings *settings, const struct partition_info *partition)
+{
+    if (settings_source(settings, TOPIC_MIN_INSYNC_REPLICAS) == SETTING_FROM_DEFAULT)
+        return default_min_insync_replicas(partition);
+    return (int32_t)settings_int(settings, TOPIC_MIN_INSYNC_REPLICAS);
+}
+
+const char *
+topic_default_value(const struct topic_image *topic, unsigned id)
+{
+    if (id != TOPIC_MIN_INSYNC_REPLICAS)
+        return setting_table_topic.defs[id].default_value;
+    for (int32_t i = 0; i < topic->partition_count; i++)
+        if (default_min_insync_replicas(&topic->partitions[i]) == 1)
+            return "1";
+    return "2";
+}
+
+const char *
+topic_format_setting(
+    const struct topic_image *topic, unsigned id, char buffer[SETTING_FORMAT_BYTES])
+{
+    if (settings_source(&topic->settings, id) == SETTING_FROM_DEFAULT)
+        return topic_default_value(topic, id);
+    return settings_format(&topic->settings, id, buffer);
+}
+
 int32_t
 partition_min_isr(const struct settings *settings, const struct partition_info *partition)
 {
-    int32_t configured = (int32_t)settings_int(settings, TOPIC_MIN_INSYNC_REPLICAS);
+    int32_t configured = partition_min_insync_replicas(settings, partition);
     int32_t possible = partition->replica_count - partition->adding_count;
     MUST(possible >= 1);
     return configured < possible ? configured : possible;
@@ -378,7 +438,7 @@ void
 image_set_admission(struct metadata_image *image, const struct admission *admission)
 {
     image->admission = *admission;
-    image->cluster_settings.ends_shared = admission->invitation_count > 0;
+    image->shared_static.ends_shared = admission->invitation_count > 0;
 }
 
 void
@@ -444,6 +504,7 @@ image_install(struct metadata_image *image, struct metadata_image *snapshot,
     snapshot->local_boot = image->local_boot;
     snapshot->local_boots = image->local_boots;
     SWAP(struct metadata_image, *image, *snapshot);
+    image->cluster_settings.parent = &image->shared_static;
     image_set_local_node(image, snapshot->local_node);
     for (size_t i = 0; i < image->topic_count; i++)
         image->by_name[i]->settings.parent = &image->settings;

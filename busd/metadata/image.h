@@ -144,9 +144,11 @@ struct metadata_image {
     int64_t partition_total; /* sum over all topics */
     int32_t version;         /* metadata.version; it never falls */
     struct admission admission;
-    /* The dynamic settings of all brokers. From the first invitation on, the shared ones no longer
-     * inherit from the static settings; see setting_is_shared(). */
-    struct settings cluster_settings;
+    struct settings cluster_settings; /* the dynamic settings of all brokers */
+    /* The parent of cluster_settings. From the first invitation on, it replaces the shared settings
+     * of this broker's file, which is its own parent; see shared_static.h. */
+    struct settings shared_static;
+    struct settings_map node_static;   /* the shared settings in each broker's file */
     struct settings_map node_settings; /* of individual brokers; never a shared setting */
     struct settings_map group_settings;
     struct acl_set acls;
@@ -177,6 +179,9 @@ void image_set_local_node(struct metadata_image *image, int32_t node);
 
 /** Returns the layer of one broker on top of cluster_settings; see settings_map_layer(). */
 struct settings image_node_layer(const struct metadata_image *image, int32_t node);
+
+/** Returns the shared settings of a broker's file, without a parent; see settings_map_layer(). */
+struct settings image_node_static(const struct metadata_image *image, int32_t node);
 
 /**
  * Returns true if a change of a setting that names one broker is made in cluster_settings. That is
@@ -217,6 +222,22 @@ int32_t image_leader_epoch(
  */
 int32_t image_truncation_epoch(
     const struct metadata_image *image, const struct partition_info *partition);
+
+/**
+ * Returns the min.insync.replicas of a partition whose topic has `settings`. Unless a layer sets
+ * it, that is 2 for three or more replicas, and otherwise 1. During a reassignment, the target
+ * counts.
+ */
+int32_t partition_min_insync_replicas(
+    const struct settings *settings, const struct partition_info *partition);
+
+/** Returns the default (static) of a setting of a topic, which may depend on its replicas. */
+const char *topic_default_value(const struct topic_image *topic, unsigned id);
+
+/** Returns settings_format() for a setting of a topic, with topic_default_value() as its default.
+ */
+const char *topic_format_setting(
+    const struct topic_image *topic, unsigned id, char buffer[SETTING_FORMAT_BYTES]);
 
 /** Returns the size of the ISR below which the high watermark stands still; at least 1. */
 int32_t image_min_isr(const struct topic_image *topic, const struct partition_info *partition);
@@ -280,7 +301,10 @@ struct metadata_delta {
     struct admission *admission; /* owned; the new state, if it changes */
     int32_t version;             /* the new metadata.version, or 0 */
     bool changes_rights;         /* the record raises rights_epoch */
-    struct settings settings;    /* BROKER_ALTER, NODE_INVITE: the new cluster_settings */
+    bool changes_settings;       /* the next two members replace those of the image */
+    struct settings settings;    /* the new cluster_settings */
+    struct settings shared_static;
+    struct named_settings *node_static; /* a broker's new entry; owned like `named` */
     /* The new settings of the group of a GROUP_ALTER, or of the broker that a BROKER_ALTER names or
      * a NODE_REMOVE removes. Owned; NULL after the commit. */
     struct named_settings *named;

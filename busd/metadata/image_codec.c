@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The stored form of the metadata image: one entry per topic, node, ACL and credential, one for
- * each group or broker with its own settings, one for the settings of all brokers, one for the
+ * each group or broker with its own settings, two for the settings of all brokers, one for the
  * invitations, and two for the state of this broker.
  */
 #include "base/buf.h"
@@ -20,7 +20,9 @@ enum entry_kind {
     ENTRY_VERSION = 'V',        /* absent for version 1; sorts first, so an older busd stops here */
     ENTRY_ACL = 'a',            /* followed by the ACL id */
     ENTRY_NODE_SETTINGS = 'b',  /* followed by the node id in decimal */
+    ENTRY_SHARED_STATIC = 'c',  /* absent while it has no value */
     ENTRY_RIGHTS = 'e',         /* the rights epoch; absent while that is 0 */
+    ENTRY_NODE_STATIC = 'f',    /* followed by the node id in decimal */
     ENTRY_GROUP_SETTINGS = 'g', /* followed by the group id */
     ENTRY_ADMISSION = 'i',      /* the invitations */
     ENTRY_LOCAL = 'l',          /* not replicated: the boot id and the count of reboots */
@@ -52,7 +54,7 @@ put_settings(struct buf *out, const struct settings *settings)
         if (!settings_is_set(settings, i))
             continue;
         pack_string(out, settings->table->defs[i].name);
-        pack_string(out, settings_format(settings, i, buffer));
+        pack_string(out, settings_stored(settings, i, buffer));
     }
 }
 
@@ -148,14 +150,27 @@ emit_settings(struct encoder *e, const struct settings *settings)
     emit(e, ENTRY_SETTINGS, NULL, 0);
 }
 
+/** Emits a layer whose entry exists only while it has a value. */
+static void
+emit_layer(struct encoder *e, enum entry_kind kind, const char *name, const struct settings *layer)
+{
+    if (!settings_is_empty(layer))
+        put_settings(begin(e), layer);
+    emit(e, kind, name, strlen(name));
+}
+
 static void
 emit_named_settings(struct encoder *e, const struct named_settings *named)
 {
     bool is_group = named->settings.table == &setting_table_group;
-    if (!settings_is_empty(&named->settings))
-        put_settings(begin(e), &named->settings);
-    emit(
-        e, is_group ? ENTRY_GROUP_SETTINGS : ENTRY_NODE_SETTINGS, named->name, strlen(named->name));
+    emit_layer(
+        e, is_group ? ENTRY_GROUP_SETTINGS : ENTRY_NODE_SETTINGS, named->name, &named->settings);
+}
+
+static void
+emit_node_static(struct encoder *e, const struct named_settings *named)
+{
+    emit_layer(e, ENTRY_NODE_STATIC, named->name, &named->settings);
 }
 
 static void
@@ -281,8 +296,12 @@ image_encode_delta(const struct metadata_delta *delta, image_entry_visitor *each
         emit_topic(&e, delta->next, delta->next->partitions);
     if (delta->type == METADATA_TOPIC_DELETE)
         emit(&e, ENTRY_TOPIC, &delta->topic->id, sizeof delta->topic->id);
-    if (delta->type == METADATA_BROKER_ALTER || delta->type == METADATA_NODE_INVITE)
+    if (delta->changes_settings) {
         emit_settings(&e, &delta->settings);
+        emit_layer(&e, ENTRY_SHARED_STATIC, "", &delta->shared_static);
+    }
+    if (delta->node_static)
+        emit_node_static(&e, delta->node_static);
     if (delta->named)
         emit_named_settings(&e, delta->named);
     if (delta->removes_node)
@@ -310,6 +329,10 @@ image_encode(const struct metadata_image *image, image_entry_visitor *each, void
     emit_admission(&e, &image->admission);
     emit_rights_epoch(&e, image->rights_epoch);
     emit_settings(&e, &image->cluster_settings);
+    if (!settings_is_empty(&image->shared_static))
+        emit_layer(&e, ENTRY_SHARED_STATIC, "", &image->shared_static);
+    for (size_t i = 0; i < image->node_static.count; i++)
+        emit_node_static(&e, image->node_static.items[i]);
     for (size_t i = 0; i < image->node_settings.count; i++)
         emit_named_settings(&e, image->node_settings.items[i]);
     for (size_t i = 0; i < image->group_settings.count; i++)
@@ -347,33 +370,37 @@ get_settings(struct unpack *in, struct settings *settings, struct arena *arena)
     for (int32_t i = 0; !in->bad && i < count; i++) {
         const char *name = unpack_string(in, arena);
         const char *value = unpack_string(in, arena);
-        if (!name || !value)
-            in->bad = true;
-        else if (settings_set_named(settings, name, value) < 0)
+        in->bad = in->bad || !name || !value;
+        if (in->bad)
+            break;
+        /* An unknown setting may be a protection, for which this busd knows no safe value. */
+        int id = settings_find(settings->table, name);
+        if (id < 0)
             return err_set(BUS_ERR_DATA_VERSION,
                 "this busd does not support the stored setting %.64s=%.64s; start the version that "
                 "wrote it",
                 name, value);
+        if (settings_load(settings, (unsigned)id, value) < 0)
+            return -BUS_ERR_NO_MEMORY;
     }
     return 0;
 }
 
 static int
-load_named_settings(struct metadata_image *image, const struct image_entry *entry,
-    struct unpack *in, struct arena *arena)
+load_named_settings(struct metadata_image *image, struct settings_map *map,
+    const struct image_entry *entry, struct unpack *in, struct arena *arena)
 {
     char name[SETTINGS_NAME_BYTES_MAX + 1] = "";
     size_t n = entry->key_bytes - 1;
     if (n == 0 || n >= sizeof name || memchr(entry->key + 1, 0, n))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt key of a settings entry");
     memcpy(name, entry->key + 1, n);
-    struct named_settings *named =
-        entry->key[0] == ENTRY_GROUP_SETTINGS
-            ? settings_map_edit(&image->group_settings, name, &setting_table_group, NULL)
-            : settings_map_edit(&image->node_settings, name, &setting_table_broker, NULL);
+    struct named_settings *named = settings_map_edit(map, name,
+        map == &image->group_settings ? &setting_table_group : &setting_table_broker, NULL);
     int rc = named ? get_settings(in, &named->settings, arena) : err_no_memory();
     if (rc == 0)
-        image_put_settings(image, &named);
+        settings_map_put(map, &named);
+    image_set_local_node(image, image->local_node);
     named_settings_free(&named);
     return rc;
 }
@@ -673,9 +700,14 @@ load_entry(struct metadata_image *image, const struct image_entry *entry, struct
         return load_topic(image, entry, in, arena);
     case ENTRY_SETTINGS:
         return get_settings(in, &image->cluster_settings, arena);
+    case ENTRY_SHARED_STATIC:
+        return get_settings(in, &image->shared_static, arena);
+    case ENTRY_NODE_STATIC:
+        return load_named_settings(image, &image->node_static, entry, in, arena);
     case ENTRY_NODE_SETTINGS:
+        return load_named_settings(image, &image->node_settings, entry, in, arena);
     case ENTRY_GROUP_SETTINGS:
-        return load_named_settings(image, entry, in, arena);
+        return load_named_settings(image, &image->group_settings, entry, in, arena);
     case ENTRY_NODE:
         return load_node(image, entry, in, arena);
     case ENTRY_ADMISSION:

@@ -39,6 +39,10 @@ void image_remove_node(struct metadata_image *image, int32_t id);
 struct named_settings *image_edit_node_settings(
     struct metadata_image *image, int32_t node, const struct settings *parent);
 
+/** Makes delta->node_static an empty entry for a broker. Returns 0 or NO_MEMORY. */
+int image_clear_node_static(
+    struct metadata_image *image, int32_t node, struct metadata_delta *delta);
+
 /** Replaces the settings of a group or a broker, as settings_map_put() does. */
 void image_put_settings(struct metadata_image *image, struct named_settings **edited);
 
@@ -49,10 +53,10 @@ void image_set_admission(struct metadata_image *image, const struct admission *a
 int image_check_factor(const struct metadata_image *image, int32_t factor);
 
 /**
- * Makes acks=all need two replicas of three or more, unless the operator has decided otherwise.
- * Returns 0 or NO_MEMORY.
+ * Before METADATA_VERSION_LAYERS, stores the default min.insync.replicas of a topic with three or
+ * more replicas in delta->next, as an older busd does. Returns 0 or NO_MEMORY.
  */
-int topic_set_default_min_isr(struct settings *settings, int32_t factor);
+int topic_store_default_min_isr(struct metadata_delta *delta, int32_t factor);
 
 /** Like image_min_isr(), for a topic with these settings. */
 int32_t partition_min_isr(const struct settings *settings, const struct partition_info *partition);

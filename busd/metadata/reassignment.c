@@ -214,23 +214,23 @@ lowest_factor(const struct partition_info *partitions, int32_t count)
 }
 
 /**
- * A topic gets min.insync.replicas=2 with its third replica, and loses it when one replica is left.
- * An internal topic loses it with the third, because no operator has chosen it. Any other value
- * that could no longer be met is left to the operator.
+ * Rejects a factor that cannot meet the min.insync.replicas which an operator has set. An internal
+ * topic follows the size of the cluster, so its minimum is lowered instead.
  */
 static int
-adjust_min_isr(struct topic_image *topic, int32_t old_factor, int32_t factor)
+adjust_min_isr(struct metadata_delta *delta, int32_t old_factor, int32_t factor)
 {
-    struct settings *settings = &topic->settings;
+    const struct topic_image *topic = delta->next;
+    struct settings *settings = &delta->next->settings;
     int64_t min_isr = settings_int(settings, TOPIC_MIN_INSYNC_REPLICAS);
     if (factor >= old_factor)
-        return old_factor < 3 ? topic_set_default_min_isr(settings, factor) : 0;
+        return old_factor < 3 ? topic_store_default_min_isr(delta, factor) : 0;
     if (topic_name_is_internal(topic->name) && min_isr > 1 && min_isr >= factor)
         return settings_alter(settings, TOPIC_MIN_INSYNC_REPLICAS,
             min_isr == 2 && settings_is_set(settings, TOPIC_MIN_INSYNC_REPLICAS) ? SETTING_OP_DELETE
                                                                                  : SETTING_OP_SET,
             "1");
-    if (min_isr == 2 && factor == 1 && settings_is_set(settings, TOPIC_MIN_INSYNC_REPLICAS))
+    if (min_isr == 2 && factor == 1 && delta->image->version < METADATA_VERSION_LAYERS)
         settings_alter(settings, TOPIC_MIN_INSYNC_REPLICAS, SETTING_OP_DELETE, NULL);
     min_isr = settings_int(settings, TOPIC_MIN_INSYNC_REPLICAS);
     if (min_isr <= factor)
@@ -258,7 +258,7 @@ reassignment_prepare(const struct metadata_record *record, struct metadata_delta
         if (rc < 0)
             return err_prefix(rc, "topic %s partition %" PRId32, topic->name, change->partition);
     }
-    int rc = adjust_min_isr(delta->next, lowest_factor(topic->partitions, topic->partition_count),
+    int rc = adjust_min_isr(delta, lowest_factor(topic->partitions, topic->partition_count),
         lowest_factor(partitions, topic->partition_count));
     /* With a lower minimum, an ISR may commit records that the eligible replicas lack. */
     for (struct partition_info *p = partitions; p < partitions + topic->partition_count; p++) {

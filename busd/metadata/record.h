@@ -56,7 +56,8 @@ enum {
     METADATA_VERSION_STATE_LOG = 3, /* entries in __consumer_offsets, and KIP-848 */
     METADATA_VERSION_SHARE = 4,     /* share groups */
     METADATA_VERSION_TXN = 5,       /* transactions */
-    METADATA_VERSION_NEWEST = 5,
+    METADATA_VERSION_LAYERS = 6,    /* static and derived values are not stored as dynamic ones */
+    METADATA_VERSION_NEWEST = 6,
 };
 
 enum {
@@ -77,6 +78,12 @@ enum {
     CLUSTER_BOOTS_MAX = 100000000,       /* reboots of a node; added to leader epochs */
     CLUSTER_INVITATIONS_MAX = 64,        /* a further one replaces the oldest */
     CLUSTER_REVOCATIONS_MAX = 64,        /* likewise */
+};
+
+/** What a BROKER_ALTER changes. These values are stored on disk. */
+enum broker_layer {
+    LAYER_DYNAMIC = 0,
+    LAYER_STATIC = 1, /* it lists all shared settings of the broker's file; see shared_static.h */
 };
 
 /** What a NODE_DRAIN does. */
@@ -180,6 +187,9 @@ struct metadata_record {
             int32_t boots; /* the broker's count of reboots */
         } registration;    /* NODE_REGISTER */
         struct {
+            int32_t layer; /* an enum broker_layer */
+        } broker;          /* BROKER_ALTER */
+        struct {
             int32_t uses;
         } invite; /* NODE_INVITE */
         struct {
@@ -224,7 +234,8 @@ struct metadata_record {
     struct replica_assignment replicas; /* the same for all */
     int32_t factor;                     /* spread evenly over the brokers */
 
-    /* TOPIC_CREATE (SET only), *_ALTER. The first NODE_INVITE: the shared settings of busd.conf. */
+    /* TOPIC_CREATE (SET only), *_ALTER.
+     * The first NODE_INVITE, and UPGRADE: the shared settings of the proposer's busd.conf. */
     const struct setting_change *settings;
     size_t setting_count;
     const struct acl_binding *acl;             /* ACL_ADD */

@@ -43,9 +43,9 @@ static int
 too_few_replicas(const struct replica *replica, enum bus_err code)
 {
     return err_set(code,
-        "topic %s partition %d has %d in-sync replicas, fewer than min.insync.replicas=%lld",
+        "topic %s partition %d has %d in-sync replicas, fewer than min.insync.replicas=%d",
         replica->topic->name, replica->index, replica_partition(replica)->isr_count,
-        (long long)settings_int(&replica->topic->settings, TOPIC_MIN_INSYNC_REPLICAS));
+        partition_min_insync_replicas(&replica->topic->settings, replica_partition(replica)));
 }
 
 int

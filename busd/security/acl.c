@@ -6,9 +6,11 @@
 #include "base/array.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "config/protection.h"
 #include "security/acl_internal.h"
 
 #include <arpa/inet.h>
+#include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -72,6 +74,12 @@ acl_check_host(const char *host)
     if (strcmp(inet_ntop(family, address, canonical, sizeof canonical), host) != 0)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "ACL host %.60s is not in canonical form: write it as %s", host, canonical);
+    if (strcmp(host, "0.0.0.0") == 0 || strcmp(host, "::") == 0 ||
+        (family == AF_INET6 && strchr(host, '.')))
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "no client has the address %s: write * for all hosts, and an IPv4 address without a "
+            "prefix",
+            host);
     return 0;
 }
 
@@ -95,6 +103,76 @@ acl_check(const struct acl_binding *binding)
     if (!binding->host || !*binding->host || strlen(binding->host) > ACL_HOST_BYTES_MAX)
         return reject_acl("the host of an ACL must be a numeric address, or * for all hosts");
     return check_principal(binding->principal);
+}
+
+static int
+check_principal_matches(const char *principal)
+{
+    const char *name = strchr(principal, ':') + 1;
+    char last = name[strlen(name) - 1];
+    bool is_pattern = strchr(name, '*') && name[1] != '\0' && !strchr(name, '=');
+    if (strncmp(principal, "User:", strlen("User:")) == 0 && !is_pattern &&
+        !isspace((unsigned char)name[0]) && !isspace((unsigned char)last))
+        return 0;
+    return err_set(BUS_ERR_INVALID_REQUEST,
+        "principal \"%.60s\" matches no client: write User:NAME with one whole name, "
+        "or " ACL_WILDCARD_PRINCIPAL "; only the access.* settings of a topic can name Unix groups",
+        principal);
+}
+
+static int
+check_name_matches(const struct acl_binding *binding)
+{
+    static const char of_topics[] =
+        "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";
+    enum { TOPIC_NAME_BYTES_MAX = 249 };
+    size_t n = strlen(binding->name);
+    bool is_topic_name = n <= TOPIC_NAME_BYTES_MAX && strspn(binding->name, of_topics) == n;
+    if (strcmp(binding->name, "*") == 0 ? binding->pattern == ACL_LITERAL
+                                        : binding->resource != ACL_TOPIC || is_topic_name)
+        return 0;
+    return err_set(BUS_ERR_INVALID_REQUEST,
+        "\"%.60s\" matches no %s: give one name, a prefixed pattern, or the literal name *",
+        binding->name, acl_resource_name(binding->resource));
+}
+
+static bool
+has_operation(enum acl_resource resource, enum acl_operation operation)
+{
+    switch (operation) {
+    case ACL_READ:
+    case ACL_DELETE:
+        return resource == ACL_TOPIC || resource == ACL_GROUP;
+    case ACL_WRITE:
+        return resource == ACL_TOPIC || resource == ACL_TRANSACTIONAL_ID;
+    case ACL_CREATE:
+    case ACL_ALTER:
+        return resource == ACL_TOPIC || resource == ACL_CLUSTER;
+    case ACL_DESCRIBE_CONFIGS:
+    case ACL_ALTER_CONFIGS:
+        return resource != ACL_TRANSACTIONAL_ID;
+    case ACL_CLUSTER_ACTION:
+    case ACL_IDEMPOTENT_WRITE:
+        return resource == ACL_CLUSTER;
+    default:
+        return true;
+    }
+}
+
+int
+acl_check_effect(const struct acl_binding *binding)
+{
+    /* Tools allow a list of operations on a list of resources, and such an ACL has an effect: it
+     * closes its resource, and most operations imply Describe. */
+    if (binding->permission == ACL_DENY && !has_operation(binding->resource, binding->operation))
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "no request needs %s on a %s, so the ACL denies nothing: deny another operation, or "
+            "All",
+            acl_operation_name(binding->operation), acl_resource_name(binding->resource));
+    int rc = check_principal_matches(binding->principal);
+    if (rc == 0)
+        rc = check_name_matches(binding);
+    return rc < 0 ? rc : acl_check_host(binding->host);
 }
 
 int
@@ -280,35 +358,12 @@ acl_set_find_by_id(const struct acl_set *set, const struct uuid *id)
 
 /* ---- lists of principals --------------------------------------------------------------------- */
 
-/**
- * Returns the length of the first list entry. A comma ends it only if another principal follows,
- * because certificate subjects contain commas.
- */
-static size_t
-entry_bytes(const char *list)
-{
-    size_t n = 0;
-    for (; list[n] && list[n] != ';'; n++) {
-        const char *next = list + n + 1;
-        if (list[n] == ',' && strncmp(next + strspn(next, " \t"), "User:", strlen("User:")) == 0)
-            break;
-    }
-    return n;
-}
-
 bool
 acl_lists_principal(const char *list, const char *principal)
 {
-    size_t n = strlen(principal);
-    while (*list) {
-        list += strspn(list, "; ,\t");
-        size_t length = entry_bytes(list);
-        size_t text = length;
-        while (text > 0 && (list[text - 1] == ' ' || list[text - 1] == '\t'))
-            text--;
-        if (text == n && memcmp(list, principal, n) == 0)
+    size_t n;
+    for (const char *entry; (entry = principal_list_next(&list, &n));)
+        if (n == strlen(principal) && memcmp(entry, principal, n) == 0)
             return true;
-        list += length;
-    }
     return false;
 }

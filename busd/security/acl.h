@@ -125,6 +125,12 @@ int acl_check(const struct acl_binding *binding);
  */
 int acl_check_host(const char *host);
 
+/**
+ * Checks that a binding which has passed acl_check() can match a request. A new ACL must pass, but
+ * a stored one is only reported by the health checks. Returns 0 or INVALID_REQUEST.
+ */
+int acl_check_effect(const struct acl_binding *binding);
+
 /** Validates a filter. Returns 0 or INVALID_REQUEST. */
 int acl_check_filter(const struct acl_binding *filter);
 

@@ -57,6 +57,7 @@ SYSTEM_TESTS = \
 	tests/system/daemon/limits.py \
 	tests/system/daemon/pid_namespace.py \
 	tests/system/daemon/settings.py \
+	tests/system/daemon/shared_settings.py \
 	tests/system/daemon/unread.py \
 	tests/system/daemon/untrusted_paths.py \
 	tests/system/fault/client_faults.py \

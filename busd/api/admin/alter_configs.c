@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * IncrementalAlterConfigs, and AlterConfigs, which replaces all overrides. Each resource becomes
+ * IncrementalAlterConfigs, and AlterConfigs, which replaces the overrides. Each resource becomes
  * one metadata record, so its changes apply atomically.
  */
 #include "api/admin/config_resource.h"
@@ -9,6 +9,7 @@
 #include "api/request/proposal_iter.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "config/protection.h"
 #include "config/settings.h"
 #include "metadata/image.h"
 #include "protocol/wire.h"
@@ -193,6 +194,33 @@ list_increments(struct api_request *r, const struct setting_table *table,
     return rc;
 }
 
+/**
+ * Turns a change to a list that only this broker's file has into its result. A cluster would apply
+ * the change to the default, and so enable items that the file omits.
+ */
+static int
+resolve_list_change(
+    struct api_request *r, const struct settings *current, struct setting_change *change)
+{
+    int found = settings_find(current->table, change->name);
+    if (found < 0 || change->op == SETTING_OP_SET || change->op == SETTING_OP_DELETE)
+        return 0;
+    unsigned id = (unsigned)found;
+    if (settings_source(current, id) != SETTING_FROM_STATIC ||
+        setting_is_shared(current->table->parent_first + id))
+        return 0;
+    char buffer[SETTING_FORMAT_BYTES];
+    struct settings result;
+    settings_init(&result, current->table, current->source, current);
+    int rc = settings_alter(&result, id, change->op, change->value);
+    if (rc == 0) {
+        change->op = SETTING_OP_SET;
+        change->value = arena_format(&r->arena, "%s", settings_stored(&result, id, buffer));
+    }
+    settings_fini(&result);
+    return change->value ? rc : err_no_memory();
+}
+
 static int
 prepare_increments(struct api_request *r, int32_t index, struct metadata_record *record)
 {
@@ -203,6 +231,8 @@ prepare_increments(struct api_request *r, int32_t index, struct metadata_record 
     int rc = resolve_resource(r, requested->resource_type, requested->resource_name, &resource);
     if (rc == 0)
         rc = list_increments(r, resource.settings.table, requested, &changes);
+    for (size_t i = 0; rc == 0 && i < changes.count; i++)
+        rc = resolve_list_change(r, &resource.settings, &changes.items[i]);
     return rc < 0 ? rc : make_record(r, &resource, &changes, record);
 }
 
@@ -255,14 +285,7 @@ is_listed(const struct change_list *changes, const char *name)
     return false;
 }
 
-/** Returns true for a setting that is fixed at topic creation, which a replacement leaves alone. */
-static bool
-is_fixed(const struct settings *settings, unsigned index)
-{
-    return settings->table == &setting_table_topic && index == TOPIC_STORAGE_TYPE;
-}
-
-/** Returns true if a replacement merely repeats the value of a fixed setting. */
+/** Returns true if a replacement merely repeats the value of storage.type, which is fixed. */
 static bool
 repeats_fixed(const struct settings *settings, const char *name, const char *value)
 {
@@ -272,7 +295,7 @@ repeats_fixed(const struct settings *settings, const char *name, const char *val
            strcmp(value, settings_format(settings, TOPIC_STORAGE_TYPE, buffer)) == 0;
 }
 
-/** Resets every override that the request does not list. */
+/** Resets the overrides that the request does not list, except protections. */
 static int
 list_others(
     const struct api_request *r, const struct resource *resource, struct change_list *changes)
@@ -281,8 +304,8 @@ list_others(
     int rc = 0;
     for (unsigned index = 0; index < settings->table->count && rc == 0; index++) {
         const char *name = settings->table->defs[index].name;
-        if (resource_has_value(r, resource, index) && !is_fixed(settings, index) &&
-            !is_listed(changes, name))
+        if (resource_has_value(r, resource, index) &&
+            !settings_survives_replacement(settings, index) && !is_listed(changes, name))
             rc = add_change(changes, name, NULL, SETTING_OP_DELETE);
     }
     return rc;
@@ -298,7 +321,8 @@ list_replacement(struct api_request *r, const struct resource *resource,
         if (config->value && !repeats_fixed(&resource->settings, config->name, config->value))
             rc = add_change(changes, config->name, config->value, SETTING_OP_SET);
     }
-    return rc < 0 ? rc : list_others(r, resource, changes);
+    bool is_internal = resource->topic && topic_name_is_internal(resource->topic->name);
+    return rc < 0 || is_internal ? rc : list_others(r, resource, changes);
 }
 
 static int

@@ -123,7 +123,7 @@ prepare_topic(struct api_request *r, int32_t index, struct metadata_record *reco
 
 /** Reports the settings that the topic has, or would have; for version 5 and later. */
 static int
-fill_settings(struct api_request *r, const struct settings *settings,
+fill_settings(struct api_request *r, const struct topic_image *topic,
     struct create_topics_response_topic *out)
 {
     out->configs = wire_array(
@@ -133,11 +133,11 @@ fill_settings(struct api_request *r, const struct settings *settings,
     out->configs_count = 0;
     for (unsigned index = 0; index < setting_table_topic.count; index++) {
         char buffer[SETTING_FORMAT_BYTES];
-        const char *value = settings_format(settings, index, buffer);
+        const char *value = topic_format_setting(topic, index, buffer);
         struct create_topics_response_topic_config *config = &out->configs[out->configs_count++];
         config->name = setting_table_topic.defs[index].name;
         config->value = arena_string(&r->arena, value, strlen(value));
-        config->config_source = (int8_t)settings_source(settings, index);
+        config->config_source = (int8_t)settings_source(&topic->settings, index);
     }
     return 0;
 }
@@ -155,7 +155,7 @@ compare_setting(
     settings_init(&requested, &setting_table_topic, topic->settings.source, topic->settings.parent);
     int rc = config->value ? settings_set(&requested, (unsigned)id, config->value) : 0;
     if (rc == 0 && strcmp(settings_format(&requested, (unsigned)id, buffers[0]),
-                       settings_format(&topic->settings, (unsigned)id, buffers[1])) != 0)
+                       topic_format_setting(topic, (unsigned)id, buffers[1])) != 0)
         rc = err_set(BUS_ERR_TOPIC_ALREADY_EXISTS,
             "it already exists, but not with %s=%.200s: alter or delete it", config->name,
             config->value ? config->value : "(default)");
@@ -216,7 +216,7 @@ finish_topic(struct api_request *r, int32_t index, int rc, const struct metadata
         if (delta->committed)
             out->topic_id = topic->id;
         if (r->header.api_version >= 5)
-            rc = fill_settings(r, &topic->settings, out);
+            rc = fill_settings(r, topic, out);
     }
     out->error_code = request_error_code(r, rc);
     out->error_message = rc < 0 ? request_error_text(r) : NULL;

@@ -54,7 +54,7 @@ add_synonyms(struct api_request *r, const struct settings *settings, unsigned in
         lowest = &layer->table->defs[index];
         if (settings_is_set(layer, index) && out->synonyms_count < SYNONYMS_MAX - 1)
             add_synonym(out, lowest->name, format_value(r, layer, index), layer->source);
-        if (layer->ends_shared && setting_is_shared(index))
+        if (!settings_inherits(layer, index))
             break;
         if (layer->parent && layer->parent->table != layer->table)
             index += layer->table->parent_first;
@@ -107,6 +107,15 @@ fill_config(struct api_request *r, const struct settings *settings, unsigned ind
     return request->include_synonyms ? add_synonyms(r, settings, index, out) : 0;
 }
 
+static void
+set_default(struct describe_configs_response_result_config *out, const char *value)
+{
+    if (out->is_default)
+        out->value = value;
+    if (out->synonyms_count > 0)
+        out->synonyms[out->synonyms_count - 1].value = value;
+}
+
 /** Limits the list of names. There are only about a hundred settings. */
 static int
 check_keys(const struct describe_configs_request_resource *requested)
@@ -151,6 +160,8 @@ fill_configs(struct api_request *r, const struct describe_configs_request_resour
         struct describe_configs_response_result_config *config =
             &out->configs[out->configs_count++];
         rc = fill_config(r, settings, index, config);
+        if (resource->topic)
+            set_default(config, topic_default_value(resource->topic, index));
         if (is_unix || !has_value)
             continue;
         config->config_source = (int8_t)settings->source;

@@ -33,14 +33,28 @@ list_topics(struct api_request *r, struct export_metadata_response *out)
     return 0;
 }
 
-/** Includes the shared settings of busd.conf: the default retention could delete the records. */
+/**
+ * Returns true for a setting of busd.conf that a backup includes: with the defaults, the restored
+ * records could be deleted or exposed. A grant is left out, since no file could withdraw it again.
+ */
+static bool
+is_exported_static(const struct settings *from, unsigned id)
+{
+    char buffer[SETTING_FORMAT_BYTES];
+    if (!setting_is_shared(id) || settings_source(from, id) != SETTING_FROM_STATIC)
+        return false;
+    if (id == BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND)
+        return strcmp(settings_format(from, id, buffer), "false") == 0;
+    return id != BROKER_SUPER_USERS;
+}
+
 static int
 export_settings(const struct settings *from, struct settings *to)
 {
     int rc = settings_copy(to, from);
     for (unsigned id = 0; rc == 0 && id < BROKER_SETTINGS; id++) {
         char buffer[SETTING_FORMAT_BYTES];
-        if (setting_is_shared(id) && settings_source(from, id) != SETTING_FROM_DEFAULT)
+        if (!settings_is_set(from, id) && is_exported_static(from, id))
             rc = settings_set(to, id, settings_format(from, id, buffer));
     }
     settings_unset(to, BROKER_TOPIC_MIN_INSYNC_REPLICAS);
@@ -110,6 +124,7 @@ export_image(struct api_request *r, struct buf *entries)
         .version = from->version,
         .admission.last_raft_id = node.raft_id,
         .group_settings = from->group_settings,
+        .shared_static.table = &setting_table_broker,
         .acls = from->acls,
         .users = from->users};
     size_t count = (size_t)request->copied_count + 1;

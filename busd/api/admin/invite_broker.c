@@ -9,6 +9,7 @@
 #include "api/request/proposal_iter.h"
 #include "base/err.h"
 #include "controller/controller.h"
+#include "metadata/shared_static.h"
 #include "metastore/metastore.h"
 #include "protocol/wire.h"
 #include "transport/key.h"
@@ -50,23 +51,12 @@ check_request(struct api_request *r)
 static int
 add_shared_settings(struct api_request *r, struct metadata_record *record)
 {
-    const struct settings *settings = request_cluster(r)->cluster_settings.parent;
-    if (!settings || request_cluster(r)->admission.invitation_count > 0)
+    if (request_cluster(r)->admission.invitation_count > 0)
         return 0;
-    struct setting_change *changes = arena_array(&r->arena, BROKER_SETTINGS, sizeof *changes);
-    if (!changes)
+    struct static_report *storage = arena_alloc(&r->arena, sizeof *storage);
+    if (!storage)
         return -BUS_ERR_NO_MEMORY;
-    record->settings = changes;
-    for (unsigned id = 0; id < BROKER_SETTINGS; id++) {
-        if (!setting_is_shared(id) || !settings_is_set(settings, id))
-            continue;
-        char buffer[SETTING_FORMAT_BYTES];
-        const char *value = arena_format(&r->arena, "%s", settings_format(settings, id, buffer));
-        if (!value)
-            return -BUS_ERR_NO_MEMORY;
-        changes[record->setting_count++] =
-            (struct setting_change){setting_table_broker.defs[id].name, value, SETTING_OP_SET};
-    }
+    shared_static_fill_record(request_cluster(r), storage, record);
     return 0;
 }
 

@@ -211,12 +211,12 @@ check_topic(const struct api_request *r, const struct topic_image *topic, int32_
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "cannot write to topic %s: it is internal to busd", topic->name);
     const struct partition_info *partition = image_find_partition(topic, index);
-    int64_t min_isr = settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS);
     if (request->acks == ACKS_ALL && partition &&
         partition->leader == request_cluster(r)->local_node && !image_has_min_isr(topic, partition))
         return err_set(BUS_ERR_NOT_ENOUGH_REPLICAS,
-            "topic %s partition %d has %d in-sync replicas, fewer than min.insync.replicas=%lld",
-            topic->name, index, partition->isr_count, (long long)min_isr);
+            "topic %s partition %d has %d in-sync replicas, fewer than min.insync.replicas=%d",
+            topic->name, index, partition->isr_count,
+            partition_min_insync_replicas(&topic->settings, partition));
     return 0;
 }
 

@@ -10,6 +10,7 @@
 #include "base/programs.h"
 #include "base/topic_id.h"
 #include "base/trace.h"
+#include "config/protection.h"
 #include "config/settings.h"
 #include "controller/controller.h"
 #include "controller/version.h"
@@ -250,10 +251,8 @@ check_cluster_admin(const struct api_request *r, const char *what)
 static bool
 grants_access(const char *name)
 {
-    return strcmp(name, setting_table_broker.defs[BROKER_SUPER_USERS].name) == 0 ||
-           strcmp(name, setting_table_broker.defs[BROKER_SSL_CA_LOCATION].name) == 0 ||
-           strncmp(name, "access.", strlen("access.")) == 0 ||
-           strncmp(name, "topic.access.", strlen("topic.access.")) == 0;
+    return setting_controls_rights(name) ||
+           strcmp(name, setting_table_broker.defs[BROKER_SSL_CA_LOCATION].name) == 0;
 }
 
 int

@@ -22,10 +22,33 @@ placement_default_factor(const struct api_request *r)
     return brokers < 3 ? brokers : 3;
 }
 
+int
+placement_add_storage_type(struct api_request *r, struct metadata_record *record)
+{
+    const char *name = setting_table_topic.defs[TOPIC_STORAGE_TYPE].name;
+    if (settings_int(&request_cluster(r)->settings, BROKER_TOPIC_STORAGE_TYPE) ==
+        TOPIC_STORAGE_DISK)
+        return 0;
+    struct setting_change *all = arena_array(&r->arena, record->setting_count + 1, sizeof *all);
+    if (!all)
+        return err_no_memory();
+    for (size_t i = 0; i < record->setting_count; i++) {
+        all[i] = record->settings[i];
+        if (all[i].op == SETTING_OP_SET && strcmp(all[i].name, name) == 0)
+            return 0;
+    }
+    all[record->setting_count++] = (struct setting_change){name, "memory", SETTING_OP_SET};
+    record->settings = all;
+    return 0;
+}
+
 static bool
 is_in_memory(const struct settings *settings)
 {
-    return settings_int(settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY;
+    int64_t type = settings_is_set(settings, TOPIC_STORAGE_TYPE)
+                       ? settings_int(settings, TOPIC_STORAGE_TYPE)
+                       : settings_int(settings->parent, BROKER_TOPIC_STORAGE_TYPE);
+    return type == TOPIC_STORAGE_MEMORY;
 }
 
 /** Returns true if an unreplicated topic belongs on one host, as opposed to being spread. */

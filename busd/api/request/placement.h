@@ -68,4 +68,10 @@ struct placement_address {
 struct placement_address placement_node_address(
     struct api_request *r, const struct node_info *node);
 
+/**
+ * Adds storage.type to a TOPIC_CREATE that lacks it, if the default is memory, because a topic does
+ * not inherit that setting. Returns 0 or NO_MEMORY.
+ */
+int placement_add_storage_type(struct api_request *r, struct metadata_record *record);
+
 #endif

@@ -4,13 +4,19 @@
 #include "api/request/proposal_iter.h"
 
 #include "api/request/authorize.h"
+#include "api/request/placement.h"
 #include "api/request/request.h"
 #include "base/err.h"
 #include "base/programs.h"
+#include "config/protection.h"
 #include "controller/controller.h"
 #include "metadata/group_settings.h"
 
-enum { PENDING_MAX = 128 }; /* of independent items */
+#include <string.h>
+
+enum { PENDING_MAX = 128 };           /* of independent items */
+enum { TIMEOUT_LIMIT_MS_MIN = 5000 }; /* or a short request.timeout.ms could not be undone */
+enum { REPLICA_LIST_BYTES = 1024, REPLICA_ITEM_BYTES = 16 };
 
 struct pending_item {
     struct api_request *request;
@@ -81,18 +87,59 @@ propose(struct api_request *r, int32_t index, const struct metadata_record *reco
     return rc;
 }
 
-/** Makes the checks that depend on static settings, which applying a record must not. */
+/** Checks the values that a record gives to a layer. Older values do not prevent a change. */
+static int
+check_values(const struct metadata_record *record, const struct settings *next)
+{
+    int rc = 0;
+    for (size_t i = 0; rc == 0 && i < record->setting_count; i++) {
+        int id = settings_find(next->table, record->settings[i].name);
+        rc = id < 0 ? id : settings_check_value(next, (unsigned)id);
+    }
+    return rc;
+}
+
+/**
+ * Only a list of replicas can be long without an administrator. Its limit follows the partitions,
+ * so that partitions.max bounds the metadata, and a client cannot fill metadata.map.bytes.
+ */
+static int
+check_topic_values(const struct metadata_record *record, const struct topic_image *topic)
+{
+    size_t max = REPLICA_LIST_BYTES +
+                 (size_t)topic->partition_count * CLUSTER_REPLICAS_MAX * REPLICA_ITEM_BYTES;
+    for (size_t i = 0; i < record->setting_count; i++) {
+        int id = settings_find(&setting_table_topic, record->settings[i].name);
+        bool lists_replicas = id >= 0 && strcmp(setting_table_topic.defs[id].unit, "replica") == 0;
+        if (lists_replicas && record->settings[i].op != SETTING_OP_DELETE &&
+            strlen(settings_text(&topic->settings, (unsigned)id)) > max)
+            return err_set(BUS_ERR_INVALID_CONFIG,
+                "%s lists more replicas than topic %s can have: list each once, or write *",
+                record->settings[i].name, topic->name);
+    }
+    return check_values(record, &topic->settings);
+}
+
+/**
+ * Makes the checks that applying a record must not: those that depend on static settings, and those
+ * that a record in the log of an older busd may fail.
+ */
 static int
 check_settings(const struct metadata_record *record, const struct metadata_delta *delta)
 {
     const struct metadata_image *image = delta->image;
-    if (record->type == METADATA_GROUP_ALTER) {
+    if (delta->next)
+        return check_topic_values(record, delta->next);
+    int rc = delta->named ? check_values(record, &delta->named->settings) : 0;
+    if (rc == 0 && record->type == METADATA_GROUP_ALTER) {
         struct settings group = image_group_layer(image, record->name);
         return settings_check_change(&group, &delta->named->settings);
     }
-    if (record->type != METADATA_BROKER_ALTER)
-        return 0;
-    int rc = settings_check_change(&image->cluster_settings, &delta->settings);
+    if (rc < 0 || record->type != METADATA_BROKER_ALTER)
+        return rc;
+    rc = check_values(record, &delta->settings);
+    if (rc == 0)
+        rc = settings_check_change(&image->cluster_settings, &delta->settings);
     if (rc < 0 || record->node == -1)
         return rc;
     struct settings node = image_node_layer(image, record->node);
@@ -108,7 +155,9 @@ submit(struct api_request *r, int32_t index, struct metadata_record *record)
     struct metadata_delta delta;
     record->limit = metadata_record_limit(record->type, &image->settings);
     partition_limits_restrict(r, record);
-    int rc = image_prepare(image, record, &delta);
+    int rc = record->type == METADATA_TOPIC_CREATE ? placement_add_storage_type(r, record) : 0;
+    if (rc == 0)
+        rc = image_prepare(image, record, &delta);
     if (rc < 0)
         return rc;
     rc = check_settings(record, &delta);
@@ -197,6 +246,8 @@ proposal_iter_run(struct api_request *r, const struct proposal_iter *from)
     /* Clients give up after a request.timeout.ms of their own, which has the same default. They
      * learn the reason only from an earlier response. */
     int32_t limit_ms = (int32_t)settings_int(&image->settings, BROKER_REQUEST_TIMEOUT_MS) / 2;
+    if (limit_ms < TIMEOUT_LIMIT_MS_MIN)
+        limit_ms = TIMEOUT_LIMIT_MS_MIN;
     if (iter->timeout_ms <= 0 || iter->timeout_ms > limit_ms)
         iter->timeout_ms = limit_ms;
     r->state = iter;

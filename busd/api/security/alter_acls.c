@@ -10,6 +10,7 @@
 #include "controller/controller.h"
 #include "metadata/record.h"
 #include "protocol/wire.h"
+#include "security/topic_access.h"
 
 #include <string.h>
 
@@ -25,6 +26,24 @@ trace_acl_change(const struct api_request *r, const char *what, const struct acl
 }
 
 /* ---- CreateAcls ----------------------------------------------------------------------------- */
+
+/** Unlike an access list, an ACL matches a Unix user by its number only if it has no name. */
+static int
+check_not_uid(const struct api_request *r, const char *user)
+{
+    const struct user_resolver *names = r->api->deps.names;
+    const struct user_set *logins = &request_cluster(r)->users;
+    char name[API_PRINCIPAL_BYTES];
+    uint32_t uid;
+    if (user[strspn(user, "0123456789")] != '\0' || user_set_find(logins, user, SCRAM_SHA_256) ||
+        user_set_find(logins, user, SCRAM_SHA_512))
+        return 0;
+    if (!names->name_of || !names->uid_of(names->context, user, &uid) ||
+        !names->name_of(names->context, uid, name, sizeof name) || strcmp(name, user) == 0)
+        return 0;
+    return err_set(BUS_ERR_INVALID_REQUEST,
+        "principal User:%s does not match the Unix user with that uid: write User:%s", user, name);
+}
 
 static int
 prepare_creation(struct api_request *r, int32_t index, struct metadata_record *record)
@@ -46,7 +65,9 @@ prepare_creation(struct api_request *r, int32_t index, struct metadata_record *r
     if (rc == 0)
         rc = acl_check(rule);
     if (rc == 0)
-        rc = acl_check_host(rule->host);
+        rc = acl_check_effect(rule);
+    if (rc == 0 && rule->permission == ACL_DENY)
+        rc = check_not_uid(r, rule->principal + strlen("User:"));
     if (rc < 0)
         return rc;
     /* Creating an ACL that already exists succeeds. */

@@ -33,6 +33,7 @@ health_check(
         health_check_cluster(&s);
     }
     health_check_addresses(&s);
+    health_check_settings(&s);
     health_check_partitions(&s);
     health_check_progress(&s);
     health_check_groups(&s);

@@ -14,7 +14,7 @@
 struct quorum_status;
 
 enum {
-    HEALTH_PROBLEMS_MAX = 48,    /* more than there are checks */
+    HEALTH_PROBLEMS_MAX = 64,    /* more than there are checks */
     HEALTH_MESSAGE_BYTES = 2048, /* enough for the names of the subjects and an error text */
     SUBJECTS_NAMED_MAX = 3,      /* partitions or brokers that a message names */
     SUBJECT_BYTES = 320,         /* of each */
@@ -67,6 +67,9 @@ void health_check_cluster(struct survey *s);
 
 /** Checks this broker's listeners, and the addresses of the others. */
 void health_check_addresses(struct survey *s);
+
+/** Checks that the settings and ACLs which the viewer may see are in effect. */
+void health_check_settings(struct survey *s);
 
 /** Checks that the wall clocks of the brokers agree. Requires s->quorum. */
 void health_check_clocks(struct survey *s);

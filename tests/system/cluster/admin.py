@@ -118,7 +118,6 @@ def compaction(brokers):
 
 def shared_settings(brokers):
     a, b, c = brokers
-    warning = 'ignoring log.retention.ms=5000: .* the cluster has "{}"; .* config set'
 
     def retention(broker):
         rows = broker.json("config", "list", "--busd")
@@ -126,18 +125,20 @@ def shared_settings(brokers):
 
     default = retention(a)
     c.stop()
-    c.start("--set", "log.retention.ms=5s", "--set", "cluster.voters=3")
-    c.busd.wait_for_line(warning.format(default))
+    c.start("--set", "log.retention.ms=5s")
+    c.busd.wait_for_line(f'the static value of log.retention.ms remains "{default}"')
     assert retention(c) == default
     b.busctl("config", "set", "log.retention.ms=1h")
     brokers.until(lambda: all(retention(x) == "3600000" for x in brokers), "the new value")
     a.busd.wait_for_line("log.retention.ms=3600000 .*: set at run time")
     c.busd.signal(signal.SIGHUP)
-    c.busd.wait_for_line(warning.format(3600000))
-    assert c.busd.err().count("all brokers share") == 2, c.busd.err()
+    c.busd.wait_for_line('ignoring log.retention.ms=5000: it was set to "3600000"')
+    assert c.busd.err().count("all brokers share") == 1, c.busd.err()
     assert "log.retention.ms" in fails(a, "config", "set", "log.retention.ms=soon")
     c.busctl("config", "unset", "log.retention.ms")
     brokers.until(lambda: all(retention(x) == default for x in brokers), "the default")
+    c.stop()
+    c.start()
     brokers.wait_healthy()
 
 
@@ -213,7 +214,7 @@ with cluster.Cluster(3, settings={"listeners": "127.0.0.1:0"}) as three:
     tap.run("kcat sees the same cluster through each broker", kcat_lists, three, needs=["kcat"])
     tap.run("topic compact reaches every replica", compaction, three)
     tap.run("the benchmarks say where the records go", bench, three)
-    tap.run("config set changes shared settings; a file does not", shared_settings, three)
+    tap.run("config set changes shared settings; one file does not", shared_settings, three)
     tap.run("the tools report a lost broker", broker_lost, three)
     tap.run("without a quorum, the tools respond and a change has no effect", quorum_lost, three)
 tap.done()

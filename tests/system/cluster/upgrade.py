@@ -8,7 +8,7 @@ import harness
 import tap
 
 LIMIT = "metadata.version.max"
-NEWEST = 5
+NEWEST = 6
 RAISED = f"raised to {NEWEST}"
 TOPIC = cluster_load.TOPIC
 LOADING, NOT_AVAILABLE, NOT_COORDINATOR, UNSUPPORTED_VERSION = 14, 15, 16, 35

@@ -9,7 +9,8 @@ import kafka_wire as wire
 import tap
 from harness import expect_failure
 
-ALTER_CONFIGS, BROKER = 33, 4
+ALTER_CONFIGS = 33
+TOPIC, BROKER, GROUP = 2, 4, 32
 CONFIGURATION = 78  # exit status
 
 CONFLICTS = (
@@ -21,10 +22,15 @@ CONFLICTS = (
     ("min.insync.replicas=2", "needs a cluster"),
     ("message.max.bytes=0", "commit an offset"),
     ("log.remote.storage.enable=true", "no tiered storage"),
+    ("super.users=anna", "matches no client"),
+    ("super.users=User:anna,bert", "matches no client"),
+    ("super.users=User:*", "matches no client"),
+    ("topic.access.read=user:*", "matches no client"),
 )
 STATIC_CONFLICTS = (
     ("cluster.listener=a:1 min.insync.replicas=3 default.replication.factor=2", "greater than"),
     ("listeners=SASL_PLAINTEXT://:0 sasl.enabled.mechanisms=plain", "only over TLS"),
+    ("listeners=127.0.0.1:0 ssl.client.auth=required", "no listener uses TLS"),
 )
 
 
@@ -45,8 +51,8 @@ def socket_variable(bus):
     assert f"socket: {bus.socket}\n" in done.stdout, done
 
 
-def alter_configs(bus, name, value):
-    body = struct.pack(">ib", 1, BROKER) + wire.text("") + struct.pack(">i", 1)
+def alter_configs(bus, name, value, kind=BROKER, resource=""):
+    body = struct.pack(">ib", 1, kind) + wire.text(resource) + struct.pack(">i", 1)
     with wire.Client(bus.kafka()[0]) as client:
         response = client.request(
             ALTER_CONFIGS, 0, body + wire.text(name) + wire.text(value) + b"\0"
@@ -109,11 +115,118 @@ def batch_size_limits(bus):
     expect_failure(bus.busctl("produce", "closed", stdin="x\n", check=False), 1, "max.message")
 
 
+def stored_forms(bus):
+    bus.start()
+    bus.busctl("topic", "create", "t", "-c", "min.cleanable.dirty.ratio=0x1p-1074")
+    for value in ("user:\n,", "user:anna\r,"):
+        for command in (
+            ("topic", "create", "u", "-c", f"access.read={value}"),
+            ("config", "set", "-t", "t", f"access.read={value}"),
+            ("config", "set", "--broker", 1, f"topic.access.read={value}"),
+        ):
+            expect_failure(bus.busctl(*command, check=False), 1, "cannot be read back")
+    padded = "leader.replication.throttled.replicas=" + "0:1," * 1000
+    expect_failure(bus.busctl("config", "set", "-t", "t", padded, check=False), 1, "more replicas")
+    assert bus.stop() == 0
+    bus.start()
+    assert state(bus, "min.cleanable.dirty.ratio", "-t", "t") == ("5e-324", "topic")
+
+
+def edit_metadata(bus, *replacements):
+    """Replaces strings in the text backup of the metadata, and starts busd from that."""
+    path = bus.data / "meta/backup"
+    pairs = [[wire.text(string).hex() for string in pair] for pair in replacements]
+    harness.until(path.exists, "the first backup")
+    harness.until(lambda: all(old in path.read_text() for old, _ in pairs), "the backup")
+    assert bus.stop() == 0
+    text = path.read_text().rpartition("end ")[0]
+    for old, new in pairs:
+        text = text.replace(old, new)
+    path.write_text(f"{text}end {wire.crc32c(text.encode()):08x}\n")
+    (bus.data / "meta/data.mdb").unlink()
+    bus.start()
+
+
+def set_aside(bus):
+    bus.start()
+    bus.busctl("topic", "create", "t", "-c", "access.read=user:anna", "-c", "retention.ms=77777")
+    bus.busctl("acl", "add", "bert", "-t", "u", "-o", "read", "--deny")
+    edit_metadata(bus, ("user:anna", "*,user:\n"), ("77777", "long"), ("User:bert", "user:bert"))
+    bus.busctl("config", "set", "-t", "t", "segment.ms=1h")
+    assert bus.stop() == 0
+    bus.start()
+    assert state(bus, "access.read", "-t", "t") == ("self", "topic")
+    assert state(bus, "retention.ms", "-t", "t") == ("-1", "topic")
+    report = bus.busctl("health", check=False).stdout
+    assert "config set --topic t access.read=VALUE" in report, report
+    assert "Deny user:bert" in report, report
+    bus.busctl("config", "set", "--topic", "t", "access.read=*", "retention.ms=1h")
+    bus.busctl("acl", "remove", "user:bert", "-t", "u", "--deny", "--yes")
+    bus.wait_problem("setting_unusable", present=False)
+    bus.wait_problem("acl_without_effect", present=False)
+
+
+def default_storage_type(bus):
+    bus.start()
+    bus.busctl("topic", "create", "old")
+    bus.busctl("produce", "old", stdin="kept\n")
+    bus.busctl("config", "set", "log.storage.type=memory")
+    bus.busctl("topic", "create", "new")
+    assert bus.stop() == 0
+    bus.start()
+    assert bus.busctl("consume", "-e", "old").stdout == "kept\n"
+    assert state(bus, "storage.type", "-t", "old")[0] == "disk"
+    bus.busctl("config", "unset", "log.storage.type")
+    assert state(bus, "storage.type", "-t", "new")[0] == "memory"
+
+
+def replacement(bus):
+    bus.settings["listeners"] = "127.0.0.1:0"
+    bus.start()
+    bus.busctl("queue", "create", "q")
+    bus.busctl("config", "set", "-t", "q", "access.read=self")
+    bus.busctl("config", "set", "super.users=User:ANONYMOUS", "delete.topic.enable=false")
+    bus.busctl("config", "set", "allow.everyone.if.no.acl.found=false", "quota.producer.default=1m")
+    letters = state(bus, "errors.deadletterqueue.topic.name", "-g", "q")[0]
+    for kind, resource, name, where in (
+        (TOPIC, "q", "segment.ms", ("-t", "q")),
+        (TOPIC, letters, "segment.ms", ("-t", letters)),
+        (GROUP, "q", "share.retry.backoff.ms", ("-g", "q")),
+        (BROKER, "", "log.roll.ms", ("--busd",)),
+        (BROKER, "1", "log.roll.ms", ("--busd",)),
+    ):
+        before = bus.json("config", "list", *where)
+        alter_configs(bus, name, f"5000{len(resource)}", kind, resource)
+        after = bus.json("config", "list", *where)
+        assert [row["name"] for row in after if row not in before] == [name], (resource, after)
+
+
+def acls_without_effect(bus):
+    bus.start()
+    for arguments, words in (
+        ("user:anna -t t -o all", "matches no client"),
+        ("Group:staff -t t -o all", "matches no client"),
+        ("site* -t t -o all", "matches no client"),
+        ("0 -t t -o all", "write User:root"),
+        ("anna -t a,b -o all", "matches no topic"),
+        ("anna -C -o read", "denies nothing"),
+        ("anna -t t -o all -H 0.0.0.0", "no client has"),
+        ("anna -t t -o all -H ::ffff:192.0.2.1", "no client has"),
+    ):
+        done = bus.busctl("acl", "add", "--deny", *arguments.split(), check=False)
+        expect_failure(done, 1, words)
+
+
 for title, function in (
     ("busd and busctl honour BUS_SOCKET", socket_variable),
     ("a change at run time is logged, shows its source and can be removed", overrides),
     ("conflicting settings are rejected at start-up and at run time", conflicts),
     ("the extremes of max.message.bytes", batch_size_limits),
+    ("a value is accepted only if it survives a restart", stored_forms),
+    ("a stored value that cannot be used is set aside, and fails closed", set_aside),
+    ("a new default storage.type applies only to new topics", default_storage_type),
+    ("AlterConfigs keeps the protections that it does not name", replacement),
+    ("an ACL that can match no request is rejected", acls_without_effect),
 ):
     with harness.Bus() as one_bus:
         tap.run(title, function, one_bus)

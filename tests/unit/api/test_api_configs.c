@@ -487,8 +487,8 @@ test_all_or_none(void)
 static void
 test_replaces(void)
 {
-    static const char *const settings[] = {
-        "retention.ms=5000", "segment.ms=6000", "storage.type=memory", NULL};
+    static const char *const settings[] = {"delete.retention.ms=5000", "retention.bytes=9000000",
+        "segment.ms=6000", "storage.type=memory", NULL};
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "t", 1, settings);
     for (int16_t version = 0; version <= 2; version++) {
@@ -500,8 +500,9 @@ test_replaces(void)
         CU_ASSERT_EQUAL(response->responses[0].error_code, 0);
         CU_ASSERT_STRING_EQUAL(
             describe_one(4, TOPIC, "t", "segment.ms")->value, version == 0 ? "6000" : "7000");
-        CU_ASSERT_STRING_EQUAL(describe_one(4, TOPIC, "t", "retention.ms")->value,
-            version == 0 ? "5000" : "604800000");
+        CU_ASSERT_STRING_EQUAL(describe_one(4, TOPIC, "t", "delete.retention.ms")->value,
+            version == 0 ? "5000" : "86400000");
+        CU_ASSERT_STRING_EQUAL(describe_one(4, TOPIC, "t", "retention.bytes")->value, "9000000");
         CU_ASSERT_STRING_EQUAL(describe_one(4, TOPIC, "t", "storage.type")->value, "memory");
     }
     struct alter_configs_request_resource_config config = {"segment.ms", "soon"};
@@ -728,7 +729,7 @@ static const struct unit_case cases[] = {
     {"applies changes to open logs immediately", test_reaches_open_logs},
     {"rejects invalid changes", test_alter_rejects},
     {"applies the changes to a resource atomically", test_all_or_none},
-    {"AlterConfigs replaces all overrides", test_replaces},
+    {"AlterConfigs replaces the overrides, except protections", test_replaces},
     {"yields while altering many resources", test_time_slices},
     {"yields while looking up many names", test_many_names},
     {"describes and alters the default user quota", test_quotas},

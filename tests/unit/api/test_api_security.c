@@ -426,7 +426,9 @@ test_defaults(void)
     alter_broker("super.users", "User:bert; User:outside;User:outsider");
     CU_ASSERT_EQUAL(produce(1), 0);
     CU_ASSERT_EQUAL(create_topic(1, "x"), 0);
-    alter_broker("super.users", "User:outside,User:outsiders,outsider");
+    CU_ASSERT_EQUAL(
+        alter_broker_as(0, "super.users", "User:outsiders,outsider"), BUS_ERR_INVALID_CONFIG);
+    alter_broker("super.users", "User:outside,User:outsiders");
     CU_ASSERT_EQUAL(create_topic(1, "y"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     tear_down();
 }
@@ -463,6 +465,8 @@ test_no_promotion(void)
     CU_ASSERT_EQUAL(alter_broker_as(1, "num.partitions", "2"), 0);
     CU_ASSERT_EQUAL(
         alter_broker_as(1, "super.users", "User:outsider"), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(alter_broker_as(1, "allow.everyone.if.no.acl.found", "true"),
+        BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(
         alter_broker_as(1, "ssl.ca.location", "/ca.pem"), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(create_topic(1, "x"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);

@@ -185,7 +185,7 @@ test_placement(void)
             expect_even(1);
         }
         CU_ASSERT_EQUAL(image.by_name[0]->partitions->replica_count, 3);
-        CU_ASSERT_EQUAL(settings_int(&image.by_name[0]->settings, TOPIC_MIN_INSYNC_REPLICAS), 2);
+        CU_ASSERT_EQUAL(image_min_isr(image.by_name[0], image.by_name[0]->partitions), 2);
         CU_ASSERT_EQUAL(APPLY(TOPIC_CREATE, .name = "u", .id = {{99}}, .topic.partition_count = 1,
                             .factor = brokers + 1),
             -BUS_ERR_INVALID_REPLICATION_FACTOR);
@@ -625,7 +625,7 @@ test_snapshot(void)
     CU_ASSERT_PTR_EQUAL(topic->settings.parent, &image.settings);
     EXPECT("2@1 2/3");
     CU_ASSERT(
-        image.partition_total == 3 && image.local_boots == 9 && image.cluster_settings.ends_shared);
+        image.partition_total == 3 && image.local_boots == 9 && image.shared_static.ends_shared);
     stop_cluster();
 }
 

@@ -130,7 +130,7 @@ change(int32_t leader, const char *isr)
 static int64_t
 min_isr(void)
 {
-    return settings_int(&image.by_name[0]->settings, TOPIC_MIN_INSYNC_REPLICAS);
+    return partition_min_insync_replicas(&image.by_name[0]->settings, image.by_name[0]->partitions);
 }
 
 static int
@@ -402,7 +402,7 @@ test_factor(void)
         CU_ASSERT_EQUAL(run_plan(&goal), 0);
         struct loads loads = count_loads();
         CU_ASSERT(spread(loads.replicas) == 0 && spread(loads.leaders) == 0);
-        CU_ASSERT_EQUAL(min_isr(), goal.factor);
+        CU_ASSERT_EQUAL(min_isr(), 1);
     }
     image_fini(&image);
 }

@@ -1,0 +1,56 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The static layer of a cluster. All brokers must use the same shared settings, so each reports
+ * those of its file (with its flags and environment) in a record, and the image derives one layer:
+ *
+ * - The layer begins as the file of the broker that issues the first invitation.
+ * - A value, or its absence, stays until the last broker whose file has it reports another.
+ * - A value that all files have applies, and so does allow.everyone.if.no.acl.found=false in any.
+ *
+ * Thread: event loop. No function blocks.
+ */
+#ifndef METADATA_SHARED_STATIC_H
+#define METADATA_SHARED_STATIC_H
+
+#include "metadata/image.h"
+
+/** Storage for the settings of a record. */
+struct static_report {
+    struct setting_change changes[BROKER_SETTINGS];
+    char buffers[BROKER_SETTINGS][SETTING_FORMAT_BYTES];
+};
+
+/**
+ * Gives `record` the shared settings of this broker's file. They are valid while `storage` is, and
+ * until the file is reloaded.
+ */
+void shared_static_fill_record(const struct metadata_image *image, struct static_report *storage,
+    struct metadata_record *record);
+
+/** Returns true if a report of this broker's file would change the image. */
+bool shared_static_needs_report(const struct metadata_image *image);
+
+/** Returns true if two broker layers have the same value of their own, or both have none. */
+bool layers_agree(const struct settings *a, const struct settings *b, unsigned id);
+
+/* The rest is internal to metadata/, and needs a delta with changes_settings. */
+
+/** Applies the settings of the first NODE_INVITE. Returns 0, INVALID_CONFIG or NO_MEMORY. */
+int shared_static_prepare_first(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta);
+
+/**
+ * Applies a BROKER_ALTER of LAYER_STATIC, and sets delta->changes_rights. Returns 0,
+ * INVALID_CONFIG, INVALID_REQUEST or NO_MEMORY.
+ */
+int shared_static_prepare_report(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta);
+
+/**
+ * Applies the UPGRADE to METADATA_VERSION_LAYERS. Dynamic values that equal those of the proposer's
+ * file are taken for copies that the first invitation has made, and become static. No effective
+ * value changes. Returns 0, INVALID_CONFIG or NO_MEMORY.
+ */
+int shared_static_prepare_upgrade(
+    const struct metadata_record *record, struct metadata_delta *delta);
+
+#endif

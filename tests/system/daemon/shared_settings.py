@@ -1,0 +1,115 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests the layers of the settings that brokers share, while their files differ and change."""
+
+import signal
+
+import cluster
+import cluster_load
+import tap
+
+TOPIC, BROKER = 2, 4
+APPEND = 2
+EVERYONE, RETENTION = "allow.everyone.if.no.acl.found", "log.retention.ms"
+MIN_ISR = "min.insync.replicas"
+MECHANISMS = "sasl.enabled.mechanisms"
+LISTENER = {"listeners": "127.0.0.1:0"}
+
+
+def state(broker, name, *where):
+    rows = broker.json("config", "list", *(where or ["--busd"]))
+    return next((row["value"], row["source"]) for row in rows if row["name"] == name)
+
+
+def expect(brokers, name, value, source):
+    brokers.until(
+        lambda: all(state(broker, name) == (value, source) for broker in brokers),
+        f"{name}={value} from the {source} layer",
+    )
+
+
+def expect_problem(brokers, broker, words):
+    brokers.until(lambda: words in broker.busctl("health", check=False).stdout, words)
+
+
+def restart(broker, settings):
+    assert broker.stop() == 0
+    broker.settings.update(settings)
+    broker.start()
+
+
+def alter(broker, request, kind, resource, **config):
+    resources = [{"ResourceType": kind, "ResourceName": resource, "Configs": [config]}]
+    response = cluster_load.call(broker, request, 0, Resources=resources)
+    assert response["Responses"][0]["ErrorCode"] == 0, response
+
+
+def edited_files():
+    with cluster.Cluster(2, settings={"super.users": "User:anna"}) as brokers:
+        a, b = brokers
+        expect(brokers, "super.users", "User:anna", "static")
+        restart(a, {"super.users": None})
+        expect_problem(brokers, b, "applies, but is not in the configuration of broker 1")
+        conf = b.directory / "busd.conf"
+        conf.write_text("")
+        assert b.stop() == 0
+        del b.settings["super.users"]
+        b.start("--config", conf)
+        expect(brokers, "super.users", "", "default")
+        a.wait_problem("config_differs", present=False)
+
+        conf.write_text(f"{EVERYONE} = false\n{RETENTION} = 5s\n")
+        b.busd.signal(signal.SIGHUP)
+        expect(brokers, EVERYONE, "false", "static")
+        assert state(b, RETENTION)[1] == "default"
+        expect_problem(brokers, a, f"{RETENTION} does not have the value in")
+        a.busctl("config", "set", f"{EVERYONE}=true")
+        b.wait_problem("config_overridden")
+        a.busctl("config", "unset", EVERYONE)
+        expect(brokers, EVERYONE, "false", "static")
+
+
+def first_file():
+    own = {RETENTION: -1, MECHANISMS: "SCRAM-SHA-512", "super.users": "User:ANONYMOUS"}
+    with cluster.Cluster(0, settings=LISTENER) as brokers:
+        a = brokers.add(own)
+        b, _ = brokers.add(), brokers.add()
+        append = {"Name": MECHANISMS, "ConfigOperation": APPEND, "Value": "PLAIN"}
+        alter(a, "IncrementalAlterConfigs", BROKER, "", **append)
+        expect(brokers, MECHANISMS, "SCRAM-SHA-512,PLAIN", "dynamic")
+
+        a.busctl("topic", "create", "t", "-r", 3)
+        alter(b, "AlterConfigs", TOPIC, "t", Name="segment.ms", Value="5000")
+        alter(b, "AlterConfigs", BROKER, "", Name="log.roll.ms", Value="5000")
+        assert state(b, MIN_ISR, "-t", "t") == ("2", "default")
+        assert state(b, RETENTION) == ("-1", "static")
+
+        # The new host's file lacks the values, but no administrator has deleted them.
+        assert a.stop() == 0
+        a.settings.update({**dict.fromkeys(own), EVERYONE: "false"})
+        brokers.replace(a)
+        expect(brokers, EVERYONE, "false", "static")
+        expect(brokers, RETENTION, "-1", "static")
+        expect_problem(brokers, a, "super.users applies, but is not in")
+
+
+def older_version():
+    with cluster.Cluster(0) as brokers:
+        a = brokers.add({"metadata.version.max": 5, "super.users": "User:anna", RETENTION: 5000})
+        b = brokers.add()
+        a.busctl("config", "set", f"{RETENTION}=-1")
+        expect(brokers, "super.users", "User:anna", "dynamic")
+        expect_problem(brokers, b, "does not follow this broker's configuration: super.users")
+        restart(a, {"metadata.version.max": None})
+        brokers.wait_healthy()
+        a.busctl("cluster", "upgrade")
+        expect(brokers, "super.users", "User:anna", "static")
+        expect(brokers, RETENTION, "-1", "dynamic")
+        brokers.until(lambda: "broker 1 reported" in a.busctl("cluster", "log").stdout, "a report")
+        restart(a, {"super.users": None})
+        expect(brokers, "super.users", "", "default")
+
+
+tap.run("the cluster follows the files, and health names their differences", edited_files)
+tap.run("the first broker's values outlast AlterConfigs and that broker", first_file)
+tap.run("an upgrade turns the copies of static values into static ones", older_version)
+tap.done()
