@@ -93,7 +93,7 @@ exec_busd(const struct demo_daemon *daemon, const char *notify)
     if (fd >= 0)
         dup2(fd, STDERR_FILENO);
     setenv("NOTIFY_SOCKET", notify, 1);
-    const char *argv[18] = {daemon->program, "--data", data, "--socket", daemon->socket, "--config",
+    const char *argv[20] = {daemon->program, "--data", data, "--socket", daemon->socket, "--config",
         "/dev/null", "--set", "listeners="};
     size_t count = 9;
     if (daemon->port != 0) {
@@ -108,6 +108,9 @@ exec_busd(const struct demo_daemon *daemon, const char *notify)
         /* The demo often runs with sudo, and so not as the browser's user. */
         argv[count++] = "--set";
         argv[count++] = "http.anonymous.access=read";
+        /* For the console's list of clients. HTTP is read-only, and there is no Kafka listener. */
+        argv[count++] = "--set";
+        argv[count++] = "allow.everyone.if.no.acl.found=true";
     }
     if (daemon->token[0] != '\0') {
         argv[count++] = "--join";

@@ -259,11 +259,13 @@ int
 check_access_settings(
     const struct api_request *r, const struct setting_change *changes, size_t count)
 {
+    /* The names are not validated yet, and must not put a command into the log. */
+    static const char name_chars[] = "abcdefghijklmnopqrstuvwxyz.";
     for (size_t i = 0; i < count; i++)
         if (grants_access(changes[i].name) && !request_is_admin(r))
             return deny_request(r, BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
-                "%s is not authorized to change %s: only super users may", r->session->name,
-                changes[i].name);
+                "%s is not authorized to change %.*s: only super users may", r->session->name,
+                (int)strspn(changes[i].name, name_chars), changes[i].name);
     return 0;
 }
 

@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs the demo of `./quickstart cluster` as an unprivileged user."""
 
+import contextlib
 import json
+import os
 import pathlib
 import re
 import shutil
@@ -94,6 +96,8 @@ def kept(bus):
         return {g["name"] for g in groups if any(row["offset"] > 0 for row in g["offsets"])}
 
     harness.until(lambda: reading_groups() >= {"billing", "alerts"}, "traffic", TIMEOUT_S)
+    with harness.as_user(harness.NOBODY) if os.geteuid() == 0 else contextlib.nullcontext():
+        assert any(json.load(opener.open(f"{url}api/clients"))["clients"] for url in urls)
     demo.process.signal(signal.SIGINT)
     assert demo.process.wait(TIMEOUT_S) == 128 + signal.SIGINT, demo.process.tail()
     demo.assert_gone(files)

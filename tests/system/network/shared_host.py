@@ -214,7 +214,8 @@ def only_administrators_manage_brokers():
 def closed_socket_has_no_owner():
     """The kernel reports uid 0 for a closed socket, and that is busd's own user here."""
     with running_bus(TCP) as bus:
-        with bus.paused(), connect(bus.kafka()[0], ANNA) as client:
+        address = bus.kafka()[0]
+        with bus.paused(), connect(address, ANNA) as client:
             client.send(INCREMENTAL_ALTER_CONFIGS, 0, alteration("", "num.partitions", "2"))
         bus.busd.wait_for_line("acl add User:ANONYMOUS --cluster -o alter-configs")
 
