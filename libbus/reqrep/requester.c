@@ -2,9 +2,10 @@
  * The client's side of request/reply: a producer for the service, a consumer of one partition of
  * the reply topic, and the table of requests in flight.
  *
- * A correlation id is the requester's random id and the number of the request. Neither repeats, and
- * the first result removes the request from the table. So other requesters' replies, repeated ones
- * and late ones match nothing.
+ * A correlation id is a tag and the number of the request. The tag is the SipHash of that number
+ * under the requester's random secret, so earlier ids reveal nothing about the next. The first
+ * result removes the request from the table. So other requesters' replies, repeated ones and late
+ * ones match nothing.
  */
 #include "base/bytes.h"
 #include "base/clock.h"
@@ -25,8 +26,8 @@
 #include <sys/random.h>
 
 enum {
-    REQUESTER_ID_BYTES = 16,
-    CORRELATION_ID_BYTES = REQUESTER_ID_BYTES + 8,
+    TAG_BYTES = 16,
+    CORRELATION_ID_BYTES = TAG_BYTES + 8,
     CHECK_MS = 100,    /* a request waits this long before a check for servers, and between two */
     RECHECK_MS = 1000, /* after a check that has found a server, or has failed */
     READS_PER_TIMER_CHECK = 1024,
@@ -35,6 +36,7 @@ enum {
 /** A request in flight. */
 struct pending {
     int64_t id;
+    uint64_t tag[2];
     int64_t started_ns;
     struct heap_node deadline; /* the key is monotonic nanoseconds, or INT64_MAX */
     UT_hash_handle hh;
@@ -49,7 +51,7 @@ struct bus_requester {
     char service[REPLY_TOPIC_BYTES_MAX], reply_topic[REPLY_TOPIC_BYTES_MAX];
     int32_t reply_partition;
     bool is_reply_topic_deleted; /* the next request assigns it again */
-    uint8_t id[REQUESTER_ID_BYTES];
+    uint64_t secret[2];
 
     int64_t last_request_id;
     struct pending *pending; /* owned; a hash table by id, the oldest first */
@@ -91,7 +93,8 @@ choose_reply_partition(struct bus_requester *self)
     int rc = metadata_find(self->bus, self->reply_topic, false, deadline_ns, &topic);
     if (rc < 0)
         return rc;
-    uint32_t count = (uint32_t)topic.partitions, first = bytes_get_u32(self->id) % count;
+    uint32_t count = (uint32_t)topic.partitions;
+    uint32_t first = (uint32_t)hash_bytes(self->secret, sizeof self->secret) % count;
     self->reply_partition = (int32_t)first;
     for (uint32_t i = 0; i < count && rc == 0; i++) {
         int32_t partition = (int32_t)((first + i) % count);
@@ -151,7 +154,7 @@ bus_requester_open(struct bus *bus, const struct bus_config *config, const char 
     struct bus_config *own = settings_copy_config(config);
     int rc = own ? choose_reply_topic(self, service, bus_config_get(own, "reply.topic"))
                  : -BUS_ERR_NO_MEMORY;
-    if (rc == 0 && getrandom(self->id, sizeof self->id, 0) != (ssize_t)sizeof self->id)
+    if (rc == 0 && getrandom(self->secret, sizeof self->secret, 0) != (ssize_t)sizeof self->secret)
         rc = err_sys(errno, "getrandom");
     if (rc == 0)
         rc = open_producer_and_consumer(self, own);
@@ -204,6 +207,7 @@ add_pending(struct bus_requester *self, int timeout_ms)
         return NULL;
     }
     pending->id = ++self->last_request_id;
+    siphash128(self->secret, &pending->id, sizeof pending->id, pending->tag);
     pending->started_ns = clock_mono_ns();
     HASH_ADD(hh, self->pending, id, sizeof pending->id, pending);
     if (!hash_added(&pending->hh)) {
@@ -218,6 +222,8 @@ int64_t
 bus_request_start(
     struct bus_requester *requester, const struct bus_message *request, int timeout_ms)
 {
+    if (fork_is_inherited(requester->fork_depth)) /* it would repeat the ids of its parent */
+        return fork_error();
     int rc = requester->is_reply_topic_deleted ? assign_replies(requester) : 0;
     if (rc < 0)
         return rc;
@@ -225,8 +231,8 @@ bus_request_start(
     if (!pending)
         return err_no_memory();
     uint8_t id[CORRELATION_ID_BYTES], partition[sizeof(int32_t)], deadline[sizeof(int64_t)];
-    memcpy(id, requester->id, REQUESTER_ID_BYTES);
-    bytes_put_i64(id + REQUESTER_ID_BYTES, pending->id);
+    memcpy(id, pending->tag, TAG_BYTES);
+    bytes_put_i64(id + TAG_BYTES, pending->id);
     bytes_put_i32(partition, requester->reply_partition);
     bytes_put_i64(deadline, clock_wall_ms() + timeout_ms);
     const struct envelope envelope = {{
@@ -292,11 +298,11 @@ take_reply(
     envelope_from_record(&envelope, record);
     const struct envelope_value *id = &envelope.fields[ENVELOPE_CORRELATION_ID];
     const struct envelope_value *error = &envelope.fields[ENVELOPE_ERROR];
-    if (id->size != CORRELATION_ID_BYTES || memcmp(id->bytes, self->id, REQUESTER_ID_BYTES) != 0)
+    if (id->size != CORRELATION_ID_BYTES)
         return false;
     struct pending *pending =
-        find_pending(self, bytes_get_i64((const uint8_t *)id->bytes + REQUESTER_ID_BYTES));
-    if (!pending)
+        find_pending(self, bytes_get_i64((const uint8_t *)id->bytes + TAG_BYTES));
+    if (!pending || memcmp(id->bytes, pending->tag, TAG_BYTES) != 0)
         return false;
     finish(self, pending, error->bytes ? remote_error(error) : 0, result);
     result->reply = *record;
