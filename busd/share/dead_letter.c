@@ -3,7 +3,6 @@
  */
 #include "share/dead_letter.h"
 
-#include "base/array.h"
 #include "base/backoff.h"
 #include "base/err.h"
 #include "base/topic_id.h"
@@ -21,13 +20,16 @@
 #include "storage/log/log.h"
 
 #include <inttypes.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 enum {
     RANGES_MAX = 32, /* of one write */
     BATCH_BYTES = 256 << 10,
-    DECOMPRESSED_BYTES_MAX = 256 << 20,
+    /* Of a batch that is read, before and after decompression; of a letter; and of all letters that
+     * wait for their commit, except the last. */
+    MEMORY_BYTES_MAX = 64 << 20,
     RETRY_MS_MIN = 10,
     RETRY_MS_MAX = 1000,
     FAILURE_AFTER_MS = 3000, /* longer than an election or a busy lock */
@@ -54,12 +56,15 @@ struct letter_job {
     int32_t target_partition;
 
     struct batch_builder builder;
-    struct builder_header *headers; /* of the letter that is being built */
-    size_t header_capacity;
+    size_t max_bytes;  /* of the batch */
+    size_t held_bytes; /* its part of total_held_bytes */
     struct buf batches, scratch;
     int rc;
     char error[ERR_TEXT_BYTES_MAX];
 };
+
+/* Static, because a job may outlive its owner. Relaxed: it orders no other memory. */
+static _Atomic size_t total_held_bytes;
 
 /* ---- building the batch. Thread: worker ------------------------------------------------------ */
 
@@ -69,20 +74,20 @@ text_header(const char *key, const char *value)
     return (struct builder_header){key, (int32_t)strlen(key), value, (int32_t)strlen(value)};
 }
 
-static void
-copy_record(struct letter_job *job, const struct record *from, struct builder_record *letter)
+/** Adds `letter` with the key, the value and the well-formed headers of a record. */
+static int
+append_copy(struct letter_job *job, struct builder_record letter, const struct record *from)
 {
-    struct record_header_cursor cursor = {0};
-    struct record_header h;
-    letter->headers = memcpy(job->headers, letter->headers, OWN_HEADERS * sizeof *job->headers);
-    letter->header_count = OWN_HEADERS;
-    letter->key = from->key;
-    letter->key_bytes = from->key_bytes;
-    letter->value = from->value;
-    letter->value_bytes = from->value_bytes;
-    while (cursor.index < from->header_count && record_header_next(from, &cursor, &h) == 1)
-        job->headers[letter->header_count++] =
-            (struct builder_header){h.key, h.key_bytes, h.value, h.value_bytes};
+    struct record_header_cursor end = {0};
+    struct record_header header;
+    letter.header_count = OWN_HEADERS;
+    letter.key = from->key;
+    letter.key_bytes = from->key_bytes;
+    letter.value = from->value;
+    letter.value_bytes = from->value_bytes;
+    while (end.at <= job->max_bytes && record_header_next(from, &end, &header) == 1)
+        continue;
+    return builder_append_with_headers(&job->builder, &letter, from->headers, end.at, end.index);
 }
 
 /** Adds the source's next letter, with a copy of `record` unless that is NULL or too large. */
@@ -90,9 +95,6 @@ static int
 add_letter(struct letter_job *job, struct letter_source *source, const struct record *record)
 {
     char offset[NUMBER_BYTES], count[NUMBER_BYTES];
-    size_t copied = record ? (size_t)record->header_count : 0;
-    if (!ARRAY_RESERVE(job->headers, job->header_capacity, OWN_HEADERS + copied))
-        return -BUS_ERR_NO_MEMORY;
     snprintf(offset, sizeof offset, "%" PRId64, source->written_end);
     snprintf(count, sizeof count, "%" PRId32, source->range.deliveries);
     const struct builder_header own[OWN_HEADERS + 1] = {
@@ -108,11 +110,10 @@ add_letter(struct letter_job *job, struct letter_source *source, const struct re
         text_header("__dlq.errors.topic.id", job->topic_id),
     };
     const struct builder_record bare = {job->wall_ms, NULL, -1, NULL, -1, own, OWN_HEADERS + 1};
-    struct builder_record letter = bare;
-    if (record && (record->key_bytes >= 0 || record->value_bytes >= 0 || copied > 0))
-        copy_record(job, record, &letter);
-    int rc = builder_append(&job->builder, &letter);
-    if (rc == -BUS_ERR_MESSAGE_TOO_LARGE)
+    bool has_content =
+        record && (record->key_bytes >= 0 || record->value_bytes >= 0 || record->header_count > 0);
+    int rc = has_content ? append_copy(job, bare, record) : BUILDER_OK;
+    if (!has_content || rc == -BUS_ERR_MESSAGE_TOO_LARGE)
         rc = builder_append(&job->builder, &bare);
     source->written_end += rc == BUILDER_OK;
     return rc;
@@ -134,8 +135,8 @@ copy_batch(struct letter_job *job, struct letter_source *source, const uint8_t *
 {
     struct batch_iter iter;
     struct record record;
-    int rc = batch_iter_init(
-        &iter, batch, batch_bytes(header), header, &job->scratch, DECOMPRESSED_BYTES_MAX);
+    int rc =
+        batch_iter_init(&iter, batch, batch_bytes(header), header, &job->scratch, MEMORY_BYTES_MAX);
     if (rc < 0)
         return rc == -BUS_ERR_NO_MEMORY ? rc : BUILDER_OK;
     while (rc == BUILDER_OK && batch_iter_next(&iter, &record) == 1 &&
@@ -153,7 +154,8 @@ add_source(struct letter_job *job, struct letter_source *source)
     struct buf *batches = &job->batches;
     struct batch_header header;
     buf_clear(batches);
-    int rc = source->slice.bytes > 0 ? log_slice_copy(&source->slice, batches) : 0;
+    bool is_copied = source->slice.bytes > 0 && source->slice.bytes <= MEMORY_BYTES_MAX;
+    int rc = is_copied ? log_slice_copy(&source->slice, batches) : 0;
     for (size_t at = 0; rc == BUILDER_OK && at < batches->length; at += batch_bytes(&header)) {
         if (batch_header_read(batches->data + at, batches->length - at, &header) != BATCH_OK)
             break;
@@ -166,10 +168,21 @@ static void
 build_batch(struct async_job *base)
 {
     struct letter_job *job = (struct letter_job *)base;
+    if (atomic_load_explicit(&total_held_bytes, memory_order_relaxed) >= MEMORY_BYTES_MAX)
+        job->rc = err_set(BUS_ERR_LIMIT_REACHED,
+            "%d MiB of other dead letters are not committed yet", MEMORY_BYTES_MAX >> 20);
+    else
+        job->rc =
+            builder_init(&job->builder, min_size(BATCH_BYTES, job->max_bytes), job->max_bytes);
     for (size_t i = 0; i < job->source_count && job->rc == BUILDER_OK; i++)
         job->rc = add_source(job, &job->sources[i]);
     if (job->rc < 0)
         err_save(job->error, sizeof job->error);
+    else
+        job->held_bytes = builder_bytes(&job->builder);
+    atomic_fetch_add_explicit(&total_held_bytes, job->held_bytes, memory_order_relaxed);
+    buf_fini(&job->batches);
+    buf_fini(&job->scratch);
 }
 
 static void
@@ -179,9 +192,7 @@ free_job(struct async_job *base)
     for (size_t i = 0; i < job->source_count; i++)
         log_slice_release(&job->sources[i].slice);
     builder_fini(&job->builder);
-    buf_fini(&job->batches);
-    buf_fini(&job->scratch);
-    free(job->headers);
+    atomic_fetch_sub_explicit(&total_held_bytes, job->held_bytes, memory_order_relaxed);
     free(job);
 }
 
@@ -217,8 +228,8 @@ choose_target(const struct dead_letters *letters, const char *name, struct lette
     job->target_partition = letters->source->partition % topic->partition_count;
     size_t max_bytes = (size_t)min_i64(settings_int(&topic->settings, TOPIC_MAX_MESSAGE_BYTES),
         settings_int(&topic->settings, TOPIC_SEGMENT_BYTES));
-    int rc = dead_letters_check_topic(topic);
-    return rc < 0 ? rc : builder_init(&job->builder, min_size(BATCH_BYTES, max_bytes), max_bytes);
+    job->max_bytes = min_size(max_bytes, MEMORY_BYTES_MAX);
+    return dead_letters_check_topic(topic);
 }
 
 static bool

@@ -181,6 +181,24 @@ builder_append_slow(struct batch_builder *b, const struct builder_record *r)
     return BUILDER_OK;
 }
 
+int
+builder_append_with_headers(struct batch_builder *b, const struct builder_record *r,
+    const void *headers, size_t bytes, int32_t count)
+{
+    MUST(r->header_count >= 0 && count >= 0 && count <= INT32_MAX - r->header_count);
+    int32_t total = r->header_count + count;
+    size_t headers_bytes = varint_size_i32(total) + builder_headers_bytes(r) + bytes;
+    if (b->count == 0)
+        b->base_timestamp = b->max_timestamp = r->ts;
+    int rc = builder_reserve(b, record_measure(b, r, headers_bytes));
+    if (rc != BUILDER_OK)
+        return rc;
+    uint8_t *p = builder_put_headers(varint_put_i32(builder_encode(b, r, headers_bytes), total), r);
+    memcpy(p, headers, bytes);
+    builder_advance(b, p + bytes, r->ts);
+    return BUILDER_OK;
+}
+
 /* Writes the header and CRC of the batch at `p`, whose records are already in place. */
 static void
 builder_seal(const struct batch_builder *b, uint8_t *p, size_t bytes, int codec)

@@ -120,6 +120,13 @@ int builder_grow(struct batch_builder *b, size_t bytes);
 /** The slow path of builder_append(): the first record, headers, or a nearly full batch. */
 int builder_append_slow(struct batch_builder *b, const struct builder_record *r);
 
+/**
+ * Like builder_append(), for a record whose headers are followed by `count` more, which are encoded
+ * in the `bytes` at `headers`. The caller has validated those.
+ */
+int builder_append_with_headers(struct batch_builder *b, const struct builder_record *r,
+    const void *headers, size_t bytes, int32_t count);
+
 /** Returns the encoded size of a varint, without arithmetic if it is short. */
 static inline size_t
 builder_varint_size(uint64_t code)

@@ -21,6 +21,9 @@
 
 enum { RECORDS_MAX = 100, POLL_MS = 100, READ_TIMEOUT_MS = 30000, TEXT_BYTES = 1040 };
 
+/* A header of two bytes takes about 56 while it is sent. No more than these fit into 1 MiB. */
+enum { HEADERS_MAX = 1 << 19 };
+
 /** The headers with which busd begins a dead letter (KIP-1191). Those of the job follow. */
 enum { TOPIC, PARTITION, OFFSET, GROUP, DELIVERIES, MESSAGE, LETTER_HEADERS };
 static const char *const header_names[LETTER_HEADERS] = {"__dlq.errors.topic",
@@ -125,6 +128,8 @@ read_original(struct retry *r, const struct letter *letter, struct bus_record *j
 static int
 send_job(struct retry *r, const struct letter *letter, const struct bus_record *job, int32_t first)
 {
+    if (job->header_count - first > HEADERS_MAX)
+        return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "its job has more than %d headers", HEADERS_MAX);
     struct bus_topic *topic;
     struct bus_record unread = *job;
     struct bus_record_header h;
