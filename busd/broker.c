@@ -5,10 +5,12 @@
 
 #include "api/api.h"
 #include "api/group/membership.h"
+#include "api/request/dead_letter_rights.h"
 #include "api/request/partition_limits.h"
 #include "api/request/request.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/txn/txns.h"
+#include "metadata/origin.h"
 #include "metrics/metrics.h"
 #include "partition/append_watcher.h"
 #include "partition/producer_tracker.h"
@@ -52,6 +54,10 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
     replication_on_metadata_change(broker->replication, delta);
     partition_limits_on_metadata_change(broker->api, delta);
     switch (delta->type) {
+    case METADATA_TOPIC_CREATE:
+        if (origin_has_dependents(delta->image, delta->topic->name))
+            api_reauthorize(broker->api);
+        return;
     case METADATA_TOPIC_DELETE:
         log_cache_delete_topic(&broker->cache, delta->topic);
         trackers_delete(broker->trackers, delta->topic, 0, delta->topic->partition_count);
@@ -218,6 +224,14 @@ open_coordinators(struct broker *broker, const struct broker_options *options)
 }
 
 static int
+authorize_letters(void *context, const char *group, const struct topic_image *source,
+    const struct topic_image *target)
+{
+    const struct broker *broker = context;
+    return dead_letter_check_write(broker->api, group, source, target);
+}
+
+static int
 open_shares(struct broker *broker, const struct broker_options *options)
 {
     const struct share_deps deps = {
@@ -230,6 +244,8 @@ open_shares(struct broker *broker, const struct broker_options *options)
         .state_log = broker->state_log,
         .groups = coordinator_groups(broker->coordinator),
         .worker = options->api.validator,
+        .authorize_letters = authorize_letters,
+        .context = broker,
     };
     return shares_new(&deps, &broker->shares);
 }

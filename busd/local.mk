@@ -253,6 +253,8 @@ libbusd_la_SOURCES += \
 	busd/metadata/image.h \
 	busd/metadata/image_codec.c \
 	busd/metadata/image_internal.h \
+	busd/metadata/origin.c \
+	busd/metadata/origin.h \
 	busd/metadata/pack.c \
 	busd/metadata/pack.h \
 	busd/metadata/pack_security.c \
@@ -498,7 +500,11 @@ libbusd_la_SOURCES += \
 	busd/api/request/checks.h \
 	busd/api/request/denial.c \
 	busd/api/request/denial.h \
+	busd/api/request/dead_letter_rights.c \
+	busd/api/request/dead_letter_rights.h \
 	busd/api/request/handlers.h \
+	busd/api/request/inherit.c \
+	busd/api/request/inherit.h \
 	busd/api/request/metadata_topic.c \
 	busd/api/request/metadata_topic.h \
 	busd/api/request/missing_log.c \
@@ -582,6 +588,8 @@ libbusd_la_SOURCES += \
 	busd/api/admin/describe_log_dirs.c \
 	busd/api/admin/describe_topic_partitions.c \
 	busd/api/admin/export_metadata.c \
+	busd/api/admin/group_config.c \
+	busd/api/admin/group_config.h \
 	busd/api/admin/invite_broker.c \
 	busd/api/admin/list_config_resources.c \
 	busd/api/admin/metadata.c \

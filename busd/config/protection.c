@@ -20,6 +20,7 @@ static const char *const safe_values[BROKER_SETTINGS] = {
     [BROKER_GROUP_SHARE_DELIVERY_COUNT_LIMIT] = "10000",
     [BROKER_GROUP_SHARE_ISOLATION_LEVEL] = "read_committed",
     [BROKER_GROUP_DEAD_LETTER_TOPIC_NAME] = "(set aside)", /* no such topic, so the letters wait */
+    [BROKER_GROUP_DEAD_LETTER_USER] = "(set aside)",
     [BROKER_GROUP_DEAD_LETTER_COPY_RECORD_ENABLE] = "true",
     [BROKER_TOPIC_CLEANUP_POLICY] = "",
     [BROKER_TOPIC_RETENTION_MS] = "-1",

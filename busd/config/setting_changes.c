@@ -119,6 +119,20 @@ check_client_auth(const struct settings *settings)
         "SASL_SSL:// in listeners, or remove the setting");
 }
 
+/** Rejects a default for the settings that describe one topic or group. */
+static int
+check_no_default(const struct settings *settings)
+{
+    static const unsigned ids[] = {
+        BROKER_TOPIC_ACCESS_PARENT, BROKER_TOPIC_ACCESS_SOURCES, BROKER_GROUP_DEAD_LETTER_USER};
+    for (size_t i = 0; i < sizeof ids / sizeof ids[0]; i++)
+        if (*settings_text(settings, ids[i]))
+            return err_set(BUS_ERR_INVALID_CONFIG,
+                "%s cannot be set for all topics or groups: remove it",
+                settings->table->defs[ids[i]].name);
+    return 0;
+}
+
 int
 settings_check_broker(const struct settings *settings)
 {
@@ -142,6 +156,8 @@ settings_check_broker(const struct settings *settings)
             BROKER_GROUP_CONSUMER_SESSION_TIMEOUT_MS);
     if (rc == 0)
         rc = check_advertised_listeners(settings);
+    if (rc == 0)
+        rc = check_no_default(settings);
     if (rc == 0)
         rc = check_mechanisms(settings);
     if (rc == 0)

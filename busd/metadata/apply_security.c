@@ -8,6 +8,7 @@
 #include "config/protection.h"
 #include "config/settings.h"
 #include "metadata/image.h"
+#include "metadata/origin.h"
 #include "metadata/record.h"
 #include "protocol/schema.h"
 #include "security/acl.h"
@@ -100,12 +101,11 @@ security_changes_rights(const struct metadata_image *image, const struct metadat
         return true;
     case METADATA_USER_SET:
         return user_set_find(&image->users, record->name, record->credential->mechanism) != NULL;
-    case METADATA_TOPIC_CREATE:
-        return false;
     default:
         for (size_t i = 0; i < record->setting_count; i++)
             if (setting_controls_rights(record->settings[i].name))
-                return true;
+                return record->type != METADATA_TOPIC_CREATE ||
+                       origin_has_dependents(image, record->name);
         return false;
     }
 }

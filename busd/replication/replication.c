@@ -123,6 +123,12 @@ replication_set_revoking(struct replication *r, bool is_revoking)
     r->is_revoking = is_revoking;
 }
 
+bool
+replication_is_revoking(const struct replication *r)
+{
+    return r->is_revoking;
+}
+
 void
 replication_on_metadata_change(struct replication *r, const struct metadata_delta *delta)
 {

@@ -51,6 +51,9 @@ void replication_on_metadata_change(
  */
 void replication_set_revoking(struct replication *replication, bool is_revoking);
 
+/** Returns the last value that was passed to replication_set_revoking(). */
+bool replication_is_revoking(const struct replication *replication);
+
 /**
  * Looks up the log of an existing partition for a client's request, which only the leader serves.
  * Returns 0, -BUS_ERR_NOT_LEADER_OR_FOLLOWER or an error of log_cache_get(). Blocks: for the disk,

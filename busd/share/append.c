@@ -7,9 +7,12 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "controller/controller.h"
+#include "metadata/origin.h"
 #include "partition/log_cache.h"
 #include "record/batch_header.h"
+#include "record/batch_iter.h"
 #include "replication/replica.h"
+#include "replication/replication.h"
 #include "runtime/clock_source.h"
 #include "share/dead_letter.h"
 #include "share/deps.h"
@@ -17,6 +20,7 @@
 #include "storage/log/log.h"
 
 #include <stdlib.h>
+#include <string.h>
 
 enum { LOCK_TIMEOUT_MS = 2 };
 
@@ -66,6 +70,32 @@ await_commit(void *context)
     free_append(a);
 }
 
+/**
+ * Checks that this broker, whose metadata may lag behind the caller's, already enforces the rights
+ * of the letters' topic on `target`. The first header of each letter names that topic.
+ */
+static int
+check_rights_apply(const struct share_deps *deps, const struct topic_image *target,
+    const void *batch, const struct batch_header *header)
+{
+    char source[CLUSTER_TOPIC_NAME_MAX + 1] = "";
+    struct buf scratch = {0};
+    struct batch_iter iter;
+    struct record letter;
+    struct record_header first;
+    if (batch_iter_init(&iter, batch, batch_bytes(header), header, &scratch, 0) == 0 &&
+        batch_iter_next(&iter, &letter) == 1 &&
+        record_header_next(&letter, &(struct record_header_cursor){0}, &first) == 1 &&
+        first.value_bytes > 0 && first.value_bytes <= CLUSTER_TOPIC_NAME_MAX)
+        memcpy(source, first.value, (size_t)first.value_bytes);
+    buf_fini(&scratch);
+    if (*source && origin_is_recorded(target, source) &&
+        !replication_is_revoking(deps->replication))
+        return 0;
+    return err_set(BUS_ERR_REQUEST_TIMED_OUT,
+        "the leader of topic %s has not applied a change of rights yet", target->name);
+}
+
 static int
 append_batch(struct share_append *a, const struct peer_call_request *request)
 {
@@ -80,9 +110,12 @@ append_batch(struct share_append *a, const struct peer_call_request *request)
         batch_bytes(&header) != bytes || !batch_crc_ok(request->data.data, bytes))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the batch of dead letters is corrupt");
     int rc = share_open_log(deps, &key, &log, &bounds);
+    const struct topic_image *target =
+        image_find_topic_by_id(&deps->controller->image, &key.topic_id);
     if (rc == 0)
-        rc = dead_letters_check_topic(
-            image_find_topic_by_id(&deps->controller->image, &key.topic_id));
+        rc = dead_letters_check_topic(target);
+    if (rc == 0)
+        rc = check_rights_apply(deps, target, request->data.data, &header);
     if (rc == 0)
         rc = replica_check_append(log, true);
     const struct append_batch batch = {

@@ -9,6 +9,7 @@
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "metadata/group_settings.h"
+#include "metadata/origin.h"
 #include "metrics/metrics.h"
 #include "partition/log_cache.h"
 #include "record/batch_iter.h"
@@ -213,8 +214,44 @@ dead_letters_check_topic(const struct topic_image *topic)
     return 0;
 }
 
+static void
+on_source_recorded(void *context, int rc, const struct metadata_delta *delta)
+{
+    struct dead_letters *letters = context;
+    (void)delta;
+    letters->proposal = NULL;
+    if (rc == 0) {
+        letters->retry_ms = 0;
+        task_wake(letters->task);
+    }
+}
+
+/** Returns 0 if the rights of `source` apply to `target`. Otherwise proposes that, and fails. */
 static int
-choose_target(const struct dead_letters *letters, const char *name, struct letter_job *job)
+record_source(struct dead_letters *letters, const char *source, const struct topic_image *target)
+{
+    if (origin_is_recorded(target, source))
+        return 0;
+    if (origins_are_unknown(target))
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "access.parent or access.sources of topic %s is unusable: set it again", target->name);
+    struct controller *controller = letters->deps->controller;
+    struct setting_change change = {
+        setting_table_topic.defs[TOPIC_ACCESS_SOURCES].name, source, SETTING_OP_APPEND};
+    const struct metadata_record record = {
+        .type = METADATA_TOPIC_ALTER, .id = target->id, .settings = &change, .setting_count = 1};
+    int rc = controller_check(controller, &record);
+    if (rc == 0 && !letters->proposal)
+        rc = controller_propose(controller, &record,
+            clock_source_mono_ms(letters->deps->clock) + FAILURE_AFTER_MS, on_source_recorded,
+            letters, &letters->proposal);
+    if (rc == 0)
+        rc = err_set(BUS_ERR_REQUEST_TIMED_OUT, "the controller has not responded");
+    return err_prefix(rc, "cannot extend access.sources of topic %s", target->name);
+}
+
+static int
+choose_target(struct dead_letters *letters, const char *name, struct letter_job *job)
 {
     const struct topic_image *topic = image_find_topic(&letters->deps->controller->image, name);
     if (!topic)
@@ -229,7 +266,13 @@ choose_target(const struct dead_letters *letters, const char *name, struct lette
     size_t max_bytes = (size_t)min_i64(settings_int(&topic->settings, TOPIC_MAX_MESSAGE_BYTES),
         settings_int(&topic->settings, TOPIC_SEGMENT_BYTES));
     job->max_bytes = min_size(max_bytes, MEMORY_BYTES_MAX);
-    return dead_letters_check_topic(topic);
+    const struct share_deps *deps = letters->deps;
+    const struct topic_image *source =
+        image_find_topic_by_id(&deps->controller->image, &letters->source->topic_id);
+    int rc = dead_letters_check_topic(topic);
+    if (rc == 0)
+        rc = deps->authorize_letters(deps->context, letters->source->group, source, topic);
+    return rc < 0 ? rc : record_source(letters, source->name, topic);
 }
 
 static bool
@@ -412,6 +455,7 @@ void
 dead_letters_cancel(struct dead_letters *letters)
 {
     end_attempt(letters);
+    controller_cancel(&letters->proposal);
     free(letters->selected);
     free(letters->failure);
     letters->selected = NULL;

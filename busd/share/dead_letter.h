@@ -13,6 +13,7 @@
 #include "share/partition.h"
 
 struct letter_job;
+struct proposal;
 struct share_deps;
 struct share_key;
 struct topic_image;
@@ -26,8 +27,9 @@ struct dead_letters {
 
     struct share_range *selected; /* owned; NULL if there are none */
     size_t selected_count;
-    struct letter_job *job; /* builds the batch, and then has it */
-    struct peer_call call;  /* appends it */
+    struct proposal *proposal; /* adds the topic to the target's access.sources; may be NULL */
+    struct letter_job *job;    /* builds the batch, and then has it */
+    struct peer_call call;     /* appends it */
     int64_t retry_ms, backoff_ms;
     int64_t
         report_ms; /* from when a write that has not succeeded is a failure; 0 before it starts */

@@ -19,6 +19,7 @@ struct peer_calls;
 struct replication;
 struct state_log;
 struct task_queue;
+struct topic_image;
 struct worker;
 
 enum { SHARE_GROUP_ID_BYTES_MAX = 1024 };
@@ -34,6 +35,10 @@ struct share_deps {
     struct state_log *state_log;
     struct groups *groups; /* the other groups, whose limits apply to both kinds together */
     struct worker *worker; /* builds dead letters */
+    /** Returns 0 if the group may write dead letters of `source` to `target`, or else an error. */
+    int (*authorize_letters)(void *context, const char *group, const struct topic_image *source,
+        const struct topic_image *target);
+    void *context;
 };
 
 /** Names a share-partition. */

@@ -3,6 +3,7 @@
  * one metadata record, so its changes apply atomically.
  */
 #include "api/admin/config_resource.h"
+#include "api/admin/group_config.h"
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -57,6 +58,8 @@ make_record(struct api_request *r, const struct resource *resource,
     if (resource->topic)
         record->id = resource->topic->id;
     int rc = check_access_settings(r, changes->items, changes->count);
+    if (rc == 0 && resource->type == RESOURCE_GROUP)
+        return group_config_authorize(r, record);
     return rc < 0 || resource->type != RESOURCE_BROKER ? rc : check_no_paths(changes);
 }
 

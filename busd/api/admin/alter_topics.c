@@ -9,6 +9,7 @@
 #include "config/settings.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
+#include "metadata/origin.h"
 #include "partition/log_cache.h"
 #include "partition/topic_deletion.h"
 #include "protocol/wire.h"
@@ -41,12 +42,27 @@ find_to_delete(struct api_request *r, const char *name, const struct uuid *id,
     return rc < 0 ? rc : check_topic_acl(r, ACL_DELETE, (*topic)->name, "delete", false);
 }
 
+/** Keeps the replies or dead letters of a topic closed, before that topic is deleted. */
+static int
+prepare_dependent(struct api_request *r, const struct topic_image *dependent,
+    struct setting_change change, struct metadata_record *record)
+{
+    struct setting_change *copy = arena_alloc(&r->arena, sizeof *copy);
+    if (!copy)
+        return -BUS_ERR_NO_MEMORY;
+    *copy = change;
+    *record = (struct metadata_record){
+        .type = METADATA_TOPIC_ALTER, .id = dependent->id, .settings = copy, .setting_count = 1};
+    return 0;
+}
+
 static int
 prepare_deletion(struct api_request *r, int32_t index, struct metadata_record *record)
 {
     const struct delete_topics_request *request = r->message;
     struct delete_topics_response *response = r->response;
-    struct delete_topics_response_topic *out = &response->responses[response->responses_count++];
+    struct delete_topics_response_topic *out = &response->responses[index];
+    response->responses_count = index + 1;
     if (index < request->topics_count) {
         out->name = request->topics[index].name;
         out->topic_id = request->topics[index].topic_id;
@@ -57,6 +73,10 @@ prepare_deletion(struct api_request *r, int32_t index, struct metadata_record *r
     int rc = find_to_delete(r, out->name, &out->topic_id, &topic);
     if (rc < 0)
         return rc;
+    struct setting_change change;
+    const struct topic_image *dependent = origin_plan_deletion(request_cluster(r), topic, &change);
+    if (dependent)
+        return prepare_dependent(r, dependent, change, record);
     *record = (struct metadata_record){.type = METADATA_TOPIC_DELETE, .id = topic->id};
     out->topic_id = topic->id;
     out->name = arena_string(&r->arena, topic->name, strlen(topic->name));
@@ -69,7 +89,8 @@ finish_deletion(struct api_request *r, int32_t index, int rc, const struct metad
     const struct delete_topics_request *request = r->message;
     struct delete_topics_response *response = r->response;
     struct delete_topics_response_topic *out = &response->responses[index];
-    (void)delta;
+    if (delta && delta->type == METADATA_TOPIC_ALTER)
+        return PROPOSAL_AGAIN;
     /* Another request has deleted the topic first. This client knows it by name. */
     bool by_name = index >= request->topics_count || request->topics[index].name;
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_ID && by_name)

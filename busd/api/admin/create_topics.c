@@ -11,6 +11,7 @@
 #include "config/settings.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
+#include "metadata/origin.h"
 #include "partition/log_cache.h"
 #include "partition/topic_deletion.h"
 #include "protocol/wire.h"
@@ -92,6 +93,23 @@ take_settings(struct api_request *r, const struct create_topics_request_topic *r
     return 0;
 }
 
+/** Like check_access_settings(), but a user of a topic may create a dead-letter topic for it. */
+static int
+check_new_settings(const struct api_request *r, const struct metadata_record *record)
+{
+    int rc = 0;
+    for (size_t i = 0; i < record->setting_count && rc == 0; i++) {
+        const struct setting_change *change = &record->settings[i];
+        bool names_parent =
+            strcmp(change->name, setting_table_topic.defs[TOPIC_ACCESS_PARENT].name) == 0;
+        const struct topic_image *parent =
+            names_parent ? request_find_topic(r, change->value) : NULL;
+        if (!parent || !request_may_describe(r, parent) || origin_queue_length(record->name) == 0)
+            rc = check_access_settings(r, change, 1);
+    }
+    return rc;
+}
+
 static int
 prepare_topic(struct api_request *r, int32_t index, struct metadata_record *record)
 {
@@ -117,7 +135,7 @@ prepare_topic(struct api_request *r, int32_t index, struct metadata_record *reco
                  ? take_assignments(r, requested, record)
                  : take_counts(r, requested->num_partitions, requested->replication_factor, record);
     if (rc == 0)
-        rc = check_access_settings(r, record->settings, record->setting_count);
+        rc = check_new_settings(r, record);
     return rc == 0 ? controller_new_id(&record->id) : rc;
 }
 

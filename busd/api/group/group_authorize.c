@@ -16,6 +16,7 @@
 #include "coordinator/group/subscription.h"
 #include "metadata/group_settings.h"
 #include "metadata/image.h"
+#include "metadata/origin.h"
 #include "security/topic_access.h"
 #include "share/share.h"
 
@@ -213,7 +214,8 @@ coordinator_check_share_topic(const struct api_request *r, const char *id, const
     struct settings settings = image_group_layer(request_cluster(r), id);
     const char *target_name = settings_text(&settings, GROUP_DEAD_LETTER_TOPIC_NAME);
     const struct topic_image *target = image_find_topic(request_cluster(r), target_name);
-    if (!target || request_access(r, target).via_broker ||
+    if (!target || authorize_letters_in(r->api, r->session, target) ||
+        origin_is_recorded(target, name) ||
         authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) == ACL_ALLOWED)
         return 0;
     const struct share_group *group = coordinator_find_share(r, id);

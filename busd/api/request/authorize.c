@@ -2,12 +2,14 @@
  * Authorization: principals, super users and ACL evaluation.
  */
 #include "api/request/authorize.h"
+#include "api/request/inherit.h"
 #include "api/request/request.h"
 #include "api/request/session.h"
 #include "base/err.h"
 #include "config/settings.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
+#include "metadata/origin.h"
 #include "security/topic_access.h"
 
 #include <stdio.h>
@@ -229,16 +231,16 @@ authorize_query(const struct api *api, struct session *session, enum acl_operati
     if (acls_are_unused(api, session))
         return ACL_NO_MATCH;
     struct acl_action action = authorize_action(api, session, operation, resource, name);
-    enum acl_result result = acl_authorize(&api->deps.controller->image.acls, &action);
+    enum acl_result result = inherit_acls(&api->deps.controller->image, &action);
     return result == ACL_NO_MATCH && needs_acl(api, session) ? ACL_DENIED : result;
 }
 
-struct topic_access
-authorize_by_settings(
-    const struct api *api, struct session *session, const struct topic_image *topic)
+static struct topic_access
+evaluate_settings(const struct api *api, struct session *session, const struct topic_image *topic)
 {
     struct access_client identity = authorize_credentials(api, session);
-    struct topic_access access = topic_access_get(&topic->settings, &identity, api->deps.names);
+    struct topic_access access =
+        inherit_settings(&api->deps.controller->image, topic, &identity, api->deps.names);
     /* An internal topic has the groups of all users, so the defaults for other topics do not open
      * it. Super users read it to make backups. */
     if (topic_name_is_internal(topic->name)) {
@@ -248,6 +250,94 @@ authorize_by_settings(
             is_super || topic_access_lists_reader(&topic->settings, &identity, api->deps.names);
     }
     return access;
+}
+
+/** A client whose access to a topic and to its origins is evaluated. */
+struct access_query {
+    const struct api *api;
+    struct session *session;
+    bool ignores_acls;
+    enum inherit_scope scope;
+};
+
+static struct topic_access
+evaluate_topic(void *context, const char *name, const struct topic_image *topic)
+{
+    const struct access_query *query = context;
+    const struct api *api = query->api;
+    struct session *session = query->session;
+    struct topic_access access =
+        topic ? evaluate_settings(api, session, topic) : (struct topic_access){true, true, true};
+    if (query->ignores_acls || acls_are_unused(api, session))
+        return access;
+    if (access.read)
+        access.read = authorize_query(api, session, ACL_READ, ACL_TOPIC, name) != ACL_DENIED;
+    if (access.via_broker &&
+        authorize_query(api, session, ACL_WRITE, ACL_TOPIC, name) == ACL_DENIED)
+        access.via_broker = access.direct = false;
+    return access;
+}
+
+static struct topic_access
+evaluate_with_origins(struct access_query query, const struct topic_image *topic)
+{
+    /* No chain of origins that a client builds may keep a topic out of a backup. */
+    if (authorize_is_super(query.api, query.session))
+        return evaluate_settings(query.api, query.session, topic);
+    return inherit_access(
+        &query.api->deps.controller->image, topic, query.scope, evaluate_topic, &query);
+}
+
+struct topic_access
+authorize_by_settings(
+    const struct api *api, struct session *session, const struct topic_image *topic)
+{
+    return evaluate_with_origins((struct access_query){api, session, true, INHERIT_ALL}, topic);
+}
+
+struct topic_access
+authorize_topic(const struct api *api, struct session *session, const struct topic_image *topic)
+{
+    return evaluate_with_origins((struct access_query){api, session, false, INHERIT_ALL}, topic);
+}
+
+bool
+authorize_letters_in(
+    const struct api *api, struct session *session, const struct topic_image *topic)
+{
+    const struct access_query query = {api, session, false, INHERIT_WITHOUT_SOURCES};
+    return evaluate_with_origins(query, topic).via_broker;
+}
+
+/** Returns true if the client may read an origin, or has an ACL for the operation on it. */
+static bool
+origin_allows(const struct api_request *r, enum acl_operation operation, const char *name,
+    const struct origin *origin)
+{
+    struct topic_access access = authorize_topic(r->api, r->session, origin->topic);
+    struct topic_access listed = authorize_by_settings(r->api, r->session, origin->topic);
+    bool is_private_reply_topic =
+        origin->kind == ORIGIN_SERVICE && strchr(name + strlen(origin->name) + 1, '.');
+    bool has_acl =
+        authorize_query(r->api, r->session, operation, ACL_TOPIC, origin->name) == ACL_ALLOWED;
+    return access.read || (is_private_reply_topic && access.via_broker) ||
+           (has_acl && (listed.read || listed.via_broker));
+}
+
+bool
+authorize_by_origins(const struct api_request *r, enum acl_operation operation, const char *name)
+{
+    bool changes_topic = operation == ACL_CREATE || operation == ACL_DELETE ||
+                         operation == ACL_ALTER || operation == ACL_ALTER_CONFIGS;
+    if (!changes_topic || authorize_is_super(r->api, r->session))
+        return true;
+    const struct metadata_image *image = request_cluster(r);
+    struct origin_iter iter = {
+        .image = image, .name = name, .topic = image_find_topic(image, name)};
+    for (struct origin origin; origin_next(&iter, &origin);)
+        if (origin.topic && !origin_allows(r, operation, name, &origin))
+            return false;
+    return true;
 }
 
 /**
@@ -276,6 +366,8 @@ bool
 authorize(const struct api_request *r, enum acl_operation operation, enum acl_resource resource,
     const char *name, bool by_default)
 {
+    if (resource == ACL_TOPIC && !authorize_by_origins(r, operation, name))
+        return false;
     enum acl_result result = authorize_query(r->api, r->session, operation, resource, name);
     if (result != ACL_NO_MATCH)
         return result == ACL_ALLOWED;
@@ -292,18 +384,4 @@ authorize_any(const struct api_request *r, enum acl_operation operation, enum ac
     enum acl_result result = authorize_query(r->api, r->session, operation, resource, "");
     return result == ACL_ALLOWED || (result == ACL_NO_MATCH && by_default) ||
            acl_authorize_any(acls, &action);
-}
-
-struct topic_access
-authorize_topic(const struct api *api, struct session *session, const struct topic_image *topic)
-{
-    struct topic_access access = authorize_by_settings(api, session, topic);
-    if (acls_are_unused(api, session))
-        return access;
-    if (access.read)
-        access.read = authorize_query(api, session, ACL_READ, ACL_TOPIC, topic->name) != ACL_DENIED;
-    if (access.via_broker &&
-        authorize_query(api, session, ACL_WRITE, ACL_TOPIC, topic->name) == ACL_DENIED)
-        access.via_broker = access.direct = false;
-    return access;
 }

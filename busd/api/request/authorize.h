@@ -13,6 +13,7 @@
  *       ... of an admin's uid nothing   everything                        everything
  *
  * A topic's access.* settings further restrict access to its records; see request_access().
+ * Reply topics and dead-letter topics also have the rights of other topics; see inherit.h.
  * These functions log nothing; a handler that rejects a request uses api/request/denial.h.
  */
 #ifndef API_REQUEST_AUTHORIZE_H
@@ -113,5 +114,19 @@ struct topic_access authorize_by_settings(
 /** Returns the session's access to the records of a topic. */
 struct topic_access authorize_topic(
     const struct api *api, struct session *session, const struct topic_image *topic);
+
+/**
+ * Returns true if the session may write to a dead-letter topic, whatever its access.sources has.
+ * Otherwise the first letter of one group could stop those of the others.
+ */
+bool authorize_letters_in(
+    const struct api *api, struct session *session, const struct topic_image *topic);
+
+/**
+ * Returns false if the operation would create, change or delete a topic for the replies or the dead
+ * letters of one that is closed to the client. authorize() includes this check.
+ */
+bool authorize_by_origins(
+    const struct api_request *r, enum acl_operation operation, const char *topic);
 
 #endif

@@ -16,6 +16,7 @@
 #include "controller/version.h"
 #include "coordinator/txn/deps.h"
 #include "metadata/image.h"
+#include "metadata/origin.h"
 #include "partition/log_cache.h"
 #include "protocol/apis.h"
 #include "protocol/arena.h"
@@ -123,11 +124,34 @@ check_topic_id(const struct api_request *r, const struct topic_image *topic)
         r->session->name, authorize_principal(r->api, r->session), topic_id_text(topic->id.b, id));
 }
 
+static int
+deny_by_origin(const struct api_request *r, const char *what, const char *topic)
+{
+    return deny_request(r, BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+        "%s (%s) is not authorized to %s topic %s: check the access.* settings and the ACLs of "
+        "this "
+        "topic, and of the topics whose replies or dead letters it is for",
+        r->session->name, authorize_principal(r->api, r->session), what, topic);
+}
+
+/** Returns true if the ACLs of the topic itself permit an operation that an origin may forbid. */
+static bool
+depends_on_origin(
+    const struct api_request *r, enum acl_operation operation, const struct topic_image *topic)
+{
+    struct origin_iter iter = origins_of(request_cluster(r), topic);
+    struct origin origin;
+    return origin_next(&iter, &origin) && acls_allow_describe(r, topic->name) &&
+           authorize(r, operation, ACL_TOPIC, topic->name, true);
+}
+
 int
 check_topic_read(const struct api_request *r, const struct topic_image *topic)
 {
     if (request_access(r, topic).read)
         return 0;
+    if (depends_on_origin(r, ACL_READ, topic))
+        return deny_by_origin(r, "read", topic->name);
     return deny_topic(r, ACL_READ, "read", topic->name,
         access_from_settings(r, topic).read ? NULL : "access.read");
 }
@@ -137,6 +161,8 @@ check_topic_write(const struct api_request *r, const struct topic_image *topic)
 {
     if (request_access(r, topic).via_broker)
         return 0;
+    if (depends_on_origin(r, ACL_WRITE, topic))
+        return deny_by_origin(r, "write to", topic->name);
     return deny_topic(r, ACL_WRITE, "write to", topic->name,
         access_from_settings(r, topic).via_broker ? NULL : "access.write");
 }
@@ -164,6 +190,8 @@ check_topic_acl(const struct api_request *r, enum acl_operation operation, const
 {
     if (authorize(r, operation, ACL_TOPIC, topic, by_default))
         return 0;
+    if (acls_allow_describe(r, topic) && !authorize_by_origins(r, operation, topic))
+        return deny_by_origin(r, what, topic);
     if (by_default || !acls_allow_describe(r, topic))
         return deny_topic(r, operation, what, topic, NULL);
     return deny_operation(r, operation, ACL_TOPIC, topic,
@@ -217,7 +245,8 @@ check_transactional_id(const struct api_request *r, enum acl_operation operation
 int
 check_topic_create(const struct api_request *r, const char *topic)
 {
-    if (authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, false))
+    if (authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, false) &&
+        authorize_by_origins(r, ACL_CREATE, topic))
         return 0;
     return check_topic_acl(r, ACL_CREATE, topic, "create", false);
 }
@@ -252,6 +281,7 @@ static bool
 grants_access(const char *name)
 {
     return setting_controls_rights(name) ||
+           strcmp(name, setting_table_broker.defs[BROKER_GROUP_DEAD_LETTER_TOPIC_NAME].name) == 0 ||
            strcmp(name, setting_table_broker.defs[BROKER_SSL_CA_LOCATION].name) == 0;
 }
 

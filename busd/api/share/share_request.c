@@ -6,6 +6,7 @@
 
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
+#include "api/request/dead_letter_rights.h"
 #include "api/request/placement.h"
 #include "api/request/request.h"
 #include "base/err.h"
@@ -36,7 +37,9 @@ share_request_find_topic(const struct api_request *r, const struct session_parti
 {
     const struct topic_image *topic = *out = request_find_topic_by_id(r, &partition->key.topic_id);
     int rc = topic ? check_topic_id(r, topic) : -BUS_ERR_UNKNOWN_TOPIC_ID;
-    if (rc < 0 || (rc = check_topic_read(r, topic)) < 0)
+    const struct share_request *s = r->state;
+    if (rc < 0 || (rc = check_topic_read(r, topic)) < 0 ||
+        (rc = dead_letter_check_worker(r, s->session->group, topic)) < 0)
         return rc;
     const struct partition_info *p = image_find_partition(topic, partition->key.index);
     if (!p)

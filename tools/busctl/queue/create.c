@@ -67,21 +67,18 @@ parse(struct opts *opts, struct create_args *args)
     return CTL_OK;
 }
 
-/** A letter is a copy of a job and can become one again, so it needs the same rights and size. */
+/** A letter is a copy of a job and can become one again, so it needs the same size. */
 static bool
 is_inherited(const struct bus_setting_state *setting)
 {
-    return setting->source == BUS_SETTING_TOPIC &&
-           (strcmp(setting->name, "access.read") == 0 ||
-               strcmp(setting->name, "access.write") == 0 ||
-               strcmp(setting->name, "max.message.bytes") == 0);
+    return setting->source == BUS_SETTING_TOPIC && strcmp(setting->name, "max.message.bytes") == 0;
 }
 
 static int
 create_dead_letter_topic(struct bus *bus, const struct create_args *args)
 {
-    enum { OWN = 3, INHERITED = 3 };
-    struct bus_setting settings[OWN + INHERITED] = {
+    enum { OWN = 3, INHERITED = 1 };
+    struct bus_setting settings[OWN + INHERITED + 1] = {
         {"errors.deadletterqueue.group.enable", "true"},
         {"cleanup.policy", "delete"},
         {"retention.ms", "-1"},
@@ -95,8 +92,12 @@ create_dead_letter_topic(struct bus *bus, const struct create_args *args)
     for (size_t i = 0; count < OWN + INHERITED && bus_settings_get(of_jobs, i, &setting) == 0; i++)
         if (is_inherited(&setting))
             settings[count++] = (struct bus_setting){setting.name, setting.value};
-    rc = bus_topic_ensure(
-        bus, args->dead_letter_topic, -1, (int32_t)args->replication_factor, settings, count);
+    int32_t factor = (int32_t)args->replication_factor;
+    settings[count] = (struct bus_setting){QUEUE_PARENT_SETTING, args->topic};
+    rc = bus_topic_ensure(bus, args->dead_letter_topic, -1, factor, settings, count + 1);
+    /* An existing topic gets no parent, or `queue retry` would trust the records that it has. */
+    if (rc == -BUS_ERR_TOPIC_ALREADY_EXISTS)
+        rc = bus_topic_ensure(bus, args->dead_letter_topic, -1, factor, settings, count);
     bus_settings_free(&of_jobs);
     return rc;
 }

@@ -48,6 +48,7 @@ struct retry {
     struct bus *bus;
     struct queue queue;
     char group[TEXT_BYTES];
+    char parent[TEXT_BYTES]; /* of the dead-letter topic, whose writers may all write to this one */
     struct bus_consumer *letters, *originals;
     struct bus_producer *producer;
     struct bus_offset_query *ends; /* owned; later letters may be of the jobs that this run sends */
@@ -108,14 +109,14 @@ is_same_topic(const struct retry *r, const struct letter *letter)
     return rc;
 }
 
-/** Reads the job of a letter that has no copy. Returns 1, 0 if it was deleted, or an error. */
+/** Reads the job that a letter names. Returns 1, 0 if it was deleted, or an error. */
 static int
 read_original(struct retry *r, const struct letter *letter, struct bus_record *job)
 {
     const struct bus_assignment at = {.topic = letter->headers[TOPIC],
         .partition = (int32_t)letter->partition,
         .offset = letter->offset};
-    int rc = is_same_topic(r, letter);
+    int rc = letter->has_copy ? 1 : is_same_topic(r, letter);
     if (rc <= 0)
         return rc;
     rc = bus_assign(r->originals, &at, 1);
@@ -181,6 +182,29 @@ send_once(struct retry *r, const struct letter *letter, const struct bus_record 
     return rc;
 }
 
+static bool
+are_equal(const void *a, size_t a_size, const void *b, size_t b_size)
+{
+    return a_size == b_size && (a_size == 0 || memcmp(a, b, a_size) == 0);
+}
+
+/** Sends the original of a copy that a user without rights on the job's topic may have written. */
+static int
+send_verified(struct retry *r, const struct letter *letter, const struct bus_record *copy)
+{
+    struct bus_record job;
+    int rc = read_original(r, letter, &job);
+    if (rc < 0)
+        return rc;
+    if (rc > 0 && are_equal(job.key, job.key_size, copy->key, copy->key_size) &&
+        are_equal(job.value, job.value_size, copy->value, copy->value_size))
+        return send_once(r, letter, &job, 0);
+    return err_set(BUS_ERR_INVALID_RECORD,
+        "it may be forged, because its topic does not have that job; if you trust all records of "
+        "%s, set its " QUEUE_PARENT_SETTING " to %s",
+        r->queue.dead_letter_topic, letter->headers[TOPIC]);
+}
+
 static int
 retry_letter(struct retry *r, const struct bus_record *record)
 {
@@ -189,6 +213,8 @@ retry_letter(struct retry *r, const struct bus_record *record)
     int rc = parse_letter(&r->queue, record, &letter);
     if (rc < 0)
         return rc;
+    if (letter.has_copy && strcmp(letter.headers[TOPIC], r->parent) != 0)
+        return send_verified(r, &letter, record);
     if (letter.has_copy)
         return send_once(r, &letter, record, LETTER_HEADERS);
     if ((rc = read_original(r, &letter, &original)) == 0)
@@ -247,6 +273,21 @@ has_letters(const struct retry *r)
 }
 
 static int
+fetch_parent(struct retry *r)
+{
+    struct bus_settings *settings;
+    struct bus_setting_state setting;
+    int rc = bus_settings_fetch(r->bus, r->queue.dead_letter_topic, &settings);
+    if (rc < 0) /* without the right to see the parent, all letters are verified */
+        return rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED ? 0 : rc;
+    for (size_t i = 0; bus_settings_get(settings, i, &setting) == 0; i++)
+        if (setting.source == BUS_SETTING_TOPIC && strcmp(setting.name, QUEUE_PARENT_SETTING) == 0)
+            snprintf(r->parent, sizeof r->parent, "%s", setting.value);
+    bus_settings_free(&settings);
+    return 0;
+}
+
+static int
 open_clients(struct retry *r)
 {
     struct bus_config *config = bus_config_new();
@@ -271,7 +312,7 @@ retry_all(struct retry *r)
     struct bus_record records[RECORDS_MAX];
     int code = CTL_OK, rc = r->end_count = queue_find_offsets(
                            r->bus, r->queue.dead_letter_topic, BUS_OFFSET_END, &r->ends);
-    if (rc >= 0)
+    if (rc >= 0 && (rc = fetch_parent(r)) == 0)
         rc = open_clients(r);
     if (rc < 0)
         return ctl_fail_bus(r->ctl, rc, NULL);

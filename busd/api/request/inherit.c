@@ -1,0 +1,105 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Derives the rights on reply topics and dead-letter topics from those on their origins.
+ */
+#include "api/request/inherit.h"
+
+#include "metadata/image.h"
+#include "metadata/origin.h"
+
+/* Clients can chain dead-letter topics, so this bounds the time and the stack of one decision. */
+enum { VISITS_MAX = 256 };
+
+enum acl_result
+inherit_acls(const struct metadata_image *image, const struct acl_action *action)
+{
+    enum acl_result result = acl_authorize(&image->acls, action);
+    /* The right to create one topic must not become the right to create any number. */
+    if (result != ACL_NO_MATCH || action->resource != ACL_TOPIC || action->operation == ACL_CREATE)
+        return result;
+    struct origin_iter iter = {
+        .image = image, .name = action->name, .topic = image_find_topic(image, action->name)};
+    struct origin origin;
+    if (!origin_next(&iter, &origin) || origin.kind == ORIGIN_SOURCE)
+        return ACL_NO_MATCH;
+    struct acl_action inherited = *action;
+    inherited.name = origin.name;
+    if (origin.kind == ORIGIN_SERVICE && action->operation == ACL_WRITE)
+        inherited.operation = ACL_READ;
+    result = acl_authorize(&image->acls, &inherited);
+    if (origin.kind != ORIGIN_SERVICE || action->operation != ACL_READ || result != ACL_DENIED)
+        return result;
+    inherited.operation = ACL_WRITE;
+    return acl_authorize(&image->acls, &inherited);
+}
+
+struct topic_access
+inherit_settings(const struct metadata_image *image, const struct topic_image *topic,
+    const struct access_client *client, const struct user_resolver *resolver)
+{
+    struct topic_access access = topic_access_get(&topic->settings, client, resolver);
+    struct origin_iter iter = origins_of(image, topic);
+    struct origin origin;
+    if (!origin_next(&iter, &origin) || origin.kind != ORIGIN_PARENT || !origin.topic)
+        return access;
+    struct topic_access parent = topic_access_get(&origin.topic->settings, client, resolver);
+    if (!settings_is_set(&topic->settings, TOPIC_ACCESS_READ))
+        access.read = access.direct || parent.read;
+    if (!settings_is_set(&topic->settings, TOPIC_ACCESS_WRITE))
+        access.via_broker = access.direct || parent.via_broker;
+    return access;
+}
+
+struct walk {
+    const struct metadata_image *image;
+    struct topic_access (*own)(void *context, const char *name, const struct topic_image *topic);
+    void *context;
+    int visits;
+};
+
+/** A topic, and the topics through which the walk has reached it. */
+struct path {
+    const char *name;
+    const struct topic_image *topic; /* NULL if it does not exist */
+    const struct path *previous;
+};
+
+static bool
+is_skipped(const struct origin *origin, const struct path *path)
+{
+    /* Without a service, a topic with the name of a reply topic is an ordinary one. */
+    if (!origin->topic)
+        return origin->kind == ORIGIN_SERVICE;
+    while (path && path->topic != origin->topic)
+        path = path->previous;
+    return path != NULL;
+}
+
+static struct topic_access
+visit_topic(struct walk *walk, const struct path *path, enum inherit_scope scope)
+{
+    if (++walk->visits > VISITS_MAX || (path->topic && origins_are_unknown(path->topic)))
+        return (struct topic_access){0};
+    struct topic_access access = walk->own(walk->context, path->name, path->topic);
+    struct origin_iter iter = {.image = walk->image, .name = path->name, .topic = path->topic};
+    for (struct origin origin; (access.read || access.via_broker) && origin_next(&iter, &origin);) {
+        if (is_skipped(&origin, path) || (origin.kind == ORIGIN_SOURCE && scope != INHERIT_ALL))
+            continue;
+        struct topic_access limit =
+            visit_topic(walk, &(struct path){origin.name, origin.topic, path}, INHERIT_ALL);
+        bool is_service = origin.kind == ORIGIN_SERVICE;
+        access.read &= limit.read || (is_service && limit.via_broker);
+        access.via_broker &= is_service ? limit.read : limit.via_broker;
+        access.direct &= limit.direct && access.via_broker;
+    }
+    return access;
+}
+
+struct topic_access
+inherit_access(const struct metadata_image *image, const struct topic_image *topic,
+    enum inherit_scope scope,
+    struct topic_access (*own)(void *context, const char *name, const struct topic_image *topic),
+    void *context)
+{
+    struct walk walk = {image, own, context, 0};
+    return visit_topic(&walk, &(struct path){topic->name, topic, NULL}, scope);
+}

@@ -1,0 +1,67 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The origins of a topic: the topics whose replies or dead letters it has, and whose rights
+ * therefore apply to it; see api/request/inherit.h. Origins are names, and need not exist.
+ *
+ * Thread: event loop. No function blocks.
+ */
+#ifndef METADATA_ORIGIN_H
+#define METADATA_ORIGIN_H
+
+#include "metadata/record.h"
+
+struct metadata_image;
+struct topic_image;
+
+enum origin_kind {
+    ORIGIN_PARENT,  /* access.parent, or else an existing T for the dead-letter topic T.dead */
+    ORIGIN_SERVICE, /* S for S.replies and S.replies.NAME */
+    ORIGIN_SOURCE,  /* an item of access.sources */
+};
+
+struct origin {
+    enum origin_kind kind;
+    char name[CLUSTER_TOPIC_NAME_MAX + 1];
+    const struct topic_image *topic; /* borrowed; NULL if it does not exist */
+};
+
+/** The position of origin_next(). The caller sets the borrowed members, and zeroes the rest. */
+struct origin_iter {
+    const struct metadata_image *image;
+    const char *name;
+    const struct topic_image *topic; /* with that name; NULL if it does not exist */
+
+    enum origin_kind next_kind;
+    size_t sources_at;
+};
+
+/** Returns an iterator over the origins of an existing topic. */
+struct origin_iter origins_of(const struct metadata_image *image, const struct topic_image *topic);
+
+/** Gets the next origin, in the order of their kinds. Returns false at the end. */
+bool origin_next(struct origin_iter *iter, struct origin *origin);
+
+/** Returns the length of T if `name` is T.dead, or else 0. */
+size_t origin_queue_length(const char *name);
+
+/** Returns true if `name` is `group` followed by ".dead". */
+bool origin_is_queue_of(const char *name, const char *group);
+
+/** Returns true if a setting with the topic's origins is set aside, so that it must stay closed. */
+bool origins_are_unknown(const struct topic_image *topic);
+
+/** Returns true if a setting of `topic` names `source` as an origin. */
+bool origin_is_recorded(const struct topic_image *topic, const char *source);
+
+/** Returns true if a topic has the origin `name`, or will when that is created. Scans all topics.
+ */
+bool origin_has_dependents(const struct metadata_image *image, const char *name);
+
+/**
+ * Prepares the deletion of `origin`, whose access.* settings end with it. Returns a topic that
+ * would become more open, and a `change` to it that borrows from the image. Returns NULL once all
+ * such changes are applied. Scans all topics.
+ */
+const struct topic_image *origin_plan_deletion(const struct metadata_image *image,
+    const struct topic_image *origin, struct setting_change *change);
+
+#endif
