@@ -441,7 +441,7 @@ def alters_configs(bus, own):
 
 @with_bus()
 def alters_incrementally(bus, own):
-    fixture.create(own, "t")
+    fixture.create(own, "t", 250)  # enough for the long list of replicas
     put, drop, append, subtract = range(4)
     for version, client in each_version(bus, "IncrementalAlterConfigs"):
 

@@ -202,7 +202,12 @@ class Scenario:
         a.busctl("topic", "alter", TOPIC, "-c", "min.insync.replicas=3")
         done = a.busctl("topic", "alter", TOPIC, "-r", 2, check=False)
         assert done.returncode == 1 and "-c min.insync.replicas=2" in done.stderr, done.stderr
-        done = a.busctl("topic", "alter", TOPIC, "-c", "min.insync.replicas=2", "-r", 1)
+        done = a.busctl(
+            "topic", "alter", TOPIC, "-c", "min.insync.replicas=2", "-r", 1, check=False
+        )
+        assert done.returncode == 1 and "-c min.insync.replicas=1" in done.stderr, done.stderr
+        a.busctl("config", "unset", "-t", TOPIC, "min.insync.replicas")
+        done = a.busctl("topic", "alter", TOPIC, "-r", 1)
         assert "is now 1 instead of 2" in done.stderr and min_isr(a, TOPIC) == 1
         assert {len(row["ReplicaNodes"]) for row in rows(a, TOPIC)} == {1}
         self.load.wait_acks()

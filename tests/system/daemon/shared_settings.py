@@ -109,7 +109,16 @@ def older_version():
         expect(brokers, "super.users", "", "default")
 
 
+def short_timeout():
+    with cluster.Cluster(2) as (a, b):
+        a.busctl("config", "set", "request.timeout.ms=100")
+        b.kill()
+        done = a.busctl("config", "unset", "request.timeout.ms", check=False)
+        assert "no controller responded within 5000 ms" in done.stderr, done
+
+
 tap.run("the cluster follows the files, and health names their differences", edited_files)
 tap.run("the first broker's values outlast AlterConfigs and that broker", first_file)
 tap.run("an upgrade turns the copies of static values into static ones", older_version)
+tap.run("a short request.timeout.ms leaves the time to undo it", short_timeout)
 tap.done()
