@@ -145,7 +145,9 @@ watch_item_generation(const struct watch_item *item)
 bool
 watch_item_renew(struct watch_item *item)
 {
-    return !item->has_failed && wait_renew(item->mapping);
+    if (!item->has_failed)
+        wait_renew(item->mapping);
+    return !item->has_failed;
 }
 
 void

@@ -24,8 +24,7 @@
 enum {
     SEGMENT_WAIT_MS = 500, /* for a segment that the caller needs in order to continue */
     REPLACE_RETRY_MS = 5,
-    DOORBELL_RETRY_MS = 1000, /* a reader can truncate the doorbell again at once */
-    FD_CONTROL = 0,           /* order of the fds in the AttachPartition response */
+    FD_CONTROL = 0, /* order of the fds in the AttachPartition response */
     FD_DOORBELL = 1,
     FD_KICK = 2,
     FD_LOCK = 3,
@@ -546,12 +545,12 @@ update_mapping(struct attachment *attachment, struct conn_response *response)
     if (attachment->mapped && attachment->generation == (uint32_t)body->generation &&
         memcmp(&attachment->mapped_topic_id, &body->topic_id, sizeof body->topic_id) == 0 &&
         attachment->control_device == status.st_dev && attachment->control_inode == status.st_ino) {
-        if (shm_partition_doorbell_lost(&attachment->mapping)) {
-            /* The mapping also works without it, and a later reattach tries again. */
-            (void)shm_partition_restore_doorbell(
-                &attachment->mapping, conn_response_take_fd(response, FD_DOORBELL));
-            guard_exclude_from_fork(attachment->mapping.doorbell);
-        }
+        /* A doorbell lasts only while busd keeps the log open. */
+        int rc = shm_partition_replace_doorbell(
+            &attachment->mapping, conn_response_take_fd(response, FD_DOORBELL));
+        if (rc < 0)
+            return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
+        guard_exclude_from_fork(attachment->mapping.doorbell);
         /* Neither a restarted busd nor a new shm generation recycles the earlier files. */
         shm_segment_cache_clear(&attachment->recyclable);
         return ATTACH_DONE;
@@ -611,8 +610,6 @@ attach_once(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
         flags |= CONN_RETRY;
     int rc = conn_call(
         attachment->bus->conn, API_ATTACH_PARTITION, &request, flags, deadline_ns, &response);
-    if (shm_partition_doorbell_lost(&attachment->mapping))
-        attachment->doorbell_retry_ns = clock_mono_ns() + DOORBELL_RETRY_MS * NS_PER_MS;
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
     rc = apply_attach_response(attachment, response, epoch);

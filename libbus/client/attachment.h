@@ -51,9 +51,8 @@ struct attachment {
     _Atomic bool lock_page_lost;            /* set by the guard; the word then reads as zero */
     uint64_t control_device, control_inode; /* the object behind `mapping` */
     int64_t retry_ns;                       /* after a failure, do not retry before this time */
-    int64_t doorbell_retry_ns; /* do not reattach for a lost doorbell before this time */
-    bool prefetching;          /* an OpenSegment request is in flight */
-    int64_t prefetch_seq;      /* the segment that it asks for */
+    bool prefetching;                       /* an OpenSegment request is in flight */
+    int64_t prefetch_seq;                   /* the segment that it asks for */
     uint64_t prefetch_call;
     _Atomic(struct shm_segment *) prefetched; /* set by the connection's thread */
     _Atomic bool prefetch_failed;             /* set instead if the request failed */
@@ -74,17 +73,12 @@ void attachment_init(struct attachment *attachment, struct bus *bus, const char 
  */
 int attachment_attach(struct attachment *attachment, unsigned flags, int64_t deadline_ns);
 
-/**
- * Returns true if a reattach is due, because busd has been reconnected since the last attach or the
- * doorbell must be restored.
- */
+/** Returns true if a reattach is due, because busd has been reconnected since the last attach. */
 static inline bool
 attachment_is_stale(const struct attachment *attachment)
 {
-    if (attachment->epoch != atomic_load_explicit(attachment->current_epoch, memory_order_relaxed))
-        return true;
-    return shm_partition_doorbell_lost(&attachment->mapping) &&
-           clock_mono_ns() >= attachment->doorbell_retry_ns;
+    return attachment->epoch !=
+           atomic_load_explicit(attachment->current_epoch, memory_order_relaxed);
 }
 
 /**

@@ -112,7 +112,7 @@ park_set(struct bus_consumer *consumer, struct wait_set *set, struct partition_r
     wait_begin(set);
     for (int i = 0; i < set->count; i++) {
         struct partition_reader *reader = readers[i];
-        if (needs_visit(reader) || shm_partition_doorbell_lost(&reader->attachment.mapping))
+        if (needs_visit(reader))
             continue;
         if (wait_pool_arm(
                 consumer->wait.pool, &reader->wait, set->entries[i].word, set->entries[i].seen) < 0)
@@ -220,8 +220,9 @@ consumer_check_readers(struct bus_consumer *consumer)
         if (!reader->is_parked)
             continue;
         prefetch_reader(reader);
-        if ((waits_for_page(reader) && !wait_renew(&reader->attachment.mapping)) ||
-            needs_visit(reader))
+        if (waits_for_page(reader))
+            wait_renew(&reader->attachment.mapping);
+        if (needs_visit(reader))
             consumer_unpark(consumer, reader);
     }
 }

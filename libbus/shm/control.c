@@ -91,10 +91,10 @@ shm_control_restore(const char *name, const struct shm_control *saved)
 }
 
 int
-shm_doorbell_create(const char *name)
+shm_doorbell_create(void)
 {
     void *page;
-    int fd = object_create(name, F_SEAL_SHRINK, &page);
+    int fd = object_create(NULL, F_SEAL_SHRINK, &page);
     if (fd < 0)
         return fd;
     ((struct shm_doorbell *)page)->magic = SHM_DOORBELL_MAGIC;

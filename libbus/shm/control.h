@@ -140,11 +140,11 @@ struct shm_control {
 };
 
 /**
- * The doorbell page, writable by every client. Overwriting or truncating it can at worst cause one
+ * The doorbell page, writable by every client. Overwriting it can at worst cause one
  * spurious wakeup or one delay of SHM_SLEEP_MAX_MS.
  */
 struct shm_doorbell {
-    /* Identifies the object in /dev/shm. It is never checked, so that a reader cannot make other
+    /* Identifies the object. It is never checked, so that a reader cannot make other
      * clients reject the page. */
     uint64_t magic;
     uint8_t unused[56];
@@ -208,8 +208,8 @@ int shm_control_create(const char *name, const struct shm_control_options *optio
 /** Creates the object `name` with a copy of a control page. Returns its fd or an error. */
 int shm_control_restore(const char *name, const struct shm_control *saved);
 
-/** Creates the doorbell object `name`, or a memfd if it is NULL. Returns its fd or an error. */
-int shm_doorbell_create(const char *name);
+/** Creates a doorbell, a memfd whose size is sealed. Returns its fd or an error. */
+int shm_doorbell_create(void);
 
 /** Returned by shm_object_open() if the object does not exist. */
 enum { SHM_OBJECT_NONE = -2000 };

@@ -17,21 +17,16 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/*
- * Rejects a control page that is too short; the guard handles later truncation. A short doorbell is
- * extended instead, because any reader can truncate it and must not be able to lock others out.
- */
+/* Rejects a page that is too short; the guard handles later truncation. */
 static int
-page_check(int fd, bool is_doorbell, const char *what)
+page_check(int fd, const char *what)
 {
     struct stat status;
     if (fstat(fd, &status) < 0)
         return err_sys(errno, "stat the %s page", what);
     if (status.st_size >= SHM_PAGE_BYTES)
         return 0;
-    if (!is_doorbell)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the %s page is truncated", what);
-    return ftruncate(fd, SHM_PAGE_BYTES) < 0 ? err_sys(errno, "extend the %s page", what) : 0;
+    return err_set(BUS_ERR_CORRUPT_MESSAGE, "the %s page is truncated", what);
 }
 
 /* Maps one page of `fd` and registers it with the guard. */
@@ -66,13 +61,13 @@ shm_partition_init(struct shm_partition *mapping, struct shm_partition_fds fds, 
 {
     *mapping = (struct shm_partition){.writable = writable, .source = source};
     void *control = NULL, *doorbell = NULL;
-    int rc = page_check(fds.control, false, "control");
+    int rc = page_check(fds.control, "control");
     if (rc == 0)
         rc = page_map(fds.control, writable, "control", &mapping->corrupt, &control);
     if (rc == 0)
-        rc = page_check(fds.doorbell, true, "bell");
+        rc = page_check(fds.doorbell, "bell");
     if (rc == 0)
-        rc = page_map(fds.doorbell, true, "bell", &mapping->doorbell_lost, &doorbell);
+        rc = page_map(fds.doorbell, true, "bell", &mapping->corrupt, &doorbell);
     fd_close(fds.control);
     fd_close(fds.doorbell);
     if (rc == 0)
@@ -148,7 +143,7 @@ shm_partition_move(struct shm_partition *to, struct shm_partition *from)
 {
     int rc = page_move(from->control, &to->corrupt);
     if (rc == 0)
-        rc = page_move(from->doorbell, &to->doorbell_lost);
+        rc = page_move(from->doorbell, &to->corrupt);
     if (rc < 0) {
         shm_partition_fini(from);
         return rc;
@@ -166,22 +161,21 @@ remap_doorbell(struct shm_partition *mapping, int fd)
     void *page = mmap(NULL, SHM_PAGE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     if (page == MAP_FAILED)
         return err_sys(errno, "map the doorbell page");
-    /* Clear the flag first, so that a fault on the new page leaves it set. Relaxed: the system call
+    /* Another thread may be sleeping, with its flag in the old page. Relaxed: the system call
      * orders the store. */
-    atomic_store_explicit(&mapping->doorbell_lost, false, memory_order_relaxed);
+    atomic_store_explicit(&((struct shm_doorbell *)page)->sleeping, 1, memory_order_relaxed);
     if (mremap(page, SHM_PAGE_BYTES, SHM_PAGE_BYTES, MREMAP_MAYMOVE | MREMAP_FIXED,
             mapping->doorbell) != MAP_FAILED)
         return 0;
     int rc = err_sys(errno, "move the doorbell page");
-    atomic_store_explicit(&mapping->doorbell_lost, true, memory_order_relaxed);
     munmap(page, SHM_PAGE_BYTES);
     return rc;
 }
 
 int
-shm_partition_restore_doorbell(struct shm_partition *mapping, int fd)
+shm_partition_replace_doorbell(struct shm_partition *mapping, int fd)
 {
-    int rc = page_check(fd, true, "doorbell");
+    int rc = page_check(fd, "doorbell");
     if (rc == 0)
         rc = remap_doorbell(mapping, fd);
     fd_close(fd);

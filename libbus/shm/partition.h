@@ -38,10 +38,9 @@ struct shm_flush_holder {
 struct shm_partition {
     struct shm_control *control; /* mapped read-only in readers */
     struct shm_doorbell *doorbell;
-    bool writable;              /* control and segments are mapped for writing */
-    bool is_replicated;         /* as first mapped; a page that busd invalidates reads as zeros */
-    _Atomic bool corrupt;       /* set by the guard if the control page is lost */
-    _Atomic bool doorbell_lost; /* set by the guard; see shm_partition_restore_doorbell() */
+    bool writable;        /* control and segments are mapped for writing */
+    bool is_replicated;   /* as first mapped; a page that busd invalidates reads as zeros */
+    _Atomic bool corrupt; /* set by the guard if a page is lost */
     /* A flush failed after the shm generation had ended, so its successor must be notified. */
     bool late_flush_failure;
     bool owns_bias; /* control->bias_owner stands for this mapping */
@@ -84,22 +83,10 @@ void shm_partition_fini(struct shm_partition *mapping);
 int shm_partition_move(struct shm_partition *to, struct shm_partition *from);
 
 /**
- * Returns true if a client has truncated the doorbell, and the guard has replaced it with a private
- * page. A writer then wakes readers after every append, and a reader polls. Thread: any.
+ * Maps another doorbell at the address of the current one. Takes ownership of `fd`. Returns 0, or
+ * an error with nothing changed. Thread: any, even while other threads use the mapping.
  */
-static inline bool
-shm_partition_doorbell_lost(const struct shm_partition *mapping)
-{
-    /* Relaxed: a stale value delays one wakeup. */
-    return atomic_load_explicit(&mapping->doorbell_lost, memory_order_relaxed);
-}
-
-/**
- * Maps a lost doorbell again at the same address, extending the object if needed. Takes ownership
- * of `fd`. Returns 0, or an error, in which case the doorbell stays lost. Thread: any, even while
- * other threads use the mapping.
- */
-int shm_partition_restore_doorbell(struct shm_partition *mapping, int fd);
+int shm_partition_replace_doorbell(struct shm_partition *mapping, int fd);
 
 /**
  * Biases the append lock to this mapping, unless the lock is held. The control page must have

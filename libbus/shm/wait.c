@@ -29,7 +29,7 @@ struct futex_waitv {
 };
 #endif
 
-enum { FALLBACK_POLL_MS = 2 }; /* used if futex_waitv is unavailable or a doorbell is lost */
+enum { FALLBACK_POLL_MS = 2 }; /* used if futex_waitv or membarrier() is unavailable */
 enum { DOORBELL_WAKING = 2 };  /* readers store 1 */
 
 void
@@ -45,8 +45,7 @@ shm_wake(struct shm_partition *mapping)
 {
     /* Seq_cst: totally ordered with the preceding publish() or raise_durable(), and with a reader's
      * setting of the flag and its subsequent check. */
-    if (atomic_load_explicit(&mapping->doorbell->sleeping, memory_order_seq_cst) == 0 &&
-        !shm_partition_doorbell_lost(mapping))
+    if (atomic_load_explicit(&mapping->doorbell->sleeping, memory_order_seq_cst) == 0)
         return;
     /* The flag stays set until the wakeup is sent, so if this writer dies or is stopped first, the
      * next one sends it. Seq_cst: a reader's store in wait_begin() makes the exchange fail. */
@@ -95,13 +94,11 @@ wait_add_seen(struct wait_set *set, const _Atomic uint32_t *word, uint32_t seen)
     set->entries[set->count - 1].seen = seen;
 }
 
-bool
+void
 wait_renew(const struct shm_partition *mapping)
 {
     /* Relaxed: the caller checks the log periodically, so a late store only delays one wakeup. */
     atomic_store_explicit(&mapping->doorbell->sleeping, 1, memory_order_relaxed);
-    atomic_signal_fence(memory_order_seq_cst); /* that store may have run the guard */
-    return !shm_partition_doorbell_lost(mapping);
 }
 
 void
@@ -118,8 +115,6 @@ wait_begin(struct wait_set *set)
             continue;
         /* Seq_cst: pairs with shm_wake(). The caller checks the log afterwards. */
         atomic_store_explicit(&mapping->doorbell->sleeping, 1, memory_order_seq_cst);
-        atomic_signal_fence(memory_order_seq_cst); /* that store may have run the guard */
-        set->must_poll |= shm_partition_doorbell_lost(mapping);
         is_biased |= shm_is_biased(mapping->control);
     }
     /* The caller's loads are only acquire loads, so a fence must order them after the flag. */

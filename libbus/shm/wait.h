@@ -33,7 +33,7 @@ struct wait_set {
     } entries[WAIT_WORDS_MAX + 1];
     int count;
     int max_sleep_ms; /* SHM_SLEEP_MAX_MS, unless the caller changes it */
-    bool must_poll;   /* wait_begin() found a lost doorbell, so writers may not wake this thread */
+    bool must_poll;   /* a writer with the bias may not wake this thread */
 };
 
 /** Initializes an empty set. */
@@ -53,10 +53,10 @@ bool wait_add_word(struct wait_set *set, const _Atomic uint32_t *word);
 void wait_add_seen(struct wait_set *set, const _Atomic uint32_t *word, uint32_t seen);
 
 /**
- * Sets a partition's doorbell flag again during a long wait, since any client can clear it. Returns
- * false if the doorbell is lost, so that writers may not wake this process. Thread: any.
+ * Sets a partition's doorbell flag again during a long wait, since any client can clear it.
+ * Thread: any.
  */
-bool wait_renew(const struct shm_partition *mapping);
+void wait_renew(const struct shm_partition *mapping);
 
 /** Sets the doorbell flag of every partition and records the current value of each word. */
 void wait_begin(struct wait_set *set);

@@ -176,7 +176,7 @@ shm_window_commit(struct shm_partition *mapping, const struct shm_window *window
         return APPEND_IN_DOUBT;
     /* Seq_cst: as in shm_wake(). With the bias, the barrier in wait_begin() orders it. */
     if (atomic_load_explicit(&mapping->doorbell->sleeping, memory_order_seq_cst) != 0 ||
-        shm_partition_doorbell_lost(mapping) || (window->flags & SHM_FLAG_REPLICATED))
+        (window->flags & SHM_FLAG_REPLICATED))
         shm_window_announce(mapping);
     return APPEND_DONE;
 }

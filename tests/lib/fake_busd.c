@@ -181,7 +181,7 @@ handle_attach(struct fake_busd *fake, const struct fake_request *request)
     } else if (!response.via_broker) {
         response.access = body->access;
         fds[count++] = shm_object_open(fixture->control_name, write);
-        fds[count++] = shm_object_open(fixture->doorbell_name, true);
+        fds[count++] = dup(fixture->doorbell_fd);
         if (write) {
             fds[count++] = eventfd(0, EFD_CLOEXEC);
             fds[count++] = open("/dev/null", O_RDWR | O_CLOEXEC);

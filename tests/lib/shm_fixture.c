@@ -87,25 +87,22 @@ objects_create(struct shm_fixture *fixture, const struct shm_fixture_options *op
         .segment_bytes = options->segment_bytes,
     };
     memcpy(control.topic_id, options->topic_id, sizeof control.topic_id);
-    /* A killed process with the same pid may have left these objects. */
+    /* A killed process with the same pid may have left this object. */
     shm_object_unlink(fixture->control_name);
-    shm_object_unlink(fixture->doorbell_name);
     int control_fd = shm_control_create(fixture->control_name, &control);
     if (control_fd < 0)
         return control_fd;
     close(control_fd);
-    int doorbell_fd = shm_doorbell_create(fixture->doorbell_name);
-    if (doorbell_fd < 0)
-        return doorbell_fd;
-    close(doorbell_fd);
-    return 0;
+    fixture->doorbell_fd = shm_doorbell_create();
+    return fixture->doorbell_fd < 0 ? fixture->doorbell_fd : 0;
 }
 
 int
 shm_fixture_init(struct shm_fixture *fixture, const struct shm_fixture_options *options)
 {
     static int count;
-    *fixture = (struct shm_fixture){.segment_bytes = options->segment_bytes,
+    *fixture = (struct shm_fixture){.doorbell_fd = -1,
+        .segment_bytes = options->segment_bytes,
         .limit = options->limit ? options->limit : options->segment_bytes};
     snprintf(fixture->dir, sizeof fixture->dir, "%s/shmbus-test-XXXXXX",
         options->dir ? options->dir : "/dev/shm");
@@ -114,8 +111,6 @@ shm_fixture_init(struct shm_fixture *fixture, const struct shm_fixture_options *
     int number = ++count;
     snprintf(fixture->control_name, sizeof fixture->control_name, "/dev/shm/shmbus-test-%d-%d.ctl",
         (int)getpid(), number);
-    snprintf(fixture->doorbell_name, sizeof fixture->doorbell_name,
-        "/dev/shm/shmbus-test-%d-%d.bell", (int)getpid(), number);
     int rc = objects_create(fixture, options);
     if (rc == 0)
         rc = segment_create(fixture, 0);
@@ -141,7 +136,9 @@ shm_fixture_fini(struct shm_fixture *fixture)
     }
     rmdir(fixture->dir);
     shm_object_unlink(fixture->control_name);
-    shm_object_unlink(fixture->doorbell_name);
+    if (fixture->doorbell_fd >= 0)
+        close(fixture->doorbell_fd);
+    fixture->doorbell_fd = -1;
 }
 
 int
@@ -166,7 +163,7 @@ int
 shm_fixture_map(struct shm_fixture *fixture, bool writable, struct shm_partition *mapping)
 {
     struct shm_partition_fds fds = {.control = shm_object_open(fixture->control_name, writable),
-        .doorbell = shm_object_open(fixture->doorbell_name, true)};
+        .doorbell = dup(fixture->doorbell_fd)};
     if (fds.control < 0 || fds.doorbell < 0) {
         if (fds.control >= 0)
             close(fds.control);

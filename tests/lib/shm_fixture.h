@@ -12,7 +12,7 @@ enum { FIXTURE_SEGMENTS_MAX = 64 };
 struct shm_fixture {
     char dir[64];
     char control_name[64];
-    char doorbell_name[64];
+    int doorbell_fd;
     uint32_t segment_bytes;
     uint32_t limit; /* bytes preallocated for each segment */
     struct shm_fixture_segment {

@@ -202,7 +202,7 @@ __wrap_open(const char *path, int flags, ...)
     mode_t mode = flags & (O_CREAT | O_TMPFILE) ? va_arg(args, mode_t) : 0;
     va_end(args);
     int fd = fault_now(KIND_SYSTEM) ? -1 : __real_open(path, flags, mode);
-    if (fd >= 0 && flags & O_CREAT && (strstr(path, ".ctl") || strstr(path, ".bell")))
+    if (fd >= 0 && flags & O_CREAT && strstr(path, ".ctl"))
         track_shm_object(path);
     return fd;
 }

@@ -182,7 +182,7 @@ map_pages(struct mirror_log *log, const struct shm_control_options *options)
 {
     if ((log->fds.control = shm_control_create(NULL, options)) < 0)
         return log->fds.control;
-    if ((log->fds.doorbell = shm_doorbell_create(NULL)) < 0)
+    if ((log->fds.doorbell = shm_doorbell_create()) < 0)
         return log->fds.doorbell;
     struct shm_partition_fds fds = {
         reopen(log->fds.control, O_RDWR), reopen(log->fds.doorbell, O_RDWR)};

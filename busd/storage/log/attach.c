@@ -74,10 +74,10 @@ lock_writers_file(const struct log *log, int *fd)
 }
 
 static int
-open_shm_object(struct log *log, const char *suffix, bool writable, int *fd)
+open_control(struct log *log, bool writable, int *fd)
 {
     char name[GENERATION_NAME_BYTES];
-    generation_name(log, log->generation_number, suffix, name);
+    generation_name(log, log->generation_number, name);
     int rc = shm_object_open(name, writable);
     if (rc == SHM_OBJECT_NONE)
         return log_mark_corrupt(log, "a shared-memory object was deleted");
@@ -159,9 +159,9 @@ attach_locked(struct log *log, enum log_access access, struct log_attachment *at
         prealloc_add_writer(log);
     log->has_direct_writer |= writes;
     attachment->generation = log->generation_number;
-    rc = open_shm_object(log, "ctl", writes, &attachment->control);
-    if (rc == 0)
-        rc = open_shm_object(log, "bell", true, &attachment->doorbell);
+    rc = open_control(log, writes, &attachment->control);
+    if (rc == 0 && (attachment->doorbell = generation_open_doorbell(log->generation)) < 0)
+        rc = attachment->doorbell;
     if (rc == 0 && writes)
         rc = lock_writers_file(log, &attachment->writers);
     if (rc == 0)

@@ -25,19 +25,17 @@
 #include <unistd.h>
 
 void
-generation_name(
-    const struct log *log, uint32_t number, const char *suffix, char name[GENERATION_NAME_BYTES])
+generation_name(const struct log *log, uint32_t number, char name[GENERATION_NAME_BYTES])
 {
     const struct generation *current = log->generation;
     if (current && current->number == number && current->memfds.control >= 0) {
-        snprintf(name, GENERATION_NAME_BYTES, "/proc/self/fd/%d",
-            strcmp(suffix, "ctl") == 0 ? current->memfds.control : current->memfds.doorbell);
+        snprintf(name, GENERATION_NAME_BYTES, "/proc/self/fd/%d", current->memfds.control);
         return;
     }
     char topic[HEX_BYTES(STORAGE_ID_BYTES)];
     hex_format(topic, log->options.topic_id, STORAGE_ID_BYTES);
-    int n = snprintf(name, GENERATION_NAME_BYTES, "%s/%s-%" PRId32 "-%" PRIu32 ".%s",
-        log->manager->shm.path, topic, log->options.partition, number, suffix);
+    int n = snprintf(name, GENERATION_NAME_BYTES, "%s/%s-%" PRId32 "-%" PRIu32 ".ctl",
+        log->manager->shm.path, topic, log->options.partition, number);
     MUST(n > 0 && n < GENERATION_NAME_BYTES);
 }
 
@@ -100,19 +98,39 @@ generation_unref(struct generation **generation)
     generation_free(old);
 }
 
-/* Maps both pages. Takes ownership of the descriptors. */
+/* With a duplicate, a client's file locks would last as long as busd's descriptor. */
 static int
-generation_map(
-    struct log *log, uint32_t number, struct shm_partition_fds fds, struct generation **generation)
+reopen_memfd(int fd)
+{
+    char path[32];
+    snprintf(path, sizeof path, "/proc/self/fd/%d", fd);
+    int copy = open(path, O_RDWR | O_CLOEXEC);
+    return copy < 0 ? err_sys(errno, "cannot open a shared-memory object") : copy;
+}
+
+int
+generation_open_doorbell(const struct generation *generation)
+{
+    return reopen_memfd(generation->memfds.doorbell);
+}
+
+/* Maps a control page and a new doorbell. Takes ownership of the descriptor. */
+static int
+generation_map(struct log *log, uint32_t number, int control_fd, struct generation **generation)
 {
     struct generation *mapped = generation_new(number);
     if (!mapped) {
-        close(fds.control);
-        close(fds.doorbell);
+        close(control_fd);
         return err_no_memory();
     }
-    int rc = shm_partition_init(&mapped->mapping, fds, true, log->options.topic_id,
-        log->options.partition, log_source_locked(log));
+    int rc = mapped->memfds.doorbell = shm_doorbell_create();
+    if (rc >= 0)
+        rc = generation_open_doorbell(mapped);
+    if (rc >= 0)
+        rc = shm_partition_init(&mapped->mapping, (struct shm_partition_fds){control_fd, rc}, true,
+            log->options.topic_id, log->options.partition, log_source_locked(log));
+    else
+        close(control_fd);
     if (rc < 0) {
         generation_free(mapped);
         return rc;
@@ -142,23 +160,12 @@ int
 generation_open(struct log *log, uint32_t number, struct generation **generation)
 {
     char name[GENERATION_NAME_BYTES];
-    generation_name(log, number, "ctl", name);
-    struct shm_partition_fds fds;
-    fds.control = shm_object_open(name, true);
-    if (fds.control == SHM_OBJECT_NONE)
-        return GENERATION_NONE;
-    if (fds.control < 0)
-        return fds.control;
-    generation_name(log, number, "bell", name);
-    fds.doorbell = shm_object_open(name, true);
-    if (fds.doorbell < 0) {
-        close(fds.control);
-        if (fds.doorbell == SHM_OBJECT_NONE)
-            return err_set(BUS_ERR_CORRUPT_MESSAGE, "the doorbell page is missing");
-        return fds.doorbell;
-    }
+    generation_name(log, number, name);
+    int fd = shm_object_open(name, true);
+    if (fd < 0)
+        return fd == SHM_OBJECT_NONE ? GENERATION_NONE : fd;
     struct generation *found;
-    int rc = generation_map(log, number, fds, &found);
+    int rc = generation_map(log, number, fd, &found);
     if (rc < 0)
         return rc == -BUS_ERR_LAYOUT_VERSION ? -BUS_ERR_CORRUPT_MESSAGE : rc;
     rc = check_identity(log, found);
@@ -209,10 +216,9 @@ fill_options(
     memcpy(control->boot_id, log->manager->boot_id, STORAGE_ID_BYTES);
 }
 
-/* Creates both objects. The number is new, so existing objects are leftovers from a crash. */
+/* Returns the new page's fd. The number is new, so an existing page is a leftover from a crash. */
 static int
-create_objects(
-    struct log *log, const struct generation_options *options, struct shm_partition_fds *fds)
+create_control(struct log *log, const struct generation_options *options)
 {
     int rc = shm_dir_ensure(&log->manager->shm);
     if (rc == 0)
@@ -220,46 +226,31 @@ create_objects(
     if (rc < 0)
         return rc;
     char name[GENERATION_NAME_BYTES];
-    generation_name(log, options->number, "bell", name);
-    fds->doorbell = shm_doorbell_create(name);
-    if (fds->doorbell < 0)
-        return fds->doorbell;
     struct shm_control_options control;
     fill_options(log, options, &control);
-    generation_name(log, options->number, "ctl", name);
-    fds->control = shm_control_create(name, &control);
-    if (fds->control >= 0)
-        return 0;
-    rc = fds->control;
-    close(fds->doorbell);
-    return rc;
+    generation_name(log, options->number, name);
+    return shm_control_create(name, &control);
 }
 
 /*
- * Creates the pages outside /dev/shm, so that filling it takes no partition offline. The next busd
- * cannot find them, and recovers the log as if they had been deleted.
+ * Creates the page outside /dev/shm, so that filling it takes no partition offline. The next busd
+ * cannot find it, and recovers the log as if it had been deleted.
  */
 static int
-create_in_memfds(
+create_in_memfd(
     struct log *log, const struct generation_options *options, struct generation **generation)
 {
     struct shm_control_options control;
     fill_options(log, options, &control);
-    struct shm_partition_fds memfds = {
-        shm_control_create(NULL, &control), shm_doorbell_create(NULL)};
-    struct shm_partition_fds copies = {-1, -1};
-    int rc = memfds.control < 0 ? memfds.control : memfds.doorbell;
-    if (rc >= 0 && ((copies.control = fcntl(memfds.control, F_DUPFD_CLOEXEC, 3)) < 0 ||
-                       (copies.doorbell = fcntl(memfds.doorbell, F_DUPFD_CLOEXEC, 3)) < 0)) {
-        rc = err_sys(errno, "cannot duplicate the descriptor of a shared-memory object");
-        close_fds(copies);
-    }
-    if (rc >= 0)
-        rc = generation_map(log, options->number, copies, generation);
+    int fd = shm_control_create(NULL, &control);
+    if (fd < 0)
+        return fd;
+    int copy = reopen_memfd(fd);
+    int rc = copy < 0 ? copy : generation_map(log, options->number, copy, generation);
     if (rc < 0)
-        close_fds(memfds);
+        close(fd);
     else
-        (*generation)->memfds = memfds;
+        (*generation)->memfds.control = fd;
     return rc;
 }
 
@@ -268,14 +259,12 @@ generation_create(
     struct log *log, const struct generation_options *options, struct generation **generation)
 {
     MUST(options->first < log->count && log->count - options->first <= SHM_SLOTS);
-    struct shm_partition_fds fds;
-    int rc = create_objects(log, options, &fds);
-    if (rc == 0)
-        rc = generation_map(log, options->number, fds, generation);
+    int fd = create_control(log, options);
+    int rc = fd < 0 ? fd : generation_map(log, options->number, fd, generation);
     if (rc < 0)
         generation_unlink(log, options->number);
     if (rc == -BUS_ERR_DISK_FULL)
-        rc = create_in_memfds(log, options, generation);
+        rc = create_in_memfd(log, options, generation);
     if (rc < 0)
         return rc;
     for (size_t i = 0; i < log->count; i++)
@@ -331,10 +320,9 @@ generation_lacks_segment(const struct log *log)
 bool
 generation_is_lost(const struct log *log)
 {
-    char control[GENERATION_NAME_BYTES], doorbell[GENERATION_NAME_BYTES];
-    generation_name(log, log->generation_number, "ctl", control);
-    generation_name(log, log->generation_number, "bell", doorbell);
-    bool lost = is_missing(control) || is_missing(doorbell) || generation_lacks_segment(log);
+    char control[GENERATION_NAME_BYTES];
+    generation_name(log, log->generation_number, control);
+    bool lost = is_missing(control) || generation_lacks_segment(log);
     return lost || (log->has_grants && !grants_exist(&log->manager->shm, log_grants_key(log)));
 }
 
@@ -342,11 +330,8 @@ int
 generation_unlink(struct log *log, uint32_t number)
 {
     char name[GENERATION_NAME_BYTES];
-    generation_name(log, number, "ctl", name);
-    int rc = shm_object_unlink(name);
-    generation_name(log, number, "bell", name);
-    int rc_doorbell = shm_object_unlink(name);
-    return rc < 0 ? rc : rc_doorbell;
+    generation_name(log, number, name);
+    return shm_object_unlink(name);
 }
 
 /* Works even if the page's identity fields are corrupt: every client must see the fence. */
@@ -364,7 +349,7 @@ void
 generation_fence(struct log *log, uint32_t number, enum shm_state state)
 {
     char name[GENERATION_NAME_BYTES];
-    generation_name(log, number, "ctl", name);
+    generation_name(log, number, name);
     int fd = shm_object_open(name, true);
     if (fd < 0)
         return;
@@ -383,55 +368,11 @@ void
 generation_invalidate(struct log *log, uint32_t number)
 {
     char name[GENERATION_NAME_BYTES];
-    generation_name(log, number, "ctl", name);
+    generation_name(log, number, name);
     int fd = shm_object_open(name, true);
     if (fd < 0)
         return;
     if (ftruncate(fd, 0) < 0)
         trace(TRACE_WARNING, "%s: cannot truncate %s: %s", log->name, name, strerror(errno));
     close(fd);
-}
-
-static void
-trim_object(const char *name)
-{
-    struct stat status;
-    int fd = shm_object_open(name, true);
-    if (fd < 0)
-        return;
-    /* Blocks can be allocated past the end of file. The system page size may exceed ours. */
-    int64_t page = sysconf(_SC_PAGESIZE) > SHM_PAGE_BYTES ? sysconf(_SC_PAGESIZE) : SHM_PAGE_BYTES;
-    bool oversized = fstat(fd, &status) == 0 &&
-                     (status.st_size > SHM_PAGE_BYTES || (int64_t)status.st_blocks * 512 > page);
-    if (oversized && ftruncate(fd, SHM_PAGE_BYTES) < 0)
-        trace(TRACE_WARNING, "cannot truncate %s to one page: %s", name, strerror(errno));
-    else if (oversized)
-        trace(TRACE_WARNING, "a client enlarged %s to %" PRId64 " bytes; truncated it to one page",
-            name, (int64_t)status.st_blocks * 512);
-    close(fd);
-}
-
-void
-generation_trim(struct log *log)
-{
-    char control[GENERATION_NAME_BYTES], doorbell[GENERATION_NAME_BYTES];
-    pthread_mutex_lock(&log->mutex);
-    generation_name(log, log->generation_number, "ctl", control);
-    generation_name(log, log->generation_number, "bell", doorbell);
-    pthread_mutex_unlock(&log->mutex);
-    trim_object(control);
-    trim_object(doorbell);
-}
-
-void
-generation_restore_doorbell(struct log *log)
-{
-    if (!shm_partition_doorbell_lost(&log->generation->mapping))
-        return;
-    char name[GENERATION_NAME_BYTES];
-    generation_name(log, log->generation_number, "bell", name);
-    int fd = shm_object_open(name, true);
-    /* The mapping also works without the doorbell, and the next maintenance pass tries again. */
-    if (fd >= 0)
-        (void)shm_partition_restore_doorbell(&log->generation->mapping, fd);
 }

@@ -37,14 +37,8 @@ void generation_fence(struct log *log, uint32_t number, enum shm_state state);
  */
 void generation_invalidate(struct log *log, uint32_t number);
 
-/**
- * Truncates the current control and doorbell objects to one page. Every reader has write access to
- * the doorbell and could enlarge it until /dev/shm is full. Requires log->maintenance_lock.
- */
-void generation_trim(struct log *log);
-
-/** Maps the current doorbell again if a client has truncated it. Requires log->mutex. */
-void generation_restore_doorbell(struct log *log);
+/** Returns a descriptor of the doorbell, which the caller owns, or an error. Thread: any. */
+int generation_open_doorbell(const struct generation *generation);
 
 /**
  * Fences the current shm generation, and sets log->flush_failed if it was OFFLINE. Requires
@@ -61,15 +55,13 @@ bool generation_lacks_segment(const struct log *log);
  */
 bool generation_is_lost(const struct log *log);
 
-/** Unlinks the shared-memory objects of a generation. Returns 0 or an error. */
+/** Unlinks the control page of a generation. Returns 0 or an error. */
 int generation_unlink(struct log *log, uint32_t number);
 
 enum { GENERATION_NAME_BYTES = 128 };
 
-/** Formats the path of a shared-memory object. `suffix` is "ctl" or "bell". Requires log->mutex or
- * log->maintenance_lock if the log is open. */
-void generation_name(
-    const struct log *log, uint32_t number, const char *suffix, char name[GENERATION_NAME_BYTES]);
+/** Formats the path of a control page. An open log requires log->mutex or its maintenance_lock. */
+void generation_name(const struct log *log, uint32_t number, char name[GENERATION_NAME_BYTES]);
 
 /** Adds a reference and returns `generation`. */
 struct generation *generation_ref(struct generation *generation);

@@ -85,7 +85,7 @@ struct log_manager {
 struct generation {
     _Atomic int references;
     uint32_t number;
-    struct shm_partition_fds memfds;    /* owned; used while /dev/shm is full, otherwise -1 */
+    struct shm_partition_fds memfds;    /* owned; `control` is -1 unless /dev/shm was full */
     struct shm_partition mapping;       /* for appends; guarded by log->mutex */
     struct shm_partition flush_mapping; /* same pages, separate segment mappings; see `flushing` */
     pthread_mutex_t flush_mutex;

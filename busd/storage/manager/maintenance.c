@@ -233,7 +233,6 @@ run_maintenance(struct log *log, bool *more)
     if (rc == 0) {
         log_record_arrivals(log);
         report_offline(log, &tail);
-        generation_restore_doorbell(log);
     }
     bool may_be_truncated = rebuilds && log_is_replicated(log);
     pthread_mutex_unlock(&log->mutex);

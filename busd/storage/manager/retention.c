@@ -386,8 +386,6 @@ log_apply_retention(struct log *log, bool *more)
         log->size_checked_offset = log->end_offset;
     log->size_check_due = false;
     pthread_mutex_unlock(&log->mutex);
-    if (by_age)
-        generation_trim(log);
     int rc = by_age || by_size ? enforce_retention(log, by_age, &unfinished) : 0;
     if (unfinished && by_age)
         log->retention_checked_ms = -1;

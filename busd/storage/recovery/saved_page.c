@@ -100,7 +100,7 @@ saved_page_store(struct log *log)
     if (log->deleted || log->corrupt || !log->generation)
         return;
     generation_unref(&log->generation);
-    generation_name(log, log->generation_number, "ctl", control_path);
+    generation_name(log, log->generation_number, control_path);
     if (has_clients(log, control_path))
         return;
     grants_clear(&log->manager->shm, log_grants_key(log));
@@ -129,23 +129,15 @@ is_current(const struct log *log, const struct saved_page *saved, uint32_t numbe
 
 /* Does nothing if the control page exists, because it may be newer. */
 static int
-create_objects(struct log *log, const struct shm_control *control, uint32_t number)
+create_control(struct log *log, const struct shm_control *control, uint32_t number)
 {
-    char control_path[GENERATION_NAME_BYTES], doorbell_path[GENERATION_NAME_BYTES];
-    generation_name(log, number, "ctl", control_path);
-    generation_name(log, number, "bell", doorbell_path);
+    char control_path[GENERATION_NAME_BYTES];
+    generation_name(log, number, control_path);
     if (access(control_path, F_OK) == 0)
         return 0;
-    int rc = shm_object_unlink(doorbell_path);
-    int fd = rc < 0 ? rc : shm_doorbell_create(doorbell_path);
-    if (fd >= 0) {
-        close(fd);
-        fd = shm_control_restore(control_path, control);
-    }
-    if (fd < 0) {
-        shm_object_unlink(doorbell_path);
+    int fd = shm_control_restore(control_path, control);
+    if (fd < 0)
         return fd;
-    }
     close(fd);
     return 0;
 }
@@ -159,7 +151,7 @@ saved_page_restore(struct log *log, uint32_t number)
         return err_no_memory();
     int rc = 0;
     if (read_start(path, &saved, sizeof saved) && is_current(log, &saved, number))
-        rc = create_objects(log, &saved.control, number);
+        rc = create_control(log, &saved.control, number);
     if (rc == -BUS_ERR_DISK_FULL)
         rc = 0; /* recovery starts a shm generation that needs no space in /dev/shm */
     if (rc == 0 && unlink(path) < 0 && errno != ENOENT)

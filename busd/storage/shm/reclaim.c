@@ -135,19 +135,15 @@ remove_if_unused(void *context, int dir_fd, const char *name)
     if (fstatat(dir_fd, other, &status, 0) == 0 || files_in_use(dir_fd, name) ||
         records_failed_flush(dir_fd, name))
         return 0;
-    snprintf(other, sizeof other, "%.*s.bell", (int)(strlen(name) - strlen(".ctl")), name);
-    if (unlinkat(dir_fd, name, 0) == 0)
-        unlinkat(dir_fd, other, 0);
+    unlinkat(dir_fd, name, 0);
     return 0;
 }
 
-/* A doorbell without its control page is a leftover of a crash. */
 static int
 stop_at_content(void *context, int dir_fd, const char *name)
 {
     (void)context;
-    if (strcmp(name, SHM_DIR_ORIGIN) == 0 || has_suffix(name, ".bell") ||
-        unlinkat(dir_fd, name, AT_REMOVEDIR) == 0)
+    if (strcmp(name, SHM_DIR_ORIGIN) == 0 || unlinkat(dir_fd, name, AT_REMOVEDIR) == 0)
         return 0;
     return STOP;
 }

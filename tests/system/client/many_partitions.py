@@ -69,10 +69,6 @@ def expect_quiet(process, prefix=""):
     harness.until(is_quiet, "the process to stop polling")
 
 
-def doorbells(bus):
-    return [path for path in bus.objects() if path.suffix == ".bell"]
-
-
 def sleeps(bus, mode):
     client = start(bus, mode)
     exchange(client, RECORDS)
@@ -91,14 +87,14 @@ def sleeps(bus, mode):
 
 
 def hostile_reader(bus):
-    """Any reader can clear the flags in the doorbells, or truncate them."""
+    """Any reader can clear the flags in the doorbells."""
     client = start(bus, "block")
     exchange(client, 1)
-    for size in (None, 0):
-        for path in doorbells(bus):
-            with open(path, "r+b") as doorbell:
-                doorbell.write(bytes(128)) if size is None else doorbell.truncate(size)
-        exchange(client, RECORDS)
+    assert len(bus.doorbells()) >= PARTITIONS
+    for path in bus.doorbells():
+        with open(path, "r+b") as doorbell:
+            doorbell.write(bytes(128))
+    exchange(client, RECORDS)
     client.popen.stdin.close()
     assert client.wait() == 0, client.tail()
 

@@ -87,12 +87,6 @@ class Run:
             victim.wait_for_lines("ack", 2)
         victim.kill()
 
-    def truncate_doorbells(self):
-        for path in self.bus.objects():
-            if path.suffix == ".bell":
-                with contextlib.suppress(FileNotFoundError):  # an eviction has replaced it
-                    os.truncate(path, 0)
-
     def inject_faults(self):
         faults = ROUNDS * [
             self.kill,
@@ -100,7 +94,6 @@ class Run:
             self.stop_and_continue,
             self.stop_with_append_lock,
             self.stop_with_flush_lock,
-            self.truncate_doorbells,
         ]
         self.rng.shuffle(faults)
         for fault in faults:

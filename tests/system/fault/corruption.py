@@ -395,8 +395,8 @@ def spares(template):
 # ---- shared memory ------------------------------------------------------------------------------
 
 
-def newest_page(bus, suffix):
-    topic = sorted(path for path in bus.objects() if path.name.endswith(suffix))
+def newest_page(bus):
+    topic = sorted(path for path in bus.objects() if path.suffix == ".ctl")
     pages = [path for path in topic if path.stat().st_size >= 4096]
     return max(pages, key=lambda path: path.stat().st_mtime_ns)
 
@@ -421,10 +421,10 @@ def corrupt_page(path, how, rng):
     path.write_bytes(data)
 
 
-def pages(suffix, how, crash):
+def pages(how, crash):
     """Corrupts a page while busd is down. No record is lost, though a new shm generation may
     start."""
-    rng = random.Random(f"{SEED} {suffix} {how}")
+    rng = random.Random(f"{SEED} .ctl {how}")
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "1")
@@ -433,10 +433,10 @@ def pages(suffix, how, crash):
         if crash:
             bus.kill()
         else:
-            with newest_page(bus, ".ctl").open("rb"):  # a page that is in use survives a clean stop
+            with newest_page(bus).open("rb"):  # a page that is in use survives a clean stop
                 assert bus.stop() == 0, bus.busd.tail()
         before = bus.generations()
-        corrupt_page(newest_page(bus, suffix), how, rng)
+        corrupt_page(newest_page(bus), how, rng)
         bus.start()
         expect_appendable(bus)
         late = bus.read_all("t")
@@ -444,8 +444,7 @@ def pages(suffix, how, crash):
             [writer], [x for x in late if not re.match(r"read \d+ \d+ 7 ", x)]
         )
         assert not violations, violations[:10]
-        # A doorbell page is repaired in place.
-        if how != "flips" and suffix == ".ctl":
+        if how != "flips":
             bus.busd.wait_for_line("t-0.*generation")
             assert bus.generations() != before, before
 
@@ -461,7 +460,7 @@ def page_corrupt_in_use(how):
         reader = bus.worker("consume", "t", 0, 0, "worker.on_corruption=1")
         writer.wait_for_lines("ack", 50)
         before = bus.generations()
-        path = newest_page(bus, ".ctl")
+        path = newest_page(bus)
         data = bytearray(path.read_bytes())
         if how == "zeroed":
             data[:] = bytes(len(data))
@@ -486,7 +485,7 @@ def page_lost_in_append(repaired):
         writer = bus.worker("produce", "t", 1, 100, env=env)
         writer.wait_stopped()
         before = bus.generations()
-        patch(newest_page(bus, ".ctl"), 0, bytes(4096))
+        patch(newest_page(bus), 0, bytes(4096))
         if repaired:
             harness.until(lambda: bus.generations() not in ([], before), "a new shm generation")
         writer.signal(signal.SIGCONT)
@@ -712,18 +711,9 @@ def main():
             tap.run(f"{suffix}: {how}", indexes, template, suffix, how)
     tap.run("leader epochs", epochs, template)
     tap.run("spares", spares, template)
-    for suffix in (".ctl", ".bell"):
-        for how in (
-            "zeroed",
-            "garbage",
-            "a newer layout",
-            "an older layout",
-            "truncated",
-            "empty",
-            "flips",
-        ):
-            if suffix == ".ctl" or how in ("zeroed", "garbage", "truncated", "empty"):
-                tap.run(f"{suffix}: {how}", pages, suffix, how, how in ("zeroed", "flips", "empty"))
+    layouts = "a newer layout", "an older layout"
+    for how in ("zeroed", "garbage", *layouts, "truncated", "empty", "flips"):
+        tap.run(f"the control page: {how}", pages, how, how in ("zeroed", "flips", "empty"))
     for how in ("zeroed", "garbage"):
         tap.run(f"the control page, while in use: {how}", page_corrupt_in_use, how)
     for repaired in (True, False):

@@ -237,6 +237,7 @@ def reader_cannot_write():
         assert len(tries) >= 3, reader.tail()
         for fd, got in tries.items():
             if fd == 1:  # the doorbell, which every client can write
+                assert got["ftruncate"] == errno.EPERM, got
                 continue
             assert got["mmap"] == errno.EACCES, (fd, got)
             assert got["mprotect"] == errno.EACCES, (fd, got)

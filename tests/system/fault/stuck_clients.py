@@ -118,8 +118,8 @@ def roll_with_stopped_writer(bus):
     assert len(list(bus.partition_dir("t").glob("0*.log"))) == 2
 
 
-def truncated_doorbell(bus):
-    """Every process maps the shared doorbell again, without a new shm generation."""
+def new_doorbell(bus):
+    """Every process maps the doorbell of the next busd, without a new shm generation."""
     producers = [
         bus.worker("produce", "t", 1, 0, PAUSE, "acks=1"),
         bus.worker("produce", "t", 2, 0, PAUSE, "acks=1", "direct=never"),
@@ -132,12 +132,13 @@ def truncated_doorbell(bus):
         reader.wait_for_lines("read", 10)
 
     expect_progress()
-    before, doorbell = bus.generations(), shm_object(bus, ".bell")
-    for _ in range(2):
-        os.truncate(doorbell, 0)
-        expect_progress()
-        for process in (producers[0], reader, bus.busd):
-            process.until(lambda p: doorbell.name in mappings(p), "the doorbell to be mapped")
+    before = bus.generations()
+    bus.kill()
+    bus.start()
+    expect_progress()
+    inode = harness.until(bus.doorbells, "the log to be opened")[0].stat().st_ino
+    for process in (producers[0], reader):
+        process.until(lambda p: f" {inode} " in mappings(p), "the doorbell to be mapped")
     assert bus.generations() == before, bus.busd.tail()
 
 
@@ -149,7 +150,7 @@ for name, function, *arguments in (
     ("a slow disk causes no evictions", slow_disk),
     ("a flush fails after a takeover", failure_after_takeover),
     ("a stopped writer does not prevent a roll", roll_with_stopped_writer),
-    ("a truncated doorbell is restored", truncated_doorbell),
+    ("clients share a new doorbell after a restart", new_doorbell),
 ):
     with harness.Bus(settings=SETTINGS) as one_bus:
         one_bus.start()

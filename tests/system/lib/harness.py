@@ -495,6 +495,15 @@ class Bus:
             return []
         return sorted(pathlib.Path("/dev/shm").glob(f"shmbus-{instance}-*"))
 
+    def doorbells(self):
+        """Returns paths that open the doorbells, which are memfds of busd."""
+        found = []
+        for path in pathlib.Path(f"/proc/{self.busd.pid}/fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                if os.readlink(path) == "/memfd:shmbus (deleted)":
+                    found.append(path)
+        return found
+
     def objects(self):
         """Returns the entries of this bus's shm directory."""
         found = []

@@ -520,9 +520,9 @@ test_change_awaits_revocation(void)
 }
 
 static void
-test_unnamed_doorbell_is_sealed(void)
+test_doorbell_is_sealed(void)
 {
-    int fd = shm_doorbell_create(NULL);
+    int fd = shm_doorbell_create();
     CU_ASSERT_FATAL(fd >= 0);
     CU_ASSERT_EQUAL(ftruncate(fd, 0), -1);
     CU_ASSERT_EQUAL(ftruncate(fd, 1 << 20), -1);
@@ -551,7 +551,7 @@ static const struct unit_case cases[] = {
     {"one user cannot keep all partitions open", test_open_partitions_are_shared},
     {"a revoked writer cannot lock later writers out", test_revoked_writer_keeps_lock_file},
     {"the response to a change follows its revocations", test_change_awaits_revocation},
-    {"a reader cannot resize or seal the doorbell of a mirror", test_unnamed_doorbell_is_sealed},
+    {"a reader cannot resize or seal a doorbell", test_doorbell_is_sealed},
     {NULL, NULL},
 };
 

@@ -407,25 +407,6 @@ test_jitter_closes(void)
     fixture_fini(&fixture);
 }
 
-/* Every reader has write access to the doorbell. */
-static void
-test_doorbell_grows(void)
-{
-    struct cleaner_fixture fixture;
-    struct log_attachment attachment;
-    struct stat status;
-    set_up(&fixture, 0);
-    CU_ASSERT_EQUAL_FATAL(log_attach(fixture.storage.log, LOG_ACCESS_READ, &attachment), 0);
-    CU_ASSERT_EQUAL(fallocate(attachment.doorbell, FALLOC_FL_KEEP_SIZE, 0, 1 << 20), 0);
-    configure(&fixture);
-    cleaner_fixture_maintain(&fixture);
-    CU_ASSERT_EQUAL(fstat(attachment.doorbell, &status), 0);
-    CU_ASSERT_EQUAL(status.st_size, SHM_PAGE_BYTES);
-    CU_ASSERT(status.st_blocks * 512 < 1 << 20);
-    log_attachment_close(&attachment);
-    cleaner_fixture_fini(&fixture);
-}
-
 void
 register_retention(void)
 {
@@ -442,7 +423,6 @@ register_retention(void)
         {"an undeletable file does not block the others", test_undeletable_file},
         {"a reader keeps its file", test_reader_keeps_its_file},
         {"compaction and retention work together", test_both_policies},
-        {"a doorbell enlarged by a reader is truncated", test_doorbell_grows},
         {"a log with a closed segment is due for cleanup", test_closed_segments},
         {"the age of a closed log is corrected for clock jumps", test_closed_log_and_the_clock},
         {"segment.jitter.ms spreads the roll times", test_jitter},

@@ -11,6 +11,7 @@
 #include "shm/window.h"
 #include "unit/unit.h"
 
+#include <fcntl.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <string.h>
@@ -643,14 +644,13 @@ test_doorbell_tampering_is_harmless(void)
     memset((void *)reader.doorbell, 0, SHM_PAGE_BYTES);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &late), 0);
     shm_partition_fini(&late);
-    truncate_object(fixture.doorbell_name);
+    int punch = FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE;
+    CU_ASSERT_EQUAL(fallocate(fixture.doorbell_fd, punch, 0, SHM_PAGE_BYTES), 0);
     CU_ASSERT_EQUAL(append(1, 1, 10), APPEND_DONE);
-    CU_ASSERT(writer.doorbell_lost);
     CU_ASSERT_FALSE(writer.corrupt);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &late), 0);
     int64_t base;
     CU_ASSERT_EQUAL(append_to(&late, 1, 2, 10, &base), APPEND_DONE);
-    CU_ASSERT_FALSE(late.doorbell_lost);
     shm_partition_fini(&late);
     for (int i = 0; i < 3; i++)
         expect_batch(i, 1);

@@ -521,26 +521,21 @@ test_no_sleeper_no_call(void)
     tear_down();
 }
 
-/* The writer cannot see the flag any more, and the reader cannot set it. */
 static void
-test_lost_doorbell(void)
+test_new_doorbell(void)
 {
     struct shm_partition reader;
     struct wait_set set;
     set_up(0);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, false, &reader), 0);
-    int fd = shm_object_open(fixture.doorbell_name, true);
-    CU_ASSERT_EQUAL(ftruncate(fd, 0), 0);
+    int fd = shm_doorbell_create();
     wait_init(&set);
     CU_ASSERT(wait_add(&set, &reader));
     wait_begin(&set);
-    CU_ASSERT(set.must_poll);
+    CU_ASSERT_EQUAL(shm_partition_replace_doorbell(&reader, dup(fd)), 0);
+    CU_ASSERT_EQUAL(shm_partition_replace_doorbell(&writer, fd), 0);
     append_one(&writer);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 1);
-
-    CU_ASSERT_EQUAL(shm_partition_restore_doorbell(&reader, fd), 0);
-    fd = shm_object_open(fixture.doorbell_name, true);
-    CU_ASSERT_EQUAL(shm_partition_restore_doorbell(&writer, fd), 0);
     append_one(&writer);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 1);
     wait_begin(&set);
@@ -574,7 +569,7 @@ static const struct unit_case cases[] = {
     {"an append wakes a sleeping reader", test_sleeper_is_woken},
     {"one wait covers many partitions", test_sleep_on_many},
     {"no wakeup is sent if no reader is sleeping", test_no_sleeper_no_call},
-    {"wakeups work while the doorbell is lost, and after it is restored", test_lost_doorbell},
+    {"wakeups work with a new doorbell", test_new_doorbell},
     {NULL, NULL},
 };
 

@@ -127,7 +127,7 @@ test_corrupt_page_while_running(void)
         struct log_usage usage;
         log_usage(fixture.log, &usage);
         CU_ASSERT_EQUAL(usage.rebuilds, 1);
-        CU_ASSERT_EQUAL(fixture_shm_objects(&fixture), 2);
+        CU_ASSERT_EQUAL(fixture_shm_objects(&fixture), 1);
         munmap(control, SHM_PAGE_BYTES);
         shm_partition_fini(&mapping);
         close(writers);
@@ -242,7 +242,7 @@ test_crash_during_eviction(void)
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 3);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 3);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 4);
-    CU_ASSERT_EQUAL(fixture_shm_objects(&fixture), 2);
+    CU_ASSERT_EQUAL(fixture_shm_objects(&fixture), 1);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_FENCED);
     shm_partition_fini(&mapping);
     close(writers);

@@ -668,7 +668,7 @@ test_evicts_a_stuck_writer(void)
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_FENCED);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 2);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
-    CU_ASSERT_EQUAL(fixture_shm_objects(&fixture), 2);
+    CU_ASSERT_EQUAL(fixture_shm_objects(&fixture), 1);
     CU_ASSERT_EQUAL(log_flush(fixture.log, 2, deadline()), LOG_FLUSHED);
     shm_partition_fini(&mapping);
     fixture_restart(&fixture);

@@ -163,7 +163,7 @@ test_crash_at_every_call(void)
             check_outcome(operation, !crashed);
             tear_down();
         }
-        CU_ASSERT(after > 10);
+        CU_ASSERT(after > 8);
     }
 }
 
