@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
@@ -118,6 +119,8 @@ retention_config_of(const struct settings *settings)
     };
 }
 
+enum { INDEX_INTERVAL_BYTES_MAX = 1 << 20 }; /* each lookup scans this much on the event loop */
+
 static struct log_options
 options_of(const struct log_cache *cache, const struct topic_image *topic, int32_t index)
 {
@@ -134,7 +137,8 @@ options_of(const struct log_cache *cache, const struct topic_image *topic, int32
         .max_message_bytes = (uint32_t)(batch_bytes < 1 << 30 ? batch_bytes : 1 << 30),
         .segment_bytes = (uint32_t)settings_int(settings, TOPIC_SEGMENT_BYTES),
         .preallocate_bytes = (uint32_t)settings_int(settings, TOPIC_SEGMENT_PREALLOCATE_BYTES),
-        .index_interval_bytes = (uint32_t)settings_int(settings, TOPIC_INDEX_INTERVAL_BYTES),
+        .index_interval_bytes = (uint32_t)min_i64(
+            settings_int(settings, TOPIC_INDEX_INTERVAL_BYTES), INDEX_INTERVAL_BYTES_MAX),
         .segment_ms = settings_int(settings, TOPIC_SEGMENT_MS),
         .segment_jitter_ms = settings_int(settings, TOPIC_SEGMENT_JITTER_MS),
     };

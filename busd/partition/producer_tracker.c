@@ -175,19 +175,30 @@ apply_batch(struct producer_trackers *trackers, struct producer_tracker *tracker
     return producer_state_update(&tracker->state, &batch, then_ms);
 }
 
-static int
-apply_batches(
-    struct producer_trackers *trackers, struct producer_tracker *tracker, const struct buf *bytes)
+static bool
+collect_header(void *headers, const struct batch_header *header)
 {
-    struct batch_header header;
-    int rc = 0;
-    for (size_t at = 0; at < bytes->length && rc == 0; at += batch_bytes(&header)) {
-        rc = batch_header_read(bytes->data + at, bytes->length - at, &header);
-        if (rc == BATCH_OK)
-            rc = apply_batch(trackers, tracker, &header);
-        else if (rc > 0)
-            rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "truncated batch");
-    }
+    buf_put(headers, header, sizeof *header);
+    return !buf_failed(headers);
+}
+
+/** Fills `headers` with at least one struct batch_header. Returns 0 or a negative error. */
+static int
+read_headers(struct log *log, int64_t offset, size_t max_bytes, struct buf *headers)
+{
+    struct log_read_options options = {.offset = offset,
+        .max_bytes = max_bytes,
+        .isolation = LOG_READ_END,
+        .at_least_one = true,
+        .on_batch = collect_header,
+        .context = headers};
+    struct log_slice slice;
+    int rc = log_read(log, &options, &slice);
+    log_slice_release(&slice);
+    if (buf_failed(headers))
+        return err_no_memory();
+    if (rc == 0 && headers->length == 0)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "no readable batch before the log end offset");
     return rc;
 }
 
@@ -195,23 +206,11 @@ apply_batches(
 static int
 read_chunk(struct producer_trackers *trackers, struct producer_tracker *tracker, struct log *log)
 {
-    struct log_read_options options = {.offset = tracker->next_offset,
-        .max_bytes = CATCH_UP_BYTES,
-        .isolation = LOG_READ_END,
-        .at_least_one = true};
-    struct log_slice slice;
-    struct buf bytes;
-    int rc = log_read(log, &options, &slice);
-    if (rc < 0)
-        return rc;
-    buf_init(&bytes);
-    rc = log_slice_copy(&slice, &bytes);
-    if (rc == 0)
-        rc = apply_batches(trackers, tracker, &bytes);
-    if (rc == 0 && slice.bytes == 0)
-        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "no readable batch before the log end offset");
-    buf_fini(&bytes);
-    log_slice_release(&slice);
+    struct buf headers = {0};
+    int rc = read_headers(log, tracker->next_offset, CATCH_UP_BYTES, &headers);
+    for (size_t at = 0; rc == 0 && at < headers.length; at += sizeof(struct batch_header))
+        rc = apply_batch(trackers, tracker, (const void *)(headers.data + at));
+    buf_fini(&headers);
     return rc;
 }
 
@@ -219,25 +218,14 @@ read_chunk(struct producer_trackers *trackers, struct producer_tracker *tracker,
 static int
 has_batch(struct log *log, const struct batch_metadata *batch)
 {
-    struct log_read_options options = {.offset = batch->base_offset,
-        .max_bytes = 1,
-        .isolation = LOG_READ_END,
-        .at_least_one = true};
-    struct log_slice slice;
-    struct batch_header header;
-    struct buf bytes;
-    int rc = log_read(log, &options, &slice);
-    if (rc < 0)
-        return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
-    buf_init(&bytes);
-    rc = log_slice_copy(&slice, &bytes);
-    if (rc == 0 && batch_header_read(bytes.data, bytes.length, &header) == BATCH_OK) {
-        struct batch_metadata actual = batch_of(&header);
+    struct buf headers = {0};
+    int rc = read_headers(log, batch->base_offset, 1, &headers);
+    if (rc == 0) {
+        struct batch_metadata actual = batch_of((const void *)headers.data);
         rc = batch_metadata_equal(batch, &actual);
     }
-    buf_fini(&bytes);
-    log_slice_release(&slice);
-    return rc;
+    buf_fini(&headers);
+    return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
 }
 
 /**

@@ -19,6 +19,7 @@
 #include "producer/writer_append.h"
 #include "producer/writer_limits.h"
 #include "producer/writer_report.h"
+#include "record/batch_iter.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -46,7 +47,7 @@ producer_convert_headers(const struct bus_message *message,
     struct builder_header on_stack[HEADERS_ON_STACK], struct builder_header **converted)
 {
     *converted = on_stack;
-    if (message->header_count > INT32_MAX)
+    if (message->header_count > BATCH_HEADERS_MAX)
         return err_set(
             BUS_ERR_INVALID_ARGUMENT, "too many record headers: %zu", message->header_count);
     if (message->header_count > 0 && !message->headers)

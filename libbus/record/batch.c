@@ -74,8 +74,13 @@ check_records(
     struct batch_iter *it, const struct batch_header *h, unsigned flags, int64_t *max_seen)
 {
     struct record record;
+    int64_t header_count = 0;
     int rc;
     for (int32_t index = 0; (rc = batch_iter_next(it, &record)) > 0; index++) {
+        header_count += record.header_count;
+        if (header_count > BATCH_HEADERS_MAX && (flags & BATCH_VERIFY_PRODUCE))
+            return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
+                "the records have more than %d headers: send smaller batches", BATCH_HEADERS_MAX);
         rc = check_record(&record, index, h, flags, max_seen);
         if (rc < 0)
             return rc;

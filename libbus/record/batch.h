@@ -22,7 +22,7 @@ enum {
  * deltas increase and stay within last_offset_delta, that the count matches, that no timestamp
  * exceeds max_timestamp (CreateTime), and that headers are well formed. BATCH_VERIFY_PRODUCE also
  * requires base offset 0, at least one record, contiguous deltas from 0, no control batch, and a
- * sequence number with any producer id.
+ * sequence number with any producer id, and allows at most BATCH_HEADERS_MAX headers.
  *
  * `h` is the result of batch_header_read() for the same bytes. The caller's `scratch` is cleared
  * and receives the decompressed records, at most `decompressed_max` bytes. The batch must not

@@ -17,6 +17,13 @@
 
 enum { BATCH_NULL_CODE = 1 }; /* the length -1, zigzag encoded */
 
+/* A header takes as little as two bytes, but dozens in a program that lists the headers. */
+enum {
+    BATCH_HEADERS_MAX = 1 << 19, /* from a producer; as many as fit in 1 MiB */
+    /* A record with more is malformed. The margin is for the headers that busd adds. */
+    RECORD_HEADERS_MAX = 2 * BATCH_HEADERS_MAX,
+};
+
 /** One record. The pointers refer to the batch or to the iterator's scratch buffer. */
 struct record {
     int64_t offset;
@@ -27,7 +34,7 @@ struct record {
     int32_t value_bytes;    /* -1: null */
     const uint8_t *headers; /* encoded; see record_header_next() */
     size_t headers_bytes;
-    int32_t header_count; /* at most headers_bytes / 2 */
+    int32_t header_count; /* at most headers_bytes / 2, and RECORD_HEADERS_MAX */
 };
 
 struct batch_iter {
@@ -119,7 +126,7 @@ batch_iter_bytes(const uint8_t **p, const uint8_t *end, const uint8_t **out, int
  * more than two bytes must end by `end`. Returns false if it is malformed.
  */
 static inline __attribute__((always_inline)) bool
-batch_iter_varint(const uint8_t **p, const uint8_t *end, uint64_t *code)
+batch_iter_varint_below(const uint8_t **p, const uint8_t *end, uint64_t long_max, uint64_t *code)
 {
     *code = once_u8((*p)++);
     if (*code < 0x80)
@@ -131,7 +138,14 @@ batch_iter_varint(const uint8_t **p, const uint8_t *end, uint64_t *code)
     struct varint_read read = varint_read_long(*p - 2, end);
     *code = read.value;
     *p = read.next;
-    return read.next != NULL && read.value <= UINT32_MAX;
+    return read.next != NULL && read.value <= long_max;
+}
+
+/** Reads a varint of at most 32 bits, like batch_iter_varint_below(). */
+static inline __attribute__((always_inline)) bool
+batch_iter_varint(const uint8_t **p, const uint8_t *end, uint64_t *code)
+{
+    return batch_iter_varint_below(p, end, UINT32_MAX, code);
 }
 
 /** Decodes a zigzag code. A negative number becomes one that exceeds every size and offset. */
@@ -172,7 +186,7 @@ batch_iter_headers(const uint8_t *p, const uint8_t *end, struct record *out)
             return false;
         p = end;
     } else {
-        if (p == end || !batch_iter_varint(&p, end, &count))
+        if (p == end || !batch_iter_varint_below(&p, end, 2 * RECORD_HEADERS_MAX, &count))
             return false;
         count = batch_iter_unsigned(count);
         if (count > (uint64_t)(end - p) / 2 || (count == 0 && p != end))

@@ -4,11 +4,10 @@
 #include "base/err.h"
 #include "record/codec_impl.h"
 
-#include <stdbool.h>
 #include <zstd.h>
 #include <zstd_errors.h>
 
-enum { CONTEXT_BYTES_MAX = 16 << 20 }; /* largest context to cache between batches */
+enum { OUTPUT_GROWTH = 4 };
 
 /* Creating a context costs far more than processing a small batch. */
 static _Thread_local ZSTD_CCtx *compressor;
@@ -39,63 +38,28 @@ zstd_failed(size_t code)
     return codec_corrupt("zstd", ZSTD_getErrorName(code));
 }
 
-/* Decompresses a single frame of known size, the common case, without a window buffer. */
-static int
-decompress_known(const void *bytes, size_t n, size_t size, struct buf *out)
-{
-    if (buf_reserve(out, size + 1) < 0)
-        return err_no_memory();
-    size_t done = ZSTD_decompressDCtx(decompressor, out->data + out->length, size, bytes, n);
-    if (ZSTD_isError(done))
-        return zstd_failed(done);
-    out->length += done;
-    return 0;
-}
-
 /*
- * Decompresses frames of unknown size, as written by streaming encoders like Kafka's Java client.
+ * Decompresses into at least `size` bytes, and starts again with more while they do not suffice.
+ * The streaming decoder would also allocate the window that a frame demands, up to 128 MiB.
  */
 static int
-decompress_stream(const void *bytes, size_t n, size_t limit_bytes, struct buf *out)
+decompress_frames(const void *bytes, size_t n, size_t size, size_t limit_bytes, struct buf *out)
 {
-    struct codec_sink sink = {out, out->length, limit_bytes};
-    ZSTD_inBuffer in = {bytes, n, 0};
-    size_t pending;
-    bool filled;
-    ZSTD_DCtx_reset(decompressor, ZSTD_reset_session_only);
-    do {
-        size_t available;
-        int rc = codec_sink_reserve(&sink, &available);
-        if (rc < 0)
-            return rc;
-        ZSTD_outBuffer to = {out->data + out->length, available, 0};
-        pending = ZSTD_decompressStream(decompressor, &to, &in);
-        if (ZSTD_isError(pending))
-            return zstd_failed(pending);
-        out->length += to.pos;
-        filled = to.pos == available;
-    } while (in.pos < n || (pending > 0 && filled));
-    if (pending > 0)
-        return codec_corrupt("zstd", "the frame is truncated");
-    return codec_sink_check(&sink);
-}
-
-/* A frame can demand a window of up to 128 MiB. Do not cache a context that large. */
-static void
-drop_large_window(void)
-{
-    if (ZSTD_sizeof_DCtx(decompressor) <= CONTEXT_BYTES_MAX)
-        return;
-    ZSTD_freeDCtx(decompressor);
-    decompressor = NULL;
-}
-
-static int
-decompress_by_stream(const void *bytes, size_t n, size_t limit_bytes, struct buf *out)
-{
-    int rc = decompress_stream(bytes, n, limit_bytes, out);
-    drop_large_window();
-    return rc;
+    for (;; size *= OUTPUT_GROWTH) {
+        if (buf_reserve(out, size < limit_bytes ? size : limit_bytes + 1) < 0)
+            return err_no_memory();
+        size = out->capacity - out->length;
+        size = size < limit_bytes ? size : limit_bytes;
+        size_t done = ZSTD_decompressDCtx(decompressor, out->data + out->length, size, bytes, n);
+        if (!ZSTD_isError(done)) {
+            out->length += done;
+            return 0;
+        }
+        if (ZSTD_getErrorCode(done) != ZSTD_error_dstSize_tooSmall)
+            return zstd_failed(done);
+        if (size == limit_bytes)
+            return codec_too_large(limit_bytes);
+    }
 }
 
 static int
@@ -111,11 +75,11 @@ zstd_decompress(const void *bytes, size_t n, size_t limit_bytes, struct buf *out
     unsigned long long size = ZSTD_getFrameContentSize(bytes, n);
     if (size == ZSTD_CONTENTSIZE_ERROR)
         return codec_corrupt("zstd", "not a frame");
-    if (size == ZSTD_CONTENTSIZE_UNKNOWN || ZSTD_findFrameCompressedSize(bytes, n) != n)
-        return decompress_by_stream(bytes, n, limit_bytes, out);
-    if (size > limit_bytes)
+    if (size == ZSTD_CONTENTSIZE_UNKNOWN) /* from a streaming encoder, like Kafka's Java client */
+        size = 2 * OUTPUT_GROWTH * n;
+    else if (size > limit_bytes)
         return codec_too_large(limit_bytes);
-    return decompress_known(bytes, n, (size_t)size, out);
+    return decompress_frames(bytes, n, (size_t)size + 1, limit_bytes, out);
 }
 
 static void

@@ -104,20 +104,6 @@ add_capped(int64_t a, int64_t b)
     return __builtin_add_overflow(a, b, &sum) ? INT64_MAX : sum;
 }
 
-/**
- * Returns the limit on a batch's decompressed size. A few bytes can decompress to gigabytes, which
- * neither busd nor a consumer should have to hold. The limit is never below the topic's maximum
- * uncompressed batch size.
- */
-static size_t
-decompressed_max(const struct topic_image *topic)
-{
-    size_t batch_max = (size_t)settings_int(&topic->settings, TOPIC_MAX_MESSAGE_BYTES);
-    return batch_max > PRODUCE_DECOMPRESSED_BYTES_MAX / PRODUCE_DECOMPRESSED_FACTOR
-               ? batch_max * PRODUCE_DECOMPRESSED_FACTOR
-               : PRODUCE_DECOMPRESSED_BYTES_MAX;
-}
-
 static struct record_policy
 policy_of(const struct api_request *r, const struct topic_image *topic)
 {
@@ -126,7 +112,9 @@ policy_of(const struct api_request *r, const struct topic_image *topic)
         .oldest_ms = INT64_MIN,
         .newest_ms = INT64_MAX,
         .require_keys = settings_list_has(s, TOPIC_CLEANUP_POLICY, "compact"),
-        .decompressed_max = decompressed_max(topic),
+        /* No topic setting may raise this: a few bytes can decompress to gigabytes. */
+        .decompressed_max =
+            (size_t)settings_int(&request_cluster(r)->settings, BROKER_SOCKET_REQUEST_MAX_BYTES),
     };
     int64_t before_ms = settings_int(s, TOPIC_MESSAGE_TIMESTAMP_BEFORE_MAX_MS);
     int64_t after_ms = settings_int(s, TOPIC_MESSAGE_TIMESTAMP_AFTER_MAX_MS);

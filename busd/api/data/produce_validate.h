@@ -11,8 +11,6 @@ struct topic_image;
 struct produce_response_topic_partition;
 
 enum {
-    PRODUCE_DECOMPRESSED_BYTES_MAX = 64 << 20, /* per batch, unless max.message.bytes is large */
-    PRODUCE_DECOMPRESSED_FACTOR = 4,           /* in which case this multiple of it applies */
     /* Batches that are or decompress to more go to the validator thread; this much takes a few
      * milliseconds. */
     PRODUCE_INLINE_BYTES_MAX = 2 << 20,

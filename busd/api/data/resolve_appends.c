@@ -92,20 +92,15 @@ resolve_ended_epoch(struct api_request *r, struct cached_log *log)
     return end.end_offset > 0 ? find_epoch_at(log->log, end.end_offset - 1, &out->last_epoch) : 0;
 }
 
-/** Ends the checked offsets with the first placeholder among `batches`, if there is one. */
-static void
-find_placeholder(const struct buf *batches, struct resolve_appends_response *out)
+/** Ends the read, and so the checked offsets, with the first placeholder. */
+static bool
+stop_at_placeholder(void *context, const struct batch_header *header)
 {
-    struct batch_header header;
-    for (size_t at = 0; at < batches->length && batch_header_read(batches->data + at,
-                                                    batches->length - at, &header) == BATCH_OK;
-         at += batch_bytes(&header)) {
-        if (!batch_is_placeholder(&header))
-            continue;
-        out->checked_offset = batch_next_offset(&header);
-        out->lost_count = out->checked_offset - header.base_offset;
-        return;
-    }
+    struct resolve_appends_response *out = context;
+    if (!batch_is_placeholder(header))
+        return true;
+    out->lost_count = batch_next_offset(header) - header->base_offset;
+    return false;
 }
 
 /**
@@ -119,22 +114,20 @@ check_batches(struct api_request *r, const struct cached_log *log)
     struct resolve_appends_response *out = r->response;
     struct log_bounds bounds;
     struct log_slice slice;
-    struct buf batches = {0};
     int rc = log_bounds(log->log, &bounds);
     if (rc < 0)
         return rc;
     struct log_read_options options = {.offset = max_i64(request->base_offset, bounds.start_offset),
         .max_bytes = CHECK_BYTES_MAX,
         .isolation = LOG_READ_END,
-        .at_least_one = true};
+        .at_least_one = true,
+        .on_batch = stop_at_placeholder,
+        .context = out};
     if (options.offset >= out->end_offset)
         return 0;
     rc = log_read(log->log, &options, &slice);
     if (slice.next_offset > options.offset)
         out->checked_offset = slice.next_offset;
-    if (rc == 0 && (rc = log_slice_copy(&slice, &batches)) == 0)
-        find_placeholder(&batches, out);
-    buf_fini(&batches);
     log_slice_release(&slice);
     if (rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
