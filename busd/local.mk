@@ -403,6 +403,8 @@ libbusd_la_SOURCES += \
 	busd/coordinator/offsets/record.c \
 	busd/coordinator/offsets/record.h \
 	busd/coordinator/state_log/cache.h \
+	busd/coordinator/state_log/cost.c \
+	busd/coordinator/state_log/cost.h \
 	busd/coordinator/state_log/entry.c \
 	busd/coordinator/state_log/entry.h \
 	busd/coordinator/state_log/failover.c \

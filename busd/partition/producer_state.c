@@ -35,6 +35,8 @@ struct producer {
     struct recent_batch window[PRODUCER_STATE_WINDOW]; /* oldest first */
 };
 
+_Static_assert(sizeof(struct producer) + 32 <= PRODUCER_STATE_BYTES, "with malloc() and a bucket");
+
 void
 producer_state_init(struct producer_state *state)
 {
@@ -276,6 +278,13 @@ producer_state_expire(struct producer_state *state, int64_t now_ms, int64_t idle
     while (state->oldest && now_ms - state->oldest->last_write_ms >= idle_ms)
         remove_producer(state, state->oldest);
     return before - state->count;
+}
+
+void
+producer_state_trim(struct producer_state *state, size_t max_count)
+{
+    while (state->count > max_count)
+        remove_producer(state, state->oldest);
 }
 
 /* ---- log divergence -------------------------------------------------------------------------- */

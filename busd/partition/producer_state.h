@@ -16,6 +16,7 @@
 enum {
     PRODUCER_STATE_WINDOW = 5,  /* batches remembered; as many as may be in flight */
     PRODUCER_STATE_MAX = 16384, /* per partition; the longest idle one is evicted */
+    PRODUCER_STATE_BYTES = 256, /* the memory of one producer */
     PRODUCER_ID_BITS = 49,      /* the random bits of an id; those above identify its user */
 };
 
@@ -84,6 +85,9 @@ void producer_state_each(const struct producer_state *state, int64_t now_ms,
 
 /** Removes the producers that have been idle for `idle_ms`. Returns their number. */
 size_t producer_state_expire(struct producer_state *state, int64_t now_ms, int64_t idle_ms);
+
+/** Removes the producers that have been idle longest, until at most `max_count` remain. */
+void producer_state_trim(struct producer_state *state, size_t max_count);
 
 /**
  * Stores the newest known batch in *newest; returns false if there is none. If the log extends past

@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "config/settings.h"
 #include "controller/controller.h"
@@ -90,6 +91,55 @@ tracker_mark_dirty(struct producer_trackers *trackers, struct producer_tracker *
     task_wake(&trackers->task);
 }
 
+/** Returns the number of producers that would remain if each tracker kept at most `max`. */
+static size_t
+count_producers(const struct producer_trackers *trackers, size_t max)
+{
+    size_t count = 0;
+    for (const struct producer_tracker *t = trackers->table; t; t = t->hh.next)
+        count += t->state.count < max ? t->state.count : max;
+    return count;
+}
+
+/**
+ * Accounts for new producers. Any client can invent producer ids, so at the limit, the partitions
+ * with the most producers forget those that have been idle longest. Freeing an eighth of the limit
+ * keeps these passes rare.
+ */
+static void
+limit_producers(struct producer_trackers *trackers, size_t added)
+{
+    size_t limit = (size_t)max_i64(trackers->max_bytes / PRODUCER_STATE_BYTES, PRODUCER_STATE_MAX);
+    if ((trackers->producer_bound += added) <= limit)
+        return;
+    size_t max = PRODUCER_STATE_MAX;
+    while (
+        (trackers->producer_bound = count_producers(trackers, max)) > limit - limit / 8 && max > 1)
+        max = max * 7 / 8;
+    if (max == PRODUCER_STATE_MAX)
+        return;
+    for (struct producer_tracker *t = trackers->table; t; t = t->hh.next)
+        producer_state_trim(&t->state, max);
+    if (!trackers->logged_eviction)
+        trace(TRACE_WARNING,
+            "the state of idempotent producers has filled its quarter of metadata.map.bytes: each "
+            "partition keeps its %zu most recent producers, and a retry of another one may be "
+            "appended twice; raise the setting, or lower producer.id.expiration.ms",
+            max);
+    trackers->logged_eviction = true;
+}
+
+static int
+update_state(struct producer_trackers *trackers, struct producer_tracker *tracker,
+    const struct batch_metadata *batch, int64_t written_ms)
+{
+    size_t before = tracker->state.count;
+    int rc = producer_state_update(&tracker->state, batch, written_ms);
+    if (tracker->state.count > before)
+        limit_producers(trackers, 1);
+    return rc;
+}
+
 static int
 get_tracker(
     struct producer_trackers *trackers, const struct log *log, struct producer_tracker **found)
@@ -114,6 +164,7 @@ get_tracker(
     }
     bool shrinks = producer_state_expire(
                        &tracker->state, trackers_now_ms(trackers), trackers->expiration_ms) > 0;
+    limit_producers(trackers, tracker->state.count);
     *found = tracker;
     if (shrinks)
         tracker_mark_dirty(trackers, tracker);
@@ -172,7 +223,7 @@ apply_batch(struct producer_trackers *trackers, struct producer_tracker *tracker
     if (!counts)
         return 0;
     struct batch_metadata batch = batch_of(header);
-    return producer_state_update(&tracker->state, &batch, then_ms);
+    return update_state(trackers, tracker, &batch, then_ms);
 }
 
 static bool
@@ -368,7 +419,7 @@ trackers_record_append(struct producer_trackers *trackers, const struct cached_l
     struct producer_tracker *tracker = find_tracker(trackers, log->log);
     /* If a direct producer appended in between, the next catch-up reads this batch from the log. */
     if (tracker && tracker->next_offset == batch->base_offset &&
-        producer_state_update(&tracker->state, batch, trackers_now_ms(trackers)) == 0) {
+        update_state(trackers, tracker, batch, trackers_now_ms(trackers)) == 0) {
         tracker->next_offset = batch->base_offset + batch->last_delta + 1;
         tracker_mark_dirty(trackers, tracker);
     }
@@ -500,6 +551,7 @@ adopt_state(
         rc = producer_state_unpack(
             &tracker->state, packed->data, packed->length, trackers_now_ms(trackers));
         producer_state_truncate(&tracker->state, offset);
+        limit_producers(trackers, tracker->state.count);
         tracker_mark_dirty(trackers, tracker);
     }
     pthread_mutex_unlock(&trackers->lock);

@@ -56,8 +56,10 @@ struct producer_trackers {
     struct producer_tracker *table; /* owned; hash table by key */
     int64_t expiration_ms, expiration_check_ms; /* producer.id.expiration[.check.interval].ms */
     bool save_failed;                           /* and the failure was logged */
-    int64_t max_bytes;                          /* limit on all snapshots in LMDB */
+    int64_t max_bytes;                          /* of all snapshots in LMDB, and of all states */
     bool logged_full;
+    size_t producer_bound; /* at least the number of producers in all trackers */
+    bool logged_eviction;
 
     /* Written under `lock` but read without it, so that no request waits for disk I/O. */
     _Atomic int64_t due_ms;   /* time of the next save; -1: nothing is dirty */

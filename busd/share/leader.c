@@ -35,6 +35,7 @@ enum {
     REFUSAL_REPORT_MS = 60000,
     STALL_MS = 10000,
     EXPIRY_REPORT_MS = 3600000,
+    UNFINISHED_MIN = 8, /* records that a share-partition may have without any free memory */
     KEY_BYTES_MAX = PARTITION_KEY_BYTES + SHARE_GROUP_ID_BYTES_MAX,
 };
 
@@ -57,6 +58,7 @@ struct share_leader {
     int64_t report_refusal_until_ms;
 
     struct share_partition state; /* empty unless it is LOADED */
+    struct share_charge memory;   /* of the state */
     int64_t log_start_offset;
     int64_t report_expiry_until_ms;
     struct dead_letters dead_letters;
@@ -91,12 +93,32 @@ image_of(const struct share_leader *l)
     return &l->table->deps->controller->image;
 }
 
+/* Acknowledgements can make a range of each unfinished record, and must not fail for memory. */
+static void
+charge_state(struct share_leader *l)
+{
+    int64_t ranges =
+        max_i64(share_partition_unfinished(&l->state), (int64_t)l->state.range_capacity);
+    fair_share_adjust(&l->table->memory, &l->memory,
+        ranges * (int64_t)sizeof(struct share_range) - l->memory.amount);
+}
+
+/** Returns the number of unfinished records for which the user has memory. */
+static int64_t
+unfinished_quota(const struct share_leader *l)
+{
+    int64_t limit = settings_int(&image_of(l)->settings, BROKER_GROUPS_MAX_BYTES);
+    int64_t bytes = l->memory.amount + fair_share_remaining(&l->table->memory, l->user, limit);
+    return max_i64(bytes / (int64_t)sizeof(struct share_range), UNFINISHED_MIN);
+}
+
 static struct share_config
 config_of(const struct share_leader *l)
 {
     struct settings s = image_group_layer(image_of(l), l->key.group);
     return (struct share_config){
-        .unfinished_max = settings_int(&s, GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS),
+        .unfinished_max =
+            min_i64(settings_int(&s, GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS), unfinished_quota(l)),
         .deliveries_max = (int32_t)settings_int(&s, GROUP_SHARE_DELIVERY_COUNT_LIMIT),
         .lock_ms = settings_int(&s, GROUP_SHARE_RECORD_LOCK_DURATION_MS),
         .backoff_ms = settings_int(&s, GROUP_SHARE_RETRY_BACKOFF_MS),
@@ -126,6 +148,7 @@ unload(struct share_leader *l)
     peer_call_end(&l->call);
     dead_letters_cancel(&l->dead_letters);
     share_partition_fini(&l->state);
+    fair_share_release(&l->table->memory, &l->memory);
     l->phase = UNLOADED;
     l->store_ms = l->calling_since_ms = INT64_MAX;
     wait_list_wake(&l->record_waiters);
@@ -394,6 +417,7 @@ run_state(struct share_leader *l)
     struct share_partition *p = &l->state;
     const struct share_config config = config_of(l);
     share_partition_tick(p, &config, now_ms(l));
+    charge_state(l);
     int64_t due_ms = run_dead_letters(l, &config);
     if (l->record_waiters.head)
         wake_next_request(l, &config);
@@ -609,6 +633,7 @@ start_load(struct share_leader *l, const struct share_origin *origin)
     free(l->user);
     if (!(l->user = strdup(origin->user)))
         return err_no_memory();
+    fair_share_charge(&l->table->memory, &l->memory, l->user, 0);
     l->refusal = 0;
     l->start = origin->start;
     l->leader_epoch = current_epoch(l);
@@ -697,6 +722,7 @@ share_acquire(struct share_handle *handle, struct cached_log *log,
         rc = err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "the batch is being repaired");
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         reject_corrupt(l, &scan.config, slice->next_offset);
+    charge_state(l);
     if (acquisition->record_count > record_count || l->state.has_changed)
         task_wake(&l->task);
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE) /* retention has just deleted it */

@@ -8,6 +8,7 @@
 #ifndef SHARE_LEADER_H
 #define SHARE_LEADER_H
 
+#include "quota/fair_share.h"
 #include "replication/call.h"
 #include "share/deps.h"
 #include "share/partition.h"
@@ -23,6 +24,7 @@ struct share_leaders {
     struct peer_calls *calls;
     struct share_leader *by_key; /* owned; hash table */
     uint64_t last_holder;
+    struct fair_share memory; /* bytes for unfinished records, by the user that loaded them */
 };
 
 /** One session's use of a share-partition. It is closed when zeroed. All members are private. */

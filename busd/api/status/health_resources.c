@@ -13,6 +13,7 @@
 #include "coordinator/group/group.h"
 #include "partition/log_cache.h"
 #include "replication/mirror/mirror.h"
+#include "share/share.h"
 #include "storage/manager/manager.h"
 #include "storage/shm/shm_dir.h"
 
@@ -166,6 +167,9 @@ check_limits(struct survey *s)
     partition_limits_report(s->api, &visitor);
     groups_report_limits(coordinator_groups(deps->coordinator), &visitor);
     state_log_report_limits(deps->state_log, &visitor);
+    fair_share_report(&deps->shares->leaders.memory,
+        settings_int(&deps->controller->image.settings, BROKER_GROUPS_MAX_BYTES),
+        BROKER_GROUPS_MAX_BYTES, "bytes of record locks", &visitor);
     mirrors_report_limits(deps->replication, &visitor);
     visit_limit(
         &limits, &(struct limit_usage){BROKER_ACLS_MAX, "ACLs", NULL, (int64_t)s->image->acls.count,

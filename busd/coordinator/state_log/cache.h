@@ -57,7 +57,7 @@ void snapshot_save_uptime(struct state_log *log);
 /** Sets the error for a key or a value that cannot be loaded, and returns CORRUPT_MESSAGE. */
 int snapshot_fail_malformed(const struct metastore_entry *stored);
 
-/** Returns the estimated size in LMDB of a node with `text_bytes` of variable-length data. */
+/** Returns a bound on the size, in LMDB and in memory, of a node with `text_bytes` of data. */
 size_t snapshot_stored_bytes(size_t text_bytes);
 
 /* ---- the cache ------------------------------------------------------------------------------- */

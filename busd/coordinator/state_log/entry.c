@@ -7,7 +7,9 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "coordinator/state_log/cost.h"
 #include "metastore/metastore.h"
+#include "protocol/arena.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -16,6 +18,7 @@ enum {
     KEY_HEAD_BYTES = 2 + 2, /* the type and the length of the name */
     PACKED_HEAD_BYTES = 4,
     SNAPSHOT_KEY_BYTES = 1 + 8,
+    SUMMARY_ARENA_BYTES_MAX = 64 << 20,
 };
 
 void
@@ -86,6 +89,18 @@ drop_entry(struct state_log_partition *partition, struct state_log_entry *entry)
     free_entry(partition, entry);
 }
 
+static void
+charge_entry(struct state_log *log, struct state_log_entry *entry, const char *user)
+{
+    struct arena arena;
+    arena_init(&arena, SUMMARY_ARENA_BYTES_MAX);
+    struct value_summary value = state_log_summarize(entry->encoded_key, entry->value, &arena);
+    if (!user)
+        user = value.user ? value.user : fair_share_user(&entry->space);
+    fair_share_charge(&log->space, &entry->space, user, state_log_cost(entry->encoded_key, &value));
+    arena_fini(&arena);
+}
+
 static int
 set_value(
     struct state_log *log, struct state_log_entry *entry, struct bytes value, const char *user)
@@ -97,9 +112,7 @@ set_value(
         memcpy(copy, value.data, (size_t)value.len);
     free((void *)entry->value.data);
     entry->value = (struct bytes){copy, value.len};
-    size_t bytes = snapshot_stored_bytes((size_t)entry->encoded_key.len + (size_t)value.len);
-    fair_share_charge(
-        &log->space, &entry->space, user ? user : fair_share_user(&entry->space), (int64_t)bytes);
+    charge_entry(log, entry, user);
     snapshot_mark_dirty(log, &entry->node);
     return 0;
 }

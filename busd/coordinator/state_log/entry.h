@@ -30,8 +30,8 @@ struct state_log_entry *state_log_entry_find(
 
 /**
  * Applies the committed record of an entry, whether or not its type has an owner. Charges it to
- * `user`, or with NULL to its previous user. An invalid record is logged and skipped. Returns 0 or
- * NO_MEMORY.
+ * `user`, or with NULL to the user that it names, or else to its previous one. An invalid record is
+ * logged and skipped. Returns 0 or NO_MEMORY.
  */
 int state_log_entry_apply(
     struct state_log *log, const struct state_log_record *record, const char *user);

@@ -9,6 +9,7 @@
 #include "base/math.h"
 #include "base/trace.h"
 #include "controller/version.h"
+#include "coordinator/state_log/cost.h"
 #include "coordinator/state_log/entry.h"
 #include "coordinator/state_log/object_internal.h"
 #include "metastore/metastore.h"
@@ -227,17 +228,34 @@ check_size(const struct state_log_object *object, size_t value_bytes)
 int
 state_log_reserve(struct state_log_object *object, const char *user, size_t value_bytes)
 {
+    return state_log_reserve_partitions(object, user, value_bytes, 0);
+}
+
+int
+state_log_reserve_partitions(
+    struct state_log_object *object, const char *user, size_t value_bytes, size_t partition_count)
+{
     struct state_log *log = object->partition->state_log;
     const struct state_log_entry *entry = state_log_entry_find(object->partition, key_of(object));
-    if (entry && value_bytes <= (size_t)entry->value.len)
+    const struct value_summary value = {.bytes = value_bytes, .partition_count = partition_count};
+    int64_t growth = state_log_cost(key_of(object), &value) - (entry ? entry->space.amount : 0) -
+                     object->space.amount;
+    if (entry && growth <= 0 && value_bytes <= (size_t)entry->value.len)
         return 0;
-    int64_t growth = (int64_t)snapshot_stored_bytes(object->key.length + value_bytes) -
-                     (entry ? entry->space.amount : 0) - object->space.amount;
     int rc = check_size(object, value_bytes);
     if (rc < 0 || growth <= 0 || (rc = state_log_check_space(log, user, (size_t)growth)) < 0)
         return rc;
     fair_share_charge(&log->space, &object->space, user, object->space.amount + growth);
     return 0;
+}
+
+const char *
+state_log_user(const struct state_log_object *object)
+{
+    const char *user = fair_share_user(&object->space);
+    const struct state_log_entry *entry =
+        user ? NULL : state_log_entry_find(object->partition, key_of(object));
+    return entry ? fair_share_user(&entry->space) : user;
 }
 
 void

@@ -116,6 +116,13 @@ void state_log_close(struct state_log_object **object);
  */
 int state_log_reserve(struct state_log_object *object, const char *user, size_t value_bytes);
 
+/** Like state_log_reserve(), for a transaction or pending offsets, whose partitions cost more. */
+int state_log_reserve_partitions(
+    struct state_log_object *object, const char *user, size_t value_bytes, size_t partition_count);
+
+/** Returns the user that pays for the entry, or NULL. Valid until the entry or object changes. */
+const char *state_log_user(const struct state_log_object *object);
+
 /** Returns the size of the largest value that fits in a batch, with one more small record. */
 size_t state_log_value_bytes_max(const struct state_log_object *object);
 

@@ -31,6 +31,7 @@ enum {
 
     ID_BYTES = 16,
     NODE_OVERHEAD_BYTES = 80, /* key, fixed fields and B-tree overhead */
+    NODE_MEMORY_BYTES = 240,  /* the struct of an offset, group or entry, in a hash table */
     PAGE_BYTES = 4096,
     PAGE_HEAD_BYTES = 64, /* page header plus the fields before the text */
     HEAD_BYTES = 1 + 4,   /* the two lengths before each entry in struct snapshot_buffer */
@@ -43,9 +44,9 @@ snapshot_stored_bytes(size_t text_bytes)
 {
     /* LMDB stores a value larger than half a page in overflow pages. */
     if (NODE_OVERHEAD_BYTES + text_bytes <= PAGE_BYTES / 2)
-        return NODE_OVERHEAD_BYTES + text_bytes;
+        return NODE_MEMORY_BYTES + text_bytes;
     size_t pages = (PAGE_HEAD_BYTES + text_bytes + PAGE_BYTES - 1) / PAGE_BYTES;
-    return NODE_OVERHEAD_BYTES + pages * PAGE_BYTES;
+    return NODE_MEMORY_BYTES + pages * PAGE_BYTES;
 }
 
 struct snapshot_key

@@ -256,8 +256,8 @@ space_limit(const struct state_log *log)
 void
 state_log_report_limits(const struct state_log *log, const struct limit_visitor *visitor)
 {
-    fair_share_report(
-        &log->space, space_limit(log), BROKER_METADATA_MAP_BYTES, "bytes of offsets", visitor);
+    fair_share_report(&log->space, space_limit(log), BROKER_METADATA_MAP_BYTES,
+        "bytes of offsets, groups and transactions", visitor);
 }
 
 /**
@@ -271,8 +271,8 @@ state_log_check_space(struct state_log *log, const char *user, size_t growth)
     if (growth == 0 || fair_share_allows(&log->space, user, (int64_t)growth, space_limit(log)))
         return 0;
     err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE,
-        "the offsets and groups of %s fill their share of metadata.map.bytes: delete unused groups "
-        "or raise the setting",
+        "the offsets, groups and transactional ids of %s fill their share of metadata.map.bytes: "
+        "delete unused groups, lower transactional.id.expiration.ms, or raise the setting",
         user && user[0] ? user : "all users");
     if (!log->logged_full)
         trace(TRACE_WARNING, "%s", err_text());

@@ -90,7 +90,7 @@ struct state_log {
     struct buf scratch; /* for decompressing batches */
 
     uint64_t next_entry_number;
-    struct fair_share space; /* estimated size in LMDB of what is stored or pending, by user */
+    struct fair_share space; /* the cost in bytes of what is stored or pending, by user */
     bool logged_full;        /* the out-of-space warning was logged */
 
     struct proposal *proposal; /* creates __consumer_offsets; NULL if none */

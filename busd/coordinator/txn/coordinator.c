@@ -22,7 +22,7 @@ enum {
     COMPLETE_DELAY_MS = 1000, /* the next transaction usually makes that write unnecessary */
     /* A loaded id is kept at least this long, since its age comes from wall clocks. */
     LOADED_LIFETIME_MIN_MS = 3600000,
-    VALUE_BASE_BYTES = 64, /* of a TransactionValue, without the owner */
+    VALUE_BASE_BYTES = 64, /* of a TransactionValue, without its strings */
     VALUE_PARTITION_BYTES = 21,
     VALUE_ARENA_BYTES_MAX = 64 << 20,
 };
@@ -104,8 +104,11 @@ is_abandoning(const struct txn_entry *e)
 static int
 reserve_space(struct txn_entry *e, const char *account, const char *owner, size_t partitions)
 {
-    size_t bytes = VALUE_BASE_BYTES + strlen(owner) + partitions * VALUE_PARTITION_BYTES;
-    return state_log_reserve(e->object, account, bytes) < 0 ? -BUS_ERR_POLICY_VIOLATION : 0;
+    size_t bytes =
+        VALUE_BASE_BYTES + strlen(owner) + strlen(account) + partitions * VALUE_PARTITION_BYTES;
+    return state_log_reserve_partitions(e->object, account, bytes, partitions) < 0
+               ? -BUS_ERR_POLICY_VIOLATION
+               : 0;
 }
 
 /** Adjusts a random producer id for txn_route_of(), and leaves room for its successors. */
@@ -508,6 +511,7 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
         .timeout_ms = e->timeout_ms,
         .start_time_ms = e->start_time_ms,
         .owner = e->owner,
+        .user = state_log_user(e->object),
         .partitions = calloc(HASH_COUNT(txn->partitions) + 1, sizeof *value.partitions)};
     if (!value.partitions)
         return err_no_memory();

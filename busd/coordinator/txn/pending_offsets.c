@@ -234,7 +234,8 @@ pending_offsets_put(struct pending_offsets *table, struct txn_producer producer,
     size_t bytes = e->record_bytes + strlen(e->user);
     for (size_t i = 0; i < commit->count; i++)
         bytes += record_bytes(e, commit->items[i].topic, commit->items[i].metadata);
-    rc = state_log_reserve(e->object, commit->user, bytes);
+    rc = state_log_reserve_partitions(
+        e->object, commit->user, bytes, HASH_COUNT(e->offsets) + commit->count);
     for (size_t i = 0; rc == 0 && i < commit->count; i++) {
         const struct offsets_item *item = &commit->items[i];
         const struct topic_image *topic = image_find_topic(&deps->controller->image, item->topic);
