@@ -524,6 +524,8 @@ libbusd_la_SOURCES += \
 	busd/api/request/request_job.c \
 	busd/api/request/request_job.h \
 	busd/api/request/session.h \
+	busd/api/request/setting_limits.c \
+	busd/api/request/setting_limits.h \
 	busd/api/request/throttle.c \
 	busd/api/request/throttle.h \
 	busd/api/request/unsupported.c \

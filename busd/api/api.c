@@ -46,6 +46,7 @@ api_free(struct api **api)
     task_fini(&(*api)->reauthorize_task);
     throttle_free_all(*api);
     partition_limits_fini(&(*api)->partition_limits);
+    setting_limits_fini(&(*api)->setting_limits);
     free((*api)->limiter);
     free(*api);
     *api = NULL;

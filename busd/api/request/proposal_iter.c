@@ -22,6 +22,7 @@ struct pending_item {
     struct api_request *request;
     int32_t index;
     struct proposal *proposal; /* NULL: the slot is free */
+    struct setting_reservation reservation;
 };
 
 void *
@@ -42,7 +43,6 @@ static void
 finish_item(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
 {
     struct proposal_iter *iter = r->state;
-    partition_limits_on_result(r, rc, delta);
     rc = iter->ops->finish(r, index, rc, delta);
     if (rc < 0)
         iter->error = rc;
@@ -58,6 +58,7 @@ on_settled(void *context, int rc, const struct metadata_delta *delta)
     struct proposal_iter *iter = item->request->state;
     (void)delta;
     item->proposal = NULL;
+    setting_limits_end(item->request, &item->reservation);
     iter->pending_count--;
     iter->awaits_barrier = false;
     iter->has_timed_out = iter->has_timed_out || rc == -BUS_ERR_REQUEST_TIMED_OUT;
@@ -68,22 +69,25 @@ static void
 on_outcome(void *context, int rc, const struct metadata_delta *delta)
 {
     const struct pending_item *item = context;
+    partition_limits_on_result(item->request, rc, delta);
     finish_item(item->request, item->index, rc, delta);
     on_settled(context, rc, delta);
 }
 
 static int
 propose(struct api_request *r, int32_t index, const struct metadata_record *record,
-    proposal_callback *done)
+    struct setting_reservation reservation, proposal_callback *done)
 {
     struct proposal_iter *iter = r->state;
     struct pending_item *item = iter->pending;
     while (item->proposal)
         item++;
-    *item = (struct pending_item){r, index, NULL};
+    *item = (struct pending_item){r, index, NULL, reservation};
     int rc = controller_propose(r->api->deps.controller, record,
         request_now_ms(r) + iter->timeout_ms, done, item, &item->proposal);
     iter->pending_count += rc == 0;
+    if (rc < 0)
+        setting_limits_end(r, &item->reservation);
     return rc;
 }
 
@@ -153,18 +157,26 @@ submit(struct api_request *r, int32_t index, struct metadata_record *record)
     const struct proposal_iter *iter = r->state;
     struct metadata_image *image = &r->api->deps.controller->image;
     struct metadata_delta delta;
+    struct setting_reservation reservation = {0};
     record->limit = metadata_record_limit(record->type, &image->settings);
     partition_limits_restrict(r, record);
     int rc = record->type == METADATA_TOPIC_CREATE ? placement_add_storage_type(r, record) : 0;
     if (rc == 0)
         rc = image_prepare(image, record, &delta);
-    if (rc < 0)
+    if (rc < 0) {
+        partition_limits_on_result(r, rc, NULL);
         return rc;
+    }
     rc = check_settings(record, &delta);
+    if (rc == 0)
+        rc = setting_limits_reserve(r, &delta, &reservation);
     if (rc == 0 && iter->validate_only)
         finish_item(r, index, 0, &delta);
     metadata_delta_fini(&delta);
-    return rc < 0 || iter->validate_only ? rc : propose(r, index, record, on_outcome);
+    if (rc == 0 && !iter->validate_only)
+        return propose(r, index, record, reservation, on_outcome);
+    setting_limits_end(r, &reservation);
+    return rc;
 }
 
 static int
@@ -210,8 +222,10 @@ static void
 cancel_iteration(struct api_request *r)
 {
     struct proposal_iter *iter = r->state;
-    for (int32_t i = 0; i < iter->capacity; i++)
+    for (int32_t i = 0; i < iter->capacity; i++) {
         controller_cancel(&iter->pending[i].proposal);
+        setting_limits_end(r, &iter->pending[i].reservation);
+    }
 }
 
 /** Returns false if, by this broker's ACLs, the client may change no metadata at all. */
@@ -260,6 +274,8 @@ proposal_iter_run(struct api_request *r, const struct proposal_iter *from)
      * without any right is refused at once, or it could make every broker flush at will. */
     iter->awaits_barrier =
         controller_is_member(r->api->deps.controller) && iter->count > 0 && may_change_anything(r);
-    int rc = iter->awaits_barrier ? propose(r, -1, &barrier, on_settled) : 0;
+    int rc = iter->awaits_barrier
+                 ? propose(r, -1, &barrier, (struct setting_reservation){0}, on_settled)
+                 : 0;
     return rc < 0 ? rc : resume_iteration(r);
 }
