@@ -122,8 +122,9 @@ batch_iter_bytes(const uint8_t **p, const uint8_t *end, const uint8_t **out, int
 }
 
 /**
- * Reads a varint of up to 32 bits at *p, where two bytes must be readable, and advances *p. One of
- * more than two bytes must end by `end`. Returns false if it is malformed.
+ * Reads a varint at *p, where two bytes must be readable, and advances *p. One of
+ * more than two bytes must end by `end`, and be at most `long_max`. Returns false if it is
+ * malformed.
  */
 static inline __attribute__((always_inline)) bool
 batch_iter_varint_below(const uint8_t **p, const uint8_t *end, uint64_t long_max, uint64_t *code)

@@ -92,6 +92,7 @@ SYSTEM_TESTS = \
 	tests/system/http/console_api.py \
 	tests/system/http/metrics.py \
 	tests/system/http/server.py \
+	tests/system/network/costs.py \
 	tests/system/network/fairness.py \
 	tests/system/network/links.py \
 	tests/system/network/pipelining.py \

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The costs of entries. tests/interop/wire_costs.py compares them with the memory of busd.
+ * The costs of entries. tests/system/network/costs.py compares them with the memory of busd.
  */
 #include "coordinator/state_log/cost.h"
 

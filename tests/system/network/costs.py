@@ -1,0 +1,235 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The broker's limits bound what a client costs, whatever its records and settings say."""
+
+import itertools
+import os
+import pathlib
+import shutil
+import struct
+import sys
+
+import harness
+import tap
+
+sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
+from wire_client import batches, connection, fixture, share, txn  # noqa: E402
+from wire_client.fixture import NOW, with_bus  # noqa: E402
+
+TOO_LARGE, NO_SPACE, POLICY_VIOLATION, INVALID_RECORD = 10, 28, 44, 87
+MIB = 1 << 20
+STATE_BYTES = 2 * MIB
+PARTITIONS = 50
+
+
+def memory(bus, field="RssAnon"):
+    status = pathlib.Path(f"/proc/{bus.busd.pid}/status").read_text()
+    return int(status.split(field + ":")[1].split()[0]) * 1024
+
+
+def expect_growth_below(bus, before, limit, field="RssAnon"):
+    if os.environ.get("SANITIZED") != "yes":  # a sanitizer keeps freed memory for a while
+        assert memory(bus, field) - before < limit, (memory(bus, field) - before, limit)
+
+
+def first_error(response):
+    return next(filter(None, txn.errors(response)), 0)
+
+
+def exhausted_limits(bus):
+    problems = bus.json("status")[0]["problems"]
+    return "".join(problem["message"] for problem in problems if problem["check"] == "limits")
+
+
+# ---- records ------------------------------------------------------------------------------------
+
+
+def zeros_frame(size):
+    """Returns a zstd frame of unknown size that demands a window of 128 MiB."""
+    block = 128 << 10
+    heads = [block << 3 | 2] * (size // block - 1) + [block << 3 | 3]
+    return b"\x28\xb5\x2f\xfd\x00\x88" + b"".join(struct.pack("<I", head) for head in heads)
+
+
+@with_bus(**{"socket.request.max.bytes": 32 * MIB})
+def decompression(bus, client):
+    fixture.create(client, "t", max_message_bytes=1 << 30)
+    before = memory(bus, "VmHWM")
+    bomb = batches.build([(NOW, None, b"", [])], batches.ZSTD, lambda _: zeros_frame(256 * MIB))
+    error = fixture.produce(client, "t", bomb)["ErrorCode"]
+    expect_growth_below(bus, before, 52 * MIB, "VmHWM")
+    assert error == TOO_LARGE, error
+
+
+@with_bus()
+def headers(_, client):
+    def produce(*counts):
+        body = b""
+        for delta, count in enumerate(counts):
+            record = b"\0\0" + batches.varint(delta) + b"\1\1" + batches.varint(count)
+            body += batches.varint(len(record) + 2 * count) + record + bytes(2 * count)
+        packed = batches.PACK[batches.ZSTD](body)
+        batch = batches.build([(NOW, None, None, [])] * len(counts), batches.ZSTD, lambda _: packed)
+        return fixture.produce(client, "t", batch)["ErrorCode"]
+
+    fixture.create(client, "t")
+    assert produce(1 << 19) == 0
+    assert produce(1 << 19, 1) == produce(1 << 20) == TOO_LARGE
+    assert produce((1 << 20) + 1) == INVALID_RECORD  # from the decoder that consumers use too
+
+
+# ---- stored state -------------------------------------------------------------------------------
+
+OFFSETS = [{"Name": "t", "Partitions": [{"PartitionIndex": i} for i in range(PARTITIONS)]}]
+
+
+def take_id(client, name):
+    return txn.Producer(client, name, txn.V1).init()
+
+
+def take_partitions(client, name):
+    producer = txn.Producer(client, name, txn.V1)
+    topics = [{"Name": "t", "Partitions": [*range(PARTITIONS)]}]
+    return producer.init() or producer.request("AddPartitionsToTxn", Topics=topics)
+
+
+def take_pending_offsets(client, name):
+    producer = txn.Producer(client, name, txn.V2)
+    return producer.init() or producer.request("TxnOffsetCommit", GroupId=name, Topics=OFFSETS)
+
+
+def take_offsets(client, name):
+    request = {"GroupId": name, "GenerationIdOrMemberEpoch": -1, "Topics": OFFSETS}
+    return first_error(client.call("OffsetCommit", 8, **request))
+
+
+def take_share_partitions(client, name):
+    topics = [{"TopicName": "t", "Partitions": OFFSETS[0]["Partitions"]}]
+    return first_error(client.call("AlterShareGroupOffsets", 0, GroupId=name, Topics=topics))
+
+
+def stored_state(take, keeps_user):
+    @with_bus(**{"metadata.map.bytes": 2 * STATE_BYTES, "log.flush.on.ack": "false"})
+    def case(bus, client):
+        fixture.create(client, "t", PARTITIONS)
+        assert take(client, "first") == 0
+        before, names = memory(bus), map(str, itertools.count())
+        while (error := take(client, next(names))) == 0:
+            expect_growth_below(bus, before, STATE_BYTES * 3 // 2)  # the rest is for the snapshot
+        assert error in (NO_SPACE, POLICY_VIOLATION), error
+        assert "metadata.map.bytes (uid " in exhausted_limits(bus)
+        fixture.restart(bus, client)
+        if keeps_user:
+            assert take(client, next(names)) in (NO_SPACE, POLICY_VIOLATION)
+            assert "metadata.map.bytes (uid " in exhausted_limits(bus)
+
+    case("unix")
+
+
+@with_bus(**{"groups.max.bytes": 65536, "group.share.auto.offset.reset": "earliest"})
+def record_locks(bus, client):
+    topic_id = fixture.create(client, "t")
+    share.send(client, "t", *[b""] * 2000)
+    workers = [share.Worker(client, group, topic_id) for group in "ab"]
+    for worker in workers:
+        assert share.heartbeat(client, worker.group, worker.member, topics=["t"])["ErrorCode"] == 0
+    assert [len(worker.take(2000)) for worker in workers] == [65536 * 3 // 4 // 40, 8]
+    assert "record locks" in exhausted_limits(bus)
+    assert workers[0].ack(share.batch(0, 999, share.ACCEPT)) == 0
+    assert len(workers[1].take(500)) == 500
+
+
+@with_bus(**{"metadata.map.bytes": 16 * MIB})
+def producer_ids(bus, client):
+    def produce(producer, partitions):
+        header = {"ProducerId": first + producer, "ProducerEpoch": 0, "BaseSequence": 0}
+        batch = batches.build([(NOW, None, b"", [])], **header)
+        rows = [{"Index": i, "Records": batch} for i in partitions]
+        topics = [{"Name": "t", "PartitionData": rows}]
+        response = client.call("Produce", 8, Acks=1, TopicData=topics)
+        assert first_error(response) == 0, response
+
+    def count_producers():
+        topics = [{"Name": "t", "PartitionIndexes": [*range(21)]}]
+        rows = client.call("DescribeProducers", 0, Topics=topics)["Topics"][0]["Partitions"]
+        return [len(row["ActiveProducers"]) for row in rows]
+
+    fixture.create(client, "t", 21)
+    first = client.call("InitProducerId", 1, TransactionalId=None)["ProducerId"] & ~1023
+    for producer in range(900):
+        produce(producer, range(21 if producer < 100 else 20))
+    for _ in range(2):
+        count_producers()  # loads all partitions
+        counts = count_producers()
+        assert sum(counts) <= 4 * MIB // 256 and counts[20] == 100, counts
+        fixture.restart(bus, client)
+
+
+# ---- settings -----------------------------------------------------------------------------------
+
+
+def configs(settings):
+    return [{"Name": name, "Value": str(value)} for name, value in settings.items()]
+
+
+def create(client, names, settings):
+    """Creates the topics with one request, and returns the number that were accepted."""
+    topic = {"NumPartitions": 1, "ReplicationFactor": 1, "Configs": configs(settings)}
+    codes = txn.errors(client.call("CreateTopics", 4, Topics=[{"Name": n, **topic} for n in names]))
+    assert set(codes) <= {0, POLICY_VIOLATION}, codes
+    return codes.count(0)
+
+
+def alter(client, kind, name, settings):
+    resource = {"ResourceType": kind, "ResourceName": name, "Configs": configs(settings)}
+    return first_error(client.call("IncrementalAlterConfigs", 1, Resources=[resource]))
+
+
+def as_restricted_user(case):
+    settings = {"listeners": "127.0.0.1:0", "allow.everyone.if.no.acl.found": "false"}
+    with harness.Bus(settings={**settings, "groups.max": 20}) as bus:
+        bus.start()
+        for resource in "--topic", "--group":
+            bus.busctl("acl", "add", "ANONYMOUS", resource, "*", "-o", "all")
+        with connection.Client(bus.kafka()[0], transport="tcp") as client:
+            case(bus, client)
+        assert bus.stop() == 0, bus.busd.tail()
+
+
+def memory_topics(bus, client):
+    unbounded = {"storage.type": "memory", "segment.bytes": MIB}
+    quarter = {**unbounded, "retention.bytes": shutil.disk_usage("/dev/shm").total // 4}
+    assert create(client, "a", unbounded) == 0
+    bus.busctl("topic", "create", "exempt", "-c", "storage.type=memory")
+    assert create(client, "abcd", quarter) == 2
+    for change in {"retention.bytes": -1}, {"cleanup.policy": "compact"}:
+        assert alter(client, 2, "a", change) == POLICY_VIOLATION
+    more = [{"Name": "a", "Count": 2, "Assignments": None}]
+    assert first_error(client.call("CreatePartitions", 2, Topics=more)) == POLICY_VIOLATION
+    assert alter(client, 2, "a", {"retention.ms": 1000}) == 0
+    bus.busctl("topic", "delete", "a", "--yes")
+    assert create(client, "cd", quarter) == 1
+    for names, accepted in ("ef", 1), ("gh", 0):
+        bus.kill()
+        bus.start()
+        with connection.Client(bus.kafka()[0], transport="tcp") as again:
+            assert create(again, names, quarter) == accepted
+
+
+def group_settings(_, client):
+    change = {"share.delivery.count.limit": 2}
+    codes = [alter(client, share.GROUP_RESOURCE, f"g{i}", change) for i in (*range(14), 0)]
+    assert codes == [0] * 13 + [POLICY_VIOLATION, 0], codes
+
+
+tap.run("neither a topic nor a frame raises the limit of decompression", decompression, "unix")
+tap.run("the number of headers is limited", headers, "unix")
+tap.run("transactional ids", stored_state, take_id, True)
+tap.run("the partitions of transactions", stored_state, take_partitions, True)
+tap.run("pending offsets", stored_state, take_pending_offsets, True)
+tap.run("committed offsets", stored_state, take_offsets, False)
+tap.run("share-partitions", stored_state, take_share_partitions, False)
+tap.run("record locks", record_locks, "unix")
+tap.run("producer ids", producer_ids, "unix")
+tap.run("memory topics", as_restricted_user, memory_topics)
+tap.run("groups with settings", as_restricted_user, group_settings)
+tap.done()
