@@ -253,6 +253,8 @@ libbusd_la_SOURCES += \
 	busd/metadata/image.h \
 	busd/metadata/image_codec.c \
 	busd/metadata/image_internal.h \
+	busd/metadata/offsets_topic.c \
+	busd/metadata/offsets_topic.h \
 	busd/metadata/origin.c \
 	busd/metadata/origin.h \
 	busd/metadata/pack.c \
@@ -409,6 +411,8 @@ libbusd_la_SOURCES += \
 	busd/coordinator/state_log/entry.h \
 	busd/coordinator/state_log/failover.c \
 	busd/coordinator/state_log/failover.h \
+	busd/coordinator/state_log/format.c \
+	busd/coordinator/state_log/format.h \
 	busd/coordinator/state_log/job.c \
 	busd/coordinator/state_log/job.h \
 	busd/coordinator/state_log/log_writer.c \
@@ -422,6 +426,8 @@ libbusd_la_SOURCES += \
 	busd/coordinator/state_log/snapshot.h \
 	busd/coordinator/state_log/state_log.c \
 	busd/coordinator/state_log/state_log.h \
+	busd/coordinator/state_log/unusable.c \
+	busd/coordinator/state_log/unusable.h \
 	busd/coordinator/txn/coordinator.c \
 	busd/coordinator/txn/coordinator.h \
 	busd/coordinator/txn/deps.c \
@@ -629,6 +635,7 @@ libbusd_la_SOURCES += \
 	busd/api/status/health_survey.c \
 	busd/api/status/health_survey.h \
 	busd/api/status/health_transactions.c \
+	busd/api/status/health_unusable.c \
 	busd/api/status/viewer.h \
 	busd/api/txn/describe_producers.c \
 	busd/api/txn/describe_transactions.c \

@@ -10,6 +10,7 @@
 #include "metadata/election.h"
 #include "metadata/group_settings.h"
 #include "metadata/image_internal.h"
+#include "metadata/offsets_topic.h"
 #include "metadata/placement.h"
 #include "metadata/reassignment.h"
 #include "metadata/shared_static.h"
@@ -21,7 +22,7 @@
 bool
 topic_name_is_internal(const char *name)
 {
-    return strcmp(name, "__consumer_offsets") == 0 || strcmp(name, "__transaction_state") == 0 ||
+    return strcmp(name, OFFSETS_TOPIC) == 0 || strcmp(name, "__transaction_state") == 0 ||
            strcmp(name, "__share_group_state") == 0 || strcmp(name, "__cluster_metadata") == 0;
 }
 
@@ -266,6 +267,8 @@ prepare_create(struct metadata_image *image, const struct metadata_record *recor
     if (rc == 0)
         rc = apply_setting_changes(&delta->next->settings, record, true);
     if (rc == 0)
+        rc = offsets_topic_fix_settings(delta->next);
+    if (rc == 0)
         rc = topic_store_default_min_isr(delta, delta->next->partitions[0].replica_count);
     return rc;
 }
@@ -348,6 +351,8 @@ prepare_alter(struct metadata_image *image, const struct metadata_record *record
         rc = copy_topic(image, delta, delta->topic->partition_count);
     if (rc == 0)
         rc = apply_setting_changes(&delta->next->settings, record, false);
+    if (rc == 0)
+        rc = offsets_topic_fix_settings(delta->next);
     return rc < 0 ? rc : election_settle(image, delta);
 }
 

@@ -8,6 +8,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "metadata/image_internal.h"
+#include "metadata/offsets_topic.h"
 #include "metadata/pack.h"
 #include "metadata/pack_security.h"
 #include "metadata/replica_set.h"
@@ -518,6 +519,8 @@ load_topic(struct metadata_image *image, const struct image_entry *entry, struct
     get_transitions(in, topic);
     if (rc == 0 && (in->bad || in->at != in->end))
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for topic \"%s\"", name);
+    if (rc == 0)
+        rc = offsets_topic_fix_settings(topic);
     if (rc < 0)
         topic_image_free(&topic);
     else

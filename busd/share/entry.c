@@ -7,11 +7,11 @@
 #include "base/bytes.h"
 #include "base/err.h"
 #include "base/math.h"
-#include "base/trace.h"
 #include "controller/controller.h"
 #include "coordinator/state_log/job.h"
 #include "protocol/arena.h"
 #include "share/deps.h"
+#include "share/partition.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -269,8 +269,8 @@ share_entries_reset(
         .next_offset = reset->offset};
     struct share_entry *entry = NULL;
     struct buf encoded = {0};
-    int rc = state_log_encode(
-        &(struct state_log_message){&share_partition_state_schema, 0, &state}, &encoded);
+    int rc =
+        state_log_encode(&(struct state_log_message){&share_state_format, 0, &state}, &encoded);
     if (rc == 0)
         rc = open_entry(group, &reset->topic_id, reset->partition, reset->user, &entry);
     if (rc < 0) {
@@ -285,6 +285,8 @@ share_entries_reset(
 }
 
 /* ---- the state log --------------------------------------------------------------------------- */
+
+static const struct state_log_format value_format = {&share_partition_value_schema, NULL};
 
 static struct bytes
 state_of(const struct share_entry *entry)
@@ -302,8 +304,7 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
     (void)job;
     return entry->is_deleted
                ? STATE_LOG_TOMBSTONE
-               : state_log_encode(
-                     &(struct state_log_message){&share_partition_value_schema, 0, &value}, out);
+               : state_log_encode(&(struct state_log_message){&value_format, 0, &value}, out);
 }
 
 static void
@@ -335,7 +336,7 @@ restore_entry(struct share_entry *entry, struct bytes encoded)
     struct share_partition_value value;
     struct arena arena;
     arena_init(&arena, VALUE_BYTES);
-    int rc = state_log_decode(&share_partition_value_schema, encoded, &value, &arena);
+    int rc = state_log_decode(&value_format, encoded, &value, &arena);
     arena_fini(&arena);
     if (rc < 0)
         return set_state(entry, (struct bytes){(const uint8_t *)"", 1});
@@ -350,10 +351,8 @@ static int
 load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
 {
     struct share_entries *entries = context;
-    if (key->suffix.len != SUFFIX_BYTES) {
-        trace(TRACE_ERROR, "share group %s: skipping an entry with an invalid key", key->name);
-        return 0;
-    }
+    if (key->suffix.len != SUFFIX_BYTES)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the key of a share-partition is malformed");
     struct uuid id;
     struct share_group *group;
     struct share_entry *entry;

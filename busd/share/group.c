@@ -7,7 +7,6 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "base/math.h"
-#include "base/trace.h"
 #include "controller/controller.h"
 #include "controller/version.h"
 #include "coordinator/group/group.h"
@@ -22,7 +21,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { VALUE_ARENA_BYTES = 64 << 20, EMPTY_VALUE_BYTES = 16 };
+enum { EMPTY_VALUE_BYTES = 16 };
 
 static struct groups *
 limits_of(const struct share_group *group)
@@ -419,6 +418,8 @@ share_group_on_stored(struct share_group *group)
 
 /* ---- the entry ------------------------------------------------------------------------------- */
 
+static const struct state_log_format value_format = {&share_group_value_schema, NULL};
+
 static int
 encode_group(void *context, void *state, struct buf *out, struct state_log_job *job)
 {
@@ -443,8 +444,7 @@ encode_group(void *context, void *state, struct buf *out, struct state_log_job *
             .epoch = m->epoch,
             .previous_epoch = m->previous_epoch,
         };
-    int rc =
-        state_log_encode(&(struct state_log_message){&share_group_value_schema, 0, &value}, out);
+    int rc = state_log_encode(&(struct state_log_message){&value_format, 0, &value}, out);
     free(value.members);
     return rc;
 }
@@ -486,18 +486,14 @@ load_group(void *context, const struct state_log_key *key, struct bytes encoded)
     struct share_group *group;
     struct share_group_value value;
     struct arena arena;
-    int rc = share_groups_restore(context, key->name, &group);
-    if (rc < 0)
-        return rc;
-    arena_init(&arena, VALUE_ARENA_BYTES);
-    rc = state_log_decode(&share_group_value_schema, encoded, &value, &arena);
+    arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
+    int rc = state_log_decode(&value_format, encoded, &value, &arena);
+    if (rc == 0)
+        rc = share_groups_restore(context, key->name, &group);
     if (rc == 0)
         rc = restore_members(group, &value);
     arena_fini(&arena);
-    if (rc != -BUS_ERR_CORRUPT_MESSAGE)
-        return rc;
-    trace(TRACE_ERROR, "share group %s: %s; its members must rejoin", group->id, err_text());
-    return 0;
+    return rc;
 }
 
 /** Leaves the groups that have topics to the owner of their entries. */

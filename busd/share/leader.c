@@ -208,8 +208,8 @@ restore(struct share_leader *l, struct log *log, const struct log_bounds *bounds
     struct share_partition_state state;
     struct log_epoch_end end;
     struct arena arena;
-    arena_init(&arena, SHARE_STATE_ARENA_BYTES);
-    int rc = state_log_decode(&share_partition_state_schema, l->call.response.data, &state, &arena);
+    arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
+    int rc = state_log_decode(&share_state_format, l->call.response.data, &state, &arena);
     if (rc == 0)
         rc = log_find_epoch_end(log, state.leader_epoch, &end);
     if (rc == 0)
@@ -243,12 +243,11 @@ encode_state(const struct share_leader *l, struct buf *out)
 {
     struct share_partition_state state;
     struct arena arena;
-    arena_init(&arena, SHARE_STATE_ARENA_BYTES);
+    arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
     int rc = share_partition_encode(&l->state, now(l), &arena, &state);
     state.leader_epoch = l->leader_epoch;
     if (rc == 0)
-        rc = state_log_encode(
-            &(struct state_log_message){&share_partition_state_schema, 0, &state}, out);
+        rc = state_log_encode(&(struct state_log_message){&share_state_format, 0, &state}, out);
     arena_fini(&arena);
     return rc;
 }

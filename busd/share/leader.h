@@ -49,6 +49,7 @@ enum share_problem {
     SHARE_PROBLEM_DEAD_LETTERS, /* they cannot be written */
     SHARE_PROBLEM_EXPIRED,      /* unfinished records were deleted within the last hour */
     SHARE_PROBLEM_FULL,         /* delayed and dead records have reached the limit */
+    SHARE_PROBLEM_UNUSABLE,     /* the stored state is invalid */
     SHARE_PROBLEMS
 };
 

@@ -479,12 +479,20 @@ is_valid(const struct share_partition_state *state)
     return true;
 }
 
+static int
+check_state(const void *state)
+{
+    if (!is_valid(state))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the state of the share-partition is invalid");
+    return 0;
+}
+
+const struct state_log_format share_state_format = {&share_partition_state_schema, check_state};
+
 int
 share_partition_decode(
     struct share_partition *p, struct share_time now, const struct share_partition_state *state)
 {
-    if (!is_valid(state))
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the state of the share-partition is invalid");
     if (state->ranges_count > 0 && !reserve(p, (size_t)state->ranges_count))
         return -BUS_ERR_NO_MEMORY;
     int64_t elapsed_ms = now.wall_ms - min_i64(max_i64(state->timestamp, 0), now.wall_ms);

@@ -19,6 +19,7 @@
 #ifndef SHARE_PARTITION_H
 #define SHARE_PARTITION_H
 
+#include "coordinator/state_log/format.h"
 #include "protocol/share.h"
 
 #include <stdbool.h>
@@ -173,7 +174,8 @@ void share_partition_truncate(struct share_partition *p, int64_t offset);
 
 /* ---- the stored state ------------------------------------------------------------------------ */
 
-enum { SHARE_STATE_ARENA_BYTES = 16 << 20 }; /* enough for any state */
+/** The format of a struct share_partition_state. */
+extern const struct state_log_format share_state_format;
 
 /** One moment on both clocks. */
 struct share_time {
@@ -188,8 +190,8 @@ int share_partition_encode(const struct share_partition *p, struct share_time no
     struct arena *arena, struct share_partition_state *state);
 
 /**
- * Restores a zeroed share-partition. A wall clock that has gone back extends no delay beyond what
- * remained of it. Fails with CORRUPT_MESSAGE or NO_MEMORY.
+ * Restores a zeroed share-partition from a state that share_state_format has accepted. A wall clock
+ * that has gone back extends no delay beyond what remained of it. Fails with NO_MEMORY.
  */
 int share_partition_decode(
     struct share_partition *p, struct share_time now, const struct share_partition_state *state);

@@ -3,6 +3,7 @@
  */
 #include "share/stats.h"
 
+#include "base/err.h"
 #include "base/math.h"
 #include "controller/controller.h"
 #include "coordinator/state_log/job.h"
@@ -39,8 +40,8 @@ decode_state(const struct share_monitor *m, struct share_partition *p)
     const struct bytes encoded = {m->state->data, (int32_t)m->state->length};
     struct share_partition_state state;
     struct arena arena;
-    arena_init(&arena, SHARE_STATE_ARENA_BYTES);
-    int rc = state_log_decode(&share_partition_state_schema, encoded, &state, &arena);
+    arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
+    int rc = state_log_decode(&share_state_format, encoded, &state, &arena);
     if (rc == 0)
         rc = share_partition_decode(p, now, &state);
     arena_fini(&arena);
@@ -54,6 +55,7 @@ share_stats_count(const struct share_monitor *m, const struct peer_call_response
     struct share_partition p = {0};
     *stats = unknown;
     int rc = m->state->length > 0 ? decode_state(m, &p) : 0;
+    stats->is_unusable = rc == -BUS_ERR_CORRUPT_MESSAGE;
     if (rc < 0 || m->state->length == 0)
         return rc;
     if (leader) {

@@ -25,6 +25,7 @@ struct share_stats {
     int64_t waiting, acquired, delayed, dead;
     int64_t expired;          /* were deleted unfinished; 0 if a leader has loaded the state */
     int64_t oldest_timestamp; /* of the batch at start_offset, or -1 */
+    bool is_unusable;         /* the state cannot be decoded */
 };
 
 /** What the monitors of a broker share. The owner sets the borrowed members. */

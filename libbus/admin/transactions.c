@@ -168,13 +168,14 @@ bus_transactional_id_fence(struct bus *bus, const char *transactional_id)
     struct bus_transactions *found;
     int rc = bus_transactions_fetch(bus, transactional_id, &found);
     bus_transactions_free(&found);
-    if (rc < 0)
+    if (rc < 0 && rc != -BUS_ERR_UNUSABLE_STATE)
         return rc;
     /* No transaction follows, and every transaction.max.timeout.ms allows this time-out. */
     const struct init_producer_id_request request = {.transactional_id = transactional_id,
         .transaction_timeout_ms = 1,
         .producer_id = -1,
-        .producer_epoch = -1};
+        .producer_epoch = -1,
+        .remove_unusable = rc == -BUS_ERR_UNUSABLE_STATE};
     const struct routed_call call = {API_INIT_PRODUCER_ID, &request, CALL_FLAGS, init_error};
     struct conn_response *response;
     rc = call_coordinator(bus, transactional_id, &call, deadline_ns, &response);

@@ -61,7 +61,8 @@ int bus_transactions_partition(const struct bus_transactions *transactions, size
  * Fences the producer of a transactional id, as a successor would. Its transaction is aborted,
  * unless it is already committed. Needs the right to write the id. Fails like
  * bus_transactions_fetch(), or with CONCURRENT_TRANSACTIONS if the markers could not be written in
- * time; busd then continues to write them.
+ * time; busd then continues to write them. For a super user, removes an id for which other calls
+ * fail with UNUSABLE_STATE.
  */
 int bus_transactional_id_fence(struct bus *bus, const char *transactional_id);
 

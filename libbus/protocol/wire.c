@@ -80,3 +80,55 @@ wire_array(const struct schema *schema, struct arena *arena, size_t count)
         wire_init(schema, items + i * schema->size);
     return items;
 }
+
+static bool
+strings_equal(const struct field *field, const char *a, const char *b)
+{
+    bool keeps_null = field->null_first != SCHEMA_NEVER;
+    return (!keeps_null || !a == !b) && strcmp(a ? a : "", b ? b : "") == 0;
+}
+
+static bool
+lengths_equal(const struct field *field, int32_t a, int32_t b)
+{
+    return a == b || (field->null_first == SCHEMA_NEVER && a <= 0 && b <= 0);
+}
+
+static bool
+values_equal(const struct field *field, const void *a, const void *b)
+{
+    if (field->type == FIELD_STR)
+        return strings_equal(field, member_pointer(a), member_pointer(b));
+    if (field->type == FIELD_BYTES || field->type == FIELD_RECORDS) {
+        const struct bytes *x = a, *y = b;
+        return lengths_equal(field, x->len, y->len) &&
+               (x->len <= 0 || memcmp(x->data, y->data, (size_t)x->len) == 0);
+    }
+    if (field->type != FIELD_STRUCT)
+        return memcmp(a, b, field_size(field)) == 0;
+    const void *x = field->array ? a : member_pointer(a), *y = field->array ? b : member_pointer(b);
+    return x && y ? wire_equal(field->schema, x, y) : x == y;
+}
+
+static bool
+fields_equal(const struct field *field, const char *a, const char *b)
+{
+    if (!field->array)
+        return values_equal(field, a + field->offset, b + field->offset);
+    int32_t count = field_array_count(field, a);
+    const char *x = member_pointer(a + field->offset), *y = member_pointer(b + field->offset);
+    size_t size = field_size(field);
+    bool is_equal = lengths_equal(field, count, field_array_count(field, b));
+    for (int32_t i = 0; is_equal && i < count; i++, x += size, y += size)
+        is_equal = values_equal(field, x, y);
+    return is_equal;
+}
+
+bool
+wire_equal(const struct schema *schema, const void *a, const void *b)
+{
+    for (uint32_t i = 0; i < schema->field_count; i++)
+        if (!fields_equal(&schema->fields[i], a, b))
+            return false;
+    return true;
+}

@@ -26,6 +26,12 @@ void wire_init(const struct schema *schema, void *message);
 void *wire_array(const struct schema *schema, struct arena *arena, size_t count);
 
 /**
+ * Returns true if two structs have the same values in the fields of all versions. Null equals empty
+ * in a field that is never nullable. Thread: any. Blocks: no.
+ */
+bool wire_equal(const struct schema *schema, const void *a, const void *b);
+
+/**
  * Represents an embedded NUL byte in a C string, as in Java's modified UTF-8. The sequence is not
  * valid UTF-8. A client that sends it gets NUL back, whereas Kafka returns U+FFFD.
  */

@@ -186,12 +186,6 @@ encode_value(struct encoder *e, const struct field *field, const void *in)
     encode_fixed(e, field, in);
 }
 
-static int32_t
-array_count(const struct field *field, const void *in)
-{
-    return *(const int32_t *)((const char *)in + field->count_offset);
-}
-
 static void
 encode_field(struct encoder *e, const struct field *field, const void *in)
 {
@@ -200,7 +194,7 @@ encode_field(struct encoder *e, const struct field *field, const void *in)
         encode_value(e, field, member);
         return;
     }
-    int32_t count = array_count(field, in);
+    int32_t count = field_array_count(field, in);
     const char *items = member_pointer(member);
     size_t size = field_size(field);
     put_length(e, sizeof(int32_t), field_nullable(field, e->version), count);
@@ -235,7 +229,7 @@ is_default(const struct field *field, const void *in)
     static const double zero;
     const char *member = (const char *)in + field->offset;
     if (field->array)
-        return array_count(field, in) <= 0;
+        return field_array_count(field, in) <= 0;
     switch (field->type) {
     case FIELD_STR: {
         const char *text = member_pointer(member);

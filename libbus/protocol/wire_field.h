@@ -54,6 +54,13 @@ member_set_pointer(void *member, const void *pointer)
     memcpy(member, &pointer, sizeof pointer);
 }
 
+/** Returns the number of elements of an array in the struct `in`, or -1 if it is null. */
+static inline int32_t
+field_array_count(const struct field *field, const void *in)
+{
+    return *(const int32_t *)((const char *)in + field->count_offset);
+}
+
 /** Returns true if `version` of the message is flexible. */
 static inline bool
 schema_flexible(const struct schema *schema, int16_t version)

@@ -411,7 +411,7 @@ def corruption(bus, client):
 def state_too_large(bus, client):
     queue = Queue(bus, client, "t")
     queue.send(*[b"x"] * 1000)
-    bus.busctl("topic", "alter", "__consumer_offsets", "-c", "max.message.bytes=4096")
+    bus.busctl("config", "set", "message.max.bytes=4096")
     with queue.worker() as anna:
         anna.take(1000)
         assert anna.ack(batch(0, 999, *[ACCEPT, RELEASE] * 500)) == KAFKA_STORAGE_ERROR

@@ -272,6 +272,7 @@ restart(struct model *m, bool loses_records)
         if (m->log[m->end_offset - 1].first >= m->start_offset)
             m->end_offset = m->log[m->end_offset - 1].first;
     share_partition_fini(&m->partition);
+    MUST(share_state_format.check(&m->stored) == 0);
     MUST(share_partition_decode(&m->partition, now(m), &m->stored) == 0);
     share_partition_truncate(&m->partition, m->end_offset);
     for (int64_t o = 0; o < OFFSETS; o++)

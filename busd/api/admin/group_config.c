@@ -13,6 +13,7 @@
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "coordinator/group/subscription.h"
+#include "coordinator/state_log/unusable.h"
 #include "metadata/group_settings.h"
 #include "metadata/image.h"
 #include "metadata/origin.h"
@@ -61,6 +62,8 @@ may_read_queue(const struct api_request *r, const char *id)
 static bool
 may_read_group(struct api_request *r, const char *id)
 {
+    if (state_log_check_usable(r->api->deps.state_log, STATE_LOG_GROUP_ID, id) < 0)
+        return request_is_admin(r); /* its topics are unknown */
     const struct share_group *shared = share_groups_find(&r->api->deps.shares->groups, id);
     for (const struct share_topic *t = shared ? shared->topics : NULL; t; t = t->hh.next)
         if (is_unreadable(r, image_find_topic_by_id(request_cluster(r), &t->id)))

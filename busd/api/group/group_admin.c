@@ -11,6 +11,7 @@
 #include "coordinator/group/consumer_view.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/summary.h"
+#include "coordinator/state_log/unusable.h"
 #include "metadata/image.h"
 #include "protocol/wire.h"
 #include "share/share.h"
@@ -469,7 +470,8 @@ static enum bus_err
 check_delete(const struct api_request *r, const char *id)
 {
     enum bus_err error = coordinator_check_any_group(r, id);
-    if (!error)
+    bool is_unusable = error == BUS_ERR_UNUSABLE_STATE;
+    if (!error || is_unusable)
         error = coordinator_check_offsets(r, id, ACL_DELETE);
     if (error)
         return error;
@@ -477,7 +479,7 @@ check_delete(const struct api_request *r, const char *id)
     if (share_group)
         return share_group->members ? BUS_ERR_NON_EMPTY_GROUP : BUS_ERR_NONE;
     const struct group *group = coordinator_find(r, id);
-    if (!group && !offsets_has_group(r->api->deps.offsets, id))
+    if (!group && !is_unusable && !offsets_has_group(r->api->deps.offsets, id))
         return coordinator_missing(r, id);
     if (group && (group->state != GROUP_EMPTY || group_member_count(group) > 0))
         return BUS_ERR_NON_EMPTY_GROUP;
@@ -525,7 +527,8 @@ start_deletion(struct group_delete_state *all, struct group_delete_item *entry, 
             share_entries_delete(&r->api->deps.shares->entries, t);
         share_group_delete(share_group);
         share_wait_begin(&entry->wait, share_group, &r->task);
-        return;
+        if (state_log_check_usable(r->api->deps.state_log, STATE_LOG_GROUP_ID, id) == 0)
+            return;
     }
     if (!error)
         rc = offsets_delete_group(r->api->deps.offsets, id, &waiter, &entry->job);

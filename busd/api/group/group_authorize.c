@@ -14,6 +14,7 @@
 #include "coordinator/group/consumer.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/subscription.h"
+#include "coordinator/state_log/unusable.h"
 #include "metadata/group_settings.h"
 #include "metadata/image.h"
 #include "metadata/origin.h"
@@ -29,12 +30,28 @@ enum { JOINING_BYTES_MAX = 1 << 20 };
 /* A request hashes the id again for each member or partition, and each record repeats it. */
 enum { GROUP_ID_BYTES_MAX = 1024 };
 
+static bool
+is_unusable(const struct api_request *r, const char *id)
+{
+    return state_log_check_usable(r->api->deps.state_log, STATE_LOG_GROUP_ID, id) < 0;
+}
+
+static enum bus_err
+check_ready(const struct api_request *r, const char *id)
+{
+    enum bus_err error = coordinator_ready(r->api->deps.coordinator, id);
+    if (error || !is_unusable(r, id))
+        return error;
+    error = coordinator_check_acls(r, id, ACL_DESCRIBE);
+    return error ? error : BUS_ERR_UNUSABLE_STATE;
+}
+
 enum bus_err
 coordinator_check_any_group(const struct api_request *r, const char *group)
 {
     size_t bytes = strlen(group);
     if (bytes <= GROUP_ID_BYTES_MAX)
-        return coordinator_ready(r->api->deps.coordinator, group);
+        return check_ready(r, group);
     err_set(BUS_ERR_INVALID_GROUP_ID, "a group id of %zu bytes exceeds the limit of %d bytes",
         bytes, GROUP_ID_BYTES_MAX);
     request_log_bad_data(r);
@@ -257,6 +274,8 @@ coordinator_allows(const struct api_request *r, const char *id, enum acl_operati
     enum acl_result result = authorize_query(r->api, r->session, operation, ACL_GROUP, id);
     if (result != ACL_NO_MATCH)
         return result == ACL_ALLOWED;
+    if (is_unusable(r, id)) /* its topics are unknown */
+        return false;
     const struct share_group *share_group = coordinator_find_share(r, id);
     if (share_group)
         return allows_share_group(r, share_group, operation);

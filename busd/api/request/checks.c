@@ -188,6 +188,12 @@ int
 check_topic_acl(const struct api_request *r, enum acl_operation operation, const char *topic,
     const char *what, bool by_default)
 {
+    bool only_reads =
+        operation == ACL_READ || operation == ACL_DESCRIBE || operation == ACL_DESCRIBE_CONFIGS;
+    if (!only_reads && topic_name_is_internal(topic) && !request_is_admin(r))
+        return deny_request(r, BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+            "%s is not authorized to %s the internal topic %s: only super users may",
+            r->session->name, what, topic);
     if (authorize(r, operation, ACL_TOPIC, topic, by_default))
         return 0;
     if (acls_allow_describe(r, topic) && !authorize_by_origins(r, operation, topic))
@@ -245,7 +251,8 @@ check_transactional_id(const struct api_request *r, enum acl_operation operation
 int
 check_topic_create(const struct api_request *r, const char *topic)
 {
-    if (authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, false) &&
+    if (!topic_name_is_internal(topic) &&
+        authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, false) &&
         authorize_by_origins(r, ACL_CREATE, topic))
         return 0;
     return check_topic_acl(r, ACL_CREATE, topic, "create", false);

@@ -11,6 +11,7 @@
 #include "config/protection.h"
 #include "controller/controller.h"
 #include "metadata/group_settings.h"
+#include "metadata/offsets_topic.h"
 
 #include <string.h>
 
@@ -168,6 +169,8 @@ submit(struct api_request *r, int32_t index, struct metadata_record *record)
         return rc;
     }
     rc = check_settings(record, &delta);
+    if (rc == 0)
+        rc = offsets_topic_check_record(image, record);
     if (rc == 0)
         rc = setting_limits_reserve(r, &delta, &reservation);
     if (rc == 0 && iter->validate_only)

@@ -39,6 +39,7 @@ health_check(
     health_check_groups(&s);
     health_check_queues(&s);
     health_check_transactions(&s);
+    health_check_unusable(&s);
     health_check_resources(&s);
     return s.is_out_of_memory ? -BUS_ERR_NO_MEMORY : 0;
 }

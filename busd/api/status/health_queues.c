@@ -2,6 +2,7 @@
  * The health checks of the share-partitions that this broker leads or coordinates.
  */
 #include "api/status/health_survey.h"
+#include "base/programs.h"
 #include "metadata/group_settings.h"
 #include "share/share.h"
 
@@ -29,6 +30,8 @@ static void
 check_monitor(struct findings *found, const struct share_monitor *m)
 {
     int64_t blocked = m->stats.delayed + m->stats.dead;
+    if (m->stats.is_unusable)
+        add_problem(found, &m->key, SHARE_PROBLEM_UNUSABLE, NULL);
     if (m->stats.expired > 0)
         add_problem(found, &m->key, SHARE_PROBLEM_EXPIRED, "no worker reads it");
     if (blocked > 0 && m->stats.waiting > 0 &&
@@ -51,6 +54,10 @@ health_check_queues(struct survey *s)
         "queues whose state cannot be loaded or stored, so that workers wait",
         health_warning("queue_stalled", "check the partitions of " OFFSETS_TOPIC
                                         ", and that this broker reaches their leaders"));
+    survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_UNUSABLE],
+        "queues whose stored state is invalid, so that they deliver no jobs",
+        health_warning("unusable_queues",
+            "stop the workers, and choose where they continue with '" BUSCTL " queue reset'"));
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_DEAD_LETTERS],
         "queues that cannot write their dead letters, and stop once those fill "
         "share.partition.max.record.locks",

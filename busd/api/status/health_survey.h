@@ -89,6 +89,9 @@ void health_check_queues(struct survey *s);
 /** Checks the transactions that this broker coordinates, and those in the partitions it leads. */
 void health_check_transactions(struct survey *s);
 
+/** Checks that this broker could load the groups and transactional ids that it coordinates. */
+void health_check_unusable(struct survey *s);
+
 /** Checks this broker's space, files and limits. Requires s->blocked. */
 void health_check_resources(struct survey *s);
 

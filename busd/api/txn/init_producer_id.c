@@ -7,6 +7,7 @@
 #include "api/txn/txn_request.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "coordinator/state_log/unusable.h"
 #include "metadata/image.h"
 
 #include <sys/random.h>
@@ -63,12 +64,62 @@ respond(struct api_request *r, int rc, struct txn_producer producer)
     out->producer_epoch = producer.epoch;
 }
 
+static void
+on_removed(void *context, int rc)
+{
+    struct api_request *r = context;
+    r->state = NULL;
+    respond(r, rc, (struct txn_producer){-1, -1});
+    request_wake(r);
+}
+
+static int
+poll_removal(struct api_request *r)
+{
+    return r->state ? HANDLED_PARKED : HANDLED_DONE;
+}
+
+static void
+end_removal(struct api_request *r)
+{
+    if (r->state)
+        state_log_job_cancel_callback(r->state);
+}
+
+/** Deletes the unusable state of an id. Its open transaction then becomes an orphan. */
+static int
+start_removal(struct api_request *r, const char *id)
+{
+    struct state_log *log = r->api->deps.state_log;
+    if (!request_is_admin(r))
+        return deny_request(r, BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+            "%s is not authorized to remove transactional id %.100s: only super users may",
+            r->session->name, id);
+    int32_t partition = state_log_writable_partition(log, id);
+    struct state_log_job *job = partition < 0 ? NULL : state_log_job_new(log, partition);
+    if (!job)
+        return partition < 0 ? partition : -BUS_ERR_NO_MEMORY;
+    int rc = state_log_job_remove_unusable(&job, STATE_LOG_TRANSACTIONAL_ID, id);
+    if (rc < 0) {
+        state_log_job_free(job);
+        return rc;
+    }
+    state_log_job_queue(job, &(struct state_log_callback){on_removed, r});
+    r->state = job;
+    r->wake = poll_removal;
+    r->end = end_removal;
+    return 0;
+}
+
 int
 handle_init_producer_id(struct api_request *r)
 {
     const struct init_producer_id_request *request = r->message;
     int64_t id = request_producer_id_owner(r) | draw_id();
     int rc = check_request(r);
+    if (rc == -BUS_ERR_UNUSABLE_STATE && request->remove_unusable &&
+        (rc = start_removal(r, request->transactional_id)) == 0)
+        return HANDLED_PARKED;
     /* Clients retry this error, whereas some give up on COORDINATOR_NOT_AVAILABLE. */
     if (rc == 0 && id < 0)
         rc = err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, "cannot get random bytes: retry");

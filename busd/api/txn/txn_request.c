@@ -7,6 +7,7 @@
 #include "api/request/checks.h"
 #include "api/request/request.h"
 #include "coordinator/group/coordinator.h"
+#include "coordinator/state_log/unusable.h"
 #include "coordinator/txn/txns.h"
 
 #include <stdlib.h>
@@ -35,6 +36,8 @@ int
 txn_request_authorize(const struct api_request *r, enum acl_operation operation, const char *id)
 {
     int rc = check_transactional_id(r, operation, id);
+    if (rc == 0)
+        rc = state_log_check_usable(r->api->deps.state_log, STATE_LOG_TRANSACTIONAL_ID, id);
     if (rc < 0 || may_use_id(r, operation, id))
         return rc;
     return deny_operation(r, operation, ACL_TRANSACTIONAL_ID, id,

@@ -16,6 +16,7 @@
 #define COORDINATOR_GROUP_CONSUMER_H
 
 #include "coordinator/group/group.h"
+#include "coordinator/state_log/format.h"
 
 struct arena;
 struct consumer_group_value;
@@ -268,10 +269,13 @@ int consumer_encode(
 /** Reports that the state which consumer_encode() saw at this group->version is stored. */
 void consumer_stored(struct consumer_group *group, int64_t now_ms, uint64_t version);
 
+/** The format of a struct consumer_group_value. */
+extern const struct state_log_format consumer_group_format;
+
 /**
- * Restores a group that is not in the table. The first session of each member is longer by
- * `grace_ms`. The epoch rises only if a partition has to move. Returns 0, CORRUPT_MESSAGE or
- * NO_MEMORY.
+ * Restores a group that is not in the table, from a value that consumer_group_format has accepted.
+ * The first session of each member is longer by `grace_ms`. The epoch rises only if a partition has
+ * to move. Returns 0, NO_MEMORY, or an error of group_ops.open_entry.
  */
 int consumer_restore(struct groups *groups, int64_t now_ms, int64_t grace_ms, const char *id,
     const struct consumer_group_value *value);

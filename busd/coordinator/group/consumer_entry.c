@@ -199,26 +199,98 @@ consumer_encode(
     return 0;
 }
 
-/* ---- restoring ------------------------------------------------------------------------------- */
+/* ---- checking -------------------------------------------------------------------------------- */
 
 static int
-fail_corrupt(const struct consumer_group *group, const char *what)
+fail_invalid(const char *what)
 {
-    return err_set(BUS_ERR_CORRUPT_MESSAGE, "the stored state of group %.200s has an invalid %s",
-        group->base->id, what);
+    return err_set(BUS_ERR_CORRUPT_MESSAGE, "the group has an invalid %s", what);
 }
+
+static bool
+is_valid_member(
+    const struct consumer_group_value *value, const struct consumer_group_value_member *m)
+{
+    return m->subscription >= 0 && m->subscription < value->subscriptions_count &&
+           m->assignor >= 0 && m->assignor < CONSUMER_ASSIGNORS && m->epoch >= 0 &&
+           m->epoch <= value->epoch && m->session_timeout_ms >= 0 && m->rebalance_timeout_ms >= 0 &&
+           !m->classic_protocol != !m->principal;
+}
+
+static bool
+is_valid_topic(const struct consumer_group_value_topic *topic, int32_t member_count)
+{
+    for (int32_t i = 0; i < topic->owners_count; i++)
+        if (topic->owners[i] >= member_count)
+            return false;
+    for (int32_t i = 0; i < topic->revoking_count; i++) {
+        int32_t index = topic->revoking[i];
+        if (index < 0 || index >= topic->owners_count || topic->owners[index] < 0)
+            return false;
+    }
+    return topic->epochs_count == topic->owners_count;
+}
+
+/** An id that must be unique among those of its kind. */
+struct unique_id {
+    enum { MEMBER_ID, INSTANCE_ID, TOPIC_ID } kind;
+    const void *id;
+};
+
+static int
+compare_ids(const void *a, const void *b)
+{
+    const struct unique_id *x = a, *y = b;
+    if (x->kind != y->kind)
+        return (int)x->kind - (int)y->kind;
+    return x->kind == TOPIC_ID ? memcmp(x->id, y->id, sizeof(struct uuid)) : strcmp(x->id, y->id);
+}
+
+static int
+check_unique_ids(const struct consumer_group_value *value)
+{
+    size_t count = 0, at = 1;
+    struct unique_id *ids =
+        calloc(2 * (size_t)value->members_count + (size_t)value->topics_count, sizeof *ids);
+    if (!ids)
+        return err_no_memory();
+    for (int32_t i = 0; i < value->members_count; i++) {
+        ids[count++] = (struct unique_id){MEMBER_ID, value->members[i].member_id};
+        if (value->members[i].instance_id)
+            ids[count++] = (struct unique_id){INSTANCE_ID, value->members[i].instance_id};
+    }
+    for (int32_t i = 0; i < value->topics_count; i++)
+        ids[count++] = (struct unique_id){TOPIC_ID, &value->topics[i].topic_id};
+    qsort(ids, count, sizeof *ids, compare_ids);
+    while (at < count && compare_ids(&ids[at - 1], &ids[at]) != 0)
+        at++;
+    free(ids);
+    return at < count ? err_set(BUS_ERR_CORRUPT_MESSAGE, "the group lists an id twice") : 0;
+}
+
+static int
+check_value(const void *content)
+{
+    const struct consumer_group_value *value = content;
+    if (value->epoch < 0 || value->members_count == 0)
+        return fail_invalid("epoch or member count");
+    for (int32_t i = 0; i < value->members_count; i++)
+        if (!is_valid_member(value, &value->members[i]))
+            return fail_invalid("member");
+    for (int32_t i = 0; i < value->topics_count; i++)
+        if (!is_valid_topic(&value->topics[i], value->members_count))
+            return fail_invalid("assignment");
+    return check_unique_ids(value);
+}
+
+const struct state_log_format consumer_group_format = {&consumer_group_value_schema, check_value};
+
+/* ---- restoring ------------------------------------------------------------------------------- */
 
 static int
 restore_member(struct consumer_group *group, const struct consumer_group_value *value,
     const struct consumer_group_value_member *from, struct consumer_member **out)
 {
-    if (from->subscription < 0 || from->subscription >= value->subscriptions_count ||
-        from->assignor < 0 || from->assignor >= CONSUMER_ASSIGNORS || from->epoch < 0 ||
-        from->epoch > group->epoch || from->session_timeout_ms < 0 ||
-        from->rebalance_timeout_ms < 0 || !from->classic_protocol == !from->principal ||
-        consumer_find(group, from->member_id) ||
-        (from->instance_id && consumer_find_instance(group, from->instance_id)))
-        return fail_corrupt(group, "member");
     const struct consumer_group_value_subscription *s = &value->subscriptions[from->subscription];
     const struct consumer_interest interest = {
         {s->topics, s->topics_count}, s->pattern, {s->matched_topics, s->matched_topics_count}};
@@ -241,31 +313,21 @@ restore_topic(struct consumer_group *group, const struct consumer_group_value_to
     struct consumer_member *const *members)
 {
     const struct group_topic found = {from->topic_id, from->owners_count};
-    if (from->epochs_count != from->owners_count || consumer_find_topic(group, &found.id))
-        return fail_corrupt(group, "topic");
     struct consumer_topic *topic = consumer_add_topic(group, from->name, &found, NULL);
     if (!topic)
         return err_no_memory();
     for (int32_t i = 0; i < from->owners_count; i++) {
-        if (from->owners[i] >= group->member_count)
-            return fail_corrupt(group, "owner");
         topic->partitions[i].owner = from->owners[i] < 0 ? NULL : members[from->owners[i]];
         topic->partitions[i].epoch = from->epochs[i];
     }
-    for (int32_t i = 0; i < from->revoking_count; i++) {
-        int32_t index = from->revoking[i];
-        if (index < 0 || index >= from->owners_count || !topic->partitions[index].owner)
-            return fail_corrupt(group, "revocation");
-        topic->partitions[index].is_revoking = true;
-    }
+    for (int32_t i = 0; i < from->revoking_count; i++)
+        topic->partitions[from->revoking[i]].is_revoking = true;
     return 0;
 }
 
 static int
 restore_objects(struct consumer_group *group, const struct consumer_group_value *value)
 {
-    if (value->epoch < 0 || value->members_count == 0)
-        return fail_corrupt(group, "epoch or member count");
     struct consumer_member **members =
         calloc((size_t)value->members_count, sizeof(struct consumer_member *));
     int rc = members ? 0 : err_no_memory();

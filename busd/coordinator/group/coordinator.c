@@ -10,6 +10,7 @@
 #include "coordinator/group/consumer.h"
 #include "coordinator/group/subscription.h"
 #include "coordinator/state_log/object.h"
+#include "coordinator/state_log/unusable.h"
 #include "metadata/image.h"
 #include "metadata/record.h"
 #include "protocol/arena.h"
@@ -137,8 +138,6 @@ is_assignment_complete(void *context, const struct group *group)
 
 /* ---- the entries of consumer groups ---------------------------------------------------------- */
 
-enum { ENTRY_ARENA_BYTES_MAX = 256 << 20 }; /* far more than the decoded form of a full batch */
-
 struct group_entry {
     struct consumer_group *group;
     struct state_log_object *object;
@@ -220,10 +219,9 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
         return rc < 0 ? rc : STATE_LOG_TOMBSTONE;
     struct consumer_group_value value;
     struct arena arena;
-    arena_init(&arena, ENTRY_ARENA_BYTES_MAX);
+    arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
     if ((rc = consumer_encode(group, &arena, &value)) == 0)
-        rc = state_log_encode(
-            &(struct state_log_message){&consumer_group_value_schema, 0, &value}, out);
+        rc = state_log_encode(&(struct state_log_message){&consumer_group_format, 0, &value}, out);
     arena_fini(&arena);
     return rc;
 }
@@ -247,18 +245,16 @@ load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
                            : 0;
     struct consumer_group_value value;
     struct arena arena;
-    arena_init(&arena, ENTRY_ARENA_BYTES_MAX);
-    int rc = state_log_decode(&consumer_group_value_schema, encoded, &value, &arena);
+    arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
+    int rc = state_log_decode(&consumer_group_format, encoded, &value, &arena);
     if (rc == 0 && groups_find(&c->groups, key->name))
-        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "a classic group has taken its place");
-    if (rc == 0)
+        trace(
+            TRACE_ERROR, "group %s has become a classic group; its members must rejoin", key->name);
+    else if (rc == 0)
         rc = consumer_restore(&c->groups, now_ms(c), grace_ms, key->name, &value);
     arena_fini(&arena);
     coordinator_schedule(c);
-    if (rc != -BUS_ERR_CORRUPT_MESSAGE)
-        return rc;
-    trace(TRACE_ERROR, "cannot load group %s: %s; its members must rejoin", key->name, err_text());
-    return 0;
+    return rc;
 }
 
 static void
@@ -304,18 +300,19 @@ restore_group(struct coordinator *c, const char *id, const struct group_metadata
     return rc;
 }
 
+static bool
+is_usable(const struct coordinator *c, const char *id)
+{
+    return state_log_check_usable(c->options.state_log, STATE_LOG_GROUP_ID, id) == 0;
+}
+
 static int
 restore_one(void *context, const char *id, const struct group_metadata_value *value)
 {
     struct coordinator *c = context;
     if (!value || state_log_ready(c->options.state_log, id) != 0 || groups_find(&c->groups, id))
         return 0;
-    int rc = restore_group(c, id, value);
-    if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
-        trace(TRACE_ERROR, "%s; its members must rejoin", err_text());
-        return 0;
-    }
-    return rc;
+    return is_usable(c, id) ? restore_group(c, id, value) : 0;
 }
 
 static int
@@ -446,7 +443,7 @@ coordinator_groups(struct coordinator *c)
 }
 
 struct group_visit {
-    const struct groups *groups;
+    const struct coordinator *coordinator;
     coordinator_visitor *each;
     void *context;
 };
@@ -455,18 +452,20 @@ static int
 visit_if_only_offsets(void *context, const char *id)
 {
     const struct group_visit *visit = context;
-    return groups_find(visit->groups, id) ? 0 : visit->each(visit->context, id, NULL);
+    const struct coordinator *c = visit->coordinator;
+    return groups_find(&c->groups, id) || !is_usable(c, id) ? 0
+                                                            : visit->each(visit->context, id, NULL);
 }
 
 int
 coordinator_each_group(
     const struct coordinator *coordinator, coordinator_visitor *each, void *context)
 {
-    struct group_visit visit = {&coordinator->groups, each, context};
+    struct group_visit visit = {coordinator, each, context};
     int rc = 0;
-    for (const struct group *g = groups_next(visit.groups, NULL); g && rc == 0;
-         g = groups_next(visit.groups, g))
-        rc = each(context, g->id, g);
+    for (const struct group *g = groups_next(&coordinator->groups, NULL); g && rc == 0;
+         g = groups_next(&coordinator->groups, g))
+        rc = is_usable(coordinator, g->id) ? each(context, g->id, g) : 0;
     return rc < 0 ? rc
                   : offsets_each_name(coordinator->options.offsets, visit_if_only_offsets, &visit);
 }

@@ -365,8 +365,8 @@ struct group_image {
 };
 
 /**
- * Restores a saved group. Each member starts with a full session timeout. Returns 0,
- * CORRUPT_MESSAGE if the image is invalid or the group exists, NO_MEMORY, or an error of
+ * Restores a saved group that is not in the table, from a record that state_log_decode() has
+ * accepted. Each member starts with a full session timeout. Returns 0, NO_MEMORY, or an error of
  * group_ops.open_entry.
  */
 int groups_restore(struct groups *groups, int64_t now_ms, const struct group_image *image);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Restores a saved group. Its members continue in the saved generation.
  */
+#include "base/check.h"
 #include "base/err.h"
 #include "coordinator/group/consumer_internal.h"
 
@@ -15,22 +16,6 @@ copy_text(struct groups *groups, struct group *group, char **to, const char *fro
         return true;
     groups_set_string(groups, group, to, strdup(from));
     return *to != NULL;
-}
-
-static bool
-image_is_valid(const struct group_image *image)
-{
-    if (!image->id || image->id[0] == '\0' || image->generation < 0 || image->member_count < 0)
-        return false;
-    if (image->member_count > 0 &&
-        (!image->protocol_type || !image->protocol || image->is_consumer_group))
-        return false;
-    for (int32_t i = 0; i < image->member_count; i++) {
-        const struct group_image_member *m = &image->members[i];
-        if (!m->id || m->id[0] == '\0' || m->session_timeout_ms < 0 || m->rebalance_timeout_ms < 0)
-            return false;
-    }
-    return true;
 }
 
 /** Restores a member. Until it rejoins, it supports only the group's selected protocol. */
@@ -80,9 +65,7 @@ int
 groups_restore(struct groups *groups, int64_t now_ms, const struct group_image *image)
 {
     int64_t time_ms = groups_time(groups, now_ms);
-    if (!image_is_valid(image) || groups_find(groups, image->id))
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the stored metadata of group %s is invalid",
-            image->id ? image->id : "(null)");
+    MUST(!groups_find(groups, image->id));
     struct group *group = groups_add(groups, image->id, NULL);
     if (!group)
         return err_no_memory();

@@ -64,21 +64,23 @@ offsets_group_get(struct offsets *o, const char *name)
 }
 
 /** Derives `simple` and `has_members`, which determine how offsets expire, from the metadata. */
-static void
+static int
 classify_group(struct offsets_group *group)
 {
     struct group_metadata_value value;
     group->simple = true;
     group->has_members = false;
     if (!group->metadata)
-        return;
+        return 0;
     struct arena arena;
-    arena_init(&arena, OFFSETS_ARENA_BYTES_MAX);
-    if (offsets_metadata_read(group, &value, &arena) == 0) {
+    arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
+    int rc = offsets_metadata_read(group, &value, &arena);
+    if (rc == 0) {
         group->simple = value.protocol_type[0] == '\0';
         group->has_members = value.members_count > 0;
     }
     arena_fini(&arena);
+    return rc;
 }
 
 int
@@ -96,9 +98,8 @@ offsets_group_set_metadata(struct offsets *o, struct offsets_group *group, const
     group->metadata = copy;
     group->metadata_bytes = value ? n : 0;
     group->metadata_uptime_ms = uptime_ms;
-    classify_group(group);
     snapshot_mark_dirty(o->log, &group->node);
-    return 0;
+    return classify_group(group);
 }
 
 bool

@@ -26,7 +26,8 @@ struct offsets_group *offsets_group_find(const struct offsets *offsets, const ch
 struct offsets_group *offsets_group_get(struct offsets *offsets, const char *name);
 
 /**
- * Replaces a group's metadata with a copy of `value`, which may be NULL. Returns 0 or NO_MEMORY.
+ * Replaces a group's metadata with a copy of `value`, which may be NULL. Returns 0, NO_MEMORY,
+ * or CORRUPT_MESSAGE if the value, which is set nevertheless, is invalid.
  */
 int offsets_group_set_metadata(struct offsets *offsets, struct offsets_group *group,
     const uint8_t *value, size_t n, int64_t uptime_ms);

@@ -9,6 +9,7 @@
 #include "coordinator/offsets/cache.h"
 #include "coordinator/offsets/offsets_internal.h"
 #include "coordinator/offsets/record.h"
+#include "coordinator/state_log/unusable.h"
 #include "runtime/clock_source.h"
 
 #include <string.h>
@@ -113,6 +114,8 @@ expire_group(const struct expiration_context *expiration, struct offsets_group *
 {
     struct offsets *o = expiration->offsets;
     MUST(state_log_partition_is_ready(o->log, group->partition));
+    if (state_log_check_usable(o->log, STATE_LOG_GROUP_ID, group->name) < 0)
+        return;
     enum offsets_usage usage = scan_subscriptions(o, group);
     size_t expired = 0;
     for (struct offsets_entry *entry = group->entries; entry; entry = entry->next)

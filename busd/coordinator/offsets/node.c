@@ -166,9 +166,9 @@ load_group(struct offsets *o, const struct metastore_entry *stored)
 {
     struct offsets_loader *loader = &o->loader;
     const uint8_t *value = stored->value;
-    size_t name_bytes = stored->value_bytes > 12 ? bytes_get_u32(value + 8) : 0;
-    if (name_bytes == 0 || name_bytes > stored->value_bytes - 12)
+    if (stored->value_bytes < 12 || bytes_get_u32(value + 8) > stored->value_bytes - 12)
         return snapshot_fail_malformed(stored);
+    size_t name_bytes = bytes_get_u32(value + 8);
     const char *name = text_of(o, value + 12, name_bytes);
     if (name && offsets_group_find(o, name))
         return snapshot_fail_malformed(stored);

@@ -5,12 +5,12 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "base/trace.h"
 #include "coordinator/offsets/cache.h"
 #include "coordinator/offsets/expiration.h"
 #include "coordinator/offsets/node.h"
 #include "coordinator/offsets/offsets_internal.h"
 #include "coordinator/offsets/record.h"
+#include "coordinator/state_log/unusable.h"
 #include "protocol/wire.h"
 #include "runtime/clock_source.h"
 
@@ -105,13 +105,10 @@ visit_group(const struct offsets_group *group, offsets_group_visit *each, void *
 {
     struct group_metadata_value metadata;
     struct arena arena;
-    int rc = -1;
-    arena_init(&arena, OFFSETS_ARENA_BYTES_MAX);
-    if (group->metadata)
-        rc = offsets_metadata_read(group, &metadata, &arena);
-    if (rc < 0 && group->metadata)
-        trace(TRACE_WARNING, "group %s: %s", group->name, err_text());
-    rc = each(context, group->name, rc == 0 ? &metadata : NULL);
+    arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
+    int rc = group->metadata ? offsets_metadata_read(group, &metadata, &arena) : 0;
+    if (rc == 0)
+        rc = each(context, group->name, group->metadata ? &metadata : NULL);
     arena_fini(&arena);
     return rc;
 }
@@ -273,6 +270,8 @@ offsets_delete_group(struct offsets *o, const char *name, const struct state_log
     for (const struct offsets_entry *e = group ? group->entries : NULL; e; e = e->next)
         add_tombstone(&deletion, e->topic->name, e->partition);
     int rc = deletion.rc < 0 ? deletion.rc : offsets_put_group(o, deletion.job, name, NULL);
+    if (rc == 0)
+        rc = state_log_job_remove_unusable(&deletion.job, STATE_LOG_GROUP_ID, name);
     return submit_job(deletion.job, rc, callback, job);
 }
 
@@ -360,7 +359,7 @@ offsets_open(const struct offsets_options *options, struct offsets **offsets)
             clock_source_mono_ms(o->clock), interval_ms, &o->expiration_check_ms))
         o->expiration_check_ms = INT64_MAX;
     buf_init(&o->scratch);
-    arena_init(&o->arena, OFFSETS_ARENA_BYTES_MAX);
+    arena_init(&o->arena, STATE_LOG_ARENA_BYTES_MAX);
     int rc = state_log_start(o->log, &cache_ops, o);
     free(o->loader.topics);
     free(o->loader.groups);

@@ -13,8 +13,6 @@
 #include "protocol/messages.h"
 #include "quota/fair_share.h"
 
-enum { OFFSETS_ARENA_BYTES_MAX = 256 << 20 /* limit for one decoded record */ };
-
 struct offsets_group {
     struct snapshot_node node;
     UT_hash_handle hh; /* in offsets.groups */

@@ -6,9 +6,11 @@
 
 #include "base/err.h"
 #include "base/math.h"
+#include "base/programs.h"
 #include "base/trace.h"
 #include "coordinator/offsets/cache.h"
 #include "coordinator/offsets/offsets_internal.h"
+#include "coordinator/state_log/unusable.h"
 #include "runtime/clock_source.h"
 
 #include <string.h>
@@ -22,6 +24,26 @@ enum {
     VALUE_GROUP = 3,
     VALUE_GROUP_TAGGED = 4,
 };
+
+static int
+check_group(const void *content)
+{
+    const struct group_metadata_value *value = content;
+    bool may_have_members = value->protocol && !value->is_consumer_group;
+    if (value->generation < 0 || (value->members_count > 0 && !may_have_members))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the group has an invalid generation or protocol");
+    for (int32_t i = 0; i < value->members_count; i++) {
+        const struct group_metadata_value_member *m = &value->members[i];
+        if (m->member_id[0] == '\0' || m->session_timeout < 0 || m->rebalance_timeout < 0)
+            return err_set(BUS_ERR_CORRUPT_MESSAGE, "the group has an invalid member");
+    }
+    return 0;
+}
+
+static const struct state_log_format commit_key_format = {&offset_commit_key_schema, NULL};
+static const struct state_log_format commit_format = {&offset_commit_value_schema, NULL};
+static const struct state_log_format group_key_format = {&group_metadata_key_schema, NULL};
+static const struct state_log_format group_format = {&group_metadata_value_schema, check_group};
 
 /* ---- encoding -------------------------------------------------------------------------------- */
 
@@ -58,22 +80,24 @@ put_commit(const struct offsets *o, struct state_log_job *job, struct offset_com
         .metadata = position->metadata,
         .commit_timestamp = wall_ms,
         .expire_timestamp = -1,
+        .expiry = -1,
     };
-    if (retention_ms >= 0 && __builtin_add_overflow(wall_ms, retention_ms, &value.expire_timestamp))
-        value.expire_timestamp = INT64_MAX;
-    value.expiry = value.expire_timestamp;
     const struct topic_image *topic = image_find_topic(o->image, key.topic);
     /* In a cluster, a topic can be deleted and recreated while its offsets have no coordinator to
      * write tombstones. The id keeps the new topic from inheriting them. */
     bool has_id = topic && !state_log_is_single_broker(o->log);
     if (has_id)
         value.topic_id = topic->id;
-    int16_t version = has_id || value.read_epoch > 0 ? VALUE_COMMIT_TAGGED
-                      : retention_ms >= 0            ? VALUE_COMMIT_EXPIRES
-                                                     : VALUE_COMMIT;
-    return state_log_job_add(job,
-        &(struct state_log_message){&offset_commit_key_schema, KEY_COMMIT, &key},
-        &(struct state_log_message){&offset_commit_value_schema, version, &value});
+    bool expires = retention_ms >= 0;
+    bool needs_tags = has_id || value.read_epoch != 0 || (expires && value.leader_epoch != -1);
+    int64_t *expires_ms = needs_tags ? &value.expiry : &value.expire_timestamp;
+    if (expires && __builtin_add_overflow(wall_ms, retention_ms, expires_ms))
+        *expires_ms = INT64_MAX;
+    int16_t version = needs_tags ? VALUE_COMMIT_TAGGED
+                      : expires  ? VALUE_COMMIT_EXPIRES
+                                 : VALUE_COMMIT;
+    return state_log_job_add(job, &(struct state_log_message){&commit_key_format, KEY_COMMIT, &key},
+        &(struct state_log_message){&commit_format, version, &value});
 }
 
 int
@@ -99,7 +123,7 @@ offsets_put_tombstone(
 {
     struct offset_commit_key key = {.group = group, .topic = topic, .partition = partition};
     return state_log_job_add(
-        job, &(struct state_log_message){&offset_commit_key_schema, KEY_COMMIT, &key}, NULL);
+        job, &(struct state_log_message){&commit_key_format, KEY_COMMIT, &key}, NULL);
 }
 
 int
@@ -107,7 +131,7 @@ offsets_put_group(const struct offsets *o, struct state_log_job *job, const char
     const struct group_metadata_value *metadata)
 {
     const struct state_log_message key = {
-        &group_metadata_key_schema, KEY_GROUP, &(struct group_metadata_key){.group = group}};
+        &group_key_format, KEY_GROUP, &(struct group_metadata_key){.group = group}};
     if (!metadata)
         return state_log_job_add(job, &key, NULL);
     struct group_metadata_value value = *metadata;
@@ -115,7 +139,7 @@ offsets_put_group(const struct offsets *o, struct state_log_job *job, const char
         value.current_state_timestamp = clock_source_wall_ms(o->clock);
     int16_t version = value.is_consumer_group ? VALUE_GROUP_TAGGED : VALUE_GROUP;
     return state_log_job_add(
-        job, &key, &(struct state_log_message){&group_metadata_value_schema, version, &value});
+        job, &key, &(struct state_log_message){&group_format, version, &value});
 }
 
 /* ---- decoding -------------------------------------------------------------------------------- */
@@ -124,7 +148,7 @@ static int
 read_commit(const struct state_log_record *raw, struct offsets_record *record, struct arena *arena)
 {
     struct offset_commit_key key;
-    int rc = state_log_decode(&offset_commit_key_schema, raw->key, &key, arena);
+    int rc = state_log_decode(&commit_key_format, raw->key, &key, arena);
     if (rc < 0)
         return rc;
     record->type = OFFSETS_RECORD_COMMIT;
@@ -133,7 +157,7 @@ read_commit(const struct state_log_record *raw, struct offsets_record *record, s
     record->partition = key.partition;
     return record->is_tombstone
                ? 0
-               : state_log_decode(&offset_commit_value_schema, raw->value, &record->commit, arena);
+               : state_log_decode(&commit_format, raw->value, &record->commit, arena);
 }
 
 int
@@ -141,21 +165,21 @@ offsets_metadata_read(
     const struct offsets_group *group, struct group_metadata_value *metadata, struct arena *arena)
 {
     struct bytes value = {group->metadata, (int32_t)group->metadata_bytes};
-    return state_log_decode(&group_metadata_value_schema, value, metadata, arena);
+    return state_log_decode(&group_format, value, metadata, arena);
 }
 
 static int
 read_group(const struct state_log_record *raw, struct offsets_record *record, struct arena *arena)
 {
     struct group_metadata_key key;
-    int rc = state_log_decode(&group_metadata_key_schema, raw->key, &key, arena);
+    int rc = state_log_decode(&group_key_format, raw->key, &key, arena);
     if (rc < 0)
         return rc;
     record->type = OFFSETS_RECORD_GROUP;
     record->group = key.group;
-    return record->is_tombstone ? 0
-                                : state_log_decode(&group_metadata_value_schema, raw->value,
-                                      &record->metadata, arena);
+    return record->is_tombstone
+               ? 0
+               : state_log_decode(&group_format, raw->value, &record->metadata, arena);
 }
 
 /** Decodes a record, with strings in o->arena. Returns 0, CORRUPT_MESSAGE or NO_MEMORY. */
@@ -270,6 +294,13 @@ offsets_apply(void *context, const struct state_log_record *raw, const char *use
     struct offsets *o = context;
     struct offsets_record record;
     int rc = read_record(o, raw, &record);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE && record.group) {
+        trace(TRACE_ERROR, "cannot load a record of group %.200s: %s; see `" BUSCTL " health`",
+            record.group, err_text());
+        return state_log_mark_record(o->log, record.group, raw->key, true);
+    }
+    if (rc == 0 && record.group)
+        rc = state_log_mark_record(o->log, record.group, raw->key, false);
     if (rc == 0 && record.type == OFFSETS_RECORD_GROUP)
         rc = apply_group(o, raw, record.group);
     else if (rc == 0 && record.type == OFFSETS_RECORD_COMMIT && record.is_tombstone)
@@ -277,7 +308,7 @@ offsets_apply(void *context, const struct state_log_record *raw, const char *use
     else if (rc == 0 && record.type == OFFSETS_RECORD_COMMIT)
         rc = apply_commit(o, &record, user);
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY) {
-        trace(TRACE_WARNING, "%s: skipping the record", err_text());
+        trace(TRACE_WARNING, OFFSETS_TOPIC ": %s: skipping the record", err_text());
         rc = 0;
     }
     return rc;

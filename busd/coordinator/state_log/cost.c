@@ -18,6 +18,9 @@ enum {
     SHARE_PARTITION_BYTES = 2048,       /* with its monitor, and its state at the leader */
 };
 
+static const struct state_log_format transaction_format = {&transaction_value_schema, NULL};
+static const struct state_log_format pending_format = {&pending_offsets_value_schema, NULL};
+
 /* A value that cannot be decoded is not loaded either, so it costs only its size. */
 struct value_summary
 state_log_summarize(struct bytes key, struct bytes value, struct arena *arena)
@@ -27,11 +30,11 @@ state_log_summarize(struct bytes key, struct bytes value, struct arena *arena)
     struct pending_offsets_value pending;
     int16_t type = state_log_version_of(key);
     if (type == STATE_LOG_TRANSACTION &&
-        state_log_decode(&transaction_value_schema, value, &transaction, arena) == 0) {
+        state_log_decode(&transaction_format, value, &transaction, arena) == 0) {
         summary.partition_count = (size_t)transaction.partitions_count;
         summary.user = transaction.user;
     } else if (type == STATE_LOG_PENDING_OFFSETS &&
-               state_log_decode(&pending_offsets_value_schema, value, &pending, arena) == 0) {
+               state_log_decode(&pending_format, value, &pending, arena) == 0) {
         summary.partition_count = (size_t)pending.offsets_count;
         summary.user = pending.user;
     }

@@ -6,6 +6,7 @@
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/list.h"
 #include "base/trace.h"
 #include "coordinator/state_log/cost.h"
 #include "metastore/metastore.h"
@@ -73,9 +74,26 @@ state_log_entry_find(const struct state_log_partition *partition, struct bytes k
     return entry;
 }
 
+void
+state_log_entry_mark(
+    struct state_log_partition *partition, struct state_log_entry *entry, bool is_unusable)
+{
+    if (is_unusable == state_log_entry_is_unusable(entry))
+        return;
+    if (is_unusable) {
+        DL_APPEND(partition->unusable, entry);
+        partition->state_log->unusable_count++;
+    } else {
+        DL_DELETE(partition->unusable, entry);
+        entry->prev = entry->next = NULL;
+        partition->state_log->unusable_count--;
+    }
+}
+
 static void
 free_entry(struct state_log_partition *partition, struct state_log_entry *entry)
 {
+    state_log_entry_mark(partition, entry, false);
     HASH_DEL(partition->entries, entry);
     fair_share_release(&partition->state_log->space, &entry->space);
     free((void *)entry->value.data);
@@ -112,6 +130,8 @@ set_value(
         memcpy(copy, value.data, (size_t)value.len);
     free((void *)entry->value.data);
     entry->value = (struct bytes){copy, value.len};
+    state_log_entry_mark(
+        partition_of(log, entry), entry, entry->key.type == STATE_LOG_UNUSABLE_RECORD);
     charge_entry(log, entry, user);
     snapshot_mark_dirty(log, &entry->node);
     return 0;

@@ -18,7 +18,8 @@ struct state_log_entry {
     struct bytes encoded_key; /* points into `bytes` */
     struct bytes value;       /* owned */
     struct share_charge space;
-    uint8_t bytes[]; /* the encoded key, then the name with a NUL */
+    struct state_log_entry *prev, *next; /* in state_log_partition.unusable, or both NULL */
+    uint8_t bytes[];                     /* the encoded key, then the name with a NUL */
 };
 
 /** Appends a key to `out`: `type:i16 length:i16 name suffix`. The caller checks buf_failed(). */
@@ -27,6 +28,17 @@ void state_log_key_encode(const struct state_log_key *key, struct buf *out);
 /** Returns the entry with an encoded key, or NULL. */
 struct state_log_entry *state_log_entry_find(
     const struct state_log_partition *partition, struct bytes key);
+
+/** Returns true if an entry is marked as unusable. */
+static inline bool
+state_log_entry_is_unusable(const struct state_log_entry *entry)
+{
+    return entry->prev != NULL;
+}
+
+/** Sets or clears an entry's mark as unusable. A new value clears it too. */
+void state_log_entry_mark(
+    struct state_log_partition *partition, struct state_log_entry *entry, bool is_unusable);
 
 /**
  * Applies the committed record of an entry, whether or not its type has an owner. Charges it to

@@ -8,48 +8,14 @@
 #include "base/err.h"
 #include "coordinator/state_log/object.h"
 #include "coordinator/state_log/state_log_internal.h"
-#include "protocol/wire.h"
 #include "record/builder.h"
 
 #include <stdlib.h>
 
 enum {
-    VERSION_BYTES = 2,
     LENGTH_BYTES = 4,
     TOMBSTONES_MAX = 500, /* per job */
 };
-
-/* ---- keys and values ------------------------------------------------------------------------- */
-
-int
-state_log_encode(const struct state_log_message *message, struct buf *out)
-{
-    uint8_t *version = buf_extend(out, VERSION_BYTES);
-    if (!version)
-        return err_no_memory();
-    bytes_put_i16(version, message->version);
-    return wire_encode(message->schema, message->version, message->content, out);
-}
-
-int16_t
-state_log_version_of(struct bytes encoded)
-{
-    return encoded.len >= VERSION_BYTES ? bytes_get_i16(encoded.data) : (int16_t)-1;
-}
-
-int
-state_log_decode(
-    const struct schema *schema, struct bytes encoded, void *content, struct arena *arena)
-{
-    int16_t version = state_log_version_of(encoded);
-    if (version < 0 || version > schema->max)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE,
-            "a record of " OFFSETS_TOPIC " has a %s of unsupported version %d", schema->name,
-            version);
-    int rc = wire_decode(schema, version, encoded.data + VERSION_BYTES,
-        (size_t)encoded.len - VERSION_BYTES, content, arena);
-    return rc == 0 || rc == -BUS_ERR_NO_MEMORY ? rc : -BUS_ERR_CORRUPT_MESSAGE;
-}
 
 /* ---- jobs ------------------------------------------------------------------------------------ */
 
@@ -99,10 +65,7 @@ put_message(struct buf *records, const struct state_log_message *message)
     int rc = put_bytes(records, (struct bytes){.len = -1});
     if (rc < 0 || !message || (rc = state_log_encode(message, records)) < 0)
         return rc;
-    size_t n = records->length - at - LENGTH_BYTES;
-    if (n > INT32_MAX)
-        return err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE, "a record of %zu bytes is too large", n);
-    bytes_put_i32(records->data + at, (int32_t)n);
+    bytes_put_i32(records->data + at, (int32_t)(records->length - at - LENGTH_BYTES));
     return 0;
 }
 

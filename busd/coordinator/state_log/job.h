@@ -5,35 +5,11 @@
 #ifndef COORDINATOR_STATE_LOG_JOB_H
 #define COORDINATOR_STATE_LOG_JOB_H
 
+#include "coordinator/state_log/format.h"
 #include "coordinator/state_log/state_log.h"
-#include "protocol/schema.h"
 
-struct arena;
-struct buf;
 struct state_log_job;
 struct task;
-
-/* ---- keys and values ------------------------------------------------------------------------- */
-
-/** A key or a value. It is stored as an i16 version, followed by the message in that version. */
-struct state_log_message {
-    const struct schema *schema;
-    int16_t version;
-    const void *content;
-};
-
-/** Appends a key or a value to `out`. Returns 0 or an error of wire_encode(). */
-int state_log_encode(const struct state_log_message *message, struct buf *out);
-
-/** Returns the version of an encoded key or value, or -1 if it has none. */
-int16_t state_log_version_of(struct bytes encoded);
-
-/**
- * Decodes a key or a value into `content`, which then points into `encoded` and `arena`. Returns 0,
- * CORRUPT_MESSAGE or NO_MEMORY.
- */
-int state_log_decode(
-    const struct schema *schema, struct bytes encoded, void *content, struct arena *arena);
 
 /** The encoded key and value of a record. */
 struct state_log_record {

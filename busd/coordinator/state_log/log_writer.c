@@ -14,6 +14,7 @@
 #include "coordinator/state_log/object_internal.h"
 #include "coordinator/state_log/replay.h"
 #include "coordinator/state_log/state_log_internal.h"
+#include "metastore/metastore.h"
 #include "partition/log_cache.h"
 #include "record/batch_header.h"
 #include "record/builder.h"
@@ -94,7 +95,11 @@ size_t
 state_log_batch_bytes_max(const struct state_log *log, int32_t index)
 {
     const struct state_log_partition *partition = &log->partitions[index];
-    return partition->log ? log_options(partition->log)->max_message_bytes : BATCH_BYTES_TARGET;
+    if (!partition->log)
+        return BATCH_BYTES_TARGET;
+    /* The snapshot must be able to hold each record too. */
+    return (size_t)min_i64(
+        log_options(partition->log)->max_message_bytes, METASTORE_VALUE_BYTES_MAX);
 }
 
 void
@@ -329,6 +334,9 @@ append_batch(struct state_log_partition *partition, const struct state_log_job *
         rc = err_no_memory();
     if (rc == 0)
         rc = builder_finish(&builder, &bytes, &batch.size_bytes);
+    if (rc == 0 && batch.size_bytes > METASTORE_VALUE_BYTES_MAX)
+        rc = err_set(BUS_ERR_MESSAGE_TOO_LARGE, "a change may have at most %d bytes",
+            METASTORE_VALUE_BYTES_MAX);
     if (rc == 0) {
         batch.bytes = bytes;
         rc = replica_check_append(partition->handle, partition->epoch >= 0);

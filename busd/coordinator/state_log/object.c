@@ -7,12 +7,12 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "base/math.h"
+#include "base/programs.h"
 #include "base/trace.h"
 #include "controller/version.h"
 #include "coordinator/state_log/cost.h"
 #include "coordinator/state_log/entry.h"
 #include "coordinator/state_log/object_internal.h"
-#include "metastore/metastore.h"
 #include "record/batch_header.h"
 #include "runtime/clock_source.h"
 
@@ -78,12 +78,26 @@ find_owner(const struct state_log *log, int16_t type)
 }
 
 static int
-load_entries(const struct state_log_partition *partition, const struct state_log_owner *owner)
+load_entry(struct state_log_partition *partition, const struct state_log_owner *owner,
+    struct state_log_entry *entry)
+{
+    state_log_entry_mark(partition, entry, false);
+    int rc = owner->load(owner->context, &entry->key, entry->value);
+    if (rc != -BUS_ERR_CORRUPT_MESSAGE && rc != -BUS_ERR_UNUSABLE_STATE)
+        return rc;
+    trace(TRACE_ERROR, "cannot load the stored state of %.200s: %s; see `" BUSCTL " health`",
+        entry->key.name, err_text());
+    state_log_entry_mark(partition, entry, true);
+    return 0;
+}
+
+static int
+load_entries(struct state_log_partition *partition, const struct state_log_owner *owner)
 {
     int rc = 0;
-    for (const struct state_log_entry *e = partition->entries; e && rc == 0; e = e->hh.next)
+    for (struct state_log_entry *e = partition->entries; e && rc == 0; e = e->hh.next)
         if (e->key.type == owner->type)
-            rc = owner->load(owner->context, &e->key, e->value);
+            rc = load_entry(partition, owner, e);
     return rc;
 }
 
@@ -141,11 +155,13 @@ static int
 add_object(struct state_log_object *object)
 {
     struct state_log_partition *partition = object->partition;
+    const struct state_log_entry *entry = state_log_entry_find(partition, key_of(object));
+    if (entry && state_log_entry_is_unusable(entry))
+        return err_set(BUS_ERR_UNUSABLE_STATE, "%s", bus_err_text(BUS_ERR_UNUSABLE_STATE));
     /* An existing entry is loaded in any case: this broker may have yet to apply the upgrade. */
-    int rc = state_log_entry_find(partition, key_of(object))
-                 ? 0
-                 : version_require(&partition->state_log->options.controller->image,
-                       "this operation", METADATA_VERSION_STATE_LOG);
+    int rc = entry ? 0
+                   : version_require(&partition->state_log->options.controller->image,
+                         "this operation", METADATA_VERSION_STATE_LOG);
     if (rc < 0)
         return -BUS_ERR_UNSUPPORTED_VERSION;
     struct state_log_object *deleted;
@@ -211,8 +227,6 @@ state_log_value_bytes_max(const struct state_log_object *object)
     const struct state_log_partition *partition = object->partition;
     size_t batch_bytes = state_log_batch_bytes_max(partition->state_log, partition->index);
     size_t other_bytes = BATCH_HEADER_BYTES + 2 * object->key.length + SPARE_BYTES;
-    /* The snapshot must be able to hold it too. */
-    batch_bytes = batch_bytes < METASTORE_VALUE_BYTES_MAX ? batch_bytes : METASTORE_VALUE_BYTES_MAX;
     return batch_bytes > other_bytes ? batch_bytes - other_bytes : 0;
 }
 

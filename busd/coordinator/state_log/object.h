@@ -34,6 +34,7 @@ enum state_log_type {
     STATE_LOG_TRANSACTION = 1004,     /* the name is the transactional id, and there is no suffix */
     STATE_LOG_PENDING_OFFSETS = 1005, /* see coordinator/txn/pending_offsets.c */
     STATE_LOG_BARRIER = 1006,         /* only tombstones; see struct state_log_barrier */
+    STATE_LOG_UNUSABLE_RECORD = 1007, /* only in the cache; the suffix is the record's key */
 };
 
 /** The key of an entry. Everything is borrowed. */
@@ -53,8 +54,9 @@ struct state_log_owner {
     /**
      * Called for each entry of a partition when this broker becomes its coordinator, before
      * offsets_ops.on_groups_moved. The arguments are valid during the call. May open and touch
-     * objects. After an error, the partition is unloaded, stays unavailable and is loaded again
-     * later; to skip an entry, return 0.
+     * objects. Returns CORRUPT_MESSAGE or UNUSABLE_STATE, with nothing loaded, to mark the entry as
+     * unusable (unusable.h). After another error, the partition is unloaded, stays unavailable and
+     * is loaded again later.
      */
     int (*load)(void *context, const struct state_log_key *key, struct bytes value);
     /**
@@ -95,8 +97,8 @@ void state_log_remove_owner(struct state_log *log, struct state_log_owner *owner
  * Writes nothing: a new entry exists once the object has been touched and stored. `state` is passed
  * to `encode`. On a single broker, the first call creates __consumer_offsets, and blocks.
  *
- * Returns 0, NO_MEMORY, an error of state_log_ready(), or UNSUPPORTED_VERSION if metadata.version
- * is below METADATA_VERSION_STATE_LOG.
+ * Returns 0, NO_MEMORY, an error of state_log_ready(), UNUSABLE_STATE if the entry is unusable, or
+ * UNSUPPORTED_VERSION if metadata.version is below METADATA_VERSION_STATE_LOG.
  */
 int state_log_open(struct state_log *log, const struct state_log_key *key, void *state,
     struct state_log_object **object);

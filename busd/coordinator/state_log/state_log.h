@@ -20,6 +20,8 @@
 #ifndef COORDINATOR_STATE_LOG_STATE_LOG_H
 #define COORDINATOR_STATE_LOG_STATE_LOG_H
 
+#include "metadata/offsets_topic.h"
+
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -30,8 +32,6 @@ struct log_cache;
 struct state_log;
 struct task_queue;
 struct worker;
-
-#define OFFSETS_TOPIC "__consumer_offsets"
 
 /** What the state log uses. Everything is borrowed. */
 struct state_log_options {

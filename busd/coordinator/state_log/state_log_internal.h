@@ -55,6 +55,7 @@ struct state_log_partition {
     struct state_log_job *finished; /* rejected or empty jobs whose callbacks have yet to run */
     struct pending_batch *pending;
     struct state_log_entry *entries;  /* hash table by key */
+    struct state_log_entry *unusable; /* list of some of those; see unusable.h */
     struct state_log_object *objects; /* hash table by key; empty unless `ready` */
     struct state_log_object *touched; /* changed objects without a write in flight, oldest first */
 };
@@ -90,6 +91,7 @@ struct state_log {
     struct buf scratch; /* for decompressing batches */
 
     uint64_t next_entry_number;
+    size_t unusable_count;   /* of the entries in all partitions */
     struct fair_share space; /* the cost in bytes of what is stored or pending, by user */
     bool logged_full;        /* the out-of-space warning was logged */
 

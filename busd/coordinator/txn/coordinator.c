@@ -9,6 +9,7 @@
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "coordinator/state_log/job.h"
+#include "coordinator/state_log/unusable.h"
 #include "metrics/metrics.h"
 #include "partition/producer_state.h"
 #include "protocol/arena.h"
@@ -24,7 +25,6 @@ enum {
     LOADED_LIFETIME_MIN_MS = 3600000,
     VALUE_BASE_BYTES = 64, /* of a TransactionValue, without its strings */
     VALUE_PARTITION_BYTES = 21,
-    VALUE_ARENA_BYTES_MAX = 64 << 20,
 };
 
 static int64_t
@@ -477,18 +477,42 @@ txn_coordinator_serve_query(
 {
     int64_t id = request->producer_id;
     int32_t count = state_log_partition_count(c->deps->state_log);
-    int rc = state_log_partition_ready(c->deps->state_log, count > 0 ? (int32_t)(id % count) : 0);
+    int32_t partition = count > 0 ? (int32_t)(id % count) : 0;
+    int rc = state_log_partition_ready(c->deps->state_log, partition);
     struct txn_entry *e = find_active(c, id);
     if (!e && id < INT64_MAX - INT32_MAX) /* the decision may have used up the epochs of `id` */
         e = find_active(c, id + count);
     if (e && rc == 0)
         rc = query_entry(e, request);
+    else if (rc == 0 &&
+             !(request->flags & TXN_FLAG_ABORT)) /* an unusable id may have committed it */
+        rc = state_log_has_unusable(c->deps->state_log, STATE_LOG_TRANSACTIONAL_ID, partition);
     const struct peer_call_response response = {
         .coordinator_epoch = txn_route_of(c->deps, id).epoch, .is_orphan = rc == 0};
     peer_call_respond(c->deps->calls, caller, rc < 0 ? rc : 0, &response);
 }
 
 /* ---- the state log --------------------------------------------------------------------------- */
+
+static bool
+is_valid_producer(int64_t id, int16_t epoch)
+{
+    return id >= 0 && id < INT64_MAX - INT32_MAX && epoch >= 0 && epoch <= TXN_EPOCH_MAX;
+}
+
+static int
+check_value(const void *content)
+{
+    const struct transaction_value *value = content;
+    if (value->state < TXN_EMPTY || value->state >= TXN_DEAD || value->ending < TXN_ENDING_V1 ||
+        value->ending > TXN_ENDING_FORCED || value->timeout_ms <= 0 || value->start_time_ms < 0 ||
+        !is_valid_producer(value->producer_id, value->producer_epoch) ||
+        (value->state > TXN_ONGOING && !is_valid_producer(value->decided_id, value->decided_epoch)))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "a field of the transaction is out of range");
+    return 0;
+}
+
+static const struct state_log_format value_format = {&transaction_value_schema, check_value};
 
 static int
 encode_entry(void *context, void *state, struct buf *out, struct state_log_job *job)
@@ -518,8 +542,7 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
     for (const struct txn_registration *p = txn->partitions; p; p = p->hh.next)
         value.partitions[value.partitions_count++] =
             (struct transaction_value_partition){p->partition.topic_id, p->partition.index};
-    int rc =
-        state_log_encode(&(struct state_log_message){&transaction_value_schema, 0, &value}, out);
+    int rc = state_log_encode(&(struct state_log_message){&value_format, 0, &value}, out);
     free(value.partitions);
     return rc;
 }
@@ -533,13 +556,12 @@ on_stored(void *context, void *state)
     run_entry(e);
 }
 
+/** Returns true if leaders would send their calls about this producer to the id's coordinator. */
 static bool
-is_valid_producer(const struct txn_coordinator *c, const char *id, struct txn_producer producer)
+routes_to(const struct txn_coordinator *c, const char *id, struct txn_producer producer)
 {
     const struct state_log *log = c->deps->state_log;
-    return producer.id >= 0 && producer.id < INT64_MAX - INT32_MAX && producer.epoch >= 0 &&
-           producer.epoch <= TXN_EPOCH_MAX &&
-           producer.id % state_log_partition_count(log) == state_log_partition_for(log, id);
+    return producer.id % state_log_partition_count(log) == state_log_partition_for(log, id);
 }
 
 static int
@@ -547,11 +569,8 @@ restore_entry(struct txn_coordinator *c, const char *id, const struct transactio
 {
     const struct txn_producer producer = {value->producer_id, value->producer_epoch};
     const struct txn_producer decided = {value->decided_id, value->decided_epoch};
-    if (value->state < TXN_EMPTY || value->state >= TXN_DEAD || value->ending < TXN_ENDING_V1 ||
-        value->ending > TXN_ENDING_FORCED || value->timeout_ms <= 0 || value->start_time_ms < 0 ||
-        !is_valid_producer(c, id, producer) ||
-        (value->state > TXN_ONGOING && !is_valid_producer(c, id, decided)))
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "a field is out of range");
+    if (!routes_to(c, id, producer) || (value->state > TXN_ONGOING && !routes_to(c, id, decided)))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "its producer id belongs to another coordinator");
     int rc = 0;
     struct txn_entry *e = add_entry(c, id, &rc);
     if (!e || !(e->owner = strdup(value->owner)))
@@ -579,18 +598,13 @@ load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
 {
     struct transaction_value value;
     struct arena arena;
-    arena_init(&arena, VALUE_ARENA_BYTES_MAX);
-    int rc = key->suffix.len > 0
-                 ? err_set(BUS_ERR_CORRUPT_MESSAGE, "its key is malformed")
-                 : state_log_decode(&transaction_value_schema, encoded, &value, &arena);
+    arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
+    int rc = key->suffix.len > 0 ? err_set(BUS_ERR_CORRUPT_MESSAGE, "its key is malformed")
+                                 : state_log_decode(&value_format, encoded, &value, &arena);
     if (rc == 0)
         rc = restore_entry(context, key->name, &value);
     arena_fini(&arena);
-    if (rc != -BUS_ERR_CORRUPT_MESSAGE)
-        return rc;
-    trace(TRACE_ERROR, "transactional id %.100s: ignoring its corrupt state: %s", key->name,
-        err_text());
-    return 0;
+    return rc;
 }
 
 static void

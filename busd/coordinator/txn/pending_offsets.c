@@ -8,7 +8,6 @@
 #include "base/bytes.h"
 #include "base/err.h"
 #include "base/list.h"
-#include "base/trace.h"
 #include "controller/controller.h"
 #include "coordinator/offsets/offsets.h"
 #include "protocol/arena.h"
@@ -20,7 +19,6 @@
 enum {
     SUFFIX_BYTES = 8 + 2,
     RECORD_BYTES = 128, /* at least the size of a commit record without its strings */
-    VALUE_ARENA_BYTES_MAX = 64 << 20,
 };
 
 struct pending_offset {
@@ -342,6 +340,8 @@ pending_offsets_each(
 
 /* ---- the state log --------------------------------------------------------------------------- */
 
+static const struct state_log_format value_format = {&pending_offsets_value_schema, NULL};
+
 static int
 put_commits(const struct txn_deps *deps, const struct pending_entry *e, struct state_log_job *job)
 {
@@ -376,8 +376,7 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
         value.offsets[value.offsets_count++] =
             (struct pending_offsets_value_offset){o->partition.topic_id, o->partition.index,
                 o->position.offset, o->position.leader_epoch, o->position.read_epoch, o->metadata};
-    int rc = state_log_encode(
-        &(struct state_log_message){&pending_offsets_value_schema, 0, &value}, out);
+    int rc = state_log_encode(&(struct state_log_message){&value_format, 0, &value}, out);
     free(value.offsets);
     return rc;
 }
@@ -397,7 +396,7 @@ restore_entry(struct pending_offsets *table, const struct state_log_key *key,
     const struct pending_offsets_value *value)
 {
     if (key->suffix.len != SUFFIX_BYTES)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "their key is malformed");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the key of its pending offsets is malformed");
     const struct txn_producer producer = {
         bytes_get_i64(key->suffix.data), bytes_get_i16(key->suffix.data + 8)};
     int rc = 0;
@@ -418,16 +417,12 @@ load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
 {
     struct pending_offsets_value value;
     struct arena arena;
-    arena_init(&arena, VALUE_ARENA_BYTES_MAX);
-    int rc = state_log_decode(&pending_offsets_value_schema, encoded, &value, &arena);
+    arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
+    int rc = state_log_decode(&value_format, encoded, &value, &arena);
     if (rc == 0)
         rc = restore_entry(context, key, &value);
     arena_fini(&arena);
-    if (rc != -BUS_ERR_CORRUPT_MESSAGE)
-        return rc;
-    trace(TRACE_ERROR, "group %.100s: ignoring the corrupt offsets of a transaction: %s", key->name,
-        err_text());
-    return 0;
+    return rc;
 }
 
 static void

@@ -460,14 +460,14 @@ test_outgrown(void)
     struct consumer_group_heartbeat_request request = joining(2);
     request.subscribed_topic_names = late;
     CU_ASSERT_EQUAL(beat(2, request), 0);
-    set_config(RESOURCE_TOPIC, "__consumer_offsets", "max.message.bytes", "2000");
+    set_config(RESOURCE_BROKER, "", "message.max.bytes", "2000");
     api_fixture_create_topic(&f, "late", 300, NULL);
     CU_ASSERT_EQUAL(beat(2, plain(2)), 0);
     CU_ASSERT_EQUAL(members[2].topic_count, 0);
     CU_ASSERT_EQUAL(beat(2, plain(2)), BUS_ERR_GROUP_MAX_SIZE_REACHED);
     CU_ASSERT_EQUAL(beat(2, request), BUS_ERR_GROUP_MAX_SIZE_REACHED);
     CU_ASSERT(beat(0, plain(0)) == 0 && members[0].assigned == 0x3);
-    set_config(RESOURCE_TOPIC, "__consumer_offsets", "max.message.bytes", "20000");
+    set_config(RESOURCE_BROKER, "", "message.max.bytes", "20000");
     CU_ASSERT_EQUAL(beat(2, request), 0);
     CU_ASSERT(beat(2, plain(2)) == 0 && members[2].topic_count == 1);
     api_fixture_fini(&f);

@@ -294,7 +294,6 @@ test_restore(void)
 {
     group_fx_init(&fx);
     CU_ASSERT_EQUAL(groups_restore(&fx.groups, fx.now_ms, &saved), 0);
-    CU_ASSERT_EQUAL(groups_restore(&fx.groups, fx.now_ms, &saved), -BUS_ERR_CORRUPT_MESSAGE);
     struct group *group = group_fx_group(&fx);
     CU_ASSERT_EQUAL(group->state, GROUP_STABLE);
     CU_ASSERT_EQUAL(sync_as("one", 7, "consumer", "range"), BUS_ERR_NONE);
@@ -334,28 +333,6 @@ test_restore_empty_protocol(void)
     group_fx_fini(&fx);
 }
 
-static void
-test_restore_invalid(void)
-{
-    group_fx_init(&fx);
-    struct group_image image = saved;
-    struct group_image_member member = saved_members[0];
-    image.protocol = NULL;
-    CU_ASSERT_EQUAL(groups_restore(&fx.groups, fx.now_ms, &image), -BUS_ERR_CORRUPT_MESSAGE);
-    image = saved;
-    image.generation = -1;
-    CU_ASSERT_EQUAL(groups_restore(&fx.groups, fx.now_ms, &image), -BUS_ERR_CORRUPT_MESSAGE);
-    image = saved;
-    image.members = &member;
-    image.member_count = 1;
-    member.session_timeout_ms = -1;
-    CU_ASSERT_EQUAL(groups_restore(&fx.groups, fx.now_ms, &image), -BUS_ERR_CORRUPT_MESSAGE);
-    image.id = "";
-    CU_ASSERT_EQUAL(groups_restore(&fx.groups, fx.now_ms, &image), -BUS_ERR_CORRUPT_MESSAGE);
-    CU_ASSERT_EQUAL(fx.groups.count, 0);
-    group_fx_fini(&fx);
-}
-
 static const struct unit_case cases[] = {
     {"members receive their assignments once these are saved", test_assignments},
     {"a failed save makes all members rejoin", test_save_fails},
@@ -372,7 +349,6 @@ static const struct unit_case cases[] = {
     {"a restored group continues in its generation", test_restore},
     {"a restored empty group continues its generation count", test_restore_empty},
     {"a protocol with an empty name is restored", test_restore_empty_protocol},
-    {"an invalid saved group is rejected", test_restore_invalid},
     {NULL, NULL},
 };
 

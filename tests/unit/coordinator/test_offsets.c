@@ -369,11 +369,9 @@ test_long_name(void)
 static void
 limit_batches(const char *bytes)
 {
-    struct setting_change small = {"max.message.bytes", bytes, SETTING_OP_SET};
-    struct metadata_record alter = {.type = METADATA_TOPIC_ALTER,
-        .id = api_fixture_topic_id(&offsets_fx, OFFSETS_TOPIC),
-        .settings = &small,
-        .setting_count = 1};
+    struct setting_change small = {"message.max.bytes", bytes, SETTING_OP_SET};
+    struct metadata_record alter = {
+        .type = METADATA_BROKER_ALTER, .node = -1, .settings = &small, .setting_count = 1};
     CU_ASSERT_EQUAL_FATAL(controller_propose_and_wait(&offsets_fx.controller, &alter), 0);
 }
 

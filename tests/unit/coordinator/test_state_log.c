@@ -3,6 +3,7 @@
  */
 #include "api/status/health.h"
 #include "base/err.h"
+#include "controller/image_store.h"
 #include "coordinator/state_log/entry.h"
 #include "coordinator/state_log/object_internal.h"
 #include "coordinator/state_log/replay.h"
@@ -138,11 +139,9 @@ delay_appends(int64_t ms)
 static void
 limit_batches(const char *bytes)
 {
-    struct setting_change limit = {"max.message.bytes", bytes, SETTING_OP_SET};
-    struct metadata_record alter = {.type = METADATA_TOPIC_ALTER,
-        .id = api_fixture_topic_id(&offsets_fx, OFFSETS_TOPIC),
-        .settings = &limit,
-        .setting_count = 1};
+    struct setting_change limit = {"message.max.bytes", bytes, SETTING_OP_SET};
+    struct metadata_record alter = {
+        .type = METADATA_BROKER_ALTER, .node = -1, .settings = &limit, .setting_count = 1};
     CU_ASSERT_EQUAL_FATAL(controller_propose_and_wait(&offsets_fx.controller, &alter), 0);
 }
 
@@ -419,6 +418,80 @@ test_invalid_snapshot(void)
     }
 }
 
+/* ---- formats --------------------------------------------------------------------------------- */
+
+static void
+test_lossy_version(void)
+{
+    const struct state_log_format format = {&group_metadata_value_schema, NULL};
+    struct group_metadata_value_member member = {.member_id = "m", .group_instance_id = ""};
+    const struct group_metadata_value value = {.members = &member, .members_count = 1};
+    struct buf out = {0};
+    CU_ASSERT_EQUAL(state_log_encode(&(struct state_log_message){&format, 3, &value}, &out), 0);
+    CU_ASSERT_EQUAL(state_log_encode(&(struct state_log_message){&format, 2, &value}, &out),
+        -BUS_ERR_INVALID_REQUEST);
+    buf_fini(&out);
+}
+
+static void
+test_invalid_group(void)
+{
+    struct group_metadata_value_member members[] = {
+        {.member_id = "m"}, {.member_id = ""}, {.member_id = "m", .session_timeout = -1}};
+    const struct group_metadata_value values[] = {
+        {.generation = -1},
+        {.protocol = NULL, .members = &members[0], .members_count = 1},
+        {.protocol = "", .members = &members[1], .members_count = 1},
+        {.protocol = "", .members = &members[2], .members_count = 1},
+    };
+    set_up();
+    for (size_t i = 0; i < sizeof values / sizeof values[0]; i++)
+        CU_ASSERT_EQUAL(offsets_store_group(offsets_fx_offsets(), "g", &values[i], NULL, NULL),
+            -BUS_ERR_INVALID_REQUEST);
+    offsets_fx_tear_down();
+}
+
+static void
+test_too_large_for_snapshot(void)
+{
+    static uint8_t assignment[METASTORE_VALUE_BYTES_MAX];
+    struct group_metadata_value_member member = {
+        .member_id = "m", .assignment = {assignment, sizeof assignment}};
+    const struct group_metadata_value value = {
+        .protocol = "", .members = &member, .members_count = 1};
+    set_up();
+    limit_batches("20000000");
+    offsets_fx_result = 99;
+    CU_ASSERT_EQUAL(
+        offsets_store_group(offsets_fx_offsets(), "g", &value, &offsets_fx_waiter, NULL), 0);
+    offsets_fx_advance(0);
+    CU_ASSERT_EQUAL(offsets_fx_result, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
+    offsets_fx_tear_down();
+}
+
+/** Earlier versions let any client create the topic with such settings. */
+static void
+test_harmful_settings(void)
+{
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
+    struct settings *settings =
+        &image_find_topic(&offsets_fx.controller.image, OFFSETS_TOPIC)->settings;
+    CU_ASSERT_EQUAL(settings_set(settings, TOPIC_MAX_MESSAGE_BYTES, "0"), 0);
+    CU_ASSERT_EQUAL(settings_set(settings, TOPIC_CLEANUP_POLICY, "delete"), 0);
+    struct buf encoded = {0};
+    struct metadata_image loaded;
+    image_init(&loaded, &offsets_fx.static_settings);
+    CU_ASSERT_EQUAL(snapshot_encode(&offsets_fx.controller.image, &encoded), 0);
+    CU_ASSERT_EQUAL_FATAL(snapshot_decode(encoded.data, encoded.length, &loaded), 0);
+    settings = &image_find_topic(&loaded, OFFSETS_TOPIC)->settings;
+    CU_ASSERT_FALSE(settings_is_set(settings, TOPIC_MAX_MESSAGE_BYTES));
+    CU_ASSERT_STRING_EQUAL(settings_text(settings, TOPIC_CLEANUP_POLICY), "compact");
+    image_fini(&loaded);
+    buf_fini(&encoded);
+    offsets_fx_tear_down();
+}
+
 static const struct unit_case cases[] = {
     {"changes during a write cost one more write", test_change_during_write},
     {"a failed write is reported and retried with the current state", test_retry},
@@ -432,6 +505,10 @@ static const struct unit_case cases[] = {
     {"the entries are deleted with their topic", test_topic_deleted},
     {"a record with an invalid key is skipped", test_invalid_keys},
     {"a snapshot with an invalid entry is rebuilt from the log", test_invalid_snapshot},
+    {"a value is not stored in a version that loses a field", test_lossy_version},
+    {"a group that could not be loaded is not stored", test_invalid_group},
+    {"a group that the snapshot could not hold is not stored", test_too_large_for_snapshot},
+    {"stored settings that would stop all groups are dropped", test_harmful_settings},
     {NULL, NULL},
 };
 

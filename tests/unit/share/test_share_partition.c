@@ -182,8 +182,7 @@ test_stored_state(void)
     ASSERT_ACQUIRES(BEN, 2, "0-0x1 1-1x2 ");
     share_partition_fini(&p);
     state.ranges[1].count = 2;
-    CU_ASSERT_EQUAL(
-        share_partition_decode(&p, (struct share_time){0, 0}, &state), -BUS_ERR_CORRUPT_MESSAGE);
+    CU_ASSERT_EQUAL(share_state_format.check(&state), -BUS_ERR_CORRUPT_MESSAGE);
     arena_fini(&arena);
 }
 

@@ -28,6 +28,8 @@ abort_by_id(struct ctl *ctl, struct bus *bus, const char *id)
     struct bus_transactions *found;
     struct bus_transaction_state state;
     int rc = bus_transactions_fetch(bus, id, &found), code;
+    if (rc == -BUS_ERR_UNUSABLE_STATE && (rc = bus_transactional_id_fence(bus, id)) == 0)
+        return ctl_done(ctl, "transaction", id, "removed, because its state was unusable");
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
     bus_transactions_get(found, 0, &state);

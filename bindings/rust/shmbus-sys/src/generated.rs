@@ -214,6 +214,7 @@ pub const BUS_ERR_UNKNOWN_SERVER_ERROR: bus_err = 1017;
 pub const BUS_ERR_DIRECT_UNAVAILABLE: bus_err = 1018;
 pub const BUS_ERR_NO_RESPONDERS: bus_err = 1019;
 pub const BUS_ERR_REMOTE_ERROR: bus_err = 1020;
+pub const BUS_ERR_UNUSABLE_STATE: bus_err = 1021;
 
 pub type bus_setting_source = c_int;
 pub type bus_compaction_phase = c_int;

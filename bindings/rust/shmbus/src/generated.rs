@@ -284,4 +284,6 @@ impl ErrorCode {
     pub const NO_RESPONDERS: Self = Self(sys::BUS_ERR_NO_RESPONDERS);
     /// `the server has replied with an error`
     pub const REMOTE_ERROR: Self = Self(sys::BUS_ERR_REMOTE_ERROR);
+    /// `the stored state cannot be loaded: see busd's health`
+    pub const UNUSABLE_STATE: Self = Self(sys::BUS_ERR_UNUSABLE_STATE);
 }

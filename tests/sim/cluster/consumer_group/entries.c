@@ -6,6 +6,7 @@
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/list.h"
+#include "coordinator/group/consumer.h"
 #include "coordinator/state_log/entry.h"
 #include "coordinator/state_log/job.h"
 #include "record/batch_iter.h"
@@ -152,7 +153,7 @@ has_member(struct bytes encoded, const struct sim_member *m, int32_t epoch, part
     struct arena arena;
     bool found = false;
     arena_init(&arena, ARENA_BYTES);
-    MUST(state_log_decode(&consumer_group_value_schema, encoded, &value, &arena) == 0);
+    MUST(state_log_decode(&consumer_group_format, encoded, &value, &arena) == 0);
     for (int32_t i = 0; i < value.members_count; i++)
         if (strcmp(value.members[i].member_id, m->id) == 0 && value.members[i].epoch == epoch)
             found = ((assignment_of(&value, i) ^ assigned) & compared) == 0;
