@@ -67,6 +67,8 @@ SYSTEM_TESTS = \
 	tests/system/fault/disk_full.py \
 	tests/system/fault/hostile.py \
 	tests/system/fault/hostile_fields.py \
+	tests/system/fault/stored_state.py \
+	tests/system/fault/unusable_state.py \
 	tests/system/fault/io_error.py \
 	tests/system/fault/kill_daemon.py \
 	tests/system/fault/kill_steps.py \
@@ -123,6 +125,9 @@ EXTRA_DIST += \
 	tests/system/lib/cluster_load.py \
 	tests/system/lib/disk.py \
 	tests/system/lib/forwarding.py \
+	tests/system/lib/generated/any_request.py \
+	tests/system/lib/generated/state_dump.py \
+	tests/system/lib/generated/storing.py \
 	tests/system/lib/group_member.py \
 	tests/system/lib/harness.py \
 	tests/system/lib/history.py \

@@ -44,7 +44,7 @@ def with_bus(**settings):
                 bus.address = bus.kafka()[0] if tcp_settings else bus.socket
                 with connect(bus) as client:
                     function(bus, client)
-                assert bus.stop() == 0, bus.busd.tail()
+                bus.expect_restart()
 
         return case
 

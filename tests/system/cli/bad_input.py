@@ -500,5 +500,5 @@ with bus:
     ):
         tap.run(name, with_health_check(function))
     tap.run("a data directory in a newer format", newer_format)
-    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
+    tap.run("busd stops and starts again", bus.expect_restart)
 tap.done()

@@ -631,4 +631,5 @@ with bus:
         ("topic delete-records rejects invalid requests", records_not_deleted),
     ):
         tap.run(name, function)
+    tap.run("busd stops and starts again", bus.expect_restart)
     tap.done()

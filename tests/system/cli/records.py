@@ -304,5 +304,5 @@ with bus:
     tap.run("each change is confirmed", confirmations)
     tap.run("ls and rm", aliases)
     tap.run("sizes, durations and unlimited", units)
-    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
+    tap.run("busd stops and starts again", bus.expect_restart)
 tap.done()

@@ -162,4 +162,5 @@ with harness.Bus(settings={"flush.interval.ms": 3600000}) as one_bus:
     tap.run("busd sleeps on all partitions of a Fetch", parked_fetch, one_bus)
     tap.run("busctl's requests grow linearly", linear_traffic, one_bus)
     tap.run("a client needs no descriptor for a segment", without_descriptors, one_bus)
+    tap.run("busd stops and starts again", one_bus.expect_restart)
 tap.done()

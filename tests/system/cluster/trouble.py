@@ -160,6 +160,9 @@ def hostile_clients(brokers):
     load.finish()
     assert len(a.status()["brokers"]) == 3
     a.busctl("topic", "delete", "--yes", cluster_load.TOPIC)
+    for broker in brokers:
+        broker.expect_restart()
+    brokers.wait_healthy()
 
 
 # ---- replicas and quorum ------------------------------------------------------------------------

@@ -438,7 +438,7 @@ def idle_connections(bus):
         if number % 2:
             one.send(b"GET / HTTP/1.1\r\n\r\n")
     bus.busctl("topic", "create", "t")
-    assert bus.stop() == 0, bus.busd.tail()
+    bus.expect_restart()
     for one in silent:
         one.close()
 

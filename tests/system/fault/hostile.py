@@ -140,6 +140,7 @@ class Fixture:
         assert self.bus.stop() == 0, self.bus.busd.tail()
         errors = self.bus.busd.err()
         assert "ERROR: " not in errors and "runtime error" not in errors, errors[-4000:]
+        self.bus.expect_restart()
 
 
 def attack(mode, rounds, corrupting):
@@ -156,7 +157,6 @@ def attack(mode, rounds, corrupting):
         fixture.expect_no_leak()
         fixture.end()
         # The other partition's records are also intact on disk.
-        bus.start()
         history.expect_valid([fixture.writer], bus.read_all("other"))
 
 

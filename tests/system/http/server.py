@@ -26,7 +26,7 @@ def running_bus(settings, *arguments, preexec=None):
     with harness.Bus(settings=settings) as bus:
         bus.start(*arguments, preexec=preexec)
         yield bus
-        assert bus.stop() == 0, bus.busd.tail()
+        bus.expect_restart()
 
 
 def add_anna(bus):

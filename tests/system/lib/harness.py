@@ -42,6 +42,9 @@ REPORT = re.compile(
     r"|: runtime error: |Sanitizer CHECK failed"
 )
 
+# Matches the health checks that report state which busd could not load.
+NOT_LOADED = re.compile("unusable|offsets_unreadable")
+
 # The minimum segment size, so that tests roll segments without filling the disk.
 SMALL_SEGMENTS = {"log.segment.bytes": 1 << 20, "log.segment.preallocate.bytes": 1 << 20}
 
@@ -384,6 +387,15 @@ class Bus:
 
     def stop(self):
         return self.busd.stop()
+
+    def expect_restart(self):
+        """Ends a test that has sent bad input: busd must stop in order, and load all that it has
+        stored. Leaves it running."""
+        assert self.stop() == 0, self.busd.tail()
+        self.start()
+        checks = [problem["check"] for problem in self.json("status")[0]["problems"]]
+        assert not any(NOT_LOADED.search(check) for check in checks), checks
+        assert "to rebuild the snapshot" not in self.busd.err(), self.busd.tail()
 
     @contextlib.contextmanager
     def paused(self):

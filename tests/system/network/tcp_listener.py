@@ -42,7 +42,7 @@ def running_bus(**settings):
     with harness.Bus(settings={**LOCAL, **settings}) as bus:
         bus.start()
         yield bus
-        assert bus.stop() == 0, bus.busd.tail()
+        bus.expect_restart()
 
 
 def client(bus, index=0):

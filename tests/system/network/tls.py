@@ -61,7 +61,7 @@ def running_bus(segment_bytes=64 << 20, fault=None):
                 for batch in batches():
                     client.produce("t", batch)
             yield bus, certified
-            assert bus.stop() == 0, bus.busd.tail()
+            bus.expect_restart()
 
 
 def data_is_intact(suite, version):

@@ -1,0 +1,170 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A group or a transactional id whose stored state cannot be loaded is rejected and reported, until
+the command that health names removes it. All other names work."""
+
+import struct
+
+import cluster
+import harness
+import kafka_wire as wire
+import tap
+from generated import storing
+from generated.storing import Rejected, Run, batches, call, until_accepted
+
+OFFSETS = "__consumer_offsets"
+UNUSABLE_STATE, GROUP_DENIED, ID_DENIED, TOPIC_DENIED, INVALID_CONFIG = 1021, 30, 53, 29, 40
+
+# For each name, the sequence that stores it, and the type of the key whose value is then replaced.
+GROUPS = {
+    "offset": (storing.commit, 1),
+    "classic": (storing.join_classic, 2),
+    "consumer": (storing.join_consumer, 1000),
+    "share": (storing.reset_share, 1002),
+    "pending": (storing.commit_in_transaction, 1005),
+}
+OTHERS = {"queue": (storing.reset_share, 1003), "id": (storing.produce_in_transaction, 1004)}
+
+
+def errors_of(function, *arguments, **values):
+    try:
+        until_accepted(lambda: function(*arguments, **values))
+    except Rejected as rejection:
+        return rejection.args[1]
+    return set()
+
+
+def run_sequence(target, name, sequence):
+    with Run(target, name) as run:
+        return errors_of(sequence, run)
+
+
+def problems(broker):
+    rows = broker.json("status")[0]["problems"]
+    return {row["check"]: row for row in rows if harness.NOT_LOADED.search(row["check"])}
+
+
+def append_unusable_values(broker):
+    """Writes to the end of the log while busd is down, as if before a power loss."""
+    broker.kill()
+    broker.remove_shared_memory()
+    (segment,) = broker.partition_dir(OFFSETS).glob("*.log")
+    data, end = segment.read_bytes(), 0
+    while length := int.from_bytes(data[end + 8 : end + 12], "big"):
+        end += 12 + length
+    stored = [record for _, records in batches.read(data[:end]) for record in records]
+    records = []
+    for name, (_, key_type) in (GROUPS | OTHERS).items():
+        prefix = struct.pack(">h", key_type) + wire.text(name)
+        _, timestamp, key, *_ = next(record for record in stored if record[2].startswith(prefix))
+        records.append((timestamp, key, b"\0\0?", []))
+    batch = batches.build(records, BaseOffset=stored[-1][0] + 1)
+    with open(segment, "r+b") as file:
+        file.seek(end)
+        file.write(batch[:12] + data[12:16] + batch[16:])  # with the log's leader epoch
+    broker.start()
+
+
+def expect_set_aside(target):
+    for name in GROUPS:
+        for sequence in (storing.commit, storing.join_consumer, storing.join_share):
+            assert run_sequence(target, name, sequence) == {UNUSABLE_STATE}, (name, sequence)
+    assert run_sequence(target, "id", storing.init_transactions) == {UNUSABLE_STATE}
+    assert not run_sequence(target, "id", storing.commit)  # a group of the same name
+    assert not run_sequence(target, "classic", storing.init_transactions)
+    target.broker.wait_problem("unusable_queues")
+    found = problems(target.broker)
+    assert found["unusable_groups"]["message"].endswith(" and 2 more"), found
+    assert found["unusable_transactions"]["message"].endswith(": id"), found
+    assert found["unusable_queues"]["message"].endswith(": queue in jobs-0"), found
+    for kind in ("group", "queue", "transaction"):
+        target.broker.busctl(kind, "list")
+
+
+def survives_restart(target):
+    target.broker.busctl("topic", "compact", OFFSETS)
+    assert target.broker.stop() == 0
+    target.broker.start()
+    expect_set_aside(target)
+
+
+def needs_administrator(target):
+    with wire.Client(target.broker.kafka()[0]) as client:
+        assert errors_of(call, client, "DeleteGroups", groups_names=["classic"]) == {GROUP_DENIED}
+        removal = {"transactional_id": "id", "remove_unusable": 1, "transaction_timeout_ms": 1}
+        assert errors_of(call, client, "InitProducerId", **removal) == {ID_DENIED}
+
+
+def survives_fail_over(target, brokers):
+    brokers.add()
+    brokers.add()
+    brokers.wait_isr(OFFSETS, brokers)
+    brokers.wait_healthy()
+    first = target.broker
+    assert first.stop() == 0
+    target.broker = brokers.leader(OFFSETS, other_than=first)
+    first.start()
+    expect_set_aside(target)
+
+
+def is_removed(target, brokers):
+    def open_count():
+        with wire.Client(brokers.node(1).socket) as client:
+            found = until_accepted(lambda: call(client, "DescribeProducers", name="transactions"))
+        producers = found["topics"][0]["partitions"][0]["active_producers"]
+        return sum(producer["current_txn_start_offset"] >= 0 for producer in producers)
+
+    broker, found = target.broker, problems(target.broker)
+    assert open_count() == 2
+    for check, command, arguments in (
+        ("unusable_groups", "group delete", GROUPS),
+        ("unusable_transactions", "transaction abort", ["id"]),
+        ("unusable_queues", "queue reset", ["queue", "--to", "beginning", "--execute"]),
+    ):
+        assert command in found[check]["remedy"], found
+        broker.busctl(*command.split(), *arguments)
+        broker.wait_problem(check, present=False)
+    harness.until(lambda: open_count() == 1, "the abort of the removed id's transaction")
+    broker.expect_restart()
+    target.broker = brokers.leader(OFFSETS)
+    for name in GROUPS:
+        assert not run_sequence(target, name, storing.join_consumer), name
+    assert not run_sequence(target, "id", storing.init_transactions)
+    assert not problems(target.broker)
+
+
+def offsets_topic_is_protected():
+    topic = {"name": OFFSETS, "resource_name": OFFSETS, "resource_type": storing.TOPIC}
+    topic.update(num_partitions=1, replication_factor=1, assignments=[], timeout_ms=60000)
+    changes = ("CreateTopics", "AlterConfigs", "IncrementalAlterConfigs")
+    with harness.Bus(settings={"listeners": "127.0.0.1:0"}) as bus:
+        bus.start()
+        bus.busctl("acl", "add", "ANONYMOUS", "-t", "*", "-o", "all")
+        with wire.Client(bus.kafka()[0]) as client, wire.Client(bus.socket) as admin:
+            for request in changes:
+                assert errors_of(call, client, request, **topic, configs=[]) == {TOPIC_DENIED}
+                for setting in ("max.message.bytes=0", "cleanup.policy=delete", "segment.ms=1"):
+                    values = dict(zip(("configs.name", "configs.value"), setting.split("=")))
+                    assert errors_of(call, admin, request, **topic, **values) == {INVALID_CONFIG}
+                call(admin, request, **topic, configs=[])
+                bus.busctl("topic", "compact", OFFSETS)  # fails without cleanup.policy=compact
+            assert errors_of(call, client, "DeleteTopics", **topic) == {TOPIC_DENIED}
+        bus.expect_restart()
+
+
+def main():
+    settings = {**storing.SETTINGS, "listeners": "127.0.0.1:0", "log.flush.on.ack": "true"}
+    with cluster.Cluster(1, settings=settings) as brokers:
+        target = storing.Target(brokers.node(1), [1])
+        for name, (sequence, _) in (GROUPS | OTHERS).items():
+            assert not run_sequence(target, name, sequence), name
+        append_unusable_values(target.broker)
+        tap.run("unusable state is rejected and reported", expect_set_aside, target)
+        tap.run("also after a compaction, and from the snapshot", survives_restart, target)
+        tap.run("an ordinary client cannot remove it", needs_administrator, target)
+        tap.run("the next coordinator rejects it too", survives_fail_over, target, brokers)
+        tap.run("the commands that health names remove it", is_removed, target, brokers)
+    tap.run("no request gives __consumer_offsets a harmful setting", offsets_topic_is_protected)
+
+
+main()
+tap.done()
