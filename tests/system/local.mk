@@ -95,6 +95,7 @@ SYSTEM_TESTS = \
 	tests/system/http/metrics.py \
 	tests/system/http/server.py \
 	tests/system/network/costs.py \
+	tests/system/network/default_rights.py \
 	tests/system/network/fairness.py \
 	tests/system/network/links.py \
 	tests/system/network/pipelining.py \
@@ -126,6 +127,7 @@ EXTRA_DIST += \
 	tests/system/lib/disk.py \
 	tests/system/lib/forwarding.py \
 	tests/system/lib/generated/any_request.py \
+	tests/system/lib/generated/request_fixture.py \
 	tests/system/lib/generated/state_dump.py \
 	tests/system/lib/generated/storing.py \
 	tests/system/lib/group_member.py \
