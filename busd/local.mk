@@ -13,6 +13,8 @@ libbusd_la_SOURCES += \
 	busd/runtime/async_job.h \
 	busd/runtime/clock_source.c \
 	busd/runtime/clock_source.h \
+	busd/runtime/crash.c \
+	busd/runtime/crash.h \
 	busd/runtime/host.c \
 	busd/runtime/host.h \
 	busd/runtime/loop.c \

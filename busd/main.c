@@ -12,6 +12,7 @@
 #include "config/config_file.h"
 #include "daemon.h"
 #include "process/fd.h"
+#include "runtime/crash.h"
 
 #include <malloc.h>
 #include <sysexits.h>
@@ -106,6 +107,7 @@ main(int argc, char **argv)
 {
     fd_reserve_standard();
     int64_t start_ns = clock_mono_ns();
+    crash_install_handlers();
     /* busd has few threads and they allocate little, so extra arenas cost more than contention. */
     mallopt(M_ARENA_MAX, 2);
     struct config_flags flags;

@@ -9,6 +9,7 @@
 #include "base/list.h"
 #include "base/trace.h"
 #include "process/thread.h"
+#include "runtime/crash.h"
 
 #include <errno.h>
 #include <pthread.h>
@@ -109,6 +110,7 @@ run_worker(void *arg)
 {
     struct worker *worker = arg;
     pthread_setname_np(pthread_self(), worker->options.name);
+    void *signal_stack = crash_stack_new();
     lower_priority(worker);
     pthread_mutex_lock(&worker->mutex);
     for (;;) {
@@ -125,6 +127,7 @@ run_worker(void *arg)
         }
     }
     pthread_mutex_unlock(&worker->mutex);
+    crash_stack_free(signal_stack);
     return NULL;
 }
 

@@ -19,7 +19,7 @@
  *               /proc/self/fd, plus "+dsync" if O_DSYNC is set (as for LMDB's meta pages).
  *       n       the nth matching call, counting from 1; "n+" for the nth and all later ones
  *       action  kill (raise SIGKILL), stop (raise SIGSTOP), delay:MS, hold (block until the test
- *               removes the SHMBUS_FAULT_WHEN file), or an errno name:
+ *               removes the SHMBUS_FAULT_WHEN file), overflow (of the stack), or an errno name:
  *               EIO ENOSPC EMFILE ENFILE ENOMEM EDQUOT EACCES EINTR EAGAIN
  *
  *     Calls are counted per process and per rule. An invalid rule makes the process exit with
@@ -97,7 +97,7 @@ static const char *const calls[] = {
 #undef X
 };
 
-enum action { ACTION_ERROR, ACTION_KILL, ACTION_STOP, ACTION_DELAY, ACTION_HOLD };
+enum action { ACTION_ERROR, ACTION_KILL, ACTION_STOP, ACTION_DELAY, ACTION_HOLD, ACTION_OVERFLOW };
 
 static const struct {
     const char *name;
@@ -174,6 +174,10 @@ parse_action(struct rule *rule, const char *text, const char *delay, const char 
     }
     if (strcmp(text, "stop") == 0) {
         rule->action = ACTION_STOP;
+        return;
+    }
+    if (strcmp(text, "overflow") == 0) {
+        rule->action = ACTION_OVERFLOW;
         return;
     }
     if (strcmp(text, "delay") == 0 && delay) {
@@ -345,6 +349,14 @@ delay(long ms)
         continue;
 }
 
+/* `caller` is volatile, so that the compiler keeps every frame. */
+static bool
+overflow_stack(const volatile bool *caller)
+{
+    volatile bool goes_on = *caller;
+    return goes_on && overflow_stack(&goes_on) && goes_on;
+}
+
 /* Performs the rule's action. Returns true, with errno set, if the call must fail. */
 static bool
 run_action(const struct rule *rule)
@@ -363,6 +375,8 @@ run_action(const struct rule *rule)
         while (exists(arm_path))
             delay(1);
         return false;
+    case ACTION_OVERFLOW:
+        return overflow_stack(&(bool){true});
     case ACTION_ERROR:
         errno = rule->error;
         return true;

@@ -50,6 +50,7 @@ SYSTEM_TESTS = \
 	tests/system/daemon/admin.py \
 	tests/system/daemon/background.py \
 	tests/system/daemon/containers.py \
+	tests/system/daemon/crash.py \
 	tests/system/daemon/daemon.py \
 	tests/system/daemon/environment.py \
 	tests/system/daemon/exhausted.py \
