@@ -41,6 +41,8 @@ AC_ARG_ENABLE([daemon],
     [AS_HELP_STRING([--disable-daemon], [build libbus and its bindings, without busd and busctl])])
 AM_CONDITIONAL([WITH_DAEMON], [test "x$enable_daemon" != xno])
 AC_ARG_ENABLE([werror], [AS_HELP_STRING([--enable-werror], [warnings are errors (for CI)])])
+AC_ARG_ENABLE([hardening],
+    [AS_HELP_STRING([--disable-hardening], [add no stack protector, _FORTIFY_SOURCE or RELRO flags])])
 AC_ARG_ENABLE([asan],
     [AS_HELP_STRING([--enable-asan], [build with the address and undefined behaviour sanitizers])])
 AC_ARG_ENABLE([tsan], [AS_HELP_STRING([--enable-tsan], [build with the thread sanitizer])])
@@ -148,6 +150,23 @@ AS_IF([test -n "$MODE_CFLAGS"], [
     CFLAGS=$saved_CFLAGS
     LDFLAGS=$saved_LDFLAGS
 ])
+
+# A sanitizer does not check the functions that _FORTIFY_SOURCE substitutes.
+HARDENED=no
+AS_IF([test "x$enable_hardening" != xno && test -z "$MODE_CFLAGS"], [
+    HARDENED=yes
+    HARDENING_LDFLAGS=-Wl,-z,relro,-z,now
+    SHMBUS_TRY_CFLAGS([HARDENING_CFLAGS], [-fstack-protector-strong])
+    AC_MSG_CHECKING([whether to define _FORTIFY_SOURCE])
+    AC_COMPILE_IFELSE([AC_LANG_SOURCE([[#if defined _FORTIFY_SOURCE || !defined __OPTIMIZE__
+#error the compiler or the user has chosen a level, or it would have no effect
+#endif]])],
+        [AC_MSG_RESULT([yes]); HARDENING_CFLAGS="$HARDENING_CFLAGS -D_FORTIFY_SOURCE=2"],
+        [AC_MSG_RESULT([no])])
+])
+AC_SUBST([HARDENED])
+AC_SUBST([HARDENING_CFLAGS])
+AC_SUBST([HARDENING_LDFLAGS])
 
 AC_MSG_CHECKING([whether the linker accepts a version script])
 saved_LDFLAGS=$LDFLAGS

@@ -68,7 +68,7 @@ add_license() {
 link_snappy() {
     c++ -shared -static-libstdc++ -static-libgcc -s -o "$private/libsnappy.so.1" \
         -Wl,-soname,libsnappy.so.1,-Bsymbolic,--gc-sections,--exclude-libs,libstdc++.a \
-        -Wl,--whole-archive,-l:libsnappy.a,--no-whole-archive
+        -Wl,-z,relro,-z,now -Wl,--whole-archive,-l:libsnappy.a,--no-whole-archive
 }
 
 add_libraries() {

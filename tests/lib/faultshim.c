@@ -661,6 +661,22 @@ open64(const char *path, int flags, ...)
     return open_intercepted(AT_FDCWD, path, flags, mode);
 }
 
+/* With _FORTIFY_SOURCE, these replace the calls that have variable flags and no mode. */
+int __open_2(const char *path, int flags);
+int __openat_2(int dir, const char *path, int flags);
+
+int
+__open_2(const char *path, int flags)
+{
+    return open_intercepted(AT_FDCWD, path, flags, 0);
+}
+
+int
+__openat_2(int dir, const char *path, int flags)
+{
+    return open_intercepted(dir, path, flags, 0);
+}
+
 int
 shm_open(const char *name, int flags, mode_t mode)
 {

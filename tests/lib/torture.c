@@ -153,6 +153,8 @@ WRAP_SYSTEM(int, memfd_create, (const char *name, unsigned flags), (name, flags)
 WRAP_SYSTEM(int, mkdir, (const char *path, mode_t mode), (path, mode))
 WRAP_SYSTEM(int, mkdirat, (int dir, const char *path, mode_t mode), (dir, path, mode))
 WRAP_SYSTEM(int, msync, (void *at, size_t n, int flags), (at, n, flags))
+WRAP_SYSTEM(int, __open_2, (const char *path, int flags), (path, flags)) /* _FORTIFY_SOURCE */
+WRAP_SYSTEM(int, __openat_2, (int dir, const char *path, int flags), (dir, path, flags))
 WRAP_SYSTEM(int, pipe2, (int fds[2], int flags), (fds, flags))
 WRAP_SYSTEM(ssize_t, pread, (int fd, void *to, size_t n, off_t at), (fd, to, n, at))
 WRAP_SYSTEM(ssize_t, pwrite, (int fd, const void *from, size_t n, off_t at), (fd, from, n, at))

@@ -6,6 +6,7 @@ LINTS = \
 	tests/lint/debian.sh \
 	tests/lint/dist.sh \
 	tests/lint/docs.sh \
+	tests/lint/hardening.sh \
 	tests/lint/headers.sh \
 	tests/lint/layers.sh \
 	tests/lint/length.sh \
