@@ -135,6 +135,8 @@ replication_on_metadata_change(struct replication *r, const struct metadata_delt
     mirrors_on_metadata_change(r, delta);
     if (r->transport && (delta->changes_rights || delta->type == METADATA_SNAPSHOT))
         task_wake(&r->send_task);
+    if (delta->type == METADATA_NODE_UNFENCE)
+        scrub_retry_repairs(r);
     switch (delta->type) {
     case METADATA_TOPIC_DELETE:
         epoch_ends_drop(r, delta->topic);

@@ -118,6 +118,13 @@ schedule_retry(struct replica *replica)
         replication_now_ms(replica->owner) + health->backoff_ms);
 }
 
+void
+scrub_retry_repairs(struct replication *r)
+{
+    for (struct replica *replica = r->replicas; replica; replica = replica->hh.next)
+        replica->health.backoff_ms = replica->health.scans[SCAN_RETRY].due_ms = 0;
+}
+
 static void
 finish_scan(struct replica *replica, enum scan_kind kind)
 {

@@ -75,6 +75,9 @@ void scrub_end_repair(struct replication *r, bool has_failed);
 /** Has the batch at `offset` verified and repaired at once, unless another check is under way. */
 void scrub_request_check(struct replica *replica, int64_t offset);
 
+/** Ends the backoff of all failed repairs. Call it when a broker returns, which may have a copy. */
+void scrub_retry_repairs(struct replication *r);
+
 /** Verifies the whole replica for scrub_is_intact(), unless that is under way or true. */
 void scrub_request_pass(struct replica *replica);
 

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/math.h"
 #include "coordinator/offsets/offsets.h"
+#include "partition/producer_tracker_internal.h"
 #include "record/batch_header.h"
 #include "replication/replica.h"
 #include "sim/cluster/bad_host/fault.h"
@@ -225,15 +226,42 @@ step_lost_batch(int32_t node)
     add_replica(node);
 }
 
-/** The bad host is down, and has the only intact copy of a batch. Its readers must wait. */
+static int64_t last_copy_offset;
+
+/** Returns true if the leader's producer state ends at a batch that awaits its repair. */
+static bool
+producer_state_awaits_repair(void)
+{
+    int32_t leader = topic_image()->partitions->leader;
+    if (leader < 0)
+        return false;
+    const struct cached_log *log = enter_log(leader);
+    const struct producer_tracker *tracker = NULL;
+    uint8_t key[TRACKER_KEY_BYTES];
+    if (log) {
+        tracker_key(log->log, key);
+        tracker = trackers_find(sim_broker(leader)->trackers, key);
+    }
+    bool awaits = tracker && tracker->next_offset == last_copy_offset;
+    sim_broker_leave();
+    return awaits;
+}
+
+/**
+ * The bad host is down, and has the only intact copy of a batch. Its readers must wait. One of them
+ * is a leader whose last producer snapshot precedes the batch, so its idempotent producers wait
+ * too.
+ */
 static void
 step_last_copy(int32_t node)
 {
     sim_broker_crash(node, CRASH_KILL, WHOLE_FAULT_MS);
-    if (stage == BEFORE_FLIP && flip_everywhere(node) >= 0) {
+    if (stage == BEFORE_FLIP && (last_copy_offset = flip_everywhere(node)) >= 0) {
         end_flipping();
         sim_consumer_rewind(topic);
     }
+    if (stage == AFTER_FLIP && producer_state_awaits_repair())
+        promise_excuse_producer(topic);
     if (stage == AFTER_FLIP && cluster.size > 3)
         (void)resize(4, node);
 }

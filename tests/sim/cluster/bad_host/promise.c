@@ -5,6 +5,7 @@
 
 #include "api/status/health.h"
 #include "base/check.h"
+#include "base/math.h"
 #include "protocol/arena.h"
 #include "sim/cluster/busd.h"
 #include "sim/cluster/clients/client.h"
@@ -20,6 +21,7 @@ enum {
 };
 
 static int64_t start_ms, extension_ms;
+static int64_t producer_excused_ms[TOPICS];
 static int64_t down_ms[NODES]; /* when each broker was last down */
 
 /** Returns the report of a broker, which is valid until the next call, or NULL if it is silent. */
@@ -49,6 +51,12 @@ promise_extend(int64_t ms)
     extension_ms = ms;
 }
 
+void
+promise_excuse_producer(int topic)
+{
+    producer_excused_ms[topic] = sim_now();
+}
+
 int64_t
 promise_elapsed_ms(void)
 {
@@ -56,11 +64,11 @@ promise_elapsed_ms(void)
 }
 
 static void
-check_wait(const char *what, int topic, struct sim_wait wait)
+check_wait(const char *what, int topic, struct sim_wait wait, int64_t excused_ms)
 {
     if (wait.since_ms == 0)
         return;
-    int64_t waited_ms = sim_now() - (wait.since_ms > start_ms ? wait.since_ms : start_ms);
+    int64_t waited_ms = sim_now() - max_i64(wait.since_ms, max_i64(start_ms, excused_ms));
     SIM_MUST(waited_ms <= WAIT_MS_MAX + extension_ms,
         "%s: %s on a healthy host has waited for more than 15 s", sim_topic_name(topic), what);
     /* The faulty host may start last, and cannot know of the wait before then. */
@@ -83,8 +91,8 @@ promise_step(void)
             promise_restart_clock();
     }
     for (int topic = 0; topic < TOPICS; topic++) {
-        check_wait("a producer", topic, sim_producer_wait(topic));
-        check_wait("an offset commit", topic, sim_commit_wait(topic));
+        check_wait("a producer", topic, sim_producer_wait(topic), producer_excused_ms[topic]);
+        check_wait("an offset commit", topic, sim_commit_wait(topic), 0);
     }
 }
 

@@ -13,6 +13,9 @@ void promise_restart_clock(void);
 /** Lets clients wait `ms` longer than 15 s for the rest of the run. */
 void promise_extend(int64_t ms);
 
+/** Counts the time for which the producer of one topic waits from now on. */
+void promise_excuse_producer(int topic);
+
 /** Returns the time since promise_restart_clock(), or since all healthy hosts are up if less. */
 int64_t promise_elapsed_ms(void);
 

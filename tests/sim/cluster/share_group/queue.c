@@ -329,8 +329,12 @@ queue_acknowledge(const struct queue_session *session, struct queue_ack *ack)
     struct lock *lock = lock_at(load, ack->offset);
     SIM_TRACE("%s: session %" PRId64 " acknowledges offset %" PRId64 " with type %d", q->name,
         session->id, ack->offset, ack->type);
-    if (ack->offset < bounds_on(session->node, ack->topic).start_offset)
+    if (ack->offset < bounds_on(session->node, ack->topic).start_offset) {
+        /* Retention may have deleted the record later in this step than the leader rejected it. */
+        if (ack->type == SHARE_ACK_REJECT && lock->holder == session->id)
+            lock->job->dead_id = max_i64(lock->job->dead_id, load->stored_id);
         return;
+    }
     if (lock->holder != session->id || step_began_ms >= lock->end_ms) {
         SIM_MUST(!sim_broker(session->node),
             "Q3: %s: node %d takes an acknowledgement of offset %" PRId64 " without its lock",
