@@ -170,9 +170,7 @@ authorize_socket_owner(const struct api *api, struct session *session)
     struct session user = {.listener_kind = API_LISTENER_UNIX, .uid = owner->uid};
     authorize_load_groups(api, &user);
     snprintf(owner->principal, sizeof owner->principal, "%s", authorize_principal(api, &user));
-    /* Being root is not enough: a port forwarder that runs as root serves every user. */
-    owner->is_admin =
-        owner->uid == api->deps.own_uid || authorize_is_member(api, &user, ADMIN_GROUP);
+    owner->is_admin = is_root_or_self(api, &user) || authorize_is_member(api, &user, ADMIN_GROUP);
     return owner;
 }
 

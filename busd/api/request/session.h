@@ -143,7 +143,7 @@ struct socket_owner {
     bool has_uid; /* false for any other client, and in a tunnel */
     uid_t uid;
     char principal[API_PRINCIPAL_BYTES]; /* empty if unknown, or not yet looked up */
-    bool is_admin;                       /* busd's own user, or in the group of administrators */
+    bool is_admin;                       /* root, busd's user, or in the administrators' group */
 };
 
 /**

@@ -178,7 +178,7 @@ def uid_grants_nothing():
 
 
 def only_administrators_manage_brokers():
-    """busd runs as "nobody". Root does not count, because a TCP forwarder may run as root."""
+    """busd runs as "nobody"."""
     settings = {"listeners": "127.0.0.1:9092,[::1]:9092,:9093", "allow.anonymous.remote": "true"}
     with harness.Bus(settings=settings) as bus:
         files = {"passwd": f"bert:x:{BERT}:{BERT}::/:\n", "group": "shmbus-admin:x:61012:bert\n"}
@@ -199,9 +199,9 @@ def only_administrators_manage_brokers():
                 assert create_topic(client, "t", validate_only=True) == 0
                 return {0: True, CLUSTER_DENIED: False}[alter(client, "", "num.partitions", "2")]
 
-        admins = [harness.NOBODY, BERT, CARL]
+        admins = [0, harness.NOBODY, BERT, CARL]
         for address in itertools.product(["127.0.0.1", "::1", "::ffff:127.0.0.1"], [9092, 9093]):
-            assert [uid for uid in [0, ANNA, *admins] if manages(address, uid)] == admins, address
+            assert [uid for uid in [ANNA, *admins] if manages(address, uid)] == admins, address
         assert bus.run("ip", "address", "add", "192.0.2.1/32", "dev", "lo").returncode == 0
         assert not any(manages(("192.0.2.1", 9093), uid) for uid in admins)
         with connect(bus.kafka()[0], CARL) as client:
