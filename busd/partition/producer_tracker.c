@@ -11,6 +11,7 @@
 #include "controller/controller.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
+#include "quota/limit_usage.h"
 #include "record/batch_header.h"
 #include "runtime/worker.h"
 #include "storage/log/log.h"
@@ -101,21 +102,37 @@ count_producers(const struct producer_trackers *trackers, size_t max)
     return count;
 }
 
+static size_t
+producer_limit(const struct producer_trackers *trackers)
+{
+    return (size_t)max_i64(trackers->max_bytes / PRODUCER_STATE_BYTES, PRODUCER_STATE_MAX);
+}
+
+void
+trackers_report_limits(struct producer_trackers *trackers, const struct limit_visitor *visitor)
+{
+    pthread_mutex_lock(&trackers->lock);
+    const struct limit_usage usage = {BROKER_METADATA_MAP_BYTES, "idempotent producers", NULL,
+        (int64_t)count_producers(trackers, SIZE_MAX), (int64_t)producer_limit(trackers)};
+    pthread_mutex_unlock(&trackers->lock);
+    visitor->visit(visitor->context, &usage);
+}
+
 /**
  * Accounts for new producers. Any client can invent producer ids, so at the limit, the partitions
- * with the most producers forget those that have been idle longest. Freeing an eighth of the limit
- * keeps these passes rare.
+ * with the most producers forget those that have been idle longest. Freeing a sixteenth of the
+ * limit keeps these passes rare, and leaves so many producers that health still reports the limit.
  */
 static void
 limit_producers(struct producer_trackers *trackers, size_t added)
 {
-    size_t limit = (size_t)max_i64(trackers->max_bytes / PRODUCER_STATE_BYTES, PRODUCER_STATE_MAX);
+    size_t limit = producer_limit(trackers);
     if ((trackers->producer_bound += added) <= limit)
         return;
     size_t max = PRODUCER_STATE_MAX;
     while (
-        (trackers->producer_bound = count_producers(trackers, max)) > limit - limit / 8 && max > 1)
-        max = max * 7 / 8;
+        (trackers->producer_bound = count_producers(trackers, max)) > limit - limit / 16 && max > 1)
+        max = max * 31 / 32;
     if (max == PRODUCER_STATE_MAX)
         return;
     for (struct producer_tracker *t = trackers->table; t; t = t->hh.next)

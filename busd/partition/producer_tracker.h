@@ -24,6 +24,7 @@ struct topic_image;
 struct controller;
 struct cached_log;
 struct producer_trackers;
+struct limit_visitor;
 struct log_manager;
 struct task_queue;
 struct worker;
@@ -102,5 +103,9 @@ void trackers_delete(struct producer_trackers *trackers, const struct topic_imag
  */
 int trackers_delete_snapshots(
     struct producer_trackers *trackers, const uint8_t *topic_id, int32_t first, size_t count);
+
+/** Reports the producers of all partitions. At their limit, the least recent ones are forgotten. */
+void trackers_report_limits(
+    struct producer_trackers *trackers, const struct limit_visitor *visitor);
 
 #endif

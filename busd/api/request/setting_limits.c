@@ -185,6 +185,11 @@ reserve_cost(const struct api_request *r, enum setting_resource resource, const 
     int64_t growth = cost - current_cost(request_cluster(r), resource, name);
     if (growth <= 0 || authorize(r, ACL_ALTER_CONFIGS, ACL_CLUSTER, ACL_CLUSTER_NAME, false))
         return 0;
+    /* More partitions and a greater size would each fit the share, but their product need not. */
+    const struct setting_charge *pending = find_charge(limits, resource, name);
+    if (growth < cost && pending && pending->reservations > 0)
+        return err_set(BUS_ERR_POLICY_VIOLATION,
+            "cannot enlarge memory topic %s while another request does: try again", name);
     int rc = check_growth(r, resource, growth);
     if (rc < 0)
         return rc;

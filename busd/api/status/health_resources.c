@@ -12,6 +12,7 @@
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "partition/log_cache.h"
+#include "partition/producer_tracker.h"
 #include "replication/mirror/mirror.h"
 #include "share/share.h"
 #include "storage/manager/manager.h"
@@ -170,6 +171,7 @@ check_limits(struct survey *s)
     fair_share_report(&deps->shares->leaders.memory,
         settings_int(&deps->controller->image.settings, BROKER_GROUPS_MAX_BYTES),
         BROKER_GROUPS_MAX_BYTES, "bytes of record locks", &visitor);
+    trackers_report_limits(deps->trackers, &visitor);
     mirrors_report_limits(deps->replication, &visitor);
     visit_limit(
         &limits, &(struct limit_usage){BROKER_ACLS_MAX, "ACLs", NULL, (int64_t)s->image->acls.count,

@@ -161,6 +161,7 @@ def producer_ids(bus, client):
         count_producers()  # loads all partitions
         counts = count_producers()
         assert sum(counts) <= 4 * MIB // 256 and counts[20] == 100, counts
+        assert "idempotent producers" in exhausted_limits(bus), counts
         fixture.restart(bus, client)
 
 
@@ -215,6 +216,18 @@ def memory_topics(bus, client):
             assert create(again, names, quarter) == accepted
 
 
+def concurrent_growth(bus, client):
+    size = shutil.disk_usage("/dev/shm").total // 32
+    assert create(client, "t", {"storage.type": "memory", "segment.bytes": MIB, "retention.bytes": size})
+    larger = {"ResourceType": 2, "ResourceName": "t", "Configs": configs({"retention.bytes": 6 * size})}
+    with connection.Client(bus.kafka()[0], transport="tcp") as other:
+        other.call("ApiVersions", 0)
+        with bus.paused():
+            client.send("IncrementalAlterConfigs", 1, Resources=[larger])
+            other.send("CreatePartitions", 2, Topics=[{"Name": "t", "Count": 6, "Assignments": None}])
+        assert {first_error(each.receive()) for each in (client, other)} == {0, POLICY_VIOLATION}
+
+
 def group_settings(_, client):
     change = {"share.delivery.count.limit": 2}
     codes = [alter(client, share.GROUP_RESOURCE, f"g{i}", change) for i in (*range(14), 0)]
@@ -231,5 +244,6 @@ tap.run("share-partitions", stored_state, take_share_partitions, False)
 tap.run("record locks", record_locks, "unix")
 tap.run("producer ids", producer_ids, "unix")
 tap.run("memory topics", as_restricted_user, memory_topics)
+tap.run("two requests that enlarge one memory topic", as_restricted_user, concurrent_growth)
 tap.run("groups with settings", as_restricted_user, group_settings)
 tap.done()
