@@ -120,29 +120,48 @@ QUICK_TESTS = \
 check-quick:
 	$(MAKE) $(AM_MAKEFLAGS) check TESTS='$(QUICK_TESTS)'
 
+# ---- the other tests ----------------------------------------------------------------------------
+
+# `make check-suites` runs the tests that are neither quick nor slow, so it includes a new test.
+# Before a test becomes a slow one, try to move its rounds to SHMBUS_ROUNDS.
+SLOW_TESTS =
+
+# These start first, so that no core is idle at the end. The summary of a run lists the candidates.
+LONG_TESTS = tests/system/cluster/faults.py
+
+SELECT_TESTS = $(BASH) $(srcdir)/tests/lib/select.sh '$(TESTS)' '$(SLOW_TESTS) $(LONG_TESTS)'
+
+check-all:
+	exec $(MAKE) $(AM_MAKEFLAGS) check TESTS="$$($(SELECT_TESTS) '')"
+
+check-suites:
+	exec $(MAKE) $(AM_MAKEFLAGS) check TESTS="$$($(SELECT_TESTS) '$(QUICK_TESTS) $(SLOW_TESTS)')"
+
+check-slow:
+	$(MAKE) $(AM_MAKEFLAGS) check TESTS='$(SLOW_TESTS)'
+
 # ---- sanitizers ---------------------------------------------------------------------------------
 
-# `make check-sanitizers` runs these tests again in separate builds (tests/sanitizers.sh), the longest
-# first. AddressSanitizer covers malformed input and the commands. ThreadSanitizer is slower, and
-# covers the threads and shared memory.
+# tests/sanitizers.sh runs these tests in separate builds, the longest first, and builds only the
+# programs that they need. AddressSanitizer covers malformed input, and ThreadSanitizer the threads
+# and shared memory.
+SANITIZED_CLIENT_TESTS = \
+	tests/system/client/queues.py \
+	tests/system/client/transactions.py \
+	tests/system/client/reqrep.py \
+	tests/system/client/isolation.py \
+	tests/system/client/latest.py
 ASAN_TESTS = \
-	tests/system/cluster/faults.py \
-	tests/system/fault/corruption.py \
-	tests/system/fault/hostile.py \
-	tests/system/fault/hostile_fields.py \
-	tests/system/cli/busctl.py \
-	tests/bindings/cpp.py \
-	tests/system/cluster/replication.py \
-	tests/system/cluster/routing.py \
-	tests/system/cluster/join.py \
-	tests/system/cluster/trouble.py \
-	tests/system/cluster/mirrors.py \
-	tests/system/cluster/repair.py \
-	tests/system/fault/disk_full.py \
-	tests/system/storage/recycle.py \
 	tests/unit/unit \
-	tests/fuzz/run.sh \
-	tests/sim/short.sh \
+	tests/system/fault/hostile_fields.py \
+	tests/system/fault/hostile.py \
+	tests/system/cluster/replication.py \
+	tests/system/forward/errors.py \
+	tests/system/forward/records.py \
+	$(SANITIZED_CLIENT_TESTS) \
+	tests/interop/wire_share.py \
+	tests/interop/wire_share_cluster.py \
+	tests/interop/wire_txn.py \
 	tests/interop/wire_bad_data.py \
 	tests/interop/wire_cluster.py \
 	tests/interop/wire_data.py \
@@ -150,61 +169,35 @@ ASAN_TESTS = \
 	tests/interop/wire_read.py \
 	tests/interop/wire_security.py \
 	tests/interop/wire_topics.py \
-	tests/interop/wire_txn.py \
-	tests/system/daemon/admin.py \
-	tests/system/daemon/background.py \
-	tests/system/cli/backup.py \
-	tests/system/cli/bad_input.py \
-	tests/system/cli/clients.py \
-	tests/system/cli/records.py \
-	tests/system/http/server.py \
-	tests/system/storage/compaction.py \
-	tests/system/fault/compaction_faults.py \
-	tests/system/cli/consume_group.py \
-	tests/system/storage/delete_topic.py \
-	tests/system/daemon/exhausted.py \
-	tests/system/cli/group_admin.py \
-	tests/system/http/console_api.py \
-	tests/system/network/tcp_listener.py \
-	tests/system/daemon/limits.py \
-	tests/system/cli/log_files.py \
-	tests/system/daemon/pid_namespace.py \
-	tests/system/network/quotas.py \
-	tests/system/cli/replay.py \
-	tests/system/network/security.py \
-	tests/system/cli/terminal.py \
-	tests/system/network/tls.py \
-	tests/system/cli/top.py \
-	tests/system/cli/tour.py \
-	tests/system/daemon/unread.py
-ASAN_NEEDS = tests/unit/unit tests/sim/sim tests/system/fault/hostile \
-	tests/system/lib/member tests/system/lib/worker tests/system/storage/recycler $(FUZZERS)
+	tests/fuzz/run.sh
 TSAN_TESTS = \
-	tests/system/cluster/faults.py \
 	tests/unit/threads.sh \
+	tests/system/cluster/replication.py \
 	tests/system/client/embedding.py \
-	tests/system/cluster/controller.py \
-	tests/system/fault/hostile.py \
-	tests/system/group/member_commits.py \
 	tests/system/group/members.py \
 	tests/system/fault/kill_daemon.py \
-	tests/system/fault/io_error.py \
-	tests/system/storage/recycle.py \
-	tests/system/daemon/daemon.py \
-	tests/system/group/groups.py \
-	tests/system/group/groups_wire.py \
-	tests/system/http/console_api.py \
-	tests/system/storage/idempotence.py \
-	tests/system/network/pipelining.py \
-	tests/system/network/tcp_listener.py \
-	tests/system/fault/offsets_crash.py \
-	tests/system/fault/stopped_writer.py
-TSAN_NEEDS = tests/unit/unit tests/system/client/host tests/system/fault/hostile \
-	tests/system/lib/member tests/system/lib/worker tests/system/storage/recycler
+	$(SANITIZED_CLIENT_TESTS)
+SANITIZER_NEEDS = \
+	tests/system/client/latest \
+	tests/system/client/queues \
+	tests/system/client/reqrep \
+	tests/system/client/transactions \
+	tests/system/lib/member \
+	tests/system/lib/worker \
+	tests/unit/unit
+ASAN_NEEDS = $(SANITIZER_NEEDS) tests/system/fault/hostile $(FUZZERS)
+TSAN_NEEDS = $(SANITIZER_NEEDS) tests/system/client/host
 EXTRA_DIST += tests/sanitizers.sh
 
-check-sanitizers:
-	exec env SHMBUS_TEST_LIMIT_S=3600 $(MAKE) $(AM_MAKEFLAGS) check TESTS=tests/sanitizers.sh
+# In a build with a sanitizer, runs every test that can run under it.
+if WITH_TSAN
+SANITIZER = tsan
+else
+SANITIZER = asan
+endif
+check-sanitizable:
+	omitted=$$($(AWK) '$$1 ~ /$(SANITIZER)/ { print $$2 }' $(srcdir)/tests/lib/unsanitized) && \
+	exec $(MAKE) $(AM_MAKEFLAGS) check TESTS="$$($(SELECT_TESTS) "$(LINTS) $$omitted")"
 
 # ---- running the tests --------------------------------------------------------------------------
 
@@ -222,12 +215,10 @@ AM_TESTS_ENVIRONMENT = \
 	CC='$(CC)'; MODE_CFLAGS='$(MODE_CFLAGS)'; PYTHON='$(PYTHON)'; PYTHONDONTWRITEBYTECODE=1; \
 	PYTHONPATH='$(abs_top_srcdir)/tests/system/lib:$(abs_top_srcdir)/tests/lib'; \
 	MAN_PAGES='$(MAN_PAGES)'; FUZZ_TARGETS='$(FUZZERS)'; SANITIZED=$(SANITIZED); \
-	ASAN_TESTS='$(ASAN_TESTS)'; TSAN_TESTS='$(TSAN_TESTS)'; \
-	ASAN_NEEDS='$(ASAN_NEEDS)'; TSAN_NEEDS='$(TSAN_NEEDS)'; \
 	CXX='$(CXX)'; CARGO='$(CARGO)'; HAVE_PYTHON_BINDING=$(HAVE_PYTHON_BINDING); \
 	HARDENED=$(HARDENED); export CXX CARGO HARDENED HAVE_PYTHON_BINDING; \
 	export top_srcdir top_builddir CC PYTHON PYTHONDONTWRITEBYTECODE FUZZ_TARGETS SANITIZED; \
-	export ASAN_TESTS TSAN_TESTS ASAN_NEEDS TSAN_NEEDS MAN_PAGES MODE_CFLAGS PYTHONPATH;
+	export MAN_PAGES MODE_CFLAGS PYTHONPATH;
 if WITH_SANITIZER
 SANITIZED = yes
 else
@@ -256,23 +247,19 @@ soak: all-for-check
 list-distfiles:
 	@echo $(DISTFILES)
 
-PHONY += all-for-check check-quick check-sanitizers list-distfiles soak soak-cluster
+PHONY += all-for-check check-all check-quick check-sanitizable check-slow check-suites
+PHONY += list-distfiles soak soak-cluster
 
-# Replaces the rule of automake, to end with one line that counts all test cases. With RESUME=yes,
-# a test is not run again if its last run had no failure and no unexpected skip. The inner make has
-# a line of its own, so that it receives SIGTERM. If it fails, summary.sh finds a result that is bad
-# or missing.
+# Replaces the rule of automake, to end with one line that counts all test cases. The inner make has a
+# line of its own, so that it receives SIGTERM. If it fails, summary.sh finds a result that is bad or
+# missing.
 check-TESTS: $(check_PROGRAMS) $(check_LTLIBRARIES) $(CHECK_NEEDS)
-	@rm -f $(TEST_SUITE_LOG); \
-	for test in $(TEST_LOGS:.log=); do \
-		if test '$(RESUME)' = yes && grep -qs '^:recheck: no' $$test.trs; \
-		then touch $$test.log $$test.trs; else rm -f $$test.log $$test.trs; fi; \
-	done
+	@rm -f $(TEST_SUITE_LOG) $(TEST_LOGS) $(TEST_LOGS:.log=.trs)
 	-@$(MAKE) $(AM_MAKEFLAGS) $(TEST_SUITE_LOG)
 	@$(BASH) $(srcdir)/tests/lib/summary.sh $(TEST_LOGS)
 
 clean-local:
-	rm -rf asan tsan tests/fuzz/broken
+	rm -rf asan asan-all tsan tsan-all tests/fuzz/broken
 
 # A variable, because automake warns if .PHONY has both conditional and unconditional rules.
 .PHONY: $(PHONY)

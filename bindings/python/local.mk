@@ -76,6 +76,7 @@ $(install_pymodule): install-libLTLIBRARIES
 
 # Completes the package in the build tree, so that PYTHONPATH=bindings/python finds it.
 noinst_DATA += bindings/python/package.stamp
+CLEANFILES += bindings/python/sanitized-python
 CLEANFILES += bindings/python/package.stamp bindings/python/shmbus/_native.abi3.so
 DISTCLEANFILES = $(PYTHON_LINKS)
 PYTHON_LINKS = `test $(srcdir) = . || echo $(PYTHON_PACKAGE)`

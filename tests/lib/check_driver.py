@@ -59,9 +59,9 @@ def driver(script, **settings):
             yield process, directory
 
 
-def summarize(directory):
+def summarize(directory, *other_logs):
     """Returns the exit status and the lines of the summary."""
-    command = ["bash", HERE / "summary.sh", "t.log"]
+    command = ["bash", HERE / "summary.sh", "t.log", *other_logs]
     done = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
     return done.returncode, done.stdout.splitlines()
 
@@ -88,13 +88,17 @@ def unexpected_skips_fail():
     assert (status, lines[-1]) == (1, "0 passed, 1 failed, 0 skipped"), lines
 
 
-def unexpected_skips_run_again():
-    """RESUME=yes omits the tests with ":recheck: no"."""
-    for reason, recheck in ("a sanitizer interferes", "no"), ("mounting requires root", "yes"):
-        script = f"tap.case('first', True); tap.skip('second', '{reason}'); tap.done()"
-        with driver(script) as (process, directory):
-            process.wait()
-            assert f":recheck: {recheck}" in (directory / "t.trs").read_text(), reason
+def slowest_come_first():
+    with driver("tap.case('first', True); tap.done()") as (process, directory):
+        process.wait()
+        (directory / "u.trs").write_text(":global-test-result: PASS\n:seconds: 10000 7\n")
+        rows = [line.split() for line in summarize(directory, "u.log")[1][1:3]]
+        assert rows[0] == ["10000", "7", "u"] and rows[1][2] == "t", rows
+
+
+def selection_omits_only_what_it_names():
+    command = ["bash", HERE / "select.sh", "a ab b c d", "d b x", "b\na"]
+    assert subprocess.check_output(command, text=True).split() == ["d", "ab", "c"]
 
 
 def early_exit_fails():
@@ -135,7 +139,8 @@ def hanging_test_fails():
 
 tap.run("the summary counts skipped cases by their reason", skips_are_counted)
 tap.run("with SHMBUS_CHECK=whole, an unexpected skip fails", unexpected_skips_fail)
-tap.run("a test with an unexpected skip runs again on resuming", unexpected_skips_run_again)
+tap.run("the summary lists the slowest tests", slowest_come_first)
+tap.run("a selection has each test that it does not omit, once", selection_omits_only_what_it_names)
 tap.run("a test that exits early fails", early_exit_fails)
 tap.run("a test whose result cannot be written fails", unwritten_result_fails)
 tap.run("a test that hangs fails", hanging_test_fails)

@@ -32,22 +32,24 @@ if [ -z "$test_name" ] || [ -z "$log_file" ] || [ -z "$trs_file" ] || [ $# -eq 0
     exit 2
 fi
 
-started=$(date +%s)
 "${PYTHON:-python3}" -I "$here/supervise.py" "${SHMBUS_TEST_LIMIT_S:-1200}" "$@" >"$log_file" 2>&1 </dev/null &
 # supervise.py leaves this process group, so it does not receive the signals that are sent to it.
 trap 'kill $!; wait; exit 130' HUP INT QUIT TERM
 wait $!
 status=$?
+# The processor time of the children that have ended, in hundredths of a second; see proc(5).
+read -ra stat </proc/$$/stat
+cpu_seconds=$(((stat[15] + stat[16]) / 100))
 trap - HUP INT QUIT TERM
 
 counts=$(LC_ALL=C awk -v status="$status" -v test="$test_name" -v trs="$trs_file" \
+    -v seconds="$SECONDS $cpu_seconds" \
     -v check="${SHMBUS_CHECK-}" -v expected_skips="$here/expected_skips" '
     function result(kind, name) {
         count[kind]++
         printf ":test-result: %s %s\n", kind, name >trs
     }
     function skip(name, reason) {
-        unexpected_skips += !(reason in is_expected)
         if (check == "whole" && !(reason in is_expected))
             result("FAIL", name ": skipped, which SHMBUS_CHECK=whole forbids: " reason)
         else
@@ -80,7 +82,8 @@ counts=$(LC_ALL=C awk -v status="$status" -v test="$test_name" -v trs="$trs_file
             result("PASS", test)
         overall = count["FAIL"] ? "FAIL" : count["PASS"] ? "PASS" : "SKIP"
         printf ":global-test-result: %s\n", overall >trs
-        printf ":recheck: %s\n", overall == "FAIL" || unexpected_skips ? "yes" : "no" >trs
+        printf ":seconds: %s\n", seconds >trs
+        printf ":recheck: %s\n", overall == "FAIL" ? "yes" : "no" >trs
         printf ":copy-in-global-log: %s\n", overall == "FAIL" ? "yes" : "no" >trs
         print overall, count["PASS"] + 0, count["FAIL"] + 0, count["SKIP"] + 0
     }' "$log_file")
@@ -98,4 +101,4 @@ fi
 text="$passed passed"
 [ "$failed" -eq 0 ] || text+=", $failed failed"
 [ "$skipped" -eq 0 ] || text+=", $skipped skipped"
-echo "$on$overall$off: $test_name: $text in $(($(date +%s) - started)) s"
+echo "$on$overall$off: $test_name: $text in $SECONDS s"

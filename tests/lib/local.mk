@@ -21,8 +21,10 @@ EXTRA_DIST += \
 	tests/lib/offsets_count.h \
 	tests/lib/expected_skips \
 	tests/lib/powerloss.py \
+	tests/lib/select.sh \
 	tests/lib/summary.sh \
 	tests/lib/supervise.py \
 	tests/lib/tsan.supp \
+	tests/lib/unsanitized \
 	tests/lib/waiting.py \
 	tests/lib/waiting.sh

@@ -1,11 +1,17 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Prints the summary of `make check`: the logs of the failed tests, the reasons for skipped cases,
-# and then "N passed, N failed, N skipped".
+# Prints the summary of `make check`: the slowest tests, the logs of the failed tests, the reasons
+# for skipped cases, and then "N passed, N failed, N skipped".
 # A test without a result (because the build broke, or the disk was full) counts as failed.
 #
 # Usage: summary.sh TEST.log...   Run in the build directory. Exits with 1 if anything failed.
 set -u
+
+if [ $# -gt 1 ]; then
+    echo "the slowest tests, with their elapsed and processor time in seconds:"
+    grep -sH '^:seconds: ' "${@/%.log/.trs}" | sort -k 2,2nr |
+        awk 'NR <= 20 { sub(/\.trs:.*/, "", $1); printf "%6d %6d  %s\n", $2, $3, $1 }'
+fi
 
 passed=0 failed=0 bad=() skips=()
 for log in "$@"; do

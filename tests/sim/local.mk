@@ -118,7 +118,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/producers.c \
 	tests/sim/share_partition.c \
 	tests/sim/sim.h
-EXTRA_DIST += tests/sim/planted_bugs.sh tests/sim/seeds tests/sim/short.sh
+EXTRA_DIST += tests/sim/planted_bugs.sh tests/sim/seeds
 
 # Part of `make soak`. A planted bug may leave a variable unused, hence -w.
 planted-bugs: $(BUILT_SOURCES)

@@ -5,6 +5,7 @@ import collections
 import contextlib
 import itertools
 import json
+import os
 import signal
 import subprocess
 import time
@@ -353,6 +354,11 @@ def commands(bus):
         assert not done.stderr, done
         bus.busctl("config", "set", "--group", queue.name, FOREVER)
         queue.expect_empty()
+
+
+def benchmark(bus):
+    if "-fsanitize=thread" in os.environ.get("MODE_CFLAGS", ""):  # it starts threads after fork()
+        raise tap.Skip("a sanitizer interferes")
     before = bus.json("topic", "list"), bus.json("group", "list")
     (row,) = bus.json("bench", "queue", "--count", 20, "--runs", 1)
     assert all(value for value in row.values()) and len(row) == 8, row
@@ -417,7 +423,8 @@ with harness.Bus(settings=harness.SMALL_SEGMENTS) as one:
     tap.run("only a batch that cannot be decoded counts as delivered", undecodable_batch, one)
     tap.run("a topic that appears, grows and is created again", changing_topic, one)
     tap.run("wrong calls, and a group of another type", mistakes, one)
-    tap.run("busctl work and bench queue", commands, one)
+    tap.run("busctl work", commands, one)
+    tap.run("busctl bench queue", benchmark, one)
     tap.run("a restart of busd repeats only unconfirmed jobs", restart, one)
 with cluster.Cluster(3, settings={"cluster.auto.rebalance": "false"}) as three:
     tap.run("leaders take turns; only the local one is read in place", leaders_take_turns, three)

@@ -303,8 +303,8 @@ def benchmark(bus):
 def new_producer_id(bus):
     with Pipeline(bus, "abcdefgh") as pipe:
         client = pipe.client()
-        for _ in range(8):
-            client.run("epochs 4095")
+        for _ in range(40):
+            client.run("epochs 819")
         client.run("epochs 3", "subscribe", "copy h")
         pipe.expect("abcdefgh")
         batches = bus.json("log", "dump", bus.partition_dir(pipe.output))

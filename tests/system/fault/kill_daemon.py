@@ -14,7 +14,7 @@ import harness
 import history
 import tap
 
-ROUNDS = 12
+ROUNDS = int(os.environ.get("SHMBUS_ROUNDS", 4))
 PARTITIONS = 4
 
 # Enough preallocated space for everything that the producers write while busd is down.

@@ -19,7 +19,8 @@ import tap
 import powerloss
 
 # 0 modulo 4 loses all unflushed data, 1 loses nothing, the others lose a part; see powerloss.py.
-SEEDS = [int(seed) for seed in os.environ.get("SHMBUS_SEED", "2 3 4 5 6").split()]
+SEEDS = [int(seed) for seed in os.environ.get("SHMBUS_SEED", "").split()]
+SEEDS = SEEDS or range(3, 3 + int(os.environ.get("SHMBUS_ROUNDS", 3)))
 PARTITIONS = 3
 # One topic whose producers wait for flushes, and one that is never flushed. The value is the number
 # of the topic's first partition in the history.

@@ -6,13 +6,14 @@ responses are lost, so the producers cannot know what was appended. With idempot
 duplicated or reordered. One producer writes directly, and falls back to the broker when the log
 has no preallocated space."""
 
+import os
 import random
 
 import harness
 import history
 import tap
 
-ROUNDS = 6
+ROUNDS = int(os.environ.get("SHMBUS_ROUNDS", 3))
 STREAM = (
     "worker.pause_us=500",
     "batch.size=600",

@@ -1,0 +1,14 @@
+#!/bin/bash
+# SPDX-License-Identifier: Apache-2.0
+# Prints a list of tests for `make check`. Each argument is a list, separated by white space.
+#
+#     select.sh ALL FIRST OMITTED    prints ALL without OMITTED, beginning with those in FIRST
+set -eu
+declare -A is_omitted
+for test in $3; do
+    is_omitted[$test]=yes
+done
+for test in $2 $1; do
+    [[ ${is_omitted[$test]-} || " $1 " != *" $test "* ]] || printf '%s ' "$test"
+    is_omitted[$test]=yes
+done
