@@ -5,6 +5,7 @@
 
 #include "metadata/image.h"
 
+#include <stdio.h>
 #include <string.h>
 
 static const char dead_suffix[] = ".dead", replies_suffix[] = ".replies";
@@ -23,16 +24,12 @@ origin_is_queue_of(const char *name, const char *group)
     return strncmp(name, group, length) == 0 && strcmp(name + length, dead_suffix) == 0;
 }
 
-/** Returns the length of S if `name` is S.replies or S.replies.NAME, or else 0. */
-static size_t
-service_length(const char *name)
+/** Returns true if `rest`, the end of a name, is ".replies" or ".replies.NAME". */
+static bool
+is_reply_suffix(const char *rest)
 {
-    for (const char *at = name; (at = strstr(at, replies_suffix)); at++) {
-        char next = at[sizeof replies_suffix - 1];
-        if (next == '\0' || next == '.')
-            return (size_t)(at - name);
-    }
-    return 0;
+    size_t n = strlen(replies_suffix);
+    return strncmp(rest, replies_suffix, n) == 0 && (rest[n] == '\0' || rest[n] == '.');
 }
 
 static const char *
@@ -54,13 +51,45 @@ resolve(const struct origin_iter *iter, const char *name, size_t length, struct 
     return true;
 }
 
+/** Resolves the start of the topic's name, which is an origin only if it exists or is recorded. */
+static bool
+resolve_prefix(const struct origin_iter *iter, size_t length, struct origin *origin)
+{
+    return resolve(iter, iter->name, length, origin) &&
+           (origin->topic || (iter->topic && origin_is_recorded(iter->topic, origin->name)));
+}
+
+/** Finds the service with the longest name. It is itself a reply topic of any other candidate. */
+static bool
+find_service(struct origin_iter *iter, struct origin *origin)
+{
+    struct origin candidate;
+    for (const char *at = iter->name; (at = strstr(at, replies_suffix)); at++) {
+        size_t length = (size_t)(at - iter->name);
+        /* A deleted reply topic can record nothing, but may still be a source of dead letters. */
+        bool is_assumed = !iter->topic && iter->service_length == 0;
+        if (is_reply_suffix(at) && (is_assumed || resolve_prefix(iter, length, &candidate)))
+            iter->service_length = length;
+    }
+    return resolve(iter, iter->name, iter->service_length, origin);
+}
+
+/** Returns true if an item of access.sources only records the service, and stands for no letters.
+ */
+static bool
+is_service_item(const struct origin_iter *iter, const char *item, size_t length)
+{
+    return length == iter->service_length && strncmp(item, iter->name, length) == 0 &&
+           !settings_bool(&iter->topic->settings, TOPIC_DEAD_LETTER_ENABLE);
+}
+
 static bool
 find_parent(const struct origin_iter *iter, struct origin *origin)
 {
     const char *parent = own_text(iter->topic, TOPIC_ACCESS_PARENT);
     if (*parent)
         return resolve(iter, parent, strlen(parent), origin);
-    return resolve(iter, iter->name, origin_queue_length(iter->name), origin) && origin->topic &&
+    return resolve_prefix(iter, origin_queue_length(iter->name), origin) &&
            (!iter->topic || settings_bool(&iter->topic->settings, TOPIC_DEAD_LETTER_ENABLE));
 }
 
@@ -75,9 +104,7 @@ origin_next(struct origin_iter *iter, struct origin *origin)
 {
     while ((origin->kind = iter->next_kind) != ORIGIN_SOURCE) {
         iter->next_kind++;
-        if (origin->kind == ORIGIN_PARENT
-                ? find_parent(iter, origin)
-                : resolve(iter, iter->name, service_length(iter->name), origin))
+        if (origin->kind == ORIGIN_PARENT ? find_parent(iter, origin) : find_service(iter, origin))
             return true;
     }
     const char *sources = own_text(iter->topic, TOPIC_ACCESS_SOURCES);
@@ -85,7 +112,7 @@ origin_next(struct origin_iter *iter, struct origin *origin)
         const char *name = sources + iter->sources_at;
         size_t length = strcspn(name, ",");
         iter->sources_at += length + (name[length] == ',');
-        if (resolve(iter, name, length, origin))
+        if (!is_service_item(iter, name, length) && resolve(iter, name, length, origin))
             return true;
     }
     return false;
@@ -106,13 +133,18 @@ origin_is_recorded(const struct topic_image *topic, const char *source)
                settings_list_has(&topic->settings, TOPIC_ACCESS_SOURCES, source));
 }
 
+bool
+origin_is_implied(const struct topic_image *topic, const char *name)
+{
+    size_t length = strlen(name);
+    return strncmp(topic->name, name, length) == 0 &&
+           (is_reply_suffix(topic->name + length) || origin_is_queue_of(topic->name, name));
+}
+
 static bool
 may_depend_on(const struct topic_image *topic, const char *name)
 {
-    size_t length = strlen(name);
-    return origin_is_recorded(topic, name) || (strncmp(topic->name, name, length) == 0 &&
-                                                  (service_length(topic->name) == length ||
-                                                      origin_queue_length(topic->name) == length));
+    return origin_is_recorded(topic, name) || origin_is_implied(topic, name);
 }
 
 bool
@@ -123,6 +155,10 @@ origin_has_dependents(const struct metadata_image *image, const char *name)
             return true;
     return false;
 }
+
+static const enum topic_setting access_lists[] = {
+    TOPIC_ACCESS_DIRECT, TOPIC_ACCESS_WRITE, TOPIC_ACCESS_READ};
+enum { ACCESS_LISTS = sizeof access_lists / sizeof access_lists[0] };
 
 /** Returns the value that keeps the list `id` of a topic closed, or NULL if it needs no change. */
 static const char *
@@ -145,37 +181,81 @@ static bool
 plan_change(
     const struct topic_image *topic, const struct origin *origin, struct setting_change *change)
 {
-    static const enum topic_setting ids[] = {
-        TOPIC_ACCESS_DIRECT, TOPIC_ACCESS_WRITE, TOPIC_ACCESS_READ};
-    for (size_t i = 0; i < sizeof ids / sizeof ids[0]; i++) {
-        *change = (struct setting_change){setting_table_topic.defs[ids[i]].name,
-            list_after_deletion(topic, ids[i], origin), SETTING_OP_SET};
+    for (size_t i = 0; i < ACCESS_LISTS; i++) {
+        *change = (struct setting_change){setting_table_topic.defs[access_lists[i]].name,
+            list_after_deletion(topic, access_lists[i], origin), SETTING_OP_SET};
         if (change->value)
             return true;
     }
     return false;
 }
 
-/** Adds the origins of `deleted` to those of `topic`, which has had them only through `deleted`. */
 static bool
-plan_sources(const struct metadata_image *image, const struct topic_image *topic,
-    const struct topic_image *deleted, struct setting_change *change)
+has_acls(const struct metadata_image *image, const char *name)
 {
-    struct origin_iter iter = origins_of(image, deleted);
-    for (struct origin origin; origin_next(&iter, &origin);) {
-        if (origin.kind == ORIGIN_SERVICE || !origin.topic ||
-            origin_is_recorded(topic, origin.name))
-            continue;
-        *change = (struct setting_change){setting_table_topic.defs[TOPIC_ACCESS_SOURCES].name,
-            origin.topic->name, SETTING_OP_APPEND};
-        return true;
+    const struct acl_action action = {ACL_WILDCARD_PRINCIPAL, "*", ACL_READ, ACL_TOPIC, name};
+    return acl_authorize(&image->acls, &action) != ACL_NO_MATCH;
+}
+
+static bool
+can_record(const struct metadata_image *image, const struct topic_image *topic, const char *name)
+{
+    const char *sources = own_text(topic, TOPIC_ACCESS_SOURCES);
+    int64_t count = *sources != '\0';
+    for (const char *at = sources; *at; at++)
+        count += *at == ',';
+    return image->version >= METADATA_VERSION_LAYERS &&
+           count < setting_table_topic.defs[TOPIC_ACCESS_SOURCES].max &&
+           strlen(sources) + strlen(",") + strlen(name) < SETTING_TEXT_BYTES_MAX;
+}
+
+/** Leaves a topic to busd's own user. Returns false if that needs no change. */
+static bool
+plan_closing(const struct topic_image *topic, struct setting_change *change)
+{
+    for (size_t i = 0; i < ACCESS_LISTS; i++) {
+        *change = (struct setting_change){
+            setting_table_topic.defs[access_lists[i]].name, "self", SETTING_OP_SET};
+        if (strcmp(own_text(topic, access_lists[i]), "self") != 0)
+            return true;
     }
     return false;
 }
 
+/** Keeps the rights of the origin `name` on `topic`. Returns false if that needs no change. */
+static bool
+plan_source(const struct metadata_image *image, const struct topic_image *topic, const char *name,
+    struct origin_change *change)
+{
+    const struct setting_def *defs = setting_table_topic.defs;
+    if (origin_is_recorded(topic, name))
+        return false;
+    if (!can_record(image, topic, name))
+        return plan_closing(topic, &change->setting);
+    snprintf(change->source, sizeof change->source, "%s", name);
+    change->setting =
+        (struct setting_change){defs[TOPIC_ACCESS_SOURCES].name, change->source, SETTING_OP_APPEND};
+    return true;
+}
+
+/** Records `deleted` if ACLs outlast it, and the origins that `topic` has had only through it. */
+static bool
+plan_sources(const struct metadata_image *image, const struct topic_image *topic,
+    const struct topic_image *deleted, struct origin_change *change)
+{
+    struct origin_iter iter = origins_of(image, deleted);
+    for (struct origin origin; origin_next(&iter, &origin);) {
+        bool has_rights = origin.topic || has_acls(image, origin.name);
+        if (origin.kind != ORIGIN_SERVICE && has_rights &&
+            plan_source(image, topic, origin.name, change))
+            return true;
+    }
+    return has_acls(image, deleted->name) && plan_source(image, topic, deleted->name, change);
+}
+
 const struct topic_image *
 origin_plan_deletion(const struct metadata_image *image, const struct topic_image *origin,
-    struct setting_change *change)
+    struct origin_change *change)
 {
     for (size_t i = 0; i < image->topic_count; i++) {
         const struct topic_image *topic = image_topic_at(image, i);
@@ -183,8 +263,8 @@ origin_plan_deletion(const struct metadata_image *image, const struct topic_imag
             continue;
         struct origin_iter iter = origins_of(image, topic);
         for (struct origin each; origin_next(&iter, &each);)
-            if (each.topic == origin &&
-                (plan_change(topic, &each, change) || plan_sources(image, topic, origin, change)))
+            if (each.topic == origin && (plan_change(topic, &each, &change->setting) ||
+                                            plan_sources(image, topic, origin, change)))
                 return topic;
     }
     return NULL;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The origins of a topic: the topics whose replies or dead letters it has, and whose rights
  * therefore apply to it; see api/request/inherit.h. Origins are names, and need not exist.
+ * One that follows only from the name of an existing topic must exist or be in its access.sources.
  *
  * Thread: event loop. No function blocks.
  */
@@ -13,7 +14,7 @@ struct metadata_image;
 struct topic_image;
 
 enum origin_kind {
-    ORIGIN_PARENT,  /* access.parent, or else an existing T for the dead-letter topic T.dead */
+    ORIGIN_PARENT,  /* access.parent, or else T for the dead-letter topic T.dead */
     ORIGIN_SERVICE, /* S for S.replies and S.replies.NAME */
     ORIGIN_SOURCE,  /* an item of access.sources */
 };
@@ -31,7 +32,13 @@ struct origin_iter {
     const struct topic_image *topic; /* with that name; NULL if it does not exist */
 
     enum origin_kind next_kind;
-    size_t sources_at;
+    size_t service_length, sources_at;
+};
+
+/** A result of origin_plan_deletion(). */
+struct origin_change {
+    struct setting_change setting; /* borrows from the image or from `source` */
+    char source[CLUSTER_TOPIC_NAME_MAX + 1];
 };
 
 /** Returns an iterator over the origins of an existing topic. */
@@ -52,16 +59,19 @@ bool origins_are_unknown(const struct topic_image *topic);
 /** Returns true if a setting of `topic` names `source` as an origin. */
 bool origin_is_recorded(const struct topic_image *topic, const char *source);
 
+/** Returns true if `topic` is named like a reply topic or the dead-letter topic of `name`. */
+bool origin_is_implied(const struct topic_image *topic, const char *name);
+
 /** Returns true if a topic has the origin `name`, or will when that is created. Scans all topics.
  */
 bool origin_has_dependents(const struct metadata_image *image, const char *name);
 
 /**
  * Prepares the deletion of `origin`, whose access.* settings end with it. Returns a topic that
- * would become more open, and a `change` to it that borrows from the image. Returns NULL once all
- * such changes are applied. Scans all topics.
+ * would become more open, and a `change` to it. Returns NULL once all such changes are applied.
+ * Scans all topics.
  */
 const struct topic_image *origin_plan_deletion(const struct metadata_image *image,
-    const struct topic_image *origin, struct setting_change *change);
+    const struct topic_image *origin, struct origin_change *change);
 
 #endif

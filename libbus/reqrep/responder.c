@@ -40,7 +40,8 @@ create_if_missing(struct bus *bus, const char *topic)
     struct metadata_topic found;
     /* The user may lack the right to create a topic that exists. */
     int rc = metadata_find(bus, topic, false, bus_request_deadline_ns(bus), &found);
-    if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+    /* An existing reply topic has the ACLs of its service only once that exists too. */
+    if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION || rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         rc = bus_topic_create(bus, topic, SERVICE_PARTITIONS, &memory, 1);
     return rc == -BUS_ERR_TOPIC_ALREADY_EXISTS ? 0 : rc;
 }

@@ -45,12 +45,14 @@ find_to_delete(struct api_request *r, const char *name, const struct uuid *id,
 /** Keeps the replies or dead letters of a topic closed, before that topic is deleted. */
 static int
 prepare_dependent(struct api_request *r, const struct topic_image *dependent,
-    struct setting_change change, struct metadata_record *record)
+    const struct setting_change *change, struct metadata_record *record)
 {
     struct setting_change *copy = arena_alloc(&r->arena, sizeof *copy);
-    if (!copy)
+    const char *value = arena_string(&r->arena, change->value, strlen(change->value));
+    if (!copy || !value)
         return -BUS_ERR_NO_MEMORY;
-    *copy = change;
+    *copy = *change;
+    copy->value = value;
     *record = (struct metadata_record){
         .type = METADATA_TOPIC_ALTER, .id = dependent->id, .settings = copy, .setting_count = 1};
     return 0;
@@ -73,10 +75,10 @@ prepare_deletion(struct api_request *r, int32_t index, struct metadata_record *r
     int rc = find_to_delete(r, out->name, &out->topic_id, &topic);
     if (rc < 0)
         return rc;
-    struct setting_change change;
+    struct origin_change change;
     const struct topic_image *dependent = origin_plan_deletion(request_cluster(r), topic, &change);
     if (dependent)
-        return prepare_dependent(r, dependent, change, record);
+        return prepare_dependent(r, dependent, &change.setting, record);
     *record = (struct metadata_record){.type = METADATA_TOPIC_DELETE, .id = topic->id};
     out->topic_id = topic->id;
     out->name = arena_string(&r->arena, topic->name, strlen(topic->name));

@@ -312,8 +312,12 @@ static bool
 origin_allows(const struct api_request *r, enum acl_operation operation, const char *name,
     const struct origin *origin)
 {
-    struct topic_access access = authorize_topic(r->api, r->session, origin->topic);
-    struct topic_access listed = authorize_by_settings(r->api, r->session, origin->topic);
+    struct access_query query = {r->api, r->session, false, INHERIT_ALL};
+    struct topic_access access = origin->topic ? evaluate_with_origins(query, origin->topic)
+                                               : evaluate_topic(&query, origin->name, NULL);
+    struct topic_access listed = origin->topic
+                                     ? authorize_by_settings(r->api, r->session, origin->topic)
+                                     : (struct topic_access){true, true, true};
     bool is_private_reply_topic =
         origin->kind == ORIGIN_SERVICE && strchr(name + strlen(origin->name) + 1, '.');
     bool has_acl =
@@ -333,7 +337,7 @@ authorize_by_origins(const struct api_request *r, enum acl_operation operation, 
     struct origin_iter iter = {
         .image = image, .name = name, .topic = image_find_topic(image, name)};
     for (struct origin origin; origin_next(&iter, &origin);)
-        if (origin.topic && !origin_allows(r, operation, name, &origin))
+        if ((iter.topic || origin.topic) && !origin_allows(r, operation, name, &origin))
             return false;
     return true;
 }

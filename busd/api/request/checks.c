@@ -124,14 +124,42 @@ check_topic_id(const struct api_request *r, const struct topic_image *topic)
         r->session->name, authorize_principal(r->api, r->session), topic_id_text(topic->id.b, id));
 }
 
-static int
-deny_by_origin(const struct api_request *r, const char *what, const char *topic)
+static bool
+acls_deny(const struct api_request *r, enum acl_operation operation, const char *topic)
 {
+    return authorize_query(r->api, r->session, operation, ACL_TOPIC, topic) == ACL_DENIED;
+}
+
+/** Rejects an operation on a topic with origins, and names the ACL that is missing on one. */
+static int
+deny_by_origin(
+    const struct api_request *r, enum acl_operation operation, const char *what, const char *topic)
+{
+    const struct metadata_image *image = request_cluster(r);
+    const char *principal = authorize_principal(r->api, r->session);
+    struct origin_iter iter = {
+        .image = image, .name = topic, .topic = image_find_topic(image, topic)};
+    for (struct origin origin; origin_next(&iter, &origin);) {
+        bool is_service = origin.kind == ORIGIN_SERVICE;
+        enum acl_operation needed = operation;
+        if (is_service && (operation == ACL_READ || operation == ACL_WRITE))
+            needed = operation == ACL_READ ? ACL_WRITE : ACL_READ;
+        bool passes_as_reader = operation != ACL_WRITE && !acls_deny(r, ACL_READ, origin.name);
+        if (passes_as_reader || !acls_deny(r, needed, origin.name))
+            continue;
+        bool is_known = is_service || origin_is_queue_of(topic, origin.name) ||
+                        acls_allow_describe(r, origin.name);
+        return deny_operation(r, needed, ACL_TOPIC, origin.name,
+            "%s is not authorized to %s topic %s: %s %s, so it requires an ACL for %s on that "
+            "topic",
+            principal, what, topic,
+            is_service ? "its name makes it a reply topic of" : "it is a dead-letter topic of",
+            is_known ? origin.name : "a topic that busd's log names", acl_operation_name(needed));
+    }
     return deny_request(r, BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
-        "%s (%s) is not authorized to %s topic %s: check the access.* settings and the ACLs of "
-        "this "
-        "topic, and of the topics whose replies or dead letters it is for",
-        r->session->name, authorize_principal(r->api, r->session), what, topic);
+        "%s (%s) is not authorized to %s topic %s: check the access.* settings of this topic, and "
+        "the rights on the topics whose replies or dead letters it is for",
+        r->session->name, principal, what, topic);
 }
 
 /** Returns true if the ACLs of the topic itself permit an operation that an origin may forbid. */
@@ -151,7 +179,7 @@ check_topic_read(const struct api_request *r, const struct topic_image *topic)
     if (request_access(r, topic).read)
         return 0;
     if (depends_on_origin(r, ACL_READ, topic))
-        return deny_by_origin(r, "read", topic->name);
+        return deny_by_origin(r, ACL_READ, "read", topic->name);
     return deny_topic(r, ACL_READ, "read", topic->name,
         access_from_settings(r, topic).read ? NULL : "access.read");
 }
@@ -162,7 +190,7 @@ check_topic_write(const struct api_request *r, const struct topic_image *topic)
     if (request_access(r, topic).via_broker)
         return 0;
     if (depends_on_origin(r, ACL_WRITE, topic))
-        return deny_by_origin(r, "write to", topic->name);
+        return deny_by_origin(r, ACL_WRITE, "write to", topic->name);
     return deny_topic(r, ACL_WRITE, "write to", topic->name,
         access_from_settings(r, topic).via_broker ? NULL : "access.write");
 }
@@ -197,7 +225,7 @@ check_topic_acl(const struct api_request *r, enum acl_operation operation, const
     if (authorize(r, operation, ACL_TOPIC, topic, by_default))
         return 0;
     if (acls_allow_describe(r, topic) && !authorize_by_origins(r, operation, topic))
-        return deny_by_origin(r, what, topic);
+        return deny_by_origin(r, operation, what, topic);
     if (by_default || !acls_allow_describe(r, topic))
         return deny_topic(r, operation, what, topic, NULL);
     return deny_operation(r, operation, ACL_TOPIC, topic,
@@ -248,14 +276,37 @@ check_transactional_id(const struct api_request *r, enum acl_operation operation
     return operation == ACL_WRITE ? check_transactions_enabled(r) : 0;
 }
 
+/** Checks that a new topic would not impose its rights on one that ACLs reserve for others. */
+static int
+check_new_origin(const struct api_request *r, const char *name)
+{
+    const struct metadata_image *image = request_cluster(r);
+    if (image->acls.count == 0 || request_is_admin(r) || image_find_topic(image, name))
+        return 0;
+    for (size_t i = 0; i < image->topic_count; i++) {
+        const struct topic_image *topic = image_topic_at(image, i);
+        if (!origin_is_implied(topic, name) || origin_is_recorded(topic, name))
+            continue;
+        struct acl_action action =
+            authorize_action(r->api, r->session, ACL_DESCRIBE, ACL_TOPIC, topic->name);
+        if (acl_authorize(&image->acls, &action) == ACL_DENIED)
+            return deny_operation(r, ACL_DESCRIBE, ACL_TOPIC, topic->name,
+                "%s is not authorized to create topic %s: an existing topic would become its reply "
+                "or dead-letter topic; choose another name, or get an ACL for Describe on that "
+                "topic",
+                action.principal, name);
+    }
+    return 0;
+}
+
 int
 check_topic_create(const struct api_request *r, const char *topic)
 {
-    if (!topic_name_is_internal(topic) &&
-        authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, false) &&
-        authorize_by_origins(r, ACL_CREATE, topic))
-        return 0;
-    return check_topic_acl(r, ACL_CREATE, topic, "create", false);
+    bool cluster_allows = !topic_name_is_internal(topic) &&
+                          authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, false) &&
+                          authorize_by_origins(r, ACL_CREATE, topic);
+    int rc = cluster_allows ? 0 : check_topic_acl(r, ACL_CREATE, topic, "create", false);
+    return rc < 0 ? rc : check_new_origin(r, topic);
 }
 
 bool

@@ -64,11 +64,10 @@ struct path {
 };
 
 static bool
-is_skipped(const struct origin *origin, const struct path *path)
+is_on_path(const struct origin *origin, const struct path *path)
 {
-    /* Without a service, a topic with the name of a reply topic is an ordinary one. */
     if (!origin->topic)
-        return origin->kind == ORIGIN_SERVICE;
+        return false;
     while (path && path->topic != origin->topic)
         path = path->previous;
     return path != NULL;
@@ -82,7 +81,7 @@ visit_topic(struct walk *walk, const struct path *path, enum inherit_scope scope
     struct topic_access access = walk->own(walk->context, path->name, path->topic);
     struct origin_iter iter = {.image = walk->image, .name = path->name, .topic = path->topic};
     for (struct origin origin; (access.read || access.via_broker) && origin_next(&iter, &origin);) {
-        if (is_skipped(&origin, path) || (origin.kind == ORIGIN_SOURCE && scope != INHERIT_ALL))
+        if (is_on_path(&origin, path) || (origin.kind == ORIGIN_SOURCE && scope != INHERIT_ALL))
             continue;
         struct topic_access limit =
             visit_topic(walk, &(struct path){origin.name, origin.topic, path}, INHERIT_ALL);

@@ -9,14 +9,31 @@
 #include "base/err.h"
 #include "coordinator/state_log/unusable.h"
 #include "metadata/image.h"
+#include "metadata/origin.h"
 
 #include <sys/random.h>
+
+/** Returns true if the client may write to a reply topic, for which it needs no Write ACL. */
+static bool
+may_reply(const struct api_request *r)
+{
+    const struct metadata_image *image = request_cluster(r);
+    for (size_t i = 0; i < image->topic_count; i++) {
+        struct origin_iter iter = origins_of(image, image_topic_at(image, i));
+        struct origin origin;
+        if (origin_next(&iter, &origin) && origin.kind == ORIGIN_SERVICE &&
+            authorize_topic(r->api, r->session, iter.topic).via_broker)
+            return true;
+    }
+    return false;
+}
 
 static bool
 may_be_idempotent(const struct api_request *r)
 {
     return authorize(r, ACL_IDEMPOTENT_WRITE, ACL_CLUSTER, ACL_CLUSTER_NAME, true) ||
-           authorize_any(r, ACL_WRITE, ACL_TOPIC, true);
+           authorize_any(r, ACL_WRITE, ACL_TOPIC, true) ||
+           (authorize_any(r, ACL_READ, ACL_TOPIC, false) && may_reply(r));
 }
 
 static int

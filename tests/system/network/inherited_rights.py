@@ -20,7 +20,7 @@ from wire_client import batches, connection, fixture, share  # noqa: E402
 TOPIC, GROUP, CLUSTER = 2, 3, 4
 ALL, READ, WRITE, CREATE = 2, 3, 4, 5
 LITERAL, PREFIXED = 3, 4
-TOPIC_DENIED, GROUP_DENIED = 29, 30
+TOPIC_DENIED, GROUP_DENIED, CLUSTER_DENIED = 29, 30, 31
 ATTACH_PARTITION = 1000
 READER, WRITER, OUTSIDER = 61001, 61002, "ANONYMOUS"
 ENABLE = {"errors.deadletterqueue.group.enable": "true"}
@@ -194,6 +194,51 @@ def replies(w):
     w.allow(OUTSIDER, ALL, "echo.replies.early")
     assert rights(w.outsider, "echo.replies.early") == ""
     assert delete(w.admin, "echo") == 0 and rights(w.outsider, "echo.replies") == ""
+    assert rights(w.outsider, "echo.replies.early") == ""
+    assert create(w.admin, "echo") == 0
+    assert [rights(c, "echo.replies") for c in (w.reader, w.outsider)] == ["rw", ""]
+
+
+def implied_by_name(w):
+    for origin, suffix, settings in ("old", ".dead", ENABLE), ("x.replies.y", ".replies", {}):
+        name = origin + suffix
+        assert create(w.admin, origin) == create(w.admin, name, settings) == 0
+        w.close(origin)
+        assert rights(w.outsider, name) == ""
+        assert delete(w.admin, origin) == 0
+        assert rights(w.outsider, name) == "" and "r" in rights(w.reader, name)
+
+
+def deleted_sources(w):
+    assert create(w.admin, "top") == create(w.admin, "middle", {"access.sources": "top"}) == 0
+    assert create(w.admin, "last", {"access.sources": "middle"}) == 0
+    full = {"many": [f"t{i}" for i in range(199)], "long": [f"{i:0226}" for i in range(18)]}
+    for name, others in full.items():
+        assert create(w.admin, name, {"access.sources": ",".join(["middle", *others])}) == 0
+    w.allow(READER, READ, "top")
+    assert delete(w.admin, "top") == delete(w.admin, "middle") == 0
+    assert [rights(c, "last") for c in (w.reader, w.outsider)] == ["r", ""]
+    assert [rights(w.outsider, name) for name in full] == ["", ""]
+    assert alter(w.outsider, "last", {"retention.ms": "9999999"}, TOPIC) == TOPIC_DENIED
+
+
+def ordinary_names(w):
+    assert create(w.admin, "mail.replies") == create(w.admin, "chat.replies") == 0
+    w.allow(WRITER, WRITE, "mail")
+    assert rights(w.writer, "mail.replies") == ""
+    w.allow(WRITER, ALL, "chat.replies")
+    assert create(w.outsider, "chat") == TOPIC_DENIED
+    assert create(w.admin, "chat") == 0 and rights(w.writer, "chat.replies") == ""
+    w.bus.busd.wait_for_line(f"acl add User:{WRITER} -t chat -o read")
+    assert delete(w.admin, "chat") == 0 and rights(w.writer, "chat.replies") == "rw"
+
+
+def server_only_reads(w):
+    w.allow(READER, READ, "time")
+    for name, code in ("time", CLUSTER_DENIED), ("time.replies", 0):
+        assert create(w.admin, name) == 0
+        answer = w.reader.call("InitProducerId", 5, ProducerId=-1, ProducerEpoch=-1)
+        assert answer["ErrorCode"] == code, answer
 
 
 def configured_first(w):
@@ -301,12 +346,15 @@ def run(*scenarios, mode=None, method="settings"):
 
 def run_closed(mode, method):
     scenarios = queue_closed_later, shared_and_recreated, letters_of_letters, joined_first, replies
-    run(*scenarios, mode=mode, method=method)
+    run(*scenarios, implied_by_name, mode=mode, method=method)
 
 
 for value in None, "true", "false":
     for way in "settings", "ACLs":
         tap.run(f"closed by {way}, allow.everyone is {value or 'unset'}", run_closed, value, way)
+tap.run("the ACLs of deleted sources still apply", run, deleted_sources)
+tap.run("X.replies is an ordinary topic without X", lambda: run(ordinary_names, mode="false"))
+tap.run("a server gets a producer id with Read", lambda: run(server_only_reads, mode="false"))
 tap.run("busd has only the rights of the client that chose the topic", run, configured_first)
 tap.run("a worker can give its queue a dead-letter topic", run, configured_by_worker)
 tap.run("queue retry sends no forged letter", run, forged_letter)
