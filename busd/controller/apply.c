@@ -64,7 +64,7 @@ trace_settings(const struct metadata_record *record, const struct metadata_delta
 {
     const struct metadata_image *image = delta->image;
     const struct named_settings *named = delta->named;
-    if (delta->type == METADATA_BROKER_ALTER && delta->node_static)
+    if (delta->type == METADATA_BROKER_ALTER && record->broker.layer == LAYER_STATIC)
         trace_static_report(record->node, delta);
     else if (delta->type == METADATA_BROKER_ALTER)
         settings_log_changes("broker settings", &image->cluster_settings, &delta->settings);

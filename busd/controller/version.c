@@ -7,7 +7,11 @@
 #include "base/err.h"
 #include "base/programs.h"
 
+#include <errno.h>
+#include <float.h>
+#include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 
 /** The first metadata.version with each record type. A released value must never change. */
 static const uint8_t type_since[METADATA_TYPE_LAST + 1] = {
@@ -60,9 +64,22 @@ version_check_local(const struct metadata_image *image)
         image->version, version_max(image));
 }
 
-/** Returns 0 for an unknown name, which every version rejects when it applies the record. */
-static int32_t
-setting_since(const struct metadata_record *record, const char *name)
+/** Returns true for a value that a busd before METADATA_VERSION_LAYERS rejects or cannot load. */
+static bool
+is_new_value(const struct setting_def *def, const char *value)
+{
+    if (def == &setting_table_broker.defs[BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND])
+        return strcasecmp(value, "true") != 0 && strcasecmp(value, "false") != 0;
+    if (def->type != SETTING_DOUBLE)
+        return false;
+    errno = 0;
+    double real = strtod(value, NULL);
+    return errno == ERANGE || (real > 0 && real < DBL_MIN);
+}
+
+/** Returns NULL for an unknown name, which every version rejects when it applies the record. */
+static const struct setting_def *
+find_setting(const struct metadata_record *record, const char *name)
 {
     bool is_topic = record->type == METADATA_TOPIC_CREATE || record->type == METADATA_TOPIC_ALTER;
     const struct setting_table *table = is_topic ? &setting_table_topic
@@ -71,8 +88,8 @@ setting_since(const struct metadata_record *record, const char *name)
                                             : &setting_table_broker;
     for (unsigned id = 0; id < table->count; id++)
         if (strcmp(table->defs[id].name, name) == 0)
-            return table->defs[id].since;
-    return 0;
+            return &table->defs[id];
+    return NULL;
 }
 
 int
@@ -95,8 +112,15 @@ version_check_record(const struct metadata_image *image, const struct metadata_r
     if (rc == 0 && record->type == METADATA_BROKER_ALTER && record->node != -1)
         rc = version_require(image, "a setting of one broker", NODE_SETTINGS_SINCE);
     for (size_t i = 0; rc == 0 && i < record->setting_count; i++) {
-        const char *name = record->settings[i].name;
-        rc = version_require(image, name, setting_since(record, name));
+        const struct setting_change *change = &record->settings[i];
+        const struct setting_def *def = find_setting(record, change->name);
+        if (!def)
+            continue;
+        rc = version_require(image, def->name, def->since);
+        bool sets_value = change->op == SETTING_OP_SET && change->value;
+        if (rc == 0 && sets_value && is_new_value(def, change->value) &&
+            (rc = version_require(image, "this value", METADATA_VERSION_LAYERS)) < 0)
+            return err_prefix(rc, "%s=%.40s", def->name, change->value);
     }
     return rc;
 }

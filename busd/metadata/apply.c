@@ -426,7 +426,7 @@ prepare_broker(struct metadata_image *image, const struct metadata_record *recor
     int rc = edit_cluster_settings(image, delta);
     if (rc == 0 && record->broker.layer == LAYER_STATIC)
         rc = shared_static_prepare_report(image, record, delta);
-    else if (rc == 0)
+    else if (rc == 0 && (rc = shared_static_prepare_alter(image, record, delta)) == 0)
         rc = record->node == -1 ? apply_setting_changes(&delta->settings, record, false)
                                 : apply_node_changes(image, record, delta);
     if (rc == 0)
@@ -446,7 +446,7 @@ prepare_invite(struct metadata_image *image, const struct metadata_record *recor
 }
 
 static int
-prepare_upgrade(const struct metadata_image *image, const struct metadata_record *record,
+prepare_upgrade(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
 {
     if (record->upgrade.version < METADATA_VERSION_FIRST ||
@@ -458,7 +458,7 @@ prepare_upgrade(const struct metadata_image *image, const struct metadata_record
         !image->shared_static.ends_shared)
         return 0;
     int rc = edit_cluster_settings(image, delta);
-    return rc < 0 ? rc : shared_static_prepare_upgrade(record, delta);
+    return rc < 0 ? rc : shared_static_prepare_upgrade(image, record, delta);
 }
 
 static int

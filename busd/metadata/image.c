@@ -397,8 +397,8 @@ topic_format_setting(
     return settings_format(&topic->settings, id, buffer);
 }
 
-int32_t
-partition_min_isr(const struct settings *settings, const struct partition_info *partition)
+static int32_t
+effective_min_isr(const struct settings *settings, const struct partition_info *partition)
 {
     int32_t configured = partition_min_insync_replicas(settings, partition);
     int32_t possible = partition->replica_count - partition->adding_count;
@@ -407,9 +407,19 @@ partition_min_isr(const struct settings *settings, const struct partition_info *
 }
 
 int32_t
+partition_min_isr(const struct metadata_image *image, const struct settings *settings,
+    const struct partition_info *partition)
+{
+    bool is_default = settings_source(settings, TOPIC_MIN_INSYNC_REPLICAS) == SETTING_FROM_DEFAULT;
+    if (is_default && image->version < METADATA_VERSION_LAYERS)
+        return 1;
+    return effective_min_isr(settings, partition);
+}
+
+int32_t
 image_min_isr(const struct topic_image *topic, const struct partition_info *partition)
 {
-    return partition_min_isr(&topic->settings, partition);
+    return effective_min_isr(&topic->settings, partition);
 }
 
 bool

@@ -58,7 +58,11 @@ int image_check_factor(const struct metadata_image *image, int32_t factor);
  */
 int topic_store_default_min_isr(struct metadata_delta *delta, int32_t factor);
 
-/** Like image_min_isr(), for a topic with these settings. */
-int32_t partition_min_isr(const struct settings *settings, const struct partition_info *partition);
+/**
+ * Like image_min_isr(), for applying a record to a topic with these settings. Before
+ * METADATA_VERSION_LAYERS the default is 1, with which an older busd elects leaders and commits.
+ */
+int32_t partition_min_isr(const struct metadata_image *image, const struct settings *settings,
+    const struct partition_info *partition);
 
 #endif

@@ -196,7 +196,8 @@ reassign(const struct metadata_delta *delta, struct partition_info *p,
     p->original_count = origin.count;
     update_leader(delta->image, &old, p);
     /* The leader is needed only to add or remove a replica, or to hand over. */
-    int32_t leader = reassignment_next_leader(p, image_min_isr(delta->topic, p));
+    int32_t leader =
+        reassignment_next_leader(p, partition_min_isr(delta->image, &delta->topic->settings, p));
     if (all.count == origin.count && all.count == target->count &&
         (is_cancel || leader < 0 || leader == p->leader))
         adopt_target(p);
@@ -263,7 +264,7 @@ reassignment_prepare(const struct metadata_record *record, struct metadata_delta
     /* With a lower minimum, an ISR may commit records that the eligible replicas lack. */
     for (struct partition_info *p = partitions; p < partitions + topic->partition_count; p++) {
         if (p->eligible_count == 0 || p->comparison.recovering ||
-            p->isr_count < image_min_isr(delta->next, p))
+            p->isr_count < partition_min_isr(delta->image, &delta->next->settings, p))
             continue;
         comparison_end(p);
         memset(p->eligible, 0, sizeof p->eligible);

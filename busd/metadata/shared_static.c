@@ -9,6 +9,8 @@
 
 #include <string.h>
 
+enum { COPIES_NODE = -1 }; /* the entry of node_static that has the marked values */
+
 void
 shared_static_fill_record(const struct metadata_image *image, struct static_report *storage,
     struct metadata_record *record)
@@ -140,12 +142,61 @@ shared_static_prepare_report(struct metadata_image *image, const struct metadata
 }
 
 int
-shared_static_prepare_upgrade(const struct metadata_record *record, struct metadata_delta *delta)
+shared_static_prepare_upgrade(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
     int rc = add_settings(record, &delta->shared_static);
+    if (rc == 0)
+        rc = image_clear_node_static(image, COPIES_NODE, delta);
     for (unsigned id = 0; rc == 0 && id < BROKER_SETTINGS; id++) {
         bool is_copy = layers_agree(&delta->settings, &delta->shared_static, id);
         settings_unset(is_copy ? &delta->settings : &delta->shared_static, id);
+        if (setting_is_shared(id))
+            rc = copy_setting(&delta->node_static->settings, &delta->settings, id);
     }
     return rc;
+}
+
+bool
+shared_static_is_copy(const struct metadata_image *image, unsigned id)
+{
+    struct settings copies = image_node_static(image, COPIES_NODE);
+    return settings_is_set(&copies, id);
+}
+
+static int
+edit_copies(struct metadata_image *image, struct metadata_delta *delta)
+{
+    struct settings copies = image_node_static(image, COPIES_NODE);
+    int rc = image_clear_node_static(image, COPIES_NODE, delta);
+    return rc < 0 ? rc : settings_copy(&delta->node_static->settings, &copies);
+}
+
+int
+shared_static_mark_copy(struct metadata_image *backup, unsigned id)
+{
+    struct metadata_delta delta = {0};
+    int rc = edit_copies(backup, &delta);
+    if (rc == 0)
+        rc = copy_setting(&delta.node_static->settings, &backup->cluster_settings, id);
+    if (rc == 0)
+        settings_map_put(&backup->node_static, &delta.node_static);
+    named_settings_free(&delta.node_static);
+    return rc;
+}
+
+int
+shared_static_prepare_alter(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
+{
+    for (size_t i = 0; i < record->setting_count; i++) {
+        int id = settings_find(&setting_table_broker, record->settings[i].name);
+        if (id < 0 || !shared_static_is_copy(image, (unsigned)id))
+            continue;
+        int rc = delta->node_static ? 0 : edit_copies(image, delta);
+        if (rc < 0)
+            return rc;
+        settings_unset(&delta->node_static->settings, (unsigned)id);
+    }
+    return 0;
 }

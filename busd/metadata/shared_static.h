@@ -6,6 +6,10 @@
  * - A value, or its absence, stays until the last broker whose file has it reports another.
  * - A value that all files have applies, and so does allow.everyone.if.no.acl.found=false in any.
  *
+ * A backup, and a cluster before METADATA_VERSION_LAYERS, copy static values into the dynamic
+ * layer. Such a value may be a protection, so it stays, but is marked as a copy until it is set or
+ * unset.
+ *
  * Thread: event loop. No function blocks.
  */
 #ifndef METADATA_SHARED_STATIC_H
@@ -32,6 +36,12 @@ bool shared_static_needs_report(const struct metadata_image *image);
 /** Returns true if two broker layers have the same value of their own, or both have none. */
 bool layers_agree(const struct settings *a, const struct settings *b, unsigned id);
 
+/** Returns true if the dynamic value of a broker setting may have been copied from a file. */
+bool shared_static_is_copy(const struct metadata_image *image, unsigned id);
+
+/** Marks a dynamic value in the image of a backup as a copy. Returns 0 or NO_MEMORY. */
+int shared_static_mark_copy(struct metadata_image *backup, unsigned id);
+
 /* The rest is internal to metadata/, and needs a delta with changes_settings. */
 
 /** Applies the settings of the first NODE_INVITE. Returns 0, INVALID_CONFIG or NO_MEMORY. */
@@ -47,10 +57,14 @@ int shared_static_prepare_report(struct metadata_image *image, const struct meta
 
 /**
  * Applies the UPGRADE to METADATA_VERSION_LAYERS. Dynamic values that equal those of the proposer's
- * file are taken for copies that the first invitation has made, and become static. No effective
- * value changes. Returns 0, INVALID_CONFIG or NO_MEMORY.
+ * file are taken for copies that the first invitation has made, and become static. The other shared
+ * ones are marked as copies. No effective value changes. Returns 0, INVALID_CONFIG or NO_MEMORY.
  */
-int shared_static_prepare_upgrade(
+int shared_static_prepare_upgrade(struct metadata_image *image,
     const struct metadata_record *record, struct metadata_delta *delta);
+
+/** Unmarks the copies that a BROKER_ALTER of LAYER_DYNAMIC names. Returns 0 or NO_MEMORY. */
+int shared_static_prepare_alter(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta);
 
 #endif

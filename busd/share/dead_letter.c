@@ -236,6 +236,9 @@ record_source(struct dead_letters *letters, const char *source, const struct top
         return err_set(BUS_ERR_INVALID_CONFIG,
             "access.parent or access.sources of topic %s is unusable: set it again", target->name);
     struct controller *controller = letters->deps->controller;
+    /* Until the upgrade, only the target's own rights and its name protect the letters. */
+    if (controller->image.version < METADATA_VERSION_LAYERS)
+        return 0;
     struct setting_change change = {
         setting_table_topic.defs[TOPIC_ACCESS_SOURCES].name, source, SETTING_OP_APPEND};
     const struct metadata_record record = {

@@ -13,6 +13,7 @@
 #include "config/protection.h"
 #include "config/settings.h"
 #include "metadata/image.h"
+#include "metadata/shared_static.h"
 #include "protocol/wire.h"
 
 #include <string.h>
@@ -307,7 +308,9 @@ list_others(
     int rc = 0;
     for (unsigned index = 0; index < settings->table->count && rc == 0; index++) {
         const char *name = settings->table->defs[index].name;
-        if (resource_has_value(r, resource, index) &&
+        bool is_from_file =
+            resource->type == RESOURCE_BROKER && shared_static_is_copy(request_cluster(r), index);
+        if (resource_has_value(r, resource, index) && !is_from_file &&
             !settings_survives_replacement(settings, index) && !is_listed(changes, name))
             rc = add_change(changes, name, NULL, SETTING_OP_DELETE);
     }

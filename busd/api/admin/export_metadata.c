@@ -6,6 +6,7 @@
 #include "api/request/handlers.h"
 #include "base/err.h"
 #include "controller/controller.h"
+#include "metadata/shared_static.h"
 #include "protocol/wire.h"
 
 #include <stdlib.h>
@@ -59,6 +60,18 @@ export_settings(const struct settings *from, struct settings *to)
     }
     settings_unset(to, BROKER_TOPIC_MIN_INSYNC_REPLICAS);
     settings_unset(to, BROKER_DEFAULT_REPLICATION_FACTOR);
+    return rc;
+}
+
+/** Marks the exported values that no administrator has set at run time. */
+static int
+mark_copies(const struct metadata_image *from, struct metadata_image *to)
+{
+    int rc = 0;
+    for (unsigned id = 0; rc == 0 && id < BROKER_SETTINGS; id++)
+        if (settings_is_set(&to->cluster_settings, id) &&
+            (!settings_is_set(&from->cluster_settings, id) || shared_static_is_copy(from, id)))
+            rc = shared_static_mark_copy(to, id);
     return rc;
 }
 
@@ -134,6 +147,8 @@ export_image(struct api_request *r, struct buf *entries)
     int rc = topics && image.by_id ? export_topics(r, &image, topics) : err_no_memory();
     if (rc == 0)
         rc = export_settings(&from->cluster_settings, &image.cluster_settings);
+    if (rc == 0 && from->version >= METADATA_VERSION_LAYERS)
+        rc = mark_copies(from, &image);
     if (rc == 0)
         rc = image_store_export(&image, entries);
     for (size_t i = 0; i < image.topic_count; i++) {
@@ -141,6 +156,7 @@ export_image(struct api_request *r, struct buf *entries)
         free(image.by_id[i]->partitions);
     }
     settings_fini(&image.cluster_settings);
+    settings_map_fini(&image.node_static);
     free(image.by_id);
     free(topics);
     return rc;

@@ -138,6 +138,20 @@ check_overridden_rights(struct survey *s, const struct settings *file)
             "run '" BUSCTL " config unset NAME', or delete the setting from busd.conf"));
 }
 
+static void
+check_copies(struct survey *s, const struct settings *file)
+{
+    struct subjects found = {0};
+    for (unsigned id = 0; id < BROKER_SETTINGS; id++)
+        if (shared_static_is_copy(s->image, id) && differs(file, &s->image->cluster_settings, id))
+            subjects_add(&found, "%s", file->table->defs[id].name);
+    survey_add_subjects(s, &found,
+        "settings from before a restore or an upgrade that override this broker's configuration",
+        health_warning("config_copied",
+            "keep each with '" BUSCTL " config set NAME=VALUE', or follow busd.conf with '" BUSCTL
+            " config unset NAME'"));
+}
+
 void
 health_check_settings(struct survey *s)
 {
@@ -148,6 +162,7 @@ health_check_settings(struct survey *s)
     if (s->report->is_partial || !file)
         return;
     check_overridden_rights(s, file);
+    check_copies(s, file);
     if (s->image->shared_static.ends_shared && s->image->version < METADATA_VERSION_LAYERS)
         check_unreported_file(s, file);
     else if (s->image->shared_static.ends_shared)

@@ -67,36 +67,47 @@ parse(struct opts *opts, struct create_args *args)
     return CTL_OK;
 }
 
-/** A letter is a copy of a job and can become one again, so it needs the same size. */
-static bool
-is_inherited(const struct bus_setting_state *setting)
+/** Copies a setting to `to` if the topic has its own value. Returns the number copied, 0 or 1. */
+static size_t
+copy_setting(const struct bus_settings *of_topic, const char *name, struct bus_setting *to)
 {
-    return setting->source == BUS_SETTING_TOPIC && strcmp(setting->name, "max.message.bytes") == 0;
+    struct bus_setting_state setting;
+    for (size_t i = 0; bus_settings_get(of_topic, i, &setting) == 0; i++) {
+        if (setting.source == BUS_SETTING_TOPIC && strcmp(setting.name, name) == 0) {
+            *to = (struct bus_setting){setting.name, setting.value};
+            return 1;
+        }
+    }
+    return 0;
 }
 
+/** A letter is a copy of a job and can become one again, so it needs the same rights and size. */
 static int
 create_dead_letter_topic(struct bus *bus, const struct create_args *args)
 {
-    enum { OWN = 3, INHERITED = 1 };
-    struct bus_setting settings[OWN + INHERITED + 1] = {
+    enum { OWN = 3, INHERITED = 3 };
+    struct bus_setting settings[OWN + INHERITED] = {
         {"errors.deadletterqueue.group.enable", "true"},
         {"cleanup.policy", "delete"},
         {"retention.ms", "-1"},
     };
     size_t count = OWN;
     struct bus_settings *of_jobs;
-    struct bus_setting_state setting;
     int rc = bus_settings_fetch(bus, args->topic, &of_jobs);
     if (rc < 0)
         return rc;
-    for (size_t i = 0; count < OWN + INHERITED && bus_settings_get(of_jobs, i, &setting) == 0; i++)
-        if (is_inherited(&setting))
-            settings[count++] = (struct bus_setting){setting.name, setting.value};
+    count += copy_setting(of_jobs, "max.message.bytes", &settings[count]);
     int32_t factor = (int32_t)args->replication_factor;
     settings[count] = (struct bus_setting){QUEUE_PARENT_SETTING, args->topic};
     rc = bus_topic_ensure(bus, args->dead_letter_topic, -1, factor, settings, count + 1);
+    /* The cluster has not been upgraded to a version with parents, or this busd is older. */
+    bool lacks_parents = rc == -BUS_ERR_INVALID_REQUEST || rc == -BUS_ERR_INVALID_CONFIG;
+    if (lacks_parents) {
+        count += copy_setting(of_jobs, "access.read", &settings[count]);
+        count += copy_setting(of_jobs, "access.write", &settings[count]);
+    }
     /* An existing topic gets no parent, or `queue retry` would trust the records that it has. */
-    if (rc == -BUS_ERR_TOPIC_ALREADY_EXISTS)
+    if (lacks_parents || rc == -BUS_ERR_TOPIC_ALREADY_EXISTS)
         rc = bus_topic_ensure(bus, args->dead_letter_topic, -1, factor, settings, count);
     bus_settings_free(&of_jobs);
     return rc;
