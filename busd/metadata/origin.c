@@ -232,7 +232,7 @@ plan_source(const struct metadata_image *image, const struct topic_image *topic,
         return false;
     if (!can_record(image, topic, name))
         return plan_closing(topic, &change->setting);
-    snprintf(change->source, sizeof change->source, "%s", name);
+    snprintf(change->source, sizeof change->source, "%.*s", (int)sizeof change->source - 1, name);
     change->setting =
         (struct setting_change){defs[TOPIC_ACCESS_SOURCES].name, change->source, SETTING_OP_APPEND};
     return true;
