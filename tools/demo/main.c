@@ -51,17 +51,21 @@ start_client(demo_client *client, const struct demo_daemon *daemon, const struct
 }
 
 /*
- * Returns the number of records that the clients must process while busd is down. busd preallocates
- * according to the write rate, so it is at most what this machine has sent in a second.
+ * Waits until the producer has sent `goal` records, and returns false if it does not. Without busd,
+ * it can only fill the space that is preallocated, and little may be left on a busy machine.
  */
-static int64_t
-records_without_busd(const struct demo_journal *journal, int64_t sent)
+static bool
+wait_for_producer(struct demo_journal *journal, int64_t goal)
 {
-    int64_t per_second = 1 + sent * 1000 * NS_PER_MS / (clock_mono_ns() - journal->started_ns);
-    return min_i64(per_second, min_i64(journal->total / 20, journal->total - sent));
+    enum { DOWN_MS_MAX = 2000 };
+    const struct timespec pause = {.tv_nsec = 200000};
+    int64_t deadline_ms = clock_mono_ms() + DOWN_MS_MAX;
+    while (atomic_load(&journal->sent) < goal && clock_mono_ms() < deadline_ms)
+        nanosleep(&pause, NULL);
+    return atomic_load(&journal->sent) >= goal;
 }
 
-/* Kills busd a third of the way through. Both clients must make progress until it is restarted. */
+/* Kills busd a third of the way through. The consumer must read all that is sent without it. */
 static bool
 kill_and_restart(struct demo_daemon *daemon, struct demo_journal *journal)
 {
@@ -73,9 +77,10 @@ kill_and_restart(struct demo_daemon *daemon, struct demo_journal *journal)
     int64_t sent = atomic_load(&journal->sent), read = atomic_load(&journal->read);
     printf("after %" PRId64 " records\n", read);
     demo_step("clients continue without busd");
-    int64_t more = records_without_busd(journal, sent);
-    if (!demo_wait_for(&journal->sent, sent + more, &journal->failed) ||
-        !demo_wait_for(&journal->read, read + more, &journal->failed))
+    int64_t goal = min_i64(sent + journal->total / 20, journal->total);
+    if (!wait_for_producer(journal, goal))
+        goal = atomic_load(&journal->sent);
+    if (!demo_wait_for(&journal->read, goal, &journal->failed))
         return false;
     printf("%" PRId64 " sent, %" PRId64 " read meanwhile\n", atomic_load(&journal->sent) - sent,
         atomic_load(&journal->read) - read);
