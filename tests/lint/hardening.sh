@@ -3,7 +3,7 @@
 # Checks that the programs and libraries have a stack protector, full RELRO and, if they are
 # optimized, the checks of _FORTIFY_SOURCE. The bundle and the image consist of the same files.
 . "$(dirname "$0")/files.sh"
-: "${top_builddir:?run by make check}"
+: "${top_srcdir:?run by make check}" "${top_builddir:?run by make check}"
 
 [ "$HARDENED" = yes ] || { echo "this build is configured without hardening" && exit 77; }
 cd "$top_builddir" || exit 1
