@@ -124,10 +124,22 @@ check-quick:
 
 # `make check-suites` runs the tests that are neither quick nor slow, so it includes a new test.
 # Before a test becomes a slow one, try to move its rounds to SHMBUS_ROUNDS.
-SLOW_TESTS =
+SLOW_TESTS = \
+	tests/system/daemon/installed.py \
+	tests/interop/segment_read.py \
+	tests/system/fault/compaction_faults.py \
+	tests/system/cluster/life_cycle.py
 
 # These start first, so that no core is idle at the end. The summary of a run lists the candidates.
-LONG_TESTS = tests/system/cluster/faults.py
+LONG_TESTS = \
+	tests/interop/kafka_clients.py \
+	tests/system/fault/disk_full.py \
+	tests/bindings/rust.py \
+	tests/bindings/cpp.py \
+	tests/system/cluster/faults.py \
+	tests/system/fault/corruption.py \
+	tests/system/fault/hostile_fields.py \
+	tests/system/fault/stored_state.py
 
 SELECT_TESTS = $(BASH) $(srcdir)/tests/lib/select.sh '$(TESTS)' '$(SLOW_TESTS) $(LONG_TESTS)'
 

@@ -3,4 +3,6 @@
 # Runs the unit tests for ThreadSanitizer: all except the long single-threaded suites.
 set -eu
 : "${top_builddir:?is set by make check}"
-exec "$top_builddir/tests/unit/unit" -cleaner_crashes -cleaner -metastore -offsets -offsets_model -recovery -sasl -wire
+exec "$top_builddir/tests/unit/unit" -api_hidden -api_partition_iter -cleaner -cleaner_crashes \
+    -controller -group_sim -log_transactions -metastore -offsets -offsets_model -offsets_restart \
+    -producer_scan -quorum -recovery -sasl -throttler -truncate -wire
