@@ -196,7 +196,13 @@ def replies(w):
     assert delete(w.admin, "echo") == 0 and rights(w.outsider, "echo.replies") == ""
     assert rights(w.outsider, "echo.replies.early") == ""
     assert create(w.admin, "echo") == 0
-    assert [rights(c, "echo.replies") for c in (w.reader, w.outsider)] == ["rw", ""]
+    expect_kept_replies(w, "echo.replies")
+
+
+def expect_kept_replies(w, name):
+    """The deletion of a service copies its access.write to access.read, and the reverse."""
+    found = [rights(c, name) for c in (w.reader, w.writer, w.outsider)]
+    assert found == ["w" if w.method == "settings" else "rw", "r", ""], found
 
 
 def implied_by_name(w):
@@ -206,7 +212,9 @@ def implied_by_name(w):
         w.close(origin)
         assert rights(w.outsider, name) == ""
         assert delete(w.admin, origin) == 0
-        assert rights(w.outsider, name) == "" and "r" in rights(w.reader, name)
+        assert rights(w.outsider, name) == ""
+    assert "r" in rights(w.reader, "old.dead")
+    expect_kept_replies(w, "x.replies.y.replies")
 
 
 def deleted_sources(w):
