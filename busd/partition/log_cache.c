@@ -22,7 +22,6 @@
 
 #include <stdlib.h>
 #include <string.h>
-#include <sys/resource.h>
 
 static bool reap_flushes(struct log_cache *cache);
 
@@ -239,28 +238,16 @@ find_evictable(const struct log_cache *cache)
     return unflushed;
 }
 
-/* Each open log keeps the descriptor of its doorbell. Connections may take a third of the limit. */
-int64_t
-log_cache_capacity(const struct log_cache *cache)
-{
-    int64_t max = settings_int(&cache->image->settings, BROKER_MAX_OPEN_PARTITIONS);
-    struct rlimit files;
-    MUST(getrlimit(RLIMIT_NOFILE, &files) == 0);
-    rlim_t available = files.rlim_cur / 5 * 3;
-    return available < (rlim_t)max ? (int64_t)available : max;
-}
-
 static int
 evict_if_full(struct log_cache *cache)
 {
-    if (cache->count < log_cache_capacity(cache))
+    int64_t limit = settings_int(&cache->image->settings, BROKER_MAX_OPEN_PARTITIONS);
+    if (cache->count < limit)
         return 0;
     struct cached_log *log = find_evictable(cache);
     if (!log)
         return err_set(BUS_ERR_LIMIT_REACHED,
-            "%d partitions are open and in use: raise max.open.partitions, or busd's limit on open "
-            "files (ulimit -n)",
-            cache->count);
+            "%d partitions are open and in use: raise max.open.partitions", cache->count);
     topic_stats_save(log);
     metrics_add(METRIC_PARTITION_EVICTIONS, 1);
     close_log(log);

@@ -191,7 +191,4 @@ bool log_cache_ensure_watched(struct cached_log *log);
 /** Undoes log_cache_wait_begin(). */
 void log_cache_wait_end(struct cached_log *log);
 
-/** Returns how many logs may be open: max.open.partitions, or fewer if descriptors are scarce. */
-int64_t log_cache_capacity(const struct log_cache *cache);
-
 #endif

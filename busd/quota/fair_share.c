@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "base/math.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -58,6 +59,54 @@ share_of(const struct fair_share *share, int64_t used, int64_t limit)
     return available == 1 ? 1 : available * 3 / 4;
 }
 
+static const struct share_account *
+find_largest(const struct fair_share *share)
+{
+    const struct share_account *largest = share->accounts;
+    int64_t unknown = share->total;
+    for (const struct share_account *a = share->accounts; a; a = a->hh.next) {
+        unknown -= a->used;
+        if (a->used > largest->used)
+            largest = a;
+    }
+    return largest && largest->used >= unknown ? largest : NULL;
+}
+
+const char *
+fair_share_largest_user(const struct fair_share *share)
+{
+    const struct share_account *largest = find_largest(share);
+    return largest ? largest->user : NULL;
+}
+
+/** Returns true if all users, or one, have stored clearly more than `limit` would have allowed. */
+static bool
+is_overcommitted(const struct fair_share *share, int64_t limit)
+{
+    int64_t user_max = limit - limit / 8;
+    if (!share->is_stored || share->total <= user_max)
+        return false;
+    const struct share_account *largest = find_largest(share);
+    return share->total > limit || (largest && largest->used > user_max);
+}
+
+/**
+ * Returns the share of an overcommitted resource. Each reserve is divided among the users that have
+ * no more than its size, so those with more cannot exhaust it.
+ */
+static int64_t
+share_of_reserves(const struct fair_share *share, int64_t used, int64_t limit)
+{
+    int64_t best = 0;
+    for (int64_t reserve = limit / 4; reserve > max_i64(used, best); reserve /= 4) {
+        int64_t available = reserve + used;
+        for (const struct share_account *a = share->accounts; a; a = a->hh.next)
+            available -= a->used <= reserve ? a->used : 0;
+        best = max_i64(best, available * 3 / 4);
+    }
+    return best;
+}
+
 int64_t
 fair_share_remaining(const struct fair_share *share, const char *user, int64_t limit)
 {
@@ -66,6 +115,8 @@ fair_share_remaining(const struct fair_share *share, const char *user, int64_t l
         const struct share_account *account = find_account(share, user);
         int64_t used = account ? account->used : 0;
         remaining = share_of(share, used, limit) - used;
+        if (is_overcommitted(share, limit))
+            remaining = max_i64(remaining, share_of_reserves(share, used, limit) - used);
     }
     return remaining > 0 ? remaining : 0;
 }
@@ -121,6 +172,16 @@ void
 fair_share_report(const struct fair_share *share, int64_t limit, unsigned setting, const char *unit,
     const struct limit_visitor *visitor)
 {
+    /* The other users are not the cause, although no share is left for them. */
+    if (is_overcommitted(share, limit)) {
+        const struct share_account *a = find_largest(share);
+        struct limit_usage usage = {setting, unit, NULL, share->total, limit};
+        if (a)
+            usage = (struct limit_usage){
+                setting, unit, a->user, a->used, share_of(share, a->used, limit)};
+        visitor->visit(visitor->context, &usage);
+        return;
+    }
     visitor->visit(
         visitor->context, &(struct limit_usage){setting, unit, NULL, share->total, limit});
     for (const struct share_account *a = share->accounts; a; a = a->hh.next)

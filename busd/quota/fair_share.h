@@ -21,6 +21,9 @@ struct share_account;
 struct fair_share {
     struct share_account *accounts; /* hash table by user */
     int64_t total;
+    /* The charges are for stored state, which can exceed a new limit for days. Users that have
+     * little may then still take some: together at most a third of the limit. */
+    bool is_stored;
 };
 
 /** The amount that one object uses, and the user that it is charged to. Starts zeroed. */
@@ -51,6 +54,9 @@ void fair_share_release(struct fair_share *share, struct share_charge *charge);
 
 /** Returns the user of a charge, or NULL if unknown. Valid until the charge changes its user. */
 const char *fair_share_user(const struct share_charge *charge);
+
+/** Returns the user that has the most, or NULL if unknown users have more. Borrowed as above. */
+const char *fair_share_largest_user(const struct fair_share *share);
 
 /** Reports the total against `limit`, and the usage of each user against its share. */
 void fair_share_report(const struct fair_share *share, int64_t limit, unsigned setting,

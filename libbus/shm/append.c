@@ -416,10 +416,15 @@ write_batch(struct shm_partition *mapping, const struct append_batch *batch,
     memcpy(head, batch->bytes, sizeof head);
     stamp_header(mapping->control, batch, head, body, result);
     struct iovec parts[] = {{head, sizeof head}, {body, batch->size_bytes - sizeof head}};
+    int fd = shm_partition_get_fd(mapping, point->segment);
+    if (fd < 0)
+        return fd;
     errno = ENOSPC;
-    if (pwritev(point->segment->fd, parts, 2, point->position) == (ssize_t)batch->size_bytes)
-        return 0;
+    ssize_t written = pwritev(fd, parts, 2, point->position);
     int errnum = errno;
+    shm_segment_put_fd(point->segment, fd);
+    if (written == (ssize_t)batch->size_bytes)
+        return 0;
     /* A leader with a broken disk makes way for another replica. Relaxed: the flag never changes.
      */
     if ((errnum == EIO || errnum == EROFS) &&

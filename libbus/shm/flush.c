@@ -6,7 +6,6 @@
 
 #include "base/clock.h"
 #include "base/err.h"
-#include "process/fd.h"
 #include "shm/append.h"
 #include "shm/lock.h"
 #include "shm/wait.h"
@@ -123,19 +122,18 @@ static int
 sync_segment(
     struct shm_partition *mapping, const struct shm_segment *segment, bool with_file_system)
 {
-    int fd = segment->fd;
-    if (fd < 0 && !with_file_system) {
+    if (segment->fd < 0 && !with_file_system) {
         /* This is fdatasync() on the mapped file, unless the guard has replaced the mapping. */
         if (msync(segment->bytes, segment->capacity, MS_SYNC) < 0)
             return sync_failed(mapping);
         if (!segment->corrupt)
             return 0;
     }
-    if (fd < 0 && (fd = mapping->source.open_fd(mapping->source.context, segment->seq)) < 0)
+    int fd = shm_partition_get_fd(mapping, segment);
+    if (fd < 0)
         return fd;
     int rc = (with_file_system && syncfs(fd) < 0) || fdatasync(fd) < 0 ? sync_failed(mapping) : 0;
-    if (fd != segment->fd)
-        fd_close(fd);
+    shm_segment_put_fd(segment, fd);
     return rc;
 }
 

@@ -17,32 +17,46 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+/* Registers a new mapping with the guard and sets *page to it, or unmaps it. */
+static int
+page_guard(void *mapping, _Atomic bool *corrupt, void **page)
+{
+    int rc = guard_add(mapping, SHM_PAGE_BYTES, corrupt);
+    if (rc < 0)
+        munmap(mapping, SHM_PAGE_BYTES);
+    else
+        *page = mapping;
+    return rc;
+}
+
 /* Rejects a page that is too short; the guard handles later truncation. */
 static int
-page_check(int fd, const char *what)
+map_control(int fd, bool writable, void **page)
 {
     struct stat status;
     if (fstat(fd, &status) < 0)
-        return err_sys(errno, "stat the %s page", what);
-    if (status.st_size >= SHM_PAGE_BYTES)
-        return 0;
-    return err_set(BUS_ERR_CORRUPT_MESSAGE, "the %s page is truncated", what);
+        return err_sys(errno, "stat the control page");
+    if (status.st_size < SHM_PAGE_BYTES)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is truncated");
+    int protection = writable ? PROT_READ | PROT_WRITE : PROT_READ;
+    *page = mmap(NULL, SHM_PAGE_BYTES, protection, MAP_SHARED, fd, 0);
+    return *page == MAP_FAILED ? err_sys(errno, "map the control page") : 0;
 }
 
-/* Maps one page of `fd` and registers it with the guard. */
+/* An empty file stands for a private page, with which a writer always wakes the readers. */
 static int
-page_map(int fd, bool writable, const char *what, _Atomic bool *corrupt, void **page)
+map_doorbell(int fd, void **page, bool *is_private)
 {
-    int protection = writable ? PROT_READ | PROT_WRITE : PROT_READ;
-    void *mapping = mmap(NULL, SHM_PAGE_BYTES, protection, MAP_SHARED, fd, 0);
-    if (mapping == MAP_FAILED)
-        return err_sys(errno, "map the %s page", what);
-    int rc = guard_add(mapping, SHM_PAGE_BYTES, corrupt);
-    if (rc < 0) {
-        munmap(mapping, SHM_PAGE_BYTES);
-        return rc;
-    }
-    *page = mapping;
+    struct stat status;
+    if (fstat(fd, &status) < 0)
+        return err_sys(errno, "stat the doorbell page");
+    *is_private = status.st_size < SHM_PAGE_BYTES;
+    int flags = *is_private ? MAP_PRIVATE | MAP_ANONYMOUS : MAP_SHARED;
+    *page = mmap(NULL, SHM_PAGE_BYTES, PROT_READ | PROT_WRITE, flags, *is_private ? -1 : fd, 0);
+    if (*page == MAP_FAILED)
+        return err_sys(errno, "map the doorbell page");
+    if (*is_private)
+        atomic_init(&((struct shm_doorbell *)*page)->sleeping, 1);
     return 0;
 }
 
@@ -60,14 +74,16 @@ shm_partition_init(struct shm_partition *mapping, struct shm_partition_fds fds, 
     const uint8_t *topic_id, int32_t partition, struct shm_source source)
 {
     *mapping = (struct shm_partition){.writable = writable, .source = source};
-    void *control = NULL, *doorbell = NULL;
-    int rc = page_check(fds.control, "control");
+    void *page = NULL, *control = NULL, *doorbell = NULL;
+    bool is_private = false;
+    int rc = map_control(fds.control, writable, &page);
     if (rc == 0)
-        rc = page_map(fds.control, writable, "control", &mapping->corrupt, &control);
+        rc = page_guard(page, &mapping->corrupt, &control);
     if (rc == 0)
-        rc = page_check(fds.doorbell, "bell");
+        rc = map_doorbell(fds.doorbell, &page, &is_private);
     if (rc == 0)
-        rc = page_map(fds.doorbell, true, "bell", &mapping->corrupt, &doorbell);
+        rc = page_guard(page, &mapping->corrupt, &doorbell);
+    atomic_init(&mapping->has_private_doorbell, is_private);
     fd_close(fds.control);
     fd_close(fds.doorbell);
     if (rc == 0)
@@ -154,32 +170,44 @@ shm_partition_move(struct shm_partition *to, struct shm_partition *from)
     return 0;
 }
 
-static int
-remap_doorbell(struct shm_partition *mapping, int fd)
+int
+shm_partition_replace_doorbell(struct shm_partition *mapping, int fd)
 {
     /* Map it elsewhere first, because a failed MAP_FIXED may leave the address unmapped. */
-    void *page = mmap(NULL, SHM_PAGE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
-    if (page == MAP_FAILED)
-        return err_sys(errno, "map the doorbell page");
-    /* Another thread may be sleeping, with its flag in the old page. Relaxed: the system call
-     * orders the store. */
+    void *page = NULL;
+    bool is_private = false;
+    int rc = map_doorbell(fd, &page, &is_private);
+    fd_close(fd);
+    if (rc < 0)
+        return rc;
+    MUST(page);
+    /* Another thread may be sleeping, with its flag in the old page, and no writer may clear the
+     * flag during the change. Relaxed: the system call orders the stores. */
     atomic_store_explicit(&((struct shm_doorbell *)page)->sleeping, 1, memory_order_relaxed);
+    bool was_private =
+        atomic_exchange_explicit(&mapping->has_private_doorbell, true, memory_order_relaxed);
     if (mremap(page, SHM_PAGE_BYTES, SHM_PAGE_BYTES, MREMAP_MAYMOVE | MREMAP_FIXED,
-            mapping->doorbell) != MAP_FAILED)
-        return 0;
-    int rc = err_sys(errno, "move the doorbell page");
-    munmap(page, SHM_PAGE_BYTES);
+            mapping->doorbell) == MAP_FAILED) {
+        rc = err_sys(errno, "move the doorbell page");
+        munmap(page, SHM_PAGE_BYTES);
+        is_private = was_private;
+    }
+    atomic_store_explicit(&mapping->has_private_doorbell, is_private, memory_order_relaxed);
     return rc;
 }
 
 int
-shm_partition_replace_doorbell(struct shm_partition *mapping, int fd)
+shm_partition_get_fd(const struct shm_partition *mapping, const struct shm_segment *segment)
 {
-    int rc = page_check(fd, "doorbell");
-    if (rc == 0)
-        rc = remap_doorbell(mapping, fd);
-    fd_close(fd);
-    return rc;
+    const struct shm_source *source = &mapping->source;
+    return segment->fd >= 0 ? segment->fd : source->open_fd(source->context, segment->seq);
+}
+
+void
+shm_segment_put_fd(const struct shm_segment *segment, int fd)
+{
+    if (fd != segment->fd)
+        fd_close(fd);
 }
 
 void

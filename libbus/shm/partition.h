@@ -41,6 +41,8 @@ struct shm_partition {
     bool writable;        /* control and segments are mapped for writing */
     bool is_replicated;   /* as first mapped; a page that busd invalidates reads as zeros */
     _Atomic bool corrupt; /* set by the guard if a page is lost */
+    /* No other process sees the doorbell, so its flag stays set. */
+    _Atomic bool has_private_doorbell;
     /* A flush failed after the shm generation had ended, so its successor must be notified. */
     bool late_flush_failure;
     bool owns_bias; /* control->bias_owner stands for this mapping */
@@ -87,6 +89,12 @@ int shm_partition_move(struct shm_partition *to, struct shm_partition *from);
  * an error with nothing changed. Thread: any, even while other threads use the mapping.
  */
 int shm_partition_replace_doorbell(struct shm_partition *mapping, int fd);
+
+/** Returns the descriptor of a segment, or a new one if it has none, or an error of the source. */
+int shm_partition_get_fd(const struct shm_partition *mapping, const struct shm_segment *segment);
+
+/** Ends the use of a descriptor from shm_partition_get_fd(). */
+void shm_segment_put_fd(const struct shm_segment *segment, int fd);
 
 /**
  * Biases the append lock to this mapping, unless the lock is held. The control page must have

@@ -52,6 +52,9 @@ shm_wake(struct shm_partition *mapping)
     uint32_t waking = DOORBELL_WAKING;
     atomic_store_explicit(&mapping->doorbell->sleeping, waking, memory_order_seq_cst);
     wait_word_wake(&mapping->control->wake_seq);
+    /* Relaxed: the system call orders the load after the store above. */
+    if (atomic_load_explicit(&mapping->has_private_doorbell, memory_order_relaxed))
+        return;
     atomic_compare_exchange_strong_explicit(
         &mapping->doorbell->sleeping, &waking, 0, memory_order_seq_cst, memory_order_seq_cst);
 }

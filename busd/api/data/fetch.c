@@ -19,6 +19,7 @@
 #include "record/transactions.h"
 #include "replication/replica.h"
 #include "storage/log/log.h"
+#include "storage/segment/files.h"
 
 #include <stdlib.h>
 
@@ -139,6 +140,11 @@ read_records(struct api_request *r, const struct cached_log *log,
     if (slice->has_records) /* empty batches do not count towards min_bytes */
         f->bytes += slice->bytes;
     f->left -= slice->bytes < f->left ? slice->bytes : f->left;
+    /* Each slice keeps a file open until it is sent, so end the response as if it were full. */
+    if (slice->has_records && files_are_scarce(slice->fd)) {
+        f->left = 0;
+        f->more = true;
+    }
     return 0;
 }
 

@@ -142,13 +142,13 @@ int
 partition_limits_charge_pin(struct api *api, struct session *session, const struct cached_log *log)
 {
     struct fair_share *pins = &api->partition_limits.pins;
-    int64_t max = log_cache_capacity(api->deps.cache);
+    int64_t max = settings_int(&api->deps.controller->image.settings, BROKER_MAX_OPEN_PARTITIONS);
     int64_t unpinned = max - api->deps.cache->pinned_count;
     if (log->pins == 0 && unpinned <= max / RESERVE_DIVISOR && !authorize_is_super(api, session) &&
         !fair_share_allows(pins, session->account, 1, pins->total + unpinned))
         return err_set(BUS_ERR_LIMIT_REACHED,
             "%s keeps its share of max.open.partitions=%" PRId64
-            " open: use fewer partitions, or raise the setting and busd's limit on open files",
+            " open: use fewer partitions, or raise the setting",
             session->account, max);
     if (session->pins.amount == 0)
         fair_share_charge(pins, &session->pins, session->account, 0);
@@ -172,7 +172,7 @@ partition_limits_report(const struct api *api, const struct limit_visitor *visit
         {BROKER_PARTITIONS_MAX, "partitions", NULL, image->partition_total,
             settings_int(&image->settings, BROKER_PARTITIONS_MAX)},
         {BROKER_MAX_OPEN_PARTITIONS, "partitions in use", NULL, api->deps.cache->pinned_count,
-            log_cache_capacity(api->deps.cache)},
+            settings_int(&image->settings, BROKER_MAX_OPEN_PARTITIONS)},
     };
     for (size_t i = 0; i < sizeof totals / sizeof totals[0]; i++)
         visitor->visit(visitor->context, &totals[i]);

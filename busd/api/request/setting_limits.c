@@ -9,6 +9,7 @@
 #include "base/hash.h"
 #include "base/math.h"
 #include "metadata/image.h"
+#include "storage/manager/stats.h"
 #include "storage/shm/shm_dir.h"
 
 #include <inttypes.h>
@@ -39,7 +40,16 @@ static const struct {
 
 /* ---- costs ----------------------------------------------------------------------------------- */
 
-/** Returns the size that a partition can reach in memory; see log_roll_bytes(). */
+/** Returns the size that a new segment can reach; see log_roll_bytes(). */
+static int64_t
+segment_memory(const struct settings *s)
+{
+    int64_t bytes = max_i64(
+        settings_int(s, TOPIC_RETENTION_BYTES) / 4, settings_int(s, TOPIC_MAX_MESSAGE_BYTES));
+    return min_i64(max_i64(bytes, SEGMENT_BYTES_MIN), settings_int(s, TOPIC_SEGMENT_BYTES));
+}
+
+/** Returns the size that a partition can reach in memory. */
 static int64_t
 partition_memory(const struct settings *s)
 {
@@ -50,8 +60,7 @@ partition_memory(const struct settings *s)
     int64_t retention = min_i64(settings_int(s, TOPIC_RETENTION_BYTES), UNBOUNDED);
     if (retention < 0 || !settings_list_has(s, TOPIC_CLEANUP_POLICY, "delete"))
         return UNBOUNDED;
-    int64_t segment = max_i64(retention / 4, settings_int(s, TOPIC_MAX_MESSAGE_BYTES));
-    segment = min_i64(max_i64(segment, SEGMENT_BYTES_MIN), settings_int(s, TOPIC_SEGMENT_BYTES));
+    int64_t segment = segment_memory(s);
     return ((retention - 1) / segment + 3) * segment; /* with the active segment and the spare */
 }
 
@@ -60,6 +69,16 @@ topic_memory(const struct topic_image *topic)
 {
     return topic ? min_i64(topic->partition_count * partition_memory(&topic->settings), UNBOUNDED)
                  : 0;
+}
+
+/** Returns what a topic occupies here beyond its cost: segments from before its settings shrank. */
+static int64_t
+excess_memory(const struct api_request *r, const struct topic_image *topic)
+{
+    int64_t cost = topic ? partition_memory(&topic->settings) : 0, excess = 0;
+    for (int32_t i = 0; cost > 0 && i < topic->partition_count; i++)
+        excess += max_i64(log_memory_bytes(r->api->deps.manager, topic->name, i) - cost, 0);
+    return excess;
 }
 
 static int64_t
@@ -116,7 +135,7 @@ free_charge(
     free(charge);
 }
 
-/** Lowers a charge to what the metadata contains, and frees it if that is nothing. */
+/** Lowers a charge to what is permitted or still occupied, and frees it if that is nothing. */
 static void
 update_charge(
     const struct api_request *r, enum setting_resource resource, struct setting_charge *charge)
@@ -125,6 +144,8 @@ update_charge(
     if (charge->reservations > 0)
         return;
     int64_t cost = current_cost(request_cluster(r), resource, charge->name);
+    if (resource == SETTING_RESOURCE_MEMORY && cost < charge->share.amount)
+        cost += excess_memory(r, image_find_topic(request_cluster(r), charge->name));
     if (cost == 0)
         free_charge(limits, resource, charge);
     else if (cost < charge->share.amount)
@@ -146,6 +167,7 @@ uncharged_total(const struct api_request *r, enum setting_resource resource, int
         if (cost == 0 || cost >= capacity)
             continue;
         const struct setting_charge *charge = find_charge(limits, resource, image->by_id[i]->name);
+        cost += excess_memory(r, image->by_id[i]);
         total += max_i64(cost - (charge ? charge->share.amount : 0), 0);
     }
     return total;
@@ -203,6 +225,25 @@ reserve_cost(const struct api_request *r, enum setting_resource resource, const 
     return 0;
 }
 
+/** Large segments outlast their settings, and a broker without a replica cannot measure them. */
+static int
+check_shrinking(const struct api_request *r, const struct topic_image *next)
+{
+    const struct metadata_image *image = request_cluster(r);
+    const struct topic_image *topic = image_find_topic(image, next->name);
+    if (topic_memory(topic) == 0 ||
+        segment_memory(&next->settings) >= segment_memory(&topic->settings) ||
+        authorize(r, ACL_ALTER_CONFIGS, ACL_CLUSTER, ACL_CLUSTER_NAME, false))
+        return 0;
+    for (int32_t i = 0; i < topic->partition_count; i++)
+        if ((size_t)topic->partitions[i].replica_count < image->node_count)
+            return err_set(BUS_ERR_POLICY_VIOLATION,
+                "cannot lower the size limits of memory topic %s, because not every broker has a "
+                "replica: create the topic again, or have an administrator make the change",
+                topic->name);
+    return 0;
+}
+
 int
 setting_limits_reserve(const struct api_request *r, const struct metadata_delta *delta,
     struct setting_reservation *reservation)
@@ -212,6 +253,9 @@ setting_limits_reserve(const struct api_request *r, const struct metadata_delta 
             !settings_is_empty(&delta->named->settings), reservation);
     if (!delta->next)
         return 0;
+    int rc = check_shrinking(r, delta->next);
+    if (rc < 0)
+        return rc;
     return reserve_cost(
         r, SETTING_RESOURCE_MEMORY, delta->next->name, topic_memory(delta->next), reservation);
 }

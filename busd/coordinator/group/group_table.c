@@ -12,7 +12,8 @@
 void
 groups_init(struct groups *groups, const struct group_ops *ops, const struct group_config *config)
 {
-    *groups = (struct groups){.ops = *ops, .config = *config};
+    *groups = (struct groups){
+        .ops = *ops, .config = *config, .slots.is_stored = true, .memory.is_stored = true};
 }
 
 void

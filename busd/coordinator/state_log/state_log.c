@@ -270,12 +270,16 @@ state_log_check_space(struct state_log *log, const char *user, size_t growth)
 {
     if (growth == 0 || fair_share_allows(&log->space, user, (int64_t)growth, space_limit(log)))
         return 0;
+    /* Only administrators may learn the names of other users. */
+    const char *largest = fair_share_largest_user(&log->space);
+    bool is_largest = user && largest && strcmp(user, largest) == 0;
     err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE,
         "the offsets, groups and transactional ids of %s fill their share of metadata.map.bytes: "
         "delete unused groups, lower transactional.id.expiration.ms, or raise the setting",
-        user && user[0] ? user : "all users");
+        is_largest ? user : "all users");
     if (!log->logged_full)
-        trace(TRACE_WARNING, "%s", err_text());
+        trace(
+            TRACE_WARNING, "%s; %s has the most", err_text(), largest ? largest : "no known user");
     log->logged_full = true;
     return -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE;
 }
@@ -381,6 +385,7 @@ state_log_new(const struct state_log_options *options, struct state_log **out)
     if (!log)
         return err_no_memory();
     log->options = *options;
+    log->space.is_stored = true;
     log->snapshot.due_ms = -1;
     log->opened_ms = clock_source_mono_ms(options->clock);
     buf_init(&log->scratch);

@@ -218,6 +218,7 @@ find_position(struct log *log, struct segment *segment, int64_t offset, int64_t 
     int rc = log_locate(log, segment, offset, &reader);
     *position = rc == READER_BATCH ? reader.batch_position : reader.position;
     batch_reader_fini(&reader);
+    segment_close_surplus_file(log, segment);
     return rc < 0 ? rc : 0;
 }
 

@@ -111,7 +111,16 @@ reopen_memfd(int fd)
 int
 generation_open_doorbell(const struct generation *generation)
 {
-    return reopen_memfd(generation->memfds.doorbell);
+    if (generation->memfds.doorbell >= 0)
+        return reopen_memfd(generation->memfds.doorbell);
+    /* An empty file makes its one recipient use a private page. */
+    int fd = memfd_create("shmbus-empty", MFD_CLOEXEC | MFD_ALLOW_SEALING);
+    if (fd >= 0 && fcntl(fd, F_ADD_SEALS, F_SEAL_GROW | F_SEAL_SEAL) == 0)
+        return fd;
+    int rc = err_sys(errno, "cannot create a shared-memory object");
+    if (fd >= 0)
+        close(fd);
+    return rc;
 }
 
 /* Maps a control page and a new doorbell. Takes ownership of the descriptor. */
@@ -123,7 +132,11 @@ generation_map(struct log *log, uint32_t number, int control_fd, struct generati
         close(control_fd);
         return err_no_memory();
     }
-    int rc = mapped->memfds.doorbell = shm_doorbell_create();
+    int rc = shm_doorbell_create();
+    if (rc >= 0 && files_may_keep(rc))
+        mapped->memfds.doorbell = rc;
+    else if (rc >= 0)
+        close(rc);
     if (rc >= 0)
         rc = generation_open_doorbell(mapped);
     if (rc >= 0)
@@ -137,6 +150,7 @@ generation_map(struct log *log, uint32_t number, int control_fd, struct generati
     }
     mapped->flush_mapping = (struct shm_partition){.control = mapped->mapping.control,
         .doorbell = mapped->mapping.doorbell,
+        .has_private_doorbell = mapped->memfds.doorbell < 0,
         .writable = true,
         .source = log_source_unlocked(log)};
     *generation = mapped;

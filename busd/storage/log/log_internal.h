@@ -62,6 +62,7 @@ struct log_manager {
     pthread_mutex_t mutex;            /* guards `logs` and log->pin_count */
     pthread_cond_t log_unpinned;      /* signaled when a pin_count drops to 0 */
     struct log *logs;                 /* list of open logs */
+    int surplus_files;                /* see count_surplus_file(); guarded by `mutex` */
     struct maintenance_config config; /* guarded by `mutex` */
     int64_t last_dir_number;          /* see directory.c; guarded by `mutex` */
     int64_t durable_dir_number;       /* guarded by `mutex` */
@@ -85,7 +86,7 @@ struct log_manager {
 struct generation {
     _Atomic int references;
     uint32_t number;
-    struct shm_partition_fds memfds;    /* owned; `control` is -1 unless /dev/shm was full */
+    struct shm_partition_fds memfds;    /* owned, or -1 for a named or private page */
     struct shm_partition mapping;       /* for appends; guarded by log->mutex */
     struct shm_partition flush_mapping; /* same pages, separate segment mappings; see `flushing` */
     pthread_mutex_t flush_mutex;

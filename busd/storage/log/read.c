@@ -258,6 +258,8 @@ read_locked(struct log *log, const struct log_read_options *options, struct log_
     else if (rc == -BUS_ERR_CORRUPT_MESSAGE && state.reader.batch.base_offset > options->offset)
         slice->next_offset = state.reader.batch.base_offset; /* the end of the corrupt range */
     batch_reader_fini(&state.reader);
+    if (state.segment)
+        segment_close_surplus_file(log, state.segment);
     if (rc == LOG_READ_OK && options->on_aborted && slice->has_records)
         rc = report_aborted(log, options, slice);
     slice->has_more = slice->next_offset < state.limit_offset;

@@ -318,9 +318,14 @@ write_and_publish(struct log *log, const uint8_t *batches, size_t bytes, int64_t
     int rc = shm_partition_segment(mapping, active->seq, &mapped);
     if (rc < 0)
         return rc;
+    int fd = shm_partition_get_fd(mapping, mapped);
+    if (fd < 0)
+        return fd;
     errno = ENOSPC; /* for a short write */
-    if (pwrite(mapped->fd, batches, bytes, log->end_position) != (ssize_t)bytes) {
-        int errnum = errno;
+    ssize_t written = pwrite(fd, batches, bytes, log->end_position);
+    int errnum = errno;
+    shm_segment_put_fd(mapped, fd);
+    if (written != (ssize_t)bytes) {
         /* Whole batches may lie past the end now. The rebuild publishes or erases them; after a
          * failure of the disk, the next start does. */
         if (errnum == EIO || errnum == EROFS)

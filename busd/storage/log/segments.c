@@ -100,6 +100,45 @@ segment_path(const struct log *log, const struct segment *segment)
     return files_path(log->dir, name);
 }
 
+static void
+close_surplus_files(struct log *log)
+{
+    for (size_t i = 0; i < log->count; i++) {
+        struct log_file **file = &log->segments[i]->file;
+        if (*file && !files_may_keep((*file)->fd))
+            log_file_unref(file);
+    }
+}
+
+/*
+ * Counts a file that `opener` may not keep. Such files are closed in batches, because each pass
+ * visits all logs. A locked log is skipped, since waiting would reverse the lock order.
+ */
+static void
+count_surplus_file(const struct log *opener)
+{
+    enum { BATCH_DIVISOR = 32 };
+    struct log_manager *manager = opener->manager;
+    pthread_mutex_lock(&manager->mutex);
+    if (++manager->surplus_files >= files_limit() / BATCH_DIVISOR) {
+        manager->surplus_files = 0;
+        for (struct log *log = manager->logs; log; log = log->next) {
+            if (log == opener || pthread_mutex_trylock(&log->mutex) != 0)
+                continue;
+            close_surplus_files(log);
+            pthread_mutex_unlock(&log->mutex);
+        }
+    }
+    pthread_mutex_unlock(&manager->mutex);
+}
+
+void
+segment_close_surplus_file(const struct log *log, struct segment *segment)
+{
+    if (segment->file && !files_may_keep(segment->file->fd))
+        segment_close_file(log, segment);
+}
+
 int
 segment_file(struct log *log, struct segment *segment, struct log_file **file)
 {
@@ -113,6 +152,8 @@ segment_file(struct log *log, struct segment *segment, struct log_file **file)
         if (rc < 0)
             return rc;
         segment_pin(segment, segment->file->fd);
+        if (!files_may_keep(segment->file->fd))
+            count_surplus_file(log);
     }
     *file = segment->file;
     return 0;

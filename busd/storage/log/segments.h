@@ -43,11 +43,17 @@ size_t segments_find(const struct log *log, int64_t offset);
 /** Returns the current path of a segment, which the caller frees, or NULL if out of memory. */
 char *segment_path(const struct log *log, const struct segment *segment);
 
-/** Sets *file to the segment's file (borrowed), opening it if needed. Returns 0 or an error. */
+/**
+ * Sets *file to the segment's file, opening it if needed. The file is borrowed until log->mutex is
+ * released. Returns 0 or an error.
+ */
 int segment_file(struct log *log, struct segment *segment, struct log_file **file);
 
 /** Closes a segment's file unless it is active. Scans use this to limit open descriptors. */
 void segment_close_file(const struct log *log, struct segment *segment);
+
+/** Calls segment_close_file(), unless files_may_keep() the file for the next read. */
+void segment_close_surplus_file(const struct log *log, struct segment *segment);
 
 /** Returns the location of a segment's index files. */
 struct index_files segment_index_files(const struct log *log, const struct segment *segment);

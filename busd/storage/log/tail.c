@@ -174,9 +174,9 @@ find_segment_by_seq(struct log *log, int64_t seq)
     return NULL;
 }
 
-/* Maps segment `seq` of the current shm generation for busd's own use. */
+/* Returns a writable descriptor of segment `seq` of the current shm generation, or an error. */
 static int
-map_segment(struct log *log, int64_t seq, struct shm_segment **mapped)
+open_by_seq(struct log *log, int64_t seq)
 {
     struct segment *segment = find_segment_by_seq(log, seq);
     if (!segment)
@@ -185,12 +185,25 @@ map_segment(struct log *log, int64_t seq, struct shm_segment **mapped)
     if (!path)
         return err_no_memory();
     int fd = open(path, O_RDWR | O_CLOEXEC);
-    int rc = fd < 0 ? err_sys(errno, "cannot open %s", path) : 0;
+    int rc = fd < 0 ? err_sys(errno, "cannot open %s", path) : fd;
     free(path);
-    if (rc == 0)
-        rc = shm_segment_open(fd, (size_t)segment->capacity, true, mapped);
+    return rc;
+}
+
+/* Maps segment `seq` of the current shm generation for busd's own use. */
+static int
+map_segment(struct log *log, int64_t seq, struct shm_segment **mapped)
+{
+    int fd = open_by_seq(log, seq);
+    if (fd < 0)
+        return fd;
+    const struct segment *segment = find_segment_by_seq(log, seq);
+    MUST(segment);
+    int rc = shm_segment_open(fd, (size_t)segment->capacity, true, mapped);
     if (rc < 0)
         return rc;
+    if (!files_may_keep(fd))
+        shm_segment_close_fd(*mapped);
     (*mapped)->seq = seq;
     (*mapped)->base_offset = segment->base_offset;
     (*mapped)->next_offset = segment->next_offset;
@@ -224,6 +237,22 @@ open_unlocked(
     return rc;
 }
 
+static int
+open_fd_locked(void *context, int64_t seq)
+{
+    return open_by_seq(context, seq);
+}
+
+static int
+open_fd_unlocked(void *context, int64_t seq)
+{
+    struct log *log = context;
+    pthread_mutex_lock(&log->mutex);
+    int fd = open_by_seq(log, seq);
+    pthread_mutex_unlock(&log->mutex);
+    return fd;
+}
+
 static void
 source_kick(void *context)
 {
@@ -233,11 +262,13 @@ source_kick(void *context)
 struct shm_source
 log_source_locked(struct log *log)
 {
-    return (struct shm_source){.open = open_locked, .kick = source_kick, .context = log};
+    return (struct shm_source){
+        .open = open_locked, .open_fd = open_fd_locked, .kick = source_kick, .context = log};
 }
 
 struct shm_source
 log_source_unlocked(struct log *log)
 {
-    return (struct shm_source){.open = open_unlocked, .kick = source_kick, .context = log};
+    return (struct shm_source){
+        .open = open_unlocked, .open_fd = open_fd_unlocked, .kick = source_kick, .context = log};
 }

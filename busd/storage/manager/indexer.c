@@ -111,6 +111,7 @@ prepare_indexer(struct indexer *indexer)
     if (rc < 0)
         return rc;
     indexer->file = log_file_ref(file);
+    segment_close_surplus_file(log, segment);
     indexer->end_offset = segment_end_offset(log, segment);
     indexer->closed = segment != segments_active(log);
     indexer->allow_gaps = log_has_gaps(log);

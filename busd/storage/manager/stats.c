@@ -10,6 +10,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 int
@@ -103,4 +104,26 @@ log_peek_stats(
                     ends_at_checkpoint(dir, &checkpoint, &stats->bytes);
     free(dir);
     return is_known;
+}
+
+static int
+add_file_bytes(void *context, int dir_fd, const char *name)
+{
+    struct stat status;
+    if (fstatat(dir_fd, name, &status, AT_SYMLINK_NOFOLLOW) == 0)
+        *(int64_t *)context += (int64_t)status.st_blocks * 512;
+    return 0;
+}
+
+int64_t
+log_memory_bytes(const struct log_manager *manager, const char *topic, int32_t partition)
+{
+    const struct log_options options = {
+        .topic = topic, .partition = partition, .flags = SHM_FLAG_MEMORY};
+    int64_t bytes = 0;
+    char *dir = log_dir(manager, &options);
+    if (dir) /* it does not exist until the log is first opened */
+        (void)files_for_each(dir, add_file_bytes, &bytes);
+    free(dir);
+    return bytes;
 }

@@ -20,6 +20,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
@@ -27,6 +28,33 @@
 enum {
     BASE_DIGITS = 20,
 };
+
+int
+files_limit(void)
+{
+    struct rlimit files;
+    MUST(getrlimit(RLIMIT_NOFILE, &files) == 0);
+    return files.rlim_cur < INT32_MAX ? (int)files.rlim_cur : INT32_MAX;
+}
+
+/* The kernel allocates the lowest free number, so nothing has to be counted. */
+bool
+files_may_keep(int fd)
+{
+    return fd < files_limit() / 3;
+}
+
+bool
+files_are_scarce(int fd)
+{
+    int threshold = files_limit() / 4 * 3;
+    if (fd < threshold)
+        return false;
+    int lowest_free = fcntl(fd, F_DUPFD_CLOEXEC, 0);
+    if (lowest_free >= 0)
+        close(lowest_free);
+    return lowest_free < 0 || lowest_free >= threshold;
+}
 
 int
 log_file_open(const char *path, struct log_file **file)

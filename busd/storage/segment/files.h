@@ -14,6 +14,18 @@ enum {
     FILES_PREALLOC_MIN = 256 * 1024, /* smallest size to try on a nearly full disk */
 };
 
+/**
+ * Returns true if `fd` may stay open merely to save time. Such descriptors get the first third of
+ * the limit on open files, and connections another third. Thread: any.
+ */
+bool files_may_keep(int fd);
+
+/** Returns true if three quarters of all descriptors are in use, as they were when `fd` opened. */
+bool files_are_scarce(int fd);
+
+/** Returns the limit on open files. */
+int files_limit(void);
+
 /** A reference-counted open file, shared by log slices. */
 struct log_file {
     _Atomic int references;

@@ -1,14 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
 """The broker's limits bound what a client costs, whatever its records and settings say."""
 
+import contextlib
 import itertools
 import os
 import pathlib
+import re
 import shutil
 import struct
 import sys
+from resource import RLIMIT_NOFILE, setrlimit
 
+import cluster
 import harness
+import scram
 import tap
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
@@ -125,6 +130,27 @@ def stored_state(take, keeps_user):
     case("unix")
 
 
+def lowered_limit():
+    settings = {"listeners": "SASL_PLAINTEXT://127.0.0.1:0", "log.flush.on.ack": "false"}
+    with harness.Bus(settings=settings) as bus:
+        bus.start()
+        bus.busctl("config", "set", "allow.everyone.if.no.acl.found=true")
+        bus.busctl("user", "add", "anna", stdin="secret-of-anna\n")
+        with connection.Client(bus.socket) as client:
+            fixture.create(client, "t", PARTITIONS)
+            assert not any(take_partitions(client, str(i)) for i in range(50))
+            bus.settings["metadata.map.bytes"] = 2 * STATE_BYTES
+            fixture.restart(bus, client)
+            assert take_id(client, "more") == POLICY_VIOLATION
+        with connection.Client(bus.kafka()[0], transport="tcp") as anna:
+            login = scram.Login("anna", "secret-of-anna")
+            anna.call("SaslHandshake", 1, Mechanism="SCRAM-SHA-256")
+            challenge = anna.call("SaslAuthenticate", 1, AuthBytes=login.first())["AuthBytes"]
+            anna.call("SaslAuthenticate", 1, AuthBytes=login.last(challenge))
+            assert take_id(anna, "anna") == take_offsets(anna, "anna") == 0
+        assert f"metadata.map.bytes (uid {os.getuid()}: " in exhausted_limits(bus)
+
+
 @with_bus(**{"groups.max.bytes": 65536, "group.share.auto.offset.reset": "earliest"})
 def record_locks(bus, client):
     topic_id = fixture.create(client, "t")
@@ -216,6 +242,42 @@ def memory_topics(bus, client):
             assert create(again, names, quarter) == accepted
 
 
+LARGE_SEGMENTS = {"storage.type": "memory", "retention.bytes": 1, "max.message.bytes": 8 * MIB}
+
+
+def remaining_memory(client):
+    topic = {"Name": "unbounded", "NumPartitions": 1, "ReplicationFactor": 1}
+    topics = [{**topic, "Configs": configs({"storage.type": "memory"})}]
+    message = client.call("CreateTopics", 4, Topics=topics)["Topics"][0]["ErrorMessage"]
+    return int(re.search(r"only (\d+) more", message)[1])
+
+
+def shrunk_topic(bus, client):
+    before, size = remaining_memory(client), 6 * MIB
+    assert create(client, "t", LARGE_SEGMENTS)
+    batch = batches.build([(NOW, None, bytes(size), [])])
+    assert fixture.produce(client, "t", batch)["ErrorCode"] == 0
+    assert alter(client, 2, "t", {"max.message.bytes": 1000}) == 0
+    assert before - remaining_memory(client) >= size
+    bus.kill()
+    bus.start()
+    with connection.Client(bus.kafka()[0], transport="tcp") as again:
+        assert before - remaining_memory(again) >= size * 3 // 4
+        bus.busctl("topic", "delete", "t", "--yes")
+        assert remaining_memory(again) == before
+
+
+def shrinking_in_cluster():
+    settings = {"listeners": "127.0.0.1:0", "allow.everyone.if.no.acl.found": "false"}
+    with cluster.Cluster(2, settings=settings) as (a, _):
+        a.busctl("acl", "add", "ANONYMOUS", "--topic", "*", "-o", "all")
+        with connection.Client(a.kafka()[0], transport="tcp") as client:
+            assert create(client, "t", {**LARGE_SEGMENTS, "segment.bytes": 16 * MIB})
+            assert alter(client, 2, "t", {"max.message.bytes": 1000}) == POLICY_VIOLATION
+            assert alter(client, 2, "t", {"retention.ms": 1000}) == 0
+        a.busctl("config", "set", "-t", "t", "max.message.bytes=1000")
+
+
 def concurrent_growth(bus, client):
     size = shutil.disk_usage("/dev/shm").total // 32
     assert create(client, "t", {"storage.type": "memory", "segment.bytes": MIB, "retention.bytes": size})
@@ -234,6 +296,48 @@ def group_settings(_, client):
     assert codes == [0] * 13 + [POLICY_VIOLATION, 0], codes
 
 
+# ---- descriptors --------------------------------------------------------------------------------
+
+OPEN_FILES = 256
+
+
+def write_and_read(client, partitions):
+    batch = batches.build([(NOW, None, b"x", [])])
+    for i in range(partitions):
+        assert fixture.produce(client, "t", batch, partition=i, acks=-1)["ErrorCode"] == 0, i
+    unread = set(range(partitions))
+    while unread:
+        rows = [{"Partition": i, "PartitionMaxBytes": MIB} for i in unread]
+        response = client.call("Fetch", 4, ReplicaId=-1, Topics=[{"Topic": "t", "Partitions": rows}])
+        assert first_error(response) == 0, response
+        rows = response["Responses"][0]["Partitions"]
+        read = {row["PartitionIndex"] for row in rows if row["Records"]}
+        assert read, response
+        unread -= read
+
+
+def limit_open_files():
+    setrlimit(RLIMIT_NOFILE, (OPEN_FILES, OPEN_FILES))
+
+
+def descriptors():
+    partitions = OPEN_FILES + 20
+    with harness.Bus(settings={"listeners": "127.0.0.1:0"}) as bus, contextlib.ExitStack() as stack:
+        bus.start(preexec=limit_open_files)
+        bus.busctl("topic", "create", "t", "-p", partitions, "-c", "segment.preallocate.bytes=64k")
+        for i in range(OPEN_FILES // 6):
+            client = stack.enter_context(connection.Client(bus.kafka()[0], transport="tcp"))
+            client.call("ApiVersions", 0)
+            if i == 0:
+                write_and_read(client, partitions)
+        assert bus.busctl("consume", "-e", "t").stdout.split() == ["x"] * partitions
+        large = batches.build([(NOW, None, bytes(MIB // 2), [])])  # written with pwritev()
+        assert fixture.produce(client, "t", large, partition=partitions - 1)["ErrorCode"] == 0
+        assert bus.stop() == 0, bus.busd.tail()
+        assert "Too many open files" not in bus.busd.out(), bus.busd.tail()
+
+
+tap.run("more open partitions than descriptors", descriptors)
 tap.run("neither a topic nor a frame raises the limit of decompression", decompression, "unix")
 tap.run("the number of headers is limited", headers, "unix")
 tap.run("transactional ids", stored_state, take_id, True)
@@ -241,9 +345,12 @@ tap.run("the partitions of transactions", stored_state, take_partitions, True)
 tap.run("pending offsets", stored_state, take_pending_offsets, True)
 tap.run("committed offsets", stored_state, take_offsets, False)
 tap.run("share-partitions", stored_state, take_share_partitions, False)
+tap.run("state beyond a lowered limit stops only its user", lowered_limit)
 tap.run("record locks", record_locks, "unix")
 tap.run("producer ids", producer_ids, "unix")
 tap.run("memory topics", as_restricted_user, memory_topics)
+tap.run("a memory topic costs what it still occupies", as_restricted_user, shrunk_topic)
+tap.run("a user cannot shrink a topic that a broker cannot measure", shrinking_in_cluster)
 tap.run("two requests that enlarge one memory topic", as_restricted_user, concurrent_growth)
 tap.run("groups with settings", as_restricted_user, group_settings)
 tap.done()

@@ -284,7 +284,7 @@ test_space(void)
     CU_ASSERT_EQUAL(space->total, reserved);
     CU_ASSERT_STRING_EQUAL(fair_share_user(&the_partition()->entries->space), "ann");
     struct share_charge others = {0};
-    fair_share_charge(space, &others, "bob", LIMIT);
+    fair_share_charge(space, &others, "ann", LIMIT);
     CU_ASSERT_EQUAL(state_log_reserve(object, "ann", 1001), -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
     CU_ASSERT_EQUAL(state_log_reserve(object, "ann", 1000), 0);
     fair_share_release(space, &others);

@@ -57,7 +57,29 @@ test_recharge(void)
     CU_ASSERT_PTR_NULL(share.accounts);
 }
 
+static void
+test_overcommitted(void)
+{
+    struct fair_share share = {0};
+    struct share_charge anna = {0}, others[26] = {0};
+    fair_share_charge(&share, &anna, "anna", LIMIT);
+    CU_ASSERT_EQUAL(fair_share_remaining(&share, "bert", LIMIT), 0);
+    share.is_stored = true;
+    CU_ASSERT_EQUAL(fair_share_remaining(&share, "bert", LIMIT), 300);
+    CU_ASSERT_EQUAL(fair_share_remaining(&share, "anna", LIMIT), 0);
+    for (int i = 0; i < 26; i++) {
+        const char user[] = {(char)('a' + i), '\0'};
+        fair_share_charge(&share, &others[i], user, fair_share_remaining(&share, user, LIMIT));
+    }
+    CU_ASSERT(share.total <= LIMIT + LIMIT / 3);
+    CU_ASSERT_STRING_EQUAL(fair_share_largest_user(&share), "anna");
+    for (int i = 0; i < 26; i++)
+        fair_share_release(&share, &others[i]);
+    fair_share_release(&share, &anna);
+}
+
 static const struct unit_case cases[] = {
+    {"stored state beyond the limit leaves others a bounded reserve", test_overcommitted},
     {"a user may take three quarters of what the others leave", test_shares},
     {"an unknown user is limited only by the total", test_unknown_user},
     {"a charge moves to another user", test_recharge},

@@ -14,6 +14,7 @@
 #include <fcntl.h>
 #include <pthread.h>
 #include <sched.h>
+#include <sys/mman.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -546,6 +547,17 @@ test_new_doorbell(void)
     tear_down();
 }
 
+static void
+test_empty_doorbell(void)
+{
+    set_up(0);
+    CU_ASSERT_EQUAL(shm_partition_replace_doorbell(&writer, memfd_create("", MFD_CLOEXEC)), 0);
+    append_one(&writer);
+    append_one(&writer);
+    CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 2);
+    tear_down();
+}
+
 static const struct unit_case cases[] = {
     {"a flush raises the durable offset to the tail", test_flush_raises_the_durable_offset},
     {"the tail segment may be deleted during a flush", test_tail_deleted_during_flush},
@@ -570,6 +582,7 @@ static const struct unit_case cases[] = {
     {"one wait covers many partitions", test_sleep_on_many},
     {"no wakeup is sent if no reader is sleeping", test_no_sleeper_no_call},
     {"wakeups work with a new doorbell", test_new_doorbell},
+    {"a writer without a shared doorbell always wakes", test_empty_doorbell},
     {NULL, NULL},
 };
 
