@@ -59,6 +59,13 @@ resolve_prefix(const struct origin_iter *iter, size_t length, struct origin *ori
            (origin->topic || (iter->topic && origin_is_recorded(iter->topic, origin->name)));
 }
 
+static bool
+has_acls(const struct metadata_image *image, const char *name)
+{
+    const struct acl_action action = {ACL_WILDCARD_PRINCIPAL, "*", ACL_READ, ACL_TOPIC, name};
+    return acl_authorize(&image->acls, &action) != ACL_NO_MATCH;
+}
+
 /** Finds the service with the longest name. It is itself a reply topic of any other candidate. */
 static bool
 find_service(struct origin_iter *iter, struct origin *origin)
@@ -66,9 +73,12 @@ find_service(struct origin_iter *iter, struct origin *origin)
     struct origin candidate;
     for (const char *at = iter->name; (at = strstr(at, replies_suffix)); at++) {
         size_t length = (size_t)(at - iter->name);
+        if (!is_reply_suffix(at) || !resolve(iter, iter->name, length, &candidate))
+            continue;
         /* A deleted reply topic can record nothing, but may still be a source of dead letters. */
-        bool is_assumed = !iter->topic && iter->service_length == 0;
-        if (is_reply_suffix(at) && (is_assumed || resolve_prefix(iter, length, &candidate)))
+        bool is_assumed =
+            !iter->topic && iter->service_length == 0 && has_acls(iter->image, candidate.name);
+        if (is_assumed || resolve_prefix(iter, length, &candidate))
             iter->service_length = length;
     }
     return resolve(iter, iter->name, iter->service_length, origin);
@@ -188,13 +198,6 @@ plan_change(
             return true;
     }
     return false;
-}
-
-static bool
-has_acls(const struct metadata_image *image, const char *name)
-{
-    const struct acl_action action = {ACL_WILDCARD_PRINCIPAL, "*", ACL_READ, ACL_TOPIC, name};
-    return acl_authorize(&image->acls, &action) != ACL_NO_MATCH;
 }
 
 static bool
