@@ -353,6 +353,8 @@ libbusd_la_SOURCES += \
 	busd/replication/broker_page.h \
 	busd/replication/call.c \
 	busd/replication/call.h \
+	busd/replication/commit_wait.c \
+	busd/replication/commit_wait.h \
 	busd/replication/component.c \
 	busd/replication/component.h \
 	busd/replication/divergence.c \

@@ -159,18 +159,6 @@ replica_get_corruption(const struct cached_log *log, struct replica_corruption *
     return true;
 }
 
-int
-replica_check_not_lost(const struct cached_log *log, int64_t end_offset)
-{
-    const struct replica *replica = log->replica;
-    if (!replica || end_offset <= replica->lost_offset || end_offset > replica->lost_end_offset)
-        return 0;
-    return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
-        "topic %s partition %d: the batch may have been corrupted before it was replicated: see "
-        "the busd log",
-        replica->topic->name, replica->index);
-}
-
 void
 replica_on_append(struct cached_log *log)
 {

@@ -62,12 +62,6 @@ struct replica_corruption {
 /** Returns true, and fills in `corruption`, if an attempt to repair the replica has failed. */
 bool replica_get_corruption(const struct cached_log *log, struct replica_corruption *corruption);
 
-/**
- * Returns 0, or KAFKA_STORAGE_ERROR if the followers may have received a placeholder instead of the
- * uncommitted batch that ends at `end_offset`. That batch must not be acknowledged.
- */
-int replica_check_not_lost(const struct cached_log *log, int64_t end_offset);
-
 /** Reports an append by busd or a kick of a direct writer, so that the followers get the records.
  */
 void replica_on_append(struct cached_log *log);
@@ -91,7 +85,8 @@ int replica_check_flush(struct cached_log *log, int64_t end_offset);
  * Checks, for acks=all, the records below `end_offset` that were appended in `leader_epoch`.
  * Returns 0 if they are committed; REPLICA_PENDING after requesting the flushes (wait in
  * commit_waiters); NOT_LEADER_OR_FOLLOWER if the epoch has ended; NOT_ENOUGH_REPLICAS_AFTER_APPEND;
- * or a storage error.
+ * or a storage error. The followers may have placeholders at those offsets, so a caller that has
+ * appended a batch uses commit_wait.h instead.
  */
 int replica_check_commit(struct cached_log *log, int32_t leader_epoch, int64_t end_offset);
 

@@ -8,10 +8,9 @@
 #include "base/list.h"
 #include "controller/controller.h"
 #include "metadata/origin.h"
-#include "partition/log_cache.h"
 #include "record/batch_header.h"
 #include "record/batch_iter.h"
-#include "replication/replica.h"
+#include "replication/commit_wait.h"
 #include "replication/replication.h"
 #include "runtime/clock_source.h"
 #include "share/dead_letter.h"
@@ -28,31 +27,17 @@ struct share_append {
     struct share_appends *table;
     struct share_append *prev, *next;
     struct peer_caller caller;
-    struct cached_log *log; /* pinned */
-    int32_t leader_epoch;
-    int64_t end_offset;
     struct task task;
-    struct waiter waiter; /* in log->commit_waiters */
+    struct commit_wait commit;
 };
 
 static void
 free_append(struct share_append *a)
 {
     DL_DELETE(a->table->uncommitted, a);
-    wait_list_remove(&a->waiter);
+    commit_wait_end(&a->commit);
     task_fini(&a->task);
-    if (a->log)
-        log_cache_unpin(a->log);
     free(a);
-}
-
-static int
-check_commit(struct share_append *a)
-{
-    if (!log_cache_is_live(a->log))
-        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition was deleted or has moved");
-    int rc = replica_check_not_lost(a->log, a->end_offset);
-    return rc < 0 ? rc : replica_check_commit(a->log, a->leader_epoch, a->end_offset);
 }
 
 static void
@@ -60,9 +45,8 @@ await_commit(void *context)
 {
     struct share_append *a = context;
     int64_t now_ms = clock_source_mono_ms(a->table->deps->clock);
-    int rc = check_commit(a);
+    int rc = commit_wait_check(&a->commit);
     if (rc == REPLICA_PENDING) {
-        wait_list_add(&a->log->commit_waiters, &a->waiter, &a->task);
         task_set_deadline(&a->task, now_ms + PEER_CALL_POLL_MS);
         return;
     }
@@ -117,19 +101,12 @@ append_batch(struct share_append *a, const struct peer_call_request *request)
         rc = dead_letters_check_topic(target);
     if (rc == 0)
         rc = check_rights_apply(deps, target, request->data.data, &header);
-    if (rc == 0)
-        rc = replica_check_append(log, true);
     const struct append_batch batch = {
         request->data.data, bytes, (uint32_t)header.last_offset_delta + 1, true};
     if (rc == 0)
-        rc = log_append(log->log, &batch, LOCK_TIMEOUT_MS, &result);
-    if (rc != LOG_APPENDED)
-        return rc < 0 ? rc : err_set(BUS_ERR_REQUEST_TIMED_OUT, "the append lock is busy");
-    replica_on_append(log);
-    log_cache_pin(a->log = log);
-    a->leader_epoch = result.leader_epoch;
-    a->end_offset = result.base_offset + batch.offset_count;
-    return 0;
+        rc = commit_wait_append(&a->commit, log, &batch, LOCK_TIMEOUT_MS, &result);
+    return rc == LOG_APPEND_BUSY ? err_set(BUS_ERR_REQUEST_TIMED_OUT, "the append lock is busy")
+                                 : rc;
 }
 
 void
@@ -145,6 +122,7 @@ share_appends_serve(struct share_appends *appends, struct peer_caller caller,
     DL_APPEND(appends->uncommitted, a);
     a->table = appends;
     a->caller = caller;
+    a->commit.task = &a->task;
     int rc = task_init(&a->task, deps->tasks, TASK_REQUEST, await_commit, a);
     if (rc == 0)
         rc = append_batch(a, request);

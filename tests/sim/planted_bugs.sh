@@ -349,7 +349,7 @@ plant "queues: accept an acknowledgement from a former holder" busd/share/partit
     'p->ranges[i].holder != acks->holder ||' '' \
     'Q3: '
 plant "queues: finish a dead record before its letter is committed" busd/share/append.c \
-    'replica_check_commit(a->log, a->leader_epoch, a->end_offset)' '0' \
+    'commit_wait_check(&a->commit)' '0' \
     'Q1: .* no dead letter'
 plant "queues: drop dead records while their topic is unavailable" busd/share/dead_letter.c \
     'letters->retry_ms = now_ms + letters->backoff_ms;' \
@@ -376,7 +376,7 @@ plant "transactions: C1: send markers before the decision is stored" $txn/coordi
     'e->stored_version >= e->txn.decision_version &&' '' \
     'T2: ' lost-decision
 plant "transactions: C2: go on before a marker is committed" $txn/participant.c \
-    'w->log ? check_marker(w, flushes) :' 'w->log ? 0 :' \
+    'w->commit.log ? check_marker(w, flushes) :' 'w->commit.log ? 0 :' \
     'T2: ' lost-marker
 plant "transactions: C3: answer a repeated request from memory" $txn/coordinator.c \
     'op->version = ++e->txn.version;' 'op->version = e->txn.version;' \
@@ -401,7 +401,7 @@ plant "transactions: P4: accept a marker for an earlier leader epoch" $txn/parti
     'T2: ' old-leader-epoch
 plant "transactions: P5: confirm a marker at once if nothing is open" $txn/participant.c \
     'if (w->has_next) {' \
-    'if (!is_open) { log_cache_unpin(log); w->log = NULL; return 0; } if (w->has_next) {' \
+    'if (!is_open) return 0; if (w->has_next) {' \
     'T2: ' lost-marker
 plant "transactions: P5: repeat a marker into the next transaction" $txn/participant.c \
     'if (w->has_next) {' 'if (false) {' \

@@ -23,6 +23,7 @@ SYSTEM_TESTS = \
 	tests/system/cli/transactions.py \
 	tests/system/cluster/addresses.py \
 	tests/system/cluster/admin.py \
+	tests/system/cluster/commit_order.py \
 	tests/system/cluster/consumer.py \
 	tests/system/cluster/controller.py \
 	tests/system/cluster/coordinator.py \

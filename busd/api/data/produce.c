@@ -20,7 +20,7 @@
 #include "partition/producer_tracker.h"
 #include "protocol/wire.h"
 #include "record/batch_header.h"
-#include "replication/replica.h"
+#include "replication/commit_wait.h"
 #include "shm/append.h"
 #include "storage/log/log.h"
 #include "storage/log/transactions.h"
@@ -44,14 +44,11 @@ struct produce_partition {
     struct uuid topic_id;           /* from the request, or else valid after validation */
     struct bytes records;           /* in the frame, or in the arena once parked */
     uint32_t offsets;               /* number of offsets in the batch */
-    int64_t end_offset;             /* offset after the batch, once appended */
-    int32_t leader_epoch;           /* in which it was appended, or found to be a duplicate */
-    bool must_flush;                /* because of flush_messages */
     int64_t flush_messages;         /* flush when this many records are unflushed */
     struct batch_metadata producer; /* producer_id is -1 if not idempotent */
     struct txn_question *admission; /* in the arena; NULL unless the batch is transactional */
     enum partition_step step;
-    struct waiter commit_waiter; /* in the commit_waiters of its log, in step PARTITION_COMMIT */
+    struct commit_wait commit; /* of the batch, or of the original of a duplicate */
     struct produce_response_topic_partition *out;
 };
 
@@ -309,8 +306,8 @@ find_log(struct api_request *r, const struct produce_partition *partition, struc
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
             "the topic was deleted while the request was in progress");
     /* A commit can complete during a handover, or be noticed after it. */
-    *log = log_cache_find(r->api->deps.cache, topic->id.b, partition->out->index);
-    if (*log && (*log)->replica && partition->step == PARTITION_COMMIT)
+    *log = partition->commit.log;
+    if (*log && (*log)->replica)
         return 0;
     return request_get_log(r, topic, partition->out->index, log);
 }
@@ -409,12 +406,12 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
     if (rc == PRODUCER_STATE_DUPLICATE) {
         result->base_offset = original.base_offset;
         result->log_append_time_ms = original.append_time_ms;
-        result->leader_epoch = log_options(log->log)->leader_epoch;
+        commit_wait_begin(&partition->commit, log, original.base_offset + partition->offsets);
         return LOG_APPENDED;
     }
     if (rc != PRODUCER_STATE_NEW)
         return rc < 0 ? rc : LOG_APPEND_BUSY;
-    rc = log_append(log->log, &batch,
+    rc = commit_wait_append(&partition->commit, log, &batch,
         p->busy || (p->copied && !partition->admission) ? 0 : LOCK_TIMEOUT_MS, result);
     p->busy = p->busy || rc == LOG_APPEND_BUSY;
     if (rc == LOG_APPENDED && idempotent) {
@@ -440,17 +437,14 @@ append_partition(struct api_request *r, struct produce_partition *partition)
         rc = append_once(r, partition, log, &result);
     if (rc < 0 || rc == LOG_APPEND_BUSY)
         return rc < 0 ? rc : 0;
-    replica_on_append(log);
-    partition->leader_epoch = result.leader_epoch;
     partition->out->base_offset = result.base_offset;
     partition->out->log_append_time_ms = result.log_append_time_ms;
-    partition->end_offset = result.base_offset + partition->offsets;
     if (log_bounds(log->log, &bounds) == 0)
         partition->out->log_start_offset = bounds.start_offset;
-    partition->must_flush =
-        partition->end_offset - bounds.durable_offset >= partition->flush_messages;
-    partition->step =
-        request->acks == ACKS_ALL || partition->must_flush ? PARTITION_COMMIT : PARTITION_DONE;
+    partition->commit.must_flush =
+        partition->commit.end_offset - bounds.durable_offset >= partition->flush_messages;
+    partition->step = request->acks == ACKS_ALL || partition->commit.must_flush ? PARTITION_COMMIT
+                                                                                : PARTITION_DONE;
     return 0;
 }
 
@@ -458,21 +452,12 @@ append_partition(struct api_request *r, struct produce_partition *partition)
 static int
 commit_partition(struct api_request *r, struct produce_partition *partition)
 {
-    const struct produce_request *request = r->message;
     struct cached_log *log;
     int rc = find_log(r, partition, &log);
     if (rc == 0)
-        rc = replica_check_not_lost(log, partition->end_offset);
-    if (rc == 0 && request->acks == ACKS_ALL)
-        rc = replica_check_commit(log, partition->leader_epoch, partition->end_offset);
-    else if (rc == 0)
-        rc = replica_check_leader(log);
-    if (rc == 0 && partition->must_flush)
-        rc = replica_check_flush(log, partition->end_offset);
+        rc = commit_wait_check(&partition->commit);
     if (rc == 0)
         partition->step = PARTITION_DONE;
-    else if (rc == REPLICA_PENDING)
-        wait_list_add(&log->commit_waiters, &partition->commit_waiter, &r->task);
     return rc < 0 ? rc : 0;
 }
 
@@ -494,6 +479,8 @@ advance_partition(struct api_request *r, struct produce_partition *partition)
         fail_partition(r, partition, rc);
     if (partition->admission && partition->step != PARTITION_APPEND)
         txn_question_end(partition->admission);
+    if (partition->step == PARTITION_DONE)
+        commit_wait_end(&partition->commit);
 }
 
 /* ---- the request ---------------------------------------------------------------------------- */
@@ -567,7 +554,7 @@ end_produce(struct api_request *r)
 {
     struct produce *p = r->state;
     for (size_t i = 0; i < p->count; i++) {
-        wait_list_remove(&p->partitions[i].commit_waiter);
+        commit_wait_end(&p->partitions[i].commit);
         if (p->partitions[i].admission)
             txn_question_end(p->partitions[i].admission);
     }
@@ -578,6 +565,7 @@ static int
 add_topic(struct api_request *r, const struct produce_request_topic *requested,
     struct produce_response_topic *out)
 {
+    const struct produce_request *request = r->message;
     struct produce *p = r->state;
     out->name = requested->name;
     out->topic_id = requested->topic_id;
@@ -594,6 +582,8 @@ add_topic(struct api_request *r, const struct produce_request_topic *requested,
         partition->topic = out->name;
         partition->topic_id = out->topic_id;
         partition->records = requested->partition_data[i].records;
+        partition->commit.task = &r->task;
+        partition->commit.is_leader_only = request->acks != ACKS_ALL;
         partition->out = &out->partition_responses[i];
         partition->out->index = requested->partition_data[i].index;
     }

@@ -49,9 +49,8 @@ state_log_check_leader(const struct state_log_partition *partition)
     return 0;
 }
 
-/** Batches that were appended may still be committed. They are then replayed like any other. */
-static void
-resign(struct state_log_partition *partition)
+void
+state_log_resign(struct state_log_partition *partition)
 {
     struct state_log *log = partition->state_log;
     state_log_partition_unload(partition);
@@ -90,7 +89,7 @@ take_over(struct state_log_partition *partition, int32_t epoch)
 {
     struct state_log *log = partition->state_log;
     struct log_bounds bounds;
-    wait_list_add(&partition->handle->commit_waiters, &partition->flush_waiter, &log->task);
+    wait_list_add(&partition->handle->commit_waiters, &partition->load_waiter, &log->task);
     if (state_log_check_leader(partition) < 0 || log_bounds(partition->log, &bounds) < 0)
         return TAKEOVER_INTERVAL_MS;
     if (replica_committed_offset(partition->handle) < bounds.end_offset &&
@@ -115,7 +114,7 @@ state_log_follow_assignment(struct state_log_partition *partition)
     bool is_here = !info || image_has_local_replica(image, info);
     if (partition->ready &&
         (!is_here || (info && info->replica_count == 1 && partition->epoch >= 0))) {
-        resign(partition);
+        state_log_resign(partition);
         partition->retry_ms = -1;
     }
     if (is_here)
@@ -136,7 +135,7 @@ state_log_follow_role(struct state_log_partition *partition)
     int64_t now_ms = clock_source_mono_ms(options->clock);
     if (partition->ready ? state_log_check_leader(partition) < 0
                          : partition->pending || partition->jobs)
-        resign(partition);
+        state_log_resign(partition);
     bool has_log = find_log(partition);
     if (info->leader == image->local_node && !partition->ready) {
         partition->retry_ms =

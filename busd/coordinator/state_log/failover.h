@@ -23,4 +23,10 @@ void state_log_follow_role(struct state_log_partition *partition);
  */
 void state_log_follow_assignment(struct state_log_partition *partition);
 
+/**
+ * Stops serving a partition until it is loaded again, and fails its jobs with NOT_COORDINATOR.
+ * Batches that were appended may still be committed. They are then replayed like any other.
+ */
+void state_log_resign(struct state_log_partition *partition);
+
 #endif

@@ -18,7 +18,7 @@
 #include "partition/log_cache.h"
 #include "record/batch_header.h"
 #include "record/builder.h"
-#include "replication/replica.h"
+#include "replication/commit_wait.h"
 #include "runtime/clock_source.h"
 #include "shm/append.h"
 #include "storage/log/log.h"
@@ -163,7 +163,7 @@ replay_log(struct state_log_partition *partition)
 void
 state_log_partition_close_log(struct state_log_partition *partition)
 {
-    wait_list_remove(&partition->flush_waiter);
+    wait_list_remove(&partition->load_waiter);
     if (partition->log)
         log_cache_unpin(partition->handle);
     partition->log = NULL;
@@ -182,13 +182,6 @@ pin_log(struct state_log_partition *partition, const struct topic_image *topic)
     return 0;
 }
 
-static bool
-waits_for_flush(const struct state_log_partition *partition)
-{
-    uint32_t flags = log_options(partition->log)->flags;
-    return (flags & SHM_FLAG_FLUSH_ON_ACK) && !(flags & SHM_FLAG_MEMORY);
-}
-
 /**
  * Requests the flush for which replay_log() would block, and returns true until it has ended. A log
  * that has lost its other replicas in a reassignment may end with unflushed records.
@@ -197,7 +190,7 @@ static bool
 awaits_flush(struct state_log_partition *partition)
 {
     struct log_bounds bounds;
-    if (!partition->state_log->started || !waits_for_flush(partition) ||
+    if (!partition->state_log->started || !log_cache_flushes_on_ack(partition->handle) ||
         log_bounds(partition->log, &bounds) < 0 || bounds.state != SHM_STATE_OPEN ||
         bounds.durable_offset >= bounds.end_offset)
         return false;
@@ -309,10 +302,9 @@ build_batch(const struct state_log_partition *partition, struct batch_builder *b
 /** Moves the jobs before `end` into a new pending batch. */
 static void
 add_pending_batch(struct state_log_partition *partition, const struct state_log_job *end,
-    int64_t end_offset, struct pending_batch *pending)
+    struct pending_batch *pending)
 {
     MUST(partition->jobs != end);
-    *pending = (struct pending_batch){.end_offset = end_offset};
     while (partition->jobs != end) {
         struct state_log_job *job = jobs_pop(&partition->jobs);
         DL_APPEND(pending->jobs, job);
@@ -339,12 +331,11 @@ append_batch(struct state_log_partition *partition, const struct state_log_job *
             METASTORE_VALUE_BYTES_MAX);
     if (rc == 0) {
         batch.bytes = bytes;
-        rc = replica_check_append(partition->handle, partition->epoch >= 0);
+        pending->commit.task = &partition->state_log->task;
+        rc = commit_wait_append(&pending->commit, partition->handle, &batch, 0, &result);
     }
-    if (rc == 0)
-        rc = log_append(partition->log, &batch, 0, &result);
     if (rc == LOG_APPENDED)
-        add_pending_batch(partition, *end, result.base_offset + batch.offset_count, pending);
+        add_pending_batch(partition, *end, pending);
     else
         free(pending);
     builder_fini(&builder);
@@ -403,16 +394,6 @@ notify_finished(struct state_log_partition *partition)
     }
 }
 
-/** Requests a flush of all records below `offset`; state_log_run() is called when it has ended. */
-static void
-request_flush(struct state_log_partition *partition, int64_t offset)
-{
-    /* Wait first, because the flush may end inside log_cache_request_flush(). */
-    wait_list_add(
-        &partition->handle->flush_waiters, &partition->flush_waiter, &partition->state_log->task);
-    log_cache_request_flush(partition->handle, offset);
-}
-
 static void
 append_all(struct state_log_partition *partition)
 {
@@ -429,13 +410,9 @@ append_all(struct state_log_partition *partition)
             reject_jobs(partition, end, rc);
         appended = appended || rc == 0;
     }
-    if (appended)
-        replica_on_append(partition->handle);
-    if (!appended || !waits_for_flush(partition))
-        return;
-    struct log_bounds bounds;
-    if (log_bounds(partition->log, &bounds) == 0)
-        request_flush(partition, bounds.end_offset);
+    /* The check of the newest batch requests one flush for all of them. */
+    if (appended && commit_wait_check(&partition->pending->prev->commit) != REPLICA_PENDING)
+        task_wake(&partition->state_log->task);
 }
 
 /* ---- pending batches ------------------------------------------------------------------------- */
@@ -455,7 +432,7 @@ complete_batch(struct state_log_partition *partition, struct pending_batch *pend
         state_log_job_free(job);
     }
     if (partition->ready)
-        partition->applied = pending->end_offset;
+        partition->applied = pending->commit.end_offset;
 }
 
 static struct pending_batch *
@@ -464,6 +441,7 @@ pending_pop(struct state_log_partition *partition)
     MUST(partition->pending);
     struct pending_batch *pending = partition->pending;
     DL_DELETE(partition->pending, pending);
+    commit_wait_end(&pending->commit);
     return pending;
 }
 
@@ -491,42 +469,26 @@ go_offline(struct state_log_partition *partition)
     state_log_partition_fail_jobs(partition, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
 }
 
-/** After any other result than 0, the batch stays pending while its callbacks time out. */
+/**
+ * After a storage error, only a replay shows which of the pending batches the log still has. After
+ * any other error, they stay pending while their callbacks time out.
+ */
 static void
 complete_committed_batches(struct state_log_partition *partition)
 {
-    if (!partition->pending)
-        return;
-    /* Wait first, because a flush may end inside replica_check_commit(). */
-    wait_list_add(
-        &partition->handle->commit_waiters, &partition->flush_waiter, &partition->state_log->task);
-    while (partition->ready && partition->pending &&
-           replica_check_commit(
-               partition->handle, partition->epoch, partition->pending->end_offset) == 0) {
+    bool is_replicated = partition->epoch >= 0;
+    int rc = 0;
+    while (partition->pending && (partition->ready || !is_replicated)) {
+        if ((rc = commit_wait_check(&partition->pending->commit)) != 0)
+            break;
         struct pending_batch *pending = pending_pop(partition);
         complete_batch(partition, pending);
         free(pending);
     }
-    partition->flush_check_ms = now_ms(partition) + FLUSH_CHECK_INTERVAL_MS;
-}
-
-static void
-complete_flushed_batches(struct state_log_partition *partition)
-{
-    struct log_bounds bounds;
-    if (!partition->pending || log_bounds(partition->log, &bounds) < 0)
-        return;
-    bool flush = waits_for_flush(partition);
-    while (
-        partition->pending && (!flush || partition->pending->end_offset <= bounds.durable_offset)) {
-        struct pending_batch *pending = pending_pop(partition);
-        complete_batch(partition, pending);
-        free(pending);
-    }
-    if (partition->pending && bounds.state == SHM_STATE_OFFLINE)
+    if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR && is_replicated)
+        state_log_resign(partition);
+    else if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR)
         go_offline(partition);
-    else if (partition->pending)
-        request_flush(partition, bounds.end_offset);
     partition->flush_check_ms = now_ms(partition) + FLUSH_CHECK_INTERVAL_MS;
 }
 
@@ -580,8 +542,7 @@ run_unreplicated(struct state_log_partition *partition)
         if (partition->jobs && partition->retry_ms < 0)
             append_all(partition);
     }
-    if (partition->log)
-        complete_flushed_batches(partition);
+    complete_committed_batches(partition);
 }
 
 void
@@ -626,7 +587,7 @@ state_log_append_now(struct state_log *log)
             continue;
         partition->retry_ms = -1;
         append_all(partition);
-        if (waits_for_flush(partition) && log_bounds(partition->log, &bounds) == 0)
+        if (log_cache_flushes_on_ack(partition->handle) && log_bounds(partition->log, &bounds) == 0)
             partition->urgent_end = bounds.end_offset;
     }
 }
@@ -655,7 +616,7 @@ flush_jobs(struct state_log_partition *partition)
             OFFSETS_TOPIC "-%" PRId32 " is not writable", partition->index);
     partition->retry_ms = -1;
     append_all(partition);
-    if (!partition->pending || !waits_for_flush(partition))
+    if (!partition->pending || !log_cache_flushes_on_ack(partition->handle))
         return 0;
     int rc = log_bounds(partition->log, &bounds);
     if (rc == 0)
@@ -671,7 +632,7 @@ state_log_partition_drain(struct state_log_partition *partition)
 {
     const struct partition_info *info = state_log_partition_info(partition);
     if (info && info->replica_count == 1 && flush_jobs(partition) == 0)
-        complete_flushed_batches(partition);
+        complete_committed_batches(partition);
     notify_finished(partition);
 }
 

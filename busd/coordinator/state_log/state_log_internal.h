@@ -9,6 +9,7 @@
 #include "controller/controller.h"
 #include "coordinator/state_log/cache.h"
 #include "quota/fair_share.h"
+#include "replication/commit_wait.h"
 #include "runtime/task.h"
 
 struct log;
@@ -28,10 +29,10 @@ struct state_log_job {
     int64_t deadline_ms;                /* when the callback gets a timeout */
 };
 
-/** The jobs of a batch that has been appended but not yet flushed. */
+/** The jobs of a batch that has been appended but not yet committed. */
 struct pending_batch {
     struct pending_batch *prev, *next;
-    int64_t end_offset; /* the offset after the batch */
+    struct commit_wait commit;
     struct state_log_job *jobs;
 };
 
@@ -45,7 +46,7 @@ struct state_log_partition {
     int load_error;  /* of the last attempt to open and replay the log, or 0 */
     struct log *log; /* NULL if not open */
     struct cached_log *handle;  /* pins `log` in the log cache */
-    struct waiter flush_waiter; /* in a wait list of `handle` while records are not durable */
+    struct waiter load_waiter;  /* in handle->commit_waiters while a new leader takes over */
     int64_t applied;            /* offsets below this are in the cache; -1 replays from the start */
     int64_t round_applied;      /* `applied` at the start of the current snapshot round */
     int64_t retry_ms;           /* when to retry a failed load or append, or -1 */

@@ -12,7 +12,7 @@
 #include "coordinator/txn/pending_offsets.h"
 #include "partition/log_cache.h"
 #include "partition/producer_tracker.h"
-#include "replication/replica.h"
+#include "replication/commit_wait.h"
 #include "replication/replication.h"
 #include "runtime/clock_source.h"
 #include "shm/append.h"
@@ -156,12 +156,9 @@ struct marker_write {
     bool has_next;    /* a later transaction of the producer is open */
     int64_t flush_ms; /* no flush is requested before this time */
     struct task task;
+    struct commit_wait commit; /* does not begin for offsets, which have the members below */
+
     struct waiter waiter;
-
-    struct cached_log *log; /* pinned; NULL for offsets */
-    int32_t leader_epoch;
-    int64_t end_offset;
-
     struct state_log_barrier barrier; /* takes the place of offsets that are not there */
     uint64_t unload_count;            /* of the pending offsets, at the start */
 };
@@ -172,9 +169,8 @@ free_write(struct marker_write *w)
     DL_DELETE(w->participant->writes, w);
     wait_list_remove(&w->waiter);
     state_log_barrier_cancel(&w->barrier);
+    commit_wait_end(&w->commit);
     task_fini(&w->task);
-    if (w->log)
-        log_cache_unpin(w->log);
     free(w);
 }
 
@@ -188,15 +184,13 @@ append_marker(struct marker_write *w, struct txn_producer producer)
     int rc = replication_get_leader_log(deps->replication, topic, w->partition.index, &log);
     if (rc < 0 || (rc = replica_check_append(log, true)) < 0)
         return rc;
-    log_cache_pin(w->log = log);
     struct open_txn open;
     bool is_open = log_find_open_txn(log->log, producer.id, &open);
     w->has_next = is_open && open.producer_epoch > producer.epoch;
     if (w->has_next) {
         struct log_bounds bounds = {0};
         rc = log_bounds(log->log, &bounds);
-        w->leader_epoch = bounds.leader_epoch;
-        w->end_offset = bounds.end_offset;
+        commit_wait_begin(&w->commit, log, bounds.end_offset);
         return rc;
     }
     if (is_open && open.producer_epoch < producer.epoch)
@@ -206,31 +200,22 @@ append_marker(struct marker_write *w, struct txn_producer producer)
     batch_write_marker(bytes, &w->marker, clock_source_wall_ms(deps->clock));
     const struct append_batch batch = {
         .bytes = bytes, .size_bytes = sizeof bytes, .offset_count = 1, .flush = w->flush_ms == 0};
-    rc = log_append(log->log, &batch, LOCK_TIMEOUT_MS, &result);
+    rc = commit_wait_append(&w->commit, log, &batch, LOCK_TIMEOUT_MS, &result);
     if (rc != LOG_APPENDED)
         return rc < 0 ? rc : err_set(BUS_ERR_REQUEST_TIMED_OUT, "the append lock is busy");
     trackers_record_marker(deps->trackers, log, result.base_offset);
-    replica_on_append(log);
-    w->leader_epoch = result.leader_epoch;
-    w->end_offset = result.base_offset + 1;
     return 0;
 }
 
-/** Returns like replica_check_commit(). */
+/** Returns like commit_wait_check(). */
 static int
 check_marker(struct marker_write *w, bool flushes)
 {
-    if (!log_cache_is_live(w->log))
-        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition was deleted or has moved");
-    wait_list_add(&w->log->commit_waiters, &w->waiter, &w->task);
-    if (!flushes && replica_committed_offset(w->log) < w->end_offset)
-        return REPLICA_PENDING;
-    int rc = replica_check_not_lost(w->log, w->end_offset);
-    if (rc == 0)
-        rc = replica_check_commit(w->log, w->leader_epoch, w->end_offset);
+    w->commit.is_lazy = !flushes;
     /* Also without flush.on.ack: if a power loss took this marker, the next transaction of a V1
      * producer would commit the aborted records. */
-    return rc == 0 && !w->marker.commits ? replica_check_flush(w->log, w->end_offset) : rc;
+    w->commit.must_flush = !w->marker.commits;
+    return commit_wait_check(&w->commit);
 }
 
 static int
@@ -271,7 +256,7 @@ await_commit(void *context)
     const struct txn_deps *deps = w->participant->deps;
     int64_t now_ms = txn_now_ms(deps);
     bool flushes = now_ms >= w->flush_ms;
-    int rc = w->log ? check_marker(w, flushes) : check_offsets(w, flushes);
+    int rc = w->commit.log ? check_marker(w, flushes) : check_offsets(w, flushes);
     if (rc == REPLICA_PENDING) {
         task_set_deadline(&w->task, flushes ? now_ms + PEER_CALL_POLL_MS : w->flush_ms);
         return;
@@ -293,6 +278,7 @@ write_marker(struct txn_participant *p, struct peer_caller caller,
     DL_APPEND(p->writes, w);
     w->participant = p;
     w->caller = caller;
+    w->commit.task = &w->task;
     w->partition = *partition;
     w->marker = (struct txn_marker){.producer_id = producer.id,
         .producer_epoch = (int16_t)(producer.epoch + (flags & TXN_FLAG_RAISE ? 1 : 0)),

@@ -1,0 +1,83 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The steps and checks between an append and its acknowledgement.
+ */
+#include "replication/commit_wait.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "partition/log_cache.h"
+#include "replication/replica_state.h"
+#include "shm/append.h"
+#include "storage/log/log.h"
+
+void
+commit_wait_begin(struct commit_wait *wait, struct cached_log *log, int64_t end_offset)
+{
+    MUST(wait->task && !wait->log);
+    log_cache_pin(log);
+    wait->log = log;
+    wait->leader_epoch = log_options(log->log)->leader_epoch;
+    wait->end_offset = end_offset;
+}
+
+int
+commit_wait_append(struct commit_wait *wait, struct cached_log *log,
+    const struct append_batch *batch, int64_t lock_timeout_ms, struct append_result *result)
+{
+    int rc = replica_check_append(log, !wait->is_leader_only);
+    if (rc == 0)
+        rc = log_append(log->log, batch, lock_timeout_ms, result);
+    if (rc != LOG_APPENDED)
+        return rc;
+    replica_on_append(log);
+    commit_wait_begin(wait, log, result->base_offset + batch->offset_count);
+    return LOG_APPENDED;
+}
+
+/** Fails if the followers may have received a placeholder instead of the batch. */
+static int
+check_not_lost(const struct commit_wait *wait)
+{
+    const struct replica *replica = wait->log->replica;
+    if (!replica || wait->end_offset <= replica->lost_offset ||
+        wait->end_offset > replica->lost_end_offset)
+        return 0;
+    return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
+        "topic %s partition %d: the batch may have been corrupted before it was replicated: see "
+        "the busd log",
+        log_options(wait->log->log)->topic, wait->log->partition);
+}
+
+static int
+check_replicas(const struct commit_wait *wait)
+{
+    if (wait->is_leader_only)
+        return replica_check_leader(wait->log);
+    if (wait->is_lazy && replica_committed_offset(wait->log) < wait->end_offset)
+        return REPLICA_PENDING;
+    return replica_check_commit(wait->log, wait->leader_epoch, wait->end_offset);
+}
+
+int
+commit_wait_check(struct commit_wait *wait)
+{
+    if (!log_cache_is_live(wait->log))
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition was deleted or has moved");
+    int rc = check_not_lost(wait);
+    if (rc == 0)
+        rc = check_replicas(wait);
+    if (rc == 0 && wait->must_flush)
+        rc = replica_check_flush(wait->log, wait->end_offset);
+    if (rc != 0)
+        wait_list_add(&wait->log->commit_waiters, &wait->waiter, wait->task);
+    return rc;
+}
+
+void
+commit_wait_end(struct commit_wait *wait)
+{
+    wait_list_remove(&wait->waiter);
+    if (wait->log)
+        log_cache_unpin(wait->log);
+    wait->log = NULL;
+}
