@@ -280,6 +280,8 @@ libbusd_la_SOURCES += \
 	busd/metadata/settings_map.h
 
 libbusd_la_SOURCES += \
+	busd/storage/recovery/lost_markers.c \
+	busd/storage/recovery/lost_markers.h \
 	busd/storage/recovery/partition_metadata.c \
 	busd/storage/recovery/quarantine.c \
 	busd/storage/recovery/recover.c \

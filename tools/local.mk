@@ -67,6 +67,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/transaction/abort.c \
 	tools/busctl/transaction/describe.c \
 	tools/busctl/transaction/list.c \
+	tools/busctl/transaction/resolve.c \
 	tools/busctl/transaction/transaction.c \
 	tools/busctl/transaction/transaction.h
 

@@ -23,10 +23,9 @@ divergence_check(const struct follower_log *follower, const struct leader_log *l
      * knows no earlier epoch, so it cannot vouch for the follower's records. */
     if (!leader->is_electable && follower->end_offset == leader->start_offset)
         return DIVERGENCE_RESTART;
-    /* Compaction stays below the high watermark, so a follower that has reached it missed nothing.
-     */
-    if (follower->is_stale && !leader->is_electable &&
-        follower->end_offset < leader->high_watermark)
+    /* Compaction stays below the committed offset. So a follower that has reached the high
+     * watermark missed nothing, and a stale one lacks committed records even if it is electable. */
+    if (follower->is_stale && follower->end_offset < leader->high_watermark)
         return DIVERGENCE_RESTART;
     return DIVERGENCE_NONE;
 }

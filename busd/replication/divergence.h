@@ -22,10 +22,8 @@ struct epoch_end {
 struct follower_log {
     int64_t end_offset;
     int32_t last_epoch; /* -1 if it has no batches */
-    /* The topic is compacted, and the follower has been out of sync for delete.retention.ms. It
-     * may hold keys whose tombstones the leader no longer has. */
-    bool is_stale;
-    bool is_corrupt; /* it cannot be repaired in place, and the leader's log is intact */
+    bool is_stale;      /* it may hold records whose tombstones or markers the leader has purged */
+    bool is_corrupt;    /* it cannot be repaired in place, and the leader's log is intact */
 };
 
 /** What the leader knows when it checks a follower. */

@@ -13,7 +13,6 @@
 #include "replication/divergence.h"
 #include "replication/replica_state.h"
 #include "replication/roles.h"
-#include "runtime/clock_source.h"
 #include "storage/log/replica.h"
 #include "transport/transport.h"
 
@@ -83,7 +82,9 @@ static int
 append(struct replica *replica, const uint8_t *batches, size_t n)
 {
     const struct partition_info *p = replica_partition(replica);
-    int rc = log_append_replica(replica->log->log, batches, n);
+    int rc = log_inherit_purge(replica->log->log, replica->fetcher.purged_offset);
+    if (rc == 0)
+        rc = log_append_replica(replica->log->log, batches, n);
     if (rc == 0) {
         replica->logged_error = false;
         replica->fetcher.backoff_ms = 0;
@@ -161,8 +162,6 @@ follow_watermarks(struct replica *replica, const struct log_bounds *bounds)
         log_raise_start_offset(log->log, fetcher->start_offset);
         replica->is_busy = true; /* the next sweep reports it */
     }
-    if (bounds->end_offset >= fetcher->high_watermark)
-        replica->in_sync_ms = replication_now_ms(replica->owner);
 }
 
 void
@@ -205,29 +204,6 @@ follower_run(struct replica *replica)
 
 /* ---- messages to the leader ------------------------------------------------------------------ */
 
-/*
- * Returns true if the leader may have dropped tombstones that this log has never seen. After a
- * restart, the newest record gives the last time at which the log is known to have been in sync.
- * Its timestamp may be wrong, so the leader then also checks the age of what this log lacks.
- */
-static bool
-is_stale(struct replica *replica, int32_t last_epoch)
-{
-    const struct cleanup_config *cleanup = &log_options(replica->log->log)->cleanup;
-    const struct replication_options *options = &replica->owner->options;
-    int64_t now_ms = replication_now_ms(replica->owner);
-    if (last_epoch < 0)
-        replica->in_sync_ms = now_ms;
-    if (!cleanup->compact)
-        return false;
-    if (replica->in_sync_ms != INT64_MIN)
-        return now_ms - replica->in_sync_ms > cleanup->delete_retention_ms;
-    struct wall_range wall;
-    (void)controller_wall_time(options->controller, options->clock, &wall);
-    int64_t newest_ms = max_i64(log_max_timestamp(replica->log->log), 0);
-    return max_i64(wall.latest_ms, 0) - newest_ms > cleanup->delete_retention_ms;
-}
-
 /* Returns false if the replica has nothing to send after all. */
 static bool
 fill_entry(struct replica *replica, struct peer_replica_fetch_partition *entry)
@@ -244,9 +220,8 @@ fill_entry(struct replica *replica, struct peer_replica_fetch_partition *entry)
         fetcher->fetch_id = ++replica->owner->last_fetch_id;
         fetcher->report = report_of(replica, &bounds);
         entry->last_epoch = log_last_epoch(replica->log->log);
-        entry->is_stale = is_stale(replica, entry->last_epoch);
         entry->wants_copy = replica->health.wants_copy;
-        entry->may_be_stale = replica->in_sync_ms == INT64_MIN;
+        entry->may_be_stale = true; /* an older leader then checks the age of what the log lacks */
     }
     if (rc < 0 || !role_is(replica, REPLICA_FOLLOWING)) {
         back_off(replica);
@@ -344,6 +319,7 @@ on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
         fetcher->blocker = in->blocker;
         if (in->records.len > 0) {
             fetcher->age_ms = in->age_ms;
+            fetcher->purged_offset = in->purged_offset;
             add_batches(replica, in->records.data, (size_t)in->records.len);
         } else if (in->high_watermark <= fetcher->report.end_offset) {
             fetcher->backoff_ms = 0;

@@ -29,6 +29,7 @@ struct replica_fetcher {
     bool was_accepted;                                                    /* in this leader epoch */
     int64_t high_watermark, committed_offset, start_offset, flush_wanted; /* the leader's */
     int32_t blocker;                 /* likewise; see struct stall */
+    int64_t purged_offset;           /* the leader's; see struct purge_state */
     int64_t age_ms;                  /* of the last record that was received, or 0 */
     struct follower_report report;   /* as last queued */
     struct buf backlog;              /* batches that wait for maintenance to release the log */

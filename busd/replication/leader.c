@@ -9,7 +9,7 @@
 #include "base/math.h"
 #include "base/trace.h"
 #include "partition/producer_tracker.h"
-#include "record/batch_header.h"
+#include "record/transactions.h"
 #include "replication/component.h"
 #include "replication/divergence.h"
 #include "replication/proposals.h"
@@ -20,7 +20,7 @@
 #include "replication/throttle.h"
 #include "runtime/clock_source.h"
 #include "storage/log/replica.h"
-#include "storage/log/transactions.h"
+#include "storage/recovery/lost_markers.h"
 #include "transport/transport.h"
 
 #include <inttypes.h>
@@ -58,11 +58,26 @@ awaits_retry(const struct replica_stream *stream)
     return stream->retry_ms > 0 && replication_now_ms(stream->replica->owner) < stream->retry_ms;
 }
 
+/* Keeps the tombstones and markers from `offset` on, and those that an open stream needs. */
+static struct purge_state
+limit_purge(struct replica *replica, int64_t offset)
+{
+    for (int i = 0; i < replica->isr.follower_count; i++)
+        if (replica->streams[i].peer)
+            offset = min_i64(offset, replica->streams[i].progress.end_offset);
+    return log_limit_purge(replica->log->log, offset);
+}
+
 static void
 close_stream(struct replica *replica, int index)
 {
-    stream_move(&replica->streams[index], NULL);
-    replica->streams[index].peer = NULL;
+    struct replica_stream *stream = &replica->streams[index];
+    stream_move(stream, NULL);
+    marker_search_free(&stream->search);
+    if (stream->peer) {
+        stream->peer = NULL;
+        stream->progress.purge_count = limit_purge(replica, INT64_MAX).count;
+    }
     isr_forget(&replica->isr, index);
     task_wake(&replica->task);
 }
@@ -98,6 +113,7 @@ leader_stop(struct replica *replica)
                 &(struct peer_replica_data){.partitions = &entry, .partitions_count = 1});
         }
         close_stream(replica, i);
+        stream->progress.is_valid = false;
     }
 }
 
@@ -229,7 +245,6 @@ leader_run(struct replica *replica, const struct log_bounds *bounds)
         proposals_add(replica);
     }
     publish_state(replica, bounds);
-    replica->in_sync_ms = replication_now_ms(replica->owner);
     replica->is_busy = isr->committed_offset < bounds->end_offset ||
                        isr->pending != ISR_PENDING_NONE || isr->is_handing_over;
 
@@ -287,6 +302,19 @@ give_up_rolled_back_log(struct replica *replica, int32_t follower, const struct 
     replica->truncation_offset = bounds->visible_offset;
 }
 
+/*
+ * Returns true if a follower may have records whose tombstones or markers it can no longer get.
+ * What was purged before a copy began does not count, since their records were removed first.
+ */
+static bool
+has_missed_purge(const struct copy_progress *progress, int32_t node, int64_t end_offset,
+    struct purge_state purged)
+{
+    bool resumes = progress->is_valid && progress->node == node &&
+                   progress->end_offset <= end_offset && progress->purge_count == purged.count;
+    return end_offset < purged.offset && !resumes;
+}
+
 /* Checks the follower's log and opens its stream. Returns false after describing why not. */
 static bool
 start_stream(struct replica *replica, int index, struct replication_peer *peer,
@@ -304,10 +332,11 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
         give_up_rolled_back_log(replica, peer->node, &bounds);
         return false;
     }
-    const struct cleanup_config *cleanup = &log_options(log)->cleanup;
+    struct purge_state purged = limit_purge(replica, in->end_offset);
+    if (purged.is_pending && in->end_offset < purged.offset)
+        return false;
     bool is_stale =
-        in->is_stale || (in->may_be_stale && cleanup->compact &&
-                            log_min_age_ms(log, in->end_offset) > cleanup->delete_retention_ms);
+        has_missed_purge(&replica->streams[index].progress, peer->node, in->end_offset, purged);
     struct follower_log follower = {
         in->end_offset, in->last_epoch, is_stale, in->wants_copy && scrub_is_intact(replica)};
     struct leader_log leader = {.start_offset = bounds.start_offset,
@@ -330,8 +359,12 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
     case DIVERGENCE_NONE:
         break;
     }
-    replica->streams[index] = (struct replica_stream){
-        .replica = replica, .peer = peer, .fetch_id = in->fetch_id, .next_offset = in->end_offset};
+    replica->streams[index] = (struct replica_stream){.replica = replica,
+        .peer = peer,
+        .fetch_id = in->fetch_id,
+        .next_offset = in->end_offset,
+        .progress = {.is_valid = true, .node = peer->node, .end_offset = in->end_offset},
+        .purged_offset = purged.offset};
     throttle_start(&replica->streams[index], bounds.end_offset);
     queue_stream(&replica->streams[index],
         in->end_offset < bounds.visible_offset ? &peer->backlogs : &peer->streams);
@@ -349,8 +382,12 @@ on_entry(struct replication *r, struct replication_peer *peer,
                         (!in->is_first || replica->leader_epoch == in->leader_epoch)
                     ? isr_find_follower(&replica->isr, peer->node)
                     : -1;
-    if (in->is_first && (index < 0 || !start_stream(replica, index, peer, in, out)))
+    if (in->is_first && index < 0)
         return false;
+    if (in->is_first && !start_stream(replica, index, peer, in, out)) {
+        (void)limit_purge(replica, INT64_MAX);
+        return false;
+    }
     struct replica_stream *stream = index < 0 ? NULL : &replica->streams[index];
     if (!stream || !stream->peer || stream->fetch_id != in->fetch_id)
         return true; /* that fetch has ended, and the follower learns of it */
@@ -365,6 +402,8 @@ on_entry(struct replication *r, struct replication_peer *peer,
             .node_epoch = in->node_epoch,
             .is_stopping = fetch->is_stopping,
             .is_corrupt = in->is_corrupt};
+        stream->progress.end_offset = in->end_offset;
+        (void)limit_purge(replica, INT64_MAX);
         isr_report(&replica->isr, index, &report, running_ms(r));
         task_wake(&replica->task);
     }
@@ -499,51 +538,59 @@ stamp_epochs(struct replica_stream *stream, uint8_t *batches, size_t n)
     return at;
 }
 
-static void
-find_first_marker(void *context, const struct aborted_txn *txn)
+/* Appends placeholders for the offsets from `offset` to `end_offset`. Returns 0 or NO_MEMORY. */
+static int
+put_placeholders(struct replica *replica, int64_t offset, int64_t end_offset)
 {
-    struct aborted_txn *first = context;
-    if (txn->last_offset < first->last_offset)
-        *first = *txn;
+    while (offset < end_offset) {
+        int64_t epoch_end;
+        int32_t epoch = log_epoch_of(replica->log->log, offset, &epoch_end);
+        int64_t count = min_i64(min_i64(end_offset, epoch_end) - offset, INT32_MAX);
+        uint8_t *batch = buf_extend(&replica->owner->records, BATCH_HEADER_BYTES);
+        if (!batch)
+            return err_no_memory();
+        MUST(count > 0);
+        batch_write_placeholder(batch, offset, (int32_t)count, epoch < 0 ? 0 : epoch);
+        offset += count;
+    }
+    return 0;
 }
 
-/*
- * Appends a placeholder for the offsets from `offset` to `end_offset`, or for as many as one batch
- * can have. Returns LOG_READ_OK or NO_MEMORY.
- */
 static int
-put_placeholder(struct replica *replica, int64_t offset, int64_t end_offset)
+put_marker(struct replica *replica, const struct lost_marker *lost)
 {
-    int64_t epoch_end;
-    int32_t epoch = log_epoch_of(replica->log->log, offset, &epoch_end);
-    int64_t count = min_i64(min_i64(end_offset, epoch_end) - offset, INT32_MAX);
-    uint8_t *batch = buf_extend(&replica->owner->records, BATCH_HEADER_BYTES);
-    if (!batch)
-        return err_no_memory();
-    MUST(count > 0);
-    batch_write_placeholder(batch, offset, (int32_t)count, epoch < 0 ? 0 : epoch);
-    return LOG_READ_OK;
-}
-
-/*
- * Appends the first batch that replaces a lost range. The index still has the ABORT markers of that
- * range. Without them, a producer's next COMMIT would also apply to its aborted records.
- */
-static int
-replace_lost_range(struct replica *replica, int64_t offset, int64_t end_offset)
-{
-    struct aborted_txn first = {.last_offset = end_offset};
-    /* If the index lacks the range too, waiting for it would stop the partition for ever. */
-    (void)log_each_aborted_txn(replica->log->log, offset, end_offset, find_first_marker, &first);
-    if (first.last_offset > offset)
-        return put_placeholder(replica, offset, first.last_offset);
     uint8_t *batch = buf_extend(&replica->owner->records, BATCH_MARKER_BYTES);
     if (!batch)
         return err_no_memory();
     /* The epochs are lost, and 0 fences nothing. stamp_epochs() sets the leader epoch. */
-    batch_write_marker(batch, &(struct txn_marker){.producer_id = first.producer_id}, -1);
-    batch_patch(batch, offset, 0);
-    return LOG_READ_OK;
+    batch_write_marker(batch,
+        &(struct txn_marker){.producer_id = lost->producer_id, .commits = lost->commits}, -1);
+    batch_patch(batch, lost->offset, 0);
+    return 0;
+}
+
+/*
+ * Appends the markers of a lost range, with placeholders between them. Appends nothing while the
+ * search for those markers continues. Returns LOG_READ_OK or an error.
+ */
+static int
+replace_lost_range(struct replica_stream *stream, int64_t offset, int64_t end_offset)
+{
+    struct replica *replica = stream->replica;
+    int rc = marker_search_run(&stream->search, replica->log->log, offset, end_offset);
+    if (rc == MARKER_SEARCH_MORE) {
+        task_wake(&replica->task);
+        return LOG_READ_OK;
+    }
+    while (rc == 0 && offset < end_offset) {
+        const struct lost_marker *lost = marker_search_next(stream->search, offset);
+        rc = put_placeholders(replica, offset, lost ? lost->offset : end_offset);
+        if (rc == 0 && lost)
+            rc = put_marker(replica, lost);
+        offset = lost ? lost->offset + 1 : end_offset;
+    }
+    marker_search_free(&stream->search);
+    return rc;
 }
 
 /* Appends the batches of a read to r->records. Returns like log_read(). */
@@ -559,11 +606,12 @@ copy_batches(struct replica_stream *stream, const struct log_read_options *optio
     if (is_corrupt && offset >= replica->sent_offset)
         leader_skip_range(replica, offset, slice.next_offset);
     if (is_corrupt && offset < stream->lost_end_offset)
-        rc = replace_lost_range(
-            replica, offset, min_i64(slice.next_offset, stream->lost_end_offset));
+        rc =
+            replace_lost_range(stream, offset, min_i64(slice.next_offset, stream->lost_end_offset));
     /* The log of a follower cannot end with a gap. */
     else if (rc == LOG_READ_OK && slice.bytes == 0 && offset < replica->epoch_start_offset)
-        rc = put_placeholder(replica, replica->epoch_start_offset - 1, replica->epoch_start_offset);
+        rc =
+            put_placeholders(replica, replica->epoch_start_offset - 1, replica->epoch_start_offset);
     else if (rc == LOG_READ_OK)
         rc = log_slice_copy(&slice, &replica->owner->records);
     log_slice_release(&slice);
@@ -643,6 +691,7 @@ fill_entry(
     entry->start_offset = stream->start_offset = bounds.start_offset;
     entry->flush_wanted = stream->flush_wanted =
         bounds.flush_wanted > isr->flush_wanted ? bounds.flush_wanted : isr->flush_wanted;
+    entry->purged_offset = stream->purged_offset;
     entry->blocker = stream->blocker = replica->stall.blocker;
     stream->sweep_count = replica->owner->sweep_count;
     if (entry->records.len > 0 && stream->next_offset < bounds.end_offset) {

@@ -63,7 +63,6 @@ struct replica {
     struct disk_progress disk_progress;
     struct stall stall;
     int64_t committed_offset;
-    int64_t in_sync_ms; /* when the log last lacked nothing; INT64_MIN if not in this run */
 
     /* As the leader. `isr` stays valid afterwards, for the producers that are still waiting. */
     struct isr_state isr;

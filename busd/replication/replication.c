@@ -46,7 +46,6 @@ add_replica(struct replication *r, const struct topic_image *topic, int32_t inde
         .reported_ms = -1,
         .failing_ms = -1,
         .stall.blocker = -1,
-        .in_sync_ms = INT64_MIN,
         .disk_progress.durable_offset = -1,
         .isr.leader_epoch = -1};
     scrub_reset(replica);

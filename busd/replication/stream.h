@@ -11,6 +11,14 @@
 #include <stddef.h>
 #include <stdint.h>
 
+/** How far a follower has copied from this leader. It outlasts the fetch, but not the role. */
+struct copy_progress {
+    bool is_valid;
+    int32_t node;
+    int64_t end_offset;  /* as last reported; an open stream limits purging to it */
+    int64_t purge_count; /* of the log, when the stream was closed */
+};
+
 /** The leader's side of a fetch. */
 struct replica_stream {
     struct replica *replica;
@@ -23,7 +31,10 @@ struct replica_stream {
     /* The records below this offset are throttled. It is INT64_MAX until the first is sent. */
     int64_t throttled_offset;
     int64_t retry_ms; /* the next batch is unreadable, and is tried again then; otherwise 0 */
-    int64_t lost_end_offset;       /* no replica has the records from next_offset to here */
+    int64_t lost_end_offset;      /* no replica has the records from next_offset to here */
+    struct marker_search *search; /* owned; for the markers of that range; may be NULL */
+    struct copy_progress progress;
+    int64_t purged_offset;         /* of the log, when the stream was opened */
     struct replica_stream **queue; /* peer->streams, peer->backlogs, throttle.waiting or NULL */
     struct replica_stream *prev, *next;
 };

@@ -339,26 +339,45 @@ marker_error(const void *message)
     return marker_result(message)->error_code;
 }
 
-int
-bus_open_transaction_abort(
-    struct bus *bus, const char *topic, int32_t partition, const struct bus_open_transaction *open)
+static int
+write_marker(struct bus *bus, const char *topic, int32_t partition,
+    struct write_txn_markers_request_marker marker)
 {
     struct write_txn_markers_request_marker_topic entry = {
         .name = topic, .partition_indexes = &partition, .partition_indexes_count = 1};
-    struct write_txn_markers_request_marker marker = {.producer_id = open->producer_id,
-        .producer_epoch = (int16_t)open->producer_epoch,
-        .coordinator_epoch = open->coordinator_epoch,
-        .topics = &entry,
-        .topics_count = 1};
+    marker.topics = &entry;
+    marker.topics_count = 1;
     const struct write_txn_markers_request request = {.markers = &marker, .markers_count = 1};
     const struct routed_call call = {API_WRITE_TXN_MARKERS, &request, CALL_FLAGS, marker_error};
     struct conn_response *response = NULL;
-    int rc = CHECK_RESERVED(open);
-    if (rc < 0 || (rc = call_leader(bus, topic, partition, &call, &response)) < 0)
+    int rc = call_leader(bus, topic, partition, &call, &response);
+    if (rc < 0)
         return rc;
     const struct write_txn_markers_response_marker_topic_partition *result =
         marker_result(response->message);
     rc = conn_server_error(result->error_code, result->error_message);
     conn_response_free(&response);
     return err_prefix(rc, "%s-%d", topic, partition);
+}
+
+int
+bus_open_transaction_abort(
+    struct bus *bus, const char *topic, int32_t partition, const struct bus_open_transaction *open)
+{
+    const struct write_txn_markers_request_marker marker = {.producer_id = open->producer_id,
+        .producer_epoch = (int16_t)open->producer_epoch,
+        .coordinator_epoch = open->coordinator_epoch,
+        .resolved_offset = -1};
+    int rc = CHECK_RESERVED(open);
+    return rc < 0 ? rc : write_marker(bus, topic, partition, marker);
+}
+
+int
+bus_open_transaction_resolve(
+    struct bus *bus, const char *topic, int32_t partition, int64_t first_offset, int commits)
+{
+    /* An older busd ignores the offset, and rejects this producer id. */
+    const struct write_txn_markers_request_marker marker = {
+        .producer_id = -1, .transaction_result = commits != 0, .resolved_offset = first_offset};
+    return write_marker(bus, topic, partition, marker);
 }

@@ -74,6 +74,7 @@ SYSTEM_TESTS = \
 	tests/system/fault/io_error.py \
 	tests/system/fault/kill_daemon.py \
 	tests/system/fault/kill_steps.py \
+	tests/system/fault/lost_markers.py \
 	tests/system/fault/offsets_crash.py \
 	tests/system/fault/power_loss.py \
 	tests/system/fault/queue_faults.py \

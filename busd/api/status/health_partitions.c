@@ -6,6 +6,7 @@
 #include "metadata/comparison.h"
 #include "partition/log_cache.h"
 #include "replication/replica.h"
+#include "storage/log/transactions.h"
 #include "storage/manager/manager.h"
 
 #include <inttypes.h>
@@ -15,6 +16,7 @@
 struct findings {
     struct subjects offline, below_min_isr, under_replicated;
     struct subjects undecided;
+    struct subjects unresolved;
     struct subjects failed, corrupt, unmaintained, uncompacted;
 };
 
@@ -48,6 +50,10 @@ survey_log(struct survey *s, struct findings *found, const struct topic_image *t
     if (subjects)
         subjects_add(subjects, "%s-%d", topic->name, log->partition);
     survey_corruption(s, found, topic, log);
+    struct unresolved_txn txn;
+    if (log_find_unresolved_txn(log->log, &txn) && replica_check_leader(log) == 0)
+        subjects_add(&found->unresolved, "%s:%d --offset %" PRId64 " (producer %" PRId64 ")",
+            topic->name, log->partition, txn.first_offset, txn.producer_id);
 }
 
 /** Adds a partition of which some replicas have reported their logs, but not enough. */
@@ -115,6 +121,13 @@ health_check_partitions(struct survey *s)
             "check this broker's disk. If it waits for a broker that is down, start that, or give "
             "up its records with '" BUSCTL
             " cluster drain ID --force'. If no replica has them, consumers must seek past them"));
+    survey_add_subjects(s, &found.unresolved,
+        "transactions whose marker may be corrupt and whose status is unknown, so that "
+        "read_committed consumers and new replicas stop",
+        health_warning("unresolved_transactions",
+            "unless another replica repairs it, find out from the application whether it "
+            "committed, and run '" BUSCTL
+            " transaction resolve TOPIC:PARTITION --offset N' with --commit or --abort"));
     survey_add_subjects(s, &found.unmaintained,
         "partitions whose rolls, indexing or retention fail",
         health_warning("log_maintenance", "see the log of busd for the cause"));

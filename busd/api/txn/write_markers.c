@@ -34,8 +34,9 @@ find_log(struct api_request *r, const struct abort_item *item, struct txn_partit
     int rc = check_cluster_admin(r, "abort transactions");
     if (rc < 0)
         return rc;
-    if (item->marker->transaction_result || item->marker->producer_id < 0 ||
-        item->marker->producer_epoch < 0 || topic_name_is_internal(item->topic))
+    bool is_abort = !item->marker->transaction_result && item->marker->producer_id >= 0 &&
+                    item->marker->producer_epoch >= 0;
+    if ((!is_abort && item->marker->resolved_offset < 0) || topic_name_is_internal(item->topic))
         return err_set(BUS_ERR_INVALID_REQUEST, "expected an ABORT marker with a producer id and "
                                                 "epoch, for a topic that is not internal");
     const struct topic_image *topic = request_find_topic(r, item->topic);
@@ -60,6 +61,9 @@ abort_transaction(struct api_request *r, const struct abort_item *item)
     int rc = find_log(r, item, &partition, &log);
     if (rc < 0)
         return rc;
+    if (item->marker->resolved_offset >= 0)
+        return log_resolve_txn(
+            log->log, item->marker->resolved_offset, item->marker->transaction_result);
     bool is_open = log_find_open_txn(log->log, producer.id, &open);
     if (!a->question.task) {
         if (is_open && open.producer_epoch != producer.epoch)

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "record/codec.h"
 #include "storage/cleaner/key_prefetch.h"
 
@@ -60,6 +61,12 @@ struct batch_filter {
     int64_t new_base_timestamp; /* base of the timestamp deltas in the output */
 };
 
+static void
+record_purge(struct cleaner_filter *filter, int64_t offset)
+{
+    filter->purged_offset = max_i64(filter->purged_offset, offset + 1);
+}
+
 static bool
 should_keep(const struct batch_filter *state, const struct hashed_record *entry)
 {
@@ -98,6 +105,8 @@ select_records(struct batch_filter *state)
     key_prefetcher_init(&keys, &state->first, state->filter->map);
     while ((rc = key_prefetcher_next(&keys, &entry)) == 1) {
         uint8_t keep = should_keep(state, entry);
+        if (!keep && state->horizon_passed && entry->record.value_bytes < 0)
+            record_purge(state->filter, entry->record.offset);
         count_record(state, &entry->record, keep);
         buf_put(keep_flags, &keep, sizeof keep);
     }
@@ -247,6 +256,7 @@ filter_unused_marker(struct batch_filter *state)
     struct batch_header header = state->batch->header;
     if (state->horizon_passed && !state->batch->last && !is_last_of_active_producer(state)) {
         filter->dropped += header.count;
+        record_purge(filter, header.base_offset);
         return FILTER_DROPPED;
     }
     filter->kept += header.count;

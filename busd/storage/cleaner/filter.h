@@ -39,7 +39,7 @@ struct cleaner_filter {
     int64_t end_offset;           /* records at or after this offset are kept */
     int64_t horizon_ms;           /* delete horizon for tombstones seen for the first time */
     int64_t now_ms; /* on the age clock, like horizon_ms; delete horizons up to it have passed */
-    int64_t tombstone_offset; /* records below it are older than delete.retention.ms */
+    int64_t tombstone_offset; /* tombstones and markers below it may expire */
     int64_t producer_offset;  /* records below it are older than producer.id.expiration.ms */
     bool keep_tombstones;     /* an earlier segment could not be compacted */
     struct txn_filter txns;
@@ -49,6 +49,7 @@ struct cleaner_filter {
     struct buf scratch;    /* the decompressed input */
     struct buf keep_flags; /* one byte per record: nonzero to keep it */
     int64_t dropped;       /* total records removed */
+    int64_t purged_offset; /* all tombstones and markers that have expired are below it */
     int64_t kept;          /* total records kept */
 };
 

@@ -20,12 +20,21 @@ struct segment_swap {
     int64_t bytes;       /* size of the new segment */
 };
 
+/** What compaction has purged: removed tombstones and markers, which no later record replaces. */
+struct purge_state {
+    int64_t offset;  /* they were all below it, here and in the logs that this one has copied */
+    int64_t count;   /* of the swaps that have purged since the log was opened */
+    bool is_pending; /* the files do not reflect the last change yet */
+};
+
 /** The compaction state of a log. Guarded by log->mutex. */
 struct cleaner_state {
     int64_t clean_offset;     /* compacted up to this offset */
     int64_t rewritten_offset; /* segments below this may have offset gaps */
     int64_t skipped_offset;   /* oldest segment that the last run skipped; -1 if none */
     struct segment_swap swap; /* committed, but not finished */
+    struct purge_state purged;
+    int64_t purge_limit;      /* a follower still needs the tombstones and markers from here on */
     bool requested;           /* a client has requested compaction */
     int64_t requested_offset; /* up to this offset; the active segment is rolled for it */
     bool needs_flush;         /* the flusher has not been woken for the request yet */

@@ -185,6 +185,47 @@ log_raise_start_offset(struct log *log, int64_t offset)
     pthread_mutex_unlock(&log->mutex);
 }
 
+/* ---- purged tombstones and markers ----------------------------------------------------------- */
+
+struct purge_state
+log_limit_purge(struct log *log, int64_t offset)
+{
+    pthread_mutex_lock(&log->mutex);
+    log->cleaner.purge_limit = offset;
+    struct purge_state purged = log->cleaner.purged;
+    pthread_mutex_unlock(&log->mutex);
+    return purged;
+}
+
+/* Requires log->maintenance_lock. */
+static int
+save_purged_offset(struct log *log, int64_t offset)
+{
+    struct purge_state *purged = &log->cleaner.purged;
+    pthread_mutex_lock(&log->mutex);
+    int64_t old_offset = purged->offset;
+    purged->offset = max_i64(old_offset, offset);
+    purged->is_pending = true;
+    pthread_mutex_unlock(&log->mutex);
+    int rc = cleaner_state_save(log);
+    pthread_mutex_lock(&log->mutex);
+    if (rc < 0)
+        purged->offset = old_offset;
+    purged->is_pending = false;
+    pthread_mutex_unlock(&log->mutex);
+    return rc;
+}
+
+int
+log_inherit_purge(struct log *log, int64_t offset)
+{
+    const struct purge_state *purged = &log->cleaner.purged;
+    pthread_mutex_lock(&log->mutex);
+    bool is_done = offset <= log->end_offset || (offset <= purged->offset && !purged->is_pending);
+    pthread_mutex_unlock(&log->mutex);
+    return is_done ? 0 : log_defer(log, save_purged_offset, offset);
+}
+
 /* ---- appends to a follower ------------------------------------------------------------------- */
 
 /*

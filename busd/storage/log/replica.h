@@ -8,6 +8,7 @@
 #ifndef STORAGE_LOG_REPLICA_H
 #define STORAGE_LOG_REPLICA_H
 
+#include "storage/cleaner/state.h"
 #include "storage/log/log.h"
 
 /** A result of the functions below: another thread changes files; retry after LOG_RETRY_MS. */
@@ -127,5 +128,17 @@ int64_t log_min_age_ms(struct log *log, int64_t offset);
 
 /** Records that all records of a follower are at least `age_ms` old, as its leader has found. */
 void log_set_min_age(struct log *log, int64_t age_ms);
+
+/**
+ * Makes compaction keep the tombstones and markers from `offset` on, or with INT64_MAX, ends that.
+ * Returns what has been purged up to now. Blocks: briefly.
+ */
+struct purge_state log_limit_purge(struct log *log, int64_t offset);
+
+/**
+ * Durably records that the batches which a follower is about to append may lack tombstones and
+ * markers below `offset`. Returns 0, LOG_REPLICA_BUSY or an error. Blocks: briefly.
+ */
+int log_inherit_purge(struct log *log, int64_t offset);
 
 #endif

@@ -7,6 +7,7 @@
  *     rewritten <offset>                    segments below may have been rewritten
  *     left <offset>                         the oldest skipped segment, if any
  *     swap <base> <end offset> <bytes>      a swap is in progress
+ *     purged <offset>                       tombstones and markers below may have been removed
  *
  * A swap commits when a checkpoint with its "swap" line is in place. After a crash, recovery
  * deletes the new segment of an uncommitted swap and completes a committed one.
@@ -16,6 +17,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/file.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "storage/cleaner/job.h"
 #include "storage/cleaner/reader.h"
@@ -57,6 +59,9 @@ parse_checkpoint(const char *text, struct cleaner_state *state)
             &swap.end_offset, &swap.bytes) == 3 &&
         swap.base_offset >= 0 && swap.end_offset > swap.base_offset && swap.bytes >= 0)
         state->swap = swap;
+    const char *purged = strstr(text, "purged");
+    if (purged && sscanf(purged, "purged %" SCNd64, &state->purged.offset) != 1)
+        return false;
     return true;
 }
 
@@ -69,7 +74,8 @@ cleaner_state_load(struct log *log)
     if (!path)
         return err_no_memory();
     state->clean_offset = state->rewritten_offset = 0;
-    state->swap.base_offset = state->skipped_offset = -1;
+    state->swap.base_offset = state->skipped_offset = state->purged.offset = -1;
+    state->purge_limit = INT64_MAX;
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     int rc = fd < 0 && errno != ENOENT ? err_sys(errno, "cannot open %s", path) : 0;
     if (fd >= 0 && read(fd, text, sizeof text - 1) < 0)
@@ -109,8 +115,11 @@ write_checkpoint(struct log *log, int64_t rewritten_offset)
         n += snprintf(
             text + n, sizeof text - (size_t)n, "left %" PRId64 "\n", state->skipped_offset);
     if (swap->base_offset >= 0)
-        snprintf(text + n, sizeof text - (size_t)n, "swap %" PRId64 " %" PRId64 " %" PRId64 "\n",
-            swap->base_offset, swap->end_offset, swap->bytes);
+        n += snprintf(text + n, sizeof text - (size_t)n,
+            "swap %" PRId64 " %" PRId64 " %" PRId64 "\n", swap->base_offset, swap->end_offset,
+            swap->bytes);
+    if (state->purged.offset >= 0)
+        snprintf(text + n, sizeof text - (size_t)n, "purged %" PRId64 "\n", state->purged.offset);
     return replace_file(log, text);
 }
 
@@ -407,18 +416,26 @@ commit_swap(struct log *log, const struct cleaner_job *job, const struct segment
     struct cleaner_state *state = &log->cleaner;
     size_t at;
     pthread_mutex_lock(&log->mutex);
-    bool compact = log->options.cleanup.compact;
-    bool valid = compact && find_sources(log, job, &at) &&
-                 file_size(log, swap->base_offset, ".log.clean") == swap->bytes;
-    if (valid && state->rewritten_offset < swap->end_offset)
+    const char *obstacle = NULL;
+    if (!log->options.cleanup.compact)
+        obstacle = "cleanup.policy no longer includes compact";
+    else if (!find_sources(log, job, &at) ||
+             file_size(log, swap->base_offset, ".log.clean") != swap->bytes)
+        obstacle = "the segments were deleted during compaction";
+    else if (job->filter.purged_offset > state->purge_limit)
+        obstacle = "a replica began to copy the log during compaction; try again";
+    if (!obstacle && state->rewritten_offset < swap->end_offset)
         state->rewritten_offset = swap->end_offset;
+    if (!obstacle && job->filter.purged_offset > swap->base_offset)
+        state->purged =
+            (struct purge_state){.offset = max_i64(state->purged.offset, job->filter.purged_offset),
+                .count = state->purged.count + 1,
+                .is_pending = true};
     /* From now on, readers must accept offset gaps. */
     log_publish_settings(log);
     pthread_mutex_unlock(&log->mutex);
-    if (!valid)
-        return err_set(
-            BUS_ERR_RESOURCE_NOT_FOUND, compact ? "the segments were deleted during compaction"
-                                                : "cleanup.policy no longer includes compact");
+    if (obstacle)
+        return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "%s", obstacle);
     state->swap = *swap;
     int rc = write_checkpoint(log, log->cleaner.rewritten_offset);
     if (rc < 0)
@@ -446,8 +463,8 @@ replace_segments(struct log *log, const struct cleaner_job *job, struct segment 
     return rc;
 }
 
-int
-segment_swap_install(struct log *log, struct cleaner_job *job)
+static int
+install_swap(struct log *log, struct cleaner_job *job)
 {
     const struct cleaner_group *group = &job->group;
     MUST(group->first < group->end && group->end <= job->source_count);
@@ -469,6 +486,16 @@ segment_swap_install(struct log *log, struct cleaner_job *job)
     segment_free(&cleaned);
     /* The swap is committed, so the next log_open() completes it. */
     log->cleaner.swap_failed = true;
+    return rc;
+}
+
+int
+segment_swap_install(struct log *log, struct cleaner_job *job)
+{
+    int rc = install_swap(log, job);
+    pthread_mutex_lock(&log->mutex);
+    log->cleaner.purged.is_pending = false;
+    pthread_mutex_unlock(&log->mutex);
     return rc;
 }
 

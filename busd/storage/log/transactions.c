@@ -4,6 +4,7 @@
  */
 #include "storage/log/transactions.h"
 
+#include "base/array.h"
 #include "base/err.h"
 #include "base/math.h"
 #include "base/trace.h"
@@ -36,6 +37,7 @@ clear_state(struct log_txns *txns)
     recent_txns_clear(&txns->recent);
     txn_index_clear(&txns->index);
     txns->unknown = (struct txn_unknown_range){0};
+    txns->unresolved = (struct unresolved_txn){0};
     txns->saved_offset = txns->saved_stable_offset = txns->compacted_offset = 0;
 }
 
@@ -46,6 +48,7 @@ txns_free(struct log *log)
         return;
     clear_state(log->txns);
     pthread_mutex_destroy(&log->txns->file_lock);
+    free(log->txns->resolutions);
     free(log->txns);
     log->txns = NULL;
 }
@@ -155,6 +158,13 @@ txns_search(struct log *log, const struct txn_search *search)
             log->name, unknown->first_offset, unknown->end_offset - 1, unknown->corrupt_offset,
             unknown->end_offset);
     }
+    return txns_search_index(log, search);
+}
+
+int
+txns_search_index(struct log *log, const struct txn_search *search)
+{
+    struct log_txns *txns = log->txns;
     if (txn_index_search(&txns->index, search) < 0)
         request_rebuild(log, err_text());
     if (txns->needs_rebuild)
@@ -177,21 +187,138 @@ log_each_aborted_txn(struct log *log, int64_t from_offset, int64_t to_offset,
     return rc;
 }
 
-/* ---- loading --------------------------------------------------------------------------------- */
+/* ---- corrupt markers ------------------------------------------------------------------------- */
 
-/* Records that batches cannot be read. They may end the open transactions, or start others. */
-static void
-add_unknown_range(struct log *log, int64_t offset, int64_t end_offset)
+int64_t
+log_unknown_txn_offset(struct log *log)
+{
+    int64_t offset = -1;
+    pthread_mutex_lock(&log->mutex);
+    if (log->txns && log->txns->unknown.end_offset > log->start_offset)
+        offset = max_i64(log->txns->unknown.corrupt_offset, log->start_offset);
+    pthread_mutex_unlock(&log->mutex);
+    return offset;
+}
+
+bool
+txns_has_unresolved(const struct log *log)
+{
+    return log->txns && log->txns->unresolved.corrupt_offset > 0 &&
+           log->txns->unknown.end_offset > log->start_offset;
+}
+
+bool
+log_find_unresolved_txn(struct log *log, struct unresolved_txn *out)
+{
+    pthread_mutex_lock(&log->mutex);
+    bool is_found = txns_has_unresolved(log);
+    if (is_found)
+        *out = log->txns->unresolved;
+    pthread_mutex_unlock(&log->mutex);
+    return is_found;
+}
+
+static const struct txn_resolution *
+find_resolution(const struct log_txns *txns, int64_t first_offset)
+{
+    for (size_t i = 0; i < txns->resolution_count; i++)
+        if (txns->resolutions[i].first_offset == first_offset)
+            return &txns->resolutions[i];
+    return NULL;
+}
+
+static int
+add_resolution(struct log *log, struct txn_resolution resolution)
 {
     struct log_txns *txns = log->txns;
-    const struct open_txn *oldest = open_txns_first(&txns->recent.open);
-    if (!oldest && !log_is_replicated(log))
-        return; /* no repair can bring their records back */
-    if (txns->unknown.end_offset <= log->start_offset)
-        txns->unknown = (struct txn_unknown_range){
-            .first_offset = oldest ? oldest->first_offset : offset, .corrupt_offset = offset};
-    txns->unknown.end_offset = max_i64(txns->unknown.end_offset, end_offset);
+    const struct txn_resolution *earlier =
+        txns ? find_resolution(txns, resolution.first_offset) : NULL;
+    if (earlier && earlier->commits == resolution.commits)
+        return 0;
+    if (earlier || !txns_has_unresolved(log) ||
+        txns->unresolved.first_offset != resolution.first_offset)
+        return err_set(BUS_ERR_INVALID_TXN_STATE,
+            "no unresolved transaction starts at offset %" PRId64
+            ": use the offset in the leader's health report",
+            resolution.first_offset);
+    if (!ARRAY_RESERVE(txns->resolutions, txns->resolution_capacity, txns->resolution_count + 1))
+        return err_no_memory();
+    txns->resolutions[txns->resolution_count++] = resolution;
+    request_rebuild(log, resolution.commits ? "an administrator has committed a transaction"
+                                            : "an administrator has aborted a transaction");
+    return 0;
 }
+
+int
+log_resolve_txn(struct log *log, int64_t first_offset, bool commits)
+{
+    pthread_mutex_lock(&log->mutex);
+    int rc = add_resolution(log, (struct txn_resolution){first_offset, commits});
+    pthread_mutex_unlock(&log->mutex);
+    return rc;
+}
+
+/* Ends the open transactions that have been resolved, at the corrupt `offset`. */
+static int
+apply_resolutions(struct log_txns *txns, int64_t offset)
+{
+    int rc = 0;
+    for (const struct open_txn *t = open_txns_first(&txns->recent.open), *next; t && rc == 0;
+         t = next) {
+        const struct txn_resolution *resolution = find_resolution(txns, t->first_offset);
+        uint8_t batch[BATCH_MARKER_BYTES];
+        struct batch_header header;
+        next = open_txns_next(t);
+        if (!resolution)
+            continue;
+        batch_write_marker(batch,
+            &(struct txn_marker){.producer_id = t->producer_id, .commits = resolution->commits},
+            -1);
+        batch_patch(batch, offset, 0);
+        (void)batch_header_read(batch, sizeof batch, &header);
+        rc = recent_txns_apply(&txns->recent, batch, &header);
+    }
+    return rc;
+}
+
+/* Records that batches cannot be read. They may start transactions, and with `may_end`, end some.
+ */
+static int
+add_unknown_range(struct log *log, int64_t offset, int64_t end_offset, bool may_end)
+{
+    struct log_txns *txns = log->txns;
+    int rc = may_end ? apply_resolutions(txns, offset) : 0;
+    const struct open_txn *oldest = may_end ? open_txns_first(&txns->recent.open) : NULL;
+    if (rc < 0 || (!oldest && !log_is_replicated(log)))
+        return rc; /* no repair can bring their records back */
+    if (oldest && txns->unresolved.corrupt_offset == 0)
+        txns->unresolved =
+            (struct unresolved_txn){oldest->producer_id, oldest->first_offset, offset};
+    if (txns->unknown.end_offset == 0)
+        txns->unknown =
+            (struct txn_unknown_range){.first_offset = offset, .corrupt_offset = offset};
+    if (oldest)
+        txns->unknown.first_offset = min_i64(txns->unknown.first_offset, oldest->first_offset);
+    txns->unknown.end_offset = end_offset;
+    return 0;
+}
+
+/* Returns true if the header of a corrupt range shows in several fields that it is one data batch.
+ */
+static bool
+is_data_batch(const struct batch_reader *reader, int64_t offset_count)
+{
+    uint8_t bytes[BATCH_HEADER_BYTES];
+    struct batch_header header;
+    if (!reader->window || reader->corrupt_position < 0 ||
+        pread_exact(reader->fd, bytes, sizeof bytes, reader->corrupt_position) < 0 ||
+        batch_header_read(bytes, INT32_MAX, &header) != BATCH_OK)
+        return false;
+    return batch_has_data(&header) && header.last_offset_delta == offset_count - 1 &&
+           (header.producer_id == -1 || (header.producer_id > 0 && header.base_sequence >= 0));
+}
+
+/* ---- loading --------------------------------------------------------------------------------- */
 
 /* Applies the reader's batch. Returns 1, 0 if it is corrupt, or an error. */
 static int
@@ -226,6 +353,7 @@ scan_run(struct log *log, int64_t *offset)
     int rc = log_locate(log, segment, from, &reader);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && reader.batch.base_offset > from)
         end_offset = min_i64(end_offset, reader.batch.base_offset);
+    bool is_data = rc == -BUS_ERR_CORRUPT_MESSAGE && is_data_batch(&reader, end_offset - from);
     while (rc == READER_BATCH && batch_next_offset(&reader.batch) <= end_offset &&
            (rc = scan_batch(log, segment, &reader)) == 1) {
         *offset = batch_next_offset(&reader.batch);
@@ -235,24 +363,10 @@ scan_run(struct log *log, int64_t *offset)
     segment_close_file(log, segment);
     if (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
-    if (*offset == from) {
-        add_unknown_range(log, from, end_offset);
-        *offset = end_offset;
-    }
-    return 0;
-}
-
-/* Returns true if the corruption was repaired just before the log was closed. */
-static bool
-is_repaired(struct log *log, const struct txn_unknown_range *unknown, int64_t start_offset)
-{
-    struct batch_reader reader;
-    if (unknown->end_offset <= start_offset || !log_is_replicated(log))
-        return false;
-    int64_t offset = max_i64(unknown->corrupt_offset, start_offset);
-    int rc = log_locate(log, log->segments[segments_find(log, offset)], offset, &reader);
-    batch_reader_fini(&reader);
-    return rc >= 0;
+    if (*offset > from)
+        return 0;
+    *offset = end_offset;
+    return add_unknown_range(log, from, end_offset, !is_data);
 }
 
 /* Fills the cleared state from the files, unless they are unusable. Requires file_lock. */
@@ -263,10 +377,11 @@ load_files(struct log *log, int64_t start_offset)
     struct txn_checkpoint checkpoint;
     char *path = files_path(log->dir, TXN_INDEX_FILE);
     int rc = txn_checkpoint_read(log->dir, &checkpoint);
-    /* Deleted records may include the markers of the checkpoint's open transactions. */
+    /* Deleted records may include the markers of the checkpoint's open transactions. An
+     * unknown range is read again, since it may have been repaired. */
     bool applies = rc == 0 && path && !txns->needs_rebuild && checkpoint.offset > start_offset &&
                    checkpoint.offset <= log->end_offset &&
-                   !is_repaired(log, &checkpoint.unknown, start_offset);
+                   checkpoint.unknown.end_offset <= start_offset;
     if (applies)
         rc = txn_index_load(&txns->index, path, checkpoint.index_count, checkpoint.index_crc);
     free(path);
@@ -274,7 +389,6 @@ load_files(struct log *log, int64_t start_offset)
         trace(TRACE_WARNING, "%s: rebuilding the transaction index: %s", log->name, err_text());
     if (applies && rc == 0) {
         txns->recent.open = checkpoint.open;
-        txns->unknown = checkpoint.unknown;
         txns->saved_offset = checkpoint.offset;
         txns->saved_stable_offset = txns_stable_offset(txns, checkpoint.offset);
     } else {
@@ -334,6 +448,7 @@ txns_truncate(struct log *log)
     pthread_mutex_lock(&log->txns->file_lock);
     int rc = txn_checkpoint_read(log->dir, &checkpoint);
     open_txns_clear(&checkpoint.open);
+    log->txns->resolution_count = 0; /* their offsets may be used again */
     log->txns->version++;
     /* If the file is missing, an interrupted call may not have flushed its deletion. */
     if (rc < 0 || max_i64(checkpoint.offset, checkpoint.unknown.end_offset) > log->end_offset) {

@@ -10,7 +10,7 @@
 #ifndef STORAGE_LOG_TRANSACTIONS_H
 #define STORAGE_LOG_TRANSACTIONS_H
 
-#include "record/transactions.h"
+#include "storage/txn/state.h"
 
 struct log;
 
@@ -33,5 +33,20 @@ void log_each_open_txn(
  */
 int log_each_aborted_txn(struct log *log, int64_t from_offset, int64_t to_offset,
     void (*visit)(void *context, const struct aborted_txn *txn), void *context);
+
+/**
+ * Returns the offset of a corrupt batch that may have opened or ended a transaction without the
+ * log's knowledge, or -1.
+ */
+int64_t log_unknown_txn_offset(struct log *log);
+
+/** Returns true, and sets `*out` to the oldest, if a transaction's status is unknown. */
+bool log_find_unresolved_txn(struct log *log, struct unresolved_txn *out);
+
+/**
+ * Decides the transaction of log_find_unresolved_txn(), which must start at `first_offset`, and has
+ * maintenance rebuild the index. Returns 0, INVALID_TXN_STATE or NO_MEMORY.
+ */
+int log_resolve_txn(struct log *log, int64_t first_offset, bool commits);
 
 #endif

@@ -27,6 +27,12 @@ void txns_apply(struct log *log, const void *batch, const struct batch_header *h
 /** Works like log_each_aborted_txn(). */
 int txns_search(struct log *log, const struct txn_search *search);
 
+/** Like txns_search(), but also within an unknown range. log->txns must be set. */
+int txns_search_index(struct log *log, const struct txn_search *search);
+
+/** Returns true if log->txns->unresolved names a transaction that still has records. */
+bool txns_has_unresolved(const struct log *log);
+
 /**
  * Durably deletes a transaction checkpoint that is past the end of the log, before a new shm
  * generation uses those offsets again. Returns 0 or an error. Blocks: on disk I/O.

@@ -182,6 +182,9 @@ select_log(struct selection *selection, struct log *log, const struct cleanup_sn
     }
     fill_settings(job, log, &selection->config);
     fill_ages(&job->filter, &manager->options.clock, snapshot, &selection->config);
+    pthread_mutex_lock(&log->mutex);
+    job->filter.tombstone_offset = min_i64(job->filter.tombstone_offset, log->cleaner.purge_limit);
+    pthread_mutex_unlock(&log->mutex);
     selection->in_backoff = is_in_backoff(log, snapshot);
     selection->priority = cleanable->priority;
     pthread_mutex_lock(&manager->job_lock);

@@ -4,6 +4,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "storage/log/generation.h"
 #include "storage/log/generation_roll.h"
 #include "storage/log/leader_epochs.h"
@@ -96,6 +97,8 @@ finish_open(struct log *log)
     if (log->in_memory && !log_is_replicated(log) &&
         log->start_offset < log->segments[0]->base_offset)
         log->start_offset = log->segments[0]->base_offset;
+    if (log->cleaner.purged.offset < 0) /* cleaner-checkpoint lacks it */
+        log->cleaner.purged.offset = min_i64(log->cleaner.rewritten_offset, log->end_offset);
     int rc = epochs_load(log);
     if (rc == 0)
         rc = log_delete_old_segments(log);

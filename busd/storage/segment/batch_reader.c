@@ -24,6 +24,7 @@ int
 batch_reader_init(struct batch_reader *reader, int fd, int64_t position, int64_t end)
 {
     *reader = (struct batch_reader){.fd = fd,
+        .corrupt_position = -1,
         .position = position,
         .batch_position = position,
         .end = end,
@@ -255,5 +256,6 @@ batch_reader_resync(
             *first_lost = reader->batch.base_offset;
         }
     }
+    reader->corrupt_position = position;
     return find_valid_batch(reader, position + 1, *first_lost, range->end_offset);
 }

@@ -27,6 +27,7 @@ struct batch_reader {
     int64_t window_position;   /* file position of window[0] */
     size_t window_bytes;       /* valid bytes in the window */
     struct batch_header batch; /* header of the current batch */
+    int64_t corrupt_position;  /* where the data that batch_reader_resync() skipped begins; or -1 */
     size_t checked_bytes;      /* bytes checksummed by log_verify_batch() */
 };
 

@@ -82,6 +82,14 @@ recent_txns_search(const struct recent_txns *recent, const struct txn_search *se
     }
 }
 
+void
+recent_txns_each_ended(const struct recent_txns *recent,
+    void (*visit)(void *context, const struct aborted_txn *range, bool commits), void *context)
+{
+    for (size_t at = 0; at < recent->count; at++)
+        visit(context, &recent->ended[at].range, !recent->ended[at].is_aborted);
+}
+
 static int
 compare_first_offsets(const void *a, const void *b)
 {

@@ -34,6 +34,10 @@ int64_t recent_txns_stable_offset(const struct recent_txns *recent, int64_t offs
 /** Runs a search among the transactions that have ended. */
 void recent_txns_search(const struct recent_txns *recent, const struct txn_search *search);
 
+/** Calls `visit` for each transaction that has ended, in the order of their markers. */
+void recent_txns_each_ended(const struct recent_txns *recent,
+    void (*visit)(void *context, const struct aborted_txn *range, bool commits), void *context);
+
 /**
  * Adds the transactions that are open at `offset` (at least min_offset) to the empty set `open`,
  * and the index entries of those aborted below it to `entries`. Returns 0 or NO_MEMORY.

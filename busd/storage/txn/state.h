@@ -9,12 +9,27 @@
 
 #include <pthread.h>
 
+/** A transaction that was open at a corrupt batch, which may have been its marker. */
+struct unresolved_txn {
+    int64_t producer_id, first_offset;
+    int64_t corrupt_offset; /* 0 if there is no such transaction */
+};
+
+/** An administrator's decision about such a transaction. */
+struct txn_resolution {
+    int64_t first_offset;
+    bool commits;
+};
+
 /** Guarded by log->mutex. */
 struct log_txns {
     int64_t first_offset; /* no transactional batch is below it */
     struct recent_txns recent;
     struct txn_index index; /* the background flush may also read it under file_lock */
     struct txn_unknown_range unknown;
+    struct unresolved_txn unresolved;   /* the oldest one */
+    struct txn_resolution *resolutions; /* owned; only their effect on the index is saved */
+    size_t resolution_count, resolution_capacity;
     int64_t saved_offset;        /* of the transaction checkpoint; 0 if there is none */
     int64_t saved_stable_offset; /* the last stable offset there */
     int64_t compacted_offset;    /* the saved entries below it have no records left */

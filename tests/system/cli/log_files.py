@@ -68,7 +68,7 @@ def log_verify_compacted():
     checkpoint = directory / "cleaner-checkpoint"
     first = directory / f"{0:020}.log"
     good = checkpoint.read_text()
-    assert good.split() == ["0", "clean", "1500", "rewritten", "1500"], good
+    assert good.split() == ["0", "clean", "1500", "rewritten", "1500", "purged", "0"], good
 
     def verify(*arguments):
         done = bus.busctl("--json", "log", "verify", *arguments, directory, check=False)
@@ -98,7 +98,7 @@ def log_verify_compacted():
     shutil.copy(first, left)
     checkpoint.write_text(good)
     assert verify()[0] > 0
-    checkpoint.write_text(f"{good}swap 0 1500 {first.stat().st_size}\n")
+    checkpoint.write_text(good.replace("purged", f"swap 0 1500 {first.stat().st_size}\npurged"))
     assert verify() == (0, "")
     left.rename(directory / f"{1500:020}.log")
     assert verify()[0] > 0, "only segments within the swap range are obsolete"

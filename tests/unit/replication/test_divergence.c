@@ -91,7 +91,7 @@ test_restarts(void)
     leader.is_electable = true;
     CU_ASSERT_EQUAL(divergence_check(&corrupt, &leader), DIVERGENCE_NONE);
     CU_ASSERT_EQUAL(divergence_check(&old, &leader), DIVERGENCE_NONE);
-    CU_ASSERT_EQUAL(divergence_check(&stale, &leader), DIVERGENCE_NONE);
+    CU_ASSERT_EQUAL(divergence_check(&stale, &leader), DIVERGENCE_RESTART);
     CU_ASSERT_EQUAL(divergence_check(&empty, &leader), DIVERGENCE_NONE);
 }
 

@@ -5,6 +5,7 @@
 #include "base/bytes.h"
 #include "record/batch.h"
 #include "storage/log/tail.h"
+#include "storage/recovery/lost_markers.h"
 #include "storage/recovery/repair.h"
 #include "storage/txn/checkpoint.h"
 #include "unit/fixture/storage_client.h"
@@ -267,6 +268,52 @@ test_corrupt_marker(void)
     }
 }
 
+/* Returns the markers that replace a range, as a script. */
+static const char *
+rebuild_markers(int64_t offset, int64_t end_offset)
+{
+    static char script[16];
+    char *at = script;
+    struct marker_search *search = NULL;
+    struct buf first = {0};
+    int rc;
+    while ((rc = marker_search_run(&search, f->storage->log, offset, end_offset)) > 0)
+        continue;
+    CU_ASSERT_EQUAL(rc, 0);
+    txn_log_encode(f, 0, &first);
+    for (const struct lost_marker *m; (m = marker_search_next(search, offset));
+         offset = m->offset + 1) {
+        if (!m->commits)
+            *at++ = '!';
+        *at++ = (char)((m->commits ? 'A' : 'a') + m->producer_id -
+                       bytes_get_i64(first.data + BATCH_AT_PRODUCER_ID));
+    }
+    *at = '\0';
+    buf_fini(&first);
+    marker_search_free(&search);
+    return script;
+}
+
+/* b spans both ranges, and c could take the offset that only a can use. */
+static void
+test_lost_markers(void)
+{
+    for (int is_saved = 0; is_saved < 2; is_saved++) {
+        f = txn_log_new(LOG_ROLE_FOLLOWER, 0, 0);
+        txn_log_append(f, "abcdAa!aCaAB");
+        if (is_saved)
+            txn_log_flush(f);
+        corrupt_batch(4);
+        corrupt_batch(6);
+        corrupt_batch(7);
+        if (is_saved)
+            txn_log_reopen(f, false);
+        CU_ASSERT_STRING_EQUAL(rebuild_markers(4, 5), "A");
+        CU_ASSERT_STRING_EQUAL(rebuild_markers(6, 8), "!aC");
+        txn_log_free(f);
+    }
+}
+
 static void
 test_forged_batches(void)
 {
@@ -497,6 +544,7 @@ static const struct unit_case cases[] = {
     {"missing, short and corrupt files are rebuilt", test_unusable_files},
     {"a large index is read in part, verified and shortened", test_large_index},
     {"a corrupt marker exposes no aborted record", test_corrupt_marker},
+    {"recent and old markers are rebuilt", test_lost_markers},
     {"a marker ends a forged transaction", test_forged_batches},
     {"compaction removes aborted records, then entries, then markers", test_compaction},
     {"an unreadable segment keeps its entries and markers", test_skipped_segment},

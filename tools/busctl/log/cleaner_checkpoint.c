@@ -48,7 +48,7 @@ parse_swap(const char **at, struct cleaner_checkpoint *file)
 int
 cleaner_checkpoint_parse(const char *text, struct cleaner_checkpoint *file)
 {
-    int64_t version, clean, left;
+    int64_t version, clean, left, purged;
     const char *at = text;
     *file = (struct cleaner_checkpoint){.swap_base = -1};
     bool good = parse_field(&at, "", &version) && version == 0 &&
@@ -57,8 +57,11 @@ cleaner_checkpoint_parse(const char *text, struct cleaner_checkpoint *file)
     if (good)
         (void)parse_field(&at, "left", &left); /* optional */
     skip_blanks(&at);
-    if (good && *at)
+    if (good && *at == 's')
         good = parse_swap(&at, file);
+    skip_blanks(&at);
+    if (good && *at)
+        good = parse_field(&at, "purged", &purged);
     skip_blanks(&at);
     if (good && !*at)
         return 0;

@@ -977,4 +977,5 @@ extern "C" {
     pub fn bus_transactional_id_fence(bus: *mut bus, transactional_id: *const c_char) -> c_int;
     pub fn bus_open_transactions_find(bus: *mut bus, topic: *const c_char, partition: i32, open: *mut bus_open_transaction, capacity: usize) -> c_int;
     pub fn bus_open_transaction_abort(bus: *mut bus, topic: *const c_char, partition: i32, open: *const bus_open_transaction) -> c_int;
+    pub fn bus_open_transaction_resolve(bus: *mut bus, topic: *const c_char, partition: i32, first_offset: i64, commits: c_int) -> c_int;
 }

@@ -1,0 +1,262 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A log remembers its recent markers. Of older transactions it knows only the status: one that is
+ * neither open nor in the index is committed. The search then reads the log. Where a producer's
+ * status changes across corruption, it puts a marker at the first free corrupt offset after the
+ * earlier batch. It meets those intervals in the order of their ends, so each gets an offset.
+ */
+#include "storage/recovery/lost_markers.h"
+
+#include "base/array.h"
+#include "base/err.h"
+#include "base/math.h"
+#include "storage/log/transactions_internal.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+
+enum { STEP_BYTES = 1 << 20 };
+
+enum txn_status { STATUS_OPEN, STATUS_COMMITTED, STATUS_ABORTED };
+
+struct corrupt_range {
+    int64_t free_offset; /* the offsets before it have markers */
+    int64_t end_offset;
+};
+
+struct marker_search {
+    struct log *log;
+    int64_t offset, end_offset;
+    int64_t read_offset;
+    struct open_txns open; /* `first_offset` is that of the producer's latest batch */
+    struct corrupt_range *ranges;
+    size_t range_count, range_capacity;
+    struct lost_marker *markers; /* by offset */
+    size_t count, capacity;
+    bool lacks_memory;
+};
+
+void
+marker_search_free(struct marker_search **search)
+{
+    if (!*search)
+        return;
+    open_txns_clear(&(*search)->open);
+    free((*search)->ranges);
+    free((*search)->markers);
+    free(*search);
+    *search = NULL;
+}
+
+const struct lost_marker *
+marker_search_next(const struct marker_search *s, int64_t offset)
+{
+    for (size_t i = 0; i < s->count; i++)
+        if (s->markers[i].offset >= offset)
+            return &s->markers[i];
+    return NULL;
+}
+
+static void
+add_marker(struct marker_search *s, struct lost_marker marker)
+{
+    if (marker.offset < s->offset || marker.offset >= s->end_offset)
+        return;
+    if (ARRAY_RESERVE(s->markers, s->capacity, s->count + 1))
+        s->markers[s->count++] = marker;
+    else
+        s->lacks_memory = true;
+}
+
+/* Assigns the first free corrupt offset after `offset` to a marker. */
+static void
+place_marker(struct marker_search *s, int64_t offset, int64_t producer_id, bool commits)
+{
+    for (size_t i = 0; i < s->range_count; i++) {
+        struct corrupt_range *range = &s->ranges[i];
+        if (range->free_offset > offset && range->free_offset < range->end_offset) {
+            add_marker(s, (struct lost_marker){range->free_offset++, producer_id, commits});
+            return;
+        }
+    }
+}
+
+/* ---- the status of a batch ------------------------------------------------------------------- */
+
+struct status_query {
+    int64_t producer_id;
+    enum txn_status status;
+};
+
+static void
+match_aborted(void *context, const struct aborted_txn *txn)
+{
+    struct status_query *query = context;
+    if (txn->producer_id == query->producer_id)
+        query->status = STATUS_ABORTED;
+}
+
+/* Returns the enum txn_status of a producer's batch, or an error. */
+static int
+find_status(struct log *log, int64_t producer_id, int64_t offset)
+{
+    pthread_mutex_lock(&log->mutex);
+    const struct open_txn *open = open_txns_find(&log->txns->recent.open, producer_id);
+    struct status_query query = {
+        producer_id, open && open->first_offset <= offset ? STATUS_OPEN : STATUS_COMMITTED};
+    int rc =
+        txns_search_index(log, &(struct txn_search){offset, offset + 1, match_aborted, &query});
+    pthread_mutex_unlock(&log->mutex);
+    return rc < 0 ? rc : (int)query.status;
+}
+
+/* ---- reading the log ------------------------------------------------------------------------- */
+
+/* Places a marker after the batch `last`, if that has ended with another status than `next`. */
+static int
+separate(struct marker_search *s, const struct open_txn *last, int next)
+{
+    int status = next < 0 ? next : find_status(s->log, last->producer_id, last->first_offset);
+    if (status > STATUS_OPEN && status != next)
+        place_marker(s, last->first_offset, last->producer_id, status == STATUS_COMMITTED);
+    return status < 0 ? status : 0;
+}
+
+static int
+apply_batch(struct marker_search *s, const uint8_t *batch, const struct batch_header *header)
+{
+    struct txn_marker marker;
+    bool is_marker = batch_read_marker(batch, header, &marker) == 1;
+    if (!is_marker && !batch_has_txn_records(header))
+        return 0;
+    const struct open_txn *last = open_txns_find(&s->open, header->producer_id);
+    bool follows_corruption =
+        last && s->range_count > 0 && last->first_offset < s->ranges[s->range_count - 1].end_offset;
+    int rc = 0;
+    if (follows_corruption && is_marker)
+        rc = separate(s, last, marker.commits ? STATUS_COMMITTED : STATUS_ABORTED);
+    else if (follows_corruption)
+        rc = separate(s, last, find_status(s->log, header->producer_id, header->base_offset));
+    open_txns_remove(&s->open, header->producer_id);
+    if (rc < 0 || is_marker || header->base_offset >= s->offset)
+        return rc;
+    return open_txns_add(&s->open, &(struct open_txn){.producer_id = header->producer_id,
+                                       .first_offset = header->base_offset});
+}
+
+static int
+apply_slice(struct marker_search *s, const struct log_slice *slice)
+{
+    struct buf bytes = {0};
+    struct batch_header header;
+    int rc = log_slice_copy(slice, &bytes);
+    for (size_t at = 0; rc == 0 && at < bytes.length; at += batch_bytes(&header)) {
+        if (batch_header_read(bytes.data + at, bytes.length - at, &header) != BATCH_OK) {
+            rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "a batch has changed since it was verified");
+            break;
+        }
+        rc = apply_batch(s, bytes.data + at, &header);
+    }
+    buf_fini(&bytes);
+    return rc;
+}
+
+static int
+add_range(struct marker_search *s, int64_t offset, int64_t end_offset)
+{
+    if (!ARRAY_RESERVE(s->ranges, s->range_capacity, s->range_count + 1))
+        return err_no_memory();
+    /* The copy may already have the first part of the requested range. */
+    if (end_offset > s->offset)
+        offset = max_i64(offset, s->offset);
+    s->ranges[s->range_count++] = (struct corrupt_range){offset, end_offset};
+    return 0;
+}
+
+/* Returns like marker_search_run(). */
+static int
+read_step(struct marker_search *s)
+{
+    struct log_slice slice;
+    const struct log_read_options options = {.offset = s->read_offset,
+        .max_bytes = STEP_BYTES,
+        .isolation = LOG_READ_END,
+        .at_least_one = true};
+    int rc = log_read(s->log, &options, &slice);
+    bool has_advanced = slice.next_offset > options.offset;
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE && has_advanced)
+        rc = add_range(s, options.offset, slice.next_offset);
+    else if (rc == LOG_READ_OK)
+        rc = apply_slice(s, &slice);
+    s->read_offset = slice.next_offset;
+    bool is_at_end = !has_advanced || !slice.has_more;
+    log_slice_release(&slice);
+    if (rc == 0 && !is_at_end && (s->read_offset < s->end_offset || open_txns_first(&s->open)))
+        return MARKER_SEARCH_MORE;
+    for (const struct open_txn *t = open_txns_first(&s->open); t && rc == 0; t = open_txns_next(t))
+        rc = separate(s, t, STATUS_OPEN);
+    return rc;
+}
+
+/* ---- the search ------------------------------------------------------------------------------ */
+
+/* The copy may have aborted records that compaction has since removed from this log. */
+static void
+add_unseen_abort(void *context, const struct aborted_txn *txn)
+{
+    struct marker_search *s = context;
+    for (size_t i = 0; i < s->count; i++)
+        if (s->markers[i].producer_id == txn->producer_id)
+            return;
+    if (txn->last_offset < s->end_offset && txn->first_offset < s->offset)
+        place_marker(s, s->offset - 1, txn->producer_id, false);
+}
+
+static void
+add_recent(void *context, const struct aborted_txn *range, bool commits)
+{
+    add_marker(context, (struct lost_marker){range->last_offset, range->producer_id, commits});
+}
+
+/* Returns MARKER_SEARCH_MORE if the log must be read. Requires log->mutex. */
+static int
+search_memory(struct marker_search *s)
+{
+    const struct log_txns *txns = s->log->txns;
+    if (!txns)
+        return 0;
+    /* Whether a marker is needed also depends on the status of later transactions. */
+    if (txns->needs_rebuild || txns_has_unresolved(s->log))
+        return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
+            "offset %" PRId64 " is corrupt, and may be the marker of a transaction whose status is "
+            "unknown: check the health of this broker",
+            s->offset);
+    s->read_offset = max_i64(s->read_offset, s->log->start_offset);
+    /* Several resolutions can share an offset. */
+    if (s->offset < txns->recent.min_offset || txns->resolution_count > 0)
+        return MARKER_SEARCH_MORE;
+    s->count = 0;
+    recent_txns_each_ended(&txns->recent, add_recent, s);
+    return 0;
+}
+
+int
+marker_search_run(
+    struct marker_search **search, struct log *log, int64_t offset, int64_t end_offset)
+{
+    struct marker_search *s = *search;
+    if (!s || s->offset != offset || s->end_offset != end_offset) {
+        marker_search_free(search);
+        if (!(s = *search = malloc(sizeof *s)))
+            return err_no_memory();
+        *s = (struct marker_search){.log = log, .offset = offset, .end_offset = end_offset};
+    }
+    pthread_mutex_lock(&log->mutex);
+    int rc = search_memory(s);
+    pthread_mutex_unlock(&log->mutex);
+    if (rc == MARKER_SEARCH_MORE && (rc = read_step(s)) == 0) {
+        pthread_mutex_lock(&log->mutex);
+        rc = txns_search_index(log, &(struct txn_search){offset, end_offset, add_unseen_abort, s});
+        pthread_mutex_unlock(&log->mutex);
+    }
+    return s->lacks_memory ? err_no_memory() : rc;
+}

@@ -1,0 +1,40 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Finds the markers that a copy of a log needs in place of a corrupt range. Without them, records
+ * would take the status of their producer's next transaction.
+ *
+ * Thread: event loop.
+ */
+#ifndef STORAGE_RECOVERY_LOST_MARKERS_H
+#define STORAGE_RECOVERY_LOST_MARKERS_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+struct log;
+struct marker_search;
+
+struct lost_marker {
+    int64_t offset; /* within the range, but not always that of the original */
+    int64_t producer_id;
+    bool commits;
+};
+
+enum { MARKER_SEARCH_MORE = 1 };
+
+/**
+ * Continues the search for the range from `offset` to `end_offset`, or starts it if `*search` is
+ * NULL or is for another range. The caller frees `*search` in every case.
+ *
+ * Returns 0 when it is complete, MARKER_SEARCH_MORE, KAFKA_STORAGE_ERROR while the status of a
+ * transaction is unknown, or an error of log_read(). Blocks: to read about 1 MiB.
+ */
+int marker_search_run(
+    struct marker_search **search, struct log *log, int64_t offset, int64_t end_offset);
+
+/** Returns the first marker of a complete search at or after `offset` (borrowed), or NULL. */
+const struct lost_marker *marker_search_next(const struct marker_search *search, int64_t offset);
+
+/** Frees a search, which may be NULL, and sets the pointer to NULL. */
+void marker_search_free(struct marker_search **search);
+
+#endif

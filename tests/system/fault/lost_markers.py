@@ -1,0 +1,187 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A record never takes the status of another transaction, whatever its log has lost."""
+
+import os
+
+import cluster
+import cluster_load
+import tap
+
+from wire_client import batches, connection, txn
+
+OFFSETS = "__consumer_offsets"
+SETTINGS = {"offsets.topic.num.partitions": 1, "log.scrub.interval.ms": 0}
+COMMITTED = ("-e", "-X", "isolation.level=read_committed")
+
+
+def stored(broker, topic):
+    return cluster_load.stored_batches(broker, topic, 0)
+
+
+def start_move(topic, *replicas):
+    partitions = [{"PartitionIndex": 0, "Replicas": [broker.node for broker in replicas]}]
+    topics = [{"Name": topic, "Partitions": partitions}]
+    response = cluster_load.call(a, "AlterPartitionReassignments", 0, Topics=topics)
+    assert not any(txn.errors(response)), response
+
+
+def wait_leading(topic, broker):
+    brokers.until(lambda: brokers.partition(topic, via=broker)["leader"] == broker.node, "the role")
+
+
+def move(topic, *replicas):
+    start_move(topic, *replicas)
+    nodes = sorted(broker.node for broker in replicas)
+    brokers.until(lambda: sorted(brokers.partition(topic)["replicas"]) == nodes, "the move")
+    brokers.wait_isr(topic, replicas)
+    wait_leading(topic, replicas[0])
+
+
+def create(topic, *settings):
+    a.busctl("topic", "create", topic, "-r", 1, *(w for s in settings for w in ("-c", s)))
+    move(topic, b)
+
+
+class Router:
+    """Sends batches to `leader`, and the other requests to the coordinator."""
+
+    transport = "unix"
+
+    def __init__(self):
+        self.leader = b
+
+    def call(self, name, version, **values):
+        def attempt():
+            broker = self.leader if name == "Produce" else brokers.leader(OFFSETS)
+            response = cluster_load.call(broker, name, version, **values)
+            return 6 not in txn.errors(response) and response  # NOT_LEADER_OR_FOLLOWER
+
+        return brokers.until(attempt, "a leader")
+
+
+def end(writer, topic, commits):
+    """Ends a transaction, and waits until the coordinator knows that its marker is committed."""
+    assert (writer.commit() if commits else writer.abort()) == 0, writer.response
+
+    def is_complete():
+        found = writer.client.call("DescribeTransactions", 0, TransactionalIds=[writer.name])
+        return found["TransactionStates"][0]["TransactionState"].startswith("Complete")
+
+    brokers.until(is_complete, f"the marker in {topic}")
+
+
+def write(writer, topic, *values):
+    """Runs a transaction for each value, and commits those that begin with 'yes'."""
+    for value in values:
+        writer.send(topic, value)
+        end(writer, topic, value.startswith("yes"))
+
+
+def corrupt(broker, topic, indexes, places=range(20, 70)):
+    """Flips a bit in some bytes of some batches."""
+    log = stored(broker, topic)
+    with open(cluster_load.segments(broker, topic, 0)[0], "r+b") as file:
+        for index in indexes:
+            start = sum(len(batch[1]) for batch in log[:index])
+            for at in places:
+                os.pwrite(file.fileno(), bytes([log[index][1][at] ^ 1]), start + at)
+
+
+def expect(broker, topic, *values):
+    """Compares what a consumer gets, once no transaction is open."""
+
+    def is_stable():
+        with connection.Client(broker.socket) as client:
+            row = txn.fetch(client, topic, IsolationLevel=1)
+        return row["ErrorCode"] == 0 and row["LastStableOffset"] == row["HighWatermark"] > 0
+
+    brokers.until(is_stable, f"the markers of {topic}")
+    got = broker.busctl("consume", topic, *COMMITTED).stdout.split()
+    assert got == list(values), got
+
+
+def old_markers():
+    """Another producer's transaction spans the corrupt markers."""
+    create("old")
+    writer, other = (txn.start(Router(), name, txn.V1) for name in ("old", "other"))
+    other.send("old", "yes0")
+    write(writer, "old", "yes1", "no", "yes2")
+    end(other, "old", True)
+    assert b.stop() == 0, b.busd.tail()
+    corrupt(b, "old", (2, 4, 6))
+    b.start()
+    move("old", c)
+    expect(c, "old", "yes0", "yes1", "yes2")
+
+
+def unknown_status():
+    create("unknown")
+    write(txn.start(Router(), "unknown", txn.V1), "unknown", "yes1", "no", "yes2")
+    assert b.stop() == 0, b.busd.tail()
+    corrupt(b, "unknown", (1, 3))
+    (b.partition_dir("unknown") / "transaction-checkpoint").unlink()
+    b.start()
+    wait_leading("unknown", b)
+    done = b.busctl("consume", "unknown", *COMMITTED, check=False)
+    assert done.returncode != 0 and done.stdout == "", done
+    start_move("unknown", c)
+    resolve = ("transaction", "resolve", "unknown:0", "--offset")
+    assert a.busctl(*resolve, 4, "--abort", check=False).returncode != 0
+    for offset, decision in (0, "--commit"), (2, "--abort"):
+        brokers.until(lambda: len(stored(c, "unknown")) == 1, "the copy to stop")
+        report = f"unknown:0 --offset {offset}"
+        brokers.until(lambda: report in b.busctl("health", check=False).stdout, "the report")
+        a.busctl(*resolve, offset, decision)
+    wait_leading("unknown", c)
+    expect(c, "unknown", "yes1", "yes2")
+
+
+def slow_copy(topic, interrupts):
+    """The copy has an old value when the leader compacts."""
+    create(topic, "cleanup.policy=compact", "delete.retention.ms=0")
+    b.busctl("produce", topic, "-k", ":", stdin="deleted:old\n")
+    lines = "".join(f"{n}:{'v' * 10000}\n" for n in range(200))
+    b.busctl("produce", topic, "-k", ":", "-X", "batch.size=20000", stdin=lines)
+    tombstone = batches.build([(0, b"deleted", None, [])])
+    data = [{"Name": topic, "PartitionData": [{"Index": 0, "Records": tombstone}]}]
+    response = Router().call("Produce", 11, Acks=-1, TimeoutMs=60000, TopicData=data)
+    assert not any(txn.errors(response)), response
+    a.busctl("config", "set", "cluster.rebalance.bytes.per.second=20000")
+    start_move(topic, b, c)
+    brokers.until(lambda: stored(c, topic), "the start of the copy")
+
+    def is_purged(name):
+        for each in topic, name:
+            b.busctl("topic", "compact", each)
+        return not any(b"deleted" in batch[1] for batch in stored(b, name))
+
+    if interrupts:
+        assert c.stop() == 0, c.busd.tail()
+        brokers.until(lambda: is_purged(topic), "the purge")
+        c.start()
+    else:
+        # A younger tombstone in another topic shows that this one has expired.
+        create("control", "cleanup.policy=compact", "delete.retention.ms=0")
+        data[0]["Name"] = "control"
+        Router().call("Produce", 11, Acks=-1, TimeoutMs=60000, TopicData=data)
+        brokers.until(lambda: is_purged("control"), "the purge")
+        assert not is_purged(topic)
+    a.busctl("config", "set", "cluster.rebalance.bytes.per.second=100000000")
+    brokers.wait_isr(topic, [b, c])
+    count = sum(b"deleted" in batch[1] for batch in stored(c, topic))
+    assert count == (0 if interrupts else 2), count
+    brokers.until(lambda: is_purged(topic), "the purge after the copy")
+
+
+with cluster.Cluster(3, settings=SETTINGS) as brokers:
+    a = brokers.controller()
+    b, c = brokers.others(a)
+    cluster_load.call(a, "FindCoordinator", 3, Key="any", KeyType=1)
+    brokers.wait_isr(OFFSETS, brokers)
+    tap.run("a copy gets old COMMIT and ABORT markers that are corrupt", old_markers)
+    tap.run("an unknown status stops readers and copies until it is resolved", unknown_status)
+    tap.run("a leader keeps the tombstones that a copy needs", slow_copy, "slow", False)
+    tap.run("a copy that has missed a tombstone starts again", slow_copy, "stopped", True)
+    is_clean = all(broker.stop() == 0 for broker in brokers.running())
+    tap.case("the brokers shut down cleanly", is_clean, brokers.logs())
+tap.done()
