@@ -438,6 +438,8 @@ libbusd_la_SOURCES += \
 	busd/coordinator/txn/coordinator.h \
 	busd/coordinator/txn/deps.c \
 	busd/coordinator/txn/deps.h \
+	busd/coordinator/txn/history.c \
+	busd/coordinator/txn/history.h \
 	busd/coordinator/txn/marker_sender.c \
 	busd/coordinator/txn/marker_sender.h \
 	busd/coordinator/txn/orphans.c \

@@ -116,7 +116,17 @@ read_ahead(struct lookahead *lookahead, struct attachment *attachment, struct ba
     struct cursor *cursor = &lookahead->cursor;
     const uint8_t *bytes;
     int64_t from = cursor->offset;
+    const struct cursor before = *cursor;
     int status = cursor_next(cursor, &bytes, header);
+    /* A cursor skips batches below its offset. In a log with gaps, nothing else reveals that the
+     * base offset of a batch, which no CRC covers, has become too low or too high. */
+    uint32_t read_bytes = status == CURSOR_BATCH ? cursor->last_bytes : 0;
+    if (before.segment && cursor->segment && before.segments_entered == cursor->segments_entered &&
+        cursor->position != before.position + read_bytes) {
+        cursor_seek(cursor, from);
+        return err_set(BUS_ERR_CORRUPT_MESSAGE,
+            "a batch after offset %lld has an unexpected offset", (long long)from - 1);
+    }
     bool has_gap = status == CURSOR_BATCH ? header->base_offset > from || header->count == 0
                                           : cursor->offset > from;
     int rc = has_gap ? handle_gap(lookahead, attachment) : 0;

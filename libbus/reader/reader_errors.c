@@ -104,7 +104,8 @@ leave_corrupt_replica(struct partition_reader *reader)
 int
 reader_handle_corruption(struct partition_reader *reader, const struct reader_context *context)
 {
-    if (reader->source != SOURCE_LOCAL)
+    /* busd has an index of transactions, and so may not need the marker. */
+    if (reader->source != SOURCE_LOCAL || reader->iter_state == ITER_UNDECIDED)
         return leave_corrupt_replica(reader);
     return try_next_generation(reader, context)
                ? 1

@@ -385,7 +385,7 @@ plant "transactions: C4: serve a connection that the producer has left" $txn/coo
     'is_v1 && op->connection < e->connection' 'false' \
     'T2: ' late-commit
 plant "transactions: P1: append without an admission" $txn/participant.c \
-    'rc = request_admission(p->deps, q);' 'rc = q->flags ? request_admission(p->deps, q) : 0;' \
+    'admit_v1(p, q, log, NULL)' '0' \
     'T3: ' late-batch
 plant "transactions: P2: keep an admission after a marker" $txn/participant.c \
     'void_answers(p->admissions, partition, producer.id);' '' \
@@ -424,9 +424,15 @@ plant "transactions: abort no orphan" $txn/orphans.c \
 plant "transactions: fetch a stable offset without a write" busd/api/group/offset_fetch.c \
     'request->require_stable && !f->barrier.task' 'false' \
     'T2: .* stable offset' stale-offset
-plant "transactions: keep the epoch from before a corrupt marker" libbus/record/transactions.c \
-    'node->txn.producer_epoch = txn->producer_epoch;' '' \
-    'T2: ' corrupt-marker
+plant "transactions: P7: write a marker before a repair" $txn/participant.c \
+    'offset < 0 || !replica_expects_repair(log, offset)' 'true' \
+    'T2: ' corrupt-first-batch
+plant "transactions: P6: accept an outdated marker" $txn/participant.c \
+    '(flags & TXN_FLAG_LOADED)' 'false' \
+    'T2: ' outdated-marker
+plant "transactions: P6: join a transaction that the coordinator has forgotten" $txn/participant.c \
+    'q->call.response.is_orphan ||' '' \
+    'T2: ' forgotten-transaction
 plant "transactions: map aborted keys in the cleaner" busd/storage/cleaner/compact.c \
     'txn_filter_is_aborted(&job->filter.txns, header)' 'false' \
     'T1: '

@@ -346,10 +346,11 @@ check_sequence(struct api_request *r, const struct produce_partition *partition,
 /** Checks an idempotent batch against its producer's transaction. Returns 0, TXN_WAIT or an error.
  */
 static int
-check_transaction(struct api_request *r, struct produce_partition *partition, struct log *log)
+check_transaction(
+    struct api_request *r, struct produce_partition *partition, struct cached_log *log)
 {
     struct open_txn open;
-    bool is_open = log_find_open_txn(log, partition->producer.producer_id, &open);
+    bool is_open = log_find_open_txn(log->log, partition->producer.producer_id, &open);
     if (!partition->admission)
         return is_open
                    ? err_set(BUS_ERR_INVALID_TXN_STATE,
@@ -397,7 +398,7 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
         .flush = request->acks == ACKS_ALL || partition->offsets >= partition->flush_messages};
     struct batch_metadata original;
     bool idempotent = partition->producer.producer_id >= 0;
-    int rc = idempotent ? check_transaction(r, partition, log->log) : 0;
+    int rc = idempotent ? check_transaction(r, partition, log) : 0;
     if (rc != 0)
         return rc < 0 ? rc : LOG_APPEND_BUSY;
     rc = idempotent ? check_sequence(r, partition, log, &original) : PRODUCER_STATE_NEW;

@@ -10,6 +10,7 @@
 #include "controller/controller.h"
 #include "coordinator/state_log/job.h"
 #include "coordinator/state_log/unusable.h"
+#include "coordinator/txn/history.h"
 #include "metrics/metrics.h"
 #include "partition/producer_state.h"
 #include "protocol/arena.h"
@@ -106,6 +107,8 @@ reserve_space(struct txn_entry *e, const char *account, const char *owner, size_
 {
     size_t bytes =
         VALUE_BASE_BYTES + strlen(owner) + strlen(account) + partitions * VALUE_PARTITION_BYTES;
+    size_t rows = e->txn.history.length / TXN_HISTORY_ROW_BYTES + partitions;
+    bytes += (rows < TXN_HISTORY_ROWS_MAX ? rows : TXN_HISTORY_ROWS_MAX) * TXN_HISTORY_ROW_BYTES;
     return state_log_reserve_partitions(e->object, account, bytes, partitions) < 0
                ? -BUS_ERR_POLICY_VIOLATION
                : 0;
@@ -400,9 +403,10 @@ txn_coordinator_on_disconnect(struct txn_coordinator *c, const char *id, uint64_
 
 struct admit_call {
     struct txn_op op; /* must be first: the callback casts it back */
-    const struct txn_deps *deps;
+    struct txn_coordinator *coordinator;
     struct peer_caller caller;
     struct txn_partition partition;
+    bool is_open; /* TXN_FLAG_OPEN */
     char account[];
 };
 
@@ -410,9 +414,16 @@ static void
 on_admit_done(struct txn_op *op, int rc)
 {
     struct admit_call *call = (struct admit_call *)op;
-    const struct peer_call_response response = {
-        .coordinator_epoch = txn_route_of(call->deps, op->producer.id).epoch};
-    peer_call_respond(call->deps->calls, call->caller, rc, &response);
+    const struct txn_deps *deps = call->coordinator->deps;
+    struct peer_call_response response = {
+        .coordinator_epoch = txn_route_of(deps, op->producer.id).epoch};
+    struct txn_entry *e = rc == 0 ? find_active(call->coordinator, op->producer.id) : NULL;
+    struct txn_registration *p = e ? txn_find(&e->txn, &call->partition) : NULL;
+    if (p) {
+        response.is_orphan = p->is_unwritten = p->is_unwritten && call->is_open;
+        response.data = txn_history_find(&e->txn.history, &call->partition);
+    }
+    peer_call_respond(deps->calls, call->caller, rc, &response);
     free(call);
 }
 
@@ -441,7 +452,8 @@ txn_coordinator_serve_admit(
         .partition_count = 1,
         .may_add = request->flags & TXN_FLAG_ADD,
         .done = on_admit_done};
-    call->deps = c->deps;
+    call->coordinator = c;
+    call->is_open = request->flags & TXN_FLAG_OPEN;
     call->caller = caller;
     call->partition = partition;
     txn_coordinator_submit(c, request->transactional_id, &call->op);
@@ -471,6 +483,18 @@ query_entry(struct txn_entry *e, const struct peer_call_request *request)
     return 1;
 }
 
+/** Searches all entries, which only an orphan makes necessary. Returns like txn_history_find(). */
+static struct bytes
+find_history(const struct txn_coordinator *c, const struct peer_call_request *request)
+{
+    for (const struct txn_entry *e = c->entries; e; e = e->hh.next)
+        if (e->txn.producer.id == request->producer_id ||
+            e->txn.producer.id - e->txn.id_step == request->producer_id)
+            return txn_history_find(
+                &e->txn.history, &(struct txn_partition){request->topic_id, request->partition});
+    return (struct bytes){0};
+}
+
 void
 txn_coordinator_serve_query(
     struct txn_coordinator *c, struct peer_caller caller, const struct peer_call_request *request)
@@ -488,7 +512,9 @@ txn_coordinator_serve_query(
              !(request->flags & TXN_FLAG_ABORT)) /* an unusable id may have committed it */
         rc = state_log_has_unusable(c->deps->state_log, STATE_LOG_TRANSACTIONAL_ID, partition);
     const struct peer_call_response response = {
-        .coordinator_epoch = txn_route_of(c->deps, id).epoch, .is_orphan = rc == 0};
+        .coordinator_epoch = txn_route_of(c->deps, id).epoch,
+        .is_orphan = rc == 0,
+        .data = rc == 0 ? find_history(c, request) : (struct bytes){0}};
     peer_call_respond(c->deps->calls, caller, rc < 0 ? rc : 0, &response);
 }
 
@@ -506,6 +532,7 @@ check_value(const void *content)
     const struct transaction_value *value = content;
     if (value->state < TXN_EMPTY || value->state >= TXN_DEAD || value->ending < TXN_ENDING_V1 ||
         value->ending > TXN_ENDING_FORCED || value->timeout_ms <= 0 || value->start_time_ms < 0 ||
+        (value->history.len > 0 && value->history.len % TXN_HISTORY_ROW_BYTES != 0) ||
         !is_valid_producer(value->producer_id, value->producer_epoch) ||
         (value->state > TXN_ONGOING && !is_valid_producer(value->decided_id, value->decided_epoch)))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "a field of the transaction is out of range");
@@ -535,6 +562,7 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
         .timeout_ms = e->timeout_ms,
         .start_time_ms = e->start_time_ms,
         .owner = e->owner,
+        .history = {.data = txn->history.data, .len = (int32_t)txn->history.length},
         .user = state_log_user(e->object),
         .partitions = calloc(HASH_COUNT(txn->partitions) + 1, sizeof *value.partitions)};
     if (!value.partitions)
@@ -580,6 +608,10 @@ restore_entry(struct txn_coordinator *c, const char *id, const struct transactio
     e->txn.producer = producer;
     e->txn.previous = (struct txn_producer){value->previous_id, value->previous_epoch};
     e->txn.decided = decided;
+    if (value->history.len > 0)
+        buf_put(&e->txn.history, value->history.data, (size_t)value->history.len);
+    if (buf_failed(&e->txn.history))
+        return err_no_memory();
     e->timeout_ms = value->timeout_ms;
     e->start_time_ms = value->start_time_ms;
     e->opened_ms = e->decided_ms = txn_now_ms(c->deps);

@@ -30,13 +30,19 @@ enum {
     TXN_PARK_MS = 1000, /* how long a request waits where Kafka has the client back off */
 };
 
-/** The bits of PeerCallRequest.Flags. */
+/**
+ * The bits of PeerCallRequest.Flags. Whatever a coordinator sends has its history of the partition
+ * as Data, and the response to MARK has that of the ended transaction; see history.h.
+ */
 enum {
     TXN_FLAG_ADD = 1,    /* ADMIT: register the partition if necessary (V2) */
     TXN_FLAG_ABORT = 2,  /* QUERY: abort the transaction if it is undecided */
     TXN_FLAG_COMMIT = 4, /* MARK: the decision */
     TXN_FLAG_RAISE = 8,  /* MARK: the marker has the next epoch */
     TXN_FLAG_LAZY = 16,  /* MARK: the flush of the next transaction is expected to cover it */
+    TXN_FLAG_OPEN =
+        32, /* ADMIT: a transaction is open there; IsOrphan says that it is an earlier one */
+    TXN_FLAG_LOADED = 64, /* MARK: an earlier coordinator has made the decision */
 };
 
 /** Everything is borrowed. */

@@ -9,6 +9,7 @@
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "coordinator/state_log/state_log.h"
+#include "coordinator/txn/history.h"
 #include "runtime/task.h"
 
 #include <stdlib.h>
@@ -56,7 +57,9 @@ start_call(struct marker_sender *s, int32_t node, int32_t leader_epoch)
     request.coordinator_epoch = txn_route_of(deps, txn->decided.id).epoch;
     request.flags = (int8_t)((txn->state == TXN_PREPARE_COMMIT ? TXN_FLAG_COMMIT : 0) |
                              (txn->ending != TXN_ENDING_V1 ? TXN_FLAG_RAISE : 0) |
+                             (txn->decision_version == 0 ? TXN_FLAG_LOADED : 0) |
                              (is_lazy(s->senders) ? TXN_FLAG_LAZY : 0));
+    request.data = txn_history_find(&txn->history, &s->registration->partition);
     return peer_call_start(deps->calls, &s->call, node, &request, &s->task);
 }
 
@@ -74,6 +77,21 @@ send_marker(struct marker_sender *s)
 }
 
 static void
+record_history(const struct marker_sender *s)
+{
+    struct txn *txn = s->senders->txn;
+    struct txn_history ended = txn_history_decode(s->call.response.data);
+    /* After txn_abandon(), an abort follows this commit. */
+    bool commits = txn->state == TXN_PREPARE_COMMIT && txn->ending != TXN_ENDING_FORCED;
+    if (!commits)
+        ended.committed_end = (struct txn_position){0};
+    /* An older coordinator would drop the table, which leaders would take for lost state. */
+    if (s->senders->deps->controller->image.version >= METADATA_VERSION_LAYERS &&
+        (ended.end.offset > 0 || !commits))
+        txn_history_add(&txn->history, &s->registration->partition, &ended);
+}
+
+static void
 run_sender(void *context)
 {
     struct marker_sender *s = context;
@@ -82,6 +100,7 @@ run_sender(void *context)
     int rc = now_ms < s->retry_ms ? PEER_CALL_PENDING : send_marker(s);
     if (rc == 0) {
         bool has_next = s->call.response.has_next; /* that transaction needs its time-out */
+        record_history(s);
         txn_on_marker_committed(senders->txn, s->registration, has_next);
         free_sender(s);
         if (senders->count == 0 || has_next)

@@ -87,8 +87,8 @@ query_coordinator(struct txn_orphans *o, struct scanned_txn *txn)
     if (rc != 0)
         return;
     trace(TRACE_WARNING,
-        "%s-%" PRId32 ": aborted an open transaction of producer %" PRId64
-        ", because no coordinator knows it",
+        "%s-%" PRId32 ": ended an open transaction of producer %" PRId64
+        ", because no coordinator knows it as open",
         image_find_topic_by_id(&deps->controller->image, &txn->key.partition.topic_id)->name,
         txn->key.partition.index, txn->key.producer_id);
     forget_txn(o, txn);

@@ -17,6 +17,7 @@
 #include "runtime/clock_source.h"
 #include "shm/append.h"
 #include "storage/log/log.h"
+#include "storage/log/replica.h"
 #include "storage/log/transactions.h"
 
 #include <inttypes.h>
@@ -86,6 +87,54 @@ call_coordinator(
                : txn_check_coordinator(deps, q->producer.id, q->call.response.coordinator_epoch);
 }
 
+/* ---- lost markers ---------------------------------------------------------------------------- */
+
+static int write_marker(struct txn_participant *p, struct peer_caller caller,
+    const struct txn_partition *partition, struct txn_producer producer, int flags,
+    struct bytes history);
+
+/** P7: a corrupt batch may have opened a transaction, which a marker would end too early. */
+static int
+check_txns_known(const struct cached_log *log)
+{
+    int64_t offset = log_unknown_txn_offset(log->log);
+    if (offset < 0 || !replica_expects_repair(log, offset))
+        return 0;
+    return err_set(
+        BUS_ERR_KAFKA_STORAGE_ERROR, "the batch at offset %" PRId64 " is being repaired", offset);
+}
+
+static struct txn_position
+position_of(const struct cached_log *log, const struct open_txn *open)
+{
+    int64_t end_offset;
+    return (struct txn_position){
+        log_epoch_of(log->log, open->first_offset, &end_offset), open->first_offset};
+}
+
+/** Returns true if the log has lost the marker of `open` in a truncation (P6). */
+static bool
+has_ended(
+    const struct cached_log *log, const struct open_txn *open, const struct txn_history *history)
+{
+    struct txn_position start = position_of(log, open);
+    /* Across a corrupt marker, `open` also has the batches of the next transaction. */
+    return start.leader_epoch >= 0 && start.leader_epoch < log_options(log->log)->leader_epoch &&
+           start.offset < history->end.offset && txn_position_is_before(start, history->end) &&
+           log_unknown_txn_offset(log->log) < 0;
+}
+
+/** Returns the last admission, whose epochs are -1 if it is not known. */
+static struct txn_admission *
+get_admission(struct txn_participant *p, const struct txn_partition *partition, int64_t producer_id)
+{
+    size_t hash = hash_bytes(partition, sizeof *partition) + txn_bucket_of(producer_id);
+    struct txn_admission *last = &p->admitted[hash % TXN_ADMISSIONS_KEPT];
+    if (last->producer_id != producer_id || memcmp(&last->partition, partition, sizeof *partition))
+        *last = (struct txn_admission){*partition, producer_id, -1, -1, {0}};
+    return last;
+}
+
 /* ---- admissions ------------------------------------------------------------------------------ */
 
 /** Returns TXN_WAIT for a while, and then an error with the text of the last one. */
@@ -122,14 +171,50 @@ request_admission(const struct txn_deps *deps, struct txn_question *q)
     }
 }
 
+/**
+ * Admits a batch of V1. Its epoch does not show whether it belongs to `open`, which may be NULL, so
+ * after a change of the leader or the coordinator, the coordinator must confirm that (P6).
+ */
+static int
+admit_v1(struct txn_participant *p, struct txn_question *q, struct cached_log *log,
+    const struct open_txn *open)
+{
+    struct txn_admission *last = get_admission(p, &q->partition, q->producer.id);
+    int32_t leader_epoch = log_options(log->log)->leader_epoch;
+    int32_t coordinator_epoch = txn_route_of(p->deps, q->producer.id).epoch;
+    if (log_unknown_txn_offset(log->log) >= 0)
+        open = NULL; /* this may be a first batch after all */
+    if (open && last->leader_epoch == leader_epoch && last->coordinator_epoch == coordinator_epoch)
+        return 0;
+    q->flags = open ? TXN_FLAG_OPEN : 0;
+    int rc = request_admission(p->deps, q);
+    if (rc != 0)
+        return rc;
+    struct txn_history history = txn_history_decode(q->call.response.data);
+    if (open && (q->call.response.is_orphan || has_ended(log, open, &history))) {
+        /* The marker voids this admission, and the next one is that of a first batch. */
+        rc = write_marker(
+            p, (struct peer_caller){0}, &q->partition, q->producer, 0, q->call.response.data);
+        return rc < 0 ? wait_or_fail(p->deps, q) : TXN_WAIT;
+    }
+    last->leader_epoch = leader_epoch;
+    last->coordinator_epoch = coordinator_epoch;
+    if (!open)
+        last->history_end = history.end;
+    return 0;
+}
+
 int
-txn_participant_admit(struct txn_participant *p, struct txn_question *q, struct log *log)
+txn_participant_admit(struct txn_participant *p, struct txn_question *q, struct cached_log *log)
 {
     struct open_txn open;
     int rc = 0;
     begin_question(p->deps, &p->admissions, q);
-    if (!log || !log_find_open_txn(log, q->producer.id, &open)) {
-        rc = request_admission(p->deps, q);
+    bool is_v1_batch = log && !(q->flags & TXN_FLAG_ADD);
+    if (log && check_txns_known(log) < 0) {
+        rc = wait_or_fail(p->deps, q);
+    } else if (!log || !log_find_open_txn(log->log, q->producer.id, &open)) {
+        rc = is_v1_batch ? admit_v1(p, q, log, NULL) : request_admission(p->deps, q);
     } else if (q->producer.epoch < open.producer_epoch) {
         rc = err_set(BUS_ERR_INVALID_PRODUCER_EPOCH,
             "producer %" PRId64 " is at epoch %d, but the batch has the older epoch %d: abort the "
@@ -138,6 +223,8 @@ txn_participant_admit(struct txn_participant *p, struct txn_question *q, struct 
     } else if (q->producer.epoch > open.producer_epoch) {
         err_set(BUS_ERR_CONCURRENT_TRANSACTIONS, "the previous transaction has no marker yet");
         rc = wait_or_fail(p->deps, q);
+    } else if (is_v1_batch) {
+        rc = admit_v1(p, q, log, &open);
     }
     if (rc == 0) /* with V1, this write would join an orphan of the same epoch */
         void_answers(p->queries, &q->partition, q->producer.id);
@@ -153,8 +240,9 @@ struct marker_write {
     struct peer_caller caller; /* its id is 0 for an orphan */
     struct txn_partition partition;
     struct txn_marker marker;
-    bool has_next;    /* a later transaction of the producer is open */
-    int64_t flush_ms; /* no flush is requested before this time */
+    struct txn_history ended; /* for the response; zeroed unless a marker was appended */
+    bool has_next;            /* a later transaction of the producer is open */
+    int64_t flush_ms;         /* no flush is requested before this time */
     struct task task;
     struct commit_wait commit; /* does not begin for offsets, which have the members below */
 
@@ -174,27 +262,42 @@ free_write(struct marker_write *w)
     free(w);
 }
 
+/** Returns true if a coordinator that has lost state repeats the marker of an earlier transaction.
+ */
+static bool
+is_outdated(const struct marker_write *w, int flags, struct bytes history)
+{
+    return (flags & TXN_FLAG_LOADED) && !(flags & TXN_FLAG_RAISE) && history.len > 0 &&
+           txn_position_is_before(txn_history_decode(history).end,
+               get_admission(w->participant, &w->partition, w->marker.producer_id)->history_end);
+}
+
 static int
-append_marker(struct marker_write *w, struct txn_producer producer)
+append_marker(struct marker_write *w, struct txn_producer producer, int flags, struct bytes encoded)
 {
     const struct txn_deps *deps = w->participant->deps;
     const struct topic_image *topic =
         image_find_topic_by_id(&deps->controller->image, &w->partition.topic_id);
     struct cached_log *log;
     int rc = replication_get_leader_log(deps->replication, topic, w->partition.index, &log);
-    if (rc < 0 || (rc = replica_check_append(log, true)) < 0)
+    if (rc < 0 || (rc = replica_check_append(log, true)) < 0 || (rc = check_txns_known(log)) < 0)
         return rc;
     struct open_txn open;
     bool is_open = log_find_open_txn(log->log, producer.id, &open);
-    w->has_next = is_open && open.producer_epoch > producer.epoch;
+    w->has_next =
+        is_open && (open.producer_epoch > producer.epoch || is_outdated(w, flags, encoded));
     if (w->has_next) {
         struct log_bounds bounds = {0};
         rc = log_bounds(log->log, &bounds);
         commit_wait_begin(&w->commit, log, bounds.end_offset);
         return rc;
     }
-    if (is_open && open.producer_epoch < producer.epoch)
-        w->marker.commits = false; /* an orphan, which has kept this transaction out (P3) */
+    /* An earlier transaction has kept this one out (P3, P6), and takes only its own status. */
+    const struct txn_history history = txn_history_decode(encoded);
+    bool is_ended = is_open && has_ended(log, &open, &history);
+    bool is_earlier = is_ended || (is_open && open.producer_epoch < producer.epoch);
+    if (is_earlier)
+        w->marker.commits = is_ended && txn_history_has_commit(&history, position_of(log, &open));
     uint8_t bytes[BATCH_MARKER_BYTES];
     struct append_result result;
     batch_write_marker(bytes, &w->marker, clock_source_wall_ms(deps->clock));
@@ -203,6 +306,9 @@ append_marker(struct marker_write *w, struct txn_producer producer)
     rc = commit_wait_append(&w->commit, log, &batch, LOCK_TIMEOUT_MS, &result);
     if (rc != LOG_APPENDED)
         return rc < 0 ? rc : err_set(BUS_ERR_REQUEST_TIMED_OUT, "the append lock is busy");
+    const struct txn_position end = {result.leader_epoch, result.base_offset + 1};
+    struct txn_position start = is_open && !is_earlier ? position_of(log, &open) : end;
+    w->ended = (struct txn_history){end, start.leader_epoch >= 0 ? start : end, end};
     trackers_record_marker(deps->trackers, log, result.base_offset);
     return 0;
 }
@@ -261,16 +367,19 @@ await_commit(void *context)
         task_set_deadline(&w->task, flushes ? now_ms + PEER_CALL_POLL_MS : w->flush_ms);
         return;
     }
+    uint8_t ended[TXN_HISTORY_BYTES];
     if (w->caller.id != 0)
-        peer_call_respond(
-            deps->calls, w->caller, rc, &(struct peer_call_response){.has_next = w->has_next});
+        peer_call_respond(deps->calls, w->caller, rc,
+            &(struct peer_call_response){
+                .has_next = w->has_next, .data = txn_history_encode(&w->ended, ended)});
     free_write(w);
 }
 
 /** Appends the marker for a partition that exists. After 0, the caller gets a response later. */
 static int
 write_marker(struct txn_participant *p, struct peer_caller caller,
-    const struct txn_partition *partition, struct txn_producer producer, int flags)
+    const struct txn_partition *partition, struct txn_producer producer, int flags,
+    struct bytes history)
 {
     struct marker_write *w = calloc(1, sizeof *w);
     if (!w)
@@ -287,8 +396,9 @@ write_marker(struct txn_participant *p, struct peer_caller caller,
     w->flush_ms = flags & TXN_FLAG_LAZY ? txn_now_ms(p->deps) + LAZY_MS : 0;
     int rc = task_init(&w->task, p->deps->tasks, TASK_REQUEST, await_commit, w);
     if (rc == 0)
-        rc = txn_partition_has_offsets(p->deps, partition) ? decide_offsets(w, producer)
-                                                           : append_marker(w, producer);
+        rc = txn_partition_has_offsets(p->deps, partition)
+                 ? decide_offsets(w, producer)
+                 : append_marker(w, producer, flags, history);
     if (rc < 0) {
         free_write(w);
         return rc;
@@ -312,7 +422,7 @@ txn_participant_serve_mark(
     else if (!info || info->leader_epoch != request->leader_epoch)
         rc = err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition's leader is changing");
     if (rc == 0)
-        rc = write_marker(p, caller, &partition, producer, request->flags);
+        rc = write_marker(p, caller, &partition, producer, request->flags, request->data);
     if (rc < 0)
         peer_call_respond(p->deps->calls, caller, rc, NULL);
 }
@@ -349,9 +459,12 @@ txn_participant_abort_orphan(struct txn_participant *p, struct txn_question *q)
         return TXN_WAIT;
     if (rc == 0 && has_coordinator && !q->call.response.is_orphan)
         rc = TXN_NOT_ORPHAN;
+    if (rc == 0)
+        rc = write_marker(p, (struct peer_caller){0}, &q->partition, q->producer, 0,
+            has_coordinator ? q->call.response.data : (struct bytes){0});
     txn_question_end(q);
     q->retry_ms = txn_now_ms(p->deps) + TXN_RETRY_MS;
-    return rc != 0 ? rc : write_marker(p, (struct peer_caller){0}, &q->partition, q->producer, 0);
+    return rc;
 }
 
 void

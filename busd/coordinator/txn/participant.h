@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * This broker's part in transactions as the leader of partitions: it admits batches and offsets,
- * appends markers, and aborts orphans. The rules P1 to P5 are in docs/design/transactions.md.
+ * appends markers, and aborts orphans. The rules P1 to P7 are in docs/design/transactions.md.
  *
  * Thread: event loop. Blocks: to open a log, and like log_append().
  */
@@ -8,9 +8,20 @@
 #define COORDINATOR_TXN_PARTICIPANT_H
 
 #include "coordinator/txn/deps.h"
+#include "coordinator/txn/history.h"
 
-struct log;
+struct cached_log;
 struct pending_offsets;
+
+/** The last admission of a producer to a partition. Without it, the leader calls once more. */
+struct txn_admission {
+    struct txn_partition partition;
+    int64_t producer_id;
+    int32_t leader_epoch, coordinator_epoch;
+    struct txn_position history_end; /* as the coordinator had it before the first batch */
+};
+
+enum { TXN_ADMISSIONS_KEPT = 1024 };
 
 /** The owner sets the borrowed members, and zeroes the rest. */
 struct txn_participant {
@@ -19,6 +30,7 @@ struct txn_participant {
     struct txn_question *admissions; /* list */
     struct txn_question *queries;    /* list */
     struct marker_write *writes;     /* owned; list of the markers that are not committed yet */
+    struct txn_admission admitted[TXN_ADMISSIONS_KEPT]; /* by a hash; a collision replaces one */
 };
 
 /**
@@ -45,20 +57,21 @@ enum { TXN_RETRY_MS = 10 }; /* after TXN_WAIT, call again within this time */
 void txn_question_end(struct txn_question *question);
 
 /**
- * Checks that a transaction may write to a partition that this broker leads (P1 to P3). `log` is
- * that of the partition, or NULL for offsets. Returns:
+ * Checks that a transaction may write to a partition that this broker leads (P1 to P3, P6, P7).
+ * `log` is that of the partition, or NULL for offsets. Returns:
  * - 0, which holds only until control returns to the event loop;
  * - TXN_WAIT;
  * - COORDINATOR_NOT_AVAILABLE, which the client may retry;
  * - INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING, TRANSACTION_ABORTABLE or POLICY_VIOLATION.
  */
 int txn_participant_admit(
-    struct txn_participant *participant, struct txn_question *question, struct log *log);
+    struct txn_participant *participant, struct txn_question *question, struct cached_log *log);
 
 enum { TXN_NOT_ORPHAN = 2 };
 
 /**
- * Appends an ABORT marker if the coordinator will send none for the transaction. With
+ * Appends a marker if the coordinator will send none for the transaction: ABORT, unless the
+ * coordinator remembers a commit. With
  * TXN_FLAG_ABORT, the coordinator first aborts a transaction that it knows. Returns 0 after the
  * append, TXN_WAIT, TXN_NOT_ORPHAN, also if the answer is void, or a negative error. A further call
  * queries again.

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "coordinator/txn/history.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -103,6 +104,7 @@ void
 txn_reset(struct txn *txn)
 {
     enter_idle_state(txn, TXN_DEAD);
+    buf_fini(&txn->history);
     txn->producer = txn->previous = txn->decided = (struct txn_producer){-1, -1};
 }
 
@@ -139,6 +141,7 @@ txn_admit(struct txn *txn, const struct txn_partition *partition, bool may_add)
         if (!(found = add_registration(txn, partition)))
             return err_no_memory();
         txn->state = TXN_ONGOING;
+        found->is_unwritten = true;
         found->version = ++txn->version;
     }
     set_admitted(txn, found);
@@ -188,8 +191,10 @@ void
 txn_abandon(struct txn *txn)
 {
     MUST(is_chained(txn));
-    for (struct txn_registration *p = txn->partitions; p; p = p->hh.next)
+    for (struct txn_registration *p = txn->partitions; p; p = p->hh.next) {
         p->is_admitted = false;
+        txn_history_add(&txn->history, &p->partition, &(struct txn_history){0});
+    }
     txn->admitted_count = 0;
     txn->ending = TXN_ENDING_FORCED;
     raise_epoch(txn);

@@ -11,6 +11,7 @@
 #ifndef COORDINATOR_TXN_TRANSACTION_H
 #define COORDINATOR_TXN_TRANSACTION_H
 
+#include "base/buf.h"
 #include "base/hash.h"
 #include "protocol/schema.h"
 
@@ -49,8 +50,9 @@ enum txn_marker_state { TXN_MARKER_NONE, TXN_MARKER_DUE, TXN_MARKER_SENDING };
 /** A partition that is registered in the state. */
 struct txn_registration {
     struct txn_partition partition;
-    uint64_t version;             /* that has added it */
-    bool is_admitted;             /* it may have batches of the open transaction */
+    uint64_t version;  /* that has added it */
+    bool is_admitted;  /* it may have batches of the open transaction */
+    bool is_unwritten; /* this coordinator has added it, and has admitted no first batch since */
     enum txn_marker_state marker; /* of the decided transaction */
     UT_hash_handle hh;
 };
@@ -62,6 +64,7 @@ struct txn {
     struct txn_producer previous; /* may repeat its last request; its epoch is -1 if it is fenced */
     struct txn_producer decided;  /* as in the batches of the last decided transaction */
     struct txn_registration *partitions; /* owned; hash table */
+    struct buf history;                  /* the table of history.h */
 
     /* The rest is not stored. */
     int32_t id_step;       /* the next producer id is this much higher, to keep its coordinator */

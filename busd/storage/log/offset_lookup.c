@@ -3,12 +3,18 @@
  */
 #include "storage/log/offset_lookup.h"
 
+#include "base/bytes.h"
 #include "base/err.h"
+#include "base/trace.h"
+#include "record/transactions.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/segments.h"
 #include "storage/segment/batch_reader.h"
 
+#include <fcntl.h>
 #include <inttypes.h>
+#include <stdlib.h>
+#include <unistd.h>
 
 void
 log_add_hint(struct log *log, const struct segment *segment, int64_t offset, int64_t position)
@@ -111,6 +117,68 @@ log_verify_batch(struct segment *segment, struct batch_reader *reader)
     return 1;
 }
 
+static bool
+is_valid_marker(const uint8_t *batch)
+{
+    struct batch_header header;
+    struct txn_marker marker;
+    return batch_crc_ok(batch, BATCH_MARKER_BYTES) &&
+           batch_header_read(batch, BATCH_MARKER_BYTES, &header) == BATCH_OK &&
+           header.last_offset_delta == 0 && batch_read_marker(batch, &header, &marker) == 1;
+}
+
+/* A marker is so short that its CRC identifies one wrong byte. Returns true if it is valid now. */
+static bool
+correct_marker(uint8_t *batch)
+{
+    bytes_put_i32(batch + BATCH_AT_LENGTH, BATCH_MARKER_BYTES - BATCH_OVERHEAD_BYTES);
+    batch[BATCH_AT_MAGIC] = BATCH_MAGIC;
+    for (size_t at = BATCH_AT_CRC; at < BATCH_MARKER_BYTES; at++)
+        for (int i = 0; i <= UINT8_MAX; i++, batch[at]++)
+            if (is_valid_marker(batch))
+                return true;
+    return false;
+}
+
+bool
+log_rewrite_marker(
+    struct log *log, const struct segment *segment, int64_t position, const uint8_t *batch)
+{
+    char *path = segment_path(log, segment);
+    int fd = path ? open(path, O_WRONLY | O_CLOEXEC) : -1;
+    bool is_written =
+        fd >= 0 && pwrite(fd, batch, BATCH_MARKER_BYTES, position) == BATCH_MARKER_BYTES;
+    if (fd >= 0)
+        close(fd);
+    free(path);
+    if (is_written)
+        trace(TRACE_WARNING,
+            "%s: rewrote the corrupt transaction marker at offset %" PRId64 "; check the disk",
+            log->name, bytes_get_i64(batch + BATCH_AT_BASE_OFFSET));
+    return is_written;
+}
+
+bool
+log_skipped_marker_size(const struct batch_reader *reader, int64_t offset)
+{
+    return reader->corrupt_position >= 0 && reader->batch.base_offset == offset + 1 &&
+           reader->batch_position - reader->corrupt_position == BATCH_MARKER_BYTES;
+}
+
+/* Returns true if the bytes that the reader has skipped were a marker, and are corrected now. */
+static bool
+restore_marker(struct log *log, const struct segment *segment, const struct batch_reader *reader,
+    int64_t offset)
+{
+    uint8_t batch[BATCH_MARKER_BYTES];
+    if (!log->txns || !log_skipped_marker_size(reader, offset) ||
+        pread_exact(reader->fd, batch, sizeof batch, reader->corrupt_position) < 0)
+        return false;
+    bytes_put_i64(batch + BATCH_AT_BASE_OFFSET, offset);
+    return correct_marker(batch) &&
+           log_rewrite_marker(log, segment, reader->corrupt_position, batch);
+}
+
 /*
  * Advances one batch toward `offset`, skipping corruption, and fails if `offset` lies in a corrupt
  * range; reader->batch.base_offset is then its end. A batch that appears to contain `offset` is
@@ -134,6 +202,11 @@ advance_toward(
         return rc;
     if (rc == READER_END)
         reader->batch.base_offset = segment_end_offset(log, segment);
+    if (from >= offset && restore_marker(log, segment, reader, from)) {
+        batch_reader_seek(reader, reader->corrupt_position, from);
+        reader->window_bytes = 0;
+        return batch_reader_next(reader);
+    }
     if (rc == READER_END || reader->batch.base_offset > offset)
         return corrupt_range_error(log, segment, from, reader->batch.base_offset);
     return READER_BATCH;

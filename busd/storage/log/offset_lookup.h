@@ -51,4 +51,15 @@ int log_check_range(struct log *log, const struct shm_tail *tail, int64_t offset
 /** Caches the file position of the batch that starts at `offset`. */
 void log_add_hint(struct log *log, const struct segment *segment, int64_t offset, int64_t position);
 
+/** Returns true if the corrupt range that a reader has skipped at `offset` is as large as a marker.
+ */
+bool log_skipped_marker_size(const struct batch_reader *reader, int64_t offset);
+
+/**
+ * Overwrites such a range with the marker `batch`, without a flush: after a crash, it may be
+ * corrupt as before. Returns false if it cannot write.
+ */
+bool log_rewrite_marker(
+    struct log *log, const struct segment *segment, int64_t position, const uint8_t *batch);
+
 #endif

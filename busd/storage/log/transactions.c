@@ -258,27 +258,51 @@ log_resolve_txn(struct log *log, int64_t first_offset, bool commits)
     return rc;
 }
 
+/* Writes the marker for a transaction's resolution to `batch`. Returns false if it has none. */
+static bool
+build_resolved_marker(
+    const struct log *log, const struct open_txn *txn, int64_t offset, uint8_t *batch)
+{
+    const struct txn_resolution *resolution = find_resolution(log->txns, txn->first_offset);
+    if (!resolution)
+        return false;
+    batch_write_marker(batch,
+        &(struct txn_marker){.producer_id = txn->producer_id, .commits = resolution->commits}, -1);
+    size_t n = log->epoch_count;
+    while (n > 0 && log->epochs[n - 1].start_offset > offset)
+        n--;
+    batch_patch(batch, offset, n > 0 ? log->epochs[n - 1].epoch : 0);
+    return true;
+}
+
 /* Ends the open transactions that have been resolved, at the corrupt `offset`. */
 static int
-apply_resolutions(struct log_txns *txns, int64_t offset)
+apply_resolutions(struct log *log, int64_t offset)
 {
+    struct log_txns *txns = log->txns;
     int rc = 0;
     for (const struct open_txn *t = open_txns_first(&txns->recent.open), *next; t && rc == 0;
          t = next) {
-        const struct txn_resolution *resolution = find_resolution(txns, t->first_offset);
         uint8_t batch[BATCH_MARKER_BYTES];
         struct batch_header header;
         next = open_txns_next(t);
-        if (!resolution)
-            continue;
-        batch_write_marker(batch,
-            &(struct txn_marker){.producer_id = t->producer_id, .commits = resolution->commits},
-            -1);
-        batch_patch(batch, offset, 0);
-        (void)batch_header_read(batch, sizeof batch, &header);
-        rc = recent_txns_apply(&txns->recent, batch, &header);
+        if (build_resolved_marker(log, t, offset, batch) &&
+            batch_header_read(batch, sizeof batch, &header) == BATCH_OK)
+            rc = recent_txns_apply(&txns->recent, batch, &header);
     }
     return rc;
+}
+
+/* Spares readers a seek, if one resolved marker fits exactly. A replica gets it by a repair. */
+static void
+write_resolution(struct log *log, const struct segment *segment, const struct batch_reader *reader,
+    int64_t offset)
+{
+    const struct open_txn *txn = open_txns_first(&log->txns->recent.open);
+    uint8_t batch[BATCH_MARKER_BYTES];
+    if (txn && !open_txns_next(txn) && !log_is_replicated(log) &&
+        log_skipped_marker_size(reader, offset) && build_resolved_marker(log, txn, offset, batch))
+        (void)log_rewrite_marker(log, segment, reader->corrupt_position, batch);
 }
 
 /* Records that batches cannot be read. They may start transactions, and with `may_end`, end some.
@@ -287,7 +311,7 @@ static int
 add_unknown_range(struct log *log, int64_t offset, int64_t end_offset, bool may_end)
 {
     struct log_txns *txns = log->txns;
-    int rc = may_end ? apply_resolutions(txns, offset) : 0;
+    int rc = may_end ? apply_resolutions(log, offset) : 0;
     const struct open_txn *oldest = may_end ? open_txns_first(&txns->recent.open) : NULL;
     if (rc < 0 || (!oldest && !log_is_replicated(log)))
         return rc; /* no repair can bring their records back */
@@ -354,6 +378,8 @@ scan_run(struct log *log, int64_t *offset)
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && reader.batch.base_offset > from)
         end_offset = min_i64(end_offset, reader.batch.base_offset);
     bool is_data = rc == -BUS_ERR_CORRUPT_MESSAGE && is_data_batch(&reader, end_offset - from);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE && !is_data)
+        write_resolution(log, segment, &reader, from);
     while (rc == READER_BATCH && batch_next_offset(&reader.batch) <= end_offset &&
            (rc = scan_batch(log, segment, &reader)) == 1) {
         *offset = batch_next_offset(&reader.batch);

@@ -116,7 +116,8 @@ roll_if_due(struct log *log, bool *more)
 
 /*
  * Closes the files and unmaps the segments that were not used since the last pass. A replica also
- * forgets what it has verified, so that later corruption is repaired instead of being served.
+ * forgets what it has verified, so that later corruption is repaired instead of being served. So
+ * does a log with transactions, since a client that misreads a marker also misreads other records.
  */
 static void
 close_idle_files(struct log *log)
@@ -127,7 +128,7 @@ close_idle_files(struct log *log)
         if (!segment->recently_used)
             log_file_unref(&segment->file);
         segment->recently_used = false;
-        if (log_is_replicated(log))
+        if (log_is_replicated(log) || log->txns)
             segment->verified = (struct range_set){0};
     }
     if (log->generation && log->idle_offset == log->end_offset)

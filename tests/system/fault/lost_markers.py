@@ -10,7 +10,7 @@ import tap
 from wire_client import batches, connection, txn
 
 OFFSETS = "__consumer_offsets"
-SETTINGS = {"offsets.topic.num.partitions": 1, "log.scrub.interval.ms": 0}
+SETTINGS = {"offsets.topic.num.partitions": 1, "leader.imbalance.check.interval.ms": 3600000}
 COMMITTED = ("-e", "-X", "isolation.level=read_committed")
 
 
@@ -136,6 +136,53 @@ def unknown_status():
     expect(c, "unknown", "yes1", "yes2")
 
 
+def single_replica():
+    """A wrong byte is corrected. After worse corruption, the index still has the status."""
+    create("single")
+    writer = txn.start(Router(), "single", txn.V2)
+    write(writer, "single", "yes1", "no", "yes2", "no", "yes3")
+    log = stored(b, "single")
+    for at in 7, 11, 16, 18, 22, 26, 50, 69:
+        corrupt(b, "single", (1, 3), [at])
+        got = b.busctl("consume", "single", *COMMITTED).stdout.split()
+        assert got == ["yes1", "yes2", "yes3"] and stored(b, "single") == log, (at, got)
+    corrupt(b, "single", [5])
+    done = b.busctl("consume", "single", *COMMITTED, check=False)
+    assert done.returncode != 0 and done.stdout.split() == ["yes1", "yes2"], done
+    assert b.stop() == 0, b.busd.tail()
+    (b.partition_dir("single") / "transaction-checkpoint").unlink()
+    b.start()
+    wait_leading("single", b)
+    b.busctl("transaction", "resolve", "single:0", "--offset", 4, "--commit")
+    b.wait_problem("unresolved_transactions", False)
+    expect(b, "single", "yes1", "yes2", "yes3")
+
+
+def unclean_election():
+    """The new leader has the records of five transactions, but not their markers."""
+    create("unclean", "min.insync.replicas=1", "unclean.leader.election.enable=true")
+    move("unclean", b, c)
+    router = Router()
+    names = "yes-then-no", "no-then-yes", "no-then-empty", "yes-idle", "yes-v2"
+    writers = [txn.start(router, name, txn.V2 if "v2" in name else txn.V1) for name in names]
+    for writer in writers:
+        writer.send("unclean", writer.name)
+    assert c.stop() == 0, c.busd.tail()
+    brokers.wait_isr("unclean", [b])
+    for writer in writers:
+        end(writer, "unclean", writer.name.startswith("yes"))
+    b.kill()
+    c.start()
+    wait_leading("unclean", c)
+    b.start()
+    router.leader = c
+    write(writers[0], "unclean", "no")
+    write(writers[1], "unclean", "yes")
+    assert writers[2].add("unclean") == 0
+    end(writers[2], "unclean", True)
+    expect(c, "unclean", "yes-then-no", "yes-idle", "yes-v2", "yes")
+
+
 def slow_copy(topic, interrupts):
     """The copy has an old value when the leader compacts."""
     create(topic, "cleanup.policy=compact", "delete.retention.ms=0")
@@ -182,6 +229,8 @@ with cluster.Cluster(3, settings=SETTINGS) as brokers:
     tap.run("an unknown status stops readers and copies until it is resolved", unknown_status)
     tap.run("a leader keeps the tombstones that a copy needs", slow_copy, "slow", False)
     tap.run("a copy that has missed a tombstone starts again", slow_copy, "stopped", True)
+    tap.run("a corrupt marker on the only replica hides no record", single_replica)
+    tap.run("an unclean election that loses markers changes no status", unclean_election)
     is_clean = all(broker.stop() == 0 for broker in brokers.running())
     tap.case("the brokers shut down cleanly", is_clean, brokers.logs())
 tap.done()

@@ -500,6 +500,23 @@ test_two_compactions(void)
     }
 }
 
+/* No CRC covers the offset, and the gap after the marker looks like one of compaction. */
+static void
+test_marker_with_low_offset(void)
+{
+    set_up(COMMITTED | COMPACTED);
+    append(DATA, 1, 2);
+    const struct entry *marker = append(ABORT, 1, 1);
+    append(DATA, 1, 1);
+    append(COMMIT, 1, 1);
+    pthread_mutex_lock(&lock);
+    batch_patch(copy.bytes + marker->at, 0, 0);
+    pthread_mutex_unlock(&lock);
+    rewrite(marker, false);
+    CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, WAIT_MS), -BUS_ERR_CORRUPT_MESSAGE);
+    tear_down();
+}
+
 /* Whichever bit of an abort marker flips, the later commit marker must not count for it. */
 static void
 test_corrupt_marker(void)
@@ -517,7 +534,9 @@ test_corrupt_marker(void)
                 copy.bytes[marker->at + bit / 8] ^= (uint8_t)(1 << bit % 8);
                 pthread_mutex_unlock(&lock);
                 rewrite(marker, false);
-                CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 0), 0);
+                /* After the error, the reader would go on fetching. */
+                CU_ASSERT_EQUAL(bus_assign(consumer, NULL, 0), 0);
+                assign_at(0);
                 if (is_intact)
                     expect_all();
                 else
@@ -537,6 +556,7 @@ static const struct unit_case cases[] = {
     {"resets a deleted position to the last stable offset", test_retention},
     {"returns no aborted record after a stall across two compactions", test_two_compactions},
     {"never passes a corrupt marker", test_corrupt_marker},
+    {"nor one whose offset is too low", test_marker_with_low_offset},
     {NULL, NULL},
 };
 

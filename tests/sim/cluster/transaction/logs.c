@@ -47,8 +47,8 @@ static struct copy {
 /* ---- reading --------------------------------------------------------------------------------- */
 
 /**
- * With V1, a marker does not show which transaction it ends. That is the one that was registered
- * when the leader appended it. Returns NULL if that append was not observed.
+ * With V1, a marker without records does not show which transaction it ends. That is the one that
+ * was registered when the leader appended it. Returns NULL if that append was not observed.
  */
 static const struct sim_txn *
 find_ended_txn(const struct copy *c, const struct batch_header *header)
@@ -102,6 +102,7 @@ add_batch(struct copy *c, const uint8_t *batch, const struct batch_header *heade
     while (!record && (entry = previous_entry(c, entry)) && entry->record) {
         entry->marker_offset = header->base_offset;
         entry->commits = marker.commits;
+        c->entries[c->count - 1].ended = entry->record->txn;
     }
 }
 

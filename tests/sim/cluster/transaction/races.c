@@ -322,7 +322,28 @@ take_over_chain(void)
     pause_for(REACTION_MS);
 }
 
-/* A leader reads its transactions again, as at a start, while the previous marker is corrupt. */
+/** Makes the leader read its transactions again, as at a start, while a batch of A is corrupt. */
+static void
+corrupt_batch(int64_t offset)
+{
+    if (cluster.sim->failed)
+        return;
+    const struct uuid *id = &image_find_topic(sim_metadata(), sim_topic_name(TOPIC_A))->id;
+    struct log *log = log_cache_find(&sim_broker_enter(LEADER)->cache, id->b, 0)->log;
+    struct log_slice slice;
+    MUST(log_read(log,
+             &(struct log_read_options){.offset = offset, .max_bytes = 1, .at_least_one = true},
+             &slice) == 0);
+    sim_disk_flip_bit(slice.fd, slice.position + BATCH_AT_CRC, 0);
+    sim_disk_flip_bit(slice.fd, slice.position + BATCH_AT_CRC + 1, 0); /* beyond correction */
+    sim_history_add_corruption(TOPIC_A, LEADER);
+    log_slice_release(&slice);
+    log->txns->needs_rebuild = true;
+    MUST(txns_maintain(log) == 0);
+    sim_broker_leave();
+}
+
+/* The previous marker is corrupt when the next one arrives. */
 static void
 corrupt_marker(void)
 {
@@ -331,19 +352,23 @@ corrupt_marker(void)
     begin(true, PRODUCER_ENDING);
     held = HOLD_MARKERS;
     run_to(&producer, PRODUCER_IDLE);
-    if (cluster.sim->failed)
-        return;
-    const struct uuid *id = &image_find_topic(sim_metadata(), sim_topic_name(TOPIC_A))->id;
-    struct log *log = log_cache_find(&sim_broker_enter(LEADER)->cache, id->b, 0)->log;
-    struct log_slice slice;
-    MUST(log_read(log, &(struct log_read_options){.offset = 1, .max_bytes = BATCH_MARKER_BYTES},
-             &slice) == 0);
-    sim_disk_flip_bit(slice.fd, slice.position + BATCH_AT_CRC, 0);
-    sim_history_add_corruption(TOPIC_A, LEADER);
-    log_slice_release(&slice);
-    log->txns->needs_rebuild = true;
-    MUST(txns_maintain(log) == 0);
-    sim_broker_leave();
+    corrupt_batch(1);
+    release_calls();
+}
+
+/* P7: a new coordinator repeats a marker while the first batch of the next transaction is corrupt.
+ */
+static void
+corrupt_first_batch(void)
+{
+    move_coordinator(SPARE);
+    start(PROTOCOL_CHAIN, false);
+    begin(true, PRODUCER_IDLE);
+    begin(false, PRODUCER_ENDING);
+    held = HOLD_MARKERS;
+    move_coordinator(COORDINATOR);
+    pause_for(REACTION_MS);
+    corrupt_batch(2);
     release_calls();
 }
 
@@ -439,6 +464,51 @@ leave_orphan(void)
     link_close(&query.link);
 }
 
+/** Opens a second transaction, and takes its coordinator back to the decision of the first. */
+static struct txn_entry *
+roll_coordinator_back(bool commits)
+{
+    start(PROTOCOL_V1, false);
+    begin(commits, PRODUCER_IDLE);
+    begin(false, PRODUCER_ENDING);
+    if (cluster.sim->failed)
+        return NULL;
+    struct txn_entry *e = sim_broker(COORDINATOR)->txns->coordinator.entries;
+    e->txn.state = commits ? TXN_PREPARE_COMMIT : TXN_PREPARE_ABORT;
+    buf_clear(&e->txn.history);
+    return e;
+}
+
+/* P6: a coordinator that has lost state repeats a COMMIT during a later transaction. */
+static void
+repeat_outdated_marker(void)
+{
+    struct txn_entry *e = roll_coordinator_back(true);
+    if (!e)
+        return;
+    sim_producer_stop(&producer);
+    producer.txn->timeout_ms = 0;
+    sim_broker_enter(COORDINATOR);
+    state_log_touch(e->object);
+    sim_broker_leave();
+    pause_for(REACTION_MS);
+    move_coordinator(SPARE);
+}
+
+/* P6: it takes an abort for a repetition, and sends no marker before the next transaction. */
+static void
+forget_transaction(void)
+{
+    struct txn_entry *e = roll_coordinator_back(false);
+    if (!e)
+        return;
+    e->txn.admitted_count = 0;
+    txn_complete(&e->txn);
+    run_to(&producer, PRODUCER_IDLE);
+    move_coordinator(SPARE);
+    begin(true, PRODUCER_IDLE);
+}
+
 /* ---- a run ----------------------------------------------------------------------------------- */
 
 static const struct race {
@@ -460,6 +530,9 @@ static const struct race {
     {"stale-offset", fetch_from_deposed_coordinator},
     {"orphan", leave_orphan},
     {"corrupt-marker", corrupt_marker},
+    {"corrupt-first-batch", corrupt_first_batch},
+    {"outdated-marker", repeat_outdated_marker},
+    {"forgotten-transaction", forget_transaction},
 };
 
 enum { RACES = sizeof races / sizeof races[0] };
