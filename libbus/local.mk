@@ -238,6 +238,8 @@ libclient_la_SOURCES += \
 	libbus/reader/lookahead.h \
 	libbus/reader/partition_reader.c \
 	libbus/reader/partition_reader.h \
+	libbus/reader/read_records.c \
+	libbus/reader/read_records.h \
 	libbus/reader/reader_errors.c \
 	libbus/reader/reader_errors.h \
 	libbus/reader/reader_report.c \

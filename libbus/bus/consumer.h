@@ -221,6 +221,15 @@ int bus_position_save(
     struct bus_consumer *consumer, const char *topic, int32_t partition, char *text);
 
 /**
+ * Waits until the records before a partition's position are as safe as with acks=all. Call it
+ * before storing their results: after a power loss, their producer could send them again.
+ *
+ * Fails like bus_position(), with OFFSET_OUT_OF_RANGE if the log has lost some of them, and with
+ * TIMED_OUT. Thread: owner. Blocks: up to `request.timeout.ms`.
+ */
+int bus_position_flush(struct bus_consumer *consumer, const char *topic, int32_t partition);
+
+/**
  * Like bus_seek(), to a position of the same partition from bus_position_save(). If the log has
  * since lost records before it, as in a power loss, seeks to the first offset that differs.
  *

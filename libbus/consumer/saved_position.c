@@ -7,6 +7,7 @@
 #include "consumer/consumer.h"
 #include "consumer/reader_array.h"
 #include "reader/partition_reader.h"
+#include "reader/read_records.h"
 #include "reader/reader_source.h"
 
 #include <inttypes.h>
@@ -26,6 +27,19 @@ bus_position_save(struct bus_consumer *consumer, const char *topic, int32_t part
     snprintf(text, BUS_POSITION_BYTES, "%" PRId64 ":%" PRId32 ":%s", offset,
         reader_leader_epoch(reader, offset), topic_id_text(reader->topic_id.b, id));
     return 0;
+}
+
+int
+bus_position_flush(struct bus_consumer *consumer, const char *topic, int32_t partition)
+{
+    struct partition_reader *reader;
+    int64_t offset;
+    int rc = consumer_find_reader(consumer, topic, partition, &reader);
+    if (rc < 0 || (rc = bus_position(consumer, topic, partition, &offset)) < 0)
+        return rc;
+    const struct read_records records = {
+        reader, reader->topic_id, offset, reader_leader_epoch(reader, offset)};
+    return read_records_await(consumer->bus, records, consumer_deadline_ns(consumer));
 }
 
 int

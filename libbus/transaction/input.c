@@ -3,22 +3,18 @@
  */
 #include "transaction/input.h"
 
-#include "base/backoff.h"
 #include "consumer/commit.h"
 #include "consumer/commit_filter.h"
 #include "consumer/membership.h"
 #include "consumer/reader_array.h"
 #include "reader/partition_reader.h"
+#include "reader/read_records.h"
 #include "reader/reader_source.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-enum {
-    REQUEST_BYTES_MAX = 64 << 20,
-    PAUSE_US_MIN = 50, /* between requests to a leader whose flush has not ended */
-    PAUSE_US_MAX = 10000,
-};
+enum { REQUEST_BYTES_MAX = 64 << 20 };
 
 /* One offset of the request, and the reader of its partition. */
 struct input_iter {
@@ -183,92 +179,22 @@ await_stored(struct txn_input *input, int64_t deadline_ns)
 
 /* ---- the records that were read -------------------------------------------------------------- */
 
-/* Returns true if only the leader knows whether the records before the offset are committed. */
-static bool
-needs_leader(const struct input_iter *it)
+/* Returns the records before an offset of the request, or none if the transaction has read none. */
+static struct read_records
+records_of(const struct input_iter *it)
 {
-    const struct partition_reader *reader = it->reader;
-    const struct shm_partition *mapping = &reader->attachment.mapping;
-    if (it->entry->committed_offset <= reader->rewind_offset ||
-        it->entry->committed_leader_epoch < 0 || reader_is_deleted(reader))
-        return false;
-    if (!reader_maps_whole_log(reader) || reader_is_fenced(reader) || reader->truncated_at >= 0)
-        return true;
-    /* Relaxed: the flags publish no other data. */
-    uint32_t flags = atomic_load_explicit(&mapping->control->flags, memory_order_relaxed);
-    return (flags & SHM_FLAG_FLUSH_ON_ACK) &&
-           cursor_isolation_end(mapping, CURSOR_DURABLE) < it->entry->committed_offset;
-}
-
-/* The reader has verified the batches, so the leader need not read any. */
-static struct resolve_appends_request
-resolve_request(const struct input_iter *it)
-{
-    return (struct resolve_appends_request){.topic_id = it->entry->topic_id,
-        .partition = it->entry->partition_index,
-        .leader_epoch = it->entry->committed_leader_epoch,
+    bool has_read = it->entry->committed_offset > it->reader->rewind_offset;
+    return (struct read_records){.reader = it->reader,
+        .topic_id = it->entry->topic_id,
         .end_offset = it->entry->committed_offset,
-        .base_offset = INT64_MAX};
-}
-
-/* Makes the leader flush while the transaction's batches do. await_records() repeats it. */
-static void
-request_flush(struct bus *bus, const struct input_iter *it)
-{
-    struct resolve_appends_request request = resolve_request(it);
-    struct conn *conn = bus->conn;
-    int32_t leader = it->reader->route.leader;
-    if (it->reader->source == SOURCE_LOCAL || (leader >= 0 && router_conn(bus, leader, &conn) == 0))
-        (void)conn_start(conn, API_RESOLVE_APPENDS, &request, NULL, NULL, NULL);
-}
-
-/* The router's pause is longer than a flush, so await_records() retries that error itself. */
-static int16_t
-resolve_error(const void *response)
-{
-    const struct resolve_appends_response *body = response;
-    return body->error_code == BUS_ERR_OFFSET_NOT_AVAILABLE ? 0 : body->error_code;
-}
-
-static int
-query_leader(struct bus *bus, const struct input_iter *it)
-{
-    const struct partition_reader *reader = it->reader;
-    struct resolve_appends_request request = resolve_request(it);
-    const struct routed_call call = {API_RESOLVE_APPENDS, &request, 0, resolve_error};
-    struct conn_response *response;
-    int rc = router_call_leader(
-        bus, reader->topic, reader->partition, &call, reader_deadline_ns(), &response);
-    if (rc < 0)
-        return rc;
-    const struct resolve_appends_response *body = response->message;
-    rc = conn_server_error(body->error_code, body->error_message);
-    /* The epoch of an unreplicated log is that of its control page, and need have no records. */
-    bool lacks_epoch = reader->source != SOURCE_LOCAL && body->last_epoch >= 0 &&
-                       body->last_epoch < request.leader_epoch;
-    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ||
-        (rc == 0 && (body->end_offset < request.end_offset || lacks_epoch)))
-        rc = err_set(BUS_ERR_TRANSACTION_ABORTABLE, "the log has lost some of them");
-    conn_response_free(&response);
-    return rc;
+        .leader_epoch = has_read ? it->entry->committed_leader_epoch : -1};
 }
 
 static int
 await_records(struct bus *bus, const struct input_iter *it, int64_t deadline_ns)
 {
-    for (int64_t pause_us = 0; needs_leader(it);) {
-        int rc = err_prefix(query_leader(bus, it), "the records that were read from %s-%d",
-            it->reader->topic, it->reader->partition);
-        if (rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-            return 0; /* no consumer can read them again */
-        if (!bus_err_retriable(rc))
-            return rc;
-        if (clock_mono_ns() >= deadline_ns)
-            return -BUS_ERR_TIMED_OUT;
-        pause_us = backoff_next(pause_us, PAUSE_US_MIN, PAUSE_US_MAX);
-        nanosleep(&(struct timespec){.tv_nsec = pause_us * 1000}, NULL);
-    }
-    return 0;
+    int rc = read_records_await(bus, records_of(it), deadline_ns);
+    return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? -BUS_ERR_TRANSACTION_ABORTABLE : rc;
 }
 
 /* ---- the steps of a commit ------------------------------------------------------------------- */
@@ -289,8 +215,7 @@ txn_input_start(struct txn_input *input, struct bus_consumer *consumer,
     if (rc < 0 || input->request.topics_count == 0)
         return rc;
     for (struct input_iter it = {0}; next_input(input, consumer, &it);)
-        if (needs_leader(&it))
-            request_flush(consumer->bus, &it);
+        read_records_request_flush(consumer->bus, records_of(&it));
     (void)link_start(&input->link, input->request.group_id, &call); /* await_stored() retries */
     return 0;
 }

@@ -183,11 +183,33 @@ open_target(struct outbound *o, struct partition *p, int64_t offset)
 
 /* ---- rounds ---------------------------------------------------------------------------------- */
 
+/*
+ * Waits until the records of this round are durable here. The target would otherwise also get the
+ * copies that their producers send after a power loss. A partition that fails misses some rounds.
+ */
+static int
+flush_source(struct outbound *o)
+{
+    for (struct partition *p = o->source.partitions; p; p = p->hh.next) {
+        int rc =
+            p->sent_offset < 0 ? 0 : bus_position_flush(o->source.consumer, p->topic, p->index);
+        if (rc < 0) {
+            p->backoff_ms = backoff_next(p->backoff_ms, HOLD_MS_MIN, HOLD_MS_MAX);
+            p->restore_ms = clock_mono_ms() + p->backoff_ms;
+            return rc;
+        }
+    }
+    return 0;
+}
+
 static int
 commit_transaction(struct outbound *o)
 {
     if (o->source.has_lost_sent)
         return err_set(BUS_ERR_WRONG_STATE, "a partition was revoked during a transaction");
+    int rc = flush_source(o);
+    if (rc < 0)
+        return rc;
     rd_kafka_t *client = o->producer.client;
     rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
     for (struct partition *p = o->source.partitions; p; p = p->hh.next) {
@@ -202,8 +224,7 @@ commit_transaction(struct outbound *o)
     }
     rd_kafka_consumer_group_metadata_t *group =
         rd_kafka_consumer_group_metadata(o->positions.client);
-    int rc =
-        remote_error(rd_kafka_send_offsets_to_transaction(client, list, group, CALL_TIMEOUT_MS));
+    rc = remote_error(rd_kafka_send_offsets_to_transaction(client, list, group, CALL_TIMEOUT_MS));
     rd_kafka_consumer_group_metadata_destroy(group);
     rd_kafka_topic_partition_list_destroy(list);
     if (rc == 0)

@@ -149,7 +149,8 @@ source_resume(struct source *source)
 {
     int64_t now_ms = clock_mono_ms();
     for (struct partition *p = source->partitions; p; p = p->hh.next) {
-        if (p->state == PARTITION_READING || (p->state == PARTITION_HELD && now_ms < p->retry_ms))
+        int64_t due_ms = p->state == PARTITION_HELD ? p->retry_ms : p->restore_ms;
+        if (p->state == PARTITION_READING || now_ms < due_ms)
             continue;
         int rc = p->state == PARTITION_FAILED
                      ? bus_position_restore(source->consumer, p->topic, p->index, p->acked)

@@ -22,6 +22,7 @@ struct partition {
     uint32_t id; /* unique in the process, and not 0 */
     enum partition_state state;
     int64_t retry_ms, backoff_ms;
+    int64_t restore_ms;             /* it stays PARTITION_FAILED until this time */
     int64_t rejected_offset;        /* of the record that failed last, or -1 */
     int64_t suspect_end_offset;     /* of the rejected batch; its records are retried one by one */
     int64_t sent_offset;            /* of the last record of this round, or -1 */

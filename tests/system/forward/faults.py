@@ -146,6 +146,26 @@ def reused_offsets(*mode):
             expect(center, topic, "abcdefghi")
 
 
+def unflushed_source():
+    """A producer would send the record again if the power loss took it."""
+    with forwarding.link(start=False) as link:
+        edge, armed = link.edge, link.edge.directory / "armed"
+        edge.settings["flush.interval.ms"] = 3600000
+        storage = disk.Disk(edge)
+        storage.start(fault="before:fdatasync@/topics/t-0/:1+:delay:2000", when=armed)
+        link.start_center()
+        create(edge, "t")
+        send(edge, "t", "a", "-X", "direct=never")
+        send(edge, "t", "b", "-X", "direct=never", "--acks", 1)
+        armed.touch()
+        forwarder = link.forward("--to", ONCE, "t")
+        expect(link.center, "t", "ab")
+        forwarder.kill()
+        storage.lose_power(0)
+        storage.start()
+        assert forwarding.values(edge, "t") == list("ab")
+
+
 def expired_offsets(direction):
     with forwarding.link() as link:
         source, target = link.ends(direction)
@@ -196,6 +216,7 @@ forwarding.run("--to survives all faults, exactly once", faults, "--to", ONCE, *
 forwarding.run("--from survives all faults, exactly once", faults, "--from", **IP)
 forwarding.run("offsets that a power loss frees, at least once", reused_offsets)
 forwarding.run("offsets that a power loss frees, exactly once", reused_offsets, ONCE)
+forwarding.run("the target commits only what the edge has flushed", unflushed_source)
 for way in "--to", "--from":
     forwarding.run(f"{way} repeats nothing if the center forgets its offsets", expired_offsets, way)
 forwarding.run("--from fetches again what the edge has lost", lost_positions)

@@ -883,6 +883,7 @@ extern "C" {
     pub fn bus_seek_time(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, timestamp_ms: i64) -> c_int;
     pub fn bus_position(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, offset: *mut i64) -> c_int;
     pub fn bus_position_save(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, text: *mut c_char) -> c_int;
+    pub fn bus_position_flush(consumer: *mut bus_consumer, topic: *const c_char, partition: i32) -> c_int;
     pub fn bus_position_restore(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, text: *const c_char) -> c_int;
     pub fn bus_end_offset(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, offset: *mut i64) -> c_int;
     pub fn bus_pause(consumer: *mut bus_consumer, topic: *const c_char, partition: i32) -> c_int;
