@@ -14,6 +14,7 @@
 #include "metrics/metrics.h"
 #include "partition/append_watcher.h"
 #include "partition/producer_tracker.h"
+#include "replication/read_wait.h"
 #include "replication/replica.h"
 #include "replication/replication.h"
 #include "share/share.h"
@@ -169,8 +170,10 @@ open_partitions(struct broker *broker, const struct broker_options *options)
 static void
 serve_call(void *context, struct peer_caller caller, const struct peer_call_request *request)
 {
-    const struct broker *broker = context;
-    if (request->call >= TXN_CALL_ADMIT)
+    struct broker *broker = context;
+    if (request->call == LOG_CALL_FLUSH)
+        read_wait_serve(&broker->calls, caller, request);
+    else if (request->call >= TXN_CALL_ADMIT)
         txn_component_serve(broker->txns, caller, request);
     else
         shares_serve(broker->shares, caller, request);
@@ -273,6 +276,7 @@ open_api(struct broker *broker, const struct broker_options *options)
     struct api_deps deps = options->api;
     deps.tasks = broker->tasks;
     deps.cache = &broker->cache;
+    deps.calls = &broker->calls;
     deps.replication = broker->replication;
     deps.trackers = broker->trackers;
     deps.state_log = broker->state_log;

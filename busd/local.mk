@@ -373,6 +373,8 @@ libbusd_la_SOURCES += \
 	busd/replication/peers.h \
 	busd/replication/proposals.c \
 	busd/replication/proposals.h \
+	busd/replication/read_wait.c \
+	busd/replication/read_wait.h \
 	busd/replication/replica.c \
 	busd/replication/replica.h \
 	busd/replication/replica_state.h \

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Calls between the leaders of partitions and the coordinators of share groups and transactions. A
+ * Calls between the leaders of partitions and the coordinators of groups and transactions. A
  * call to this broker takes the same path without a message.
  *
  * A call has no time-out. Its server always responds, so it ends with the response, with its
@@ -25,6 +25,7 @@ enum peer_call_type {
     SHARE_CALL_STORE = 2,
     SHARE_CALL_APPEND = 3,
     SHARE_CALL_DESCRIBE = 4,
+    LOG_CALL_FLUSH = 8,
     TXN_CALL_ADMIT = 16,
     TXN_CALL_QUERY = 17,
     TXN_CALL_MARK = 18,

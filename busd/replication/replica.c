@@ -225,6 +225,30 @@ replica_committed_offset(const struct cached_log *log)
     return log_cache_flushes_on_ack(log) ? bounds.durable_offset : bounds.end_offset;
 }
 
+static bool
+can_commit_on_followers(const struct cached_log *log)
+{
+    return log->replica && image_has_min_isr(log->replica->topic, replica_partition(log->replica));
+}
+
+int64_t
+replica_durable_end(const struct cached_log *log, const struct log_bounds *bounds)
+{
+    if (!log_cache_flushes_on_ack(log))
+        return INT64_MAX;
+    return can_commit_on_followers(log) ? replica_committed_offset(log) : bounds->durable_offset;
+}
+
+int
+replica_check_durable(struct cached_log *log, const struct log_bounds *bounds, int64_t end_offset)
+{
+    if (end_offset <= replica_durable_end(log, bounds))
+        return 0;
+    return can_commit_on_followers(log)
+               ? replica_check_commit(log, bounds->leader_epoch, end_offset)
+               : replica_check_flush(log, end_offset);
+}
+
 bool
 replica_is_hw_current(const struct cached_log *log)
 {

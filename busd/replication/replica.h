@@ -15,6 +15,7 @@
 #include <stdint.h>
 
 struct cached_log;
+struct log_bounds;
 struct node_info;
 
 /**
@@ -95,6 +96,18 @@ int replica_check_commit(struct cached_log *log, int32_t leader_epoch, int64_t e
  * is unknown. Without a waiting producer, it advances with the background flush.
  */
 int64_t replica_committed_offset(const struct cached_log *log);
+
+/**
+ * Returns the offset below which a power loss takes no record from a consumer, or INT64_MAX if the
+ * topic does not flush. That is the committed offset. But while the ISR is too small to commit, the
+ * high watermark stands still, and the local flush suffices, so that consumers can finish.
+ */
+int64_t replica_durable_end(const struct cached_log *log, const struct log_bounds *bounds);
+
+/** Checks on a leader that `end_offset` is durable in that sense. Returns like
+ * replica_check_commit(). */
+int replica_check_durable(
+    struct cached_log *log, const struct log_bounds *bounds, int64_t end_offset);
 
 /** Returns true once the leader's high watermark has reached the start of its epoch (KIP-207). */
 bool replica_is_hw_current(const struct cached_log *log);

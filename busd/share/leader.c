@@ -17,6 +17,7 @@
 #include "partition/topic_stats.h"
 #include "protocol/arena.h"
 #include "record/batch_header.h"
+#include "replication/read_wait.h"
 #include "replication/replica.h"
 #include "runtime/clock_source.h"
 #include "share/dead_letter.h"
@@ -64,7 +65,9 @@ struct share_leader {
     struct dead_letters dead_letters;
     int64_t dead_serial; /* of the Store that shows the selected records as dead */
 
-    struct peer_call call; /* the Load or the Store */
+    struct peer_call call;    /* the Load or the Store */
+    int64_t done_offset;      /* after the last record that was acknowledged or has died */
+    struct read_wait records; /* those of the Store; S5 */
     int64_t token;
     int64_t sent_serial, stored_serial, refused_serial;
     int64_t store_ms; /* when the next Store is due; INT64_MAX if there is no need */
@@ -146,6 +149,8 @@ unload(struct share_leader *l)
         h->first_serial = h->ack_serial = 0;
     }
     peer_call_end(&l->call);
+    read_wait_end(&l->records);
+    l->records.offset = l->done_offset = 0;
     dead_letters_cancel(&l->dead_letters);
     share_partition_fini(&l->state);
     fair_share_release(&l->table->memory, &l->memory);
@@ -258,6 +263,18 @@ find_coordinator(const struct share_leader *l)
     return state_log_find_coordinator(l->table->deps->state_log, l->key.group);
 }
 
+/** S5: the records are flushed while the Store is on its way, which S2 makes safe. */
+static void
+start_flush(struct share_leader *l)
+{
+    read_wait_end(&l->records);
+    l->records = (struct read_wait){.task = &l->task,
+        .topic_id = l->key.topic_id,
+        .partition = l->key.partition,
+        .offset = l->done_offset};
+    (void)read_wait_check(&l->records, l->table->calls, now_ms(l));
+}
+
 static int
 start_call(struct share_leader *l)
 {
@@ -278,6 +295,7 @@ start_call(struct share_leader *l)
         request.serial = ++l->sent_serial;
         request.data = (struct bytes){state.data, (int32_t)state.length};
         l->store_ms = INT64_MAX;
+        start_flush(l);
     }
     if (rc == 0)
         rc = peer_call_start(l->table->calls, &l->call, node, &request, &l->task);
@@ -351,8 +369,11 @@ static int64_t
 run_call(struct share_leader *l)
 {
     int rc = l->call.calls ? peer_call_check(&l->call, find_coordinator(l)) : 0;
-    if (rc == 0 && l->call.calls)
+    if (rc == 0 && l->call.calls) {
+        if (read_wait_check(&l->records, l->table->calls, now_ms(l)) != 0)
+            return l->records.retry_ms;
         rc = complete_call(l);
+    }
     if (rc < 0)
         fail_call(l, rc);
     int64_t due_ms = max_i64(l->phase == LOADING ? 0 : l->store_ms, l->retry_ms);
@@ -378,6 +399,7 @@ run_dead_letters(struct share_leader *l, const struct share_config *config)
     if (dead_letters_are_selected(letters) && l->stored_serial >= l->dead_serial)
         due_ms = dead_letters_run(letters, &l->state);
     if (!dead_letters_are_selected(letters) && dead_letters_select(letters, &l->state)) {
+        l->done_offset = max_i64(l->done_offset, l->state.next);
         l->dead_serial = l->sent_serial + 1;
         hasten_store(l, l->dead_serial);
     }
@@ -567,7 +589,9 @@ share_leaders_each_problem(
 {
     for (const struct share_leader *l = leaders->by_key; l; l = l->hh.next) {
         if (l->calling_since_ms <= now_ms(l) - STALL_MS)
-            each(context, &l->key, SHARE_PROBLEM_UNSTORED, NULL);
+            each(context, &l->key, SHARE_PROBLEM_UNSTORED,
+                l->call.has_response ? "its jobs are not flushed; check the disks of that partition"
+                                     : NULL);
         else if (now_ms(l) < l->report_refusal_until_ms)
             each(context, &l->key, SHARE_PROBLEM_UNSTORED, l->refusal_text);
         if (l->dead_letters.failure)
@@ -776,6 +800,7 @@ share_acknowledge(struct share_handle *handle, struct share_ack *items, size_t c
     for (size_t i = 0; i < count; i++)
         if (items[i].type != SHARE_ACK_RENEW) {
             handle->ack_serial = l->sent_serial + 1;
+            l->done_offset = max_i64(l->done_offset, items[i].end);
             l->state.has_changed = true;
         }
     task_wake(&l->task);

@@ -224,10 +224,12 @@ int
 txn_input_await(struct txn_input *input, struct bus_consumer *consumer, int64_t deadline_ns)
 {
     int rc = rewind_check(consumer); /* the application may have polled since the start */
-    if (rc == 0 && input->request.topics_count > 0 && !input->is_stored)
-        rc = await_stored(input, deadline_ns);
+    /* The coordinator would report lost records too. But this query also makes the consumer
+     * reconnect, so that it does not read them again from its old mapping. */
     for (struct input_iter it = {0}; rc == 0 && next_input(input, consumer, &it);)
         rc = await_records(consumer->bus, &it, deadline_ns);
+    if (rc == 0 && input->request.topics_count > 0 && !input->is_stored)
+        rc = await_stored(input, deadline_ns);
     return rc;
 }
 

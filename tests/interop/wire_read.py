@@ -25,10 +25,10 @@ LATEST, EARLIEST, MAX_TIME, EARLIEST_LOCAL, LATEST_TIERED = -1, -2, -3, -4, -5
 EARLIEST_PENDING_UPLOAD = -6
 
 
-def fill(client, topic, count, codec_number=0, partition=0):
+def fill(client, topic, count, codec_number=0, **options):
     """Produces `count` batches of two records each."""
     for _ in range(count):
-        row = produce(client, topic, batches.build(TWO, codec_number), partition=partition)
+        row = produce(client, topic, batches.build(TWO, codec_number), **options)
         assert row["ErrorCode"] == 0, row
 
 
@@ -75,7 +75,7 @@ def topic_entry(version, topic, topic_id, partitions):
 @with_bus()
 def fetch_versions(bus, own):
     topic_id, other = fixture.create(own, "t", 2), uuid.UUID(int=9)
-    fill(own, "t", 2)
+    fill(own, "t", 2, acks=-1)
     for version, client in each_version(bus, "Fetch"):
         for isolation, aborted in ((0, None), (1, [])):
             parts = [
@@ -296,7 +296,7 @@ def list_offsets(bus, own):
     fill(own, "t", 3)
     delete_first_two(own)
     later = [(NOW + 100, b"k", b"v", []), (NOW + 50, b"k", b"v", [])]
-    assert produce(own, "t", batches.build(later))["BaseOffset"] == 6
+    assert produce(own, "t", batches.build(later), acks=-1)["BaseOffset"] == 6
     queries = (  # requested time, offset, returned time, first version
         (LATEST, 8, -1, 1),
         (EARLIEST, 2, -1, 1),

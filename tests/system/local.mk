@@ -23,7 +23,6 @@ SYSTEM_TESTS = \
 	tests/system/cli/transactions.py \
 	tests/system/cluster/addresses.py \
 	tests/system/cluster/admin.py \
-	tests/system/cluster/commit_order.py \
 	tests/system/cluster/consumer.py \
 	tests/system/cluster/controller.py \
 	tests/system/cluster/coordinator.py \
@@ -64,6 +63,7 @@ SYSTEM_TESTS = \
 	tests/system/daemon/untrusted_paths.py \
 	tests/system/fault/client_faults.py \
 	tests/system/fault/clock.py \
+	tests/system/fault/commit_order.py \
 	tests/system/fault/compaction_faults.py \
 	tests/system/fault/corruption.py \
 	tests/system/fault/disk_full.py \

@@ -10,6 +10,7 @@
 #include "api/request/metadata_topic.h"
 #include "api/request/partition_iter.h"
 #include "api/request/placement.h"
+#include "base/backoff.h"
 #include "base/buf.h"
 #include "base/err.h"
 #include "metadata/image.h"
@@ -17,6 +18,7 @@
 #include "protocol/wire.h"
 #include "record/codec.h"
 #include "record/transactions.h"
+#include "replication/read_wait.h"
 #include "replication/replica.h"
 #include "storage/log/log.h"
 #include "storage/segment/files.h"
@@ -40,8 +42,9 @@ enum {
 
 /** A partition that a parked fetch waits on. */
 struct fetch_wait {
-    struct cached_log *log; /* pinned */
-    struct waiter waiter;   /* in log->append_waiters */
+    struct cached_log *log;      /* pinned */
+    struct waiter waiter;        /* in log->append_waiters */
+    struct waiter commit_waiter; /* in log->commit_waiters, while the fetch awaits a flush */
 };
 
 struct fetch {
@@ -60,11 +63,13 @@ struct fetch {
     int64_t attempt_ms;       /* time spent in this attempt */
     int64_t read_time_ms;     /* time spent in all attempts */
     int64_t backoff_until_ms; /* no attempt before this time */
+    int64_t flush_poll_ms;    /* the last pause for a flush */
     size_t left;              /* bytes that this attempt may still add */
     size_t check_bytes;       /* bytes it may still verify; 0: verification was cut short */
     int isolation;            /* enum log_isolation */
     bool failed;              /* a partition failed or was redirected in this attempt */
     bool is_unconfirmed;      /* an error of this attempt awaits replica_confirm_leader() */
+    bool awaits_flush;        /* a partition has withheld records that are not durable */
     bool more;                /* a partition has more data than it returned */
 };
 
@@ -111,7 +116,8 @@ add_aborted(void *context, const struct aborted_txn *txn)
 
 static int
 read_records(struct api_request *r, const struct cached_log *log,
-    const struct fetch_request_topic_partition *requested, struct log_slice *slice)
+    const struct fetch_request_topic_partition *requested, const int64_t *end_offset,
+    struct log_slice *slice)
 {
     struct fetch *f = r->state;
     size_t max = requested->partition_max_bytes > 0 ? (size_t)requested->partition_max_bytes : 0;
@@ -119,6 +125,7 @@ read_records(struct api_request *r, const struct cached_log *log,
         .offset = requested->fetch_offset,
         .max_bytes = max < f->left ? max : f->left,
         .isolation = (enum log_isolation)f->isolation,
+        .end_offset = end_offset,
         .at_least_one = f->bytes == 0,
         .skip_empty = true,
         .unsupported_codecs = r->header.api_version < ZSTD_FROM_VERSION ? 1u << CODEC_ZSTD : 0,
@@ -144,6 +151,31 @@ read_records(struct api_request *r, const struct cached_log *log,
     if (slice->has_records && files_are_scarce(slice->fd)) {
         f->left = 0;
         f->more = true;
+    }
+    return 0;
+}
+
+/**
+ * Like read_records(), but withholds the records that are not durable, and requests their flush.
+ * The last stable offset still includes them, or the client would report the end of the partition.
+ */
+static int
+read_durable_records(struct api_request *r, struct cached_log *log,
+    const struct fetch_request_topic_partition *requested, struct log_slice *slice)
+{
+    struct fetch *f = r->state;
+    struct log_bounds bounds;
+    int rc = log_bounds(log->log, &bounds);
+    if (rc < 0)
+        return rc;
+    int64_t end_offset = replica_durable_end(log, &bounds);
+    rc = read_records(r, log, requested, &end_offset, slice);
+    if (rc < 0 || slice->has_more ||
+        bounds.stable_offset <= max_i64(end_offset, requested->fetch_offset))
+        return rc;
+    if (bounds.state == SHM_STATE_OPEN) {
+        f->awaits_flush = true;
+        read_wait_hasten(r->api->deps.calls, log, bounds.stable_offset, request_now_ms(r));
     }
     return 0;
 }
@@ -246,6 +278,7 @@ read_partition(struct api_request *r, const struct topic_image *topic,
     const struct fetch_request_topic_partition *requested, struct log_slice *slice,
     struct fetch_response_topic_partition *out)
 {
+    const struct fetch_request *request = r->message;
     struct fetch *f = r->state;
     struct cached_log *log;
     struct log_bounds bounds;
@@ -256,7 +289,9 @@ read_partition(struct api_request *r, const struct topic_image *topic,
         out->preferred_read_replica = select_read_replica(r, log, requested->fetch_offset);
     bool is_redirected = out->diverging_epoch || out->preferred_read_replica >= 0;
     if (rc == 0 && !is_redirected)
-        rc = read_records(r, log, requested, slice);
+        rc = isolation_awaits_flush(r, request->isolation_level)
+                 ? read_durable_records(r, log, requested, slice)
+                 : read_records(r, log, requested, NULL, slice);
     if (rc == 0)
         rc = log_bounds(log->log, &bounds);
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
@@ -438,7 +473,7 @@ begin_attempt(struct api_request *r)
     const struct fetch_request *request = r->message;
     struct fetch *f = r->state;
     release_slices(f);
-    f->failed = f->is_unconfirmed = f->more = false;
+    f->failed = f->is_unconfirmed = f->awaits_flush = f->more = false;
     f->left = request->max_bytes > 0 ? (size_t)request->max_bytes : 0;
     if (f->left > FETCH_BYTES_MAX)
         f->left = FETCH_BYTES_MAX;
@@ -475,6 +510,7 @@ end_fetch(struct api_request *r)
     struct fetch *f = r->state;
     for (size_t i = 0; i < f->wait_count; i++) {
         wait_list_remove(&f->waits[i].waiter);
+        wait_list_remove(&f->waits[i].commit_waiter);
         log_cache_wait_end(f->waits[i].log);
         partition_limits_release_pin(r->api, r->session);
     }
@@ -509,6 +545,27 @@ watch_all_logs(const struct fetch *f)
     for (size_t i = 0; i < f->wait_count; i++)
         watched = log_cache_ensure_watched(f->waits[i].log) && watched;
     return watched;
+}
+
+/** Registers the request with its logs. Returns the longest pause before the next attempt. */
+static int64_t
+await_records(struct api_request *r)
+{
+    struct fetch *f = r->state;
+    if (f->wait_count == 0)
+        begin_waits(r);
+    /* If verification was cut short, let other requests run and then continue it. */
+    bool watched = f->check_bytes > 0 && watch_all_logs(f);
+    for (struct fetch_wait *wait = f->waits; wait < f->waits + f->wait_count; wait++) {
+        wait_list_add(&wait->log->append_waiters, &wait->waiter, &r->task);
+        if (f->awaits_flush)
+            wait_list_add(&wait->log->commit_waiters, &wait->commit_waiter, &r->task);
+    }
+    if (!f->awaits_flush)
+        return watched ? FETCH_RECHECK_MS : FETCH_POLL_MS;
+    /* Nothing announces the end of a direct writer's flush. */
+    f->flush_poll_ms = backoff_next(f->flush_poll_ms, 1, FETCH_POLL_MS);
+    return f->flush_poll_ms;
 }
 
 static int
@@ -553,13 +610,7 @@ read_or_park(struct api_request *r)
     if (enough || f->failed || f->partition_count == 0 || now_ms >= f->expires_ms)
         return HANDLED_DONE;
     release_slices(f);
-    if (f->wait_count == 0)
-        begin_waits(r);
-    /* If verification was cut short, let other requests run and then continue it. */
-    bool watched = f->check_bytes > 0 && watch_all_logs(f);
-    for (size_t i = 0; i < f->wait_count; i++)
-        wait_list_add(&f->waits[i].log->append_waiters, &f->waits[i].waiter, &r->task);
-    int64_t pause_ms = watched ? FETCH_RECHECK_MS : FETCH_POLL_MS;
+    int64_t pause_ms = await_records(r);
     r->deadline_ms = f->expires_ms - now_ms < pause_ms ? f->expires_ms : now_ms + pause_ms;
     return HANDLED_PARKED;
 }

@@ -29,3 +29,9 @@ isolation_end(int isolation, const struct log_bounds *bounds)
     return min_i64(
         bounds->visible_offset, min_i64(bounds->durable_offset, bounds->replicated_offset));
 }
+
+bool
+isolation_awaits_flush(const struct api_request *r, int8_t level)
+{
+    return level == ISOLATION_READ_COMMITTED && r->session->listener_kind == API_LISTENER_TCP;
+}

@@ -4,6 +4,7 @@
 #ifndef API_DATA_ISOLATION_H
 #define API_DATA_ISOLATION_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 struct api_request;
@@ -21,5 +22,11 @@ int isolation_of(const struct api_request *r, int8_t level);
 
 /** Returns the end offset that is visible at an enum log_isolation. */
 int64_t isolation_end(int isolation, const struct log_bounds *bounds);
+
+/**
+ * Returns true if the client must see nothing beyond replica_durable_end(): a Kafka client with
+ * read_committed. libbus reads at once, and waits before it commits.
+ */
+bool isolation_awaits_flush(const struct api_request *r, int8_t level);
 
 #endif

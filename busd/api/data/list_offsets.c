@@ -8,8 +8,10 @@
 #include "api/request/partition_iter.h"
 #include "api/request/request_job.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "partition/log_cache.h"
 #include "protocol/wire.h"
+#include "replication/read_wait.h"
 #include "replication/replica.h"
 #include "storage/log/log.h"
 
@@ -27,6 +29,11 @@ enum {
 
 enum { NOT_AVAILABLE_FROM_VERSION = 5 }; /* first version with OFFSET_NOT_AVAILABLE */
 
+enum {
+    FLUSH_POLL_MS = 5,
+    FLUSH_WAIT_MS = 2000, /* for a whole request; well below the timeouts of clients */
+};
+
 /** A lookup by timestamp. */
 struct lookup_job {
     struct request_job job; /* must be first */
@@ -37,6 +44,7 @@ struct lookup_job {
 struct listing {
     struct partition_iter iter; /* must be first */
     struct lookup_job *job;     /* for the current partition; may be NULL */
+    int64_t expires_ms;         /* of the wait for flushes; 0 if no offset needs one */
 };
 
 enum { LOOKUP_PENDING = 1 }; /* the partition will be visited again */
@@ -135,6 +143,16 @@ find_special_offset(
         (long long)timestamp);
 }
 
+static int
+not_available(const struct api_request *r, const struct cached_log *log)
+{
+    return err_set(r->header.api_version >= NOT_AVAILABLE_FROM_VERSION
+                       ? BUS_ERR_OFFSET_NOT_AVAILABLE
+                       : BUS_ERR_LEADER_NOT_AVAILABLE,
+        "topic %s partition %d has a new leader, whose followers have not caught up yet",
+        log_options(log->log)->topic, log->partition);
+}
+
 /**
  * Refuses an answer that depends on the high watermark of a new leader, which may still be below
  * the one that its predecessor reported (KIP-207).
@@ -149,17 +167,30 @@ check_high_watermark(const struct api_request *r, struct cached_log *log, int64_
     bool is_durable = request->isolation_level == ISOLATION_READ_DURABLE;
     if (!depends || (is_durable ? replica_is_epoch_committed(log) : replica_is_hw_current(log)))
         return 0;
-    return err_set(r->header.api_version >= NOT_AVAILABLE_FROM_VERSION
-                       ? BUS_ERR_OFFSET_NOT_AVAILABLE
-                       : BUS_ERR_LEADER_NOT_AVAILABLE,
-        "topic %s partition %d has a new leader, whose followers have not caught up yet",
-        log_options(log->log)->topic, log->partition);
+    return not_available(r, log);
+}
+
+/** Returns `offset` if it is durable. Otherwise requests its flush, and returns the durable end, or
+ * an error. */
+static int64_t
+flush_up_to(struct api_request *r, struct cached_log *log, int64_t offset)
+{
+    struct log_bounds bounds;
+    int rc = log_bounds(log->log, &bounds);
+    if (rc < 0)
+        return rc;
+    int64_t end_offset = max_i64(replica_durable_end(log, &bounds), bounds.start_offset);
+    if (offset > end_offset)
+        read_wait_hasten(r->api->deps.calls, log, offset, request_now_ms(r));
+    return min_i64(offset, end_offset);
 }
 
 static int
 find_offset(struct api_request *r, const struct topic_image *topic,
     const struct list_offsets_request_topic_partition *requested, struct timestamp_offset *found)
 {
+    const struct list_offsets_request *request = r->message;
+    struct listing *l = r->state;
     struct cached_log *log;
     int rc = check_topic_describe(r, topic);
     if (rc == 0)
@@ -171,6 +202,9 @@ find_offset(struct api_request *r, const struct topic_image *topic,
         return rc;
     rc = requested->timestamp < 0 ? find_special_offset(r, log->log, requested->timestamp, found)
                                   : find_time(r, log->log, requested->timestamp, found);
+    if (rc == 0 && isolation_awaits_flush(r, request->isolation_level) &&
+        flush_up_to(r, log, found->offset) != found->offset)
+        l->expires_ms = request_now_ms(r) + FLUSH_WAIT_MS;
     return rc != 0 ? rc : check_high_watermark(r, log, requested->timestamp, found);
 }
 
@@ -273,11 +307,53 @@ visit_partition(struct api_request *r, int32_t topic, int32_t partition)
     entry->leader_epoch = found.leader_epoch;
 }
 
+/**
+ * Waits until the offset in the response is durable: a consumer that started there would otherwise
+ * skip the records that reuse offsets after a power loss. With a slow disk, it starts earlier.
+ */
+static void
+await_partition(struct api_request *r, int32_t topic, int32_t partition)
+{
+    const struct listing *l = r->state;
+    struct list_offsets_response *out = r->response;
+    struct list_offsets_response_topic_partition *entry = &out->topics[topic].partitions[partition];
+    const struct topic_image *image = request_find_topic(r, out->topics[topic].name);
+    struct cached_log *log;
+    if (!image || entry->offset <= 0)
+        return;
+    int rc = request_get_log(r, image, entry->partition_index, &log);
+    int64_t offset = rc < 0 ? rc : flush_up_to(r, log, entry->offset);
+    if (offset == entry->offset)
+        return;
+    if (offset >= 0 && request_now_ms(r) < l->expires_ms) {
+        partition_iter_retry(r, FLUSH_POLL_MS);
+        return;
+    }
+    if (offset >= 0 && !replica_is_epoch_committed(log))
+        offset = not_available(r, log);
+    if (offset < 0)
+        entry->error_code = request_error_code(r, (int)offset);
+    entry->offset = max_i64(offset, -1);
+    entry->timestamp = -1;
+}
+
+/** The first pass has requested the flushes, so that they run in parallel. */
+static int
+await_flushes(struct api_request *r)
+{
+    static const struct partition_iter_ops ops = {
+        .count = count_partitions, .visit = await_partition};
+    const struct listing *l = r->state;
+    return l->expires_ms ? partition_iter_run(r, &ops, l->iter.topics) : HANDLED_DONE;
+}
+
 int
 handle_list_offsets(struct api_request *r)
 {
-    static const struct partition_iter_ops ops = {
-        .count = count_partitions, .begin = begin_topic, .visit = visit_partition};
+    static const struct partition_iter_ops ops = {.count = count_partitions,
+        .begin = begin_topic,
+        .visit = visit_partition,
+        .end = await_flushes};
     const struct list_offsets_request *request = r->message;
     struct list_offsets_response *out = r->response;
     out->topics =

@@ -27,3 +27,39 @@ committed_offset_resolve(const struct api_deps *deps, const char *topic, int32_t
         position->leader_epoch = end.leader_epoch;
     return 0;
 }
+
+void
+offset_check_begin(struct offset_check *check, const struct api_deps *deps, const char *group,
+    bool is_member, const struct offsets_item *item, struct task *task)
+{
+    const struct metadata_image *image = &deps->controller->image;
+    const struct topic_image *topic = image_find_topic(image, item->topic);
+    const struct partition_info *p = topic ? image_find_partition(topic, item->partition) : NULL;
+    *check = (struct offset_check){0};
+    if (!p)
+        return;
+    check->wait = (struct read_wait){
+        .task = task, .topic_id = topic->id, .partition = item->partition, .offset = item->offset};
+    int32_t truncation_epoch = image_truncation_epoch(image, p);
+    struct offsets_position last;
+    if (!offsets_find(deps->offsets, group, item->topic, item->partition, &last))
+        last = (struct offsets_position){.offset = -1, .read_epoch = truncation_epoch - 1};
+    /* An idle partition needs no leader. */
+    check->wait.is_finished = last.offset == item->offset && last.read_epoch >= truncation_epoch;
+    check->read_epoch = offsets_position_of(deps->offsets, item).read_epoch;
+    /* A member can be beyond the end only if it has read records that the log has lost. */
+    check->earlier_epoch =
+        is_member && item->leader_epoch < 0 ? last.read_epoch : check->read_epoch;
+}
+
+int32_t
+offset_check_old_epoch(
+    const struct offset_check *check, const struct api_deps *deps, const struct offsets_item *item)
+{
+    const struct metadata_image *image = &deps->controller->image;
+    const struct topic_image *topic = image_find_topic_by_id(image, &check->wait.topic_id);
+    if (!read_wait_applies(topic))
+        return -1;
+    int32_t epoch = check->wait.offset < item->offset ? check->earlier_epoch : check->read_epoch;
+    return epoch < image_truncation_epoch(image, &topic->partitions[item->partition]) ? epoch : -1;
+}

@@ -1,20 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0
  * OffsetCommit, TxnOffsetCommit and OffsetDelete.
  */
+#include "api/group/committed_offset.h"
 #include "api/group/group_authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/request.h"
+#include "base/err.h"
 #include "base/math.h"
 #include "coordinator/group/consumer.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/subscription.h"
 #include "coordinator/txn/txns.h"
 #include "metadata/image.h"
-#include "partition/log_cache.h"
 #include "protocol/messages.h"
 #include "protocol/wire.h"
-#include "storage/log/log.h"
 
 #include <bus/errors.h>
 #include <stdlib.h>
@@ -27,6 +27,7 @@ enum {
     ABORTABLE_FROM_VERSION = 4, /* of TxnOffsetCommit, like the next */
     TXN_V2_FROM_VERSION = 5,
     FLUSH_POLL_MS = 100, /* fallback in case a flush notification is missed */
+    CHECKS_MAX = 16,     /* partitions whose records are flushed in parallel */
 };
 
 /** A commit or deletion of offsets, until it is stored. */
@@ -34,8 +35,11 @@ struct offset_change {
     struct state_log_job *job; /* NULL unless a write is pending */
     struct offsets_item *items;
     int16_t **errors; /* each item's error code in the response */
+    int32_t **epochs; /* each item's leader epoch in the request of a commit */
     size_t count;
-    size_t ready;       /* leading items whose records are durable */
+    size_t ready;                /* leading items whose records are durable */
+    struct offset_check *checks; /* of the next items */
+    size_t check_count;
     bool waited;        /* the request has been parked */
     int64_t expires_ms; /* deadline for those records to be flushed */
     bool done;
@@ -82,9 +86,17 @@ on_stored(void *context, int rc)
 }
 
 static void
+end_checks(struct offset_change *change)
+{
+    while (change->check_count > 0)
+        read_wait_end(&change->checks[--change->check_count].wait);
+}
+
+static void
 end_change(struct api_request *r)
 {
-    const struct offset_change *change = r->state;
+    struct offset_change *change = r->state;
+    end_checks(change);
     if (change->job)
         state_log_job_cancel_callback(change->job);
     if (change->admission)
@@ -230,7 +242,7 @@ check_commit_partition(const struct api_request *r, const char *topic,
 
 static void
 add_commit_partition(struct api_request *r, const char *topic,
-    const struct offset_commit_request_topic_partition *entry, int topic_rc,
+    struct offset_commit_request_topic_partition *entry, int topic_rc,
     struct offset_commit_response_topic_partition *out)
 {
     const struct offsets_item item = {
@@ -243,8 +255,11 @@ add_commit_partition(struct api_request *r, const char *topic,
     int rc = topic_rc < 0 ? topic_rc : check_commit_partition(r, topic, entry);
     out->partition_index = entry->partition_index;
     out->error_code = request_error_code(r, rc);
-    if (rc == 0)
-        add_item(r->state, &item, &out->error_code);
+    if (rc < 0)
+        return;
+    struct offset_change *change = r->state;
+    change->epochs[change->count] = &entry->committed_leader_epoch;
+    add_item(change, &item, &out->error_code);
 }
 
 /** Allocates a response entry for each partition in the request, and names each topic in it. */
@@ -310,8 +325,7 @@ add_commit_partitions(struct api_request *r)
         int rc = rejected ? -(int)rejected : check_commit_topic(r, &out->topics[i]);
         const char *name = out->topics[i].name;
         for (int32_t j = 0; j < request->topics[i].partitions_count; j++) {
-            const struct offset_commit_request_topic_partition *entry =
-                &request->topics[i].partitions[j];
+            struct offset_commit_request_topic_partition *entry = &request->topics[i].partitions[j];
             add_commit_partition(r, name, entry,
                 rc == 0 && member ? check_epoch(r, member, name, entry->partition_index) : rc,
                 &out->topics[i].partitions[j]);
@@ -320,30 +334,71 @@ add_commit_partitions(struct api_request *r)
 }
 
 /**
- * Returns true, and requests a flush, if records below the committed offset are not yet durable.
- * After a failed flush, only a transaction waits: their producer will send those records again, so
- * its output would be committed twice.
+ * Checks the records before an offset. Returns 0, the positive number of milliseconds until the
+ * next check, or an error if a transaction has read records that the log has lost.
+ *
+ * If the leader is down or cannot flush, only a transaction waits: its output would be committed
+ * twice. Any other offset is stored with its epoch, by which committed_offset_resolve() corrects
+ * it.
  */
-static bool
-waits_for_records(struct api_request *r, const struct offsets_item *item)
+static int
+check_records(struct api_request *r, struct offset_check *check, size_t index)
 {
-    const struct topic_image *topic = request_find_topic(r, item->topic);
-    struct cached_log *log;
-    struct log_bounds bounds;
-    bool is_transactional = change_of(r)->admission != NULL;
-    if (!topic || request_get_log(r, topic, item->partition, &log) < 0 ||
-        !log_cache_flushes_on_ack(log) || log_bounds(log->log, &bounds) < 0)
-        return false;
-    int64_t end = item->offset < bounds.end_offset ? item->offset : bounds.end_offset;
-    if (bounds.durable_offset >= end)
-        return false;
-    if (bounds.state != SHM_STATE_OFFLINE)
-        log_cache_request_flush(log, end);
-    if (log_bounds(log->log, &bounds) < 0 || bounds.durable_offset >= end ||
-        (bounds.state == SHM_STATE_OFFLINE && !is_transactional))
-        return false;
-    request_wait(r, &log->flush_waiters);
-    return true;
+    const struct api_deps *deps = &r->api->deps;
+    struct offset_change *change = r->state;
+    struct offsets_item *item = &change->items[index];
+    int64_t now_ms = request_now_ms(r);
+    int rc = read_wait_check(&check->wait, deps->calls, now_ms);
+    if (rc == REPLICA_PENDING || (rc < 0 && change->admission))
+        return (int)(check->wait.retry_ms - now_ms);
+    check->wait.is_finished = true;
+    struct offsets_position position = {
+        .offset = item->offset, .read_epoch = offset_check_old_epoch(check, deps, item)};
+    if (position.read_epoch < 0)
+        return 0;
+    item->leader_epoch = *change->epochs[index] = position.read_epoch;
+    if (change->admission &&
+        committed_offset_resolve(deps, item->topic, item->partition, &position) != 0)
+        return TXN_RETRY_MS;
+    if (position.offset == item->offset)
+        return 0;
+    /* Older clients abort after ILLEGAL_GENERATION too, and then read again. */
+    bool is_old = r->header.api_version < ABORTABLE_FROM_VERSION;
+    return err_set(is_old ? BUS_ERR_ILLEGAL_GENERATION : BUS_ERR_TRANSACTION_ABORTABLE,
+        "topic %s partition %d has lost records that were read", item->topic, item->partition);
+}
+
+/** Requests the flushes for one more item, which may have to open its log. */
+static void
+begin_check(struct api_request *r)
+{
+    struct offset_change *change = r->state;
+    const struct offset_commit_request *request = change->request;
+    const struct offsets_item *item = &change->items[change->ready + change->check_count];
+    struct offset_check *check = &change->checks[change->check_count++];
+    offset_check_begin(check, &r->api->deps, request->group_id,
+        request->generation_id_or_member_epoch >= 0, item, &r->task);
+    (void)read_wait_check(&check->wait, r->api->deps.calls, request_now_ms(r));
+}
+
+/** Repeats the checks that have begun, and ends them after 0. Returns like check_records(). */
+static int
+poll_checks(struct api_request *r)
+{
+    struct offset_change *change = r->state;
+    int pause_ms = 0;
+    for (size_t i = 0; i < change->check_count; i++) {
+        int rc = check_records(r, &change->checks[i], change->ready + i);
+        if (rc < 0)
+            return rc;
+        if (rc > 0 && (pause_ms == 0 || rc < pause_ms))
+            pause_ms = rc;
+    }
+    if (pause_ms == 0) {
+        change->ready += change->check_count;
+        end_checks(change);
+    }
+    return pause_ms;
 }
 
 /** Parks the request for at most `ms`, or completes it if it has expired. Returns like a handler.
@@ -362,9 +417,8 @@ park_change(struct api_request *r, int64_t ms)
 }
 
 /**
- * Waits until the records below each offset are durable. If an offset survived a power loss that
- * the records did not, the group would skip the new records written in their place. Returns like a
- * handler; after a time-out, the change is `done`.
+ * Waits until the records below each offset are durable. Returns like a handler, or the error of
+ * check_records(). After a time-out, the change is `done`.
  */
 static int
 await_records(struct api_request *r)
@@ -372,9 +426,15 @@ await_records(struct api_request *r)
     struct offset_change *change = r->state;
     int64_t since_ms = request_now_ms(r);
     while (change->ready < change->count) {
-        if (waits_for_records(r, &change->items[change->ready]))
-            return park_change(r, FLUSH_POLL_MS);
-        change->ready++;
+        int rc = 0;
+        if (change->check_count < CHECKS_MAX && change->ready + change->check_count < change->count)
+            begin_check(r);
+        else
+            rc = poll_checks(r);
+        if (rc > 0)
+            return park_change(r, rc);
+        if (rc < 0)
+            return rc;
         if (request_yields(r, since_ms)) {
             change->waited = true;
             return HANDLED_PARKED;
@@ -413,6 +473,11 @@ start_commit(struct api_request *r, const struct offset_commit_request *request,
         partitions += (size_t)request->topics[i].partitions_count;
     struct offset_change *change = make_change(r, partitions);
     if (!change)
+        return -BUS_ERR_NO_MEMORY;
+    change->epochs = arena_array(&r->arena, partitions, sizeof *change->epochs);
+    change->checks = arena_array(
+        &r->arena, partitions < CHECKS_MAX ? partitions : CHECKS_MAX, sizeof *change->checks);
+    if (!change->epochs || !change->checks)
         return -BUS_ERR_NO_MEMORY;
     change->request = request;
     change->response = response;
@@ -485,9 +550,12 @@ await_pending_offsets(struct api_request *r)
 {
     const struct offset_change *change = r->state;
     struct wait_list *list;
-    if (await_records(r) == HANDLED_PARKED)
-        return HANDLED_PARKED;
-    int rc = pending_offsets_check_stored(&r->api->deps.txns->offsets, change->request->group_id,
+    int rc = await_records(r);
+    if (rc == HANDLED_PARKED)
+        return rc;
+    if (rc < 0 || change->done)
+        return finish_txn_commit(r, rc < 0 ? rc : 0);
+    rc = pending_offsets_check_stored(&r->api->deps.txns->offsets, change->request->group_id,
         change->pending_serial, change->admission->producer, &list);
     if (rc != TXN_WAIT)
         return finish_txn_commit(r, rc);

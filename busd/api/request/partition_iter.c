@@ -23,7 +23,8 @@ resume_iteration(struct api_request *r)
     int64_t since_ms = request_now_ms(r);
     r->wake = resume_iteration;
     for (; iter->topic < iter->topics; iter->topic++, iter->partition = 0) {
-        int rc = iter->begun == iter->topic ? iter->ops->begin(r, iter->topic) : 0;
+        int rc =
+            iter->ops->begin && iter->begun == iter->topic ? iter->ops->begin(r, iter->topic) : 0;
         if (rc < 0)
             return rc;
         iter->begun = iter->topic + 1;

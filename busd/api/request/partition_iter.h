@@ -16,7 +16,7 @@ struct api_request;
  */
 struct partition_iter_ops {
     int32_t (*count)(const struct api_request *r, int32_t topic); /* number of partitions listed */
-    int (*begin)(struct api_request *r, int32_t topic);           /* an error fails the request */
+    int (*begin)(struct api_request *r, int32_t topic); /* NULL, or may fail the request */
     void (*visit)(struct api_request *r, int32_t topic, int32_t partition);
     int (*end)(struct api_request *r); /* returns like a handler; NULL: the response is complete */
 };

@@ -251,6 +251,7 @@ struct api_deps {
     struct task_queue *tasks;
     struct log_cache *cache;
     struct replication *replication;
+    struct peer_calls *calls;
     struct producer_trackers *trackers; /* state of idempotent producers */
     struct state_log *state_log;        /* the store of all coordinators */
     struct offsets *offsets;            /* committed offsets and stored group metadata */

@@ -117,7 +117,8 @@ struct log_read_options {
     int64_t offset;
     size_t max_bytes;
     enum log_isolation isolation;
-    bool at_least_one; /* return the first batch even if it exceeds max_bytes */
+    const int64_t *end_offset; /* a further limit, between two batches; may be NULL */
+    bool at_least_one;         /* return the first batch even if it exceeds max_bytes */
     bool skip_empty; /* skip leading batches emptied by compaction, if the segment has later ones */
     /* Bit mask, 1 << enum codec; see log_slice.has_unsupported_codec. */
     unsigned unsupported_codecs;

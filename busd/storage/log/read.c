@@ -246,6 +246,8 @@ read_locked(struct log *log, const struct log_read_options *options, struct log_
     if (rc < 0)
         return rc;
     state.limit_offset = log_read_limit(log, &tail, options->isolation);
+    if (options->end_offset)
+        state.limit_offset = min_i64(state.limit_offset, *options->end_offset);
     /* The records before an unknown range remain readable. */
     if (options->on_aborted && log->txns && options->offset < log->txns->unknown.first_offset)
         state.limit_offset = min_i64(state.limit_offset, log->txns->unknown.first_offset);
