@@ -159,7 +159,11 @@ async function group(work) {
   const reading = (async () => {
     for await (const message of stream) {
       emit({ event: 'record', ...toRecord(message) });
-      await message.commit();
+      // A rebalance can overtake the commit. The next owner then reads the record again.
+      await message.commit().catch((error) => {
+        const causes = ['ILLEGAL_GENERATION', 'REBALANCE_IN_PROGRESS'];
+        if (!causes.some((cause) => error.findBy?.('apiId', cause))) throw error;
+      });
     }
   })();
   await Promise.race([ended, reading]);
