@@ -547,6 +547,9 @@ def consumer_describe(bus, client):
     bus.busctl("topic", "create", "t", "-p", "2")
     topic = {**fixture.named(client, "t", True), "TopicName": "t", "Partitions": [0, 1]}
     client.call("ConsumerGroupHeartbeat", 1, **JOINING, GroupId="g", MemberId="m")
+    owned = [{"TopicId": topic["TopicId"], "Partitions": [0, 1]}]
+    confirming = {**JOINING, "MemberEpoch": 1, "TopicPartitions": owned}
+    client.call("ConsumerGroupHeartbeat", 1, **confirming, GroupId="g", MemberId="m")
     join_and_sync(client, "classic")
     for version, client in each_version(bus, "ConsumerGroupDescribe"):
         response = client.call("ConsumerGroupDescribe", version, GroupIds=["g", "classic", "none"])

@@ -191,8 +191,9 @@ leave(struct consumer_member *member, int64_t time_ms, struct consumer_waiter *w
 static int
 check_epoch(const struct consumer_member *member, const struct consumer_heartbeat *request)
 {
-    bool missed_response = request->epoch == member->previous_epoch && request->owned &&
-                           consumer_owns_all(member, request->owned);
+    /* Without a report, the last one holds, and only a report releases partitions. */
+    bool missed_response = request->epoch == member->previous_epoch &&
+                           (!request->owned || consumer_owns_all(member, request->owned));
     if (!member->has_left && (request->epoch == member->epoch || missed_response))
         return 0;
     return err_set(BUS_ERR_FENCED_MEMBER_EPOCH,

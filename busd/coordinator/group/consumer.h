@@ -8,6 +8,7 @@
  * and those partitions of its target that have no owner.
  *
  * The state changes in memory at once. A member learns of a change only when that is stored.
+ * Responses can be lost, so each has the assignment until the member has reported it.
  *
  * Functions that return an int return 0 or a negated Kafka error, and then set the error text.
  * Thread: event loop. No function blocks.
@@ -45,8 +46,9 @@ struct consumer_partition {
     struct consumer_member *owner, *target;              /* NULL if none */
     struct consumer_partition *next_owned, *next_target; /* in the lists of those members */
     int32_t index;
-    int32_t epoch;    /* the owner's epoch when it received the partition */
-    bool is_revoking; /* no longer in the owner's assignment, but it may still be reading it */
+    int32_t epoch;       /* the owner's epoch when it received the partition */
+    bool is_revoking;    /* no longer in the owner's assignment, but it may still be reading it */
+    bool is_unconfirmed; /* the owner has yet to report it; not stored */
 };
 
 /** A topic with a subscriber, or a former one with a partition that is still being revoked. */
@@ -113,6 +115,7 @@ struct consumer_member {
 
     /* The rest is not stored, except as the owners of the partitions. */
     struct consumer_partition *owned, *target; /* lists, in no particular order */
+    bool has_confirmed; /* its last report lists exactly its present assignment */
     struct session_timer session;
     int64_t revoke_by_ms;           /* INT64_MAX unless the group waits for a revocation */
     uint64_t changed_in;            /* the version of the group in which it last changed */

@@ -51,6 +51,9 @@ bool consumer_subscribe(
 /** Returns the number of names in an interest, for consumer_interest_name(). */
 int32_t consumer_interest_count(const struct consumer_interest *interest);
 
+/** Returns true if an interest names or matches the topic. */
+bool consumer_interest_has(const struct consumer_interest *interest, const char *topic);
+
 /** Returns a named topic, or a matched one if `i` is past those. */
 const char *consumer_interest_name(const struct consumer_interest *interest, int32_t i);
 

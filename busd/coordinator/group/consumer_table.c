@@ -59,6 +59,19 @@ consumer_interest_name(const struct consumer_interest *interest, int32_t i)
                                      : interest->matched.items[i - interest->named.count];
 }
 
+static bool
+has_name(const struct consumer_names *names, const char *name)
+{
+    return names->count > 0 &&
+           bsearch(&name, names->items, (size_t)names->count, sizeof name, compare_names);
+}
+
+bool
+consumer_interest_has(const struct consumer_interest *interest, const char *topic)
+{
+    return has_name(&interest->named, topic) || has_name(&interest->matched, topic);
+}
+
 size_t
 consumer_subscription_bytes(const struct consumer_interest *interest)
 {

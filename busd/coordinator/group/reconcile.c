@@ -116,6 +116,54 @@ is_revoking(const struct consumer_member *member)
     return false;
 }
 
+/** Returns true if a member that sends heartbeats has yet to report one of its partitions. */
+static bool
+must_confirm(const struct consumer_member *member)
+{
+    for (const struct consumer_partition *p = member->owned; p; p = p->next_owned)
+        if (p->is_unconfirmed)
+            return !member->identity.classic_protocol && !member->has_left;
+    return false;
+}
+
+/**
+ * Returns true if a revocation must wait for the member's next report, because it would restore
+ * exactly the last one. If the member has missed the assignment in between, it would see no change,
+ * and librdkafka reports only changes. A client may never report a topic that was deleted or that
+ * it no longer subscribes to, so those do not wait.
+ */
+static bool
+must_defer_revocation(const struct consumer_member *member)
+{
+    for (const struct consumer_partition *p = member->owned; p; p = p->next_owned) {
+        bool moves = p->target != member;
+        if (p->is_revoking || moves != p->is_unconfirmed || !p->target)
+            return false;
+        if (moves && !consumer_interest_has(&member->subscription->interest, p->topic->name))
+            return false;
+    }
+    return must_confirm(member);
+}
+
+static void
+check_stable(struct consumer_group *group)
+{
+    if (group->version == group->stored_version && group->assign_ms == INT64_MAX &&
+        !consumer_find_blocker(group))
+        group->base->unstable_since_ms = INT64_MAX;
+}
+
+static void
+record_report(struct consumer_member *member, const struct consumer_report *report)
+{
+    bool was_awaited = must_confirm(member);
+    for (struct consumer_partition *p = member->owned; p; p = p->next_owned)
+        p->is_unconfirmed = !is_reported(report, p);
+    member->has_confirmed = reports_assignment(member, report);
+    if (was_awaited && !must_confirm(member))
+        check_stable(member->group);
+}
+
 /** Takes what is not in a member's target out of its assignment, and starts the time-out. */
 static void
 start_revoking(struct consumer_member *member, int64_t time_ms)
@@ -123,6 +171,7 @@ start_revoking(struct consumer_member *member, int64_t time_ms)
     for (struct consumer_partition *p = member->owned; p; p = p->next_owned)
         if (p->target != member && !p->is_revoking) {
             p->is_revoking = true;
+            member->has_confirmed = false;
             member->revoke_by_ms = time_ms + member->rebalance_timeout_ms;
             consumer_mark_changed(member);
         }
@@ -168,6 +217,8 @@ grant_free_partitions(struct consumer_member *member)
             continue;
         p->owner = member;
         p->epoch = member->epoch;
+        p->is_unconfirmed = true;
+        member->has_confirmed = false;
         LL_PREPEND2(member->owned, p, next_owned);
         consumer_mark_changed(member);
     }
@@ -187,6 +238,10 @@ reconcile(struct consumer_waiter *waiter, int64_t time_ms)
     bool released = waiter->stage == CONSUMER_ARRIVED && owned &&
                     (joins || !reports_revoking(member, owned)) &&
                     consumer_release_revoked(member, owned);
+    if (waiter->stage == CONSUMER_ARRIVED && owned)
+        record_report(member, owned);
+    if (!released && must_defer_revocation(member))
+        return false;
     /* As in Kafka, a revocation starts after the last one, so that each has the whole time-out. */
     if (!is_revoking(member))
         start_revoking(member, time_ms);
@@ -205,12 +260,14 @@ reconcile(struct consumer_waiter *waiter, int64_t time_ms)
 
 /* ---- parked heartbeats ----------------------------------------------------------------------- */
 
-/** Returns true if the heartbeat shows that the member lacks its current epoch or assignment. */
+/** Returns true if the member may lack its current epoch or assignment. */
 static bool
 is_behind(const struct consumer_waiter *waiter)
 {
     const struct consumer_heartbeat *request = &waiter->request;
     if (request->epoch != waiter->member->epoch)
+        return true;
+    if (!request->may_wait && !waiter->member->has_confirmed)
         return true;
     return request->is_full &&
            (!request->may_wait || waiter->member->changed_in > waiter->group->stored_version ||
@@ -274,8 +331,7 @@ consumer_stored(struct consumer_group *group, int64_t now_ms, uint64_t version)
 {
     group->stored_version = version;
     consumer_serve_all(group, groups_time(group->groups, now_ms));
-    if (group->version == version && group->assign_ms == INT64_MAX && !consumer_find_blocker(group))
-        group->base->unstable_since_ms = INT64_MAX;
+    check_stable(group);
     consumer_finish(group);
 }
 
@@ -344,7 +400,7 @@ consumer_find_blocker(const struct consumer_group *group)
     for (const struct consumer_member *m = group->first; m; m = m->next) {
         if (must_revoke(m))
             return m;
-        if (consumer_awaits_partition(m) ||
+        if (consumer_awaits_partition(m) || must_confirm(m) ||
             (m->epoch != group->epoch && !m->identity.classic_protocol))
             unfinished = m;
     }

@@ -168,6 +168,8 @@ def consumer_group():
             ids = {"GroupId": "mixed", "MemberId": "new", "InstanceId": "till-1"}
             response = client.call("ConsumerGroupHeartbeat", 1, **ids, MemberEpoch=epoch, **fields)
             assert response["ErrorCode"] == 0, response
+            if response["Assignment"] and not fields:
+                heartbeat(response["MemberEpoch"], **response["Assignment"])
             return response["MemberEpoch"]
 
         def members():

@@ -178,6 +178,7 @@ make_stable(void)
     CU_ASSERT_EQUAL(beat(0, plain(0)), 0);
     CU_ASSERT_EQUAL(beat(0, owning(0, members[0].assigned)), 0);
     CU_ASSERT_EQUAL(beat(1, plain(1)), 0);
+    CU_ASSERT_EQUAL(beat(1, owning(1, members[1].assigned)), 0);
     CU_ASSERT_FATAL(members[0].assigned == 0x3 && members[1].assigned == 0xc);
 }
 
@@ -246,7 +247,42 @@ test_revokes_first(void)
     CU_ASSERT(members[0].epoch == 1 && members[1].assigned == 0);
     CU_ASSERT_EQUAL(beat(0, owning(0, 0x3)), 0);
     CU_ASSERT_EQUAL(beat(1, plain(1)), 0);
+    CU_ASSERT_EQUAL(beat(1, owning(1, 0xc)), 0);
     expect_undisturbed();
+    api_fixture_fini(&f);
+}
+
+/** Sends a short heartbeat, and discards the response. Returns true if that has an assignment. */
+static bool
+lose_response(int client)
+{
+    struct consumer_group_heartbeat_request request = plain(client);
+    const struct consumer_group_heartbeat_response *response =
+        call(client, API_CONSUMER_GROUP_HEARTBEAT, 1, &request);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+    return response->assignment != NULL;
+}
+
+static void
+test_lost_responses(void)
+{
+    set_up();
+    CU_ASSERT(beat(0, joining(0)) == 0 && beat(0, owning(0, ALL)) == 0 && beat(1, joining(1)) == 0);
+    CU_ASSERT(lose_response(0)); /* a revocation */
+    CU_ASSERT(beat(0, plain(0)) == 0 && members[0].assigned == 0x3);
+    CU_ASSERT_EQUAL(beat(0, owning(0, 0x3)), 0);
+    CU_ASSERT(lose_response(1)); /* new partitions in the same epoch */
+    CU_ASSERT(beat(1, plain(1)) == 0 && members[1].assigned == 0xc);
+    CU_ASSERT_STRING_EQUAL(describe()->group_state, "Reconciling");
+    CU_ASSERT_EQUAL(beat(1, owning(1, 0xc)), 0);
+    CU_ASSERT_FALSE(lose_response(1));
+    expect_undisturbed();
+
+    CU_ASSERT_EQUAL(leave(1, -1), 0);
+    CU_ASSERT(lose_response(0)); /* a new epoch, with partitions that then move back */
+    CU_ASSERT_EQUAL(beat(1, joining(1)), 0);
+    CU_ASSERT(beat(0, plain(0)) == 0 && members[0].assigned == ALL);
+    CU_ASSERT(beat(0, owning(0, ALL)) == 0 && members[0].assigned == 0x3);
     api_fixture_fini(&f);
 }
 
@@ -339,7 +375,7 @@ test_epochs(void)
     set_up();
     make_stable();
     struct consumer_group_heartbeat_request request = plain(0);
-    const int32_t wrong[] = {members[0].epoch - 1, members[0].epoch + 1, INT32_MAX};
+    const int32_t wrong[] = {members[0].epoch + 1, INT32_MAX};
     for (size_t i = 0; i < sizeof wrong / sizeof wrong[0]; i++) {
         request.member_epoch = wrong[i];
         CU_ASSERT_EQUAL(beat(0, request), BUS_ERR_FENCED_MEMBER_EPOCH);
@@ -349,6 +385,9 @@ test_epochs(void)
     CU_ASSERT_EQUAL(beat(0, owning(0, 0x7)), BUS_ERR_FENCED_MEMBER_EPOCH);
     CU_ASSERT_EQUAL(beat(0, owning(0, 0x3)), 0);
     expect_undisturbed();
+    CU_ASSERT(leave(1, -1) == 0 && beat(0, plain(0)) == 0);
+    members[0].epoch -= 2;
+    CU_ASSERT_EQUAL(beat(0, plain(0)), BUS_ERR_FENCED_MEMBER_EPOCH);
     api_fixture_fini(&f);
 }
 
@@ -551,6 +590,7 @@ test_static(void)
     request.replaces = true;
     CU_ASSERT_EQUAL(beat(1, request), 0);
     CU_ASSERT_EQUAL(beat(2, plain(2)), BUS_ERR_FENCED_INSTANCE_ID);
+    CU_ASSERT_EQUAL(beat(1, owning(1, 0xc)), 0);
     expect_undisturbed();
     api_fixture_fini(&f);
 }
@@ -697,6 +737,7 @@ test_conversion(void)
 
 static const struct unit_case cases[] = {
     {"a partition moves only after its owner has revoked it", test_revokes_first},
+    {"repeats an assignment until the member reports it", test_lost_responses},
     {"a heartbeat waits for a change, and a member leaves with its connection", test_parked},
     {"removes a member that is silent, or does not revoke in time", test_time_outs},
     {"the group's settings apply from a member's next heartbeat", test_group_settings},

@@ -90,12 +90,13 @@ test_classic(void)
     api_fixture_fini(&f);
 }
 
-/** Sends the heartbeat of a member that owns the first `owned` partitions. Returns its epoch. */
+/** Sends the heartbeat of a member that has a bit in `owned` for each partition. Returns its epoch.
+ */
 static int32_t
 heartbeat(const char *member_id, int32_t epoch, int32_t owned)
 {
     struct consumer_group_heartbeat_request_topic topic = {
-        api_fixture_topic_id(&f, "t"), (int32_t[]){0, 1}, owned};
+        api_fixture_topic_id(&f, "t"), (int32_t[]){owned == 0x2, 1}, (owned + 1) / 2};
     struct consumer_group_heartbeat_request request = {.group_id = "new\nline",
         .member_id = member_id,
         .member_epoch = epoch,
@@ -118,10 +119,12 @@ test_consumer(void)
     api_fixture_create_topic(&f, "t", 2, NULL);
     int32_t a = heartbeat("a", 0, 0);
     advance(61000);
+    expect_report(0, "new?line waits for member a");
+    heartbeat("a", a, 0x3);
     expect_report(0, NULL);
 
     int32_t b = heartbeat("b", 0, 0);
-    CU_ASSERT_EQUAL(heartbeat("a", a, 2), a);
+    CU_ASSERT_EQUAL(heartbeat("a", a, 0x3), a);
     advance(59000);
     expect_report(0, NULL);
     /* A further change of the target does not restart the count. */
@@ -130,9 +133,9 @@ test_consumer(void)
     advance(2000);
     expect_report(0, "new?line waits for member a");
 
-    heartbeat("a", a, 0);
+    heartbeat("a", a, 0x1);
     expect_report(0, "new?line waits for member b");
-    heartbeat("b", b, 0);
+    heartbeat("b", heartbeat("b", b, 0), 0x2);
     expect_report(0, NULL);
     api_fixture_fini(&f);
 }

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A member of KIP-848 as in Kafka's clients. It has one heartbeat in flight, which is not parked,
- * and omits what has not changed. Unlike those clients, it stops reading when its session ends.
+ * A member of KIP-848 as in librdkafka. It has one heartbeat in flight, which is not parked, and
+ * omits what has not changed, also when it repeats a heartbeat that has timed out. Unlike
+ * librdkafka, it stops reading when its session ends, and its next regular heartbeat reports an
+ * assignment that has not changed.
  */
 #include "base/math.h"
 #include "sim/cluster/consumer_group/application.h"
@@ -15,6 +17,7 @@ static struct kafka_member {
     /* What the coordinator knows. A subscription of 0 makes the next heartbeat a full one. */
     unsigned subscription, sent_subscription;
     partition_set reported;
+    bool awaits_response, sent_report;
     bool must_acknowledge; /* an assignment has arrived since the last report */
     bool has_left;
 } members[MEMBERS];
@@ -39,6 +42,8 @@ on_response(struct sim_member *m, const struct consumer_group_heartbeat_response
 {
     struct kafka_member *k = &members[m->index];
     int16_t error = response->error_code;
+    k->awaits_response = false;
+    k->subscription = 0; /* after an error */
     if (sim_member_must_retry(m, error))
         return;
     if (error != 0)
@@ -99,11 +104,18 @@ static void
 send_heartbeat(struct sim_member *m, bool reports)
 {
     struct kafka_member *k = &members[m->index];
+    /* A broken connection causes a full heartbeat, but a time-out does not. */
+    if (k->awaits_response && random_chance(30))
+        k->subscription = 0;
     bool is_full = k->subscription != m->subscription;
+    reports |= k->awaits_response && k->sent_report;
     send_request(m, m->epoch, is_full, is_full || reports);
     k->sent_ms = sim_now();
     k->next_ms = sim_now() + RETRY_MS;
-    k->subscription = 0; /* until the response arrives */
+    k->awaits_response = true;
+    k->sent_report = reports;
+    if (is_full)
+        k->subscription = 0; /* until the response arrives */
     k->sent_subscription = m->subscription;
     k->must_acknowledge &= !reports;
     if (is_full || reports)
@@ -139,7 +151,7 @@ step(struct sim_member *m)
         return;
     if (m->is_closing && is_reconciled)
         leave(m);
-    else if (reports || sim_now() >= k->next_ms)
+    else if ((reports && m->owned != k->reported) || sim_now() >= k->next_ms)
         send_heartbeat(m, reports);
 }
 
