@@ -144,11 +144,6 @@ settings_check_broker(const struct settings *settings)
     };
     MUST(settings->table == &setting_table_broker);
     int rc = check_replicas(settings, BROKER_DEFAULT_REPLICATION_FACTOR);
-    if (rc == 0)
-        rc = check_replicas(settings, BROKER_TOPIC_MIN_INSYNC_REPLICAS);
-    if (rc == 0 && settings_int(settings, BROKER_DEFAULT_REPLICATION_FACTOR) > 0)
-        rc = check_order(
-            settings, BROKER_TOPIC_MIN_INSYNC_REPLICAS, BROKER_DEFAULT_REPLICATION_FACTOR);
     for (size_t i = 0; rc == 0 && i < sizeof ordered / sizeof ordered[0]; i++)
         rc = check_order(settings, ordered[i][0], ordered[i][1]);
     if (rc == 0)

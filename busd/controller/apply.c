@@ -7,6 +7,7 @@
 #include "base/trace.h"
 #include "controller/controller_internal.h"
 #include "metadata/group_settings.h"
+#include "metadata/reassignment.h"
 #include "metadata/shared_static.h"
 #include "protocol/arena.h"
 #include "raft/consensus.h"
@@ -58,6 +59,27 @@ trace_static_report(int32_t node, const struct metadata_delta *delta)
     }
 }
 
+/** Warns if a committed delta leaves its topic with fewer replicas than min.insync.replicas. */
+static void
+trace_capped_min_isr(const struct metadata_record *record, const struct metadata_delta *delta)
+{
+    bool moves = delta->type == METADATA_PARTITION_REASSIGN && record->partition_count > 0;
+    if (!moves && delta->type != METADATA_TOPIC_ALTER && delta->type != METADATA_TOPIC_CREATE)
+        return;
+    const struct topic_image *topic = image_find_topic_by_id(delta->image, &record->id);
+    if (!topic)
+        return;
+    int32_t index = moves ? record->partitions[0].partition : 0;
+    int32_t factor = reassignment_result(&topic->partitions[index]).count;
+    int64_t min_isr = settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS);
+    if (min_isr > factor)
+        trace(TRACE_WARNING,
+            "topic %s: min.insync.replicas=%" PRId64
+            " is capped at its replication factor, %" PRId32
+            ", so acknowledged records have fewer copies: add replicas, or lower the setting",
+            topic->name, min_isr, factor);
+}
+
 /** Logs the settings that an uncommitted delta changes. */
 static void
 trace_settings(const struct metadata_record *record, const struct metadata_delta *delta)
@@ -74,15 +96,6 @@ trace_settings(const struct metadata_record *record, const struct metadata_delta
         trace_layer("group", named->name, image_group_layer(image, named->name), &named->settings);
     if (delta->type == METADATA_TOPIC_ALTER)
         trace_layer("topic", delta->topic->name, delta->topic->settings, &delta->next->settings);
-    if (delta->type != METADATA_TOPIC_ALTER && delta->type != METADATA_TOPIC_CREATE)
-        return;
-    /* Kafka accepts this too, and the topic may get more replicas later. */
-    int64_t min_isr = settings_int(&delta->next->settings, TOPIC_MIN_INSYNC_REPLICAS);
-    if (min_isr > delta->next->partitions[0].replica_count)
-        trace(TRACE_WARNING,
-            "topic %s rejects records with acks=all: min.insync.replicas=%" PRId64
-            " is greater than its replication factor, %" PRId32,
-            delta->next->name, min_isr, delta->next->partitions[0].replica_count);
 }
 
 /** Logs the tokens that an uncommitted delta revokes. */
@@ -163,6 +176,7 @@ apply_record(struct controller *controller, const struct quorum_item *item,
         trace_revoked_tokens(&delta);
         image_store_add_delta(&controller->store, &delta);
         image_commit(&controller->image, &delta);
+        trace_capped_min_isr(record, &delta);
         history_append(&controller->history, item->index, record, &delta);
         controller->applied_index = item->index;
         if (saves_now)

@@ -368,7 +368,7 @@ default_min_insync_replicas(const struct partition_info *p)
     return factor >= 3 ? 2 : 1;
 }
 
-int32_t
+static int32_t
 partition_min_insync_replicas(
     const struct settings *settings, const struct partition_info *partition)
 {
@@ -425,8 +425,7 @@ image_min_isr(const struct topic_image *topic, const struct partition_info *part
 bool
 image_has_min_isr(const struct topic_image *topic, const struct partition_info *partition)
 {
-    return settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS) <= partition->replica_count &&
-           partition->isr_count >= image_min_isr(topic, partition);
+    return partition->isr_count >= image_min_isr(topic, partition);
 }
 
 int32_t

@@ -223,14 +223,6 @@ int32_t image_leader_epoch(
 int32_t image_truncation_epoch(
     const struct metadata_image *image, const struct partition_info *partition);
 
-/**
- * Returns the min.insync.replicas of a partition whose topic has `settings`. Unless a layer sets
- * it, that is 2 for three or more replicas, and otherwise 1. During a reassignment, the target
- * counts.
- */
-int32_t partition_min_insync_replicas(
-    const struct settings *settings, const struct partition_info *partition);
-
 /** Returns the default (static) of a setting of a topic, which may depend on its replicas. */
 const char *topic_default_value(const struct topic_image *topic, unsigned id);
 
@@ -239,13 +231,14 @@ const char *topic_default_value(const struct topic_image *topic, unsigned id);
 const char *topic_format_setting(
     const struct topic_image *topic, unsigned id, char buffer[SETTING_FORMAT_BYTES]);
 
-/** Returns the size of the ISR below which the high watermark stands still; at least 1. */
+/**
+ * Returns the size of the ISR below which the high watermark stands still; at least 1. Unless a
+ * layer sets min.insync.replicas, it is 2 for a target of three or more replicas. As in Kafka 4, it
+ * is capped at the number of replicas, without those that are being added.
+ */
 int32_t image_min_isr(const struct topic_image *topic, const struct partition_info *partition);
 
-/**
- * Returns true if the ISR is large enough for acks=all. Replicas that are being added are not
- * required, but a min.insync.replicas above the replication factor is never met, as in Kafka.
- */
+/** Returns true if the ISR is large enough for acks=all. */
 bool image_has_min_isr(const struct topic_image *topic, const struct partition_info *partition);
 
 /** Returns the invitation with this key (borrowed), or NULL. */

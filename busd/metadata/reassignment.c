@@ -215,8 +215,8 @@ lowest_factor(const struct partition_info *partitions, int32_t count)
 }
 
 /**
- * Rejects a factor that cannot meet the min.insync.replicas which an operator has set. An internal
- * topic follows the size of the cluster, so its minimum is lowered instead.
+ * Lowers the minimum of an internal topic, which follows the size of the cluster. Before
+ * METADATA_VERSION_LAYERS, also rejects a factor below the min.insync.replicas of another topic.
  */
 static int
 adjust_min_isr(struct metadata_delta *delta, int32_t old_factor, int32_t factor)
@@ -234,7 +234,7 @@ adjust_min_isr(struct metadata_delta *delta, int32_t old_factor, int32_t factor)
     if (min_isr == 2 && factor == 1 && delta->image->version < METADATA_VERSION_LAYERS)
         settings_alter(settings, TOPIC_MIN_INSYNC_REPLICAS, SETTING_OP_DELETE, NULL);
     min_isr = settings_int(settings, TOPIC_MIN_INSYNC_REPLICAS);
-    if (min_isr <= factor)
+    if (min_isr <= factor || delta->image->version >= METADATA_VERSION_LAYERS)
         return 0;
     return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
         "topic %s has min.insync.replicas=%" PRId64 ", which a replication factor of %" PRId32

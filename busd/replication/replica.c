@@ -45,7 +45,7 @@ too_few_replicas(const struct replica *replica, enum bus_err code)
     return err_set(code,
         "topic %s partition %d has %d in-sync replicas, fewer than min.insync.replicas=%d",
         replica->topic->name, replica->index, replica_partition(replica)->isr_count,
-        partition_min_insync_replicas(&replica->topic->settings, replica_partition(replica)));
+        image_min_isr(replica->topic, replica_partition(replica)));
 }
 
 int

@@ -599,8 +599,8 @@ enum bus_departure_flag {
     /* Gives up a broker that is down: revokes its key, and accepts the loss of the records that no
      * other broker has. This cannot be undone. */
     BUS_DEPARTURE_FORCE = 1,
-    /* Lowers the replication factor, and if necessary min.insync.replicas, of the topics for which
-     * too few brokers remain. Only for bus_cluster_drain(). */
+    /* Lowers the replication factor of the topics for which too few brokers remain. Only for
+     * bus_cluster_drain(). */
     BUS_DEPARTURE_REDUCE_REPLICAS = 2,
 };
 

@@ -28,15 +28,14 @@ static const char *const path_reasons[] = {
         "the topic limits the timestamps of records, which only busd can enforce",
     [PATH_VIA_BROKER + VIA_BROKER_FLUSH_MESSAGES] =
         "the topic sets flush.messages, which only busd can enforce",
-    [PATH_VIA_BROKER + VIA_BROKER_MIN_INSYNC_REPLICAS] =
-        "the partition has fewer replicas than min.insync.replicas",
     [PATH_VIA_BROKER + VIA_BROKER_DISK_FULL] = "busd's disk is full",
 };
 
 const char *
 path_reason_text(int reason)
 {
-    bool is_known = (size_t)reason < sizeof path_reasons / sizeof path_reasons[0];
+    bool is_known =
+        (size_t)reason < sizeof path_reasons / sizeof path_reasons[0] && path_reasons[reason];
     return path_reasons[is_known ? reason : PATH_VIA_BROKER];
 }
 

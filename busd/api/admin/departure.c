@@ -55,12 +55,15 @@ enum { DRAIN_GIVE_UP, DRAIN_LOWER_MIN_ISR, DRAIN_COMMIT, DRAIN_STEPS };
 
 /**
  * Makes `record` lower the min.insync.replicas of a topic that will be left with fewer replicas
- * than that, and would then reject all writes with acks=all. Returns PROPOSAL_NONE if none is left.
+ * than that, which brokers reject before METADATA_VERSION_LAYERS. Returns PROPOSAL_NONE if none is
+ * left.
  */
 static int
 lower_min_isr(struct api_request *r, int32_t node, struct metadata_record *record)
 {
     const struct metadata_image *image = request_cluster(r);
+    if (image->version >= METADATA_VERSION_LAYERS)
+        return PROPOSAL_NONE;
     int32_t others =
         image_replica_node_count(image) - node_accepts_replicas(image_find_node(image, node));
     for (size_t i = 0; i < image->topic_count; i++) {

@@ -212,8 +212,7 @@ check_topic(const struct api_request *r, const struct topic_image *topic, int32_
         partition->leader == request_cluster(r)->local_node && !image_has_min_isr(topic, partition))
         return err_set(BUS_ERR_NOT_ENOUGH_REPLICAS,
             "topic %s partition %d has %d in-sync replicas, fewer than min.insync.replicas=%d",
-            topic->name, index, partition->isr_count,
-            partition_min_insync_replicas(&topic->settings, partition));
+            topic->name, index, partition->isr_count, image_min_isr(topic, partition));
     return 0;
 }
 

@@ -82,8 +82,7 @@ grant_access(const struct api_request *r, const struct topic_image *topic)
     const struct attach_partition_request *request = r->message;
     struct attach_partition_response *out = r->response;
     struct topic_access access = request_access(r, topic);
-    enum via_broker_reason reason =
-        attach_via_broker_reason(r->api, r->session, topic, request->partition);
+    enum via_broker_reason reason = attach_via_broker_reason(r->api, r->session, topic);
     bool direct = reason == VIA_BROKER_NONE;
     out->via_broker = access.via_broker && !direct;
     if (out->via_broker && request->access == ATTACH_WRITE)
@@ -320,8 +319,7 @@ open_segment(struct api_request *r, struct log_segment *segment)
     if ((uint32_t)request->generation & MIRROR_GENERATION_BIT)
         return open_mirror_segment(r, segment);
     const struct api_attachment *a = attach_find(r->session, topic->id.b, request->partition);
-    bool writable =
-        a && a->writable && attach_may_write(r->api, r->session, topic, request->partition);
+    bool writable = a && a->writable && attach_may_write(r->api, r->session, topic);
     if (!writable && (rc = check_topic_id(r, topic)) == 0)
         rc = check_topic_read(r, topic);
     struct cached_log *log;

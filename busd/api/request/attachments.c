@@ -134,15 +134,6 @@ bounds_timestamps(const struct settings *topic)
                settings_int(topic, TOPIC_MESSAGE_TIMESTAMP_AFTER_MAX_MS) < INT64_MAX);
 }
 
-/** A replicated log has a flag in its control page for this; see SHM_FLAG_BELOW_MIN_ISR. */
-static bool
-lacks_replicas(const struct topic_image *topic, int32_t partition)
-{
-    const struct partition_info *p = image_find_partition(topic, partition);
-    return p && p->replica_count == 1 &&
-           p->isr_count < settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS);
-}
-
 static bool
 bounds_flushes(const struct settings *topic)
 {
@@ -150,8 +141,7 @@ bounds_flushes(const struct settings *topic)
 }
 
 enum via_broker_reason
-attach_via_broker_reason(
-    struct api *api, struct session *session, const struct topic_image *topic, int32_t partition)
+attach_via_broker_reason(struct api *api, struct session *session, const struct topic_image *topic)
 {
     if (!session->same_pid_namespace)
         return VIA_BROKER_PID_NAMESPACE;
@@ -159,16 +149,13 @@ attach_via_broker_reason(
         return VIA_BROKER_TIMESTAMP_BOUNDS;
     if (bounds_flushes(&topic->settings))
         return VIA_BROKER_FLUSH_MESSAGES;
-    if (lacks_replicas(topic, partition))
-        return VIA_BROKER_MIN_INSYNC_REPLICAS;
     return authorize_topic(api, session, topic).direct ? VIA_BROKER_NONE : VIA_BROKER_ACCESS;
 }
 
 bool
-attach_may_write(
-    struct api *api, struct session *session, const struct topic_image *topic, int32_t partition)
+attach_may_write(struct api *api, struct session *session, const struct topic_image *topic)
 {
-    return attach_via_broker_reason(api, session, topic, partition) == VIA_BROKER_NONE;
+    return attach_via_broker_reason(api, session, topic) == VIA_BROKER_NONE;
 }
 
 /* ---- revocation ------------------------------------------------------------------------------ */
@@ -206,10 +193,10 @@ find_topic(const struct api *api, const uint8_t *topic_id)
 }
 
 static bool
-is_authorized(struct api *api, struct session *session, const struct topic_image *topic,
-    int32_t partition, bool writable)
+is_authorized(
+    struct api *api, struct session *session, const struct topic_image *topic, bool writable)
 {
-    return writable ? attach_may_write(api, session, topic, partition)
+    return writable ? attach_may_write(api, session, topic)
                     : authorize_topic(api, session, topic).read;
 }
 
@@ -245,7 +232,7 @@ reauthorize_session(struct reauthorization *state, struct session *session)
             continue;
         /* Deleting the topic ends its shared memory anyway. */
         const struct topic_image *topic = find_topic(state->api, a->log->topic_id);
-        if (topic && !is_authorized(state->api, session, topic, a->log->partition, a->writable))
+        if (topic && !is_authorized(state->api, session, topic, a->writable))
             a->revoked = revoke_log(state, a->log);
     }
 }
@@ -268,7 +255,7 @@ reauthorize_grant(void *context, struct grants_key key, const struct grant *gran
     for (uint32_t i = 0; i < grant->group_count && i < API_GROUPS_MAX; i++)
         session.groups[session.group_count++] = grant->groups[i];
     if (grant->uid != GRANT_UID_UNKNOWN &&
-        is_authorized(state->api, &session, topic, key.partition, grant->writable))
+        is_authorized(state->api, &session, topic, grant->writable))
         return true;
     struct cached_log *log;
     if (log_cache_get(state->api->deps.cache, topic, key.partition, &log) < 0)

@@ -32,16 +32,15 @@ struct api_attachment {
 void attach_reauthorize(struct api *api);
 
 /**
- * Returns true if the session may map the partition for writing. No client may while the topic has
- * a constraint that only busd can enforce: timestamp bounds, flush.messages, or a
- * min.insync.replicas above 1 for an unreplicated partition. The broker's role is not checked.
+ * Returns true if the session may map partitions for writing. No client may while the topic has
+ * a constraint that only busd can enforce: timestamp bounds or flush.messages. The broker's role is
+ * not checked.
  */
-bool attach_may_write(
-    struct api *api, struct session *session, const struct topic_image *topic, int32_t partition);
+bool attach_may_write(struct api *api, struct session *session, const struct topic_image *topic);
 
 /** Returns why attach_may_write() is false, or VIA_BROKER_NONE if it is true. */
 enum via_broker_reason attach_via_broker_reason(
-    struct api *api, struct session *session, const struct topic_image *topic, int32_t partition);
+    struct api *api, struct session *session, const struct topic_image *topic);
 
 /** Ends all attachments of a session. */
 void attach_end_all(struct session *session);

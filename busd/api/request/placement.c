@@ -62,7 +62,7 @@ static void
 choose_replicas(const struct api_request *r, int16_t factor, const struct settings *settings,
     struct metadata_record *record)
 {
-    /* A higher min.insync.replicas requests more replicas: with one, acks=all would always fail. */
+    /* A higher min.insync.replicas requests more replicas: with one, it would have no effect. */
     if (factor == -1 && is_in_memory(settings) &&
         settings_int(settings, TOPIC_MIN_INSYNC_REPLICAS) == 1)
         factor = 1;

@@ -108,11 +108,20 @@ def memory_topic_fills_shared_memory(bus):
 
 
 def acls(bus):
+    switch = bus.directory / "fail"
+    assert bus.stop() == 0
+    bus.start(env=bus.environment(fault="before:fdatasync@0.log:1+:EIO", when=switch))
     for topic, count in (("public", 1), ("secret", 5)):
-        bus.busctl("topic", "create", topic, "-p", count, "-c", "min.insync.replicas=2")
-    expect(bus, CRITICAL, "min.insync.replicas: public-0, secret-0, secret-1 and 3 more")
+        bus.busctl("topic", "create", topic, "-p", count)
+    partitions = [("public", 0), *(("secret", i) for i in range(5))]
+    for acks in ("all", 1):
+        for topic, partition in partitions:
+            bus.busctl("produce", topic, "-p", partition, "-X", f"acks={acks}", stdin="x\n")
+        switch.touch()
+    expect(bus, CRITICAL, "storage error: public-0, secret-0, secret-1 and 3 more")
+    switch.unlink()
     bus.busctl("acl", "add", "nobody", "-d", "-t", "secret", "-o", "describe")
-    assert problems(bus, nobody=True)["under_min_isr"]["message"].endswith(": public-0")
+    assert problems(bus, nobody=True)["storage_error"]["message"].endswith(": public-0")
     bus.busctl("topic", "delete", "public", "--yes")
     bus.busctl("config", "set", "max.connections=1")
     expect(bus, WARNING, "max.connections (1 of 1 connections)", nobody=True)
@@ -122,7 +131,7 @@ def acls(bus):
     web.url(bus)  # reads the log, which the other user may not
     with harness.as_user(harness.NOBODY):
         response = web.get(bus, "/healthz")
-    assert (response.status, response.text) == (503, "critical\ncritical under_min_isr\n"), response
+    assert (response.status, response.text) == (503, "critical\ncritical storage_error\n"), response
     bus.busctl("topic", "delete", "secret", "--yes")
 
 

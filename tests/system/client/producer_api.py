@@ -75,7 +75,7 @@ def busctl_socket(bus):
 def partition_named_once(bus):
     for topic, setting, word in (
         ("keyed", "cleanup.policy=compact", "requires a key"),
-        ("lonely", "min.insync.replicas=2", "min.insync.replicas"),
+        ("tiny", "max.message.bytes=0", "max.message.bytes"),
     ):
         bus.busctl("topic", "create", topic, "-p", 1, "-c", setting)
         options = ("-X", "direct=never", "-X", "retries=0")

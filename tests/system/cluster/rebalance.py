@@ -200,12 +200,11 @@ class Scenario:
         done = a.busctl("topic", "alter", TOPIC, "-r", 4, check=False)
         assert done.returncode == 1 and "larger than the number of brokers" in done.stderr
         a.busctl("topic", "alter", TOPIC, "-c", "min.insync.replicas=3")
-        done = a.busctl("topic", "alter", TOPIC, "-r", 2, check=False)
-        assert done.returncode == 1 and "-c min.insync.replicas=2" in done.stderr, done.stderr
-        done = a.busctl(
-            "topic", "alter", TOPIC, "-c", "min.insync.replicas=2", "-r", 1, check=False
-        )
-        assert done.returncode == 1 and "-c min.insync.replicas=1" in done.stderr, done.stderr
+        a.busctl("topic", "alter", TOPIC, "-r", 2)
+        a.busd.wait_for_line("min.insync.replicas=3 is capped at its replication factor, 2")
+        self.load.wait_acks()
+        a.busctl("topic", "alter", TOPIC, "-r", 3)
+        assert min_isr(a, TOPIC) == 3
         a.busctl("config", "unset", "-t", TOPIC, "min.insync.replicas")
         done = a.busctl("topic", "alter", TOPIC, "-r", 1)
         assert "is now 1 instead of 2" in done.stderr and min_isr(a, TOPIC) == 1

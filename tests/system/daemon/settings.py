@@ -19,7 +19,6 @@ CONFLICTS = (
     ("num.partitions=100 partitions.max=99", "num.partitions=100"),
     ("partitions.max=7", "offsets.topic.num.partitions"),
     ("default.replication.factor=2", "needs a cluster"),
-    ("min.insync.replicas=2", "needs a cluster"),
     ("message.max.bytes=0", "commit an offset"),
     ("log.remote.storage.enable=true", "no tiered storage"),
     ("super.users=anna", "matches no client"),
@@ -28,7 +27,6 @@ CONFLICTS = (
     ("topic.access.read=user:*", "matches no client"),
 )
 STATIC_CONFLICTS = (
-    ("cluster.listener=a:1 min.insync.replicas=3 default.replication.factor=2", "greater than"),
     ("listeners=SASL_PLAINTEXT://:0 sasl.enabled.mechanisms=plain", "only over TLS"),
     ("listeners=127.0.0.1:0 ssl.client.auth=required", "no listener uses TLS"),
 )
@@ -93,8 +91,11 @@ def conflicts(bus):
     bus.start()
     for settings, words in (*CONFLICTS, ("ssl.key.location=/no/such.pem", "busd.conf")):
         expect_failure(bus.busctl("config", "set", *settings.split(), check=False), 1, words)
-    bus.busctl("topic", "create", "t", "-c", "min.insync.replicas=2")
-    bus.busd.wait_for_line("WARNING topic t rejects records with acks=all")
+    bus.busctl("config", "set", "min.insync.replicas=3")
+    bus.busctl("topic", "create", "t")
+    bus.busd.wait_for_line("WARNING topic t: min.insync.replicas=3 is capped")
+    bus.busctl("produce", "-X", "direct=require", "t", stdin="x\n")
+    assert bus.busctl("consume", "-G", "g", "-o", "beginning", "-e", "t").stdout == "x\n"
     # Only a running busd can remove a dynamic setting, so a conflict with one is not fatal.
     bus.busctl("config", "set", "num.partitions=100")
     assert bus.stop() == 0

@@ -232,6 +232,13 @@ def survives_long_group_names():
         assert response.body.endswith(b"shmbus_metrics_truncated 1\n")
 
 
+def create_unusable(bus, topic, *options):
+    """Creates a topic whose log cannot be opened, which health reports as critical."""
+    bus.busctl("topic", "create", topic, *options)
+    bus.partition_dir(topic).touch()
+    assert bus.busctl("consume", "-e", topic, check=False).returncode == 1
+
+
 def hides_closed_topics():
     """Another user tries every route and every reading command. tests/unit/api/test_api_hidden.c
     does the same with the requests."""
@@ -241,7 +248,8 @@ def hides_closed_topics():
         bus.start()
         closed = "-c", "access.read=self", "-c", "access.write=self"
         bus.busctl("topic", "create", "open")
-        bus.busctl("topic", "create", "secret-topic", *closed, "-c", "min.insync.replicas=2")
+        bus.busctl("topic", "create", "secret-topic", *closed)
+        create_unusable(bus, "secret-unusable", *closed)
         bus.busctl("user", "add", "secret-user", stdin="a password\n")
         bus.busctl("acl", "add", "secret-user", "-t", "secret-acl", "-o", "read")
         assert commit(bus, b"secret-idle", "secret-topic", 0)
@@ -280,12 +288,11 @@ def hides_closed_topics():
 
 def matches_the_definitions(bus):
     """Every metric has samples, with the labels that the manual lists."""
-    bus.busctl("topic", "create", "unsafe", "-c", "min.insync.replicas=2")
+    create_unusable(bus, "unusable")
     bus.busctl("queue", "create", "jobs")
     harness.until(lambda: Scrape(bus).values("share_records"), "the counts of the queue")
     scrape = Scrape(bus)
-    assert scrape("health_status") == 2 and scrape("health_problem", check="under_min_isr") == 1
-    assert scrape("cluster_under_min_isr_partitions") == 1
+    assert scrape("health_status") == 2 and scrape("health_problem", check="log_open") == 1
     assert re.findall(r"^# TYPE (\w+) (\w+)$", scrape.text, re.M) == [d[:2] for d in DEFINITIONS]
     for name, kind, labels in DEFINITIONS:
         name = name.removeprefix("shmbus_") + ("_count" if kind == "histogram" else "")
@@ -365,7 +372,9 @@ def prometheus_scrapes(bus):
     with prometheus(bus) as query:
         lag = 'shmbus:group_lag_records{group="größe"}'
         harness.until(lambda: query(lag) == [203], "the lag")
-        harness.until(lambda: query('ALERTS{alertname="ShmbusUnderMinIsr"}'), "a pending alert")
+        bus.busctl("consume", "-e", "unusable", check=False)  # health forgets an old failure
+        alert = 'ALERTS{alertname="ShmbusHealthProblem",check="log_open"}'
+        harness.until(lambda: query(alert), "a pending alert")
         for expression, labels in *dashboard_queries(), *exporter_queries():
             harness.until(lambda: query(expression, labels), f"data for {expression}")
 
@@ -433,7 +442,7 @@ def fail_over():
         def total(name, **labels):
             return sum(sum(Scrape(b).values(name, **labels)) for b in brokers.running())
 
-        brokers.node(1).busctl("topic", "create", "t", "-r", 3)
+        brokers.node(1).busctl("topic", "create", "t", "-r", 3, "-c", "min.insync.replicas=3")
         brokers.wait_isr("t", brokers)
         leader = brokers.leader("t")
         produce(leader, "t", 10)
@@ -447,6 +456,7 @@ def fail_over():
         scrape = Scrape(survivor)
         assert scrape("leader_elections_total") >= 1 and scrape("isr_shrinks_total") >= 1
         assert scrape("cluster_under_replicated_partitions") == 1
+        assert scrape("cluster_under_min_isr_partitions") == 1
         assert scrape("cluster_brokers") == 3
         assert scrape("cluster_offline_partitions") == 1
         assert not scrape.values("partition_end_offset", topic="alone")

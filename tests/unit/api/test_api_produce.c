@@ -407,9 +407,7 @@ test_min_insync(void)
     struct produce_args s = plain(api_fixture_batch(&builder, 1, 1, 0));
     s.acks = -1;
     const struct produce_response_topic_partition *p = produce(&s);
-    CU_ASSERT_EQUAL(p->error_code, BUS_ERR_NOT_ENOUGH_REPLICAS);
-    s.acks = 1;
-    CU_ASSERT_EQUAL(produce(&s)->base_offset, 0);
+    CU_ASSERT(p->error_code == 0 && p->base_offset == 0);
     tear_down();
 }
 
@@ -620,7 +618,7 @@ static const struct unit_case cases[] = {
     {"acks=all flushes", test_acks_all},
     {"acks=all does not flush if the topic disables it", test_acks_all_relaxed},
     {"flush.messages flushes regardless of acks", test_flush_messages},
-    {"acks=all requires min.insync.replicas", test_min_insync},
+    {"min.insync.replicas is capped at the replicas", test_min_insync},
     {"waits for the append lock without blocking the event loop", test_waits_for_lock},
     {"stops waiting on timeout or disconnect", test_gives_up},
     {"evicts a writer that stalled while holding the lock", test_evicts},

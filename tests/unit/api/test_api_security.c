@@ -724,8 +724,7 @@ test_narrowed_settings(void)
 static void
 test_broker_only_constraints(void)
 {
-    static const char *const rules[][3] = {{"min.insync.replicas", "2", "1"},
-        {"flush.messages", "1000", "9223372036854775807"},
+    static const char *const rules[][3] = {{"flush.messages", "1000", "9223372036854775807"},
         {"message.timestamp.before.max.ms", "1000", "9223372036854775807"},
         {"message.timestamp.after.max.ms", "1000", "9223372036854775807"}};
     set_up(NULL);

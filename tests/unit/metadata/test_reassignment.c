@@ -130,7 +130,9 @@ change(int32_t leader, const char *isr)
 static int64_t
 min_isr(void)
 {
-    return partition_min_insync_replicas(&image.by_name[0]->settings, image.by_name[0]->partitions);
+    char buffer[SETTING_FORMAT_BYTES];
+    return strtol(
+        topic_format_setting(image.by_name[0], TOPIC_MIN_INSYNC_REPLICAS, buffer), NULL, 10);
 }
 
 static int
