@@ -56,6 +56,14 @@ setting_controls_rights(const char *name)
            strcmp(name, broker[BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND].name) == 0;
 }
 
+bool
+topic_setting_is_own(unsigned id)
+{
+    return id == TOPIC_STORAGE_TYPE || id == TOPIC_FLUSH_ON_ACK ||
+           id == TOPIC_SEGMENT_PREALLOCATE_BYTES ||
+           setting_controls_rights(setting_table_topic.defs[id].name);
+}
+
 /* ---- lists of users -------------------------------------------------------------------------- */
 
 /**
@@ -162,9 +170,10 @@ settings_survives_replacement(const struct settings *settings, unsigned id)
         setting_controls_rights(settings->table->defs[id].name))
         return true;
     unsigned broker_id = settings->table->parent_first + id;
+    unsigned topic_id = broker_id - setting_table_topic.parent_first;
+    if (topic_id < setting_table_topic.count && topic_setting_is_own(topic_id))
+        return true;
     switch (broker_id) {
-    case BROKER_TOPIC_STORAGE_TYPE:
-    case BROKER_TOPIC_FLUSH_ON_ACK:
     case BROKER_TOPIC_DEAD_LETTER_ENABLE:
     case BROKER_GROUP_DEAD_LETTER_TOPIC_NAME:
     case BROKER_GROUP_DEAD_LETTER_COPY_RECORD_ENABLE:

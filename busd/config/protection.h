@@ -24,6 +24,9 @@ int settings_check_value(const struct settings *settings, unsigned id);
 /** Returns true for the name of a topic or broker setting that grants or limits rights. */
 bool setting_controls_rights(const char *name);
 
+/** Returns true for a topic setting that Kafka does not have. */
+bool topic_setting_is_own(unsigned id);
+
 /** Returns true if AlterConfigs keeps the layer's value when the request does not name it. */
 bool settings_survives_replacement(const struct settings *settings, unsigned id);
 

@@ -7,6 +7,7 @@
 #include "api/request/placement.h"
 #include "api/request/request_job.h"
 #include "base/err.h"
+#include "config/protection.h"
 #include "config/settings.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
@@ -86,6 +87,16 @@ chosen_value(struct api_request *r, unsigned index)
     return NULL;
 }
 
+/** MirrorMaker copies a topic setting unless it is read-only, and Kafka would reject our own. */
+static bool
+is_read_only(const struct api_request *r, const struct setting_table *table, unsigned index)
+{
+    if (table != &setting_table_topic)
+        return table->defs[index].when == SETTING_RESTART;
+    return r->session->listener_kind == API_LISTENER_UNIX ? index == TOPIC_STORAGE_TYPE
+                                                          : topic_setting_is_own(index);
+}
+
 static int
 fill_config(struct api_request *r, const struct settings *settings, unsigned index,
     struct describe_configs_response_result_config *out)
@@ -96,8 +107,7 @@ fill_config(struct api_request *r, const struct settings *settings, unsigned ind
     out->value = settings->table == &setting_table_broker ? chosen_value(r, index) : NULL;
     if (!out->value)
         out->value = format_value(r, settings, index);
-    out->read_only = def->when == SETTING_RESTART ||
-                     (settings->table == &setting_table_topic && index == TOPIC_STORAGE_TYPE);
+    out->read_only = is_read_only(r, settings->table, index);
     out->config_source = (int8_t)settings_source(settings, index);
     out->is_default = out->config_source == SETTING_FROM_DEFAULT;
     out->config_type = wire_type(def->type);

@@ -71,6 +71,15 @@ test_describes_topic(void)
     CU_ASSERT_TRUE(describe_one(4, TOPIC, "t", "storage.type")->read_only);
     CU_ASSERT_EQUAL(
         describe_one(4, TOPIC, "t", "message.timestamp.type")->config_type, SETTING_STRING);
+    static const char *const own[] = {"flush.on.ack", "segment.preallocate.bytes", "access.read",
+        "access.write", "access.direct", "access.parent", "access.sources"};
+    for (size_t i = 0; i < sizeof own / sizeof own[0]; i++) {
+        f.clients[0].session.listener_kind = API_LISTENER_UNIX;
+        CU_ASSERT_FALSE(describe_one(4, TOPIC, "t", own[i])->read_only);
+        f.clients[0].session.listener_kind = API_LISTENER_TCP;
+        CU_ASSERT_TRUE(describe_one(4, TOPIC, "t", own[i])->read_only);
+    }
+    CU_ASSERT_FALSE(describe_one(4, TOPIC, "t", "retention.ms")->read_only);
     api_fixture_fini(&f);
 }
 
