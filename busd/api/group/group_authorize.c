@@ -14,6 +14,7 @@
 #include "coordinator/group/consumer.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/subscription.h"
+#include "coordinator/state_log/state_log.h"
 #include "coordinator/state_log/unusable.h"
 #include "metadata/group_settings.h"
 #include "metadata/image.h"
@@ -21,6 +22,7 @@
 #include "security/topic_access.h"
 #include "share/share.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -142,11 +144,55 @@ is_forbidden(void *context, const char *bytes, size_t n)
     return topic ? !request_access(check->r, topic).read : !coordinator_may_read(check->r, name);
 }
 
+/** A pattern also matches internal topics, which only Fetch and OffsetCommit then reject. */
+static bool
+is_forbidden_to_members(void *context, const char *bytes, size_t n)
+{
+    const struct topic_check *check = context;
+    bool is_internal = n == strlen(OFFSETS_TOPIC) && memcmp(bytes, OFFSETS_TOPIC, n) == 0;
+    return is_forbidden(
+        is_internal ? &(struct topic_check){check->r, ACL_DESCRIBE} : context, bytes, n);
+}
+
+static bool
+is_invisible(void *context, const char *bytes, size_t n)
+{
+    const struct topic_check *check = context;
+    char name[CLUSTER_TOPIC_NAME_MAX + 1];
+    if (!is_forbidden_to_members(context, bytes, n))
+        return false;
+    snprintf(name, sizeof name, "%.*s", (int)n, bytes);
+    const struct topic_image *topic = request_find_topic(check->r, name);
+    return !topic || !request_may_describe(check->r, topic);
+}
+
+static bool
+may_describe_subscription(const struct api_request *r, struct bytes metadata)
+{
+    struct topic_check check = {r, ACL_READ};
+    return subscription_each_topic_in(metadata, is_invisible, &check) != SUBSCRIPTION_FOUND;
+}
+
+/**
+ * Returns true if a group, which may be NULL, has only classic members with the client's principal.
+ * A member that cannot read its partitions then keeps them from no other user.
+ */
+static bool
+is_only_user(const struct api_request *r, const struct group *group)
+{
+    uint64_t principal_hash = coordinator_principal_hash(r);
+    for (const struct group_member *m = group ? group->first : NULL; m; m = m->next)
+        if (m->credentials.principal_hash != principal_hash)
+            return false;
+    return !group || !group->consumer || !group->consumer->first;
+}
+
 static bool
 allows_subscription(const struct api_request *r, struct bytes metadata)
 {
     struct topic_check check = {r, ACL_READ};
-    return subscription_each_topic_in(metadata, is_forbidden, &check) != SUBSCRIPTION_FOUND;
+    return subscription_each_topic_in(metadata, is_forbidden_to_members, &check) !=
+           SUBSCRIPTION_FOUND;
 }
 
 static bool
@@ -160,8 +206,8 @@ static bool
 allows_interest(const struct api_request *r, const struct consumer_member *member)
 {
     struct topic_check check = {r, ACL_READ};
-    return subscription_each_topic_of(&member->subscription->interest, is_forbidden, &check) !=
-           SUBSCRIPTION_FOUND;
+    return subscription_each_topic_of(&member->subscription->interest, is_forbidden_to_members,
+               &check) != SUBSCRIPTION_FOUND;
 }
 
 int
@@ -183,7 +229,7 @@ coordinator_allows_topics(
 {
     struct topic_check check = {r, operation};
     return request_is_admin(r) ||
-           subscription_each_topic(group, is_forbidden, &check) != SUBSCRIPTION_FOUND;
+           subscription_each_topic(group, is_forbidden_to_members, &check) != SUBSCRIPTION_FOUND;
 }
 
 bool
@@ -281,7 +327,8 @@ coordinator_allows(const struct api_request *r, const char *id, enum acl_operati
         return allows_share_group(r, share_group, operation);
     const struct group *group = coordinator_find(r, id);
     if (group && group_member_count(group) > 0)
-        return coordinator_allows_topics(r, group, operation);
+        return coordinator_allows_topics(r, group, operation) ||
+               (operation == ACL_READ && is_only_user(r, group));
     return operation != ACL_DESCRIBE || !offsets_all_topics(r->api->deps.offsets, id, is_hidden, r);
 }
 
@@ -292,21 +339,30 @@ coordinator_check_access(const struct api_request *r, const char *id, enum acl_o
 }
 
 enum bus_err
-coordinator_check_join(const struct api_request *r, const char *id, struct bytes metadata)
+coordinator_check_join(const struct api_request *r, struct group_join *join)
 {
+    const char *id = join->group_id;
+    struct bytes metadata = join->protocols[0].metadata;
     enum bus_err error = coordinator_check_access(r, id, ACL_READ);
     if (error || authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) == ACL_ALLOWED)
         return error;
     if (metadata.len > JOINING_BYTES_MAX || subscription_is_too_long(metadata))
         return BUS_ERR_INVALID_REQUEST;
-    return allows_subscription(r, metadata) ? BUS_ERR_NONE : coordinator_deny(r, id, ACL_READ);
+    join->has_closed_topic = !allows_subscription(r, metadata);
+    bool is_allowed = !join->has_closed_topic || (is_only_user(r, coordinator_find(r, id)) &&
+                                                     may_describe_subscription(r, metadata));
+    return is_allowed ? BUS_ERR_NONE : coordinator_deny(r, id, ACL_READ);
 }
 
 uint64_t
 coordinator_principal_hash(const struct api_request *r)
 {
     const char *principal = authorize_principal(r->api, r->session);
-    return hash_bytes(principal, strlen(principal)) | 1;
+    /* It may be stored, so it must be the same in every process. */
+    static const uint64_t key[2] = {0};
+    uint64_t hash[2];
+    siphash128(key, principal, strlen(principal), hash);
+    return hash[0] | 1;
 }
 
 /* Checks only this member's topics: those of all members would make heartbeats quadratic. */
@@ -369,13 +425,16 @@ coordinator_keeps_access(const struct api_request *r, const char *id, const char
         return true;
     /* A subscription can be long, so it is checked again only after a change or a reload. */
     struct group_credentials *credentials = member ? &member->credentials : &converted->credentials;
-    if (credentials->authorized_as_of == coordinator_rights_version(r))
-        return true;
-    bool is_allowed = authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) == ACL_ALLOWED ||
-                      (member ? allows_member(r, member) : allows_interest(r, converted));
-    if (is_allowed)
+    if (credentials->authorized_as_of != coordinator_rights_version(r)) {
+        bool reads_all =
+            authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) == ACL_ALLOWED ||
+            (member ? allows_member(r, member) : allows_interest(r, converted));
+        if (!reads_all && !(member && may_describe_subscription(r, member->protocols[0].metadata)))
+            return false;
+        credentials->has_closed_topic = !reads_all;
         credentials->authorized_as_of = coordinator_rights_version(r);
-    return is_allowed;
+    }
+    return !credentials->has_closed_topic || is_only_user(r, group);
 }
 
 static int

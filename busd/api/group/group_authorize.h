@@ -9,6 +9,7 @@
 struct api_request;
 struct consumer_names;
 struct group;
+struct group_join;
 struct group_member_ref;
 struct share_group;
 
@@ -42,7 +43,8 @@ enum bus_err coordinator_missing(const struct api_request *r, const char *group)
 /**
  * Authorizes an operation on a group. It is allowed if an ACL allows it, or if no ACL applies to
  * the group and the client may read every topic that the members subscribe to, so that it could do
- * the work of any of them. A group without members is hidden if all its offsets are. Returns NONE
+ * the work of any of them. ACL_READ is also allowed on a classic group of only its own members.
+ * A group without members is hidden if all its offsets are. Returns NONE
  * or GROUP_AUTHORIZATION_FAILED.
  */
 enum bus_err coordinator_check_access(
@@ -60,11 +62,11 @@ enum bus_err coordinator_deny(
 int coordinator_check_read(const struct api_request *r, const char *topic);
 
 /**
- * Authorizes a join like coordinator_check_access(), but also checks the topics in the client's own
- * `metadata`. Otherwise it would be admitted once and rejected at the next rebalance.
+ * Authorizes a join like coordinator_check_access(), but also checks the topics of its first
+ * protocol. The client must be allowed to read them or, in a classic group without other users, to
+ * describe them. Sets join->has_closed_topic.
  */
-enum bus_err coordinator_check_join(
-    const struct api_request *r, const char *group, struct bytes metadata);
+enum bus_err coordinator_check_join(const struct api_request *r, struct group_join *join);
 
 /**
  * Authorizes like coordinator_check_access(), but also checks the topics for which the group has

@@ -323,7 +323,7 @@ check_subscriptions(const struct api_request *r, const struct group_join *join)
 }
 
 static enum bus_err
-check_join(const struct api_request *r, const struct group_join *join)
+check_join(const struct api_request *r, struct group_join *join)
 {
     const struct join_group_request *request = r->message;
     if (request->group_id[0] == '\0')
@@ -335,7 +335,7 @@ check_join(const struct api_request *r, const struct group_join *join)
                  strcmp(request->protocol_type, SUBSCRIPTION_CONSUMER) == 0;
     if (!reads)
         return coordinator_check_access(r, request->group_id, ACL_READ);
-    error = coordinator_check_join(r, request->group_id, request->protocols[0].metadata);
+    error = coordinator_check_join(r, join);
     return error ? error : check_subscriptions(r, join);
 }
 

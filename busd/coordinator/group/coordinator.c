@@ -63,7 +63,8 @@ on_group_saved(void *context, int rc)
 }
 
 static void
-fill_member(struct group_metadata_value_member *out, const struct group_member *m)
+fill_member(
+    struct group_metadata_value_member *out, const struct group_member *m, bool with_principal)
 {
     *out = (struct group_metadata_value_member){
         .member_id = m->id,
@@ -74,6 +75,7 @@ fill_member(struct group_metadata_value_member *out, const struct group_member *
         .session_timeout = m->session_timeout_ms,
         .subscription = group_member_metadata(m),
         .assignment = m->assignment,
+        .principal_hash = with_principal ? (int64_t)m->credentials.principal_hash : 0,
     };
 }
 
@@ -91,8 +93,12 @@ store_group(struct coordinator *c, const struct group *group, struct pending_sav
     value.members = calloc((size_t)group->member_count + 1, sizeof *value.members);
     if (!value.members)
         return err_no_memory();
+    /* Other groups keep the version of the record that Kafka's tools can read. */
+    bool has_closed_topic = false;
     for (const struct group_member *m = group->first; m; m = m->next)
-        fill_member(&value.members[value.members_count++], m);
+        has_closed_topic |= m->credentials.has_closed_topic;
+    for (const struct group_member *m = group->first; m; m = m->next)
+        fill_member(&value.members[value.members_count++], m, has_closed_topic);
     int rc = offsets_store_group(c->options.offsets, group->id, &value, &waiter, NULL);
     free(value.members);
     return rc;
@@ -292,7 +298,7 @@ restore_group(struct coordinator *c, const char *id, const struct group_metadata
         const struct group_metadata_value_member *m = &value->members[i];
         members[i] = (struct group_image_member){m->member_id, m->group_instance_id, m->client_id,
             m->client_host, m->session_timeout, m->rebalance_timeout, m->subscription,
-            m->assignment};
+            m->assignment, (uint64_t)m->principal_hash};
     }
     image.members = members;
     int rc = groups_restore(&c->groups, now_ms(c), &image);

@@ -61,7 +61,8 @@ group_rebalance_timeout_ms(const struct group_join *join)
 static void
 apply_join_params(struct group_member *member, const struct group_join *join)
 {
-    member->credentials.principal_hash = join->principal_hash;
+    member->credentials = (struct group_credentials){
+        .principal_hash = join->principal_hash, .has_closed_topic = join->has_closed_topic};
     member->protocol_count = join->protocol_count;
     member->subscription = subscription_digest(join->protocols[0].metadata);
     member->session_timeout_ms = join->session_timeout_ms;

@@ -59,8 +59,9 @@ struct group_member;
 
 /** What the API remembers about the client of a member; see api/group/group_authorize.h. */
 struct group_credentials {
-    uint64_t principal_hash;   /* 0 if the member was restored */
+    uint64_t principal_hash;   /* 0 if the member was restored without it */
     uint64_t authorized_as_of; /* the version of the rights that its subscription has passed */
+    bool has_closed_topic;     /* it may describe, but not read, one of its topics */
 };
 
 /** A parked JoinGroup or SyncGroup request. Owned by the caller, and initially zeroed. */
@@ -268,6 +269,7 @@ struct group_join {
     struct group_pending_id **pending_ids;
     const char *user;        /* charged for the memory; see quota/fair_share.h */
     uint64_t principal_hash; /* identifies the client's principal; 0 if unknown */
+    bool has_closed_topic;   /* see struct group_credentials */
     const char *client_id, *client_host;
     const char *protocol_type;
     const struct group_protocol *protocols;
@@ -352,6 +354,7 @@ struct group_image_member {
     const char *client_id, *client_host;
     int32_t session_timeout_ms, rebalance_timeout_ms;
     struct bytes subscription, assignment;
+    uint64_t principal_hash; /* 0 if unknown */
 };
 
 /** The saved state of a group. The pointers are borrowed. */

@@ -137,7 +137,9 @@ offsets_put_group(const struct offsets *o, struct state_log_job *job, const char
     struct group_metadata_value value = *metadata;
     if (value.current_state_timestamp < 0)
         value.current_state_timestamp = clock_source_wall_ms(o->clock);
-    int16_t version = value.is_consumer_group ? VALUE_GROUP_TAGGED : VALUE_GROUP;
+    bool has_tags = value.is_consumer_group ||
+                    (value.members_count > 0 && value.members[0].principal_hash != 0);
+    int16_t version = has_tags ? VALUE_GROUP_TAGGED : VALUE_GROUP;
     return state_log_job_add(
         job, &key, &(struct state_log_message){&group_format, version, &value});
 }

@@ -499,9 +499,49 @@ list(int client, int16_t version, const char *state, const char *type)
 }
 
 static void
-test_access(void)
+join_alone(int client, const char *topic)
+{
+    CU_ASSERT_EQUAL(send_join_to(client, "g", topic), API_RESPONDED);
+    CU_ASSERT_EQUAL(take_join(client)->error_code, BUS_ERR_MEMBER_ID_REQUIRED);
+    CU_ASSERT_EQUAL(send_join_to(client, "g", topic), API_PARKED);
+    advance(3000);
+    CU_ASSERT_EQUAL(take_join(client)->error_code, 0);
+    send_sync(client, client + 1);
+    const struct sync_group_response *response = api_fixture_settle(&f, client);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+}
+
+static void
+test_unreadable_topic(void)
 {
     static const char *const closed[] = {"access.read=self", NULL};
+    set_up();
+    api_fixture_create_topic(&f, "audit", 1, closed);
+    join_alone(1, "audit");
+    CU_ASSERT_EQUAL(heartbeat(1), 0);
+    api_fixture_restart(&f);
+    CU_ASSERT_EQUAL(heartbeat(1), 0);
+    join_new_member(0);
+    CU_ASSERT_EQUAL(send_join_to(1, "g", "audit"), API_RESPONDED);
+    CU_ASSERT_EQUAL(take_join(1)->error_code, BUS_ERR_GROUP_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(describe(2, 5, "g")->members_count, 1);
+    api_fixture_fini(&f);
+}
+
+static void
+test_internal_topic(void)
+{
+    set_up();
+    join_alone(0, "__consumer_offsets");
+    CU_ASSERT_EQUAL(send_join_to(1, "g", "__consumer_offsets"), API_RESPONDED);
+    CU_ASSERT_EQUAL(take_join(1)->error_code, BUS_ERR_MEMBER_ID_REQUIRED);
+    api_fixture_fini(&f);
+}
+
+static void
+test_access(void)
+{
+    static const char *const closed[] = {"access.read=self", "access.write=self", NULL};
     set_up();
     api_fixture_create_topic(&f, "secret", 1, closed);
     CU_ASSERT_EQUAL(send_join_to(0, "g", "secret"), API_RESPONDED);
@@ -755,6 +795,8 @@ static const struct unit_case cases[] = {
     {"several members leave at once", test_leave},
     {"changed settings take effect immediately", test_settings},
     {"a client needs read access to the group's topics", test_access},
+    {"admits an unreadable topic until another user joins", test_unreadable_topic},
+    {"an internal topic does not close a group", test_internal_topic},
     {"a member that loses access to its topic leaves the group", test_revoked_member},
     {"describes a group", test_describe},
     {"a member can leave while groups are being described", test_describe_yields},
