@@ -51,7 +51,7 @@ owner_bytes(struct bytes key, const struct value_summary *value)
     case STATE_LOG_TRANSACTION:
         return TRANSACTION_BYTES + value->bytes + table + count * TRANSACTION_PARTITION_BYTES;
     case STATE_LOG_PENDING_OFFSETS: /* each commit record repeats the name of the group */
-        return 3 * value->bytes + table + count * (PENDING_OFFSET_BYTES + (size_t)key.len);
+        return 3 * value->bytes + 2 * table + count * (PENDING_OFFSET_BYTES + (size_t)key.len);
     case STATE_LOG_SHARE_PARTITION:
         return SHARE_PARTITION_BYTES + 2 * value->bytes;
     default:

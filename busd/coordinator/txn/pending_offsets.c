@@ -6,6 +6,7 @@
 #include "coordinator/txn/pending_offsets.h"
 
 #include "base/bytes.h"
+#include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "controller/controller.h"
@@ -51,7 +52,17 @@ struct pending_entry {
     char user[];
 };
 
+/** A partition for which entries of a group have an offset. */
+struct unstable_partition {
+    struct txn_partition partition;
+    size_t entry_count;
+    struct wait_list waiters; /* woken when it is freed */
+    UT_hash_handle hh;
+};
+
 struct pending_group {
+    /* Owned; hash table by partition. Searching each entry would make OffsetFetch quadratic. */
+    struct unstable_partition *unstable;
     struct pending_entry *entries; /* owned; list, never empty */
     int32_t partition;             /* of the state log */
     UT_hash_handle hh;
@@ -94,6 +105,43 @@ next_entry(const struct pending_offsets *table, const struct pending_entry *e)
     return group ? group->entries : NULL;
 }
 
+static struct unstable_partition *
+find_unstable(const struct pending_group *group, const struct txn_partition *partition)
+{
+    struct unstable_partition *u;
+    HASH_FIND(hh, group->unstable, partition, sizeof *partition, u);
+    return u;
+}
+
+/** Returns false if out of memory. */
+static bool
+ref_unstable(struct pending_group *group, const struct txn_partition *partition)
+{
+    struct unstable_partition *u = find_unstable(group, partition);
+    if (!u && (u = calloc(1, sizeof *u))) {
+        u->partition = *partition;
+        HASH_ADD(hh, group->unstable, partition, sizeof *partition, u);
+    }
+    if (!u || !hash_added(&u->hh)) {
+        free(u);
+        return false;
+    }
+    u->entry_count++;
+    return true;
+}
+
+static void
+unref_unstable(struct pending_group *group, const struct txn_partition *partition)
+{
+    struct unstable_partition *u = find_unstable(group, partition);
+    MUST(u);
+    if (--u->entry_count > 0)
+        return;
+    HASH_DEL(group->unstable, u);
+    wait_list_wake(&u->waiters);
+    free(u);
+}
+
 static void
 free_entry(struct pending_offsets *table, struct pending_entry *e)
 {
@@ -101,6 +149,7 @@ free_entry(struct pending_offsets *table, struct pending_entry *e)
     HASH_CLEAR(hh, e->offsets);
     for (; offset; offset = next) {
         next = offset->hh.next;
+        unref_unstable(e->group, &offset->partition);
         free(offset);
     }
     struct pending_entry **bucket = bucket_of(table, e->producer.id);
@@ -194,6 +243,11 @@ set_offset(struct pending_entry *e, const struct txn_partition *partition, const
         free(offset);
         return err_no_memory();
     }
+    if (!old && !ref_unstable(e->group, partition)) {
+        HASH_DEL(e->offsets, offset);
+        free(offset);
+        return err_no_memory();
+    }
     offset->position = *position;
     offset->position.metadata = memcpy(offset->metadata, position->metadata, length);
     offset->record_bytes = record_bytes(e, topic, offset->metadata);
@@ -275,10 +329,9 @@ pending_offsets_find_unstable(
     struct pending_entry *e = entries_of(table, group);
     const struct topic_image *topic =
         e ? image_find_topic(&table->deps->controller->image, name) : NULL;
-    for (; topic && e; e = e->next)
-        if (find_offset(e, &(struct txn_partition){topic->id, partition}))
-            return &e->waiters;
-    return NULL;
+    struct unstable_partition *u =
+        topic ? find_unstable(e->group, &(struct txn_partition){topic->id, partition}) : NULL;
+    return u ? &u->waiters : NULL;
 }
 
 struct wait_list *
