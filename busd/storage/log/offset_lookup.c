@@ -192,6 +192,10 @@ advance_toward(
     int rc = batch_reader_next(reader);
     bool valid = rc == READER_BATCH || (rc == READER_END && reader->position >= reader->end);
     if (rc == READER_BATCH && batch_next_offset(&reader->batch) > offset) {
+        /* A header that was overwritten after its verification could claim all later offsets. */
+        if (reader->batch.base_offset < offset &&
+            reader->batch.count <= reader->batch.last_offset_delta)
+            segment->verified = (struct range_set){0};
         rc = log_verify_batch(segment, reader);
         valid = rc == 1;
     }

@@ -273,7 +273,11 @@ scan_to_end(const struct segment *segment, int fd, int64_t position, int64_t siz
     int64_t offset = segment->base_offset, from;
     while (rc >= 0 && offset < segment->next_offset) {
         rc = batch_reader_next(&reader);
-        if (rc == READER_END || rc == -BUS_ERR_CORRUPT_MESSAGE)
+        /* A corrupt header must not end the segment before the batches that follow it. */
+        bool is_false_end = rc == READER_BATCH && reader.position < size &&
+                            batch_next_offset(&reader.batch) >= segment->next_offset &&
+                            batch_reader_crc_ok(&reader) == 0;
+        if (rc == READER_END || rc == -BUS_ERR_CORRUPT_MESSAGE || is_false_end)
             rc = batch_reader_resync(&reader, &range, &from);
         if (rc != READER_BATCH)
             break;

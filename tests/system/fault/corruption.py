@@ -692,6 +692,24 @@ def backups(template):
         expect_all_data(bus, template)
 
 
+def header_claims_later_offsets(is_running):
+    """The last offset of a batch is overwritten after busd has verified it, or in a closed segment."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t", "-c", "index.interval.bytes=100000000")
+        for value in "abc":
+            bus.busctl("produce", "-X", "direct=never", "t", stdin=value)
+        if not is_running:
+            bus.busctl("produce", "t", stdin=("x" * 500000 + "\n") * 5)
+            assert bus.stop() == 0 and len(segments(bus)) > 1
+            bus.remove_shared_memory()
+            segments(bus)[0].with_suffix(".index").unlink(missing_ok=True)
+        flip(segments(bus)[0], 24, 1)
+        if not is_running:
+            bus.start()
+        assert bus.busctl("consume", "-o", 1, "-c", 2, "t").stdout == "b\nc\n"
+
+
 def main():
     print(f"# seed {SEED}", flush=True)
     template = Template()
@@ -722,6 +740,8 @@ def main():
             page_lost_in_append,
             repaired,
         )
+    for running in (True, False):
+        tap.run(f"a header claims later offsets, running: {running}", header_claims_later_offsets, running)
     tap.run("the format and lock files", formats, template)
     for how in (
         "zeroed",
