@@ -266,10 +266,10 @@ void bus_loan_abort(struct bus_loan *loan);
 
 /**
  * Fences all earlier producers with the same `transactional.id`, and ends their transaction. The
- * first bus_transaction_begin() does that too, so the call is needed only before bus_committed()
- * finds the offsets for bus_assign(). Later calls do nothing. Fails with INVALID_CONFIG,
- * INVALID_TRANSACTION_TIMEOUT or TRANSACTIONAL_ID_AUTHORIZATION_FAILED. Thread: see above. Blocks:
- * up to the timeout.
+ * first bus_transaction_begin() does that too. Before bus_committed() finds the offsets for
+ * bus_assign(), it avoids an abort because an earlier producer has changed them since. Later calls
+ * do nothing. Fails with INVALID_CONFIG, INVALID_TRANSACTION_TIMEOUT or
+ * TRANSACTIONAL_ID_AUTHORIZATION_FAILED. Thread: see above. Blocks: up to the timeout.
  */
 int bus_transaction_init(struct bus_producer *producer, int timeout_ms);
 

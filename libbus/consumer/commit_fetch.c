@@ -3,14 +3,18 @@
  */
 #include "consumer/commit_fetch.h"
 
+#include "base/array.h"
 #include "base/err.h"
 #include "client/bus.h"
 #include "client/router.h"
 #include "consumer/commit.h"
 #include "consumer/consumer.h"
 #include "consumer/membership.h"
+#include "consumer/reader_array.h"
+#include "reader/partition_reader.h"
 #include "reader/reader_source.h"
 
+#include <stdlib.h>
 #include <string.h>
 
 enum { FETCH_BYTES_MAX = 64 << 20 };
@@ -81,16 +85,15 @@ group_error(const void *response)
     return body->groups_count == 1 ? body->groups[0].error_code : 0;
 }
 
-int
-commit_fetch(struct bus_consumer *consumer, int32_t member_epoch, struct bus_assignment *offsets,
-    int32_t *epochs, size_t count, int64_t deadline_ns)
+static int
+fetch_offsets(struct bus_consumer *consumer, int32_t member_epoch, bool require_stable,
+    struct bus_assignment *offsets, int32_t *epochs, size_t count, int64_t deadline_ns)
 {
     struct offset_fetch_request_group group = {.group_id = consumer->settings.group_id,
         .member_id = member_epoch < 0 ? NULL : consumer->membership->id,
         .member_epoch = member_epoch};
-    struct offset_fetch_request request = {.groups = &group,
-        .groups_count = 1,
-        .require_stable = consumer->settings.isolation_level == SETTING_READ_COMMITTED};
+    struct offset_fetch_request request = {
+        .groups = &group, .groups_count = 1, .require_stable = require_stable};
     struct routed_call call = {
         API_OFFSET_FETCH, &request, CONN_WAIT_RESTART | CONN_RETRY, group_error};
     struct conn_response *response = NULL;
@@ -106,6 +109,88 @@ commit_fetch(struct bus_consumer *consumer, int32_t member_epoch, struct bus_ass
     conn_response_free(&response);
     arena_fini(&arena);
     return err_prefix(rc, "group %s", group.group_id);
+}
+
+int
+commit_fetch(struct bus_consumer *consumer, int32_t member_epoch, struct bus_assignment *offsets,
+    int32_t *epochs, size_t count, int64_t deadline_ns)
+{
+    bool require_stable = consumer->settings.isolation_level == SETTING_READ_COMMITTED;
+    return fetch_offsets(
+        consumer, member_epoch, require_stable, offsets, epochs, count, deadline_ns);
+}
+
+/* ---- offsets that the application fetches ---------------------------------------------------- */
+
+static int
+keep_fetched(struct bus_consumer *consumer, struct bus_assignment offset)
+{
+    size_t count = consumer->fetched.count;
+    size_t i = array_lower_bound(
+        &offset, consumer->fetched.items, count, sizeof offset, compare_assignments);
+    if (i < count && compare_assignments(&offset, &consumer->fetched.items[i]) == 0)
+        return 0;
+    if (!ARRAY_RESERVE(consumer->fetched.items, consumer->fetched.capacity, count + 1) ||
+        !(offset.topic = strdup(offset.topic)))
+        return err_no_memory();
+    struct bus_assignment *at = &consumer->fetched.items[i];
+    memmove(at + 1, at, (count - i) * sizeof *at);
+    *at = offset;
+    consumer->fetched.count++;
+    return 0;
+}
+
+/*
+ * Returns 0, 1 if the reader is before records that another producer has processed, or an error.
+ * A stable offset would wait for the caller's own transaction; that of the fenced producer has
+ * ended.
+ */
+static int
+check_reader(struct bus_consumer *consumer, struct partition_reader *reader,
+    const struct bus_assignment *fetched, int64_t deadline_ns)
+{
+    struct bus_assignment now = *fetched;
+    int32_t epoch = -1;
+    int rc = fetch_offsets(consumer, -1, false, &now, &epoch, 1, deadline_ns);
+    if (rc < 0)
+        return rc;
+    if (now.offset == COMMIT_UNSTABLE)
+        return err_set(
+            BUS_ERR_LEADER_NOT_AVAILABLE, "%s-%d has no leader", now.topic, now.partition);
+    bool has_own_commit = reader->commit_seq != 0;
+    if (now.offset == fetched->offset || now.offset <= reader->rewind_offset || has_own_commit)
+        return 0;
+    reader->committed = reader->rewind_offset = now.offset;
+    reader->epoch = epoch;
+    return 1;
+}
+
+int
+commit_check_fetched(struct bus_consumer *consumer, int64_t deadline_ns)
+{
+    size_t kept = 0;
+    int rc = 0;
+    for (size_t i = 0; i < consumer->fetched.count; i++) {
+        struct bus_assignment item = consumer->fetched.items[i];
+        struct partition_reader *reader;
+        if (rc >= 0 && consumer_find_reader(consumer, item.topic, item.partition, &reader) == 0 &&
+            (rc = check_reader(consumer, reader, &item, deadline_ns)) >= 0) {
+            consumer->rewind.is_outdated |= rc == 1;
+            free((char *)item.topic);
+        } else {
+            consumer->fetched.items[kept++] = item;
+        }
+    }
+    consumer->fetched.count = kept;
+    return rc < 0 ? rc : rewind_check(consumer);
+}
+
+void
+commit_free_fetched(struct bus_consumer *consumer)
+{
+    while (consumer->fetched.count > 0)
+        free((char *)consumer->fetched.items[--consumer->fetched.count].topic);
+    free(consumer->fetched.items);
 }
 
 int
@@ -134,6 +219,8 @@ bus_committed(struct bus_consumer *consumer, const char *topic, int32_t partitio
      * then reuse their offsets. The group resumes where the epoch of its commit ends (KIP-320). */
     if (rc == 0 && epoch >= 0)
         rc = reader_find_epoch_end(consumer->bus, topic, partition, epoch, deadline_ns, &epoch_end);
+    if (rc == 0 && !consumer->membership)
+        rc = keep_fetched(consumer, committed);
     if (rc == 0)
         *offset = epoch_end >= 0 && epoch_end < committed.offset ? epoch_end : committed.offset;
     return rc;

@@ -11,6 +11,7 @@
 #include "consumer/assign.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
+#include "consumer/commit_fetch.h"
 #include "consumer/commit_queue.h"
 #include "consumer/consumer_eventfd.h"
 #include "consumer/consumer_wait.h"
@@ -88,6 +89,7 @@ bus_consumer_close(struct bus_consumer **consumer)
     fd_watcher_stop(&old->watcher);
     fetcher_fini(&old->context.fetcher);
     assignment_free(old->readers, old->count, old->whole_topics.first);
+    commit_free_fetched(old);
     wait_pool_free(&old->wait.pool);
     pthread_cond_destroy(&old->watcher.changed);
     pthread_mutex_destroy(&old->watcher.lock);

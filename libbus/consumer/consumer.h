@@ -60,6 +60,10 @@ struct bus_consumer {
     struct commit_queue commits;
     struct autocommit autocommit;
     struct consumer_rewind rewind;
+    struct { /* the first results of bus_committed(); see commit_check_fetched() */
+        struct bus_assignment *items; /* owned, with their names; sorted */
+        size_t count, capacity;
+    } fetched;
     struct consumer_counters counters;
     _Atomic uint32_t group_word; /* bumped when the group or a commit needs the application */
     uint32_t group_seen;

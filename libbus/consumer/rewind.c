@@ -40,6 +40,9 @@ rewind_drop_readers(
 int
 rewind_check(const struct bus_consumer *consumer)
 {
+    if (consumer->rewind.is_outdated)
+        return err_set(BUS_ERR_TRANSACTION_ABORTABLE,
+            "an earlier producer has committed offsets since the consumer fetched them");
     if (consumer->rewind.has_lost_partition)
         return err_set(BUS_ERR_TRANSACTION_ABORTABLE,
             "the consumer has lost a partition whose records it had returned");

@@ -19,6 +19,7 @@ struct partition_reader;
 struct consumer_rewind {
     uint64_t records;        /* returned by polls when all of them were last committed or rewound */
     bool has_lost_partition; /* a reader with uncommitted records was freed */
+    bool is_outdated;  /* a reader began before an offset that another producer has committed */
     uint64_t producer; /* the serial of one that has neither committed nor rewound them, or 0 */
 };
 

@@ -3,7 +3,9 @@
  */
 #include "transaction/input.h"
 
+#include "base/math.h"
 #include "consumer/commit.h"
+#include "consumer/commit_fetch.h"
 #include "consumer/commit_filter.h"
 #include "consumer/membership.h"
 #include "consumer/reader_array.h"
@@ -177,6 +179,19 @@ await_stored(struct txn_input *input, int64_t deadline_ns)
     return err_prefix(rc, "the offsets of group %s", input->request.group_id);
 }
 
+/* A member needs no such check, because the coordinator has fenced its predecessor. */
+static int
+check_start_offsets(struct bus_consumer *consumer, int64_t deadline_ns)
+{
+    for (;;) {
+        int rc = commit_check_fetched(consumer, max_i64(deadline_ns, reader_deadline_ns()));
+        if (rc == -BUS_ERR_TRANSACTION_ABORTABLE || !bus_err_retriable(rc))
+            return rc;
+        if (!router_pause(deadline_ns))
+            return -BUS_ERR_TIMED_OUT;
+    }
+}
+
 /* ---- the records that were read -------------------------------------------------------------- */
 
 /* Returns the records before an offset of the request, or none if the transaction has read none. */
@@ -230,6 +245,8 @@ txn_input_await(struct txn_input *input, struct bus_consumer *consumer, int64_t 
         rc = await_records(consumer->bus, &it, deadline_ns);
     if (rc == 0 && input->request.topics_count > 0 && !input->is_stored)
         rc = await_stored(input, deadline_ns);
+    if (rc == 0 && input->is_stored && !consumer->membership)
+        rc = check_start_offsets(consumer, deadline_ns);
     return rc;
 }
 

@@ -398,7 +398,7 @@ class Producer:
     def init_transactions(self, timeout: float | None = None) -> None:
         """Fences earlier producers with this transactional.id, as the first transaction would.
 
-        Call it before Consumer.assign(), so that they cannot change the committed offsets later.
+        Call it before Consumer.assign(): if they commit later, the first transaction is aborted.
         """
         _repeat(timeout, self._native.init_transactions)
 

@@ -67,6 +67,26 @@ class TransactionTest(BusTest):
                 writer.send(self.out, self.input.poll(TIMEOUT).value())
         self.assertEqual((self.output(2), self.committed()), (["a", "b"], 2))
 
+    def test_assigning_before_the_predecessor_is_fenced(self):
+        def copy(writer, consumer):
+            with writer.transaction(consumer):
+                writer.send(self.out, consumer.poll(TIMEOUT).value())
+
+        settings = {**COMMITTED, "group.id": self.out}
+        old, new, replay = (self.consumer(settings) for _ in range(3))
+        for consumer in (old, new):
+            consumer.assign([shmbus.TopicPartition(self.topic)])
+        for _ in range(2):
+            copy(self.writer, old)
+        successor = self.transactional()
+        with self.raises("TRANSACTION_ABORTABLE", "earlier producer"):
+            copy(successor, new)
+        copy(successor, new)
+        replay.assign([shmbus.TopicPartition(self.topic)])
+        replay.seek(shmbus.TopicPartition(self.topic, 0, 1))
+        copy(successor, replay)
+        self.assertEqual(self.output(4), [*"abcb"])
+
     def test_the_methods_of_confluent_kafka(self):
         writer, group = self.writer, self.input.consumer_group_metadata()
         writer.init_transactions(TIMEOUT)
