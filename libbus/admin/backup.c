@@ -5,6 +5,9 @@
  * The order makes it consistent without stopping any client. The committed offsets come first, so
  * the logs reach at least as far, and have the output of the transactions that committed them. The
  * metadata comes last, so it knows every leader epoch in the logs.
+ *
+ * Whatever cannot be read is omitted and reported. Only a failure to write the backup, or to get
+ * the metadata, ends it.
  */
 #include "admin/backup_file.h"
 #include "admin/backup_filter.h"
@@ -33,12 +36,17 @@ enum {
     SEGMENT_BYTES = 64 << 20, /* small, because retention deletes whole segments */
     STALL_MINUTES_MAX = 20,   /* above the default of transaction.max.timeout.ms */
     NAME_BYTES = 320,         /* of a path within the backup */
-    ATTEMPTS_MAX = 5,         /* for a partition that retention or a truncation overtakes */
+    SHORT_PATIENCE_MS =
+        2000,         /* once an error has lasted; a leader notices corruption in a second */
+    ATTEMPTS_MAX = 5, /* for a partition that retention or a truncation overtakes */
 };
 
 struct backup {
     struct bus *bus;
     const char *dir;
+    bus_backup_callback *callback; /* may be NULL */
+    void *context;
+    int64_t patience_ms; /* how long an error that may pass is retried */
     struct buf manifest;
     struct buf copied; /* an array of struct export_metadata_request_copied */
     int64_t bytes;
@@ -51,10 +59,16 @@ struct copy {
     const struct export_metadata_response_topic *topic;
     int32_t partition;
     struct backup_file segment;
-    int64_t base_offset;  /* of that segment */
-    int64_t offset;       /* the next one to fetch */
-    int32_t leader_epoch; /* of the last batch, or -1 */
+    int64_t base_offset;   /* of that segment */
+    int64_t stored_end;    /* the offset after the last batch */
+    int32_t leader_epoch;  /* of the last batch, or -1 */
+    int64_t offset;        /* the next one to fetch */
+    int64_t end;           /* INT64_MAX until the leader has reported it */
+    int64_t resume_offset; /* after a failed fetch: the end of the unreadable range, or 0 */
+    int64_t progress_ms;   /* when `offset` last advanced */
     bool has_gaps;
+    bool has_write_error;
+    bool may_restart; /* if the log no longer continues the copy */
 };
 
 /* ---- files ----------------------------------------------------------------------------------- */
@@ -83,10 +97,12 @@ discard_files(struct backup *backup, size_t from)
         if (!end)
             break;
         *end = '\0';
+        at += (size_t)(end - line) + 1;
+        if (strncmp(line, BACKUP_OMITTED, strlen(BACKUP_OMITTED)) == 0)
+            continue;
         if (backup_path(path, backup->dir, strrchr(line, ' ') + 1) == 0)
             unlink(path);
         backup->bytes -= strtoll(strchr(line, ' '), NULL, 10);
-        at += (size_t)(end - line) + 1;
     }
     manifest->length = from;
 }
@@ -106,7 +122,7 @@ create_file(const struct copy *copy, const char *file_name, struct backup_file *
 static int
 fill_gap(struct copy *copy, int64_t end)
 {
-    if (copy->segment.fd < 0 || end <= copy->offset || end - 1 - copy->base_offset > INT32_MAX)
+    if (copy->segment.fd < 0 || end <= copy->stored_end || end - 1 - copy->base_offset > INT32_MAX)
         return 0;
     uint8_t batch[BATCH_HEADER_BYTES];
     batch_write_placeholder(batch, end - 1, 1, copy->leader_epoch);
@@ -125,12 +141,11 @@ roll_segment(struct copy *copy, int64_t base_offset)
 
 /** Ends the log with an empty segment, whose name is the end offset, and declares any gaps. */
 static int
-finish_log(struct copy *copy, int64_t end)
+finish_log(struct copy *copy)
 {
-    if (end < copy->offset)
-        end = copy->offset;
+    int64_t end = copy->offset;
     int rc = end > 0 ? roll_segment(copy, end) : 0;
-    if (rc < 0 || (!copy->has_gaps && end == copy->offset))
+    if (rc < 0 || !copy->has_gaps)
         return rc;
     struct backup_file file;
     char text[64];
@@ -154,7 +169,7 @@ take_batches(struct copy *copy, const uint8_t *data, size_t size)
            batch_next_offset(&batch) - 1 - copy->base_offset <= INT32_MAX) {
         copy->has_gaps |=
             batch.base_offset > copy->offset || batch.count <= batch.last_offset_delta;
-        copy->offset = batch_next_offset(&batch);
+        copy->stored_end = copy->offset = batch_next_offset(&batch);
         if (batch.leader_epoch > copy->leader_epoch)
             copy->leader_epoch = batch.leader_epoch;
         at += batch_bytes(&batch);
@@ -171,12 +186,13 @@ store_batches(struct copy *copy, const uint8_t *data, size_t size)
         bool rolls = copy->segment.fd < 0 || copy->segment.bytes >= SEGMENT_BYTES ||
                      batch_next_offset(&first) - 1 - copy->base_offset > INT32_MAX;
         int rc = rolls ? roll_segment(copy, first.base_offset) : 0;
-        if (rc < 0)
+        if (rc == 0 && (size = take_batches(copy, data, size)) > 0)
+            rc = backup_file_write(&copy->segment, data, size);
+        copy->has_write_error = rc < 0;
+        if (rc < 0 || size > 0)
             return rc;
-        if ((size = take_batches(copy, data, size)) > 0)
-            return backup_file_write(&copy->segment, data, size);
     }
-    return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt data at offset %" PRId64, copy->offset);
+    return err_set(BUS_ERR_INVALID_RECORD, "the leader has sent a corrupt batch");
 }
 
 static int
@@ -185,10 +201,20 @@ store_fetched(struct copy *copy, struct fetch_response_topic_partition *fetched)
     struct buf kept = {0};
     bool is_state_log = strcmp(copy->topic->name, OFFSETS_TOPIC) == 0;
     int rc = backup_filter(fetched, copy->offset, is_state_log, &kept);
-    if (rc == 0)
+    if (rc == 0 || (rc != -BUS_ERR_NO_MEMORY && kept.length > 0))
         rc = store_batches(copy, kept.data, kept.length);
+    struct batch_header first;
+    if (rc < 0 &&
+        batch_header_read(fetched->records.data, (size_t)fetched->records.len, &first) == BATCH_OK)
+        copy->resume_offset = batch_next_offset(&first);
     buf_fini(&kept);
     return rc;
+}
+
+static bool
+is_unknown_topic(int rc)
+{
+    return rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
 }
 
 static int16_t
@@ -212,7 +238,7 @@ fetch_batches(struct copy *copy, int64_t *stable_offset)
     struct fetch_request_topic_partition partition = {.partition = copy->partition,
         .current_leader_epoch = -1,
         .fetch_offset = copy->offset,
-        .last_fetched_epoch = copy->leader_epoch,
+        .last_fetched_epoch = copy->offset == copy->stored_end ? copy->leader_epoch : -1,
         .log_start_offset = -1,
         .partition_max_bytes = FETCH_BYTES};
     struct fetch_request_topic topic = {.topic = copy->topic->name,
@@ -236,6 +262,8 @@ fetch_batches(struct copy *copy, int64_t *stable_offset)
         return rc;
     const struct fetch_response *body = response->message;
     rc = conn_server_error(fetch_error(body), NULL);
+    if (body->responses_count == 1 && body->responses[0].partitions_count == 1)
+        copy->resume_offset = body->responses[0].partitions[0].resume_offset;
     if (rc == 0) {
         struct fetch_response_topic_partition *entry = body->responses[0].partitions;
         *stable_offset = entry->last_stable_offset;
@@ -255,50 +283,119 @@ find_offset(const struct copy *copy, int64_t which, int64_t *offset)
     const struct offset_query query = {copy->topic->name, copy->partition, which, false};
     struct offset_result found = {0};
     int rc = list_offsets(bus, &query, bus_request_deadline_ns(bus), &found);
-    *offset = found.offset;
+    if (rc == 0)
+        *offset = found.offset;
     return rc;
 }
 
 /**
- * Handles a response without batches below `*end`: a transaction is open there, or the log has a
+ * Handles a response without batches below the end: a transaction is open there, or the log has a
  * new leader and may have become shorter. Returns 0 to fetch again.
  */
 static int
-check_stall(const struct copy *copy, int64_t progress_ms, int64_t *end)
+check_stall(struct copy *copy)
 {
-    if (clock_mono_ms() - progress_ms > STALL_MINUTES_MAX * 60000)
-        return err_set(BUS_ERR_REQUEST_TIMED_OUT,
-            "the transaction at offset %" PRId64 " has not ended in %d minutes: see " BUSCTL
-            " health",
-            copy->offset, STALL_MINUTES_MAX);
-    int64_t new_end;
+    if (clock_mono_ms() - copy->progress_ms > STALL_MINUTES_MAX * 60000)
+        return err_set(BUS_ERR_INVALID_TXN_STATE, "a transaction has not ended in %d minutes",
+            STALL_MINUTES_MAX);
+    int64_t new_end = copy->end;
     int rc = find_offset(copy, BUS_OFFSET_END, &new_end);
-    *end = min_i64(*end, new_end);
+    copy->end = min_i64(copy->end, new_end);
     return rc;
+}
+
+/** Finds the bounds of the log, or copies its next batches. */
+static int
+continue_copy(struct copy *copy)
+{
+    int64_t stable_offset = 0;
+    copy->resume_offset = 0;
+    if (copy->end == INT64_MAX) {
+        int rc = find_offset(copy, BUS_OFFSET_BEGINNING, &copy->offset);
+        return rc < 0 ? rc : find_offset(copy, BUS_OFFSET_END, &copy->end);
+    }
+    int rc = fetch_batches(copy, &stable_offset);
+    if (rc == 1 && stable_offset >= copy->end) { /* only batches without records remain */
+        copy->offset = copy->end;
+        copy->has_gaps = true;
+        return 0;
+    }
+    if (rc == 1)
+        rc = check_stall(copy);
+    else if (rc == 0)
+        copy->progress_ms = clock_mono_ms();
+    /* Compaction may have replaced a record below the end by one above it. */
+    if (copy->topic->is_compacted && copy->offset < copy->end && stable_offset > copy->end)
+        copy->end = stable_offset;
+    return rc;
+}
+
+/** Repeats continue_copy() while a repair, an election or a restart may end its error. */
+static int
+continue_patiently(struct copy *copy)
+{
+    struct backup *backup = copy->backup;
+    int64_t start_ns = clock_mono_ns();
+    for (;;) {
+        int rc = continue_copy(copy);
+        /* A leader with replicas soon verifies that batch again, and then repairs it. */
+        if (rc == -BUS_ERR_INVALID_RECORD && router_pause(start_ns + SHORT_PATIENCE_MS * NS_PER_MS))
+            continue;
+        if (!bus_err_retriable(rc) || rc == -BUS_ERR_CORRUPT_MESSAGE || is_unknown_topic(rc) ||
+            copy->has_write_error)
+            return rc;
+        if (!router_pause(start_ns + backup->patience_ms * NS_PER_MS)) {
+            backup->patience_ms = SHORT_PATIENCE_MS; /* many partitions may have the same fault */
+            return rc;
+        }
+    }
+}
+
+/** Skips the unreadable range, or else the rest of the log, and lists it with the error text. */
+static int
+omit_records(struct copy *copy)
+{
+    int64_t end =
+        copy->resume_offset > copy->offset ? min_i64(copy->resume_offset, copy->end) : copy->end;
+    if (end == INT64_MAX) {
+        err_prefix(-BUS_ERR_CORRUPT_MESSAGE, "all records");
+        end = copy->end = copy->offset;
+    } else {
+        err_prefix(
+            -BUS_ERR_CORRUPT_MESSAGE, "offsets %" PRId64 " to %" PRId64, copy->offset, end - 1);
+    }
+    if (!copy->backup->callback)
+        return -BUS_ERR_CORRUPT_MESSAGE;
+    buf_printf(&copy->backup->manifest, BACKUP_OMITTED "%s-%d: %.*s\n", copy->topic->name,
+        copy->partition, (int)strcspn(err_text(), "\n"), err_text());
+    copy->has_gaps |= end > copy->offset;
+    copy->offset = end;
+    return 0;
+}
+
+/** Returns true if an error is a reason to omit records, rather than to end the copy. */
+static bool
+is_unreadable(const struct copy *copy, int rc)
+{
+    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
+        return !copy->may_restart;
+    return rc < 0 && rc != -BUS_ERR_NO_MEMORY && !is_unknown_topic(rc) && !copy->has_write_error &&
+           conn_is_connected(copy->backup->bus->conn);
 }
 
 static int
 copy_log(struct copy *copy)
 {
-    int64_t end = 0, progress_ms = clock_mono_ms();
-    int rc = find_offset(copy, BUS_OFFSET_BEGINNING, &copy->offset);
-    if (rc == 0)
-        rc = find_offset(copy, BUS_OFFSET_END, &end);
-    while (rc == 0 && copy->offset < end) {
-        int64_t stable_offset = 0;
-        rc = fetch_batches(copy, &stable_offset);
-        /* Only batches without records remain. */
-        if (rc == 1 && stable_offset >= end)
-            return finish_log(copy, end);
-        if (rc == 1)
-            rc = check_stall(copy, progress_ms, &end);
-        else
-            progress_ms = clock_mono_ms();
-        /* Compaction may have replaced a record below the end by one above it. */
-        if (copy->topic->is_compacted && copy->offset < end && stable_offset > end)
-            end = stable_offset;
+    int rc = 0;
+    while (rc == 0 && copy->offset < copy->end) {
+        rc = continue_patiently(copy);
+        if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
+            err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "records are deleted faster than they can be "
+                                                 "copied: raise the retention of the topic");
+        if (is_unreadable(copy, rc))
+            rc = omit_records(copy);
     }
-    return rc < 0 ? rc : finish_log(copy, end);
+    return rc < 0 ? rc : finish_log(copy);
 }
 
 static int
@@ -307,16 +404,15 @@ copy_partition(
 {
     size_t listed = backup->manifest.length;
     int rc = -BUS_ERR_OFFSET_OUT_OF_RANGE;
-    for (int i = 0; rc == -BUS_ERR_OFFSET_OUT_OF_RANGE && i < ATTEMPTS_MAX; i++) {
-        struct copy copy = {backup, topic, partition, .segment.fd = -1, .leader_epoch = -1};
+    for (int attempt = 1; rc == -BUS_ERR_OFFSET_OUT_OF_RANGE; attempt++) {
+        struct copy copy = {backup, topic, partition, .segment.fd = -1, .leader_epoch = -1,
+            .end = INT64_MAX, .progress_ms = clock_mono_ms(),
+            .may_restart = attempt < ATTEMPTS_MAX};
         discard_files(backup, listed);
         rc = finish_file(backup, &copy.segment, copy_log(&copy));
         if (copy.leader_epoch > backup->leader_epoch)
             backup->leader_epoch = copy.leader_epoch;
     }
-    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
-        err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
-            "records are deleted faster than they can be copied: raise the retention of the topic");
     return err_prefix(rc, "%s-%d", topic->name, partition);
 }
 
@@ -361,7 +457,7 @@ copy_topic(struct backup *backup, const struct export_metadata_response_topic *t
     int rc = 0;
     for (int32_t i = 0; rc == 0 && !topic->is_in_memory && i < topic->partitions; i++)
         rc = copy_partition(backup, topic, i);
-    if (rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) {
+    if (is_unknown_topic(rc)) {
         discard_files(backup, listed);
         return ignore_if_deleted(backup->bus, &topic->topic_id, rc);
     }
@@ -393,16 +489,18 @@ copy_metadata(struct backup *backup)
         .copied_count = (int32_t)(backup->copied.length / sizeof *request.copied),
         .leader_epoch = backup->leader_epoch};
     struct conn_response *response;
-    struct backup_file file = {.fd = -1};
     int rc = export_metadata(backup->bus, &request, &response);
-    if (rc == 0)
-        rc = backup_file_create(&file, backup->dir, BACKUP_METADATA);
-    if (rc == 0) {
+    for (int i = 0; rc == 0 && i < 2; i++) {
         const struct export_metadata_response *body = response->message;
-        rc = backup_file_write(&file, body->entries.data, (size_t)body->entries.len);
+        struct backup_file file;
+        rc = backup_file_create(
+            &file, backup->dir, i == 0 ? BACKUP_METADATA : BACKUP_METADATA BACKUP_COPY);
+        if (rc == 0)
+            rc = backup_file_write(&file, body->entries.data, (size_t)body->entries.len);
+        rc = finish_file(backup, &file, rc);
     }
     conn_response_free(&response);
-    return finish_file(backup, &file, rc);
+    return rc;
 }
 
 static int
@@ -411,14 +509,31 @@ write_manifest(struct backup *backup)
     struct buf *text = &backup->manifest;
     char path[PATH_MAX];
     buf_printf(text, "end %08" PRIx32 "\n", crc32c(text->data, text->length));
-    int rc = buf_failed(text) ? err_no_memory() : backup_path(path, backup->dir, BACKUP_MANIFEST);
-    return rc < 0 ? rc : file_replace(path, text->data, text->length, FILE_SYNC_ALL);
+    int rc = buf_failed(text) ? err_no_memory() : 0;
+    for (int i = 0; rc == 0 && i < 2; i++) {
+        rc = backup_path(path, backup->dir, i == 0 ? BACKUP_MANIFEST : BACKUP_MANIFEST BACKUP_COPY);
+        if (rc == 0)
+            rc = file_replace(path, text->data, text->length, FILE_SYNC_ALL);
+    }
+    return rc;
+}
+
+/** Reports what the written manifest omits. Until then, a partition may be copied again. */
+static void
+report_omissions(struct backup *backup)
+{
+    char *lines = (char *)backup->manifest.data;
+    lines[backup->manifest.length - 1] = '\0';
+    for (const char *line; (line = strsep(&lines, "\n"));)
+        if (strncmp(line, BACKUP_OMITTED, strlen(BACKUP_OMITTED)) == 0)
+            backup->callback(backup->context, BUS_BACKUP_OMITTED, line + strlen(BACKUP_OMITTED));
 }
 
 int64_t
-bus_backup(struct bus *bus, const char *dir)
+bus_backup(struct bus *bus, const char *dir, bus_backup_callback *callback, void *context)
 {
-    struct backup backup = {.bus = bus, .dir = dir};
+    struct backup backup = {
+        bus, dir, callback, context, .patience_ms = bus->settings.request_timeout_ms};
     struct conn_response *response;
     buf_printf(&backup.manifest, BACKUP_MAGIC);
     /* A client that is not authorized leaves no directory behind. */
@@ -436,6 +551,8 @@ bus_backup(struct bus *bus, const char *dir)
         rc = copy_metadata(&backup);
     if (rc == 0)
         rc = write_manifest(&backup);
+    if (rc == 0 && callback)
+        report_omissions(&backup);
     buf_fini(&backup.manifest);
     buf_fini(&backup.copied);
     return rc < 0 ? err_prefix(rc, "cannot make a backup") : backup.bytes;

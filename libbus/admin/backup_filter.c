@@ -116,9 +116,12 @@ backup_filter(struct fetch_response_topic_partition *fetched, int64_t start_offs
             next++;
             remaining--;
         }
+        size_t length = out->length;
         if (rc == 0)
             rc = header.attributes & BATCH_ATTR_CONTROL ? put_control(&f, at, &header)
                                                         : put_data(&f, at, header);
+        if (rc < 0)
+            out->length = length;
         at += batch_bytes(&header);
     }
     open_txns_clear(&f.aborted);

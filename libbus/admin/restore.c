@@ -30,6 +30,8 @@ enum {
 
 struct restore {
     const char *dir, *data_dir;
+    bus_backup_callback *callback; /* may be NULL */
+    void *context;
     struct buf manifest, metadata;
     int64_t bytes;
 };
@@ -37,8 +39,19 @@ struct restore {
 static int
 corrupt(const struct restore *restore, const char *name, const char *problem)
 {
-    return err_set(BUS_ERR_CORRUPT_MESSAGE,
-        "the backup in %s is corrupt: %.320s %s; use another backup", restore->dir, name, problem);
+    return err_set(BUS_ERR_CORRUPT_MESSAGE, "the backup in %s is corrupt: %.320s %s", restore->dir,
+        name, problem);
+}
+
+/** Passes a CORRUPT_MESSAGE to the callback, if there is one, and returns 0. Otherwise returns
+ * `rc`. */
+static int
+report(const struct restore *restore, enum bus_backup_problem problem, int rc)
+{
+    if (rc != -BUS_ERR_CORRUPT_MESSAGE || !restore->callback)
+        return rc;
+    restore->callback(restore->context, problem, err_text());
+    return 0;
 }
 
 /** A file of the backup that is being read, and where its contents go. */
@@ -67,7 +80,8 @@ open_file(const struct restore *restore, const char *name, char path[PATH_MAX])
     if ((rc = backup_path(expected, real_dir[1] ? real_dir : "", name)) < 0)
         return rc;
     if (strcmp(real, expected) != 0)
-        return corrupt(restore, name, "is reached through a symbolic link");
+        return err_set(BUS_ERR_PERMISSION,
+            "%.400s is reached through a symbolic link: use another backup", path);
     return trusted_path_open(path, TRUSTED_REGULAR);
 }
 
@@ -82,7 +96,7 @@ read_file(const struct restore *restore, struct source *source)
     int rc = chunk ? 0 : err_no_memory();
     for (ssize_t n; rc == 0 && (n = read(fd, chunk, CHUNK_BYTES)) != 0;) {
         if (n < 0) {
-            rc = errno == EINTR ? 0 : err_sys(errno, "cannot read %s", path);
+            rc = errno == EINTR ? 0 : corrupt(restore, source->name, "cannot be read to its end");
             continue;
         }
         source->bytes += n;
@@ -99,32 +113,55 @@ read_file(const struct restore *restore, struct source *source)
     return rc;
 }
 
-/** Reads and verifies the manifest, and ends its text before the last line. */
+/** Reads and verifies a manifest, and ends its text before the last line. */
 static int
-read_manifest(struct restore *restore)
+read_manifest(const struct restore *restore, const char *name, struct buf *text)
 {
-    char path[PATH_MAX], end[END_LINE_BYTES + 1];
-    struct buf *text = &restore->manifest;
-    int rc = backup_path(path, restore->dir, BACKUP_MANIFEST);
-    if (rc == 0 && access(path, F_OK) < 0 && errno == ENOENT)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE,
-            "%s has no manifest, so it is not a backup, or an incomplete one: use another",
-            restore->dir);
-    if (rc == 0)
-        rc = read_file(restore, &(struct source){.name = BACKUP_MANIFEST, .text = text});
+    char end[END_LINE_BYTES + 1];
+    buf_clear(text);
+    int rc = read_file(restore, &(struct source){.name = name, .text = text});
     if (rc < 0)
         return rc;
     if (text->length < strlen(BACKUP_MAGIC) + END_LINE_BYTES)
-        return corrupt(restore, BACKUP_MANIFEST, "is truncated");
+        return corrupt(restore, name, "is truncated");
     text->length -= END_LINE_BYTES;
     snprintf(end, sizeof end, "end %08" PRIx32 "\n", crc32c(text->data, text->length));
     if (memcmp(end, text->data + text->length, END_LINE_BYTES) != 0)
-        return corrupt(restore, BACKUP_MANIFEST, "has a wrong checksum");
+        return corrupt(restore, name, "has a wrong checksum");
     text->data[text->length] = '\0';
     if (memcmp(text->data, BACKUP_MAGIC, strlen(BACKUP_MAGIC)) != 0)
         return err_set(BUS_ERR_DATA_VERSION,
             "the backup in %s was made by a newer version: restore it with that", restore->dir);
     return 0;
+}
+
+static bool
+is_missing(const struct restore *restore, const char *name)
+{
+    char path[PATH_MAX];
+    return backup_path(path, restore->dir, name) == 0 && access(path, F_OK) < 0 && errno == ENOENT;
+}
+
+/** Loads the manifest or else its copy, and verifies both. */
+static int
+load_manifest(struct restore *restore)
+{
+    static const char copy[] = BACKUP_MANIFEST BACKUP_COPY;
+    if (is_missing(restore, BACKUP_MANIFEST) && is_missing(restore, copy))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE,
+            "%s has no manifest, so it is not a backup, or an incomplete one: use another",
+            restore->dir);
+    int rc = read_manifest(restore, BACKUP_MANIFEST, &restore->manifest);
+    if (is_missing(restore, copy))
+        return rc;
+    if (rc < 0)
+        return report(restore, BUS_BACKUP_CORRUPT, rc) < 0
+                   ? rc
+                   : read_manifest(restore, copy, &restore->manifest);
+    struct buf text = {.limit = TEXT_BYTES_MAX};
+    rc = report(restore, BUS_BACKUP_CORRUPT, read_manifest(restore, copy, &text));
+    buf_fini(&text);
+    return rc;
 }
 
 /** Returns true for the name of a segment or a cleaner checkpoint in "topics/<topic>-<number>". */
@@ -149,19 +186,26 @@ create_copy(const struct restore *restore, char *name, struct backup_file *file)
     return rc < 0 ? rc : backup_file_create(file, restore->data_dir, name);
 }
 
-/** Verifies the file in a line of the manifest, and copies it if there is a data directory. */
+/**
+ * Verifies the file in a line of the manifest, and copies it if there is a data directory. What
+ * remains of a corrupt segment is copied too, since busd serves only its intact batches.
+ */
 static int
 restore_file(struct restore *restore, char *line)
 {
+    if (strncmp(line, BACKUP_OMITTED, strlen(BACKUP_OMITTED)) == 0)
+        return report(restore, BUS_BACKUP_OMITTED,
+            err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", line + strlen(BACKUP_OMITTED)));
     char *at;
     unsigned long crc = strtoul(line, &at, 16);
     long long bytes = strtoll(at, &at, 10);
-    bool is_metadata = strcmp(at, " " BACKUP_METADATA) == 0;
+    bool is_metadata =
+        strcmp(at, " " BACKUP_METADATA) == 0 || strcmp(at, " " BACKUP_METADATA BACKUP_COPY) == 0;
     if (*at++ != ' ' || (!is_metadata && !is_log_file(at)))
         return corrupt(restore, BACKUP_MANIFEST, "has an invalid line");
     struct backup_file file = {.fd = -1};
     struct source source = {.name = at,
-        .text = is_metadata ? &restore->metadata : NULL,
+        .text = is_metadata && restore->metadata.length == 0 ? &restore->metadata : NULL,
         .file = is_metadata || !restore->data_dir ? NULL : &file};
     int rc = source.file ? create_copy(restore, at, &file) : 0;
     if (rc == 0)
@@ -170,7 +214,13 @@ restore_file(struct restore *restore, char *line)
         rc = corrupt(
             restore, at, source.bytes != bytes ? "has a wrong size" : "has a wrong checksum");
     restore->bytes += source.bytes;
-    return backup_file_close(&file, rc);
+    if (rc < 0 && source.text)
+        buf_clear(source.text);
+    /* A checkpoint has no checksum of its own. With an empty one, busd allows gaps everywhere. */
+    if (rc < 0 && file.fd >= 0 && strcmp(strrchr(at, '/'), "/cleaner-checkpoint") == 0 &&
+        ftruncate(file.fd, 0) < 0)
+        rc = err_sys(errno, "cannot truncate %s", file.path);
+    return backup_file_close(&file, report(restore, BUS_BACKUP_CORRUPT, rc));
 }
 
 static void
@@ -260,18 +310,18 @@ finish_data_dir(const struct restore *restore)
 }
 
 int64_t
-bus_restore(const char *dir, const char *data_dir)
+bus_restore(const char *dir, const char *data_dir, bus_backup_callback *callback, void *context)
 {
-    struct restore restore = {
-        dir, data_dir, .manifest.limit = TEXT_BYTES_MAX, .metadata.limit = TEXT_BYTES_MAX};
-    int rc = read_manifest(&restore);
+    struct restore restore = {dir, data_dir, callback, context, .manifest.limit = TEXT_BYTES_MAX,
+        .metadata.limit = TEXT_BYTES_MAX};
+    int rc = load_manifest(&restore);
     if (rc == 0 && data_dir)
         rc = begin_data_dir(&restore);
     char *lines = rc == 0 ? (char *)restore.manifest.data + strlen(BACKUP_MAGIC) : NULL;
     for (char *line; rc == 0 && (line = strsep(&lines, "\n")) && *line;)
         rc = restore_file(&restore, line);
     if (rc == 0 && restore.metadata.length == 0)
-        rc = corrupt(&restore, BACKUP_METADATA, "is missing");
+        rc = corrupt(&restore, BACKUP_METADATA, "has no intact copy; use another backup");
     if (rc == 0 && data_dir)
         rc = finish_data_dir(&restore);
     buf_fini(&restore.manifest);

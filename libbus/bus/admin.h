@@ -514,25 +514,37 @@ int bus_cluster_upgrade(struct bus *bus, bool force);
 
 /* ---- backups --------------------------------------------------------------------------------- */
 
+/** Why a backup lacks something. */
+enum bus_backup_problem {
+    BUS_BACKUP_OMITTED = 0, /* records could not be read when the backup was made */
+    BUS_BACKUP_CORRUPT = 1, /* a file of the backup is missing, corrupt or unreadable */
+};
+
+/** Receives one line, borrowed for the call, that names the records or the file, and the cause. */
+typedef void bus_backup_callback(void *context, enum bus_backup_problem problem, const char *text);
+
 /**
  * Copies the topics, settings, ACLs, users and committed offsets of the whole bus into the
  * directory `dir`, which must be empty or missing. The copy has every record that was visible
- * before the call. Returns the number of bytes written. Fails with CLUSTER_AUTHORIZATION_FAILED
- * unless the caller is a super user, and if any partition cannot be read; bus_restore() then
- * rejects the directory. Fails with PERMISSION if a user other than the caller or root could modify
- * or replace `dir`. The copy has no aborted records. Blocks: until the transactions that are open
- * in each partition have ended, and the copy is on stable storage.
+ * before the call, except aborted ones and those that cannot be read. Each unreadable range is
+ * passed to `callback`; if that is NULL, the call fails with CORRUPT_MESSAGE instead. Returns the
+ * number of bytes written. Fails with CLUSTER_AUTHORIZATION_FAILED unless the caller is a super
+ * user, and with PERMISSION if a user other than the caller or root could modify or replace `dir`.
+ * After a failure, bus_restore() rejects the directory. Blocks: until the transactions that are
+ * open in each partition have ended, and the copy is on stable storage.
  */
-int64_t bus_backup(struct bus *bus, const char *dir);
+int64_t bus_backup(struct bus *bus, const char *dir, bus_backup_callback *callback, void *context);
 
 /**
  * Verifies the backup in `dir` and, unless `data_dir` is NULL, makes that empty or missing
  * directory the data directory of a new bus with one broker. Needs no busd. Returns the size of the
- * backup in bytes. Fails with CORRUPT_MESSAGE if the backup is incomplete or corrupt, and with
- * PERMISSION if a user other than the caller or root could modify either directory. Thread: any.
- * Blocks: for the disk.
+ * backup in bytes. Passes what the backup lacks to `callback`, and restores all else. Fails with
+ * CORRUPT_MESSAGE if that is NULL then, or if the backup has no intact manifest or metadata, and
+ * with PERMISSION if a user other than the caller or root could modify either directory. Thread:
+ * any. Blocks: for the disk.
  */
-int64_t bus_restore(const char *dir, const char *data_dir);
+int64_t bus_restore(
+    const char *dir, const char *data_dir, bus_backup_callback *callback, void *context);
 
 /* ---- moving partitions ----------------------------------------------------------------------- */
 

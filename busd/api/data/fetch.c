@@ -288,10 +288,13 @@ read_partition(struct api_request *r, const struct topic_image *topic,
     if (rc == 0 && !out->diverging_epoch)
         out->preferred_read_replica = select_read_replica(r, log, requested->fetch_offset);
     bool is_redirected = out->diverging_epoch || out->preferred_read_replica >= 0;
-    if (rc == 0 && !is_redirected)
+    if (rc == 0 && !is_redirected) {
         rc = isolation_awaits_flush(r, request->isolation_level)
                  ? read_durable_records(r, log, requested, slice)
                  : read_records(r, log, requested, NULL, slice);
+        if (r->session->listener_kind == API_LISTENER_UNIX)
+            out->resume_offset = slice->resume_offset;
+    }
     if (rc == 0)
         rc = log_bounds(log->log, &bounds);
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)

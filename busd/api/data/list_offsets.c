@@ -116,7 +116,10 @@ static int
 find_earliest(struct log *log, const struct log_bounds *bounds, struct timestamp_offset *found)
 {
     found->offset = bounds->start_offset;
-    return log_find_epoch(log, found->offset, &found->leader_epoch);
+    /* A client needs the offset even if the first batch is unreadable, in order to seek past it. */
+    if (log_find_epoch(log, found->offset, &found->leader_epoch) < 0)
+        found->leader_epoch = -1;
+    return 0;
 }
 
 static int

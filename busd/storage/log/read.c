@@ -232,6 +232,8 @@ report_aborted(struct log *log, const struct log_read_options *options, struct l
         log_slice_release(slice);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         slice->next_offset = log->txns->unknown.end_offset;
+    if (rc < 0 && !log->txns->needs_rebuild)
+        slice->resume_offset = log->txns->unknown.end_offset;
     return rc;
 }
 
@@ -264,6 +266,10 @@ read_locked(struct log *log, const struct log_read_options *options, struct log_
         segment_close_surplus_file(log, state.segment);
     if (rc == LOG_READ_OK && options->on_aborted && slice->has_records)
         rc = report_aborted(log, options, slice);
+    bool has_range = rc == -BUS_ERR_CORRUPT_MESSAGE && slice->next_offset > options->offset;
+    if (rc < 0 && state.segment && slice->resume_offset == 0)
+        slice->resume_offset =
+            has_range ? slice->next_offset : segment_end_offset(log, state.segment);
     slice->has_more = slice->next_offset < state.limit_offset;
     return rc;
 }

@@ -2,6 +2,7 @@
 """Tests `busctl backup`, `restore` and `cluster log` with a single broker."""
 
 import os
+import re
 import shutil
 
 import cluster_load
@@ -10,6 +11,8 @@ import tap
 
 HISTORY = "__cluster_metadata"
 PASSWORD = "a long password"
+WORDS = ["first", "middle", "last"]
+FIRST_SEGMENT = f"{0:020}.log"
 
 
 def records(bus, topic):
@@ -95,7 +98,8 @@ def corrupt_backup(bus, backup):
         path.write_bytes(data)
 
     for name, spoil, words in (
-        ("manifest", os.unlink, "incomplete"),
+        ("manifest", os.unlink, "manifest is missing"),
+        ("manifest.copy", flip, "manifest.copy has a wrong checksum"),
         ("manifest", flip, "manifest has a wrong checksum"),
         ("metadata", flip, "metadata has a wrong checksum"),
         (segment, flip, "wrong checksum"),
@@ -106,11 +110,84 @@ def corrupt_backup(bus, backup):
         shutil.rmtree(copy, ignore_errors=True)
         shutil.copytree(backup, copy)
         spoil(copy / name)
-        harness.expect_failure(bus.busctl("restore", "--verify", copy, check=False), 1, words)
+        done = bus.busctl("restore", "--verify", copy, check=False)
+        assert done.returncode == 1 and words in done.stderr, done
     with harness.Bus() as new:
-        harness.expect_failure(new.busctl("restore", copy, new.data, check=False), 1, "is missing")
+        for path in copy.glob("metadata*"):
+            flip(path)
+        done = new.busctl("restore", copy, new.data, check=False)
+        assert done.returncode == 1 and "no intact copy" in done.stderr, done
         new.launch()
         assert new.busd.wait() == 1 and "did not finish" in new.busd.err(), new.busd.tail()
+    for path in copy.glob("manifest*"):
+        path.unlink()
+    harness.expect_failure(bus.busctl("restore", "--verify", copy, check=False), 1, "incomplete")
+
+
+def flip_word(path, word):
+    with open(path, "r+b") as file:
+        file.seek(file.read().index(word.encode()))
+        file.write(bytes([ord(word[0]) ^ 1]))
+
+
+def values(bus, topic, *options):
+    return bus.busctl("consume", "-e", *options, topic).stdout.split()
+
+
+def fill_words(bus, *topics):
+    bus.start()
+    for topic in topics:
+        bus.busctl("topic", "create", topic)
+        for word in WORDS:
+            bus.busctl("produce", topic, stdin=word)
+
+
+def unreadable_records():
+    """The topics of WORDS lose the record of their name, and "live" does while busd trusts it."""
+    with harness.Bus() as bus, harness.Bus() as new:
+        fill_words(bus, *WORDS, "live", "closed", "intact")
+        assert bus.stop() == 0
+        for word in WORDS:
+            flip_word(bus.partition_dir(word) / FIRST_SEGMENT, word)
+        shutil.rmtree(bus.partition_dir("closed"))
+        bus.partition_dir("closed").touch()
+        bus.start()
+        assert values(bus, "live", "-o", 1) == WORDS[1:]
+        flip_word(bus.partition_dir("live") / FIRST_SEGMENT, "middle")
+        backup = bus.directory / "backup"
+        done = bus.busctl("backup", backup, check=False)
+        assert done.returncode == 3, done
+        omitted = [f"{word}-0: offsets {i} to {i}" for i, word in enumerate(WORDS)]
+        omitted += ["live-0: offsets 1 to 1", "closed-0: all records"]
+        for text in (done.stderr, new.busctl("restore", backup, new.data).stderr):
+            assert sorted(re.findall("not in the backup: (.*?: .*?):", text)) == sorted(omitted), text
+        new.start()
+        for word in WORDS:
+            assert values(new, word) == [other for other in WORDS if other != word]
+            assert bounds(new, word)[0][1] == len(WORDS)
+        assert values(new, "live") == ["first", "last"] and values(new, "intact") == WORDS
+        assert values(new, "closed") == []
+
+
+def partial_restore():
+    with harness.Bus() as bus, harness.Bus() as new:
+        fill_words(bus, "flipped", "missing", "intact")
+        backup = bus.directory / "backup"
+        bus.busctl("backup", backup)
+        flip_word(backup / "topics/flipped-0" / FIRST_SEGMENT, "middle")
+        (backup / "topics/missing-0" / FIRST_SEGMENT).unlink()
+        for name in ("manifest", "metadata"):
+            flip_word(backup / name, "intact")
+        done = new.busctl("restore", backup, new.data, check=False)
+        assert done.returncode == 3 and done.stderr.count("is corrupt") == 4, done
+        new.start()
+        assert values(new, "intact") == WORDS and values(new, "flipped", "-o", 2) == ["last"]
+        for topic, before in (("flipped", "first\n"), ("missing", "")):
+            done = new.busctl("consume", "-e", topic, check=False)
+            assert (done.returncode, done.stdout) == (1, before), done
+            assert bounds(new, topic) == [(0, 3)]
+        done = new.busctl("backup", new.directory / "second", check=False)
+        assert done.returncode == 3 and "missing-0: offsets 0 to 2" in done.stderr, done
 
 
 def history(bus):
@@ -198,4 +275,6 @@ with harness.Bus(settings={"listeners": "127.0.0.1:0", "log.retention.ms": "90d"
     tap.run(f"kcat reads {HISTORY}", history_with_kcat, one, needs=["kcat"])
     tap.run("other users get no backup, and the history only with an ACL", unauthorized, one)
     tap.run("the history keeps only the newest changes", rotation, one)
+tap.run("a backup omits and names what cannot be read", unreadable_records)
+tap.run("a restore keeps what is intact in a corrupt backup", partial_restore)
 tap.done()

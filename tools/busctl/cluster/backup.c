@@ -3,9 +3,26 @@
  */
 #include "busctl/cli/command.h"
 
-static int
-print(struct ctl *ctl, const char *key, const char *dir, int64_t bytes)
+enum { EXIT_INCOMPLETE = 3 }; /* the result is usable, but lacks what stderr names */
+
+struct problems {
+    struct ctl *ctl;
+    int64_t omitted_ranges, corrupt_files;
+};
+
+static void
+on_problem(void *context, enum bus_backup_problem problem, const char *text)
 {
+    struct problems *found = context;
+    found->omitted_ranges += problem == BUS_BACKUP_OMITTED;
+    found->corrupt_files += problem == BUS_BACKUP_CORRUPT;
+    ctl_note(found->ctl, "%s%s", problem == BUS_BACKUP_OMITTED ? "not in the backup: " : "", text);
+}
+
+static int
+print(const struct problems *found, const char *key, const char *dir, int64_t bytes)
+{
+    struct ctl *ctl = found->ctl;
     if (bytes < 0)
         return ctl_fail_bus(ctl, (int)bytes, NULL);
     int code = ctl_out(ctl);
@@ -14,6 +31,7 @@ print(struct ctl *ctl, const char *key, const char *dir, int64_t bytes)
     out_object(ctl->out, NULL);
     out_text(ctl->out, key, dir);
     out_integer(ctl->out, "bytes", bytes);
+    out_integer(ctl->out, "omitted_ranges", found->omitted_ranges);
     out_end(ctl->out);
     return CTL_OK;
 }
@@ -30,9 +48,14 @@ run_backup(struct ctl *ctl, struct opts *opts)
     if (code != CTL_OK)
         return code;
     const char *dir = opts_arguments(opts)[0];
-    code = print(ctl, "backup", dir, bus_backup(bus, dir));
+    struct problems found = {.ctl = ctl};
+    code = print(&found, "backup", dir, bus_backup(bus, dir, on_problem, &found));
     bus_close(&bus);
-    return code;
+    if (code != CTL_OK || found.omitted_ranges == 0)
+        return code;
+    ctl_note(ctl, "all other records can be restored; keep an earlier backup, and see '%s health'",
+        ctl->program);
+    return EXIT_INCOMPLETE;
 }
 
 static const char *const backup_examples[] = {"$0 backup /var/tmp/bus-monday", NULL};
@@ -59,10 +82,16 @@ run_restore(struct ctl *ctl, struct opts *opts)
     if (code != CTL_OK)
         return code;
     char **words = opts_arguments(opts);
-    int64_t bytes = bus_restore(words[0], words[1]);
+    struct problems found = {.ctl = ctl};
+    int64_t bytes = bus_restore(words[0], words[1], on_problem, &found);
+    if (bytes >= 0 && found.corrupt_files > 0 && verifies)
+        return ctl_fail(ctl, "a restore would have only the intact records: make another backup");
+    if (bytes >= 0 && found.corrupt_files > 0)
+        ctl_note(ctl, "all intact records are restored; consumers must seek past any others");
     if (bytes >= 0 && !verifies && !ctl->json)
         ctl_note(ctl, "start the new bus with: busd --data %s --socket PATH", words[1]);
-    return print(ctl, verifies ? "verified" : "data_directory", words[count - 1], bytes);
+    code = print(&found, verifies ? "verified" : "data_directory", words[count - 1], bytes);
+    return code == CTL_OK && found.corrupt_files > 0 ? EXIT_INCOMPLETE : code;
 }
 
 static const struct opt_def restore_options[] = {

@@ -15,6 +15,8 @@ pub const BUS_COMPACTION_IDLE: bus_compaction_phase = 0;
 pub const BUS_COMPACTION_REQUESTED: bus_compaction_phase = 1;
 pub const BUS_COMPACTION_READING: bus_compaction_phase = 2;
 pub const BUS_COMPACTION_REWRITING: bus_compaction_phase = 3;
+pub const BUS_BACKUP_OMITTED: bus_backup_problem = 0;
+pub const BUS_BACKUP_CORRUPT: bus_backup_problem = 1;
 pub const BUS_REBALANCE_STATUS: bus_rebalance_action = 0;
 pub const BUS_REBALANCE_PLAN: bus_rebalance_action = 1;
 pub const BUS_REBALANCE_START: bus_rebalance_action = 2;
@@ -218,6 +220,8 @@ pub const BUS_ERR_UNUSABLE_STATE: bus_err = 1021;
 
 pub type bus_setting_source = c_int;
 pub type bus_compaction_phase = c_int;
+pub type bus_backup_problem = c_int;
+pub type bus_backup_callback = Option<unsafe extern "C" fn(context: *mut c_void, problem: bus_backup_problem, text: *const c_char)>;
 pub type bus_rebalance_action = c_int;
 pub type bus_departure_flag = c_int;
 pub type bus_path = c_int;
@@ -845,8 +849,8 @@ extern "C" {
     pub fn bus_cluster_list_tokens(bus: *mut bus, tokens: *mut bus_token, capacity: usize) -> c_int;
     pub fn bus_cluster_revoke_token(bus: *mut bus, id: i32) -> c_int;
     pub fn bus_cluster_upgrade(bus: *mut bus, force: bool) -> c_int;
-    pub fn bus_backup(bus: *mut bus, dir: *const c_char) -> i64;
-    pub fn bus_restore(dir: *const c_char, data_dir: *const c_char) -> i64;
+    pub fn bus_backup(bus: *mut bus, dir: *const c_char, callback: bus_backup_callback, context: *mut c_void) -> i64;
+    pub fn bus_restore(dir: *const c_char, data_dir: *const c_char, callback: bus_backup_callback, context: *mut c_void) -> i64;
     pub fn bus_cluster_rebalance(bus: *mut bus, action: bus_rebalance_action, topic: *const c_char, factor: i32, moves: *mut *mut bus_moves) -> c_int;
     pub fn bus_moves_free(moves: *mut *mut bus_moves);
     pub fn bus_moves_get(moves: *const bus_moves, index: usize, r#move: *mut bus_move) -> c_int;
