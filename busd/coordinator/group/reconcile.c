@@ -253,6 +253,9 @@ reconcile(struct consumer_waiter *waiter, int64_t time_ms)
     /* The old epoch must not remain valid for commits to the partitions that it has freed. */
     if (released && member->epoch < member->group->epoch)
         set_epoch(waiter, member->epoch + 1);
+    if (released &&
+        member->epoch == member->group->epoch) /* its next release needs a new one too */
+        consumer_mark_stale(member->group, time_ms);
     if (member->revoke_by_ms == INT64_MAX) /* it was restored or converted */
         member->revoke_by_ms = time_ms + member->rebalance_timeout_ms;
     return released;
