@@ -121,8 +121,11 @@ libbusd_la_SOURCES += \
 	busd/raft/consensus.c \
 	busd/raft/consensus.h \
 	busd/raft/decisions.c \
+	busd/raft/delay.c \
+	busd/raft/delay.h \
 	busd/raft/diagnosis.c \
 	busd/raft/heartbeat.c \
+	busd/raft/lease.c \
 	busd/raft/metadata_log.c \
 	busd/raft/metadata_log.h \
 	busd/raft/proposals.c \
@@ -355,6 +358,8 @@ libbusd_la_SOURCES += \
 	busd/replication/broker_page.h \
 	busd/replication/call.c \
 	busd/replication/call.h \
+	busd/replication/commit_timer.c \
+	busd/replication/commit_timer.h \
 	busd/replication/commit_wait.c \
 	busd/replication/commit_wait.h \
 	busd/replication/component.c \

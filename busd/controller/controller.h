@@ -213,15 +213,16 @@ void controller_register(struct controller *controller, const struct node_addres
 bool controller_is_registered(const struct controller *controller);
 
 /**
- * Returns the monotonic time until which this broker may lead replicated partitions: two session
- * timeouts after it sent the last heartbeat that the controller answered, once the index in that
- * answer is applied. It is 0 before the first answer, and INT64_MAX in a cluster of one.
+ * Returns the monotonic time until which this broker may lead replicated partitions: no controller
+ * replaces it for silence before then (raft/lease.c). It is 0 before the first lease, and INT64_MAX
+ * in a cluster of one.
  */
 int64_t controller_lease_ms(const struct controller *controller);
 
 /**
- * Returns the monotonic time at which this broker sent that heartbeat. The image has all changes
- * that were committed before then. It is INT64_MAX in a cluster of one.
+ * Returns the monotonic time at which this broker sent the last heartbeat that the controller
+ * answered. The image has all changes that were committed before then. It is INT64_MAX in a cluster
+ * of one.
  */
 int64_t controller_answered_ms(const struct controller *controller);
 

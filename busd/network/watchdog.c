@@ -43,16 +43,21 @@ disconnect_clients(struct server *server)
     pthread_mutex_unlock(&server->connections_lock);
 }
 
-/** Acts once for each lease, since a broker without a quorum still serves what it can. */
+/**
+ * Acts a session timeout after the lease has ended, so that a slow election disconnects no client.
+ * Acts once for each lease, since a broker without a quorum still serves what it can.
+ */
 static void
 run(void *context)
 {
     struct watchdog *w = context;
     atomic_store_explicit(&w->missed_ticks, 0, memory_order_relaxed);
-    int64_t lease_ms = controller_lease_ms(w->server->options.controller);
+    const struct controller *controller = w->server->options.controller;
+    int64_t lease_ms = controller_lease_ms(controller);
+    int64_t grace_ms = settings_int(&controller->image.settings, BROKER_BROKER_SESSION_TIMEOUT_MS);
     int64_t now_ms = clock_mono_ms();
-    if (lease_ms > now_ms) {
-        task_set_deadline(&w->task, lease_ms == INT64_MAX ? -1 : lease_ms);
+    if (lease_ms > now_ms - grace_ms) {
+        task_set_deadline(&w->task, lease_ms == INT64_MAX ? -1 : lease_ms + grace_ms);
     } else if (lease_ms != w->ended_lease_ms) {
         trace(TRACE_WARNING, "no contact with a controller: disconnecting the Kafka clients, so "
                              "that they look for the leaders again");

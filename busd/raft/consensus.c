@@ -206,8 +206,10 @@ publish(struct consensus *c)
     int64_t lease_ms = c->status.lease_ms;
     quorum_get_status(c->quorum, &c->status);
     /* The clock is read under the mutex, so the loop cannot have seen a later time. */
-    if (c->status.lease_ms > lease_ms && lease_ms <= read_clock(c))
+    if (c->status.lease_ms > lease_ms && lease_ms <= read_clock(c)) {
         c->notices |= CONSENSUS_LEASE_RENEWED;
+        c->status.lease_regained_ms = lease_ms > 0 ? c->status.time_ms : 0;
+    }
     bool has_news = c->delivered || c->notices || c->status.rollback != ROLLBACK_NONE;
     pthread_mutex_unlock(&c->mutex);
     if (has_news && c->worker)

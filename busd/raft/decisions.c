@@ -42,8 +42,13 @@ submit_decision(struct quorum *q, int32_t node, enum quorum_decision decision)
 static const char *
 reason_to_fence(const struct quorum *q, const struct quorum_peer *peer)
 {
-    if (heartbeat_has_expired(q, peer->node))
-        return peer->closed_ms >= 0 ? "its connections have closed" : "it is silent";
+    /* The transport also closes a connection that has been silent for the session timeout. */
+    bool has_ended =
+        peer->closed_ms >= 0 && peer->closed_ms - peer->heard_ms < q->view.session_timeout_ms / 2;
+    if (heartbeat_has_expired(q, peer->node) && has_ended)
+        return "its connections have closed";
+    if (heartbeat_is_silent(q, peer) && !lease_may_be_inherited(q))
+        return "it is silent";
     if (heartbeat_state(q, peer->node) == BROKER_UNAVAILABLE)
         return "it is stopping, or cannot apply metadata";
     return NULL;
@@ -79,6 +84,10 @@ fence_and_unfence(struct quorum *q)
             trace(TRACE_NOTICE, "unfencing broker %" PRId32 ": it has caught up", node->node);
         peer->catch_up_index = 0;
         rc = submit_decision(q, node->node, reason ? DECISION_FENCE : DECISION_UNFENCE);
+        if (reason) {
+            peer->fence_index = q->decided_index;
+            peer->fence_term = q->raft.log.state.term;
+        }
     }
     return rc;
 }

@@ -47,6 +47,21 @@ report_of(const struct quorum *q, int32_t node)
     return peer && peer->echo_ms >= 0 && is_recent(q, peer->heard_ms) ? &peer->report : NULL;
 }
 
+/** Returns false if this broker hears several others late or not at all, and none in time. */
+static bool
+hears_well(const struct quorum *q)
+{
+    size_t late = 0;
+    for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++) {
+        if (!peer->is_connected)
+            continue;
+        if (q->real_ms - peer->echo_ms < q->view.session_timeout_ms / 2)
+            return true;
+        late++;
+    }
+    return late < 2;
+}
+
 static enum broker_fault
 own_fault_of(const struct quorum *q, const struct quorum_peer *peer)
 {
@@ -55,8 +70,80 @@ own_fault_of(const struct quorum *q, const struct quorum_peer *peer)
     if (report_of(q, peer->node))
         return peer->report.fault;
     /* Other threads keep its connections open, so its consensus thread waits for the disk. */
-    return peer->is_connected && !is_recent(q, peer->connected_ms) ? FAULT_DISK_STALLED
-                                                                   : FAULT_NONE;
+    bool is_blocked = peer->is_connected && !is_recent(q, peer->connected_ms);
+    return is_blocked && hears_well(q) ? FAULT_DISK_STALLED : FAULT_NONE;
+}
+
+/* ---- delays ---------------------------------------------------------------------------------- */
+
+/** Compares the heartbeats that this broker gets. If it is slow itself, they are all late. */
+static struct slow_node
+observe_late_node(const struct quorum *q)
+{
+    struct slow_node latest = {0};
+    for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++) {
+        int32_t delay_ms = delay_usual_ms(&peer->lateness, q->real_ms);
+        if (delay_ms > latest.delay_ms)
+            latest = (struct slow_node){peer->node, delay_ms};
+    }
+    for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++)
+        if (peer->node != latest.node &&
+            !delay_stands_out(latest.delay_ms, delay_usual_ms(&peer->lateness, q->real_ms)))
+            return (struct slow_node){0};
+    return latest;
+}
+
+/** Returns by how much at least two brokers find the heartbeats of a node late, or 0. */
+static int32_t
+lateness_ms(const struct quorum *q, int32_t node)
+{
+    int32_t first = 0, second = 0;
+    for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++) {
+        struct slow_node late = {peer->last.late_node_id, peer->last.late_ms};
+        if (peer->node == q->options.node)
+            late = q->late;
+        if (late.node != node || late.delay_ms <= second || !report_of(q, peer->node))
+            continue;
+        second = (int32_t)min_i64(first, late.delay_ms);
+        first = (int32_t)max_i64(first, late.delay_ms);
+    }
+    return second;
+}
+
+/** Returns the longest time for which any broker usually waits for a node, or 0. */
+static int32_t
+delay_ms(const struct quorum *q, int32_t node)
+{
+    int32_t longest = lateness_ms(q, node);
+    for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++) {
+        const struct slow_node *slow =
+            peer->node == q->options.node ? &q->view.report.slow : &peer->report.slow;
+        if (slow->node == node && slow->delay_ms > longest && report_of(q, peer->node))
+            longest = slow->delay_ms;
+    }
+    return longest;
+}
+
+/** If every broker holds up some commits, they are under equal load, and none stands out. */
+static struct slow_node
+find_slow_node(const struct quorum *q)
+{
+    struct slow_node slowest = {0};
+    int64_t least_ms = INT32_MAX;
+    for (size_t i = 0; i < q->view.node_count; i++) {
+        struct slow_node each = {q->view.nodes[i].node, delay_ms(q, q->view.nodes[i].node)};
+        least_ms = min_i64(least_ms, each.delay_ms);
+        if (each.delay_ms > slowest.delay_ms)
+            slowest = each;
+    }
+    return delay_stands_out(slowest.delay_ms, least_ms) ? slowest : (struct slow_node){0};
+}
+
+/** Returns true if a node is so late that it keeps losing its lease, or is about to. */
+static bool
+is_too_late(const struct quorum *q, int32_t node)
+{
+    return q->view.can_store_late && lateness_ms(q, node) >= q->view.session_timeout_ms / 4;
 }
 
 /* ---- broken links ---------------------------------------------------------------------------- */
@@ -165,8 +252,12 @@ diagnosis_update(struct quorum *q)
     node_set neighbors[QUORUM_NODES_MAX] = {0};
     build_graph(q, &graph);
     blame_links(&graph, q->view.node_count, network, neighbors);
+    q->late = observe_late_node(q);
+    q->slow = find_slow_node(q);
     for (size_t i = 0; i < q->view.node_count; i++) {
         struct quorum_peer *peer = quorum_get_peer(q, q->view.nodes[i].node);
+        if (is_too_late(q, q->view.nodes[i].node))
+            blame(&network[i], FAULT_LATE);
         if (peer)
             update_suspicion(q, &peer->suspicion, own_fault_of(q, peer), network[i]);
     }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Heartbeats, the failure detector and the lease. Every broker sends heartbeats to every other, so
+ * Heartbeats and the failure detector. Every broker sends heartbeats to every other, so
  * a new controller already knows which have been silent. A heartbeat echoes the time of the last
  * one from its recipient; the controller's heartbeats are thus also its answers.
  */
@@ -35,6 +35,8 @@ quorum_get_peer(struct quorum *q, int32_t node)
         return NULL;
     q->peers[q->peer_count] = (struct quorum_peer){.node = node,
         .echo_ms = -1,
+        .contact_ms = -1,
+        .led_real_ms = q->real_ms, /* an earlier run may have heard it lead */
         .heard_ms = q->now_ms,
         .closed_ms = -1,
         .fenced_ms = -1,
@@ -45,12 +47,19 @@ quorum_get_peer(struct quorum *q, int32_t node)
 /* ---- the failure detector -------------------------------------------------------------------- */
 
 bool
+heartbeat_is_silent(const struct quorum *q, const struct quorum_peer *peer)
+{
+    return peer->node != q->options.node &&
+           q->now_ms - peer->heard_ms >= q->view.session_timeout_ms;
+}
+
+bool
 heartbeat_has_expired(const struct quorum *q, int32_t node)
 {
     const struct quorum_peer *peer = quorum_find_peer(q, node);
     if (!peer || node == q->options.node)
         return false;
-    return q->now_ms - peer->heard_ms >= q->view.session_timeout_ms ||
+    return heartbeat_is_silent(q, peer) ||
            (peer->closed_ms >= 0 && q->now_ms - peer->closed_ms >= q->view.restart_grace_ms);
 }
 
@@ -137,31 +146,30 @@ heartbeat_applied_index(const struct quorum *q, int32_t node)
     return node == q->options.node ? q->view.applied_index : peer ? peer->last.applied_index : 0;
 }
 
-/* ---- the leader and the lease ---------------------------------------------------------------- */
+/* ---- the leader ------------------------------------------------------------------------------ */
 
 /** Returns when a voter is last known to have heard from this broker in its term, or -1. */
 static int64_t
-contact_ms(const struct quorum *q, const struct raft_member *member)
+contact_ms(const struct quorum *q, const struct raft_member *member, int32_t recipient)
 {
     const struct quorum_peer *peer = quorum_find_peer(q, member->node);
     if (!member->is_voter || is_replaced(peer, member))
         return -1;
-    if (member->node == q->options.node)
+    if (member->node == q->options.node || member->node == recipient)
         return q->real_ms;
-    return peer && peer->last.term == q->raft.log.state.term ? peer->echo_ms : -1;
+    return peer && peer->last.term == q->raft.log.state.term ? peer->contact_ms : -1;
 }
 
-/** Returns the latest real time that contact_ms() reaches for a majority of the voters, or -1. */
-static int64_t
-majority_contact_ms(const struct quorum *q)
+int64_t
+heartbeat_majority_contact_ms(const struct quorum *q, int32_t recipient)
 {
     const struct membership *membership = &q->raft.membership;
     int64_t latest = -1;
     for (size_t i = 0; i < membership->count; i++) {
-        int64_t candidate = contact_ms(q, &membership->members[i]);
+        int64_t candidate = contact_ms(q, &membership->members[i], recipient);
         size_t count = 0;
         for (size_t j = 0; candidate > latest && j < membership->count; j++)
-            count += contact_ms(q, &membership->members[j]) >= candidate;
+            count += contact_ms(q, &membership->members[j], recipient) >= candidate;
         if (count > membership_count_voters(membership) / 2)
             latest = candidate;
     }
@@ -174,7 +182,7 @@ own_role(const struct quorum *q)
     if (!raft_node_is_leader(&q->raft))
         return ROLE_FOLLOWER;
     /* In real time, so that a leader that was stopped grants no lease when it continues. */
-    int64_t contact = majority_contact_ms(q);
+    int64_t contact = heartbeat_majority_contact_ms(q, -1);
     bool is_current = contact >= 0 && q->real_ms - contact < q->view.session_timeout_ms;
     return q->raft.commit_index >= q->raft.term_start_index && is_current &&
                    heartbeat_has_majority(q, &q->raft.membership)
@@ -211,32 +219,6 @@ heartbeat_controller(const struct quorum *q)
     return own_role(q) == ROLE_CONTROLLER ? q->options.node : -1;
 }
 
-static void
-extend_lease(struct quorum *q, int64_t sent_ms)
-{
-    int64_t until_ms = sent_ms + 2 * q->view.session_timeout_ms;
-    if (until_ms > q->lease_ms)
-        q->lease_ms = until_ms;
-    if (sent_ms > q->answered_ms)
-        q->answered_ms = sent_ms;
-}
-
-/**
- * Extends the lease from a heartbeat sent at `sent_ms`, once `index` is applied, and with it the
- * current session timeout. An offer that is waiting is kept, since under load the newest one might
- * never be reached.
- */
-static void
-offer_lease(struct quorum *q, int64_t sent_ms, int64_t index)
-{
-    if (index <= q->view.applied_index) {
-        extend_lease(q, sent_ms);
-    } else if (q->offer_index == 0 || index == q->offer_index) {
-        q->offer_sent_ms = sent_ms;
-        q->offer_index = index;
-    }
-}
-
 static bool
 is_in_view(const struct quorum *q, int32_t node)
 {
@@ -252,10 +234,7 @@ heartbeat_on_view(struct quorum *q)
     for (size_t i = q->peer_count; i-- > 0;)
         if (!q->peers[i].is_connected && !is_in_view(q, q->peers[i].node))
             q->peers[i] = q->peers[--q->peer_count];
-    if (q->offer_index > 0 && q->offer_index <= q->view.applied_index) {
-        extend_lease(q, q->offer_sent_ms);
-        q->offer_index = 0;
-    }
+    lease_on_view(q);
     for (size_t i = 0; i < q->view.node_count; i++) {
         struct quorum_peer *peer = quorum_get_peer(q, q->view.nodes[i].node);
         if (peer && q->view.nodes[i].is_fenced != (peer->fenced_ms >= 0))
@@ -282,6 +261,10 @@ own_heartbeat(const struct quorum *q)
         .last_index = q->raft.log.state.last_index,
         .last_term = q->raft.last_term,
         .max_metadata_version = q->view.max_metadata_version,
+        .late_node_id = q->late.node,
+        .late_ms = q->late.delay_ms,
+        .slow_node_id = q->view.report.slow.node,
+        .slow_ms = q->view.report.slow.delay_ms,
     };
 }
 
@@ -292,6 +275,7 @@ send_to(struct quorum *q, const struct quorum_peer *peer, struct peer_heartbeat 
     heartbeat.echo_ms = peer->last.sent_ms;
     heartbeat.broken_links = q->view.report.links;
     heartbeat.broken_links_count = q->view.report.link_count;
+    lease_fill_heartbeat(q, peer, &heartbeat);
     rollback_fill_heartbeat(q, peer, &heartbeat);
     if (peer->is_connected)
         q->options.send(q->options.context, peer->node, PEER_HEARTBEAT, &heartbeat);
@@ -307,9 +291,38 @@ static void
 copy_report(struct fault_report *report, const struct peer_heartbeat *in)
 {
     report->fault = fault_is_valid(in->fault) ? (enum broker_fault)in->fault : FAULT_NONE;
+    report->slow = (struct slow_node){in->slow_node_id, in->slow_ms};
     report->link_count = 0;
     for (int32_t i = 0; i < in->broken_links_count && i < QUORUM_NODES_MAX; i++)
         report->links[report->link_count++] = in->broken_links[i];
+}
+
+/** Handles a heartbeat that echoes one from this run of busd. */
+static void
+receive_echo(struct quorum *q, struct quorum_peer *peer, const struct peer_heartbeat *in)
+{
+    bool is_current = in->term >= q->raft.log.state.term;
+    wall_clocks_receive(q, peer, in);
+    if (in->echo_ms > peer->echo_ms) {
+        /* An echo waits for up to one interval at the peer, and is replaced after another. */
+        if (peer->heard_sent_ms > 0)
+            delay_record(&peer->lateness, q->real_ms - peer->echo_ms - 2 * heartbeat_interval_ms(q),
+                q->real_ms);
+        peer->echo_ms = in->echo_ms;
+        peer->heard_ms = q->now_ms;
+        peer->heard_sent_ms = max_i64(in->sent_ms, 0);
+        if (is_current && in->role != ROLE_FOLLOWER)
+            peer->led_real_ms = q->real_ms;
+    }
+    int64_t start_ms = in->echo_ms;
+    if (in->lease_start_ms != 0) /* which an older busd does not send */
+        start_ms = min_i64(start_ms, in->lease_start_ms);
+    peer->contact_ms = max_i64(peer->contact_ms, start_ms);
+    if (is_current && in->role == ROLE_CONTROLLER) {
+        lease_offer(
+            q, &q->lease_start, start_ms, in->lease_index > 0 ? in->lease_index : in->commit_index);
+        lease_offer(q, &q->answered, in->echo_ms, in->commit_index);
+    }
 }
 
 void
@@ -323,17 +336,14 @@ heartbeat_receive(struct quorum *q, struct quorum_peer *peer, const struct peer_
     peer->last = *in;
     peer->last.broken_links = NULL;
     copy_report(&peer->report, in);
-    if (is_new_run)
+    if (is_new_run) {
         peer->suspicion = (struct suspicion){.last_ms = q->now_ms};
+        peer->lateness = (struct delay_history){0};
+        peer->heard_sent_ms = 0;
+    }
     peer->closed_ms = -1;
     if (has_echo)
-        wall_clocks_receive(q, peer, in);
-    if (has_echo && in->echo_ms > peer->echo_ms) {
-        peer->echo_ms = in->echo_ms;
-        peer->heard_ms = q->now_ms;
-    }
-    if (has_echo && in->role == ROLE_CONTROLLER && in->term >= q->raft.log.state.term)
-        offer_lease(q, in->echo_ms, in->commit_index);
+        receive_echo(q, peer, in);
     if (is_new_run || !has_echo) /* a broker that starts need not wait for the next round */
         heartbeat_send(q, peer);
 }
@@ -363,8 +373,13 @@ int64_t
 heartbeat_tick(struct quorum *q)
 {
     struct peer_heartbeat heartbeat = own_heartbeat(q);
-    if (heartbeat.role == ROLE_CONTROLLER)
-        offer_lease(q, majority_contact_ms(q), heartbeat.commit_index);
+    struct quorum_peer *self = quorum_get_peer(q, q->options.node);
+    if (heartbeat.role == ROLE_CONTROLLER && self) {
+        int64_t start_ms = heartbeat_majority_contact_ms(q, -1);
+        self->led_real_ms = q->real_ms;
+        lease_offer(q, &q->lease_start, start_ms, q->raft.term_start_index);
+        lease_offer(q, &q->answered, start_ms, heartbeat.commit_index);
+    }
     if (heartbeat.role == ROLE_CONTROLLER && q->announced.role != ROLE_CONTROLLER)
         trace(TRACE_INFO, "this broker is the controller in term %" PRId64, heartbeat.term);
     if (q->now_ms >= due_ms(q, &heartbeat)) {

@@ -321,9 +321,10 @@ quorum_get_status(const struct quorum *q, struct quorum_status *status)
     status->time_ms = q->real_ms;
     status->commit_index = q->raft.commit_index;
     status->last_index = q->raft.log.state.last_index;
-    status->lease_ms = q->lease_ms;
-    status->answered_ms = q->answered_ms;
+    status->lease_ms = lease_end_ms(q);
+    status->answered_ms = q->answered.ms;
     status->has_left = q->view.is_leaving && (is_alone(q) || decisions_has_left(q));
+    status->slow = q->slow;
     status->rollback = q->reported_rollback;
     status->member_count = q->view.node_count;
     for (size_t i = 0; i < q->view.node_count; i++) {

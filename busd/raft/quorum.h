@@ -74,9 +74,16 @@ struct quorum_options {
     void *context;
 };
 
+/** A broker for which others wait much longer than for the rest. */
+struct slow_node {
+    int32_t node;
+    int32_t delay_ms; /* the usual wait; 0 if there is no such broker */
+};
+
 /** What a broker has found out about itself. Its heartbeats carry this to the others. */
 struct fault_report {
     enum broker_fault fault;
+    struct slow_node slow; /* in the commits of the partitions that it leads */
     /* The brokers to which it has no outbound connection, or an unstable one: the last one closed
      * within quorum_link_stable_ms(), and the current one has not lasted that long either. */
     int32_t link_count;
@@ -96,6 +103,7 @@ struct quorum_view {
     int64_t session_timeout_ms, restart_grace_ms, voters; /* the settings */
     int64_t wall_offset_ms; /* the wall clock minus the monotonic clock */
     bool is_registered, is_leaving;
+    bool can_store_late;          /* metadata.version allows FAULT_LATE */
     int16_t max_metadata_version; /* that this broker supports */
     size_t node_count;
     struct quorum_node {
@@ -133,10 +141,12 @@ enum wall_source {
 struct quorum_status {
     int32_t controller; /* node id, or -1 if none is known and alive */
     int64_t term, commit_index, last_index;
-    int64_t time_ms;     /* of the last call */
-    int64_t lease_ms;    /* 0 before the first lease, and without heartbeats */
-    int64_t answered_ms; /* when the last heartbeat that renewed the lease was sent, or 0 */
+    int64_t time_ms;           /* of the last call */
+    int64_t lease_ms;          /* 0 before the first lease, and without heartbeats */
+    int64_t lease_regained_ms; /* when it was last renewed too late, or 0; set by consensus.c */
+    int64_t answered_ms; /* when the last heartbeat that the controller answered was sent, or 0 */
     bool has_left;       /* is_leaving has taken effect, or cannot for lack of a quorum */
+    struct slow_node slow;
     enum wall_source wall_source;
     struct wall_offset wall; /* valid with WALL_MEDIAN */
     enum rollback rollback;  /* why this broker must exit, once another one knows that too */

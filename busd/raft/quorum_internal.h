@@ -5,6 +5,7 @@
 #define RAFT_QUORUM_INTERNAL_H
 
 #include "protocol/messages.h"
+#include "raft/delay.h"
 #include "raft/quorum.h"
 #include "raft/raft_node.h"
 
@@ -39,17 +40,28 @@ struct quorum_peer {
     struct fault_report report; /* from that heartbeat */
     bool has_wall;
     struct wall_offset wall; /* from the last heartbeat with an echo */
-    int64_t echo_ms;   /* the real time at which we sent the last heartbeat that it got, or -1 */
-    int64_t heard_ms;  /* when echo_ms last rose, which takes contact in both directions */
+    int64_t echo_ms;  /* the real time at which we sent the last heartbeat that it got, or -1 */
+    int64_t heard_ms; /* when echo_ms last rose, which takes contact in both directions */
+    int64_t heard_sent_ms; /* when it sent that heartbeat, on its clock, or 0 */
+    int64_t contact_ms; /* the real time from which it counts our silence at the earliest, or -1 */
+    struct delay_history lateness; /* of its echoes */
     int64_t closed_ms; /* when its connections closed, or -1 if it has been heard since */
     int64_t fenced_ms; /* when it was fenced, or -1 */
-    int64_t catch_up_index; /* what it must apply to be unfenced, or 0 if not yet chosen */
+    int64_t fence_index, fence_term; /* of this broker's last decision to fence it */
+    int64_t led_real_ms;             /* when it was last heard as the leader */
+    int64_t catch_up_index;          /* what it must apply to be unfenced, or 0 if not yet chosen */
     struct suspicion suspicion;
 };
 
 /** The last proposal that a leader has appended for a run of a broker. */
 struct accepted_proposal {
     int64_t incarnation, sequence;
+};
+
+/** A real time that a controller has confirmed. A later one counts once its index is applied. */
+struct lease_time {
+    int64_t ms;                      /* or 0 */
+    int64_t offered_ms, offer_index; /* 0 if none waits */
 };
 
 struct quorum {
@@ -84,8 +96,9 @@ struct quorum {
     int64_t announced_ms;
     int64_t leaderless_real_ms; /* when the election was last hurried, or -1 with a leader */
     bool has_new_connection;
-    int64_t lease_ms, answered_ms;
-    int64_t offer_sent_ms, offer_index; /* of a lease that waits for that index; 0 if none */
+    struct lease_time lease_start, answered;
+    struct slow_node late; /* the broker whose heartbeats are much later than the others' */
+    struct slow_node slow; /* by the reports of all brokers */
 
     int64_t round;                   /* see rollback.c */
     enum rollback reported_rollback; /* this broker's, once another one has stored it */
@@ -101,6 +114,9 @@ const struct quorum_peer *quorum_find_peer(const struct quorum *q, int32_t node)
 
 /** Returns the entry for a node, which is added if necessary, or NULL if there are too many. */
 struct quorum_peer *quorum_get_peer(struct quorum *q, int32_t node);
+
+/** Returns true if another broker has not been heard for the session timeout. */
+bool heartbeat_is_silent(const struct quorum *q, const struct quorum_peer *peer);
 
 /** Returns true if a node has been silent for the session timeout, or gone for the grace period. */
 bool heartbeat_has_expired(const struct quorum *q, int32_t node);
@@ -147,6 +163,29 @@ void heartbeat_on_view(struct quorum *q);
 
 /** Sends the heartbeats that are due. Returns the next deadline. */
 int64_t heartbeat_tick(struct quorum *q);
+
+/** Returns the real time at which a majority of the voters last heard this broker, or -1.
+ * `recipient` counts as hearing it now, and may be -1. */
+int64_t heartbeat_majority_contact_ms(const struct quorum *q, int32_t recipient);
+
+/* ---- lease.c --------------------------------------------------------------------------------- */
+
+/** Sets the fields for the lease in a heartbeat for `peer` that has its role and term. */
+void lease_fill_heartbeat(
+    const struct quorum *q, const struct quorum_peer *peer, struct peer_heartbeat *out);
+
+/** Returns true while a broker may have a lease from a controller before this one. */
+bool lease_may_be_inherited(const struct quorum *q);
+
+/** Advances one of this broker's times, now or in lease_on_view(). */
+void lease_offer(
+    const struct quorum *q, struct lease_time *time, int64_t offered_ms, int64_t index);
+
+/** Returns the real time at which this broker's lease ends, or 0 before the first. */
+int64_t lease_end_ms(const struct quorum *q);
+
+/** Accepts the waiting offers whose index the view has reached. */
+void lease_on_view(struct quorum *q);
 
 /* ---- diagnosis.c ----------------------------------------------------------------------------- */
 

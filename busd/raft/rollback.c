@@ -161,7 +161,7 @@ rollback_tick(struct quorum *q)
     bool must_stop = log->rollback != ROLLBACK_NONE;
     if (must_stop) {
         raft_node_stop(&q->raft);
-        q->lease_ms = q->offer_index = 0;
+        q->lease_start = (struct lease_time){0};
     }
     bool is_due = must_stop || (q->raft.is_running && q->now_ms >= q->save_revisions_ms);
     if (is_due || !log->has_unsaved)

@@ -13,7 +13,7 @@
 #include "metadata/image.h"
 
 enum {
-    ISR_PROPOSAL_TIMEOUT_MS = 1000, /* an unsettled proposal is repeated after this long */
+    ISR_PROPOSAL_TIMEOUT_MS = 4000, /* an unsettled proposal is repeated after this long */
     ISR_REFUSED_BACKOFF_MS = 100,   /* pause after a proposal that had no effect */
     ISR_JOIN_LAG_MS = 500,          /* a follower that lags less is about to join the ISR */
     ISR_HANDOVER_TIMEOUT_MS = 1000, /* how long appends pause for the preferred leader */

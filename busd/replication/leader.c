@@ -160,6 +160,7 @@ leader_start(struct replica *replica, const struct log_bounds *bounds)
     isr_init(&replica->isr, &input, bounds->visible_offset, bounds->replicated_offset,
         replica->led_epoch == replica->leader_epoch);
     replica->led_epoch = replica->leader_epoch;
+    replica->commit_timer = (struct commit_timer){0};
     replica->is_epoch_committed = false;
 }
 
@@ -245,6 +246,7 @@ leader_run(struct replica *replica, const struct log_bounds *bounds)
         proposals_add(replica);
     }
     publish_state(replica, bounds);
+    commit_timer_update(replica, &input);
     replica->is_busy = isr->committed_offset < bounds->end_offset ||
                        isr->pending != ISR_PENDING_NONE || isr->is_handing_over;
 

@@ -6,6 +6,8 @@
 #ifndef REPLICATION_PEERS_H
 #define REPLICATION_PEERS_H
 
+#include "raft/delay.h"
+
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -24,6 +26,7 @@ struct replication_peer {
     int64_t sent_rights_epoch;       /* in the last fetch from this broker */
     int64_t opened_ms;               /* when `outbound` was last opened */
     int64_t unstable_until_ms;       /* see peer_is_unstable() */
+    struct delay_history commit_delay; /* that it causes as a follower */
 };
 
 /** Returns true if the outbound connections to a broker open, but have recently not lasted. */

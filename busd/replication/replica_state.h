@@ -7,6 +7,7 @@
 #define REPLICATION_REPLICA_STATE_H
 
 #include "partition/log_cache.h"
+#include "replication/commit_timer.h"
 #include "replication/follower.h"
 #include "replication/isr.h"
 #include "replication/scrub/scrub.h"
@@ -62,6 +63,7 @@ struct replica {
     struct replica_health health;
     struct disk_progress disk_progress;
     struct stall stall;
+    struct commit_timer commit_timer;
     int64_t committed_offset;
 
     /* As the leader. `isr` stays valid afterwards, for the producers that are still waiting. */

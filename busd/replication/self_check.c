@@ -72,13 +72,27 @@ find_broken_links(struct replication *r, struct fault_report *report)
     }
 }
 
+static struct slow_node
+find_slowest(const struct replication *r, int64_t now_ms)
+{
+    struct slow_node slowest = {
+        r->image->local_node, delay_usual_ms(&r->self_check.commit_delay, now_ms)};
+    for (int i = 0; i < r->peer_count; i++) {
+        int32_t delay_ms = delay_usual_ms(&r->peers[i].commit_delay, now_ms);
+        if (delay_ms > slowest.delay_ms)
+            slowest = (struct slow_node){r->peers[i].node, delay_ms};
+    }
+    return slowest;
+}
+
 void
 self_check_run(void *context)
 {
     struct replication *r = context;
     int64_t now_ms = replication_now_ms(r);
     if (now_ms >= r->self_check.next_ms) {
-        struct fault_report report = {.fault = find_fault(r, now_ms)};
+        struct fault_report report = {
+            .fault = find_fault(r, now_ms), .slow = find_slowest(r, now_ms)};
         find_broken_links(r, &report);
         controller_report_faults(r->options.controller, &report);
         r->self_check.next_ms = now_ms + CHECK_INTERVAL_MS;

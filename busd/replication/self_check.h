@@ -7,11 +7,13 @@
 #ifndef REPLICATION_SELF_CHECK_H
 #define REPLICATION_SELF_CHECK_H
 
+#include "raft/delay.h"
 #include "runtime/task.h"
 
 struct self_check {
     struct task task; /* wake it when the cluster may have gained a broker */
     int64_t next_ms;
+    struct delay_history commit_delay; /* that this broker causes as a leader */
 };
 
 /** Runs the check if it is due. This is the task; `context` is the struct replication. */

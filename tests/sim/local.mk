@@ -30,6 +30,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/bad_host/promise.c \
 	tests/sim/cluster/bad_host/promise.h \
 	tests/sim/cluster/bad_host/rollbacks.c \
+	tests/sim/cluster/bad_host/slowness.c \
 	tests/sim/cluster/bad_host/stalls.c \
 	tests/sim/cluster/busd.c \
 	tests/sim/cluster/busd.h \

@@ -25,6 +25,18 @@ count_voters(const struct metadata_image *image, const struct quorum_status *quo
     }
 }
 
+/** The effect outlasts the gap, because the coordinators must load their groups again. */
+static bool
+has_lost_lease(const struct survey *s)
+{
+    int64_t now_ms = clock_source_mono_ms(s->api->deps.clock);
+    int64_t lease_ms = controller_lease_ms(s->api->deps.controller);
+    int64_t timeout_ms = settings_int(&s->image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS);
+    int64_t regained_ms = s->quorum->lease_regained_ms;
+    return (lease_ms > 0 && lease_ms <= now_ms) ||
+           (regained_ms > 0 && now_ms - regained_ms < timeout_ms / 2);
+}
+
 static void
 check_quorum(struct survey *s, const struct quorum_status *quorum)
 {
@@ -44,6 +56,12 @@ check_quorum(struct survey *s, const struct quorum_status *quorum)
                 "if this lasts, see the logs of the brokers, and check that each "
                 "reaches all others"),
             "no controller: the voters are electing one");
+    else if (has_lost_lease(s))
+        survey_add_problem(s,
+            health_warning("lease_expired", "if this recurs, check the disks and the network of "
+                                            "the voters, or raise broker.session.timeout.ms"),
+            "the controller has responded too late, so the replicated partitions that this broker "
+            "leads have rejected writes");
 }
 
 static void
@@ -100,6 +118,19 @@ check_fault(struct survey *s, const struct quorum_status *quorum, enum broker_fa
             info->cause);
 }
 
+static void
+check_delays(struct survey *s, struct slow_node slow)
+{
+    const struct node_info *node = slow.delay_ms > 0 ? image_find_node(s->image, slow.node) : NULL;
+    if (node && node->fault == FAULT_NONE)
+        survey_add_problem(s,
+            health_warning("broker_slow",
+                "check that host's disk, network and load; partitions with enough "
+                "other replicas are faster once you stop busd there"),
+            "broker %d (%s) is much slower than the others, and delays commits by about %d ms",
+            node->id, node->addresses.host, slow.delay_ms);
+}
+
 void
 health_check_cluster(struct survey *s)
 {
@@ -107,6 +138,7 @@ health_check_cluster(struct survey *s)
     for (int fault = FAULT_NONE + 1; fault < FAULT_COUNT; fault++)
         check_fault(s, s->quorum, (enum broker_fault)fault);
     check_brokers(s, s->quorum);
+    check_delays(s, s->quorum->slow);
     health_check_clocks(s);
 }
 

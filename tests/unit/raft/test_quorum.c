@@ -495,6 +495,49 @@ test_partial_partition(void)
     end();
 }
 
+/** Cuts and restores random links. No connection closes, so every fence is for silence. */
+static void
+test_lease_ends_first(void)
+{
+    int64_t fences = 0;
+    for (unsigned seed = 0; seed < 30; seed++) {
+        begin(NODES, seed);
+        for (int step = 0; step < 1500; step++) {
+            for (int i = 0; step % 130 == 0 && i < NODES * NODES; i++)
+                if (draw(2))
+                    w.is_disconnected[i / NODES][i % NODES] = draw(4) == 0;
+            run(10);
+            for (int i = 0; i < NODES * NODES; i++) {
+                const struct broker *holder = &w.brokers[i / NODES], *other = &w.brokers[i % NODES];
+                if (other->state.is_fenced[holder->node] &&
+                    !holder->state.is_fenced[holder->node] &&
+                    other->applied_index > holder->applied_index)
+                    CU_ASSERT_FATAL(status_of(holder).lease_ms <= w.now_ms);
+            }
+        }
+        fences += w.brokers->state.fences;
+        end();
+    }
+    CU_ASSERT(fences > 30);
+}
+
+static void
+test_lease_outlasts_election(void)
+{
+    for (unsigned seed = 0; seed < 10; seed++) {
+        begin(3, seed);
+        run(seed * 20);
+        struct broker *controller = controller_of(w.brokers);
+        controller->is_paused = true;
+        for (int step = 0; step < 2 * SESSION_MS / 10; step++) {
+            run(10);
+            CU_ASSERT_FATAL(status_of(next_to(controller, 1)).lease_ms > w.now_ms &&
+                            status_of(next_to(controller, 2)).lease_ms > w.now_ms);
+        }
+        end();
+    }
+}
+
 static void
 test_unavailable(void)
 {
@@ -802,6 +845,8 @@ static const struct unit_case cases[] = {
     {"a quick restart or a pause of all brokers fences none", test_restart_and_pause},
     {"a broker that is stopped or cut off in either direction is fenced once", test_partitions},
     {"a broker that only the controller cannot reach stays fenced", test_partial_partition},
+    {"a lease ends before any controller fences its holder for silence", test_lease_ends_first},
+    {"the others keep their leases while a controller is replaced", test_lease_outlasts_election},
     {"a broker that cannot apply or store entries is fenced", test_unavailable},
     {"one of two voters gives up its vote when it leaves", test_two_leave_in_turn},
     {"a crash during the second voter's promotion is survived", test_crash_during_promotion},

@@ -172,7 +172,8 @@ test_constant_load(void)
         report(3, end - 10, 0); /* its flush never ends */
         append_flushed(end);
         const char *proposal = step(LAG_MS / 4);
-        CU_ASSERT_STRING_EQUAL(proposal, end <= 50 ? "" : "1:12");
+        bool is_due = end > 50 && end % 20 == 0; /* two steps outlast ISR_PROPOSAL_TIMEOUT_MS */
+        CU_ASSERT_STRING_EQUAL(proposal, is_due ? "1:12" : "");
     }
 }
 

@@ -262,8 +262,8 @@ read_batches(struct topic *t, int32_t node, struct log *log, int64_t offset)
 }
 
 /*
- * A controller grants leases for one session timeout after it last heard from a majority, and a
- * lease lasts for two.
+ * A lease can outlast its epoch by two session timeouts if the leader was not replaced for silence.
+ * test_quorum.c checks the other case.
  */
 static void
 check_leader(struct topic *t, int32_t node, const struct log_bounds *bounds, bool has_appended)
@@ -273,7 +273,7 @@ check_leader(struct topic *t, int32_t node, const struct log_bounds *bounds, boo
         t->name, epoch->leader, node, bounds->leader_epoch);
     epoch->leader = node;
     SIM_MUST(!has_appended || epoch->ended_ms == 0 ||
-                 sim_now() - epoch->ended_ms <= 3 * cluster.session_ms + cluster.step_ms,
+                 sim_now() - epoch->ended_ms <= 2 * cluster.session_ms + cluster.step_ms,
         "%s: node %d still has a lease, although epoch %d ended at %" PRId64 " ms", t->name, node,
         bounds->leader_epoch, epoch->ended_ms);
 }

@@ -21,7 +21,8 @@ struct sim_host {
     /* busd has been killed, but its code must still return and free its memory. Nothing that it
      * writes or sends meanwhile has an effect. */
     bool is_dying;
-    int64_t io_ms; /* the time for which the running thread has waited for the disk */
+    int64_t job_delay_ms; /* until the faults end, a flush or other job takes effect that late */
+    int64_t io_ms;        /* the time for which the running thread has waited for the disk */
 };
 
 /** Creates the hosts and their empty directories. */

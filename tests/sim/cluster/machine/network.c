@@ -75,6 +75,7 @@ static int64_t control_blocked_until_ms[NODES];
 static int64_t (*hold_call)(int32_t from, int32_t to, const struct peer_call_request *request);
 static unsigned stall_bits[NODES][NODES];
 static uint32_t loss_percent[NODES][NODES];
+static int64_t latency_ms[NODES][NODES];
 static uint64_t last_connection;
 
 /* ---- endpoints ------------------------------------------------------------------------------- */
@@ -351,6 +352,12 @@ sim_network_lose(int32_t from, int32_t to, uint32_t percent)
 }
 
 void
+sim_network_set_latency(int32_t from, int32_t to, int64_t ms)
+{
+    latency_ms[from][to] = ms;
+}
+
+void
 sim_network_delay(int32_t from, int32_t to, int64_t until_ms)
 {
     delayed_until_ms[from][to] = until_ms;
@@ -490,6 +497,7 @@ transport_send(
     MUST(peer_message_encode(type, message, &frame->bytes) == 0);
     frame->written_ms = sim_now() + t->host->io_ms;
     frame->due_ms = sim_now() + random_between(0, is_delayed ? cluster.session_ms : 2);
+    frame->due_ms += cluster.is_calm ? 0 : latency_ms[t->self.node][end->peer];
     frame->resent_ms = sim_now() + draw_loss_ms(t->self.node, end->peer);
     frame->large = classify(type, message);
     if (hold_call && (type == PEER_CALL_REQUEST || type == PEER_CALL_RESPONSE)) {

@@ -52,6 +52,9 @@ void sim_network_stall(int32_t from, int32_t to, unsigned stalls);
 /** Loses that share of the packets in one direction, until the faults end. TCP sends them again. */
 void sim_network_lose(int32_t from, int32_t to, uint32_t percent);
 
+/** Adds that time to every message in one direction, until the faults end. */
+void sim_network_set_latency(int32_t from, int32_t to, int64_t ms);
+
 /** Delays what is sent in one direction until `until_ms`. */
 void sim_network_delay(int32_t from, int32_t to, int64_t until_ms);
 

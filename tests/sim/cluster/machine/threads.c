@@ -155,6 +155,7 @@ worker_post(struct worker *worker, void (*run)(void *context), void *context)
     struct job *job = malloc(sizeof *job);
     MUST(job && !worker->is_joined);
     int64_t delay_ms = random_between(0, random_chance(90) ? 2 : 8 * cluster.step_ms);
+    delay_ms += cluster.is_calm ? 0 : sim_host_current()->job_delay_ms;
     *job = (struct job){.run = run, .context = context, .due_ms = sim_now() + delay_ms};
     DL_APPEND(worker->jobs, job);
     worker->job_count++;

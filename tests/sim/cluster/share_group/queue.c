@@ -235,7 +235,7 @@ check_not_confirmed(
     const struct queue *q, const struct load *load, const struct job *job, int64_t offset)
 {
     bool may_have_lease = load->leader_epoch < job->confirmed_epoch &&
-                          step_began_ms - job->confirmed_ms <= 3 * cluster.session_ms;
+                          step_began_ms - job->confirmed_ms <= 2 * cluster.session_ms;
     SIM_MUST(job->confirmed_id <= q->begun_reset_id || may_have_lease ||
                  sim_history_may_lose(TOPIC_OFFSETS),
         "Q2: %s: epoch %d delivers offset %" PRId64 ", which epoch %d confirmed at %" PRId64 " ms",
