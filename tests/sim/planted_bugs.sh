@@ -430,6 +430,9 @@ plant "transactions: P7: write a marker before a repair" $txn/participant.c \
 plant "transactions: P6: accept an outdated marker" $txn/participant.c \
     '(flags & TXN_FLAG_LOADED)' 'false' \
     'T2: ' outdated-marker
+plant "transactions: P6: accept an outdated marker as a new leader" $txn/participant.c \
+    'history.admitted_end > 0' 'false' \
+    'T2: ' outdated-marker-new-leader
 plant "transactions: P6: join a transaction that the coordinator has forgotten" $txn/participant.c \
     'q->call.response.is_orphan ||' '' \
     'T2: ' forgotten-transaction

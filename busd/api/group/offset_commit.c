@@ -580,7 +580,8 @@ await_admission(struct api_request *r)
         .count = change->count,
         .user = r->session->account};
     if (rc < 0 || change->count == 0 ||
-        (rc = pending_offsets_put(&txns->offsets, change->admission->producer, &offsets)) < 0)
+        (rc = pending_offsets_put(
+             &txns->offsets, change->admission->producer, change->admission->number, &offsets)) < 0)
         return finish_txn_commit(r, rc);
     change->pending_serial = txns->offsets.serial;
     r->wake = await_pending_offsets;

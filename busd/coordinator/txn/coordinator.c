@@ -407,6 +407,7 @@ struct admit_call {
     struct peer_caller caller;
     struct txn_partition partition;
     bool is_open; /* TXN_FLAG_OPEN */
+    int64_t admitted_end;
     char account[];
 };
 
@@ -420,6 +421,9 @@ on_admit_done(struct txn_op *op, int rc)
     struct txn_entry *e = rc == 0 ? find_active(call->coordinator, op->producer.id) : NULL;
     struct txn_registration *p = e ? txn_find(&e->txn, &call->partition) : NULL;
     if (p) {
+        /* Only the coordinator that has added the partition sees all its admissions. */
+        if (p->version > 0 && call->admitted_end > p->admitted_end)
+            p->admitted_end = call->admitted_end;
         response.is_orphan = p->is_unwritten = p->is_unwritten && call->is_open;
         response.data = txn_history_find(&e->txn.history, &call->partition);
     }
@@ -454,6 +458,8 @@ txn_coordinator_serve_admit(
         .done = on_admit_done};
     call->coordinator = c;
     call->is_open = request->flags & TXN_FLAG_OPEN;
+    if (c->deps->controller->image.version >= METADATA_VERSION_LAYERS)
+        call->admitted_end = txn_history_decode(request->data).admitted_end;
     call->caller = caller;
     call->partition = partition;
     txn_coordinator_submit(c, request->transactional_id, &call->op);

@@ -7,7 +7,11 @@
 
 #include <string.h>
 
-enum { POSITION_BYTES = 12, KEY_BYTES = TXN_HISTORY_ROW_BYTES - TXN_HISTORY_BYTES };
+enum {
+    POSITION_BYTES = 12,
+    AT_ADMITTED = 3 * POSITION_BYTES,
+    KEY_BYTES = TXN_HISTORY_ROW_BYTES - TXN_HISTORY_BYTES
+};
 
 bool
 txn_position_is_before(struct txn_position a, struct txn_position b)
@@ -41,6 +45,7 @@ txn_history_encode(const struct txn_history *history, uint8_t out[TXN_HISTORY_BY
     put_position(out, history->end);
     put_position(out + POSITION_BYTES, history->committed_start);
     put_position(out + 2 * POSITION_BYTES, history->committed_end);
+    bytes_put_i64(out + AT_ADMITTED, history->admitted_end);
     return (struct bytes){.data = out, .len = TXN_HISTORY_BYTES};
 }
 
@@ -50,8 +55,8 @@ txn_history_decode(struct bytes encoded)
     const uint8_t *p = encoded.data;
     if (encoded.len != TXN_HISTORY_BYTES)
         return (struct txn_history){0};
-    return (struct txn_history){
-        get_position(p), get_position(p + POSITION_BYTES), get_position(p + 2 * POSITION_BYTES)};
+    return (struct txn_history){get_position(p), get_position(p + POSITION_BYTES),
+        get_position(p + 2 * POSITION_BYTES), bytes_get_i64(p + AT_ADMITTED)};
 }
 
 static void
@@ -85,6 +90,19 @@ txn_history_find(const struct buf *table, const struct txn_partition *partition)
     const uint8_t *row = find_row(table, partition);
     return (struct bytes){.data = row ? row + KEY_BYTES : none,
         .len = row || !is_full(table) ? TXN_HISTORY_BYTES : 0};
+}
+
+void
+txn_history_set_admitted(struct buf *table, const struct txn_registration *registration)
+{
+    uint8_t *row = find_row(table, &registration->partition);
+    if (!row && registration->admitted_end > 0 && !is_full(table) &&
+        (row = buf_extend(table, TXN_HISTORY_ROW_BYTES))) {
+        memset(row, 0, TXN_HISTORY_ROW_BYTES);
+        put_key(row, &registration->partition);
+    }
+    if (row)
+        bytes_put_i64(row + KEY_BYTES + AT_ADMITTED, registration->admitted_end);
 }
 
 /* A commit extends the range of those before it, unless an abort lies in between. */

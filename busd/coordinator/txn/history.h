@@ -21,10 +21,11 @@ struct txn_position {
 struct txn_history {
     struct txn_position end;                            /* the transactions before it have ended */
     struct txn_position committed_start, committed_end; /* those in between were committed */
+    int64_t admitted_end; /* of the last decision of V1; see struct txn_registration */
 };
 
 enum {
-    TXN_HISTORY_BYTES = 36,                         /* encoded */
+    TXN_HISTORY_BYTES = 44,                         /* encoded */
     TXN_HISTORY_ROW_BYTES = 20 + TXN_HISTORY_BYTES, /* with its partition */
     TXN_HISTORY_ROWS_MAX = 64,
 };
@@ -54,5 +55,8 @@ struct bytes txn_history_find(const struct buf *table, const struct txn_partitio
  */
 void txn_history_add(
     struct buf *table, const struct txn_partition *partition, const struct txn_history *ended);
+
+/** Records the `admitted_end` of a partition, unless the table has no room for it. */
+void txn_history_set_admitted(struct buf *table, const struct txn_registration *registration);
 
 #endif

@@ -26,6 +26,7 @@
 
 enum {
     LOCK_TIMEOUT_MS = 2,
+    SEARCH_BYTES = 4 << 20, /* how far after its admission the leader looks for a batch */
     LAZY_MS = 10, /* the next batches of a chain would otherwise wait for the marker's own flush */
 };
 
@@ -77,6 +78,10 @@ call_coordinator(
             request.transactional_id = q->transactional_id;
             request.user = q->account;
         }
+        uint8_t data[TXN_HISTORY_BYTES];
+        if (q->admitted_end > 0)
+            request.data =
+                txn_history_encode(&(struct txn_history){.admitted_end = q->admitted_end}, data);
         q->leader_epoch = info->leader_epoch;
         rc = peer_call_start(deps->calls, &q->call, node, &request, q->task);
     }
@@ -186,6 +191,10 @@ admit_v1(struct txn_participant *p, struct txn_question *q, struct cached_log *l
         open = NULL; /* this may be a first batch after all */
     if (open && last->leader_epoch == leader_epoch && last->coordinator_epoch == coordinator_epoch)
         return 0;
+    struct log_bounds bounds;
+    if (log_bounds(log->log, &bounds) < 0)
+        return wait_or_fail(p->deps, q);
+    q->admitted_end = bounds.end_offset + 1;
     q->flags = open ? TXN_FLAG_OPEN : 0;
     int rc = request_admission(p->deps, q);
     if (rc != 0)
@@ -204,16 +213,43 @@ admit_v1(struct txn_participant *p, struct txn_question *q, struct cached_log *l
     return 0;
 }
 
+/** Admits offsets, after ending those of an earlier transaction of the same epoch (P6). */
+static int
+admit_offsets(struct txn_participant *p, struct txn_question *q)
+{
+    int64_t pending = pending_offsets_find_number(p->offsets, q->partition.index, q->producer);
+    if (!(q->flags & TXN_FLAG_ADD))
+        q->flags = pending >= 0 ? TXN_FLAG_OPEN : 0;
+    int rc = request_admission(p->deps, q);
+    if (rc != 0)
+        return rc;
+    const struct peer_call_response *response = &q->call.response;
+    q->number = txn_history_decode(response->data).end.offset;
+    bool has_earlier = response->is_orphan || (pending >= 0 && pending < q->number);
+    if (!has_earlier) {
+        if ((q->flags & TXN_FLAG_ADD) ||
+            !pending_offsets_find_decided(p->offsets, q->partition.index, q->producer.id, true))
+            return 0;
+        /* Clients of V1 do not expect this error from pending_offsets_put(). */
+        err_set(BUS_ERR_CONCURRENT_TRANSACTIONS, "the previous offsets are still being written");
+        return wait_or_fail(p->deps, q);
+    }
+    rc = write_marker(p, (struct peer_caller){0}, &q->partition, q->producer, 0, response->data);
+    return rc < 0 ? wait_or_fail(p->deps, q) : TXN_WAIT;
+}
+
 int
 txn_participant_admit(struct txn_participant *p, struct txn_question *q, struct cached_log *log)
 {
     struct open_txn open;
     int rc = 0;
     begin_question(p->deps, &p->admissions, q);
-    bool is_v1_batch = log && !(q->flags & TXN_FLAG_ADD);
-    if (log && check_txns_known(log) < 0) {
+    bool is_v1_batch = !(q->flags & TXN_FLAG_ADD);
+    if (!log) {
+        rc = admit_offsets(p, q);
+    } else if (check_txns_known(log) < 0) {
         rc = wait_or_fail(p->deps, q);
-    } else if (!log || !log_find_open_txn(log->log, q->producer.id, &open)) {
+    } else if (!log_find_open_txn(log->log, q->producer.id, &open)) {
         rc = is_v1_batch ? admit_v1(p, q, log, NULL) : request_admission(p->deps, q);
     } else if (q->producer.epoch < open.producer_epoch) {
         rc = err_set(BUS_ERR_INVALID_PRODUCER_EPOCH,
@@ -262,14 +298,62 @@ free_write(struct marker_write *w)
     free(w);
 }
 
-/** Returns true if a coordinator that has lost state repeats the marker of an earlier transaction.
- */
 static bool
-is_outdated(const struct marker_write *w, int flags, struct bytes history)
+may_be_outdated(int flags, struct bytes history)
 {
-    return (flags & TXN_FLAG_LOADED) && !(flags & TXN_FLAG_RAISE) && history.len > 0 &&
-           txn_position_is_before(txn_history_decode(history).end,
-               get_admission(w->participant, &w->partition, w->marker.producer_id)->history_end);
+    return (flags & TXN_FLAG_LOADED) && !(flags & TXN_FLAG_RAISE) && history.len > 0;
+}
+
+struct batch_search {
+    int64_t producer_id;
+    bool is_found;
+};
+
+static bool
+match_batch(void *context, const struct batch_header *header)
+{
+    struct batch_search *search = context;
+    search->is_found = header->producer_id == search->producer_id && batch_has_txn_records(header);
+    return !search->is_found;
+}
+
+/** Returns true if a transaction of the same producer before `open` has a batch soon after
+ * `offset`. */
+static bool
+has_earlier_batch(struct log *log, const struct open_txn *open, int64_t offset)
+{
+    struct batch_search search = {open->producer_id, false};
+    for (size_t bytes = 0;
+         !search.is_found && offset < open->first_offset && bytes < SEARCH_BYTES;) {
+        struct log_slice slice;
+        const struct log_read_options options = {.offset = offset,
+            .end_offset = &open->first_offset,
+            .max_bytes = SEARCH_BYTES - bytes,
+            .isolation = LOG_READ_END,
+            .at_least_one = true,
+            .on_batch = match_batch,
+            .context = &search};
+        (void)log_read(log, &options, &slice); /* what cannot be read is no evidence */
+        bytes += slice.bytes;
+        offset = slice.next_offset > offset ? slice.next_offset : INT64_MAX;
+        log_slice_release(&slice);
+    }
+    return search.is_found;
+}
+
+/** Returns true if a coordinator that has lost state repeats the marker of a transaction before
+ * `open`. */
+static bool
+is_outdated(const struct marker_write *w, struct log *log, const struct open_txn *open, int flags,
+    struct bytes encoded)
+{
+    if (!may_be_outdated(flags, encoded))
+        return false;
+    const struct txn_history history = txn_history_decode(encoded);
+    const struct txn_admission *last =
+        get_admission(w->participant, &w->partition, open->producer_id);
+    return txn_position_is_before(history.end, last->history_end) ||
+           (history.admitted_end > 0 && has_earlier_batch(log, open, history.admitted_end - 1));
 }
 
 static int
@@ -284,8 +368,8 @@ append_marker(struct marker_write *w, struct txn_producer producer, int flags, s
         return rc;
     struct open_txn open;
     bool is_open = log_find_open_txn(log->log, producer.id, &open);
-    w->has_next =
-        is_open && (open.producer_epoch > producer.epoch || is_outdated(w, flags, encoded));
+    w->has_next = is_open && (open.producer_epoch > producer.epoch ||
+                                 is_outdated(w, log->log, &open, flags, encoded));
     if (w->has_next) {
         struct log_bounds bounds = {0};
         rc = log_bounds(log->log, &bounds);
@@ -308,7 +392,7 @@ append_marker(struct marker_write *w, struct txn_producer producer, int flags, s
         return rc < 0 ? rc : err_set(BUS_ERR_REQUEST_TIMED_OUT, "the append lock is busy");
     const struct txn_position end = {result.leader_epoch, result.base_offset + 1};
     struct txn_position start = is_open && !is_earlier ? position_of(log, &open) : end;
-    w->ended = (struct txn_history){end, start.leader_epoch >= 0 ? start : end, end};
+    w->ended = (struct txn_history){end, start.leader_epoch >= 0 ? start : end, end, 0};
     trackers_record_marker(deps->trackers, log, result.base_offset);
     return 0;
 }
@@ -325,7 +409,8 @@ check_marker(struct marker_write *w, bool flushes)
 }
 
 static int
-decide_offsets(struct marker_write *w, struct txn_producer producer)
+decide_offsets(
+    struct marker_write *w, struct txn_producer producer, int flags, struct bytes encoded)
 {
     struct pending_offsets *offsets = w->participant->offsets;
     struct state_log *log = w->participant->deps->state_log;
@@ -334,7 +419,16 @@ decide_offsets(struct marker_write *w, struct txn_producer producer)
     if (rc < 0)
         return rc;
     w->unload_count = offsets->unload_count;
-    w->has_next = pending_offsets_decide(offsets, index, producer, w->marker.commits);
+    const struct txn_history history = txn_history_decode(encoded);
+    int64_t number = history.end.offset;
+    bool has_later = may_be_outdated(flags, encoded) &&
+                     pending_offsets_find_number(offsets, index, producer) > number;
+    w->has_next =
+        has_later || pending_offsets_decide(offsets, index, producer, w->marker.commits, &history);
+    if (!w->has_next && !(flags & TXN_FLAG_RAISE) && number < INT64_MAX) {
+        const struct txn_position end = {producer.epoch, number + 1};
+        w->ended = (struct txn_history){end, {producer.epoch, number}, end, 0};
+    }
     if (!pending_offsets_find_decided(offsets, index, producer.id, false))
         state_log_barrier_start(log, index, &w->barrier, &w->task);
     return 0;
@@ -397,7 +491,7 @@ write_marker(struct txn_participant *p, struct peer_caller caller,
     int rc = task_init(&w->task, p->deps->tasks, TASK_REQUEST, await_commit, w);
     if (rc == 0)
         rc = txn_partition_has_offsets(p->deps, partition)
-                 ? decide_offsets(w, producer)
+                 ? decide_offsets(w, producer, flags, history)
                  : append_marker(w, producer, flags, history);
     if (rc < 0) {
         free_write(w);

@@ -45,9 +45,11 @@ struct txn_question {
     const char *transactional_id, *account; /* borrowed; only for an admission */
     struct task *task;                      /* woken when the caller should call again */
 
+    int64_t number; /* set by an admission of offsets; see pending_offsets.h */
     struct txn_question **list, *prev, *next;
     struct peer_call call;
     int32_t leader_epoch; /* when the call started */
+    int64_t admitted_end; /* for a batch of V1, sent as a history in Data */
     int64_t retry_ms, expires_ms;
 };
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The entries of pending offsets. The name in their key is the group id, and the suffix is
- * `producer_id:i64 epoch:i16`. With the epoch, one flush stores both the marker of a transaction
- * and the offsets of the next.
+ * `producer_id:i64 epoch:i16`, and `number:i64` unless that is 0. With the epoch, one flush stores
+ * both the marker of a transaction and the offsets of the next.
  */
 #include "coordinator/txn/pending_offsets.h"
 
@@ -19,6 +19,7 @@
 
 enum {
     SUFFIX_BYTES = 8 + 2,
+    NUMBERED_SUFFIX_BYTES = SUFFIX_BYTES + 8,
     RECORD_BYTES = 128, /* at least the size of a commit record without its strings */
 };
 
@@ -42,6 +43,7 @@ struct pending_entry {
     struct pending_group *group;
     struct pending_entry *prev, *next, *bucket_prev, *bucket_next;
     struct txn_producer producer;
+    int64_t number;
     enum pending_step step;
     bool commits;                   /* once it is decided */
     struct pending_offset *offsets; /* owned; hash table by partition */
@@ -186,7 +188,7 @@ get_group(struct pending_offsets *table, const char *name)
 /** Creates an empty entry. Returns NULL, and sets `*rc`, after a failure. */
 static struct pending_entry *
 add_entry(struct pending_offsets *table, const char *group, struct txn_producer producer,
-    const char *user, int *rc)
+    int64_t number, const char *user, int *rc)
 {
     size_t length = strlen(user);
     struct pending_entry *e = calloc(1, sizeof *e + length + 1);
@@ -201,10 +203,13 @@ add_entry(struct pending_offsets *table, const char *group, struct txn_producer 
     memcpy(e->user, user, length);
     e->producer = producer;
     e->first_serial = ++table->serial;
-    uint8_t suffix[SUFFIX_BYTES];
+    e->number = number;
+    uint8_t suffix[NUMBERED_SUFFIX_BYTES];
     bytes_put_i64(suffix, producer.id);
     bytes_put_i16(suffix + 8, producer.epoch);
-    const struct state_log_key key = {STATE_LOG_PENDING_OFFSETS, group, {suffix, sizeof suffix}};
+    bytes_put_i64(suffix + SUFFIX_BYTES, number);
+    const struct state_log_key key = {STATE_LOG_PENDING_OFFSETS, group,
+        {suffix, number != 0 ? NUMBERED_SUFFIX_BYTES : SUFFIX_BYTES}};
     if ((*rc = state_log_open(table->deps->state_log, &key, e, &e->object)) == 0)
         return e;
     free_entry(table, e);
@@ -270,7 +275,7 @@ write_decision(struct pending_entry *e)
 }
 
 int
-pending_offsets_put(struct pending_offsets *table, struct txn_producer producer,
+pending_offsets_put(struct pending_offsets *table, struct txn_producer producer, int64_t number,
     const struct offsets_commit *commit)
 {
     const struct txn_deps *deps = table->deps;
@@ -281,7 +286,7 @@ pending_offsets_put(struct pending_offsets *table, struct txn_producer producer,
     if (e && e->step != PENDING_OPEN)
         return err_set(BUS_ERR_CONCURRENT_TRANSACTIONS,
             "the offsets of the previous transaction are still being written: retry");
-    if (!e && !(e = add_entry(table, commit->group, producer, commit->user, &rc)))
+    if (!e && !(e = add_entry(table, commit->group, producer, number, commit->user, &rc)))
         return rc;
     size_t bytes = e->record_bytes + strlen(e->user);
     for (size_t i = 0; i < commit->count; i++)
@@ -346,9 +351,20 @@ pending_offsets_find_committing(
 
 /* ---- markers --------------------------------------------------------------------------------- */
 
+int64_t
+pending_offsets_find_number(
+    struct pending_offsets *table, int32_t partition, struct txn_producer producer)
+{
+    for (const struct pending_entry *e = *bucket_of(table, producer.id); e; e = e->bucket_next)
+        if (e->producer.id == producer.id && e->producer.epoch == producer.epoch &&
+            e->group->partition == partition && e->step == PENDING_OPEN)
+            return e->number;
+    return -1;
+}
+
 bool
-pending_offsets_decide(
-    struct pending_offsets *table, int32_t partition, struct txn_producer producer, bool commits)
+pending_offsets_decide(struct pending_offsets *table, int32_t partition,
+    struct txn_producer producer, bool commits, const struct txn_history *history)
 {
     bool has_next = false;
     for (struct pending_entry *e = *bucket_of(table, producer.id); e; e = e->bucket_next) {
@@ -360,7 +376,10 @@ pending_offsets_decide(
             continue;
         }
         e->step = PENDING_DECIDED;
-        e->commits = commits && e->producer.epoch == producer.epoch;
+        const struct txn_position start = {e->producer.epoch, e->number};
+        e->commits = e->number < history->end.offset
+                         ? txn_history_has_commit(history, start)
+                         : commits && e->producer.epoch == producer.epoch;
         e->last_serial = ++table->serial;
     }
     return has_next;
@@ -448,12 +467,15 @@ static int
 restore_entry(struct pending_offsets *table, const struct state_log_key *key,
     const struct pending_offsets_value *value)
 {
-    if (key->suffix.len != SUFFIX_BYTES)
+    int64_t number = key->suffix.len == NUMBERED_SUFFIX_BYTES
+                         ? bytes_get_i64(key->suffix.data + SUFFIX_BYTES)
+                         : 0;
+    if (key->suffix.len != SUFFIX_BYTES && number <= 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the key of its pending offsets is malformed");
     const struct txn_producer producer = {
         bytes_get_i64(key->suffix.data), bytes_get_i16(key->suffix.data + 8)};
     int rc = 0;
-    struct pending_entry *e = add_entry(table, key->name, producer, value->user, &rc);
+    struct pending_entry *e = add_entry(table, key->name, producer, number, value->user, &rc);
     for (int32_t i = 0; e && rc == 0 && i < value->offsets_count; i++) {
         const struct pending_offsets_value_offset *o = &value->offsets[i];
         const struct topic_image *topic =

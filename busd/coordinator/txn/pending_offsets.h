@@ -3,6 +3,10 @@
  * are pending in a state log entry for each group and transaction. The marker is one atomic write:
  * the tombstone of that entry and, for a commit, ordinary commit records.
  *
+ * In the history of this partition, a position is a producer epoch and a transaction's number,
+ * which each marker of V1 increments. An entry has the number that was current at its admission
+ * (P6).
+ *
  * Thread: event loop.
  */
 #ifndef COORDINATOR_TXN_PENDING_OFFSETS_H
@@ -10,6 +14,7 @@
 
 #include "coordinator/state_log/object.h"
 #include "coordinator/txn/deps.h"
+#include "coordinator/txn/history.h"
 
 struct offsets_commit;
 struct wait_list;
@@ -33,7 +38,7 @@ void pending_offsets_fini(struct pending_offsets *table);
  * Adds offsets to a transaction that has just been admitted, as the change table->serial. Returns
  * 0, CONCURRENT_TRANSACTIONS, or an error of state_log_open() or state_log_reserve().
  */
-int pending_offsets_put(struct pending_offsets *table, struct txn_producer producer,
+int pending_offsets_put(struct pending_offsets *table, struct txn_producer producer, int64_t number,
     const struct offsets_commit *commit);
 
 /**
@@ -57,12 +62,17 @@ struct wait_list *pending_offsets_find_unstable(
 struct wait_list *pending_offsets_find_committing(
     const struct pending_offsets *table, const char *group, uint64_t serial);
 
+/** Returns the transaction number of a producer epoch's undecided entries in a partition, or -1. */
+int64_t pending_offsets_find_number(
+    struct pending_offsets *table, int32_t partition, struct txn_producer producer);
+
 /**
- * Decides the entries of a transaction in a partition of the state log, and aborts those of
- * earlier epochs. Writes nothing yet. Returns true if the producer has an entry of a later epoch.
+ * Decides the entries of a transaction in a partition of the state log. Earlier ones are aborted,
+ * unless `history` has their commit. Writes nothing yet. Returns true if the producer has an entry
+ * of a later epoch.
  */
-bool pending_offsets_decide(
-    struct pending_offsets *table, int32_t partition, struct txn_producer producer, bool commits);
+bool pending_offsets_decide(struct pending_offsets *table, int32_t partition,
+    struct txn_producer producer, bool commits, const struct txn_history *history);
 
 /**
  * Returns a list to wait in if a producer's decided entries in a partition are not all deleted yet,

@@ -175,6 +175,9 @@ decide(struct txn *txn, bool commits, enum txn_ending ending)
     for (struct txn_registration *p = txn->partitions; p; p = p->hh.next) {
         p->marker = p->is_admitted ? TXN_MARKER_DUE : TXN_MARKER_NONE;
         p->is_admitted = false;
+        if (ending == TXN_ENDING_V1)
+            txn_history_set_admitted(&txn->history, p);
+        p->admitted_end = 0;
     }
     txn->marker_count = txn->admitted_count;
     txn->admitted_count = 0;

@@ -50,9 +50,10 @@ enum txn_marker_state { TXN_MARKER_NONE, TXN_MARKER_DUE, TXN_MARKER_SENDING };
 /** A partition that is registered in the state. */
 struct txn_registration {
     struct txn_partition partition;
-    uint64_t version;  /* that has added it */
-    bool is_admitted;  /* it may have batches of the open transaction */
-    bool is_unwritten; /* this coordinator has added it, and has admitted no first batch since */
+    uint64_t version;     /* that has added it */
+    bool is_admitted;     /* it may have batches of the open transaction */
+    bool is_unwritten;    /* this coordinator has added it, and has admitted no first batch since */
+    int64_t admitted_end; /* 1 + the highest log end offset at an admission; 0 if unknown */
     enum txn_marker_state marker; /* of the decided transaction */
     UT_hash_handle hh;
 };

@@ -466,24 +466,33 @@ leave_orphan(void)
 
 /** Opens a second transaction, and takes its coordinator back to the decision of the first. */
 static struct txn_entry *
-roll_coordinator_back(bool commits)
+roll_coordinator_back(bool commits, bool changes_leader)
 {
     start(PROTOCOL_V1, false);
+    held = HOLD_MARKERS;
     begin(commits, PRODUCER_IDLE);
-    begin(false, PRODUCER_ENDING);
     if (cluster.sim->failed)
         return NULL;
     struct txn_entry *e = sim_broker(COORDINATOR)->txns->coordinator.entries;
+    struct buf history = {0};
+    buf_put(&history, e->txn.history.data, e->txn.history.length);
+    release_calls();
+    begin(false, PRODUCER_ENDING);
+    if (changes_leader)
+        move_leader(sim_topic_name(TOPIC_A), 0, SPARE);
     e->txn.state = commits ? TXN_PREPARE_COMMIT : TXN_PREPARE_ABORT;
     buf_clear(&e->txn.history);
+    if (changes_leader) /* the old leader must manage without the offsets of the admissions */
+        buf_put(&e->txn.history, history.data, history.length);
+    buf_fini(&history);
     return e;
 }
 
 /* P6: a coordinator that has lost state repeats a COMMIT during a later transaction. */
 static void
-repeat_outdated_marker(void)
+repeat_commit(bool changes_leader)
 {
-    struct txn_entry *e = roll_coordinator_back(true);
+    struct txn_entry *e = roll_coordinator_back(true, changes_leader);
     if (!e)
         return;
     sim_producer_stop(&producer);
@@ -495,11 +504,23 @@ repeat_outdated_marker(void)
     move_coordinator(SPARE);
 }
 
+static void
+repeat_outdated_marker(void)
+{
+    repeat_commit(false);
+}
+
+static void
+repeat_marker_to_new_leader(void)
+{
+    repeat_commit(true);
+}
+
 /* P6: it takes an abort for a repetition, and sends no marker before the next transaction. */
 static void
 forget_transaction(void)
 {
-    struct txn_entry *e = roll_coordinator_back(false);
+    struct txn_entry *e = roll_coordinator_back(false, false);
     if (!e)
         return;
     e->txn.admitted_count = 0;
@@ -532,6 +553,7 @@ static const struct race {
     {"corrupt-marker", corrupt_marker},
     {"corrupt-first-batch", corrupt_first_batch},
     {"outdated-marker", repeat_outdated_marker},
+    {"outdated-marker-new-leader", repeat_marker_to_new_leader},
     {"forgotten-transaction", forget_transaction},
 };
 
