@@ -75,6 +75,7 @@ struct partition_reader {
     int64_t route_index;       /* the local broker's metadata index before `route` was looked up */
     uint32_t route_conn_epoch; /* the connection's epoch at that time; 0: never looked up */
     int64_t next_attach_ns;    /* while fetching: when to try the local replica again */
+    uint64_t reported_end;     /* 1 + the last offset that it has reported as corrupt, or 0 */
     int64_t next_mirror_ns;    /* while fetching: when to request a mirror again */
     int64_t mirror_retry_ms;   /* the last such delay */
     int64_t known_end;         /* the end that the leader reported last, or -1 */

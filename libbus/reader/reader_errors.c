@@ -84,18 +84,32 @@ try_next_generation(struct partition_reader *reader, const struct reader_context
     return false;
 }
 
-/* Continues at the leader, while busd repairs the local replica. Returns 1. */
-static int
-leave_corrupt_replica(struct partition_reader *reader)
+/*
+ * busd verifies the batch that it looks up, and so learns of the corruption. Returns true if it
+ * finds a valid batch, as after it has rewritten a marker. Preserves the error text.
+ */
+static bool
+report_corruption(struct partition_reader *reader, int64_t offset)
 {
     const struct shm_source *source = &reader->attachment.mapping.source;
     struct shm_segment *segment;
     uint32_t position;
-    int64_t offset =
-        reader->iter_state == ITER_UNDECIDED ? reader->lookahead.cursor.offset : reader->position;
-    /* busd verifies the batch that it looks up, and so learns of the corruption. */
-    if (source->open(source->context, -1, offset, &segment, &position) == 0)
+    char text[ERR_TEXT_BYTES_MAX];
+    memcpy(text, err_text(), sizeof text);
+    bool is_valid = source->open(source->context, -1, offset, &segment, &position) == 0;
+    if (is_valid)
         shm_segment_unref(&segment);
+    reader->reported_end = (uint64_t)offset + 1;
+    err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", text);
+    return is_valid;
+}
+
+/* Continues at the leader, while busd repairs the local replica. Returns 1. */
+static int
+leave_corrupt_replica(struct partition_reader *reader)
+{
+    (void)report_corruption(reader,
+        reader->iter_state == ITER_UNDECIDED ? reader->lookahead.cursor.offset : reader->position);
     reader_start_fetching(reader);
     reader->next_attach_ns = clock_mono_ns() + REPLACE_WAIT_MS * NS_PER_MS;
     return 1;
@@ -107,9 +121,14 @@ reader_handle_corruption(struct partition_reader *reader, const struct reader_co
     /* busd has an index of transactions, and so may not need the marker. */
     if (reader->source != SOURCE_LOCAL || reader->iter_state == ITER_UNDECIDED)
         return leave_corrupt_replica(reader);
-    return try_next_generation(reader, context)
-               ? 1
-               : reader_return_error(reader, -BUS_ERR_CORRUPT_MESSAGE);
+    if (try_next_generation(reader, context))
+        return 1;
+    bool may_report =
+        reader->source == SOURCE_LOCAL && reader->reported_end != (uint64_t)reader->position + 1;
+    if (!may_report || !report_corruption(reader, reader->position))
+        return reader_return_error(reader, -BUS_ERR_CORRUPT_MESSAGE);
+    reader_set_position(reader, reader->position);
+    return 1;
 }
 
 /* Returns true if the reader must query busd before it knows that the topic is still the same. */

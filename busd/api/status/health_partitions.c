@@ -22,11 +22,12 @@ struct findings {
 
 static void
 survey_corruption(struct survey *s, struct findings *found, const struct topic_image *topic,
-    const struct cached_log *log)
+    const struct cached_log *log, const struct log_faults *faults)
 {
-    struct replica_corruption corruption;
+    struct replica_corruption corruption = {
+        .offset = faults->lost_offset, .end_offset = faults->lost_end_offset, .source_node = -1};
     char source[48] = "no replica has them";
-    if (!replica_get_corruption(log, &corruption))
+    if (corruption.end_offset == 0 && !replica_get_corruption(log, &corruption))
         return;
     if (corruption.source_node >= 0)
         snprintf(source, sizeof source, "waiting for broker %d", corruption.source_node);
@@ -49,7 +50,7 @@ survey_log(struct survey *s, struct findings *found, const struct topic_image *t
                                                            : NULL;
     if (subjects)
         subjects_add(subjects, "%s-%d", topic->name, log->partition);
-    survey_corruption(s, found, topic, log);
+    survey_corruption(s, found, topic, log, &faults);
     struct unresolved_txn txn;
     if (log_find_unresolved_txn(log->log, &txn) && replica_check_leader(log) == 0)
         subjects_add(&found->unresolved, "%s:%d --offset %" PRId64 " (producer %" PRId64 ")",

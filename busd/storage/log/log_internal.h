@@ -122,6 +122,7 @@ struct segment {
     unsigned codecs;            /* codecs seen in those ranges, as 1 << enum codec */
     struct log_file *file;      /* holds a reference, or NULL */
     struct index index;
+    int64_t lost_offset, lost_end_offset; /* the last corrupt range that a lookup has met, or 0 */
 };
 
 /** The start offset of a leader epoch. */

@@ -5,16 +5,25 @@
 
 #include "base/bytes.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "record/transactions.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/segments.h"
+#include "storage/log/transactions_internal.h"
 #include "storage/segment/batch_reader.h"
 
 #include <fcntl.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
+
+enum {
+    PRODUCER_SEARCH_OFFSETS = 65536, /* bounds the headers that are read for a corrupt marker */
+    WRONG_ID_BYTES_MAX = 2,          /* producer ids are random, so two of them differ in more */
+    CONTROL_PREFIX_BYTES = 8,        /* of a marker's record, up to the byte with the decision */
+};
 
 void
 log_add_hint(struct log *log, const struct segment *segment, int64_t offset, int64_t position)
@@ -140,9 +149,19 @@ correct_marker(uint8_t *batch)
     return false;
 }
 
+void
+log_build_marker(
+    const struct log *log, const struct txn_marker *marker, int64_t offset, uint8_t *batch)
+{
+    batch_write_marker(batch, marker, -1);
+    size_t n = log->epoch_count;
+    while (n > 0 && log->epochs[n - 1].start_offset > offset)
+        n--;
+    batch_patch(batch, offset, n > 0 ? log->epochs[n - 1].epoch : 0);
+}
+
 bool
-log_rewrite_marker(
-    struct log *log, const struct segment *segment, int64_t position, const uint8_t *batch)
+log_rewrite_marker(struct log *log, struct segment *segment, int64_t position, const uint8_t *batch)
 {
     char *path = segment_path(log, segment);
     int fd = path ? open(path, O_WRONLY | O_CLOEXEC) : -1;
@@ -151,6 +170,8 @@ log_rewrite_marker(
     if (fd >= 0)
         close(fd);
     free(path);
+    if (is_written && segment->lost_offset == bytes_get_i64(batch + BATCH_AT_BASE_OFFSET))
+        segment->lost_end_offset = 0;
     if (is_written)
         trace(TRACE_WARNING,
             "%s: rewrote the corrupt transaction marker at offset %" PRId64 "; check the disk",
@@ -167,8 +188,8 @@ log_skipped_marker_size(const struct batch_reader *reader, int64_t offset)
 
 /* Returns true if the bytes that the reader has skipped were a marker, and are corrected now. */
 static bool
-restore_marker(struct log *log, const struct segment *segment, const struct batch_reader *reader,
-    int64_t offset)
+restore_marker(
+    struct log *log, struct segment *segment, const struct batch_reader *reader, int64_t offset)
 {
     uint8_t batch[BATCH_MARKER_BYTES];
     if (!log->txns || !log_skipped_marker_size(reader, offset) ||
@@ -279,10 +300,100 @@ locate(struct log *log, struct segment *segment, int64_t offset, struct batch_re
     return rc == READER_END ? check_segment_end(log, segment, offset, reader) : rc;
 }
 
+/* Returns true if two of the three fields that tell a marker from a data batch are intact. */
+static bool
+resembles_marker(const uint8_t *batch)
+{
+    uint8_t model[BATCH_MARKER_BYTES];
+    batch_write_marker(model, &(struct txn_marker){0}, -1);
+    int count =
+        bytes_get_i16(batch + BATCH_AT_ATTRIBUTES) == bytes_get_i16(model + BATCH_AT_ATTRIBUTES);
+    count += bytes_get_i32(batch + BATCH_AT_BASE_SEQUENCE) == -1;
+    count += !memcmp(batch + BATCH_HEADER_BYTES, model + BATCH_HEADER_BYTES, CONTROL_PREFIX_BYTES);
+    return count >= 2;
+}
+
+static int
+count_different_bytes(int64_t a, int64_t b)
+{
+    int count = 0;
+    for (uint64_t bits = (uint64_t)(a ^ b); bits != 0; bits >>= 8)
+        count += (bits & UINT8_MAX) != 0;
+    return count;
+}
+
+/* Returns the transactional producer before `end_offset` whose id is closest to `id`, or -1. */
+static int64_t
+find_producer(struct log *log, int64_t end_offset, int64_t id)
+{
+    int64_t found = -1;
+    int limit = WRONG_ID_BYTES_MAX;
+    int64_t offset = max_i64(end_offset - PRODUCER_SEARCH_OFFSETS, log->segments[0]->base_offset);
+    for (int64_t from = -1; offset > from && offset < end_offset && limit > 0;) {
+        struct batch_reader reader;
+        const struct batch_header *batch = &reader.batch;
+        struct segment *segment = log->segments[segments_find(log, offset)];
+        from = offset;
+        int rc = locate(log, segment, from, &reader);
+        if (rc == -BUS_ERR_CORRUPT_MESSAGE)
+            offset = batch->base_offset;
+        for (; rc == READER_BATCH && batch->base_offset < end_offset;
+             rc = batch_reader_next(&reader)) {
+            int count = count_different_bytes(batch->producer_id, id);
+            bool is_closer = count <= limit && batch->producer_id != found;
+            if (is_closer && batch_has_txn_records(batch) &&
+                log_verify_batch(segment, &reader) == 1) {
+                found = batch->producer_id;
+                limit = count;
+            }
+            offset = batch_next_offset(batch);
+        }
+        batch_reader_fini(&reader);
+    }
+    return found;
+}
+
+/*
+ * Rewrites the range that the reader has skipped, which has the size of a marker, if it is known to
+ * be one. A lost record can have that size too, and must remain an error.
+ */
+static void
+rebuild_marker(
+    struct log *log, struct segment *segment, const struct batch_reader *reader, int64_t offset)
+{
+    uint8_t batch[BATCH_MARKER_BYTES];
+    struct txn_marker marker = {0};
+    if (!txns_recall_marker(log, offset, &marker)) {
+        if (pread_exact(reader->fd, batch, sizeof batch, reader->corrupt_position) < 0 ||
+            !resembles_marker(batch))
+            return;
+        marker.producer_id =
+            find_producer(log, offset, bytes_get_i64(batch + BATCH_AT_PRODUCER_ID));
+        if (marker.producer_id < 0 || !txns_infer_marker(log, offset, &marker))
+            return;
+    }
+    log_build_marker(log, &marker, offset, batch);
+    (void)log_rewrite_marker(log, segment, reader->corrupt_position, batch);
+}
+
 int
 log_locate(struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
 {
     int rc = locate(log, segment, offset, reader);
+    /* A replica gets the original by a repair. */
+    bool is_lost = rc == -BUS_ERR_CORRUPT_MESSAGE && !log_is_replicated(log);
+    if (is_lost && log->txns && log_skipped_marker_size(reader, offset)) {
+        rebuild_marker(log, segment, reader, offset);
+        batch_reader_fini(reader);
+        rc = locate(log, segment, offset, reader);
+    }
+    if (is_lost && rc < 0 &&
+        reader->batch.base_offset > max_i64(offset, segment->lost_end_offset)) {
+        segment->lost_offset = offset;
+        segment->lost_end_offset = reader->batch.base_offset;
+    } else if (rc == READER_BATCH && offset == segment->lost_offset) {
+        segment->lost_end_offset = 0;
+    }
     if (rc < 0)
         log_report_corruption(log, segment, offset);
     return rc;

@@ -60,6 +60,12 @@ bool log_skipped_marker_size(const struct batch_reader *reader, int64_t offset);
  * corrupt as before. Returns false if it cannot write.
  */
 bool log_rewrite_marker(
-    struct log *log, const struct segment *segment, int64_t position, const uint8_t *batch);
+    struct log *log, struct segment *segment, int64_t position, const uint8_t *batch);
+
+struct txn_marker;
+
+/** Writes the BATCH_MARKER_BYTES that replace a lost marker at `offset` to `batch`. */
+void log_build_marker(
+    const struct log *log, const struct txn_marker *marker, int64_t offset, uint8_t *batch);
 
 #endif

@@ -218,6 +218,54 @@ log_find_unresolved_txn(struct log *log, struct unresolved_txn *out)
     return is_found;
 }
 
+struct marker_query {
+    int64_t offset;
+    struct txn_marker *marker;
+    bool is_known;
+};
+
+static void
+match_recent(void *context, const struct aborted_txn *range, bool commits)
+{
+    struct marker_query *query = context;
+    if (range->last_offset != query->offset)
+        return;
+    *query->marker = (struct txn_marker){.producer_id = range->producer_id, .commits = commits};
+    query->is_known = true;
+}
+
+bool
+txns_recall_marker(const struct log *log, int64_t offset, struct txn_marker *marker)
+{
+    struct marker_query query = {offset, marker, false};
+    if (log->txns && log->txns->resolution_count == 0) /* several can share an offset */
+        recent_txns_each_ended(&log->txns->recent, match_recent, &query);
+    return query.is_known;
+}
+
+static void
+match_aborted(void *context, const struct aborted_txn *txn)
+{
+    struct marker_query *query = context;
+    if (txn->producer_id != query->marker->producer_id)
+        return;
+    query->marker->commits = false;
+    query->is_known = txn->last_offset == query->offset;
+}
+
+bool
+txns_infer_marker(struct log *log, int64_t offset, struct txn_marker *marker)
+{
+    const struct log_txns *txns = log->txns;
+    if (!txns || offset >= txns->saved_offset || txns->unknown.end_offset > log->start_offset)
+        return false;
+    const struct open_txn *open = open_txns_find(&txns->recent.open, marker->producer_id);
+    struct marker_query query = {offset, marker, !open || open->first_offset > offset};
+    const struct txn_search search = {offset, offset + 1, match_aborted, &query};
+    marker->commits = true;
+    return txns_search_index(log, &search) == 0 && query.is_known;
+}
+
 static const struct txn_resolution *
 find_resolution(const struct log_txns *txns, int64_t first_offset)
 {
@@ -266,12 +314,9 @@ build_resolved_marker(
     const struct txn_resolution *resolution = find_resolution(log->txns, txn->first_offset);
     if (!resolution)
         return false;
-    batch_write_marker(batch,
-        &(struct txn_marker){.producer_id = txn->producer_id, .commits = resolution->commits}, -1);
-    size_t n = log->epoch_count;
-    while (n > 0 && log->epochs[n - 1].start_offset > offset)
-        n--;
-    batch_patch(batch, offset, n > 0 ? log->epochs[n - 1].epoch : 0);
+    log_build_marker(log,
+        &(struct txn_marker){.producer_id = txn->producer_id, .commits = resolution->commits},
+        offset, batch);
     return true;
 }
 
@@ -295,8 +340,8 @@ apply_resolutions(struct log *log, int64_t offset)
 
 /* Spares readers a seek, if one resolved marker fits exactly. A replica gets it by a repair. */
 static void
-write_resolution(struct log *log, const struct segment *segment, const struct batch_reader *reader,
-    int64_t offset)
+write_resolution(
+    struct log *log, struct segment *segment, const struct batch_reader *reader, int64_t offset)
 {
     const struct open_txn *txn = open_txns_first(&log->txns->recent.open);
     uint8_t batch[BATCH_MARKER_BYTES];

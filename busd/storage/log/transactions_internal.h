@@ -30,6 +30,15 @@ int txns_search(struct log *log, const struct txn_search *search);
 /** Like txns_search(), but also within an unknown range. log->txns must be set. */
 int txns_search_index(struct log *log, const struct txn_search *search);
 
+/** Sets `*marker` and returns true if the log still remembers a marker at `offset`. */
+bool txns_recall_marker(const struct log *log, int64_t offset, struct txn_marker *marker);
+
+/**
+ * Sets marker->commits from the index, given that its producer has a marker at `offset`. Returns
+ * false if the index does not cover that offset, or contradicts such a marker.
+ */
+bool txns_infer_marker(struct log *log, int64_t offset, struct txn_marker *marker);
+
 /** Returns true if log->txns->unresolved names a transaction that still has records. */
 bool txns_has_unresolved(const struct log *log);
 

@@ -316,6 +316,13 @@ log_faults(struct log *log, struct log_faults *faults)
     pthread_mutex_lock(&log->mutex);
     /* Only a successful preallocation clears disk_full, and without writers there may be none. */
     faults->lacks_space = log->disk_full && log_space_is_short(log);
+    faults->lost_offset = faults->lost_end_offset = 0;
+    for (size_t i = 0; i < log->count && !log_is_replicated(log); i++) {
+        if (log->segments[i]->lost_end_offset <= log->start_offset)
+            continue;
+        faults->lost_offset = log->segments[i]->lost_offset;
+        faults->lost_end_offset = log->segments[i]->lost_end_offset;
+    }
     faults->compaction_fails = log->options.cleanup.compact && log->cleaner.failure[0] != '\0';
     pthread_mutex_unlock(&log->mutex);
 }

@@ -124,7 +124,8 @@ struct log_faults {
     bool is_offline;  /* a flush has failed, or the control page is corrupt */
     bool lacks_space; /* its last preallocation failed, and preallocations still fail */
     bool maintenance_fails;
-    bool compaction_fails; /* the last run failed, or skipped a segment */
+    bool compaction_fails;                /* the last run failed, or skipped a segment */
+    int64_t lost_offset, lost_end_offset; /* a corrupt range of an unreplicated log, or 0 */
 };
 
 /** Reads the faults of a log. Blocks: briefly. */

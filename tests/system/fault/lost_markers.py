@@ -10,12 +10,20 @@ import tap
 from wire_client import batches, connection, txn
 
 OFFSETS = "__consumer_offsets"
-SETTINGS = {"offsets.topic.num.partitions": 1, "leader.imbalance.check.interval.ms": 3600000}
+SETTINGS = {"offsets.topic.num.partitions": 2, "leader.imbalance.check.interval.ms": 3600000}
 COMMITTED = ("-e", "-X", "isolation.level=read_committed")
 
 
 def stored(broker, topic):
     return cluster_load.stored_batches(broker, topic, 0)
+
+
+def state_partition(name):
+    return sum(name.encode()) % 2  # the lowest bit of Java's hash
+
+
+def name_in(partition, name):
+    return name if state_partition(name) == partition else name + "1"
 
 
 def start_move(topic, *replicas):
@@ -51,8 +59,11 @@ class Router:
         self.leader = b
 
     def call(self, name, version, **values):
+        key = values.get("TransactionalId") or values.get("TransactionalIds", [""])[0]
+        index = state_partition(values["GroupId"] if name == "TxnOffsetCommit" else key)
+
         def attempt():
-            broker = self.leader if name == "Produce" else brokers.leader(OFFSETS)
+            broker = self.leader if name == "Produce" else brokers.leader(OFFSETS, index)
             response = cluster_load.call(broker, name, version, **values)
             return 6 not in txn.errors(response) and response  # NOT_LEADER_OR_FOLLOWER
 
@@ -146,9 +157,13 @@ def single_replica():
         corrupt(b, "single", (1, 3), [at])
         got = b.busctl("consume", "single", *COMMITTED).stdout.split()
         assert got == ["yes1", "yes2", "yes3"] and stored(b, "single") == log, (at, got)
+    assert b.stop() == 0, b.busd.tail()
     corrupt(b, "single", [5])
+    b.start()
+    wait_leading("single", b)
     done = b.busctl("consume", "single", *COMMITTED, check=False)
     assert done.returncode != 0 and done.stdout.split() == ["yes1", "yes2"], done
+    assert f"single-0 on broker {b.node} (offsets 5 to 5;" in b.busctl("health", check=False).stdout
     assert b.stop() == 0, b.busd.tail()
     (b.partition_dir("single") / "transaction-checkpoint").unlink()
     b.start()
@@ -156,6 +171,36 @@ def single_replica():
     b.busctl("transaction", "resolve", "single:0", "--offset", 4, "--commit")
     b.wait_problem("unresolved_transactions", False)
     expect(b, "single", "yes1", "yes2", "yes3")
+
+
+def rebuilt_markers():
+    """The last record has the size of a marker, and must not be taken for one."""
+    create("rebuilt")
+    writer, other = (txn.start(Router(), name, txn.V1) for name in ("rebuilt", "spanning"))
+    other.send("rebuilt", "no")
+    write(writer, "rebuilt", "yes1", "no", "yes2")
+    end(other, "rebuilt", False)
+    write(writer, "rebuilt", "yes-marker")
+    values = ["yes1", "yes2", "yes-marker"]
+    for places in (60, 61), (17, 18), (22, 69), (11, 49, 50, 69), range(23, 43):
+        corrupt(b, "rebuilt", (2, 4, 7), places)
+        assert b.busctl("consume", "rebuilt", *COMMITTED).stdout.split() == values, places
+        corrupt(b, "rebuilt", (2, 4, 7), places)
+        done = b.busctl("consume", "rebuilt", "-e", "-X", "isolation.level=read_uncommitted")
+        assert len(done.stdout.split()) == 5, done
+        expect(b, "rebuilt", *values)
+        assert b.stop() == 0, b.busd.tail()
+        corrupt(b, "rebuilt", (2, 4, 7), places)
+        b.start()
+        wait_leading("rebuilt", b)
+        with connection.Client(b.socket) as client:
+            txn.read_committed(client, "rebuilt")
+        expect(b, "rebuilt", *values)
+    assert "rebuilt-0" not in b.busctl("health", check=False).stdout
+    assert len({len(batch[1]) for batch in stored(b, "rebuilt")[8:]}) == 1
+    corrupt(b, "rebuilt", [8], (22, 69))
+    assert b.busctl("consume", "rebuilt", *COMMITTED, check=False).returncode != 0
+    assert "rebuilt-0" in b.busctl("health", check=False).stdout
 
 
 def unclean_election():
@@ -183,9 +228,74 @@ def unclean_election():
     expect(c, "unclean", "yes-then-no", "yes-idle", "yes-v2", "yes")
 
 
-def slow_copy(topic, interrupts):
-    """The copy has an old value when the leader compacts."""
+def lost_offset_markers():
+    """The groups lose the markers of their pending offsets, but no decision is lost."""
+    for topic in "first", "second":
+        create(topic)
+    a.busctl("topic", "alter", OFFSETS, "-c", "min.insync.replicas=1")
+    spare = brokers.add()  # the state log needs three replicas
+    start_move(OFFSETS, b, c, spare)
+    brokers.wait_isr(OFFSETS, [b, c, spare])
+    assert spare.stop() == 0, spare.busd.tail()
+    router = Router()
+    names = "yes-no", "no-yes", "no-empty", "yes-none"
+    writers = [txn.start(router, name_in(1, name), txn.V1) for name in names]
+    groups = [name_in(0, name) for name in names]
+    for writer, group in zip(writers, groups):
+        writer.send_offset(group, "first", 1)
+        end(writer, OFFSETS, True)
+        writer.send_offset(group, "first", 2)
+    assert c.stop() == 0, c.busd.tail()
+    brokers.wait_isr(OFFSETS, [b])
+    for writer in writers:
+        end(writer, OFFSETS, writer.name.startswith("yes"))
+    a.busctl("topic", "alter", OFFSETS, "-c", "unclean.leader.election.enable=true")
+    b.kill()
+    c.start()
+    wait_leading(OFFSETS, c)
+    b.start()
+    for n in 0, 1:
+        writers[n].send_offset(groups[n], "second", 3)
+        end(writers[n], OFFSETS, n == 1)
+    assert writers[2].add_group(groups[2]) == 0
+    end(writers[2], OFFSETS, True)
+    with connection.Client(c.socket) as client:
+        got = [[txn.stable_offset(client, g, t) for t in ("first", "second")] for g in groups]
+    assert got == [[2, -1], [1, 3], [1, -1], [2, -1]], got
+
+
+def forced_replacement():
+    """The broker that is given up has the only intact markers of one topic, and the only markers
+    of another."""
+    router = Router()
+    for topic in "corrupt", "behind":
+        create(topic, "min.insync.replicas=1")
+        move(topic, b, c)
+    write(txn.start(router, "corrupt", txn.V1), "corrupt", "yes1", "no", "yes2")
+    writers = [txn.start(router, name_in(1, n), txn.V1) for n in ("yes-forced", "no-forced")]
+    for writer in writers:
+        writer.send("behind", writer.name)
+    assert c.stop() == 0, c.busd.tail()
+    corrupt(c, "corrupt", (1, 3))
+    for writer in writers:
+        end(writer, "behind", writer.name.startswith("yes"))
+    b.kill()
+    c.start()
+    brokers.replace(b, "--force")
+    wait_leading("behind", c)
+    router.leader = c
+    write(writers[0], "behind", "no")
+    write(writers[1], "behind", "yes")
+    for topic in "corrupt", "behind":
+        move(topic, b)
+    expect(b, "corrupt", "yes1", "yes2")
+    expect(b, "behind", writers[0].name, "yes")
+
+
+def start_slow_copy(topic, *replicas):
+    """Returns when `c` has an old value but not its tombstone, with the TopicData of that."""
     create(topic, "cleanup.policy=compact", "delete.retention.ms=0")
+    move(topic, *replicas)
     b.busctl("produce", topic, "-k", ":", stdin="deleted:old\n")
     lines = "".join(f"{n}:{'v' * 10000}\n" for n in range(200))
     b.busctl("produce", topic, "-k", ":", "-X", "batch.size=20000", stdin=lines)
@@ -194,8 +304,34 @@ def slow_copy(topic, interrupts):
     response = Router().call("Produce", 11, Acks=-1, TimeoutMs=60000, TopicData=data)
     assert not any(txn.errors(response)), response
     a.busctl("config", "set", "cluster.rebalance.bytes.per.second=20000")
-    start_move(topic, b, c)
+    start_move(topic, *replicas, c)
     brokers.until(lambda: stored(c, topic), "the start of the copy")
+    return data
+
+
+def leader_change():
+    """The next leader purges the tombstone while it is still a follower."""
+    start_slow_copy("handed", b, a)
+
+    def is_purged():
+        a.busctl("topic", "compact", "handed")
+        return not any(b"deleted" in batch[1] for batch in stored(a, "handed"))
+
+    brokers.until(is_purged, "the purge")
+    assert b"deleted" in stored(c, "handed")[0][1]
+    assert b.stop() == 0, b.busd.tail()
+    wait_leading("handed", a)
+    b.start()
+    a.busctl("config", "set", "cluster.rebalance.bytes.per.second=100000000")
+    brokers.wait_isr("handed", brokers)
+    assert not any(b"deleted" in batch[1] for batch in stored(c, "handed"))
+    move("handed", c)
+    assert len(c.busctl("consume", "-e", "handed").stdout.split()) == 200
+
+
+def slow_copy(topic, interrupts):
+    """The copy has an old value when the leader compacts."""
+    data = start_slow_copy(topic, b)
 
     def is_purged(name):
         for each in topic, name:
@@ -224,13 +360,18 @@ with cluster.Cluster(3, settings=SETTINGS) as brokers:
     a = brokers.controller()
     b, c = brokers.others(a)
     cluster_load.call(a, "FindCoordinator", 3, Key="any", KeyType=1)
-    brokers.wait_isr(OFFSETS, brokers)
+    for index in 0, 1:
+        brokers.wait_isr(OFFSETS, brokers, index)
     tap.run("a copy gets old COMMIT and ABORT markers that are corrupt", old_markers)
     tap.run("an unknown status stops readers and copies until it is resolved", unknown_status)
     tap.run("a leader keeps the tombstones that a copy needs", slow_copy, "slow", False)
     tap.run("a copy that has missed a tombstone starts again", slow_copy, "stopped", True)
     tap.run("a corrupt marker on the only replica hides no record", single_replica)
     tap.run("an unclean election that loses markers changes no status", unclean_election)
+    tap.run("the only replica rebuilds markers beyond correction", rebuilt_markers)
+    tap.run("a copy misses no tombstone when the leader changes", leader_change)
+    tap.run("giving up a broker with --force changes no status", forced_replacement)
+    tap.run("pending offsets that lose their marker keep their status", lost_offset_markers)
     is_clean = all(broker.stop() == 0 for broker in brokers.running())
     tap.case("the brokers shut down cleanly", is_clean, brokers.logs())
 tap.done()
