@@ -358,7 +358,8 @@ take_batches(const struct partition_reader *reader, struct batch_range *range, b
         if (it.count > max - taken.records || next > range->end_offset)
             break;
         if (__builtin_expect(it.base_offset != range->offset, 0) &&
-            (it.base_offset < range->offset || !has_gaps))
+            (it.base_offset < range->offset || !has_gaps ||
+                cursor_starts_below(it.end, range->end, next)))
             break;
         if (__builtin_expect(it.base_offset < verify_end, 0) && !batch_crc_ok(range->at, size))
             break;

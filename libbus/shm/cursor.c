@@ -236,7 +236,9 @@ read_batch(struct cursor *cursor, const uint8_t **bytes, struct batch_header *he
         return corruption_error(cursor, rc < 0 ? err_text() : "the batch is truncated");
     /* The CRC does not cover the base offset. Only compaction leaves gaps between batches. */
     int64_t next = batch_next_offset(header);
-    bool gap = header->base_offset > cursor->offset && !cursor_has_gaps(cursor);
+    bool gap = header->base_offset > cursor->offset &&
+               (!cursor_has_gaps(cursor) || cursor_starts_below(start + batch_bytes(header),
+                                                segment->bytes + cursor->end, next));
     if (next > cursor->end_offset || segment->base_offset > header->base_offset || gap)
         return corruption_error(cursor, "the batch has an unexpected offset");
     cursor->required_offset = next;

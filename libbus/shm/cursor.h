@@ -4,6 +4,7 @@
 #ifndef SHM_CURSOR_H
 #define SHM_CURSOR_H
 
+#include "base/bytes.h"
 #include "record/batch.h"
 #include "shm/partition.h"
 
@@ -136,6 +137,17 @@ cursor_has_gaps(const struct cursor *cursor)
     const struct shm_control *control = cursor->mapping->control;
     uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
     return (flags & (SHM_FLAG_COMPACTED | SHM_FLAG_OFFSET_GAPS)) != 0;
+}
+
+/**
+ * Returns true if a batch at `at`, with its header before `end`, starts below `offset`. This shows
+ * that the gap before the batch that ends at `offset` comes from a corrupt base offset.
+ */
+static inline bool
+cursor_starts_below(const uint8_t *at, const uint8_t *end, int64_t offset)
+{
+    return end - at >= BATCH_HEADER_BYTES && at[BATCH_AT_MAGIC] == BATCH_MAGIC &&
+           bytes_get_i64(at + BATCH_AT_BASE_OFFSET) < offset;
 }
 
 /** Makes the bytes readable that `tail` adds to the segment. Returns false if none, or corrupt. */

@@ -191,6 +191,8 @@ scan_segment(struct log *log, struct segment *segment, int64_t position)
     if (rc < 0)
         return rc;
     reader.allow_gaps = log_has_gaps(log);
+    reader.expected_offset = position == 0 ? segment->base_offset : -1;
+    reader.end_offset = segment_end_offset(log, segment);
     while (rc == 0) {
         int64_t lost;
         rc = batch_reader_next(&reader);

@@ -293,6 +293,7 @@ locate(struct log *log, struct segment *segment, int64_t offset, struct batch_re
     if (rc < 0)
         return rc;
     reader->allow_gaps = log_has_gaps(log);
+    reader->end_offset = segment_end_offset(log, segment);
     seek_to_start(segment, &start, reader);
     do
         rc = advance_toward(log, segment, offset, reader);

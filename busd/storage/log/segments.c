@@ -268,6 +268,8 @@ scan_to_end(const struct segment *segment, int fd, int64_t position, int64_t siz
     struct batch_reader reader;
     int rc = batch_reader_init(&reader, fd, position, size);
     reader.allow_gaps = segment->has_gaps;
+    reader.expected_offset = position == 0 ? segment->base_offset : -1;
+    reader.end_offset = segment->next_offset;
     struct offset_bounds range = {
         .min_offset = segment->base_offset, .end_offset = segment->next_offset};
     int64_t offset = segment->base_offset, from;

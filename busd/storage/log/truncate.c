@@ -57,6 +57,8 @@ scan_for_truncation(
     if (rc < 0)
         return rc;
     reader.allow_gaps = log_has_gaps(log);
+    reader.expected_offset = segment->base_offset;
+    reader.end_offset = segment_end_offset(log, segment);
     for (;;) {
         rc = batch_reader_next(&reader);
         if (rc == -BUS_ERR_CORRUPT_MESSAGE || (rc == READER_END && reader.position < end))

@@ -28,7 +28,8 @@ batch_reader_init(struct batch_reader *reader, int fd, int64_t position, int64_t
         .position = position,
         .batch_position = position,
         .end = end,
-        .expected_offset = -1};
+        .expected_offset = -1,
+        .end_offset = INT64_MAX};
     reader->window = malloc(READER_WINDOW_BYTES);
     return reader->window ? 0 : err_no_memory();
 }
@@ -116,12 +117,45 @@ load_header(struct batch_reader *reader)
     return window_fill(reader, reader->position, SMALL_WINDOW_BYTES + ahead);
 }
 
-/* The CRC does not cover the base offset, so check it against the previous batch. */
-static bool
-offset_is_valid(const struct batch_reader *reader, int64_t base_offset)
+/* Returns the base offset of the batch at `position`, or -1 if no valid header can be read there.
+ */
+static int64_t
+peek_base_offset(const struct batch_reader *reader, int64_t position)
 {
-    return reader->expected_offset < 0 || base_offset == reader->expected_offset ||
-           (reader->allow_gaps && base_offset > reader->expected_offset);
+    uint8_t copy[BATCH_HEADER_BYTES];
+    struct batch_header header;
+    bool is_buffered = window_available(reader, position) >= sizeof copy;
+    if (reader->end - position < BATCH_HEADER_BYTES ||
+        (!is_buffered && pread_exact(reader->fd, copy, sizeof copy, position) < 0))
+        return -1;
+    const uint8_t *bytes = is_buffered ? window_at(reader, position) : copy;
+    int rc = batch_header_read(bytes, (size_t)(reader->end - position), &header);
+    return rc == BATCH_OK ? header.base_offset : -1;
+}
+
+/*
+ * Returns true if a batch overlaps the one at `next_position`, but would fit if it started at
+ * `min_offset`. If it would not even fit then, the offset of the next batch is the corrupt one.
+ */
+static bool
+overlaps_next(const struct batch_reader *reader, const struct batch_header *header,
+    int64_t next_position, int64_t min_offset)
+{
+    int64_t next = peek_base_offset(reader, next_position);
+    return next < batch_next_offset(header) && next - header->last_offset_delta > min_offset;
+}
+
+/* The CRC does not cover the base offset, so check it against the neighbors. */
+static bool
+offset_is_valid(const struct batch_reader *reader, const struct batch_header *header)
+{
+    if (reader->expected_offset < 0 || header->base_offset == reader->expected_offset)
+        return true;
+    if (!reader->allow_gaps || header->base_offset < reader->expected_offset ||
+        batch_next_offset(header) > reader->end_offset)
+        return false;
+    return !overlaps_next(
+        reader, header, reader->position + (int64_t)batch_bytes(header), reader->expected_offset);
 }
 
 int
@@ -143,7 +177,7 @@ batch_reader_next(struct batch_reader *reader)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "position %" PRId64 ": batch is truncated at position %" PRId64, reader->position,
             reader->end);
-    if (!offset_is_valid(reader, header.base_offset))
+    if (!offset_is_valid(reader, &header))
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "position %" PRId64 ": found base offset %" PRId64 ", expected %" PRId64,
             reader->position, header.base_offset, reader->expected_offset);
@@ -192,13 +226,16 @@ header_is_plausible(
 
 /* Returns 1 if a valid batch starts at `position`, 0 if not, or a read error. */
 static int
-try_batch(struct batch_reader *reader, int64_t position, int64_t end_offset)
+try_batch(struct batch_reader *reader, int64_t position, int64_t min_offset, int64_t end_offset)
 {
     batch_reader_seek(reader, position, -1);
     int rc = batch_reader_next(reader);
     if (rc != READER_BATCH || batch_next_offset(&reader->batch) > end_offset)
         return rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE ? rc : 0;
-    return batch_reader_crc_ok(reader);
+    /* Its base offset may be corrupt too. The corruption before it has at least one offset. */
+    return overlaps_next(reader, &reader->batch, reader->position, min_offset + 1)
+               ? 0
+               : batch_reader_crc_ok(reader);
 }
 
 /*
@@ -230,7 +267,7 @@ find_valid_batch(
         if (window_available(reader, position) < BATCH_HEADER_BYTES)
             continue;
         if (header_is_plausible(reader, position, min_offset, end_offset)) {
-            rc = try_batch(reader, position, end_offset);
+            rc = try_batch(reader, position, min_offset, end_offset);
             tried += reader->position - position;
         }
         position++;

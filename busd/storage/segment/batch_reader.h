@@ -23,6 +23,7 @@ struct batch_reader {
     int64_t end;               /* the reader stops at this position */
     int64_t expected_offset;   /* base offset of the next batch; -1 if unknown */
     bool allow_gaps;           /* accept offset gaps (compacted logs) */
+    int64_t end_offset;        /* no batch after a gap ends later; INT64_MAX if unknown */
     uint8_t *window;           /* read buffer; owned */
     int64_t window_position;   /* file position of window[0] */
     size_t window_bytes;       /* valid bytes in the window */

@@ -532,6 +532,12 @@ test_corrupt_batches_are_rejected(void)
         CU_ASSERT_EQUAL(next_status(), -BUS_ERR_CORRUPT_MESSAGE);
         CU_ASSERT_EQUAL(cursor.offset, 0);
     }
+    /* Compaction leaves gaps, but no batch that overlaps the next one. */
+    atomic_fetch_or(&writer.control->flags, SHM_FLAG_COMPACTED);
+    memcpy(bytes, saved, sizeof saved);
+    bytes[BATCH_AT_BASE_OFFSET + 7] = 1;
+    cursor_seek(&cursor, 0);
+    CU_ASSERT_EQUAL(next_status(), -BUS_ERR_CORRUPT_MESSAGE);
     tear_down();
 }
 

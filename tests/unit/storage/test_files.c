@@ -388,10 +388,19 @@ test_reader_plausible_corruption(void)
     CU_ASSERT_EQUAL(batch_reader_resync(&reader, &range, &from), READER_BATCH);
     CU_ASSERT_EQUAL(from, 6);
     CU_ASSERT_EQUAL(reader.batch_position, positions[4]);
-    /* It is accepted if offset gaps are allowed. */
+    /* Nor does the search for a valid batch stop there. */
+    batch_reader_seek(&reader, positions[2], 4);
+    CU_ASSERT_EQUAL(batch_reader_resync(&reader, &range, &from), READER_BATCH);
+    CU_ASSERT_EQUAL(reader.batch_position, positions[4]);
+    /* Even if gaps are allowed, it overlaps batch 4. Without that, only the end offset shows it. */
     reader.allow_gaps = true;
     batch_reader_seek(&reader, positions[2], 4);
     CU_ASSERT_EQUAL(batch_reader_next(&reader), READER_BATCH);
+    CU_ASSERT_EQUAL(batch_reader_next(&reader), -BUS_ERR_CORRUPT_MESSAGE);
+    reader.end = positions[4];
+    reader.end_offset = 9;
+    CU_ASSERT_EQUAL(batch_reader_next(&reader), -BUS_ERR_CORRUPT_MESSAGE);
+    reader.end_offset = 10;
     CU_ASSERT_EQUAL(batch_reader_next(&reader), READER_BATCH);
     batch_reader_fini(&reader);
     close(fd);
