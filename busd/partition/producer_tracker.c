@@ -456,6 +456,21 @@ trackers_record_marker(
     pthread_mutex_unlock(&trackers->lock);
 }
 
+void
+trackers_forget_range(struct producer_trackers *trackers, const struct cached_log *log,
+    int64_t offset, int64_t end_offset)
+{
+    pthread_mutex_lock(&trackers->lock);
+    struct producer_tracker *tracker = find_tracker(trackers, log->log);
+    if (tracker && tracker->next_offset > offset) {
+        producer_state_truncate(&tracker->state, offset);
+        buf_clear(&tracker->pending);
+        tracker->next_offset = end_offset; /* the later batches are read again */
+        tracker_mark_dirty(trackers, tracker);
+    }
+    pthread_mutex_unlock(&trackers->lock);
+}
+
 /** Looks up a log's tracker without applying new batches. The caller holds `lock`. */
 static int
 get_reconciled_tracker(

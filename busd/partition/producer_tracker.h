@@ -75,6 +75,13 @@ void trackers_record_marker(
     struct producer_trackers *trackers, const struct cached_log *log, int64_t offset);
 
 /**
+ * Forgets the batches in [offset, end_offset), which were lost before they were committed, so that
+ * their retries do not count as duplicates.
+ */
+void trackers_forget_range(struct producer_trackers *trackers, const struct cached_log *log,
+    int64_t offset, int64_t end_offset);
+
+/**
  * Brings a log's producer state up to date and calls `inspect` on it. Returns the callback's
  * result, TRACKER_CATCHING_UP, or an error as for trackers_check_batch().
  */

@@ -18,6 +18,7 @@ commit_wait_begin(struct commit_wait *wait, struct cached_log *log, int64_t end_
     wait->log = log;
     wait->leader_epoch = log_options(log->log)->leader_epoch;
     wait->end_offset = end_offset;
+    wait->loss_count = log->replica ? log->replica->loss_count : 0;
 }
 
 int
@@ -34,13 +35,16 @@ commit_wait_append(struct commit_wait *wait, struct cached_log *log,
     return LOG_APPENDED;
 }
 
-/** Fails if the followers may have received a placeholder instead of the batch. */
+/**
+ * Fails if the followers may have received a placeholder instead of the batch. The range also has
+ * intact batches, whose retries must succeed, so only a loss during the wait counts.
+ */
 static int
 check_not_lost(const struct commit_wait *wait)
 {
     const struct replica *replica = wait->log->replica;
-    if (!replica || wait->end_offset <= replica->lost_offset ||
-        wait->end_offset > replica->lost_end_offset)
+    if (!replica || replica->loss_count == wait->loss_count ||
+        wait->end_offset <= replica->lost_offset || wait->end_offset > replica->lost_end_offset)
         return 0;
     return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
         "topic %s partition %d: the batch may have been corrupted before it was replicated: see "

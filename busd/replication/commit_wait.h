@@ -23,7 +23,8 @@ struct commit_wait {
 
     struct cached_log *log; /* pinned; NULL unless the wait has begun */
     int32_t leader_epoch;
-    int64_t end_offset; /* the offset after the batch */
+    int64_t end_offset;  /* the offset after the batch */
+    uint64_t loss_count; /* of the replica, when the wait began */
     struct waiter waiter;
 };
 

@@ -483,6 +483,8 @@ fail_producers(struct replica *replica, int64_t offset, int64_t end_offset)
     if (replica->lost_end_offset <= replica->lost_offset || offset < replica->lost_offset)
         replica->lost_offset = offset;
     replica->lost_end_offset = max_i64(replica->lost_end_offset, end_offset);
+    replica->loss_count++;
+    trackers_forget_range(replica->owner->options.trackers, replica->log, offset, end_offset);
     wait_list_wake(&replica->log->append_waiters);
     wait_list_wake(&replica->log->commit_waiters);
     return true;

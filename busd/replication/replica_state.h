@@ -73,6 +73,7 @@ struct replica {
     int64_t sent_offset; /* no other replica can have records from here on */
     /* All that it has given up before it was committed lies in this range, which may be empty. */
     int64_t lost_offset, lost_end_offset;
+    uint64_t loss_count;  /* rises whenever it gives up such batches */
     int64_t flush_wanted; /* by requests that busd serves */
     int overtaken_count;  /* throttled copies that retention has overtaken in this epoch */
     bool is_below_min_isr;

@@ -24,6 +24,7 @@ SETTINGS = {
     "flush.interval.ms": 3600000,
 }
 STATE_WRITE = f"after:pwrite@/topics/{OFFSETS}-0/:1+:hold"
+SOURCE_WRITE = "after:pwrite@/topics/source:1+:hold"
 SLOW_FLUSH = "before:fdatasync@/topics/source:1+:delay:300"
 HUNG_FLUSH = "before:fdatasync@/topics/source:1+:hold"
 UNCOMMITTED, COMMITTED, DURABLE = range(3)
@@ -189,17 +190,42 @@ def too_few_replicas():
     brokers.wait_healthy()
 
 
+def corrupt_victim(file, request):
+    """Waits until a pending request has written "victim" to a segment, and changes one letter."""
+
+    def find():
+        assert not request.done(), request.result()
+        return os.pread(file.fileno(), 1 << 16, 0).find(b"victim") + 1
+
+    os.pwrite(file.fileno(), b"?", harness.until(find, "the append"))
+
+
+def corrupt_batch():
+    """The leader's producer state has the batch, but its followers get a placeholder."""
+    source = Source(first, second)
+    value = b"victim".ljust(70000)  # so large that busd appends it with a system call
+    producer = {"ProducerId": 7, "ProducerEpoch": 0, "BaseSequence": 0}
+    batch = batches.build([(fixture.NOW, None, value, [])], **producer)
+    offset = source.append()
+
+    def send():
+        return fixture.produce(source.client, source.name, batch, acks=-1)
+
+    segment = cluster_load.segments(first, source.name, 0)[-1]
+    with open(segment, "r+b") as file, fault(first, SOURCE_WRITE):
+        response = pool.submit(send)
+        corrupt_victim(file, response)
+    assert "corrupted" in response.result()["ErrorMessage"], response.result()
+    retry = send()
+    assert (retry["ErrorCode"], retry["BaseOffset"]) == (0, offset + 1), retry
+
+
 def corrupt_commit():
     """The followers get a placeholder, so the client must commit again."""
     segment = cluster_load.segments(coordinator, OFFSETS, 0)[-1]
     with open(segment, "r+b") as file, fault(coordinator, STATE_WRITE):
         error = pool.submit(commit, coordinator, "g", "t", 10, CommittedMetadata="victim")
-
-        def find():
-            assert not error.done(), error.result()
-            return os.pread(file.fileno(), 1 << 16, 0).find(b"victim") + 1
-
-        os.pwrite(file.fileno(), b"?", harness.until(find, "the append"))
+        corrupt_victim(file, error)
     assert error.result() == txn.NOT_COORDINATOR, error.result()
     brokers.until(lambda: commit(brokers.leader(OFFSETS), "g", "t", 10) == 0, "the second commit")
     coordinator.kill()
@@ -208,7 +234,7 @@ def corrupt_commit():
 
 
 def start(broker):
-    rules = ";".join((STATE_WRITE, SLOW_FLUSH, HUNG_FLUSH))
+    rules = ";".join((STATE_WRITE, SOURCE_WRITE, SLOW_FLUSH, HUNG_FLUSH))
     broker.start(env=broker.environment(fault=rules, when=broker.directory / "armed"))
 
 
@@ -236,5 +262,6 @@ with cluster.Cluster(0, settings=SETTINGS) as brokers, contextlib.ExitStack() as
     tap.run("a job is delivered before its flush, and confirmed after it", jobs)
     tap.run("an offset of lost records is corrected, or aborts its transaction", lost_records)
     tap.run("a partition that cannot commit is still read to its end", too_few_replicas)
+    tap.run("a batch that is corrupted before its replication can be sent again", corrupt_batch)
     tap.run("a commit that is corrupted before its replication fails", corrupt_commit)
 tap.done()
