@@ -13,7 +13,8 @@ tests_sim_sim_LDFLAGS = $(AM_LDFLAGS) \
 	-Wl,--wrap=pthread_mutex_lock,--wrap=pthread_mutex_trylock,--wrap=pthread_mutex_unlock \
 	-Wl,--wrap=pthread_mutex_destroy,--wrap=log_open,--wrap=log_verify_tail,--wrap=log_rebuild \
 	-Wl,--wrap=log_clear_loss,--wrap=controller_count_restart,--wrap=generation_roll \
-	-Wl,--wrap=log_evict,--wrap=log_truncate,--wrap=log_restart_at,--wrap=controller_save
+	-Wl,--wrap=log_evict,--wrap=log_truncate,--wrap=log_restart_at,--wrap=controller_save \
+	-Wl,--wrap=log_append
 tests_sim_sim_LDADD = $(BUSD_LAYERS)
 tests_sim_sim_SOURCES = \
 	libbus/group/member.c \
@@ -22,6 +23,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/bad_host/bad_host.c \
 	tests/sim/cluster/bad_host/clocks.c \
 	tests/sim/cluster/bad_host/corruption.c \
+	tests/sim/cluster/bad_host/corruption.h \
 	tests/sim/cluster/bad_host/crashes.c \
 	tests/sim/cluster/bad_host/disks.c \
 	tests/sim/cluster/bad_host/fault.h \
@@ -55,6 +57,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/consumer_group/checks.h \
 	tests/sim/cluster/consumer_group/classic.c \
 	tests/sim/cluster/consumer_group/consumer_group.c \
+	tests/sim/cluster/consumer_group/consumer_group.h \
 	tests/sim/cluster/consumer_group/entries.c \
 	tests/sim/cluster/consumer_group/entries.h \
 	tests/sim/cluster/consumer_group/kafka.c \
@@ -73,6 +76,9 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/machine/network.h \
 	tests/sim/cluster/machine/threads.c \
 	tests/sim/cluster/machine/threads.h \
+	tests/sim/cluster/mixed/faults.c \
+	tests/sim/cluster/mixed/faults.h \
+	tests/sim/cluster/mixed/mixed.c \
 	tests/sim/cluster/operator/members.c \
 	tests/sim/cluster/operator/members.h \
 	tests/sim/cluster/operator/operator.c \
@@ -91,6 +97,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/share_group/queue.c \
 	tests/sim/cluster/share_group/queue.h \
 	tests/sim/cluster/share_group/share_group.c \
+	tests/sim/cluster/share_group/share_group.h \
 	tests/sim/cluster/share_group/worker.c \
 	tests/sim/cluster/share_group/worker.h \
 	tests/sim/cluster/transaction/calls.c \

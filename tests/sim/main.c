@@ -13,7 +13,7 @@
 
 static const struct sim_model *const models[] = {&sim_groups, &sim_producers, &sim_share_partition,
     &sim_cluster, &sim_bad_host, &sim_consumer_group, &sim_share_group, &sim_transaction,
-    &sim_transaction_bad_host, &sim_transaction_race};
+    &sim_transaction_bad_host, &sim_transaction_race, &sim_mixed};
 
 enum {
     MODELS = sizeof models / sizeof models[0],

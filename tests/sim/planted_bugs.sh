@@ -454,4 +454,22 @@ plant_in_libbus "transactions: keep an old segment during the look-ahead" libbus
 plant_in_libbus "transactions: commit after losing a partition" libbus/consumer/rewind.c \
     'if (consumer->rewind.has_lost_partition)' 'if (false)' \
     'after a lost partition' tests/system/client/transactions.py
+
+default_model=mixed
+plant "mixed: acknowledge a batch of the state log that the followers lack" \
+    busd/replication/commit_wait.c \
+    'int rc = check_not_lost(wait);' \
+    "int rc = log_options(wait->log->log)->topic[0] == '_' ? 0 : check_not_lost(wait);" \
+    'G[236]: |T[24]: |Q2: '
+plant "mixed: give a Kafka client records before their flush" busd/api/data/isolation.c \
+    'r->session->listener_kind == API_LISTENER_TCP' 'false' \
+    'R2: '
+plant "mixed: confirm a job before its flush" busd/share/leader.c \
+    '.offset = l->done_offset}' '.offset = 0}' \
+    'R2: '
+plant "mixed: accept any gap in a compacted log" busd/storage/segment/batch_reader.c \
+    'header->base_offset == reader->expected_offset' \
+    '(reader->allow_gaps ? header->base_offset >= reader->expected_offset
+        : header->base_offset == reader->expected_offset)' \
+    'cannot read offset'
 exit "$bad"

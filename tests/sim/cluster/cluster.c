@@ -16,6 +16,7 @@
  *     consumer_group/  consumer groups with members of every protocol
  *     share_group/     share groups and their workers
  *     transaction/     transactions, and exactly-once processing
+ *     mixed/           the last three at once, also with corruption and slow moves
  */
 #include "sim/cluster/cluster.h"
 
@@ -110,6 +111,18 @@ sim_cluster_problem(void)
             if (!clients[i]->has_recovered(topic))
                 problem = clients[i]->problem;
     return problem || !cluster.workload ? problem : cluster.workload->find_problem();
+}
+
+void
+sim_cluster_run_until_solved(
+    void (*step)(void), const char *(*find_problem)(void), const char *rule, int64_t limit_ms)
+{
+    const char *problem = "";
+    for (int64_t end_ms = sim_now() + limit_ms; problem && !cluster.sim->failed;) {
+        SIM_MUST(sim_now() < end_ms, "%s: after %" PRId64 " ms, %s", rule, limit_ms, problem);
+        step();
+        problem = find_problem();
+    }
 }
 
 void

@@ -4,6 +4,8 @@
 #ifndef SIM_CLUSTER_CLUSTER_H
 #define SIM_CLUSTER_CLUSTER_H
 
+#include <stdint.h>
+
 /** Chooses the number of hosts if it is 0, and starts the first broker. Set the rest first. */
 void sim_cluster_init(void);
 
@@ -18,6 +20,10 @@ const char *sim_cluster_leader_problem(void);
 
 /** Returns what the cluster or a client still lacks for a full recovery, or NULL. */
 const char *sim_cluster_problem(void);
+
+/** Calls `step` until `find_problem` returns NULL. After `limit_ms`, the run fails by `rule`. */
+void sim_cluster_run_until_solved(
+    void (*step)(void), const char *(*find_problem)(void), const char *rule, int64_t limit_ms);
 
 /** Makes the last checks of the records and stops the brokers, unless the run has failed. */
 void sim_cluster_finish(void);

@@ -275,7 +275,7 @@ sim_faults_init(void)
     for (size_t i = 0; i < FAULTS; i++)
         is_used[i] = random_chance(50);
     is_used[random_below(FAULTS)] = true;
-    steps_per_fault = 15U << random_below(4);
+    steps_per_fault = cluster.is_mixed ? 15 : 15U << random_below(4);
     controller_percent = random_chance(50) ? 40 : 0;
 }
 
@@ -287,11 +287,11 @@ sim_faults_step(void)
             needs_restart[node] = false;
             kill_busd(node, 0);
         }
-        if (!cluster.is_calm && controller_percent > 0 && is_busy_controller(node) &&
+        if (sim_may_strike() && controller_percent > 0 && is_busy_controller(node) &&
             random_chance(controller_percent))
             inject(&faults[random_below(CONTROLLER_FAULTS)], node);
     }
     uint32_t kind = random_below(cluster.keeps_records ? FAULTS - LOSS_FAULTS : FAULTS);
-    if (!cluster.is_calm && is_used[kind] && random_below(steps_per_fault) == 0)
+    if (sim_may_strike() && is_used[kind] && random_below(steps_per_fault) == 0)
         inject(&faults[kind], random_node());
 }

@@ -8,7 +8,7 @@
 /** Chooses the kinds of faults and their rate. */
 void sim_faults_init(void);
 
-/** Sometimes injects a fault, until cluster.is_calm. Ends those that need a restart of busd. */
+/** Sometimes injects a fault, if sim_may_strike(). Ends those that need a restart of busd. */
 void sim_faults_step(void);
 
 #endif

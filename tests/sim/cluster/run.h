@@ -31,14 +31,16 @@ struct sim_cluster {
     bool has_retention;          /* the topics delete old records */
     bool has_unreplicated_topic; /* the first one has a single replica, except when it moves */
     bool is_calm;                /* the faults have ended */
+    bool spares_brokers;         /* for now, no new fault stops or disconnects a broker */
     /* The model "bad-host". */
     bool has_one_bad_host;
     int32_t bad_host;   /* its node id, once it is chosen; otherwise 0 */
     bool keeps_writing; /* the clients whose waits are timed write also when it is calm */
     /* The models with transactions. */
     const struct sim_workload *workload; /* NULL in the others */
-    bool has_compaction;                 /* the topics are compacted */
+    unsigned compacted_topics;           /* a bit for each topic; see sim_is_compacted() */
     bool keeps_records;                  /* no setting or fault may cost a committed record */
+    bool is_mixed;                       /* the model "mixed": all workloads share the topics */
 };
 
 extern struct sim_cluster cluster;
@@ -88,11 +90,25 @@ sim_fault_lasts(int64_t until_ms)
     return sim_now() < until_ms && !cluster.is_calm;
 }
 
+/** Returns true if a new fault may stop or disconnect a broker now. */
+static inline bool
+sim_may_strike(void)
+{
+    return !cluster.is_calm && !cluster.spares_brokers;
+}
+
 /** Returns retention.ms of the topics. With one bad host, records outlast a reboot of all hosts. */
 static inline int64_t
 sim_retention_ms(void)
 {
     return !cluster.has_retention ? -1 : cluster.has_one_bad_host ? 6000 : 2000;
+}
+
+/** Returns true if the cleaner compacts a topic, which may be TOPIC_OFFSETS. */
+static inline bool
+sim_is_compacted(int topic)
+{
+    return cluster.compacted_topics >> topic & 1;
 }
 
 /** Returns the name of a topic below TOPICS. */

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The faults that corrupt batches while busd runs, and that recovery does not see.
  */
+#include "sim/cluster/bad_host/corruption.h"
+
 #include "base/check.h"
 #include "base/math.h"
 #include "coordinator/offsets/offsets.h"
@@ -15,6 +17,7 @@
 #include "sim/cluster/clients/client.h"
 #include "sim/cluster/machine/disk.h"
 #include "sim/cluster/operator/proposal.h"
+#include "sim/cluster/operator/topics.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/log_internal.h"
 
@@ -56,30 +59,42 @@ stable_offset(int32_t node)
 
 /** Avoids the fields in which only a scrub finds corruption, if at all; see CAVEATS in busd(8). */
 static int64_t
-choose_byte(size_t bytes)
+choose_byte(size_t bytes, bool may_have_gaps)
 {
     int64_t at = random_between(0, random_chance(50) ? BATCH_HEADER_BYTES - 1 : (int64_t)bytes - 1);
     bool is_epoch = at >= BATCH_AT_LEADER_EPOCH && at < BATCH_AT_MAGIC;
-    return is_epoch || (topic == TOPIC_OFFSETS && at < BATCH_AT_LENGTH) ? BATCH_AT_CRC : at;
+    return is_epoch || (may_have_gaps && at < BATCH_AT_LENGTH) ? BATCH_AT_CRC : at;
+}
+
+void
+sim_corrupt_batch(struct log *log, int topic_index, int64_t offset)
+{
+    struct log_read_options options = {
+        .offset = offset, .max_bytes = 1, .isolation = LOG_READ_END, .at_least_one = true};
+    struct log_slice slice;
+    int32_t node = sim_host_current()->node;
+    if (log_read(log, &options, &slice) == 0 && slice.bytes > 0) {
+        /* In a compacted log, a corrupt neighbor looks like a gap. */
+        bool may_be_at_gap =
+            offset <= log->cleaner.rewritten_offset || sim_history_needs_repair(topic_index, node);
+        int64_t at = choose_byte(slice.bytes, log_has_gaps(log) && may_be_at_gap);
+        SIM_TRACE("%s: node %d flips a bit in byte %" PRId64 " of the batch at offset %" PRId64,
+            log->name, node, at, offset);
+        sim_disk_flip_bit(slice.fd, slice.position + at, (int)random_below(8));
+        /* busd corrects a marker that has only one wrong byte. */
+        if (at != BATCH_AT_CRC && random_chance(50))
+            sim_disk_flip_bit(slice.fd, slice.position + BATCH_AT_CRC, 0);
+        sim_history_add_corruption(topic_index, node);
+    }
+    log_slice_release(&slice);
+    for (size_t i = 0; i < log->count; i++) /* busd trusts a batch for a second after a check */
+        log->segments[i]->verified = (struct range_set){0};
 }
 
 static void
 flip_bit(int32_t node, int64_t offset)
 {
-    struct log_read_options options = {
-        .offset = offset, .max_bytes = 1, .isolation = LOG_READ_END, .at_least_one = true};
-    struct log_slice slice;
-    struct log *log = enter_log(node)->log;
-    if (log_read(log, &options, &slice) == 0 && slice.bytes > 0) {
-        int64_t at = choose_byte(slice.bytes);
-        SIM_TRACE("%s: node %d flips a bit in byte %" PRId64 " of the batch at offset %" PRId64,
-            topic_image()->name, node, at, offset);
-        sim_disk_flip_bit(slice.fd, slice.position + at, (int)random_below(8));
-        sim_history_add_corruption(topic, node);
-    }
-    log_slice_release(&slice);
-    for (size_t i = 0; i < log->count; i++) /* busd trusts a batch for a second after a check */
-        log->segments[i]->verified = (struct range_set){0};
+    sim_corrupt_batch(enter_log(node)->log, topic, offset);
     sim_broker_leave();
 }
 
@@ -111,15 +126,16 @@ flip_everywhere(int32_t intact)
 
 /* ---- the operator ---------------------------------------------------------------------------- */
 
-static void
-propose(const struct metadata_record *record)
+/** Returns the broker through which to propose now, or 0. */
+static int32_t
+choose_proposer(void)
 {
     static int64_t next_ms;
     int32_t via = random_node();
     if (sim_now() < next_ms || !sim_broker_is_serving(via))
-        return;
+        return 0;
     next_ms = sim_now() + PROPOSAL_INTERVAL_MS;
-    sim_propose(via, record);
+    return via;
 }
 
 /** Adds a replica, or removes one other than `kept`. Returns true once there are `count`. */
@@ -127,19 +143,11 @@ static bool
 resize(int32_t count, int32_t kept)
 {
     const struct partition_info *p = topic_image()->partitions;
-    struct partition_change change = {.partition_epoch = p->partition_epoch, .isr = {{kept}, 1}};
-    struct replica_assignment *target = &change.isr;
     if (p->target.count > 0 || p->replica_count == count)
         return p->target.count == 0;
-    for (int32_t i = 0; target->count < count; i++) {
-        int32_t node = i < p->replica_count ? p->replicas[i] : random_node();
-        if (!nodes_contain(target->nodes, target->count, node))
-            target->nodes[target->count++] = node;
-    }
-    propose(&(struct metadata_record){.type = METADATA_PARTITION_REASSIGN,
-        .id = topic_image()->id,
-        .partitions = &change,
-        .partition_count = 1});
+    int32_t via = choose_proposer();
+    if (via != 0)
+        sim_topics_resize(via, topic_image(), count, kept);
     return false;
 }
 
@@ -181,13 +189,10 @@ is_overdue(void)
 static void
 step_scrub(int32_t node)
 {
-    struct sim_settings s = {0};
-    sim_settings_add(&s, "log.scrub.interval.ms", SCRUB_INTERVAL_MS);
-    if (!settings_is_set(&sim_metadata()->cluster_settings, BROKER_LOG_SCRUB_INTERVAL_MS))
-        propose(&(struct metadata_record){.type = METADATA_BROKER_ALTER,
-            .node = -1,
-            .settings = s.changes,
-            .setting_count = s.count});
+    bool is_set = settings_is_set(&sim_metadata()->cluster_settings, BROKER_LOG_SCRUB_INTERVAL_MS);
+    int32_t via = is_set ? 0 : choose_proposer();
+    if (via != 0)
+        sim_propose_setting(via, "log.scrub.interval.ms", SCRUB_INTERVAL_MS);
     if (stage == BEFORE_FLIP && flip_bits(node)) {
         end_flipping();
         if (topic < TOPICS)

@@ -6,6 +6,7 @@
 #include "base/array.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "coordinator/offsets/offsets.h"
 #include "metadata/comparison.h"
 #include "record/batch_header.h"
@@ -32,8 +33,9 @@ struct record {
 /** What is known about one offset. */
 struct position {
     struct record *records;
-    const struct record *on[NODES]; /* what each replica last had here; may be NULL */
-    const struct record *visible;   /* what consumers could last read here; may be NULL */
+    const struct record *on[NODES];  /* what each replica last had here; may be NULL */
+    const struct record *visible;    /* what consumers could last read here; may be NULL */
+    const struct record *referenced; /* see sim_history_add_reference(); may be NULL */
     bool is_committed, is_excused;
     uint32_t committed_crc;
     struct sim_value committed_value;
@@ -55,7 +57,8 @@ struct replica_copy {
     int32_t boots;
     /* Until it is in sync again: it has reported a failure, or has lost records. */
     bool has_failed, is_corrupt;
-    bool needs_repair; /* what it cannot read counts as present meanwhile */
+    bool was_corrupted; /* recovery may truncate it, even after a repair that was not flushed */
+    bool needs_repair;  /* what it cannot read counts as present meanwhile */
 };
 
 static struct topic {
@@ -66,6 +69,7 @@ static struct topic {
     size_t epoch_count, epoch_capacity;
     struct replica_copy replicas[NODES];
     int64_t committed_end;
+    int64_t lone_durable_end; /* visible and flushed on a replica whose ISR could not commit */
     int32_t losses; /* counts the faults that can take records that are visible, but not flushed */
     int32_t lowest_min_isr;
     bool may_lose, has_excused_commit;
@@ -110,11 +114,18 @@ sim_batch_value(const uint8_t *batch, size_t n)
     return value;
 }
 
+/** Returns true if the cleaner may change or remove a batch. Other batches have unique keys. */
+static bool
+may_be_compacted(const struct topic *t, bool is_transactional)
+{
+    return sim_is_compacted((int)(t - topics)) && (is_transactional || t == &topics[TOPIC_OFFSETS]);
+}
+
 /** Returns the CRC, or if compaction may change that, a hash of the fields that it keeps. */
 static uint32_t
-identify_batch(const struct batch_header *h)
+identify_batch(const struct topic *t, const struct batch_header *h)
 {
-    if (!cluster.has_compaction)
+    if (!may_be_compacted(t, h->attributes & BATCH_ATTR_TRANSACTIONAL))
         return h->crc;
     uint32_t producer = (uint32_t)h->producer_id * 65599 + (uint32_t)h->producer_epoch;
     return (producer * 65599 + (uint32_t)h->base_sequence) * 65599 + (uint32_t)h->last_offset_delta;
@@ -130,11 +141,11 @@ add_record(struct topic *t, int32_t node, int64_t offset, const struct batch_hea
         record = record->next;
     if (!record) {
         MUST((record = malloc(sizeof *record)));
-        *record = (struct record){header->leader_epoch, identify_batch(header),
+        *record = (struct record){header->leader_epoch, identify_batch(t, header),
             sim_batch_value(batch, batch_bytes(header)), t->losses, position->records};
         position->records = record;
     }
-    SIM_MUST(record->crc == identify_batch(header) || position->is_excused,
+    SIM_MUST(record->crc == identify_batch(t, header) || position->is_excused,
         "R1: %s: node %d has another record at offset %" PRId64 " of epoch %d", t->name, node,
         offset, record->epoch);
     return record;
@@ -162,6 +173,8 @@ add_committed(struct topic *t, int64_t offset, uint32_t crc, struct sim_value va
         return true;
     if (position->is_committed || t->may_lose)
         return t->may_lose || position->committed_crc == crc;
+    SIM_MUST(!position->referenced || position->referenced->crc == crc,
+        "R2: %s: durable state refers to a lost record at offset %" PRId64, t->name, offset);
     position->is_committed = true;
     position->committed_crc = crc;
     position->committed_value = value;
@@ -179,7 +192,10 @@ sim_history_add_ack(int topic, int64_t offset, const struct buf *batch)
     struct batch_header header;
     MUST(batch_header_read(batch->data, batch->length, &header) == BATCH_OK);
     sim_digest(cluster.sim, (uint64_t)offset);
-    SIM_MUST(add_committed(&topics[topic], offset, identify_batch(&header),
+    /* That model excuses only batches that never leave their leader. None may be acknowledged. */
+    if (cluster.is_mixed)
+        position_at(&topics[topic], offset)->is_excused = false;
+    SIM_MUST(add_committed(&topics[topic], offset, identify_batch(&topics[topic], &header),
                  sim_batch_value(batch->data, batch->length)),
         "R2: %s: a batch is acknowledged at offset %" PRId64 ", where another one is committed",
         topics[topic].name, offset);
@@ -204,10 +220,31 @@ sim_history_add_durable_read(int topic, int32_t node, const uint8_t *batch, size
     struct batch_header header;
     sim_history_add_read(topic, node, batch, n);
     MUST(batch_header_read(batch, n, &header) == BATCH_OK);
-    SIM_MUST(header.count == 0 || add_committed(t, header.base_offset, identify_batch(&header),
+    SIM_MUST(header.count == 0 || add_committed(t, header.base_offset, identify_batch(t, &header),
                                       sim_batch_value(batch, n)),
         "R2: %s: node %d returns a durable batch at offset %" PRId64 ", where another is committed",
         t->name, node, header.base_offset);
+}
+
+void
+sim_history_add_reference(int topic, int64_t offset, int32_t epoch)
+{
+    struct topic *t = &topics[topic];
+    struct position *position = position_at(t, offset);
+    const struct record *record = position->records;
+    while (record->epoch != epoch)
+        record = record->next;
+    position->referenced = record;
+    SIM_MUST((offset < t->lone_durable_end && !position->is_committed) ||
+                 add_committed(t, offset, record->crc, record->value),
+        "R2: %s: durable state refers to a lost record at offset %" PRId64, t->name, offset);
+}
+
+bool
+sim_history_is_transactional(int topic, int64_t offset)
+{
+    const struct record *record = position_at(&topics[topic], offset)->visible;
+    return record && record->value.writer == WRITER_TRANSACTIONAL;
 }
 
 /* ---- reading the logs ------------------------------------------------------------------------ */
@@ -216,7 +253,7 @@ static void
 set_record(struct topic *t, int32_t node, int64_t offset, const struct record *record)
 {
     struct position *position = position_at(t, offset);
-    bool is_compacted = cluster.has_compaction && !record;
+    bool is_compacted = sim_is_compacted((int)(t - topics)) && !record;
     if (position->on[node] != record && !is_compacted && t->replicas[node].durable_offset > offset)
         t->replicas[node].durable_offset = offset;
     position->on[node] = record;
@@ -345,6 +382,10 @@ read_replica(struct topic *t, int32_t node, struct cached_log *log, const struct
     }
     if (cluster.has_retention && t < topics + TOPICS)
         check_retention(t, node, now->start_offset);
+    const struct topic_image *own = image_find_topic(&sim_broker(node)->controller->image, t->name);
+    if (own && !image_has_min_isr(own, own->partitions))
+        t->lone_durable_end =
+            max64(t->lone_durable_end, min_i64(now->visible_offset, now->durable_offset));
     r->bounds = *now;
     r->durable_offset = max64(r->durable_offset, now->durable_offset);
     if (r->durable_offset > now->end_offset)
@@ -450,6 +491,7 @@ void
 sim_history_add_corruption(int topic, int32_t node)
 {
     topics[topic].replicas[node].needs_repair = true;
+    topics[topic].replicas[node].was_corrupted = true;
 }
 
 bool
@@ -546,7 +588,9 @@ check_has_committed(struct topic *t, const struct topic_image *image, int32_t no
         const struct position *position = &t->positions[i];
         const struct record *own = position->on[node];
         /* transaction/logs.c checks what compaction removes. */
-        bool is_same = own ? own->crc == position->committed_crc : cluster.has_compaction;
+        bool is_same =
+            own ? own->crc == position->committed_crc
+                : may_be_compacted(t, position->committed_value.writer == WRITER_TRANSACTIONAL);
         SIM_MUST(
             !position->is_committed || (i >= bounds->start_offset && i < bounds->end_offset &&
                                            is_same && (!must_be_durable || i < r->durable_offset)),
@@ -574,8 +618,9 @@ check_electable(struct topic *t, const struct topic_image *image)
         bool is_recovering =
             r->has_loss || has_unregistered_boot(node) || (p->comparison.recovering & 1U << i);
         bool is_unconfirmed = p->comparison.reported && p->leader == node;
+        bool may_lack_records = r->is_corrupt || r->has_failed || r->was_corrupted;
         if (!comparison_is_complete(p, node) || !r->is_open ||
-            ((r->is_corrupt || r->has_failed) && (is_recovering || is_unconfirmed)))
+            (may_lack_records && (is_recovering || is_unconfirmed)))
             continue;
         check_has_committed(t, image, node);
         if (is_in_isr && r->bounds.state == SHM_STATE_OPEN)
@@ -698,7 +743,9 @@ check_same_as_leader(struct topic *t, int32_t node, int32_t leader)
     for (; i < own->end_offset; i++) {
         const struct position *position = position_at(t, i);
         const struct record *record = position->on[node], *expected = position->on[leader];
-        SIM_MUST(record == expected || !expected || position->is_excused,
+        bool is_compacted = expected && !record &&
+                            may_be_compacted(t, expected->value.writer == WRITER_TRANSACTIONAL);
+        SIM_MUST(record == expected || !expected || is_compacted || position->is_excused,
             "R3: %s: node %d has a record of epoch %d at offset %" PRId64
             ", but its leader one of epoch %d",
             t->name, node, record ? record->epoch : -1, i, expected ? expected->epoch : -1);
@@ -735,7 +782,8 @@ sim_history_finish(void)
             if (!t->may_lose)
                 check_has_committed(t, image, p->replicas[i]);
         }
-        if (t < topics + TOPICS)
+        /* Dead letters repeat the values of other topics. */
+        if (t < topics + TOPICS && !settings_bool(&image->settings, TOPIC_DEAD_LETTER_ENABLE))
             check_order(t);
     }
 }

@@ -51,6 +51,16 @@ void sim_history_add_read(int topic, int32_t node, const uint8_t *batch, size_t 
 /** Checks and records a batch that a consumer with read_durable has received from a node. */
 void sim_history_add_durable_read(int topic, int32_t node, const uint8_t *batch, size_t n);
 
+/**
+ * Records that durable state may refer to a record that was read. The record must never be
+ * replaced. It counts as committed, unless busd relies on its local flush because the ISR is too
+ * small.
+ */
+void sim_history_add_reference(int topic, int64_t offset, int32_t epoch);
+
+/** Returns true if consumers could last read a marker or a transactional record at `offset`. */
+bool sim_history_is_transactional(int topic, int64_t offset);
+
 /** Returns the leader epoch of the record that the leader has at `offset`, or -1 if unknown. */
 int32_t sim_history_epoch_at(int topic, int64_t offset);
 

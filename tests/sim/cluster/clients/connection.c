@@ -77,6 +77,8 @@ sim_connect(struct sim_connection *c, int32_t node)
     c->node = node;
     if (node > 0 && sim_broker(node))
         sim_session_open(&c->session, node, &ops);
+    if (c->is_kafka_client)
+        c->session.session.listener_kind = API_LISTENER_TCP;
     return c->session.node != 0;
 }
 

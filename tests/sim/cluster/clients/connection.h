@@ -20,8 +20,9 @@ struct sim_connection {
     /* With one bad host, a client that sets this runs on a healthy host. Like libbus, it uses the
      * leader that the broker there names for this topic, and leaves it when that changes. */
     const char *topic;
-    int64_t timeout_ms; /* of the next requests; 0 for some of the brokers' sessions */
-    bool may_be_closed; /* the broker may close it in place of a response */
+    int64_t timeout_ms;   /* of the next requests; 0 for some of the brokers' sessions */
+    bool may_be_closed;   /* the broker may close it in place of a response */
+    bool is_kafka_client; /* it uses a TCP listener */
     /* Private. */
     int32_t home; /* that healthy host, or 0 */
     enum { REQUEST_NONE, REQUEST_QUEUED, REQUEST_DISPATCHED, REQUEST_ANSWERED } state;

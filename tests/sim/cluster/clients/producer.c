@@ -36,6 +36,10 @@ sim_build_batch(
     value.created_ms = (int32_t)sim_now();
     struct builder_record record = {
         .ts = sim_host_wall_ms(host), .key_bytes = -1, .value = bytes, .value_bytes = n};
+    if (cluster.compacted_topics != 0) {
+        record.key = &value;
+        record.key_bytes = sizeof value;
+    }
     struct batch_builder builder;
     const void *built;
     size_t size;

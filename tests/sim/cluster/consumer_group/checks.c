@@ -24,7 +24,7 @@ static const struct consumer_group_describe_response_group
     *described; /* by group; NULL unless it has arrived in this step */
 
 #define EACH_PARTITION(p, set)                                                                     \
-    for (int p = 0; p < PARTITIONS; p++)                                                           \
+    for (int p = 0; p < PARTITIONS && (set) >> p != 0; p++)                                        \
         if ((set) >> p & 1)
 
 static bool
@@ -145,7 +145,7 @@ send_describe(void)
 void
 check_stored(void)
 {
-    if (sim_is_idle(&describer))
+    if (sim_is_idle(&describer) && (!cluster.is_mixed || random_chance(20)))
         send_describe();
     const struct consumer_group_describe_response *response = sim_receive(&describer);
     described = response && describer.key == API_CONSUMER_GROUP_DESCRIBE ? response->groups : NULL;

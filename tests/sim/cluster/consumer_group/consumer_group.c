@@ -11,6 +11,8 @@
  *     checks.c       checks what the members receive; checks.h lists the rules
  *     entries.c      checks what the brokers store
  */
+#include "sim/cluster/consumer_group/consumer_group.h"
+
 #include "base/trace.h"
 #include "coordinator/state_log/state_log.h"
 #include "sim/cluster/checks/history.h"
@@ -183,7 +185,8 @@ disturb_group(int group)
 static void
 strike_coordinator(const struct sim_member *m)
 {
-    if (cluster.is_calm || m->assigned_step != cluster.sim->step || !random_chance(strike_percent))
+    if (!sim_may_strike() || m->assigned_step != cluster.sim->step ||
+        !random_chance(strike_percent))
         return;
     SIM_TRACE("fault: power loss at node %d, after its response", m->connection.node);
     sim_broker_crash(m->connection.node, CRASH_POWER_LOSS, random_between(1, cluster.session_ms));
@@ -196,24 +199,21 @@ step_member(struct sim_member *m)
 {
     if (sim_fault_lasts(m->paused_until_ms))
         return;
-    if (m->protocol)
+    if (m->protocol) {
         m->protocol->step(m);
-    check_owners(sim_member_group(m));
+        check_owners(sim_member_group(m));
+    }
     application_step(m);
     strike_coordinator(m);
 }
 
-static void
-step(void)
+void
+sim_consumer_groups_step(void)
 {
-    cluster.sim->now_ms += random_between(1, cluster.step_ms);
-    cluster.sim->step++;
-    sim_faults_step();
-    sim_operator_step();
-    sim_cluster_step_brokers();
     partitions_step();
     entries_step();
-    for (int group = 0; group < GROUPS; group++)
+    /* Beside other workloads, one busy group keeps a run short. */
+    for (int group = 0; group < (cluster.is_mixed ? 1 : GROUPS); group++)
         if (!cluster.is_calm && sim_partition(OFFSETS_TOPIC))
             disturb_group(group);
     /* A deposed coordinator may still answer a member that has been replaced. */
@@ -225,16 +225,21 @@ step(void)
         step_member(&sim_members[(first + i) % MEMBERS]);
 }
 
-/** Runs until `find_problem` returns NULL. Fails the run if that takes over `limit_ms`. */
+static void
+step(void)
+{
+    cluster.sim->now_ms += random_between(1, cluster.step_ms);
+    cluster.sim->step++;
+    sim_faults_step();
+    sim_operator_step();
+    sim_cluster_step_brokers();
+    sim_consumer_groups_step();
+}
+
 static void
 run_until_solved(const char *(*find_problem)(void), const char *rule, int64_t limit_ms)
 {
-    const char *problem = "";
-    for (int64_t end_ms = sim_now() + limit_ms; problem && !cluster.sim->failed;) {
-        SIM_MUST(sim_now() < end_ms, "%s: after %" PRId64 " ms, %s", rule, limit_ms, problem);
-        step();
-        problem = find_problem();
-    }
+    sim_cluster_run_until_solved(step, find_problem, rule, limit_ms);
 }
 
 /* ---- after the faults ------------------------------------------------------------------------ */
@@ -243,16 +248,11 @@ run_until_solved(const char *(*find_problem)(void), const char *rule, int64_t li
 static const char *
 imbalance_problem(void)
 {
-    struct sim_settings s = {0};
     int32_t via = random_node();
     if (settings_int(&sim_metadata()->settings, BROKER_LEADER_IMBALANCE_CHECK_INTERVAL_MS) == 0)
         return NULL;
-    sim_settings_add(&s, "leader.imbalance.check.interval.ms", 0);
     if (sim_broker_is_serving(via) && controller_is_registered(sim_broker(via)->controller))
-        sim_propose(via, &(struct metadata_record){.type = METADATA_BROKER_ALTER,
-                             .node = -1,
-                             .settings = s.changes,
-                             .setting_count = s.count});
+        sim_propose_setting(via, "leader.imbalance.check.interval.ms", 0);
     return "leaders are still being balanced";
 }
 
@@ -284,6 +284,15 @@ recovery_problem(void)
             start_member(first, 0);
     }
     return calm_problem();
+}
+
+void
+sim_consumer_groups_finish(void (*run_step)(void))
+{
+    sim_cluster_run_until_solved(run_step, cluster_problem, "no recovery", RECOVERY_MS);
+    sim_cluster_run_until_solved(run_step, recovery_problem, "G4", RECOVERY_MS);
+    if (!cluster.sim->failed)
+        check_balance();
 }
 
 static bool
@@ -344,16 +353,17 @@ run_change(bool is_takeover)
     check_withdrawn(is_takeover);
 }
 
-static void
-choose_parameters(void)
+void
+sim_consumer_groups_init(void)
 {
-    cluster.step_ms = 10 << random_below(3);
-    cluster.session_ms = 300 + cluster.step_ms * random_between(10, 40);
+    for (int i = 0; i < MEMBERS; i++)
+        sim_members[i].index = i;
     steps_per_event = 100U << random_below(3);
     strike_percent = random_chance(50) ? 0 : 1U << random_below(3);
     for (int group = 0; group < GROUPS; group++) {
         plans[group].assignor = random_chance(25) ? "range" : NULL;
         plans[group].subscription = random_chance(50) ? ALL_TOPIC_NAMES : 0;
+        return_to_classic(group);
     }
 }
 
@@ -363,21 +373,16 @@ run_groups(void)
     struct sim *sim = cluster.sim;
     if (sim->verbose)
         trace_open(TRACE_INFO);
-    for (int i = 0; i < MEMBERS; i++)
-        sim_members[i].index = i;
-    choose_parameters();
+    cluster.step_ms = 10 << random_below(3);
+    cluster.session_ms = 300 + cluster.step_ms * random_between(10, 40);
     sim_faults_init();
     sim_cluster_init();
-    for (int group = 0; group < GROUPS; group++)
-        return_to_classic(group);
+    sim_consumer_groups_init();
     while (sim->step < sim->steps && !sim->failed)
         step();
     SIM_TRACE("the faults end");
     cluster.is_calm = true;
-    run_until_solved(cluster_problem, "no recovery", RECOVERY_MS);
-    run_until_solved(recovery_problem, "G4", RECOVERY_MS);
-    if (!sim->failed)
-        check_balance();
+    sim_consumer_groups_finish(step);
     SIM_TRACE("all members restart");
     run_until_solved(restart_problem, "G4", RECOVERY_MS);
     for (uint32_t i = 0, takeover = random_below(CHANGES); i < CHANGES && !sim->failed; i++)

@@ -66,7 +66,7 @@ void
 sim_members_init(void)
 {
     retire_permille = random_chance(40) ? 0 : 8U << random_below(4);
-    if (random_chance(30) && !cluster.has_one_bad_host && cluster.size > 1) {
+    if (random_chance(30) && !cluster.has_one_bad_host && !cluster.is_mixed && cluster.size > 1) {
         struct member *special = &members[random_between(2, cluster.size)];
         special->omitted_roles = (uint8_t)random_between(1, NODE_ROLES_ALL);
     }

@@ -15,7 +15,7 @@ choose_timeouts(struct sim_settings *s)
     sim_settings_add(s, "broker.session.timeout.ms", cluster.session_ms);
     sim_settings_add(s, "replica.lag.time.max.ms", cluster.session_ms << random_below(4) >> 1);
     sim_settings_add(s, "leader.imbalance.check.interval.ms", cluster.session_ms * random_below(4));
-    sim_settings_add(s, "flush.interval.ms", 250 << random_below(5));
+    sim_settings_add(s, "flush.interval.ms", 250 << random_below(cluster.is_mixed ? 3 : 5));
 }
 
 static void
@@ -27,8 +27,8 @@ configure(int32_t via)
     sim_settings_add(&s, "cluster.voters", random_chance(50) ? 3 : 5);
     sim_settings_add(&s, "log.retention.check.interval.ms", 500);
     sim_settings_add(&s, "log.initial.task.delay.ms", 0);
-    sim_settings_add(&s, "log.cleaner.threads", cluster.has_compaction);
-    if (cluster.has_compaction) {
+    sim_settings_add(&s, "log.cleaner.threads", cluster.compacted_topics != 0);
+    if (cluster.compacted_topics != 0) {
         sim_settings_add(&s, "log.cleaner.backoff.ms", 500);
         sim_settings_add(&s, "log.cleaner.dedupe.buffer.size", 1 << 16);
         sim_settings_add(&s, "log.cleaner.io.busy.bytes.per.second", 0);
@@ -55,13 +55,14 @@ void
 sim_operator_step(void)
 {
     int32_t via = random_node();
+    bool grows_first = cluster.has_one_bad_host || cluster.is_mixed;
     sim_members_step();
     if (!random_chance(40) || !sim_broker_is_serving(via) ||
         !controller_is_registered(sim_broker(via)->controller))
         return;
     if (!settings_is_set(&sim_metadata()->cluster_settings, BROKER_CLUSTER_VOTERS))
         configure(via);
-    else if (random_chance(40) || (cluster.has_one_bad_host && !sim_members_have_joined()))
+    else if (random_chance(40) || (grows_first && !sim_members_have_joined()))
         sim_members_operate(via);
     else
         sim_topics_operate(via);

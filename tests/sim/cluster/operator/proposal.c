@@ -30,3 +30,14 @@ sim_propose(int32_t via, const struct metadata_record *record)
             broker->controller, record, sim_now() + PROPOSAL_TIMEOUT_MS, NULL, NULL, NULL);
     sim_broker_leave();
 }
+
+void
+sim_propose_setting(int32_t via, const char *name, int64_t value)
+{
+    struct sim_settings s = {0};
+    sim_settings_add(&s, name, value);
+    sim_propose(via, &(struct metadata_record){.type = METADATA_BROKER_ALTER,
+                         .node = -1,
+                         .settings = s.changes,
+                         .setting_count = s.count});
+}

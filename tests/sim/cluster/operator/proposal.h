@@ -21,4 +21,7 @@ void sim_settings_add(struct sim_settings *settings, const char *name, int64_t v
 /** Proposes a record through a broker, if that is running, and ignores the result. */
 void sim_propose(int32_t via, const struct metadata_record *record);
 
+/** Works like sim_propose(), with a record that changes one setting of all brokers. */
+void sim_propose_setting(int32_t via, const char *name, int64_t value);
+
 #endif

@@ -33,11 +33,16 @@ sim_topics_init(void)
             random_chance(70) ? plan->factor : (int32_t)random_between(1, plan->factor);
         plan->min_isr = random_chance(40) ? 0 : (int32_t)random_between(1, plan->factor);
         plan->segment_ms =
-            cluster.has_retention || cluster.has_compaction || random_chance(30) ? 1500 : INT32_MAX;
+            cluster.has_retention || sim_is_compacted(t) || random_chance(30) ? 1500 : INT32_MAX;
         plan->flushes = random_chance(70) || cluster.keeps_records;
         plan->allows_unclean = random_chance(10) && !cluster.keeps_records;
         if ((cluster.has_unreplicated_topic && t == 0) || cluster.size == 1)
             plan->factor = plan->first_factor = plan->min_isr = 1;
+        if (cluster.is_mixed) {
+            plan->factor = plan->first_factor = sim_is_compacted(t) ? 2 : 3; /* it will move */
+            plan->segment_ms = sim_is_compacted(t) ? 1000 : INT32_MAX;
+            plan->min_isr = 2; /* so that the bad host never has the only copy */
+        }
         if (cluster.has_one_bad_host)
             *plan = (struct topic_plan){.first_factor = 3,
                 .factor = 3,
@@ -71,10 +76,10 @@ create(int32_t via, int t)
     sim_settings_add(&s, "segment.preallocate.bytes", 1 << 16);
     sim_settings_add(&s, "segment.ms", plan->segment_ms);
     sim_settings_add(&s, "retention.ms", sim_retention_ms());
-    if (cluster.has_compaction) {
+    if (sim_is_compacted(t)) {
         s.changes[s.count++] = (struct setting_change){"cleanup.policy", "compact", SETTING_OP_SET};
         sim_settings_add(&s, "min.cleanable.dirty.ratio", 0);
-        sim_settings_add(&s, "delete.retention.ms", 3000);
+        sim_settings_add(&s, "delete.retention.ms", cluster.is_mixed ? 300 : 3000);
     }
     if (plan->min_isr > 0)
         sim_settings_add(&s, "min.insync.replicas", plan->min_isr);
@@ -95,13 +100,19 @@ create_offsets_topic(int32_t via)
         .count = 1, .changes = {{"cleanup.policy", "compact", SETTING_OP_SET}}};
     sim_settings_add(&s, "segment.bytes", 1 << 20);
     sim_settings_add(&s, "segment.preallocate.bytes", 1 << 16);
-    sim_propose(via, &(struct metadata_record){.type = METADATA_TOPIC_CREATE,
-                         .name = OFFSETS_TOPIC,
-                         .id = {{TOPICS + 1}},
-                         /* checks/history.c would notice a loss only in the first. */
-                         .topic.partition_count = cluster.keeps_records ? 2 : 1,
-                         .settings = s.changes,
-                         .setting_count = s.count});
+    if (cluster.is_mixed) {
+        sim_settings_add(&s, "min.insync.replicas", 2);
+        sim_settings_add(&s, "min.cleanable.dirty.ratio", 0);
+        sim_settings_add(&s, "segment.ms", random_chance(50) ? 4000 : INT32_MAX);
+    }
+    sim_propose(
+        via, &(struct metadata_record){.type = METADATA_TOPIC_CREATE,
+                 .name = OFFSETS_TOPIC,
+                 .id = {{TOPICS + 1}},
+                 /* checks/history.c would notice a loss only in the first. */
+                 .topic.partition_count = cluster.keeps_records && !cluster.is_mixed ? 2 : 1,
+                 .settings = s.changes,
+                 .setting_count = s.count});
 }
 
 static void
@@ -188,6 +199,23 @@ sim_topics_operate(int32_t via)
         set_min_isr(via, topic, random_between(1, factor < goal ? factor : goal));
     else if (!cluster.is_calm)
         move(via, topic, plan->factor);
+}
+
+void
+sim_topics_resize(int32_t via, const struct topic_image *topic, int32_t count, int32_t kept)
+{
+    const struct partition_info *p = topic->partitions;
+    struct partition_change change = {.partition_epoch = p->partition_epoch, .isr = {{kept}, 1}};
+    struct replica_assignment *target = &change.isr;
+    for (int32_t i = 0; target->count < count; i++) {
+        int32_t node = i < p->replica_count ? p->replicas[i] : random_node();
+        if (!nodes_contain(target->nodes, target->count, node))
+            target->nodes[target->count++] = node;
+    }
+    sim_propose(via, &(struct metadata_record){.type = METADATA_PARTITION_REASSIGN,
+                         .id = topic->id,
+                         .partitions = &change,
+                         .partition_count = 1});
 }
 
 const char *

@@ -52,6 +52,8 @@ configure_group(int32_t via, const struct share_plan *plan)
     sim_settings_add(&s, "share.delivery.count.limit", plan->deliveries_max);
     sim_settings_add(&s, "share.partition.max.record.locks", plan->unfinished_max);
     add_text(&s, "errors.deadletterqueue.copy.record.enable", "true");
+    if (cluster.is_mixed)
+        add_text(&s, "share.isolation.level", "read_committed");
     if (plan->has_dead_letters)
         add_text(&s, "errors.deadletterqueue.topic.name", sim_topic_name(TOPIC_DEAD));
     sim_propose(via, &(struct metadata_record){.type = METADATA_GROUP_ALTER,
@@ -230,7 +232,8 @@ read_letters(struct bytes batches, int64_t offset)
         MUST(batch_header_read(batches.data + at, (size_t)(batches.len - at), &header) == BATCH_OK);
         MUST(
             batch_iter_init(&iter, batches.data + at, batch_bytes(&header), &header, NULL, 0) == 0);
-        while (batch_iter_next(&iter, &letter) == 1)
+        while (
+            !(header.attributes & BATCH_ATTR_TRANSACTIONAL) && batch_iter_next(&iter, &letter) == 1)
             read_letter(&letter);
         offset = batch_next_offset(&header);
     }

@@ -39,8 +39,8 @@ calls_init(void)
 void
 calls_threaten(int32_t node)
 {
-    if (victim != 0 || cluster.sim->step < strike_step + STEPS_PER_STRIKE_MIN ||
-        !random_chance(strike_percent))
+    if (victim != 0 || cluster.spares_brokers ||
+        cluster.sim->step < strike_step + STEPS_PER_STRIKE_MIN || !random_chance(strike_percent))
         return;
     victim = node;
     strike_step = cluster.sim->step + random_below(4);
@@ -113,7 +113,7 @@ repeat_call(struct observed_queue *q, int topic)
 void
 calls_inject_faults(void)
 {
-    if (cluster.is_calm)
+    if (!sim_may_strike())
         return;
     if (victim != 0 && cluster.sim->step >= strike_step) {
         enum sim_crash crash = random_chance(70) ? CRASH_POWER_LOSS : CRASH_KILL;

@@ -7,10 +7,11 @@
 #include "base/array.h"
 #include "base/check.h"
 #include "base/math.h"
-#include "record/batch_header.h"
+#include "record/transactions.h"
 #include "sim/cluster/busd.h"
 #include "sim/cluster/checks/history.h"
 #include "sim/cluster/checks/metadata.h"
+#include "sim/cluster/transaction/ledger.h"
 #include "storage/log/log.h"
 
 #include <inttypes.h>
@@ -108,6 +109,15 @@ lock_at(struct load *load, int64_t offset)
     while (load->count <= (size_t)offset)
         load->locks[load->count++] = (struct lock){0};
     return &load->locks[offset];
+}
+
+/** Returns false for a marker, and for a record that is aborted, lost, or may be compacted. */
+static bool
+is_job(int topic, int64_t offset)
+{
+    return sim_history_is_transactional(topic, offset)
+               ? ledger_must_remain(topic, offset)
+               : !sim_history_is_excused(topic, offset, offset + 1);
 }
 
 /** Returns the bounds of a broker's log as they are now, or zeroes if it is not open. */
@@ -257,11 +267,12 @@ check_next_delivery(const struct queue *q, const struct lock *lock, int64_t offs
 
 /** Counts only the records that the load has delivered, and that cannot be dead. */
 static int32_t
-count_unfinished(const struct load *load, int64_t start_offset)
+count_unfinished(const struct load *load, int topic, int64_t start_offset)
 {
     int32_t count = 0;
     for (size_t i = (size_t)start_offset; i < load->count; i++)
-        count += load->locks[i].job && load->locks[i].earliest_ms != INT64_MAX;
+        count += load->locks[i].job && load->locks[i].earliest_ms != INT64_MAX &&
+                 is_job(topic, (int64_t)i);
     return count;
 }
 
@@ -278,6 +289,10 @@ queue_deliver(struct queue_session *session, int topic, struct bytes batch, int3
         q->name, session->node, offset, header.leader_epoch, session->id, count);
     sim_digest(cluster.sim, (uint64_t)(offset + session->id));
     sim_history_add_read(topic, session->node, batch.data, (size_t)batch.len);
+    struct sim_record *record = ledger_record_in(batch.data, &header);
+    if (record)
+        ledger_deliver(record, session->node, offset);
+    SIM_MUST(batch_has_data(&header), "Q4: %s: offset %" PRId64 " has no record", q->name, offset);
     struct job *job = add_job(q, &header, batch);
     struct lock *lock = lock_at(load, offset);
     check_not_confirmed(q, load, job, offset);
@@ -293,7 +308,8 @@ queue_deliver(struct queue_session *session, int topic, struct bytes batch, int3
     if (count == plan->deliveries_max)
         job->dead_id = max_i64(job->dead_id, load->stored_id);
     session->served_by[topic] = load->id;
-    int32_t unfinished = count_unfinished(load, bounds_on(session->node, topic).start_offset);
+    int32_t unfinished =
+        count_unfinished(load, topic, bounds_on(session->node, topic).start_offset);
     SIM_MUST(unfinished <= plan->unfinished_max || !sim_broker(session->node),
         "Q5: %s: %d records are unfinished", q->name, unfinished);
 }
@@ -304,15 +320,17 @@ queue_find_available(const struct queue_session *session, int topic)
     const struct queue *q = queue_at(session->group, topic);
     const struct load *load = &q->loads[session->node];
     if (load->id == 0 || session->served_by[topic] != load->id ||
-        precedes(load, q->begun_reset_id) ||
+        precedes(load, q->begun_reset_id) || sim_history_needs_repair(topic, session->node) ||
         load->leader_epoch != sim_partition(sim_topic_name(topic))->leader_epoch)
         return -1;
     struct log_bounds bounds = bounds_on(session->node, topic);
     for (int64_t i = bounds.start_offset; i < (int64_t)load->count; i++)
-        if (load->locks[i].job && load->locks[i].latest_ms <= sim_now())
+        if (load->locks[i].job && load->locks[i].latest_ms <= sim_now() && is_job(topic, i))
             return i;
     int64_t first_new = max_i64((int64_t)q->count, max_i64(q->reset_offset, bounds.start_offset));
-    return first_new < bounds.visible_offset &&
+    while (first_new < bounds.stable_offset && !is_job(topic, first_new))
+        first_new++;
+    return first_new < bounds.stable_offset &&
                    bounds.visible_offset < share_plans[session->group].unfinished_max
                ? first_new
                : -1;
@@ -369,6 +387,8 @@ queue_confirm(const struct queue_session *session, const struct queue_ack *ack)
     if (!job || ack->id < q->begun_reset_id || job->confirmed_id > q->begun_reset_id)
         return;
     SIM_TRACE("%s: offset %" PRId64 " is confirmed", q->name, ack->offset);
+    if (cluster.is_mixed)
+        sim_history_add_reference(ack->topic, ack->offset, job->epoch);
     job->confirmed_id = ack->id;
     job->confirmed_epoch = ack->leader_epoch;
     job->confirmed_ms = sim_now();
@@ -388,7 +408,8 @@ queue_add_letter(int group, int topic, int64_t offset, struct bytes value)
             is_dead = job->has_letter = true;
     SIM_MUST(is_dead, "Q1: %s: the dead letter of offset %" PRId64 " is for no dead record",
         q->name, offset);
-    SIM_MUST(value.len >= 0 || cluster.has_retention || sim_history_may_lose(topic),
+    SIM_MUST(value.len >= 0 || cluster.has_retention || sim_history_may_lose(topic) ||
+                 !is_job(topic, offset),
         "Q4: %s: the dead letter of offset %" PRId64 " has no copy", q->name, offset);
 }
 
@@ -421,7 +442,7 @@ queue_problem(void)
         for (int64_t offset = max_i64(q->reset_offset, q->expired_offset); offset < end; offset++) {
             int32_t epoch = sim_history_epoch_at(topic, offset);
             const char *problem = job_problem(q, &share_plans[group], find_job(q, offset, epoch));
-            if (epoch >= 0 && problem) {
+            if (epoch >= 0 && problem && is_job(topic, offset)) {
                 snprintf(text, sizeof text, "%s: offset %" PRId64 " %s", q->name, offset, problem);
                 return text;
             }

@@ -4,7 +4,7 @@
  * Q1  In the end, each record of the log was accepted since the last reset, or has a dead letter.
  *     Without a dead-letter topic, it may have been rejected or have reached the delivery limit.
  * Q2  After a confirmed acceptance or rejection, only a deposed leader delivers the record again,
- *     and only until its lease ends.
+ *     and only until its lease ends. A confirmed record is durable.
  * Q3  Within one load, a record has one holder, and only that one can acknowledge it. Its count
  *     rises by one with each delivery, up to the limit, and no delivery comes before a delay ends.
  * Q4  A worker gets the bytes that are at the offset, in the response or at the location it names.
@@ -15,6 +15,9 @@
  * Q2 and S3 do not apply once the faults may have cost __consumer_offsets committed records, and
  * dead letters may be missing once that is true of their topic. Q1 applies also to a log that has
  * lost records, and has others at their offsets.
+ *
+ * In the model "mixed", the groups read only committed transactions, and the rules leave out the
+ * records that compaction may remove.
  *
  * Report each event in the step in which it takes effect at the broker.
  */

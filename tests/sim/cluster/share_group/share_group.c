@@ -9,6 +9,8 @@
  *     calls.c   late copies of the calls between brokers, and crashes at the worst times
  *     queue.c   checks all this; queue.h lists the rules
  */
+#include "sim/cluster/share_group/share_group.h"
+
 #include "base/check.h"
 #include "base/trace.h"
 #include "coordinator/state_log/state_log.h"
@@ -34,7 +36,7 @@ static const struct sim_client *const producers[] = {
 
 enum { PRODUCERS = sizeof producers / sizeof producers[0] };
 
-struct share_plan share_plans[SHARE_GROUPS] = {{.id = "red"}, {.id = "blue"}};
+struct share_plan share_plans[SHARE_GROUPS] = {{.id = "mail"}, {.id = "print"}};
 
 static bool are_workers_faulty = true;
 
@@ -64,16 +66,16 @@ share_topic_index(const struct uuid *id)
     return topic;
 }
 
-static void
-step(void)
+void
+sim_share_groups_begin_step(void)
 {
-    cluster.sim->now_ms += random_between(1, cluster.step_ms);
-    cluster.sim->step++;
-    sim_faults_step();
     calls_inject_faults();
-    sim_operator_step();
     queue_begin_step();
-    sim_cluster_step_brokers();
+}
+
+void
+sim_share_groups_step(void)
+{
     workers_observe();
     calls_report();
     admin_step();
@@ -83,17 +85,16 @@ step(void)
             producers[i]->step(topic);
 }
 
-/** Runs until `find_problem` returns NULL, or else fails the run. */
 static void
-run_until_solved(const char *(*find_problem)(void), const char *rule)
+step(void)
 {
-    const char *problem = "";
-    for (int64_t end_ms = sim_now() + RECOVERY_MS; problem && !cluster.sim->failed;) {
-        SIM_MUST(sim_now() < end_ms, "%s: %s", rule, problem);
-        step();
-        sim_history_step(); /* the producers may have appended */
-        problem = find_problem();
-    }
+    cluster.sim->now_ms += random_between(1, cluster.step_ms);
+    cluster.sim->step++;
+    sim_faults_step();
+    sim_operator_step();
+    sim_share_groups_begin_step();
+    sim_cluster_step_brokers();
+    sim_share_groups_step();
 }
 
 static const char *
@@ -123,16 +124,20 @@ reset_problem(void)
 static const char *
 record_problem(void)
 {
+    sim_history_step(); /* the producers may have appended */
     admin_read_letters();
     return queue_problem();
 }
 
-static void
-finish_records(void)
+void
+sim_share_groups_finish(void (*run_step)(void))
 {
-    run_until_solved(reset_problem, "no recovery");
-    run_until_solved(record_problem, "Q1");
-    run_until_solved(admin_lag_problem, "Q1");
+    sim_cluster_run_until_solved(run_step, cluster_problem, "no recovery", RECOVERY_MS);
+    SIM_TRACE("the workers have no more faults");
+    are_workers_faulty = false;
+    sim_cluster_run_until_solved(run_step, reset_problem, "no recovery", RECOVERY_MS);
+    sim_cluster_run_until_solved(run_step, record_problem, "Q1", RECOVERY_MS);
+    sim_cluster_run_until_solved(run_step, admin_lag_problem, "Q1", RECOVERY_MS);
 }
 
 static void
@@ -151,6 +156,14 @@ choose_plan(struct share_plan *plan)
         plan->has_dead_letters);
 }
 
+void
+sim_share_groups_init(void)
+{
+    for (int group = 0; group < SHARE_GROUPS; group++)
+        choose_plan(&share_plans[group]);
+    calls_init();
+}
+
 static void
 choose_parameters(void)
 {
@@ -159,9 +172,7 @@ choose_parameters(void)
     cluster.write_percent = 2U << random_below(3);
     cluster.has_retention = random_chance(15);
     cluster.has_unreplicated_topic = random_chance(50);
-    for (int group = 0; group < SHARE_GROUPS; group++)
-        choose_plan(&share_plans[group]);
-    calls_init();
+    sim_share_groups_init();
 }
 
 static void
@@ -177,12 +188,9 @@ run_groups(void)
         step();
     SIM_TRACE("the faults of the cluster end");
     cluster.is_calm = true;
-    run_until_solved(cluster_problem, "no recovery");
-    SIM_TRACE("the faults of the workers end");
-    are_workers_faulty = false;
-    finish_records();
+    sim_share_groups_finish(step);
     admin_reset((int)random_below(SHARE_GROUPS));
-    finish_records();
+    sim_share_groups_finish(step);
     if (!sim->failed)
         sim_brokers_close();
 }

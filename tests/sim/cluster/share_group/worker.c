@@ -5,6 +5,7 @@
  */
 #include "sim/cluster/share_group/worker.h"
 
+#include "base/bytes.h"
 #include "base/check.h"
 #include "coordinator/state_log/state_log.h"
 #include "record/batch_header.h"
@@ -23,8 +24,9 @@
 enum {
     WORKERS = SHARE_GROUPS * JOB_TOPICS * 2,
     ACKS_MAX = 64,
-    RECORDS_MAX = 8,    /* of a fetch */
-    WAKE_STEPS_MAX = 8, /* in which an available record must reach some waiting worker */
+    RECORDS_MAX = 8,       /* of a fetch */
+    WAKE_STEPS_MAX = 8,    /* in which an available record must reach some waiting worker */
+    READ_BYTES = 16 << 10, /* more than MaxBytes */
     STEPS_PER_FAULT = 150,
 };
 
@@ -80,21 +82,36 @@ end_session(struct worker *w)
 
 /* ---- responses ------------------------------------------------------------------------------- */
 
+static bool
+is_batch_at(const uint8_t *bytes, size_t n, int64_t offset)
+{
+    struct batch_header header;
+    return n >= BATCH_HEADER_BYTES && bytes_get_i64(bytes + BATCH_AT_BASE_OFFSET) == offset &&
+           batch_header_read(bytes, n, &header) == BATCH_OK &&
+           batch_crc_ok(bytes, batch_bytes(&header));
+}
+
 /** Reads the bytes at a location from the segment file, as a mapping would show them. */
 static struct bytes
 read_in_place(
     int32_t node, int topic, const struct share_fetch_response_topic_partition_location *location)
 {
-    static uint8_t bytes[16 << 10]; /* more than MaxBytes */
+    static uint8_t bytes[1 << 20]; /* segment.bytes */
     char path[HOST_PATH_BYTES + 64];
     snprintf(path, sizeof path, "%s/data/topics/%s-0/%020" PRId64 ".log", sim_host(node)->dir,
         sim_topic_name(topic), location->segment_offset);
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0)
         return (struct bytes){NULL, -1};
-    ssize_t count = pread(fd, bytes, sizeof bytes, location->position);
+    ssize_t count = location->position < 0 ? pread(fd, bytes, sizeof bytes, 0)
+                                           : pread(fd, bytes, READ_BYTES, location->position);
     close(fd);
-    return (struct bytes){bytes, (int32_t)count};
+    /* A location in a compacted topic has no position, and a corrupt batch may precede it. */
+    ssize_t at = 0;
+    while (location->position < 0 && at < count &&
+           !is_batch_at(bytes + at, (size_t)(count - at), location->batch_offset))
+        at++;
+    return (struct bytes){bytes + at, (int32_t)(count - at)};
 }
 
 /** Advances `batches` to the one that begins at `offset`. Returns its size, or 0. */

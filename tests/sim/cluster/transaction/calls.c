@@ -23,7 +23,7 @@ static int64_t return_step;
 static int64_t
 on_message(int32_t from, int32_t to, const struct peer_call_request *request)
 {
-    if (cluster.is_calm)
+    if (!sim_may_strike())
         return 0;
     bool strikes =
         steps_per_strike > 0 && cluster.sim->step >= next_strike_step && random_chance(20);

@@ -62,7 +62,7 @@ ledger_add_record(struct sim_txn *txn, int topic, int stage, int32_t key)
 {
     struct sim_record *record = malloc(sizeof *record);
     MUST(record);
-    *record = (struct sim_record){(int32_t)records.count, txn, topic, stage, key, -1, NULL};
+    *record = (struct sim_record){(int32_t)records.count, txn, topic, stage, key, -1, NULL, false};
     put_record(&records, records.count, record);
     return record;
 }
@@ -140,16 +140,42 @@ ledger_decide(struct sim_txn *txn, bool commits, const char *witness)
         consume_inputs(txn);
 }
 
-static bool
-is_replaced(const struct sim_record *record)
+void
+ledger_deliver(struct sim_record *record, int32_t node, int64_t offset)
+{
+    const struct sim_txn *txn = record->txn;
+    SIM_MUST((txn->requests_commit && txn->status != SIM_TXN_ABORTED && record->offset == offset) ||
+                 !ledger_is_strict(),
+        "T1: %s: node %d delivers offset %" PRId64 ", which transaction %d has not committed",
+        sim_topic_name(record->topic), node, offset, txn->number);
+    ledger_decide(record->txn, true, "a reader");
+}
+
+const struct sim_record *
+ledger_committed_at(int topic, int64_t offset)
+{
+    const struct record_array *log = &by_offset[topic];
+    return (size_t)offset < log->count && is_committed(log->items[offset]) ? log->items[offset]
+                                                                           : NULL;
+}
+
+bool
+ledger_is_replaced(const struct sim_record *record)
 {
     const struct record_array *log = &by_offset[record->topic];
-    if (!cluster.has_compaction || record->key == KEY_UNIQUE)
+    if (!sim_is_compacted(record->topic) || record->key == KEY_UNIQUE)
         return false;
     for (size_t i = (size_t)record->offset + 1; i < log->count; i++)
         if (is_committed(log->items[i]) && log->items[i]->key == record->key)
             return true;
     return false;
+}
+
+bool
+ledger_must_remain(int topic, int64_t offset)
+{
+    const struct sim_record *record = ledger_committed_at(topic, offset);
+    return record && !record->is_tombstone && !ledger_is_replaced(record);
 }
 
 void
@@ -158,7 +184,7 @@ ledger_check_gap(int topic, int32_t node, int64_t offset, int64_t end_offset)
     const struct record_array *log = &by_offset[topic];
     for (; offset < end_offset && (size_t)offset < log->count; offset++) {
         const struct sim_record *record = log->items[offset];
-        if (is_committed(record) && !is_replaced(record))
+        if (ledger_must_remain(topic, offset))
             SIM_MUST(!ledger_is_strict(),
                 "T1: %s: node %d omits offset %" PRId64 " of the committed transaction %d",
                 sim_topic_name(topic), node, offset, record->txn->number);

@@ -3,14 +3,15 @@
  * "transaction" checks these rules:
  *
  * T1  A read_committed reader gets every committed record, and no other. Compaction removes a
- *     committed record only if a later committed one has its key.
- * T2  A transaction ends in one way: in every partition, in its offsets, and in the response to
- *     its producer. It commits only on request, and no fault of a broker aborts it.
- * T3  No batch follows the marker of its transaction. A fenced producer commits nothing. The last
- *     stable offset (LSO) is the start of the oldest transaction that has no visible marker.
- * T4  Each committed input of a transformer is in exactly one committed output.
- * T5  Once the cluster has recovered, no transaction outlasts its timeout by more than 10 s.
- * T6  The index of each replica has the aborted ranges of its log.
+ *     committed record only if a later committed one has its key, and a tombstone only with the
+ *     earlier records of its key. On a topic that flushes, a Kafka client gets only durable
+ * batches. T2  A transaction ends in one way: in every partition, in its offsets, and in the
+ * response to its producer. It commits only on request, and no fault of a broker aborts it. T3  No
+ * batch follows the marker of its transaction. A fenced producer commits nothing. The last stable
+ * offset (LSO) is the start of the oldest transaction that has no visible marker. T4  Each
+ * committed input of a transformer is in exactly one committed output. T5  Once the cluster has
+ * recovered, no transaction outlasts its timeout by more than 10 s. T6  The index of each replica
+ * has the aborted ranges of its log.
  *
  * Once the faults may have cost committed records, only T5, T6 and the rule of the LSO apply, and
  * to a log with a gap only T5.
@@ -54,6 +55,7 @@ struct sim_record {
     int32_t key;
     int64_t offset;                 /* -1 until it is acknowledged */
     const struct sim_txn *consumer; /* the committed transaction that has it as an input */
+    bool is_tombstone;
 };
 
 /** Returns true unless the faults may have cost committed records. */
@@ -79,6 +81,18 @@ struct sim_record *ledger_record_in(const uint8_t *batch, const struct batch_hea
 
 /** Checks and records how a transaction has ended according to `witness`, a string literal. */
 void ledger_decide(struct sim_txn *txn, bool commits, const char *witness);
+
+/** Checks and records that a node has given a record at `offset` to a read_committed client. */
+void ledger_deliver(struct sim_record *record, int32_t node, int64_t offset);
+
+/** Returns the record at `offset` if its transaction is known to have committed, or else NULL. */
+const struct sim_record *ledger_committed_at(int topic, int64_t offset);
+
+/** Returns true if a committed record of a compacted topic has a successor with its key. */
+bool ledger_is_replaced(const struct sim_record *record);
+
+/** Returns true if `offset` has a committed record that compaction may not remove. */
+bool ledger_must_remain(int topic, int64_t offset);
 
 /** Checks that a node may omit the offsets of a topic in [offset, end_offset). */
 void ledger_check_gap(int topic, int32_t node, int64_t offset, int64_t end_offset);

@@ -56,8 +56,9 @@ connect_link(struct link *link)
         return false;
     link_close(link);
     MUST((link->connection = malloc(sizeof *link->connection)));
-    *link->connection = (struct sim_connection){
-        .timeout_ms = TIMEOUT_TICKS * link_tick_ms(), .may_be_closed = link->name != NULL};
+    *link->connection = (struct sim_connection){.timeout_ms = TIMEOUT_TICKS * link_tick_ms(),
+        .may_be_closed = link->name != NULL,
+        .is_kafka_client = link->is_kafka_client};
     return sim_connect(link->connection,
         image_leader(&broker->controller->image, &topic->partitions[find_partition(link, broker)]));
 }

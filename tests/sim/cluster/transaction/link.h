@@ -12,6 +12,7 @@
 struct link {
     int topic;
     const char *name; /* of a group or a transactional id, whose coordinator is meant; borrowed */
+    bool is_kafka_client;              /* see struct sim_connection */
     int64_t next_delay_ms;             /* if not 0, the next request is this late */
     struct sim_connection *connection; /* NULL if it is closed */
 };

@@ -137,6 +137,32 @@ read_batches(struct copy *c, struct log *log, int64_t offset)
 
 /* ---- checking -------------------------------------------------------------------------------- */
 
+/** Returns the newest committed record with a key before `entry`, or NULL. */
+static const struct sim_record *
+find_value(const struct copy *c, const struct entry *entry, int32_t key)
+{
+    while (entry > c->entries)
+        if ((--entry)->record && entry->record->key == key && entry->commits)
+            return entry->record;
+    return NULL;
+}
+
+static void
+check_gap_before(const struct copy *c, const struct entry *entry)
+{
+    int64_t offset = entry > c->entries ? entry[-1].offset + 1 : c->bounds.start_offset;
+    ledger_check_gap(c->topic, c->node, offset, entry->offset);
+    for (; offset < entry->offset && ledger_is_strict(); offset++) {
+        const struct sim_record *removed = ledger_committed_at(c->topic, offset);
+        if (!removed || ledger_is_replaced(removed))
+            continue;
+        const struct sim_record *kept = find_value(c, entry, removed->key);
+        SIM_MUST(!kept || kept->is_tombstone,
+            "T1: %s: node %d lacks the tombstone at offset %" PRId64 ", but has a value of its key",
+            sim_topic_name(c->topic), c->node, offset);
+    }
+}
+
 static void
 check_visible(const struct copy *c, struct entry *entry)
 {
@@ -149,9 +175,8 @@ check_visible(const struct copy *c, struct entry *entry)
             : entry->commits ? "COMMIT"
                              : "ABORT",
             entry->producer_id, entry->epoch);
-    if (cluster.has_compaction)
-        ledger_check_gap(c->topic, c->node,
-            entry > c->entries ? entry[-1].offset + 1 : c->bounds.start_offset, entry->offset);
+    if (sim_is_compacted(c->topic))
+        check_gap_before(c, entry);
     for (; !record && previous && previous->record; previous = previous_entry(c, previous))
         ledger_decide(previous->record->txn, entry->commits, "a marker");
     if (!record || !previous || !ledger_is_strict())
@@ -189,6 +214,10 @@ check_stable_offset(struct copy *c)
         min_i64(bounds->visible_offset, at < c->count ? c->entries[at].offset : OPEN);
     /* A transaction stays open when retention deletes its records. */
     bool starts_earlier = bounds->start_offset > 0 && bounds->stable_offset <= bounds->start_offset;
+    /* The same goes for a first batch that was corrupted before it was replicated. */
+    starts_earlier |=
+        bounds->stable_offset < expected &&
+        sim_history_is_excused(c->topic, bounds->stable_offset, bounds->stable_offset + 1);
     SIM_MUST(bounds->stable_offset == expected || starts_earlier,
         "T3: %s: the LSO of node %d is %" PRId64 " instead of %" PRId64, sim_topic_name(c->topic),
         c->node, bounds->stable_offset, expected);
@@ -319,6 +348,10 @@ logs_check_age(int64_t recovered_ms)
     for (int i = 0; i < TOPICS * NODES; i++) {
         const struct copy *c = &copies[i / NODES][i % NODES];
         if (!c->is_valid || c->stable == c->count || !c->entries[c->stable].record)
+            continue;
+        /* A corrupt replica may be copied again, and then has old records before their markers. */
+        const struct partition_info *p = sim_partition(sim_topic_name(c->topic));
+        if (!nodes_contain(p->isr, p->isr_count, c->node))
             continue;
         const struct sim_txn *txn = c->entries[c->stable].record->txn;
         SIM_MUST(sim_now() - max_i64(recovered_ms, txn->began_ms) <= txn->timeout_ms + ORPHAN_MS,

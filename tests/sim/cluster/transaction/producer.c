@@ -62,6 +62,14 @@ build_batch(const struct sim_producer *p)
         .key_bytes = sizeof key,
         .value = &value,
         .value_bytes = sizeof value};
+    /* A tombstone ends with a header instead, in which sim_batch_value() finds the value. */
+    uint8_t tail[sizeof value + 1] = {0};
+    struct builder_header header = {"value", 5, memcpy(tail, &value, sizeof value), sizeof tail};
+    if (record->is_tombstone) {
+        fields.value_bytes = -1;
+        fields.headers = &header;
+        fields.header_count = 1;
+    }
     struct batch_builder builder;
     const void *built;
     size_t size;

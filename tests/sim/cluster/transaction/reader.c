@@ -39,13 +39,7 @@ filter_batch(struct filter *f, const uint8_t *batch, const struct batch_header *
 static void
 deliver(struct sim_reader *r, struct sim_record *record, const struct batch_header *header)
 {
-    const struct sim_txn *txn = record->txn;
-    SIM_MUST((txn->requests_commit && txn->status != SIM_TXN_ABORTED &&
-                 record->offset == header->base_offset) ||
-                 !ledger_is_strict(),
-        "T1: %s: node %d delivers offset %" PRId64 ", which transaction %d has not committed",
-        sim_topic_name(record->topic), r->link.connection->node, header->base_offset, txn->number);
-    ledger_decide(record->txn, true, "a reader");
+    ledger_deliver(record, r->link.connection->node, header->base_offset);
     if (record->stage == STAGE_NONE || record->stage != r->stage)
         return;
     r->inputs[r->input_count++] = record;
@@ -78,6 +72,10 @@ read_batches(struct sim_reader *r, const struct fetch_response_topic_partition *
                      result->last_stable_offset <= result->high_watermark,
             "T3: %s: node %d returns offset %" PRId64 " with an LSO of %" PRId64,
             sim_topic_name(topic), node, header.base_offset, result->last_stable_offset);
+        if (r->link.is_kafka_client && header.count > 0) {
+            sim_history_add_read(topic, node, batch, batch_bytes(&header));
+            sim_history_add_reference(topic, header.base_offset, header.leader_epoch);
+        }
         struct sim_record *record = ledger_record_in(batch, &header);
         bool is_delivered = !filter_batch(&filter, batch, &header) && record;
         if (is_delivered)

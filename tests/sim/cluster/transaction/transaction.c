@@ -38,8 +38,7 @@ step(void)
         sim_operator_step();
     sim_cluster_step_brokers();
     sim_txn_workload.step();
-    /* Its records have no keys. */
-    for (int topic = 0; topic < TOPICS && has_cluster_faults && !cluster.has_compaction; topic++)
+    for (int topic = 0; topic < TOPICS && has_cluster_faults; topic++)
         if (sim_partition(sim_topic_name(topic)))
             sim_direct_writer.step(topic);
 }
@@ -47,12 +46,7 @@ step(void)
 static void
 run_until_solved(const char *(*find_problem)(void))
 {
-    const char *problem = "";
-    for (int64_t end_ms = sim_now() + RECOVERY_MS; problem && !cluster.sim->failed;) {
-        SIM_MUST(sim_now() < end_ms, "no recovery: %s", problem);
-        step();
-        problem = find_problem();
-    }
+    sim_cluster_run_until_solved(step, find_problem, "no recovery", RECOVERY_MS);
 }
 
 static const char *
@@ -71,10 +65,10 @@ choose_parameters(void)
     cluster.write_percent = 2;
     has_cluster_faults = random_chance(50) || cluster.size == 1;
     cluster.keeps_records = !has_cluster_faults || random_chance(60);
-    cluster.has_compaction = random_chance(35);
-    cluster.has_retention = !cluster.has_compaction && random_chance(15);
+    cluster.compacted_topics = random_chance(35) ? ~0U : 0;
+    cluster.has_retention = cluster.compacted_topics == 0 && random_chance(15);
     cluster.has_unreplicated_topic = random_chance(20);
-    SIM_TRACE("compaction %d, losses %d", cluster.has_compaction, !cluster.keeps_records);
+    SIM_TRACE("compaction %d, losses %d", sim_is_compacted(0), !cluster.keeps_records);
 }
 
 static void

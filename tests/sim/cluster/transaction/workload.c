@@ -116,8 +116,10 @@ begin_txn(const struct application *a, struct process *p)
             ledger_add_record(txn, next % TOPICS, next < STAGES ? next : STAGE_NONE, KEY_UNIQUE);
     while (plan.record_count < count) {
         int topic = (int)random_below(TOPICS);
-        plan.records[plan.record_count++] =
+        struct sim_record *record =
             ledger_add_record(txn, topic, STAGE_NONE, (int32_t)random_below(SHARED_KEYS));
+        record->is_tombstone = sim_is_compacted(topic) && random_chance(30);
+        plan.records[plan.record_count++] = record;
     }
     p->began_when_calm = cluster.is_calm;
     sim_producer_begin(&p->producer, &plan);
@@ -170,7 +172,8 @@ static void
 start(void)
 {
     for (int topic = 0; topic < TOPICS; topic++)
-        observers[topic].reader = (struct sim_reader){.link.topic = topic, .stage = STAGE_NONE};
+        observers[topic].reader = (struct sim_reader){
+            .link = {.topic = topic, .is_kafka_client = cluster.is_mixed}, .stage = STAGE_NONE};
     steps_per_event = 200U << random_below(4);
     links_init();
     txn_calls_init();
