@@ -224,15 +224,18 @@ search_memory(struct marker_search *s)
     const struct log_txns *txns = s->log->txns;
     if (!txns)
         return 0;
-    /* Whether a marker is needed also depends on the status of later transactions. */
-    if (txns->needs_rebuild || txns_has_unresolved(s->log))
+    /* Several resolutions can share an offset. */
+    bool is_recent = s->offset >= txns->recent.min_offset && txns->resolution_count == 0;
+    /* In the log, whether a marker is needed also depends on the status of later transactions.
+     * Recent markers must not wait for older corruption, whose repair may need this follower. */
+    bool is_known = is_recent && s->offset >= txns->unknown.end_offset;
+    if (txns->needs_rebuild || (txns_has_unresolved(s->log) && !is_known))
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
             "offset %" PRId64 " is corrupt, and may be the marker of a transaction whose status is "
             "unknown: check the health of this broker",
             s->offset);
     s->read_offset = max_i64(s->read_offset, s->log->start_offset);
-    /* Several resolutions can share an offset. */
-    if (s->offset < txns->recent.min_offset || txns->resolution_count > 0)
+    if (!is_recent)
         return MARKER_SEARCH_MORE;
     s->count = 0;
     recent_txns_each_ended(&txns->recent, add_recent, s);

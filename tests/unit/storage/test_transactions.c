@@ -280,7 +280,7 @@ rebuild_markers(int64_t offset, int64_t end_offset)
     while ((rc = marker_search_run(&search, f->storage->log, offset, end_offset)) > 0)
         continue;
     CU_ASSERT_EQUAL(rc, 0);
-    txn_log_encode(f, 0, &first);
+    txn_log_encode(f, f->batches[0].kind == KIND_PLAIN ? 1 : 0, &first);
     for (const struct lost_marker *m; (m = marker_search_next(search, offset));
          offset = m->offset + 1) {
         if (!m->commits)
@@ -312,6 +312,11 @@ test_lost_markers(void)
         CU_ASSERT_STRING_EQUAL(rebuild_markers(6, 8), "!aC");
         txn_log_free(f);
     }
+    /* A recent marker does not wait for an older one whose status is unknown. */
+    lose_marker(LOG_ROLE_FOLLOWER);
+    txn_log_append(f, "bB");
+    CU_ASSERT_STRING_EQUAL(rebuild_markers(6, 7), "B");
+    txn_log_free(f);
 }
 
 static void
