@@ -248,6 +248,23 @@ producer_scan_before_delete(struct log *log, int64_t offset)
     return 0;
 }
 
+int
+producer_scan_before_compaction(struct log *log, int64_t offset)
+{
+    struct producer_scan scan;
+    pthread_mutex_lock(&log->mutex);
+    bool is_replicated = log_is_replicated(log);
+    pthread_mutex_unlock(&log->mutex);
+    if (is_replicated && init_scan(&scan, log)) {
+        int64_t before = scan.from;
+        if (catch_up(&scan, offset, DELETE_CHUNK_BYTES, false) < 0)
+            offset = scan.from;
+        else if (scan.from > before && scan.from < offset)
+            return PRODUCER_SCAN_MORE;
+    }
+    return producer_scan_before_delete(log, offset);
+}
+
 bool
 producer_scan_before_recycle(struct log *log, int64_t offset)
 {

@@ -54,6 +54,12 @@ enum { PRODUCER_SCAN_MORE = 1 };
 int producer_scan_before_delete(struct log *log, int64_t offset);
 
 /**
+ * Works like producer_scan_before_delete(), but a replica stops at corruption instead of skipping
+ * it. The cleaner keeps that segment and each producer's last batch for the scan after the repair.
+ */
+int producer_scan_before_compaction(struct log *log, int64_t offset);
+
+/**
  * Works like producer_scan_before_delete(), for each roll of an unreplicated log that is recycling.
  * Returns false if it must be called again. It saves nothing, and reads nothing unless busd has
  * appended for an idempotent producer.

@@ -284,7 +284,7 @@ evaluate_log(struct selection *selection, struct log *log)
         record_evaluation(log, &snapshot, &cleanable);
         if (cleanable.due && is_better(selection, &cleanable, is_in_backoff(log, &snapshot))) {
             /* Compaction keeps only a producer's last batch, so save the producer state first. */
-            int rc = producer_scan_before_delete(log, cleanable.end_offset);
+            int rc = producer_scan_before_compaction(log, cleanable.end_offset);
             if (rc == 0)
                 select_log(selection, log, &snapshot, &cleanable);
             else if (rc == PRODUCER_SCAN_MORE)
