@@ -110,6 +110,17 @@ lateness_ms(const struct quorum *q, int32_t node)
     return second;
 }
 
+/** Returns how late the heartbeats are on this broker's best link. */
+static int64_t
+least_lateness_ms(const struct quorum *q)
+{
+    int64_t least_ms = INT32_MAX;
+    for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++)
+        if (peer->is_connected)
+            least_ms = min_i64(least_ms, delay_usual_ms(&peer->lateness, q->real_ms));
+    return least_ms;
+}
+
 /** Returns the longest time for which any broker usually waits for a node, or 0. */
 static int32_t
 delay_ms(const struct quorum *q, int32_t node)
@@ -118,7 +129,10 @@ delay_ms(const struct quorum *q, int32_t node)
     for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++) {
         const struct slow_node *slow =
             peer->node == q->options.node ? &q->view.report.slow : &peer->report.slow;
-        if (slow->node == node && slow->delay_ms > longest && report_of(q, peer->node))
+        if (slow->node != node || slow->delay_ms <= longest || !report_of(q, peer->node))
+            continue;
+        /* A leader cannot tell its own slow link from a network that is slow for all. */
+        if (peer->node != node || delay_stands_out(slow->delay_ms, least_lateness_ms(q)))
             longest = slow->delay_ms;
     }
     return longest;
