@@ -77,9 +77,11 @@ filter_batch(struct partition_reader *reader, const struct reader_context *conte
     int rc = reader_decide(reader, context, &reader->lookahead, &reader->cursor, header);
     if (rc == LOOKAHEAD_DELIVER)
         return rc;
-    /* A corrupt header must neither hide records nor make the reader wait for ever. */
-    if (batch_has_data(header) && reader->iter_state != ITER_UNDECIDED &&
-        header->base_offset < verify_below(reader, context) &&
+    /* A corrupt header must neither hide records nor make the reader wait for ever. A Fetch has
+     * verified the batches without data, and emptied the aborted ones. */
+    bool is_verified = reader->iter_state == ITER_UNDECIDED ||
+                       (reader->source == SOURCE_LEADER && !batch_has_data(header));
+    if (!is_verified && header->base_offset < verify_below(reader, context) &&
         !batch_crc_ok(bytes, batch_bytes(header)))
         return reader_reject_batch(reader, next, err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch"));
     reader->has_progressed |= rc == LOOKAHEAD_SKIP || reader->lookahead.cursor.offset > ahead;

@@ -173,6 +173,21 @@ def single_replica():
     expect(b, "single", "yes1", "yes2", "yes3")
 
 
+def emptied_batch():
+    """The count of a batch falls to 0. The marker before it has a wrong byte, which is corrected."""
+    create("emptied")
+    write(txn.start(Router(), "emptied", txn.V2), "emptied", "yes1", "yes2", "yes3")
+    assert b.stop() == 0, b.busd.tail()
+    corrupt(b, "emptied", [1], [30])
+    corrupt(b, "emptied", [4], [60])
+    b.start()
+    wait_leading("emptied", b)
+    for level in "read_uncommitted", "read_committed":
+        done = b.busctl("consume", "-e", "emptied", "-X", f"isolation.level={level}", check=False)
+        assert done.returncode != 0 and done.stdout.split() == ["yes1", "yes2"], done
+    a.busctl("topic", "delete", "--yes", "emptied")
+
+
 def rebuilt_markers():
     """The last record has the size of a marker, and must not be taken for one."""
     create("rebuilt")
@@ -367,6 +382,7 @@ with cluster.Cluster(3, settings=SETTINGS) as brokers:
     tap.run("a leader keeps the tombstones that a copy needs", slow_copy, "slow", False)
     tap.run("a copy that has missed a tombstone starts again", slow_copy, "stopped", True)
     tap.run("a corrupt marker on the only replica hides no record", single_replica)
+    tap.run("a record whose header says that it is none is not skipped", emptied_batch)
     tap.run("an unclean election that loses markers changes no status", unclean_election)
     tap.run("the only replica rebuilds markers beyond correction", rebuilt_markers)
     tap.run("a copy misses no tombstone when the leader changes", leader_change)
