@@ -248,6 +248,9 @@ update_suspicion(const struct quorum *q, struct suspicion *suspicion, enum broke
         suspicion->is_active = false;
         return;
     }
+    /* A slow disk also delays heartbeats, and each change of the cause is a write to that disk. */
+    if (fault == FAULT_LATE && suspicion->is_active && suspicion->fault == FAULT_DISK_STALLED)
+        fault = FAULT_DISK_STALLED;
     if (!suspicion->is_active)
         suspicion->since_ms = q->now_ms;
     suspicion->is_active = true;
