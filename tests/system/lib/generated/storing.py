@@ -165,7 +165,14 @@ def leave_classic(run):
 
 @varies("ConsumerGroupHeartbeat")
 def join_consumer(run):
-    run.call("ConsumerGroupHeartbeat", member_id="m", server_assignor=None, topic_partitions=[])
+    """Also confirms the assignment, because busd does not store that it waits for that."""
+    member = {"member_id": "m", "server_assignor": None}
+    joined = run.call("ConsumerGroupHeartbeat", **member, topic_partitions=[])
+    owned = (joined["assignment"] or {}).get("topic_partitions")
+    if owned:
+        report = {"member_epoch": joined["member_epoch"], "topic_partitions": owned}
+        values = {**run.values, **member, **run.odd, **report, "member_id": joined["member_id"]}
+        call(run.client, "ConsumerGroupHeartbeat", **values)
 
 
 @varies("ConsumerGroupHeartbeat")
