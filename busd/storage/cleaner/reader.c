@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "record/transactions.h"
 #include "storage/cleaner/filter.h"
 #include "storage/cleaner/job.h"
 #include "storage/cleaner/state.h"
@@ -18,6 +19,7 @@
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -209,12 +211,31 @@ read_batch(struct cleaner_reader *reader, struct cleaner_batch *batch)
     return rc < 0 ? rc : check_batch(reader, batch);
 }
 
+/* Returns true if the invalid batch is a marker, and is now corrected in the window. */
+static bool
+correct_marker(struct cleaner_reader *reader)
+{
+    uint8_t marker[BATCH_MARKER_BYTES];
+    const uint8_t *stored;
+    if (reader->source->bytes - reader->position < BATCH_MARKER_BYTES ||
+        fill_window(reader, sizeof marker, &stored) < 0)
+        return false;
+    uint8_t *buffered = reader->window + (reader->position - reader->window_position);
+    memcpy(marker, buffered, sizeof marker);
+    if (!batch_correct_marker(marker))
+        return false;
+    memcpy(buffered, marker, sizeof marker);
+    return true;
+}
+
 int
 cleaner_reader_next(struct cleaner_reader *reader, struct cleaner_batch *batch)
 {
     if (reader->min_offset >= reader->source->next_offset)
         return CLEANER_READER_END;
     int rc = read_batch(reader, batch);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE && correct_marker(reader))
+        rc = read_batch(reader, batch);
     if (rc < 0)
         return rc;
     reader->min_offset = batch_next_offset(&batch->header);

@@ -126,29 +126,6 @@ log_verify_batch(struct segment *segment, struct batch_reader *reader)
     return 1;
 }
 
-static bool
-is_valid_marker(const uint8_t *batch)
-{
-    struct batch_header header;
-    struct txn_marker marker;
-    return batch_crc_ok(batch, BATCH_MARKER_BYTES) &&
-           batch_header_read(batch, BATCH_MARKER_BYTES, &header) == BATCH_OK &&
-           header.last_offset_delta == 0 && batch_read_marker(batch, &header, &marker) == 1;
-}
-
-/* A marker is so short that its CRC identifies one wrong byte. Returns true if it is valid now. */
-static bool
-correct_marker(uint8_t *batch)
-{
-    bytes_put_i32(batch + BATCH_AT_LENGTH, BATCH_MARKER_BYTES - BATCH_OVERHEAD_BYTES);
-    batch[BATCH_AT_MAGIC] = BATCH_MAGIC;
-    for (size_t at = BATCH_AT_CRC; at < BATCH_MARKER_BYTES; at++)
-        for (int i = 0; i <= UINT8_MAX; i++, batch[at]++)
-            if (is_valid_marker(batch))
-                return true;
-    return false;
-}
-
 void
 log_build_marker(
     const struct log *log, const struct txn_marker *marker, int64_t offset, uint8_t *batch)
@@ -196,7 +173,7 @@ restore_marker(
         pread_exact(reader->fd, batch, sizeof batch, reader->corrupt_position) < 0)
         return false;
     bytes_put_i64(batch + BATCH_AT_BASE_OFFSET, offset);
-    return correct_marker(batch) &&
+    return batch_correct_marker(batch) &&
            log_rewrite_marker(log, segment, reader->corrupt_position, batch);
 }
 

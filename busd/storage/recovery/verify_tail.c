@@ -1,15 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Crash recovery: verifies the batches after the checkpoint and truncates the log at the first
- * invalid one.
+ * invalid one that it can neither correct nor skip.
  */
+#include "base/bytes.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/file.h"
 #include "base/math.h"
 #include "base/trace.h"
+#include "record/transactions.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/leader_epochs.h"
+#include "storage/log/offset_lookup.h"
 #include "storage/log/preallocate.h"
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
@@ -39,9 +42,10 @@ struct scan {
     int64_t verified; /* total bytes verified */
     size_t first;     /* index of the first segment scanned */
     struct log_checkpoint checkpoint;
-    int64_t known_end; /* the log had at least the records below this offset */
-    bool rebooted;     /* since the checkpoint was saved, which explains a torn tail */
-    bool is_truncated; /* the scan has stopped at something other than zeros */
+    int64_t known_end;       /* the log had at least the records below this offset */
+    int64_t restored_offset; /* of the last rewritten marker, which is not tried again; or -1 */
+    bool rebooted;           /* since the checkpoint was saved, which explains a torn tail */
+    bool is_truncated;       /* the scan has stopped at something other than zeros */
 };
 
 int64_t
@@ -162,6 +166,20 @@ check_invalid_batch(struct scan *scan, struct batch_reader *reader)
     return rc < 0 ? rc : log_note_loss(scan->log, LOG_LOSS_EVIDENT);
 }
 
+/* Continues after a corrupt range that ends at reader->batch. Returns READER_BATCH. */
+static int
+resume_scan(struct scan *scan, const struct segment *segment, struct batch_reader *reader)
+{
+    trace(TRACE_ERROR,
+        "%s: offsets %" PRId64 " to %" PRId64 " are corrupt (segment %020" PRId64
+        ".log); keeping the records after them",
+        scan->log->name, scan->offset, reader->batch.base_offset - 1, segment->base_offset);
+    scan->offset = reader->batch.base_offset;
+    scan->is_truncated = false;
+    batch_reader_seek(reader, scan->position, scan->offset);
+    return READER_BATCH;
+}
+
 /*
  * Moves the scan past an invalid batch if later ones were published. While a log is open, no write
  * is torn: a direct writer has corrupted that batch, which must not cost the records of the others.
@@ -171,7 +189,7 @@ check_invalid_batch(struct scan *scan, struct batch_reader *reader)
 static int
 skip_invalid_batch(struct scan *scan, const struct segment *segment, struct batch_reader *reader)
 {
-    if (!scan->log->generation || scan->log->flush_failed || log_is_replicated(scan->log))
+    if (scan->log->flush_failed || log_is_replicated(scan->log))
         return READER_END;
     /* The value of an unpublished record may look like a batch, so the offset must be expected. */
     int64_t max_offset = segment->next_offset >= 0 ? segment->next_offset : scan->known_end;
@@ -191,14 +209,77 @@ skip_invalid_batch(struct scan *scan, const struct segment *segment, struct batc
         return rc < 0 ? rc : READER_END;
     else
         scan->position = reader->batch_position;
-    trace(TRACE_ERROR,
-        "%s: offsets %" PRId64 " to %" PRId64 " are corrupt (segment %020" PRId64
-        ".log); keeping the records after them",
-        scan->log->name, scan->offset, reader->batch.base_offset - 1, segment->base_offset);
-    scan->offset = reader->batch.base_offset;
-    scan->is_truncated = false;
+    return resume_scan(scan, segment, reader);
+}
+
+/* Rewrites the invalid batch if it is a marker with one wrong byte. Returns like
+ * skip_invalid_batch(). */
+static int
+restore_marker(struct scan *scan, struct segment *segment, struct batch_reader *reader)
+{
+    uint8_t stored[BATCH_MARKER_BYTES], marker[BATCH_MARKER_BYTES];
+    if (reader->end - scan->position < BATCH_MARKER_BYTES)
+        return READER_END;
+    int rc = pread_exact(reader->fd, stored, sizeof stored, scan->position);
+    if (rc < 0)
+        return rc;
+    memcpy(marker, stored, sizeof marker);
+    bytes_put_i64(marker + BATCH_AT_BASE_OFFSET, scan->offset);
+    if (!batch_correct_marker(marker))
+        return READER_END;
+    int wrong_bytes = 0;
+    for (size_t i = 0; i < sizeof marker; i++)
+        wrong_bytes += marker[i] != stored[i];
+    if (wrong_bytes != 1 || scan->restored_offset == scan->offset)
+        return READER_END;
+    if (!log_rewrite_marker(scan->log, segment, scan->position, marker))
+        return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
+            "cannot rewrite the corrupt marker at offset %" PRId64 "; check the disk",
+            scan->offset);
+    scan->restored_offset = scan->offset;
     batch_reader_seek(reader, scan->position, scan->offset);
+    reader->window_bytes = 0;
     return READER_BATCH;
+}
+
+/*
+ * Moves the scan past the invalid batch if it was written completely: it has no sector of zeros,
+ * and a valid batch follows at the position and offset that its header gives. Returns like
+ * skip_invalid_batch().
+ */
+static int
+skip_complete_batch(struct scan *scan, struct segment *segment, struct batch_reader *reader)
+{
+    batch_reader_seek(reader, scan->position, scan->offset);
+    int rc = batch_reader_next(reader);
+    if (rc != READER_BATCH)
+        return rc;
+    int64_t end = reader->position, zero;
+    rc = find_zero_sector(reader, scan->position, end, &zero);
+    if (rc < 0 || zero < end)
+        return rc;
+    if ((rc = batch_reader_next(reader)) != READER_BATCH || (rc = batch_reader_crc_ok(reader)) != 1)
+        return rc;
+    segment->lost_offset = scan->offset;
+    segment->lost_end_offset = reader->batch.base_offset;
+    scan->position = end;
+    return resume_scan(scan, segment, reader);
+}
+
+/*
+ * The checkpoint lags behind the flushes, so acknowledged records may follow an invalid batch, and
+ * an unreplicated log has their only copy. Returns like skip_invalid_batch().
+ */
+static int
+handle_invalid_batch(struct scan *scan, struct segment *segment, struct batch_reader *reader)
+{
+    const struct log *log = scan->log;
+    if (log->generation)
+        return skip_invalid_batch(scan, segment, reader);
+    if (!scan->is_truncated || log->in_memory || log_is_replicated(log))
+        return READER_END;
+    int rc = restore_marker(scan, segment, reader);
+    return rc == READER_END ? skip_complete_batch(scan, segment, reader) : rc;
 }
 
 /* Verifies a segment from scan->position up to its end or an invalid batch that ends the log. */
@@ -220,7 +301,7 @@ verify_segment(struct scan *scan, struct segment *segment)
                                                                    : 0;
         if (rc != 1) {
             if (rc == 0 || rc == -BUS_ERR_CORRUPT_MESSAGE)
-                rc = skip_invalid_batch(scan, segment, &reader);
+                rc = handle_invalid_batch(scan, segment, &reader);
             if (rc == READER_BATCH)
                 continue;
             break;
@@ -659,6 +740,7 @@ log_verify_tail(
     struct scan scan = {.log = log,
         .options = options,
         .list = &list,
+        .restored_offset = -1,
         .checkpoint = log_get_checkpoint(log),
         .known_end = log->end_offset};
     scan.rebooted = !log->generation &&

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "record/crc32c.h"
+#include "record/transactions.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -295,4 +296,27 @@ batch_reader_resync(
     }
     reader->corrupt_position = position;
     return find_valid_batch(reader, position + 1, *first_lost, range->end_offset);
+}
+
+static bool
+is_valid_marker(const uint8_t *batch)
+{
+    struct batch_header header;
+    struct txn_marker marker;
+    return batch_crc_ok(batch, BATCH_MARKER_BYTES) &&
+           batch_header_read(batch, BATCH_MARKER_BYTES, &header) == BATCH_OK &&
+           header.last_offset_delta == 0 && batch_read_marker(batch, &header, &marker) == 1;
+}
+
+/* A marker is so short that its CRC identifies one wrong byte. */
+bool
+batch_correct_marker(uint8_t *batch)
+{
+    bytes_put_i32(batch + BATCH_AT_LENGTH, BATCH_MARKER_BYTES - BATCH_OVERHEAD_BYTES);
+    batch[BATCH_AT_MAGIC] = BATCH_MAGIC;
+    for (size_t at = BATCH_AT_CRC; at < BATCH_MARKER_BYTES; at++)
+        for (int i = 0; i <= UINT8_MAX; i++, batch[at]++)
+            if (is_valid_marker(batch))
+                return true;
+    return false;
 }

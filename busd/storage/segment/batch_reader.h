@@ -79,4 +79,10 @@ void batch_reader_seek(struct batch_reader *reader, int64_t position, int64_t ex
  */
 int pread_exact(int fd, void *to, size_t bytes, int64_t position);
 
+/**
+ * Corrects the length, the magic byte and one later byte in the BATCH_MARKER_BYTES at `batch`.
+ * Returns true if they are a valid marker now, and otherwise leaves them undefined. Thread: any.
+ */
+bool batch_correct_marker(uint8_t *batch);
+
 #endif

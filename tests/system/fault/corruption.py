@@ -291,7 +291,7 @@ def lost_segment(template):
 
 
 def corruption_after_checkpoint(template):
-    """Recovery truncates the unchecked tail at the corrupt batch and quarantines the removed
+    """Recovery truncates the unchecked tail at a corrupt header and quarantines the removed
     data."""
     with template.copy() as bus:
         bus.start()
@@ -302,7 +302,7 @@ def corruption_after_checkpoint(template):
         path = segments(bus)[-1]
         at, size, first, next_offset = batches(path)[-3]
         later = path.read_bytes()[at + size : sum(batches(path)[-1][:2])]
-        flip(path, at + 80, 3)
+        flip(path, at + 16, 3)
         bus.start()
         reader = bus.worker("consume", "t", 0, first, "worker.partition=0")
         assert reader.wait() == 0, reader.tail()

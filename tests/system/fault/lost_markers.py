@@ -218,6 +218,45 @@ def rebuilt_markers():
     assert "rebuilt-0" in b.busctl("health", check=False).stdout
 
 
+def after_checkpoint():
+    """The batches are copied into the files of empty topics, so that recovery verifies them."""
+    cases = {f"tail{at}": ((1, 3, 5), [at]) for at in (7, 11, 16, 18, 69)}
+    cases["tail-data"] = [2], [68]
+    for topic in "tail", *cases:
+        create(topic)
+        b.busctl("consume", topic, "-e")
+    write(txn.start(Router(), "tail", txn.V2), "tail", "yes1", "no", "yes2")
+    log = stored(b, "tail")
+    b.kill()
+    b.remove_shared_memory()
+    for topic, case in cases.items():
+        with open(cluster_load.segments(b, topic, 0)[0], "r+b") as file:
+            file.write(b"".join(batch[1] for batch in log))
+        corrupt(b, topic, *case)
+    b.start()
+    for topic in cases:
+        wait_leading(topic, b)
+        if topic != "tail-data":
+            got = b.busctl("consume", topic, *COMMITTED).stdout.split()
+            assert got == ["yes1", "yes2"] and stored(b, topic) == log, (topic, got)
+    assert b.busctl("consume", "tail-data", "-o", 4, *COMMITTED).stdout.split() == ["yes2"]
+    report = f"tail-data-0 on broker {b.node} (offsets 2 to 2;"
+    assert report in b.busctl("health", check=False).stdout
+    for topic in "tail", *cases:
+        a.busctl("topic", "delete", topic)
+
+
+def compacted_markers():
+    create("compacted")
+    write(txn.start(Router(), "compacted", txn.V2), "compacted", "yes1", "no", "yes2")
+    expect(b, "compacted", "yes1", "yes2")
+    corrupt(b, "compacted", (1, 3), [69])
+    b.busctl("topic", "alter", "compacted", "-c", "cleanup.policy=compact")
+    b.busctl("topic", "compact", "compacted")
+    assert "compacted-0: compaction skipped" not in brokers.logs()
+    assert "no" not in b.busctl("consume", "compacted", *COMMITTED).stdout.split()
+
+
 def unclean_election():
     """The new leader has the records of five transactions, but not their markers."""
     create("unclean", "min.insync.replicas=1", "unclean.leader.election.enable=true")
@@ -383,6 +422,8 @@ with cluster.Cluster(3, settings=SETTINGS) as brokers:
     tap.run("a copy that has missed a tombstone starts again", slow_copy, "stopped", True)
     tap.run("a corrupt marker on the only replica hides no record", single_replica)
     tap.run("a record whose header says that it is none is not skipped", emptied_batch)
+    tap.run("recovery keeps the transactions after a wrong bit", after_checkpoint)
+    tap.run("compaction corrects a marker", compacted_markers)
     tap.run("an unclean election that loses markers changes no status", unclean_election)
     tap.run("the only replica rebuilds markers beyond correction", rebuilt_markers)
     tap.run("a copy misses no tombstone when the leader changes", leader_change)

@@ -109,6 +109,8 @@ test_truncates_torn_tail(void)
         for (int n = 0; n < 10; n++)
             fixture_append(&fixture, 1, 500, 1);
         fixture_corrupt(&fixture, first_log, 7 * bytes + positions[i], 1);
+        if (positions[i] >= 17) /* a valid successor would show that it was complete */
+            fixture_corrupt(&fixture, first_log, 8 * bytes + 100, 1);
         fixture_reboot(&fixture);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 7);
@@ -117,6 +119,30 @@ test_truncates_torn_tail(void)
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 8);
         fixture_maintain(&fixture);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 8);
+        fixture_fini(&fixture);
+    }
+}
+
+static void
+test_keeps_batches_after_a_complete_one(void)
+{
+    static const uint8_t sector[512];
+    for (int is_torn = 0; is_torn <= 1; is_torn++) {
+        struct storage_fixture fixture;
+        fixture_init(&fixture);
+        CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+        for (int n = 0; n < 4; n++)
+            fixture_append(&fixture, 1, 2000, 1);
+        int fd = open(fixture_path(&fixture, first_log), O_WRONLY | O_CLOEXEC);
+        CU_ASSERT(pwrite(fd, sector, is_torn ? sizeof sector : 8, 6 * sizeof sector) > 0);
+        close(fd);
+        fixture_reboot(&fixture);
+        CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+        CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, is_torn ? 1 : 4);
+        if (!is_torn) {
+            CU_ASSERT_EQUAL(fixture_read(&fixture, 1), -BUS_ERR_CORRUPT_MESSAGE);
+            CU_ASSERT_EQUAL(fixture_read_all(&fixture, 2), 4);
+        }
         fixture_fini(&fixture);
     }
 }
@@ -170,7 +196,7 @@ test_segments_that_do_not_continue(void)
     fixture.checkpoints[0] =
         (struct log_checkpoint){.topic_id = {7, 7, 7}, .partition = 3, .generation = 5};
     fixture.checkpoint_count = 1;
-    fixture_corrupt(&fixture, first_log, 4 * (int64_t)batch_size(20000) + 70, 1);
+    fixture_corrupt(&fixture, first_log, 4 * (int64_t)batch_size(20000) + 16, 1);
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 4);
@@ -846,6 +872,8 @@ static const struct unit_case cases[] = {
     {"a restart adopts the control page of this boot", test_restart_adopts_generation},
     {"recovery activates a spare that was written to", test_reboot_takes_the_activated_spare},
     {"a torn tail is truncated and zeroed", test_truncates_torn_tail},
+    {"a corrupt batch that is not torn costs no later batch",
+        test_keeps_batches_after_a_complete_one},
     {"corruption before the checkpoint is reported but not truncated",
         test_scans_from_the_checkpoint_only},
     {"segments that do not continue the log are quarantined", test_segments_that_do_not_continue},
