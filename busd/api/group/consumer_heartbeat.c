@@ -217,7 +217,8 @@ read_request(struct api_request *r, struct heartbeat *h)
         .owned = has_owned ? &h->owned : NULL,
         .rebalance_timeout_ms = request->rebalance_timeout_ms,
         .user = r->session->account,
-        .credentials = {coordinator_principal_hash(r), coordinator_rights_version(r)},
+        .credentials = {.principal_hash = coordinator_principal_hash(r),
+            .authorized_as_of = coordinator_rights_version(r)},
         .is_full = has_owned && request->rebalance_timeout_ms >= 0 &&
                    (request->subscribed_topic_names_count >= 0 || request->subscribed_topic_regex),
         .may_wait = uses_private_tags(r) && request->wait_ms > 0,
