@@ -133,7 +133,10 @@ SLOW_TESTS = \
 # These start first, so that no core is idle at the end. The summary of a run lists the candidates.
 LONG_TESTS = \
 	tests/interop/kafka_clients.py \
+	tests/system/fault/kill_steps.py \
 	tests/system/fault/disk_full.py \
+	tests/system/forward/faults.py \
+	tests/system/network/fairness.py \
 	tests/bindings/rust.py \
 	tests/bindings/cpp.py \
 	tests/system/cluster/faults.py \
