@@ -11,6 +11,8 @@ import signal
 import harness
 import tap
 
+RAFT_FLUSH = "before:fdatasync@raft/data.mdb:1:overflow"  # no other thread flushes that file
+
 
 def no_core_dump():
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
@@ -56,7 +58,7 @@ for name, function, *arguments in (
     ("SIGBUS outside the logs", signalled, signal.SIGBUS, "busd"),
     ("SIGABRT in a worker thread", signalled, signal.SIGABRT, "busd-log-maint"),
     ("a stack overflow in the event loop", stack_overflow, "main:accept:1:overflow", "busd"),
-    ("a stack overflow in a worker", stack_overflow, "before:fdatasync:1:overflow", "busd-consensus"),
+    ("a stack overflow in a worker", stack_overflow, RAFT_FLUSH, "busd-consensus"),
     ("a log that is not read does not keep the process alive", full_pipe),
 ):
     with harness.Bus() as one_bus:
