@@ -30,7 +30,7 @@ void
 cursor_seek(struct cursor *cursor, int64_t offset)
 {
     shm_segment_unref(&cursor->segment);
-    cursor->offset = offset;
+    cursor->offset = cursor->seek_offset = offset;
     cursor->position = cursor->end = 0;
     cursor->end_offset = cursor->required_offset = 0;
 }
@@ -45,7 +45,7 @@ cursor_move(struct cursor *cursor, int64_t offset, int64_t segment_offset, int64
         cursor_seek(cursor, offset);
         return;
     }
-    cursor->offset = offset;
+    cursor->offset = cursor->seek_offset = offset;
     cursor->position = cursor->end = (uint32_t)position;
     cursor->required_offset = 0;
 }
@@ -66,6 +66,7 @@ enter_segment(struct cursor *cursor, struct shm_segment *segment, uint32_t posit
 {
     cursor->segment = segment;
     cursor->segments_entered++;
+    cursor->seek_offset = cursor->offset;
     cursor->position = cursor->end = position;
     if (segment->pin)
         shm_partition_release_segments(cursor->mapping, segment->seq);
@@ -239,7 +240,9 @@ read_batch(struct cursor *cursor, const uint8_t **bytes, struct batch_header *he
     bool gap = header->base_offset > cursor->offset &&
                (!cursor_has_gaps(cursor) || cursor_starts_below(start + batch_bytes(header),
                                                 segment->bytes + cursor->end, next));
-    if (next > cursor->end_offset || segment->base_offset > header->base_offset || gap)
+    int64_t min_offset =
+        cursor->offset == cursor->seek_offset ? segment->base_offset : cursor->offset;
+    if (next > cursor->end_offset || header->base_offset < min_offset || gap)
         return corruption_error(cursor, "the batch has an unexpected offset");
     cursor->required_offset = next;
     if (next > cursor->offset && next > cursor_visible_end(cursor))

@@ -32,6 +32,7 @@ struct cursor {
     uint32_t segments_entered;     /* changes whenever `segment` may be another file */
     int64_t end_offset;            /* the offset at `end` */
     int64_t required_offset;       /* visible end needed to return the batch at `position` */
+    int64_t seek_offset;           /* the last `offset` that need not be the end of a batch */
     enum cursor_isolation isolation;
 };
 
@@ -69,7 +70,7 @@ static inline void
 cursor_skip_to(struct cursor *cursor, int64_t offset)
 {
     if (offset > cursor->offset)
-        cursor->offset = offset;
+        cursor->offset = cursor->seek_offset = offset;
 }
 
 /**
@@ -89,7 +90,7 @@ static inline void
 cursor_unread(struct cursor *cursor, int64_t offset)
 {
     cursor->position -= cursor->last_bytes;
-    cursor->offset = offset;
+    cursor->offset = cursor->seek_offset = offset;
 }
 
 /** Returns true if cursor_next() has work to do. Reads shared memory and makes no system call. */

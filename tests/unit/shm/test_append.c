@@ -538,6 +538,11 @@ test_corrupt_batches_are_rejected(void)
     bytes[BATCH_AT_BASE_OFFSET + 7] = 1;
     cursor_seek(&cursor, 0);
     CU_ASSERT_EQUAL(next_status(), -BUS_ERR_CORRUPT_MESSAGE);
+    /* Nor one that overlaps the previous one. */
+    memcpy(bytes, saved, sizeof saved);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_BATCH);
+    bytes[cursor.position + BATCH_AT_BASE_OFFSET + 7] = 0;
+    CU_ASSERT_EQUAL(next_status(), -BUS_ERR_CORRUPT_MESSAGE);
     tear_down();
 }
 
