@@ -176,9 +176,32 @@ load_file(struct log *log)
     return rc;
 }
 
-/* Adds the epochs in a segment, from `position` on, that are newer than the last known one. */
+/*
+ * Skips a corrupt range, which may begin an epoch. Its first header is trusted for that if the
+ * epoch fits between its neighbors'. Returns like log_skip_corrupt().
+ */
 static int
-scan_segment(struct log *log, struct segment *segment, int64_t position)
+skip_corrupt_range(struct log *log, struct segment *segment, struct batch_reader *reader)
+{
+    uint8_t header[BATCH_HEADER_BYTES];
+    int64_t offset;
+    int status = log_skip_corrupt(log, segment, reader, &offset);
+    if (status < 0 || offset >= reader->end_offset ||
+        pread_exact(reader->fd, header, sizeof header, reader->corrupt_position) < 0)
+        return status;
+    int32_t epoch = bytes_get_i32(header + BATCH_AT_LEADER_EPOCH);
+    int32_t limit = status == READER_BATCH ? reader->batch.leader_epoch : log->options.leader_epoch;
+    bool is_header = header[BATCH_AT_MAGIC] == BATCH_MAGIC ||
+                     (bytes_get_i64(header + BATCH_AT_BASE_OFFSET) == offset &&
+                         bytes_get_i32(header + BATCH_AT_LENGTH) > 0);
+    int rc = is_header && epoch <= limit ? epochs_assign(log, epoch, offset) : 0;
+    return rc < 0 ? rc : status;
+}
+
+/* Adds the epochs in a segment, from `offset` at `position`, that are newer than the last known
+ * one. */
+static int
+scan_segment(struct log *log, struct segment *segment, int64_t position, int64_t offset)
 {
     struct log_file *file;
     struct batch_reader reader;
@@ -191,13 +214,12 @@ scan_segment(struct log *log, struct segment *segment, int64_t position)
     if (rc < 0)
         return rc;
     reader.allow_gaps = log_has_gaps(log);
-    reader.expected_offset = position == 0 ? segment->base_offset : -1;
+    reader.expected_offset = position == 0 ? segment->base_offset : offset;
     reader.end_offset = segment_end_offset(log, segment);
     while (rc == 0) {
-        int64_t lost;
         rc = batch_reader_next(&reader);
         if (rc == -BUS_ERR_CORRUPT_MESSAGE || (rc == READER_END && reader.position < end))
-            rc = log_skip_corrupt(log, segment, &reader, &lost);
+            rc = skip_corrupt_range(log, segment, &reader);
         if (rc != READER_BATCH)
             break;
         rc = epochs_assign(log, reader.batch.leader_epoch, reader.batch.base_offset);
@@ -233,14 +255,14 @@ rebuild_from_segments(struct log *log)
     for (size_t i = 0; i + 1 < log->count; i++) {
         int rc = epochs_assign(log, epoch, log->segments[i]->base_offset);
         int32_t next = first_epoch(log, log->segments[i + 1]);
-        if (rc == 0 && next != epoch)
-            rc = scan_segment(log, log->segments[i], 0);
+        if (rc == 0 && (next != epoch || epoch < 0))
+            rc = scan_segment(log, log->segments[i], 0, -1);
         if (rc < 0)
             return rc;
         segment_close_file(log, log->segments[i]);
         epoch = next;
     }
-    return log->count > 0 ? scan_segment(log, segments_active(log), 0) : 0;
+    return log->count > 0 ? scan_segment(log, segments_active(log), 0, -1) : 0;
 }
 
 /* Replaces the epochs after the checkpoint with those of the batches there. */
@@ -256,7 +278,8 @@ scan_after_checkpoint(struct log *log)
     for (size_t i = segments_find(log, offset); rc == 0 && i < log->count; i++) {
         struct segment *segment = log->segments[i];
         rc = scan_segment(log, segment,
-            segment->base_offset == checkpoint.segment_base ? checkpoint.position : 0);
+            segment->base_offset == checkpoint.segment_base ? checkpoint.position : 0,
+            checkpoint.durable_offset);
         segment_close_file(log, segment);
     }
     return rc;

@@ -82,6 +82,27 @@ test_every_header_byte(void)
 }
 
 static void
+test_first_batch_of_an_epoch(void)
+{
+    for (int64_t batch = 0; batch <= 2; batch += 2) {
+        int64_t end_offset;
+        follower_fixture_init(&f);
+        follower_fixture_fill(&f, 2);
+        batch_size = f.model.length / 2;
+        follower_fixture_set_role(&f, LOG_ROLE_FOLLOWER, 2);
+        follower_fixture_fill(&f, 2);
+        int32_t epoch = log_epoch_of(f.storage.log, 2 * batch, &end_offset);
+        fixture_corrupt(&f.storage, FIRST_SEGMENT, batch * (int64_t)batch_size + BATCH_AT_MAGIC, 1);
+        follower_fixture_reopen(&f, FOLLOWER_RESTART);
+        CU_ASSERT_EQUAL(log_epoch_of(f.storage.log, 2 * batch, &end_offset), epoch);
+        log_set_watermarks(f.storage.log, f.end_offset, f.end_offset);
+        follower_fixture_settle(&f);
+        check_repair(2 * batch);
+        follower_fixture_fini(&f);
+    }
+}
+
+static void
 test_lost_files(void)
 {
     for (int variant = 0; variant < 4; variant++) {
@@ -186,6 +207,7 @@ test_gaps(void)
 
 static const struct unit_case cases[] = {
     {"corruption of any byte of a batch header is found and repaired", test_every_header_byte},
+    {"a corrupt first batch of an epoch keeps that epoch", test_first_batch_of_an_epoch},
     {"truncated and deleted segments are restored", test_lost_files},
     {"a failed read is reported once", test_reader_reports},
     {"the indexer reports corruption, and truncates nothing", test_indexer_reports},
