@@ -166,15 +166,23 @@ log_skipped_marker_size(const struct batch_reader *reader, int64_t offset)
 /* Returns true if the bytes that the reader has skipped were a marker, and are corrected now. */
 static bool
 restore_marker(
-    struct log *log, struct segment *segment, const struct batch_reader *reader, int64_t offset)
+    struct log *log, struct segment *segment, struct batch_reader *reader, int64_t offset)
 {
     uint8_t batch[BATCH_MARKER_BYTES];
-    if (!log->txns || !log_skipped_marker_size(reader, offset) ||
+    int64_t end = reader->corrupt_position + BATCH_MARKER_BYTES;
+    /* While its last batch is corrupt, a closed segment extends to the end of its file. */
+    bool is_last = segment->next_offset == offset + 1 && reader->batch_position == reader->end &&
+                   end <= reader->end;
+    if (!(is_last || log_skipped_marker_size(reader, offset)) ||
         pread_exact(reader->fd, batch, sizeof batch, reader->corrupt_position) < 0)
         return false;
     bytes_put_i64(batch + BATCH_AT_BASE_OFFSET, offset);
-    return batch_correct_marker(batch) &&
-           log_rewrite_marker(log, segment, reader->corrupt_position, batch);
+    if (!batch_correct_marker(batch) ||
+        !log_rewrite_marker(log, segment, reader->corrupt_position, batch))
+        return false;
+    if (is_last)
+        segment->end = reader->end = end;
+    return true;
 }
 
 /*

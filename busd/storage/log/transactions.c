@@ -5,6 +5,7 @@
 #include "storage/log/transactions.h"
 
 #include "base/array.h"
+#include "base/bytes.h"
 #include "base/err.h"
 #include "base/math.h"
 #include "base/trace.h"
@@ -372,19 +373,26 @@ add_unknown_range(struct log *log, int64_t offset, int64_t end_offset, bool may_
     return 0;
 }
 
-/* Returns true if the header of a corrupt range shows in several fields that it is one data batch.
+/*
+ * Returns true if a corrupt range is one data batch. Two disjoint sets of fields can show that, so
+ * that one wrong field does not hide it.
  */
 static bool
 is_data_batch(const struct batch_reader *reader, int64_t offset_count)
 {
-    uint8_t bytes[BATCH_HEADER_BYTES];
-    struct batch_header header;
+    uint8_t header[BATCH_HEADER_BYTES];
     if (!reader->window || reader->corrupt_position < 0 ||
-        pread_exact(reader->fd, bytes, sizeof bytes, reader->corrupt_position) < 0 ||
-        batch_header_read(bytes, INT32_MAX, &header) != BATCH_OK)
+        pread_exact(reader->fd, header, sizeof header, reader->corrupt_position) < 0)
         return false;
-    return batch_has_data(&header) && header.last_offset_delta == offset_count - 1 &&
-           (header.producer_id == -1 || (header.producer_id > 0 && header.base_sequence >= 0));
+    int64_t size = reader->batch_position - reader->corrupt_position;
+    if (size != BATCH_MARKER_BYTES &&
+        bytes_get_i32(header + BATCH_AT_LENGTH) == size - BATCH_OVERHEAD_BYTES)
+        return true;
+    int64_t producer_id = bytes_get_i64(header + BATCH_AT_PRODUCER_ID);
+    bool has_sequence = producer_id > 0 && bytes_get_i32(header + BATCH_AT_BASE_SEQUENCE) >= 0;
+    return !(bytes_get_i16(header + BATCH_AT_ATTRIBUTES) & BATCH_ATTR_CONTROL) &&
+           bytes_get_i32(header + BATCH_AT_LAST_OFFSET_DELTA) == offset_count - 1 &&
+           (producer_id == -1 || has_sequence);
 }
 
 /* ---- loading --------------------------------------------------------------------------------- */

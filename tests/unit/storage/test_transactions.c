@@ -268,6 +268,28 @@ test_corrupt_marker(void)
     }
 }
 
+/* An unresolved transaction would keep the followers from passing the batch. */
+static void
+test_corrupt_data_is_no_marker(void)
+{
+    static const int fields[] = {BATCH_AT_BASE_OFFSET, BATCH_AT_LENGTH, BATCH_AT_MAGIC,
+        BATCH_AT_ATTRIBUTES + 1, BATCH_AT_LAST_OFFSET_DELTA, BATCH_AT_PRODUCER_ID,
+        BATCH_AT_BASE_SEQUENCE, BATCH_HEADER_BYTES - 3};
+    for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++) {
+        struct buf first = {0};
+        struct unresolved_txn txn;
+        f = txn_log_new(LOG_ROLE_LEADER, 0, 0);
+        txn_log_append(f, "bb");
+        txn_log_encode(f, 0, &first);
+        fixture_corrupt(f->storage, FIRST_SEGMENT, (int64_t)first.length + fields[i], 1);
+        txn_log_reopen(f, false);
+        CU_ASSERT_EQUAL(log_unknown_txn_offset(f->storage->log), 1);
+        CU_ASSERT_FALSE(log_find_unresolved_txn(f->storage->log, &txn));
+        buf_fini(&first);
+        txn_log_free(f);
+    }
+}
+
 /* Returns the markers that replace a range, as a script. */
 static const char *
 rebuild_markers(int64_t offset, int64_t end_offset)
@@ -549,6 +571,7 @@ static const struct unit_case cases[] = {
     {"missing, short and corrupt files are rebuilt", test_unusable_files},
     {"a large index is read in part, verified and shortened", test_large_index},
     {"a corrupt marker exposes no aborted record", test_corrupt_marker},
+    {"a data batch with a corrupt field is not taken for a marker", test_corrupt_data_is_no_marker},
     {"recent and old markers are rebuilt", test_lost_markers},
     {"a marker ends a forged transaction", test_forged_batches},
     {"compaction removes aborted records, then entries, then markers", test_compaction},

@@ -552,6 +552,18 @@ sim_history_has_excused_commit(int topic)
 }
 
 bool
+sim_history_add_commit(int topic, int32_t node, int64_t offset)
+{
+    struct topic *t = &topics[topic];
+    const struct position *position = position_at(t, offset);
+    const struct record *record = position->on[node];
+    if (position->is_committed || position->is_excused || t->may_lose)
+        return true;
+    return record && record == position->visible &&
+           add_committed(t, offset, record->crc, record->value);
+}
+
+bool
 sim_history_is_committed(int topic, int64_t offset)
 {
     return position_at(&topics[topic], offset)->is_committed;

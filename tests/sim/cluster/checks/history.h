@@ -82,6 +82,12 @@ void sim_history_excuse(int topic, int64_t offset);
 /** Returns true if sim_history_excuse() was called for a committed record of a topic. */
 bool sim_history_has_excused_commit(int topic);
 
+/**
+ * Records that a node treats its record at `offset` as committed, so that R2 applies to it. Returns
+ * false if that cannot be true.
+ */
+bool sim_history_add_commit(int topic, int32_t node, int64_t offset);
+
 /** Returns true if the record at `offset` has been acknowledged or committed. */
 bool sim_history_is_committed(int topic, int64_t offset);
 

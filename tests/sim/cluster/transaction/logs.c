@@ -190,14 +190,14 @@ check_visible(const struct copy *c, struct entry *entry)
         sim_topic_name(c->topic), c->node, previous->offset, entry->offset);
 }
 
-/** After a restart, the high watermark may be below a marker that is known to be committed. */
+/** After a restart, the high watermark may be below a marker that is known to be committed. The
+ * history has not seen that commit if it came in the step of the crash. */
 static bool
 may_be_stable(const struct copy *c, const struct entry *entry)
 {
     int64_t marker = entry->marker_offset;
     return marker < c->bounds.visible_offset ||
-           (marker < c->first_end_offset &&
-               (sim_history_is_committed(c->topic, marker) || sim_history_may_lose(c->topic)));
+           (marker < c->first_end_offset && sim_history_add_commit(c->topic, c->node, marker));
 }
 
 static void
