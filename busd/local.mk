@@ -292,6 +292,8 @@ libbusd_la_SOURCES += \
 	busd/storage/recovery/repair.c \
 	busd/storage/recovery/repair.h \
 	busd/storage/recovery/saved_page.c \
+	busd/storage/recovery/torn_write.c \
+	busd/storage/recovery/torn_write.h \
 	busd/storage/recovery/verify_tail.c
 
 libbusd_la_SOURCES += \

@@ -19,4 +19,10 @@ uint32_t crc32c_extend(uint32_t crc, const void *p, size_t n);
  */
 uint32_t crc32c_extend_by_table(uint32_t crc, const void *p, size_t n);
 
+/**
+ * Returns the bit of `n` bytes whose change alters their checksum by `difference` (xor), or -1.
+ * Bit 0 is the lowest of the first byte. Thread: any. Blocks: no.
+ */
+int64_t crc32c_find_wrong_bit(uint32_t difference, size_t n);
+
 #endif

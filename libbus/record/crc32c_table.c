@@ -56,3 +56,12 @@ crc32c_extend_by_table(uint32_t crc, const void *p, size_t n)
         crc = (crc >> 8) ^ table[0][(crc ^ *at) & 0xff];
     return ~crc;
 }
+
+int64_t
+crc32c_find_wrong_bit(uint32_t difference, size_t n)
+{
+    int64_t bit = (int64_t)n * 8 - 1;
+    for (uint32_t effect = polynomial; bit >= 0 && effect != difference; bit--)
+        effect = (effect >> 1) ^ ((effect & 1) ? polynomial : 0);
+    return bit;
+}

@@ -2,7 +2,6 @@
  * Crash recovery: verifies the batches after the checkpoint and truncates the log at the first
  * invalid one that it can neither correct nor skip.
  */
-#include "base/bytes.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
@@ -12,13 +11,13 @@
 #include "record/transactions.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/leader_epochs.h"
-#include "storage/log/offset_lookup.h"
 #include "storage/log/preallocate.h"
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
 #include "storage/log/transactions_internal.h"
 #include "storage/log/truncate.h"
 #include "storage/recovery/recovery.h"
+#include "storage/recovery/torn_write.h"
 #include "storage/segment/batch_reader.h"
 
 #include <errno.h>
@@ -28,8 +27,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
-
-enum { SECTOR_BYTES = 512 }; /* the smallest unit that a disk writes atomically */
 
 /* State of a recovery scan. */
 struct scan {
@@ -43,7 +40,7 @@ struct scan {
     size_t first;     /* index of the first segment scanned */
     struct log_checkpoint checkpoint;
     int64_t known_end;       /* the log had at least the records below this offset */
-    int64_t restored_offset; /* of the last rewritten marker, which is not tried again; or -1 */
+    int64_t restored_offset; /* of the last corrected batch, which is not tried again; or -1 */
     bool rebooted;           /* since the checkpoint was saved, which explains a torn tail */
     bool is_truncated;       /* the scan has stopped at something other than zeros */
 };
@@ -123,47 +120,16 @@ batch_continues_log(
     return batch->base_offset == scan->offset || (gaps && batch->base_offset > scan->offset);
 }
 
-/* Sets *at to the first sector in [from, to) that is zero from `from` on, or else to `to`. */
-static int
-find_zero_sector(const struct batch_reader *reader, int64_t from, int64_t to, int64_t *at)
-{
-    static const uint8_t zeros[SECTOR_BYTES];
-    uint8_t bytes[SECTOR_BYTES];
-    for (int64_t end; from < to; from = end) {
-        end = min_i64((from / SECTOR_BYTES + 1) * SECTOR_BYTES, reader->end);
-        size_t n = (size_t)(end - from);
-        int rc = pread_exact(reader->fd, bytes, n, from);
-        if (rc < 0)
-            return rc;
-        /* A batch starts with the high bytes of its offset, which are zero anyway. */
-        if (n >= sizeof(int64_t) && memcmp(bytes, zeros, n) == 0)
-            break;
-    }
-    *at = min_i64(from, to);
-    return 0;
-}
-
-/*
- * Records an evident loss unless the invalid batch at scan->position is a torn write. Logs are
- * written into zeros, so a torn batch has a sector of them, and no valid batch before that sector.
- */
+/* Records an evident loss unless the invalid batch at scan->position may be a torn write. */
 static int
 check_invalid_batch(struct scan *scan, struct batch_reader *reader)
 {
-    batch_reader_seek(reader, scan->position, -1);
-    bool has_header = batch_reader_next(reader) == READER_BATCH;
-    size_t bytes = has_header ? batch_bytes(&reader->batch) : BATCH_HEADER_BYTES;
-    struct offset_bounds range = {.min_offset = scan->offset, .end_offset = INT64_MAX};
-    int64_t end = min_i64(scan->position + (int64_t)bytes, reader->end), zero, first_lost;
-    int rc = find_zero_sector(reader, scan->position, end, &zero);
-    if (rc == 0 && zero < end) {
-        reader->end = min_i64(zero + SECTOR_BYTES, reader->end);
-        batch_reader_seek(reader, scan->position, -1);
-        rc = batch_reader_resync(reader, &range, &first_lost);
-        if (rc == READER_END)
-            return 0;
-    }
-    return rc < 0 ? rc : log_note_loss(scan->log, LOG_LOSS_EVIDENT);
+    const struct invalid_batch batch = {reader, scan->position, scan->offset};
+    struct batch_boundary next;
+    int rc = torn_write_classify(&batch, INT64_MAX, &next);
+    if (rc < 0 || rc == TORN_WRITE_POSSIBLE)
+        return rc < 0 ? rc : 0;
+    return log_note_loss(scan->log, LOG_LOSS_EVIDENT);
 }
 
 /* Continues after a corrupt range that ends at reader->batch. Returns READER_BATCH. */
@@ -212,58 +178,53 @@ skip_invalid_batch(struct scan *scan, const struct segment *segment, struct batc
     return resume_scan(scan, segment, reader);
 }
 
-/* Rewrites the invalid batch if it is a marker with one wrong byte. Returns like
- * skip_invalid_batch(). */
+/* Corrects the invalid batch if that is certain. Returns like skip_invalid_batch(). */
 static int
-restore_marker(struct scan *scan, struct segment *segment, struct batch_reader *reader)
+correct_batch(struct scan *scan, struct segment *segment, const struct invalid_batch *batch)
 {
-    uint8_t stored[BATCH_MARKER_BYTES], marker[BATCH_MARKER_BYTES];
-    if (reader->end - scan->position < BATCH_MARKER_BYTES)
+    struct byte_correction correction;
+    /* A writer that still runs stores the base offset last, and sends that batch again. */
+    if (scan->restored_offset == scan->offset || scan->options->writers_alive)
         return READER_END;
-    int rc = pread_exact(reader->fd, stored, sizeof stored, scan->position);
-    if (rc < 0)
+    int rc = torn_write_find_correction(batch, &correction);
+    if (rc <= 0)
         return rc;
-    memcpy(marker, stored, sizeof marker);
-    bytes_put_i64(marker + BATCH_AT_BASE_OFFSET, scan->offset);
-    if (!batch_correct_marker(marker))
-        return READER_END;
-    int wrong_bytes = 0;
-    for (size_t i = 0; i < sizeof marker; i++)
-        wrong_bytes += marker[i] != stored[i];
-    if (wrong_bytes != 1 || scan->restored_offset == scan->offset)
-        return READER_END;
-    if (!log_rewrite_marker(scan->log, segment, scan->position, marker))
-        return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
-            "cannot rewrite the corrupt marker at offset %" PRId64 "; check the disk",
-            scan->offset);
+    char *path = segment_path(scan->log, segment);
+    if (!path)
+        return err_no_memory();
+    int fd = open(path, O_WRONLY | O_CLOEXEC);
+    rc = fd >= 0 && pwrite(fd, &correction.value, 1, correction.position) == 1
+             ? READER_BATCH
+             : err_sys(errno, "cannot correct offset %" PRId64 " in %s", scan->offset, path);
+    if (fd >= 0)
+        close(fd);
+    free(path);
+    if (rc > 0)
+        trace(TRACE_WARNING,
+            "%s: corrected the corrupt batch at offset %" PRId64 "; check the disk",
+            scan->log->name, scan->offset);
     scan->restored_offset = scan->offset;
-    batch_reader_seek(reader, scan->position, scan->offset);
-    reader->window_bytes = 0;
-    return READER_BATCH;
+    batch_reader_seek(batch->reader, scan->position, scan->offset);
+    batch->reader->window_bytes = 0;
+    return rc;
 }
 
-/*
- * Moves the scan past the invalid batch if it was written completely: it has no sector of zeros,
- * and a valid batch follows at the position and offset that its header gives. Returns like
- * skip_invalid_batch().
- */
+/* Moves the scan past corruption that is no torn write. Returns like skip_invalid_batch(). */
 static int
-skip_complete_batch(struct scan *scan, struct segment *segment, struct batch_reader *reader)
+skip_corrupt_range(struct scan *scan, struct segment *segment, const struct invalid_batch *batch)
 {
-    batch_reader_seek(reader, scan->position, scan->offset);
-    int rc = batch_reader_next(reader);
-    if (rc != READER_BATCH)
-        return rc;
-    int64_t end = reader->position, zero;
-    rc = find_zero_sector(reader, scan->position, end, &zero);
-    if (rc < 0 || zero < end)
-        return rc;
-    if ((rc = batch_reader_next(reader)) != READER_BATCH || (rc = batch_reader_crc_ok(reader)) != 1)
-        return rc;
-    segment->lost_offset = scan->offset;
-    segment->lost_end_offset = reader->batch.base_offset;
-    scan->position = end;
-    return resume_scan(scan, segment, reader);
+    bool is_closed = segment->next_offset >= 0;
+    struct batch_boundary next;
+    int rc = torn_write_classify(batch, is_closed ? segment->next_offset : INT64_MAX, &next);
+    if (rc == TORN_WRITE_CORRUPT_END && is_closed)
+        next = (struct batch_boundary){scan->position, segment->next_offset};
+    else if (rc != TORN_WRITE_CORRUPT_RANGE)
+        return rc < 0 ? rc : READER_END;
+    if (segment->lost_end_offset != scan->offset)
+        segment->lost_offset = scan->offset;
+    segment->lost_end_offset = batch->reader->batch.base_offset = next.offset;
+    scan->position = next.position;
+    return resume_scan(scan, segment, batch->reader);
 }
 
 /*
@@ -276,10 +237,16 @@ handle_invalid_batch(struct scan *scan, struct segment *segment, struct batch_re
     const struct log *log = scan->log;
     if (log->generation)
         return skip_invalid_batch(scan, segment, reader);
-    if (!scan->is_truncated || log->in_memory || log_is_replicated(log))
+    if (log->in_memory || log_is_replicated(log))
         return READER_END;
-    int rc = restore_marker(scan, segment, reader);
-    return rc == READER_END ? skip_complete_batch(scan, segment, reader) : rc;
+    const struct invalid_batch batch = {reader, scan->position, scan->offset};
+    int rc = correct_batch(scan, segment, &batch);
+    if (rc == READER_END && scan->is_truncated)
+        rc = skip_corrupt_range(scan, segment, &batch);
+    if (rc == READER_END && scan->is_truncated)
+        trace(TRACE_WARNING, "%s: removing the incomplete batch at offset %" PRId64, log->name,
+            scan->offset);
+    return rc;
 }
 
 /* Verifies a segment from scan->position up to its end or an invalid batch that ends the log. */

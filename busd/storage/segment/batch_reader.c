@@ -190,23 +190,30 @@ batch_reader_next(struct batch_reader *reader)
 }
 
 int
-batch_reader_crc_ok(struct batch_reader *reader)
+batch_reader_crc(struct batch_reader *reader, int64_t position, int64_t end, uint32_t *crc)
 {
-    int64_t position = reader->batch_position + BATCH_AT_ATTRIBUTES;
-    uint32_t crc = 0;
-    while (position < reader->position) {
+    *crc = 0;
+    for (position += BATCH_AT_ATTRIBUTES; position < end;) {
         if (window_available(reader, position) == 0) {
             int rc = window_fill(reader, position, READER_WINDOW_BYTES);
             if (rc < 0)
                 return rc;
         }
         size_t bytes = window_available(reader, position);
-        if ((int64_t)bytes > reader->position - position)
-            bytes = (size_t)(reader->position - position);
-        crc = crc32c_extend(crc, window_at(reader, position), bytes);
+        if ((int64_t)bytes > end - position)
+            bytes = (size_t)(end - position);
+        *crc = crc32c_extend(*crc, window_at(reader, position), bytes);
         position += (int64_t)bytes;
     }
-    return crc == reader->batch.crc;
+    return 0;
+}
+
+int
+batch_reader_crc_ok(struct batch_reader *reader)
+{
+    uint32_t crc;
+    int rc = batch_reader_crc(reader, reader->batch_position, reader->position, &crc);
+    return rc < 0 ? rc : crc == reader->batch.crc;
 }
 
 /*

@@ -291,7 +291,7 @@ def lost_segment(template):
 
 
 def corruption_after_checkpoint(template):
-    """Recovery truncates the unchecked tail at a corrupt header and quarantines the removed
+    """Recovery truncates the unchecked tail at a missing sector and quarantines the removed
     data."""
     with template.copy() as bus:
         bus.start()
@@ -301,8 +301,10 @@ def corruption_after_checkpoint(template):
         bus.remove_shared_memory()
         path = segments(bus)[-1]
         at, size, first, next_offset = batches(path)[-3]
-        later = path.read_bytes()[at + size : sum(batches(path)[-1][:2])]
-        flip(path, at + 16, 3)
+        later = path.read_bytes()[batches(path)[-1][0] : sum(batches(path)[-1][:2])]
+        with open(path, "r+b") as file:
+            file.seek((at + 61 + 511) // 512 * 512)
+            file.write(bytes(512))
         bus.start()
         reader = bus.worker("consume", "t", 0, first, "worker.partition=0")
         assert reader.wait() == 0, reader.tail()

@@ -251,7 +251,7 @@ test_quarantine_twice(void)
     for (int round = 1; round <= 3; round++) {
         for (int n = 0; n < 5; n++)
             fixture_append(&fixture, 1, 500, 1);
-        fixture_corrupt(&fixture, "00000000000000000000.log", 16, 1);
+        fixture_tear(&fixture, "00000000000000000000.log", 512);
         fixture_reboot(&fixture);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
         CU_ASSERT_EQUAL(fixture_count(&fixture, ".cut"), round);

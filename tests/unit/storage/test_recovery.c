@@ -100,17 +100,15 @@ static void
 test_truncates_torn_tail(void)
 {
     int64_t bytes = (int64_t)batch_size(500);
-    /* Corrupt batch 7 in its header, its CRC, its first record and its last byte. */
-    const int64_t positions[] = {0, 8, 17, 61, bytes - 1};
+    /* Batch 7 lacks its first or its second sector. */
+    const int64_t positions[] = {7 * bytes, 4096};
     for (size_t i = 0; i < sizeof positions / sizeof positions[0]; i++) {
         struct storage_fixture fixture;
         fixture_init(&fixture);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
         for (int n = 0; n < 10; n++)
             fixture_append(&fixture, 1, 500, 1);
-        fixture_corrupt(&fixture, first_log, 7 * bytes + positions[i], 1);
-        if (positions[i] >= 17) /* a valid successor would show that it was complete */
-            fixture_corrupt(&fixture, first_log, 8 * bytes + 100, 1);
+        fixture_tear(&fixture, first_log, positions[i]);
         fixture_reboot(&fixture);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 7);
@@ -123,27 +121,62 @@ test_truncates_torn_tail(void)
     }
 }
 
+/* Recovers a log that ends at `end_offset`, and checks which offsets are reported as lost. */
 static void
-test_keeps_batches_after_a_complete_one(void)
+check_kept(struct storage_fixture *fixture, int64_t lost_offset, int64_t lost_end_offset,
+    int64_t end_offset)
 {
-    static const uint8_t sector[512];
-    for (int is_torn = 0; is_torn <= 1; is_torn++) {
-        struct storage_fixture fixture;
-        fixture_init(&fixture);
-        CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-        for (int n = 0; n < 4; n++)
-            fixture_append(&fixture, 1, 2000, 1);
-        int fd = open(fixture_path(&fixture, first_log), O_WRONLY | O_CLOEXEC);
-        CU_ASSERT(pwrite(fd, sector, is_torn ? sizeof sector : 8, 6 * sizeof sector) > 0);
-        close(fd);
-        fixture_reboot(&fixture);
-        CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-        CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, is_torn ? 1 : 4);
-        if (!is_torn) {
-            CU_ASSERT_EQUAL(fixture_read(&fixture, 1), -BUS_ERR_CORRUPT_MESSAGE);
-            CU_ASSERT_EQUAL(fixture_read_all(&fixture, 2), 4);
-        }
-        fixture_fini(&fixture);
+    struct log_faults faults;
+    fixture_reboot(fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(fixture), 0);
+    log_faults(fixture->log, &faults);
+    CU_ASSERT_EQUAL(faults.lost_offset, lost_offset);
+    CU_ASSERT_EQUAL(faults.lost_end_offset, lost_end_offset);
+    if (lost_end_offset > 0)
+        CU_ASSERT_EQUAL(fixture_read(fixture, lost_offset), -BUS_ERR_CORRUPT_MESSAGE);
+    fixture_maintain(fixture);
+    CU_ASSERT_EQUAL(fixture_append(fixture, 1, 500, 1), end_offset);
+    fixture_maintain(fixture);
+    CU_ASSERT_EQUAL(fixture_read_all(fixture, lost_end_offset), end_offset + 1);
+    fixture_fini(fixture);
+}
+
+static void
+open_with_batches(struct storage_fixture *fixture, int count, size_t value_bytes)
+{
+    fixture_init(fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(fixture), 0);
+    for (int n = 0; n < count; n++)
+        fixture_append(fixture, 1, value_bytes, 1);
+}
+
+static void
+test_one_wrong_bit_truncates_nothing(void)
+{
+    struct storage_fixture fixture;
+    int64_t bytes = (int64_t)batch_size(500);
+    for (int64_t at = 0; at <= BATCH_HEADER_BYTES; at++) {
+        int64_t offset = 1 + at % 2; /* the middle batch or the last */
+        bool is_lost = at >= BATCH_AT_CRC;
+        open_with_batches(&fixture, 3, 500);
+        fixture_flip_bit(&fixture, first_log, (offset * bytes + at) * 8 + at % 7);
+        check_kept(&fixture, is_lost ? offset : 0, is_lost ? offset + 1 : 0, 3);
+    }
+}
+
+static void
+test_keeps_batches_after_corruption(void)
+{
+    static const int64_t fields[] = {7, 8, 10, 11, 16, 17, 26, 60, 100};
+    struct storage_fixture fixture;
+    int64_t bytes = (int64_t)batch_size(500);
+    for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++) {
+        open_with_batches(&fixture, 4, 500);
+        fixture_corrupt(&fixture, first_log, bytes + fields[i], 1);
+        check_kept(&fixture, 1, 2, 4);
+        open_with_batches(&fixture, 4, 500);
+        fixture_corrupt(&fixture, first_log, bytes + fields[i], (size_t)bytes + 20);
+        check_kept(&fixture, 1, 3, 4);
     }
 }
 
@@ -196,7 +229,7 @@ test_segments_that_do_not_continue(void)
     fixture.checkpoints[0] =
         (struct log_checkpoint){.topic_id = {7, 7, 7}, .partition = 3, .generation = 5};
     fixture.checkpoint_count = 1;
-    fixture_corrupt(&fixture, first_log, 4 * (int64_t)batch_size(20000) + 16, 1);
+    fixture_tear(&fixture, first_log, 170 * 512); /* in batch 4 */
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 4);
@@ -872,8 +905,8 @@ static const struct unit_case cases[] = {
     {"a restart adopts the control page of this boot", test_restart_adopts_generation},
     {"recovery activates a spare that was written to", test_reboot_takes_the_activated_spare},
     {"a torn tail is truncated and zeroed", test_truncates_torn_tail},
-    {"a corrupt batch that is not torn costs no later batch",
-        test_keeps_batches_after_a_complete_one},
+    {"one wrong bit in the tail truncates nothing", test_one_wrong_bit_truncates_nothing},
+    {"corruption in the tail costs no later batch", test_keeps_batches_after_corruption},
     {"corruption before the checkpoint is reported but not truncated",
         test_scans_from_the_checkpoint_only},
     {"segments that do not continue the log are quarantined", test_segments_that_do_not_continue},

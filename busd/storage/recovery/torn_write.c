@@ -1,0 +1,199 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Examines an invalid batch for unwritten sectors, and for a single wrong bit.
+ */
+#include "storage/recovery/torn_write.h"
+
+#include "base/bytes.h"
+#include "base/err.h"
+#include "base/math.h"
+#include "record/crc32c.h"
+#include "record/transactions.h"
+
+#include <string.h>
+
+enum { SECTOR_BYTES = 512 }; /* the smallest unit that a disk writes atomically */
+
+static const uint8_t zeros[SECTOR_BYTES];
+
+static int64_t
+remaining_bytes(const struct invalid_batch *batch)
+{
+    return batch->reader->end - batch->position;
+}
+
+/* Returns 1 if a sector of the file is zero from the batch on, before `end`; 0, or an error. */
+static int
+has_unwritten_sector(const struct invalid_batch *batch, int64_t end)
+{
+    uint8_t bytes[SECTOR_BYTES], offset[sizeof(int64_t)];
+    bytes_put_i64(offset, batch->offset);
+    for (int64_t from = batch->position, to; from < min_i64(end, batch->reader->end); from = to) {
+        to = min_i64((from / SECTOR_BYTES + 1) * SECTOR_BYTES, batch->reader->end);
+        size_t n = (size_t)(to - from);
+        int rc = pread_exact(batch->reader->fd, bytes, n, from);
+        if (rc < 0)
+            return rc;
+        /* A batch starts with the high bytes of its offset, which may be zero anyway. */
+        bool is_expected =
+            from == batch->position && n <= sizeof offset && !memcmp(bytes, offset, n);
+        if (!is_expected && memcmp(bytes, zeros, n) == 0)
+            return 1;
+    }
+    return 0;
+}
+
+/* Sets `*difference` to the stored CRC xor the computed one, for a batch that ends at `end`. */
+static int
+compare_crc(const struct invalid_batch *batch, int64_t end, uint32_t *difference)
+{
+    uint8_t stored[sizeof(uint32_t)];
+    int rc = batch_reader_crc(batch->reader, batch->position, end, difference);
+    if (rc == 0)
+        rc = pread_exact(batch->reader->fd, stored, sizeof stored, batch->position + BATCH_AT_CRC);
+    if (rc == 0)
+        *difference ^= (uint32_t)bytes_get_i32(stored);
+    return rc;
+}
+
+/* Returns the bit of the batch whose change explains a difference of the CRCs, or -1. */
+static int64_t
+find_wrong_bit(const struct invalid_batch *batch, int64_t end, uint32_t difference)
+{
+    if (__builtin_popcount(difference) == 1) {
+        int bit = __builtin_ctz(difference);
+        return (BATCH_AT_ATTRIBUTES - 1 - bit / 8) * 8 + bit % 8; /* the CRC is big-endian */
+    }
+    int64_t bit =
+        crc32c_find_wrong_bit(difference, (size_t)(end - batch->position - BATCH_AT_ATTRIBUTES));
+    return bit < 0 ? -1 : BATCH_AT_ATTRIBUTES * 8 + bit;
+}
+
+/* ---- corrections: these functions return like torn_write_find_correction() ------------------- */
+
+static int
+correct_marker(const struct invalid_batch *batch, struct byte_correction *out)
+{
+    uint8_t stored[BATCH_MARKER_BYTES], marker[BATCH_MARKER_BYTES];
+    if (remaining_bytes(batch) < BATCH_MARKER_BYTES)
+        return 0;
+    int rc = pread_exact(batch->reader->fd, stored, sizeof stored, batch->position);
+    if (rc < 0)
+        return rc;
+    memcpy(marker, stored, sizeof marker);
+    bytes_put_i64(marker + BATCH_AT_BASE_OFFSET, batch->offset);
+    if (!batch_correct_marker(marker))
+        return 0;
+    int wrong_bytes = 0;
+    for (int i = 0; i < BATCH_MARKER_BYTES; i++) {
+        if (marker[i] == stored[i])
+            continue;
+        *out = (struct byte_correction){batch->position + i, marker[i]};
+        wrong_bytes++;
+    }
+    return wrong_bytes == 1;
+}
+
+/* Returns the end of the batch by `header`, or -1 if a field that no CRC covers is invalid. */
+static int64_t
+end_by_header(const struct invalid_batch *batch, const uint8_t *header)
+{
+    int64_t bytes = (int64_t)bytes_get_i32(header + BATCH_AT_LENGTH) + BATCH_OVERHEAD_BYTES;
+    bool is_valid = bytes_get_i64(header + BATCH_AT_BASE_OFFSET) == batch->offset &&
+                    header[BATCH_AT_MAGIC] == BATCH_MAGIC && bytes >= BATCH_HEADER_BYTES &&
+                    bytes <= remaining_bytes(batch);
+    return is_valid ? batch->position + bytes : -1;
+}
+
+static int
+correct_before_crc(const struct invalid_batch *batch, uint8_t *header, struct byte_correction *out)
+{
+    for (int bit = 0; bit < BATCH_AT_CRC * 8; bit++) {
+        int at = bit / 8;
+        if (at >= BATCH_AT_LEADER_EPOCH && at < BATCH_AT_MAGIC)
+            continue;
+        uint8_t stored = header[at];
+        *out = (struct byte_correction){batch->position + at, (uint8_t)(stored ^ 1 << bit % 8)};
+        header[at] = out->value;
+        int64_t end = end_by_header(batch, header);
+        header[at] = stored;
+        uint32_t difference = 1;
+        int rc = end < 0 ? 0 : compare_crc(batch, end, &difference);
+        if (rc < 0 || difference == 0)
+            return rc < 0 ? rc : 1;
+    }
+    return 0;
+}
+
+int
+torn_write_find_correction(const struct invalid_batch *batch, struct byte_correction *out)
+{
+    uint8_t header[BATCH_HEADER_BYTES];
+    if (remaining_bytes(batch) < BATCH_HEADER_BYTES)
+        return 0;
+    int rc = pread_exact(batch->reader->fd, header, sizeof header, batch->position);
+    if (rc < 0 || memcmp(header, zeros, sizeof header) == 0)
+        return rc;
+    rc = correct_marker(batch, out);
+    return rc != 0 ? rc : correct_before_crc(batch, header, out);
+}
+
+/* ---- classifying ----------------------------------------------------------------------------- */
+
+/*
+ * Returns 1 if the batch has one wrong bit under its CRC, and sets `*next` to its true end; 0, or
+ * an error. The bit is not corrected: in a large batch, other corruption can look the same.
+ */
+static int
+has_one_wrong_bit(const struct invalid_batch *batch, struct batch_boundary *next)
+{
+    uint8_t bytes[BATCH_HEADER_BYTES];
+    struct batch_header header;
+    uint32_t difference;
+    int rc = pread_exact(batch->reader->fd, bytes, sizeof bytes, batch->position);
+    int64_t end = rc < 0 ? -1 : end_by_header(batch, bytes);
+    if (end < 0 || (rc = compare_crc(batch, end, &difference)) < 0)
+        return rc;
+    int64_t bit = find_wrong_bit(batch, end, difference);
+    if (bit < 0)
+        return 0;
+    if (bit < BATCH_HEADER_BYTES * 8)
+        bytes[bit / 8] ^= (uint8_t)(1 << bit % 8);
+    if (batch_header_read(bytes, (size_t)remaining_bytes(batch), &header) != BATCH_OK)
+        return 0;
+    *next = (struct batch_boundary){end, batch_next_offset(&header)};
+    /* If the bit is in a sector of zeros, it may be all that a torn write lacks. */
+    int64_t sector = (batch->position + bit / 8) / SECTOR_BYTES * SECTOR_BYTES;
+    const struct invalid_batch rest = {batch->reader, max_i64(sector, batch->position), -1};
+    rc = has_unwritten_sector(&rest, rest.position + 1);
+    return rc < 0 ? rc : !rc;
+}
+
+int
+torn_write_classify(
+    const struct invalid_batch *batch, int64_t end_offset, struct batch_boundary *next)
+{
+    struct batch_reader *reader = batch->reader;
+    if (remaining_bytes(batch) < BATCH_HEADER_BYTES)
+        return TORN_WRITE_POSSIBLE;
+    int rc = has_one_wrong_bit(batch, next);
+    if (rc < 0 || (rc == 1 && next->offset <= end_offset))
+        return rc < 0 ? rc : TORN_WRITE_CORRUPT_RANGE;
+    struct batch_boundary claimed = {batch->position + BATCH_HEADER_BYTES, -1};
+    batch_reader_seek(reader, batch->position, -1);
+    if (batch_reader_next(reader) == READER_BATCH)
+        claimed = (struct batch_boundary){reader->position, batch_next_offset(&reader->batch)};
+    int64_t first_lost;
+    batch_reader_seek(reader, batch->position, batch->offset + 1);
+    rc = batch_reader_resync(reader, &(struct offset_bounds){0, end_offset}, &first_lost);
+    if (rc < 0)
+        return rc;
+    *next = (struct batch_boundary){reader->batch_position, reader->batch.base_offset};
+    /* The value of a record may look like a batch, so its offset must be plausible too. */
+    bool is_after = rc == READER_BATCH && next->position >= claimed.position &&
+                    next->offset - batch->offset <= next->position - batch->position;
+    bool continues = is_after || (rc == READER_BATCH && next->offset == claimed.offset);
+    if (continues && (rc = has_unwritten_sector(batch, next->position)) <= 0)
+        return rc < 0 ? rc : TORN_WRITE_CORRUPT_RANGE;
+    rc = has_unwritten_sector(batch, claimed.position);
+    return rc < 0 ? rc : rc ? TORN_WRITE_POSSIBLE : TORN_WRITE_CORRUPT_END;
+}
