@@ -239,6 +239,7 @@ open_shares(struct broker *broker, const struct broker_options *options)
 {
     const struct share_deps deps = {
         .clock = options->api.clock,
+        .age_clock = log_manager_age_clock(options->api.manager),
         .tasks = broker->tasks,
         .controller = options->api.controller,
         .cache = &broker->cache,

@@ -505,6 +505,8 @@ libbusd_la_SOURCES += \
 	busd/share/entry.h \
 	busd/share/group.c \
 	busd/share/group.h \
+	busd/share/layers.c \
+	busd/share/layers.h \
 	busd/share/leader.c \
 	busd/share/leader.h \
 	busd/share/partition.c \

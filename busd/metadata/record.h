@@ -58,6 +58,7 @@ enum {
     METADATA_VERSION_TXN = 5,       /* transactions */
     METADATA_VERSION_LAYERS = 6,    /* static and derived values are not stored as dynamic ones */
     METADATA_VERSION_LOG_FLUSH = 6, /* LOG_CALL_FLUSH */
+    METADATA_VERSION_DELTAS = 6,    /* a share-partition has more than one layer */
     METADATA_VERSION_NEWEST = 6,
 };
 

@@ -7,6 +7,7 @@
 #include "controller/controller.h"
 #include "partition/log_cache.h"
 #include "replication/replication.h"
+#include "share/layers.h"
 #include "storage/log/log.h"
 
 int
@@ -19,4 +20,14 @@ share_open_log(const struct share_deps *deps, const struct share_key *key, struc
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the partition does not exist");
     int rc = replication_get_leader_log(deps->replication, topic, key->partition, log);
     return rc < 0 ? rc : log_bounds((*log)->log, bounds);
+}
+
+struct share_time
+share_now(const struct share_deps *deps)
+{
+    struct share_time now = {
+        .mono_ms = clock_source_mono_ms(deps->clock), .age = age_now(deps->age_clock)};
+    if (!controller_wall_time(deps->controller, deps->clock, &now.wall))
+        now.wall = (struct wall_range){0, INT64_MAX};
+    return now;
 }

@@ -9,6 +9,7 @@
 
 #include "protocol/schema.h"
 
+struct age_clock;
 struct cached_log;
 struct clock_source;
 struct controller;
@@ -17,6 +18,7 @@ struct log_bounds;
 struct log_cache;
 struct peer_calls;
 struct replication;
+struct share_time;
 struct state_log;
 struct task_queue;
 struct topic_image;
@@ -27,6 +29,7 @@ enum { SHARE_GROUP_ID_BYTES_MAX = 1024 };
 /** Everything is borrowed. */
 struct share_deps {
     const struct clock_source *clock;
+    const struct age_clock *age_clock;
     struct task_queue *tasks;
     struct controller *controller;
     struct log_cache *cache;
@@ -55,5 +58,8 @@ struct share_key {
  */
 int share_open_log(const struct share_deps *deps, const struct share_key *key,
     struct cached_log **log, struct log_bounds *bounds);
+
+/** Reads all clocks; see layers.h. */
+struct share_time share_now(const struct share_deps *deps);
 
 #endif

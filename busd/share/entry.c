@@ -1,15 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Serves Load and Store, and keeps the entries of share-partitions in the state log. The key's
- * suffix is the topic id and the partition.
+ * suffix is the topic id and the partition; that of a layer also has its index. All records of one
+ * Store are in one batch, and compaction keeps the last value of each key, so they always match.
  */
 #include "share/entry.h"
 
 #include "base/bytes.h"
 #include "base/err.h"
 #include "base/math.h"
+#include "base/trace.h"
 #include "controller/controller.h"
 #include "coordinator/state_log/job.h"
 #include "protocol/arena.h"
+#include "record/crc32c.h"
 #include "share/deps.h"
 #include "share/partition.h"
 
@@ -21,7 +24,9 @@
 
 enum {
     SUFFIX_BYTES = sizeof(struct uuid) + sizeof(int32_t),
-    VALUE_BYTES = 64, /* at most, with a state without ranges */
+    VALUE_BYTES = 64,        /* at most, with a state without ranges */
+    INLINE_BYTES_MAX = 512,  /* of a layer in the main entry, which each Load writes again */
+    LAYER_RECORD_BYTES = 64, /* at most, without the group id and the value */
 };
 
 static const struct metadata_image *
@@ -68,6 +73,16 @@ free_topic_if_empty(struct share_topic *topic)
     free(topic);
 }
 
+/** Removes the layers from index `kept` on. */
+static void
+drop_layers(struct share_entry *entry, int32_t kept)
+{
+    while (entry->layers.count > kept)
+        free((void *)entry->layers.items[--entry->layers.count].data);
+    while (entry->separate_count > kept)
+        entry->unstored_mask |= 1U << --entry->separate_count;
+}
+
 static void
 free_entry(struct share_entry *entry)
 {
@@ -75,7 +90,7 @@ free_entry(struct share_entry *entry)
     state_log_close(&entry->object);
     HASH_DEL(entry->topic->entries, entry);
     free_topic_if_empty(entry->topic);
-    buf_fini(&entry->state);
+    drop_layers(entry, 0);
     free(entry);
 }
 
@@ -130,7 +145,7 @@ open_entry(struct share_group *group, const struct uuid *id, int32_t partition, 
     int rc = state_log_open(group->table->deps->state_log, &key, *entry, &(*entry)->object);
     (*entry)->monitor = (struct share_monitor){.all = group->table->monitors,
         .key = {group->id, *id, partition},
-        .state = &(*entry)->state};
+        .layers = &(*entry)->layers};
     if (rc == 0)
         rc = share_monitor_start(&(*entry)->monitor);
     if (rc == 0 && user)
@@ -140,18 +155,26 @@ open_entry(struct share_group *group, const struct uuid *id, int32_t partition, 
     return rc;
 }
 
-/** Replaces the state. Returns 0, or NO_MEMORY with nothing changed. */
+/** Replaces the layers from index `kept` on. Returns 0, or NO_MEMORY with nothing changed. */
 static int
-set_state(struct share_entry *entry, struct bytes state)
+push_layer(struct share_entry *entry, int32_t kept, struct bytes layer)
 {
-    struct buf copy = {0};
-    if (state.len > 0)
-        buf_put(&copy, state.data, (size_t)state.len);
-    if (buf_failed(&copy))
+    uint8_t *copy = malloc((size_t)layer.len);
+    if (!copy)
         return err_no_memory();
-    buf_fini(&entry->state);
-    entry->state = copy;
+    memcpy(copy, layer.data, (size_t)layer.len);
+    drop_layers(entry, kept);
+    entry->crcs[kept] = (int32_t)crc32c_extend(0, copy, (size_t)layer.len);
+    entry->layers.items[entry->layers.count++] = (struct bytes){copy, layer.len};
     return 0;
+}
+
+/** Returns the layer that is part of the main entry, or no bytes. */
+static struct bytes
+inline_layer(const struct share_entry *entry)
+{
+    return entry->layers.count > entry->separate_count ? entry->layers.items[entry->separate_count]
+                                                       : (struct bytes){0};
 }
 
 /* ---- calls ----------------------------------------------------------------------------------- */
@@ -186,6 +209,30 @@ serve_load(
     return 0;
 }
 
+/** Admits a Store. One that frees space only needs to fit in a batch. */
+static int
+reserve_store(struct share_entry *entry, const struct peer_call_request *request)
+{
+    size_t bytes = VALUE_BYTES + (size_t)request->data.len;
+    int64_t growth = request->data.len;
+    for (int32_t i = request->kept_layers; i < entry->layers.count; i++)
+        growth -= entry->layers.items[i].len;
+    if (request->kept_layers > entry->separate_count)
+        bytes += (size_t)inline_layer(entry).len;
+    if (request->data.len > INLINE_BYTES_MAX)
+        bytes += SHARE_LAYERS_MAX * (LAYER_RECORD_BYTES + strlen(request->group_id));
+    return growth > 0 || bytes > state_log_value_bytes_max(entry->object)
+               ? state_log_reserve(entry->object, request->user, bytes)
+               : 0;
+}
+
+static bool
+has_base(const struct share_entry *entry, const struct peer_call_request *request)
+{
+    return request->kept_layers == 0 ||
+           (request->base_serial == entry->serial && request->kept_layers <= entry->layers.count);
+}
+
 static int
 serve_store(
     struct share_group *group, const struct peer_call_request *request, struct share_entry **out)
@@ -193,15 +240,20 @@ serve_store(
     struct share_entry *entry = *out =
         share_entry_find(share_topic_find(group, &request->topic_id), request->partition);
     if (!entry || entry->token == 0 || request->token != entry->token ||
-        request->serial <= entry->serial)
+        request->serial <= entry->serial || !has_base(entry, request))
         return err_set(BUS_ERR_FENCED_STATE_EPOCH, "%s", bus_err_text(BUS_ERR_FENCED_STATE_EPOCH));
-    size_t bytes = (size_t)max_i64(request->data.len, 0);
-    int rc = bytes > entry->state.length
-                 ? state_log_reserve(entry->object, request->user, VALUE_BYTES + bytes)
-                 : 0;
-    if (rc == 0 && (rc = set_state(entry, request->data)) == 0)
-        entry->serial = request->serial;
-    return rc;
+    if (request->data.len <= 0 || request->kept_layers < 0 ||
+        request->kept_layers >= SHARE_LAYERS_MAX)
+        return err_set(BUS_ERR_INVALID_REQUEST, "a Store has no valid layer");
+    int rc = reserve_store(entry, request);
+    if (rc < 0 || (rc = push_layer(entry, request->kept_layers, request->data)) < 0)
+        return rc;
+    bool is_inline =
+        request->data.len <= INLINE_BYTES_MAX || image_of(group)->version < METADATA_VERSION_DELTAS;
+    while (entry->separate_count < entry->layers.count - is_inline)
+        entry->unstored_mask |= 1U << entry->separate_count++;
+    entry->serial = request->serial;
+    return 0;
 }
 
 void
@@ -244,7 +296,7 @@ share_entries_delete(struct share_entries *entries, struct share_topic *topic)
 {
     for (struct share_entry *entry = topic->entries; entry; entry = entry->hh.next) {
         entry->is_deleted = true;
-        buf_fini(&entry->state);
+        drop_layers(entry, 0);
         revoke(entries, entry);
     }
 }
@@ -264,21 +316,18 @@ share_entries_reset(
     struct share_entries *entries, struct share_group *group, const struct share_reset *reset)
 {
     const struct topic_image *topic = image_find_topic_by_id(image_of(group), &reset->topic_id);
-    const struct share_partition_state state = {
-        .leader_epoch = image_leader_epoch(image_of(group), &topic->partitions[reset->partition]),
-        .next_offset = reset->offset};
+    int32_t epoch = image_leader_epoch(image_of(group), &topic->partitions[reset->partition]);
+    struct share_partition state = {.next = reset->offset};
     struct share_entry *entry = NULL;
     struct buf encoded = {0};
-    int rc =
-        state_log_encode(&(struct state_log_message){&share_state_format, 0, &state}, &encoded);
+    int rc = share_layers_encode(&state, (struct share_time){0}, epoch, &encoded);
     if (rc == 0)
         rc = open_entry(group, &reset->topic_id, reset->partition, reset->user, &entry);
-    if (rc < 0) {
-        buf_fini(&encoded);
+    if (rc == 0)
+        rc = push_layer(entry, 0, (struct bytes){encoded.data, (int32_t)encoded.length});
+    buf_fini(&encoded);
+    if (rc < 0)
         return rc;
-    }
-    buf_fini(&entry->state);
-    entry->state = encoded;
     entry->is_deleted = false;
     revoke(entries, entry);
     return 0;
@@ -288,23 +337,61 @@ share_entries_reset(
 
 static const struct state_log_format value_format = {&share_partition_value_schema, NULL};
 
-static struct bytes
-state_of(const struct share_entry *entry)
+static struct state_log_key
+layer_key(const struct share_entry *entry, int32_t index, uint8_t suffix[SUFFIX_BYTES + 1])
 {
-    return (struct bytes){entry->state.data, (int32_t)entry->state.length};
+    memcpy(suffix, &entry->topic->id, sizeof entry->topic->id);
+    bytes_put_i32(suffix + sizeof entry->topic->id, entry->partition);
+    suffix[SUFFIX_BYTES] = (uint8_t)index;
+    return (struct state_log_key){
+        STATE_LOG_SHARE_LAYER, entry->topic->group->id, {suffix, SUFFIX_BYTES + 1}};
+}
+
+static int
+encode_layers(const struct share_entry *entry, struct state_log_job *job)
+{
+    int rc = 0;
+    state_log_job_charge(job, state_log_user(entry->object), 0);
+    for (int32_t i = 0; i < SHARE_LAYERS_MAX && rc == 0; i++) {
+        uint8_t suffix[SUFFIX_BYTES + 1];
+        const struct state_log_key key = layer_key(entry, i, suffix);
+        if (entry->unstored_mask & 1U << i)
+            rc = state_log_put(job, &key,
+                i < entry->separate_count ? entry->layers.items[i] : (struct bytes){.len = -1});
+    }
+    return rc;
 }
 
 static int
 encode_entry(void *context, void *state, struct buf *out, struct state_log_job *job)
 {
-    const struct share_entry *entry = state;
-    const struct share_partition_value value = {entry->token, entry->serial, entry->leader_epoch,
-        entry->topic->first_count, state_of(entry)};
+    struct share_entry *entry = state;
+    const struct share_partition_value value = {.token = entry->token,
+        .serial = entry->serial,
+        .leader_epoch = entry->leader_epoch,
+        .first_count = entry->topic->first_count,
+        .state = inline_layer(entry),
+        .layer_crcs = entry->crcs,
+        .layer_crcs_count = entry->separate_count};
     (void)context;
-    (void)job;
+    int rc = entry->unstored_mask ? encode_layers(entry, job) : 0;
+    if (rc < 0)
+        return rc;
     return entry->is_deleted
                ? STATE_LOG_TOMBSTONE
                : state_log_encode(&(struct state_log_message){&value_format, 0, &value}, out);
+}
+
+static void
+respond_to_load(struct share_entries *entries, const struct share_entry *entry)
+{
+    struct buf data = {0};
+    int rc = share_layers_pack(&entry->layers, &data);
+    const struct peer_call_response loaded = {.token = entry->token,
+        .is_added = entry->partition >= entry->topic->first_count,
+        .data = {data.data, (int32_t)data.length}};
+    peer_call_respond(entries->calls, entry->caller, rc, rc == 0 ? &loaded : NULL);
+    buf_fini(&data);
 }
 
 static void
@@ -315,11 +402,11 @@ on_entry_stored(void *context, void *state)
     struct share_group *group = entry->topic->group;
     if (!state_log_is_stored(entry->object))
         return;
-    const struct peer_call_response loaded = {.token = entry->token,
-        .is_added = entry->partition >= entry->topic->first_count,
-        .data = state_of(entry)};
-    if (entry->caller.id != 0)
-        peer_call_respond(entries->calls, entry->caller, 0, entry->serial == 0 ? &loaded : NULL);
+    entry->unstored_mask = 0;
+    if (entry->caller.id != 0 && entry->serial == 0)
+        respond_to_load(entries, entry);
+    else if (entry->caller.id != 0)
+        peer_call_respond(entries->calls, entry->caller, 0, NULL);
     entry->caller.id = 0;
     bool was_awaited = entry->is_awaited;
     entry->is_awaited = false;
@@ -329,22 +416,64 @@ on_entry_stored(void *context, void *state)
         share_group_on_stored(group);
 }
 
+/** Restores the separate layers up to the first that is missing, and has the others deleted. */
+static int
+restore_layers(struct share_entry *entry)
+{
+    int rc = 0;
+    for (int32_t i = 0; i < SHARE_LAYERS_MAX && rc == 0; i++) {
+        uint8_t suffix[SUFFIX_BYTES + 1];
+        const struct state_log_key key = layer_key(entry, i, suffix);
+        struct bytes layer;
+        rc = state_log_get(entry->topic->group->table->deps->state_log, &key, &layer);
+        if (layer.len > 0 && i == entry->layers.count)
+            rc = push_layer(entry, i, layer);
+        else if (layer.len >= 0)
+            entry->unstored_mask |= 1U << i;
+    }
+    entry->separate_count = entry->layers.count;
+    return rc;
+}
+
+/** Returns 0, NO_MEMORY, or CORRUPT_MESSAGE if there is not even an earlier state. */
+static int
+restore_value(struct share_entry *entry, const struct share_partition_value *value)
+{
+    int32_t valid = 0;
+    while (valid < min_i32(entry->layers.count, value->layer_crcs_count) &&
+           entry->crcs[valid] == value->layer_crcs[valid])
+        valid++;
+    entry->leader_epoch = value->leader_epoch;
+    entry->topic->first_count = min_i32(entry->topic->first_count, value->first_count);
+    if (valid < value->layer_crcs_count || (valid == SHARE_LAYERS_MAX && value->state.len > 0)) {
+        trace(TRACE_WARNING,
+            "share group %.200s: " OFFSETS_TOPIC
+            " has lost a part of the state of partition %" PRId32
+            "; finished records may be delivered again",
+            entry->topic->group->id, entry->partition);
+        drop_layers(entry, valid > 0 ? valid : 1); /* the first layer depends on no other */
+        return entry->layers.count > 0 ? 0 : -BUS_ERR_CORRUPT_MESSAGE;
+    }
+    entry->token = value->token;
+    entry->serial = value->serial;
+    drop_layers(entry, valid);
+    return value->state.len > 0 ? push_layer(entry, valid, value->state) : 0;
+}
+
 /** An entry that cannot be decoded becomes an invalid state, which stays until a reset. */
 static int
 restore_entry(struct share_entry *entry, struct bytes encoded)
 {
     struct share_partition_value value;
     struct arena arena;
-    arena_init(&arena, VALUE_BYTES);
+    arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
     int rc = state_log_decode(&value_format, encoded, &value, &arena);
+    if (rc == 0)
+        rc = restore_value(entry, &value);
     arena_fini(&arena);
-    if (rc < 0)
-        return set_state(entry, (struct bytes){(const uint8_t *)"", 1});
-    entry->token = value.token;
-    entry->serial = value.serial;
-    entry->leader_epoch = value.leader_epoch;
-    entry->topic->first_count = min_i32(entry->topic->first_count, value.first_count);
-    return set_state(entry, value.state);
+    return rc == -BUS_ERR_CORRUPT_MESSAGE
+               ? push_layer(entry, 0, (struct bytes){(const uint8_t *)"", 1})
+               : rc;
 }
 
 static int
@@ -360,10 +489,13 @@ load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
     int rc = share_groups_restore(entries->groups, key->name, &group);
     if (rc == 0)
         rc = open_entry(group, &id, bytes_get_i32(key->suffix.data + sizeof id), NULL, &entry);
+    if (rc == 0)
+        rc = restore_layers(entry);
     if (rc < 0)
         return rc;
     if (image_find_topic_by_id(image_of(group), &id))
         return restore_entry(entry, encoded);
+    drop_layers(entry, 0);
     entry->is_deleted = true;
     revoke(entries, entry);
     return 0;

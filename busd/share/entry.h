@@ -20,10 +20,14 @@ struct share_entry {
     struct share_topic *topic;
     int32_t partition;
     struct state_log_object *object;
-    int64_t token;             /* 0 if no leader may store */
-    int64_t serial;            /* of the last Store with it; 0 if there was none */
-    int32_t leader_epoch;      /* the highest that has loaded it, or -1 */
-    struct buf state;          /* a SharePartitionState; empty if it has not started */
+    int64_t token;              /* 0 if no leader may store */
+    int64_t serial;             /* of the last Store with it; 0 if there was none */
+    int32_t leader_epoch;       /* the highest that has loaded it, or -1 */
+    struct share_layers layers; /* owned */
+    /* The first `separate_count` layers are entries of their own: all but a small last one. */
+    int32_t separate_count;
+    int32_t crcs[SHARE_LAYERS_MAX];
+    uint32_t unstored_mask;    /* those entries that the next write must store or delete */
     bool is_deleted;           /* it remains only until that is stored */
     bool is_awaited;           /* it counts in share_group.awaited_count */
     struct peer_caller caller; /* of the call that waits for the write; its id is 0 if none does */

@@ -15,12 +15,12 @@
 #include "metrics/metrics.h"
 #include "partition/log_cache.h"
 #include "partition/topic_stats.h"
-#include "protocol/arena.h"
 #include "record/batch_header.h"
 #include "replication/read_wait.h"
 #include "replication/replica.h"
 #include "runtime/clock_source.h"
 #include "share/dead_letter.h"
+#include "share/layers.h"
 #include "share/reader.h"
 #include "share/stats.h"
 #include "storage/log/log.h"
@@ -35,6 +35,7 @@ enum {
     RETRY_MS_MAX = 500,
     REFUSAL_REPORT_MS = 60000,
     STALL_MS = 10000,
+    AGE_CLOCK_POLL_MS = 1000,
     EXPIRY_REPORT_MS = 3600000,
     UNFINISHED_MIN = 8, /* records that a share-partition may have without any free memory */
     KEY_BYTES_MAX = PARTITION_KEY_BYTES + SHARE_GROUP_ID_BYTES_MAX,
@@ -61,6 +62,7 @@ struct share_leader {
     struct share_partition state; /* empty unless it is LOADED */
     struct share_charge memory;   /* of the state */
     int64_t log_start_offset;
+    bool awaits_age_clock; /* it could still leap when last read */
     int64_t report_expiry_until_ms;
     struct dead_letters dead_letters;
     int64_t dead_serial; /* of the Store that shows the selected records as dead */
@@ -70,7 +72,8 @@ struct share_leader {
     struct read_wait records; /* those of the Store; S5 */
     int64_t token;
     int64_t sent_serial, stored_serial, refused_serial;
-    int64_t store_ms; /* when the next Store is due; INT64_MAX if there is no need */
+    int64_t base_serial; /* stored_serial, or 0 if this load has stored nothing */
+    int64_t store_ms;    /* when the next Store is due; INT64_MAX if there is no need */
     int64_t retry_ms, backoff_ms;
     int64_t calling_since_ms; /* the first call since the last success; INT64_MAX if none */
 
@@ -82,12 +85,6 @@ static int64_t
 now_ms(const struct share_leader *l)
 {
     return clock_source_mono_ms(l->table->deps->clock);
-}
-
-static struct share_time
-now(const struct share_leader *l)
-{
-    return (struct share_time){now_ms(l), clock_source_wall_ms(l->table->deps->clock)};
 }
 
 static const struct metadata_image *
@@ -210,19 +207,19 @@ first_offset(const struct share_leader *l, const struct log_bounds *bounds)
 static int
 restore(struct share_leader *l, struct log *log, const struct log_bounds *bounds)
 {
-    struct share_partition_state state;
+    struct share_layers layers;
     struct log_epoch_end end;
-    struct arena arena;
-    arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
-    int rc = state_log_decode(&share_state_format, l->call.response.data, &state, &arena);
+    int32_t epoch;
+    int rc = share_layers_unpack(l->call.response.data, &layers);
     if (rc == 0)
-        rc = log_find_epoch_end(log, state.leader_epoch, &end);
+        rc = share_layers_decode(&l->state, share_now(l->table->deps), &layers, &epoch);
     if (rc == 0)
-        rc = share_partition_decode(&l->state, now(l), &state);
+        rc = log_find_epoch_end(log, epoch, &end);
     if (rc == 0)
         share_partition_truncate(
             &l->state, end.end_offset >= 0 ? end.end_offset : bounds->start_offset);
-    arena_fini(&arena);
+    else
+        share_partition_fini(&l->state);
     return rc;
 }
 
@@ -234,6 +231,7 @@ complete_load(struct share_leader *l)
     int rc = share_open_log(l->table->deps, &l->key, &log, &bounds);
     if (rc < 0)
         return rc;
+    l->awaits_age_clock = age_now(l->table->deps->age_clock).may_leap;
     if (l->call.response.data.len <= 0)
         l->state.next = first_offset(l, &bounds);
     else if ((rc = restore(l, log->log, &bounds)) < 0)
@@ -244,17 +242,11 @@ complete_load(struct share_leader *l)
 }
 
 static int
-encode_state(const struct share_leader *l, struct buf *out)
+encode_state(struct share_leader *l, struct buf *out)
 {
-    struct share_partition_state state;
-    struct arena arena;
-    arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
-    int rc = share_partition_encode(&l->state, now(l), &arena, &state);
-    state.leader_epoch = l->leader_epoch;
-    if (rc == 0)
-        rc = state_log_encode(&(struct state_log_message){&share_state_format, 0, &state}, out);
-    arena_fini(&arena);
-    return rc;
+    if (image_of(l)->version < METADATA_VERSION_DELTAS)
+        l->state.layer_count = 0;
+    return share_layers_encode(&l->state, share_now(l->table->deps), l->leader_epoch, out);
 }
 
 static int32_t
@@ -292,6 +284,8 @@ start_call(struct share_leader *l)
     int rc = node < 0 ? node : l->phase == LOADED ? encode_state(l, &state) : 0;
     if (rc == 0 && l->phase == LOADED) {
         request.token = l->token;
+        request.kept_layers = l->state.layer_count - 1;
+        request.base_serial = l->base_serial;
         request.serial = ++l->sent_serial;
         request.data = (struct bytes){state.data, (int32_t)state.length};
         l->store_ms = INT64_MAX;
@@ -328,6 +322,10 @@ fail_call(struct share_leader *l, int rc)
     peer_call_end(&l->call);
     l->backoff_ms = backoff_next(l->backoff_ms, RETRY_MS_MIN, RETRY_MS_MAX);
     l->retry_ms = now_ms(l) + l->backoff_ms;
+    /* The next Store has the whole state, which also frees the space of outdated layers. */
+    if (rc == -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE && l->state.layer_count > 1)
+        rc = -BUS_ERR_COORDINATOR_NOT_AVAILABLE;
+    l->state.layer_count = 0;
     if (is_refusal(rc)) {
         if (rc != -BUS_ERR_GROUP_ID_NOT_FOUND)
             report_refusal(l);
@@ -354,6 +352,7 @@ complete_call(struct share_leader *l)
         return rc;
     if (l->phase == LOADED)
         l->stored_serial = l->sent_serial;
+    l->base_serial = l->phase == LOADED ? l->sent_serial : 0;
     l->phase = LOADED;
     l->backoff_ms = 0;
     l->calling_since_ms = INT64_MAX;
@@ -437,6 +436,10 @@ run_state(struct share_leader *l)
 {
     struct share_partition *p = &l->state;
     const struct share_config config = config_of(l);
+    if (l->awaits_age_clock && !age_now(l->table->deps->age_clock).may_leap) {
+        l->awaits_age_clock = false;
+        share_layers_add_downtime(p, share_now(l->table->deps));
+    }
     share_partition_tick(p, &config, now_ms(l));
     charge_state(l);
     int64_t due_ms = run_dead_letters(l, &config);
@@ -479,10 +482,13 @@ run_leader(void *context)
                                               dead_letters_are_selected(&l->dead_letters));
     /* The report of expired records must outlast the last worker. */
     bool is_reported = l->phase == LOADED && now_ms(l) < l->report_expiry_until_ms;
-    if (!l->handles && !has_work && !is_reported) {
+    bool has_undated_delays = l->awaits_age_clock && l->state.counts[SHARE_DELAYED] > 0;
+    if (!l->handles && !has_work && !is_reported && !has_undated_delays) {
         free_leader(l);
         return;
     }
+    if (has_undated_delays)
+        due_ms = min_i64(due_ms, now_ms(l) + AGE_CLOCK_POLL_MS);
     if (is_reported)
         due_ms = min_i64(due_ms, l->report_expiry_until_ms);
     task_set_deadline(&l->task, due_ms == INT64_MAX ? -1 : due_ms);

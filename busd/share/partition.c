@@ -10,8 +10,6 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/math.h"
-#include "protocol/arena.h"
-#include "protocol/messages.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -85,7 +83,24 @@ static bool
 continues(const struct share_range *a, const struct share_range *b)
 {
     return a->end == b->first && a->state == b->state && a->deliveries == b->deliveries &&
-           a->holder == b->holder && a->deadline_ms == b->deadline_ms;
+           a->holder == b->holder && a->deadline_ms == b->deadline_ms &&
+           a->is_restored == b->is_restored;
+}
+
+/** Extends `a` by `b`, which continues it. */
+static void
+merge(struct share_range *a, const struct share_range *b)
+{
+    a->end = b->end;
+    a->layer = a->layer > 0 && b->layer > 0 ? (uint8_t)max_i64(a->layer, b->layer) : 0;
+}
+
+/** Finishes the records of a range below `offset`, which is above its first. */
+static void
+finish_below(struct share_range *range, int64_t offset)
+{
+    range->first = min_i64(offset, range->end);
+    range->layer = 0;
 }
 
 /** Updates `first_available`, given that no range before `index` is available. */
@@ -105,11 +120,14 @@ normalize(struct share_partition *p)
     memset(p->counts, 0, sizeof p->counts);
     for (size_t i = 0; i < p->range_count; i++) {
         const struct share_range *range = &p->ranges[i];
-        if (range->first >= range->end)
+        if (range->first >= range->end) {
+            if (i + 1 < p->range_count)
+                p->ranges[i + 1].layer = 0;
             continue;
+        }
         p->counts[range->state] += range->end - range->first;
         if (kept > 0 && continues(&p->ranges[kept - 1], range))
-            p->ranges[kept - 1].end = range->end;
+            merge(&p->ranges[kept - 1], range);
         else
             p->ranges[kept++] = *range;
     }
@@ -127,7 +145,10 @@ finish(struct share_partition *p, struct share_range *range)
 static void
 set_state(struct share_range *range, enum share_state state, int64_t deadline_ms)
 {
-    range->state = state;
+    if (range->state != SHARE_DELAYED) /* the stored state implies the end of a delay */
+        range->layer = 0;
+    range->is_restored = false;
+    range->state = (uint8_t)state;
     range->deadline_ms = deadline_ms;
     range->holder = 0;
 }
@@ -152,7 +173,7 @@ skip_to(struct share_partition *p, int64_t offset)
         return;
     for (size_t i = 0; i < p->range_count && p->ranges[i].first < offset; i++)
         if (p->ranges[i].state == SHARE_AVAILABLE)
-            p->ranges[i].first = min_i64(offset, p->ranges[i].end);
+            finish_below(&p->ranges[i], offset);
     normalize(p);
 }
 
@@ -173,7 +194,7 @@ static void
 take_new(struct share_partition *p, const struct share_range *taken)
 {
     if (p->range_count > 0 && continues(&p->ranges[p->range_count - 1], taken))
-        p->ranges[p->range_count - 1].end = taken->end;
+        merge(&p->ranges[p->range_count - 1], taken);
     else
         p->ranges[p->range_count++] = *taken;
     p->next = taken->end;
@@ -185,7 +206,8 @@ take_available(struct share_partition *p, const struct share_range *taken)
 {
     size_t i = p->first_available;
     if (taken->end < p->ranges[i].end && i > 0 && continues(&p->ranges[i - 1], taken)) {
-        p->ranges[i - 1].end = p->ranges[i].first = taken->end;
+        merge(&p->ranges[i - 1], taken);
+        p->ranges[i].first = taken->end;
     } else {
         split(p, taken->end);
         p->ranges[i] = *taken;
@@ -215,8 +237,12 @@ acquire_range(struct share_partition *p, const struct share_config *config,
             return;
         count = 1;
     }
-    const struct share_range taken = {offset, offset + count, a->now_ms + config->lock_ms,
-        a->holder, failures + 1, SHARE_ACQUIRED};
+    const struct share_range taken = {.first = offset,
+        .end = offset + count,
+        .deadline_ms = a->now_ms + config->lock_ms,
+        .holder = a->holder,
+        .deliveries = failures + 1,
+        .state = SHARE_ACQUIRED};
     if (is_new)
         take_new(p, &taken);
     else
@@ -408,16 +434,25 @@ share_partition_tick(struct share_partition *p, const struct share_config *confi
 }
 
 void
+share_partition_shift_delays(struct share_partition *p, int64_t shift_ms, int64_t now_ms)
+{
+    for (size_t i = 0; i < p->range_count; i++)
+        if (p->ranges[i].is_restored && (p->ranges[i].deadline_ms += shift_ms) <= now_ms)
+            set_state(&p->ranges[i], SHARE_AVAILABLE, 0);
+    normalize(p);
+}
+
+void
 share_partition_trim(struct share_partition *p, int64_t log_start_offset)
 {
     int64_t count = max_i64(log_start_offset - p->next, 0);
     p->next += count;
     for (size_t i = 0; i < p->range_count && p->ranges[i].first < log_start_offset; i++) {
         struct share_range *range = &p->ranges[i];
-        int64_t first =
-            share_range_is_dead(range) ? range->first : min_i64(log_start_offset, range->end);
-        count += first - range->first;
-        range->first = first;
+        if (share_range_is_dead(range))
+            continue;
+        count += min_i64(log_start_offset, range->end) - range->first;
+        finish_below(range, log_start_offset);
     }
     if (count == 0)
         return;
@@ -433,82 +468,4 @@ share_partition_truncate(struct share_partition *p, int64_t offset)
         p->ranges[i].end = offset;
     p->next = min_i64(p->next, offset);
     normalize(p);
-}
-
-/* ---- the stored state ------------------------------------------------------------------------ */
-
-int
-share_partition_encode(const struct share_partition *p, struct share_time now, struct arena *arena,
-    struct share_partition_state *state)
-{
-    *state = (struct share_partition_state){.leader_epoch = -1,
-        .timestamp = now.wall_ms,
-        .next_offset = p->next,
-        .ranges = arena_array(arena, p->range_count, sizeof *state->ranges)};
-    if (!state->ranges)
-        return -BUS_ERR_NO_MEMORY;
-    for (size_t i = 0; i < p->range_count; i++) {
-        const struct share_range *range = &p->ranges[i];
-        bool is_acquired = range->state == SHARE_ACQUIRED;
-        int64_t delay_ms = range->state == SHARE_DELAYED ? range->deadline_ms - now.mono_ms : 0;
-        state->ranges[state->ranges_count++] =
-            (struct share_partition_state_range){.first_offset = range->first,
-                .count = (int32_t)(range->end - range->first),
-                .state = (int8_t)(is_acquired ? SHARE_AVAILABLE : range->state),
-                .delivery_count = (int16_t)(range->deliveries - is_acquired),
-                .delay_ms = (int32_t)max_i64(delay_ms, 0)};
-    }
-    return 0;
-}
-
-static bool
-is_valid(const struct share_partition_state *state)
-{
-    int64_t offset = 0;
-    if (state->next_offset < 0)
-        return false;
-    for (int32_t i = 0; i < state->ranges_count; i++) {
-        const struct share_partition_state_range *range = &state->ranges[i];
-        if (range->first_offset < offset || range->count <= 0 ||
-            range->first_offset > state->next_offset - range->count || range->state < 0 ||
-            range->state >= SHARE_STATES || range->state == SHARE_ACQUIRED ||
-            range->delivery_count < 0 || range->delivery_count == INT16_MAX)
-            return false;
-        offset = range->first_offset + range->count;
-    }
-    return true;
-}
-
-static int
-check_state(const void *state)
-{
-    if (!is_valid(state))
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the state of the share-partition is invalid");
-    return 0;
-}
-
-const struct state_log_format share_state_format = {&share_partition_state_schema, check_state};
-
-int
-share_partition_decode(
-    struct share_partition *p, struct share_time now, const struct share_partition_state *state)
-{
-    if (state->ranges_count > 0 && !reserve(p, (size_t)state->ranges_count))
-        return -BUS_ERR_NO_MEMORY;
-    int64_t elapsed_ms = now.wall_ms - min_i64(max_i64(state->timestamp, 0), now.wall_ms);
-    p->next = state->next_offset;
-    for (int32_t i = 0; i < state->ranges_count; i++) {
-        const struct share_partition_state_range *from = &state->ranges[i];
-        struct share_range *range = &p->ranges[p->range_count++];
-        *range = (struct share_range){.first = from->first_offset,
-            .end = from->first_offset + from->count,
-            .deliveries = from->delivery_count,
-            .state = (enum share_state)from->state};
-        if (range->state == SHARE_DELAYED && from->delay_ms > elapsed_ms)
-            range->deadline_ms = now.mono_ms + from->delay_ms - elapsed_ms;
-        else if (range->state == SHARE_DELAYED)
-            range->state = SHARE_AVAILABLE;
-    }
-    normalize(p);
-    return 0;
 }

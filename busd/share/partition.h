@@ -19,15 +19,11 @@
 #ifndef SHARE_PARTITION_H
 #define SHARE_PARTITION_H
 
-#include "coordinator/state_log/format.h"
 #include "protocol/share.h"
 
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
-
-struct arena;
-struct share_partition_state;
 
 /** These values are stored on disk. */
 enum share_state {
@@ -45,7 +41,11 @@ struct share_range {
     int64_t deadline_ms; /* the end of the lock or of the delay; otherwise 0 */
     uint64_t holder;     /* of acquired records; otherwise 0 */
     int32_t deliveries;
-    enum share_state state;
+    uint8_t state; /* enum share_state */
+    /* The number of stored layers that it takes to describe these records and the finished offsets
+     * directly before them, or 0 if either have changed; see layers.h. */
+    uint8_t layer;
+    bool is_restored; /* the delay began before the load */
 };
 
 /** The settings of the group. They may change between two calls. */
@@ -64,6 +64,10 @@ struct share_partition {
     size_t range_count, range_capacity;
     size_t first_available;       /* the index of the first available range, if there is one */
     int64_t counts[SHARE_STATES]; /* of records */
+    /* See layers.h. */
+    int32_t layer_count;
+    int64_t origin_ms;              /* when the first layer was encoded */
+    int64_t restored_age_offset_ms; /* the age clock minus ours, if it may still leap; or 0 */
     /* The caller resets these when it has acted on them. */
     bool has_changed; /* in a way that should be stored */
     int64_t dropped;  /* dead records that were finished without a dead letter */
@@ -166,34 +170,13 @@ int64_t share_partition_deadline_ms(const struct share_partition *p);
 void share_partition_tick(
     struct share_partition *p, const struct share_config *config, int64_t now_ms);
 
+/** Adds `shift_ms` to the deadlines of the restored delays, and ends those that are due. */
+void share_partition_shift_delays(struct share_partition *p, int64_t shift_ms, int64_t now_ms);
+
 /** Finishes the records below the start of the log, except for dead ones. */
 void share_partition_trim(struct share_partition *p, int64_t log_start_offset);
 
 /** Forgets all offsets from `offset` on, at which the log may now have other records. */
 void share_partition_truncate(struct share_partition *p, int64_t offset);
-
-/* ---- the stored state ------------------------------------------------------------------------ */
-
-/** The format of a struct share_partition_state. */
-extern const struct state_log_format share_state_format;
-
-/** One moment on both clocks. */
-struct share_time {
-    int64_t mono_ms, wall_ms;
-};
-
-/**
- * Describes the share-partition in `state`, with ranges from `arena`, and without a leader epoch.
- * Acquired records are described as they were before. Fails with NO_MEMORY.
- */
-int share_partition_encode(const struct share_partition *p, struct share_time now,
-    struct arena *arena, struct share_partition_state *state);
-
-/**
- * Restores a zeroed share-partition from a state that share_state_format has accepted. A wall clock
- * that has gone back extends no delay beyond what remained of it. Fails with NO_MEMORY.
- */
-int share_partition_decode(
-    struct share_partition *p, struct share_time now, const struct share_partition_state *state);
 
 #endif

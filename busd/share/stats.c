@@ -6,9 +6,7 @@
 #include "base/err.h"
 #include "base/math.h"
 #include "controller/controller.h"
-#include "coordinator/state_log/job.h"
 #include "metadata/group_settings.h"
-#include "protocol/arena.h"
 #include "runtime/clock_source.h"
 #include "share/partition.h"
 
@@ -32,31 +30,18 @@ share_find_dead_letter_topic(const struct metadata_image *image, const char *gro
     return image_find_topic(image, settings_text(&settings, GROUP_DEAD_LETTER_TOPIC_NAME));
 }
 
-static int
-decode_state(const struct share_monitor *m, struct share_partition *p)
-{
-    const struct clock_source *clock = m->all->deps->clock;
-    const struct share_time now = {clock_source_mono_ms(clock), clock_source_wall_ms(clock)};
-    const struct bytes encoded = {m->state->data, (int32_t)m->state->length};
-    struct share_partition_state state;
-    struct arena arena;
-    arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
-    int rc = state_log_decode(&share_state_format, encoded, &state, &arena);
-    if (rc == 0)
-        rc = share_partition_decode(p, now, &state);
-    arena_fini(&arena);
-    return rc;
-}
-
 int
 share_stats_count(const struct share_monitor *m, const struct peer_call_response *leader,
     struct share_stats *stats)
 {
     struct share_partition p = {0};
     *stats = unknown;
-    int rc = m->state->length > 0 ? decode_state(m, &p) : 0;
+    int32_t epoch;
+    int rc = m->layers->count > 0
+                 ? share_layers_decode(&p, share_now(m->all->deps), m->layers, &epoch)
+                 : 0;
     stats->is_unusable = rc == -BUS_ERR_CORRUPT_MESSAGE;
-    if (rc < 0 || m->state->length == 0)
+    if (rc < 0 || m->layers->count == 0)
         return rc;
     if (leader) {
         share_partition_trim(&p, leader->start_offset);

@@ -14,6 +14,7 @@
 #include "replication/call.h"
 #include "runtime/task.h"
 #include "share/deps.h"
+#include "share/layers.h"
 
 struct metadata_image;
 struct topic_image;
@@ -39,7 +40,7 @@ struct share_monitors {
 struct share_monitor {
     struct share_monitors *all;
     struct share_key key;
-    const struct buf *state; /* a SharePartitionState; empty if it has not started */
+    const struct share_layers *layers;
 
     struct share_stats stats; /* the last result */
     struct task task;

@@ -323,9 +323,9 @@ plant "queues: answer a Store before it is committed" busd/share/entry.c \
     'entry->caller = caller;' \
     'if (is_load) entry->caller = caller; else peer_call_respond(entries->calls, caller, 0, NULL);' \
     'Q2: '
-plant "queues: store the state without the acquired ranges" busd/share/partition.c \
-    'bool is_acquired = range->state == SHARE_ACQUIRED;' \
-    'bool is_acquired = false; if (range->state == SHARE_ACQUIRED) continue;' \
+plant "queues: store the state without the acquired ranges" busd/share/layers.c \
+    'struct share_range *range = &p->ranges[i];' \
+    'struct share_range *range = &p->ranges[i]; if (range->state == SHARE_ACQUIRED) continue;' \
     'Q1: '
 plant "queues: accept a Store with an old token" busd/share/entry.c \
     'request->token != entry->token ||' '' \
@@ -334,7 +334,7 @@ plant "queues: accept a Store with an old serial number" busd/share/entry.c \
     'request->serial <= entry->serial' 'false' \
     'Q2: '
 plant "queues: keep the state of offsets that the log has lost" busd/share/leader.c \
-    'rc = log_find_epoch_end(log, state.leader_epoch, &end);' 'end.end_offset = bounds->end_offset;' \
+    'rc = log_find_epoch_end(log, epoch, &end);' 'end.end_offset = bounds->end_offset;' \
     'Q1: '
 plant "queues: serve a new session without a Store" busd/share/leader.c \
     'if (handle->first_serial == 0)

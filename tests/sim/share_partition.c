@@ -3,11 +3,10 @@
  * through restarts and power losses. The model keeps what it expects of each record, and checks
  * every delivery and acknowledgement against that; Q1 to Q5 are in docs/design/queues.md.
  */
+#include "base/buf.h"
 #include "base/check.h"
 #include "base/math.h"
-#include "protocol/arena.h"
-#include "protocol/messages.h"
-#include "share/partition.h"
+#include "share/layers.h"
 #include "sim/sim.h"
 
 #include <bus/errors.h>
@@ -37,14 +36,14 @@ struct model {
     struct offset log[OFFSETS];
     int64_t start_offset, end_offset;
     struct job jobs[OFFSETS], stored_jobs[OFFSETS];
-    struct share_partition_state stored;
-    struct arena arena; /* of `stored` */
+    struct share_layers stored;
+    struct buf buffers[SHARE_LAYERS_MAX]; /* of `stored` */
 };
 
 static struct share_time
 now(const struct model *m)
 {
-    return (struct share_time){m->sim->now_ms, m->sim->now_ms + 1000000};
+    return (struct share_time){.mono_ms = m->sim->now_ms, .age.now_ms = m->sim->now_ms + 1000000};
 }
 
 /* ---- the expectations ------------------------------------------------------------------------ */
@@ -253,8 +252,12 @@ write_dead_letter(struct model *m)
 static void
 store(struct model *m)
 {
-    arena_reset(&m->arena);
-    MUST(share_partition_encode(&m->partition, now(m), &m->arena, &m->stored) == 0);
+    struct buf layer = {0};
+    MUST(share_layers_encode(&m->partition, now(m), 0, &layer) == 0);
+    int32_t index = (m->stored.count = m->partition.layer_count) - 1;
+    buf_fini(&m->buffers[index]);
+    m->buffers[index] = layer;
+    m->stored.items[index] = (struct bytes){layer.data, (int32_t)layer.length};
     for (int64_t o = 0; o < OFFSETS; o++) {
         struct job *job = &m->stored_jobs[o];
         *job = m->jobs[o];
@@ -272,8 +275,8 @@ restart(struct model *m, bool loses_records)
         if (m->log[m->end_offset - 1].first >= m->start_offset)
             m->end_offset = m->log[m->end_offset - 1].first;
     share_partition_fini(&m->partition);
-    MUST(share_state_format.check(&m->stored) == 0);
-    MUST(share_partition_decode(&m->partition, now(m), &m->stored) == 0);
+    int32_t epoch;
+    MUST(share_layers_decode(&m->partition, now(m), &m->stored, &epoch) == 0);
     share_partition_truncate(&m->partition, m->end_offset);
     for (int64_t o = 0; o < OFFSETS; o++)
         m->jobs[o] = o < m->end_offset ? m->stored_jobs[o] : (struct job){0};
@@ -341,12 +344,13 @@ run(struct sim *sim)
     m->config.keeps_dead = sim_chance(sim, 70);
     m->config.lock_ms = LOCK_MS;
     m->config.backoff_max_ms = DELAY_MS_MAX;
-    arena_init(&m->arena, 1 << 20);
+    store(m);
     for (sim->step = 0; sim->step < sim->steps && !sim->failed; sim->step++)
         step(m);
     drain(m);
     share_partition_fini(&m->partition);
-    arena_fini(&m->arena);
+    for (int i = 0; i < SHARE_LAYERS_MAX; i++)
+        buf_fini(&m->buffers[i]);
     free(m);
 }
 

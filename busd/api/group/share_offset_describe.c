@@ -39,7 +39,7 @@ find_entry(const struct api_request *r, const struct share_key *key)
     const struct share_group *group = coordinator_find_share(r, key->group);
     const struct share_entry *entry =
         group ? share_entry_find(share_topic_find(group, &key->topic_id), key->partition) : NULL;
-    return entry && entry->state.length > 0 ? entry : NULL;
+    return entry && entry->layers.count > 0 ? entry : NULL;
 }
 
 /* ---- listing the partitions ------------------------------------------------------------------ */

@@ -54,6 +54,8 @@ owner_bytes(struct bytes key, const struct value_summary *value)
         return 3 * value->bytes + 2 * table + count * (PENDING_OFFSET_BYTES + (size_t)key.len);
     case STATE_LOG_SHARE_PARTITION:
         return SHARE_PARTITION_BYTES + 2 * value->bytes;
+    case STATE_LOG_SHARE_LAYER:
+        return 2 * value->bytes;
     default:
         return 0;
     }

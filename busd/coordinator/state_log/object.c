@@ -288,6 +288,32 @@ state_log_is_stored(const struct state_log_object *object)
     return !object->has_changed && !object->job;
 }
 
+int
+state_log_get(const struct state_log *log, const struct state_log_key *key, struct bytes *value)
+{
+    struct buf encoded = {0};
+    state_log_key_encode(key, &encoded);
+    int rc = buf_failed(&encoded) ? err_no_memory() : 0;
+    const struct state_log_entry *entry = NULL;
+    if (rc == 0)
+        entry = state_log_entry_find(&log->partitions[state_log_partition_for(log, key->name)],
+            (struct bytes){encoded.data, (int32_t)encoded.length});
+    *value = entry ? entry->value : (struct bytes){.len = -1};
+    buf_fini(&encoded);
+    return rc;
+}
+
+int
+state_log_put(struct state_log_job *job, const struct state_log_key *key, struct bytes value)
+{
+    struct buf encoded = {0};
+    state_log_key_encode(key, &encoded);
+    const struct state_log_record record = {{encoded.data, (int32_t)encoded.length}, value};
+    int rc = buf_failed(&encoded) ? err_no_memory() : state_log_job_add_record(job, &record);
+    buf_fini(&encoded);
+    return rc;
+}
+
 bool
 state_log_is_unwritable(const struct state_log *log, int32_t partition)
 {

@@ -35,6 +35,7 @@ enum state_log_type {
     STATE_LOG_PENDING_OFFSETS = 1005, /* see coordinator/txn/pending_offsets.c */
     STATE_LOG_BARRIER = 1006,         /* only tombstones; see struct state_log_barrier */
     STATE_LOG_UNUSABLE_RECORD = 1007, /* only in the cache; the suffix is the record's key */
+    STATE_LOG_SHARE_LAYER = 1008,     /* has no owner; see share/entry.c */
 };
 
 /** The key of an entry. Everything is borrowed. */
@@ -142,6 +143,19 @@ bool state_log_is_stored(const struct state_log_object *object);
  * tombstone is written and retried like any change. The key may be opened again at once.
  */
 void state_log_delete(struct state_log_object **object);
+
+/**
+ * Sets `*value` to the committed value of a key, which is borrowed until the caller returns to the
+ * event loop. Its length is -1 if there is none. Returns 0 or NO_MEMORY.
+ */
+int state_log_get(
+    const struct state_log *log, const struct state_log_key *key, struct bytes *value);
+
+/**
+ * Adds an entry whose type has no owner to the job of `encode`, or its tombstone if the length of
+ * `value` is -1. Returns 0 or NO_MEMORY.
+ */
+int state_log_put(struct state_log_job *job, const struct state_log_key *key, struct bytes value);
 
 /** Returns true if the last write of some object in a partition has failed, and is being retried.
  */

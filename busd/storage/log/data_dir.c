@@ -222,6 +222,12 @@ log_manager_open(const struct log_manager_options *options, struct log_manager *
     return rc;
 }
 
+const struct age_clock *
+log_manager_age_clock(const struct log_manager *manager)
+{
+    return &manager->options.clock;
+}
+
 const char *
 log_manager_shm_path(const struct log_manager *manager)
 {

@@ -124,6 +124,9 @@ struct log_manager_options {
  */
 int log_manager_open(const struct log_manager_options *options, struct log_manager **manager);
 
+/** Returns the age clock of the data directory. Borrowed. */
+const struct age_clock *log_manager_age_clock(const struct log_manager *manager);
+
 /** Returns a path of the shm directory that is valid in this process. Borrowed. */
 const char *log_manager_shm_path(const struct log_manager *manager);
 

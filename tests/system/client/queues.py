@@ -7,6 +7,7 @@ import itertools
 import json
 import os
 import signal
+import struct
 import subprocess
 import time
 
@@ -16,6 +17,7 @@ import tap
 
 PROGRAM = harness.BUILD / "tests/system/client/queues"
 ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4
+OFFSETS = "__consumer_offsets"
 PATIENT_MS = int(harness.TIMEOUT_S * 1000)
 FOREVER = "share.record.lock.duration.ms=86400000"  # so that only the tested event ends a lock
 Job = collections.namedtuple("Job", "id partition offset deliveries value")
@@ -340,6 +342,42 @@ def restart(bus):
         queue.expect_empty()
 
 
+def delay_each(worker, count):
+    """Leaves `count` jobs delayed, each after one that is accepted."""
+    for _ in range(count):
+        done, delayed = worker.take(2)
+        assert worker.call("retry", delayed.id, 86400000) == "OK"
+        worker.finish([done])
+
+
+def expect_delayed(queue, broker, count):
+    queue.expect_empty(via=broker)
+    (row,) = broker.json("queue", "describe", queue.name)
+    assert (row["delayed"], row["waiting"]) == (count, 0), row
+
+
+def many_delays():
+    def state_bytes():
+        logs = bus.partition_dir(OFFSETS).parent.glob("*/*.log")
+        return sum(len(log.read_bytes().rstrip(b"\0")) for log in logs)
+
+    with harness.Bus() as bus:
+        bus.start()
+        with Queue(bus) as queue:
+            queue.send(texts(600))
+            worker = queue.worker()
+            delay_each(worker, 300)
+            assert worker.call("close") == "OK"
+            assert 300 * 100 < state_bytes() < 300 * 1000, state_bytes()
+            bus.busctl("topic", "compact", OFFSETS)
+            bus.kill()
+            clock = bus.directory / "wall"
+            clock.write_bytes(struct.pack("=q", 30 * 86400))
+            shim = {"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)}
+            bus.start(env=bus.environment(extra=shim))
+            expect_delayed(queue, bus, 300)
+
+
 def commands(bus):
     with Queue(bus, FOREVER, "share.delivery.count.limit=2") as queue:
         queue.send(["a", "bad", "c"])
@@ -385,6 +423,19 @@ def leaders_take_turns(brokers):
         worker.finish(jobs)
 
 
+def delays_fail_over(brokers):
+    with Queue(brokers.node(1)) as queue:
+        queue.send(texts(120))
+        worker = queue.worker()
+        delay_each(worker, 60)
+        assert worker.call("close") == "OK"
+        for broker in brokers:  # the leader and the coordinator are among them
+            broker.kill()
+            broker.start()
+            brokers.wait_healthy()
+        expect_delayed(queue, brokers.node(1), 60)
+
+
 def fail_over(brokers):
     with Queue(brokers.node(1)) as queue:
         leader = brokers.leader(queue.name)
@@ -426,7 +477,9 @@ with harness.Bus(settings=harness.SMALL_SEGMENTS) as one:
     tap.run("busctl work", commands, one)
     tap.run("busctl bench queue", benchmark, one)
     tap.run("a restart of busd repeats only unconfirmed jobs", restart, one)
+tap.run("delays cost few bytes, and outlast compaction and a wrong clock", many_delays)
 with cluster.Cluster(3, settings={"cluster.auto.rebalance": "false"}) as three:
     tap.run("leaders take turns; only the local one is read in place", leaders_take_turns, three)
+    tap.run("delays outlast their leader and their coordinator", delays_fail_over, three)
     tap.run("a worker follows a fail-over", fail_over, three)
 tap.done()

@@ -3,8 +3,8 @@
  */
 #include "share/partition.h"
 
-#include "protocol/arena.h"
-#include "protocol/messages.h"
+#include "base/buf.h"
+#include "share/layers.h"
 #include "unit/unit.h"
 
 #include <bus/errors.h>
@@ -161,29 +161,116 @@ test_retention(void)
     CU_ASSERT(p.dropped == 1 && share_partition_start(&p) == 7);
 }
 
+static struct buf stored[SHARE_LAYERS_MAX];
+static struct share_layers layers;
+
+/** Returns the size of the new layer. */
+static size_t
+store(struct share_time now)
+{
+    struct buf layer = {0};
+    CU_ASSERT_FATAL(share_layers_encode(&p, now, 7, &layer) == 0);
+    layers.count = p.layer_count;
+    buf_fini(&stored[layers.count - 1]);
+    stored[layers.count - 1] = layer;
+    layers.items[layers.count - 1] = (struct bytes){layer.data, (int32_t)layer.length};
+    return layer.length;
+}
+
+static int
+load(struct share_partition *into, struct share_time now)
+{
+    struct buf data = {0};
+    struct share_layers unpacked;
+    int32_t epoch;
+    share_partition_fini(into);
+    CU_ASSERT_FATAL(share_layers_pack(&layers, &data) == 0);
+    CU_ASSERT_FATAL(
+        share_layers_unpack((struct bytes){data.data, (int32_t)data.length}, &unpacked) == 0);
+    int rc = share_layers_decode(into, now, &unpacked, &epoch);
+    buf_fini(&data);
+    return rc;
+}
+
+static struct share_time
+time_at(int64_t mono_ms, uint32_t clock_id, int64_t age_ms, int64_t wall_ms)
+{
+    return (struct share_time){mono_ms, {.now_ms = age_ms, .clock_id = clock_id},
+        {.earliest_ms = wall_ms, .latest_ms = wall_ms}};
+}
+
+static int64_t
+deadline_after_load(struct share_time now)
+{
+    CU_ASSERT_EQUAL(load(&p, now), 0);
+    return share_partition_deadline_ms(&p);
+}
+
 static void
 test_stored_state(void)
 {
-    struct arena arena;
-    struct share_partition_state state;
     reset();
-    arena_init(&arena, 1 << 16);
     config.backoff_ms = 500;
     ASSERT_ACQUIRES(ANNA, 2, "0-1x1 ");
     CU_ASSERT_EQUAL(ack(ANNA, 1, 2, SHARE_ACK_RELEASE), 0);
-    CU_ASSERT_FATAL(
-        share_partition_encode(&p, (struct share_time){100, 9000}, &arena, &state) == 0);
-    static const int64_t walls_ms[][2] = {{9100, 307}, {5, 407}, {99999, INT64_MAX}};
-    for (size_t i = 0; i < sizeof walls_ms / sizeof *walls_ms; i++) {
-        share_partition_fini(&p);
-        CU_ASSERT(share_partition_decode(&p, (struct share_time){7, walls_ms[i][0]}, &state) == 0);
-        CU_ASSERT_EQUAL(share_partition_deadline_ms(&p), walls_ms[i][1]);
-    }
+    store(time_at(100, 1, 5000, 9000));
+    CU_ASSERT_EQUAL(deadline_after_load(time_at(7, 1, 5100, 5)), 307);
+    CU_ASSERT_EQUAL(deadline_after_load(time_at(7, 1, 5100, 99999)), 307);
+    CU_ASSERT_EQUAL(deadline_after_load(time_at(7, 2, 99999, 9100)), 307);
+    CU_ASSERT_EQUAL(deadline_after_load(time_at(7, 2, 99999, 0)), 407);
+    CU_ASSERT_EQUAL(deadline_after_load(time_at(7, 1, 5400, 0)), INT64_MAX);
     ASSERT_ACQUIRES(BEN, 2, "0-0x1 1-1x2 ");
-    share_partition_fini(&p);
-    state.ranges[1].count = 2;
-    CU_ASSERT_EQUAL(share_state_format.check(&state), -BUS_ERR_CORRUPT_MESSAGE);
-    arena_fini(&arena);
+
+    /* After a power cut, the age clock is behind until it has added the downtime. */
+    struct share_time boot = time_at(0, 1, 4000, 0);
+    boot.age.may_leap = true;
+    CU_ASSERT_EQUAL(deadline_after_load(boot), 400);
+    ASSERT_ACQUIRES(ANNA, 1, "0-0x1 ");
+    CU_ASSERT_EQUAL(ack(ANNA, 0, 1, SHARE_ACK_RELEASE), 0);
+    share_layers_add_downtime(&p, time_at(10, 1, 5310, 0));
+    CU_ASSERT(p.ranges[0].deadline_ms == 500 && p.ranges[1].deadline_ms == 100);
+
+    layers.items[0].len--;
+    CU_ASSERT_EQUAL(load(&p, boot), -BUS_ERR_CORRUPT_MESSAGE);
+}
+
+static bool
+has_same_ranges(const struct share_partition *other)
+{
+    for (size_t i = 0; i < p.range_count && i < other->range_count; i++) {
+        const struct share_range *a = &p.ranges[i], *b = &other->ranges[i];
+        if (a->first != b->first || a->end != b->end || a->state != b->state ||
+            a->deliveries != b->deliveries || a->deadline_ms != b->deadline_ms)
+            return false;
+    }
+    return p.range_count == other->range_count && p.next == other->next;
+}
+
+/** Delays jobs at random, so that they are retried and finished all over the state. */
+static void
+test_layers(void)
+{
+    enum { STEPS = 4000 };
+    struct share_partition loaded = {0};
+    unsigned seed = 1;
+    size_t bytes = 0;
+    reset();
+    config.unfinished_max = config.deliveries_max = STEPS;
+    for (int step = 1; step <= STEPS; step++) {
+        tick((int64_t)step * STEPS);
+        int64_t offset = share_partition_peek(&p, &config);
+        acquire_as(ANNA, SHARE_RECORD_LIMIT, 1, offset, offset + 1);
+        config.backoff_ms = (int64_t)(rand_r(&seed) % 2000) * STEPS + step;
+        CU_ASSERT_FATAL(ack(ANNA, offset, offset + 1,
+                            rand_r(&seed) % 3 ? SHARE_ACK_RELEASE : SHARE_ACK_ACCEPT) == 0);
+        const struct share_time now = time_at(now_ms, 1, now_ms, 0);
+        bytes += store(now);
+        CU_ASSERT_FATAL(load(&loaded, now) == 0 && has_same_ranges(&loaded));
+        if (step % 50 == 0)
+            CU_ASSERT_EQUAL(load(&p, now), 0);
+    }
+    CU_ASSERT(p.range_count > 500 && bytes / STEPS < 500);
+    share_partition_fini(&loaded);
 }
 
 static const struct unit_case cases[] = {
@@ -194,7 +281,8 @@ static const struct unit_case cases[] = {
     {"a record that has failed twice is acquired alone", test_poison_record},
     {"the backoff doubles up to its maximum", test_backoff},
     {"retention finishes all but dead records, and counts them", test_retention},
-    {"the stored state has no locks, and no clock extends its delays", test_stored_state},
+    {"the stored state has no locks, and no wall clock changes its delays", test_stored_state},
+    {"layers restore the state, and their size follows the changes", test_layers},
     {NULL, NULL},
 };
 

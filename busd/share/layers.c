@@ -1,0 +1,263 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Encodes and decodes the layers of a share-partition.
+ */
+#include "share/layers.h"
+
+#include "base/array.h"
+#include "base/buf.h"
+#include "base/bytes.h"
+#include "base/err.h"
+#include "base/math.h"
+#include "coordinator/state_log/format.h"
+#include "protocol/arena.h"
+#include "protocol/messages.h"
+
+#include <stdlib.h>
+
+enum {
+    INHERITED = -1,       /* the State of a span that is as in the layers below */
+    LAYER_RANGES_MIN = 4, /* a layer with no more ranges is cheaper to repeat than to keep */
+    LENGTH_BYTES = 4,
+};
+
+#define TIME_MS_MAX (INT64_C(1) << 60) /* so that no sum overflows */
+
+static int
+fail_invalid(void)
+{
+    return err_set(BUS_ERR_CORRUPT_MESSAGE, "the state of the share-partition is invalid");
+}
+
+static int
+check_layer(const void *content)
+{
+    const struct share_partition_state *layer = content;
+    int64_t offset = 0;
+    if (layer->next_offset < 0 || layer->time_ms < 0 || layer->time_ms > TIME_MS_MAX)
+        return fail_invalid();
+    for (int32_t i = 0; i < layer->ranges_count; i++) {
+        const struct share_partition_state_range *range = &layer->ranges[i];
+        if (range->first_offset < offset || range->count <= 0 ||
+            range->first_offset > layer->next_offset - range->count || range->state < INHERITED ||
+            range->state >= SHARE_STATES || range->state == SHARE_ACQUIRED ||
+            range->delivery_count < 0 || range->delivery_count == INT16_MAX)
+            return fail_invalid();
+        offset = range->first_offset + range->count;
+    }
+    return 0;
+}
+
+static const struct state_log_format layer_format = {&share_partition_state_schema, check_layer};
+
+/* ---- encoding -------------------------------------------------------------------------------- */
+
+/** Returns the number of layers to keep, and sets `*listed` to that of the ranges outside them. */
+static int32_t
+choose_kept_layers(const struct share_partition *p, size_t *listed)
+{
+    size_t counts[SHARE_LAYERS_MAX + 1] = {0};
+    int32_t kept = min_i32(p->layer_count, SHARE_LAYERS_MAX - 1);
+    for (size_t i = 0; i < p->range_count; i++)
+        counts[p->ranges[i].layer <= kept ? p->ranges[i].layer : 0]++;
+    *listed = counts[0];
+    while (kept > 0 && (counts[kept] <= 2 * *listed || counts[kept] <= LAYER_RANGES_MIN))
+        *listed += counts[kept--];
+    return kept;
+}
+
+static struct share_partition_state_range
+describe_range(const struct share_range *range, int64_t now_ms)
+{
+    bool is_acquired = range->state == SHARE_ACQUIRED;
+    int64_t delay_ms = range->state == SHARE_DELAYED ? range->deadline_ms - now_ms : 0;
+    return (struct share_partition_state_range){.first_offset = range->first,
+        .count = (int32_t)(range->end - range->first),
+        .state = (int8_t)(is_acquired ? SHARE_AVAILABLE : range->state),
+        .delivery_count = (int16_t)(range->deliveries - is_acquired),
+        .delay_ms = (int32_t)max_i64(delay_ms, 0)};
+}
+
+static void
+add_inherited(struct share_partition_state *layer, const struct share_range *range)
+{
+    struct share_partition_state_range *last =
+        layer->ranges_count > 0 ? &layer->ranges[layer->ranges_count - 1] : NULL;
+    if (!last || last->state != INHERITED || range->end - last->first_offset > INT32_MAX) {
+        last = &layer->ranges[layer->ranges_count++];
+        *last =
+            (struct share_partition_state_range){.first_offset = range->first, .state = INHERITED};
+    }
+    last->count = (int32_t)(range->end - last->first_offset);
+}
+
+int
+share_layers_encode(
+    struct share_partition *p, struct share_time now, int32_t leader_epoch, struct buf *out)
+{
+    size_t listed;
+    int32_t kept = choose_kept_layers(p, &listed);
+    size_t spans_max = listed + 1 + 2 * (size_t)((p->next - share_partition_start(p)) / INT32_MAX);
+    struct share_partition_state layer = {.leader_epoch = leader_epoch,
+        .timestamp = now.wall.latest_ms,
+        .next_offset = p->next,
+        .clock_id = -1,
+        .ranges = calloc(min_size(listed + spans_max, p->range_count) + 1, sizeof *layer.ranges)};
+    if (!layer.ranges)
+        return err_no_memory();
+    if (kept == 0)
+        p->origin_ms = now.mono_ms;
+    layer.time_ms = now.mono_ms - p->origin_ms;
+    if (p->counts[SHARE_DELAYED] > 0) {
+        layer.clock_id = now.age.clock_id;
+        layer.age_ms = now.age.may_leap ? INT64_MAX : now.age.now_ms;
+    }
+    p->layer_count = kept + 1;
+    for (size_t i = 0; i < p->range_count; i++) {
+        struct share_range *range = &p->ranges[i];
+        if (range->layer > 0 && range->layer <= kept) {
+            add_inherited(&layer, range);
+            continue;
+        }
+        layer.ranges[layer.ranges_count++] = describe_range(range, now.mono_ms);
+        range->layer = (uint8_t)p->layer_count;
+    }
+    int rc = state_log_encode(&(struct state_log_message){&layer_format, 0, &layer}, out);
+    free(layer.ranges);
+    return rc;
+}
+
+/* ---- decoding -------------------------------------------------------------------------------- */
+
+static int
+append_range(struct share_partition *p, const struct share_range *range)
+{
+    if (!ARRAY_RESERVE(p->ranges, p->range_capacity, p->range_count + 1))
+        return err_no_memory();
+    p->ranges[p->range_count++] = *range;
+    return 0;
+}
+
+/** Appends what `below` has within a span. `*index` is its first range that may be in the span. */
+static int
+inherit_span(struct share_partition *p, const struct share_partition *below, size_t *index,
+    const struct share_range *span)
+{
+    int rc = span->end <= below->next ? 0 : fail_invalid();
+    while (*index < below->range_count && below->ranges[*index].end <= span->first)
+        ++*index;
+    for (size_t i = *index; rc == 0 && i < below->range_count && below->ranges[i].first < span->end;
+         i++) {
+        struct share_range range = below->ranges[i];
+        range.first = max_i64(range.first, span->first);
+        range.end = min_i64(range.end, span->end);
+        rc = append_range(p, &range);
+    }
+    return rc;
+}
+
+/** Applies the next layer. The deadlines count from the time of the first layer. */
+static int
+apply_layer(struct share_partition *p, const struct share_partition_state *layer)
+{
+    struct share_partition below = *p;
+    size_t index = 0;
+    int rc = 0;
+    *p = (struct share_partition){.next = layer->next_offset, .layer_count = below.layer_count + 1};
+    for (int32_t i = 0; i < layer->ranges_count && rc == 0; i++) {
+        const struct share_partition_state_range *from = &layer->ranges[i];
+        const struct share_range range = {.first = from->first_offset,
+            .end = from->first_offset + from->count,
+            .deadline_ms = from->state == SHARE_DELAYED ? layer->time_ms + from->delay_ms : 0,
+            .deliveries = from->delivery_count,
+            .state = (uint8_t)from->state,
+            .layer = (uint8_t)p->layer_count,
+            .is_restored = from->state == SHARE_DELAYED};
+        rc = from->state == INHERITED ? inherit_span(p, &below, &index, &range)
+                                      : append_range(p, &range);
+    }
+    share_partition_fini(&below);
+    return rc;
+}
+
+/** Returns the time that has certainly passed since a layer was encoded, up to the longest delay.
+ */
+static int64_t
+elapsed_ms(const struct share_partition_state *layer, struct share_time now)
+{
+    bool is_same_clock = layer->clock_id == now.age.clock_id;
+    int64_t then_ms = is_same_clock ? layer->age_ms : layer->timestamp;
+    int64_t now_ms = is_same_clock ? now.age.now_ms : now.wall.earliest_ms;
+    return now_ms - min_i64(max_i64(then_ms, now_ms - INT32_MAX), now_ms);
+}
+
+int
+share_layers_decode(struct share_partition *p, struct share_time now,
+    const struct share_layers *layers, int32_t *leader_epoch)
+{
+    struct share_partition_state layer = {0};
+    int rc = 0;
+    for (int32_t i = 0; i < layers->count && rc == 0; i++) {
+        struct arena arena;
+        arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
+        rc = state_log_decode(&layer_format, layers->items[i], &layer, &arena);
+        if (rc == 0)
+            rc = apply_layer(p, &layer);
+        arena_fini(&arena);
+    }
+    if (rc < 0) {
+        share_partition_fini(p);
+        return rc;
+    }
+    *leader_epoch = layer.leader_epoch;
+    p->origin_ms = now.mono_ms - elapsed_ms(&layer, now) - layer.time_ms;
+    share_partition_shift_delays(p, p->origin_ms, now.mono_ms);
+    if (now.age.may_leap && layer.clock_id == now.age.clock_id && layer.age_ms != INT64_MAX)
+        p->restored_age_offset_ms =
+            max_i64(now.age.now_ms, min_i64(layer.age_ms, TIME_MS_MAX)) - now.mono_ms;
+    return 0;
+}
+
+void
+share_layers_add_downtime(struct share_partition *p, struct share_time now)
+{
+    int64_t downtime_ms = now.age.now_ms - now.mono_ms - p->restored_age_offset_ms;
+    if (p->restored_age_offset_ms != 0 && downtime_ms > 0) {
+        share_partition_shift_delays(p, -downtime_ms, now.mono_ms);
+        p->layer_count = 0;
+        p->has_changed = true;
+    }
+    p->restored_age_offset_ms = 0;
+    p->has_changed |= p->counts[SHARE_DELAYED] > 0; /* the last layer has no age */
+}
+
+/* ---- the Data of a Load ---------------------------------------------------------------------- */
+
+/* A layer starts with its version, which is not negative. All but the last follow the complement
+ * of their length, which is. An older broker can therefore read a single layer. */
+int
+share_layers_pack(const struct share_layers *layers, struct buf *out)
+{
+    for (int32_t i = 0; i < layers->count; i++) {
+        uint8_t length[LENGTH_BYTES];
+        bytes_put_i32(length, ~layers->items[i].len);
+        if (i + 1 < layers->count)
+            buf_put(out, length, sizeof length);
+        buf_put(out, layers->items[i].data, (size_t)layers->items[i].len);
+    }
+    return buf_failed(out) ? err_no_memory() : 0;
+}
+
+int
+share_layers_unpack(struct bytes data, struct share_layers *layers)
+{
+    layers->count = 0;
+    while (data.len >= LENGTH_BYTES && bytes_get_i32(data.data) < 0) {
+        const struct bytes layer = {data.data + LENGTH_BYTES, ~bytes_get_i32(data.data)};
+        if (layer.len > data.len - LENGTH_BYTES || layers->count == SHARE_LAYERS_MAX - 1)
+            return fail_invalid();
+        layers->items[layers->count++] = layer;
+        data = (struct bytes){layer.data + layer.len, data.len - LENGTH_BYTES - layer.len};
+    }
+    layers->items[layers->count++] = data;
+    return 0;
+}
