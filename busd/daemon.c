@@ -8,6 +8,7 @@
 #include "api/api.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "broker.h"
 #include "cluster_join.h"
@@ -34,6 +35,7 @@
 #include "storage/log/data_dir.h"
 #include "storage/manager/clock_monitor.h"
 #include "storage/manager/manager.h"
+#include "storage/manager/reclaim.h"
 #include "transport/transport.h"
 
 #include <bus/errors.h>
@@ -92,6 +94,8 @@ struct daemon {
     struct clock_monitor clock_monitor;
     struct loop_timer *idle_scan_timer;
     struct idle_scan idle_scan;
+    int64_t idle_scan_ended_ms;
+    bool has_opened_all;       /* a scan for lack of disk space has begun */
     int64_t last_full_pass_ms; /* maintenance thread: time of the last pass over all logs */
     bool trash_failed;         /* deleter: the error was logged */
     bool backup_failed;        /* maintenance thread: the error was logged */
@@ -408,7 +412,7 @@ run_maintenance(void *context)
         clock_monitor_poll(&d->clock_monitor, is_known ? &wall : NULL);
     }
     size_t remaining = log_manager_maintain(d->manager, all);
-    if (remaining > 0)
+    if (log_manager_reclaim(d->manager) || remaining > 0)
         worker_wake_in(
             atomic_load_explicit(&d->maintenance, memory_order_acquire), MAINTENANCE_RETRY_MS);
     if (all)
@@ -508,6 +512,13 @@ start_maintenance(struct daemon *d)
         .tick = run_maintenance,
         .context = d,
         .jobs_max = WORKER_JOBS_MAX};
+    /* Recovery must obey the limit. Retention and compaction begin with start_cleaner(). */
+    struct maintenance_config config = {
+        .data_max_bytes = settings_int(effective_settings(d), BROKER_DATA_MAX_BYTES)};
+    log_manager_configure(d->manager, &config);
+    struct disk_report disk = log_manager_disk_report(d->manager);
+    if (space_is_short(&disk.space))
+        (void)log_manager_reclaim(d->manager); /* so that the first writers wait for space */
     struct worker *maintenance;
     int rc = worker_start(&options, &maintenance);
     /* Release: pairs with the loads in wake_maintenance() and run_maintenance(). */
@@ -564,19 +575,32 @@ static void
 on_idle_scan(void *context)
 {
     struct daemon *d = context;
-    bool more = api_idle_scan(&d->broker.cache, &d->idle_scan);
     int64_t interval_ms =
         settings_int(effective_settings(d), BROKER_LOG_RETENTION_CHECK_INTERVAL_MS);
-    loop_timer_start(d->idle_scan_timer, more ? IDLE_SCAN_STEP_MS : interval_ms, 0);
+    if (!d->has_opened_all && log_manager_needs_all_logs(d->manager)) {
+        d->has_opened_all = true;
+        d->idle_scan = (struct idle_scan){.opens_all = true};
+    }
+    bool opens_all = d->idle_scan.opens_all;
+    if (opens_all || clock_mono_ms() - d->idle_scan_ended_ms >= interval_ms) {
+        if (api_idle_scan(&d->broker.cache, &d->idle_scan)) {
+            loop_timer_start(d->idle_scan_timer, opens_all ? 1 : IDLE_SCAN_STEP_MS, 0);
+            return;
+        }
+        d->idle_scan_ended_ms = clock_mono_ms();
+    }
+    if (opens_all)
+        log_manager_set_all_logs_open(d->manager);
+    loop_timer_start(d->idle_scan_timer, min_i64(interval_ms, MAINTENANCE_TICK_MS), 0);
 }
 
 static int
 start_idle_scan(struct daemon *d)
 {
+    d->idle_scan_ended_ms = clock_mono_ms();
     int rc = loop_timer_new(d->loop, on_idle_scan, d, &d->idle_scan_timer);
     if (rc == 0)
-        loop_timer_start(d->idle_scan_timer,
-            settings_int(effective_settings(d), BROKER_LOG_RETENTION_CHECK_INTERVAL_MS), 0);
+        loop_timer_start(d->idle_scan_timer, IDLE_SCAN_STEP_MS, 0);
     return rc;
 }
 

@@ -101,6 +101,8 @@ libbusd_la_SOURCES += \
 	busd/storage/segment/index.h \
 	busd/storage/segment/range_set.c \
 	busd/storage/segment/range_set.h \
+	busd/storage/segment/space.c \
+	busd/storage/segment/space.h \
 	busd/storage/shm/grants.c \
 	busd/storage/shm/grants.h \
 	busd/storage/shm/reclaim.c \
@@ -308,6 +310,8 @@ libbusd_la_SOURCES += \
 	busd/storage/manager/manager_internal.h \
 	busd/storage/manager/open.c \
 	busd/storage/manager/preallocate_trim.c \
+	busd/storage/manager/reclaim.c \
+	busd/storage/manager/reclaim.h \
 	busd/storage/manager/retention.c \
 	busd/storage/manager/scheduler.c \
 	busd/storage/manager/stats.c \

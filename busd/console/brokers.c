@@ -7,11 +7,12 @@
 #include "api/status/clients.h"
 #include "api/status/health.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "console/view.h"
 #include "metadata/image.h"
+#include "storage/manager/reclaim.h"
 
 #include <string.h>
-#include <sys/statvfs.h>
 
 static bool
 may_describe_cluster(const struct view *view)
@@ -64,19 +65,18 @@ static void
 describe_resources(struct view *view)
 {
     struct daemon_status_response status = {0};
-    struct statvfs disk;
+    struct disk_report disk = log_manager_disk_report(view->request.api->deps.manager);
     view->request.response = &status;
     (void)handle_daemon_status(&view->request);
     view_set(view, view->page, "version", view_text(status.version));
     view_set(view, view->page, "uptime_ms", json_integer(status.uptime_ms));
     view_set(view, view->page, "connections", json_integer(status.connections));
     view_set(view, view->page, "memory_bytes", json_integer(status.memory_bytes));
-    if (statvfs(status.data_dir, &disk) < 0)
-        return;
-    view_set(
-        view, view->page, "disk_bytes", json_integer((json_int_t)(disk.f_blocks * disk.f_frsize)));
-    view_set(view, view->page, "disk_free_bytes",
-        json_integer((json_int_t)(disk.f_bavail * disk.f_frsize)));
+    view_set(view, view->page, "disk_bytes", json_integer(disk.space.capacity));
+    view_set(view, view->page, "disk_used_bytes", json_integer(disk.space.used));
+    view_set(view, view->page, "disk_free_bytes", json_integer(max_i64(disk.space.available, 0)));
+    view_set(view, view->page, "disk_full_in_ms", json_integer(disk.space.full_in_ms));
+    view_set(view, view->page, "deleted_early_bytes", json_integer(disk.deleted_early_bytes));
 }
 
 int

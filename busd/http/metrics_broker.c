@@ -11,6 +11,7 @@
 #include "coordinator/txn/txns.h"
 #include "metastore/metastore.h"
 #include "partition/log_cache.h"
+#include "storage/manager/reclaim.h"
 #include "storage/shm/shm_dir.h"
 
 #include <inttypes.h>
@@ -58,6 +59,18 @@ read_space(const char *path, double *size, double *available)
     bool is_known = statvfs(path, &fs) == 0;
     *size = is_known ? (double)fs.f_blocks * (double)fs.f_frsize : NAN;
     *available = is_known ? (double)fs.f_bavail * (double)fs.f_frsize : NAN;
+}
+
+static void
+read_data_space(struct log_manager *manager, double *values)
+{
+    struct disk_report report = log_manager_disk_report(manager);
+    const struct space_status *space = &report.space;
+    values[METRIC_DATA_USED] = (double)space->used;
+    values[METRIC_DATA_CAPACITY] = (double)space->capacity;
+    values[METRIC_DATA_AVAILABLE] = (double)max_i64(space->available, 0);
+    values[METRIC_DATA_FULL_IN] = space->full_in_ms < 0 ? -1 : (double)space->full_in_ms / 1e3;
+    values[METRIC_DATA_DELETED_EARLY] = (double)report.deleted_early_bytes;
 }
 
 static int64_t
@@ -163,6 +176,7 @@ metrics_put_broker(struct http_request *r)
     values[METRIC_OPEN_PARTITIONS] = deps->cache->count;
     read_process(r->api, values);
     read_space(deps->data_dir, &values[METRIC_DISK_SIZE], &values[METRIC_DISK_AVAILABLE]);
+    read_data_space(deps->manager, values);
     read_space(SHM_DIR_PARENT, &values[METRIC_SHM_SIZE], &values[METRIC_SHM_AVAILABLE]);
     read_cluster(deps->controller, values);
     read_transactions(deps->txns, values);

@@ -59,8 +59,8 @@ groups:
           summary: "{{ $value }} partitions are under-replicated."
           description: "Start the missing brokers, or see the log of one that does not catch up."
 
-      # This includes a partition that cannot commit, an unreachable leader, and little space on the
-      # disk or in /dev/shm. The broker supplies the severity.
+      # This includes a partition that cannot commit, an unreachable leader, little space on the
+      # disk or in /dev/shm, and records that were deleted early. The broker supplies the severity.
       - alert: ShmbusHealthProblem
         expr: >
           shmbus_health_problem{
@@ -72,13 +72,13 @@ groups:
 
       - alert: ShmbusDiskFillingUp
         expr: >
-          predict_linear(shmbus_disk_available_bytes[1h], 4 * 3600) < 0
-          and shmbus_disk_available_bytes < 0.3 * shmbus_disk_size_bytes
+          shmbus_data_time_until_full_seconds >= 0 < 4 * 3600
+          and shmbus_data_available_bytes < 0.3 * shmbus_data_capacity_bytes
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within four hours."
-          description: "Lower retention.bytes or retention.ms, or enlarge the file system."
+          description: "Lower retention.bytes or retention.ms, or provide more space."
 
       - alert: ShmbusSlowFlushes
         expr: histogram_quantile(0.9, rate(shmbus_flush_duration_seconds_bucket[5m])) > 1

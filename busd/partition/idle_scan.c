@@ -26,13 +26,19 @@ next_partition(const struct metadata_image *image, struct idle_scan *scan, int32
 
 /* Opens a closed log of this broker if it needs cleanup. Returns true if it tried to. */
 static bool
-open_if_due(struct log_cache *cache, const struct topic_image *topic, int32_t partition)
+open_if_due(struct log_cache *cache, const struct idle_scan *scan, const struct topic_image *topic,
+    int32_t partition)
 {
     struct cached_log *log;
     const struct partition_info *info = &topic->partitions[partition];
     if (!nodes_contain(info->replicas, info->replica_count, cache->image->local_node) ||
-        log_cache_find(cache, topic->id.b, partition) ||
-        !log_cache_needs_cleanup(cache, topic, partition))
+        log_cache_find(cache, topic->id.b, partition))
+        return false;
+    bool has_room =
+        cache->count < settings_int(&cache->image->settings, BROKER_MAX_OPEN_PARTITIONS);
+    bool is_due = scan->opens_all && has_room ? log_cache_has_files(cache, topic, partition)
+                                              : log_cache_needs_cleanup(cache, topic, partition);
+    if (!is_due)
         return false;
     if (log_cache_get(cache, topic, partition, &log) < 0)
         trace(TRACE_WARNING, "cannot apply retention to %s", err_text());
@@ -50,7 +56,7 @@ api_idle_scan(struct log_cache *cache, struct idle_scan *scan)
             *scan = (struct idle_scan){0};
             return false;
         }
-        if (open_if_due(cache, topic, partition))
+        if (open_if_due(cache, scan, topic, partition))
             return true;
     }
     return true;

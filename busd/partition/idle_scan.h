@@ -16,6 +16,7 @@ struct log_cache;
 struct idle_scan {
     size_t topic;
     int32_t partition;
+    bool opens_all; /* disk space is short, so every log that has files is due */
 };
 
 /**

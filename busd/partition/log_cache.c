@@ -10,6 +10,7 @@
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
+#include "metadata/offsets_topic.h"
 #include "metadata/pending_deletion.h"
 #include "metrics/metrics.h"
 #include "partition/append_watcher.h"
@@ -118,6 +119,7 @@ retention_config_of(const struct settings *settings)
     };
 }
 
+enum { RETENTION_ROLL_MS_MIN = 60000 };
 enum { INDEX_INTERVAL_BYTES_MAX = 1 << 20 }; /* each lookup scans this much on the event loop */
 
 static struct log_options
@@ -140,11 +142,17 @@ options_of(const struct log_cache *cache, const struct topic_image *topic, int32
             settings_int(settings, TOPIC_INDEX_INTERVAL_BYTES), INDEX_INTERVAL_BYTES_MAX),
         .segment_ms = settings_int(settings, TOPIC_SEGMENT_MS),
         .segment_jitter_ms = settings_int(settings, TOPIC_SEGMENT_JITTER_MS),
+        .is_state_log = strcmp(topic->name, OFFSETS_TOPIC) == 0,
     };
     options.cleanup = retention_config_of(settings);
     /* Roll segments early enough for them to be compacted within the maximum lag. */
     if (options.cleanup.compact && options.cleanup.max_lag_ms < options.segment_ms)
         options.segment_ms = options.cleanup.max_lag_ms;
+    /* And for their first records to be deleted soon after they expire. */
+    bool recycles = options.flags & SHM_FLAG_MEMORY && options.cleanup.retention_bytes >= 0;
+    if (options.cleanup.delete_enabled && options.cleanup.retention_ms >= 0 && !recycles)
+        options.segment_ms = min_i64(
+            options.segment_ms, max_i64(options.cleanup.retention_ms / 4, RETENTION_ROLL_MS_MIN));
     memcpy(options.topic_id, topic->id.b, STORAGE_ID_BYTES);
     return options;
 }

@@ -26,8 +26,17 @@ commit_wait_append(struct commit_wait *wait, struct cached_log *log,
     const struct append_batch *batch, int64_t lock_timeout_ms, struct append_result *result)
 {
     int rc = replica_check_append(log, !wait->is_leader_only);
-    if (rc == 0)
-        rc = log_append(log->log, batch, lock_timeout_ms, result);
+    if (rc != 0)
+        return rc;
+    rc = log_append(log->log, batch, lock_timeout_ms, result);
+    if (wait->may_use_reserve && (rc == LOG_APPEND_BUSY || rc == -BUS_ERR_DISK_FULL)) {
+        enum log_reserve_status reserve =
+            log_use_reserve(log->log, batch->bytes, batch->size_bytes);
+        if (reserve == LOG_RESERVE_USED)
+            rc = log_append(log->log, batch, lock_timeout_ms, result);
+        else if (reserve == LOG_RESERVE_BUSY)
+            rc = LOG_APPEND_BUSY;
+    }
     if (rc != LOG_APPENDED)
         return rc;
     replica_on_append(log);

@@ -123,6 +123,7 @@ share_appends_serve(struct share_appends *appends, struct peer_caller caller,
     a->table = appends;
     a->caller = caller;
     a->commit.task = &a->task;
+    a->commit.may_use_reserve = true;
     int rc = task_init(&a->task, deps->tasks, TASK_REQUEST, await_commit, a);
     if (rc == 0)
         rc = append_batch(a, request);

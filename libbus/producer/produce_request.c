@@ -163,6 +163,18 @@ is_redirect(const struct partition_writer *writer, int rc)
                writer->topic->producer->settings.acks != SETTING_ACKS_ALL);
 }
 
+/*
+ * Fails the batches after `failed` that were never sent. Each of them would otherwise be rejected
+ * as out of order, back off, and only then learn of the full disk, so a flush would take minutes.
+ */
+static void
+fail_unsent_batches(struct producer_batch *failed, int rc)
+{
+    for (struct producer_batch *batch = failed->next; batch; batch = batch->next)
+        if (batch->state == BATCH_WAITING && batch->attempts == 0 && !batch->is_in_doubt)
+            producer_batch_complete(batch, rc);
+}
+
 void
 produce_handle_response(struct producer_batch *batch, int64_t now_ns)
 {
@@ -194,6 +206,8 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
     bool again = idempotence_may_retry(batch, rc) && now_ns < batch->deadline_ns;
     if (!again && is_final(batch, rc, now_ns)) {
         producer_batch_complete(batch, route_is_cluster(batch->writer) ? route_explain(rc) : rc);
+        if (rc == -BUS_ERR_DISK_FULL)
+            fail_unsent_batches(batch, rc);
         idempotence_batch_failed(batch->writer);
         if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) /* the partition count may have fallen */
             topic_refresh(batch->writer->topic, now_ns);

@@ -109,6 +109,7 @@ SYSTEM_TESTS = \
 	tests/system/network/shared_host.py \
 	tests/system/network/tcp_listener.py \
 	tests/system/network/tls.py \
+	tests/system/storage/budget.py \
 	tests/system/storage/compaction.py \
 	tests/system/storage/delete_topic.py \
 	tests/system/storage/idempotence.py \

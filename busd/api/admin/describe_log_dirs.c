@@ -4,10 +4,12 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "protocol/wire.h"
 #include "storage/log/log.h"
+#include "storage/manager/reclaim.h"
 
 #include <string.h>
 #include <sys/statvfs.h>
@@ -143,7 +145,10 @@ fill_disk_space(struct api_request *r, struct describe_log_dirs_response_result 
     if (r->header.api_version < DISK_FROM_VERSION || statvfs(dir->log_dir, &disk) < 0)
         return;
     dir->total_bytes = (int64_t)(disk.f_blocks * disk.f_frsize);
-    dir->usable_bytes = (int64_t)(disk.f_bavail * disk.f_frsize);
+    struct space_status space = log_manager_disk_report(r->api->deps.manager).space;
+    if (space.is_limited)
+        dir->total_bytes = space.capacity;
+    dir->usable_bytes = min_i64(max_i64(space.available, 0), dir->total_bytes);
 }
 
 int

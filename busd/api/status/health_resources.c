@@ -16,6 +16,7 @@
 #include "replication/mirror/mirror.h"
 #include "share/share.h"
 #include "storage/manager/manager.h"
+#include "storage/manager/reclaim.h"
 #include "storage/shm/shm_dir.h"
 
 #include <stdio.h>
@@ -24,11 +25,12 @@
 
 enum {
     MIB = 1 << 20,
-    LOW_SPACE_PERCENT = 10,    /* less free space is a warning, */
-    LOW_SPACE_MIB_MAX = 10240, /* unless it is still this much */
-    NO_SPACE_MIB = 2,          /* less is not enough for the first write to a partition */
-    LOW_LIMIT_DIVISOR = 10,    /* a limit of which at most a tenth remains is a warning */
-    OPEN_FAILURE_MS = 60000,   /* a log that no client has asked for since then may work again */
+    LOW_SPACE_PERCENT = 10,     /* less free space is a warning, */
+    LOW_SPACE_MIB_MAX = 10240,  /* unless it is still this much */
+    NO_SPACE_MIB = 2,           /* less is not enough for the first write to a partition */
+    LOW_LIMIT_DIVISOR = 10,     /* a limit of which at most a tenth remains is a warning */
+    DELETED_EARLY_MS = 3600000, /* an early deletion is reported for this long */
+    OPEN_FAILURE_MS = 60000,    /* a log that no client has asked for since then may work again */
 };
 
 static void
@@ -47,6 +49,36 @@ check_open_failure(struct survey *s)
             "cannot open %s", failure->reason);
 }
 
+/** Appends the use of the data directory to `text`, which has `size` bytes. */
+static void
+describe_use(const struct space_status *space, char *text, size_t size)
+{
+    char forecast[48] = "";
+    size_t length = strlen(text);
+    if (space->full_in_ms > 0)
+        snprintf(forecast, sizeof forecast, ", and is full in about %lld min",
+            (long long)(space->full_in_ms / 60000 + 1));
+    snprintf(text + length, size - length, "; the data directory uses %lld of %lld MiB%s%s",
+        (long long)(space->used / MIB), (long long)(space->capacity / MIB),
+        space->is_limited ? " (data.max.bytes)" : "", forecast);
+}
+
+static void
+check_early_deletion(struct survey *s)
+{
+    struct disk_report disk = log_manager_disk_report(s->api->deps.manager);
+    char use[HEALTH_MESSAGE_BYTES / 4] = "";
+    if (s->report->is_partial || disk.deleted_early_bytes == 0 ||
+        clock_mono_ms() - disk.deleted_early_ms > DELETED_EARLY_MS)
+        return;
+    describe_use(&disk.space, use, sizeof use);
+    survey_add_problem(s,
+        health_warning("deleted_early", "lower retention.ms or retention.bytes to what fits, or "
+                                        "provide more space; the log of busd names the partitions"),
+        "data.full.policy has deleted %lld MiB of records early since busd started%s",
+        (long long)((disk.deleted_early_bytes + MIB - 1) / MIB), use);
+}
+
 /** Returns true if the space is low or used up. */
 static bool
 check_space(struct survey *s, bool in_memory)
@@ -56,7 +88,7 @@ check_space(struct survey *s, bool in_memory)
     struct subjects *blocked = &s->blocked[in_memory];
     struct health_problem kind = health_warning("disk_space",
         "lower retention.bytes or retention.ms, delete records or topics, or enlarge the file "
-        "system; '" BUSCTL " top' shows the size of each topic");
+        "system or data.max.bytes; '" BUSCTL " top' shows the size of each topic");
     if (in_memory)
         kind = health_warning("shared_memory",
             "lower retention.bytes of the topics with storage.type=memory, delete their records, "
@@ -76,6 +108,12 @@ check_space(struct survey *s, bool in_memory)
         snprintf(figures, sizeof figures, " in %.400s (%llu of %llu MiB free%s)", path,
             (unsigned long long)free_mib, (unsigned long long)fs.f_blocks * fs.f_frsize / MIB,
             lacks_inodes ? ", but no inodes" : "");
+    }
+    if (!s->report->is_partial && !in_memory) {
+        struct disk_report disk = log_manager_disk_report(s->api->deps.manager);
+        is_low = !disk.deletes_oldest && (is_low || space_is_short(&disk.space));
+        is_full |= log_manager_is_full(s->api->deps.manager, false);
+        describe_use(&disk.space, figures, sizeof figures);
     }
     if (is_full)
         kind.severity = HEALTH_CRITICAL;
@@ -192,6 +230,7 @@ void
 health_check_resources(struct survey *s)
 {
     check_space(s, false);
+    check_early_deletion(s);
     check_held_records(s, check_space(s, true));
     check_open_failure(s);
     if (!s->report->is_partial) {

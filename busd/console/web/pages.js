@@ -94,8 +94,15 @@ function brokerRoles(broker) {
 function disk(broker) {
   if (!broker.disk_bytes) return UNKNOWN;
   const used = 1 - broker.disk_free_bytes / broker.disk_bytes;
-  const meter = { value: used.toFixed(2), title: `${bytes(broker.disk_bytes)} in all` };
-  return [h("progress.minor", meter), `${bytes(broker.disk_free_bytes)} free`];
+  const title = `${bytes(broker.disk_used_bytes)} of ${bytes(broker.disk_bytes)} used`;
+  const { disk_full_in_ms: fullInMs, deleted_early_bytes: deleted } = broker;
+  const isFilling = fullInMs > 0 && fullInMs < 30 * 86400000;
+  return [
+    h("progress.minor", { value: used.toFixed(2), title }),
+    `${bytes(broker.disk_free_bytes)} free`,
+    isFilling ? h("div", muted(`full in ${duration(fullInMs)}`)) : null,
+    deleted > 0 ? h("div", muted(`${bytes(deleted)} deleted early`)) : null,
+  ];
 }
 
 function brokerTable() {

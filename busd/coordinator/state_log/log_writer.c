@@ -387,7 +387,7 @@ notify_finished(struct state_log_partition *partition)
         if (job->rc < 0)
             err_set((enum bus_err) - job->rc,
                 OFFSETS_TOPIC "-%" PRId32 " rejected the append: it has too few in-sync replicas, "
-                              "has another leader, or the busd log shows an error",
+                              "another leader or a full disk, or the busd log shows an error",
                 partition->index);
         run_callback(job, job->rc);
         state_log_job_free(job);

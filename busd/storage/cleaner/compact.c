@@ -141,7 +141,7 @@ static int
 build_offset_map(struct cleaner_job *job)
 {
     MUST(!job->map.slots);
-    int rc = offset_map_init(&job->map, job->map_bytes, job->dirty_offset - job->clean_offset);
+    int rc = offset_map_init(&job->map, job->map_bytes);
     job->map_end_offset = job->dirty_offset;
     for (size_t i = 0; rc == 0 && i < job->source_count; i++) {
         struct cleaner_source *source = &job->sources[i];
@@ -225,20 +225,48 @@ write_source(
     return rc;
 }
 
-/* Fails if compaction would use the disk space that is reserved for producers. */
-static int
-check_space(const struct cleaner_job *job, const struct cleaner_source *source)
+static int64_t
+free_bytes(const struct cleaner_job *job)
 {
     struct statvfs disk;
-    if (fstatvfs(job->dir_fd, &disk) < 0)
-        return err_sys(errno, "cannot determine the free disk space");
-    int64_t free_bytes = (int64_t)(disk.f_bavail * disk.f_frsize);
-    if (free_bytes >= source->bytes + job->reserve_bytes)
+    bool is_known = fstatvfs(job->dir_fd, &disk) == 0 && disk.f_blocks > 0;
+    return is_known ? (int64_t)disk.f_bavail * (int64_t)disk.f_frsize : INT64_MAX;
+}
+
+/*
+ * Fails if what remains of `source` would not fit on the disk. Finding that out by writing would
+ * wear the disk, and take the reserve from the state log, at every attempt. Other errors are left
+ * to build_group().
+ */
+static int
+check_space(struct cleaner_job *job, const struct cleaner_source *source)
+{
+    struct cleaner_filter *filter = &job->filter;
+    struct cleaner_reader reader;
+    struct cleaner_batch batch;
+    int64_t available = job->group.free_bytes, bytes = 0, dropped = filter->dropped,
+            kept = filter->kept;
+    if (source->bytes <= available)
+        return 0;
+    int rc = txn_filter_rewind(&filter->txns);
+    if (rc < 0)
+        return rc;
+    rc = open_source_for_filter(&reader, job, source);
+    while (rc >= 0 && bytes <= available && !cleaner_should_stop(job) &&
+           cleaner_reader_next(&reader, &batch) == CLEANER_READER_BATCH) {
+        rc = cleaner_filter_batch(filter, &batch);
+        if (rc >= 0 && rc != FILTER_DROPPED)
+            bytes += (int64_t)(rc == FILTER_UNCHANGED ? batch.size : filter->out.length);
+    }
+    cleaner_reader_close(&reader);
+    filter->dropped = dropped;
+    filter->kept = kept;
+    if (bytes <= available)
         return 0;
     return err_set(BUS_ERR_DISK_FULL,
         "not enough disk space to compact a segment of %" PRId64 " bytes: %" PRId64
-        " bytes are free, and %" PRId64 " are reserved for producers; free some space",
-        source->bytes, free_bytes, job->reserve_bytes);
+        " bytes are free; free some space",
+        source->bytes, available);
 }
 
 /* Returns true if source `at` can join the group, whose output so far is `bytes` long. */
@@ -250,6 +278,7 @@ fits_in_group(const struct cleaner_job *job, int64_t bytes, size_t at)
         return true;
     return !source->skipped && source->base_offset < job->map_end_offset &&
            bytes + source->bytes <= job->segment_bytes &&
+           bytes + source->bytes <= job->group.free_bytes &&
            source->next_offset - job->sources[job->group.first].base_offset <= INT32_MAX;
 }
 
@@ -269,10 +298,7 @@ build_group(struct cleaner_job *job, size_t limit)
     if (rc == 0)
         rc = txn_filter_rewind(&job->filter.txns);
     while (rc == 0 && group->end < limit && fits_in_group(job, writer.position, group->end)) {
-        const struct cleaner_source *source = &job->sources[group->end];
-        rc = check_space(job, source);
-        if (rc == 0)
-            rc = write_source(job, &writer, source);
+        rc = write_source(job, &writer, &job->sources[group->end]);
         if (rc == 0)
             group->end++;
     }
@@ -332,6 +358,7 @@ try_group(struct cleaner_job *job)
     MUST(job->next_source < job->source_count);
     struct cleaner_group *group = &job->group;
     group->first = job->next_source;
+    group->free_bytes = free_bytes(job);
     int rc = txn_filter_mark(&job->filter.txns);
     if (rc < 0)
         return rc;
@@ -339,6 +366,9 @@ try_group(struct cleaner_job *job)
         add_progress(job, job->sources[job->next_source++].bytes);
         return GROUP_NONE;
     }
+    rc = check_space(job, &job->sources[group->first]);
+    if (rc < 0)
+        return rc;
     rc = build_group(job, job->source_count);
     if (rc == -BUS_ERR_RESOURCE_NOT_FOUND) {
         /* Retention deletes the oldest segments first, so the earlier sources are gone too. */

@@ -45,8 +45,9 @@ struct cleaner_source {
 /** The new segment that is being written from sources [first, end). */
 struct cleaner_group {
     size_t first, end;
-    int64_t position; /* bytes written */
-    bool read_failed; /* the error came from a source, not from writing */
+    int64_t position;   /* bytes written */
+    int64_t free_bytes; /* on the disk when the group began */
+    bool read_failed;   /* the error came from a source, not from writing */
     struct index index;
 };
 
@@ -63,7 +64,6 @@ struct cleaner_job {
     bool sync;     /* false for memory topics */
     int64_t index_interval_bytes;
     int64_t segment_bytes;
-    int64_t reserve_bytes; /* disk space to leave free for producers */
     size_t map_bytes;
     int64_t max_rate, busy_rate;    /* bytes per second: always, and while producers are active */
     struct cleaner_source *sources; /* owned */

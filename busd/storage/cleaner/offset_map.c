@@ -5,13 +5,19 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/math.h"
 
 #include <errno.h>
-#include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/random.h>
 
-enum { SLOTS_MIN = 64, CACHE_LINE_BYTES = 64 };
+enum {
+    SLOTS_MIN = 64,
+    SLOTS_INITIAL = 1024,
+    CHUNK_SLOTS = 8192, /* a whole number of pages of up to 64 KiB */
+    CACHE_LINE_BYTES = 64,
+};
 
 /* The kind is mixed into the secret, so that a producer id never matches a record key. */
 void
@@ -21,33 +27,42 @@ offset_map_siphash(const uint64_t secret[2], enum offset_map_key_kind kind, cons
     siphash128((uint64_t[]){secret[0] ^ (uint64_t)kind, secret[1]}, key, bytes, out);
 }
 
-int
-offset_map_init(struct offset_map *map, size_t bytes, int64_t keys)
+/* Unlike malloc(), a mapping returns its memory to the system at once, and in parts. */
+static struct offset_map_slot *
+allocate_slots(size_t count)
 {
-    *map = (struct offset_map){.capacity = bytes / sizeof *map->slots};
-    size_t needed = (size_t)keys + (size_t)keys / 4 + SLOTS_MIN;
-    if (map->capacity > needed)
-        map->capacity = needed;
-    if (map->capacity < SLOTS_MIN)
-        map->capacity = SLOTS_MIN;
-    map->limit = map->capacity / 10 * 9;
+    void *slots = mmap(NULL, count * sizeof(struct offset_map_slot), PROT_READ | PROT_WRITE,
+        MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    return slots == MAP_FAILED ? NULL : slots;
+}
+
+int
+offset_map_init(struct offset_map *map, size_t max_bytes)
+{
+    *map =
+        (struct offset_map){.max_capacity = min_size(max_bytes / sizeof *map->slots, UINT32_MAX)};
+    if (map->max_capacity < SLOTS_MIN)
+        map->max_capacity = SLOTS_MIN;
+    map->capacity = min_size(map->max_capacity, SLOTS_INITIAL);
     if (getrandom(map->secret, sizeof map->secret, 0) != (ssize_t)sizeof map->secret)
         return err_sys(errno, "cannot generate a secret for the offset map");
-    map->slots = calloc(map->capacity, sizeof *map->slots);
+    map->slots = allocate_slots(map->capacity);
     return map->slots ? 0 : err_no_memory();
 }
 
 void
 offset_map_fini(struct offset_map *map)
 {
-    free(map->slots);
+    if (map->slots)
+        munmap(map->slots, map->capacity * sizeof *map->slots);
     *map = (struct offset_map){0};
 }
 
+/* Keys have the same order at every capacity; see grow_map(). */
 static size_t
 home_slot(const struct offset_map *map, struct key_hash key)
 {
-    return (size_t)(key.words[0] % map->capacity);
+    return (size_t)((key.words[0] >> 32) * map->capacity >> 32);
 }
 
 struct key_hash
@@ -74,12 +89,38 @@ find_slot(const struct offset_map *map, struct key_hash key)
     }
 }
 
+/*
+ * Doubles the capacity. The new table fills from its start while the old one is freed from its
+ * start, so both together take little more memory than the new one.
+ */
+static void
+grow_map(struct offset_map *map)
+{
+    size_t old_capacity = map->capacity, capacity = min_size(2 * old_capacity, map->max_capacity);
+    struct offset_map_slot *old = map->slots, *slots = allocate_slots(capacity);
+    if (!slots) {
+        map->max_capacity = old_capacity; /* the compaction takes more passes */
+        return;
+    }
+    map->slots = slots;
+    map->capacity = capacity;
+    for (size_t first = 0; first < old_capacity; first += CHUNK_SLOTS) {
+        size_t count = min_size(old_capacity - first, CHUNK_SLOTS);
+        for (size_t i = first; i < first + count; i++)
+            if (old[i].offset != 0)
+                *find_slot(map, old[i].hash) = old[i];
+        munmap(old + first, count * sizeof *old);
+    }
+}
+
 bool
 offset_map_put(struct offset_map *map, struct key_hash key, int64_t offset)
 {
+    if (map->used >= map->capacity / 4 * 3 && map->capacity < map->max_capacity)
+        grow_map(map);
     struct offset_map_slot *slot = find_slot(map, key);
     if (slot->offset == 0) {
-        if (map->used >= map->limit)
+        if (map->used >= map->capacity / 10 * 9) /* keeps probe sequences short */
             return false;
         map->used++;
         slot->hash = key;

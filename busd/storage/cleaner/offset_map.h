@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The offset map of a compaction: the latest offset of each key, in a fixed amount of memory.
+ * The offset map of a compaction: the latest offset of each key, in memory that grows with the
+ * keys, up to a limit.
  *
  * The map stores a 128-bit SipHash of each key, with a random secret per map. Comparing the keys
  * themselves would need a random read per record, or all keys in memory. With the 5 million keys of
@@ -25,9 +26,8 @@ struct offset_map_slot {
 
 struct offset_map {
     struct offset_map_slot *slots; /* owned */
-    size_t capacity;
+    size_t capacity, max_capacity;
     size_t used;
-    size_t limit; /* maximum of `used`, to keep probe sequences short */
     uint64_t secret[2];
 };
 
@@ -38,10 +38,9 @@ enum offset_map_key_kind {
 };
 
 /**
- * Allocates a map of at most `bytes`, and no larger than `keys` entries need. Returns 0, NO_MEMORY
- * or SYSTEM.
+ * Allocates a small map, which may grow to `max_bytes`. Returns 0, NO_MEMORY or SYSTEM.
  */
-int offset_map_init(struct offset_map *map, size_t bytes, int64_t keys);
+int offset_map_init(struct offset_map *map, size_t max_bytes);
 
 /** Frees the map's memory. Safe to call on a zeroed map. */
 void offset_map_fini(struct offset_map *map);
@@ -58,8 +57,8 @@ offset_map_hash_producer(const struct offset_map *map, int64_t producer_id)
 }
 
 /**
- * Records `offset` as the latest offset of a key. Returns false if the key is new and the map is
- * full.
+ * Records `offset` as the latest offset of a key. Returns false if the key is new and the map
+ * cannot grow.
  */
 bool offset_map_put(struct offset_map *map, struct key_hash key, int64_t offset);
 

@@ -58,6 +58,8 @@ struct maintenance_config {
     size_t dedupe_bytes;            /* size of the offset map */
     int64_t bytes_per_second_max;   /* limit on the cleaner's reads plus writes */
     int64_t busy_bytes_per_second;  /* limit while producers are active (throttler.h); 0: none */
+    int64_t data_max_bytes;         /* 0 or less: no limit */
+    bool deletes_oldest;            /* data.full.policy is delete */
     bool cleaner_enabled;           /* a cleaner thread is running */
 };
 

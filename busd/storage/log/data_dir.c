@@ -187,6 +187,8 @@ open_data_dir(struct log_manager *manager)
     if (rc == 0)
         rc = files_make_dir(manager->deleted_dir);
     if (rc == 0)
+        rc = space_init(&manager->space, manager->data_dir, manager->topics_dir);
+    if (rc == 0)
         rc = open_shm_dir(manager);
     if (rc == 0)
         finish_deletions(manager);
@@ -246,6 +248,7 @@ log_manager_close(struct log_manager **manager)
     if (old->lock_fd >= 0)
         close(old->lock_fd);
     cleaner_job_free(&old->job);
+    space_fini(&old->space);
     pthread_mutex_destroy(&old->mutex);
     pthread_mutex_destroy(&old->flushes.pass_lock);
     pthread_mutex_destroy(&old->job_lock);

@@ -258,8 +258,10 @@ log_roll_bytes(const struct log *log)
 {
     const struct log_options *options = &log->options;
     int64_t bytes = options->segment_bytes;
-    if (log->file_system_bytes > 0 && log->file_system_bytes / SEGMENTS_PER_FILE_SYSTEM < bytes)
-        bytes = log->file_system_bytes / SEGMENTS_PER_FILE_SYSTEM;
+    /* The output of the cleaner must fit into half of the reserve. */
+    int64_t segments = SEGMENTS_PER_FILE_SYSTEM * (options->cleanup.compact ? 2 : 1);
+    if (log->capacity_bytes > 0 && log->capacity_bytes / segments < bytes)
+        bytes = log->capacity_bytes / segments;
     if (has_size_limit(log) && options->cleanup.retention_bytes / SEGMENTS_PER_RETENTION < bytes)
         bytes = options->cleanup.retention_bytes / SEGMENTS_PER_RETENTION;
     if (bytes < ROLL_BYTES_MIN)

@@ -22,6 +22,7 @@
 #include "storage/segment/files.h"
 #include "storage/segment/index.h"
 #include "storage/segment/range_set.h"
+#include "storage/segment/space.h"
 #include "storage/shm/grants.h"
 
 #include <pthread.h>
@@ -42,6 +43,19 @@ struct background_flush {
     int64_t started_ms;      /* 0 if no flush is running */
     bool has_checkpoint;     /* `checkpoint` is flushed, and has yet to be saved */
     struct log_checkpoint checkpoint;
+};
+
+/** The state of storage/manager/reclaim.c. Only the maintenance thread uses the plain members. */
+struct reclaim_state {
+    _Atomic int64_t started, completed, awaited; /* numbers of passes */
+    _Atomic int64_t needed_bytes; /* of a preallocation that failed since the last pass, or 0 */
+    _Atomic int64_t deleted_bytes, deleted_ms; /* see struct disk_report */
+    atomic_bool is_short;                      /* at the last pass */
+    atomic_bool has_all_logs;                  /* see log_manager_set_all_logs_open() */
+    atomic_bool cannot_delete;                 /* data.full.policy has found nothing to delete */
+    bool has_work;                             /* the last pass could not complete */
+    int64_t polled_ms, ended_ms;               /* monotonic */
+    int64_t scan_ms;                           /* duration of the last scan */
 };
 
 struct log_manager {
@@ -77,9 +91,13 @@ struct log_manager {
     atomic_bool prealloc_urgent;      /* a writer has requested space since then */
     atomic_bool stopping;             /* tells the cleaner and the deleter to stop */
     atomic_bool compaction_requested; /* select the next job without delay */
-    _Atomic int64_t full_until_ms[2]; /* see log_space_is_short(); indexed by log->in_memory */
+    _Atomic int64_t full_until_ms[2]; /* writers are rejected; indexed by log->in_memory */
     atomic_bool save_failed;          /* the last save of checkpoints failed; logged */
     struct background_flushes flushes;
+    struct space space;
+    struct reclaim_state reclaim;
+    _Atomic int64_t
+        freeing_until_ms[2]; /* see prealloc_expect_space(); indexed by log->in_memory */
 };
 
 /** The mapped pages of one shm generation, shared by the log, flushes and watches. */
@@ -203,12 +221,14 @@ struct log {
     struct log_checkpoint checkpoint;
     struct background_flush background;
 
-    int64_t file_system_bytes; /* size of the file system of `dir`; 0 if unknown */
-    bool has_writer;           /* a client has attached for writing, or busd has appended */
-    bool writers_seen;         /* written to since it was opened, so worth a spare */
-    int64_t prealloc_step;     /* bytes to keep preallocated ahead of the tail */
-    int64_t prealloc_step_ns;  /* when prealloc_step was last adjusted */
-    struct zero_fill_state {   /* the last sample taken by zero_fill.c */
+    struct space *space;      /* NULL in memory and on another file system; immutable */
+    int64_t capacity_bytes;   /* of `space`, or else of the file system; 0 if unknown */
+    int64_t share_bytes;      /* see prealloc_update_share() */
+    bool has_writer;          /* a client has attached for writing, or busd has appended */
+    bool writers_seen;        /* written to since it was opened, so worth a spare */
+    int64_t prealloc_step;    /* bytes to keep preallocated ahead of the tail */
+    int64_t prealloc_step_ns; /* when prealloc_step was last adjusted */
+    struct zero_fill_state {  /* the last sample taken by zero_fill.c */
         int64_t seq;
         int64_t position;       /* of the tail */
         int64_t until;          /* the file holds zeros or records up to here */
@@ -217,7 +237,10 @@ struct log {
         int64_t appended_bytes; /* appended since the last count */
         bool frequent_flushes;  /* the last count found many small flushes */
     } zero_fill;
-    bool disk_full;                    /* the last preallocation failed; has been logged */
+    bool disk_full;                    /* the last preallocation failed */
+    bool logged_full;                  /* and no space could be freed, which has been logged */
+    int64_t full_since_ms, full_ms;    /* the first and the last of these failures, monotonic */
+    int64_t awaited_pass;              /* the reclaim pass that follows the first; 0 if none will */
     atomic_bool maintenance_failed;    /* the last pass failed; has been logged */
     int64_t pruned_ms;                 /* last quarantine pruning, monotonic; 0 if never */
     atomic_bool maintenance_contended; /* another thread failed to take maintenance_lock */
@@ -237,7 +260,6 @@ struct log {
     bool active_index_failed;     /* the last attempt to index the active segment failed */
     bool size_check_due;          /* enforce retention.bytes before the log takes more space */
     int64_t size_checked_offset;  /* end_offset at the last such check */
-    int64_t freeing_until_ms;     /* deleted segments may occupy the full disk until then */
     int64_t retention_checked_ms; /* last retention check, monotonic; -1 if one is due */
 
     uint64_t last_scrub_id;

@@ -9,10 +9,12 @@
 #include "base/file.h"
 #include "base/math.h"
 #include "base/trace.h"
+#include "record/batch_header.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
+#include "storage/txn/state.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -25,9 +27,12 @@ enum {
     STEP_BYTES_MIN = 1024 * 1024, /* for a log with few writes */
     STEP_BYTES_MAX = 512 * 1024 * 1024,
     EXPECTED_BATCH_BYTES_MAX = 16 * 1024 * 1024,
-    FAST_MS = 200,      /* half a step used this fast: grow past the configured size */
-    GROW_MS = 10000,    /* this fast: grow up to the configured size */
-    SHORTAGE_MS = 3000, /* a failed preallocation is remembered for a few maintenance passes */
+    FAST_MS = 200,       /* half a step used this fast: grow past the configured size */
+    GROW_MS = 10000,     /* this fast: grow up to the configured size */
+    SHORTAGE_MS = 3000,  /* a failed preallocation is remembered for a few maintenance passes */
+    FREEING_MS = 2000,   /* how long writers wait for a compaction, or for deleted segments */
+    WAIT_MS_MAX = 10000, /* and for all of them together */
+    SHARE_BYTES_MIN = 64 * 1024,
 };
 
 int64_t
@@ -54,19 +59,48 @@ expected_batch_bytes(const struct log_options *options)
     return min_i64(options->max_message_bytes, EXPECTED_BATCH_BYTES_MAX);
 }
 
-int64_t
-prealloc_min_step(const struct log_options *options)
+void
+prealloc_update_share(struct log *log)
 {
+    if (!log->space)
+        return;
+    int64_t logs, closed = 0;
+    for (size_t i = 0; i + 1 < log->count; i++)
+        closed += max_i64(log->segments[i]->end, 0);
+    int64_t capacity = max_i64(space_capacity(log->space, &logs), 1);
+    /* The capacity varies with every file on the disk, but the size of segments should not. */
+    if (capacity < log->capacity_bytes || capacity - log->capacity_bytes > capacity / 8)
+        log->capacity_bytes = capacity - capacity / 64;
+    log->share_bytes = max_i64(max_i64(log->capacity_bytes / logs, closed) / 4, SHARE_BYTES_MIN);
+}
+
+int64_t
+prealloc_max_step(const struct log *log)
+{
+    return min_i64(log_roll_bytes(log), log->share_bytes / 2 & -FILES_BLOCK_BYTES);
+}
+
+/* Returns the smallest extension that is worth a system call. */
+static int64_t
+min_extension(const struct log *log)
+{
+    return log->space ? PREALLOC_STEP_BYTES_FULL : FILES_PREALLOC_MIN;
+}
+
+int64_t
+prealloc_min_step(const struct log *log)
+{
+    const struct log_options *options = &log->options;
     /* Half a step is always available, so the largest batch fits even while busd is down. */
     int64_t two_batches = files_round_up(2 * expected_batch_bytes(options));
     int64_t bytes = max_i64(two_batches, min_i64(STEP_BYTES_MIN, options->preallocate_bytes));
-    return min_i64(bytes, options->segment_bytes);
+    return min_i64(bytes, prealloc_max_step(log));
 }
 
 int64_t
 prealloc_initial_bytes(const struct log *log)
 {
-    return log->has_writer ? min_i64(prealloc_min_step(&log->options), log_roll_bytes(log)) : 0;
+    return log->has_writer ? prealloc_min_step(log) : 0;
 }
 
 void
@@ -75,7 +109,7 @@ prealloc_resume(struct log *log)
     MUST(log->count > 0);
     int64_t left = segments_active(log)->allocated - log->end_position;
     log->prealloc_step =
-        max_i64(min_i64(left, log->options.preallocate_bytes), prealloc_min_step(&log->options));
+        max_i64(min_i64(left, log->options.preallocate_bytes), prealloc_min_step(log));
 }
 
 void
@@ -83,9 +117,9 @@ prealloc_adjust_step(struct log *log)
 {
     int64_t now_ns = clock_mono_ns();
     int64_t lasted_ms = (now_ns - log->prealloc_step_ns) / NS_PER_MS;
-    log->prealloc_step = prealloc_next_step(log->prealloc_step, lasted_ms,
-        prealloc_min_step(&log->options), log->options.preallocate_bytes);
-    log->prealloc_step = min_i64(log->prealloc_step, log_roll_bytes(log));
+    log->prealloc_step = prealloc_next_step(
+        log->prealloc_step, lasted_ms, prealloc_min_step(log), log->options.preallocate_bytes);
+    log->prealloc_step = min_i64(log->prealloc_step, prealloc_max_step(log));
     log->prealloc_step_ns = now_ns;
 }
 
@@ -153,7 +187,7 @@ prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes)
     bool rolls = tail->sealed || end > prealloc_roll_position(log) ||
                  tail->end_offset - tail->base_offset > INT32_MAX / 2;
     if (rolls)
-        return log->spare && bytes <= log->spare->allocated;
+        return log->spare != NULL; /* it is extended after the roll */
     return end <= segments_active(log)->allocated;
 }
 
@@ -208,34 +242,128 @@ prealloc_publish_threshold(struct log *log)
         (uint32_t)max_i64(at, 0), memory_order_relaxed);
 }
 
-bool
-log_space_is_short(const struct log *log)
+/* ---- a full disk; the atomic accesses are relaxed, because they are only hints ----------------
+ */
+
+static bool
+rejects_writers(const struct log *log)
 {
-    /* Relaxed: only a hint; pairs with the store in set_disk_full(). */
     return clock_mono_ms() <
            atomic_load_explicit(&log->manager->full_until_ms[log->in_memory], memory_order_relaxed);
 }
 
+bool
+log_space_is_short(const struct log *log)
+{
+    return rejects_writers(log) ||
+           (log->space &&
+               atomic_load_explicit(&log->manager->reclaim.is_short, memory_order_relaxed));
+}
+
+bool
+log_lacks_space(const struct log *log)
+{
+    /* Only a successful preallocation clears disk_full, and without writers there may be none. */
+    return log->disk_full && rejects_writers(log);
+}
+
+void
+prealloc_expect_space(struct log *log)
+{
+    atomic_store_explicit(&log->manager->freeing_until_ms[log->in_memory],
+        clock_mono_ms() + FREEING_MS, memory_order_relaxed);
+}
+
+bool
+prealloc_awaits_space(const struct log *log)
+{
+    const struct log_manager *manager = log->manager;
+    /* Compare with the last failure: if it preceded the end of the wait, another attempt is due. */
+    bool is_freeing =
+        log->full_ms <
+        atomic_load_explicit(&manager->freeing_until_ms[log->in_memory], memory_order_relaxed);
+    return log->disk_full && clock_mono_ms() - log->full_since_ms < WAIT_MS_MAX &&
+           (is_freeing || log->awaited_pass > 0);
+}
+
+int
+prealloc_full_error(const struct log *log)
+{
+    if (log->space && space_read(log->space).is_limited)
+        return err_set(BUS_ERR_DISK_FULL,
+            "%s: the data directory is full; free some space, or raise data.max.bytes", log->name);
+    return err_set(BUS_ERR_DISK_FULL, "%s: the disk is full; free some space in %s", log->name,
+        log_location(log));
+}
+
+/* Returns the number of the last complete reclaim pass. Call it before an attempt to preallocate.
+ */
+static int64_t
+completed_pass(const struct log *log)
+{
+    return atomic_load_explicit(&log->manager->reclaim.completed, memory_order_relaxed);
+}
+
+/* Requires log->mutex. */
+static void
+begin_shortage(struct log *log)
+{
+    struct reclaim_state *reclaim = &log->manager->reclaim;
+    int64_t started = atomic_load_explicit(&reclaim->started, memory_order_relaxed);
+    log->disk_full = true;
+    log->full_since_ms = clock_mono_ms();
+    log_request_size_check(log);
+    if (!log->space || started == 0)
+        return;
+    log->awaited_pass = started + 1;
+    atomic_store_explicit(&reclaim->awaited, log->awaited_pass, memory_order_relaxed);
+    log_wake_maintenance(log);
+}
+
+/*
+ * Records that the log could not get `bytes` after the reclaim pass `pass`. Requires
+ * log->maintenance_lock, but not log->mutex.
+ */
+static void
+set_disk_full(struct log *log, int64_t bytes, int64_t pass)
+{
+    struct log_manager *manager = log->manager;
+    int64_t now_ms = clock_mono_ms();
+    if (log->space &&
+        bytes > atomic_load_explicit(&manager->reclaim.needed_bytes, memory_order_relaxed))
+        atomic_store_explicit(&manager->reclaim.needed_bytes, bytes, memory_order_relaxed);
+    pthread_mutex_lock(&log->mutex);
+    if (!log->disk_full || now_ms - log->full_ms > SHORTAGE_MS)
+        begin_shortage(log);
+    else if (pass >= log->awaited_pass)
+        log->awaited_pass = 0;
+    log->full_ms = now_ms;
+    bool is_final = log->logged_full || !prealloc_awaits_space(log);
+    pthread_mutex_unlock(&log->mutex);
+    if (!is_final)
+        return;
+    atomic_store_explicit(
+        &manager->full_until_ms[log->in_memory], now_ms + SHORTAGE_MS, memory_order_relaxed);
+    if (!log->logged_full) {
+        (void)prealloc_full_error(log);
+        trace(TRACE_ERROR, "%s; writes fail until then", err_text());
+    }
+    log->logged_full = true;
+}
+
 /* Requires log->maintenance_lock, but not log->mutex. */
 static void
-set_disk_full(struct log *log, bool full)
+clear_disk_full(struct log *log)
 {
-    if (full)
-        atomic_store_explicit(&log->manager->full_until_ms[log->in_memory],
-            clock_mono_ms() + SHORTAGE_MS, memory_order_relaxed);
-    if (full == log->disk_full)
-        return;
     pthread_mutex_lock(&log->mutex);
-    log->disk_full = full;
-    if (full)
-        log_request_size_check(log);
+    log->disk_full = false;
     pthread_mutex_unlock(&log->mutex);
-    if (full)
-        trace(TRACE_ERROR, "%s: the disk is full; writes will block until space is freed in %s",
-            log->name, log_location(log));
-    else
+    if (log->logged_full)
         trace(TRACE_NOTICE, "%s: disk space is available again", log->name);
+    log->logged_full = false;
 }
+
+/* ---- extending segments ---------------------------------------------------------------------- */
 
 void
 prealloc_set_limit(struct log *log, struct segment *segment, int64_t allocated)
@@ -250,13 +378,14 @@ prealloc_set_limit(struct log *log, struct segment *segment, int64_t allocated)
 }
 
 static int
-extend_file(
-    const char *path, const struct prealloc_request *request, int64_t *allocated, bool *full)
+extend_file(const struct log *log, enum space_use use, const char *path,
+    const struct prealloc_request *request, int64_t *allocated, bool *full)
 {
     int fd = open(path, O_RDWR | O_CLOEXEC);
     if (fd < 0)
         return err_sys(errno, "cannot open %s", path);
-    int rc = err_prefix(files_preallocate(fd, request, allocated, full), "%s", path);
+    int rc =
+        err_prefix(space_preallocate(log->space, use, fd, request, allocated, full), "%s", path);
     close(fd);
     return rc;
 }
@@ -273,7 +402,7 @@ prealloc_add_writer(struct log *log)
     struct prealloc_request request = {
         .target = min_i64(prealloc_initial_bytes(log), active->capacity)};
     int64_t allocated = 0;
-    (void)extend_file(path, &request, &allocated, &full);
+    (void)extend_file(log, SPACE_RECORDS, path, &request, &allocated, &full);
     free(path);
     log->prealloc_step_ns = clock_mono_ns();
     prealloc_set_limit(log, active, allocated);
@@ -289,7 +418,9 @@ extend_segment(struct log *log, struct segment *segment, const struct prealloc_r
         return err_no_memory();
     int64_t allocated = request->current;
     bool full = false;
-    int rc = extend_file(path, request, &allocated, &full);
+    int64_t pass = completed_pass(log);
+    enum space_use use = log->options.is_state_log ? SPACE_PROGRESS : SPACE_RECORDS;
+    int rc = extend_file(log, use, path, request, &allocated, &full);
     free(path);
     pthread_mutex_lock(&log->mutex);
     if (allocated > segment->allocated)
@@ -298,11 +429,52 @@ extend_segment(struct log *log, struct segment *segment, const struct prealloc_r
         /* Shrink the step, so that writers ask again at half of what is left, not on every append.
          */
         log->prealloc_step =
-            max_i64(min_i64(log->prealloc_step, allocated - log->end_position), FILES_PREALLOC_MIN);
+            max_i64(min_i64(log->prealloc_step, allocated - log->end_position), min_extension(log));
     pthread_mutex_unlock(&log->mutex);
-    if (rc == 0)
-        set_disk_full(log, full && allocated < request->min);
+    if (rc == 0 && full && allocated < request->min)
+        set_disk_full(log, request->min - allocated, pass);
+    else if (rc == 0)
+        clear_disk_full(log);
     return rc;
+}
+
+/* A marker without records before it frees nothing, and a producer can cause any number of them. */
+static enum space_use
+use_of_batch(const struct log *log, const struct batch_header *header)
+{
+    bool ends_txn = header->attributes & BATCH_ATTR_CONTROL && log->txns &&
+                    open_txns_find(&log->txns->recent.open, header->producer_id);
+    return ends_txn ? SPACE_PROGRESS : SPACE_DERIVED;
+}
+
+enum log_reserve_status
+log_use_reserve(struct log *log, const void *batch, size_t bytes)
+{
+    struct batch_header header;
+    struct shm_tail tail;
+    bool fits = false, full;
+    if (!log->space || batch_header_read(batch, bytes, &header) != BATCH_OK)
+        return LOG_RESERVE_UNUSED;
+    if (!log_maintenance_trylock(log))
+        return LOG_RESERVE_BUSY;
+    pthread_mutex_lock(&log->mutex);
+    if (log->disk_full && log_tail(log, &tail) == 0 && is_open(&tail) && !tail.sealed) {
+        struct segment *active = segments_active(log);
+        /* Not a byte more, or producers would take it. */
+        int64_t end = log->end_position + (int64_t)batch_bytes(&header), allocated = 0;
+        struct prealloc_request request = {.current = active->allocated, .target = end, .min = end};
+        bool extends = end > active->allocated && end <= prealloc_roll_position(log);
+        char *path = extends ? segment_path(log, active) : NULL;
+        if (path)
+            (void)extend_file(log, use_of_batch(log, &header), path, &request, &allocated, &full);
+        free(path);
+        fits = allocated == end;
+        if (fits)
+            prealloc_set_limit(log, active, allocated);
+    }
+    pthread_mutex_unlock(&log->mutex);
+    pthread_mutex_unlock(&log->maintenance_lock);
+    return fits ? LOG_RESERVE_USED : LOG_RESERVE_UNUSED;
 }
 
 /* Returns the target size of the active segment and the smallest size that is useful. */
@@ -311,7 +483,7 @@ active_request(const struct log *log, int64_t min)
 {
     const struct segment *active = segments_active(log);
     int64_t target = log->end_position + max_i64(log->prealloc_step, min);
-    min = log->end_position + max_i64(min, FILES_PREALLOC_MIN);
+    min = log->end_position + max_i64(min, min_extension(log));
     return (struct prealloc_request){.current = active->allocated,
         .target = min_i64(files_round_up(target), prealloc_roll_position(log)),
         .min = min_i64(min, prealloc_roll_position(log))};
@@ -396,8 +568,9 @@ recycle_spare(struct log *log, const struct segment_spec *spec)
 }
 
 static int
-create_spare(struct log *log, const struct segment_spec *spec, enum spare_urgency urgency)
+create_spare(struct log *log, const struct segment_spec *spec)
 {
+    int64_t pass = completed_pass(log);
     char name[FILES_NAME_BYTES_MAX];
     files_spare_name(name, spec->spare_number);
     int rc = files_remove(log->dir, name);
@@ -405,22 +578,18 @@ create_spare(struct log *log, const struct segment_spec *spec, enum spare_urgenc
     if (rc == 0 && !spare)
         rc = segment_create(log, spec, &spare);
     if (rc == -BUS_ERR_DISK_FULL) {
-        set_disk_full(log, true);
+        set_disk_full(log, min_extension(log), pass);
         return 0;
     }
     if (rc < 0)
         return rc;
-    if (urgency != SPARE_TO_DELETE && spare->allocated < min_i64(spec->bytes, FILES_PREALLOC_MIN)) {
-        segment_free(&spare);
-        set_disk_full(log, true);
-        return files_remove(log->dir, name);
-    }
+    bool has_space = spare->allocated > 0;
     pthread_mutex_lock(&log->mutex);
     install_spare(log, spare);
-    bool enough = urgency != SPARE_TO_DELETE && !needs_extension(log, requested_bytes(log));
+    bool enough = has_space && !needs_extension(log, requested_bytes(log));
     pthread_mutex_unlock(&log->mutex);
     if (enough)
-        set_disk_full(log, false);
+        clear_disk_full(log);
     return 0;
 }
 
@@ -478,7 +647,7 @@ prealloc_ensure_spare(struct log *log, enum spare_urgency urgency)
         spec.spare_number = tail.seq + 1;
         spec.capacity = log->options.segment_bytes;
         if (log->has_writer || log->writers_seen || urgency == SPARE_IF_NEEDED)
-            spec.bytes = min_i64(log->prealloc_step, log_roll_bytes(log));
+            spec.bytes = min_i64(log->prealloc_step, prealloc_max_step(log));
     }
     pthread_mutex_unlock(&log->mutex);
     if (needed)
@@ -486,7 +655,7 @@ prealloc_ensure_spare(struct log *log, enum spare_urgency urgency)
     if (needed && rc == 0)
         /* Only one file at a time may have a spare name, or recovery could not order them. */
         rc = prealloc_rename_spares(log);
-    return needed && rc == 0 ? create_spare(log, &spec, urgency) : rc;
+    return needed && rc == 0 ? create_spare(log, &spec) : rc;
 }
 
 /*
@@ -512,13 +681,9 @@ check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
     /* The records appended since the last check may have made the oldest segment deletable. */
     if (log->disk_full && log->size_checked_offset != log->end_offset)
         log_request_size_check(log);
-    if (log->size_check_due || prealloc_awaits_retention(log) ||
-        (log->disk_full && clock_mono_ms() < log->freeing_until_ms))
+    if (log->size_check_due || prealloc_awaits_retention(log) || prealloc_awaits_space(log))
         return LOG_PREALLOC_BUSY;
-    if (prealloc_rc == 0 && log->disk_full)
-        return err_set(BUS_ERR_DISK_FULL, "%s: the disk is full; free some space in %s", log->name,
-            log_location(log));
-    return prealloc_rc;
+    return prealloc_rc == 0 && log->disk_full ? prealloc_full_error(log) : prealloc_rc;
 }
 
 int
@@ -565,7 +730,8 @@ int
 log_preallocate(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    int64_t bytes = max_i64(expected_batch_bytes(&log->options), requested_bytes(log));
+    int64_t bytes = min_i64(expected_batch_bytes(&log->options), log->share_bytes / 4);
+    bytes = max_i64(bytes, requested_bytes(log));
     pthread_mutex_unlock(&log->mutex);
     int rc = log_run_now(log, add_space, bytes);
     return rc < 0 ? rc : 0;

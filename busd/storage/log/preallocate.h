@@ -8,10 +8,38 @@
 #include "storage/log/log_internal.h"
 
 /**
- * Returns true if a preallocation of any log has just failed for lack of space where this log is
- * stored: on disk or in memory. Needs no lock.
+ * Returns true if space is short, or writers have just been rejected, where this log is stored: on
+ * disk or in memory. Needs no lock.
  */
 bool log_space_is_short(const struct log *log);
+
+/** Returns true if writers of the log have just been rejected. Requires log->mutex. */
+bool log_lacks_space(const struct log *log);
+
+/** Makes the writers that lack space wait, because this log is about to free some. Needs no lock.
+ */
+void prealloc_expect_space(struct log *log);
+
+/** Returns true if a writer that lacks space should wait instead of failing. Requires log->mutex.
+ */
+bool prealloc_awaits_space(const struct log *log);
+
+/** Sets and returns DISK_FULL, with the advice that applies. Blocks: for statfs(). */
+int prealloc_full_error(const struct log *log);
+
+/**
+ * Updates the capacity and the *share* of a log: a quarter of its equal part of the capacity, or of
+ * its closed segments if that is more. Maintenance rolls an active segment that exceeds the share,
+ * and a step is at most half of it. The space that retention and compaction cannot free is thus a
+ * fraction of the disk, for any number of logs. Requires log->mutex.
+ */
+void prealloc_update_share(struct log *log);
+
+/** Returns the maximum preallocation step. Requires log->mutex. */
+int64_t prealloc_max_step(const struct log *log);
+
+/** The step of a log on a full disk. */
+enum { PREALLOC_STEP_BYTES_FULL = 16 * 1024 };
 
 /**
  * Result of log_try_preallocate(): maintenance is busy with the log, or must free space first;
@@ -35,8 +63,8 @@ enum { PREALLOC_IDLE_MS = 60000 };
  */
 int64_t prealloc_next_step(int64_t step, int64_t lasted_ms, int64_t min, int64_t configured);
 
-/** Returns the minimum preallocation step. */
-int64_t prealloc_min_step(const struct log_options *options);
+/** Returns the minimum preallocation step. Requires log->mutex. */
+int64_t prealloc_min_step(const struct log *log);
 
 /** Returns the initial size of an active segment: 0 until the log has a writer. */
 int64_t prealloc_initial_bytes(const struct log *log);
@@ -75,8 +103,7 @@ int prealloc_rename_spares(struct log *log);
 /** When prealloc_ensure_spare() creates a spare. */
 enum spare_urgency {
     SPARE_IF_NEEDED, /* once the active segment is half full */
-    SPARE_NOW,       /* unless the disk is full */
-    SPARE_TO_DELETE, /* even without any space, because the roll will free some */
+    SPARE_NOW,
 };
 
 /**
@@ -85,8 +112,9 @@ enum spare_urgency {
 bool prealloc_awaits_retention(const struct log *log);
 
 /**
- * Creates a spare segment, or recycles a retired file as one. Returns 0, also on a full disk or if
- * prealloc_awaits_retention(). Requires log->maintenance_lock.
+ * Creates a spare segment, or recycles a retired file as one. On a full disk the spare is empty,
+ * since a roll lets retention and compaction free space. Returns 0, also if no file can be created
+ * there or if prealloc_awaits_retention(). Requires log->maintenance_lock.
  */
 int prealloc_ensure_spare(struct log *log, enum spare_urgency urgency);
 

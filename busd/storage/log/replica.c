@@ -456,11 +456,19 @@ allow_gap(struct log *log, int64_t gap)
     return 0;
 }
 
+/* Handles a failed preallocation. Returns 0 if the batch now fits, LOG_REPLICA_BUSY or DISK_FULL.
+ */
 static int
-disk_full_error(const struct log *log)
+handle_full_disk(struct log *log, const struct follower_append *append)
 {
-    return err_set(BUS_ERR_DISK_FULL, "%s: the disk is full; free some space in %s", log->name,
-        log_location(log));
+    /* Equal disks fill together, and the leader must be the first to reject records. */
+    enum log_reserve_status reserve = log_use_reserve(log, append->bytes, append->n);
+    if (reserve == LOG_RESERVE_USED)
+        return 0;
+    pthread_mutex_lock(&log->mutex);
+    bool waits = reserve == LOG_RESERVE_BUSY || prealloc_awaits_space(log);
+    pthread_mutex_unlock(&log->mutex);
+    return waits ? LOG_REPLICA_BUSY : prealloc_full_error(log);
 }
 
 /* Requires log->maintenance_lock. */
@@ -471,7 +479,7 @@ add_spare(struct log *log, int64_t unused)
     int rc = prealloc_ensure_spare(log, SPARE_NOW);
     pthread_mutex_lock(&log->mutex);
     if (rc == 0 && !log->spare && log->disk_full && !prealloc_awaits_retention(log))
-        rc = disk_full_error(log);
+        rc = prealloc_full_error(log);
     pthread_mutex_unlock(&log->mutex);
     return rc;
 }
@@ -513,8 +521,8 @@ append_batches(struct log *log, struct follower_append *append)
         if (step < 0 || step == LOG_REPLICA_BUSY)
             return step;
         if (step == previous && (step == STEP_EXTEND || step == STEP_ADD_SPARE))
-            return disk_full_error(log);
-        if (step != STEP_WRITE && step != STEP_ROLL)
+            rc = handle_full_disk(log, append);
+        else if (step != STEP_WRITE && step != STEP_ROLL)
             rc = prepare_files(log, append, (enum follower_step)step);
         previous = step;
     }

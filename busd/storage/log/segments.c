@@ -362,7 +362,7 @@ prepare_file(struct log *log, struct segment *segment, const char *path, int64_t
         return err_sys(errno, "cannot create %s", path);
     bool full;
     struct prealloc_request request = {.target = bytes};
-    int rc = files_preallocate(fd, &request, &segment->allocated, &full);
+    int rc = space_preallocate(log->space, SPACE_RECORDS, fd, &request, &segment->allocated, &full);
     close(fd);
     /* No other thread has a log before its first shm generation, so its first flush comes later. */
     bool is_deferred = log->generation_number == 0 && log_has_new_directory(log);

@@ -55,10 +55,21 @@ try_add(const struct log_manager *manager, const char *path)
     return added;
 }
 
+static bool
+is_near_limit(const struct log *log)
+{
+    if (!log->space)
+        return false;
+    struct space_status status = space_read(log->space);
+    return space_is_short(&status) ||
+           (status.is_limited && status.available < (int64_t)FREE_GIB_MIN << 30);
+}
+
 void
 trash_add_file(const struct log *log, const char *name)
 {
-    char *path = log->in_memory ? NULL : files_path(log->dir, name);
+    bool is_needed = log->in_memory || is_near_limit(log);
+    char *path = is_needed ? NULL : files_path(log->dir, name);
     if (path)
         (void)try_add(log->manager, path);
     free(path);

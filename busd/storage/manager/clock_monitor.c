@@ -237,6 +237,7 @@ clock_monitor_age_clock(struct clock_monitor *monitor)
 struct maintenance_config
 maintenance_config_from_settings(const struct settings *settings)
 {
+    enum { FULL_POLICY_BLOCK, FULL_POLICY_DELETE }; /* as in broker.def */
     return (struct maintenance_config){
         .retention_check_ms = settings_int(settings, BROKER_LOG_RETENTION_CHECK_INTERVAL_MS),
         .retention_delay_ms = settings_int(settings, BROKER_LOG_INITIAL_TASK_DELAY_MS),
@@ -246,5 +247,7 @@ maintenance_config_from_settings(const struct settings *settings)
         .bytes_per_second_max = settings_int(settings, BROKER_LOG_CLEANER_IO_MAX_BYTES_PER_SECOND),
         .busy_bytes_per_second =
             settings_int(settings, BROKER_LOG_CLEANER_IO_BUSY_BYTES_PER_SECOND),
+        .data_max_bytes = settings_int(settings, BROKER_DATA_MAX_BYTES),
+        .deletes_oldest = settings_int(settings, BROKER_DATA_FULL_POLICY) == FULL_POLICY_DELETE,
         .cleaner_enabled = settings_int(settings, BROKER_LOG_CLEANER_THREADS) > 0};
 }

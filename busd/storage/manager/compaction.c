@@ -12,6 +12,7 @@
 #include "storage/cleaner/job.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/offset_lookup.h"
+#include "storage/log/preallocate.h"
 #include "storage/log/producer_scan_internal.h"
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
@@ -72,7 +73,6 @@ fill_settings(
     job->sync = !memory;
     job->index_interval_bytes = log->options.index_interval_bytes;
     job->segment_bytes = log_roll_bytes(log);
-    job->reserve_bytes = memory ? 0 : log->options.preallocate_bytes;
     job->map_bytes = config->dedupe_bytes;
     job->max_rate = config->bytes_per_second_max > 0 ? config->bytes_per_second_max : INT64_MAX;
     job->busy_rate = config->busy_bytes_per_second;
@@ -127,6 +127,9 @@ job_new(struct log *log, const struct cleanup_snapshot *snapshot,
 /* ---- selecting a log ------------------------------------------------------------------------- */
 
 enum { FAILURE_BACKOFF_MS = 60000 }; /* other logs take precedence for this long */
+
+/* Replaces a higher min.cleanable.dirty.ratio while space is short. */
+static const double short_dirty_ratio = 1.0 / 16;
 
 struct selection {
     struct log_manager *manager;
@@ -274,6 +277,8 @@ evaluate_log(struct selection *selection, struct log *log)
     if (log_cleanup_snapshot(log, &snapshot) < 0)
         return;
     snapshot.log.limit_offset = cleanable_limit(log);
+    if (log_space_is_short(log) && snapshot.cleanup.dirty_ratio > short_dirty_ratio)
+        snapshot.cleanup.dirty_ratio = short_dirty_ratio;
     bool indexed = covers_request(&snapshot, indexed_offset(&snapshot));
     if (indexed && covers_request(&snapshot, snapshot.log.limit_offset)) {
         /* A request does not wait for open transactions. */
@@ -322,8 +327,7 @@ check_can_compact(struct log *log)
     /* The active segment cannot be rolled without a spare. */
     bool closed = segments_active(log)->base_offset >= log->cleaner.requested_offset;
     if (!closed && log->disk_full && !log->spare)
-        return err_set(
-            BUS_ERR_DISK_FULL, "the disk is full; free some space in %s", log_location(log));
+        return prealloc_full_error(log);
     return 0;
 }
 
@@ -601,6 +605,8 @@ install_and_resume(struct log *log, struct cleaner_job *job)
         err_save(job->error_text, sizeof job->error_text);
         return finish_job(log, job);
     }
+    if (log_space_is_short(log))
+        prealloc_expect_space(log);
     pthread_mutex_lock(&manager->job_lock);
     job->next_source = job->group.end;
     job->phase = CLEANER_REWRITING;
@@ -629,6 +635,7 @@ log_manager_configure(struct log_manager *manager, const struct maintenance_conf
     pthread_mutex_lock(&manager->mutex);
     manager->config = *config;
     pthread_mutex_unlock(&manager->mutex);
+    space_set_limit(&manager->space, config->data_max_bytes);
 }
 
 bool

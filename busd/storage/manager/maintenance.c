@@ -77,6 +77,7 @@ should_roll(struct log *log, const struct shm_tail *tail)
     if (log->cleaner.requested && base_offset < log->cleaner.requested_offset)
         return true;
     return active_is_deleted(log, tail) || prealloc_prefers_spare(log) ||
+           tail->position > log->share_bytes ||
            (segment_ms > 0 && arrivals_time_ms(&log->arrivals, base_offset) <
                                   age_cutoff(&log->manager->options.clock, segment_ms));
 }
@@ -92,12 +93,12 @@ roll_if_due(struct log *log, bool *more)
     pthread_mutex_unlock(&log->mutex);
     if (!due)
         return rc;
-    rc = prealloc_ensure_spare(log, deleted ? SPARE_TO_DELETE : SPARE_NOW);
+    rc = prealloc_ensure_spare(log, SPARE_NOW);
     if (rc < 0)
         return rc;
     pthread_mutex_lock(&log->mutex);
     rc = log_tail(log, &tail);
-    /* Without a spare, as on a full disk, shm_roll() would only request one. */
+    /* Without a spare, shm_roll() would only request one. */
     if (rc == 0 && log->spare && should_roll(log, &tail)) {
         rc = shm_roll(
             &log->generation->mapping, clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * NS_PER_MS);
@@ -218,6 +219,16 @@ capacity_is_too_small(const struct log *log)
     return capacity < log->options.max_message_bytes && capacity < log->options.segment_bytes;
 }
 
+/* Writers and busd must agree on the size at which a segment rolls. Requires log->mutex. */
+static void
+update_share(struct log *log)
+{
+    int64_t roll_bytes = log_roll_bytes(log);
+    prealloc_update_share(log);
+    if (log_roll_bytes(log) != roll_bytes)
+        log_publish_settings(log);
+}
+
 static int
 run_maintenance(struct log *log, bool *more)
 {
@@ -233,6 +244,7 @@ run_maintenance(struct log *log, bool *more)
         rc = log_mark_corrupt(log, err_text());
     if (rc == 0) {
         log_record_arrivals(log);
+        update_share(log);
         report_offline(log, &tail);
     }
     bool may_be_truncated = rebuilds && log_is_replicated(log);
@@ -314,8 +326,7 @@ log_faults(struct log *log, struct log_faults *faults)
     faults->maintenance_fails =
         atomic_load_explicit(&log->maintenance_failed, memory_order_relaxed);
     pthread_mutex_lock(&log->mutex);
-    /* Only a successful preallocation clears disk_full, and without writers there may be none. */
-    faults->lacks_space = log->disk_full && log_space_is_short(log);
+    faults->lacks_space = log_lacks_space(log);
     faults->lost_offset = faults->lost_end_offset = 0;
     for (size_t i = 0; i < log->count && !log_is_replicated(log); i++) {
         if (log->segments[i]->lost_end_offset <= log->start_offset)

@@ -150,7 +150,7 @@ bool log_manager_checkpoints_fail(const struct log_manager *manager);
  * Returns true if the disk, or with `in_memory` the shared memory, has no room for the first write
  * to a partition, or if a preallocation has just failed there. Thread: any. Blocks: for statfs().
  */
-bool log_manager_is_full(const struct log_manager *manager, bool in_memory);
+bool log_manager_is_full(struct log_manager *manager, bool in_memory);
 
 /** Returns true while maintenance holds a log that another thread needs. Thread: any. */
 bool log_is_waiting_for_maintenance(const struct log *log);

@@ -26,6 +26,14 @@ int log_maintain(struct log *log, bool *more);
  */
 int prealloc_trim_idle(struct log *log);
 
+/** Releases nearly all preallocated space, for a log that has none. Requires log->maintenance_lock.
+ */
+int prealloc_trim_to_minimum(struct log *log);
+
+/** Preallocates for the writers that wait, between two steps of slow work. Call with no lock held.
+ */
+void log_manager_serve_writers(struct log_manager *manager);
+
 /**
  * Shrinks the preallocation to the minimum, if the excess is significant and no writer is still
  * running. The log must already be off the manager's list.

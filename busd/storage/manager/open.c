@@ -25,6 +25,8 @@
 void
 log_free(struct log *log)
 {
+    if (log->space)
+        space_remove_log(log->space);
     segments_clear(log);
     generation_unref(&log->generation);
     file_pool_clear(&log->retired, log->retired.count > 0 && !log->deleted ? log->dir : NULL);
@@ -67,7 +69,8 @@ log_new(struct log_manager *manager, const struct log_options *options)
     log->in_memory = options->flags & SHM_FLAG_MEMORY;
     copy_settings(&log->options, options);
     log_assign_role(log, options->role, options->leader_epoch);
-    log->prealloc_step = prealloc_min_step(&log->options);
+    log->share_bytes = INT64_MAX;
+    log->prealloc_step = prealloc_min_step(log);
     log->prealloc_step_ns = clock_mono_ns();
     log->retention_checked_ms = -1;
     log->cleaner.swap.base_offset = log->cleaner.skipped_offset = -1;
@@ -109,10 +112,19 @@ finish_open(struct log *log)
     struct shm_control *control = log->generation->mapping.control;
     /* Relaxed: the page holds only a copy of log->start_offset. */
     atomic_store_explicit(&control->log_start_offset, log->start_offset, memory_order_relaxed);
-    struct statvfs disk;
-    if (statvfs(log->dir, &disk) == 0)
-        log->file_system_bytes = (int64_t)disk.f_blocks * (int64_t)disk.f_frsize;
     return 0;
+}
+
+static void
+join_space(struct log *log)
+{
+    struct statvfs disk;
+    if (!log->in_memory && space_add_log(&log->manager->space, log->dir))
+        log->space = &log->manager->space;
+    else if (statvfs(log->dir, &disk) == 0)
+        log->capacity_bytes = (int64_t)disk.f_blocks * (int64_t)disk.f_frsize;
+    prealloc_update_share(log);
+    log->prealloc_step = prealloc_min_step(log);
 }
 
 static void
@@ -135,8 +147,10 @@ log_open(struct log_manager *manager, const struct log_options *options, struct 
         rc = partition_metadata_ensure(new_log);
     pthread_mutex_lock(&new_log->maintenance_lock);
     pthread_mutex_lock(&new_log->mutex);
-    if (rc == 0)
+    if (rc == 0) {
+        join_space(new_log);
         rc = log_recover(new_log);
+    }
     if (rc == 0)
         rc = finish_open(new_log);
     /* An empty log needs no retention check before the next interval. */
@@ -144,6 +158,10 @@ log_open(struct log_manager *manager, const struct log_options *options, struct 
         new_log->retention_checked_ms = clock_mono_ms();
     pthread_mutex_unlock(&new_log->mutex);
     pthread_mutex_unlock(&new_log->maintenance_lock);
+    if (rc == -BUS_ERR_DISK_FULL && !new_log->in_memory)
+        /* Relaxed: a hint for the next reclaim pass. */
+        atomic_store_explicit(
+            &manager->reclaim.needed_bytes, PREALLOC_STEP_BYTES_FULL, memory_order_relaxed);
     if (rc < 0) {
         err_prefix(rc, "%s", new_log->name);
         log_free(new_log);

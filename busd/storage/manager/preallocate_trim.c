@@ -4,6 +4,7 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "shm/lock.h"
 #include "storage/log/preallocate.h"
@@ -103,13 +104,14 @@ prealloc_trim_idle(struct log *log)
     pthread_mutex_lock(&log->mutex);
     int rc = release_unwritten(log);
     int64_t idle_ms = (clock_mono_ns() - log->prealloc_step_ns) / NS_PER_MS;
-    int64_t step = log->prealloc_step, min = prealloc_min_step(&log->options);
+    int64_t step = log->prealloc_step, min = prealloc_min_step(log);
     if (idle_ms > PREALLOC_IDLE_MS)
         prealloc_adjust_step(log);
     if (idle_ms > SHORTAGE_IDLE_MS && log->prealloc_step > min && log_space_is_short(log))
         log->prealloc_step = min;
-    if (log->prealloc_step > log_roll_bytes(log)) /* retention.bytes was lowered */
-        log->prealloc_step = log_roll_bytes(log);
+    /* retention.bytes or the share was lowered. A small change is not worth a hole. */
+    if (log->prealloc_step - (log->space ? log->prealloc_step / 8 : 0) > prealloc_max_step(log))
+        log->prealloc_step = prealloc_max_step(log);
     /* A log that has wrapped keeps the pages that its clients have mapped. */
     const struct segment *newest = log->spare ? log->spare : segments_active(log);
     bool has_wrapped = newest->file_id > 0 && newest->file_id <= newest->seq;
@@ -118,12 +120,21 @@ prealloc_trim_idle(struct log *log)
     return rc == 0 && release ? release_excess(log) : rc;
 }
 
+int
+prealloc_trim_to_minimum(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    log->prealloc_step = min_i64(log->prealloc_step, PREALLOC_STEP_BYTES_FULL);
+    pthread_mutex_unlock(&log->mutex);
+    return release_excess(log);
+}
+
 void
 prealloc_trim_on_close(struct log *log)
 {
     const struct segment *active = segments_active(log);
     bool alive;
-    log->prealloc_step = prealloc_min_step(&log->options);
+    log->prealloc_step = prealloc_min_step(log);
     if (log->deleted || !active)
         return;
     pthread_mutex_lock(&log->mutex);

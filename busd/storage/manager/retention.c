@@ -125,7 +125,6 @@ save_start_offset(struct log *log, int64_t offset)
 
 enum {
     DELETE_BATCH_SEGMENTS = 8, /* per pass, since writers of all logs wait for maintenance */
-    FREEING_MS = 2000,         /* how long writers wait for the space of deleted segments */
     SHORTAGE_CHECK_MS = 500,   /* replaces the check interval while any log lacks space */
 };
 
@@ -207,9 +206,9 @@ delete_old_segments(struct log *log, bool *more)
     size_t count = detach_old_segments(log, detached);
     *more |= is_below_start(log, 0);
     /* A deleted file occupies the disk until busd and the clients have unmapped it. */
-    if (count > 0 && log->disk_full && log->generation) {
+    if (count > 0 && (log->disk_full || log_space_is_short(log)) && log->generation) {
         generation_unmap_segments(log->generation);
-        log->freeing_until_ms = clock_mono_ms() + FREEING_MS;
+        prealloc_expect_space(log);
     }
     pthread_mutex_unlock(&log->mutex);
     return remove_segments(log, detached, count);

@@ -3,9 +3,11 @@
  */
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/math.h"
 #include "storage/log/generation.h"
 #include "storage/log/tail.h"
 #include "storage/manager/manager_internal.h"
+#include "storage/manager/reclaim.h"
 
 #include <stdlib.h>
 #include <sys/statvfs.h>
@@ -55,8 +57,8 @@ preallocate_if_needed(void *context, struct log *log)
  * for the indexing of another. Relaxed: these are hints, even at shutdown, when two threads may run
  * this.
  */
-static void
-handle_urgent_prealloc(struct log_manager *manager)
+void
+log_manager_serve_writers(struct log_manager *manager)
 {
     int64_t last_ms = atomic_load_explicit(&manager->last_prealloc_ms, memory_order_relaxed);
     if (clock_mono_ms() - last_ms < PREALLOC_INTERVAL_MS ||
@@ -86,7 +88,7 @@ log_manager_maintain(struct log_manager *manager, bool all)
 {
     size_t waiting = 0;
     bool shm_dir_changed = all && shm_dir_poll(&manager->shm);
-    handle_urgent_prealloc(manager);
+    log_manager_serve_writers(manager);
     for (struct log *log = next_log(manager, NULL); log; log = next_log(manager, log)) {
         bool more = false;
         bool pending = atomic_load_explicit(&log->maintenance_pending, memory_order_relaxed);
@@ -95,14 +97,14 @@ log_manager_maintain(struct log_manager *manager, bool all)
         if (all || pending || log_needs_maintenance(log))
             (void)log_maintain(log, &more);
         waiting += more;
-        handle_urgent_prealloc(manager);
+        log_manager_serve_writers(manager);
     }
     compaction_schedule(manager);
     return waiting;
 }
 
 bool
-log_manager_is_full(const struct log_manager *manager, bool in_memory)
+log_manager_is_full(struct log_manager *manager, bool in_memory)
 {
     enum { FREE_BYTES_MIN = 2 << 20 };
     struct statvfs fs;
@@ -110,6 +112,12 @@ log_manager_is_full(const struct log_manager *manager, bool in_memory)
     if (clock_mono_ms() <
         atomic_load_explicit(&manager->full_until_ms[in_memory], memory_order_relaxed))
         return true;
+    if (!in_memory) {
+        struct disk_report report = log_manager_disk_report(manager);
+        if (!report.deletes_oldest &&
+            report.space.available < min_i64(FREE_BYTES_MIN, report.space.reserve / 8))
+            return true;
+    }
     /* A tmpfs without a limit has no blocks. */
     if (statvfs(in_memory ? SHM_DIR_PARENT : manager->data_dir, &fs) < 0 || fs.f_blocks == 0)
         return false;

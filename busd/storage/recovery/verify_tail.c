@@ -436,13 +436,13 @@ zero_after_end(struct log *log, struct segment *segment, int fd, int64_t end)
     if (rc < 0)
         return rc;
     bool full;
-    int64_t first = end + prealloc_min_step(&log->options);
+    int64_t first = end + prealloc_min_step(log);
     struct prealloc_request request = {.current = end, .target = log->options.segment_bytes};
     if (request.target > first)
         request.target = files_round_up(first);
     if (request.target > segment->allocated)
         request.target = segment->allocated;
-    rc = files_preallocate(fd, &request, &segment->allocated, &full);
+    rc = space_preallocate(log->space, SPACE_RECORDS, fd, &request, &segment->allocated, &full);
     if (rc == 0 && full && segment->allocated == end)
         trace(TRACE_WARNING,
             "%s: the disk is full; no records can be appended until space is freed", log->name);

@@ -192,6 +192,8 @@ def reports_space(bus):
         fs = os.statvfs(path)
         assert scrape(f"{name}_size_bytes") == fs.f_blocks * fs.f_frsize
         assert 0 < scrape(f"{name}_available_bytes") < scrape(f"{name}_size_bytes")
+    used, available = scrape("data_used_bytes"), scrape("data_available_bytes")
+    assert 0 < used < used + available < scrape("data_capacity_bytes")
 
 
 def follows_the_acls(bus):

@@ -49,10 +49,12 @@ tests:
         values: 1x30
       - series: 'shmbus_health_problem{instance="b",check="quorum",severity="critical"}'
         values: 1x30
-      - {series: 'shmbus_disk_size_bytes{instance="a"}', values: 1000x30}
-      - {series: 'shmbus_disk_available_bytes{instance="a"}', values: 250-2x30}
-      - {series: 'shmbus_disk_size_bytes{instance="b"}', values: 1000x30}
-      - {series: 'shmbus_disk_available_bytes{instance="b"}', values: 200x30}
+      - {series: 'shmbus_data_capacity_bytes{instance="a"}', values: 1000x30}
+      - {series: 'shmbus_data_available_bytes{instance="a"}', values: 250-2x30}
+      - {series: 'shmbus_data_capacity_bytes{instance="b"}', values: 1000x30}
+      - {series: 'shmbus_data_available_bytes{instance="b"}', values: 200x30}
+      - {series: 'shmbus_data_time_until_full_seconds{instance="a"}', values: 7500-60x30}
+      - {series: 'shmbus_data_time_until_full_seconds{instance="b"}', values: -1x30}
       - {series: 'shmbus_flush_duration_seconds_bucket{instance="a",le="1"}', values: 0+5x30}
       - {series: 'shmbus_flush_duration_seconds_bucket{instance="a",le="2.5"}', values: 0+9x30}
       - {series: 'shmbus_flush_duration_seconds_bucket{instance="a",le="+Inf"}', values: 0+9x30}

@@ -8,6 +8,9 @@ import shutil
 import subprocess
 import tempfile
 
+import harness
+import tap
+
 DISK_BYTES = 16 << 20
 
 
@@ -76,3 +79,34 @@ def skip_reason(kind):
     subprocess.run(["umount", str(probe)], check=False, capture_output=True)
     probe.rmdir()
     return None if result.returncode == 0 else "mounting is not permitted here"
+
+
+def allocated(directory):
+    """Returns the space that the files under a directory occupy."""
+    total = 0
+    for path in directory.rglob("*"):
+        with contextlib.suppress(FileNotFoundError):
+            total += path.stat().st_blocks * 512
+    return total
+
+
+@contextlib.contextmanager
+def bus_on_disk(kind, size, settings=None):
+    with harness.Bus(settings=settings or {}) as bus:
+        disk = Disk(bus.directory, kind, size)
+        try:
+            bus.data = disk.path / "data"
+            bus.start()
+            yield bus, disk
+        finally:
+            bus.busd.kill()
+            bus.remove_shared_memory()
+            disk.close()
+
+
+def run_on(kind, name, *test):
+    reason = skip_reason(kind)
+    if reason:
+        tap.skip(name, reason)
+    else:
+        tap.run(name, *test)

@@ -1,13 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Space can always be freed, and is taken only when it is needed."""
 
-import contextlib
 import os
 import pathlib
 
 import harness
 import tap
-from small_disk import Disk, skip_reason
+from small_disk import allocated, bus_on_disk, run_on
 
 MIB = 1 << 20
 NO_WAIT = ("-X", "max.block.ms=200")
@@ -18,15 +17,6 @@ def lines(size):
     return ("x" * 999 + "\n") * (size // 1000)
 
 
-def allocated(directory):
-    """Returns the space that the files under a directory occupy."""
-    total = 0
-    for path in directory.rglob("*"):
-        with contextlib.suppress(FileNotFoundError):
-            total += path.stat().st_blocks * 512
-    return total
-
-
 def free_bytes(disk):
     status = os.statvfs(disk.path)
     return status.f_bavail * status.f_frsize
@@ -34,20 +24,6 @@ def free_bytes(disk):
 
 def kept_records(bus, topic):
     return sum(p["end_offset"] - p["start_offset"] for p in bus.partitions(topic))
-
-
-@contextlib.contextmanager
-def bus_on_disk(kind, size, settings=None):
-    with harness.Bus(settings=settings or {}) as bus:
-        disk = Disk(bus.directory, kind, size)
-        try:
-            bus.data = disk.path / "data"
-            bus.start()
-            yield bus, disk
-        finally:
-            bus.busd.kill()
-            bus.remove_shared_memory()
-            disk.close()
 
 
 def reading_reserves_nothing():
@@ -209,8 +185,8 @@ def deletion_outlasts_other_metadata():
 
 
 def retention_precedes_full(acks):
-    """A producer gets no error although the disk has little more room than retention.bytes."""
-    with bus_on_disk("tmpfs", 32 * MIB) as (bus, disk):
+    """A producer gets no error although little more than retention.bytes is available to it."""
+    with bus_on_disk("tmpfs", 36 * MIB) as (bus, disk):
         bus.busctl("topic", "create", "t", "-p", "1", "-c", "retention.bytes=26m")
         bus.busctl("produce", "--acks", acks, "t", stdin=lines(48 * MIB))
         assert kept_records(bus, "t") > 26 * MIB // 1100
@@ -230,14 +206,6 @@ def trickle_after_burst():
         worker.wait_for_lines("ack", 10)
         written = 512 * (int(counters.read_text().split()[6]) - before)
         assert written < (worker.count("ack") - acks) * MIB // 4, written
-
-
-def run_on(kind, name, *test):
-    reason = skip_reason(kind)
-    if reason:
-        tap.skip(name, reason)
-    else:
-        tap.run(name, *test)
 
 
 tap.run("reading a partition reserves no space", reading_reserves_nothing)

@@ -71,15 +71,17 @@ test_closed_in_time(void)
         "max.compaction.lag.ms=5000", "segment.ms=9000", "segment.jitter.ms=70", NULL};
     static const char *const due[] = {
         "cleanup.policy=compact", "max.compaction.lag.ms=5000", "segment.ms=9000", NULL};
-    static const char *const *const settings[] = {lazy, due};
-    static const char *const names[] = {"lazy", "due"};
+    static const char *const brief[] = {"retention.ms=3600000", NULL};
+    static const int64_t expected_ms[] = {9000, 5000, 900000};
+    static const char *const *const settings[] = {lazy, due, brief};
+    static const char *const names[] = {"lazy", "due", "brief"};
     api_fixture_init(&f);
-    for (int i = 0; i < 2; i++) {
+    for (int i = 0; i < 3; i++) {
         struct cached_log *log;
         api_fixture_create_topic(&f, names[i], 1, settings[i]);
         const struct topic_image *topic = image_find_topic(&f.controller.image, names[i]);
         CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
-        CU_ASSERT_EQUAL(log->log->options.segment_ms, i == 0 ? 9000 : 5000);
+        CU_ASSERT_EQUAL(log->log->options.segment_ms, expected_ms[i]);
         CU_ASSERT_EQUAL(log->log->options.segment_jitter_ms, i == 0 ? 70 : 0);
     }
     api_fixture_fini(&f);
@@ -91,7 +93,7 @@ register_api_compact(void)
     static const struct unit_case cases[] = {
         {"starts compaction and reports its status", test_start_and_status},
         {"rejects topics that cannot be compacted", test_rejected},
-        {"the active segment rolls within max.compaction.lag.ms", test_closed_in_time},
+        {"the active segment rolls in time for compaction and retention", test_closed_in_time},
         {NULL, NULL},
     };
     unit_register("api_compact", cases);

@@ -49,7 +49,7 @@ static void
 test_last_offset(void)
 {
     struct offset_map map;
-    CU_ASSERT_EQUAL_FATAL(offset_map_init(&map, 1 << 20, 1000), 0);
+    CU_ASSERT_EQUAL_FATAL(offset_map_init(&map, 1 << 20), 0);
     CU_ASSERT_EQUAL(get(&map, 1), -1);
     CU_ASSERT_TRUE(put(&map, 1, 0));
     CU_ASSERT_EQUAL(get(&map, 1), 0);
@@ -69,7 +69,7 @@ static void
 test_full(void)
 {
     struct offset_map map;
-    CU_ASSERT_EQUAL_FATAL(offset_map_init(&map, 24 * 1000, 1 << 30), 0);
+    CU_ASSERT_EQUAL_FATAL(offset_map_init(&map, 24 * 1000), 0);
     CU_ASSERT_EQUAL(map.capacity, 1000);
     int keys = 0;
     while (put(&map, keys, keys))
@@ -84,15 +84,18 @@ test_full(void)
     offset_map_fini(&map);
 }
 
-/* A small log needs little memory, however high the limit is. */
+/* The memory follows the keys, and neither their updates nor the limit. */
 static void
 test_size(void)
 {
     struct offset_map map;
-    CU_ASSERT_EQUAL_FATAL(offset_map_init(&map, 1 << 30, 100), 0);
-    CU_ASSERT(map.capacity < 300);
-    for (int i = 0; i < 100; i++)
-        CU_ASSERT_TRUE(put(&map, i, i));
+    CU_ASSERT_EQUAL_FATAL(offset_map_init(&map, 1 << 30), 0);
+    enum { KEYS = 20000 };
+    for (int i = 0; i < 5 * KEYS; i++)
+        CU_ASSERT_TRUE(put(&map, i / 5, i));
+    CU_ASSERT(map.capacity < 3 * KEYS);
+    for (int i = 0; i < KEYS; i++)
+        CU_ASSERT_EQUAL(get(&map, i), 5 * i + 4);
     offset_map_fini(&map);
 }
 

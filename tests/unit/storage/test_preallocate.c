@@ -400,6 +400,42 @@ test_shortage_ends_without_writers(void)
     fixture_fini(&fixture);
 }
 
+static int64_t
+grant_mib(int64_t available_mib, enum space_use use, int64_t min_mib)
+{
+    struct space_status status = {
+        .free = (16 + available_mib) * MIB, .reserve = 16 * MIB, .available = available_mib * MIB};
+    struct prealloc_request request = {.target = 8 * MIB, .min = min_mib * MIB};
+    return space_grant(&status, use, &request) / MIB;
+}
+
+static void
+test_grants(void)
+{
+    CU_ASSERT_EQUAL(grant_mib(100, SPACE_RECORDS, 1), 8);
+    CU_ASSERT_EQUAL(grant_mib(6, SPACE_RECORDS, 1), 3);
+    CU_ASSERT_EQUAL(grant_mib(6, SPACE_RECORDS, 6), 6);
+    CU_ASSERT_EQUAL(grant_mib(6, SPACE_RECORDS, 7), 0);
+    CU_ASSERT_EQUAL(grant_mib(-3, SPACE_DERIVED, 1), 1);
+    CU_ASSERT_EQUAL(grant_mib(-4, SPACE_DERIVED, 1), 0);
+    CU_ASSERT_EQUAL(grant_mib(-14, SPACE_PROGRESS, 1), 1);
+    CU_ASSERT_EQUAL(grant_mib(-15, SPACE_PROGRESS, 1), 0);
+}
+
+static void
+test_time_until_full(void)
+{
+    set_up();
+    struct space *space = fixture.log->space;
+    space_set_limit(space, 16 * MIB);
+    struct space_status earlier = space_read(space);
+    CU_ASSERT_EQUAL(earlier.full_in_ms, -1);
+    earlier.available += earlier.available / 3;
+    space_add_sample(space, &earlier, clock_mono_ms() - 100 * MINUTE_MS);
+    CU_ASSERT_EQUAL((space_read(space).full_in_ms / MINUTE_MS + 50) / 100, 3);
+    fixture_fini(&fixture);
+}
+
 static const struct unit_case cases[] = {
     {"the next step depends on how long the last one lasted", test_step},
     {"a nearly empty log uses little space and requests no more", test_small_log},
@@ -418,6 +454,8 @@ static const struct unit_case cases[] = {
     {"a log that is full at startup gets a spare", test_found_full},
     {"a nearly full disk is preallocated in smaller steps", test_nearly_full_disk},
     {"a lack of space is reported only while it lasts", test_shortage_ends_without_writers},
+    {"only what is needed now comes from the reserve", test_grants},
+    {"the time until the disk is full follows its growth", test_time_until_full},
     {NULL, NULL},
 };
 

@@ -4,6 +4,8 @@
  */
 #include "base/bytes.h"
 #include "record/batch.h"
+#include "storage/log/preallocate.h"
+#include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/recovery/lost_markers.h"
 #include "storage/recovery/repair.h"
@@ -100,6 +102,32 @@ test_no_transactions(void)
     CU_ASSERT_PTR_NULL(f->storage->log->txns);
     CU_ASSERT_EQUAL(fixture_size(f->storage, TXN_INDEX_FILE), -1);
     CU_ASSERT_EQUAL(fixture_size(f->storage, TXN_CHECKPOINT_FILE), -1);
+    txn_log_free(f);
+}
+
+/* The data directory is far above its limit, and producers have used up the segment. */
+static void
+test_marker_uses_reserve(void)
+{
+    uint8_t marker[BATCH_MARKER_BYTES];
+    f = txn_log_new(LOG_ROLE_UNREPLICATED, 0, 0);
+    txn_log_append(f, "a");
+    struct log *log = f->storage->log;
+    struct buf first = {0};
+    txn_log_encode(f, 0, &first);
+    int64_t producer_id = bytes_get_i64(first.data + BATCH_AT_PRODUCER_ID);
+    buf_fini(&first);
+    space_set_limit(log->space, 1);
+    log->space->scanned_bytes = INT32_MAX;
+    prealloc_set_limit(log, segments_active(log), log->end_position);
+    CU_ASSERT_EQUAL(fixture_append(f->storage, 1, 1, 1), -BUS_ERR_DISK_FULL);
+    batch_write_marker(marker, &(struct txn_marker){producer_id + 1, 0, 0, true}, 1000);
+    CU_ASSERT_EQUAL(log_use_reserve(log, marker, sizeof marker), LOG_RESERVE_UNUSED);
+    batch_write_marker(marker, &(struct txn_marker){producer_id, 0, 0, true}, 1000);
+    CU_ASSERT_EQUAL(log_use_reserve(log, marker, sizeof marker), LOG_RESERVE_USED);
+    txn_log_append(f, "A");
+    CU_ASSERT_EQUAL(stable_offset(), 2);
+    CU_ASSERT_EQUAL(fixture_append(f->storage, 1, 1, 1), -BUS_ERR_DISK_FULL);
     txn_log_free(f);
 }
 
@@ -579,6 +607,7 @@ static const struct unit_case cases[] = {
     {"a log whose index cannot be saved stays correct", test_failing_saves},
     {"a crash or failure at any call leaves a correct index", test_fault_at_every_call},
     {"random histories match the model", test_random_histories},
+    {"the end of a transaction may use the reserve", test_marker_uses_reserve},
     {NULL, NULL},
 };
 

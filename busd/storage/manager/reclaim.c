@@ -1,0 +1,318 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The pass that frees disk space. In this order, it applies retention, compacts, deletes the oldest
+ * records if data.full.policy allows it, and takes preallocated space back.
+ *
+ * All accesses to the atomic members of struct reclaim_state are relaxed: they publish no other
+ * data, and a writer whose request is missed repeats it.
+ */
+#include "storage/manager/reclaim.h"
+
+#include "base/clock.h"
+#include "base/math.h"
+#include "base/trace.h"
+#include "storage/log/preallocate.h"
+#include "storage/log/producer_scan_internal.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
+#include "storage/manager/manager_internal.h"
+
+#include <inttypes.h>
+
+enum {
+    SCAN_INTERVAL_MS = 10000,     /* while little is written */
+    SHORT_SCAN_INTERVAL_MS = 500, /* and while space is short */
+    IDLE_PAUSE_FACTOR = 100,      /* a pass follows after this many times the duration of a scan, */
+    BUSY_PAUSE_FACTOR = 5,        /* or this many if writers need it */
+    DELETE_BUDGET_MS = 100,       /* per pass */
+    DIRTY_BYTES_MIN = 32 * 1024,  /* less is not worth the flushes of a compaction */
+};
+
+/* ---- retention and compaction ---------------------------------------------------------------- */
+
+/*
+ * Returns true if enough was appended since the last compaction, or the last request for one, so
+ * that records which cannot be compacted yet cause only one request. Requires log->mutex.
+ */
+static bool
+is_worth_compacting(const struct log *log)
+{
+    int64_t offset = max_i64(log->cleaner.clean_offset, log->cleaner.requested_offset);
+    if (!log->options.cleanup.compact || log->cleaner.requested || log->end_offset <= offset)
+        return false;
+    int64_t dirty = log->end_position;
+    for (size_t i = 0; i + 1 < log->count; i++)
+        if (log->segments[i]->next_offset > offset)
+            dirty += max_i64(log->segments[i]->end, 0);
+    /* The share is at least a quarter of the log, which limits how often a record is rewritten. */
+    return dirty >= max_i64(log->disk_full ? 0 : log->share_bytes / 4, DIRTY_BYTES_MIN);
+}
+
+struct cleaning {
+    bool has_cleaner;
+    bool has_waiting_writer; /* it lacks space, and has not been rejected yet */
+};
+
+static void
+clean_log(void *context, struct log *log)
+{
+    const struct cleaning *pass = context;
+    struct shm_tail tail;
+    bool more;
+    if (!log->space)
+        return;
+    pthread_mutex_lock(&log->mutex);
+    bool is_usable = log_tail(log, &tail) == 0;
+    bool compacts = is_usable && pass->has_cleaner && is_worth_compacting(log);
+    bool is_compacting = log->cleaner.requested;
+    pthread_mutex_unlock(&log->mutex);
+    /* The cleaner has a low priority, and can take long on a busy host. */
+    if (compacts ? log_request_compaction(log) == 0 : is_compacting && pass->has_waiting_writer)
+        prealloc_expect_space(log);
+    if (is_usable)
+        (void)log_maintain(log, &more);
+}
+
+/* ---- data.full.policy=delete ----------------------------------------------------------------- */
+
+/* The oldest segment of a log. */
+struct candidate {
+    const struct log *log; /* only to be compared, since it is not pinned */
+    int64_t arrival_ms;    /* of its last record */
+    int64_t end_offset, bytes;
+    bool is_active;
+};
+
+struct deletion {
+    struct candidate oldest;
+    bool has_closed; /* one of the candidates is a closed segment */
+    int rc;          /* 0, PRODUCER_SCAN_MORE or an error */
+};
+
+/* Returns false if the log has nothing that may be deleted early. Requires log->mutex. */
+static bool
+find_candidate(struct log *log, struct candidate *found)
+{
+    const struct cleanup_config *rules = &log->options.cleanup;
+    struct shm_tail tail;
+    if (!log->space || !rules->delete_enabled || rules->compact || rules->retention_ms < 0 ||
+        log_tail(log, &tail) < 0 || log->start_offset >= log->end_offset)
+        return false;
+    size_t at = 0;
+    while (at + 1 < log->count && log->segments[at]->next_offset <= log->start_offset)
+        at++;
+    const struct segment *segment = log->segments[at];
+    *found = (struct candidate){.log = log, .is_active = segment == segments_active(log)};
+    found->end_offset = found->is_active ? log->end_offset : segment->next_offset;
+    found->bytes = found->is_active    ? log->end_position
+                   : segment->end >= 0 ? segment->end
+                                       : segment->allocated;
+    found->arrival_ms = arrivals_time_ms(&log->arrivals, found->end_offset - 1);
+    return found->end_offset <= log_read_limit(log, &tail, LOG_READ_STABLE);
+}
+
+static void
+compare_candidate(void *context, struct log *log)
+{
+    struct deletion *deletion = context;
+    const struct candidate *oldest = &deletion->oldest;
+    struct candidate next;
+    pthread_mutex_lock(&log->mutex);
+    bool is_found = find_candidate(log, &next);
+    pthread_mutex_unlock(&log->mutex);
+    if (!is_found)
+        return;
+    deletion->has_closed |= !next.is_active;
+    if (!oldest->log || next.arrival_ms < oldest->arrival_ms ||
+        (next.arrival_ms == oldest->arrival_ms && oldest->is_active))
+        deletion->oldest = next;
+}
+
+static void
+count_deletion(struct log *log, const struct candidate *deleted)
+{
+    struct reclaim_state *state = &log->manager->reclaim;
+    atomic_store_explicit(&state->deleted_ms, clock_mono_ms(), memory_order_relaxed);
+    atomic_fetch_add_explicit(&state->deleted_bytes, deleted->bytes, memory_order_relaxed);
+    trace(TRACE_WARNING,
+        "%s: deleted the records before offset %" PRId64
+        " early, because space is short and data.full.policy is delete",
+        log->name, deleted->end_offset);
+}
+
+static void
+delete_candidate(void *context, struct log *log)
+{
+    struct deletion *deletion = context;
+    struct candidate now;
+    bool more;
+    if (log != deletion->oldest.log)
+        return;
+    pthread_mutex_lock(&log->maintenance_lock);
+    pthread_mutex_lock(&log->mutex);
+    bool is_unchanged = find_candidate(log, &now) && now.end_offset == deletion->oldest.end_offset;
+    pthread_mutex_unlock(&log->mutex);
+    if (is_unchanged)
+        deletion->rc = producer_scan_before_delete(log, now.end_offset);
+    if (is_unchanged && deletion->rc == 0)
+        deletion->rc = log_advance_start(log, now.end_offset);
+    pthread_mutex_unlock(&log->maintenance_lock);
+    if (is_unchanged && deletion->rc == 0)
+        count_deletion(log, &now);
+    /* An active segment takes one pass to be rolled, and another to be removed. */
+    if (log_maintain(log, &more) == 0 && more)
+        (void)log_maintain(log, &more);
+}
+
+/* Deletes about `bytes`, or as much as one pass has time for. Returns false if it cannot. */
+static bool
+delete_oldest(struct log_manager *manager, int64_t bytes)
+{
+    int64_t until_ms = clock_mono_ms() + DELETE_BUDGET_MS;
+    while (bytes > 0 && clock_mono_ms() < until_ms) {
+        struct deletion deletion = {.rc = PRODUCER_SCAN_MORE};
+        log_manager_for_each(manager, compare_candidate, &deletion);
+        /* Otherwise something else fills the disk, and each record would be deleted on arrival. */
+        if (!deletion.has_closed)
+            return false;
+        log_manager_for_each(manager, delete_candidate, &deletion);
+        if (deletion.rc < 0)
+            return false;
+        if (deletion.rc == 0)
+            bytes -= deletion.oldest.bytes;
+    }
+    return true;
+}
+
+/* ---- the pass -------------------------------------------------------------------------------- */
+
+static void
+serve_writers(void *manager)
+{
+    log_manager_serve_writers(manager);
+}
+
+static struct space_status
+measure(struct log_manager *manager)
+{
+    int64_t start_ms = clock_mono_ms();
+    space_scan(&manager->space, serve_writers, manager);
+    manager->reclaim.scan_ms = clock_mono_ms() - start_ms + 1;
+    return space_read(&manager->space);
+}
+
+static void
+trim_log(void *context, struct log *log)
+{
+    (void)context;
+    if (!log->space || log->options.is_state_log)
+        return;
+    pthread_mutex_lock(&log->maintenance_lock);
+    (void)prealloc_trim_to_minimum(log); /* the writer reports that no space was freed */
+    pthread_mutex_unlock(&log->maintenance_lock);
+}
+
+/* `needed` is the size of a rejected preallocation, or 0. Returns true if work remains. */
+static bool
+free_space(struct log_manager *manager, int64_t needed, bool has_grown)
+{
+    struct reclaim_state *state = &manager->reclaim;
+    pthread_mutex_lock(&manager->mutex);
+    struct maintenance_config config = manager->config;
+    pthread_mutex_unlock(&manager->mutex);
+    bool has_all_logs = atomic_load_explicit(&state->has_all_logs, memory_order_relaxed);
+    bool rejects =
+        clock_mono_ms() < atomic_load_explicit(&manager->full_until_ms[0], memory_order_relaxed);
+    struct cleaning cleaning = {config.cleaner_enabled, needed > 0 && !rejects};
+    log_manager_for_each(manager, clean_log, &cleaning);
+    if (!has_all_logs)
+        return true;
+    struct space_status status = measure(manager);
+    int64_t target = status.reserve / 2 + min_i64(needed, status.capacity / 4);
+    /* Records are deleted for newer ones or for the limit, but not for another program alone. */
+    bool has_demand = has_grown || needed > 0 || status.is_limited;
+    if (config.deletes_oldest && has_demand && status.available < target) {
+        bool has_deleted = delete_oldest(manager, target - status.available);
+        atomic_store_explicit(&state->cannot_delete, !has_deleted, memory_order_relaxed);
+        status = measure(manager);
+        if (has_deleted)
+            return status.available < target;
+    }
+    if (needed > 0 && status.available < needed) {
+        log_manager_for_each(manager, trim_log, NULL);
+        (void)measure(manager);
+    }
+    return false;
+}
+
+static void
+run_pass(struct log_manager *manager, bool has_grown)
+{
+    struct reclaim_state *state = &manager->reclaim;
+    int64_t start_ms = clock_mono_ms();
+    int64_t number = atomic_fetch_add_explicit(&state->started, 1, memory_order_relaxed) + 1;
+    int64_t needed = atomic_exchange_explicit(&state->needed_bytes, 0, memory_order_relaxed);
+    struct space_status status = measure(manager);
+    space_add_sample(&manager->space, &status, start_ms);
+    bool is_short = space_is_short(&status) || status.available < needed;
+    atomic_store_explicit(&state->is_short, is_short, memory_order_relaxed);
+    if (!is_short)
+        atomic_store_explicit(&state->cannot_delete, false, memory_order_relaxed);
+    state->has_work = is_short && free_space(manager, needed, has_grown || state->has_work);
+    if (!state->has_work)
+        atomic_store_explicit(&state->completed, number, memory_order_relaxed);
+    state->ended_ms = clock_mono_ms();
+}
+
+bool
+log_manager_reclaim(struct log_manager *manager)
+{
+    struct reclaim_state *state = &manager->reclaim;
+    int64_t now_ms = clock_mono_ms(), idle_ms = now_ms - state->ended_ms;
+    /* Maintenance runs a thousand times a second for a memory topic. */
+    if (now_ms - state->polled_ms < LOG_RETRY_MS && !log_manager_needs_all_logs(manager))
+        return atomic_load_explicit(&state->needed_bytes, memory_order_relaxed) > 0;
+    state->polled_ms = now_ms;
+    struct space_status status = space_read(&manager->space);
+    bool is_short = space_is_short(&status) || log_manager_needs_all_logs(manager);
+    bool is_awaited = atomic_load_explicit(&state->awaited, memory_order_relaxed) >
+                      atomic_load_explicit(&state->completed, memory_order_relaxed);
+    bool is_freeing = is_short && now_ms < atomic_load_explicit(
+                                               &manager->freeing_until_ms[0], memory_order_relaxed);
+    bool is_urgent =
+        is_awaited || state->has_work || status.unscanned > status.reserve / (is_short ? 16 : 2) ||
+        (is_freeing && atomic_load_explicit(&state->needed_bytes, memory_order_relaxed) > 0);
+    int64_t pause_ms = is_urgent ? BUSY_PAUSE_FACTOR * state->scan_ms
+                                 : max_i64(is_short ? SHORT_SCAN_INTERVAL_MS : SCAN_INTERVAL_MS,
+                                       IDLE_PAUSE_FACTOR * state->scan_ms);
+    if (state->ended_ms == 0 || idle_ms >= pause_ms)
+        run_pass(manager, status.unscanned > 0);
+    return is_urgent || is_freeing || state->has_work;
+}
+
+bool
+log_manager_needs_all_logs(const struct log_manager *manager)
+{
+    return atomic_load_explicit(&manager->reclaim.is_short, memory_order_relaxed);
+}
+
+void
+log_manager_set_all_logs_open(struct log_manager *manager)
+{
+    atomic_store_explicit(&manager->reclaim.has_all_logs, true, memory_order_relaxed);
+}
+
+struct disk_report
+log_manager_disk_report(struct log_manager *manager)
+{
+    const struct reclaim_state *state = &manager->reclaim;
+    struct disk_report report = {.space = space_read(&manager->space),
+        .deleted_early_bytes = atomic_load_explicit(&state->deleted_bytes, memory_order_relaxed),
+        .deleted_early_ms = atomic_load_explicit(&state->deleted_ms, memory_order_relaxed)};
+    pthread_mutex_lock(&manager->mutex);
+    report.deletes_oldest = manager->config.deletes_oldest &&
+                            !atomic_load_explicit(&state->cannot_delete, memory_order_relaxed);
+    pthread_mutex_unlock(&manager->mutex);
+    if (report.deletes_oldest)
+        report.space.full_in_ms = -1;
+    return report;
+}
