@@ -21,6 +21,8 @@ libbusd_la_SOURCES += \
 	busd/runtime/loop.h \
 	busd/runtime/priority.c \
 	busd/runtime/priority.h \
+	busd/runtime/save_schedule.c \
+	busd/runtime/save_schedule.h \
 	busd/runtime/task.c \
 	busd/runtime/task.h \
 	busd/runtime/tls_context.c \

@@ -8,6 +8,7 @@
 #include "base/array.h"
 #include "base/bytes.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "metastore/metastore.h"
@@ -114,6 +115,7 @@ add_entry(struct producer_tracker *tracker, struct save_set *set, size_t from)
     set->entries[set->count++] =
         (struct metastore_entry){.key_bytes = TRACKER_KEY_BYTES, .value_bytes = bytes};
     tracker->stored_bytes = bytes;
+    tracker->stored_offset = bytes_get_i64(set->bytes.data + from + TRACKER_KEY_BYTES + 8);
     return 0;
 }
 
@@ -126,7 +128,7 @@ add_snapshot(
     int rc = pack_snapshot(trackers, tracker, &set->bytes);
     if (rc == 0)
         rc = add_entry(tracker, set, from);
-    tracker->dirty = false;
+    save_schedule_reset(&tracker->schedule);
     if (rc < 0 || tracker->unflushed)
         tracker_mark_dirty(trackers, tracker);
     buf_fini(&tracker->pending);
@@ -150,6 +152,8 @@ add_durable_snapshot(
         bytes_put_i64(tracker->pending.data + TRACKER_KEY_BYTES + 8, tracker->pending_offset);
         buf_put(&set->bytes, tracker->pending.data, tracker->pending.length);
         rc = add_entry(tracker, set, from);
+        save_schedule_reset(&tracker->schedule);
+        tracker_mark_dirty(trackers, tracker);
     }
     buf_clear(&tracker->pending);
     tracker->pending_offset = tracker->next_offset;
@@ -170,8 +174,11 @@ mark_dirty_again(struct producer_trackers *trackers, const struct save_set *set)
     pthread_mutex_lock(&trackers->lock);
     for (size_t i = 0; i < set->count; i++) {
         struct producer_tracker *tracker = trackers_find(trackers, set->entries[i].key);
-        if (tracker)
-            tracker_mark_dirty(trackers, tracker);
+        if (!tracker)
+            continue;
+        tracker->stored_offset = 0;
+        save_schedule_expedite(&tracker->schedule);
+        tracker_mark_dirty(trackers, tracker);
     }
     pthread_mutex_unlock(&trackers->lock);
 }
@@ -233,7 +240,8 @@ finish_save(struct producer_trackers *trackers, struct save_set *set, int rc)
 }
 
 /**
- * Updates a tracker's durable offset, so that flushed records are not read again after a restart.
+ * Updates a tracker's schedule, and its durable offset, so that flushed records are not read again
+ * after a restart.
  */
 static void
 update_durable_offset(void *context, struct log *log)
@@ -246,11 +254,23 @@ update_durable_offset(void *context, struct log *log)
         return;
     pthread_mutex_lock(&trackers->lock);
     struct producer_tracker *tracker = trackers_find(trackers, key);
-    if (tracker && tracker->dirty) {
+    if (tracker && tracker->schedule.has_changes) {
+        save_schedule_change(&tracker->schedule, trackers_now_ms(trackers),
+            max_i64(bounds.growth_bytes - tracker->scheduled_bytes, 0));
+        tracker->scheduled_bytes = bounds.growth_bytes;
+        tracker->is_volatile = bounds.is_volatile;
         tracker->durable_offset = tracker_stable_offset(&bounds);
         tracker->unflushed = tracker->durable_offset < tracker->next_offset;
     }
     pthread_mutex_unlock(&trackers->lock);
+}
+
+static bool
+is_due(const struct producer_trackers *trackers, const struct producer_tracker *tracker)
+{
+    int64_t due_ms = save_schedule_due_ms(&tracker->schedule, trackers->checkpoint_interval_ms,
+        producer_state_min_bytes(&tracker->state));
+    return !tracker->is_volatile && trackers_now_ms(trackers) >= due_ms;
 }
 
 int
@@ -264,9 +284,13 @@ trackers_save(struct producer_trackers *trackers, bool last)
     pthread_mutex_lock(&trackers->lock);
     for (struct producer_tracker *tracker = trackers->table; tracker && rc == 0;
          tracker = tracker->hh.next)
-        if (tracker->dirty) {
-            rc = tracker->unflushed && !last ? add_durable_snapshot(trackers, tracker, &set)
-                                             : add_snapshot(trackers, tracker, &set);
+        if (tracker->schedule.has_changes) {
+            if (!last && !is_due(trackers, tracker))
+                tracker_mark_dirty(trackers, tracker); /* schedules the next check */
+            else if (!last && tracker->unflushed)
+                rc = add_durable_snapshot(trackers, tracker, &set);
+            else
+                rc = add_snapshot(trackers, tracker, &set);
             tracker->unflushed = false; /* a closed log would never clear this */
         }
     pthread_mutex_unlock(&trackers->lock);
@@ -276,7 +300,7 @@ trackers_save(struct producer_trackers *trackers, bool last)
 }
 
 int
-tracker_save(struct producer_trackers *trackers, struct log *log)
+tracker_save(struct producer_trackers *trackers, struct log *log, int64_t offset)
 {
     struct save_set set;
     uint8_t key[TRACKER_KEY_BYTES];
@@ -286,7 +310,9 @@ tracker_save(struct producer_trackers *trackers, struct log *log)
     update_durable_offset(trackers, log);
     pthread_mutex_lock(&trackers->lock);
     struct producer_tracker *tracker = trackers_find(trackers, key);
-    if (rc == 0 && tracker && tracker->dirty) {
+    bool is_needed = tracker && tracker->schedule.has_changes && !tracker->is_volatile &&
+                     tracker->stored_offset < offset;
+    if (rc == 0 && is_needed) {
         rc = add_snapshot(trackers, tracker, &set);
         tracker->unflushed = false;
     }

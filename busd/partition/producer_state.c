@@ -255,6 +255,22 @@ producer_state_has(const struct producer_state *state, int64_t producer_id)
     return find_producer(state, producer_id) != NULL;
 }
 
+bool
+producer_state_remove(struct producer_state *state, int64_t producer_id)
+{
+    struct producer *producer = find_producer(state, producer_id);
+    if (!producer)
+        return false;
+    remove_producer(state, producer);
+    return true;
+}
+
+size_t
+producer_state_min_bytes(const struct producer_state *state)
+{
+    return HEADER_BYTES + state->count * (PRODUCER_BYTES + BATCH_BYTES);
+}
+
 void
 producer_state_each(const struct producer_state *state, int64_t now_ms,
     void (*each)(void *context, const struct producer_info *info), void *context)

@@ -71,6 +71,12 @@ int producer_state_update(
 /** Returns true if the state knows a producer. */
 bool producer_state_has(const struct producer_state *state, int64_t producer_id);
 
+/** Removes a producer. Returns false if the state does not know it. */
+bool producer_state_remove(struct producer_state *state, int64_t producer_id);
+
+/** Returns the minimum size of the packed state; the maximum is about three times that. */
+size_t producer_state_min_bytes(const struct producer_state *state);
+
 /** The public view of a producer. */
 struct producer_info {
     int64_t producer_id;

@@ -42,6 +42,7 @@ trackers_configure(struct producer_trackers *trackers)
     /* It may be unlimited, and is added to times. */
     int64_t check_ms = settings_int(settings, BROKER_PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS);
     trackers->expiration_check_ms = check_ms < INT64_MAX / 2 ? check_ms : INT64_MAX / 2;
+    trackers->checkpoint_interval_ms = settings_int(settings, BROKER_CHECKPOINT_INTERVAL_MS);
     trackers->max_bytes = settings_int(settings, BROKER_METADATA_MAP_BYTES) / TRACKER_MAP_DIVISOR;
     pthread_mutex_unlock(&trackers->lock);
 }
@@ -84,8 +85,9 @@ remove_tracker(struct producer_trackers *trackers, struct producer_tracker *trac
 void
 tracker_mark_dirty(struct producer_trackers *trackers, struct producer_tracker *tracker)
 {
-    tracker->dirty = true;
-    if (trackers_load_time(&trackers->due_ms) >= 0)
+    if (!tracker->schedule.has_changes)
+        save_schedule_change(&tracker->schedule, trackers_now_ms(trackers), 0);
+    if (tracker->is_volatile || trackers_load_time(&trackers->due_ms) >= 0)
         return;
     set_time(&trackers->due_ms, trackers_now_ms(trackers) + TRACKER_SAVE_MS);
     /* This may be another thread, so wake the event loop to pick up the new deadline. */
@@ -146,10 +148,33 @@ limit_producers(struct producer_trackers *trackers, size_t added)
     trackers->logged_eviction = true;
 }
 
+static bool
+is_released(const struct producer_trackers *trackers, int64_t producer_id)
+{
+    for (size_t i = 0; i < min_size(trackers->released_count, TRACKER_RELEASED_MAX); i++)
+        if (trackers->released_ids[i] == producer_id)
+            return true;
+    return false;
+}
+
+void
+trackers_release_producer(struct producer_trackers *trackers, int64_t producer_id)
+{
+    pthread_mutex_lock(&trackers->lock);
+    trackers->released_ids[trackers->released_count++ % TRACKER_RELEASED_MAX] = producer_id;
+    for (struct producer_tracker *t = trackers->table; t; t = t->hh.next)
+        if (!t->loaded && producer_state_remove(&t->state, producer_id))
+            tracker_mark_dirty(trackers, t);
+    pthread_mutex_unlock(&trackers->lock);
+}
+
 static int
 update_state(struct producer_trackers *trackers, struct producer_tracker *tracker,
     const struct batch_metadata *batch, int64_t written_ms)
 {
+    if (!producer_state_has(&tracker->state, batch->producer_id) &&
+        is_released(trackers, batch->producer_id))
+        return 0;
     size_t before = tracker->state.count;
     int rc = producer_state_update(&tracker->state, batch, written_ms);
     if (tracker->state.count > before)
@@ -169,6 +194,10 @@ get_tracker(
         return err_no_memory();
     tracker_key(log, tracker->key);
     producer_state_init(&tracker->state);
+    /* It may have been evicted, and its next save is then not the first since the start. */
+    if (trackers_now_ms(trackers) - trackers->created_ms >= IDLE_MS)
+        save_schedule_reset(&tracker->schedule);
+    tracker->scheduled_bytes = INT64_MAX;
     int rc = tracker_load(trackers, tracker);
     if (rc == 0) {
         HASH_ADD(hh, trackers->table, key, TRACKER_KEY_BYTES, tracker);
@@ -194,11 +223,20 @@ get_tracker(
 
 /* ---- catching up with the log ---------------------------------------------------------------- */
 
+/** Has the snapshots replaced soon, because they may contain batches that the log has lost. */
+static void
+invalidate_snapshots(struct producer_tracker *tracker)
+{
+    buf_clear(&tracker->pending);
+    tracker->stored_offset = 0;
+    save_schedule_expedite(&tracker->schedule);
+}
+
 static void
 reset_tracker(struct producer_tracker *tracker, int64_t next_offset)
 {
     producer_state_fini(&tracker->state);
-    buf_clear(&tracker->pending);
+    invalidate_snapshots(tracker);
     tracker->next_offset = next_offset;
     tracker->saved_offset = 0;
 }
@@ -312,7 +350,7 @@ truncate_tracker(struct producer_trackers *trackers, struct producer_tracker *tr
     if (lost_offset < bounds->start_offset)
         lost_offset = bounds->start_offset;
     producer_state_truncate(&tracker->state, lost_offset);
-    buf_clear(&tracker->pending);
+    invalidate_snapshots(tracker);
     tracker->saved_offset = lost_offset;
     /* The age of those records is unknown, so treat them as recent. */
     if (!just_loaded)
@@ -329,6 +367,9 @@ static int
 reconcile_with_log(struct producer_trackers *trackers, struct producer_tracker *tracker,
     struct log *log, const struct log_bounds *bounds)
 {
+    tracker->is_volatile = bounds->is_volatile;
+    /* The tracker is new, or the log has been opened again. */
+    tracker->scheduled_bytes = min_i64(tracker->scheduled_bytes, bounds->growth_bytes);
     bool just_loaded = tracker->loaded;
     struct batch_metadata newest = {.base_offset = INT64_MAX};
     int64_t known_offset = tracker->loaded ? tracker->saved_offset : tracker->next_offset;
@@ -464,7 +505,7 @@ trackers_forget_range(struct producer_trackers *trackers, const struct cached_lo
     struct producer_tracker *tracker = find_tracker(trackers, log->log);
     if (tracker && tracker->next_offset > offset) {
         producer_state_truncate(&tracker->state, offset);
-        buf_clear(&tracker->pending);
+        invalidate_snapshots(tracker);
         tracker->next_offset = end_offset; /* the later batches are read again */
         tracker_mark_dirty(trackers, tracker);
     }
@@ -535,9 +576,9 @@ on_batch_scanned(void *context, struct log *log, const struct scanned_range *sca
 }
 
 static int
-on_save_requested(void *context, struct log *log)
+on_save_requested(void *context, struct log *log, int64_t offset)
 {
-    return tracker_save(context, log);
+    return tracker_save(context, log, offset);
 }
 
 /**
@@ -566,7 +607,7 @@ forget_batches(struct producer_trackers *trackers, struct log *log, int64_t offs
     }
     pthread_mutex_unlock(&trackers->lock);
     pthread_mutex_unlock(&trackers->save_lock);
-    return is_ahead ? tracker_save(trackers, log) : rc;
+    return is_ahead ? tracker_save(trackers, log, INT64_MAX) : rc;
 }
 
 /** Durably takes over what the leader knows of the batches below `offset`. */
@@ -588,7 +629,7 @@ adopt_state(
     }
     pthread_mutex_unlock(&trackers->lock);
     if (rc == 0)
-        rc = tracker_save(trackers, log);
+        rc = tracker_save(trackers, log, INT64_MAX);
     if (rc != -BUS_ERR_CORRUPT_MESSAGE && rc != -BUS_ERR_LIMIT_REACHED)
         return rc;
     /* Another attempt would fail too, and the partition needs its replica. */
@@ -620,7 +661,7 @@ expire_idle(struct producer_trackers *trackers)
         next = tracker->hh.next;
         if (producer_state_expire(&tracker->state, now, trackers->expiration_ms))
             tracker_mark_dirty(trackers, tracker);
-        if (!tracker->dirty && now - tracker->used_ms >= IDLE_MS)
+        if (!tracker->schedule.has_changes && now - tracker->used_ms >= IDLE_MS)
             remove_tracker(trackers, tracker);
         else
             any = true;
@@ -714,6 +755,7 @@ trackers_new(const struct producer_tracker_options *options, struct producer_tra
         .truncate = on_truncate,
         .context = trackers};
     trackers->options = *options;
+    trackers->created_ms = trackers_now_ms(trackers);
     set_time(&trackers->due_ms, -1);
     set_time(&trackers->check_ms, -1);
     pthread_mutex_init(&trackers->save_lock, NULL);

@@ -4,8 +4,8 @@
  *
  * Direct producers append without asking busd. Log maintenance reports their batches when it
  * indexes them, at the latest before it deletes them, and the tracker reads any new batch headers
- * before each check. A snapshot is saved to LMDB every few seconds, with the offset up to which it
- * is valid, so the state survives restarts and the deletion of old segments.
+ * before each check. A snapshot is saved to LMDB (runtime/save_schedule.h), with the offset up to
+ * which it is valid, so the state survives restarts and the deletion of old segments.
  *
  * Thread: event loop.
  */
@@ -93,6 +93,9 @@ int trackers_inspect(struct producer_trackers *trackers, struct cached_log *log,
  * the batches that the log has deleted. Returns 0 or a negative error.
  */
 int trackers_pack(struct producer_trackers *trackers, struct cached_log *log, struct buf *out);
+
+/** Forgets a producer that has ended, and none of whose batches can arrive again. */
+void trackers_release_producer(struct producer_trackers *trackers, int64_t producer_id);
 
 /** Applies changed settings. */
 void trackers_configure(struct producer_trackers *trackers);

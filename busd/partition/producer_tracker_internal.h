@@ -14,6 +14,7 @@
 #include "partition/producer_state.h"
 #include "partition/producer_tracker.h"
 #include "runtime/clock_source.h"
+#include "runtime/save_schedule.h"
 #include "runtime/task.h"
 #include "storage/log/log.h"
 
@@ -22,7 +23,8 @@
 
 enum {
     TRACKER_KEY_BYTES = STORAGE_ID_BYTES + 4,
-    TRACKER_SAVE_MS = 5000,  /* bounds how much is reread after a crash */
+    TRACKER_SAVE_MS = 5000, /* between checks for snapshots that are due */
+    TRACKER_RELEASED_MAX = 1024,
     TRACKER_MAP_DIVISOR = 4, /* snapshots may use a quarter of the LMDB map */
 };
 
@@ -34,14 +36,17 @@ struct producer_tracker {
     int64_t next_offset;    /* all batches below this were applied */
     int64_t durable_offset; /* tracker_stable_offset(), as last read from the log */
     int64_t used_ms;
-    bool dirty;     /* since the last save */
-    bool unflushed; /* covers unflushed records, so it cannot be saved as is */
+    struct save_schedule schedule;
+    int64_t scheduled_bytes; /* the part of log_bounds.growth_bytes that `schedule` has counted */
+    bool is_volatile;        /* see struct log_bounds; it is saved only when busd stops */
+    bool unflushed;          /* covers unflushed records, so it cannot be saved as is */
 
     /* A snapshot that becomes valid once the log is durable up to pending_offset; empty if none. */
     struct buf pending;
     int64_t pending_offset;
-    bool loaded;         /* loaded from LMDB and not yet checked against the log */
-    size_t stored_bytes; /* size of the snapshot in LMDB; 0: none */
+    bool loaded;           /* loaded from LMDB and not yet checked against the log */
+    size_t stored_bytes;   /* size of the snapshot in LMDB; 0: none */
+    int64_t stored_offset; /* that snapshot needs no record below this; 0 if unknown */
 
     /* The snapshot that was loaded; both are 0 if there was none. */
     int64_t saved_offset; /* it covers all batches below this */
@@ -60,6 +65,13 @@ struct producer_trackers {
     bool logged_full;
     size_t producer_bound; /* at least the number of producers in all trackers */
     bool logged_eviction;
+    int64_t checkpoint_interval_ms;
+    int64_t created_ms;
+
+    /* The last ids given to trackers_release_producer(), whose batches may not have been read yet.
+     */
+    int64_t released_ids[TRACKER_RELEASED_MAX];
+    size_t released_count; /* ever */
 
     /* Written under `lock` but read without it, so that no request waits for disk I/O. */
     _Atomic int64_t due_ms;   /* time of the next save; -1: nothing is dirty */
@@ -107,13 +119,17 @@ void tracker_mark_dirty(struct producer_trackers *trackers, struct producer_trac
 int tracker_load(struct producer_trackers *trackers, struct producer_tracker *tracker);
 
 /**
- * Durably saves all dirty trackers. State that covers unflushed records is postponed unless this is
- * the `last` save: after a power loss the snapshot would be ahead of its log, and the whole log
- * would have to be reread. Returns 0 or a negative error. Thread: any.
+ * Durably saves the trackers that are due, or with `last` all dirty ones. State that covers
+ * unflushed records is postponed unless this is the `last` save: after a power loss the snapshot
+ * would be ahead of its log, and the whole log would have to be reread. Returns 0 or a negative
+ * error. Thread: any.
  */
 int trackers_save(struct producer_trackers *trackers, bool last);
 
-/** Saves the current state of one partition, flushed or not. Returns 0 or a negative error. */
-int tracker_save(struct producer_trackers *trackers, struct log *log);
+/**
+ * Saves the current state of one partition, flushed or not, unless its snapshot already covers the
+ * records below `offset`. Returns 0 or a negative error.
+ */
+int tracker_save(struct producer_trackers *trackers, struct log *log, int64_t offset);
 
 #endif

@@ -134,6 +134,27 @@ idempotence_retire(const struct partition_writer *writer)
         producer->idempotence.first_epoch = (int16_t)(writer->idempotence.epoch + 1);
 }
 
+static void
+ignore_response(void *context, int rc, struct conn_response *response)
+{
+    (void)context;
+    (void)rc;
+    conn_response_free(&response);
+}
+
+/* If the request is lost, the id expires after producer.id.expiration.ms. */
+void
+idempotence_release_id(struct bus_producer *producer)
+{
+    const struct init_producer_id_request request = {
+        .producer_id = producer->idempotence.producer_id, .release = true};
+    /* Relaxed: the threads that set it have been joined, or have released a writer's lock since. */
+    if (request.producer_id >= 0 && !producer->txn.id && conn_is_connected(producer->bus->conn) &&
+        !atomic_load_explicit(&producer->idempotence.has_failed_request, memory_order_relaxed))
+        (void)conn_start(
+            producer->bus->conn, API_INIT_PRODUCER_ID, &request, ignore_response, NULL, NULL);
+}
+
 /* ---- sequence numbers ------------------------------------------------------------------------ */
 
 void
@@ -185,9 +206,18 @@ is_oldest_unsent(const struct producer_batch *batch)
     return at == batch;
 }
 
+static void
+record_failed_request(const struct partition_writer *writer)
+{
+    /* Relaxed: pairs with the load in idempotence_release_id(). */
+    atomic_store_explicit(
+        &writer->topic->producer->idempotence.has_failed_request, true, memory_order_relaxed);
+}
+
 bool
 idempotence_may_retry(struct producer_batch *batch, int rc)
 {
+    record_failed_request(batch->writer);
     if (!is_idempotent(batch->writer))
         return false;
     if (rc != -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER) {
@@ -217,6 +247,7 @@ idempotence_mark_in_doubt(struct producer_batch *batch)
 void
 idempotence_batch_failed(struct partition_writer *writer)
 {
+    record_failed_request(writer);
     /* If batches are outstanding, only busd knows whether they are in the log; see the top of this
      * file. */
     if (is_idempotent(writer) && writer->unsent == 0 && !writer->topic->producer->txn.id)

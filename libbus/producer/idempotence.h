@@ -17,11 +17,12 @@ enum idempotence_state {
     IDEMPOTENCE_OFF, /* disabled or unsupported: no sequence numbers */
 };
 
-/** Protected by producer->lock, but `state` may be read without it. */
+/** Protected by producer->lock, but the atomic fields may be used without it. */
 struct producer_idempotence {
-    _Atomic int state;   /* enum idempotence_state */
-    int64_t producer_id; /* for writers that have none yet; -1 until known */
-    int16_t first_epoch; /* for those writers; see idempotence_retire() */
+    _Atomic int state;               /* enum idempotence_state */
+    int64_t producer_id;             /* for writers that have none yet; -1 until known */
+    int16_t first_epoch;             /* for those writers; see idempotence_retire() */
+    _Atomic bool has_failed_request; /* it may still reach busd; see idempotence_release_id() */
 };
 
 /** Protected by the writer lock. */
@@ -92,5 +93,11 @@ bool idempotence_resequence(struct partition_writer *writer);
  * since busd would drop its batches as duplicates. producer->lock held; the writer is unused.
  */
 void idempotence_retire(const struct partition_writer *writer);
+
+/**
+ * Lets the local busd forget the producer, unless a copy of a batch may still be on its way. All
+ * batches must be complete, and the producer's threads stopped. Blocks: no.
+ */
+void idempotence_release_id(struct bus_producer *producer);
 
 #endif

@@ -319,6 +319,8 @@ bus_producer_close(struct bus_producer **producer, int timeout_ms)
         rc = abandon_rc;
         memcpy(description, err_text(), sizeof description);
     }
+    if (rc == 0)
+        idempotence_release_id(old);
     producer_deliver(old);
     producer_free(old);
     return rc < 0 ? err_set((enum bus_err) - rc, "%s", description) : 0;

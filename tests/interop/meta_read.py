@@ -8,6 +8,7 @@ import hashlib
 import hmac
 import socket
 import struct
+import subprocess
 import time
 
 import harness
@@ -53,8 +54,11 @@ class Fixture:
         bus.busctl("topic", "create", *(f"many-{i}" for i in range(MANY)))
         bus.busctl("topic", "create", "gone")
         bus.busctl("topic", "delete", "-y", "gone")
-        worker = bus.worker("produce", "t", 1, SENT, "direct=never", "enable.idempotence=true")
-        assert worker.wait() == 0, worker.tail()
+        worker = bus.worker("script", "t", 1, 0, "direct=never", stdin=subprocess.PIPE)
+        worker.popen.stdin.write(b"1 - 00\n\n" * SENT)
+        worker.popen.stdin.flush()
+        worker.until(lambda _: sum(p["end_offset"] for p in bus.partitions("t")) == SENT, "records")
+        worker.kill()  # busd would forget a producer that closes
         self.commit()
         self.join()
         self.add_acls_and_users()

@@ -114,6 +114,7 @@ SYSTEM_TESTS = \
 	tests/system/storage/delete_topic.py \
 	tests/system/storage/idempotence.py \
 	tests/system/storage/loop_flushes.py \
+	tests/system/storage/wear.py \
 	tests/system/storage/parallel_flush.py \
 	tests/system/storage/recycle.py \
 	tests/system/storage/space.py

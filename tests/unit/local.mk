@@ -205,6 +205,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/shm/test_segment.c
 
 tests_unit_unit_SOURCES += \
+	tests/unit/storage/test_checkpoint.c \
 	tests/unit/storage/test_corruption.c \
 	tests/unit/storage/test_files.c \
 	tests/unit/storage/test_index.c \

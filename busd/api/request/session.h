@@ -52,6 +52,8 @@ enum {
     API_PRINCIPAL_BYTES = 264, /* "User:", a name of 255 bytes and the NUL */
 };
 
+enum { SESSION_PRODUCER_IDS = 16 };
+
 /** Record batches that are part of a frame but are sent directly from their segment file. */
 struct file_region {
     size_t at;              /* inserted before this byte of the frame */
@@ -205,6 +207,10 @@ struct session {
         int64_t next_index; /* it holds until this entry of the metadata log is applied; 0: none */
         bool exist;
     } closed_topics;
+
+    /* The last ids of idempotent producers that it has got, which only it may release; or 0. */
+    int64_t producer_ids[SESSION_PRODUCER_IDS];
+    size_t producer_id_count; /* ever */
 
     bool is_librdkafka; /* according to its ApiVersions request */
 

@@ -10,6 +10,7 @@
 #include "coordinator/state_log/unusable.h"
 #include "metadata/image.h"
 #include "metadata/origin.h"
+#include "partition/producer_tracker.h"
 
 #include <sys/random.h>
 
@@ -128,10 +129,34 @@ start_removal(struct api_request *r, const char *id)
     return 0;
 }
 
+/** Any reader can learn a producer's id, and must not be able to turn its retries into duplicates.
+ */
+static int
+release_id(struct api_request *r, int64_t id)
+{
+    for (size_t i = 0; id > 0 && i < SESSION_PRODUCER_IDS; i++) {
+        if (r->session->producer_ids[i] != id)
+            continue;
+        r->session->producer_ids[i] = 0;
+        trackers_release_producer(r->api->deps.trackers, id);
+    }
+    respond(r, 0, (struct txn_producer){-1, -1});
+    return HANDLED_DONE;
+}
+
+static void
+record_issued_id(struct api_request *r, int64_t id)
+{
+    size_t at = r->session->producer_id_count++ % SESSION_PRODUCER_IDS;
+    r->session->producer_ids[at] = id;
+}
+
 int
 handle_init_producer_id(struct api_request *r)
 {
     const struct init_producer_id_request *request = r->message;
+    if (request->release)
+        return release_id(r, request->producer_id);
     int64_t id = request_producer_id_owner(r) | draw_id();
     int rc = check_request(r);
     if (rc == -BUS_ERR_UNUSABLE_STATE && request->remove_unusable &&
@@ -142,6 +167,7 @@ handle_init_producer_id(struct api_request *r)
         rc = err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, "cannot get random bytes: retry");
     if (rc == 0 && !request->transactional_id) {
         /* As in Kafka, a producer that has an id but lost its sequence also gets a new id. */
+        record_issued_id(r, id);
         respond(r, 0, (struct txn_producer){id, 0});
         return HANDLED_DONE;
     }

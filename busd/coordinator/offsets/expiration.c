@@ -14,8 +14,6 @@
 
 #include <string.h>
 
-enum { MS_PER_MINUTE = 60000 };
-
 static void
 queue_tombstones(struct offsets *o)
 {
@@ -99,9 +97,9 @@ has_expired(const struct expiration_context *expiration, const struct offsets_en
     if (usage == OFFSETS_UNUSED && group->has_members)
         return false;
     bool expires_as_group = usage == OFFSETS_UNUSED && !group->simple;
-    int64_t from_ms = expires_as_group && group->metadata_uptime_ms > entry->uptime_ms
-                          ? group->metadata_uptime_ms
-                          : entry->uptime_ms;
+    int64_t from_ms = entry->uptime_ms + entry->repeated_ms;
+    if (expires_as_group && group->metadata_uptime_ms > from_ms)
+        from_ms = group->metadata_uptime_ms;
     int64_t retention_ms =
         entry->retention_ms >= 0 ? entry->retention_ms : expiration->retention_ms;
     if (entry->retention_ms >= 0)

@@ -197,6 +197,41 @@ commit_growth_bytes(const struct offsets *o, const struct offsets_commit *commit
     return growth;
 }
 
+static bool
+is_same_position(struct offsets_position a, struct offsets_position b)
+{
+    return a.offset == b.offset && a.leader_epoch == b.leader_epoch &&
+           a.read_epoch == b.read_epoch && strcmp(a.metadata, b.metadata) == 0;
+}
+
+/**
+ * Renews an offset in memory, and returns true, if `item` only repeats it. Idle consumers do that
+ * every few seconds. Some repetitions are still written, so that the next coordinator knows the age
+ * of the offset to within a hundredth of its retention.
+ */
+static bool
+renew_offset(struct offsets *o, const char *group, const struct offsets_item *item)
+{
+    struct offsets_entry *entry = offsets_entry_lookup(o, group, item->topic, item->partition);
+    if (!entry || entry->topic->dead || entry->retention_ms >= 0 ||
+        !is_same_position(position_of(entry), offsets_position_of(o, item)))
+        return false;
+    entry->repeated_ms = state_log_uptime_ms(o->log) - entry->uptime_ms;
+    int64_t minutes = settings_int(&o->image->settings, BROKER_OFFSETS_RETENTION_MINUTES);
+    return entry->repeated_ms < minutes * MS_PER_MINUTE / 100;
+}
+
+/** Returns true if the commit needs no write. A pending record may be about to change its offsets.
+ */
+static bool
+renew_offsets(struct offsets *o, int32_t partition, const struct offsets_commit *commit)
+{
+    bool is_renewed = commit->retention_ms < 0 && !state_log_has_pending(o->log, partition);
+    for (size_t i = 0; is_renewed && i < commit->count; i++)
+        is_renewed = renew_offset(o, commit->group, &commit->items[i]);
+    return is_renewed;
+}
+
 int
 offsets_commit(struct offsets *o, const struct offsets_commit *commit,
     const struct state_log_callback *callback, struct state_log_job **job)
@@ -209,6 +244,8 @@ offsets_commit(struct offsets *o, const struct offsets_commit *commit,
     struct state_log_job *new_job = rc == 0 ? state_log_job_new(o->log, partition) : NULL;
     if (!new_job)
         return rc < 0 ? rc : -BUS_ERR_NO_MEMORY;
+    if (renew_offsets(o, partition, commit))
+        return submit_job(new_job, 0, callback, job);
     state_log_job_charge(new_job, commit->user, growth);
     int64_t wall_ms = clock_source_wall_ms(o->clock);
     for (size_t i = 0; i < commit->count && rc == 0; i++)

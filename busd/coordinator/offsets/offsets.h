@@ -138,7 +138,8 @@ struct offsets_commit {
 
 /**
  * Queues an atomic commit of offsets, creating __consumer_offsets on first use. `callback` is
- * copied. If `job` is not NULL, it receives a handle for state_log_job_cancel_callback().
+ * copied. If `job` is not NULL, it receives a handle for state_log_job_cancel_callback(). A commit
+ * that changes nothing usually succeeds without a write.
  *
  * Returns 0, NO_MEMORY, an error of state_log_ready(),
  * UNKNOWN_TOPIC_OR_PARTITION, or INVALID_COMMIT_OFFSET_SIZE if the user has no space for more

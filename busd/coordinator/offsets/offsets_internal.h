@@ -30,6 +30,8 @@ struct offsets_group {
     struct share_charge space; /* for the name, while the group has entries */
 };
 
+enum { MS_PER_MINUTE = 60000 };
+
 /** A topic that has committed offsets. */
 struct offsets_topic {
     struct snapshot_node node;
@@ -55,6 +57,7 @@ struct offsets_entry {
     int64_t offset;
     int64_t commit_ms;         /* wall clock */
     int64_t uptime_ms;         /* time of the commit; see state_log_uptime_ms() */
+    int64_t repeated_ms;       /* how much later it was last repeated without a write */
     int64_t retention_ms;      /* requested by the client, or -1 */
     char *metadata;            /* owned; NULL means "" */
     struct share_charge space; /* charged to the user of the last commit */

@@ -245,6 +245,7 @@ apply_commit(struct offsets *o, const struct offsets_record *record, const char 
         return -BUS_ERR_NO_MEMORY;
     offsets_drop_superseded(o, group, record->topic, record->partition, topic);
     entry->offset = record->commit.offset;
+    entry->repeated_ms = 0;
     entry->leader_epoch = record->commit.leader_epoch;
     entry->read_epoch = (int32_t)max_i64(record->commit.read_epoch, 0);
     entry->commit_ms = record->commit.commit_timestamp;

@@ -125,6 +125,9 @@ int state_log_check_space(struct state_log *log, const char *user, size_t growth
 /** Receives a record, which is valid during the call. */
 typedef void state_log_record_visit(void *context, const struct state_log_record *record);
 
+/** Returns true if a partition has records that are queued or not yet committed. */
+bool state_log_has_pending(const struct state_log *log, int32_t partition);
+
 /**
  * Calls `visit` for each record that is queued or not yet committed, oldest first, in one partition
  * or, with -1, in all. `visit` may queue jobs, and is then called for their records too.

@@ -127,6 +127,12 @@ visit_jobs(const struct state_log_job *job, state_log_record_visit *visit, void 
             visit(context, &record);
 }
 
+bool
+state_log_has_pending(const struct state_log *log, int32_t partition)
+{
+    return log->partitions[partition].jobs || log->partitions[partition].pending;
+}
+
 void
 state_log_each_pending(
     struct state_log *log, int32_t partition, state_log_record_visit *visit, void *context)

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "coordinator/state_log/entry.h"
+#include "coordinator/state_log/snapshot.h"
 #include "partition/log_cache.h"
 #include "record/batch_header.h"
 #include "record/batch_iter.h"
@@ -22,6 +23,7 @@ enum {
 int
 state_log_apply(struct state_log *log, const struct state_log_record *record, const char *user)
 {
+    snapshot_schedule(log, BATCH_HEADER_BYTES + (int64_t)record->key.len + record->value.len);
     return state_log_version_of(record->key) >= STATE_LOG_TYPE_FIRST
                ? state_log_entry_apply(log, record, user)
                : log->cache->apply(log->cache_context, record, user);
@@ -31,6 +33,11 @@ void
 state_log_partition_discard(struct state_log_partition *partition)
 {
     struct state_log *log = partition->state_log;
+    /* The position in the snapshot may no longer be one of this log. */
+    if (partition->applied >= 0) {
+        save_schedule_expedite(&log->snapshot.schedule);
+        snapshot_schedule(log, 0);
+    }
     log->cache->discard_partition(log->cache_context, partition->index);
     state_log_entries_discard(partition);
 }

@@ -12,6 +12,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "coordinator/state_log/entry.h"
 #include "coordinator/state_log/replay.h"
@@ -25,7 +26,7 @@
 #include <string.h>
 
 enum {
-    SAVE_DELAY_MS = 1000, /* how long the snapshot may lag */
+    SAVE_DELAY_MS = 1000, /* the minimum time between two rounds */
     NODES_PER_TXN = 8192,
     SAVING = 1, /* snapshot.rc while the worker is running */
 
@@ -123,11 +124,34 @@ snapshot_buffer_clear(struct snapshot_buffer *batch)
 
 /* ---- dirty tracking -------------------------------------------------------------------------- */
 
+/** A replay must find every tombstone that follows the snapshot. */
+static int64_t
+save_interval_ms(const struct state_log *log)
+{
+    const struct topic_image *topic =
+        image_find_topic_by_id(&log->options.controller->image, &log->topic_id);
+    int64_t max_ms = topic ? settings_int(&topic->settings, TOPIC_DELETE_RETENTION_MS) / 2 : 0;
+    return min_i64(state_log_setting(log, BROKER_CHECKPOINT_INTERVAL_MS), max_ms);
+}
+
+void
+snapshot_schedule(struct state_log *log, int64_t appended_bytes)
+{
+    struct snapshot *snapshot = &log->snapshot;
+    int64_t now_ms = clock_source_mono_ms(log->options.clock);
+    save_schedule_change(&snapshot->schedule, now_ms, appended_bytes);
+    /* A round writes only the nodes that have changed. */
+    int64_t due_ms = save_schedule_due_ms(&snapshot->schedule, save_interval_ms(log), 0);
+    due_ms = max_i64(due_ms, now_ms + SAVE_DELAY_MS);
+    if (snapshot->due_ms < 0 || due_ms < snapshot->due_ms)
+        snapshot->due_ms = due_ms;
+}
+
 static void
 schedule_save(struct state_log *log)
 {
     if (log->snapshot.due_ms < 0)
-        log->snapshot.due_ms = clock_source_mono_ms(log->options.clock) + SAVE_DELAY_MS;
+        snapshot_schedule(log, 0);
 }
 
 static void
@@ -226,6 +250,7 @@ begin_round(struct state_log *log)
 {
     MUST(log->snapshot.round_left == 0);
     log->snapshot.round_left = log->snapshot.dirty_count;
+    save_schedule_reset(&log->snapshot.schedule);
     for (int32_t i = 0; i < log->partition_count; i++)
         log->partitions[i].round_applied = log->partitions[i].applied;
 }
@@ -294,6 +319,8 @@ end_save(struct state_log *log)
     snapshot->logged_failure = rc < 0;
     if (rc == 0)
         snapshot_buffer_clear(&snapshot->batch);
+    else
+        save_schedule_expedite(&snapshot->schedule);
     snapshot->due_ms = -1;
     if (rc == 0 && snapshot->round_left > 0)
         snapshot->due_ms = clock_source_mono_ms(log->options.clock);

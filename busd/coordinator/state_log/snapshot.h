@@ -5,6 +5,8 @@
 #ifndef COORDINATOR_STATE_LOG_SNAPSHOT_H
 #define COORDINATOR_STATE_LOG_SNAPSHOT_H
 
+#include <stdint.h>
+
 struct state_log;
 
 /**
@@ -12,6 +14,9 @@ struct state_log;
  * NO_MEMORY or an LMDB error.
  */
 int snapshot_load(struct state_log *log);
+
+/** Schedules the next save, after `appended_bytes` of the topic have been applied. */
+void snapshot_schedule(struct state_log *log, int64_t appended_bytes);
 
 /** Processes the result of a finished save, and starts the next one if it is due. */
 void snapshot_run(struct state_log *log);

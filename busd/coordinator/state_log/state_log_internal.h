@@ -10,6 +10,7 @@
 #include "coordinator/state_log/cache.h"
 #include "quota/fair_share.h"
 #include "replication/commit_wait.h"
+#include "runtime/save_schedule.h"
 #include "runtime/task.h"
 
 struct log;
@@ -72,6 +73,7 @@ struct snapshot {
     size_t dirty_count;
     struct snapshot_buffer batch;     /* owned by the worker while `running` */
     struct snapshot_buffer deletions; /* keys of freed nodes; written first */
+    struct save_schedule schedule;    /* of the next round */
     int64_t due_ms;                   /* time of the next save, or -1 */
     size_t round_left;                /* dirty nodes still to be collected in this round */
     bool running;                     /* a save is in progress */

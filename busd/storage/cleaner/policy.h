@@ -55,6 +55,7 @@ struct maintenance_config {
     int64_t retention_delay_ms;     /* maximum delay before the first check */
     int64_t backoff_ms;             /* interval between searches for a log to compact */
     int64_t producer_expiration_ms; /* compaction drops producers inactive this long */
+    int64_t checkpoint_interval_ms; /* see runtime/save_schedule.h */
     size_t dedupe_bytes;            /* size of the offset map */
     int64_t bytes_per_second_max;   /* limit on the cleaner's reads plus writes */
     int64_t busy_bytes_per_second;  /* limit while producers are active (throttler.h); 0: none */

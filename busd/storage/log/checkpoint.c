@@ -4,13 +4,68 @@
 #include "storage/log/checkpoint.h"
 
 #include "base/err.h"
+#include "base/file.h"
+#include "record/crc32c.h"
 #include "storage/log/age.h"
 #include "storage/log/directory.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/replica.h"
 
+#include <fcntl.h>
 #include <inttypes.h>
+#include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
+
+static const char memory_file_name[] = "recovery-checkpoint";
+
+/* The content of that file. */
+struct memory_checkpoint {
+    struct log_checkpoint checkpoint;
+    uint64_t crc;
+};
+
+/* Returns true if `next` differs from `saved` only in what a reboot discards with the records. */
+static bool
+is_volatile_change(const struct log_checkpoint *saved, const struct log_checkpoint *next)
+{
+    return !(next->flags & CHECKPOINT_REPLICATED) && next->flags == saved->flags &&
+           next->generation == saved->generation && next->sequence == saved->sequence &&
+           memcmp(next->topic_id, saved->topic_id, STORAGE_ID_BYTES) == 0;
+}
+
+/* Replaces the checkpoint from the disk, and returns true, if `dir` has a later one. */
+static bool
+read_memory_checkpoint(const char *dir, struct log_checkpoint *checkpoint)
+{
+    struct memory_checkpoint file;
+    char *path = files_path(dir, memory_file_name);
+    int fd = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    free(path);
+    if (fd < 0)
+        return false;
+    bool applies = read(fd, &file, sizeof file) == (ssize_t)sizeof file &&
+                   file.crc == crc32c_extend(0, &file.checkpoint, sizeof file.checkpoint) &&
+                   is_volatile_change(checkpoint, &file.checkpoint);
+    close(fd);
+    if (applies)
+        *checkpoint = file.checkpoint;
+    return applies;
+}
+
+int
+log_read_checkpoint(const struct log_manager *manager, const struct log_options *options,
+    struct log_checkpoint *checkpoint)
+{
+    const struct checkpoint_ops *checkpoints = &manager->options.checkpoints;
+    int rc =
+        checkpoints->load(checkpoints->context, options->topic_id, options->partition, checkpoint);
+    char *dir = rc == 0 && options->flags & SHM_FLAG_MEMORY ? log_dir(manager, options) : NULL;
+    if (dir)
+        (void)read_memory_checkpoint(dir, checkpoint);
+    free(dir);
+    return rc;
+}
 
 static enum log_loss
 loss_of(const struct log_checkpoint *checkpoint)
@@ -30,6 +85,8 @@ log_load_checkpoint(struct log *log)
         return rc;
     if (rc == CHECKPOINT_NONE)
         log->checkpoint = (struct log_checkpoint){0};
+    else if (log->in_memory)
+        log->is_checkpoint_in_memory = read_memory_checkpoint(log->dir, &log->checkpoint);
     memcpy(log->checkpoint.topic_id, log->options.topic_id, STORAGE_ID_BYTES);
     log->checkpoint.partition = log->options.partition;
     log->start_offset = log->checkpoint.log_start_offset;
@@ -92,18 +149,44 @@ log_first_checkpoint(struct log *log)
     return checkpoint;
 }
 
-void
-log_set_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
+static void
+set_checkpoint(struct log *log, const struct log_checkpoint *checkpoint, bool is_in_memory)
 {
     pthread_mutex_lock(&log->manager->mutex);
     log->checkpoint = *checkpoint;
+    log->is_checkpoint_in_memory = is_in_memory;
     pthread_mutex_unlock(&log->manager->mutex);
+}
+
+void
+log_set_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
+{
+    if (log->is_checkpoint_in_memory)
+        (void)files_remove(log->dir, memory_file_name);
+    set_checkpoint(log, checkpoint, false);
+}
+
+bool
+log_write_memory_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
+{
+    if (!log->in_memory || !is_volatile_change(&log->checkpoint, checkpoint))
+        return false;
+    const struct memory_checkpoint file = {
+        *checkpoint, crc32c_extend(0, checkpoint, sizeof *checkpoint)};
+    char *path = files_path(log->dir, memory_file_name);
+    bool is_written = path && file_replace(path, &file, sizeof file, FILE_SYNC_NONE) == 0;
+    free(path);
+    if (is_written)
+        set_checkpoint(log, checkpoint, true);
+    return is_written;
 }
 
 int
 log_write_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
 {
     const struct checkpoint_ops *checkpoints = &log->manager->options.checkpoints;
+    if (log_write_memory_checkpoint(log, checkpoint))
+        return 0;
     /* A checkpoint without its directory would be evidence of a loss. */
     int rc = log_flush_directory(log);
     if (rc == 0)

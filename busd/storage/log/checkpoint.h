@@ -25,7 +25,19 @@ int log_save_stamped_checkpoint(struct log *log, struct log_checkpoint checkpoin
 /** Saves a checkpoint unchanged. Returns 0 or an error. Requires manager->checkpoint_lock. */
 int log_write_checkpoint(struct log *log, const struct log_checkpoint *checkpoint);
 
-/** Records that a checkpoint has been saved. Requires manager->checkpoint_lock. */
+/**
+ * Saves the progress of an unreplicated memory topic next to its segments, so that it costs no
+ * write to the disk. Returns false if the checkpoint must go to the disk instead: for any other
+ * log, for changes that must survive a reboot, and after an error. Requires
+ * manager->checkpoint_lock.
+ */
+bool log_write_memory_checkpoint(struct log *log, const struct log_checkpoint *checkpoint);
+
+/** Reads the last checkpoint of a closed log. Returns 0, CHECKPOINT_NONE or an error. */
+int log_read_checkpoint(const struct log_manager *manager, const struct log_options *options,
+    struct log_checkpoint *checkpoint);
+
+/** Records that a checkpoint has been saved on disk. Requires manager->checkpoint_lock. */
 void log_set_checkpoint(struct log *log, const struct log_checkpoint *checkpoint);
 
 /** Returns the last saved checkpoint, without waiting for a save. Takes manager->mutex. */

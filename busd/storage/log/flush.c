@@ -229,6 +229,49 @@ checkpoints_differ(const struct log_checkpoint *a, const struct log_checkpoint *
            a->flags != b->flags || memcmp(&a->arrivals, &b->arrivals, sizeof a->arrivals) != 0;
 }
 
+/*
+ * Returns true if the save does more than shorten a recovery. Compaction, for one, takes only the
+ * segments before both checkpoints. Requires log->mutex.
+ */
+static bool
+is_save_urgent(
+    const struct log *log, const struct log_checkpoint *next, const struct log_checkpoint *saved)
+{
+    bool delays_compaction =
+        next->segment_base != saved->segment_base || txns_need_save(log, next->segment_base);
+    return delays_compaction || next->generation != saved->generation ||
+           next->flags != saved->flags;
+}
+
+/* Updates the schedule, and returns true if the checkpoints are due. Requires log->mutex. */
+static bool
+is_save_due(struct log *log, const struct log_checkpoint *next, const struct log_checkpoint *saved)
+{
+    struct log_manager *manager = log->manager;
+    struct background_flush *flush = &log->background;
+    int64_t now_ms = clock_mono_ms();
+    pthread_mutex_lock(&manager->mutex);
+    if (checkpoints_differ(next, saved) || txns_need_save(log, log->end_offset)) {
+        save_schedule_change(&flush->schedule, now_ms, log->growth_bytes - flush->scheduled_bytes);
+        flush->scheduled_bytes = log->growth_bytes;
+    }
+    bool is_due =
+        manager->flushes.is_final ||
+        now_ms >= save_schedule_due_ms(&flush->schedule, manager->config.checkpoint_interval_ms, 0);
+    pthread_mutex_unlock(&manager->mutex);
+    return is_due || is_save_urgent(log, next, saved);
+}
+
+/* After a clean stop and a reboot, the offsets of a memory topic continue where they ended. */
+static bool
+must_move_to_disk(struct log *log)
+{
+    pthread_mutex_lock(&log->manager->mutex);
+    bool must_move = log->manager->flushes.is_final && log->is_checkpoint_in_memory;
+    pthread_mutex_unlock(&log->manager->mutex);
+    return must_move;
+}
+
 int
 log_background_flush(struct log *log, struct log_checkpoint *checkpoint, bool *advanced)
 {
@@ -240,12 +283,14 @@ log_background_flush(struct log *log, struct log_checkpoint *checkpoint, bool *a
     int rc = log_tail(log, &tail);
     if (rc == 0)
         compute_checkpoint(log, checkpoint);
+    bool is_due = rc == 0 && is_save_due(log, checkpoint, &saved);
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0 || tail.state != SHM_STATE_OPEN)
         return 0;
     rc = log_flush(log, tail.end_offset, clock_mono_ns() + BACKGROUND_FLUSH_TIMEOUT_MS * NS_PER_MS);
-    if (rc == LOG_FLUSHED)
-        txns_save(log);
-    *advanced = rc == LOG_FLUSHED && checkpoints_differ(checkpoint, &saved);
-    return rc < 0 ? rc : 0;
+    if (rc != LOG_FLUSHED || !is_due)
+        return rc < 0 ? rc : 0;
+    txns_save(log);
+    *advanced = checkpoints_differ(checkpoint, &saved) || must_move_to_disk(log);
+    return 0;
 }

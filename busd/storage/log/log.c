@@ -170,6 +170,8 @@ log_bounds(struct log *log, struct log_bounds *bounds)
             .replicated_offset = log_is_replicated(log) ? log->replicated_offset : tail.end_offset,
             .flush_wanted = flush_wanted(log),
             .epoch_start_offset = epoch_start_offset(log),
+            .growth_bytes = log->growth_bytes,
+            .is_volatile = log->in_memory && !log_is_replicated(log),
             .role = log->options.role,
             .leader_epoch = log->options.leader_epoch,
             .generation = log->generation_number,

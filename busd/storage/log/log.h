@@ -64,6 +64,8 @@ struct log_bounds {
     int64_t replicated_offset;  /* see log_set_watermarks(); end offset if unreplicated */
     int64_t flush_wanted;       /* acks=all waits for flushes up to here; at most the end offset */
     int64_t epoch_start_offset; /* where a leader's epoch starts; end offset on a follower */
+    int64_t growth_bytes;       /* appended since the log was opened */
+    bool is_volatile;           /* an unreplicated memory topic: a reboot discards all records */
     enum log_role role;
     int32_t leader_epoch;
     uint32_t generation;

@@ -11,6 +11,7 @@
 #ifndef STORAGE_LOG_LOG_INTERNAL_H
 #define STORAGE_LOG_LOG_INTERNAL_H
 
+#include "runtime/save_schedule.h"
 #include "shm/partition.h"
 #include "storage/cleaner/state.h"
 #include "storage/cleaner/throttler.h"
@@ -35,6 +36,7 @@ struct background_flushes {
     int64_t pass_started_ms;   /* 0 if no pass is running */
     struct log *due;           /* queue of the logs that a pass has scheduled */
     int users;                 /* the pass and its jobs; the last one saves the checkpoints */
+    bool is_final;             /* log_manager_final_flush() is running */
 };
 
 /** A log's part of struct background_flushes. */
@@ -43,6 +45,8 @@ struct background_flush {
     int64_t started_ms;      /* 0 if no flush is running */
     bool has_checkpoint;     /* `checkpoint` is flushed, and has yet to be saved */
     struct log_checkpoint checkpoint;
+    struct save_schedule schedule; /* of the recovery and transaction checkpoints */
+    int64_t scheduled_bytes;       /* the part of log->growth_bytes that `schedule` has counted */
 };
 
 /** The state of storage/manager/reclaim.c. Only the maintenance thread uses the plain members. */
@@ -205,6 +209,7 @@ struct log {
     int64_t replica_batch_bytes; /* of the batch that a follower is making space for, or 0 */
     int64_t end_offset;          /* last value read from the tail; only a truncation lowers it */
     int64_t end_position;        /* in the active segment */
+    int64_t growth_bytes;        /* appended since the log was opened */
     int64_t lost_end_offset;     /* the end of a memory topic when its active segment was deleted */
     int64_t idle_offset;         /* end offset at the last maintenance pass */
     struct arrivals arrivals;    /* see storage/log/age.h */
@@ -219,6 +224,7 @@ struct log {
 
     /* As last saved. To read it takes manager->mutex or checkpoint_lock, and to change it both. */
     struct log_checkpoint checkpoint;
+    bool is_checkpoint_in_memory; /* see log_write_memory_checkpoint(); guarded like `checkpoint` */
     struct background_flush background;
 
     struct space *space;      /* NULL in memory and on another file system; immutable */

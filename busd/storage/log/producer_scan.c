@@ -236,7 +236,7 @@ producer_scan_before_delete(struct log *log, int64_t offset)
     if (rc == 0 && scan.from < offset)
         return PRODUCER_SCAN_MORE;
     bool has_state = rc == 0;
-    if (has_state && (rc = ops->persist(ops->context, log)) >= 0)
+    if (has_state && (rc = ops->persist(ops->context, log, offset)) >= 0)
         return 0;
     if (has_state && rc != -BUS_ERR_DISK_FULL && !log_space_is_short(log))
         return err_prefix(rc, "%s: cannot save producer state before deleting records", log->name);

@@ -29,8 +29,8 @@ struct producer_state_ops {
     int64_t (*scanned_offset)(void *context, struct log *log);
     /** Applies a range, which may overlap earlier ones. A range that leaves a gap is ignored. */
     void (*apply)(void *context, struct log *log, const struct scanned_range *range);
-    /** Makes the state durable before records are deleted. Returns 0 or an error. */
-    int (*persist)(void *context, struct log *log);
+    /** Makes the state durable before the records below `offset` go. Returns 0 or an error. */
+    int (*persist)(void *context, struct log *log, int64_t offset);
     /**
      * Durably forgets the batches from `offset` on, before a truncation. Unless it is NULL,
      * `replacement` gives the state of the earlier ones, as the leader has serialized it; an empty

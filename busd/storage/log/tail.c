@@ -53,6 +53,7 @@ advance_end(struct log *log, const struct shm_tail *tail)
         log->appended_records += tail->end_offset - log->end_offset;
         log->appended_bytes += tail->position - log->end_position;
     }
+    log->growth_bytes += tail->position - log->end_position;
     log->end_offset = tail->end_offset;
     log->end_position = tail->position;
 }

@@ -566,6 +566,20 @@ txns_cleanable_offset(const struct log *log)
     return min_i64(txns->saved_stable_offset, has_unknown ? txns->unknown.first_offset : INT64_MAX);
 }
 
+static bool
+has_obsolete_entries(const struct log *log)
+{
+    const struct log_txns *txns = log->txns;
+    return txn_index_starts_below(&txns->index, txns->compacted_offset) ||
+           txn_index_is_mostly_below(&txns->index, log->segments[0]->base_offset);
+}
+
+bool
+txns_need_save(const struct log *log, int64_t offset)
+{
+    return log->txns && (log->txns->saved_offset < offset || has_obsolete_entries(log));
+}
+
 /* What a save writes without log->mutex. */
 struct txn_save {
     uint64_t version;
@@ -589,8 +603,7 @@ prepare_save(struct log *log, struct txn_save *save)
     int64_t deleted_offset = log->segments[0]->base_offset;
     recent_txns_forget(&txns->recent, deleted_offset); /* even if every save fails */
     int64_t offset = max_i64(log_read_limit(log, &tail, LOG_READ_DURABLE), txns->saved_offset);
-    if (txn_index_starts_below(&txns->index, txns->compacted_offset) ||
-        txn_index_is_mostly_below(&txns->index, deleted_offset))
+    if (has_obsolete_entries(log))
         save->min_offset = max_i64(txns->compacted_offset, deleted_offset);
     if (offset < txns->recent.min_offset || (offset == txns->saved_offset && save->min_offset == 0))
         return SAVE_SKIPPED;

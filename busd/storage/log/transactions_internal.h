@@ -68,6 +68,12 @@ void txns_compacted(struct log *log, int64_t offset);
 int64_t txns_cleanable_offset(const struct log *log);
 
 /**
+ * Returns true if the transaction checkpoint is below `offset`, or the index has entries to remove.
+ * Requires log->mutex.
+ */
+bool txns_need_save(const struct log *log, int64_t offset);
+
+/**
  * Advances the transaction checkpoint to the committed end of the log, and logs a failure. Hold no
  * lock. Thread: the log's background flush. Blocks: on disk I/O.
  */

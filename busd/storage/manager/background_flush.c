@@ -37,6 +37,7 @@ struct checkpoint_batch {
     struct log_checkpoint *checkpoints;
     struct log **logs;
     size_t count, checkpoint_capacity, log_capacity;
+    bool is_final;
 };
 
 /* Returns true if an eviction, a truncation or DeleteRecords has superseded the checkpoint. */
@@ -54,6 +55,7 @@ static void
 collect_checkpoints(struct log_manager *manager, struct checkpoint_batch *batch)
 {
     pthread_mutex_lock(&manager->mutex);
+    batch->is_final = manager->flushes.is_final;
     for (struct log *log = manager->logs; log; log = log->next) {
         struct background_flush *flush = &log->background;
         if (flush->has_checkpoint && !is_stale(&flush->checkpoint, &log->checkpoint) &&
@@ -68,6 +70,23 @@ collect_checkpoints(struct log_manager *manager, struct checkpoint_batch *batch)
     pthread_mutex_unlock(&manager->mutex);
 }
 
+/* Saves the checkpoints that need no disk. Moves the others to the front, and returns their count.
+ */
+static size_t
+save_memory_checkpoints(struct checkpoint_batch *batch)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < batch->count; i++) {
+        struct log *log = batch->logs[i];
+        if (log_write_memory_checkpoint(log, &batch->checkpoints[i]))
+            continue;
+        batch->logs[i] = batch->logs[count];
+        batch->logs[count] = log;
+        batch->checkpoints[count++] = batch->checkpoints[i];
+    }
+    return count;
+}
+
 static int
 save_checkpoints(struct log_manager *manager)
 {
@@ -75,18 +94,22 @@ save_checkpoints(struct log_manager *manager)
     struct checkpoint_batch batch = {0};
     pthread_mutex_lock(&manager->checkpoint_lock);
     collect_checkpoints(manager, &batch);
+    size_t disk_count = batch.is_final ? batch.count : save_memory_checkpoints(&batch);
     int rc = 0;
-    if (batch.count > 0)
-        rc = checkpoints->save(checkpoints->context, batch.checkpoints, batch.count);
-    for (size_t i = 0; rc == 0 && i < batch.count; i++)
+    if (disk_count > 0)
+        rc = checkpoints->save(checkpoints->context, batch.checkpoints, disk_count);
+    for (size_t i = 0; rc == 0 && i < disk_count; i++)
         log_set_checkpoint(batch.logs[i], &batch.checkpoints[i]);
     /* Relaxed: it publishes no other data. Pairs with log_manager_checkpoints_fail(). */
     if (!atomic_exchange_explicit(&manager->save_failed, rc < 0, memory_order_relaxed) && rc < 0)
         trace(TRACE_ERROR, "cannot save checkpoints: %s", err_text());
     pthread_mutex_unlock(&manager->checkpoint_lock);
     pthread_mutex_lock(&manager->mutex);
-    for (size_t i = 0; i < batch.count; i++)
+    for (size_t i = 0; i < batch.count; i++) {
+        if (rc == 0)
+            save_schedule_reset(&batch.logs[i]->background.schedule);
         unpin_log(batch.logs[i]);
+    }
     pthread_mutex_unlock(&manager->mutex);
     free(batch.checkpoints);
     free(batch.logs);
@@ -235,16 +258,27 @@ log_manager_flush(struct log_manager *manager)
     return end_pass(manager);
 }
 
+static void
+set_final(struct log_manager *manager, bool is_final)
+{
+    pthread_mutex_lock(&manager->mutex);
+    manager->flushes.is_final = is_final;
+    pthread_mutex_unlock(&manager->mutex);
+}
+
 int
 log_manager_final_flush(struct log_manager *manager, int64_t timeout_ms)
 {
     int64_t until_ms = clock_mono_ms() + timeout_ms;
     while (log_manager_maintain(manager, true) > 0 && clock_mono_ms() < until_ms)
         continue;
+    set_final(manager, true);
     begin_pass(manager);
     if (manager->options.flusher)
         worker_drain(manager->options.flusher);
-    return end_pass(manager);
+    int rc = end_pass(manager);
+    set_final(manager, false);
+    return rc;
 }
 
 int64_t

@@ -243,6 +243,7 @@ maintenance_config_from_settings(const struct settings *settings)
         .retention_delay_ms = settings_int(settings, BROKER_LOG_INITIAL_TASK_DELAY_MS),
         .backoff_ms = settings_int(settings, BROKER_LOG_CLEANER_BACKOFF_MS),
         .producer_expiration_ms = settings_int(settings, BROKER_PRODUCER_ID_EXPIRATION_MS),
+        .checkpoint_interval_ms = settings_int(settings, BROKER_CHECKPOINT_INTERVAL_MS),
         .dedupe_bytes = (size_t)settings_int(settings, BROKER_LOG_CLEANER_DEDUPE_BUFFER_SIZE),
         .bytes_per_second_max = settings_int(settings, BROKER_LOG_CLEANER_IO_MAX_BYTES_PER_SECOND),
         .busy_bytes_per_second =

@@ -176,7 +176,7 @@ void log_manager_request_prealloc(struct log_manager *manager);
 
 /**
  * Has the flusher flush every log that has unflushed data, and then save the checkpoints that
- * advanced in one transaction. Call it every flush.interval.ms. A log that cannot be flushed goes
+ * are due in one transaction. Call it every flush.interval.ms. A log that cannot be flushed goes
  * OFFLINE. Returns 0, or the error if this call failed to save checkpoints; all errors are logged.
  * Thread: any but the flusher's. Blocks: to save checkpoints, and without a flusher, to flush.
  */

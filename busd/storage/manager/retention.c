@@ -412,10 +412,9 @@ static bool
 is_due_by_age(
     const struct log_manager *manager, const struct log_options *options, int64_t base_offset)
 {
-    const struct checkpoint_ops *checkpoints = &manager->options.checkpoints;
     const struct age_clock *clock = &manager->options.clock;
     struct log_checkpoint saved;
-    if (checkpoints->load(checkpoints->context, options->topic_id, options->partition, &saved) != 0)
+    if (log_read_checkpoint(manager, options, &saved) != 0)
         return true;
     const struct arrivals arrivals = log_saved_arrivals(manager, &saved);
     int64_t first_ms = arrivals_time_ms(&arrivals, base_offset);

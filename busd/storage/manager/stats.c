@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "record/batch.h"
+#include "storage/log/checkpoint.h"
 #include "storage/manager/manager_internal.h"
 
 #include <errno.h>
@@ -88,10 +89,8 @@ bool
 log_peek_stats(
     struct log_manager *manager, const struct log_options *options, struct partition_stats *stats)
 {
-    const struct checkpoint_ops *checkpoints = &manager->options.checkpoints;
     struct log_checkpoint checkpoint;
-    int rc =
-        checkpoints->load(checkpoints->context, options->topic_id, options->partition, &checkpoint);
+    int rc = log_read_checkpoint(manager, options, &checkpoint);
     if (rc != 0)
         checkpoint = (struct log_checkpoint){0};
     *stats = (struct partition_stats){.start_offset = checkpoint.log_start_offset,

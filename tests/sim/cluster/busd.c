@@ -310,6 +310,9 @@ open_process(struct service *service)
      * Health reports files that differ, so they would be a second fault beside a bad host. */
     if (sim_host_current()->node % 2 == 0 && !cluster.has_one_bad_host)
         MUST(settings_set_named(&p->settings, "min.insync.replicas", "1") == 0);
+    /* Few runs last as long as the default interval. A bad host's faults aim below a checkpoint. */
+    if (cluster.has_one_bad_host || cluster.session_ms % 3 != 0)
+        MUST(settings_set(&p->settings, BROKER_CHECKPOINT_INTERVAL_MS, "0") == 0);
     int rc = open_storage(p);
     if (rc == 0)
         rc = open_controller(p, &service->identity);

@@ -11,6 +11,7 @@ import tap
 
 SETTINGS = {
     **harness.SMALL_SEGMENTS,
+    **harness.EAGER_CHECKPOINTS,
     "flush.interval.ms": 50,
     "log.retention.check.interval.ms": 100,
 }

@@ -15,6 +15,7 @@ from workload import Workload, send
 
 SETTINGS = {
     **harness.SMALL_SEGMENTS,
+    **harness.EAGER_CHECKPOINTS,
     "flush.interval.ms": 50,
     "log.retention.check.interval.ms": 100,
 }

@@ -18,6 +18,7 @@ CALLS = {"fsync": "t-0", "fdatasync": ".clean", "rename": "t-0", "unlink": "t-0"
 POINTS_MAX = 40
 SETTINGS = {
     **harness.SMALL_SEGMENTS,
+    **harness.EAGER_CHECKPOINTS,
     "flush.interval.ms": 50,
     "log.cleaner.backoff.ms": 20,
 }

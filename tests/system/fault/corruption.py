@@ -17,7 +17,7 @@ import tap
 
 SEED = int(os.environ.get("SHMBUS_SEED", "9"))
 RECORDS = 4000
-SETTINGS = {**harness.SMALL_SEGMENTS, "flush.interval.ms": 50}
+SETTINGS = {**harness.SMALL_SEGMENTS, **harness.EAGER_CHECKPOINTS, "flush.interval.ms": 50}
 
 
 # ---- the log to corrupt -------------------------------------------------------------------------

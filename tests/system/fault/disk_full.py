@@ -17,6 +17,7 @@ PARTITIONS = 16  # the number that a producer attaches before it writes
 SETTINGS = {
     **harness.SMALL_SEGMENTS,
     "log.segment.preallocate.bytes": 65536,
+    **harness.EAGER_CHECKPOINTS,
     "flush.interval.ms": 100,
 }
 # Settings that make a producer report a full disk quickly.

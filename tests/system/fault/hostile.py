@@ -23,6 +23,7 @@ RSS_MARGIN_KIB = 24 << 10
 SETTINGS = {
     **harness.SMALL_SEGMENTS,
     "log.segment.preallocate.bytes": 65536,
+    **harness.EAGER_CHECKPOINTS,
     "flush.interval.ms": 50,
     "topic.access.direct": f"self,user:{harness.NOBODY}",
 }

@@ -12,7 +12,7 @@ import harness
 import history
 import tap
 
-SETTINGS = {**harness.SMALL_SEGMENTS, "flush.interval.ms": 50}
+SETTINGS = {**harness.SMALL_SEGMENTS, **harness.EAGER_CHECKPOINTS, "flush.interval.ms": 50}
 THROTTLE = "worker.pause_us=200"  # keeps the test from filling the disk
 # Settings that make a producer report errors quickly.
 SHORT_TIMEOUTS = ("delivery.timeout.ms=1000", "max.block.ms=500", THROTTLE)

@@ -140,7 +140,7 @@ def create_and_delete_topic(call):
 def rolls(call, acks):
     """Segments fill and roll under a producer that outlives every crash."""
     crashes = 0
-    settings = dict(harness.SMALL_SEGMENTS, **{"flush.interval.ms": 50})
+    settings = {**harness.SMALL_SEGMENTS, **harness.EAGER_CHECKPOINTS, "flush.interval.ms": 50}
     with harness.Bus(settings=settings) as bus:
         armed = bus.directory / "armed"
         bus.start()

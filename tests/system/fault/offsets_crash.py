@@ -147,7 +147,8 @@ def crash_during_save(loses_power):
     """Keeps committing until busd saves the offsets to LMDB, and during the save."""
     state, seen = [(-1, -1)] * GROUPS, [-1] * GROUPS
     # Disable log checkpoints, so that only offsets are written to LMDB.
-    with harness.Bus(settings={"flush.interval.ms": 3600000}) as bus:
+    settings = {"flush.interval.ms": 3600000, **harness.EAGER_CHECKPOINTS}
+    with harness.Bus(settings=settings) as bus:
         disk, when = Disk(bus), bus.directory / "now"
         disk.start()
         bus.busctl("topic", "create", "t")

@@ -45,6 +45,8 @@ REPORT = re.compile(
 # Matches the health checks that report state which busd could not load.
 NOT_LOADED = re.compile("unusable|offsets_unreadable")
 
+# Every background flush saves the checkpoints, so that faults also hit those saves.
+EAGER_CHECKPOINTS = {"log.flush.offset.checkpoint.interval.ms": 0}
 # The minimum segment size, so that tests roll segments without filling the disk.
 SMALL_SEGMENTS = {"log.segment.bytes": 1 << 20, "log.segment.preallocate.bytes": 1 << 20}
 

@@ -9,7 +9,7 @@ import harness
 import history
 import tap
 
-SETTINGS = {**harness.SMALL_SEGMENTS, "flush.interval.ms": 100}
+SETTINGS = {**harness.SMALL_SEGMENTS, **harness.EAGER_CHECKPOINTS, "flush.interval.ms": 100}
 SEGMENTS = 6
 # Slows down each unlink, so that waiting for all of them would be noticeable.
 SLOW = "before:unlink@.log:1+:delay:400"

@@ -372,17 +372,78 @@ test_saved_after_flush(void)
         /* There is always a write between the flush and the save. */
         CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
         CU_ASSERT_EQUAL(produce(6, 0, i, 1, NULL), 0);
-        api_fixture_advance(&f, 5000);
+        api_fixture_advance(&f, 60000);
         CU_ASSERT_EQUAL(
             metastore_table_each(f.metastore, METASTORE_PRODUCERS, read_snapshot, entry), 0);
         CU_ASSERT_EQUAL(entry[0], entry[1]);
         CU_ASSERT_EQUAL(entry[0], i == 0 ? -1 : 2 * i);
     }
     CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
-    api_fixture_advance(&f, 5000);
+    api_fixture_advance(&f, 60000);
     CU_ASSERT_EQUAL(
         metastore_table_each(f.metastore, METASTORE_PRODUCERS, read_snapshot, entry), 0);
     CU_ASSERT_EQUAL(entry[0], 12);
+    tear_down();
+}
+
+/** Lets time pass, and returns the end offset of the snapshot, or -1. */
+static int64_t
+snapshot_end_after(int64_t ms)
+{
+    int64_t entry[2] = {-1, -1};
+    CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
+    api_fixture_advance(&f, ms);
+    CU_ASSERT_EQUAL(
+        metastore_table_each(f.metastore, METASTORE_PRODUCERS, read_snapshot, entry), 0);
+    return entry[0];
+}
+
+static void
+test_large_state_saved_rarely(void)
+{
+    int64_t start;
+    set_up(NULL);
+    for (int64_t id = 1; id <= 1000; id++)
+        CU_ASSERT_EQUAL(produce(id, 0, 0, 1, NULL), 0);
+    CU_ASSERT_EQUAL(snapshot_end_after(5000), 1000);
+    CU_ASSERT_EQUAL(produce(1, 0, 1, 1, NULL), 0);
+    struct cached_log *log = log_cache_find(&f.broker.cache, api_fixture_topic_id(&f, "t").b, 0);
+    CU_ASSERT_EQUAL(log_delete_records(log->log, 1000, &start), 0);
+    CU_ASSERT_EQUAL(snapshot_end_after(9 * 60000), 1000);
+    CU_ASSERT_EQUAL(snapshot_end_after(2 * 60000), 1001);
+    CU_ASSERT_EQUAL(produce(1, 0, 2, 1, NULL), 0);
+    CU_ASSERT_EQUAL(delete_records(), 1002);
+    CU_ASSERT_EQUAL(snapshot_end_after(0), 1002);
+    tear_down();
+}
+
+static void
+test_memory_topic(void)
+{
+    static const char *const settings[] = {"storage.type=memory", NULL};
+    int64_t offset;
+    set_up(settings);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+    CU_ASSERT_EQUAL(delete_records(), 1);
+    CU_ASSERT_EQUAL(snapshot_end_after(3600000), -1);
+    api_fixture_restart(&f);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 1, &offset), 0);
+    CU_ASSERT_EQUAL(offset, 0);
+    tear_down();
+}
+
+static void
+test_release(void)
+{
+    set_up(NULL);
+    int64_t id = init_id(NULL).producer_id;
+    struct init_producer_id_request request = {.producer_id = id, .release = true};
+    CU_ASSERT_EQUAL(produce(id, 0, 0, 1, NULL), 0);
+    api_fixture_call(&f, 1, API_INIT_PRODUCER_ID, 4, &request);
+    CU_ASSERT_EQUAL(produce(id, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+    append(id, 1, 1); /* the tracker reads it after the release */
+    api_fixture_call(&f, 0, API_INIT_PRODUCER_ID, 4, &request);
+    CU_ASSERT_EQUAL(produce(id, 0, 9, 1, NULL), 0);
     tear_down();
 }
 
@@ -393,6 +454,7 @@ test_too_many_to_save(void)
     set_up(NULL);
     CU_ASSERT_EQUAL_FATAL(
         settings_set_named(&f.static_settings, "metadata.map.bytes", "1048576"), 0);
+    CU_ASSERT_EQUAL_FATAL(settings_set(&f.static_settings, BROKER_CHECKPOINT_INTERVAL_MS, "0"), 0);
     trackers_configure(f.broker.trackers);
     for (int64_t id = 1; id <= 12000; id++) {
         append(id, 0, 1);
@@ -657,6 +719,9 @@ static const struct unit_case cases[] = {
         test_direct_deleted_later},
     {"a failed save is retried", test_saved_later},
     {"a snapshot is not saved before its records are flushed", test_saved_after_flush},
+    {"a large state is saved rarely, but before its records go", test_large_state_saved_rarely},
+    {"the state of a memory topic is saved only at a stop", test_memory_topic},
+    {"only the connection that got a producer id can release it", test_release},
     {"snapshots stay within their space limit", test_too_many_to_save},
     {"idle producers expire, regardless of the wall clock", test_expiry},
     {"producers expire in idle partitions", test_expiry_of_all},

@@ -32,6 +32,47 @@ test_expires(void)
     offsets_fx_tear_down();
 }
 
+static void
+test_repeated_commit(void)
+{
+    enum { HOUR_MS = 3600000 };
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
+    const struct offsets_item item = {.topic = "t", .offset = 2};
+    const struct offsets_commit other = {
+        .group = "g", .items = &item, .count = 1, .retention_ms = -1};
+    CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &other, NULL, NULL), 0);
+    offsets_fx_commit("g", "t", 0, 1); /* it equals the cache, but not the pending commit */
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
+    int64_t end_offset = offsets_fx_end_of("g");
+    for (int hours = 1; hours <= 3; hours++) {
+        offsets_fx_advance(HOUR_MS);
+        offsets_fx_commit("g", "t", 0, 1);
+        CU_ASSERT_EQUAL(offsets_fx_end_of("g"), end_offset + hours / 2);
+    }
+    offsets_fx_advance(WEEK_MS - CHECK_MS);
+    offsets_fx_advance(1);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
+    offsets_fx_advance(2 * CHECK_MS);
+    offsets_fx_advance(1);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
+    offsets_fx_tear_down();
+}
+
+static void
+test_snapshot_interval(void)
+{
+    int saves = 0;
+    offsets_fx_set_up();
+    for (int second = 0; second < 120; second++) {
+        offsets_fx_commit("g", "t", 0, second);
+        offsets_fx_advance(1000);
+        saves += offsets_fx_state_log()->snapshot.dirty_count == 0;
+    }
+    CU_ASSERT(saves >= 2 && saves <= 3);
+    offsets_fx_tear_down();
+}
+
 static int
 count_committed(const char *const *groups)
 {
@@ -191,6 +232,8 @@ test_subscriptions_are_read_once(void)
 
 static const struct unit_case cases[] = {
     {"offsets expire", test_expires},
+    {"a repeated commit renews the offset, and is rarely written", test_repeated_commit},
+    {"the snapshot of few commits is saved once a minute", test_snapshot_interval},
     {"the check for expired offsets runs in time slices", test_check_yields},
     {"a pending commit keeps its offset from expiring", test_commit_at_the_last_moment},
     {"age accumulates across restarts and ignores the wall clock", test_ages_over_restarts},

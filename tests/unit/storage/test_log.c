@@ -771,6 +771,7 @@ test_memory_topic(void)
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 3);
+    CU_ASSERT_EQUAL(log_manager_final_flush(fixture.manager, 1000), 0);
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 3);

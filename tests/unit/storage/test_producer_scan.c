@@ -52,10 +52,11 @@ apply_range(void *context, struct log *log, const struct scanned_range *range)
 }
 
 static int
-persist(void *context, struct log *log)
+persist(void *context, struct log *log, int64_t offset)
 {
     struct state_spy *state = context;
     CU_ASSERT_PTR_EQUAL(log, fixture.storage.log);
+    CU_ASSERT(state->scanned >= offset);
     if (state->persist_error)
         return err_set(state->persist_error, "planted");
     state->persisted = state->scanned;
