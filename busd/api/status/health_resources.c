@@ -58,9 +58,10 @@ describe_use(const struct space_status *space, char *text, size_t size)
     if (space->full_in_ms > 0)
         snprintf(forecast, sizeof forecast, ", and is full in about %lld min",
             (long long)(space->full_in_ms / 60000 + 1));
-    snprintf(text + length, size - length, "; the data directory uses %lld of %lld MiB%s%s",
+    snprintf(text + length, size - length,
+        "; the data directory uses %lld of %lld MiB%s with a reserve of %lld MiB%s",
         (long long)(space->used / MIB), (long long)(space->capacity / MIB),
-        space->is_limited ? " (data.max.bytes)" : "", forecast);
+        space->is_limited ? " (data.max.bytes)" : "", (long long)(space->reserve / MIB), forecast);
 }
 
 static void

@@ -730,8 +730,9 @@ int
 log_preallocate(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    int64_t bytes = min_i64(expected_batch_bytes(&log->options), log->share_bytes / 4);
-    bytes = max_i64(bytes, requested_bytes(log));
+    /* A batch that may never come must neither take from the reserve nor count as a failure. */
+    int64_t bytes = log_space_is_short(log) && log->space ? 0 : log->share_bytes / 4;
+    bytes = max_i64(min_i64(bytes, expected_batch_bytes(&log->options)), requested_bytes(log));
     pthread_mutex_unlock(&log->mutex);
     int rc = log_run_now(log, add_space, bytes);
     return rc < 0 ? rc : 0;

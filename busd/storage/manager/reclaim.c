@@ -223,6 +223,7 @@ free_space(struct log_manager *manager, int64_t needed, bool has_grown)
     bool rejects =
         clock_mono_ms() < atomic_load_explicit(&manager->full_until_ms[0], memory_order_relaxed);
     struct cleaning cleaning = {config.cleaner_enabled, needed > 0 && !rejects};
+    space_update_reserve_file(&manager->space, needed > 0);
     log_manager_for_each(manager, clean_log, &cleaning);
     if (!has_all_logs)
         return true;

@@ -11,6 +11,7 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
@@ -236,8 +237,26 @@ available_for(const struct space_status *status, enum space_use use)
     /* A lowered limit or another program may have taken the reserve. Compaction keeps the state log
      * small, so progress needs to leave only what that compaction takes. */
     if (use == SPACE_PROGRESS)
-        return status->free - min_i64(status->reserve / 8, MIB);
+        return status->free - min_i64(status->reserve / 16, MIB);
     return status->available + (use == SPACE_DERIVED ? status->reserve / 4 : 0);
+}
+
+void
+space_update_reserve_file(struct space *space, bool is_needed)
+{
+    struct space_status status = space_read(space);
+    int64_t bytes = min_i64(status.reserve / 8, 2 * MIB);
+    char *path = files_path(space->data_dir, "reserve");
+    if (path && is_needed && status.free < bytes) {
+        (void)unlink(path);
+    } else if (path && status.available > -bytes / 4) {
+        int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+        if (fd >= 0 && fallocate(fd, 0, 0, bytes) < 0)
+            (void)unlink(path);
+        if (fd >= 0)
+            close(fd);
+    }
+    free(path);
 }
 
 int64_t

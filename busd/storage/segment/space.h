@@ -94,6 +94,13 @@ space_is_short(const struct space_status *status)
 /** Returns the capacity at the last reading, and sets *logs to the logs that share it, or to 1. */
 int64_t space_capacity(struct space *space, int64_t *logs);
 
+/**
+ * Keeps a little space in <data>/reserve, or frees it if `is_needed` and the file system is full.
+ * Call it while space is short: the logs then have no preallocation to give back if another program
+ * takes the rest. A failure is ignored. Thread: one at a time. Blocks: on disk I/O.
+ */
+void space_update_reserve_file(struct space *space, bool is_needed);
+
 /** Returns the size, from `current` to `target`, to which a file may grow. Pure. */
 int64_t space_grant(
     const struct space_status *status, enum space_use use, const struct prealloc_request *request);

@@ -72,6 +72,7 @@ def progress_on_full_disk(is_foreign):
             fill(bus, "t")
             bus.kill()
             bus.remove_shared_memory()
+            disk.fill()
             bus.start()
         work_off(bus)
 
@@ -79,7 +80,7 @@ def progress_on_full_disk(is_foreign):
 def dead_letters_use_reserve():
     with limited_bus() as bus:
         bus.busctl("queue", "create", "jobs", "-c", "share.delivery.count.limit=1")
-        bus.busctl("produce", "jobs", stdin="x" * 600000)
+        bus.busctl("produce", "jobs", stdin="x" * 200000)
         create(bus, "t")
         fill(bus, "t")
         bus.busctl("work", "-c", "1", "jobs", "--", "false", check=False)

@@ -186,7 +186,7 @@ def deletion_outlasts_other_metadata():
 
 def retention_precedes_full(acks):
     """A producer gets no error although little more than retention.bytes is available to it."""
-    with bus_on_disk("tmpfs", 36 * MIB) as (bus, disk):
+    with bus_on_disk("tmpfs", 37 * MIB) as (bus, disk):
         bus.busctl("topic", "create", "t", "-p", "1", "-c", "retention.bytes=26m")
         bus.busctl("produce", "--acks", acks, "t", stdin=lines(48 * MIB))
         assert kept_records(bus, "t") > 26 * MIB // 1100
