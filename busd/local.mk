@@ -231,6 +231,7 @@ libbusd_la_SOURCES += \
 	busd/storage/log/read.c \
 	busd/storage/log/replica.c \
 	busd/storage/log/replica.h \
+	busd/storage/log/reserve.h \
 	busd/storage/log/segment_swap.c \
 	busd/storage/log/segment_swap.h \
 	busd/storage/log/segments.c \

@@ -9,6 +9,7 @@
 #include "replication/replica_state.h"
 #include "shm/append.h"
 #include "storage/log/log.h"
+#include "storage/log/reserve.h"
 
 void
 commit_wait_begin(struct commit_wait *wait, struct cached_log *log, int64_t end_offset)

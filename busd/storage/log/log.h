@@ -106,19 +106,6 @@ enum { LOG_RETRY_MS = 10 };
 int log_append(struct log *log, const struct append_batch *batch, int64_t timeout_ms,
     struct append_result *result);
 
-/** Results of log_use_reserve(). */
-enum log_reserve_status {
-    LOG_RESERVE_UNUSED, /* the log does not lack space, or the reserve has none for the batch */
-    LOG_RESERVE_USED,   /* repeat the append now */
-    LOG_RESERVE_BUSY,   /* repeat it after LOG_RETRY_MS */
-};
-
-/**
- * Takes the space for one batch of busd's own, a marker or dead letters, from the reserve of the
- * disk. Call it after the append has failed. Blocks: to preallocate.
- */
-enum log_reserve_status log_use_reserve(struct log *log, const void *batch, size_t bytes);
-
 /** The upper limit of a read. */
 enum log_isolation {
     LOG_READ_VISIBLE = 0, /* for consumers: visible_offset */

@@ -12,6 +12,7 @@
 #include "record/batch_header.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/reserve.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/txn/state.h"

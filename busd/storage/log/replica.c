@@ -15,6 +15,7 @@
 #include "storage/log/log_internal.h"
 #include "storage/log/preallocate.h"
 #include "storage/log/segment_swap.h"
+#include "storage/log/reserve.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/log/transactions_internal.h"
