@@ -58,6 +58,8 @@ enum {
     IDLE_SCAN_STEP_MS = 50,        /* delay between two partitions of an idle scan */
 };
 
+enum { DEFAULT_MAP_BYTES = 256 << 20 }; /* metadata.map.bytes on a large host */
+
 enum { VALIDATOR_QUEUE_MAX = 64 }; /* each queued batch is a copy */
 
 struct daemon {
@@ -299,6 +301,9 @@ start_metastore(struct daemon *d)
         .map_bytes = (size_t)settings_int(&d->config->settings, BROKER_METADATA_MAP_BYTES),
         .node_id = (int32_t)settings_int(&d->config->settings, BROKER_NODE_ID),
     };
+    /* The default follows the memory, but the file may have grown while busd had more of it. */
+    if (!settings_is_set(&d->config->settings, BROKER_METADATA_MAP_BYTES))
+        options.map_bytes = DEFAULT_MAP_BYTES;
     return metastore_open(&options, &d->metastore);
 }
 

@@ -17,6 +17,8 @@ libbusd_la_SOURCES += \
 	busd/runtime/crash.h \
 	busd/runtime/host.c \
 	busd/runtime/host.h \
+	busd/runtime/host_memory.c \
+	busd/runtime/host_memory.h \
 	busd/runtime/loop.c \
 	busd/runtime/loop.h \
 	busd/runtime/priority.c \

@@ -13,6 +13,7 @@
 #include "daemon.h"
 #include "process/fd.h"
 #include "runtime/crash.h"
+#include "runtime/host_memory.h"
 
 #include <malloc.h>
 #include <sysexits.h>
@@ -86,6 +87,7 @@ static int
 run(enum config_command command, const struct config_flags *flags, int64_t start_ns)
 {
     static struct config config;
+    settings_fit_defaults(host_memory_bytes());
     int rc = config_load(flags, &config);
     if (rc < 0) {
         report_failure(command, rc);

@@ -5,11 +5,13 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/programs.h"
 #include "base/suggest.h"
 #include "config/protection.h"
 #include "config/setting_value.h"
 
+#include <inttypes.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -35,7 +37,8 @@ static const struct setting_def group_defs[] = {
 #undef X
 };
 
-static const struct setting_def broker_defs[] = {
+/* Only settings_fit_defaults() changes this table. */
+static struct setting_def broker_defs[] = {
 #define X(name, row, type, standard, min, max, unit, when, since, text)                            \
     SETTING_DEF(name, type, standard, min, max, unit, when, since, text),
 #include "config/broker.def"
@@ -344,6 +347,36 @@ parse_integral_defaults(void)
             continue;
         MUST(setting_value_parse(def, def->default_value, &value) == 0);
         integral_defaults[id] = value.number;
+    }
+}
+
+/* The default of each of these limits is at most the memory divided by `divisor`. */
+static const struct memory_share {
+    enum broker_setting id;
+    int64_t divisor;
+} memory_shares[] = {
+    {BROKER_CLIENTS_MAX_BYTES, 2},
+    {BROKER_CLIENT_MAX_BYTES, 4},
+    {BROKER_SOCKET_REQUEST_MAX_BYTES, 8},
+    {BROKER_GROUPS_MAX_BYTES, 16},
+    {BROKER_LOG_CLEANER_DEDUPE_BUFFER_SIZE, 8},
+    {BROKER_METADATA_MAP_BYTES, 2},
+    {BROKER_MIRRORS_MAX, 64 << 20},
+};
+
+void
+settings_fit_defaults(int64_t memory_bytes)
+{
+    enum { SHARES = sizeof memory_shares / sizeof memory_shares[0] };
+    enum { STEP_BYTES = 16 << 20 }; /* gives whole MiB, and room for a request with a full batch */
+    static char texts[SHARES][SETTING_FORMAT_BYTES];
+    memory_bytes = max_i64(memory_bytes / STEP_BYTES, 1) * STEP_BYTES;
+    for (size_t i = 0; i < SHARES; i++) {
+        struct setting_def *def = &broker_defs[memory_shares[i].id];
+        snprintf(texts[i], sizeof texts[i], "%" PRId64,
+            min_i64(
+                strtoll(def->default_value, NULL, 10), memory_bytes / memory_shares[i].divisor));
+        def->default_value = texts[i];
     }
 }
 

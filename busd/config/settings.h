@@ -133,6 +133,12 @@ struct settings {
  */
 bool setting_is_shared(unsigned broker_id);
 
+/**
+ * Lowers the defaults of the limits on memory to shares of `memory_bytes`. Call it before any
+ * setting is read.
+ */
+void settings_fit_defaults(int64_t memory_bytes);
+
 /** Initializes an empty layer without allocating. `parent` is borrowed and must outlive it. */
 void settings_init(struct settings *settings, const struct setting_table *table,
     enum setting_source source, const struct settings *parent);
