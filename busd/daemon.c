@@ -99,8 +99,6 @@ struct daemon {
     int64_t idle_scan_ended_ms;
     bool has_opened_all;       /* a scan for lack of disk space has begun */
     int64_t last_full_pass_ms; /* maintenance thread: time of the last pass over all logs */
-    bool trash_failed;         /* deleter: the error was logged */
-    bool backup_failed;        /* maintenance thread: the error was logged */
     int failure;               /* the error that stopped the loop, or 0 */
     char failure_text[ERR_TEXT_BYTES_MAX];
 };
@@ -388,15 +386,6 @@ stop_controller(struct daemon *d)
 
 /* ---- background threads ---------------------------------------------------------------------- */
 
-/** Logs the error of a periodic task once, and again only after the task has succeeded. */
-static void
-trace_error_once(bool *logged, int rc)
-{
-    if (rc < 0 && !*logged)
-        trace(TRACE_ERROR, "%s", err_text());
-    *logged = rc < 0;
-}
-
 static void
 start_background_flushes(void *context)
 {
@@ -412,6 +401,7 @@ run_maintenance(void *context)
     bool all = now - d->last_full_pass_ms >= MAINTENANCE_TICK_MS;
     if (all) {
         d->last_full_pass_ms = now;
+        trace_flush_repeats(false);
         struct wall_range wall;
         bool is_known = controller_wall_time(&d->controller, &clock_source_system, &wall);
         clock_monitor_poll(&d->clock_monitor, is_known ? &wall : NULL);
@@ -420,8 +410,8 @@ run_maintenance(void *context)
     if (log_manager_reclaim(d->manager) || remaining > 0)
         worker_wake_in(
             atomic_load_explicit(&d->maintenance, memory_order_acquire), MAINTENANCE_RETRY_MS);
-    if (all)
-        trace_error_once(&d->backup_failed, metastore_backup(d->metastore));
+    if (all && metastore_backup(d->metastore) < 0)
+        trace(TRACE_ERROR, "%s", err_text());
 }
 
 static int
@@ -461,7 +451,8 @@ empty_trash(void *context)
 {
     struct daemon *d = context;
     int64_t retry_ms;
-    trace_error_once(&d->trash_failed, log_manager_empty_trash(d->manager, &retry_ms));
+    if (log_manager_empty_trash(d->manager, &retry_ms) < 0)
+        trace(TRACE_ERROR, "%s", err_text());
     if (retry_ms >= 0)
         worker_wake_in(d->deleter, retry_ms);
 }
@@ -969,6 +960,7 @@ daemon_run(struct config *config, int64_t start_ns)
     struct daemon *d = &daemon;
     *d = (struct daemon){.config = config, .start_ns = start_ns};
     set_trace_level(&config->settings);
+    trace_limit_repeats();
     int rc = 0;
     size_t started = 0;
     while (rc == 0 && started < COMPONENTS)
@@ -987,6 +979,7 @@ daemon_run(struct config *config, int64_t start_ns)
     while (started-- > 0)
         if (components[started].stop)
             components[started].stop(d);
+    trace_flush_repeats(true);
     if (rc < 0)
         return err_set((enum bus_err) - rc, "%s", reason);
     trace(TRACE_INFO, "shutdown complete");

@@ -43,6 +43,8 @@ libbase_la_SOURCES = \
 	libbus/base/hex.h \
 	libbus/base/list.h \
 	libbus/base/math.h \
+	libbus/base/repeats.c \
+	libbus/base/repeats.h \
 	libbus/base/suggest.c \
 	libbus/base/suggest.h \
 	libbus/base/topic_id.h \

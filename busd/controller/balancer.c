@@ -19,9 +19,9 @@ static void
 note_failure(struct controller *controller, int rc)
 {
     struct balancer *balancer = &controller->balancer;
-    if (!balancer->logged_error && rc != -BUS_ERR_REQUEST_TIMED_OUT)
+    if (rc != -BUS_ERR_REQUEST_TIMED_OUT)
         trace(TRACE_WARNING, "cannot start moving replicas, will retry: %s", err_text());
-    balancer->logged_error = true;
+    balancer->is_retrying = true;
     balancer->retry_ms = controller_now_ms(controller) + RETRY_MS;
 }
 
@@ -75,7 +75,7 @@ balancer_run(struct controller *controller)
     if (rc < 0) {
         note_failure(controller, rc);
     } else if (plan.count > 0) {
-        if (!balancer->logged_error)
+        if (!balancer->is_retrying)
             trace(TRACE_NOTICE, "reassigning %zu partitions", plan.count);
         for (size_t at = 0; at < plan.count && balancer->pending < PENDING_MAX;) {
             at = plan_record(&plan, at, &record);
@@ -86,7 +86,7 @@ balancer_run(struct controller *controller)
         propose(controller, &record);
     } else {
         balancer->planned_index = controller->applied_index;
-        balancer->logged_error = false;
+        balancer->is_retrying = false;
     }
     plan_fini(&plan);
 }

@@ -65,7 +65,7 @@ struct controller {
         int64_t planned_index; /* of the image that needed no further moves */
         int64_t retry_ms;      /* no plan is made before this time */
         int pending;           /* proposals */
-        bool logged_error;
+        bool is_retrying;
     } balancer;
     bool is_leaving;
     struct fault_report report; /* see controller_report_faults() */

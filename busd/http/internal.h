@@ -90,7 +90,6 @@ struct http_server {
     struct token_bucket time_used;       /* in microseconds */
     int64_t paused_until_ms;
     int64_t accept_after_ms; /* see tls_is_overloaded() */
-    struct log_limit log_limit;
 };
 
 /* ---- server.c -------------------------------------------------------------------------------- */
@@ -98,7 +97,7 @@ struct http_server {
 /** Puts a connection into the run queue, unless it is there. */
 void http_schedule(struct http_connection *c);
 
-/** Logs a line about a client, unless the rate limit for this second is exhausted. */
+/** Logs a failure of a client with trace_failure(). */
 void http_log(const struct http_connection *c, const char *message);
 
 /* ---- connection.c ---------------------------------------------------------------------------- */

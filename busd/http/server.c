@@ -21,7 +21,6 @@ enum {
     CONNECTIONS_MAX = 64,                         /* that were admitted, and as many others */
     RESPONSE_BYTES_MAX = 2 * HTTP_BODY_BYTES_MAX, /* in all connections */
     ACCEPT_RETRY_MS = 100,                        /* when busd is out of descriptors or memory */
-    LOG_LINES_PER_SECOND = 2,
 };
 
 /* A fifth of the event loop's time, in microseconds. */
@@ -29,16 +28,15 @@ static const struct token_rate time_rate = {
     .tokens = 200000, .window_ms = 1000, .wait_ms_max = 100};
 
 static void
-trace_line(struct http_server *server, const char *subject, const char *message)
+trace_line(const char *subject, const char *message)
 {
-    if (log_limit_allow(&server->log_limit, clock_mono_ms(), LOG_LINES_PER_SECOND))
-        trace(TRACE_NOTICE, "HTTP client %s: %s", subject, message);
+    trace_failure("", "HTTP client %s: %s", subject, message);
 }
 
 void
 http_log(const struct http_connection *c, const char *message)
 {
-    trace_line(c->server, c->client.name, message);
+    trace_line(c->client.name, message);
 }
 
 /* ---- limits ---------------------------------------------------------------------------------- */
@@ -125,13 +123,13 @@ accept_client(struct http_server *server)
 {
     int fd = accept4(server->fd, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
     if (fd < 0 && errno != EAGAIN && errno != EINTR && errno != ECONNABORTED) {
-        trace_line(server, "not accepted", strerror(errno));
+        trace_line("not accepted", strerror(errno));
         server->paused_until_ms = clock_mono_ms() + ACCEPT_RETRY_MS;
     }
     server->may_accept = false;
     loop_fd_set_events(server->watch, LOOP_READABLE);
     if (fd >= 0 && http_connection_open(server, fd) < 0)
-        trace_line(server, "not accepted", err_text());
+        trace_line("not accepted", err_text());
     enforce_limit(server, count_others, CONNECTIONS_MAX,
         "closed, because it has too many connections without a login");
     if (server->tls && tls_is_overloaded(server->tls))

@@ -161,7 +161,7 @@ reopen(struct env *env, uint64_t reopen_count)
             mdb_env_close(env->lmdb);
             env->lmdb = NULL;
         } else {
-            trace(TRACE_NOTICE, "reopened %s/data.mdb after a failed write", env->dir);
+            trace_failure("", "reopened %s/data.mdb after a failed write", env->dir);
         }
         env->reopen_count++;
     }

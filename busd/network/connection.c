@@ -54,7 +54,7 @@ trace_close_reason(struct connection *c, const char *why)
 {
     char line[ERR_TEXT_BYTES_MAX + 32];
     snprintf(line, sizeof line, "closing connection: %s", why);
-    server_log(c->server, c->name, line);
+    server_log(c->name, line);
     c->logged_close = true;
 }
 
@@ -485,7 +485,7 @@ trace_truncated_request(struct connection *c)
 {
     if (!c->logged_close && frame_reader_buffered(&c->reader) > 0 &&
         !frame_reader_ready(&c->reader))
-        server_log(c->server, c->name, "client disconnected in the middle of a request");
+        server_log(c->name, "client disconnected in the middle of a request");
 }
 
 /** Returns true if the client has ended a finished connection, after complete requests only. */

@@ -22,7 +22,6 @@ enum {
     TIME_BUDGET_MS = 10,         /* handler time per quota entity and loop iteration */
     PRE_AUTH_BUDGET_MS = 5,      /* time for all unauthenticated clients per loop iteration */
     LINGER_MS = 2000,            /* time allowed to deliver the last responses before closing */
-    LOG_LINES_PER_SECOND = 10,   /* rate limit of log lines about clients */
     ENTITY_KEY_BYTES = 16,
     ENTITY_VALIDATIONS_MAX = 2, /* Batches in the validator per entity: one running and one queued.
                                    This bounds how long one entity can delay the others. */
@@ -66,7 +65,6 @@ struct quota_entity {
     char name[API_PRINCIPAL_BYTES]; /* the account of its first connection */
     UT_hash_handle hh;
     struct connection *blocked; /* FIFO of connections waiting for an in-flight slot */
-    bool logged_blocked;        /* the warning about that was logged */
     int64_t iteration_ms;       /* loop iteration that time_used_ms refers to */
     int64_t time_used_ms;       /* handler time used in that iteration */
     int deferred_count;         /* connections deferred because the time budget ran out */
@@ -154,15 +152,14 @@ struct server {
     size_t idle_freed_bytes; /* read buffers freed since memory was last returned to the system */
     int spare_fd;            /* closed briefly to reject a client when out of fds */
     bool quiesced;           /* no new requests are handled */
-    struct log_limit log_limit;    /* a hostile client must not flood the log */
     int64_t pre_auth_iteration_ms; /* loop iteration that pre_auth_since_ms refers to */
     int64_t pre_auth_since_ms;     /* when it first served an unauthenticated client */
 };
 
 /* ---- server.c -------------------------------------------------------------------------------- */
 
-/** Logs a line about a client, unless the rate limit for this second is exhausted. */
-void server_log(struct server *server, const char *subject, const char *message);
+/** Logs a failure of a client with trace_failure(). */
+void server_log(const char *subject, const char *message);
 
 /**
  * Returns true if this loop iteration has time left for an unauthenticated client. All of them

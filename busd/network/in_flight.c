@@ -13,10 +13,8 @@
 static void
 wait_for_slot(struct connection *c)
 {
-    if (!c->entity->logged_blocked)
-        server_log(c->server, c->name,
-            "delaying requests: too many are in flight (max.in.flight.requests.per.user)");
-    c->entity->logged_blocked = true;
+    server_log(
+        c->name, "delaying requests: too many are in flight (max.in.flight.requests.per.user)");
     DL_APPEND2(c->entity->blocked, c, blocked_prev, blocked_next);
     c->blocked = true;
 }

@@ -37,14 +37,9 @@ enum {
 /* ---- logging --------------------------------------------------------------------------------- */
 
 void
-server_log(struct server *server, const char *subject, const char *message)
+server_log(const char *subject, const char *message)
 {
-    int64_t now = clock_mono_ms();
-    int64_t suppressed = log_limit_advance(&server->log_limit, now);
-    if (suppressed > 0)
-        trace(TRACE_NOTICE, "suppressed %d more messages about clients", (int)suppressed);
-    if (log_limit_allow(&server->log_limit, now, LOG_LINES_PER_SECOND))
-        trace(TRACE_NOTICE, "%s: %s", subject, message);
+    trace_failure("", "%s: %s", subject, message);
 }
 
 /* ---- accepting ------------------------------------------------------------------------------ */
@@ -55,8 +50,8 @@ server_log(struct server *server, const char *subject, const char *message)
 static void
 reject_without_fds(struct server *server, int listening_fd)
 {
-    server_log(server, "connection rejected",
-        "busd is out of file descriptors; raise LimitNOFILE or ulimit -n");
+    server_log(
+        "connection rejected", "busd is out of file descriptors; raise LimitNOFILE or ulimit -n");
     if (server->spare_fd >= 0)
         close(server->spare_fd);
     int fd = accept4(listening_fd, NULL, NULL, SOCK_CLOEXEC);
@@ -72,7 +67,7 @@ server_accept(struct server *server, int listening_fd)
     if (fd < 0 && (errno == EMFILE || errno == ENFILE))
         reject_without_fds(server, listening_fd);
     else if (fd < 0 && errno != EAGAIN && errno != EINTR && errno != ECONNABORTED)
-        server_log(server, "cannot accept a connection", strerror(errno));
+        server_log("cannot accept a connection", strerror(errno));
     return fd;
 }
 

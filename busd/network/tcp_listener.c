@@ -357,7 +357,7 @@ accept_client(
     }
     int rc = fd >= 0 ? add_connection(endpoint, routed_to, fd) : 0;
     if (rc < 0 && rc != -BUS_ERR_NETWORK_EXCEPTION)
-        server_log(server, "connection rejected", err_text());
+        server_log("connection rejected", err_text());
 }
 
 static void
@@ -465,7 +465,7 @@ get_tunnel_port(struct session *session, int32_t node)
                        "protocol of %s to its listeners",
                        node, tcp->endpoint->name);
     if (rc < 0)
-        server_log(tcp->connection.server, session->name, err_text());
+        server_log(session->name, err_text());
     return rc;
 }
 

@@ -633,7 +633,7 @@ on_message(struct tunnels *tunnels, struct link *link, const struct transport_ev
     } else if (tunnels->server->quiesced) {
         send_close(tunnels, link, id);
     } else if (accept_tunnel(tunnels, link, open) < 0) {
-        server_log(tunnels->server, "connection rejected", err_text());
+        server_log("connection rejected", err_text());
     }
 }
 

@@ -275,7 +275,7 @@ on_accept(void *context, unsigned what)
     (void)what;
     int fd = server_accept(listener->server, listener->fd);
     if (fd >= 0 && add_connection(listener->server, fd) < 0)
-        server_log(listener->server, "connection rejected", err_text());
+        server_log("connection rejected", err_text());
 }
 
 int

@@ -30,7 +30,6 @@ struct topic_deletion {
     int expected;      /* logs still to be added */
     bool running;      /* a job is pending and owns `logs` */
     bool ended;        /* under the lock: the job finished with `rc` */
-    bool logged;       /* a failure was logged */
     int rc;
     int64_t retry_ms; /* time of the next attempt; -1: none scheduled */
     struct topic_deletion *prev, *next;
@@ -73,10 +72,9 @@ delete_files(struct topic_deletion *deletion)
             deletion->pending.topic, err_text());
     if (rc == 0 && deletion->moved < 0)
         rc = controller_finish_deletion(deletion->deletions->controller, &deletion->pending.id);
-    if (rc < 0 && !deletion->logged)
+    if (rc < 0)
         trace(TRACE_ERROR, "cannot delete the files of topic %s, will retry: %s",
             deletion->pending.topic, err_text());
-    deletion->logged = rc < 0;
     return rc;
 }
 

@@ -86,7 +86,6 @@ append(struct replica *replica, const uint8_t *batches, size_t n)
     if (rc == 0)
         rc = log_append_replica(replica->log->log, batches, n);
     if (rc == 0) {
-        replica->logged_error = false;
         replica->fetcher.backoff_ms = 0;
     }
     if (rc == 0 && replica->fetcher.age_ms > 0)

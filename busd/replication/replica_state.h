@@ -55,7 +55,6 @@ struct replica {
     int64_t reported_ms; /* since when its report has waited for others; -1 if it does not */
     int64_t failing_ms;  /* since when the log has been unusable; -1 if it is usable */
     int64_t retry_ms;    /* the next attempt to reconcile it */
-    bool logged_error;   /* since the last success */
     bool blocks_lease;   /* direct writers may still append in a role that has ended */
     bool is_queued;
     struct replica *prev, *next; /* in owner->unreconciled */

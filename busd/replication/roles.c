@@ -174,10 +174,8 @@ enqueue(struct replica *replica)
 void
 role_trace_error(struct replica *replica, const char *what)
 {
-    if (!replica->logged_error)
-        trace(TRACE_ERROR, "topic %s partition %d: cannot %s: %s", replica->topic->name,
-            replica->index, what, err_text());
-    replica->logged_error = true;
+    trace(TRACE_ERROR, "topic %s partition %d: cannot %s: %s", replica->topic->name, replica->index,
+        what, err_text());
 }
 
 static void

@@ -32,7 +32,7 @@ bool role_is(const struct replica *replica, enum replica_role role);
 /** Makes the replica idle until it has left the ISR and the eligible replicas. */
 void role_report_loss(struct replica *replica);
 
-/** Logs err_text() as the reason why the replica cannot do `what`, once until it succeeds. */
+/** Logs err_text() as the reason why the replica cannot do `what`. */
 void role_trace_error(struct replica *replica, const char *what);
 
 #endif

@@ -24,7 +24,6 @@ struct login_source {
 /** A zeroed limiter has no recorded failures. */
 struct login_limiter {
     struct login_source sources[LOGIN_SOURCES_MAX];
-    struct log_limit log_limit; /* for lines about sources, of which an attacker has many */
 };
 
 /**

@@ -44,7 +44,6 @@ struct remote_broker {
         enum dial_failure kind;
         char reason[ERR_TEXT_BYTES_MAX];
     } failure;
-    uint64_t logged_failure;               /* hash of the reason that was last logged */
     char listen_error[ERR_TEXT_BYTES_MAX]; /* from its last Hello */
     char fault[ERR_TEXT_BYTES_MAX];        /* see transport_check_address() */
 };
@@ -415,10 +414,6 @@ static void
 log_failure(struct remote_broker *broker)
 {
     char address[PEER_ADDRESS_BYTES];
-    uint64_t hash = hash_bytes(broker->failure.reason, strlen(broker->failure.reason));
-    if (broker->logged_failure == hash)
-        return;
-    broker->logged_failure = hash;
     peer_format_address(address, broker->address.host, broker->address.port);
     trace(TRACE_WARNING, "cannot connect to broker %d at %s: %s", broker->listed.node, address,
         broker->failure.reason);
@@ -435,10 +430,8 @@ dialer_on_closed(struct dialer *dialer, const struct peer_connection *connection
     int64_t pause_ms = REDIAL_MS_MIN << min_i64(failures, FAILURES_BEFORE_LOGGING);
     *redial =
         (struct redial){.due_ms = now_ms + min_i64(pause_ms, REDIAL_MS_MAX), .failures = failures};
-    if (connection->was_established) {
-        broker->logged_failure = 0;
+    if (connection->was_established)
         return NULL;
-    }
     if (is_same_address(&connection->remote, &broker->working))
         broker->working = (struct tcp_address){0};
     record_failure(broker, connection);

@@ -160,7 +160,6 @@ struct transport {
     /* Peer thread only. */
     uint64_t last_connection_id;
     int64_t last_run_ms;
-    int64_t quiet_until_ms; /* refused inbound connections are not logged until then */
 
     /* Other threads hold it for reading while they use a connection that they have looked up. */
     pthread_rwlock_t table_lock;

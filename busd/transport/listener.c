@@ -20,7 +20,6 @@ enum {
     ACCEPT_RETRY_MS = 100,
     ACCEPTS_PER_MARKER = 64, /* see post_marker() */
     PENDING_MARKERS_MAX = 2,
-    ERROR_LOG_INTERVAL_MS = 5000,
 };
 
 struct listen_socket {
@@ -41,7 +40,6 @@ struct peer_listener {
     struct listen_socket sockets[2]; /* for a name: IPv6, then IPv4 */
     uint64_t accept_count;
     int64_t checked_ms;
-    int64_t quiet_until_ms; /* failures to accept are not logged until then */
 };
 
 /* ---- opening and closing --------------------------------------------------------------------- */
@@ -222,10 +220,8 @@ take_stream(struct peer_listener *listener, struct listen_socket *socket, int64_
     int error = nng_aio_result(socket->accept_aio);
     if (!error && ++listener->accept_count % ACCEPTS_PER_MARKER == 0)
         post_marker();
-    if (error && now_ms >= listener->quiet_until_ms) {
-        listener->quiet_until_ms = now_ms + ERROR_LOG_INTERVAL_MS;
+    if (error)
         trace(TRACE_WARNING, "cannot accept on cluster.listener: %s", nng_strerror(error));
-    }
     socket->accept_due_ms = error ? now_ms + ACCEPT_RETRY_MS : now_ms;
     return error ? NULL : nng_aio_get_output(socket->accept_aio, 0);
 }

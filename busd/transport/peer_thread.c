@@ -23,7 +23,6 @@ enum {
     HANDSHAKE_TIMEOUT_MS = 2000, /* or the limit of silence, if that is longer */
     JOINING_TIMEOUT_MS = 30000,  /* the lifetime of a connection on PEER_JOINING */
     LISTENER_CHECK_MS = 1000,
-    REFUSAL_LOG_INTERVAL_MS = 5000,
     UNKNOWN_CONNECTIONS_MAX = 128, /* inbound, without a valid preface */
     CONNECTIONS_PER_KEY_MAX = 8,   /* with one, but not known to be of a member */
     QUEUED_EVENTS_MAX = 1024,      /* beyond this, TRANSPORT_REFUSED is not queued */
@@ -149,17 +148,19 @@ report_closed(struct peer_connection *connection, int64_t now_ms)
     const char *failure =
         connection->outbound ? dialer_on_closed(transport->dialer, connection, now_ms) : NULL;
     if (connection->was_established) {
-        bool is_notable = connection->outbound && connection->channel == PEER_CONTROL;
-        trace(is_notable ? TRACE_INFO : TRACE_DEBUG, "lost a connection to broker %d at %s: %s",
-            connection->node, connection->address, connection->reason);
+        if (connection->outbound && connection->channel == PEER_CONTROL)
+            trace_failure("", "lost a connection to broker %d at %s: %s", connection->node,
+                connection->address, connection->reason);
+        else
+            trace(TRACE_DEBUG, "lost a connection to broker %d at %s: %s", connection->node,
+                connection->address, connection->reason);
     } else if (connection->outbound) {
         if (connection->channel == PEER_JOINING && failure)
             post_refused(connection, failure);
         else if (connection->channel == PEER_CONTROL && connection->failure == DIAL_REFUSED)
             post_refused(connection, connection->reason);
-    } else if (now_ms >= transport->quiet_until_ms) {
-        transport->quiet_until_ms = now_ms + REFUSAL_LOG_INTERVAL_MS;
-        trace(TRACE_NOTICE, "refused a connection to cluster.listener from %s: %s",
+    } else {
+        trace_failure("", "refused a connection to cluster.listener from %s: %s",
             connection->address, connection->reason);
     }
 }

@@ -330,7 +330,7 @@ transport_close(struct transport *transport, uint64_t id, const char *reason)
 {
     struct peer_connection *connection = lock_connection(transport, id);
     if (connection) {
-        trace(connection->channel == PEER_JOINING ? TRACE_DEBUG : TRACE_NOTICE,
+        trace(connection->channel == PEER_JOINING ? TRACE_DEBUG : TRACE_WARNING,
             "closing a connection to broker %d: %s", connection->node, reason);
         peer_connection_close(connection, "%s", reason);
     }

@@ -4,7 +4,10 @@
 #include "base/trace.h"
 
 #include "base/clock.h"
+#include "base/repeats.h"
 
+#include <inttypes.h>
+#include <pthread.h>
 #include <stdarg.h>
 #include <stdatomic.h>
 #include <stdbool.h>
@@ -21,6 +24,9 @@ enum { LINE_BYTES_MAX = 1024 };
 /* Any thread reads these. They publish no other data, so relaxed ordering is sufficient. */
 static _Atomic int level_max = -1;
 static _Atomic bool to_journal;
+
+static struct repeats *repeats; /* NULL until trace_limit_repeats() */
+static pthread_mutex_t repeats_lock = PTHREAD_MUTEX_INITIALIZER; /* never held during a write */
 
 /** A child of a service inherits JOURNAL_STREAM even if its stderr is redirected; see
  * systemd.exec(5). */
@@ -73,46 +79,77 @@ replace_control_chars(char *text, int n)
             text[i] = '?';
 }
 
-void
-trace(enum trace_level level, const char *format, ...)
+static void
+write_line(const struct repeats_line *from)
 {
-    if ((int)level > atomic_load_explicit(&level_max, memory_order_relaxed))
-        return;
     char line[LINE_BYTES_MAX];
-    int used = put_prefix(line, level);
-    va_list args;
-    va_start(args, format);
-    int length = vsnprintf(line + used, sizeof line - (size_t)used - 1, format, args);
-    va_end(args);
-    if (length > (int)sizeof line - used - 2)
-        length = (int)sizeof line - used - 2;
-    if (length > 0) {
-        replace_control_chars(line + used, length);
-        used += length;
-    }
+    int used = put_prefix(line, (enum trace_level)from->level);
+    /* The count comes first, because a line may end with a command. */
+    if (from->omitted > 0)
+        used += snprintf(line + used, sizeof line - (size_t)used, "(%" PRId64 " similar omitted) ",
+            from->omitted);
+    size_t length = strnlen(from->text, sizeof line - (size_t)used - 2);
+    memcpy(line + used, from->text, length);
+    replace_control_chars(line + used, (int)length);
+    used += (int)length;
     line[used++] = '\n';
     ssize_t ignored = write(STDERR_FILENO, line, (size_t)used);
     (void)ignored;
 }
 
-int64_t
-log_limit_advance(struct log_limit *limit, int64_t now_ms)
+/** `user` is NULL for a line that is never omitted. */
+__attribute__((format(printf, 3, 0))) static void
+log_line(enum trace_level level, const char *user, const char *format, va_list args)
 {
-    if (now_ms - limit->window_start_ms < 1000)
-        return 0;
-    int64_t suppressed = limit->suppressed;
-    *limit = (struct log_limit){.window_start_ms = now_ms};
-    return suppressed;
+    int max = atomic_load_explicit(&level_max, memory_order_relaxed);
+    if ((int)level > max)
+        return;
+    struct repeats_line line = {.level = (int)level};
+    vsnprintf(line.text, sizeof line.text, format, args);
+    bool is_admitted = !user || !repeats || max == TRACE_DEBUG;
+    if (!is_admitted) {
+        pthread_mutex_lock(&repeats_lock);
+        is_admitted = repeats_admit(repeats, clock_mono_ms(), format, user, &line);
+        pthread_mutex_unlock(&repeats_lock);
+    }
+    if (is_admitted)
+        write_line(&line);
 }
 
-bool
-log_limit_allow(struct log_limit *limit, int64_t now_ms, int lines_per_second)
+void
+trace(enum trace_level level, const char *format, ...)
 {
-    log_limit_advance(limit, now_ms);
-    if (limit->lines >= lines_per_second) {
-        limit->suppressed++;
-        return false;
+    va_list args;
+    va_start(args, format);
+    log_line(level, level <= TRACE_WARNING ? "" : NULL, format, args);
+    va_end(args);
+}
+
+void
+trace_failure(const char *user, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    log_line(TRACE_NOTICE, user, format, args);
+    va_end(args);
+}
+
+void
+trace_limit_repeats(void)
+{
+    static struct repeats table;
+    repeats = &table;
+}
+
+void
+trace_flush_repeats(bool all)
+{
+    struct repeats_line line;
+    for (bool has_line = repeats != NULL; has_line;) {
+        pthread_mutex_lock(&repeats_lock);
+        has_line = repeats_take_overdue(repeats, all ? INT64_MAX : clock_mono_ms(), &line);
+        pthread_mutex_unlock(&repeats_lock);
+        if (has_line)
+            write_line(&line);
     }
-    limit->lines++;
-    return true;
 }

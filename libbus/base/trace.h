@@ -31,22 +31,22 @@ void trace_open(enum trace_level level);
 void trace(enum trace_level level, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
 /**
- * Limits how many log lines of one kind are written per second, so that a client cannot flood the
- * log. A zeroed struct is ready for use. Not thread-safe.
+ * Like trace() at TRACE_NOTICE, for a failure that a client or another broker can repeat. The
+ * lines about one `user`, which may be empty, cannot displace those about another.
  */
-struct log_limit {
-    int64_t window_start_ms; /* start of the current one-second window, on the monotonic clock */
-    int lines;               /* lines allowed in this window */
-    int64_t suppressed;      /* lines suppressed in this window */
-};
-
-/** Returns true if a line may be written at `now_ms`, and counts it as allowed or suppressed. */
-bool log_limit_allow(struct log_limit *limit, int64_t now_ms, int lines_per_second);
+void trace_failure(const char *user, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
 /**
- * Starts a new window if the current one has ended. Returns the number of lines suppressed in the
- * window that ended, otherwise 0. To report that number, call this before log_limit_allow().
+ * From now on, logs repeated warnings, errors and lines of trace_failure() less and less often,
+ * unless the level is TRACE_DEBUG; see base/repeats.h. Callers therefore log every failure.
+ * Thread: call it before other threads exist.
  */
-int64_t log_limit_advance(struct log_limit *limit, int64_t now_ms);
+void trace_limit_repeats(void);
+
+/**
+ * Logs the counts of omitted lines whose failure has ended, or with `all` every count. Call it at
+ * least once a minute, and before the exit. Thread: any. Blocks: like trace().
+ */
+void trace_flush_repeats(bool all);
 
 #endif

@@ -124,11 +124,15 @@ def invalid_batches(bus, client):
     assert (
         logged and "topic t partition 0" in logged[0] and client.where() in logged[0]
     ), bus.busd.tail()
-    assert len(logged) < len(BAD) / 2, "the log is flooded"
+    for records, _ in list(BAD.values()) * 5:
+        data = [{"Name": "t", "PartitionData": [{"Index": 0, "Records": records}]}]
+        client.call("Produce", 9, Acks=1, TimeoutMs=10000, TopicData=data)
+    assert len(produce_log_lines(bus)) <= 2 * len(logged), "the log is flooded"
     with fixture.connect(bus) as other:
         produce(client, "t", GOOD + GOOD)
         logged = produce_log_lines(bus)
-        produce(other, "t", GOOD + GOOD)
+        # On the Unix socket, both are one process, which would repeat the same failure.
+        produce(other, "t", GOOD + GOOD, partition=int(other.where() == client.where()))
         assert (
             len(produce_log_lines(bus)) == len(logged) + 1
         ), "one client's errors suppress another's"

@@ -645,8 +645,9 @@ membership_end_session(struct api *api, struct session *session)
         if (share_group
                 ? share_group_leave(share_group, ref.member_id) == 0
                 : group_leave(groups, clock_source_mono_ms(api->deps.clock), &ref) == BUS_ERR_NONE)
-            trace(TRACE_INFO, "group %s: removed a member whose process has ended (%s)",
-                member->group_id, session->name);
+            trace_failure(session->account,
+                "group %s: removed a member whose process has ended (%s)", member->group_id,
+                session->name);
     }
     free(member);
 }

@@ -203,8 +203,7 @@ is_authorized(
 static void
 record_failure(struct reauthorization *state)
 {
-    if (!state->failed && !state->api->revocation_failed)
-        trace(TRACE_ERROR, "cannot revoke direct access to a log, will retry: %s", err_text());
+    trace(TRACE_ERROR, "cannot revoke direct access to a log, will retry: %s", err_text());
     state->failed = true;
 }
 

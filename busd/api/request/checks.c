@@ -29,7 +29,6 @@
 #include <string.h>
 
 enum {
-    LOG_LINES_MAX = 10,        /* log lines per second about bad data, for all clients together */
     NAMES_BASE_LIMIT = 1000,   /* partitions allowed in a request regardless of how many exist */
     TOPICS_BASE_LIMIT = 10000, /* the same for topics */
 };
@@ -418,24 +417,14 @@ authorized_group_operations(const struct api_request *r, const char *group)
 static void
 trace_server_error(const struct api_request *r)
 {
-    if (log_limit_allow(&r->api->server_error_limit, request_now_ms(r), 1))
-        trace(TRACE_ERROR, "%s request from %s: %s", r->info->name, r->session->name, err_text());
+    trace(TRACE_ERROR, "%s request from %s: %s", r->info->name, r->session->name, err_text());
 }
 
 void
 request_log_bad_data(const struct api_request *r)
 {
-    struct log_limit *limit = &r->api->bad_data_limit;
-    int64_t now_ms = request_now_ms(r);
-    int64_t suppressed = log_limit_advance(limit, now_ms);
-    if (suppressed > 0)
-        trace(TRACE_NOTICE, "suppressed %lld more messages about invalid data",
-            (long long)suppressed);
-    if (!log_limit_allow(&r->session->bad_data_limit, now_ms, 1))
-        limit->suppressed++;
-    else if (log_limit_allow(limit, now_ms, LOG_LINES_MAX))
-        trace(TRACE_NOTICE, "rejected %s request from %s: %s", r->info->name, r->session->name,
-            err_text());
+    trace_failure(r->session->account, "rejected %s request from %s: %s", r->info->name,
+        r->session->name, err_text());
 }
 
 int16_t

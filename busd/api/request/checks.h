@@ -133,9 +133,7 @@ int32_t authorized_group_operations(const struct api_request *r, const char *gro
 int16_t request_error_code(const struct api_request *r, int rc);
 
 /**
- * Logs that the client sent malformed data or exceeded a limit, as described by err_text(). Logs at
- * most one line per second per client and ten in total, so that clients cannot flood the log, and
- * counts the rest.
+ * Logs that the client sent malformed data or exceeded a limit, as described by err_text().
  */
 void request_log_bad_data(const struct api_request *r);
 

@@ -7,7 +7,6 @@
 #include "api/request/request.h"
 #include "base/buf.h"
 #include "base/err.h"
-#include "base/hash.h"
 #include "base/programs.h"
 #include "base/trace.h"
 #include "metadata/image.h"
@@ -30,52 +29,17 @@ static const struct {
     [ACL_TRANSACTIONAL_ID] = {BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED, "--transactional-id "},
 };
 
-/* ---- the rate -------------------------------------------------------------------------------- */
-
-static uint32_t
-hash_text(const char *text)
-{
-    return (uint32_t)hash_bytes(text, strnlen(text, COMMAND_BYTES_MAX));
-}
-
 static const char *
 request_name(const struct api_request *r)
 {
     return r->info ? r->info->name : "HTTP";
 }
 
-/** Returns true if the denial with this hash is to be logged now, and then records it as logged. */
-static bool
-should_log(const struct api_request *r, uint32_t cause)
+static const char *
+user_of(const struct api_request *r)
 {
-    struct denial_log *log = &r->api->denials;
     const char *account = r->session->account; /* empty for HTTP */
-    struct denial_hashes line = {
-        .user = hash_text(*account ? account : authorize_principal(r->api, r->session)),
-        .cause = cause + hash_text(request_name(r))};
-    int64_t now_ms = request_now_ms(r);
-    if (now_ms >= log->window_end_ms) {
-        log->window_end_ms = now_ms + DENIAL_WINDOW_MS;
-        log->count = 0;
-    }
-    if (log->count == DENIAL_LINES_MAX)
-        return false;
-    int user_lines = 0;
-    for (int i = 0; i < log->count; i++) {
-        if (log->lines[i].user != line.user)
-            continue;
-        if (log->lines[i].cause == line.cause || ++user_lines == DENIAL_USER_LINES_MAX)
-            return false;
-    }
-    log->lines[log->count++] = line;
-    bool is_full = log->count == DENIAL_LINES_MAX;
-    if (!is_full && user_lines + 1 < DENIAL_USER_LINES_MAX)
-        return true;
-    trace(TRACE_NOTICE,
-        "too many unauthorized requests, the last from %s: logging no more of %s for up to a "
-        "minute",
-        r->session->name, is_full ? "any user" : "that user");
-    return false;
+    return *account ? account : authorize_principal(r->api, r->session);
 }
 
 /* ---- the command ----------------------------------------------------------------------------- */
@@ -158,8 +122,8 @@ log_action(const struct api_request *r, const struct acl_action *action)
     put_word(&line, action->name, SHOWN_NAME_BYTES_MAX);
     put_hint(&line, r, action);
     if (!buf_failed(&line))
-        trace(TRACE_NOTICE, "denied %s request from %.80s: %.*s", request_name(r), r->session->name,
-            (int)line.length, (const char *)line.data);
+        trace_failure(user_of(r), "denied %s request from %.80s: %.*s", request_name(r),
+            r->session->name, (int)line.length, (const char *)line.data);
     buf_fini(&line);
 }
 
@@ -175,8 +139,7 @@ deny_operation(const struct api_request *r, enum acl_operation operation,
     vsnprintf(message, sizeof message, format, arguments);
     va_end(arguments);
     struct acl_action action = authorize_action(r->api, r->session, operation, resource, name);
-    if (should_log(r, hash_text(name) ^ ((uint32_t)resource << 8 | (uint32_t)operation)))
-        log_action(r, &action);
+    log_action(r, &action);
     return err_set(resources[resource].error, "%s", message);
 }
 
@@ -188,12 +151,11 @@ deny_request(const struct api_request *r, enum bus_err code, const char *format,
     va_start(arguments, format);
     vsnprintf(message, sizeof message, format, arguments);
     va_end(arguments);
-    /* Most messages begin with the session's name, which differs for each connection. */
+    /* Most messages begin with the session's name. */
     const char *client = r->session->name;
     bool is_named = strncmp(message, client, strlen(client)) == 0;
     const char *reason = is_named ? message + strlen(client) : message;
-    if (should_log(r, hash_text(reason)))
-        trace(TRACE_NOTICE, "denied %s request from %s: %s%s; no ACL can allow that",
-            request_name(r), client, is_named ? "the client" : "", reason);
+    trace_failure(user_of(r), "denied %s request from %s: %s%s; no ACL can allow that",
+        request_name(r), client, is_named ? "the client" : "", reason);
     return err_set(code, "%s", message);
 }

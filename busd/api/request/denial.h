@@ -2,7 +2,6 @@
  * Rejects requests for lack of a right, and logs what would allow them. Most Kafka responses have
  * only an error code, and the administrator does not see those that have a message.
  *
- * Within a minute, each denial is logged once, and each user gets only a part of the lines.
  * Thread: event loop.
  */
 #ifndef API_REQUEST_DENIAL_H
@@ -13,21 +12,6 @@
 #include <bus/errors.h>
 
 struct api_request;
-
-enum {
-    DENIAL_WINDOW_MS = 60000,
-    DENIAL_LINES_MAX = 256,     /* in one window */
-    DENIAL_USER_LINES_MAX = 64, /* of these, for one session.account */
-};
-
-/** The denials that were logged in the current window. A zeroed struct is ready for use. */
-struct denial_log {
-    int64_t window_end_ms; /* on the monotonic clock */
-    int count;
-    struct denial_hashes {
-        uint32_t user, cause;
-    } lines[DENIAL_LINES_MAX];
-};
 
 /**
  * Rejects a request that an ACL for this operation and resource would allow, and logs the command

@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Logs the nonexistent topics and groups that Kafka clients request. Many clients retry silently
- * forever, so the busd log is where an operator finds out. Each name is logged once per connection,
- * at a few lines per second; a suppressed line appears when the client retries. Nothing is logged
- * for clients on the Unix socket, which report the error message themselves.
+ * forever, so the busd log is where an operator finds out. Nothing is logged for clients on the
+ * Unix socket, which report the error message themselves.
  */
 #ifndef API_REQUEST_MISSING_LOG_H
 #define API_REQUEST_MISSING_LOG_H

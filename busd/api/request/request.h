@@ -39,7 +39,7 @@ struct api {
     struct activity *activities;        /* list; see api/status/activity.h */
     size_t usage_count;                 /* of all activities */
     uint64_t reauthorize_pass;          /* number of reauthorization passes so far */
-    bool revocation_failed;             /* the last pass failed; has been logged */
+    bool revocation_failed;             /* the last pass failed */
     int64_t postponed_ms;               /* since when a revocation waits for maintenance, or -1 */
     struct task reauthorize_task;       /* retries revocations that had to be postponed */
     struct wait_list validator_waiters; /* requests that wait for a slot at the validator */
@@ -47,13 +47,6 @@ struct api {
     struct setting_limits setting_limits;
     struct share_session *share_sessions; /* hash table; see api/share/share_session.h */
     struct fair_share share_session_slots;
-
-    /* Rate limits for log lines. */
-    struct log_limit server_error_limit; /* errors that the operator has to fix */
-    struct log_limit bad_data_limit;     /* rejected record batches */
-    struct log_limit missing_limit;      /* see api/request/missing_log.h */
-    struct log_limit throttled_limit;    /* users that exceed a quota */
-    struct denial_log denials;
 };
 
 /** The result of a handler. */

@@ -48,7 +48,6 @@ enum {
     API_SEGMENT_FDS_MAX = 8, /* segment fds passed with an attachment */
     API_FDS_MAX = 4 + API_SEGMENT_FDS_MAX,
     API_PIPELINED_MAX = 32,    /* pipelined requests per session */
-    API_MISSING_NAMES_MAX = 8, /* names remembered per session by api/request/missing_log.h */
     API_PRINCIPAL_BYTES = 264, /* "User:", a name of 255 bytes and the NUL */
 };
 
@@ -213,12 +212,6 @@ struct session {
     size_t producer_id_count; /* ever */
 
     bool is_librdkafka; /* according to its ApiVersions request */
-
-    struct log_limit bad_data_limit; /* log lines about its rejected record batches */
-
-    /* Ring of the hashes of missing names already logged; see api/request/missing_log.h. */
-    uint32_t missing_logged[API_MISSING_NAMES_MAX];
-    unsigned missing_count;
 };
 
 /** Results of api_dispatch(). */

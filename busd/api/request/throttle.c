@@ -24,7 +24,6 @@ enum {
     BUSY_PAUSE_MS_MAX = 1000, /* as in Kafka; this quota also delays heartbeats */
     NAME_BYTES = API_PRINCIPAL_BYTES + 64,
     /* Log at most one line per second, and log a user again only after this long unthrottled. */
-    LOG_REPEAT_MS = 60000,
 };
 
 /** The quantities that have a quota. */
@@ -42,7 +41,6 @@ static const unsigned quota_settings[USAGES] = {
 struct client_quota {
     UT_hash_handle hh; /* in api.quotas, by name */
     int sessions;
-    int64_t throttled_ms; /* last time throttled, once that has been logged */
     struct token_bucket buckets[USAGES];
     char name[NAME_BYTES];
 };
@@ -98,7 +96,6 @@ get_client_quota(const struct api_request *r)
         if (!user)
             return NULL;
         memcpy(user->name, name, strlen(name) + 1);
-        user->throttled_ms = -LOG_REPEAT_MS;
         HASH_ADD_STR(api->quotas, name, user);
         if (!hash_added(&user->hh)) {
             free(user);
@@ -132,20 +129,12 @@ throttle_free_all(struct api *api)
 
 /* ---- accounting ------------------------------------------------------------------------------ */
 
-/** Logs that throttling of a user has begun. A suppressed line is logged at the next delay. */
 static void
-trace_throttled(const struct api_request *r, struct client_quota *user, enum usage usage)
+trace_throttled(const struct api_request *r, enum usage usage)
 {
-    struct api *api = r->api;
-    int64_t now_ms = request_now_ms(r);
-    if (now_ms - user->throttled_ms >= LOG_REPEAT_MS) {
-        if (!log_limit_allow(&api->throttled_limit, now_ms, 1))
-            return;
-        trace(TRACE_NOTICE, "throttling %s (%s): it exceeds %s", r->session->name,
-            authorize_principal(api, r->session),
-            setting_table_broker.defs[quota_settings[usage]].name);
-    }
-    user->throttled_ms = now_ms;
+    trace_failure(r->session->account, "throttling %s (%s): it exceeds %s", r->session->name,
+        authorize_principal(r->api, r->session),
+        setting_table_broker.defs[quota_settings[usage]].name);
 }
 
 /** Records usage and returns the throttle time in milliseconds. */
@@ -160,7 +149,7 @@ record_usage(const struct api_request *r, enum usage usage, int64_t amount)
         limit, WINDOW_MS, usage == USAGE_BUSY ? BUSY_PAUSE_MS_MAX : PAUSE_MS_MAX};
     int64_t pause_ms = token_bucket_take(&user->buckets[usage], &size, amount, request_now_ms(r));
     if (pause_ms > 0)
-        trace_throttled(r, user, usage);
+        trace_throttled(r, usage);
     return pause_ms;
 }
 

@@ -26,7 +26,6 @@ enum {
     NONCE_BYTES = 18,              /* 24 characters in base64 */
     NONCE_TEXT_BYTES = 25,         /* including the NUL */
     REAUTH_INTERVAL_MS_MIN = 1000, /* minimum time between reauthentications */
-    LOG_LINES_PER_SECOND = 2,
 };
 
 struct api_sasl {
@@ -173,8 +172,8 @@ record_failed_login(const struct api_request *r)
     metrics_add(METRIC_FAILED_LOGINS, 1);
     bool waited = login_limiter_wait_ms(r->api->limiter, session->network, allowed, now_ms) > 0;
     if (login_limiter_record_failure(r->api->limiter, session->network, allowed, now_ms) > 0 &&
-        !waited && log_limit_allow(&r->api->limiter->log_limit, now_ms, LOG_LINES_PER_SECOND))
-        trace(TRACE_NOTICE,
+        !waited)
+        trace_failure("",
             "too many failed logins from %s (failed.logins.per.minute): delaying further attempts "
             "by up to %d ms",
             session->address + 1, LOGIN_WAIT_MS_MAX);

@@ -401,9 +401,8 @@ state_log_objects_write(struct state_log_partition *partition)
         next = object->next;
         if (object->retry_ms > now_ms(partition) || start_write(object) == 0)
             continue;
-        trace(object->backoff_ms > 0 ? TRACE_DEBUG : TRACE_ERROR,
-            OFFSETS_TOPIC "-%" PRId32 ": cannot encode an entry; retrying: %s", partition->index,
-            err_text());
+        trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 ": cannot encode an entry; retrying: %s",
+            partition->index, err_text());
         back_off(object);
     }
 }

@@ -311,12 +311,12 @@ end_save(struct state_log *log)
     if (rc == SAVING)
         return;
     snapshot->running = false;
-    if (rc < 0 && !snapshot->logged_failure)
+    if (rc < 0)
         trace(TRACE_ERROR,
             "committed offsets are safe in " OFFSETS_TOPIC
             ", but could not be saved in LMDB (error %d); retrying",
             -rc);
-    snapshot->logged_failure = rc < 0;
+    snapshot->has_failed = rc < 0;
     if (rc == 0)
         snapshot_buffer_clear(&snapshot->batch);
     else
@@ -367,8 +367,8 @@ snapshot_flush(struct state_log *log)
     if (snapshot->running)
         end_save(log);
     log->options.worker = worker_inline();
-    snapshot->logged_failure = false;
-    while (!snapshot->broken && !snapshot->logged_failure &&
+    snapshot->has_failed = false;
+    while (!snapshot->broken && !snapshot->has_failed &&
            (snapshot->batch.count > 0 || log->snapshot.dirty_head ||
                snapshot->deletions.count > 0 || snapshot->due_ms >= 0)) {
         start_save(log);

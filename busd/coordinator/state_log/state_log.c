@@ -277,10 +277,7 @@ state_log_check_space(struct state_log *log, const char *user, size_t growth)
         "the offsets, groups and transactional ids of %s fill their share of metadata.map.bytes: "
         "delete unused groups, lower transactional.id.expiration.ms, or raise the setting",
         is_largest ? user : "all users");
-    if (!log->logged_full)
-        trace(
-            TRACE_WARNING, "%s; %s has the most", err_text(), largest ? largest : "no known user");
-    log->logged_full = true;
+    trace(TRACE_WARNING, "%s; %s has the most", err_text(), largest ? largest : "no known user");
     return -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE;
 }
 

@@ -77,7 +77,7 @@ struct snapshot {
     int64_t due_ms;                   /* time of the next save, or -1 */
     size_t round_left;                /* dirty nodes still to be collected in this round */
     bool running;                     /* a save is in progress */
-    bool logged_failure;              /* the last save failed and the error was logged */
+    bool has_failed;                  /* the last save failed */
     bool broken;                      /* no more saves until the next start */
     /* The worker's result, or SAVING until it finishes. Its release store pairs with the event
      * loop's acquire load and hands `batch` back. */
@@ -96,7 +96,6 @@ struct state_log {
     uint64_t next_entry_number;
     size_t unusable_count;   /* of the entries in all partitions */
     struct fair_share space; /* the cost in bytes of what is stored or pending, by user */
-    bool logged_full;        /* the out-of-space warning was logged */
 
     struct proposal *proposal; /* creates __consumer_offsets; NULL if none */
     struct uuid topic_id;      /* of __consumer_offsets */

@@ -285,8 +285,8 @@ timer_ms(const struct txn_entry *e)
 static void
 abort_transaction(struct txn_entry *e, const char *reason)
 {
-    trace(
-        TRACE_INFO, "transactional id %.100s: aborting the transaction, because %s", e->id, reason);
+    trace_failure(
+        "", "transactional id %.100s: aborting the transaction, because %s", e->id, reason);
     if (e->txn.marker_count == 0) {
         txn_abort(&e->txn);
     } else {

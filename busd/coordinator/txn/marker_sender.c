@@ -109,8 +109,8 @@ run_sender(void *context)
     }
     if (rc < 0) {
         int64_t backoff_ms = min_i64(max_i64(2 * s->backoff_ms, BACKOFF_MIN_MS), BACKOFF_MAX_MS);
-        if (backoff_ms == BACKOFF_MAX_MS && s->backoff_ms < BACKOFF_MAX_MS && s == senders->list)
-            trace(TRACE_NOTICE, "transactional id %.100s: cannot write a marker; retrying: %s",
+        if (backoff_ms == BACKOFF_MAX_MS && s == senders->list)
+            trace_failure("", "transactional id %.100s: cannot write a marker; retrying: %s",
                 senders->transactional_id, err_text());
         peer_call_end(&s->call);
         s->backoff_ms = backoff_ms;

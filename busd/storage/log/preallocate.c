@@ -360,7 +360,7 @@ clear_disk_full(struct log *log)
     log->disk_full = false;
     pthread_mutex_unlock(&log->mutex);
     if (log->logged_full)
-        trace(TRACE_NOTICE, "%s: disk space is available again", log->name);
+        trace_failure("", "%s: disk space is available again", log->name);
     log->logged_full = false;
 }
 

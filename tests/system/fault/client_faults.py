@@ -117,7 +117,9 @@ class Run:
 
 
 def client_faults(seed):
-    with harness.Bus(settings={**harness.SMALL_SEGMENTS, "append.lock.timeout.ms": 20}) as bus:
+    # Only this level logs every eviction.
+    settings = {**harness.SMALL_SEGMENTS, "append.lock.timeout.ms": 20, "log.level": "debug"}
+    with harness.Bus(settings=settings) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", PARTITIONS)
         run = Run(bus, seed)

@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Tests of logging.
  */
+#include "base/repeats.h"
 #include "base/trace.h"
 #include "unit/unit.h"
 
 #include <fcntl.h>
 #include <pty.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -135,18 +137,64 @@ test_terminal(void)
     close(reader);
 }
 
-static void
-test_log_limit(void)
+enum { MINUTE_MS = 60000, HOUR_MS = 60 * MINUTE_MS };
+
+static struct repeats repeats;
+static int64_t counted; /* the lines that were logged, and those that they report as omitted */
+
+__attribute__((format(printf, 3, 4))) static bool
+admit(int64_t now_ms, const char *user, const char *format, ...)
 {
-    struct log_limit limit = {0};
-    CU_ASSERT_TRUE(log_limit_allow(&limit, 5000, 2));
-    CU_ASSERT_TRUE(log_limit_allow(&limit, 5001, 2));
-    CU_ASSERT_FALSE(log_limit_allow(&limit, 5002, 2));
-    CU_ASSERT_FALSE(log_limit_allow(&limit, 5999, 2));
-    CU_ASSERT_EQUAL(log_limit_advance(&limit, 5999), 0);
-    CU_ASSERT_EQUAL(log_limit_advance(&limit, 6000), 2);
-    CU_ASSERT_TRUE(log_limit_allow(&limit, 6000, 2));
-    CU_ASSERT_EQUAL(log_limit_advance(&limit, 7000), 0);
+    struct repeats_line line = {0};
+    va_list args;
+    va_start(args, format);
+    vsnprintf(line.text, sizeof line.text, format, args);
+    va_end(args);
+    bool is_admitted = repeats_admit(&repeats, now_ms, &repeats, user, &line);
+    counted += is_admitted ? 1 + line.omitted : 0;
+    return is_admitted;
+}
+
+static void
+expect_total(int64_t now_ms, int64_t total)
+{
+    struct repeats_line line;
+    while (repeats_take_overdue(&repeats, now_ms, &line))
+        counted += 1 + line.omitted;
+    CU_ASSERT_EQUAL(counted, total);
+    memset(&repeats, 0, sizeof repeats);
+    counted = 0;
+}
+
+static void
+test_backoff(void)
+{
+    static const int minutes[] = {0, 1, 3, 7, 15, 31, 63, 123, 183, -1};
+    int lines = 0, port_lines = 0, now_ms = 0;
+    for (; now_ms < 4 * HOUR_MS; now_ms += 1000) {
+        if (admit(now_ms, "", "t-0: broker 2 is full"))
+            CU_ASSERT_EQUAL_FATAL(now_ms, minutes[lines++] * MINUTE_MS);
+        port_lines += admit(now_ms, "", "10.0.0.1:%d: no TLS", now_ms / 1000);
+    }
+    CU_ASSERT(lines == 9 && port_lines == 8 + REPEATS_VARIANTS);
+    CU_ASSERT(admit(now_ms, "", "t-0: broker 2 is down"));
+    CU_ASSERT(admit(now_ms, "", "t-0: broker 3 is full"));
+    CU_ASSERT(admit(now_ms, "", "t-1: broker 2 is full"));
+    CU_ASSERT(admit(now_ms, "", "10.0.0.2:1: no TLS"));
+    expect_total(now_ms + HOUR_MS, 2 * 4 * 3600 + 4);
+}
+
+static void
+test_flood(void)
+{
+    int lines = 0;
+    for (int i = 0; i < 10000; i++)
+        lines += admit(0, "eve", "no topic t%d", i);
+    CU_ASSERT_EQUAL(lines, REPEATS_USER_KINDS);
+    CU_ASSERT(admit(0, "anna", "no topic orders"));
+    CU_ASSERT(admit(MINUTE_MS, "eve", "no topic a"));
+    CU_ASSERT_FALSE(admit(MINUTE_MS, "eve", "no topic b"));
+    expect_total(INT64_MAX, 10003);
 }
 
 static const struct unit_case cases[] = {
@@ -154,7 +202,8 @@ static const struct unit_case cases[] = {
     {"a long line is truncated and still ends in a newline", test_long_lines},
     {"control characters cannot split a line", test_one_line},
     {"a terminal gets timestamps instead of priorities", test_terminal},
-    {"a log limit allows a number of lines per second and counts the others", test_log_limit},
+    {"a lasting failure is logged less and less often, and hides no other", test_backoff},
+    {"the names of one user do not flood the log", test_flood},
     {NULL, NULL},
 };
 
