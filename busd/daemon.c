@@ -174,6 +174,7 @@ save_checkpoints(void *context, const struct log_checkpoint *checkpoints, size_t
 {
     struct daemon *d = context;
     struct metastore_checkpoint entries[CHECKPOINTS_PER_TXN];
+    clock_monitor_record_write(&d->clock_monitor);
     int rc = 0;
     while (rc == 0 && count > 0) {
         size_t n = count < CHECKPOINTS_PER_TXN ? count : CHECKPOINTS_PER_TXN;
@@ -394,6 +395,18 @@ start_background_flushes(void *context)
 }
 
 static void
+poll_clock(struct daemon *d)
+{
+    struct wall_range wall;
+    bool is_known = clock_source_is_synchronized() &&
+                    controller_wall_time(&d->controller, &clock_source_system, &wall);
+    /* Brokers with equally stale clocks may outvote this one. Their correction is no downtime. */
+    if (is_known && d->clock_monitor.phase == CLOCK_RUNNING)
+        wall.latest_ms = max_i64(wall.latest_ms, clock_wall_ms());
+    clock_monitor_poll(&d->clock_monitor, is_known ? &wall : NULL);
+}
+
+static void
 run_maintenance(void *context)
 {
     struct daemon *d = context;
@@ -402,9 +415,7 @@ run_maintenance(void *context)
     if (all) {
         d->last_full_pass_ms = now;
         trace_flush_repeats(false);
-        struct wall_range wall;
-        bool is_known = controller_wall_time(&d->controller, &clock_source_system, &wall);
-        clock_monitor_poll(&d->clock_monitor, is_known ? &wall : NULL);
+        poll_clock(d);
     }
     size_t remaining = log_manager_maintain(d->manager, all);
     if (log_manager_reclaim(d->manager) || remaining > 0)

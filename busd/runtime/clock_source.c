@@ -6,6 +6,7 @@
 #include "base/clock.h"
 
 #include <stddef.h>
+#include <sys/timex.h>
 
 static int64_t
 mono_ms(void *context)
@@ -22,3 +23,12 @@ wall_ms(void *context)
 }
 
 const struct clock_source clock_source_system = {mono_ms, wall_ms, NULL};
+
+/* Some NTP daemons leave STA_UNSYNC set, so that the kernel does not write the hardware clock. */
+bool
+clock_source_is_synchronized(void)
+{
+    enum { UNKNOWN_ERROR_US = 16000000 }; /* at boot, and some hours after the last update */
+    struct timex status = {0};
+    return adjtimex(&status) >= 0 && status.maxerror < UNKNOWN_ERROR_US;
+}

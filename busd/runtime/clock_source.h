@@ -4,6 +4,7 @@
 #ifndef RUNTIME_CLOCK_SOURCE_H
 #define RUNTIME_CLOCK_SOURCE_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 struct clock_source {
@@ -22,6 +23,12 @@ struct wall_range {
 
 /** The clocks of the operating system. */
 extern const struct clock_source clock_source_system;
+
+/**
+ * Returns true if the kernel reports that NTP or the like keeps the wall clock right. Any other
+ * clock may be stale, as on a host without a battery. Thread: any. Blocks: no.
+ */
+bool clock_source_is_synchronized(void);
 
 /** Returns the monotonic time in milliseconds. Thread: any. */
 static inline int64_t

@@ -29,8 +29,8 @@
  *                           start normally and then create FILE. If FILE is not empty, only the
  *                           rules that it quotes count calls.
  *   SHMBUS_FAULT_LOG=FILE   append a line "pid when call n action path" when a rule fires.
- *   SHMBUS_WALL=FILE        add an offset in seconds to CLOCK_REALTIME. FILE holds 8 bytes in host
- *                           byte order, which the test may overwrite at any time.
+ *   SHMBUS_WALL=FILE        move the clocks. FILE holds up to three 8-byte numbers in host byte
+ *                           order, which the test may overwrite at any time; see struct clocks.
  *   SHMBUS_SHADOW=DIR       copy all flushed data to DIR (see shadow.h), from which powerloss.py
  *                           builds the state after a power loss. The flushes are fsync, fdatasync,
  *                           msync(MS_SYNC), and writes with O_DSYNC or O_SYNC (which LMDB uses for
@@ -54,6 +54,7 @@
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
+#include <sys/timex.h>
 #include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
@@ -229,20 +230,22 @@ parse_rule(struct rule *rule, const char *rule_text)
     parse_action(rule, action, rest, rule_text);
 }
 
-/*
- * Seconds to add to the wall clock, or NULL. Volatile because the test may change it at any time.
- */
-static const volatile int64_t *wall_offset;
+/* NULL without SHMBUS_WALL. Volatile because the test may change it at any time. */
+static const volatile struct clocks {
+    int64_t wall_s;   /* added to CLOCK_REALTIME */
+    int64_t uptime_s; /* added to CLOCK_MONOTONIC and CLOCK_BOOTTIME; must not fall */
+    int64_t is_stale; /* adjtimex() reports that the wall clock is not synchronized */
+} * clocks;
 
 static void
-open_wall_offset(const char *path)
+open_clocks(const char *path)
 {
     int fd = path ? (int)syscall(SYS_openat, AT_FDCWD, path, O_RDONLY | O_CLOEXEC) : -1;
     if (fd < 0)
         return;
-    long at = syscall(SYS_mmap, NULL, sizeof *wall_offset, PROT_READ, MAP_SHARED, fd, 0L);
+    long at = syscall(SYS_mmap, NULL, sizeof *clocks, PROT_READ, MAP_SHARED, fd, 0L);
     if (at > 0)
-        wall_offset = (const volatile int64_t *)at;
+        clocks = (const volatile struct clocks *)at;
     syscall(SYS_close, fd);
 }
 
@@ -251,9 +254,20 @@ clock_gettime(clockid_t clock, struct timespec *now)
 {
     int rc = (int)syscall(SYS_clock_gettime, clock, now);
     bool wall = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE;
-    if (rc == 0 && wall && wall_offset)
-        now->tv_sec += *wall_offset;
+    bool uptime =
+        clock == CLOCK_MONOTONIC || clock == CLOCK_MONOTONIC_COARSE || clock == CLOCK_BOOTTIME;
+    if (rc == 0 && clocks)
+        now->tv_sec += wall ? clocks->wall_s : uptime ? clocks->uptime_s : 0;
     return rc;
+}
+
+int
+adjtimex(struct timex *status)
+{
+    if (!clocks)
+        return (int)syscall(SYS_adjtimex, status);
+    *status = (struct timex){.maxerror = clocks->is_stale ? 16000000 : 0};
+    return TIME_OK;
 }
 
 __attribute__((constructor)) static void
@@ -261,7 +275,7 @@ read_environment(void)
 {
     arm_path = getenv("SHMBUS_FAULT_WHEN");
     log_path = getenv("SHMBUS_FAULT_LOG");
-    open_wall_offset(getenv("SHMBUS_WALL"));
+    open_clocks(getenv("SHMBUS_WALL"));
     const char *dir = getenv("SHMBUS_SHADOW");
     if (dir && dir[0])
         shadow_open(dir);

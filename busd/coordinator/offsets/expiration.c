@@ -146,8 +146,6 @@ offsets_expire_run(struct offsets *o)
     int64_t now = clock_source_mono_ms(o->clock);
     if (now < o->expiration_check_ms)
         return;
-    if (o->groups)
-        snapshot_save_uptime(o->log);
     struct expiration_context expiration = {.offsets = o,
         .uptime_ms = state_log_uptime_ms(o->log),
         .retention_ms =

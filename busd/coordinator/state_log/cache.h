@@ -51,9 +51,6 @@ void snapshot_mark_loaded(struct state_log *log, struct snapshot_node *node);
 /** Schedules a node's key to be deleted from the snapshot. Call it before freeing the node. */
 void snapshot_mark_deleted(struct state_log *log, struct snapshot_node *node);
 
-/** Makes sure that a save is due. Every save stores state_log_uptime_ms(). */
-void snapshot_save_uptime(struct state_log *log);
-
 /** Sets the error for a key or a value that cannot be loaded, and returns CORRUPT_MESSAGE. */
 int snapshot_fail_malformed(const struct metastore_entry *stored);
 

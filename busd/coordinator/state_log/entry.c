@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The cache of entries. In the snapshot, an entry is `key length:u32 key value`.
+ * The cache of entries. In the snapshot, an entry is `~uptime:i64 key length:u32 key value`. The
+ * complement is negative, which distinguishes it from an older entry that begins with the length.
  */
 #include "coordinator/state_log/entry.h"
 
@@ -18,6 +19,7 @@
 enum {
     KEY_HEAD_BYTES = 2 + 2, /* the type and the length of the name */
     PACKED_HEAD_BYTES = 4,
+    UPTIME_BYTES = 8,
     SNAPSHOT_KEY_BYTES = 1 + 8,
     SUMMARY_ARENA_BYTES_MAX = 64 << 20,
 };
@@ -130,6 +132,7 @@ set_value(
         memcpy(copy, value.data, (size_t)value.len);
     free((void *)entry->value.data);
     entry->value = (struct bytes){copy, value.len};
+    entry->uptime_ms = state_log_uptime_ms(log);
     state_log_entry_mark(
         partition_of(log, entry), entry, entry->key.type == STATE_LOG_UNUSABLE_RECORD);
     charge_entry(log, entry, user);
@@ -191,8 +194,9 @@ state_log_entry_snapshot_key(const struct state_log_entry *entry)
 void
 state_log_entry_pack(const struct state_log_entry *entry, struct buf *out)
 {
-    uint8_t head[PACKED_HEAD_BYTES];
-    bytes_put_i32(head, entry->encoded_key.len);
+    uint8_t head[UPTIME_BYTES + PACKED_HEAD_BYTES];
+    bytes_put_i64(head, ~entry->uptime_ms);
+    bytes_put_i32(head + UPTIME_BYTES, entry->encoded_key.len);
     buf_put(out, head, sizeof head);
     buf_put(out, entry->encoded_key.data, (size_t)entry->encoded_key.len);
     buf_put(out, entry->value.data, (size_t)entry->value.len);
@@ -205,6 +209,11 @@ state_log_entry_unpack(struct state_log *log, const struct metastore_entry *stor
         return snapshot_fail_malformed(stored);
     const uint8_t *packed = stored->value;
     int32_t remaining = (int32_t)(stored->value_bytes - PACKED_HEAD_BYTES);
+    bool is_dated = remaining >= UPTIME_BYTES && bytes_get_i64(packed) < 0;
+    if (is_dated) {
+        packed += UPTIME_BYTES;
+        remaining -= UPTIME_BYTES;
+    }
     struct bytes key = {packed + PACKED_HEAD_BYTES, bytes_get_i32(packed)};
     if (key.len > remaining)
         return snapshot_fail_malformed(stored);
@@ -218,9 +227,14 @@ state_log_entry_unpack(struct state_log *log, const struct metastore_entry *stor
     }
     entry->number = bytes_get_u64((const uint8_t *)stored->key + 1);
     rc = add_entry(log, entry, (struct bytes){key.data + key.len, remaining - key.len}, NULL);
-    if (rc == 0)
-        snapshot_mark_loaded(log, &entry->node);
-    return rc;
+    if (rc < 0)
+        return rc;
+    snapshot_mark_loaded(log, &entry->node);
+    if (is_dated)
+        entry->uptime_ms = ~bytes_get_i64(stored->value);
+    else
+        snapshot_mark_dirty(log, &entry->node);
+    return 0;
 }
 
 void

@@ -272,6 +272,15 @@ state_log_user(const struct state_log_object *object)
     return entry ? fair_share_user(&entry->space) : user;
 }
 
+int64_t
+state_log_idle_ms(const struct state_log_object *object)
+{
+    const struct state_log_entry *entry = state_log_entry_find(object->partition, key_of(object));
+    if (!entry || !state_log_is_stored(object))
+        return 0;
+    return max_i64(state_log_uptime_ms(object->partition->state_log) - entry->uptime_ms, 0);
+}
+
 void
 state_log_touch(struct state_log_object *object)
 {

@@ -139,6 +139,12 @@ void state_log_touch(struct state_log_object *object);
 bool state_log_is_stored(const struct state_log_object *object);
 
 /**
+ * Returns the milliseconds for which busd has run since the object's entry was last used, also
+ * before a restart or as a follower. No wall clock takes part.
+ */
+int64_t state_log_idle_ms(const struct state_log_object *object);
+
+/**
  * Deletes the entry, closes `*object` and sets it to NULL; the owner may then free its state. The
  * tombstone is written and retried like any change. The key may be opened again at once.
  */

@@ -18,8 +18,10 @@
 #include "coordinator/state_log/replay.h"
 #include "coordinator/state_log/state_log_internal.h"
 #include "metastore/metastore.h"
+#include "partition/log_cache.h"
 #include "runtime/clock_source.h"
 #include "runtime/worker.h"
+#include "storage/log/data_dir.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -97,6 +99,12 @@ put_node(
         bytes_put_u32(batch->bytes.data + head + 1, (uint32_t)(batch->bytes.length - value));
 }
 
+static int64_t
+clock_uptime_ms(const struct state_log *log)
+{
+    return age_now(log_manager_age_clock(log->options.cache->manager)).uptime_ms;
+}
+
 /** Appends the log positions that this round covers, and the uptime. */
 static void
 put_positions(const struct state_log *log, struct snapshot_buffer *batch)
@@ -110,9 +118,11 @@ put_positions(const struct state_log *log, struct snapshot_buffer *batch)
         bytes_put_i64(at + ID_BYTES, log->partitions[i].round_applied);
     }
     struct snapshot_key key = snapshot_key_of(SNAPSHOT_UPTIME, 0);
-    uint8_t *at = put_key(batch, &key, 8);
-    if (at)
-        bytes_put_i64(at, state_log_uptime_ms(log));
+    uint8_t *at = put_key(batch, &key, 16);
+    if (!at)
+        return;
+    bytes_put_i64(at, state_log_uptime_ms(log));
+    bytes_put_i64(at + 8, clock_uptime_ms(log));
 }
 
 static void
@@ -180,13 +190,6 @@ snapshot_mark_loaded(struct state_log *log, struct snapshot_node *node)
     if (node->dirty)
         unlink_dirty(log, node);
     node->stored = true;
-}
-
-void
-snapshot_save_uptime(struct state_log *log)
-{
-    if (log->snapshot.due_ms < 0)
-        log->snapshot.due_ms = clock_source_mono_ms(log->options.clock);
 }
 
 static void
@@ -399,6 +402,21 @@ load_partition(struct state_log *log, const struct metastore_entry *stored)
     return 0;
 }
 
+/** An idle broker saves no snapshot, so the age clock supplies the uptime since the last one. */
+static int
+load_uptime(struct state_log *log, const struct metastore_entry *stored)
+{
+    const uint8_t *value = stored->value;
+    if (stored->value_bytes != 8 && stored->value_bytes != 16)
+        return snapshot_fail_malformed(stored);
+    int64_t uptime_ms = bytes_get_i64(value);
+    int64_t then_ms = stored->value_bytes == 16 ? bytes_get_i64(value + 8) : 0;
+    if (uptime_ms < 0 || uptime_ms > INT64_MAX / 2 || then_ms < 0)
+        return snapshot_fail_malformed(stored);
+    log->uptime_base_ms = uptime_ms + max_i64(clock_uptime_ms(log) - then_ms, 0);
+    return 0;
+}
+
 struct snapshot_loader {
     struct state_log *log;
     bool has_nodes;
@@ -414,12 +432,8 @@ load_stored(void *context, const struct metastore_entry *stored)
     uint8_t kind = *(const uint8_t *)stored->key;
     if (kind == SNAPSHOT_PARTITION)
         return load_partition(log, stored);
-    if (kind == SNAPSHOT_UPTIME) {
-        if (stored->value_bytes != 8)
-            return snapshot_fail_malformed(stored);
-        log->uptime_base_ms = bytes_get_i64(stored->value);
-        return 0;
-    }
+    if (kind == SNAPSHOT_UPTIME)
+        return load_uptime(log, stored);
     loader->has_nodes = true;
     if (log->partition_count == 0)
         return 0;

@@ -22,9 +22,7 @@
 
 enum {
     COMPLETE_DELAY_MS = 1000, /* the next transaction usually makes that write unnecessary */
-    /* A loaded id is kept at least this long, since its age comes from wall clocks. */
-    LOADED_LIFETIME_MIN_MS = 3600000,
-    VALUE_BASE_BYTES = 64, /* of a TransactionValue, without its strings */
+    VALUE_BASE_BYTES = 64,    /* of a TransactionValue, without its strings */
     VALUE_PARTITION_BYTES = 21,
 };
 
@@ -202,7 +200,6 @@ apply_op(struct txn_entry *e, struct txn_op *op)
         return;
     }
     op->producer = e->txn.producer;
-    e->used_ms = txn_now_ms(deps);
     if (op->type != TXN_OP_ADMIT && op->connection >= e->connection) {
         e->connection = op->connection;
         e->has_disconnected = false;
@@ -279,7 +276,8 @@ timer_ms(const struct txn_entry *e)
     if (txn_is_prepared(&e->txn))
         return e->decided_ms + COMPLETE_DELAY_MS;
     int64_t lifetime_ms = setting(e->coordinator->deps, BROKER_TRANSACTIONAL_ID_EXPIRATION_MS);
-    return e->ops ? INT64_MAX : e->used_ms + lifetime_ms;
+    return e->ops ? INT64_MAX
+                  : txn_now_ms(e->coordinator->deps) + lifetime_ms - state_log_idle_ms(e->object);
 }
 
 static void
@@ -621,9 +619,6 @@ restore_entry(struct txn_coordinator *c, const char *id, const struct transactio
     e->timeout_ms = value->timeout_ms;
     e->start_time_ms = value->start_time_ms;
     e->opened_ms = e->decided_ms = txn_now_ms(c->deps);
-    int64_t age_ms = min_i64(clock_source_wall_ms(c->deps->clock) - value->start_time_ms,
-        setting(c->deps, BROKER_TRANSACTIONAL_ID_EXPIRATION_MS) - LOADED_LIFETIME_MIN_MS);
-    e->used_ms = e->opened_ms - max_i64(age_ms, 0);
     for (int32_t i = 0; rc == 0 && i < value->partitions_count; i++)
         rc = txn_restore_partition(&e->txn,
             &(struct txn_partition){value->partitions[i].topic_id, value->partitions[i].index});

@@ -20,7 +20,6 @@ struct txn_entry {
     int64_t start_time_ms; /* wall clock, of the last transaction or InitProducerId */
     int64_t opened_ms;     /* monotonic; when the open transaction began, or was loaded */
     int64_t decided_ms;    /* the same for the last decision */
-    int64_t used_ms;       /* monotonic; the id expires from this time */
     uint64_t connection;   /* the latest one that has changed the id (C4), or 0 */
     bool has_disconnected; /* the producer has closed that connection */
     uint64_t touched_version, encoded_version, stored_version;

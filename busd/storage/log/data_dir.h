@@ -66,6 +66,7 @@ struct checkpoint_ops {
 /** A reading of the age clock. */
 struct age_time {
     int64_t now_ms;
+    int64_t uptime_ms; /* of busd, summed over its runs; a crash or a new clock sets it back */
     uint32_t clock_id; /* only times with the same id can be compared */
     bool may_leap;     /* the time since the last boot may still be added, so nothing is dated */
 };

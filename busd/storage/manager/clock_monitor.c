@@ -18,6 +18,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -26,10 +27,11 @@
 #include <unistd.h>
 
 enum {
-    FILE_BYTES = 160,
-    WAIT_MS_MAX = 60000,          /* for the other brokers, after a reboot */
-    SAVE_INTERVAL_MS_MIN = 60000, /* in between, the interval is the time since the start */
-    SAVE_INTERVAL_MS_MAX = 3600000,
+    FILE_BYTES = 192,
+    FILE_VERSION = 2,
+    WAIT_MS_MAX = 60000, /* for the other brokers, after a reboot */
+    SAVE_INTERVAL_MS_MIN = 60000,
+    SAVE_INTERVAL_MS_BUSY = 600000,
     LAG_TOLERANCE_MS = 1000, /* a smaller rise waits for the next save */
 };
 
@@ -47,18 +49,23 @@ boot_ms(void)
 /* ---- <data>/clock --------------------------------------------------------------------------- */
 
 struct saved_clock {
+    int version;
     uint32_t id;
     char boot_id[HEX_BYTES(BOOT_ID_BYTES)];
     int64_t boot_ms, age_ms, lag_ms;
+    int64_t uptime_ms; /* since version 2 */
 };
 
 /* Returns the length. The CRC matters: one wrong digit could expire every record. */
 static size_t
 format_file(const struct saved_clock *saved, char text[FILE_BYTES])
 {
+    char uptime[24] = "";
+    if (saved->version > 1)
+        snprintf(uptime, sizeof uptime, " %" PRId64, saved->uptime_ms);
     size_t n = (size_t)snprintf(text, FILE_BYTES,
-        "1\n%08" PRIx32 " %s %" PRId64 " %" PRId64 " %" PRId64 "\n", saved->id, saved->boot_id,
-        saved->boot_ms, saved->age_ms, saved->lag_ms);
+        "%d\n%08" PRIx32 " %s %" PRId64 " %" PRId64 " %" PRId64 "%s\n", saved->version, saved->id,
+        saved->boot_id, saved->boot_ms, saved->age_ms, saved->lag_ms, uptime);
     uint32_t crc = crc32c_extend(0, text, n);
     return n + (size_t)snprintf(text + n, FILE_BYTES - n, "%08" PRIx32 "\n", crc);
 }
@@ -73,10 +80,15 @@ load_file(const char *path, struct saved_clock *saved)
         return errno == ENOENT ? 0 : err_sys(errno, "cannot open %s", path);
     ssize_t n = read(fd, text, sizeof text - 1);
     close(fd);
-    if (sscanf(text, "1 %" SCNx32 " %32s %" SCNd64 " %" SCNd64 " %" SCNd64, &saved->id,
-            saved->boot_id, &saved->boot_ms, &saved->age_ms, &saved->lag_ms) == 5 &&
-        (ssize_t)format_file(saved, expected) == n && strcmp(text, expected) == 0)
+    *saved = (struct saved_clock){0};
+    if (sscanf(text, "%d %" SCNx32 " %32s %" SCNd64 " %" SCNd64 " %" SCNd64 "%*[ ]%" SCNd64,
+            &saved->version, &saved->id, saved->boot_id, &saved->boot_ms, &saved->age_ms,
+            &saved->lag_ms, &saved->uptime_ms) >= 6 &&
+        (ssize_t)format_file(saved, expected) == n && strcmp(text, expected) == 0) {
+        if (saved->version == 1) /* its wall clock may not have been synchronized */
+            saved->lag_ms = INT64_MIN;
         return 1;
+    }
     trace(TRACE_WARNING, "%s is corrupt; the age of all records counts from now", path);
     return 0;
 }
@@ -87,23 +99,38 @@ save_file(struct clock_monitor *monitor)
 {
     char text[FILE_BYTES];
     int64_t now_ms = boot_ms();
-    struct saved_clock saved = {.id = monitor->id,
+    struct saved_clock saved = {.version = FILE_VERSION,
+        .id = monitor->id,
         .boot_ms = now_ms,
         .age_ms = now_ms + monitor->offset_ms,
-        .lag_ms = monitor->lag_ms};
+        .lag_ms = monitor->lag_ms,
+        .uptime_ms = clock_mono_ms() + monitor->uptime_offset_ms};
     hex_format(saved.boot_id, monitor->boot_id, BOOT_ID_BYTES);
     bool is_saved =
         file_replace(monitor->path, text, format_file(&saved, text), FILE_SYNC_ALL) == 0;
-    if (!is_saved && !monitor->logged_error)
+    if (!is_saved)
         trace(TRACE_WARNING, "cannot save the age clock; a restart may delay retention: %s",
             err_text());
-    monitor->logged_error = !is_saved;
     monitor->has_saved |= is_saved;
     monitor->saved_lag_ms = monitor->lag_ms;
-    int64_t interval_ms =
-        is_saved ? min_i64(now_ms - monitor->started_ms, SAVE_INTERVAL_MS_MAX) : 0;
-    monitor->next_save_ms = now_ms + max_i64(interval_ms, SAVE_INTERVAL_MS_MIN);
+    monitor->saved_ms = now_ms;
     return is_saved;
+}
+
+/*
+ * A power cut loses the time since the last save. That must be at most half of the boot, or nothing
+ * would expire on a host that is never shut down. An idle broker adds no records that could fill
+ * the disk meanwhile, so its interval keeps doubling.
+ */
+static bool
+is_save_due(const struct clock_monitor *monitor, int64_t now_ms)
+{
+    /* Relaxed: it publishes no other data. Pairs with clock_monitor_record_write(). */
+    int64_t idle_ms =
+        monitor->saved_ms - atomic_load_explicit(&monitor->written_ms, memory_order_relaxed);
+    int64_t interval_ms = min_i64(max_i64(idle_ms, SAVE_INTERVAL_MS_BUSY), monitor->saved_ms);
+    return monitor->saved_ms < 0 ||
+           now_ms - monitor->saved_ms >= max_i64(interval_ms, SAVE_INTERVAL_MS_MIN);
 }
 
 /* ---- starting and stopping ------------------------------------------------------------------- */
@@ -114,10 +141,11 @@ resume_clock(struct clock_monitor *monitor, const struct saved_clock *saved)
     char boot_id[HEX_BYTES(BOOT_ID_BYTES)];
     hex_format(boot_id, monitor->boot_id, BOOT_ID_BYTES);
     monitor->id = saved->id;
+    monitor->uptime_offset_ms += saved->uptime_ms;
     monitor->lag_ms = monitor->saved_lag_ms = saved->lag_ms;
     if (strcmp(boot_id, saved->boot_id) == 0 && saved->boot_ms <= monitor->started_ms) {
         monitor->offset_ms = saved->age_ms - saved->boot_ms;
-        monitor->next_save_ms = monitor->started_ms + SAVE_INTERVAL_MS_MIN;
+        monitor->saved_ms = saved->boot_ms;
         return;
     }
     monitor->offset_ms = saved->age_ms - monitor->started_ms;
@@ -137,7 +165,10 @@ clock_monitor_init(struct clock_monitor *monitor, const char *data_dir)
     *monitor = (struct clock_monitor){.phase = CLOCK_RUNNING,
         .lag_ms = INT64_MIN,
         .saved_lag_ms = INT64_MIN,
-        .started_ms = boot_ms()};
+        .uptime_offset_ms = -clock_mono_ms(),
+        .started_ms = boot_ms(),
+        .saved_ms = -1,
+        .written_ms = boot_ms()};
     pthread_mutex_init(&monitor->mutex, NULL);
     if (asprintf(&monitor->path, "%s/clock", data_dir) < 0) {
         monitor->path = NULL;
@@ -190,6 +221,9 @@ add_downtime(struct clock_monitor *monitor, const struct wall_range *wall, int64
         return;
     int64_t downtime_ms =
         wall ? wall->earliest_ms - monitor->lag_ms - (now_ms + monitor->offset_ms) : 0;
+    if (downtime_ms >= WALL_CLOCK_TOLERANCE_MS)
+        trace(TRACE_INFO, "adding %" PRId64 " minutes of downtime to the age of the records",
+            downtime_ms / 60000);
     set_phase(monitor, CLOCK_AWAITS_SAVE, max_i64(downtime_ms, 0));
     monitor->lag_ms = INT64_MIN;
 }
@@ -207,7 +241,7 @@ clock_monitor_poll(struct clock_monitor *monitor, const struct wall_range *wall)
     /* It never falls within a boot: if the clocks were set back, they may be wrong now. */
     if (wall)
         monitor->lag_ms = max_i64(monitor->lag_ms, wall->latest_ms - (now_ms + monitor->offset_ms));
-    if (now_ms < monitor->next_save_ms && monitor->phase == CLOCK_RUNNING &&
+    if (!is_save_due(monitor, now_ms) && monitor->phase == CLOCK_RUNNING &&
         monitor->lag_ms <= monitor->saved_lag_ms + LAG_TOLERANCE_MS)
         return;
     bool is_saved = save_file(monitor);
@@ -216,12 +250,20 @@ clock_monitor_poll(struct clock_monitor *monitor, const struct wall_range *wall)
         set_phase(monitor, CLOCK_RUNNING, 0);
 }
 
+void
+clock_monitor_record_write(struct clock_monitor *monitor)
+{
+    /* Relaxed: pairs with the load in is_save_due(). */
+    atomic_store_explicit(&monitor->written_ms, boot_ms(), memory_order_relaxed);
+}
+
 static struct age_time
 read_clock(void *context)
 {
     struct clock_monitor *monitor = context;
     pthread_mutex_lock(&monitor->mutex);
     const struct age_time time = {.now_ms = boot_ms() + monitor->offset_ms,
+        .uptime_ms = clock_mono_ms() + monitor->uptime_offset_ms,
         .clock_id = monitor->id,
         .may_leap = monitor->phase != CLOCK_RUNNING};
     pthread_mutex_unlock(&monitor->mutex);

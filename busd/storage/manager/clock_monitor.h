@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The age clock of a data directory. It starts at the wall-clock time, and then advances with
  * CLOCK_BOOTTIME, which cannot be set. After a reboot it continues where it was last saved. The
- * time in between is added only if the wall clocks of the cluster agree on it, so the age clock
- * may be slow, but is never fast. It is saved in <data>/clock; see shmbus-format(7).
+ * time in between is added only if the synchronized wall clocks of the cluster agree on it, so the
+ * age clock may be slow, but is never fast. It is saved in <data>/clock; see shmbus-format(7).
  */
 #ifndef STORAGE_MANAGER_CLOCK_MONITOR_H
 #define STORAGE_MANAGER_CLOCK_MONITOR_H
@@ -32,9 +32,12 @@ struct clock_monitor {
     uint32_t id; /* random; tells the times of this clock from those of another */
     /* The wall clock is at most this far ahead of the age clock; INT64_MIN if that is unknown. */
     int64_t lag_ms, saved_lag_ms;
-    int64_t started_ms, next_save_ms; /* boot time */
-    int64_t wait_until_ms;            /* boot time at which CLOCK_AWAITS_WALL ends */
-    bool has_saved, logged_error;
+    int64_t uptime_offset_ms;   /* age_time.uptime_ms minus the monotonic clock */
+    int64_t started_ms;         /* boot time, like the next two */
+    int64_t saved_ms;           /* of the last attempt to save, or -1 */
+    _Atomic int64_t written_ms; /* of the last clock_monitor_record_write() */
+    int64_t wait_until_ms;      /* boot time at which CLOCK_AWAITS_WALL ends */
+    bool has_saved;
     char *path; /* owned */
     uint8_t boot_id[BOOT_ID_BYTES];
 };
@@ -53,6 +56,9 @@ void clock_monitor_fini(struct clock_monitor *monitor);
  * if that is due. Call it about once per second. Thread: one at a time. Blocks: on disk I/O.
  */
 void clock_monitor_poll(struct clock_monitor *monitor, const struct wall_range *wall);
+
+/** Records that a log has changed. An idle broker saves its clock ever more rarely. Thread: any. */
+void clock_monitor_record_write(struct clock_monitor *monitor);
 
 /** Returns the interface to the clock, which borrows the monitor. */
 struct age_clock clock_monitor_age_clock(struct clock_monitor *monitor);

@@ -226,6 +226,10 @@ def one_wrong_clock(brokers):
 
 
 with cluster.Cluster(3, settings=SETTINGS) as shared:
+    for member in shared:  # the clock of this machine need not be synchronized
+        member.kill()
+        boot(member, 0)
+    shared.wait_healthy()
     shared.node(1).busctl("topic", "create", "u", "-r", 3, "-c", "retention.ms=1")
     tap.run("downtime counts if the clocks agree, also for a later copy", downtime_counts, shared)
     tap.run("one host boots a month ahead", one_wrong_clock, shared)

@@ -153,7 +153,7 @@ test_corrupt_file(void)
     clock_monitor_fini(&monitor);
     int fd = open(path, O_RDWR | O_CLOEXEC);
     off_t at =
-        lseek(fd, 0, SEEK_END) - (off_t)sizeof "\n12345678\n"; /* the last digit of the lag */
+        lseek(fd, 0, SEEK_END) - (off_t)sizeof "\n12345678\n"; /* the last digit of the line */
     CU_ASSERT_EQUAL(pread(fd, &digit, 1, at), 1);
     digit ^= 1;
     CU_ASSERT_EQUAL(pwrite(fd, &digit, 1, at), 1);
