@@ -8,6 +8,7 @@
 #include "api/request/dead_letter_rights.h"
 #include "api/request/partition_limits.h"
 #include "api/request/request.h"
+#include "api/status/renewal.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/txn/txns.h"
 #include "metadata/origin.h"
@@ -54,6 +55,11 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
     count_changes(delta);
     replication_on_metadata_change(broker->replication, delta);
     partition_limits_on_metadata_change(broker->api, delta);
+    if (delta->type == METADATA_NODE_REGISTER || delta->type == METADATA_SNAPSHOT) {
+        coordinator_check_boots(broker->coordinator);
+        share_groups_check_boots(&broker->shares->groups);
+        txn_coordinator_check_boots(&broker->txns->coordinator);
+    }
     switch (delta->type) {
     case METADATA_TOPIC_CREATE:
         if (origin_has_dependents(delta->image, delta->topic->name))
@@ -75,6 +81,7 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
         log_cache_configure(&broker->cache, NULL);
         coordinator_configure(broker->coordinator);
         trackers_configure(broker->trackers);
+        renewal_schedule(broker->api);
         api_reauthorize(broker->api);
         return;
     case METADATA_NODE_REGISTER: /* it may raise an epoch that this broker has failed to save */
@@ -173,6 +180,8 @@ serve_call(void *context, struct peer_caller caller, const struct peer_call_requ
     struct broker *broker = context;
     if (request->call == LOG_CALL_FLUSH)
         read_wait_serve(&broker->calls, caller, request);
+    else if (request->call == STATE_CALL_RENEW)
+        renewal_serve(broker->api, request->data);
     else if (request->call >= TXN_CALL_ADMIT)
         txn_component_serve(broker->txns, caller, request);
     else

@@ -255,6 +255,8 @@ libbusd_la_SOURCES += \
 	busd/metadata/apply_node.h \
 	busd/metadata/apply_security.c \
 	busd/metadata/apply_security.h \
+	busd/metadata/boot.c \
+	busd/metadata/boot.h \
 	busd/metadata/comparison.c \
 	busd/metadata/comparison.h \
 	busd/metadata/election.c \
@@ -664,6 +666,8 @@ libbusd_la_SOURCES += \
 	busd/api/status/health_survey.h \
 	busd/api/status/health_transactions.c \
 	busd/api/status/health_unusable.c \
+	busd/api/status/renewal.c \
+	busd/api/status/renewal.h \
 	busd/api/status/viewer.h \
 	busd/api/txn/describe_producers.c \
 	busd/api/txn/describe_transactions.c \

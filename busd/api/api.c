@@ -6,6 +6,7 @@
 #include "api/request/authorize.h"
 #include "api/request/request.h"
 #include "api/request/throttle.h"
+#include "api/status/renewal.h"
 #include "base/err.h"
 #include "replication/mirror/mirror.h"
 #include "runtime/clock_source.h"
@@ -34,8 +35,12 @@ api_new(const struct api_deps *deps, struct api **out)
     api->limiter = limiter;
     api->postponed_ms = -1;
     api->started_ms = clock_source_mono_ms(deps->clock);
+    api->renewal_ms = INT64_MAX;
+    int rc = task_init(&api->renewal_task, deps->tasks, TASK_SYSTEM, renewal_run, api);
+    if (rc < 0)
+        api_free(&api);
     *out = api;
-    return 0;
+    return rc;
 }
 
 void
@@ -44,6 +49,7 @@ api_free(struct api **api)
     if (!*api)
         return;
     task_fini(&(*api)->reauthorize_task);
+    task_fini(&(*api)->renewal_task);
     throttle_free_all(*api);
     partition_limits_fini(&(*api)->partition_limits);
     setting_limits_fini(&(*api)->setting_limits);

@@ -59,6 +59,8 @@ enum {
     METADATA_VERSION_LAYERS = 6,    /* static and derived values are not stored as dynamic ones */
     METADATA_VERSION_LOG_FLUSH = 6, /* LOG_CALL_FLUSH */
     METADATA_VERSION_DELTAS = 6,    /* a share-partition has more than one layer */
+    METADATA_VERSION_BOOTS = 6,     /* boot stamps */
+    METADATA_VERSION_RENEW = 6,     /* STATE_CALL_RENEW */
     METADATA_VERSION_NEWEST = 6,
 };
 

@@ -6,8 +6,10 @@
 #include "api/api.h"
 #include "api/request/authorize.h"
 #include "api/request/placement.h"
+#include "api/request/request.h"
 #include "base/err.h"
 #include "controller/controller.h"
+#include "metadata/boot.h"
 #include "network/connection.h"
 
 #include <stdio.h>
@@ -32,6 +34,7 @@ remote_client_describe(
     const struct api *api = c->server->options.api;
     struct session *session = &c->session;
     message->address = session->address;
+    message->boot = boot_stamp(&api->deps.controller->image);
     message->is_tcp = session->listener != NULL;
     if (message->is_tcp) {
         const struct socket_owner *owner = authorize_socket_owner(api, session);
@@ -141,6 +144,7 @@ read_identity(struct remote_connection *remote, const struct peer_tunnel_open *m
     struct session *session = &c->session;
     struct remote_client *client = &remote->client;
     session->remote = client;
+    client->boot = message->boot;
     session->uid = (uid_t)-1;
     session->address = remote->address;
     bool is_named = strncmp(message->principal, "User:", strlen("User:")) == 0;

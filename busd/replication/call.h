@@ -26,6 +26,7 @@ enum peer_call_type {
     SHARE_CALL_APPEND = 3,
     SHARE_CALL_DESCRIBE = 4,
     LOG_CALL_FLUSH = 8,
+    STATE_CALL_RENEW = 12, /* the only call without a response */
     TXN_CALL_ADMIT = 16,
     TXN_CALL_QUERY = 17,
     TXN_CALL_MARK = 18,

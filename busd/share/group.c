@@ -11,6 +11,7 @@
 #include "controller/version.h"
 #include "coordinator/group/group.h"
 #include "coordinator/state_log/job.h"
+#include "metadata/boot.h"
 #include "metadata/group_settings.h"
 #include "protocol/arena.h"
 #include "protocol/messages.h"
@@ -110,6 +111,7 @@ add_member(struct share_group *group, const struct share_identity *from, const c
     to->rack_id = copy_text(&at, from->rack_id);
     to->client_id = copy_text(&at, from->client_id);
     to->client_host = copy_text(&at, from->client_host);
+    to->boot = from->boot;
     to->principal = copy_text(&at, from->principal);
     HASH_ADD_KEYPTR(hh, group->members, to->id, strlen(to->id), member);
     if (!hash_added(&member->hh)) {
@@ -159,13 +161,20 @@ expire_members(void *context)
     group->check_ms = INT64_MAX;
     for (struct share_member *m = group->members, *next; m; m = next) {
         next = m->hh.next;
-        if (m->expires_ms > now_ms(group)) {
+        if (m->expires_ms > now_ms(group) && !boot_has_ended(image_of(group), &m->identity.boot)) {
             check_by(group, m->expires_ms);
             continue;
         }
         free_member(group, m);
         raise_epoch(group);
     }
+}
+
+void
+share_groups_check_boots(struct share_groups *groups)
+{
+    for (struct share_group *group = groups->by_id; group; group = group->hh.next)
+        task_wake(&group->task);
 }
 
 static int
@@ -443,6 +452,7 @@ encode_group(void *context, void *state, struct buf *out, struct state_log_job *
             .topics_count = m->identity.topic_count,
             .epoch = m->epoch,
             .previous_epoch = m->previous_epoch,
+            .boot = m->identity.boot,
         };
     int rc = state_log_encode(&(struct state_log_message){&value_format, 0, &value}, out);
     free(value.members);
@@ -467,7 +477,7 @@ restore_members(struct share_group *group, const struct share_group_value *value
     for (int32_t i = 0; i < value->members_count; i++) {
         const struct share_group_value_member *from = &value->members[i];
         const struct share_identity identity = {from->member_id, from->rack_id, from->client_id,
-            from->client_host, from->principal, from->topics, from->topics_count};
+            from->client_host, from->principal, from->topics, from->topics_count, from->boot};
         if (share_group_find_member(group, identity.id))
             continue;
         struct share_member *member = add_member(group, &identity, NULL);
@@ -477,6 +487,7 @@ restore_members(struct share_group *group, const struct share_group_value *value
         member->previous_epoch = from->previous_epoch;
         start_session(group, member);
     }
+    task_wake(&group->task); /* to check their boots */
     return 0;
 }
 

@@ -29,6 +29,7 @@ struct share_identity {
     const char *principal; /* that has joined; no other may send heartbeats in its name */
     const char **topics;   /* sorted, without duplicates; they need not exist */
     int32_t topic_count;
+    struct uuid boot; /* see metadata/boot.h */
 };
 
 /** A member and its identity, in a single allocation. */
@@ -118,6 +119,9 @@ int share_group_heartbeat(struct share_group *group, const struct share_heartbea
 
 /** Removes a member. Fails with UNKNOWN_MEMBER_ID. */
 int share_group_leave(struct share_group *group, const char *member_id);
+
+/** Schedules the removal of the members whose hosts have rebooted; see metadata/boot.h. */
+void share_groups_check_boots(struct share_groups *groups);
 
 /* ---- changes by administrators --------------------------------------------------------------- */
 

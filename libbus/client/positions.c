@@ -22,9 +22,16 @@ static bool
 send_report(struct positions *positions, conn_callback *callback)
 {
     struct report_positions_request request = {
-        .readers = calloc(positions->count + 1, sizeof *request.readers)};
-    if (!request.readers)
+        .readers = calloc(positions->count + 1, sizeof *request.readers),
+        .names = calloc(positions->name_count + 1, sizeof *request.names)};
+    if (!request.readers || !request.names) {
+        free(request.readers);
+        free(request.names);
         return false;
+    }
+    for (const struct used_name *name = positions->names; name; name = name->next)
+        request.names[request.names_count++] =
+            (struct report_positions_request_name){.is_group = name->is_group, .name = name->text};
     for (const struct position_entry *entry = positions->entries; entry; entry = entry->next)
         request.readers[request.readers_count++] =
             (struct report_positions_request_reader){.topic = entry->topic,
@@ -35,6 +42,7 @@ send_report(struct positions *positions, conn_callback *callback)
                 .is_hold_limited = entry->sent_held.is_limited};
     int rc = conn_start(positions->conn, API_REPORT_POSITIONS, &request, callback, positions, NULL);
     free(request.readers);
+    free(request.names);
     return rc == 0;
 }
 
@@ -57,6 +65,7 @@ report_changes(struct positions *positions, conn_callback *callback)
         entry->sent_position = position;
         entry->sent_fetching = is_fetching;
     }
+    positions->has_changed |= positions->names && epoch != positions->epoch;
     positions->epoch = epoch;
     bool is_sent = positions->has_changed && send_report(positions, callback);
     if (is_sent)
@@ -130,6 +139,28 @@ positions_remove(struct positions *positions, struct position_entry *entry)
     pthread_mutex_lock(&positions->lock);
     DL_DELETE(positions->entries, entry);
     positions->count--;
+    positions->has_changed = true;
+    pthread_mutex_unlock(&positions->lock);
+}
+
+void
+positions_add_name(struct positions *positions, struct used_name *name)
+{
+    pthread_mutex_lock(&positions->lock);
+    DL_APPEND(positions->names, name);
+    positions->name_count++;
+    positions->has_changed = true;
+    pthread_mutex_unlock(&positions->lock);
+}
+
+void
+positions_remove_name(struct positions *positions, struct used_name *name)
+{
+    if (!name->text)
+        return;
+    pthread_mutex_lock(&positions->lock);
+    DL_DELETE(positions->names, name);
+    positions->name_count--;
     positions->has_changed = true;
     pthread_mutex_unlock(&positions->lock);
 }

@@ -2,7 +2,8 @@
  * Reports the positions of a handle's readers to busd, which cannot see a reader that reads in
  * place. A reader only stores its position in its entry. The connection's thread collects the
  * entries every two seconds, and sends them if any has changed. So it also reports a reader whose
- * application has stopped polling. The report includes what held records keep of each partition.
+ * application has stopped polling. The report includes what held records keep of each partition,
+ * and the groups and transactional ids in use, which busd then keeps from expiring.
  */
 #ifndef CLIENT_POSITIONS_H
 #define CLIENT_POSITIONS_H
@@ -24,6 +25,13 @@ struct position_entry {
     struct position_entry *prev, *next;
 };
 
+/** A group id or a transactional id in use. It is not added while it is zeroed. */
+struct used_name {
+    const char *text; /* borrowed */
+    bool is_group;
+    struct used_name *prev, *next;
+};
+
 /** The readers of a handle. */
 struct positions {
     struct conn *conn; /* borrowed */
@@ -32,7 +40,8 @@ struct positions {
     bool is_in_flight;    /* private to the connection's thread */
     pthread_mutex_t lock; /* protects the fields below; taken before the connection's lock */
     struct position_entry *entries;
-    size_t count;
+    struct used_name *names;
+    size_t count, name_count;
     bool has_changed; /* an entry was added or removed since the last report */
     uint32_t epoch;   /* of the connection at the last report */
 };
@@ -58,6 +67,12 @@ void positions_add(struct positions *positions, struct position_entry *entry, co
 
 /** Removes an entry. Thread: any. Blocks: while a report is being encoded. */
 void positions_remove(struct positions *positions, struct position_entry *entry);
+
+/** Adds a name, which is borrowed until positions_remove_name(). Thread: any. */
+void positions_add_name(struct positions *positions, struct used_name *name);
+
+/** Removes a name if it was added. Thread: any. Blocks: while a report is being encoded. */
+void positions_remove_name(struct positions *positions, struct used_name *name);
 
 /** Stores the position for the next report. Thread: the reader's. */
 static inline void

@@ -65,6 +65,11 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
     new_consumer->watcher.event_fd = -1;
     pthread_mutex_init(&new_consumer->watcher.lock, NULL);
     pthread_cond_init(&new_consumer->watcher.changed, NULL);
+    if (*new_consumer->settings.group_id) {
+        new_consumer->group_name =
+            (struct used_name){.text = new_consumer->settings.group_id, .is_group = true};
+        positions_add_name(&bus->positions, &new_consumer->group_name);
+    }
     positions_start(&bus->positions);
     *consumer = new_consumer;
     return 0;
@@ -86,6 +91,7 @@ bus_consumer_close(struct bus_consumer **consumer)
         membership_stop(&old->membership);
     commit_queue_drain(old, deadline_ns);
     *consumer = NULL;
+    positions_remove_name(&old->bus->positions, &old->group_name);
     fd_watcher_stop(&old->watcher);
     fetcher_fini(&old->context.fetcher);
     assignment_free(old->readers, old->count, old->whole_topics.first);

@@ -69,6 +69,7 @@ struct bus_consumer {
     uint32_t group_seen;
     bus_rebalance_callback *rebalanced;
     void *rebalanced_context;
+    struct used_name group_name;
 };
 
 /** Returns the deadline of a poll. Avoids reading the clock for one that does not block. */

@@ -23,6 +23,7 @@ struct transaction {
     uint64_t serial; /* identifies the producer, also after it is closed */
     bool is_busy;    /* a call is running; under producer->lock */
     struct coordinator_link link;
+    struct used_name name;
     struct txn_input input;
     uintptr_t consumer; /* of the unfinished commit; only for comparison */
     uint64_t batches;   /* that the producer had written when the transaction began */
@@ -113,6 +114,17 @@ init_error(const void *response)
     return ((const struct init_producer_id_response *)response)->error_code;
 }
 
+/* Keeps the id from expiring while the producer is idle. */
+static void
+report_id(struct bus_producer *producer)
+{
+    struct positions *positions = &producer->bus->positions;
+    producer->txn.calls->name.text = producer->txn.id;
+    positions_add_name(positions, &producer->txn.calls->name);
+    positions_start(positions);
+    positions_report_now(positions);
+}
+
 static int
 init_producer_id(struct bus_producer *producer, int64_t deadline_ns)
 {
@@ -134,6 +146,7 @@ init_producer_id(struct bus_producer *producer, int64_t deadline_ns)
     conn_response_free(&response);
     if (rc < 0)
         return fail_call(producer, rc);
+    report_id(producer);
     set_state(producer, TXN_PHASE_READY, 0);
     return 0;
 }
@@ -320,6 +333,7 @@ close_calls(struct bus_producer *producer, int timeout_ms)
     producer_discard_records(producer);
     txn_input_fini(&calls->input);
     link_close(&calls->link);
+    positions_remove_name(&producer->bus->positions, &calls->name);
     free(calls);
 }
 

@@ -10,6 +10,10 @@ tests_lib_faultshim_la_SOURCES = \
 	tests/lib/faultshim.c \
 	tests/lib/shadow.c \
 	tests/lib/shadow.h
+check_LTLIBRARIES += tests/lib/waitshim.la
+tests_lib_waitshim_la_CFLAGS = $(tests_lib_faultshim_la_CFLAGS)
+tests_lib_waitshim_la_LDFLAGS = $(tests_lib_faultshim_la_LDFLAGS)
+tests_lib_waitshim_la_SOURCES = tests/lib/waitshim.c
 TESTS += tests/lib/check_driver.py tests/lib/check_faultshim.py
 EXTRA_DIST += \
 	tests/lib/check_driver.py \
@@ -17,6 +21,7 @@ EXTRA_DIST += \
 	tests/lib/codec_lookup.h \
 	tests/lib/driver.sh \
 	tests/lib/frame_feed.h \
+	tests/lib/gateway.py \
 	tests/lib/metadata_apply.h \
 	tests/lib/offsets_count.h \
 	tests/lib/expected_skips \

@@ -14,7 +14,7 @@ tests_sim_sim_LDFLAGS = $(AM_LDFLAGS) \
 	-Wl,--wrap=pthread_mutex_destroy,--wrap=log_open,--wrap=log_verify_tail,--wrap=log_rebuild \
 	-Wl,--wrap=log_clear_loss,--wrap=controller_count_restart,--wrap=generation_roll \
 	-Wl,--wrap=log_evict,--wrap=log_truncate,--wrap=log_restart_at,--wrap=controller_save \
-	-Wl,--wrap=log_append
+	-Wl,--wrap=request_client_boot,--wrap=log_append
 tests_sim_sim_LDADD = $(BUSD_LAYERS)
 tests_sim_sim_SOURCES = \
 	libbus/group/member.c \

@@ -212,6 +212,7 @@ read_request(struct api_request *r, struct heartbeat *h)
             .rack_id = request->rack_id,
             .client_id = r->header.client_id ? r->header.client_id : "",
             .client_host = membership_client_host(r, h->host),
+            .boot = request_client_boot(r),
             .principal = authorize_principal(r->api, r->session)},
         .epoch = request->member_epoch,
         .owned = has_owned ? &h->owned : NULL,

@@ -416,6 +416,7 @@ handle_join_group(struct api_request *r)
         .principal_hash = coordinator_principal_hash(r),
         .client_id = r->header.client_id ? r->header.client_id : "",
         .client_host = membership_client_host(r, host),
+        .boot = request_client_boot(r),
         .protocol_type = request->protocol_type,
         .protocols = copy_protocols(r),
         .protocol_count = request->protocols_count,

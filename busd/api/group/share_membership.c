@@ -111,6 +111,7 @@ continue_membership(struct api_request *r, struct share_group *group, struct con
             .rack_id = request->rack_id,
             .client_id = r->header.client_id ? r->header.client_id : "",
             .client_host = membership_client_host(r, host),
+            .boot = request_client_boot(r),
             .principal = authorize_principal(r->api, r->session),
             .topics = topics.items,
             .topic_count = topics.count},

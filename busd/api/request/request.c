@@ -10,6 +10,7 @@
 #include "base/list.h"
 #include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
+#include "metadata/boot.h"
 #include "metrics/metrics.h"
 #include "protocol/wire.h"
 #include "quota/resource_limit.h"
@@ -63,6 +64,16 @@ int64_t
 request_wall_ms(const struct api_request *r)
 {
     return clock_source_wall_ms(r->api->deps.clock);
+}
+
+struct uuid
+request_client_boot(const struct api_request *r)
+{
+    const struct session *session = r->session;
+    if (session->remote)
+        return session->remote->boot;
+    bool is_local = session->listener_kind == API_LISTENER_UNIX || session->owner.has_uid;
+    return is_local ? boot_stamp(request_cluster(r)) : (struct uuid){0};
 }
 
 struct wall_range

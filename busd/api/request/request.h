@@ -42,6 +42,8 @@ struct api {
     bool revocation_failed;             /* the last pass failed */
     int64_t postponed_ms;               /* since when a revocation waits for maintenance, or -1 */
     struct task reauthorize_task;       /* retries revocations that had to be postponed */
+    struct task renewal_task;           /* see api/status/renewal.h */
+    int64_t renewal_ms;                 /* its deadline, or INT64_MAX */
     struct wait_list validator_waiters; /* requests that wait for a slot at the validator */
     struct partition_limits partition_limits;
     struct setting_limits setting_limits;
@@ -128,6 +130,9 @@ bool request_yields(struct api_request *r, int64_t since_ms);
 
 /** Returns the wall-clock time in milliseconds. */
 int64_t request_wall_ms(const struct api_request *r);
+
+/** Returns the stamp of the client's boot (metadata/boot.h); zero if its host is unknown. */
+struct uuid request_client_boot(const struct api_request *r);
 
 /** Returns the time by which to reject something for its age; see controller_wall_time(). */
 struct wall_range request_cluster_time(const struct api_request *r);

@@ -8,6 +8,7 @@
 #include "base/buf.h"
 #include "base/trace.h"
 #include "config/endpoint.h"
+#include "protocol/wire.h"
 #include "quota/fair_share.h"
 #include "security/topic_access.h"
 #include "storage/log/log.h"
@@ -130,9 +131,10 @@ struct broker_address {
 /** What another broker has found out about its client. Ids of users and groups stay on their host.
  */
 struct remote_client {
-    int32_t node;  /* the broker that the client is connected to */
-    bool is_self;  /* runs as root or as that broker's own user */
-    bool is_admin; /* is in the group of administrators */
+    int32_t node;     /* the broker that the client is connected to */
+    struct uuid boot; /* see request_client_boot() */
+    bool is_self;     /* runs as root or as that broker's own user */
+    bool is_admin;    /* is in the group of administrators */
     int group_count;
     char groups[API_GROUPS_MAX][ACCESS_GROUP_BYTES];
     int32_t broker_count;

@@ -6,6 +6,7 @@
 
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/status/renewal.h"
 #include "base/list.h"
 #include "base/math.h"
 #include "metadata/image.h"
@@ -191,6 +192,7 @@ activity_unref(struct activity *activity)
         return;
     free(activity->client_id);
     free(activity->group);
+    buf_fini(&activity->names);
     free(activity);
 }
 
@@ -224,6 +226,7 @@ handle_report_positions(struct api_request *r)
         if (usage->key.kind == USAGE_REPORTED)
             remove_usage(r->api, activity, usage);
     }
+    renewal_set_names(r);
     activity->held = (struct held_memory){0};
     for (int32_t i = 0; i < request->readers_count && i < SESSION_USAGES_MAX; i++) {
         const struct report_positions_request_reader *reader = &request->readers[i];

@@ -9,6 +9,7 @@
 #ifndef API_STATUS_ACTIVITY_H
 #define API_STATUS_ACTIVITY_H
 
+#include "base/buf.h"
 #include "base/hash.h"
 #include "protocol/wire.h"
 
@@ -48,6 +49,7 @@ struct activity {
     int64_t since_ms, fetched_ms;   /* monotonic: the first request, and the last Fetch */
     struct partition_usage *usages; /* owned; hash table */
     struct held_memory held;        /* the worst of the last report; zeroed if none */
+    struct buf names;               /* see api/status/renewal.h */
     struct activity *prev, *next;   /* in api.activities, oldest first */
 };
 

@@ -105,6 +105,9 @@ txn_request_submit(struct api_request *r, int rc, const char *id, const struct t
     *wait = (struct txn_wait){.op = *op, .request = r, .respond = respond};
     wait->op.connection = r->session->serial;
     wait->op.account = r->session->account;
+    /* Another process may complete the transaction of a Kafka client, as in a two-phase commit. */
+    if (r->session->transactional_id)
+        wait->op.boot = request_client_boot(r);
     wait->op.done = on_done;
     r->wake = poll_wait;
     r->end = end_wait;

@@ -102,6 +102,7 @@ convert_member(struct consumer_group *group, const struct group_member *from, st
         .instance_id = from->instance_id,
         .client_id = from->client_id,
         .client_host = from->client_host,
+        .boot = from->boot,
         .classic_protocol = from->group->protocol};
     struct consumer_interest interest;
     struct consumer_protocol_assignment assignment = {0};
@@ -223,6 +224,7 @@ translate_join(const struct group_join *join, struct arena *arena, struct consum
         .identity = {.instance_id = join->instance_id,
             .client_id = join->client_id,
             .client_host = join->client_host,
+            .boot = join->boot,
             .classic_protocol = protocol->name},
         .epoch = CONSUMER_EPOCH_JOIN,
         .interest = interest,

@@ -98,6 +98,7 @@ struct consumer_identity {
     const char *client_id, *client_host;
     const char *classic_protocol; /* of a member that sends JoinGroup; otherwise NULL */
     const char *principal;        /* of the client of any other member; otherwise NULL */
+    struct uuid boot;             /* see metadata/boot.h */
 };
 
 /** A member and the strings of its identity, in a single allocation. */

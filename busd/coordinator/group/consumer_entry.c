@@ -13,7 +13,7 @@
 /* Upper bounds of the encoded sizes, without the strings. */
 enum {
     GROUP_BYTES = 32,
-    MEMBER_BYTES = 40,
+    MEMBER_BYTES = 58,
     TOPIC_BYTES = 32,
     PARTITION_BYTES = 12,
 };
@@ -138,6 +138,7 @@ encode_member(const struct consumer_member *m)
         .session_timeout_ms = m->session_timeout_ms,
         .rebalance_timeout_ms = m->rebalance_timeout_ms,
         .has_left = m->has_left,
+        .boot = m->identity.boot,
     };
 }
 
@@ -295,7 +296,7 @@ restore_member(struct consumer_group *group, const struct consumer_group_value *
     const struct consumer_interest interest = {
         {s->topics, s->topics_count}, s->pattern, {s->matched_topics, s->matched_topics_count}};
     const struct consumer_identity identity = {from->member_id, from->instance_id, from->rack_id,
-        from->client_id, from->client_host, from->classic_protocol, from->principal};
+        from->client_id, from->client_host, from->classic_protocol, from->principal, from->boot};
     struct consumer_member *member = *out = consumer_add(group, &identity, &interest, NULL);
     if (!member)
         return err_no_memory();

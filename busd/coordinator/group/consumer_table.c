@@ -278,6 +278,7 @@ consumer_add(struct consumer_group *group, const struct consumer_identity *ident
     member->identity.client_host = put_text(&at, identity->client_host);
     member->identity.classic_protocol = put_text(&at, identity->classic_protocol);
     member->identity.principal = put_text(&at, identity->principal);
+    member->identity.boot = identity->boot;
     member->group = group;
     member->session.deadline_ms = member->revoke_by_ms = INT64_MAX;
     DL_APPEND(group->first, member);

@@ -11,6 +11,7 @@
 #include "coordinator/group/subscription.h"
 #include "coordinator/state_log/object.h"
 #include "coordinator/state_log/unusable.h"
+#include "metadata/boot.h"
 #include "metadata/image.h"
 #include "metadata/record.h"
 #include "protocol/arena.h"
@@ -27,6 +28,7 @@ struct coordinator {
     struct state_log_owner owner; /* of the entries of consumer groups */
     struct task task;             /* handles the time-outs of the groups */
     bool is_loading;              /* some stored groups are not loaded yet */
+    bool must_check_boots;        /* a group was loaded, or a broker has registered */
 };
 
 static int64_t
@@ -75,6 +77,7 @@ fill_member(
         .session_timeout = m->session_timeout_ms,
         .subscription = group_member_metadata(m),
         .assignment = m->assignment,
+        .boot = m->boot,
         .principal_hash = with_principal ? (int64_t)m->credentials.principal_hash : 0,
     };
 }
@@ -93,7 +96,7 @@ store_group(struct coordinator *c, const struct group *group, struct pending_sav
     value.members = calloc((size_t)group->member_count + 1, sizeof *value.members);
     if (!value.members)
         return err_no_memory();
-    /* Other groups keep the version of the record that Kafka's tools can read. */
+    /* A record without tags keeps the version that older tools of Kafka can read. */
     bool has_closed_topic = false;
     for (const struct group_member *m = group->first; m; m = m->next)
         has_closed_topic |= m->credentials.has_closed_topic;
@@ -259,6 +262,7 @@ load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
     else if (rc == 0)
         rc = consumer_restore(&c->groups, now_ms(c), grace_ms, key->name, &value);
     arena_fini(&arena);
+    coordinator_check_boots(c);
     coordinator_schedule(c);
     return rc;
 }
@@ -298,11 +302,13 @@ restore_group(struct coordinator *c, const char *id, const struct group_metadata
         const struct group_metadata_value_member *m = &value->members[i];
         members[i] = (struct group_image_member){m->member_id, m->group_instance_id, m->client_id,
             m->client_host, m->session_timeout, m->rebalance_timeout, m->subscription,
-            m->assignment, (uint64_t)m->principal_hash};
+            m->assignment, (uint64_t)m->principal_hash, m->boot};
     }
     image.members = members;
     int rc = groups_restore(&c->groups, now_ms(c), &image);
     free(members);
+    if (value->members_count > 0)
+        coordinator_check_boots(c);
     return rc;
 }
 
@@ -377,10 +383,55 @@ effective_config(const struct coordinator *c)
     };
 }
 
+/** Sets the member of `ref` to one whose host has rebooted. Returns false if there is none. */
+static bool
+find_ended_member(const struct coordinator *c, struct group_member_ref *ref)
+{
+    const struct group *group = groups_find(&c->groups, ref->group_id);
+    if (!group)
+        return false;
+    for (const struct group_member *m = group->first; m; m = m->next)
+        if (boot_has_ended(image_of(c), &m->boot)) {
+            ref->member_id = m->id;
+            return true;
+        }
+    for (const struct consumer_member *m = group->consumer ? group->consumer->first : NULL; m;
+         m = m->next)
+        if (boot_has_ended(image_of(c), &m->identity.boot)) {
+            ref->member_id = m->identity.id;
+            return true;
+        }
+    return false;
+}
+
+static void
+remove_ended_members(struct coordinator *c)
+{
+    c->must_check_boots = false;
+    for (struct group *group = groups_next(&c->groups, NULL), *next; group; group = next) {
+        next = groups_next(&c->groups, group);
+        char *id = strdup(group->id); /* the group may end with its last member */
+        struct group_member_ref ref = {.group_id = id};
+        while (id && find_ended_member(c, &ref) &&
+               group_leave(&c->groups, now_ms(c), &ref) == BUS_ERR_NONE)
+            trace(TRACE_INFO, "group %s: removed a member whose host has rebooted", id);
+        free(id);
+    }
+}
+
+void
+coordinator_check_boots(struct coordinator *c)
+{
+    c->must_check_boots = true;
+    task_wake(&c->task);
+}
+
 static void
 coordinator_tick(void *context)
 {
     struct coordinator *c = context;
+    if (c->must_check_boots)
+        remove_ended_members(c);
     groups_tick(&c->groups, now_ms(c));
     coordinator_schedule(c);
 }

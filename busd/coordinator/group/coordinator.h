@@ -59,6 +59,9 @@ int coordinator_each_group(
 /** Applies changed broker settings. */
 void coordinator_configure(struct coordinator *coordinator);
 
+/** Schedules the removal of the members whose hosts have rebooted; see metadata/boot.h. */
+void coordinator_check_boots(struct coordinator *coordinator);
+
 /**
  * Schedules the coordinator's task for the earliest time-out of any group. Call after changing a
  * group through coordinator_groups(). Takes constant time if that time-out has not changed.

@@ -63,6 +63,7 @@ apply_join_params(struct group_member *member, const struct group_join *join)
 {
     member->credentials = (struct group_credentials){
         .principal_hash = join->principal_hash, .has_closed_topic = join->has_closed_topic};
+    member->boot = join->boot;
     member->protocol_count = join->protocol_count;
     member->subscription = subscription_digest(join->protocols[0].metadata);
     member->session_timeout_ms = join->session_timeout_ms;

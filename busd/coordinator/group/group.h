@@ -77,6 +77,7 @@ struct group_member {
     char *id;                          /* owned, like the pointers below */
     char *instance_id;                 /* NULL for a dynamic member */
     char *client_id, *client_host;
+    struct uuid boot; /* see metadata/boot.h */
     struct group_credentials credentials;
     char *replaced_id;                /* previous id of a replaced static member, or NULL */
     struct group_protocol *protocols; /* in order of preference */
@@ -271,6 +272,7 @@ struct group_join {
     uint64_t principal_hash; /* identifies the client's principal; 0 if unknown */
     bool has_closed_topic;   /* see struct group_credentials */
     const char *client_id, *client_host;
+    struct uuid boot; /* see metadata/boot.h */
     const char *protocol_type;
     const struct group_protocol *protocols;
     int32_t protocol_count;
@@ -355,6 +357,7 @@ struct group_image_member {
     int32_t session_timeout_ms, rebalance_timeout_ms;
     struct bytes subscription, assignment;
     uint64_t principal_hash; /* 0 if unknown */
+    struct uuid boot;
 };
 
 /** The saved state of a group. The pointers are borrowed. */

@@ -58,27 +58,23 @@ offsets_group_get(struct offsets *o, const char *name)
     group->node.kind = SNAPSHOT_GROUP;
     group->number = o->next_number++;
     group->partition = state_log_partition_for(o->log, name);
-    group->simple = true;
     snapshot_mark_dirty(o->log, &group->node);
     return group;
 }
 
-/** Derives `simple` and `has_members`, which determine how offsets expire, from the metadata. */
+/** Derives `has_members`, which determines how offsets expire, from the metadata. */
 static int
 classify_group(struct offsets_group *group)
 {
     struct group_metadata_value value;
-    group->simple = true;
     group->has_members = false;
     if (!group->metadata)
         return 0;
     struct arena arena;
     arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
     int rc = offsets_metadata_read(group, &value, &arena);
-    if (rc == 0) {
-        group->simple = value.protocol_type[0] == '\0';
+    if (rc == 0)
         group->has_members = value.members_count > 0;
-    }
     arena_fini(&arena);
     return rc;
 }

@@ -83,7 +83,7 @@ struct expiration_context {
 
 /**
  * Applies Kafka's rule. The offsets of an empty group expire together, counting from when it became
- * empty, unless it never had members. In a group with members, offsets of unsubscribed topics
+ * empty or was renewed, if it ever was. In a group with members, offsets of unsubscribed topics
  * expire individually, counting from their commit.
  */
 static bool
@@ -96,7 +96,7 @@ has_expired(const struct expiration_context *expiration, const struct offsets_en
     /* The record that marks the group as empty may not be committed yet. */
     if (usage == OFFSETS_UNUSED && group->has_members)
         return false;
-    bool expires_as_group = usage == OFFSETS_UNUSED && !group->simple;
+    bool expires_as_group = usage == OFFSETS_UNUSED;
     int64_t from_ms = entry->uptime_ms + entry->repeated_ms;
     if (expires_as_group && group->metadata_uptime_ms > from_ms)
         from_ms = group->metadata_uptime_ms;
@@ -140,6 +140,21 @@ refresh_entry(void *context, const struct offsets_record *record)
         entry->uptime_ms = expiration->uptime_ms;
 }
 
+static int64_t
+default_retention_ms(const struct offsets *o)
+{
+    return settings_int(&o->image->settings, BROKER_OFFSETS_RETENTION_MINUTES) * MS_PER_MINUTE;
+}
+
+void
+offsets_renew(struct offsets *o, const char *name)
+{
+    struct offsets_group *group = offsets_group_find(o, name);
+    if (group && group->entries)
+        state_log_renew_node(
+            o->log, &group->node, &group->metadata_uptime_ms, default_retention_ms(o));
+}
+
 void
 offsets_expire_run(struct offsets *o)
 {
@@ -148,8 +163,7 @@ offsets_expire_run(struct offsets *o)
         return;
     struct expiration_context expiration = {.offsets = o,
         .uptime_ms = state_log_uptime_ms(o->log),
-        .retention_ms =
-            settings_int(&o->image->settings, BROKER_OFFSETS_RETENTION_MINUTES) * MS_PER_MINUTE};
+        .retention_ms = default_retention_ms(o)};
     offsets_each_pending(o, -1, refresh_entry, &expiration);
     bool has_time = true;
     struct offsets_group *group = o->groups;

@@ -178,6 +178,7 @@ load_group(struct offsets *o, const struct metastore_entry *stored)
     group->number = bytes_get_u32((const uint8_t *)stored->key + 1);
     reserve_number(o, group->number);
     size_t metadata_bytes = stored->value_bytes - 12 - name_bytes;
+    group->metadata_uptime_ms = bytes_get_i64(value);
     int rc = 0;
     if (metadata_bytes > 0)
         rc = offsets_group_set_metadata(

@@ -96,6 +96,9 @@ bool offsets_all_topics(const struct offsets *offsets, const char *group,
 /** Returns true if any offsets or metadata are stored for the group. */
 bool offsets_has_group(const struct offsets *offsets, const char *group);
 
+/** Restarts the retention of a group without members, if this broker has its offsets. */
+void offsets_renew(struct offsets *offsets, const char *group);
+
 /**
  * Receives a group and its decoded metadata, which is valid during the call and is NULL if the
  * group has only offsets. Must not modify the offsets. Returns 0 or a negative error.

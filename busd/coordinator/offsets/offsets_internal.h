@@ -21,10 +21,9 @@ struct offsets_group {
     int32_t partition; /* of __consumer_offsets */
     uint8_t *metadata; /* owned; the encoded record value, or NULL */
     size_t metadata_bytes;
-    bool simple;                /* no metadata or no protocol type: offsets expire individually */
-    bool has_members;           /* according to the metadata */
-    int64_t metadata_uptime_ms; /* when the metadata was last set */
-    uint64_t expiration_passes; /* up to the last one that has checked it */
+    bool has_members;              /* according to the metadata */
+    int64_t metadata_uptime_ms;    /* when the metadata was last set, or offsets_renew() called */
+    uint64_t expiration_passes;    /* up to the last one that has checked it */
     struct offsets_entry *entries; /* linked list */
     size_t entry_count;
     struct share_charge space; /* for the name, while the group has entries */

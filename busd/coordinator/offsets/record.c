@@ -11,6 +11,7 @@
 #include "coordinator/offsets/cache.h"
 #include "coordinator/offsets/offsets_internal.h"
 #include "coordinator/state_log/unusable.h"
+#include "metadata/boot.h"
 #include "runtime/clock_source.h"
 
 #include <string.h>
@@ -137,8 +138,9 @@ offsets_put_group(const struct offsets *o, struct state_log_job *job, const char
     struct group_metadata_value value = *metadata;
     if (value.current_state_timestamp < 0)
         value.current_state_timestamp = clock_source_wall_ms(o->clock);
-    bool has_tags = value.is_consumer_group ||
-                    (value.members_count > 0 && value.members[0].principal_hash != 0);
+    bool has_tags = value.is_consumer_group;
+    for (int32_t i = 0; i < value.members_count; i++)
+        has_tags |= value.members[i].principal_hash != 0 || boot_is_known(&value.members[i].boot);
     int16_t version = has_tags ? VALUE_GROUP_TAGGED : VALUE_GROUP;
     return state_log_job_add(
         job, &key, &(struct state_log_message){&group_format, version, &value});

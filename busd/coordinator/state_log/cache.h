@@ -107,6 +107,13 @@ const struct state_log_options *state_log_options(const struct state_log *log);
  */
 int64_t state_log_uptime_ms(const struct state_log *log);
 
+/**
+ * Sets `*used_ms`, a field of `node`, to the uptime. To spare the disk of an idle broker, the
+ * snapshot gets the new value only eight times in `lifetime_ms`.
+ */
+void state_log_renew_node(
+    struct state_log *log, struct snapshot_node *node, int64_t *used_ms, int64_t lifetime_ms);
+
 /** Returns true if this broker is the only one, and so the coordinator of every name. */
 bool state_log_is_single_broker(const struct state_log *log);
 

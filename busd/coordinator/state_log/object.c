@@ -282,6 +282,20 @@ state_log_idle_ms(const struct state_log_object *object)
 }
 
 void
+state_log_renew(struct state_log *log, const struct state_log_key *key, int64_t lifetime_ms)
+{
+    struct buf encoded = {0};
+    struct state_log_entry *entry = NULL;
+    state_log_key_encode(key, &encoded);
+    if (log->partition_count > 0 && !buf_failed(&encoded))
+        entry = state_log_entry_find(&log->partitions[state_log_partition_for(log, key->name)],
+            (struct bytes){encoded.data, (int32_t)encoded.length});
+    if (entry)
+        state_log_renew_node(log, &entry->node, &entry->uptime_ms, lifetime_ms);
+    buf_fini(&encoded);
+}
+
+void
 state_log_touch(struct state_log_object *object)
 {
     if (!object->has_changed && !object->job) {

@@ -144,6 +144,9 @@ bool state_log_is_stored(const struct state_log_object *object);
  */
 int64_t state_log_idle_ms(const struct state_log_object *object);
 
+/** Counts as a use of the entry, which expires after `lifetime_ms`, if this broker has it. */
+void state_log_renew(struct state_log *log, const struct state_log_key *key, int64_t lifetime_ms);
+
 /**
  * Deletes the entry, closes `*object` and sets it to NULL; the owner may then free its state. The
  * tombstone is written and retried like any change. The key may be opened again at once.

@@ -36,6 +36,18 @@ state_log_uptime_ms(const struct state_log *log)
     return log->uptime_base_ms + clock_source_mono_ms(log->options.clock) - log->opened_ms;
 }
 
+void
+state_log_renew_node(
+    struct state_log *log, struct snapshot_node *node, int64_t *used_ms, int64_t lifetime_ms)
+{
+    int64_t now_ms = state_log_uptime_ms(log), step_ms = lifetime_ms / 8 + 1;
+    if (*used_ms / step_ms != now_ms / step_ms) {
+        snapshot_mark_dirty(log, node);
+        task_wake(&log->task);
+    }
+    *used_ms = now_ms;
+}
+
 int64_t
 state_log_setting(const struct state_log *log, enum broker_setting id)
 {

@@ -11,6 +11,7 @@
 #include "coordinator/state_log/job.h"
 #include "coordinator/state_log/unusable.h"
 #include "coordinator/txn/history.h"
+#include "metadata/boot.h"
 #include "metrics/metrics.h"
 #include "partition/producer_state.h"
 #include "protocol/arena.h"
@@ -22,7 +23,8 @@
 
 enum {
     COMPLETE_DELAY_MS = 1000, /* the next transaction usually makes that write unnecessary */
-    VALUE_BASE_BYTES = 64,    /* of a TransactionValue, without its strings */
+    RECONNECT_MS = 10000,     /* for an idle producer to report its id after a restart of busd */
+    VALUE_BASE_BYTES = 82,    /* of a TransactionValue, without its strings */
     VALUE_PARTITION_BYTES = 21,
 };
 
@@ -203,6 +205,7 @@ apply_op(struct txn_entry *e, struct txn_op *op)
     if (op->type != TXN_OP_ADMIT && op->connection >= e->connection) {
         e->connection = op->connection;
         e->has_disconnected = false;
+        e->boot = op->boot;
     }
 }
 
@@ -264,20 +267,30 @@ free_entry(struct txn_entry *e)
     free(e);
 }
 
+static bool
+has_producer_ended(const struct txn_entry *e)
+{
+    return e->has_disconnected ||
+           boot_has_ended(&e->coordinator->deps->controller->image, &e->boot);
+}
+
 /** Returns when the entry changes without a request, or INT64_MAX. */
 static int64_t
 timer_ms(const struct txn_entry *e)
 {
     bool has_markers = e->txn.marker_count > 0; /* they usually take less time than an orphan */
     if (e->txn.admitted_count > 0)
-        return e->opened_ms + (e->has_disconnected && !has_markers ? 0 : e->timeout_ms);
+        return e->opened_ms + (has_producer_ended(e) && !has_markers ? 0 : e->timeout_ms);
     if (has_markers || is_abandoning(e) || e->txn.state == TXN_DEAD)
         return INT64_MAX;
     if (txn_is_prepared(&e->txn))
         return e->decided_ms + COMPLETE_DELAY_MS;
     int64_t lifetime_ms = setting(e->coordinator->deps, BROKER_TRANSACTIONAL_ID_EXPIRATION_MS);
-    return e->ops ? INT64_MAX
-                  : txn_now_ms(e->coordinator->deps) + lifetime_ms - state_log_idle_ms(e->object);
+    int64_t expires_ms =
+        txn_now_ms(e->coordinator->deps) + lifetime_ms - state_log_idle_ms(e->object);
+    if (e->connection == 0) /* it was loaded */
+        expires_ms = max_i64(expires_ms, e->opened_ms + RECONNECT_MS);
+    return e->ops ? INT64_MAX : expires_ms;
 }
 
 static void
@@ -299,8 +312,8 @@ static void
 on_timer(struct txn_entry *e)
 {
     if (e->txn.admitted_count > 0) {
-        abort_transaction(e, e->has_disconnected ? "its producer has ended"
-                                                 : "it has exceeded transaction.timeout.ms");
+        abort_transaction(e, has_producer_ended(e) ? "its producer has ended"
+                                                   : "it has exceeded transaction.timeout.ms");
     } else if (txn_is_prepared(&e->txn)) {
         txn_complete(&e->txn);
         record_changes(e);
@@ -395,6 +408,13 @@ txn_coordinator_on_disconnect(struct txn_coordinator *c, const char *id, uint64_
     /* This remains set, since a batch that is still in flight may open a transaction. */
     e->has_disconnected = true;
     task_wake(&e->task);
+}
+
+void
+txn_coordinator_check_boots(struct txn_coordinator *c)
+{
+    for (struct txn_entry *e = c->active; e; e = e->next)
+        task_wake(&e->task);
 }
 
 /* ---- calls ----------------------------------------------------------------------------------- */
@@ -566,6 +586,7 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
         .timeout_ms = e->timeout_ms,
         .start_time_ms = e->start_time_ms,
         .owner = e->owner,
+        .boot = e->boot,
         .history = {.data = txn->history.data, .len = (int32_t)txn->history.length},
         .user = state_log_user(e->object),
         .partitions = calloc(HASH_COUNT(txn->partitions) + 1, sizeof *value.partitions)};
@@ -616,6 +637,7 @@ restore_entry(struct txn_coordinator *c, const char *id, const struct transactio
         buf_put(&e->txn.history, value->history.data, (size_t)value->history.len);
     if (buf_failed(&e->txn.history))
         return err_no_memory();
+    e->boot = value->boot;
     e->timeout_ms = value->timeout_ms;
     e->start_time_ms = value->start_time_ms;
     e->opened_ms = e->decided_ms = txn_now_ms(c->deps);

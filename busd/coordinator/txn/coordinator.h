@@ -22,6 +22,7 @@ struct txn_entry {
     int64_t decided_ms;    /* the same for the last decision */
     uint64_t connection;   /* the latest one that has changed the id (C4), or 0 */
     bool has_disconnected; /* the producer has closed that connection */
+    struct uuid boot;      /* as in the last txn_op of that connection */
     uint64_t touched_version, encoded_version, stored_version;
     uint64_t abandon_version; /* of the last txn_abandon() */
     struct txn_coordinator *coordinator;
@@ -61,6 +62,7 @@ struct txn_op {
     struct txn_producer producer; /* of the request, and then of the response */
     uint64_t connection;          /* later connections have higher numbers; 0 for TXN_OP_ADMIT */
     const char *account;          /* pays for the entry; see quota/fair_share.h */
+    struct uuid boot; /* of the client (metadata/boot.h) with AbortOnDisconnect; otherwise zero */
     /* TXN_OP_INIT */
     const char *principal;
     int64_t new_id; /* a random producer id of that principal, in case one is needed */
@@ -99,6 +101,9 @@ void txn_op_cancel(struct txn_op *op);
 /** Reports that a producer has ended. Aborts its transaction unless it has a later connection. */
 void txn_coordinator_on_disconnect(
     struct txn_coordinator *coordinator, const char *id, uint64_t connection);
+
+/** Schedules the abort of the transactions whose producers' hosts have rebooted. */
+void txn_coordinator_check_boots(struct txn_coordinator *coordinator);
 
 /** Serves TXN_CALL_ADMIT. */
 void txn_coordinator_serve_admit(struct txn_coordinator *coordinator, struct peer_caller caller,

@@ -2,9 +2,11 @@
 """Small file systems that a test can fill or freeze."""
 
 import contextlib
+import fcntl
 import os
 import pathlib
 import shutil
+import struct
 import subprocess
 import tempfile
 
@@ -12,6 +14,7 @@ import harness
 import tap
 
 DISK_BYTES = 16 << 20
+EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2
 
 
 class Disk:
@@ -61,6 +64,14 @@ class Disk:
         ) as thawer:
             assert thawer.stdout and thawer.stdout.readline(), "fsfreeze has failed"
             yield
+
+    def cut_power(self):
+        """Discards what an ext4 has not flushed. No process may be using it."""
+        fd = os.open(self.path, os.O_RDONLY)
+        fcntl.ioctl(fd, EXT4_IOC_SHUTDOWN, struct.pack("I", WITHOUT_FLUSH))
+        os.close(fd)
+        self._run("umount", self.path)
+        self._run("mount", "-o", "loop", self.path.with_name("image"), self.path)
 
     def close(self):
         subprocess.run(["umount", "-l", str(self.path)], check=False, capture_output=True)

@@ -336,7 +336,7 @@ static void
 test_list_clients_yields(void)
 {
     struct report_positions_request_reader readers[] = {{.topic = "t"}, {.topic = "u"}};
-    struct report_positions_request report = {readers, 2};
+    struct report_positions_request report = {.readers = readers, .readers_count = 2};
     set_up(api_fixture_init, NULL);
     api_fixture_create_topic(&f, "u", 1, NULL);
     for (int client = 0; client < API_FIXTURE_CLIENTS; client++) {

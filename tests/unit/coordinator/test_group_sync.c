@@ -276,9 +276,9 @@ test_commit_keeps_alive(void)
 
 static const struct group_image_member saved_members[] = {
     {"one", NULL, "client", "host", 10000, 60000, {(const uint8_t *)"s1", 2},
-        {(const uint8_t *)"a1", 2}, 0},
+        {(const uint8_t *)"a1", 2}, 0, {{0}}},
     {"two", "i2", "client", "host", 10000, 60000, {(const uint8_t *)"s2", 2},
-        {(const uint8_t *)"a2", 2}, 0},
+        {(const uint8_t *)"a2", 2}, 0, {{0}}},
 };
 
 static const struct group_image saved = {.id = "g",

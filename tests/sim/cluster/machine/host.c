@@ -4,6 +4,7 @@
  */
 #include "sim/cluster/machine/host.h"
 
+#include "api/request/request.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "shm/control.h"
@@ -25,6 +26,7 @@ WRAP(clock_gettime);
 WRAP(fstat);
 WRAP(getrandom);
 WRAP(nanosleep);
+WRAP(request_client_boot);
 WRAP(sched_yield);
 WRAP(shm_boot_id);
 WRAP(shm_dir_open);
@@ -168,6 +170,14 @@ __wrap_shm_boot_id(uint8_t id[SHM_ID_BYTES])
         return __real_shm_boot_id(id);
     sim_host_boot_id(current, id);
     return 0;
+}
+
+/* A simulated client needs no tunnel, so it does not run on the host of its session. */
+struct uuid
+__wrap_request_client_boot(const struct api_request *r)
+{
+    (void)r;
+    return (struct uuid){0};
 }
 
 /* The real function searches /dev/shm, which belongs to the real brokers of this machine. */
