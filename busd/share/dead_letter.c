@@ -413,9 +413,8 @@ end_attempt(struct dead_letters *letters)
 static void
 record_failure(struct dead_letters *letters)
 {
-    if (!letters->failure)
-        trace(TRACE_WARNING, "share group %s cannot write dead letters; retrying: %s",
-            letters->source->group, err_text());
+    trace(TRACE_WARNING, "share group %s cannot write dead letters; retrying: %s",
+        letters->source->group, err_text());
     free(letters->failure);
     letters->failure = strdup(err_text());
 }

@@ -308,9 +308,8 @@ is_refusal(int rc)
 static void
 report_refusal(struct share_leader *l)
 {
-    if (now_ms(l) >= l->report_refusal_until_ms)
-        trace(TRACE_WARNING, "share group %s: cannot load or store partition %" PRId32 ": %s",
-            l->key.group, l->key.partition, err_text());
+    trace(TRACE_WARNING, "share group %s: cannot load or store partition %" PRId32 ": %s",
+        l->key.group, l->key.partition, err_text());
     l->report_refusal_until_ms = now_ms(l) + REFUSAL_REPORT_MS;
 }
 

@@ -40,7 +40,6 @@ struct cleaner_state {
     bool needs_flush;         /* the flusher has not been woken for the request yet */
     bool needs_another_pass;  /* the last run left work, e.g. keys that did not fit */
     bool swap_failed;         /* a committed swap failed; the next log_open() finishes it */
-    bool logged_error;        /* the last failure has been logged */
     int64_t failed_ms;        /* when the last run failed, monotonic; 0 if it succeeded */
     int64_t runs;             /* completed runs */
     int64_t ended_ms;         /* wall-clock end of the last run */

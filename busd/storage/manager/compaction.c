@@ -444,12 +444,11 @@ compaction_cancel(struct log *log)
 }
 
 static void
-report_result(struct log *log, const struct cleaner_job *job)
+report_result(const struct cleaner_job *job)
 {
-    struct cleaner_state *state = &log->cleaner;
     bool quiet =
         job->result == -BUS_ERR_RESOURCE_NOT_FOUND || job->result == -BUS_ERR_DAEMON_UNAVAILABLE;
-    if (job->result < 0 && !quiet && !state->logged_error)
+    if (job->result < 0 && !quiet)
         trace(TRACE_ERROR, "%s: compaction failed; the original segments are kept: %s", job->name,
             job->error_text);
     if (job->result == 0)
@@ -458,7 +457,6 @@ report_result(struct log *log, const struct cleaner_job *job)
             " bytes, %" PRId64 " records removed",
             job->name, job->map_end_offset, (clock_mono_ns() - job->start_ns) / NS_PER_MS,
             job->bytes_before, job->bytes_after, job->filter.dropped);
-    state->logged_error = job->result < 0 && !quiet;
 }
 
 /* Returns the size of the closed segments up to `offset`. Requires log->mutex. */
@@ -561,7 +559,7 @@ finish_job(struct log *log, struct cleaner_job *job)
     struct log_manager *manager = log->manager;
     record_result(log, job);
     int rc = job->result == 0 ? cleaner_state_save(log) : 0;
-    report_result(log, job);
+    report_result(job);
     /* Check for more work at once. A failed background job is retried only after a backoff. */
     if (job->requested || job->result == 0)
         /* Release: pairs with compaction_schedule(). */
