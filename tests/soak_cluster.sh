@@ -1,7 +1,7 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # `make soak-cluster`: injects 200 faults into clusters of 5 brokers, and 1000 into clusters of 3.
-# Before that, it injects 400 faults into the brokers and workers of a queue.
+# Before that, it ages brokers by ten years, and injects 400 faults around a queue.
 # One cluster with its clients keeps two cores busy, so nothing else should run. Runs in the build
 # directory, and leaves the logs of a failed cluster in soak-failures/.
 set -u
@@ -27,6 +27,17 @@ queue_faults() {
     grep '^not ok\|# SKIP' "$log" && status=1
 }
 
+# ten_years BROKERS ROUNDS
+ten_years() {
+    local log=soak-years-$1.log
+    echo "soak: ten years of $2 rounds on $1 brokers; see $log"
+    SHMBUS_BROKERS=$1 SHMBUS_ROUNDS=$2 \
+        "$PYTHON" "$top_srcdir/tests/system/fault/ten_years.py" >"$log" 2>&1 || status=1
+    grep '^not ok\|# SKIP' "$log" && status=1
+}
+
+ten_years 1 12
+ten_years 3 4
 queue_faults 200
 faults 5 200
 faults 3 1000

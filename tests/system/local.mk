@@ -70,6 +70,7 @@ SYSTEM_TESTS = \
 	tests/system/fault/hostile.py \
 	tests/system/fault/hostile_fields.py \
 	tests/system/fault/stored_state.py \
+	tests/system/fault/ten_years.py \
 	tests/system/fault/unattended.py \
 	tests/system/fault/unusable_state.py \
 	tests/system/fault/io_error.py \
