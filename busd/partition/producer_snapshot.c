@@ -12,6 +12,7 @@
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "metastore/metastore.h"
+#include "storage/log/data_dir.h"
 #include "storage/manager/manager.h"
 
 #include <stdlib.h>
@@ -31,15 +32,23 @@ meta_of(const struct producer_trackers *trackers)
 
 /* ---- loading -------------------------------------------------------------------------------- */
 
+/** Returns the time by which snapshots are dated. Only that of an age clock survives a reboot. */
+static int64_t
+uptime_ms(const struct producer_trackers *trackers)
+{
+    const struct age_clock *clock = log_manager_age_clock(trackers->options.manager);
+    return clock->read ? age_now(clock).uptime_ms : trackers_now_ms(trackers);
+}
+
 /**
- * Returns the time of the save on the monotonic clock. If a reboot has reset the clock, less time
- * appears to have passed than really did, so no producer expires early.
+ * Returns the time of the save on the monotonic clock. If a crash has set the uptime back, less
+ * time appears to have passed than really did, so no producer expires early.
  */
 static int64_t
 saved_ms(const struct producer_trackers *trackers, const uint8_t *head)
 {
-    int64_t now_ms = trackers_now_ms(trackers), then_ms = bytes_get_i64(head + 16);
-    return then_ms >= 0 && then_ms < now_ms ? then_ms : now_ms;
+    int64_t now_ms = uptime_ms(trackers), then_ms = bytes_get_i64(head + 16);
+    return trackers_now_ms(trackers) - (then_ms >= 0 && then_ms < now_ms ? now_ms - then_ms : 0);
 }
 
 int
@@ -91,7 +100,7 @@ pack_snapshot(const struct producer_trackers *trackers, const struct producer_tr
     head += TRACKER_KEY_BYTES;
     bytes_put_i64(head, tracker->next_offset);
     bytes_put_i64(head + 8, durable_offset);
-    bytes_put_i64(head + 16, trackers_now_ms(trackers));
+    bytes_put_i64(head + 16, uptime_ms(trackers));
     return producer_state_pack(&tracker->state, trackers_now_ms(trackers), out);
 }
 
@@ -208,13 +217,12 @@ begin_save(struct producer_trackers *trackers, struct save_set *set)
 }
 
 static void
-warn_if_skipped(struct producer_trackers *trackers, const struct save_set *set)
+warn_if_skipped(const struct save_set *set)
 {
-    if (set->skipped && !trackers->logged_full)
+    if (set->skipped)
         trace(TRACE_WARNING,
             "producer state has filled its quarter of metadata.map.bytes: partitions with very "
             "many producers will rebuild it from the log at the next start");
-    trackers->logged_full |= set->skipped;
 }
 
 /**
@@ -229,7 +237,7 @@ finish_save(struct producer_trackers *trackers, struct save_set *set, int rc)
         set->entries[i].value = at + TRACKER_KEY_BYTES;
         at += TRACKER_KEY_BYTES + set->entries[i].value_bytes;
     }
-    warn_if_skipped(trackers, set);
+    warn_if_skipped(set);
     if (rc == 0)
         rc = write_entries(trackers, set);
     if (rc < 0)

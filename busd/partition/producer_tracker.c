@@ -139,13 +139,11 @@ limit_producers(struct producer_trackers *trackers, size_t added)
         return;
     for (struct producer_tracker *t = trackers->table; t; t = t->hh.next)
         producer_state_trim(&t->state, max);
-    if (!trackers->logged_eviction)
-        trace(TRACE_WARNING,
-            "the state of idempotent producers has filled its quarter of metadata.map.bytes: each "
-            "partition keeps its %zu most recent producers, and a retry of another one may be "
-            "appended twice; raise the setting, or lower producer.id.expiration.ms",
-            max);
-    trackers->logged_eviction = true;
+    trace(TRACE_WARNING,
+        "the state of idempotent producers has filled its quarter of metadata.map.bytes: each "
+        "partition keeps its %zu most recent producers, and a retry of another one may be "
+        "appended twice; raise the setting, or lower producer.id.expiration.ms",
+        max);
 }
 
 static bool
@@ -669,16 +667,11 @@ expire_idle(struct producer_trackers *trackers)
     set_time(&trackers->check_ms, any ? now + trackers->expiration_check_ms : INT64_C(-1));
 }
 
-/** Saves all changes. A failed save is logged once and retried later. */
+/** Saves all changes. A failed save is logged, and retried later. */
 static void
 save_all(struct producer_trackers *trackers, bool last)
 {
-    int rc = trackers_save(trackers, last);
-    pthread_mutex_lock(&trackers->lock);
-    bool should_log = rc < 0 && !trackers->save_failed;
-    trackers->save_failed = rc < 0;
-    pthread_mutex_unlock(&trackers->lock);
-    if (should_log)
+    if (trackers_save(trackers, last) < 0)
         trace(TRACE_WARNING, "cannot save producer state: %s", err_text());
 }
 

@@ -60,11 +60,8 @@ struct producer_trackers {
     pthread_mutex_t lock;           /* protects the fields below */
     struct producer_tracker *table; /* owned; hash table by key */
     int64_t expiration_ms, expiration_check_ms; /* producer.id.expiration[.check.interval].ms */
-    bool save_failed;                           /* and the failure was logged */
     int64_t max_bytes;                          /* of all snapshots in LMDB, and of all states */
-    bool logged_full;
     size_t producer_bound; /* at least the number of producers in all trackers */
-    bool logged_eviction;
     int64_t checkpoint_interval_ms;
     int64_t created_ms;
 

@@ -11,6 +11,7 @@ import cluster
 import gateway
 import harness
 import tap
+from cluster_load import call
 from gateway import DAY, HOUR, MINUTE
 
 # No session ends by itself within the time limit of a wait.
@@ -97,6 +98,11 @@ def has_records(bus):
     return bus.busctl("consume", "-e", "t").stdout != ""
 
 
+def producers(bus):
+    response = call(bus, "DescribeProducers", 0, Topics=[{"Name": "t", "PartitionIndexes": [0]}])
+    return response["Topics"][0]["Partitions"][0]["ActiveProducers"]
+
+
 def stale_clock():
     with single_host() as (host, bus):
         host.cut_power()
@@ -114,15 +120,17 @@ def stale_clock():
 def daily_power_cuts():
     with single_host(stale=True) as (host, bus):
         use_briefly(bus, "old")
+        assert producers(bus)
         wait_for_retention(host)
         assert bus.stop() == 0
-        for day in range(8):
+        for day in range(12):
             host.boot(downtime=HOUR, stale=True)
             host.wait_for_clock()
-            if day == 6:
+            if day == 9:
                 assert has_records(bus) and stored_names(bus) == ["old"] * 2
+                assert not producers(bus)
             saved = (bus.data / "clock").read_text()
-            host.let_pass(DAY)
+            host.let_pass(16 * HOUR)
             harness.until(lambda: (bus.data / "clock").read_text() != saved, "the clock")
             host.cut_power()
         host.boot(stale=True)
