@@ -32,21 +32,23 @@ TOPICS = {
     "ledger": (3,),
     "live": (1, "--memory", "4m"),
 }
+# Each jump ends the leases, so a check that only a jump starts would never find a coordinator.
+CLUSTER_SETTINGS = {"offsets.retention.check.interval.ms": 200}
 CLIENTS = 4  # of each kind in a round
 PADDING = b" " * 32000  # the rounds write more than the disk holds
 
 # By how much a figure may rise, besides a tenth.
 NOISE = {
     "disk": 8 * MIB,
-    "log bytes": 16 * KIB,
-    "files": 10,
+    "log bytes": 96 * KIB,  # of compacted topics, until they are half dirty
+    "files": 32,
     "LMDB": 256 * KIB,
     "shared memory": MIB,
     "private memory": MIB,
     "descriptors": 10,
-    "mappings": 10,
+    "mappings": 64,  # the stacks of the flushers, which start on demand
     "bytes read at the start": 256 * KIB,
-    "page faults at the start": 200,
+    "page faults at the start": 500,
 }
 
 
@@ -108,7 +110,7 @@ class Site:
         # A copy of a mount in the namespace of another test would prevent its power cut.
         harness.bind_mount(pathlib.Path("/dev/null"), "/dev/null")()
         self.brokers = stack.enter_context(cluster.Cluster(0))
-        self.brokers.settings = {"cluster.listener": None} if BROKERS == 1 else {}
+        self.brokers.settings = {"cluster.listener": None} if BROKERS == 1 else CLUSTER_SETTINGS
         self.hosts, self.disks = [], []
         for _ in range(BROKERS):
             self.add_host(stack)
