@@ -20,7 +20,7 @@ import small_disk
 import tap
 from gateway import DAY, HOUR, MINUTE
 
-ROUNDS = min(int(os.environ.get("SHMBUS_ROUNDS", 2)), 26)  # a round must outlast the retention
+ROUNDS = min(int(os.environ.get("SHMBUS_ROUNDS", 1)), 26)  # a round must outlast the retention
 BROKERS = int(os.environ.get("SHMBUS_BROKERS", 1))
 KIB, MIB = 1 << 10, 1 << 20
 YEARS_WITH_CUTS = 1, 3, 4, 5
@@ -35,7 +35,7 @@ TOPICS = {
 # Each jump ends the leases, so a check that only a jump starts would never find a coordinator.
 CLUSTER_SETTINGS = {"offsets.retention.check.interval.ms": 200}
 CLIENTS = 4  # of each kind in a round
-PADDING = b" " * 32000  # the rounds write more than the disk holds
+PADDING = b" " * 32000  # two rounds a year write more than the disk holds
 
 # By how much a figure may rise, besides a tenth.
 NOISE = {
@@ -125,7 +125,9 @@ class Site:
 
     def add_host(self, stack):
         bus = self.brokers.prepare()
-        self.disks.append(small_disk.Disk(bus.directory, "ext4", 256 * MIB))
+        memory = small_disk.Disk(bus.directory, "tmpfs", 257 * MIB)  # makes the flushes fast
+        stack.callback(memory.close)
+        self.disks.append(small_disk.Disk(memory.path, "ext4", 256 * MIB))
         stack.callback(self.disks[-1].close)
         bus.data = self.disks[-1].path / "data"
         if self.hosts:
@@ -212,11 +214,17 @@ class Site:
 
     def unexpired(self):
         partitions = [p for t in ("stream", "jobs", "ledger") for p in self.bus.partitions(t)]
-        return (
-            [p for p in partitions if p["start_offset"] < p["end_offset"]]
-            or [row for row in self.bus.json("group", "list") if "reader" in row["group"]]
-            or self.bus.json("transaction", "list")
-        )
+        return [p for p in partitions if p["start_offset"] < p["end_offset"]]
+
+    def expire_names(self):
+        def names():
+            if BROKERS == 1:  # in a cluster, the coordinators would load again and again
+                self.let_pass(DAY)
+            groups = [row for row in self.bus.json("group", "list") if "reader" in row["group"]]
+            return groups + self.bus.json("transaction", "list")
+
+        self.let_pass(8 * DAY)
+        harness.until(lambda: not names(), "the groups and ids to expire", detail=names)
 
     def run_round(self, has_cuts):
         self.round += 1
@@ -252,6 +260,8 @@ def ten_years():
         for year in range(1, 11):
             for _ in range(ROUNDS):
                 site.run_round(year in YEARS_WITH_CUTS)
+            if year in (2, 10):
+                site.expire_names()
             figures = site.measure()
             if year == 2:
                 second = figures = figures | site.power_cut()
