@@ -461,6 +461,7 @@ test_paths_agree(void)
     int differing = 0;
     for (uint32_t bit = before.position * 8; bit < after.position * 8; bit++) {
         segment->bytes[bit / 8] ^= (uint8_t)(1 << bit % 8);
+        (void)hash_of_log(1); /* only the first error at an offset makes the reader query busd */
         uint64_t expected = hash_of_log(1);
         CU_ASSERT_EQUAL(hash_of_log(1000), expected);
         differing += expected != intact;
