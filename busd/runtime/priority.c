@@ -11,8 +11,8 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-enum { IOPRIO_WHO_PROCESS = 1, IOPRIO_IDLE = 3 << 13 }; /* ioprio_set(2) */
-enum { NICE_MAX = 19 };
+enum { IOPRIO_WHO_PROCESS = 1, IOPRIO_LOWEST_BEST_EFFORT = 2 << 13 | 7 }; /* ioprio_set(2) */
+enum { NICE_MAX = 19, NICE_STEP = 5 };
 
 /* struct sched_attr of sched_setattr(2); glibc declares it only since 2.41. */
 struct scheduling {
@@ -29,11 +29,11 @@ struct scheduling {
  * virtual CPU.
  */
 static void
-set_lowest_priority(struct scheduling *attr)
+set_low_priority(struct scheduling *attr)
 {
     if (attr->policy != SCHED_IDLE)
         attr->policy = SCHED_BATCH;
-    attr->nice = NICE_MAX;
+    attr->nice = attr->nice + NICE_STEP < NICE_MAX ? attr->nice + NICE_STEP : NICE_MAX;
     attr->priority = 0;
 }
 
@@ -45,9 +45,9 @@ priority_lower(enum priority priority)
         return 0;
     if (syscall(SYS_sched_getattr, 0, &attr, sizeof attr, 0) < 0)
         return err_sys(errno, "cannot read the thread priority");
-    set_lowest_priority(&attr);
+    set_low_priority(&attr);
     if (syscall(SYS_sched_setattr, 0, &attr, 0) < 0 ||
-        syscall(SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IOPRIO_IDLE) < 0)
+        syscall(SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IOPRIO_LOWEST_BEST_EFFORT) < 0)
         return err_sys(errno, "cannot lower the thread priority");
     return 0;
 }

@@ -7,7 +7,7 @@
 
 enum priority {
     PRIORITY_NORMAL,
-    PRIORITY_LOW, /* gets only 1.5% of a contended CPU, and only idle disk time */
+    PRIORITY_LOW, /* preempts no other thread, and gets a quarter of a contended CPU */
 };
 
 /** Sets the calling thread's priority. Returns 0 or a negative error. Blocks: no. */

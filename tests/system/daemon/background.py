@@ -77,7 +77,7 @@ def priorities():
         threads = {(task / "comm").read_text().strip(): task for task in tasks.iterdir()}
         cleaner = int(threads["busd-cleaner"].name)
         assert os.sched_getscheduler(cleaner) == os.SCHED_BATCH
-        assert os.getpriority(os.PRIO_PROCESS, cleaner) == 19
+        assert os.getpriority(os.PRIO_PROCESS, cleaner) == min(os.nice(0) + 5, 19)
 
 
 tap.run(
