@@ -516,6 +516,8 @@ libbusd_la_SOURCES += \
 	busd/share/entry.h \
 	busd/share/group.c \
 	busd/share/group.h \
+	busd/share/holder.c \
+	busd/share/holder.h \
 	busd/share/layers.c \
 	busd/share/layers.h \
 	busd/share/leader.c \
@@ -524,6 +526,8 @@ libbusd_la_SOURCES += \
 	busd/share/partition.h \
 	busd/share/reader.c \
 	busd/share/reader.h \
+	busd/share/retention.c \
+	busd/share/retention.h \
 	busd/share/share.c \
 	busd/share/share.h \
 	busd/share/stats.c \
@@ -605,6 +609,8 @@ libbusd_la_SOURCES += \
 	busd/api/group/offset_fetch.c \
 	busd/api/group/pattern.c \
 	busd/api/group/pattern.h \
+	busd/api/group/queue_defaults.c \
+	busd/api/group/queue_defaults.h \
 	busd/api/group/share_membership.c \
 	busd/api/group/share_offset_alter.c \
 	busd/api/group/share_offset_describe.c

@@ -56,6 +56,7 @@ libbase_la_SOURCES = \
 libbase_la_SOURCES += \
 	libbus/text/base64.c \
 	libbus/text/base64.h \
+	libbus/text/dead_letter_topic.h \
 	libbus/text/memory_topic.c \
 	libbus/text/memory_topic.h \
 	libbus/text/topic_pattern.c \
@@ -301,6 +302,8 @@ libclient_la_SOURCES += \
 	libbus/worker/context.h \
 	libbus/worker/jobs.c \
 	libbus/worker/jobs.h \
+	libbus/worker/locks.c \
+	libbus/worker/locks.h \
 	libbus/worker/member.c \
 	libbus/worker/member.h \
 	libbus/worker/partition.c \
@@ -371,6 +374,8 @@ libclient_la_SOURCES += \
 	libbus/admin/list_offsets.c \
 	libbus/admin/log_dirs.c \
 	libbus/admin/balance.c \
+	libbus/admin/queues.c \
+	libbus/admin/queues.h \
 	libbus/admin/restore.c \
 	libbus/admin/topics.c \
 	libbus/admin/transactions.c \

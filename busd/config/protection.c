@@ -18,6 +18,7 @@ static const char *const safe_values[BROKER_SETTINGS] = {
     [BROKER_OFFSETS_RETENTION_MINUTES] = "2147483647",
     [BROKER_GROUP_SHARE_AUTO_OFFSET_RESET] = "earliest",
     [BROKER_GROUP_SHARE_DELIVERY_COUNT_LIMIT] = "10000",
+    [BROKER_GROUP_SHARE_RETAIN_UNFINISHED] = "true",
     [BROKER_GROUP_SHARE_ISOLATION_LEVEL] = "read_committed",
     [BROKER_GROUP_DEAD_LETTER_TOPIC_NAME] = "(set aside)", /* no such topic, so the letters wait */
     [BROKER_GROUP_DEAD_LETTER_USER] = "(set aside)",
@@ -59,7 +60,7 @@ setting_controls_rights(const char *name)
 bool
 topic_setting_is_own(unsigned id)
 {
-    return id == TOPIC_STORAGE_TYPE || id == TOPIC_FLUSH_ON_ACK ||
+    return id == TOPIC_STORAGE_TYPE || id == TOPIC_FLUSH_ON_ACK || id == TOPIC_RETENTION_QUEUES ||
            id == TOPIC_SEGMENT_PREALLOCATE_BYTES ||
            setting_controls_rights(setting_table_topic.defs[id].name);
 }

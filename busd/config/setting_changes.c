@@ -123,8 +123,8 @@ check_client_auth(const struct settings *settings)
 static int
 check_no_default(const struct settings *settings)
 {
-    static const unsigned ids[] = {
-        BROKER_TOPIC_ACCESS_PARENT, BROKER_TOPIC_ACCESS_SOURCES, BROKER_GROUP_DEAD_LETTER_USER};
+    static const unsigned ids[] = {BROKER_TOPIC_ACCESS_PARENT, BROKER_TOPIC_ACCESS_SOURCES,
+        BROKER_TOPIC_RETENTION_QUEUES, BROKER_GROUP_DEAD_LETTER_USER};
     for (size_t i = 0; i < sizeof ids / sizeof ids[0]; i++)
         if (*settings_text(settings, ids[i]))
             return err_set(BUS_ERR_INVALID_CONFIG,

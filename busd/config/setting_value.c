@@ -171,8 +171,8 @@ item_is_allowed(const struct setting_def *def, const char *word, size_t n)
     struct endpoint endpoint;
     if (strcmp(def->unit, "access") == 0)
         return topic_access_item_is_valid(word, n);
-    if (strcmp(def->unit, "topic") == 0)
-        return true; /* the topic need not exist */
+    if (strcmp(def->unit, "topic") == 0 || strcmp(def->unit, "group") == 0)
+        return true; /* it need not exist */
     if (strcmp(def->unit, "replica") == 0)
         return is_replica_item(word, n);
     if (strcmp(def->unit, "listener") == 0)

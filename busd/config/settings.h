@@ -6,7 +6,8 @@
  * - the minimum and maximum of a number, of the length of a STRING, or of the item count of a LIST;
  * - the unit: "bytes" (accepts 64k, 1m, 1g), "ms" (10ms, 5s, 2m, 1h, 7d), "octal", "access" (a list
  *   of users and groups), "replica" (a list of PARTITION:NODE), "listener" (see config/endpoint.h),
- *   "topic" (a list of names), or, for ENUM and LIST, the valid choices separated by '|';
+ *   "topic" or "group" (a list of names), or, for ENUM and LIST, the valid choices separated by
+ * '|';
  * - since: the first metadata.version in which the setting may be stored in the metadata.
  *
  * A layer holds the values that were set in one place and inherits all others from its parent:

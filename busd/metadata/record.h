@@ -61,6 +61,7 @@ enum {
     METADATA_VERSION_DELTAS = 6,    /* a share-partition has more than one layer */
     METADATA_VERSION_BOOTS = 6,     /* boot stamps */
     METADATA_VERSION_RENEW = 6,     /* STATE_CALL_RENEW */
+    METADATA_VERSION_QUEUES = 6,    /* retention.queues */
     METADATA_VERSION_NEWEST = 6,
 };
 

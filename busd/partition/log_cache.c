@@ -111,6 +111,7 @@ retention_config_of(const struct settings *settings)
         .delete_enabled = settings_list_has(settings, TOPIC_CLEANUP_POLICY, "delete"),
         .compact = settings_list_has(settings, TOPIC_CLEANUP_POLICY, "compact"),
         .retention_ms = settings_int(settings, TOPIC_RETENTION_MS),
+        .has_queues = *settings_text(settings, TOPIC_RETENTION_QUEUES) != '\0',
         .retention_bytes = settings_int(settings, TOPIC_RETENTION_BYTES),
         .delete_retention_ms = settings_int(settings, TOPIC_DELETE_RETENTION_MS),
         .min_lag_ms = settings_int(settings, TOPIC_MIN_COMPACTION_LAG_MS),

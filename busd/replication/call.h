@@ -25,6 +25,7 @@ enum peer_call_type {
     SHARE_CALL_STORE = 2,
     SHARE_CALL_APPEND = 3,
     SHARE_CALL_DESCRIBE = 4,
+    SHARE_CALL_FIND_START = 5,
     LOG_CALL_FLUSH = 8,
     STATE_CALL_RENEW = 12, /* the only call without a response */
     TXN_CALL_ADMIT = 16,

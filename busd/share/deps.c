@@ -25,8 +25,9 @@ share_open_log(const struct share_deps *deps, const struct share_key *key, struc
 struct share_time
 share_now(const struct share_deps *deps)
 {
-    struct share_time now = {
-        .mono_ms = clock_source_mono_ms(deps->clock), .age = age_now(deps->age_clock)};
+    struct share_time now = {.mono_ms = clock_source_mono_ms(deps->clock),
+        .boot = deps->boot,
+        .age = age_now(deps->age_clock)};
     if (!controller_wall_time(deps->controller, deps->clock, &now.wall))
         now.wall = (struct wall_range){0, INT64_MAX};
     return now;

@@ -42,6 +42,7 @@ struct share_deps {
     int (*authorize_letters)(void *context, const char *group, const struct topic_image *source,
         const struct topic_image *target);
     void *context;
+    int32_t boot; /* identifies the boot of this host; shares_new() sets it */
 };
 
 /** Names a share-partition. */

@@ -39,7 +39,7 @@ check_layer(const void *content)
         const struct share_partition_state_range *range = &layer->ranges[i];
         if (range->first_offset < offset || range->count <= 0 ||
             range->first_offset > layer->next_offset - range->count || range->state < INHERITED ||
-            range->state >= SHARE_STATES || range->state == SHARE_ACQUIRED ||
+            range->state >= SHARE_STATES || range->state == SHARE_ACQUIRED || range->deaths < 0 ||
             range->delivery_count < 0 || range->delivery_count == INT16_MAX)
             return fail_invalid();
         offset = range->first_offset + range->count;
@@ -74,6 +74,7 @@ describe_range(const struct share_range *range, int64_t now_ms)
         .count = (int32_t)(range->end - range->first),
         .state = (int8_t)(is_acquired ? SHARE_AVAILABLE : range->state),
         .delivery_count = (int16_t)(range->deliveries - is_acquired),
+        .deaths = (int8_t)range->deaths,
         .delay_ms = (int32_t)max_i64(delay_ms, 0)};
 }
 
@@ -107,7 +108,9 @@ share_layers_encode(
     if (kept == 0)
         p->origin_ms = now.mono_ms;
     layer.time_ms = now.mono_ms - p->origin_ms;
-    if (p->counts[SHARE_DELAYED] > 0) {
+    layer.workers = (int16_t)min_i32(p->workers, INT16_MAX);
+    layer.boot = p->workers > 0 ? now.boot : 0;
+    if (p->counts[SHARE_DELAYED] > 0 || p->workers > 0) {
         layer.clock_id = now.age.clock_id;
         layer.age_ms = now.age.may_leap ? INT64_MAX : now.age.now_ms;
     }
@@ -169,6 +172,7 @@ apply_layer(struct share_partition *p, const struct share_partition_state *layer
             .end = from->first_offset + from->count,
             .deadline_ms = from->state == SHARE_DELAYED ? layer->time_ms + from->delay_ms : 0,
             .deliveries = from->delivery_count,
+            .deaths = (uint8_t)from->deaths,
             .state = (uint8_t)from->state,
             .layer = (uint8_t)p->layer_count,
             .is_restored = from->state == SHARE_DELAYED};
@@ -209,6 +213,9 @@ share_layers_decode(struct share_partition *p, struct share_time now,
         return rc;
     }
     *leader_epoch = layer.leader_epoch;
+    /* During a reboot, the local workers have ended, and the others have given up their jobs. */
+    bool has_rebooted = layer.clock_id == now.age.clock_id && layer.boot != now.boot;
+    p->workers = has_rebooted ? 0 : layer.workers;
     p->origin_ms = now.mono_ms - elapsed_ms(&layer, now) - layer.time_ms;
     share_partition_shift_delays(p, p->origin_ms, now.mono_ms);
     if (now.age.may_leap && layer.clock_id == now.age.clock_id && layer.age_ms != INT64_MAX)

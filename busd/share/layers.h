@@ -31,6 +31,7 @@ struct share_time {
     int64_t mono_ms;
     struct age_time age;
     struct wall_range wall; /* of the cluster; from 0 to INT64_MAX if it is unknown */
+    int32_t boot;           /* see struct share_deps */
 };
 
 /**

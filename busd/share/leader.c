@@ -35,8 +35,9 @@ enum {
     RETRY_MS_MAX = 500,
     REFUSAL_REPORT_MS = 60000,
     STALL_MS = 10000,
+    JITTER_PERCENT = 25,
     AGE_CLOCK_POLL_MS = 1000,
-    EXPIRY_REPORT_MS = 3600000,
+    LOSS_REPORT_MS = 3600000,
     UNFINISHED_MIN = 8, /* records that a share-partition may have without any free memory */
     KEY_BYTES_MAX = PARTITION_KEY_BYTES + SHARE_GROUP_ID_BYTES_MAX,
 };
@@ -63,7 +64,9 @@ struct share_leader {
     struct share_charge memory;   /* of the state */
     int64_t log_start_offset;
     bool awaits_age_clock; /* it could still leap when last read */
-    int64_t report_expiry_until_ms;
+    int64_t report_expiry_until_ms, report_drop_until_ms;
+    int32_t awaited_workers; /* of the previous load, until grace_end_ms; S6 */
+    int64_t grace_end_ms;    /* 0 once it has ended */
     struct dead_letters dead_letters;
     int64_t dead_serial; /* of the Store that shows the selected records as dead */
 
@@ -117,12 +120,13 @@ config_of(const struct share_leader *l)
 {
     struct settings s = image_group_layer(image_of(l), l->key.group);
     return (struct share_config){
-        .unfinished_max =
-            min_i64(settings_int(&s, GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS), unfinished_quota(l)),
+        .acquired_max = settings_int(&s, GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS),
+        .unfinished_max = min_i64(share_unfinished_max(image_of(l), &s), unfinished_quota(l)),
         .deliveries_max = (int32_t)settings_int(&s, GROUP_SHARE_DELIVERY_COUNT_LIMIT),
         .lock_ms = settings_int(&s, GROUP_SHARE_RECORD_LOCK_DURATION_MS),
         .backoff_ms = settings_int(&s, GROUP_SHARE_RETRY_BACKOFF_MS),
         .backoff_max_ms = settings_int(&s, GROUP_SHARE_RETRY_BACKOFF_MAX_MS),
+        .jitter_percent = JITTER_PERCENT,
         .keeps_dead = *settings_text(&s, GROUP_DEAD_LETTER_TOPIC_NAME) != '\0',
     };
 }
@@ -143,6 +147,8 @@ unload(struct share_leader *l)
 {
     for (struct share_handle *h = l->handles; h; h = h->next) {
         h->losses += h->ack_serial > l->stored_serial;
+        if (l->phase == LOADED)
+            h->has_returned = h->may_claim && !share_partition_is_held(&l->state, h->holder);
         h->first_serial = h->ack_serial = 0;
     }
     peer_call_end(&l->call);
@@ -191,16 +197,25 @@ check_stored(struct share_leader *l, int64_t serial)
 }
 
 /** S4. */
-static int64_t
-first_offset(const struct share_leader *l, const struct log_bounds *bounds)
+static bool
+starts_at_earliest(const struct share_leader *l)
 {
     struct settings s = image_group_layer(image_of(l), l->key.group);
     int64_t start = settings_source(&s, GROUP_SHARE_AUTO_OFFSET_RESET) == SETTING_FROM_DEFAULT
                         ? l->start
                         : settings_int(&s, GROUP_SHARE_AUTO_OFFSET_RESET);
-    return start == SHARE_START_EARLIEST || l->call.response.is_added
-               ? bounds->start_offset
-               : share_visible_end(l->table->deps, &l->key, bounds);
+    return start == SHARE_START_EARLIEST || l->call.response.is_added;
+}
+
+static void
+report_expiry(struct share_leader *l, int64_t count)
+{
+    if (now_ms(l) >= l->report_expiry_until_ms)
+        trace(TRACE_WARNING,
+            "share group %s: up to %" PRId64 " records of partition %" PRId32
+            " were deleted before the group had finished them",
+            l->key.group, count, l->key.partition);
+    l->report_expiry_until_ms = now_ms(l) + LOSS_REPORT_MS;
 }
 
 /** S2: from the end of the epoch in which the state was written, the log may have new records. */
@@ -233,9 +248,16 @@ complete_load(struct share_leader *l)
         return rc;
     l->awaits_age_clock = age_now(l->table->deps->age_clock).may_leap;
     if (l->call.response.data.len <= 0)
-        l->state.next = first_offset(l, &bounds);
+        l->state.next = starts_at_earliest(l) ? bounds.start_offset
+                                              : share_visible_end(l->table->deps, &l->key, &bounds);
     else if ((rc = restore(l, log->log, &bounds)) < 0)
         return rc;
+    bool has_missed_jobs = l->call.response.data.len <= 0 && bounds.start_offset > 0 &&
+                           starts_at_earliest(l) && config_of(l).keeps_dead;
+    if (has_missed_jobs)
+        report_expiry(l, bounds.start_offset);
+    l->awaited_workers = l->state.workers;
+    l->grace_end_ms = l->awaited_workers > 0 ? now_ms(l) + SHARE_GRACE_MS : 0;
     l->token = l->call.response.token;
     l->log_start_offset = bounds.start_offset;
     return 0;
@@ -429,6 +451,24 @@ wake_next_request(struct share_leader *l, const struct share_config *config)
     wait_list_add(&log->append_waiters, &l->append_waiter, &l->task);
 }
 
+/** S6: updates the number of workers that the next load awaits, and ends the wait of this one. */
+static void
+count_workers(struct share_leader *l)
+{
+    int32_t present = 0, missing = l->awaited_workers;
+    for (const struct share_handle *h = l->handles; h; h = h->next) {
+        present += h->may_claim;
+        missing -= h->has_returned;
+    }
+    if (l->grace_end_ms != 0 && (missing <= 0 || now_ms(l) >= l->grace_end_ms)) {
+        l->grace_end_ms = 0;
+        wait_list_wake(&l->store_waiters);
+    }
+    int32_t workers = l->grace_end_ms != 0 ? present + missing : present;
+    l->state.has_changed |= workers != l->state.workers;
+    l->state.workers = workers;
+}
+
 /** Runs a loaded share-partition. Returns when to continue, or INT64_MAX. */
 static int64_t
 run_state(struct share_leader *l)
@@ -447,11 +487,16 @@ run_state(struct share_leader *l)
     metrics_add(METRIC_SHARE_DROPPED, p->dropped);
     metrics_add(METRIC_SHARE_EXPIRED, p->expired);
     if (p->expired > 0)
-        l->report_expiry_until_ms = now_ms(l) + EXPIRY_REPORT_MS;
+        report_expiry(l, p->expired);
+    if (p->dropped > 0)
+        l->report_drop_until_ms = now_ms(l) + LOSS_REPORT_MS;
+    count_workers(l);
     if (p->has_changed)
         l->store_ms = min_i64(l->store_ms, now_ms(l) + STORE_DELAY_MS);
     p->dropped = p->expired = 0;
     p->has_changed = false;
+    if (l->grace_end_ms != 0)
+        due_ms = min_i64(due_ms, l->grace_end_ms);
     return min_i64(due_ms, share_partition_deadline_ms(p));
 }
 
@@ -477,10 +522,12 @@ run_leader(void *context)
     int64_t due_ms = l->phase == LOADED ? run_state(l) : INT64_MAX;
     if (l->phase != UNLOADED)
         due_ms = min_i64(due_ms, run_call(l));
-    bool has_work = l->phase == LOADED && (l->call.calls || l->store_ms != INT64_MAX ||
-                                              dead_letters_are_selected(&l->dead_letters));
-    /* The report of expired records must outlast the last worker. */
-    bool is_reported = l->phase == LOADED && now_ms(l) < l->report_expiry_until_ms;
+    bool has_work =
+        l->phase == LOADED && (l->call.calls || l->store_ms != INT64_MAX || l->grace_end_ms != 0 ||
+                                  dead_letters_are_selected(&l->dead_letters));
+    /* The report of lost records must outlast the last worker. */
+    int64_t report_until_ms = max_i64(l->report_expiry_until_ms, l->report_drop_until_ms);
+    bool is_reported = l->phase == LOADED && now_ms(l) < report_until_ms;
     bool has_undated_delays = l->awaits_age_clock && l->state.counts[SHARE_DELAYED] > 0;
     if (!l->handles && !has_work && !is_reported && !has_undated_delays) {
         free_leader(l);
@@ -489,7 +536,7 @@ run_leader(void *context)
     if (has_undated_delays)
         due_ms = min_i64(due_ms, now_ms(l) + AGE_CLOCK_POLL_MS);
     if (is_reported)
-        due_ms = min_i64(due_ms, l->report_expiry_until_ms);
+        due_ms = min_i64(due_ms, report_until_ms);
     task_set_deadline(&l->task, due_ms == INT64_MAX ? -1 : due_ms);
     if (l->phase != UNLOADED)
         wait_list_add(&l->table->deps->controller->apply_waiters, &l->apply_waiter, &l->task);
@@ -603,6 +650,8 @@ share_leaders_each_problem(
             each(context, &l->key, SHARE_PROBLEM_DEAD_LETTERS, l->dead_letters.failure);
         if (now_ms(l) < l->report_expiry_until_ms)
             each(context, &l->key, SHARE_PROBLEM_EXPIRED, NULL);
+        if (now_ms(l) < l->report_drop_until_ms)
+            each(context, &l->key, SHARE_PROBLEM_DROPPED, NULL);
     }
 }
 
@@ -637,8 +686,10 @@ void
 share_handle_close(struct share_handle *handle)
 {
     share_release(handle);
-    if (handle->leader)
+    if (handle->leader) {
+        handle->leader->awaited_workers -= handle->has_returned;
         DL_DELETE(handle->leader->handles, handle);
+    }
     *handle = (struct share_handle){0};
 }
 
@@ -681,10 +732,65 @@ share_prepare(
     unload_if_deposed(l);
     if (l->phase != LOADED)
         return l->phase == LOADING ? PEER_CALL_PENDING : start_load(l, origin);
+    handle->may_claim = origin->may_claim;
     /* S3 and S4: only a Store shows that the group has not been reset since the load. */
     if (handle->first_serial == 0)
         handle->first_serial = l->sent_serial + 1;
     return check_stored(l, handle->first_serial);
+}
+
+int32_t
+share_leader_epoch(const struct share_handle *handle)
+{
+    return handle->leader->leader_epoch;
+}
+
+bool
+share_claim(struct share_handle *handle, struct cached_log *log, struct share_claim *claim,
+    int32_t leader_epoch)
+{
+    struct share_leader *l = handle->leader;
+    const struct share_config config = config_of(l);
+    struct log_bounds bounds;
+    struct log_epoch_end end;
+    if (leader_epoch < 0 || log_bounds(log->log, &bounds) < 0 ||
+        log_find_epoch_end(log->log, leader_epoch, &end) < 0)
+        return false;
+    trim(l, &bounds);
+    task_wake(&l->task);
+    claim->holder = handle->holder;
+    /* As in S2, an offset after the end of the epoch may now have another record. */
+    return claim->offset <
+               min_i64(end.end_offset, share_visible_end(l->table->deps, &l->key, &bounds)) &&
+           share_partition_claim(&l->state, &config, now_ms(l), claim);
+}
+
+void
+share_end_claims(struct share_handle *handle)
+{
+    handle->has_returned = true;
+    task_wake(&handle->leader->task);
+}
+
+/** Returns true if the handle's worker keeps failing, and can leave the records to another. */
+static bool
+is_slowed(const struct share_handle *handle)
+{
+    const struct share_leader *l = handle->leader;
+    if (!share_holder_is_failing(&handle->worker))
+        return false;
+    const struct share_config config = config_of(l);
+    for (const struct share_handle *h = l->handles; h && config.backoff_ms > 0; h = h->next)
+        if (share_holder_is_healthy(&h->worker, &config, now_ms(l)))
+            return true;
+    return false;
+}
+
+int64_t
+share_resume_ms(struct share_handle *handle)
+{
+    handle->worker.active_ms = now_ms(handle->leader);
+    return max_i64(handle->leader->grace_end_ms, is_slowed(handle) ? handle->worker.resume_ms : 0);
 }
 
 /** The context of acquire_batch(). */
@@ -743,6 +849,8 @@ share_acquire(struct share_handle *handle, struct cached_log *log,
     options.context = &scan;
     int64_t record_count = acquisition->record_count;
     acquisition->holder = handle->holder;
+    if (is_slowed(handle))
+        acquisition->remaining = 1;
     if (options.offset < share_visible_end(l->table->deps, &l->key, &bounds))
         rc = share_read(l->table->deps, &l->key, log->log, &options,
             min_i64(acquisition->remaining, scan.config.unfinished_max), slice);
@@ -751,6 +859,8 @@ share_acquire(struct share_handle *handle, struct cached_log *log,
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         reject_corrupt(l, &scan.config, slice->next_offset);
     charge_state(l);
+    if (acquisition->record_count > record_count)
+        handle->worker.resume_ms = acquisition->now_ms + handle->worker.pause_ms;
     if (acquisition->record_count > record_count || l->state.has_changed)
         task_wake(&l->task);
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE) /* retention has just deleted it */
@@ -802,6 +912,7 @@ share_acknowledge(struct share_handle *handle, struct share_ack *items, size_t c
     int rc = share_partition_acknowledge(&l->state, &config, now_ms(l), &acks);
     if (rc < 0)
         return rc;
+    share_holder_add_acks(&handle->worker, &acks, is_slowed(handle), now_ms(l));
     for (size_t i = 0; i < count; i++)
         if (items[i].type != SHARE_ACK_RENEW) {
             handle->ack_serial = l->sent_serial + 1;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The share-partitions that this broker leads. Each is loaded from the coordinator of its group on
  * first use, changes in memory, and is stored there again; docs/design/queues.md has the rules S1
- * to S4. It is unloaded when its leader epoch ends, and freed once it is unused and stored.
+ * to S6. It is unloaded when its leader epoch ends, and freed once it is unused and stored.
  *
  * Thread: event loop. No function blocks, except to open and read a log.
  */
@@ -11,6 +11,7 @@
 #include "quota/fair_share.h"
 #include "replication/call.h"
 #include "share/deps.h"
+#include "share/holder.h"
 #include "share/partition.h"
 
 struct log_read_options;
@@ -35,6 +36,9 @@ struct share_handle {
     int64_t first_serial; /* of the Store that its first acquisition awaits; 0: not yet known */
     int64_t ack_serial;   /* of the Store that includes its acknowledgements */
     uint64_t losses, reported_losses; /* times that an unload has dropped some of those */
+    struct share_holder worker;
+    bool may_claim;    /* see struct share_origin */
+    bool has_returned; /* it is a worker of the previous load, and has no further claims */
 };
 
 /** Frees all share-partitions without storing them. All handles must be closed. */
@@ -50,6 +54,8 @@ enum share_problem {
     SHARE_PROBLEM_EXPIRED,      /* unfinished records were deleted within the last hour */
     SHARE_PROBLEM_FULL,         /* delayed and dead records have reached the limit */
     SHARE_PROBLEM_UNUSABLE,     /* the stored state is invalid */
+    SHARE_PROBLEM_DROPPED,      /* dead records got no dead letter within the last hour */
+    SHARE_PROBLEM_OVERDUE,      /* a group without workers keeps records beyond their retention */
     SHARE_PROBLEMS
 };
 
@@ -80,6 +86,7 @@ bool share_handle_is_idle(const struct share_handle *handle);
 struct share_origin {
     enum share_start start; /* unless share.auto.offset.reset is set */
     const char *user;       /* charged for the stored state; see quota/fair_share.h */
+    bool may_claim;         /* the next load is to wait for this worker; S6 */
 };
 
 /**
@@ -89,6 +96,26 @@ struct share_origin {
  */
 int share_prepare(
     struct share_handle *handle, struct cached_log *log, const struct share_origin *origin);
+
+/** Returns the leader epoch of the load, after share_prepare(). */
+int32_t share_leader_epoch(const struct share_handle *handle);
+
+/**
+ * Locks a record that the worker has got in `leader_epoch` again, after share_prepare(). Sets the
+ * holder of `claim`. Returns false if the worker has lost the record.
+ */
+bool share_claim(struct share_handle *handle, struct cached_log *log, struct share_claim *claim,
+    int32_t leader_epoch);
+
+/** Reports, after share_prepare(), that a worker of an earlier load has made all its claims. */
+void share_end_claims(struct share_handle *handle);
+
+/**
+ * Returns the monotonic time before which the handle must not acquire, after share_prepare():
+ * because other workers may still claim their records, or because this one keeps failing. The
+ * caller waits with share_await_store(), and calls this again.
+ */
+int64_t share_resume_ms(struct share_handle *handle);
 
 /**
  * Acquires records after share_prepare(), and sets `*slice` to their batches, which the caller must

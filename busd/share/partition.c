@@ -15,7 +15,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { ALONE_AFTER_FAILURES = 2 };
+enum { ALONE_AFTER_FAILURES = 2, ALONE_AFTER_DEATHS = 2 };
 
 void
 share_partition_fini(struct share_partition *p)
@@ -83,7 +83,7 @@ static bool
 continues(const struct share_range *a, const struct share_range *b)
 {
     return a->end == b->first && a->state == b->state && a->deliveries == b->deliveries &&
-           a->holder == b->holder && a->deadline_ms == b->deadline_ms &&
+           a->deaths == b->deaths && a->holder == b->holder && a->deadline_ms == b->deadline_ms &&
            a->is_restored == b->is_restored;
 }
 
@@ -158,6 +158,8 @@ set_state(struct share_range *range, enum share_state state, int64_t deadline_ms
 int64_t
 share_partition_peek(const struct share_partition *p, const struct share_config *config)
 {
+    if (p->counts[SHARE_ACQUIRED] >= config->acquired_max)
+        return INT64_MAX;
     if (p->counts[SHARE_AVAILABLE] > 0)
         return p->ranges[p->first_available].first;
     return share_partition_unfinished(p) < config->unfinished_max ? p->next : INT64_MAX;
@@ -224,11 +226,12 @@ acquire_range(struct share_partition *p, const struct share_config *config,
     bool is_new = offset == p->next;
     size_t i = p->first_available;
     int32_t failures = is_new ? 0 : p->ranges[i].deliveries;
-    bool is_alone = failures > 0 &&
-                    (failures >= ALONE_AFTER_FAILURES || failures + 1 >= config->deliveries_max);
+    uint8_t deaths = is_new ? 0 : p->ranges[i].deaths;
+    bool is_last = failures + 1 >= config->deliveries_max;
+    bool is_alone = failures >= (is_last ? 1 : ALONE_AFTER_FAILURES);
     int64_t count =
         is_new ? config->unfinished_max - share_partition_unfinished(p) : p->ranges[i].end - offset;
-    count = min_i64(count, end - offset);
+    count = min_i64(count, min_i64(end - offset, config->acquired_max - p->counts[SHARE_ACQUIRED]));
     if (a->mode == SHARE_RECORD_LIMIT)
         count = min_i64(count, a->remaining);
     if (is_alone) {
@@ -236,12 +239,14 @@ acquire_range(struct share_partition *p, const struct share_config *config,
         if (a->record_count > 0)
             return;
         count = 1;
+        a->runs_alone = deaths >= (is_last ? 1 : ALONE_AFTER_DEATHS);
     }
     const struct share_range taken = {.first = offset,
         .end = offset + count,
         .deadline_ms = a->now_ms + config->lock_ms,
         .holder = a->holder,
         .deliveries = failures + 1,
+        .deaths = deaths,
         .state = SHARE_ACQUIRED};
     if (is_new)
         take_new(p, &taken);
@@ -267,6 +272,41 @@ share_partition_acquire(struct share_partition *p, const struct share_config *co
     return 0;
 }
 
+static bool
+may_claim(const struct share_partition *p, const struct share_config *config,
+    const struct share_claim *claim)
+{
+    bool has_room = p->counts[SHARE_ACQUIRED] < config->acquired_max;
+    if (claim->deliveries < 1 || claim->deliveries > config->deliveries_max)
+        return false;
+    if (claim->offset >= p->next)
+        return has_room &&
+               claim->offset - p->next < config->unfinished_max - share_partition_unfinished(p);
+    size_t i = find(p, claim->offset);
+    if (i == p->range_count || p->ranges[i].first > claim->offset ||
+        share_range_is_dead(&p->ranges[i]) || p->ranges[i].deliveries > claim->deliveries)
+        return false;
+    return p->ranges[i].state == SHARE_ACQUIRED ? p->ranges[i].holder == claim->holder : has_room;
+}
+
+bool
+share_partition_claim(struct share_partition *p, const struct share_config *config, int64_t now_ms,
+    const struct share_claim *claim)
+{
+    if (!may_claim(p, config, claim) || !reserve(p, 3))
+        return false;
+    if (claim->offset >= p->next) /* acquisitions are not stored */
+        take_new(p, &(struct share_range){.first = p->next, .end = claim->offset + 1});
+    struct share_range *range = &p->ranges[split(p, claim->offset)];
+    split(p, claim->offset + 1);
+    set_state(range, SHARE_ACQUIRED, now_ms + config->lock_ms);
+    range->holder = claim->holder;
+    range->deliveries = claim->deliveries;
+    range->layer = 0;
+    normalize(p);
+    return true;
+}
+
 /* ---- acknowledging --------------------------------------------------------------------------- */
 
 static void
@@ -280,12 +320,15 @@ drop_if_dead(
 }
 
 static int64_t
-backoff_ms(const struct share_config *config, int32_t deliveries)
+backoff_ms(const struct share_config *config, const struct share_range *range)
 {
     int64_t ms = config->backoff_ms;
-    for (int32_t i = 1; i < deliveries && ms > 0 && ms < config->backoff_max_ms; i++)
+    for (int32_t i = 1; i < range->deliveries && ms > 0 && ms < config->backoff_max_ms; i++)
         ms = min_i64(2 * ms, config->backoff_max_ms);
-    return ms;
+    /* Multiples of the golden ratio spread neighbouring records evenly. */
+    uint64_t fraction =
+        ((uint64_t)range->first + (uint64_t)range->deliveries) * UINT64_C(0x9e3779b97f4a7c15) >> 48;
+    return min_i64(ms + (ms * config->jitter_percent * (int64_t)fraction / 100 >> 16), INT32_MAX);
 }
 
 /** Ends a delivery that has failed. `delay_ms` is 0 for the backoff of the group. */
@@ -294,7 +337,7 @@ release(struct share_partition *p, const struct share_config *config, struct sha
     int64_t now_ms, int64_t delay_ms)
 {
     if (delay_ms == 0)
-        delay_ms = backoff_ms(config, range->deliveries);
+        delay_ms = backoff_ms(config, range);
     if (range->deliveries >= config->deliveries_max)
         set_state(range, SHARE_EXHAUSTED, 0);
     else if (delay_ms > 0)
@@ -303,6 +346,16 @@ release(struct share_partition *p, const struct share_config *config, struct sha
         set_state(range, SHARE_AVAILABLE, 0);
     p->has_changed = true;
     drop_if_dead(p, config, range);
+}
+
+/** Ends a delivery whose holder has died or hangs. */
+static void
+abandon(struct share_partition *p, const struct share_config *config, struct share_range *range,
+    int64_t now_ms)
+{
+    if (range->deaths < ALONE_AFTER_DEATHS)
+        range->deaths++;
+    release(p, config, range, now_ms, 0);
 }
 
 static int
@@ -374,7 +427,7 @@ share_partition_release(
     MUST(holder != 0);
     for (size_t i = 0; i < p->range_count; i++)
         if (p->ranges[i].holder == holder)
-            release(p, config, &p->ranges[i], now_ms, 0);
+            abandon(p, config, &p->ranges[i], now_ms);
     normalize(p);
 }
 
@@ -426,7 +479,7 @@ share_partition_tick(struct share_partition *p, const struct share_config *confi
         if (!has_deadline(range) || range->deadline_ms > now_ms)
             drop_if_dead(p, config, range);
         else if (range->state == SHARE_ACQUIRED)
-            release(p, config, range, now_ms, 0);
+            abandon(p, config, range, now_ms);
         else
             set_state(range, SHARE_AVAILABLE, 0);
     }

@@ -46,15 +46,17 @@ struct share_range {
      * directly before them, or 0 if either have changed; see layers.h. */
     uint8_t layer;
     bool is_restored; /* the delay began before the load */
+    uint8_t deaths;   /* deliveries that have ended without an acknowledgement; saturates */
 };
 
 /** The settings of the group. They may change between two calls. */
 struct share_config {
-    int64_t unfinished_max; /* share.partition.max.record.locks */
+    int64_t acquired_max, unfinished_max; /* records */
     int32_t deliveries_max;
     int64_t lock_ms;
     int64_t backoff_ms, backoff_max_ms;
-    bool keeps_dead; /* there is a dead-letter topic; otherwise dead records are dropped */
+    int32_t jitter_percent; /* by which a backoff may be longer */
+    bool keeps_dead;        /* there is a dead-letter topic; otherwise dead records are dropped */
 };
 
 /** A zeroed share-partition starts at offset 0. Callers may read all members. */
@@ -66,7 +68,8 @@ struct share_partition {
     int64_t counts[SHARE_STATES]; /* of records */
     /* See layers.h. */
     int32_t layer_count;
-    int64_t origin_ms;              /* when the first layer was encoded */
+    int32_t workers;   /* that may claim records after a load; the caller maintains it */
+    int64_t origin_ms; /* when the first layer was encoded */
     int64_t restored_age_offset_ms; /* the age clock minus ours, if it may still leap; or 0 */
     /* The caller resets these when it has acted on them. */
     bool has_changed; /* in a way that should be stored */
@@ -103,13 +106,14 @@ struct share_acquisition {
     enum share_acquire_mode mode;
 
     int64_t record_count;
+    bool runs_alone; /* holders of its only record have died, so no other should run beside it */
     struct share_delivery *items; /* the caller frees them, and may reset `item_count` */
     size_t item_count, item_capacity;
 };
 
 /**
  * Returns the offset that would be acquired first, whether or not the log has it yet. Returns
- * INT64_MAX if no record is available and the limit of unfinished records is reached.
+ * INT64_MAX if a limit permits no acquisition.
  */
 int64_t share_partition_peek(const struct share_partition *p, const struct share_config *config);
 
@@ -125,6 +129,20 @@ int64_t share_partition_peek(const struct share_partition *p, const struct share
  */
 int share_partition_acquire(struct share_partition *p, const struct share_config *config,
     struct share_acquisition *acquisition, int64_t first, int64_t end);
+
+/** A record that a worker still has, although its lock has ended with a session or a load. */
+struct share_claim {
+    int64_t offset;
+    int32_t deliveries;
+    uint64_t holder;
+};
+
+/**
+ * Locks a record again, without counting a delivery. Returns false if it is finished, dead or held
+ * by another worker, if it was delivered since, or for lack of room. The log must have the record.
+ */
+bool share_partition_claim(struct share_partition *p, const struct share_config *config,
+    int64_t now_ms, const struct share_claim *claim);
 
 /* ---- acknowledging --------------------------------------------------------------------------- */
 

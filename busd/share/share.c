@@ -4,6 +4,8 @@
 #include "share/share.h"
 
 #include "base/err.h"
+#include "record/crc32c.h"
+#include "shm/control.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -18,6 +20,8 @@ shares_serve(struct shares *s, struct peer_caller caller, const struct peer_call
         share_appends_serve(&s->appends, caller, request);
     else if (is_valid && request->call == SHARE_CALL_DESCRIBE)
         share_leaders_describe(&s->leaders, caller, request);
+    else if (is_valid && request->call == SHARE_CALL_FIND_START)
+        share_retention_serve(&s->groups, caller, request);
     else
         peer_call_respond(
             s->deps.calls, caller, err_set(BUS_ERR_INVALID_REQUEST, "invalid call"), NULL);
@@ -30,6 +34,9 @@ shares_new(const struct share_deps *deps, struct shares **shares)
     if (!s)
         return err_no_memory();
     s->deps = *deps;
+    struct uuid boot_id;
+    s->deps.boot =
+        shm_boot_id(boot_id.b) == 0 ? (int32_t)crc32c_extend(0, &boot_id, sizeof boot_id) : 0;
     s->leaders = (struct share_leaders){.deps = &s->deps, .calls = deps->calls};
     s->appends = (struct share_appends){.deps = &s->deps, .calls = deps->calls};
     share_groups_init(&s->groups, &s->deps);
@@ -39,6 +46,8 @@ shares_new(const struct share_deps *deps, struct shares **shares)
     int rc = state_log_add_owner(deps->state_log, &s->groups.owner);
     if (rc == 0)
         rc = state_log_add_owner(deps->state_log, &s->entries.owner);
+    if (rc == 0)
+        rc = share_retention_start(&s->retention, &s->deps);
     if (rc < 0)
         shares_free(shares);
     return err_prefix(rc, "cannot load share groups");
@@ -50,6 +59,7 @@ shares_free(struct shares **shares)
     struct shares *s = *shares;
     if (!s)
         return;
+    share_retention_stop(&s->retention);
     share_leaders_fini(&s->leaders);
     share_appends_fini(&s->appends);
     share_entries_fini(&s->entries);

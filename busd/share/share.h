@@ -10,6 +10,7 @@
 #include "share/append.h"
 #include "share/entry.h"
 #include "share/leader.h"
+#include "share/retention.h"
 
 struct shares {
     struct share_deps deps;
@@ -17,6 +18,7 @@ struct shares {
     struct share_entries entries;
     struct share_monitors monitors;
     struct share_leaders leaders; /* as the leader of partitions */
+    struct share_retention retention;
     struct share_appends appends;
 };
 

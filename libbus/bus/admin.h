@@ -64,6 +64,20 @@ int bus_topic_ensure(struct bus *bus, const char *topic, int32_t partitions,
     int32_t replication_factor, const struct bus_setting *settings, size_t setting_count);
 
 /**
+ * Declares a job queue, so that its jobs are counted and kept before any worker has run. Creates
+ * what is missing of `topic` (NULL: the queue's name), the dead-letter topic QUEUE.dead, and the
+ * share group `queue`, which starts at the earliest record and gets the defaults of
+ * bus_subscribe_shared(). The settings share.* and errors.* change the group. The other arguments
+ * are as for bus_topic_ensure().
+ *
+ * Returns 1 if the group was created, and 0 if it existed. Fails like bus_topic_ensure() and
+ * bus_group_settings_alter(), or with GROUP_ID_NOT_FOUND if a consumer group has the name. It can
+ * be repeated after any failure.
+ */
+int bus_queue_ensure(struct bus *bus, const char *queue, const char *topic, int32_t partitions,
+    int32_t replication_factor, const struct bus_setting *settings, size_t setting_count);
+
+/**
  * Deletes a topic and its records. Consumers that are reading it fail with
  * UNKNOWN_TOPIC_OR_PARTITION.
  */

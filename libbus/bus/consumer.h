@@ -450,10 +450,15 @@ int32_t bus_group_member(struct bus_consumer *consumer, char *member_id, size_t 
  * records from the same partitions, at least once each and in no particular order.
  *
  * bus_poll() locks up to `max_records` records for this worker, which acknowledges each with
- * bus_ack() or bus_retry(). A record is delivered again if its worker ends first, or if the group's
- * `share.record.lock.duration.ms` passes. With `enable.auto.commit`, the next bus_poll() or
- * bus_commit_sync() accepts the records that have no acknowledgement. Without it, they stay locked.
- * bus_unsubscribe() and bus_consumer_close() release them, and wait like bus_commit_sync().
+ * bus_ack() or bus_retry(). A record is delivered again if its worker ends first, or loses the
+ * lock, which libbus renews for up to `max.job.duration.ms`. With `enable.auto.commit`, the next
+ * bus_poll() or bus_commit_sync() accepts the records that have no acknowledgement. Without it,
+ * they stay locked. bus_unsubscribe() and bus_consumer_close() release them, and wait like
+ * bus_commit_sync().
+ *
+ * Unless the group has other settings, a record that fails is retried for about two hours, and is
+ * then kept in the topic GROUP.dead. A record whose workers have died twice is returned only when
+ * the worker has answered all others, and no other is returned until it is answered.
  *
  * Records are read in place if the local broker leads their partition. A new group starts according
  * to `auto.offset.reset`, unless it has `share.auto.offset.reset`. A worker waits while a topic
@@ -474,8 +479,8 @@ int bus_subscribe_shared(struct bus_consumer *consumer, const char *const *topic
 enum bus_ack_type {
     BUS_ACCEPT = 1,  /* it is finished */
     BUS_RELEASE = 2, /* deliver it again, unless it has reached share.delivery.count.limit */
-    BUS_REJECT = 3,  /* it cannot be processed: send it to the dead-letter topic, or drop it */
-    BUS_RENEW = 4,   /* it needs more time: restart its lock (KIP-1222) */
+    BUS_REJECT = 3,  /* it cannot be processed: send it to the dead-letter topic */
+    BUS_RENEW = 4,   /* it needs more time: restart its lock and max.job.duration.ms */
 };
 
 /**
@@ -495,6 +500,13 @@ int bus_ack(struct bus_consumer *consumer, const struct bus_record *record, enum
  * group's `share.retry.backoff.ms` applies. Thread: like bus_ack(). Blocks: like bus_ack().
  */
 int bus_retry(struct bus_consumer *consumer, const struct bus_record *record, int delay_ms);
+
+/**
+ * Returns the milliseconds, at least 1, for which a record stays locked for this worker even
+ * without a further renewal. Fails like bus_ack() once the lock is lost: another worker may then
+ * run the job, so the caller should stop. Thread: like bus_ack(). Blocks: like bus_ack().
+ */
+int bus_record_lock_ms(struct bus_consumer *consumer, const struct bus_record *record);
 
 /**
  * Returns how often a worker's record has been delivered to its group, starting at 1; or 0 for the

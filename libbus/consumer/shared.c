@@ -128,6 +128,16 @@ bus_retry(struct bus_consumer *consumer, const struct bus_record *record, int de
         consumer, record, (struct job_ack){.type = SHARE_ACK_RELEASE, .delay_ms = delay_ms});
 }
 
+int
+bus_record_lock_ms(struct bus_consumer *consumer, const struct bus_record *record)
+{
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
+    if (!consumer->worker)
+        return err_set(BUS_ERR_WRONG_STATE, "the consumer is not subscribed to a share group");
+    return worker_lock_ms(consumer->worker, record);
+}
+
 int32_t
 bus_record_deliveries(const struct bus_record *record)
 {

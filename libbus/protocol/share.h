@@ -25,4 +25,13 @@ enum share_ack_type {
 /** StartAt, in the order of the choices of share.auto.offset.reset. */
 enum share_start { SHARE_START_LATEST = 0, SHARE_START_EARLIEST = 1 };
 
+/** Purpose of ShareGroupHeartbeat: whose defaults the group gets. */
+enum share_purpose { SHARE_PURPOSE_KAFKA = 0, SHARE_PURPOSE_QUEUE = 1, SHARE_PURPOSE_SERVICE = 2 };
+
+/**
+ * A worker that runs a job notices the end of its session within SHARE_RENEW_MS, and gives the job
+ * up unless it can claim it within SHARE_CLAIM_MS. A new leader waits longer than both together.
+ */
+enum { SHARE_RENEW_MS = 500, SHARE_CLAIM_MS = 2000, SHARE_GRACE_MS = 3000 };
+
 #endif

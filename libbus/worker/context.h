@@ -32,6 +32,8 @@ struct worker_context {
     size_t count, capacity;
     struct worker_partition *unread; /* a queue of those that have acquired records to return */
     uint64_t last_job_id;
+    int32_t local_node;              /* the broker whose records were read in place, or -1 */
+    bool may_run_alone;              /* a job or an unread record may have `runs_alone` */
     int64_t lock_ns;                 /* the duration of a lock, from the last response */
     struct saved_error poll_error;   /* for the next poll */
     struct saved_error commit_error; /* for the next commit */

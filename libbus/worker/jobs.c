@@ -88,9 +88,8 @@ jobs_take_acks(struct jobs *jobs, int64_t now_ns, struct arena *arena,
     if (!batches || !types)
         return -BUS_ERR_NO_MEMORY;
     int32_t count = 0;
-    size_t kept = 0;
     for (size_t i = 0; i < jobs->count; i++) {
-        const struct job *job = &jobs->items[i];
+        struct job *job = &jobs->items[i];
         if (job->has_ack && count > 0 && continues_batch(job, &batches[count - 1])) {
             batches[count - 1].last_offset = job->end - 1;
         } else if (job->has_ack) {
@@ -99,17 +98,43 @@ jobs_take_acks(struct jobs *jobs, int64_t now_ns, struct arena *arena,
                 job->first, job->end - 1, &types[count], 1, job->ack.delay_ms, job->ack.is_unseen};
             count++;
         }
-        if (job_is_running(job) && now_ns < job->lock_end_ns) {
-            jobs->items[kept] = *job;
-            jobs->items[kept++].has_ack = false;
+        if (job->has_ack) {
+            job->sent = job_is_running(job) ? JOB_SENT_RENEWAL : JOB_SENT_ANSWER;
+            job->renewed_ns = now_ns;
+            job->has_ack = false;
         }
     }
-    jobs->count = kept;
     jobs->ack_count = 0;
     jobs->may_have_renewal = false;
     request->acknowledgement_batches = batches;
     request->acknowledgement_batches_count = order_batches(batches, count);
     return 0;
+}
+
+bool
+jobs_end_request(struct jobs *jobs, int64_t lock_ns)
+{
+    size_t count = jobs->count;
+    jobs->count = 0;
+    for (size_t i = 0; i < count; i++) {
+        struct job *job = &jobs->items[i];
+        if (job->sent == JOB_SENT_ANSWER)
+            continue;
+        if (job->sent == JOB_SENT_RENEWAL && lock_ns > 0)
+            job->lock_end_ns = job->renewed_ns + lock_ns;
+        job->sent = JOB_SENT_NOTHING;
+        jobs->items[jobs->count++] = *job;
+    }
+    return jobs->count < count;
+}
+
+bool
+jobs_have_answer(const struct jobs *jobs)
+{
+    for (size_t i = 0; i < jobs->count; i++)
+        if (!job_is_running(&jobs->items[i]))
+            return true;
+    return false;
 }
 
 void

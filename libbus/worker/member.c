@@ -3,6 +3,7 @@
  */
 #include "worker/member.h"
 
+#include "admin/queues.h"
 #include "base/backoff.h"
 #include "base/err.h"
 #include "base/programs.h"
@@ -41,6 +42,7 @@ struct share_member {
     /* They make FindReaders count the worker even before it has joined and fetched. */
     struct position_entry *positions;
     int32_t topic_count;
+    enum share_purpose purpose;
 
     pthread_t thread;
     bool is_running;
@@ -51,6 +53,8 @@ struct share_member {
     struct conn *conn; /* its own, because the member leaves when it closes; NULL: must be opened */
     int32_t coordinator;
     bool has_joined; /* once, so the group exists */
+    bool lacks_dead_letter_topic;
+    bool logged_dead_letter_topic;
     int64_t backoff_ms;
     struct metadata_version version; /* that on_topic() has been given */
 };
@@ -100,7 +104,8 @@ call_coordinator(struct share_member *member, int32_t epoch)
         .member_epoch = epoch,
         .subscribed_topic_names = joins ? member->topics : NULL,
         .subscribed_topic_names_count = joins ? member->topic_count : -1,
-        .leave_on_disconnect = true};
+        .leave_on_disconnect = true,
+        .purpose = (int8_t)member->purpose};
     struct conn_response *response;
     int rc = conn_call(
         member->conn, API_SHARE_GROUP_HEARTBEAT, &request, 0, call_deadline_ns(), &response);
@@ -110,6 +115,8 @@ call_coordinator(struct share_member *member, int32_t epoch)
     rc = conn_server_error(body->error_code, body->error_message);
     if (rc == 0) {
         atomic_store_explicit(&member->epoch, body->member_epoch, memory_order_relaxed);
+        if (joins)
+            member->lacks_dead_letter_topic = body->lacks_dead_letter_topic;
         rc = (int)max_i64(body->heartbeat_interval_ms, 1);
     }
     conn_response_free(&response);
@@ -167,6 +174,28 @@ pass_topic(struct share_member *member, int32_t i, const struct metadata_respons
     return 0;
 }
 
+/* After a failure, each change of the metadata brings a new attempt, since the cause may be gone.
+ */
+static void
+create_dead_letter_topic(struct share_member *member)
+{
+    const char *group = member->settings->group_id;
+    int32_t i = 0;
+    while (i < member->topic_count && member->is_missing[i])
+        i++;
+    if (i == member->topic_count)
+        return;
+    int rc = queue_ensure_dead_letter_topic(member->bus, group, member->topics[i], 0);
+    member->lacks_dead_letter_topic = rc < 0 && rc != -BUS_ERR_TOPIC_ALREADY_EXISTS;
+    if (!member->lacks_dead_letter_topic || member->logged_dead_letter_topic)
+        return;
+    member->logged_dead_letter_topic = true;
+    client_log(member->bus, BUS_LOG_WARNING,
+        "jobs of queue %s that fail for good will wait until `" BUSCTL
+        " queue create` has made its dead-letter topic: %s",
+        group, err_text());
+}
+
 static void
 update_metadata(struct share_member *member)
 {
@@ -188,6 +217,8 @@ update_metadata(struct share_member *member)
     }
     member->version = version;
     conn_response_free(&response);
+    if (member->lacks_dead_letter_topic)
+        create_dead_letter_topic(member);
 }
 
 /* ---- the thread ------------------------------------------------------------------------------ */
@@ -279,6 +310,7 @@ share_member_new(struct bus *bus, const struct settings *settings, const char *c
         return err_no_memory();
     created->bus = bus;
     created->settings = settings;
+    created->purpose = SHARE_PURPOSE_QUEUE;
     snprintf(created->id, sizeof created->id, "%016" PRIx64 "%016" PRIx64, random[0], random[1]);
     arena_init(&created->arena, SUBSCRIPTION_BYTES_MAX);
     int rc = copy_topics(created, topics, count);

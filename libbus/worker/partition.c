@@ -13,8 +13,8 @@
 
 /* ---- unread records -------------------------------------------------------------------------- */
 
-static void
-drop_unread(struct worker_context *context, struct worker_partition *partition)
+void
+worker_partition_drop_unread(struct worker_context *context, struct worker_partition *partition)
 {
     if (!partition->unread.ranges)
         return;
@@ -47,6 +47,8 @@ worker_partition_add_unread(struct worker_context *context, struct worker_partit
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "busd sent invalid ranges of acquired records");
     struct unread unread = {.count = (size_t)acquired->acquired_records_count,
         .lock_end_ns = now_ns + context->lock_ns,
+        .leader_epoch = acquired->leader_epoch,
+        .runs_alone = acquired->runs_alone,
         .since_ns = now_ns,
         .size = acquired->location ? 0 : (size_t)acquired->records.len};
     unread.ranges = malloc(unread.count * sizeof *unread.ranges);
@@ -64,6 +66,9 @@ worker_partition_add_unread(struct worker_context *context, struct worker_partit
         unread.ranges[i] = (struct unread_range){
             range->first_offset, range->last_offset + 1, range->delivery_count};
     }
+    if (acquired->location)
+        context->local_node = partition->leader;
+    context->may_run_alone |= unread.runs_alone;
     partition->unread = unread;
     DL_APPEND(context->unread, partition);
     return 0;
@@ -78,12 +83,14 @@ worker_partition_take_job(
     struct job *job = jobs_add(&partition->jobs, &(struct job){.id = ++context->last_job_id,
                                                      .first = range->first,
                                                      .end = end,
-                                                     .lock_end_ns = unread->lock_end_ns});
+                                                     .lock_end_ns = unread->lock_end_ns,
+                                                     .leader_epoch = unread->leader_epoch,
+                                                     .runs_alone = unread->runs_alone});
     if (!job)
         return NULL;
     range->first = end;
     if (end == range->end && ++unread->at == unread->count)
-        drop_unread(context, partition);
+        worker_partition_drop_unread(context, partition);
     return job;
 }
 
@@ -102,42 +109,31 @@ worker_partition_release_unread(struct worker_context *context, struct worker_pa
             break;
         jobs_set_ack(&partition->jobs, job, release, since_ns);
     }
-    drop_unread(context, partition); /* without memory, the locks run out */
+    worker_partition_drop_unread(context, partition); /* without memory, the locks run out */
 }
 
 /* ---- failures -------------------------------------------------------------------------------- */
 
-static void
-save_ack_error(struct worker_context *context, const struct worker_partition *partition, int rc)
+void
+worker_partition_save_ack_error(
+    struct worker_context *context, const struct worker_partition *partition, int rc)
 {
+    char reason[ERR_TEXT_BYTES_MAX];
+    err_save(reason, sizeof reason);
     saved_error_set(
         &context->commit_error, err_prefix(rc, "%s-%d: acknowledged records may be delivered again",
                                     partition->topic, partition->index));
+    err_set((enum bus_err) - rc, "%s", reason);
 }
 
 void
 worker_partition_fail_acks(
     struct worker_context *context, const struct worker_partition *partition, int rc)
 {
-    save_ack_error(context, partition, rc);
-    client_log(context->readers->bus, BUS_LOG_WARNING, "%s", err_text());
-}
-
-void
-worker_partition_drop_locks(
-    struct worker_context *context, struct worker_partition *partition, int rc)
-{
-    char reason[ERR_TEXT_BYTES_MAX];
-    err_save(reason, sizeof reason);
-    /* What was sent has almost always been stored, so only a commit needs to know. */
-    if (partition->jobs.ack_count > 0)
-        worker_partition_fail_acks(context, partition, rc);
-    else if (partition->is_unconfirmed)
-        save_ack_error(context, partition, rc);
-    err_set((enum bus_err) - rc, "%s", reason);
-    drop_unread(context, partition);
-    jobs_clear(&partition->jobs);
-    partition->is_listed = partition->is_unconfirmed = false;
+    worker_partition_save_ack_error(context, partition, rc);
+    client_log(context->readers->bus, BUS_LOG_WARNING,
+        "%s-%d: acknowledged records may be delivered again: %s", partition->topic,
+        partition->index, err_text());
 }
 
 /* ---- the table ------------------------------------------------------------------------------- */
@@ -168,38 +164,15 @@ add_partition(struct worker_context *context, const char *topic, int32_t index)
     return 0;
 }
 
-static void
-update_partition(struct worker_context *context, struct worker_partition *partition,
-    const struct metadata_response_topic *found)
-{
-    /* busd lists the partitions in order. */
-    bool exists = found && partition->index < found->partitions_count;
-    int32_t leader = exists ? found->partitions[partition->index].leader_id : -1;
-    if (leader == partition->leader &&
-        (!exists || uuid_equal(&partition->topic_id, &found->topic_id)))
-        return;
-    worker_partition_drop_locks(context, partition,
-        err_set(
-            BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the leader has changed, or the topic was deleted"));
-    partition->leader = leader;
-    partition->backoff_ms = partition->retry_ns = 0;
-    if (exists)
-        partition->topic_id = found->topic_id;
-}
-
 int
-worker_partitions_update(
-    struct worker_context *context, const char *topic, const struct metadata_response_topic *found)
+worker_partitions_add(struct worker_context *context, const char *topic, int32_t count)
 {
     int32_t known = 0;
     for (size_t i = 0; i < context->count; i++)
         known += context->partitions[i]->topic == topic;
     int rc = 0;
-    while (rc == 0 && found && known < found->partitions_count)
+    while (rc == 0 && known < count)
         rc = add_partition(context, topic, known++);
-    for (size_t i = 0; i < context->count; i++)
-        if (context->partitions[i]->topic == topic)
-            update_partition(context, context->partitions[i], found);
     return rc;
 }
 
@@ -208,7 +181,7 @@ worker_partitions_free(struct worker_context *context)
 {
     for (size_t i = 0; i < context->count; i++) {
         struct worker_partition *partition = context->partitions[i];
-        drop_unread(context, partition);
+        worker_partition_drop_unread(context, partition);
         jobs_clear(&partition->jobs);
         reader_free(&partition->reader);
         free(partition);

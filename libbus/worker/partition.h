@@ -21,6 +21,8 @@ struct unread {
     struct unread_range *ranges; /* owned; NULL if there is nothing */
     size_t at, count;            /* the ranges from `at` on remain */
     int64_t lock_end_ns;
+    int32_t leader_epoch;
+    bool runs_alone;  /* there is one record, beside which no other job may run */
     int64_t since_ns; /* the last time that records arrived or were read */
     bool is_begun;    /* the reader is at these records, and has taken `batches` */
     uint8_t *batches; /* owned; NULL if the records are read in place, at `location` */
@@ -33,10 +35,15 @@ struct worker_partition {
     const char *topic; /* borrowed from the subscription */
     struct uuid topic_id;
     int32_t index;
-    int32_t leader; /* -1: none, or the topic is deleted */
+    int32_t leader;       /* -1: none, or the topic is deleted */
+    int32_t sole_replica; /* -1 if there are several */
 
     bool is_listed;      /* the leader's session is known to fetch it */
-    bool is_unconfirmed; /* acknowledgements were sent, but may not be stored */
+    bool is_unconfirmed; /* acknowledgements were applied, but may not be stored */
+    bool was_fetched;    /* so the next leader waits for the worker */
+    bool must_claim;     /* nothing else is sent before that has succeeded */
+    enum { NOT_LISTED, LISTED, LISTED_AND_SENT } request; /* its part in the session's request */
+    enum { COMMIT_DONE, COMMIT_REQUESTED, COMMIT_SENT } commit;
     int64_t backoff_ms;
     int64_t retry_ns; /* it is not listed again before this time */
 
@@ -50,12 +57,9 @@ struct worker_partition {
 struct worker_partition *worker_partition_find(
     const struct worker_context *context, const struct uuid *topic_id, int32_t index);
 
-/**
- * Updates the partitions of `topic`, an entry of the subscription, from a Metadata response.
- * `found` is NULL if the topic does not exist. Returns 0 or NO_MEMORY.
- */
-int worker_partitions_update(
-    struct worker_context *context, const char *topic, const struct metadata_response_topic *found);
+/** Adds the partitions of `topic`, an entry of the subscription, up to `count`. Returns 0 or
+ * NO_MEMORY. */
+int worker_partitions_add(struct worker_context *context, const char *topic, int32_t count);
 
 /** Frees all partitions. Their records become invalid. */
 void worker_partitions_free(struct worker_context *context);
@@ -75,12 +79,13 @@ struct job *worker_partition_take_job(
 void worker_partition_release_unread(struct worker_context *context,
     struct worker_partition *partition, int64_t failed_end, int64_t now_ns);
 
-/**
- * Forgets the unread records and the jobs, because their locks have ended for the reason `rc`,
- * which this thread's error text describes. If acknowledgements may be lost, the next commit fails.
- */
-void worker_partition_drop_locks(
-    struct worker_context *context, struct worker_partition *partition, int rc);
+/** Forgets the unread records, if any. */
+void worker_partition_drop_unread(
+    struct worker_context *context, struct worker_partition *partition);
+
+/** Makes the next commit fail with `rc`. Keeps this thread's error text, which is the reason. */
+void worker_partition_save_ack_error(
+    struct worker_context *context, const struct worker_partition *partition, int rc);
 
 /** Logs that acknowledgements have failed with `rc`, and makes the next commit fail. */
 void worker_partition_fail_acks(

@@ -7,7 +7,7 @@
 #include "base/backoff.h"
 #include "base/check.h"
 #include "reader/partition_reader.h"
-#include "worker/partition.h"
+#include "worker/locks.h"
 
 #include <stdlib.h>
 
@@ -23,15 +23,20 @@ struct session_needs
 session_get_needs(const struct session *session)
 {
     const struct worker_context *context = session->context;
-    struct session_needs needs = {.ack_ns = INT64_MAX, .list_ns = INT64_MAX};
+    struct session_needs needs = {.claim_ns = INT64_MAX, .ack_ns = INT64_MAX, .list_ns = INT64_MAX};
     for (size_t i = 0; i < context->count; i++) {
         const struct worker_partition *partition = context->partitions[i];
         const struct jobs *jobs = &partition->jobs;
         if (partition->leader != session->node)
             continue;
         needs.has_partitions = true;
-        needs.has_renewal |= jobs->may_have_renewal;
-        needs.is_unconfirmed |= partition->is_unconfirmed || jobs->ack_count > 0;
+        if (partition->must_claim) {
+            needs.claim_ns =
+                min_i64(needs.claim_ns, max_i64(partition->retry_ns, session->retry_ns));
+            continue;
+        }
+        needs.has_renewal |= jobs->ack_count > 0 && jobs->may_have_renewal;
+        needs.must_confirm |= partition->commit == COMMIT_REQUESTED;
         if (jobs->ack_count > 0)
             needs.ack_ns = min_i64(needs.ack_ns, jobs->first_ack_ns);
         if (!partition->is_listed)
@@ -42,13 +47,19 @@ session_get_needs(const struct session *session)
 
 /* ---- failures -------------------------------------------------------------------------------- */
 
-/* Passes an error to the next poll, unless it goes away by itself or with new metadata. */
+/* Returns true if an error goes away by itself or with new metadata. */
+static bool
+is_transient(int rc)
+{
+    return reader_is_transient(rc) || rc == -BUS_ERR_SHARE_SESSION_NOT_FOUND ||
+           rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION ||
+           rc == -BUS_ERR_PARTITION_OFFLINE;
+}
+
 static void
 report_error(const struct session *session, int rc)
 {
-    if (!reader_is_transient(rc) && rc != -BUS_ERR_SHARE_SESSION_NOT_FOUND &&
-        rc != -BUS_ERR_UNKNOWN_TOPIC_ID && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION &&
-        rc != -BUS_ERR_PARTITION_OFFLINE)
+    if (!is_transient(rc))
         saved_error_set(&session->context->poll_error, rc);
 }
 
@@ -61,19 +72,19 @@ session_back_off(struct session *session, int64_t now_ns)
 
 /* Ends the session, because a request has failed with `rc`. */
 static void
-fail_session(struct session *session, enum session_request request, int rc, int64_t now_ns)
+fail_session(struct session *session, int rc, int64_t now_ns)
 {
     struct worker_context *context = session->context;
     report_error(session, rc);
     for (size_t i = 0; i < context->count; i++)
         if (context->partitions[i]->leader == session->node)
-            worker_partition_drop_locks(context, context->partitions[i], rc);
-    if (request == SESSION_CONFIRM)
-        saved_error_set(
-            &context->commit_error, err_prefix(rc, "acknowledged records may be delivered again"));
+            locks_suspend(context, context->partitions[i], rc, now_ns);
+    for (size_t i = 0; i < context->count && !is_transient(rc); i++)
+        if (context->partitions[i]->leader == session->node)
+            locks_lose_all(context, context->partitions[i], bus_err_text(-rc));
     session->epoch = SHARE_EPOCH_OPEN;
     session->failed_count = 0;
-    session->has_records = session->must_confirm = false;
+    session->has_records = false;
     session_back_off(session, now_ns);
 }
 
@@ -101,8 +112,10 @@ is_fetch(enum session_request request)
 static bool
 must_list(const struct worker_partition *partition, enum session_request kind, int64_t now_ns)
 {
+    if (kind == SESSION_CLAIM || partition->must_claim)
+        return kind == SESSION_CLAIM && partition->must_claim && now_ns >= partition->retry_ns;
     return partition->jobs.ack_count > 0 ||
-           (kind == SESSION_CONFIRM && partition->is_unconfirmed) ||
+           (kind == SESSION_CONFIRM && partition->commit == COMMIT_REQUESTED) ||
            (is_fetch(kind) && !partition->is_listed && now_ns >= partition->retry_ns);
 }
 
@@ -128,12 +141,15 @@ fill_partitions(const struct session *session, enum session_request kind, int64_
         }
         /* The leader removes the failed partitions after it has added these. */
         partition->is_listed |= session->failed_count == 0;
-        partition->is_unconfirmed |= partition->jobs.ack_count > 0;
-        request->is_renew_ack |= partition->jobs.may_have_renewal;
+        partition->request = LISTED;
+        request->is_renew_ack |= kind != SESSION_CLAIM && partition->jobs.ack_count > 0 &&
+                                 partition->jobs.may_have_renewal;
         entry->partition_index = partition->index;
         topic->partitions_count++;
-        if (jobs_take_acks(&partition->jobs, now_ns, arena, entry++) < 0)
-            return -BUS_ERR_NO_MEMORY;
+        int rc = kind == SESSION_CLAIM ? locks_fill_claims(partition, arena, entry++)
+                                       : jobs_take_acks(&partition->jobs, now_ns, arena, entry++);
+        if (rc < 0)
+            return rc;
     }
     return 0;
 }
@@ -162,14 +178,17 @@ start_request(struct session *session, enum session_request kind, int max_record
     struct share_fetch_request request = {.group_id = settings->group_id,
         .member_id = session->context->member_id,
         .share_session_epoch = session->epoch,
-        .max_wait_ms = kind == SESSION_LONG_POLL ? LONG_WAIT_MS : 0,
+        .max_wait_ms = kind == SESSION_LONG_POLL ? LONG_WAIT_MS
+                       : kind == SESSION_CLAIM   ? SHARE_RENEW_MS
+                                                 : 0,
         .max_bytes = is_fetch(kind) ? (int32_t)settings->fetch_max_bytes : 0,
         .max_records = is_fetch(kind) ? max_records : 0,
         .share_acquire_mode = SHARE_RECORD_LIMIT,
         .no_wait = kind != SESSION_CONFIRM,
         .start_at = settings->auto_offset_reset == SETTING_RESET_EARLIEST ? SHARE_START_EARLIEST
                                                                           : SHARE_START_LATEST,
-        .in_place = true};
+        .in_place = true,
+        .may_claim = true};
     struct arena arena;
     arena_init(&arena, REQUEST_BYTES_MAX);
     /* Relaxed: the connection's lock orders it before the callback. */
@@ -194,7 +213,7 @@ session_send(struct session *session, enum session_request request, int max_reco
     if (rc == 0)
         rc = start_request(session, request, max_records, now_ns);
     if (rc < 0) {
-        fail_session(session, request, rc, now_ns);
+        fail_session(session, rc, now_ns);
         return;
     }
     session->request = request;
@@ -205,12 +224,15 @@ session_send(struct session *session, enum session_request request, int max_reco
         session->fetched_ns = now_ns;
     if (request == SESSION_LONG_POLL)
         session->has_records = false;
-    if (request != SESSION_CONFIRM)
-        return;
-    session->must_confirm = false;
-    for (size_t i = 0; i < context->count; i++)
-        if (context->partitions[i]->leader == session->node)
-            context->partitions[i]->is_unconfirmed = false;
+    for (size_t i = 0; i < context->count; i++) {
+        struct worker_partition *partition = context->partitions[i];
+        if (partition->request != LISTED)
+            continue;
+        partition->request = LISTED_AND_SENT;
+        partition->was_fetched = true;
+        if (request == SESSION_CONFIRM && partition->commit == COMMIT_REQUESTED)
+            partition->commit = COMMIT_SENT;
+    }
 }
 
 void
@@ -234,11 +256,44 @@ fail_partition(struct session *session, struct worker_partition *partition,
     session->failed[session->failed_count++] = failed;
     if (partition) {
         partition->is_listed = false;
+        int64_t max_ms = partition->must_claim && partition->jobs.count > 0
+                             ? SESSION_BACKOFF_MS_MAX
+                             : PARTITION_BACKOFF_MS_MAX;
         partition->backoff_ms =
-            backoff_next(partition->backoff_ms, PARTITION_BACKOFF_MS_MIN, PARTITION_BACKOFF_MS_MAX);
+            backoff_next(partition->backoff_ms, PARTITION_BACKOFF_MS_MIN, max_ms);
         partition->retry_ns = now_ns + partition->backoff_ms * NS_PER_MS;
     }
     return 0;
+}
+
+/* Applies the result of the partition's claims or acknowledgements. */
+static void
+end_request(const struct session *session, struct worker_partition *partition,
+    const struct share_fetch_response_topic_partition *entry, int64_t now_ns)
+{
+    struct worker_context *context = session->context;
+    if (session->request == SESSION_CLAIM) {
+        partition->request = NOT_LISTED;
+        if (entry->error_code == 0 || !is_transient(conn_server_error(entry->error_code, NULL)))
+            locks_end_claims(context, partition, entry, session->sent_ns);
+        return;
+    }
+    int rc = conn_server_error(entry->acknowledge_error_code, entry->acknowledge_error_message);
+    /* The leader has applied none of them. The claims show which locks have ended. */
+    bool lacks_lock = rc == -BUS_ERR_INVALID_RECORD_STATE || rc == -BUS_ERR_INVALID_REQUEST;
+    if (lacks_lock)
+        partition->request = NOT_LISTED;
+    if (lacks_lock || rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER) {
+        locks_suspend(context, partition, rc, now_ns);
+        return;
+    }
+    if (rc < 0)
+        worker_partition_fail_acks(context, partition, rc);
+    partition->is_unconfirmed |= jobs_end_request(&partition->jobs, rc == 0 ? context->lock_ns : 0);
+    partition->is_unconfirmed &= session->request != SESSION_CONFIRM;
+    partition->request = NOT_LISTED;
+    if (partition->commit == COMMIT_SENT)
+        partition->commit = COMMIT_DONE;
 }
 
 static int
@@ -248,21 +303,18 @@ receive_partition(struct session *session, const struct uuid *topic_id,
     struct worker_context *context = session->context;
     struct worker_partition *partition =
         worker_partition_find(context, topic_id, entry->partition_index);
-    int rc = conn_server_error(entry->acknowledge_error_code, entry->acknowledge_error_message);
-    if (rc < 0 && partition)
-        worker_partition_fail_acks(context, partition, rc);
-    else if (rc < 0)
-        saved_error_set(&context->commit_error, rc);
     /* The locks of a former leader are void. */
     if (partition && partition->leader != session->node)
         partition = NULL;
+    if (partition && partition->request == LISTED_AND_SENT)
+        end_request(session, partition, entry, now_ns);
     if (partition && entry->error_code != 0)
         report_error(session, conn_partition_error(entry->error_code, entry->error_message,
                                   partition->topic, partition->index));
     if (!partition || entry->error_code != 0)
         return fail_partition(session, partition,
             (struct failed_partition){*topic_id, entry->partition_index}, now_ns);
-    if (entry->acquired_records_count <= 0)
+    if (entry->acquired_records_count <= 0 || session->request == SESSION_CLAIM)
         return 0;
     session->has_records = true;
     partition->backoff_ms = 0;
@@ -298,7 +350,7 @@ session_receive(struct session *session, int64_t now_ns)
         return;
     int rc = receive_response(session, now_ns);
     if (rc < 0)
-        fail_session(session, session->request, rc, now_ns);
+        fail_session(session, rc, now_ns);
     else if (is_fetch(session->request) && !session->has_records)
         session->backoff_ms = 0;
     conn_response_free(&session->response);

@@ -3,7 +3,7 @@
  * wait there and its locks end with it. One request is in flight at a time. Each is a ShareFetch,
  * and carries all acknowledgements; one that only acknowledges has a MaxRecords of 0.
  *
- * A failure of a request ends the session and its locks. The next fetch opens a new one.
+ * A failure of a request ends the session and its locks. The next one begins with claims.
  *
  * Thread: any, with the worker's lock held. No function blocks, except to end a connection's
  * thread.
@@ -18,6 +18,7 @@ enum session_request {
     SESSION_LONG_POLL, /* waits for records */
     SESSION_PROBE,     /* takes the records that are there; also a long poll that was ended */
     SESSION_ACKNOWLEDGE,
+    SESSION_CLAIM,   /* see locks.h */
     SESSION_CONFIRM, /* waits until all acknowledgements so far are stored */
 };
 
@@ -36,7 +37,6 @@ struct session {
     int64_t retry_ns;   /* no fetch is sent before this time */
     int64_t fetched_ns; /* when the last one was sent */
     bool has_records;   /* the last fetch brought records, so the leader probably has more */
-    bool must_confirm;  /* a commit waits for a SESSION_CONFIRM that has yet to be sent */
 
     /* The partitions that have failed since the last request. */
     struct failed_partition *failed;
@@ -51,10 +51,11 @@ struct session {
 /** What the partitions of a session need. */
 struct session_needs {
     bool has_partitions;
-    bool has_renewal;    /* which cannot be sent with a fetch */
-    bool is_unconfirmed; /* a commit would have to wait */
-    int64_t ack_ns;      /* since when the oldest acknowledgement has waited; INT64_MAX if none */
-    int64_t list_ns;     /* when a partition must be added to the session; INT64_MAX if none */
+    bool has_renewal;  /* which cannot be sent with a fetch */
+    bool must_confirm; /* a commit waits for a SESSION_CONFIRM that has yet to be sent */
+    int64_t claim_ns;  /* when a SESSION_CLAIM is due; INT64_MAX if none */
+    int64_t ack_ns;    /* since when the oldest acknowledgement has waited; INT64_MAX if none */
+    int64_t list_ns;   /* when a partition must be added to the session; INT64_MAX if none */
 };
 
 /** Returns what the partitions that the session's broker leads need. */

@@ -163,10 +163,13 @@ static int
 take_record(struct read *read, const struct record *record, int32_t deliveries)
 {
     struct bus_record *to = &read->records[read->count];
-    const struct job *job =
-        worker_partition_take_job(read->context, read->partition, record->offset + 1);
+    struct job *job = worker_partition_take_job(read->context, read->partition, record->offset + 1);
     if (!job)
         return -BUS_ERR_NO_MEMORY;
+    job->deliveries = deliveries;
+    job->renewed_ns = read->now_ns;
+    job->limit_ns =
+        read->now_ns + read->context->readers->settings->max_job_duration_ms * NS_PER_MS;
     reader_export_record(read->partition->reader, record, to);
     to->private_bits = (uint32_t)deliveries;
     to->reserved[RECORD_JOB_ID] = job->id;

@@ -7,13 +7,14 @@
 #include "base/math.h"
 #include "process/thread.h"
 #include "reader/partition_reader.h"
+#include "worker/locks.h"
 #include "worker/member.h"
 #include "worker/session.h"
 #include "worker/unread.h"
 
 #include <stdlib.h>
 
-enum { RELEASE_DELETED_MS = 1000, IDLE_SLEEP_MS = 60000 };
+enum { RELEASE_DELETED_MS = 1000, IDLE_SLEEP_MS = 60000, CLAIM_POLL_MS = 50 };
 
 static const int64_t linger_ns = WORKER_LINGER_MS * NS_PER_MS;
 static const int64_t response_wait_ns = READER_BUSD_WAIT_MS * NS_PER_MS;
@@ -24,6 +25,7 @@ struct worker {
     struct share_member *member;
     struct session *sessions; /* one for each broker that leads a partition */
     int64_t release_deleted_ns;
+    int64_t commit_began_ns;
     pthread_t thread;
     bool is_stopping;
 };
@@ -53,6 +55,17 @@ send_or_end_wait(struct session *session, enum session_request request, int64_t 
         session_end_wait(session);
 }
 
+/* Sends the claims if they are due. Returns when they will be, or INT64_MAX. */
+static int64_t
+send_claims(struct session *session, int64_t now_ns)
+{
+    int64_t due_ns = session_get_needs(session).claim_ns;
+    if (due_ns > now_ns)
+        return due_ns;
+    send_or_end_wait(session, SESSION_CLAIM, now_ns);
+    return session->request == SESSION_IDLE ? session->retry_ns : INT64_MAX;
+}
+
 /* ---- the member's callbacks ------------------------------------------------------------------ */
 
 static int
@@ -79,12 +92,39 @@ update_sessions(struct worker *worker)
     return 0;
 }
 
+static void
+update_partition(struct worker_context *context, struct worker_partition *partition,
+    const struct metadata_response_topic *found)
+{
+    /* busd lists the partitions in order. */
+    const struct metadata_response_topic_partition *now =
+        found && partition->index < found->partitions_count ? &found->partitions[partition->index]
+                                                            : NULL;
+    bool is_same = now && uuid_equal(&partition->topic_id, &found->topic_id);
+    partition->sole_replica = now && now->replica_nodes_count == 1 ? now->replica_nodes[0] : -1;
+    if (is_same && now->leader_id == partition->leader)
+        return;
+    partition->was_fetched &= is_same;
+    locks_suspend(context, partition,
+        err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the leader has changed, or the topic was deleted"),
+        clock_mono_ns());
+    if (!is_same)
+        locks_lose_all(context, partition, "the topic was deleted");
+    partition->leader = now ? now->leader_id : -1;
+    partition->backoff_ms = partition->retry_ns = 0;
+    if (now)
+        partition->topic_id = found->topic_id;
+}
+
 static int
 on_topic(void *context, const char *topic, const struct metadata_response_topic *found)
 {
     struct worker *worker = context;
     pthread_mutex_lock(&worker->lock);
-    int rc = worker_partitions_update(&worker->context, topic, found);
+    int rc = worker_partitions_add(&worker->context, topic, found ? found->partitions_count : 0);
+    for (size_t i = 0; i < worker->context.count; i++)
+        if (worker->context.partitions[i]->topic == topic)
+            update_partition(&worker->context, worker->context.partitions[i], found);
     if (rc == 0)
         rc = update_sessions(worker);
     pthread_mutex_unlock(&worker->lock);
@@ -104,6 +144,38 @@ on_error(void *context, int rc)
 
 /* ---- polling --------------------------------------------------------------------------------- */
 
+/*
+ * Returns true if the application must get no record, because a job runs alone, or waits to do so
+ * until the leaders have the answers to all others. Leaves all other records to other workers.
+ */
+static bool
+isolate_job(struct worker *worker, int64_t now_ns)
+{
+    struct worker_context *context = &worker->context;
+    struct worker_partition *waiting = NULL;
+    bool is_running = false, is_busy = false;
+    for (size_t i = 0; context->may_run_alone && i < context->count; i++) {
+        const struct jobs *jobs = &context->partitions[i]->jobs;
+        for (size_t j = 0; j < jobs->count; j++)
+            is_running |= jobs->items[j].runs_alone && job_is_running(&jobs->items[j]);
+        if (context->partitions[i]->unread.runs_alone)
+            waiting = context->partitions[i];
+    }
+    if (!(context->may_run_alone = is_running || waiting))
+        return false;
+    for (size_t i = 0; i < context->count; i++) {
+        struct worker_partition *partition = context->partitions[i];
+        if (partition->unread.ranges && (is_running || partition != waiting)) {
+            worker_partition_release_unread(context, partition, 0, now_ns);
+            worker_wake_thread(context);
+        }
+        is_busy |= partition->jobs.count > 0;
+    }
+    for (struct session *session = worker->sessions; session; session = session->next)
+        session_end_wait(session);
+    return is_busy;
+}
+
 static int
 read_unread(struct worker *worker, struct worker_poll *poll, int64_t now_ns)
 {
@@ -121,8 +193,7 @@ read_unread(struct worker *worker, struct worker_poll *poll, int64_t now_ns)
         if (reader_is_transient(rc) || rc == -BUS_ERR_PARTITION_OFFLINE ||
             rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION || rc == -BUS_ERR_UNKNOWN_TOPIC_ID)
             rc = 0;
-        if (rc <= 0 || context->unread || partition->jobs.ack_count > 0)
-            worker_wake_thread(context);
+        worker_wake_thread(context);
     }
     for (struct worker_partition *other = context->unread; other; other = other->next)
         other->unread.since_ns = now_ns;
@@ -134,6 +205,8 @@ static bool
 prepare_session(struct session *session, struct worker_poll *poll, int64_t now_ns)
 {
     struct session_needs needs = session_get_needs(session);
+    if (needs.claim_ns <= now_ns)
+        send_or_end_wait(session, SESSION_CLAIM, now_ns);
     if (needs.ack_ns != INT64_MAX || needs.list_ns <= now_ns)
         session_end_wait(session);
     if (needs.has_renewal && session->request == SESSION_IDLE)
@@ -200,9 +273,10 @@ worker_poll_step(struct worker *worker, struct worker_poll *poll)
             unread_release_deleted(context->partitions[i]);
     }
     int rc = saved_error_take(&context->poll_error);
-    if (rc == 0)
+    bool is_isolating = rc == 0 && isolate_job(worker, now_ns);
+    if (rc == 0 && !is_isolating)
         rc = read_unread(worker, poll, now_ns);
-    if (rc == 0) {
+    if (rc == 0 && !is_isolating) {
         request_records(worker, poll, now_ns);
         rc = saved_error_take(&context->poll_error);
     }
@@ -216,24 +290,47 @@ static int
 fail_not_locked(int64_t offset)
 {
     return err_set(BUS_ERR_INVALID_RECORD_STATE,
-        "the worker has no lock on offset %lld: the record was acknowledged before, its leader has "
-        "restarted or changed, or share.record.lock.duration.ms has passed without a renewal",
+        "the worker has no lock on offset %lld: the record was acknowledged before, or the lock "
+        "was lost with its leader or after max.job.duration.ms",
         (long long)offset);
+}
+
+/* Returns the running job of a record if its lock has not ended, or else NULL. */
+static struct job *
+find_locked_job(
+    const struct worker_context *context, const struct bus_record *record, int64_t now_ns)
+{
+    uint64_t slot = record->reserved[RECORD_PARTITION_SLOT];
+    struct job *job = slot < context->count ? jobs_find(&context->partitions[slot]->jobs,
+                                                  record->reserved[RECORD_JOB_ID])
+                                            : NULL;
+    return job && job->first == record->offset && job_is_running(job) && now_ns < job->lock_end_ns
+               ? job
+               : NULL;
+}
+
+int
+worker_lock_ms(struct worker *worker, const struct bus_record *record)
+{
+    pthread_mutex_lock(&worker->lock);
+    int64_t now_ns = clock_mono_ns();
+    const struct job *job = find_locked_job(&worker->context, record, now_ns);
+    int64_t left_ns = job ? min_i64(job->lock_end_ns - now_ns, worker->context.lock_ns) : 0;
+    pthread_mutex_unlock(&worker->lock);
+    return left_ns > 0 ? (int)max_i64(left_ns / NS_PER_MS, 1) : fail_not_locked(record->offset);
 }
 
 static int
 set_ack(struct worker_context *context, const struct bus_record *record, struct job_ack ack)
 {
-    uint64_t slot = record->reserved[RECORD_PARTITION_SLOT];
-    struct worker_partition *partition = slot < context->count ? context->partitions[slot] : NULL;
-    struct job *job =
-        partition ? jobs_find(&partition->jobs, record->reserved[RECORD_JOB_ID]) : NULL;
     int64_t now_ns = clock_mono_ns();
-    /* The leader applies all acknowledgements or none, so a late one would fail its neighbours. */
-    if (!job || job->first != record->offset || !job_is_running(job) || now_ns >= job->lock_end_ns)
+    struct job *job = find_locked_job(context, record, now_ns);
+    if (!job)
         return saved_error_set(&context->commit_error, fail_not_locked(record->offset));
+    struct worker_partition *partition =
+        context->partitions[record->reserved[RECORD_PARTITION_SLOT]];
     if (ack.type == SHARE_ACK_RENEW)
-        job->lock_end_ns = now_ns + context->lock_ns;
+        job->limit_ns = now_ns + context->readers->settings->max_job_duration_ms * NS_PER_MS;
     if (partition->jobs.ack_count == 0)
         worker_wake_thread(context);
     jobs_set_ack(&partition->jobs, job, ack, now_ns);
@@ -253,22 +350,14 @@ static void
 accept_jobs(struct worker_context *context, struct worker_partition *partition, int64_t now_ns)
 {
     struct jobs *jobs = &partition->jobs;
-    size_t kept = 0;
-    int64_t late_offset = -1;
     for (size_t i = 0; i < jobs->count; i++) {
-        struct job job = jobs->items[i];
-        if (!job.has_ack && now_ns >= job.lock_end_ns) {
-            late_offset = job.first;
-            continue;
-        }
-        if (job_is_running(&job))
-            jobs_set_ack(jobs, &job, (struct job_ack){.type = SHARE_ACK_ACCEPT}, now_ns);
-        jobs->items[kept++] = job;
+        struct job *job = &jobs->items[i];
+        if (job_is_running(job) && now_ns < job->lock_end_ns)
+            jobs_set_ack(jobs, job, (struct job_ack){.type = SHARE_ACK_ACCEPT}, now_ns);
+        else if (job_is_running(job))
+            saved_error_set(&context->commit_error, fail_not_locked(job->first));
     }
-    jobs->count = kept;
-    if (late_offset >= 0)
-        worker_partition_fail_acks(context, partition, fail_not_locked(late_offset));
-    if (kept > 0)
+    if (jobs->ack_count > 0)
         worker_wake_thread(context);
 }
 
@@ -288,9 +377,19 @@ step_commit(struct worker *worker, int64_t now_ns)
 {
     bool is_done = true;
     for (struct session *session = worker->sessions; session; session = session->next) {
-        if (session->must_confirm)
+        (void)send_claims(session, now_ns);
+        if (session_get_needs(session).must_confirm)
             send_or_end_wait(session, SESSION_CONFIRM, now_ns);
-        is_done &= !session->must_confirm && session->request != SESSION_CONFIRM;
+    }
+    for (size_t i = 0; i < worker->context.count; i++) {
+        struct worker_partition *partition = worker->context.partitions[i];
+        if (partition->commit != COMMIT_DONE && partition->must_claim &&
+            now_ns >= worker->commit_began_ns + SHARE_CLAIM_MS * NS_PER_MS) {
+            partition->commit = COMMIT_DONE;
+            worker_partition_fail_acks(&worker->context, partition,
+                err_set(BUS_ERR_NETWORK_EXCEPTION, "the leader is not available"));
+        }
+        is_done &= partition->commit == COMMIT_DONE;
     }
     return is_done;
 }
@@ -327,7 +426,7 @@ run_until_done(struct worker *worker, bool (*step)(struct worker *, int64_t), in
                 "busd did not confirm the acknowledgements in time; the records may be delivered "
                 "again");
         pthread_mutex_unlock(&worker->lock);
-        wait_sleep(&set, deadline_ns);
+        wait_sleep(&set, min_i64(deadline_ns, now_ns + CLAIM_POLL_MS * NS_PER_MS));
         pthread_mutex_lock(&worker->lock);
     }
 }
@@ -335,8 +434,13 @@ run_until_done(struct worker *worker, bool (*step)(struct worker *, int64_t), in
 static int
 confirm_acks(struct worker *worker, int64_t deadline_ns)
 {
-    for (struct session *session = worker->sessions; session; session = session->next)
-        session->must_confirm = session_get_needs(session).is_unconfirmed;
+    worker->commit_began_ns = clock_mono_ns();
+    for (size_t i = 0; i < worker->context.count; i++) {
+        struct worker_partition *p = worker->context.partitions[i];
+        if (p->is_unconfirmed || jobs_have_answer(&p->jobs) ||
+            (p->jobs.ack_count > 0 && !p->must_claim))
+            p->commit = COMMIT_REQUESTED;
+    }
     return run_until_done(worker, step_commit, deadline_ns);
 }
 
@@ -360,14 +464,23 @@ run_overdue(struct worker *worker, int64_t now_ns)
     struct worker_context *context = &worker->context;
     int64_t due_ns = INT64_MAX;
     receive_responses(worker, now_ns);
+    for (size_t i = 0; i < context->count; i++)
+        due_ns = min_i64(due_ns, locks_maintain(context, context->partitions[i], now_ns));
+    bool is_isolating = isolate_job(worker, now_ns);
     for (struct worker_partition *partition = context->unread, *next; partition; partition = next) {
         next = partition->next;
-        if (now_ns - partition->unread.since_ns >= linger_ns)
+        /* A record that waits to run alone is not renewed: another worker may be idle by then. */
+        int64_t end_ns = is_isolating ? partition->unread.lock_end_ns - context->lock_ns / 2
+                                      : partition->unread.since_ns + linger_ns;
+        if (is_isolating)
+            partition->unread.since_ns = now_ns;
+        if (now_ns >= end_ns)
             worker_partition_release_unread(context, partition, 0, now_ns);
         else
-            due_ns = min_i64(due_ns, partition->unread.since_ns + linger_ns);
+            due_ns = min_i64(due_ns, end_ns);
     }
     for (struct session *session = worker->sessions; session; session = session->next) {
+        due_ns = min_i64(due_ns, send_claims(session, now_ns));
         int64_t ack_ns = session_get_needs(session).ack_ns;
         if (ack_ns <= now_ns - linger_ns)
             send_or_end_wait(session, SESSION_ACKNOWLEDGE, now_ns);
@@ -453,6 +566,7 @@ worker_open(struct reader_context *readers, _Atomic uint32_t *poll_word, const c
     pthread_mutex_init(&created->lock, NULL);
     created->context.readers = readers;
     created->context.poll_word = poll_word;
+    created->context.local_node = -1;
     /* No job takes less than a nanosecond, so the ids differ from those of an earlier worker. */
     created->context.last_job_id = (uint64_t)clock_mono_ns();
     int rc = share_member_new(readers->bus, readers->settings, topics, count, &created->member);

@@ -3,7 +3,8 @@
  *
  * Only polls fetch. What a poll has not picked up within WORKER_LINGER_MS is left to the worker's
  * thread: it sends the acknowledgements, and releases unread records as unseen. So an application
- * that is busy or hangs keeps no records but those that it has got.
+ * that is busy or hangs keeps no records but those that it has got. The thread also keeps the
+ * locks of those; see locks.h.
  *
  * One lock protects the worker. It is taken before the locks of connections.
  */
@@ -54,6 +55,9 @@ int worker_poll_step(struct worker *worker, struct worker_poll *poll);
  * on it, and then so does the next commit. Thread: any. Blocks: for the worker's lock.
  */
 int worker_ack(struct worker *worker, const struct bus_record *record, struct job_ack ack);
+
+/** Returns like bus_record_lock_ms(). Thread: any. Blocks: for the worker's lock. */
+int worker_lock_ms(struct worker *worker, const struct bus_record *record);
 
 /** Accepts all running jobs. Thread: owner. Blocks: for the worker's lock. */
 void worker_accept_all(struct worker *worker);

@@ -467,7 +467,8 @@ def dead_letters(bus, client):
 
 @with_bus()
 def dead_letters_wait(bus, client):
-    settings = {"errors_deadletterqueue_topic_name": "dlq", "share_partition_max_record_locks": 2}
+    settings = {"errors_deadletterqueue_topic_name": "dlq"}
+    settings["share_partition_max_unfinished_records"] = 2
     queue = Queue(bus, client, "t", **settings)
     fixture.create(client, "dlq")  # it accepts no dead letters yet
     queue.send(b"a", b"b", b"c")

@@ -20,7 +20,7 @@ struct job {
     bool is_finished, is_dead, was_acquired;
     uint64_t holder;
     int64_t until_ms; /* the end of the lock or of the delay */
-    int32_t deliveries;
+    int32_t deliveries, deaths;
 };
 
 struct offset {
@@ -64,6 +64,13 @@ expect_release(const struct model *m, struct job *job, int64_t delay_ms)
     job->until_ms = m->sim->now_ms + delay_ms;
     if (job->deliveries >= m->config.deliveries_max)
         expect_dead(m, job);
+}
+
+static void
+expect_death(const struct model *m, struct job *job)
+{
+    job->deaths++;
+    expect_release(m, job, 0);
 }
 
 static bool
@@ -117,10 +124,13 @@ check_delivery(struct model *m, const struct share_acquisition *a, int64_t offse
         "Q3: offset %" PRId64 " has the count %d after %d", offset, count, job->deliveries);
     sim_must(m->sim, a->record_count == 1 || (count <= 2 && count < m->config.deliveries_max),
         "offset %" PRId64 " is not alone in its delivery %d", offset, count);
+    sim_must(m->sim, a->runs_alone == (job->deaths >= (count == m->config.deliveries_max ? 1 : 2)),
+        "offset %" PRId64 " is marked wrongly after %d deaths", offset, job->deaths);
     *job = (struct job){.was_acquired = true,
         .holder = a->holder,
         .until_ms = m->sim->now_ms + LOCK_MS,
-        .deliveries = count};
+        .deliveries = count,
+        .deaths = job->deaths};
 }
 
 /** Returns the number of records that the worker has acquired. */
@@ -219,7 +229,7 @@ close_session(struct model *m, uint64_t worker)
     share_partition_release(&m->partition, &m->config, m->sim->now_ms, worker);
     for (int64_t o = 0; o < m->end_offset; o++)
         if (m->jobs[o].holder == worker)
-            expect_release(m, &m->jobs[o], 0);
+            expect_death(m, &m->jobs[o]);
 }
 
 /* ---- the broker ------------------------------------------------------------------------------ */
@@ -232,7 +242,7 @@ pass_time(struct model *m, int64_t ms)
         share_partition_tick(&m->partition, &m->config, m->sim->now_ms);
     for (int64_t o = 0; o < m->end_offset; o++)
         if (m->jobs[o].holder && m->jobs[o].until_ms <= m->sim->now_ms)
-            expect_release(m, &m->jobs[o], 0);
+            expect_death(m, &m->jobs[o]);
 }
 
 static void
@@ -262,7 +272,8 @@ store(struct model *m)
         struct job *job = &m->stored_jobs[o];
         *job = m->jobs[o];
         if (job->holder)
-            *job = (struct job){.was_acquired = true, .deliveries = job->deliveries - 1};
+            *job = (struct job){
+                .was_acquired = true, .deliveries = job->deliveries - 1, .deaths = job->deaths};
     }
 }
 
@@ -338,7 +349,7 @@ run(struct sim *sim)
     struct model *m = calloc(1, sizeof *m);
     MUST(m);
     m->sim = sim;
-    m->config.unfinished_max = sim_between(sim, 1, 40);
+    m->config.acquired_max = m->config.unfinished_max = sim_between(sim, 1, 40);
     m->config.deliveries_max = (int32_t)sim_between(sim, 2, 5);
     m->config.backoff_ms = sim_chance(sim, 50) ? 0 : sim_between(sim, 1, 100);
     m->config.keeps_dead = sim_chance(sim, 70);

@@ -483,10 +483,15 @@ TEST_F(Binding, LatestValue)
 TEST_F(Binding, Jobs)
 {
     send_three();
+    TopicOptions options;
+    options.settings.set("share.retry.backoff.ms", "0");
+    CHECK(admin.ensure_queue(name, options));
+    CHECK(!admin.ensure_queue(name));
     Queue queue(bus, name);
     std::string seen;
     auto handler = [&](Job &job) {
         seen += std::to_string(job->offset()) + std::to_string(job->deliveries()) + " ";
+        CHECK(job.is_locked());
         job.renew();
         if (job->offset() == 0 && job->deliveries() == 1)
             throw_ours();
@@ -508,6 +513,7 @@ TEST_F(Binding, Jobs)
     Records jobs = worker.poll(patience);
     CHECK(jobs.size() == 3 && jobs[0].offset() == 3);
     worker.ack(jobs[0]);
+    CHECK(!worker.is_locked(jobs[0]));
     FAILS(INVALID_RECORD_STATE, worker.retry(jobs[0], 1s));
 }
 

@@ -143,6 +143,23 @@ class AdminClient:
         settings = _settings({"memory.bytes": memory_bytes, **(config or {})})
         self._call(_native.create_topic, topic, partitions, replication_factor, settings, exist_ok)
 
+    def ensure_queue(
+        self,
+        queue: str,
+        partitions: int = -1,
+        replication_factor: int = 0,
+        config: Mapping[str, object] | None = None,
+        *,
+        topic: str | None = None,
+    ) -> None:
+        """Declares a job queue, so that its jobs are counted and kept before any worker has run.
+
+        Creates what is missing of the topic, which by default has the queue's name, the share group
+        and the topic QUEUE.dead. The settings share.* and errors.* are those of the group.
+        """
+        settings = _settings(config or {})
+        self._call(_native.ensure_queue, queue, topic, partitions, replication_factor, settings)
+
     def delete_topic(self, topic: str) -> None:
         """Deletes a topic and its records."""
         self._call(_native.delete_topic, topic)

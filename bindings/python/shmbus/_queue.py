@@ -49,6 +49,11 @@ class Job:
         """How often the group has got this job, starting at 1."""
         return self.message._deliveries()
 
+    @property
+    def locked(self) -> bool:
+        """Whether this worker still has the job. If not, a long handler should stop."""
+        return self._consumer.is_locked(self.message)
+
     def value(self) -> bytes | Any:
         """Returns the value of the message."""
         return self.message.value()
@@ -75,11 +80,11 @@ class Job:
         self._finish(RELEASE, math.ceil(delay * 1000))
 
     def reject(self) -> None:
-        """Sends the job to the group's dead-letter topic, or drops it if there is none."""
+        """Sends the job to the group's dead-letter topic."""
         self._finish(REJECT)
 
     def renew(self) -> None:
-        """Restarts the lock, which lasts for the group's share.record.lock.duration.ms."""
+        """Restarts max.job.duration.ms (30 minutes), for which the lock is renewed."""
         self._consumer.ack(self.message, RENEW, 0)
 
     def _finish(self, kind: int, delay_ms: int = 0) -> None:
@@ -91,7 +96,7 @@ class Queue:
     """A worker of a share group, which takes jobs from one topic or from several.
 
     Any number of workers share the jobs. Each is delivered at least once, in no particular order,
-    and again if its worker ends, or does not answer within the lock's duration. `group` defaults
+    and again if its worker ends, or does not answer within max.job.duration.ms. `group` defaults
     to `group.id`, or else to the name of the first topic. `config` and `zero_copy` are as for a
     Consumer, except that `enable.auto.commit` defaults to false, so that several jobs can run.
 

@@ -66,6 +66,24 @@ create_topic(PyObject *Py_UNUSED(module), PyObject *args)
     return none_or_error(rc);
 }
 
+static PyObject *
+ensure_queue(PyObject *Py_UNUSED(module), PyObject *args)
+{
+    struct bus *bus;
+    const char *queue, *topic;
+    int partitions, replicas, rc;
+    PyObject *tuple;
+    struct bus_setting *settings;
+    size_t count;
+    if (!PyArg_ParseTuple(
+            args, "O&sziiO", to_bus, &bus, &queue, &topic, &partitions, &replicas, &tuple) ||
+        !(settings = settings_parse(tuple, &count)))
+        return NULL;
+    WITHOUT_GIL(rc, bus_queue_ensure(bus, queue, topic, partitions, replicas, settings, count));
+    free(settings);
+    return none_or_error(rc);
+}
+
 /* Calls a function with one name. */
 static PyObject *
 call_with_name(PyObject *args, int (*function)(struct bus *, const char *))
@@ -355,6 +373,7 @@ change_commits(PyObject *Py_UNUSED(module), PyObject *args)
 
 PyMethodDef admin_functions[] = {
     FUNCTION(create_topic),
+    FUNCTION(ensure_queue),
     FUNCTION(delete_topic),
     FUNCTION(add_partitions),
     FUNCTION(compact),

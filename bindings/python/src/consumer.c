@@ -414,6 +414,17 @@ consumer_ack(struct consumer *self, PyObject *args)
                                              : bus_ack(self->handle, job, (enum bus_ack_type)type));
 }
 
+/* is_locked(message) needs no turn either. */
+static PyObject *
+consumer_is_locked(struct consumer *self, PyObject *args)
+{
+    PyObject *message;
+    if (!PyArg_ParseTuple(args, "O!", message_type, &message) || !check_not_inherited(self->forks))
+        return NULL;
+    const struct bus_record *job = message_job(message);
+    return PyBool_FromLong(job && !self->is_closing && bus_record_lock_ms(self->handle, job) > 0);
+}
+
 static PyObject *
 consumer_unsubscribe(struct consumer *self, PyObject *listener)
 {
@@ -691,6 +702,7 @@ static PyMethodDef methods[] = {
     METHOD("subscribe", consumer_subscribe, METH_O, NULL),
     METHOD("subscribe_shared", consumer_subscribe_shared, METH_O, NULL),
     METHOD("ack", consumer_ack, METH_VARARGS, NULL),
+    METHOD("is_locked", consumer_is_locked, METH_VARARGS, NULL),
     METHOD("unsubscribe", consumer_unsubscribe, METH_O, NULL),
     METHOD("commit", consumer_commit, METH_VARARGS, NULL),
     METHOD("seek", consumer_seek, METH_VARARGS, NULL),

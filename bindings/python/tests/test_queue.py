@@ -19,6 +19,7 @@ class QueueTest(BusTest):
             try:
                 with queue.poll(TIMEOUT) as job:
                     seen.append((job.value(), job.deliveries))
+                    self.assertTrue(job.locked)
                     job.renew()
                     if job.value() == b"rejected":
                         job.reject()
@@ -30,6 +31,7 @@ class QueueTest(BusTest):
                 pass
         expected = [(b"delayed", 1), (b"fails once", 1), (b"fails once", 2), (b"rejected", 1)]
         self.assertEqual(sorted(seen), expected)
+        self.assertFalse(job.locked)
         queue.commit()
         with self.raises("INVALID_RECORD_STATE"):
             job.accept()
@@ -50,6 +52,14 @@ class QueueTest(BusTest):
         self.assertEqual((again.value(), again.deliveries, second.value()), (b"a", 2, b"b"))
         with self.assertLogs("shmbus", "WARNING"), again:
             pass
+
+    def test_a_declared_queue_keeps_dead_letters(self):
+        with shmbus.AdminClient(self.config()) as admin:
+            admin.ensure_queue("mail", topic=self.topic, config={"share.delivery.count.limit": 1})
+        self.fill(b"bad")
+        self.queue(group="mail").poll(TIMEOUT).retry()
+        with shmbus.Queue("mail.dead", config=self.config()) as letters:
+            self.assertEqual(letters.poll(TIMEOUT).value(), b"bad")
 
     def test_asyncio(self):
         async def work():

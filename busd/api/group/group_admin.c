@@ -526,6 +526,7 @@ start_deletion(struct group_delete_state *all, struct group_delete_item *entry, 
         for (struct share_topic *t = share_group->topics; t; t = t->hh.next)
             share_entries_delete(&r->api->deps.shares->entries, t);
         share_group_delete(share_group);
+        share_retention_remove_group(&r->api->deps.shares->deps, id);
         share_wait_begin(&entry->wait, share_group, &r->task);
         if (state_log_check_usable(r->api->deps.state_log, STATE_LOG_GROUP_ID, id) == 0)
             return;

@@ -3,6 +3,7 @@
  */
 #include "api/group/group_authorize.h"
 #include "api/group/membership.h"
+#include "api/group/queue_defaults.h"
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -172,7 +173,7 @@ handle_share_group_heartbeat(struct api_request *r)
     int rc = serve_heartbeat(r);
     if (rc == 0) {
         out->member_id = request->member_id;
-        return HANDLED_DONE;
+        return queue_defaults_apply(r);
     }
     out->error_message = request_error_text(r);
     if (rc == -BUS_ERR_GROUP_MAX_SIZE_REACHED)

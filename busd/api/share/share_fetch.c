@@ -19,6 +19,7 @@ enum {
     CHECK_BYTES_MAX = 2 << 20,  /* directly appended bytes verified per scan */
     POLL_MS = 10,               /* between scans if a log cannot be watched */
     RECHECK_MS = 250,           /* otherwise */
+    YIELDED = PEER_CALL_PENDING + 1,
 };
 
 /** What the request has found in the share_item with the same index. */
@@ -29,6 +30,10 @@ struct fetch_item {
     int32_t range_count;
     struct share_fetch_response_topic_partition_location *location;
     bool awaits_records;
+    int32_t leader_epoch;
+    bool runs_alone;
+    const struct share_fetch_request_topic_partition *claims; /* NULL unless they are undecided */
+    int32_t claimed;                                          /* the number that are decided */
     struct cached_log *watched; /* pinned; NULL until the request waits for it */
 };
 
@@ -39,6 +44,8 @@ struct share_fetch {
     size_t first, scanned; /* where the scan has begun, and the items that it has passed */
     size_t bytes_left, check_bytes;
     int64_t expires_ms;
+    int64_t resume_ms; /* the earliest share_resume_ms() in the future, or INT64_MAX */
+    bool has_claims;
     bool has_failed; /* a partition has an error */
     bool has_more;   /* a partition has so far found only offsets without records */
 };
@@ -51,6 +58,13 @@ reads_in_place(const struct api_request *r)
     const struct share_fetch_request *request = r->message;
     return request->in_place && r->session->listener_kind == API_LISTENER_UNIX &&
            !r->session->remote;
+}
+
+static bool
+may_claim(const struct api_request *r)
+{
+    const struct share_fetch_request *request = r->message;
+    return request->may_claim && r->session->listener_kind == API_LISTENER_UNIX;
 }
 
 /** Replaces the slice with its location. `generation` was read before the slice. */
@@ -89,6 +103,10 @@ acquire(struct api_request *r, struct share_handle *handle, const struct topic_i
     found->awaits_records = a->item_count == 0;
     if (a->item_count == 0)
         return rc < 0 ? rc : 0;
+    if (may_claim(r)) {
+        found->leader_epoch = share_leader_epoch(handle);
+        found->runs_alone = a->runs_alone;
+    }
     f->bytes_left -= min_size(found->slice.bytes, f->bytes_left);
     if (!(found->ranges = arena_array(&r->arena, a->item_count, sizeof *found->ranges)))
         return -BUS_ERR_NO_MEMORY;
@@ -99,16 +117,39 @@ acquire(struct api_request *r, struct share_handle *handle, const struct topic_i
 }
 
 static int
+grant_claims(struct api_request *r, struct share_handle *handle, struct cached_log *log,
+    struct fetch_item *found)
+{
+    const struct share_fetch_request_topic_partition *listed = found->claims;
+    if (!found->ranges && !(found->ranges = arena_array(
+                                &r->arena, (size_t)listed->claims_count, sizeof *found->ranges)))
+        return -BUS_ERR_NO_MEMORY;
+    for (int64_t since_ms = request_now_ms(r); found->claimed < listed->claims_count;) {
+        const struct share_fetch_request_topic_partition_claim *c =
+            &listed->claims[found->claimed++];
+        struct share_claim claim = {.offset = c->offset, .deliveries = c->delivery_count};
+        if (share_claim(handle, log, &claim, c->leader_epoch))
+            found->ranges[found->range_count++] =
+                (struct share_fetch_response_topic_partition_range){
+                    c->offset, c->offset, c->delivery_count};
+        if (request_yields(r, since_ms))
+            return YIELDED;
+    }
+    share_end_claims(handle);
+    return 0;
+}
+
+static int
 fetch_partition(struct api_request *r, struct share_item *item, struct fetch_item *found)
 {
     const struct share_fetch_request *request = r->message;
-    const struct share_fetch *f = r->state;
+    struct share_fetch *f = r->state;
     struct session_partition *p = item->partition;
     const struct share_key key = {f->request.session->group, p->key.topic_id, p->key.index};
     bool is_earliest =
         r->session->listener_kind == API_LISTENER_UNIX && request->start_at == SHARE_START_EARLIEST;
     const struct share_origin origin = {
-        is_earliest ? SHARE_START_EARLIEST : SHARE_START_LATEST, r->session->account};
+        is_earliest ? SHARE_START_EARLIEST : SHARE_START_LATEST, r->session->account, may_claim(r)};
     const struct topic_image *topic;
     struct cached_log *log;
     found->awaits_records = false;
@@ -121,7 +162,16 @@ fetch_partition(struct api_request *r, struct share_item *item, struct fetch_ite
         rc = share_prepare(&p->handle, log, &origin);
     if (rc == PEER_CALL_PENDING)
         share_await_store(&p->handle, &item->waiter, &r->task);
-    return rc == 0 ? acquire(r, &p->handle, topic, log, found) : rc;
+    if (rc != 0)
+        return rc;
+    if (found->claims)
+        return grant_claims(r, &p->handle, log, found);
+    int64_t resume_ms = share_resume_ms(&p->handle);
+    if (resume_ms <= request_now_ms(r))
+        return acquire(r, &p->handle, topic, log, found);
+    f->resume_ms = min_i64(f->resume_ms, resume_ms);
+    share_await_store(&p->handle, &item->waiter, &r->task);
+    return PEER_CALL_PENDING;
 }
 
 /** Kafka's Java client fails on any error of a partition that it does not expect from Fetch. */
@@ -167,6 +217,8 @@ fill_partition(struct api_request *r, size_t i, struct share_acknowledge_respons
         .acquired_records = found->ranges,
         .acquired_records_count = found->range_count,
         .location = found->location,
+        .leader_epoch = found->leader_epoch,
+        .runs_alone = found->runs_alone,
     };
     if (!out->current_leader)
         return -BUS_ERR_NO_MEMORY;
@@ -227,6 +279,7 @@ scan_partitions(struct api_request *r)
         f->first = s->session->first_position;
         f->check_bytes = CHECK_BYTES_MAX;
         f->has_more = false;
+        f->resume_ms = INT64_MAX;
     }
     while (f->scanned < s->count && f->acquisition.remaining > 0 && f->bytes_left > 0) {
         size_t i = (f->first + f->scanned++) % s->count;
@@ -258,6 +311,30 @@ await_records(struct api_request *r, struct share_item *item, struct fetch_item 
     return !found->watched || log_cache_ensure_watched(found->watched);
 }
 
+/** Waits up to MaxWaitMs for the loads that the claims need. */
+static int
+continue_claims(struct api_request *r)
+{
+    struct share_fetch *f = r->state;
+    bool is_done = true;
+    for (size_t i = 0; i < f->request.count; i++) {
+        struct fetch_item *found = &f->items[i];
+        int rc = found->claims ? fetch_partition(r, &f->request.items[i], found) : 0;
+        if (rc == YIELDED)
+            return HANDLED_PARKED;
+        if (rc == PEER_CALL_PENDING && request_now_ms(r) >= f->expires_ms)
+            rc = err_set(BUS_ERR_REQUEST_TIMED_OUT, "the share-partition is not loaded yet");
+        if (rc < 0)
+            found->error = fetch_error(r, rc);
+        if (rc == PEER_CALL_PENDING)
+            is_done = false;
+        else
+            found->claims = NULL;
+    }
+    r->deadline_ms = f->expires_ms;
+    return is_done ? respond(r) : HANDLED_PARKED;
+}
+
 static int
 continue_fetch(struct api_request *r)
 {
@@ -265,6 +342,8 @@ continue_fetch(struct api_request *r)
     struct share_request *s = &f->request;
     if (!share_request_confirm(r))
         return HANDLED_PARKED;
+    if (f->has_claims && s->session->owner)
+        return continue_claims(r);
     /* The end of the input may be the death of the client, which must not count as a delivery. */
     if (!s->session->owner || !r->ends_on_input || f->acquisition.remaining <= 0)
         return respond(r);
@@ -279,7 +358,7 @@ continue_fetch(struct api_request *r)
         if (f->items[i].awaits_records && !await_records(r, &s->items[i], &f->items[i]))
             pause_ms = min_i64(pause_ms, POLL_MS);
     request_wait(r, &s->session->close_waiters);
-    r->deadline_ms = min_i64(f->expires_ms, now_ms + pause_ms);
+    r->deadline_ms = min_i64(min_i64(f->expires_ms, f->resume_ms), now_ms + pause_ms);
     return HANDLED_PARKED;
 }
 
@@ -361,6 +440,23 @@ forget_partitions(const struct share_fetch_request *request, const struct share_
     }
 }
 
+static void
+find_claims(const struct share_fetch_request *request, struct share_fetch *f)
+{
+    for (int32_t i = 0; i < request->topics_count; i++) {
+        const struct share_fetch_request_topic *topic = &request->topics[i];
+        for (int32_t j = 0; j < topic->partitions_count; j++) {
+            const struct share_fetch_request_topic_partition *listed = &topic->partitions[j];
+            if (!listed->is_returning)
+                continue;
+            struct session_partition *p = share_session_find(f->request.session,
+                &(struct session_partition_key){topic->topic_id, listed->partition_index});
+            f->items[p->position].claims = listed;
+            f->has_claims = true;
+        }
+    }
+}
+
 static int
 check_request(const struct share_fetch_request *request)
 {
@@ -390,6 +486,8 @@ handle_share_fetch(struct api_request *r)
     if (!(f->items = arena_array(&r->arena, f->request.count, sizeof *f->items)))
         return -BUS_ERR_NO_MEMORY;
     forget_partitions(request, f->request.session);
+    if (may_claim(r))
+        find_claims(request, f);
     int64_t wait_ms_max = settings_int(&request_cluster(r)->settings, BROKER_FETCH_MAX_WAIT_MS);
     f->expires_ms = request_now_ms(r) + min_i64(request->max_wait_ms, wait_ms_max);
     f->bytes_left = (size_t)min_i64(max_i64(request->max_bytes, 0), FETCH_BYTES_MAX);

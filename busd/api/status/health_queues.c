@@ -4,6 +4,7 @@
 #include "api/status/health_survey.h"
 #include "base/programs.h"
 #include "metadata/group_settings.h"
+#include "partition/topic_stats.h"
 #include "share/share.h"
 
 struct findings {
@@ -27,17 +28,51 @@ add_problem(void *context, const struct share_key *key, enum share_problem probl
 
 /** Adds what the coordinator knows, which needs no worker. */
 static void
-check_monitor(struct findings *found, const struct share_monitor *m)
+check_monitor(
+    struct findings *found, const struct share_group *group, const struct share_monitor *m)
 {
     int64_t blocked = m->stats.delayed + m->stats.dead;
     if (m->stats.is_unusable)
         add_problem(found, &m->key, SHARE_PROBLEM_UNUSABLE, NULL);
     if (m->stats.expired > 0)
         add_problem(found, &m->key, SHARE_PROBLEM_EXPIRED, "no worker reads it");
-    if (blocked > 0 && m->stats.waiting > 0 &&
-        blocked >= image_group_setting(
-                       found->survey->image, m->key.group, GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS))
+    const struct metadata_image *image = found->survey->image;
+    const struct settings settings = image_group_layer(image, group->id);
+    if (m->stats.waiting > 0 && blocked >= share_unfinished_max(image, &settings))
         add_problem(found, &m->key, SHARE_PROBLEM_FULL, NULL);
+    const struct topic_image *topic = image_find_topic_by_id(image, &m->key.topic_id);
+    bool retains = topic &&
+                   settings_list_has(&topic->settings, TOPIC_RETENTION_QUEUES, group->id) &&
+                   settings_bool(&settings, GROUP_SHARE_RETAIN_UNFINISHED);
+    int64_t retention_ms = retains ? settings_int(&topic->settings, TOPIC_RETENTION_MS) : -1;
+    if (!group->members && retention_ms >= 0 && share_monitor_age_ms(m) > retention_ms)
+        add_problem(found, &m->key, SHARE_PROBLEM_OVERDUE, NULL);
+}
+
+static void
+check_dead_letters(struct survey *s)
+{
+    struct subjects subjects = {0};
+    for (size_t i = 0; i < s->image->topic_count; i++) {
+        const struct topic_image *topic = image_topic_at(s->image, i);
+        /* A default for all topics says nothing about their records. */
+        if (!settings_is_set(&topic->settings, TOPIC_DEAD_LETTER_ENABLE) ||
+            !settings_bool(&topic->settings, TOPIC_DEAD_LETTER_ENABLE) ||
+            !viewer_sees_topic(&s->viewer, topic))
+            continue;
+        long long count = 0;
+        struct partition_stats log;
+        for (int32_t p = 0; p < topic->partition_count; p++)
+            if (topic->partitions[p].leader == s->image->local_node &&
+                log_cache_stats(s->api->deps.cache, topic, p, &log) == 0)
+                count += log.high_watermark - log.start_offset;
+        if (count > 0)
+            subjects_add(&subjects, "%lld in %s", count, topic->name);
+    }
+    survey_add_subjects(s, &subjects,
+        "jobs that have failed for good, and are kept as dead letters",
+        health_warning("dead_letters", "read them with '" BUSCTL " consume', then run '" BUSCTL
+                                       " queue retry', or delete those records"));
 }
 
 void
@@ -48,7 +83,7 @@ health_check_queues(struct survey *s)
     for (const struct share_group *g = s->api->deps.shares->groups.by_id; g; g = g->hh.next)
         for (const struct share_topic *t = g->topics; t; t = t->hh.next)
             for (const struct share_entry *e = t->entries; e; e = e->hh.next)
-                check_monitor(&found, &e->monitor);
+                check_monitor(&found, g, &e->monitor);
     /* Never critical, since a single user's group can cause each. */
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_UNSTORED],
         "queues whose state cannot be loaded or stored, so that workers wait",
@@ -60,15 +95,24 @@ health_check_queues(struct survey *s)
             "stop the workers, and choose where they continue with '" BUSCTL " queue reset'"));
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_DEAD_LETTERS],
         "queues that cannot write their dead letters, and stop once those fill "
-        "share.partition.max.record.locks",
+        "share.partition.max.unfinished.records",
         health_warning("dead_letters_unwritable",
-            "check the topic in the group's errors.deadletterqueue.topic.name"));
+            "run '" BUSCTL
+            " queue create', or check the topic in the group's errors.deadletterqueue.topic.name"));
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_FULL],
         "queues that deliver no waiting jobs, because too many are delayed or dead",
-        health_warning("queue_full",
-            "fix what makes the jobs fail, or raise the group's share.partition.max.record.locks"));
+        health_warning("queue_full", "fix what makes the jobs fail, or add partitions; see "
+                                     "share.partition.max.unfinished.records"));
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_EXPIRED],
         "queues in which records were deleted unfinished",
         health_warning(
             "queue_records_expired", "add workers, or raise the retention of the topic"));
+    survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_DROPPED],
+        "share groups that have dropped failed records, because they have no dead-letter topic",
+        health_warning(
+            "queue_records_dropped", "to keep such records, run '" BUSCTL " queue create'"));
+    survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_OVERDUE],
+        "queues without workers, whose jobs are kept beyond retention.ms",
+        health_warning("queue_overdue", "start a worker, or run '" BUSCTL " queue delete'"));
+    check_dead_letters(s);
 }

@@ -19,6 +19,7 @@ struct cleanup_config {
     int64_t min_lag_ms;          /* min.compaction.lag.ms */
     int64_t max_lag_ms;          /* max.compaction.lag.ms */
     double dirty_ratio;
+    bool has_queues; /* retention by age needs log_permit_expiry() */
 };
 
 /** Statistics of a closed segment. */

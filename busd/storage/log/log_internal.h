@@ -264,6 +264,7 @@ struct log {
         int64_t retry_ns;        /* earliest time of that retry */
     } producer_scan;
     bool active_index_failed;     /* the last attempt to index the active segment failed */
+    int64_t expirable_offset;     /* of log_permit_expiry(), until it is applied; otherwise 0 */
     bool size_check_due;          /* enforce retention.bytes before the log takes more space */
     int64_t size_checked_offset;  /* end_offset at the last such check */
     int64_t retention_checked_ms; /* last retention check, monotonic; -1 if one is due */

@@ -138,6 +138,12 @@ void log_faults(struct log *log, struct log_faults *faults);
 int64_t log_expiring_offset(struct log *log);
 
 /**
+ * Has maintenance apply retention.ms once to the records below `offset`, in a log whose
+ * cleanup_config has queues. Blocks: briefly.
+ */
+void log_permit_expiry(struct log *log, int64_t offset);
+
+/**
  * Returns the clock_mono_ms() at which the oldest running background flush or log_manager_flush()
  * started, or 0 if none is running. Visits every open log. Thread: any.
  */

@@ -234,6 +234,14 @@ log_expiring_offset(struct log *log)
     return offset;
 }
 
+void
+log_permit_expiry(struct log *log, int64_t offset)
+{
+    pthread_mutex_lock(&log->mutex);
+    log->expirable_offset = offset;
+    pthread_mutex_unlock(&log->mutex);
+}
+
 static bool
 retention_check_is_due(struct log *log)
 {
@@ -291,16 +299,21 @@ current_policy(struct log *log, const struct cleanup_snapshot *snapshot, bool by
 
 /*
  * Advances the log start offset past what exceeds retention.bytes and, if `by_age`, retention.ms.
+ * `expirable_offset` is that of log_permit_expiry(), or 0.
  * Sets *unfinished if the check must be repeated once more of the log has been read.
  */
 static int
-enforce_retention(struct log *log, bool by_age, bool *unfinished)
+enforce_retention(struct log *log, bool by_age, int64_t expirable_offset, bool *unfinished)
 {
     struct cleanup_snapshot snapshot;
     int rc = log_cleanup_snapshot(log, &snapshot);
     if (rc < 0)
         return rc;
     struct retention_policy policy = current_policy(log, &snapshot, by_age);
+    if (expirable_offset > 0)
+        policy.limit_offset = min_i64(policy.limit_offset, expirable_offset);
+    else if (snapshot.cleanup.has_queues)
+        policy.cutoff_ms = INT64_MIN;
     size_t count = retention_count_deletable(
         &policy, snapshot.segments, snapshot.log.count, snapshot.log.total_bytes);
     *unfinished = count == snapshot.log.count && snapshot.unindexed;
@@ -375,6 +388,22 @@ follow_leader_start(struct log *log, bool *more)
     return advances ? save_producers_and_advance(log, offset, more) : 0;
 }
 
+/* The permission is not kept, because a group may be reset or added before a later check. */
+static int
+apply_permitted_expiry(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    int64_t offset = log->expirable_offset;
+    pthread_mutex_unlock(&log->mutex);
+    if (offset <= 0)
+        return 0;
+    bool unfinished = false;
+    int rc = enforce_retention(log, true, offset, &unfinished);
+    if (!unfinished)
+        log_permit_expiry(log, 0);
+    return rc;
+}
+
 int
 log_apply_retention(struct log *log, bool *more)
 {
@@ -385,7 +414,7 @@ log_apply_retention(struct log *log, bool *more)
         log->size_checked_offset = log->end_offset;
     log->size_check_due = false;
     pthread_mutex_unlock(&log->mutex);
-    int rc = by_age || by_size ? enforce_retention(log, by_age, &unfinished) : 0;
+    int rc = by_age || by_size ? enforce_retention(log, by_age, 0, &unfinished) : 0;
     if (unfinished && by_age)
         log->retention_checked_ms = -1;
     *more = unfinished && by_size;
@@ -397,6 +426,8 @@ log_apply_retention(struct log *log, bool *more)
     bool awaits_rename = active->spare_number >= 0 && active->base_offset <= log->start_offset;
     pthread_mutex_unlock(&log->mutex);
     next = awaits_rename ? prealloc_rename_spares(log) : 0;
+    rc = rc < 0 ? rc : next;
+    next = apply_permitted_expiry(log);
     rc = rc < 0 ? rc : next;
     next = follow_leader_start(log, more);
     rc = rc < 0 ? rc : next;

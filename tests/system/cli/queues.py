@@ -155,6 +155,8 @@ def shows_states(bus):
         assert group["members"][0]["assignment"] == "q:0" and not group["partitions"][0]["member"]
         for command in (["delete"], ["reset", "--to", "end", "--execute"]):
             expect_failure(bus.busctl("queue", *command, "q", check=False), 1, "has 1 member")
+    assert problem(bus, "dead_letters").endswith("1 in q.dead")
+    bus.busctl("queue", "retry", "q")
     assert bus.busctl("health").returncode == 0
 
 
@@ -279,8 +281,51 @@ def reports_expired_jobs(bus):
         assert problem(bus, "queue_records_expired").endswith("lost in lost-0")
 
 
+def reports_dropped_records(bus):
+    """A group of Kafka clients has no dead-letter topic."""
+    bus.busctl("topic", "create", "kafka")
+    bus.busctl("config", "set", "-g", "kafka", "share.auto.offset.reset=earliest")
+    bus.busctl("produce", "kafka", stdin="a\n")
+    with worker(bus, "kafka") as w:
+        assert len(w.take()) == 1 and w.ack(batch(0, 0, REJECT)) == 0
+    assert problem(bus, "queue_records_dropped").endswith("kafka in kafka-0")
+
+
+def retains_unfinished_jobs(count):
+    def start_of(topic):
+        return bus.partitions(topic)[0]["start_offset"]
+
+    def await_retention():
+        for _ in range(2):
+            bus.busctl("produce", "ttl", stdin="a\n")
+            end = bus.partitions("ttl")[0]["end_offset"]
+            harness.until(lambda: start_of("ttl") == end, "a retention check")
+
+    with cluster.Cluster(count, settings={"log.retention.check.interval.ms": 100}) as brokers:
+        bus = brokers.node(1)
+        create(bus, "ttl", 1, "-cretention.ms=1", "-cshare.retain.unfinished=false")
+        create(bus, "kept", 2, "-cretention.ms=1")
+        bus.busctl("queue", "create", "second", "-t", "kept")
+        await_retention()
+        leader = brokers.leader("kept")
+        leader.kill()
+        leader.start()
+        assert bus.busctl("work", "-c", 2, "kept").stdout == "job 0\njob 1\n"
+        await_retention()
+        assert start_of("kept") == 0
+        if count == 1:
+            harness.until(lambda: "second in" in problem(bus, "queue_overdue"), "the warning")
+        bus.busctl("queue", "delete", "second")
+        harness.until(lambda: start_of("kept") == 2, "the deletion of the finished jobs")
+        bus.busctl("topic", "alter", "kept", "-cretention.ms=1h")
+        bus.busctl("produce", "kept", stdin="a\n")
+        bus.busctl("work", "-c", 1, "-t", "kept", "late")
+        if count == 1:
+            assert "late in kept-0" in problem(bus, "queue_records_expired")
+
+
 def reports_stopped_queues(bus):
-    create(bus, "stuck", 3, "-c", "share.partition.max.record.locks=2")
+    create(bus, "stuck", 3, "-c", "share.partition.max.unfinished.records=2")
     bus.busctl("topic", "delete", "--yes", "stuck.dead")
     with worker(bus, "stuck") as w:
         assert len(w.take()) == 2 and w.ack(batch(0, 1, REJECT)) == 0
@@ -327,9 +372,12 @@ with harness.Bus(settings={**harness.SMALL_SEGMENTS, **SETTINGS}) as single:
         ("a job with very many headers takes little memory", bounds_memory),
         ("queue reset and delete", resets_and_deletes),
         ("health reports deleted jobs, with and without a worker", reports_expired_jobs),
+        ("health reports dropped records", reports_dropped_records),
         ("health reports a queue that has stopped", reports_stopped_queues),
     ):
         tap.run(title, function, single)
     assert single.stop() == 0, single.busd.tail()
 tap.run("the leader, the coordinator and busctl are on different brokers", on_three_brokers)
+for size in 1, 3:
+    tap.run(f"retention by age deletes only finished jobs ({size})", retains_unfinished_jobs, size)
 tap.done()

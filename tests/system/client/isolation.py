@@ -184,10 +184,10 @@ def queues():
         harness.until(lambda: first.json("queue", "describe", group)[0]["waiting"] == 0, "no jobs")
 
     create("jobs")
-    first.busctl("queue", "create", "all", "--topic", "jobs")
+    level = "share.isolation.level=read_uncommitted"
+    first.busctl("queue", "create", "all", "--topic", "jobs", "-c", level)
     for group in "near", "far", "wire":
-        level = "share.isolation.level=read_committed"
-        first.busctl("queue", "create", group, "--topic", "jobs", "-c", level)
+        first.busctl("queue", "create", group, "--topic", "jobs")
     good = interleave("jobs")
     assert work(first, "all", 6) == "abxycz"
     wait_until_empty("all")

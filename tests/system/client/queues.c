@@ -8,6 +8,7 @@
  *   watch MAX      the same, but it waits only on the consumer's descriptor
  *   ack JOB TYPE   bus_ack(); also `retry JOB MS`
  *   later JOB      accepts the job on another thread, and does not wait for that
+ *   locked JOB     bus_record_lock_ms()
  *   held JOB       the job's value, which a hold has kept
  *   commit, counters, misuse, close
  */
@@ -144,6 +145,8 @@ run_command(const char *name, int first, int second)
         join_thread();
         CHECK((has_thread = pthread_create(&thread, NULL, accept_job, &jobs[first]) == 0));
         print_status(0);
+    } else if (strcmp(name, "locked") == 0) {
+        print_status(bus_record_lock_ms(consumer, &jobs[first]));
     } else if (strcmp(name, "held") == 0) {
         CHECK(holds[first]);
         print_value(&jobs[first]);

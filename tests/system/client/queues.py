@@ -71,7 +71,8 @@ class Queue:
     def __init__(self, broker, *settings, options=()):
         self.broker, self.name, self.workers = broker, f"queue{next(numbers)}", []
         broker.busctl("topic", "create", self.name, *options)
-        broker.busctl("config", "set", "--group", self.name, *(settings or [FOREVER]))
+        own = dict(each.split("=") for each in (FOREVER, "share.retry.backoff.ms=0", *settings))
+        broker.busctl("config", "set", "--group", self.name, *map("=".join, own.items()))
 
     def __enter__(self):
         return self
@@ -157,7 +158,7 @@ def killed_worker(bus):
 def stopped_worker(bus):
     with Queue(bus, "share.record.lock.duration.ms=100") as queue:
         queue.send("a")
-        stopped, other = queue.worker(), queue.worker()
+        stopped, other = queue.worker("max.job.duration.ms=0"), queue.worker()
         (late,) = stopped.take()
         stopped.process.signal(signal.SIGSTOP)
         stopped.process.wait_stopped()
@@ -175,7 +176,7 @@ def renewal(bus):
     """A renewal gives the job the longer lock that the group has by then."""
     with Queue(bus, "share.record.lock.duration.ms=3000") as queue:
         queue.send("ab")
-        worker, other = queue.worker(), queue.worker()
+        worker, other = queue.worker("max.job.duration.ms=0"), queue.worker()
         a, _ = worker.take(2)
         bus.busctl("config", "set", "--group", queue.name, FOREVER)
         for _ in range(2):  # the first response tells the worker of the new duration
@@ -230,7 +231,7 @@ def delay(bus):
 
 
 def poison_record(bus):
-    with Queue(bus) as queue:
+    with Queue(bus, "share.delivery.count.limit=5") as queue:
         dead = f"dlq.{queue.name}"
         bus.busctl("topic", "create", dead, "-c", "errors.deadletterqueue.group.enable=true")
         settings = [f"topic.name={dead}", "copy.record.enable=true"]
@@ -322,24 +323,120 @@ def mistakes(bus):
         assert queue.worker("group.id=readers").call("poll", 1, PATIENT_MS) == "GROUP_ID_NOT_FOUND"
 
 
-def restart(bus):
+def restart(bus, stop):
     with Queue(bus) as queue:
         queue.send("abc")
-        worker = queue.worker()
-        a, b = worker.take(2)
-        worker.finish([a])
-        bus.kill()
-        worker.call("ack", b.id, ACCEPT)
+        worker, other = queue.worker(), queue.worker()
+        worker.finish(worker.take())
+        b, c = worker.take(2)
+        other.start("watch", 10)
+        stop()
+        worker.ack([b])
         assert worker.call("commit") != "OK"
-        worker.start("watch", 10)
         bus.start()
-        jobs = worker.result()
-        assert [job.value for job in jobs] == ["b", "c"], jobs
-        assert worker.call("ack", b.id, ACCEPT) == "INVALID_RECORD_STATE" == worker.call("commit")
-        worker.finish(jobs)
+        queue.send("d")
+        assert summary(jobs := other.result()) == [("d", 1)], jobs
+        other.finish(jobs)
+        worker.finish([c])
+        assert worker.call("close") == other.call("close") == "OK"
+        queue.expect_empty()
+
+
+def late_claim(bus):
+    with Queue(bus) as queue:
+        queue.send("ab")
+        late, other = queue.worker(), queue.worker()
+        a, b = late.take(2)
+        late.process.signal(signal.SIGSTOP)
+        late.process.wait_stopped()
         bus.kill()
         bus.start()
-        queue.expect_empty()
+        assert summary(jobs := other.take()) == [("a", 1)]
+        late.process.signal(signal.SIGCONT)
+        late.process.wait_for_line("lost the lock on offset 0")
+        assert [late.call("locked", job.id) for job in (a, b)] == ["INVALID_RECORD_STATE", "OK"]
+        late.finish([b])
+        other.finish(jobs)
+
+
+def automatic_renewal(bus):
+    """The job of the worker with the limit returns later than the other would without renewals."""
+    with Queue(bus, "share.record.lock.duration.ms=2000") as queue:
+        queue.send("ab")
+        slow, hung = queue.worker(), queue.worker("max.job.duration.ms=1100")
+        jobs = slow.take()
+        hung.take()
+        assert summary(queue.worker().take()) == [("b", 2)]
+        hung.process.wait_for_line("max.job.duration.ms")
+        slow.finish(jobs)
+
+
+def defaults(bus):
+    bus.busctl("topic", "create", "plain")
+    bus.busctl("produce", "plain", stdin="a\n")
+    bus.busctl("config", "set", "-g", "my jobs", "share.delivery.count.limit=2")
+    before = time.monotonic()
+    bus.busctl("work", "-c", 2, "-t", "plain", "my jobs", "--", "false")
+    assert time.monotonic() - before >= 1
+    assert bus.busctl("consume", "-o", "beginning", "-c", 1, "my_jobs.dead").stdout == "a\n"
+    settings = {row["name"]: row["value"] for row in bus.json("config", "list", "-g", "my jobs")}
+    assert settings["share.isolation.level"] == "read_committed", settings
+
+
+def runs_alone(bus):
+    with Queue(bus) as queue:
+        queue.send("ab")
+        worker = queue.worker()
+        running = worker.take()
+        for _ in range(2):
+            doomed = queue.worker()
+            doomed.take()
+            doomed.process.kill()
+        harness.until(lambda: bus.json("queue", "describe", queue.name)[0]["running"] == 1, "b")
+        queue.send("c")
+        assert worker.call("poll", 10, 200) == []
+        worker.start("later", running[0].id)
+        assert summary(alone := worker.call("watch", 10)) == [("b", 3)]
+        assert worker.call("poll", 10, 200) == []
+        worker.ack(alone)
+        assert summary(worker.take()) == [("c", 1)]
+
+
+def failing_worker(bus):
+    """The delayed jobs exceed the limit of locks, too."""
+
+    def fail(count):
+        for _ in range(count):
+            broken.ack(jobs := broken.call("poll", 2, PATIENT_MS), RELEASE)
+        return len(jobs)
+
+    with Queue(bus, "share.retry.backoff.ms=1d", "share.partition.max.record.locks=5") as queue:
+        queue.send(texts(100))
+        broken = queue.worker()
+        assert fail(20) == 2 and broken.call("commit") == "OK"
+        queue.worker().take()
+        before = time.monotonic()
+        assert fail(7) == 1 and time.monotonic() - before >= 0.6
+        broken.finish(broken.take())
+        assert fail(1) == 2
+
+
+def ends_command(bus, number):
+    """The grandchild has a session of its own."""
+    with Queue(bus, "share.record.lock.duration.ms=2000") as queue:
+        queue.send("a")
+        command = [harness.BUILD / "tools/busctl/busctl", "--socket", bus.socket, "work"]
+        script = "setsid sleep 600 & echo $$ $!; wait"
+        work = bus.spawn([*command, "-c", "1", queue.name, "--", "sh", "-c", script], "work")
+        work.until(lambda process: process.lines(), "the command")
+        if number:
+            work.popen.send_signal(number)
+        else:
+            bus.busctl("topic", "delete", queue.name)
+            work.wait_for_line("sh was killed")
+        for pid in work.lines()[0].split():
+            harness.until(lambda: not os.path.exists(f"/proc/{pid}"), "the end of the command")
+        work.kill()
 
 
 def delay_each(worker, count):
@@ -448,11 +545,13 @@ def fail_over(brokers):
         assert summary(jobs) == [("a", 2), ("b", 1), ("c", 1)] and worker.call("counters") == [0, 3]
         worker.finish(jobs[:2])
         leader.kill()
+        queue.send("d", via=host)
         again = worker.take()
-        assert [job.value for job in again] == ["c"]
-        assert worker.call("ack", jobs[2].id, ACCEPT) == "INVALID_RECORD_STATE"
-        worker.call("commit")
-        worker.finish(again)
+        if again[0].value == "c":  # the election has taken longer than a worker waits
+            assert worker.call("locked", jobs[2].id) == "INVALID_RECORD_STATE"
+            worker.finish(again + worker.take())
+        else:
+            worker.finish(again + jobs[2:])
         assert worker.call("close") == "OK"
         queue.expect_empty(via=other)
 
@@ -476,7 +575,16 @@ with harness.Bus(settings=harness.SMALL_SEGMENTS) as one:
     tap.run("wrong calls, and a group of another type", mistakes, one)
     tap.run("busctl work", commands, one)
     tap.run("busctl bench queue", benchmark, one)
-    tap.run("a restart of busd repeats only unconfirmed jobs", restart, one)
+    tap.run("locks are renewed up to a limit", automatic_renewal, one)
+    tap.run("a worker gives its group a backoff and a dead-letter topic", defaults, one)
+    tap.run("a job whose holders have died runs alone", runs_alone, one)
+    tap.run("a failing worker slows down only beside a healthy one", failing_worker, one)
+    tap.run("the death of busctl ends its command", ends_command, one, signal.SIGKILL)
+    tap.run("so does the end of its lock while it is stopped", ends_command, one, signal.SIGSTOP)
+    tap.run("so does a lost lock", ends_command, one, None)
+    tap.run("a worker keeps its jobs when busd is killed", restart, one, one.kill)
+    tap.run("and when busd is stopped", restart, one, one.stop)
+    tap.run("a late claim fails only for the job that another worker has", late_claim, one)
 tap.run("delays cost few bytes, and outlast compaction and a wrong clock", many_delays)
 with cluster.Cluster(3, settings={"cluster.auto.rebalance": "false"}) as three:
     tap.run("leaders take turns; only the local one is read in place", leaders_take_turns, three)

@@ -31,7 +31,7 @@ QUEUE, SERVICE, OFFSETS, PARTITIONS, PORT = "jobs", "echo", "__consumer_offsets"
 LIMITS = Limits(deliveries=4, unfinished=8, lock_s=1, backoff_s=0.005)
 QUEUE_SETTINGS = {
     "share.delivery.count.limit": LIMITS.deliveries,
-    "share.partition.max.record.locks": LIMITS.unfinished,
+    "share.partition.max.unfinished.records": LIMITS.unfinished,
     "share.retry.backoff.ms": int(LIMITS.backoff_s * 1000),
 }
 SETTINGS = {

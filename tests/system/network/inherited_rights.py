@@ -142,6 +142,22 @@ def queue_closed_later(w):
     assert [rights(c, "pay.dead") for c in (w.reader, w.outsider)] == ["r", ""]
 
 
+def reader_makes_queue(w):
+    """Its failed job waits for the dead-letter topic, but it cannot suspend retention."""
+    assert create(w.admin, "orders") == 0
+    w.close("orders")
+    share.send(w.admin, "orders", b"job")
+    join = {"GroupId": "pay", "MemberId": "m", "SubscribedTopicNames": ["orders"], "Purpose": 1}
+    joined = w.reader.call("ShareGroupHeartbeat", 1, **join, RackId=None)
+    assert joined["ErrorCode"] == 0 and joined["LacksDeadLetterTopic"], joined
+    rows = w.bus.json("config", "list", "-t", "orders")
+    assert not next(row["value"] for row in rows if row["name"] == "retention.queues")
+    worker = w.worker(w.reader, "pay", "orders")
+    assert worker.take(StartAt=1) and worker.ack(share.batch(0, 0, share.REJECT)) == 0
+    w.bus.busctl("queue", "create", "pay", "-t", "orders")
+    w.wait_records("pay.dead", 1)
+
+
 def shared_and_recreated(w):
     for name in "ab":
         assert create(w.admin, name) == alter(w.admin, name, {TARGET: "mine1", **COPY}) == 0
@@ -365,6 +381,7 @@ tap.run("X.replies is an ordinary topic without X", lambda: run(ordinary_names, 
 tap.run("a server gets a producer id with Read", lambda: run(server_only_reads, mode="false"))
 tap.run("busd has only the rights of the client that chose the topic", run, configured_first)
 tap.run("a worker can give its queue a dead-letter topic", run, configured_by_worker)
+tap.run("a worker that may only read gets the defaults of a queue", run, reader_makes_queue)
 tap.run("queue retry sends no forged letter", run, forged_letter)
 tap.run("an earlier mapping shows no reply or letter of a closed topic", run, mapped_first)
 tap.run("an id does not reveal the next", run, request_ids)

@@ -22,7 +22,8 @@ static void
 reset(void)
 {
     share_partition_fini(&p);
-    config = (struct share_config){.unfinished_max = 10, .deliveries_max = 5, .lock_ms = LOCK_MS};
+    config = (struct share_config){
+        .acquired_max = 10, .unfinished_max = 10, .deliveries_max = 5, .lock_ms = LOCK_MS};
     now_ms = 0;
 }
 
@@ -147,6 +148,42 @@ test_backoff(void)
 }
 
 static void
+test_jitter(void)
+{
+    reset();
+    config.backoff_ms = 1000;
+    config.jitter_percent = 25;
+    ASSERT_ACQUIRES(ANNA, 10, "0-9x1 ");
+    for (int64_t i = 0; i < 10; i++)
+        CU_ASSERT_EQUAL(ack(ANNA, i, i + 1, SHARE_ACK_RELEASE), 0);
+    CU_ASSERT_EQUAL(p.range_count, 10);
+    for (size_t i = 0; i < p.range_count; i++)
+        CU_ASSERT(p.ranges[i].deadline_ms >= 1000 && p.ranges[i].deadline_ms < 1250);
+}
+
+static bool
+claim(uint64_t holder, int64_t offset, int32_t deliveries)
+{
+    return share_partition_claim(
+        &p, &config, now_ms, &(struct share_claim){offset, deliveries, holder});
+}
+
+static void
+test_claims(void)
+{
+    reset();
+    config.keeps_dead = true;
+    CU_ASSERT(
+        !claim(ANNA, -1, 1) && !claim(ANNA, 10, 1) && !claim(ANNA, 0, 0) && !claim(ANNA, 0, 6));
+    CU_ASSERT(claim(ANNA, 3, 2) && claim(ANNA, 3, 2) && !claim(BEN, 3, 2));
+    ASSERT_ACQUIRES(BEN, 4, "0-2x1 4-4x1 ");
+    CU_ASSERT(ack(BEN, 0, 1, SHARE_ACK_ACCEPT) == 0 && !claim(ANNA, 0, 1));
+    CU_ASSERT(ack(BEN, 1, 2, SHARE_ACK_REJECT) == 0 && !claim(ANNA, 1, 1));
+    share_partition_release(&p, &config, now_ms, ANNA);
+    CU_ASSERT(!claim(BEN, 3, 1) && claim(ANNA, 3, 2));
+}
+
+static void
 test_retention(void)
 {
     reset();
@@ -196,7 +233,7 @@ static struct share_time
 time_at(int64_t mono_ms, uint32_t clock_id, int64_t age_ms, int64_t wall_ms)
 {
     return (struct share_time){mono_ms, {.now_ms = age_ms, .clock_id = clock_id},
-        {.earliest_ms = wall_ms, .latest_ms = wall_ms}};
+        {.earliest_ms = wall_ms, .latest_ms = wall_ms}, 0};
 }
 
 static int64_t
@@ -280,6 +317,8 @@ static const struct unit_case cases[] = {
     {"an invalid acknowledgement changes nothing", test_invalid_acks},
     {"a record that has failed twice is acquired alone", test_poison_record},
     {"the backoff doubles up to its maximum", test_backoff},
+    {"jitter spreads the retries", test_jitter},
+    {"a claim takes no record from another worker, and revives none", test_claims},
     {"retention finishes all but dead records, and counts them", test_retention},
     {"the stored state has no locks, and no wall clock changes its delays", test_stored_state},
     {"layers restore the state, and their size follows the changes", test_layers},

@@ -8,6 +8,7 @@
 #include "base/clock.h"
 #include "busctl/cli/interrupt.h"
 #include "busctl/output/progress.h"
+#include "text/dead_letter_topic.h"
 
 #include <sched.h>
 #include <stdlib.h>
@@ -326,6 +327,24 @@ bench_topic_close(struct bench *bench, struct bench_topic *topic)
     bus_close(&bus);
 }
 
+/** Deletes the settings and the topic that a share group has got with its first worker. */
+static int
+delete_queue_defaults(struct bus *bus, const char *group)
+{
+    char dead[DEAD_LETTER_TOPIC_BYTES];
+    struct bus_settings *settings = NULL;
+    struct bus_setting_state setting;
+    int rc = bus_group_settings_fetch(bus, group, &settings);
+    for (size_t i = 0; rc == 0 && bus_settings_get(settings, i, &setting) == 0; i++)
+        if (setting.source == BUS_SETTING_GROUP)
+            rc = bus_group_settings_alter(bus, group, &(struct bus_setting){setting.name, NULL}, 1);
+    bus_settings_free(&settings);
+    dead_letter_topic_name(group, dead);
+    if (rc == 0)
+        rc = bus_topic_delete(bus, dead);
+    return rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION ? 0 : rc;
+}
+
 void
 bench_delete_group(const struct bench *bench, const struct bench_topic *topic)
 {
@@ -333,6 +352,8 @@ bench_delete_group(const struct bench *bench, const struct bench_topic *topic)
     if (!topic->is_temporary || ctl_connect(bench->ctl, &bus) != CTL_OK)
         return;
     int rc = bus_group_delete(bus, topic->name);
+    if (rc == 0)
+        rc = delete_queue_defaults(bus, topic->name);
     if (rc < 0 && rc != -BUS_ERR_GROUP_ID_NOT_FOUND)
         ctl_fail_bus(bench->ctl, rc, topic->name);
     bus_close(&bus);

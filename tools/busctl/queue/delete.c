@@ -4,6 +4,7 @@
 #include "busctl/cli/command.h"
 #include "busctl/group/group.h"
 #include "busctl/queue/queue.h"
+#include "text/dead_letter_topic.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -22,10 +23,9 @@ static const char *const examples[] = {
 static bool
 owns_dead_letters(const struct queue *queue)
 {
-    const char *topic = queue->dead_letter_topic;
-    size_t length = strlen(queue->name);
-    return topic && strncmp(topic, queue->name, length) == 0 &&
-           strcmp(topic + length, QUEUE_DEAD_SUFFIX) == 0;
+    char own[DEAD_LETTER_TOPIC_BYTES];
+    dead_letter_topic_name(queue->name, own);
+    return queue->dead_letter_topic && strcmp(queue->dead_letter_topic, own) == 0;
 }
 
 static int

@@ -6,7 +6,6 @@
 
 #include "busctl/cli/context.h"
 
-#define QUEUE_DEAD_SUFFIX ".dead" /* of the dead-letter topic that `queue create` makes */
 #define QUEUE_PARENT_SETTING "access.parent"
 #define QUEUE_DEAD_SETTING "errors.deadletterqueue.topic.name"
 

@@ -4,15 +4,17 @@
 #include "busctl/records/handler.h"
 
 #include "base/err.h"
+#include "base/math.h"
+#include "busctl/records/supervisor.h"
 
 #include <errno.h>
-#include <signal.h>
-#include <spawn.h>
+#include <poll.h>
 #include <sys/mman.h>
+#include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
-enum { RENEW_NS = 250000000 };
+enum { LOCK_CHECK_MS = 100 };
 
 static int
 fill_input(int fd, const struct bus_record *record)
@@ -27,45 +29,55 @@ fill_input(int fd, const struct bus_record *record)
     return 0;
 }
 
-static int
-start_command(char **command, int input, int output, pid_t *pid)
+/** Passes the remaining time of the lock to the supervisor, until that has a result. */
+static struct supervisor_result
+await_result(int control, struct bus_consumer *worker, const struct bus_record *record)
 {
-    posix_spawn_file_actions_t actions;
-    posix_spawnattr_t attributes;
-    sigset_t ignored; /* by busctl, which the command must not inherit */
-    sigemptyset(&ignored);
-    sigaddset(&ignored, SIGPIPE);
-    posix_spawnattr_init(&attributes);
-    posix_spawnattr_setsigdefault(&attributes, &ignored);
-    posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETSIGDEF);
-    posix_spawn_file_actions_init(&actions);
-    int errnum = posix_spawn_file_actions_adddup2(&actions, input, STDIN_FILENO);
-    if (errnum == 0)
-        errnum = posix_spawn_file_actions_adddup2(&actions, output, STDOUT_FILENO);
-    if (errnum == 0)
-        errnum = posix_spawnp(pid, command[0], &actions, &attributes, command, environ);
-    posix_spawn_file_actions_destroy(&actions);
-    posix_spawnattr_destroy(&attributes);
-    return errnum == 0 ? 0 : err_sys(errnum, "cannot run %s", command[0]);
+    struct pollfd fd = {.fd = control, .events = POLLIN};
+    for (int lock_ms = 0;
+         poll(&fd, 1, lock_ms < 0 ? -1 : min_i32(lock_ms / 4 + 1, LOCK_CHECK_MS)) <= 0;) {
+        lock_ms = bus_record_lock_ms(worker, record); /* an error is a time in the past */
+        (void)send(control, &lock_ms, sizeof lock_ms, MSG_NOSIGNAL | MSG_DONTWAIT);
+    }
+    /* A supervisor that exits with unread messages causes one ECONNRESET before its result. */
+    struct supervisor_result result = {COMMAND_ENDED, SIGKILL};
+    while (recv(control, &result, sizeof result, 0) < 0 && (errno == ECONNRESET || errno == EINTR))
+        continue;
+    return result;
 }
 
-/** Waits for the end of the command. Returns 0 if it has succeeded. */
-static int
-await_command(
-    char **command, pid_t pid, struct bus_consumer *worker, const struct bus_record *record)
+static struct supervisor_result
+run_command(char **command, struct bus_consumer *worker, const struct bus_record *record, int input,
+    int output)
 {
-    sigset_t child, old;
-    pid_t ended;
-    int status;
-    sigemptyset(&child);
-    sigaddset(&child, SIGCHLD);
-    pthread_sigmask(SIG_BLOCK, &child, &old);
-    while ((ended = waitpid(pid, &status, WNOHANG)) == 0)
-        if (sigtimedwait(&child, NULL, &(struct timespec){.tv_nsec = RENEW_NS}) < 0)
-            (void)bus_ack(worker, record, BUS_RENEW); /* the last acknowledgement then fails too */
-    pthread_sigmask(SIG_SETMASK, &old, NULL);
-    if (ended < 0)
-        return err_sys(errno, "cannot wait for %s", command[0]);
+    int control[2], lock_ms = bus_record_lock_ms(worker, record);
+    if (lock_ms < 0)
+        return (struct supervisor_result){COMMAND_CANCELLED, 0};
+    if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, control) < 0)
+        return (struct supervisor_result){COMMAND_NOT_STARTED, errno};
+    pid_t pid = fork();
+    struct supervisor_result result = {COMMAND_NOT_STARTED, errno};
+    close(control[pid == 0 ? 0 : 1]);
+    if (pid == 0)
+        supervisor_run(command, input, output, control[1], lock_ms);
+    if (pid > 0)
+        result = await_result(control[0], worker, record);
+    close(control[0]);
+    while (pid > 0 && waitpid(pid, NULL, 0) < 0 && errno == EINTR)
+        continue;
+    return result;
+}
+
+/** Returns 0 if the command has succeeded. */
+static int
+check_result(char **command, struct supervisor_result result)
+{
+    int status = result.value;
+    if (result.kind == COMMAND_NOT_STARTED)
+        return err_sys(result.value, "cannot run %s", command[0]);
+    if (result.kind == COMMAND_CANCELLED)
+        return err_set(BUS_ERR_REMOTE_ERROR,
+            "%s was killed, because the lock on its record was lost", command[0]);
     if (WIFSIGNALED(status))
         return err_set(
             BUS_ERR_REMOTE_ERROR, "%s was killed by signal %d", command[0], WTERMSIG(status));
@@ -82,10 +94,9 @@ handler_run(
     int input = memfd_create("record", MFD_CLOEXEC);
     if (input < 0)
         return err_sys(errno, "memfd_create");
-    pid_t pid = -1;
     int rc = fill_input(input, record);
     if (rc == 0)
-        rc = start_command(command, input, output, &pid);
+        rc = check_result(command, run_command(command, worker, record, input, output));
     close(input);
-    return rc < 0 ? rc : await_command(command, pid, worker, record);
+    return rc;
 }

@@ -9,8 +9,9 @@
 /**
  * Runs `command`, which ends with NULL, with the record's value as its input and the descriptor
  * `output` as its output. Returns 0 if it has exited with status 0, REMOTE_ERROR if it has ended
- * otherwise, or another error if it could not run. Meanwhile, renews the lock that the worker has
- * on the record. Thread: main. Blocks: until the command ends.
+ * otherwise, or another error if it could not run. Kills the command and its descendants if the
+ * worker loses its lock on the record, or if this process dies. Thread: main. Blocks: until the
+ * command ends.
  */
 int handler_run(
     char **command, struct bus_consumer *worker, const struct bus_record *record, int output);

@@ -99,6 +99,19 @@ public:
         return create_with(bus_topic_ensure, topic, options) == 1;
     }
 
+    /**
+     * Declares a job queue, and returns true if it is new; see bus_queue_ensure(). `topic` defaults
+     * to the queue's name. The settings share.* and errors.* are those of the group.
+     */
+    bool ensure_queue(const std::string &queue, const TopicOptions &options = {},
+        const std::string &topic = {}) const
+    {
+        auto create = [&](::bus *bus, auto... rest) {
+            return bus_queue_ensure(bus, detail::c_str(queue), rest...);
+        };
+        return create_with(create, topic.empty() ? queue : topic, options) == 1;
+    }
+
     /** Deletes a topic and its records. */
     void delete_topic(const std::string &topic) const
     {
@@ -278,8 +291,8 @@ private:
         return result;
     }
 
-    int create_with(decltype(bus_topic_ensure) *create, const std::string &topic,
-        const TopicOptions &options) const
+    template <class Create>
+    int create_with(Create create, const std::string &topic, const TopicOptions &options) const
     {
         detail::Call call;
         std::vector<bus_setting> settings;

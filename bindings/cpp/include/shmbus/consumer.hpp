@@ -379,6 +379,12 @@ public:
             bus_retry(call()->raw, record.record_.operator->(), Timeout(delay).milliseconds()));
     }
 
+    /** Returns true while a worker has the lock on a record; see bus_record_lock_ms(). */
+    bool is_locked(const Record &record)
+    {
+        return bus_record_lock_ms(call()->raw, record.record_.operator->()) > 0;
+    }
+
     /** Revokes all partitions and leaves the group. Invalidates all records. */
     void unsubscribe()
     {

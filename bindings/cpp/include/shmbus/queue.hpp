@@ -28,6 +28,12 @@ public:
         return &record_;
     }
 
+    /** Returns false once this worker no longer has the job. A long handler should then stop. */
+    bool is_locked() const
+    {
+        return consumer_.is_locked(record_);
+    }
+
     /** Has the job delivered again after `delay` or, with 0, after the group's backoff. */
     void retry(std::chrono::milliseconds delay = {})
     {
@@ -35,14 +41,14 @@ public:
         consumer_.retry(record_, delay);
     }
 
-    /** Sends the job to the group's dead-letter topic, or drops it if there is none. */
+    /** Sends the job to the group's dead-letter topic. */
     void reject()
     {
         is_running_ = false;
         consumer_.ack(record_, BUS_REJECT);
     }
 
-    /** Restarts the lock, which lasts for the group's `share.record.lock.duration.ms`. */
+    /** Restarts `max.job.duration.ms` (30 minutes), for which the lock is renewed. */
     void renew()
     {
         consumer_.ack(record_, BUS_RENEW);

@@ -801,6 +801,7 @@ extern "C" {
     pub fn bus_topic_create(bus: *mut bus, topic: *const c_char, partitions: i32, settings: *const bus_setting, setting_count: usize) -> c_int;
     pub fn bus_topic_create_replicated(bus: *mut bus, topic: *const c_char, partitions: i32, replication_factor: i32, settings: *const bus_setting, setting_count: usize) -> c_int;
     pub fn bus_topic_ensure(bus: *mut bus, topic: *const c_char, partitions: i32, replication_factor: i32, settings: *const bus_setting, setting_count: usize) -> c_int;
+    pub fn bus_queue_ensure(bus: *mut bus, queue: *const c_char, topic: *const c_char, partitions: i32, replication_factor: i32, settings: *const bus_setting, setting_count: usize) -> c_int;
     pub fn bus_topic_delete(bus: *mut bus, topic: *const c_char) -> c_int;
     pub fn bus_topic_alter(bus: *mut bus, topic: *const c_char, settings: *const bus_setting, setting_count: usize) -> c_int;
     pub fn bus_topic_add_partitions(bus: *mut bus, topic: *const c_char, partitions: i32) -> c_int;
@@ -908,6 +909,7 @@ extern "C" {
     pub fn bus_subscribe_shared(consumer: *mut bus_consumer, topics: *const *const c_char, count: usize) -> c_int;
     pub fn bus_ack(consumer: *mut bus_consumer, record: *const bus_record, r#type: bus_ack_type) -> c_int;
     pub fn bus_retry(consumer: *mut bus_consumer, record: *const bus_record, delay_ms: c_int) -> c_int;
+    pub fn bus_record_lock_ms(consumer: *mut bus_consumer, record: *const bus_record) -> c_int;
     pub fn bus_record_deliveries(record: *const bus_record) -> i32;
     pub fn bus_err_name(code: c_int) -> *const c_char;
     pub fn bus_err_text(code: c_int) -> *const c_char;

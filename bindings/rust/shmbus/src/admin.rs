@@ -152,6 +152,12 @@ fn only<T>(mut found: Vec<T>) -> Result<T> {
     found.pop().ok_or_else(|| Error::new(ErrorCode::CORRUPT_MESSAGE, "busd's response is empty"))
 }
 
+enum Create<'a> {
+    NewTopic,
+    Topic,
+    Queue(&'a str),
+}
+
 type ChangeOffsets =
     unsafe extern "C" fn(*mut sys::bus, *const c_char, *mut sys::bus_commit_change, usize) -> c_int;
 
@@ -167,7 +173,7 @@ impl Admin {
         permit_call().map(|()| self.0.as_raw())
     }
 
-    fn create(&self, topic: &str, options: &TopicOptions, may_exist: bool) -> Result<bool> {
+    fn create(&self, topic: &str, options: &TopicOptions, what: Create<'_>) -> Result<bool> {
         let mut strings = Strings::default();
         let settings = options.settings.0.iter().map(|(name, value)| (&**name, Some(&**value)));
         let mut settings = strings.add_settings(settings)?;
@@ -175,31 +181,54 @@ impl Admin {
             let name = sys::BUS_SETTING_MEMORY.as_ptr().cast();
             settings.push(sys::bus_setting { name, value: strings.add(&bytes.to_string())? });
         }
-        let create =
-            if may_exist { sys::bus_topic_ensure } else { sys::bus_topic_create_replicated };
+        let (bus, topic) = (self.raw()?, strings.add(topic)?);
+        let partitions = options.partitions.unwrap_or(-1);
+        let factor = options.replication_factor.unwrap_or(0);
+        let (items, count) = (settings.as_ptr(), settings.len());
         let rc = unsafe {
-            create(
-                self.raw()?,
-                strings.add(topic)?,
-                options.partitions.unwrap_or(-1),
-                options.replication_factor.unwrap_or(0),
-                settings.as_ptr(),
-                settings.len(),
-            )
+            match what {
+                Create::NewTopic => {
+                    sys::bus_topic_create_replicated(bus, topic, partitions, factor, items, count)
+                }
+                Create::Topic => {
+                    sys::bus_topic_ensure(bus, topic, partitions, factor, items, count)
+                }
+                Create::Queue(name) => {
+                    let name = strings.add(name)?;
+                    sys::bus_queue_ensure(bus, name, topic, partitions, factor, items, count)
+                }
+            }
         };
         check_unit(rc).map(|()| rc == 1)
     }
 
     /// Creates a topic. Fails with [`ErrorCode::TOPIC_ALREADY_EXISTS`] if it exists.
     pub fn create_topic(&self, topic: &str, options: &TopicOptions) -> Result<()> {
-        self.create(topic, options, false).map(drop)
+        self.create(topic, options, Create::NewTopic).map(drop)
     }
 
     /// Creates a topic unless it exists, and returns true if it did not. Fails with
     /// [`ErrorCode::TOPIC_ALREADY_EXISTS`] if the existing topic differs from what `options`
     /// specifies.
     pub fn ensure_topic(&self, topic: &str, options: &TopicOptions) -> Result<bool> {
-        self.create(topic, options, true)
+        self.create(topic, options, Create::Topic)
+    }
+
+    /// Declares a job queue, so that its jobs are counted and kept before any worker has run, and
+    /// returns true if it is new. Creates what is missing of the topic, the share group and the
+    /// topic `QUEUE.dead`. The settings `share.*` and `errors.*` are those of the group.
+    pub fn ensure_queue(&self, queue: &str, options: &TopicOptions) -> Result<bool> {
+        self.ensure_queue_on(queue, queue, options)
+    }
+
+    /// Like [`ensure_queue`](Self::ensure_queue), for a topic with another name than the queue.
+    pub fn ensure_queue_on(
+        &self,
+        queue: &str,
+        topic: &str,
+        options: &TopicOptions,
+    ) -> Result<bool> {
+        self.create(topic, options, Create::Queue(queue))
     }
 
     /// Deletes a topic and its records.

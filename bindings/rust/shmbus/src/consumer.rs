@@ -420,6 +420,12 @@ impl Consumer {
         })
     }
 
+    /// Returns true while a worker has the lock on a record.
+    pub fn is_locked(&self, record: &Record) -> bool {
+        // SAFETY: The consumer is open, and the call keeps its records valid.
+        matches!(self.0.raw.get(), Ok(raw) if unsafe { sys::bus_record_lock_ms(raw, &record.0) } > 0)
+    }
+
     /// Revokes all partitions and leaves the group.
     pub fn unsubscribe(&mut self) -> Result<()> {
         // SAFETY: The consumer is open, and no record is borrowed.

@@ -62,14 +62,19 @@ impl Job<'_> {
         mem::ManuallyDrop::new(self).ack(Ack::Retry(delay))
     }
 
-    /// Sends the job to the group's dead-letter topic, or drops it if there is none.
+    /// Sends the job to the group's dead-letter topic.
     pub fn reject(self) -> Result<()> {
         mem::ManuallyDrop::new(self).ack(Ack::Reject)
     }
 
-    /// Restarts the lock, which lasts for the group's `share.record.lock.duration.ms`.
+    /// Restarts `max.job.duration.ms` (30 minutes), for which the lock is renewed.
     pub fn renew(&self) -> Result<()> {
         self.ack(Ack::Renew)
+    }
+
+    /// Returns false once this worker no longer has the job. A long handler should then stop.
+    pub fn is_locked(&self) -> bool {
+        self.consumer.is_locked(self.record)
     }
 
     fn ack(&self, ack: Ack) -> Result<()> {

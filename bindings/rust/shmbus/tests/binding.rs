@@ -452,10 +452,14 @@ fn latest_value() -> Result<()> {
 #[test]
 fn jobs() -> Result<()> {
     let fixture = Fixture::with_three("jobs")?;
+    let settings = Config::new().set("share.retry.backoff.ms", 0);
+    let options = TopicOptions { settings, ..Default::default() };
+    assert!(fixture.bus.admin().ensure_queue(fixture.name, &options)?);
     let mut queue = Queue::new(&fixture.bus, fixture.name, &Config::new())?;
     drop(queue.poll(PATIENCE)?);
     let job = queue.poll(PATIENCE)?.unwrap();
     assert_eq!((job.value(), job.deliveries()), (Some(&b"a"[..]), 2));
+    assert!(job.is_locked());
     job.renew()?;
     job.accept()?;
     queue.poll(PATIENCE)?.unwrap().retry(Duration::from_secs(3600))?;
@@ -468,6 +472,7 @@ fn jobs() -> Result<()> {
     let jobs = worker.poll(PATIENCE)?;
     assert_eq!(jobs[0].offset(), 3);
     jobs.consumer().ack(&jobs[0], Ack::Accept)?;
+    assert!(!jobs.consumer().is_locked(&jobs[0]));
     fails(ErrorCode::INVALID_RECORD_STATE, jobs.consumer().ack(&jobs[0], Ack::Reject));
     Ok(())
 }

@@ -51,6 +51,7 @@ configure_group(int32_t via, const struct share_plan *plan)
     sim_settings_add(&s, "share.retry.backoff.max.ms", plan->backoff_ms);
     sim_settings_add(&s, "share.delivery.count.limit", plan->deliveries_max);
     sim_settings_add(&s, "share.partition.max.record.locks", plan->unfinished_max);
+    sim_settings_add(&s, "share.partition.max.unfinished.records", plan->unfinished_max);
     add_text(&s, "errors.deadletterqueue.copy.record.enable", "true");
     if (cluster.is_mixed)
         add_text(&s, "share.isolation.level", "read_committed");

@@ -215,7 +215,8 @@ release_lock(struct lock *lock, const struct share_plan *plan, int64_t delay_ms)
     if (lock->deliveries >= plan->deliveries_max)
         return;
     lock->earliest_ms = min_i64(lock->earliest_ms, step_began_ms + delay_ms);
-    lock->latest_ms = min_i64(lock->latest_ms, sim_now() + delay_ms);
+    lock->latest_ms =
+        min_i64(lock->latest_ms, sim_now() + delay_ms + plan->backoff_ms / 4); /* jitter */
 }
 
 void

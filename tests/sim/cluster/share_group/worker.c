@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "coordinator/state_log/state_log.h"
 #include "record/batch_header.h"
+#include "share/holder.h"
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/clients/connection.h"
 #include "sim/cluster/share_group/calls.h"
@@ -30,6 +31,10 @@ enum {
     STEPS_PER_FAULT = 150,
 };
 
+/** F26: what every worker does with a job while there are faults, by its offset modulo JOB_KINDS.
+ */
+enum job_kind { JOB_FAILS = 5, JOB_HANGS = 17, JOB_CRASHES = 29, JOB_KINDS = 41 };
+
 struct acks {
     struct queue_ack items[ACKS_MAX];
     int count;
@@ -40,6 +45,7 @@ struct worker_topic {
     bool is_fetched;
     bool is_listed; /* in the last request */
     struct acks held, sent;
+    int failures; /* records that it has released or rejected since it last accepted one */
     struct acks unconfirmed;                  /* applied */
     int64_t available_offset, available_step; /* of a record that it has waited for since then */
 };
@@ -47,6 +53,7 @@ struct worker_topic {
 static struct worker {
     char member_id[24]; /* empty if it is not running */
     int group;
+    bool is_broken; /* it fails every job */
     int64_t paused_until_ms;
 
     struct sim_connection coordinator;
@@ -246,7 +253,9 @@ choose_acks(struct worker *w, struct worker_topic *t, bool is_faulty, bool renew
         ack.type = SHARE_ACK_ACCEPT;
         if (is_faulty)
             choose_type(&ack, &share_plans[w->group], renews);
-        bool is_sent = !is_faulty || random_chance(60);
+        if (is_faulty && (w->is_broken || ack.offset % JOB_KINDS == JOB_FAILS))
+            ack.type = SHARE_ACK_RELEASE;
+        bool is_sent = !is_faulty || (ack.offset % JOB_KINDS != JOB_HANGS && random_chance(60));
         if (is_sent)
             add_ack(&t->sent, ack);
         if (!is_sent || ack.type == SHARE_ACK_RENEW || (is_faulty && random_chance(2)))
@@ -271,7 +280,8 @@ send_fetch(struct worker *w, struct share_fetch_request *request)
                 ack->offset, ack->offset, &types[topic][i], 1, ack->delay_ms, ack->is_unseen};
         }
         partitions[topic] =
-            (struct share_fetch_request_topic_partition){0, batches[topic], sent->count};
+            (struct share_fetch_request_topic_partition){.acknowledgement_batches = batches[topic],
+                .acknowledgement_batches_count = sent->count};
         if (w->topics[topic].is_listed)
             topics[request->topics_count++] = (struct share_fetch_request_topic){
                 image_find_topic(sim_metadata(), sim_topic_name(topic))->id, &partitions[topic], 1};
@@ -305,6 +315,8 @@ report_acks(struct worker *w, const struct share_fetch_response *response)
         for (int i = 0; is_applied && i < t->sent.count; i++) {
             queue_acknowledge(&w->session, &t->sent.items[i]);
             add_ack(&t->unconfirmed, t->sent.items[i]);
+            enum share_ack_type type = t->sent.items[i].type;
+            t->failures = type == SHARE_ACK_ACCEPT ? 0 : t->failures + (type != SHARE_ACK_RENEW);
         }
         w->awaits_record &= !w->confirms || !t->is_listed;
     }
@@ -374,7 +386,11 @@ check_wait(struct worker *w)
                  sim_broker_is_serving(w->session.node);
     for (int topic = 0; topic < JOB_TOPICS; topic++) {
         struct worker_topic *t = &w->topics[topic];
-        int64_t offset = waits && t->is_fetched ? queue_find_available(&w->session, topic) : -1;
+        bool may_be_paused =
+            t->failures >= SHARE_FAILURES_MAX && share_plans[w->group].backoff_ms > 0;
+        int64_t offset = waits && t->is_fetched && !may_be_paused
+                             ? queue_find_available(&w->session, topic)
+                             : -1;
         if (offset < 0 || offset != t->available_offset || t->available_step == 0)
             t->available_step = cluster.sim->step;
         t->available_offset = offset;
@@ -420,6 +436,7 @@ start(struct worker *w)
     w->member_epoch = SHARE_EPOCH_OPEN;
     w->heartbeat_ms = w->paused_until_ms = 0;
     w->has_joined = false;
+    w->is_broken = random_chance(10);
 }
 
 static void
@@ -430,6 +447,16 @@ kill_worker(struct worker *w)
     w->coordinator.session.session.is_closed_by_client = true;
     sim_disconnect(&w->coordinator);
     w->member_id[0] = '\0';
+}
+
+static bool
+holds_crashing_job(const struct worker *w)
+{
+    for (const struct worker_topic *t = w->topics; t < w->topics + JOB_TOPICS; t++)
+        for (int i = 0; i < t->held.count; i++)
+            if (t->held.items[i].offset % JOB_KINDS == JOB_CRASHES)
+                return true;
+    return false;
 }
 
 static void
@@ -474,7 +501,9 @@ step_worker(struct worker *w, bool is_faulty)
     if (!is_running || sim_now() < w->paused_until_ms)
         return;
     heartbeat(w);
-    if (is_faulty && random_below(STEPS_PER_FAULT) == 0)
+    if (is_faulty && holds_crashing_job(w))
+        kill_worker(w);
+    else if (is_faulty && random_below(STEPS_PER_FAULT) == 0)
         disturb(w);
     else if (!is_faulty && random_below(STEPS_PER_FAULT) == 0 && sim_is_idle(&w->leader))
         end_session(w);

@@ -1,0 +1,200 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Retention by age in the topics of queues; see retention.h. After any failure, the partition keeps
+ * its records until the next pass.
+ */
+#include "share/retention.h"
+
+#include "base/err.h"
+#include "base/math.h"
+#include "controller/controller.h"
+#include "metadata/group_settings.h"
+#include "partition/log_cache.h"
+#include "share/entry.h"
+#include "storage/log/log.h"
+#include "storage/manager/manager.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum { INTERVAL_MS_MIN = 100, PROPOSAL_TIMEOUT_MS = 30000 };
+
+/* ---- the coordinator ------------------------------------------------------------------------- */
+
+static int
+find_start(const struct share_group *group, const struct peer_call_request *request,
+    struct peer_call_response *response)
+{
+    const struct share_deps *deps = group->table->deps;
+    const struct topic_image *of =
+        image_find_topic_by_id(&deps->controller->image, &request->topic_id);
+    const struct share_topic *topic = share_topic_find(group, &request->topic_id);
+    const struct share_entry *entry = share_entry_find(topic, request->partition);
+    if (!entry || entry->layers.count == 0) {
+        bool will_start = topic || !group->topics || !of || share_group_subscribes(group, of->name);
+        response->start_offset = will_start ? 0 : INT64_MAX;
+        return 0;
+    }
+    struct share_partition state = {0};
+    int rc = share_layers_decode(&state, share_now(deps), &entry->layers, &response->leader_epoch);
+    response->start_offset = share_partition_start(&state);
+    share_partition_fini(&state);
+    return rc;
+}
+
+void
+share_retention_serve(const struct share_groups *groups, struct peer_caller caller,
+    const struct peer_call_request *request)
+{
+    const struct share_deps *deps = groups->deps;
+    const struct share_group *group = share_groups_find(groups, request->group_id);
+    struct settings settings = image_group_layer(&deps->controller->image, request->group_id);
+    struct peer_call_response response = {.start_offset = INT64_MAX};
+    int rc = state_log_ready(deps->state_log, request->group_id);
+    if (rc == 0 && group && settings_bool(&settings, GROUP_SHARE_RETAIN_UNFINISHED))
+        rc = find_start(group, request, &response);
+    peer_call_respond(deps->calls, caller, rc, &response);
+}
+
+void
+share_retention_remove_group(const struct share_deps *deps, const char *group)
+{
+    const struct metadata_image *image = &deps->controller->image;
+    for (size_t i = 0; i < image->topic_count; i++) {
+        const struct topic_image *topic = image_topic_at(image, i);
+        struct setting_change change = {
+            setting_table_topic.defs[TOPIC_RETENTION_QUEUES].name, group, SETTING_OP_SUBTRACT};
+        const struct metadata_record record = {
+            .type = METADATA_TOPIC_ALTER, .id = topic->id, .settings = &change, .setting_count = 1};
+        if (settings_list_has(&topic->settings, TOPIC_RETENTION_QUEUES, group))
+            (void)controller_propose(deps->controller, &record,
+                clock_source_mono_ms(deps->clock) + PROPOSAL_TIMEOUT_MS, NULL, NULL, NULL);
+    }
+}
+
+/* ---- the leader ------------------------------------------------------------------------------ */
+
+/** Returns 0 once a group's response has lowered r->offset, PEER_CALL_PENDING or an error. */
+static int
+query_group(struct share_retention *r)
+{
+    int32_t node = state_log_find_coordinator(r->deps->state_log, r->key.group);
+    struct peer_call_request request = {.call = SHARE_CALL_FIND_START,
+        .group_id = r->key.group,
+        .topic_id = r->key.topic_id,
+        .partition = r->key.partition,
+        .user = ""};
+    int rc = node < 0        ? node
+             : r->call.calls ? 0
+                             : peer_call_start(r->deps->calls, &r->call, node, &request, &r->task);
+    if (rc < 0 || (rc = peer_call_check(&r->call, node)) != 0)
+        return rc;
+    int64_t offset = r->call.response.start_offset;
+    struct cached_log *log;
+    struct log_bounds bounds;
+    struct log_epoch_end end = {.end_offset = INT64_MAX};
+    /* S2: the state says nothing of the records after the end of its epoch. */
+    if (offset != INT64_MAX && (rc = share_open_log(r->deps, &r->key, &log, &bounds)) == 0)
+        rc = log_find_epoch_end(log->log, r->call.response.leader_epoch, &end);
+    r->offset = min_i64(r->offset, min_i64(offset, end.end_offset));
+    peer_call_end(&r->call);
+    return rc;
+}
+
+/** Returns 0 once the partition has its permission, PEER_CALL_PENDING or an error. */
+static int
+check_partition(struct share_retention *r)
+{
+    struct cached_log *log;
+    struct log_bounds bounds;
+    int rc = 0;
+    while (rc == 0 && (r->call.calls || (r->key.group = strsep(&r->remaining, ","))))
+        rc = query_group(r);
+    if (rc == 0 && (rc = share_open_log(r->deps, &r->key, &log, &bounds)) == 0)
+        log_permit_expiry(log->log, r->offset);
+    return rc;
+}
+
+/** Advances to the next partition that this broker leads. Returns its topic, or NULL at the end. */
+static const struct topic_image *
+find_partition(struct share_retention *r)
+{
+    const struct metadata_image *image = &r->deps->controller->image;
+    for (; r->topic_index < image->topic_count; r->topic_index++, r->key.partition = 0) {
+        const struct topic_image *topic = image_topic_at(image, r->topic_index);
+        if (!*settings_text(&topic->settings, TOPIC_RETENTION_QUEUES) ||
+            settings_int(&topic->settings, TOPIC_RETENTION_MS) < 0)
+            continue;
+        for (r->key.topic_id = topic->id; r->key.partition < topic->partition_count;
+             r->key.partition++)
+            if (share_find_leader(r->deps, &r->key) == image->local_node)
+                return topic;
+    }
+    r->topic_index = 0;
+    r->key.partition = 0;
+    return NULL;
+}
+
+static int64_t
+next_pass_ms(const struct share_retention *r)
+{
+    const struct settings *settings = &r->deps->controller->image.settings;
+    int64_t ms = min_i64(settings_int(settings, BROKER_LOG_RETENTION_CHECK_INTERVAL_MS), INT32_MAX);
+    if (!r->has_passed)
+        ms = min_i64(ms, settings_int(settings, BROKER_LOG_INITIAL_TASK_DELAY_MS));
+    return r->ended_ms + max_i64(ms, INTERVAL_MS_MIN);
+}
+
+/** Handles at most one partition, since that may block. Returns when to continue. */
+static int64_t
+step_pass(struct share_retention *r, int64_t now_ms)
+{
+    if (!r->groups) {
+        const struct topic_image *topic = find_partition(r);
+        if (!topic) {
+            r->ended_ms = now_ms;
+            r->has_passed = true;
+            return next_pass_ms(r);
+        }
+        r->offset = INT64_MAX;
+        if (log_cache_find(r->deps->cache, topic->id.b, r->key.partition) ||
+            log_cache_needs_cleanup(r->deps->cache, topic, r->key.partition))
+            r->remaining = r->groups =
+                strdup(settings_text(&topic->settings, TOPIC_RETENTION_QUEUES));
+    }
+    if (r->groups && check_partition(r) == PEER_CALL_PENDING)
+        return now_ms + PEER_CALL_POLL_MS;
+    peer_call_end(&r->call);
+    free(r->groups);
+    r->groups = NULL;
+    r->key.partition++;
+    return now_ms + 1;
+}
+
+static void
+run_retention(void *context)
+{
+    struct share_retention *r = context;
+    int64_t now_ms = clock_source_mono_ms(r->deps->clock), due_ms = next_pass_ms(r);
+    task_set_deadline(&r->task, r->groups || now_ms >= due_ms ? step_pass(r, now_ms) : due_ms);
+    wait_list_add(&r->deps->controller->apply_waiters, &r->apply_waiter, &r->task);
+}
+
+int
+share_retention_start(struct share_retention *r, const struct share_deps *deps)
+{
+    r->deps = deps;
+    r->ended_ms = clock_source_mono_ms(deps->clock);
+    int rc = task_init(&r->task, deps->tasks, TASK_REQUEST, run_retention, r);
+    if (rc == 0)
+        task_wake(&r->task);
+    return rc;
+}
+
+void
+share_retention_stop(struct share_retention *r)
+{
+    peer_call_end(&r->call);
+    wait_list_remove(&r->apply_waiter);
+    task_fini(&r->task);
+    free(r->groups);
+}

@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Retention by age in the topics of queues. A log with retention.queues deletes nothing by age on
+ * its own. Once in each check interval, its leader queries the coordinators of those groups, and
+ * permits one check below their lowest unfinished offset. Followers adopt the leader's log start.
+ *
+ * Thread: event loop. No function blocks; the task does, to open logs.
+ */
+#ifndef SHARE_RETENTION_H
+#define SHARE_RETENTION_H
+
+#include "replication/call.h"
+#include "runtime/task.h"
+#include "share/deps.h"
+
+struct share_groups;
+
+/** A pass over the partitions that this broker leads. All members are private. */
+struct share_retention {
+    const struct share_deps *deps;
+    struct task task;
+    struct waiter apply_waiter;
+    int64_t ended_ms; /* of the last pass, or the start of the broker */
+    bool has_passed;
+    size_t topic_index;
+
+    /* The current partition. */
+    struct share_key key;
+    char *groups;    /* owned; its retention.queues, split so far; NULL between partitions */
+    char *remaining; /* of those groups; NULL if there are none */
+    int64_t offset;  /* below which the others have finished all records */
+    struct peer_call call;
+};
+
+/** Starts the task of a zeroed `retention`, which must not move. Returns 0 or NO_MEMORY. */
+int share_retention_start(struct share_retention *retention, const struct share_deps *deps);
+
+/** Stops the task, if it has started. */
+void share_retention_stop(struct share_retention *retention);
+
+/** Serves SHARE_CALL_FIND_START at the coordinator. */
+void share_retention_serve(const struct share_groups *groups, struct peer_caller caller,
+    const struct peer_call_request *request);
+
+/** Starts to remove a deleted group from retention.queues of all topics. A failure is harmless. */
+void share_retention_remove_group(const struct share_deps *deps, const char *group);
+
+#endif

@@ -1,0 +1,16 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The part of bus_queue_ensure() that a worker needs too.
+ */
+#ifndef ADMIN_QUEUES_H
+#define ADMIN_QUEUES_H
+
+#include <bus/client.h>
+
+/**
+ * Creates the topic QUEUE.dead for the jobs of `topic`, unless it exists. Returns like
+ * bus_topic_ensure(). Thread: any. Blocks: like that function.
+ */
+int queue_ensure_dead_letter_topic(
+    struct bus *bus, const char *queue, const char *topic, int32_t replication_factor);
+
+#endif

@@ -1,0 +1,171 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Keeps the locks of a partition's jobs; see locks.h.
+ */
+#include "worker/locks.h"
+
+#include "base/math.h"
+
+#include <stdlib.h>
+
+/** Removes the jobs whose locks end by `end_ns`, and reports the first. */
+static void
+remove_lost(struct worker_context *context, struct worker_partition *partition, int64_t end_ns,
+    const char *reason)
+{
+    struct jobs *jobs = &partition->jobs;
+    size_t kept = 0;
+    bool is_logged = false;
+    for (size_t i = 0; i < jobs->count; i++) {
+        const struct job *job = &jobs->items[i];
+        if (job->lock_end_ns > end_ns || job->sent == JOB_SENT_ANSWER) {
+            jobs->items[kept++] = *job;
+            continue;
+        }
+        jobs->ack_count -= job->has_ack;
+        if (!job_is_delivered(job))
+            continue;
+        int rc = err_set(BUS_ERR_INVALID_RECORD_STATE,
+            "%s-%d: the worker has lost the lock on offset %lld, which may be delivered again: %s",
+            partition->topic, partition->index, (long long)job->first, reason);
+        if (!job_is_running(job) || context->readers->settings->enable_auto_commit)
+            saved_error_set(&context->commit_error, rc);
+        /* What was sent has almost always been stored, so only a commit needs to know. */
+        if (!is_logged && !job->was_answered)
+            client_log(context->readers->bus, BUS_LOG_WARNING, "%s", err_text());
+        is_logged |= !job->was_answered;
+    }
+    if (kept < jobs->count)
+        wait_word_wake(context->poll_word);
+    jobs->count = kept;
+    if (kept == 0 && !partition->is_unconfirmed)
+        partition->commit = COMMIT_DONE;
+}
+
+void
+locks_lose_all(
+    struct worker_context *context, struct worker_partition *partition, const char *reason)
+{
+    remove_lost(context, partition, INT64_MAX, reason);
+}
+
+int64_t
+locks_maintain(struct worker_context *context, struct worker_partition *partition, int64_t now_ns)
+{
+    struct jobs *jobs = &partition->jobs;
+    int64_t interval_ns = min_i64(context->lock_ns / 3, SHARE_RENEW_MS * NS_PER_MS);
+    int64_t due_ns = INT64_MAX, renew_ns = INT64_MAX;
+    remove_lost(context, partition, now_ns,
+        partition->must_claim
+            ? "its leader is not available"
+            : "the job has exceeded max.job.duration.ms, or the worker or busd was stalled");
+    for (size_t i = 0; i < jobs->count; i++) {
+        const struct job *job = &jobs->items[i];
+        if (job->sent != JOB_SENT_ANSWER)
+            due_ns = min_i64(due_ns, job->lock_end_ns);
+        if (job_may_be_renewed(job, now_ns))
+            renew_ns = min_i64(renew_ns, job->renewed_ns + interval_ns);
+    }
+    if (renew_ns > now_ns)
+        return min_i64(due_ns, renew_ns);
+    for (size_t i = 0; i < jobs->count; i++)
+        if (job_may_be_renewed(&jobs->items[i], now_ns))
+            jobs_set_ack(jobs, &jobs->items[i], (struct job_ack){.type = SHARE_ACK_RENEW}, 0);
+    return due_ns;
+}
+
+/* ---- claims ---------------------------------------------------------------------------------- */
+
+void
+locks_suspend(
+    struct worker_context *context, struct worker_partition *partition, int rc, int64_t now_ns)
+{
+    struct jobs *jobs = &partition->jobs;
+    bool may_be_lost = partition->is_unconfirmed;
+    size_t kept = 0;
+    jobs->ack_count = 0;
+    for (size_t i = 0; i < jobs->count; i++) {
+        struct job job = jobs->items[i];
+        job.has_ack |= job.sent == JOB_SENT_ANSWER;
+        job.was_answered |= job.sent == JOB_SENT_ANSWER && partition->request == LISTED_AND_SENT;
+        job.sent = JOB_SENT_NOTHING;
+        /* After a release that has arrived, another worker may have the better claim. */
+        bool is_released = job.was_answered && job.ack.type == SHARE_ACK_RELEASE;
+        may_be_lost |= is_released;
+        if (!job_is_delivered(&job) || is_released)
+            continue;
+        /* While the only replica is down, no other worker can get the job. */
+        if (now_ns < job.lock_end_ns)
+            job.lock_end_ns =
+                partition->sole_replica >= 0 && partition->sole_replica == context->local_node
+                    ? max_i64(job.lock_end_ns, job.limit_ns)
+                    : min_i64(job.lock_end_ns, now_ns + SHARE_CLAIM_MS * NS_PER_MS);
+        jobs->ack_count += job.has_ack;
+        jobs->items[kept++] = job;
+    }
+    jobs->count = kept;
+    if (may_be_lost)
+        worker_partition_save_ack_error(context, partition, rc);
+    if (!jobs_have_answer(jobs))
+        partition->commit = COMMIT_DONE;
+    else if (partition->commit == COMMIT_SENT)
+        partition->commit = COMMIT_REQUESTED;
+    worker_partition_drop_unread(context, partition);
+    partition->must_claim = partition->was_fetched;
+    partition->request = NOT_LISTED;
+    partition->is_listed = partition->is_unconfirmed = false;
+    worker_wake_thread(context);
+}
+
+static int
+compare_claims(const void *a, const void *b)
+{
+    const struct share_fetch_request_topic_partition_claim *left = a, *right = b;
+    return (left->offset > right->offset) - (left->offset < right->offset);
+}
+
+int
+locks_fill_claims(struct worker_partition *partition, struct arena *arena,
+    struct share_fetch_request_topic_partition *request)
+{
+    struct jobs *jobs = &partition->jobs;
+    if (!(request->claims = arena_array(arena, jobs->count, sizeof *request->claims)))
+        return -BUS_ERR_NO_MEMORY;
+    for (size_t i = 0; i < jobs->count; i++) {
+        struct job *job = &jobs->items[i];
+        job->sent = JOB_SENT_CLAIM;
+        if (job_is_delivered(job))
+            request->claims[request->claims_count++] =
+                (struct share_fetch_request_topic_partition_claim){
+                    job->first, (int16_t)job->deliveries, job->leader_epoch};
+    }
+    qsort(request->claims, (size_t)request->claims_count, sizeof *request->claims, compare_claims);
+    request->is_returning = true;
+    return 0;
+}
+
+static int
+compare_granted(const void *key, const void *item)
+{
+    const struct job *job = key;
+    const struct share_fetch_response_topic_partition_range *range = item;
+    return (job->first > range->last_offset) - (job->first < range->first_offset);
+}
+
+void
+locks_end_claims(struct worker_context *context, struct worker_partition *partition,
+    const struct share_fetch_response_topic_partition *response, int64_t sent_ns)
+{
+    for (size_t i = 0; i < partition->jobs.count; i++) {
+        struct job *job = &partition->jobs.items[i];
+        if (job->sent != JOB_SENT_CLAIM)
+            continue;
+        bool is_granted =
+            response->acquired_records_count > 0 &&
+            bsearch(job, response->acquired_records, (size_t)response->acquired_records_count,
+                sizeof *response->acquired_records, compare_granted);
+        job->sent = JOB_SENT_NOTHING;
+        job->lock_end_ns = is_granted ? sent_ns + context->lock_ns : 0;
+    }
+    partition->must_claim = false;
+    remove_lost(context, partition, 0, "another worker has got it, or it is finished or deleted");
+}
