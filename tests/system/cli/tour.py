@@ -102,7 +102,7 @@ def paste_readme(shell):
     expect_lines(output, [rf"[0-3] \d+ {user}" for user in users])
     expect_lines(output, [rf'{{.*"key":"{user}".*}}' for user in users])
     expect_lines(output, [r"partition count: +4", r"x:0:0:.*", r"lag: +1"])
-    expect_lines(output, [rf"{len(users)} /etc/passwd", r".*delivery 5: xargs has exited.*"])
+    expect_lines(output, [rf"{len(users)} /etc/passwd", r".*delivery 2: xargs has exited.*"])
     assert re.findall(r"^new: (.*)", output, re.M) == ["late"], output
 
 

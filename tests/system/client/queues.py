@@ -426,7 +426,7 @@ def ends_command(bus, number):
     with Queue(bus, "share.record.lock.duration.ms=2000") as queue:
         queue.send("a")
         command = [harness.BUILD / "tools/busctl/busctl", "--socket", bus.socket, "work"]
-        script = "setsid sleep 600 & echo $$ $!; wait"
+        script = "setsid tail -f /dev/null & echo $$ $!; wait"
         work = bus.spawn([*command, "-c", "1", queue.name, "--", "sh", "-c", script], "work")
         work.until(lambda process: process.lines(), "the command")
         if number:
