@@ -210,11 +210,10 @@ starts_at_earliest(const struct share_leader *l)
 static void
 report_expiry(struct share_leader *l, int64_t count)
 {
-    if (now_ms(l) >= l->report_expiry_until_ms)
-        trace(TRACE_WARNING,
-            "share group %s: up to %" PRId64 " records of partition %" PRId32
-            " were deleted before the group had finished them",
-            l->key.group, count, l->key.partition);
+    trace(TRACE_WARNING,
+        "share group %s: up to %" PRId64 " records of partition %" PRId32
+        " were deleted before the group had finished them",
+        l->key.group, count, l->key.partition);
     l->report_expiry_until_ms = now_ms(l) + LOSS_REPORT_MS;
 }
 

@@ -11,12 +11,13 @@
 #include "partition/log_cache.h"
 #include "share/entry.h"
 #include "storage/log/log.h"
+#include "storage/log/preallocate.h"
 #include "storage/manager/manager.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-enum { INTERVAL_MS_MIN = 100, PROPOSAL_TIMEOUT_MS = 30000 };
+enum { INTERVAL_MS_MIN = 500, PROPOSAL_TIMEOUT_MS = 30000 };
 
 /* ---- the coordinator ------------------------------------------------------------------------- */
 
@@ -141,7 +142,7 @@ next_pass_ms(const struct share_retention *r)
     int64_t ms = min_i64(settings_int(settings, BROKER_LOG_RETENTION_CHECK_INTERVAL_MS), INT32_MAX);
     if (!r->has_passed)
         ms = min_i64(ms, settings_int(settings, BROKER_LOG_INITIAL_TASK_DELAY_MS));
-    return r->ended_ms + max_i64(ms, INTERVAL_MS_MIN);
+    return r->ended_ms + max_i64(r->is_urgent ? 0 : ms, INTERVAL_MS_MIN);
 }
 
 /** Handles at most one partition, since that may block. Returns when to continue. */
@@ -153,6 +154,7 @@ step_pass(struct share_retention *r, int64_t now_ms)
         if (!topic) {
             r->ended_ms = now_ms;
             r->has_passed = true;
+            r->is_urgent = false;
             return next_pass_ms(r);
         }
         r->offset = INT64_MAX;
@@ -176,7 +178,16 @@ run_retention(void *context)
     struct share_retention *r = context;
     int64_t now_ms = clock_source_mono_ms(r->deps->clock), due_ms = next_pass_ms(r);
     task_set_deadline(&r->task, r->groups || now_ms >= due_ms ? step_pass(r, now_ms) : due_ms);
-    wait_list_add(&r->deps->controller->apply_waiters, &r->apply_waiter, &r->task);
+}
+
+void
+share_retention_reschedule(struct share_retention *r, const struct peer_call_request *request)
+{
+    const struct cached_log *log =
+        log_cache_find(r->deps->cache, request->topic_id.b, request->partition);
+    r->is_urgent |= log && log_space_is_short(log->log);
+    if (next_pass_ms(r) <= clock_source_mono_ms(r->deps->clock))
+        task_wake(&r->task);
 }
 
 int
@@ -186,7 +197,7 @@ share_retention_start(struct share_retention *r, const struct share_deps *deps)
     r->ended_ms = clock_source_mono_ms(deps->clock);
     int rc = task_init(&r->task, deps->tasks, TASK_REQUEST, run_retention, r);
     if (rc == 0)
-        task_wake(&r->task);
+        task_set_deadline(&r->task, next_pass_ms(r));
     return rc;
 }
 
@@ -194,7 +205,6 @@ void
 share_retention_stop(struct share_retention *r)
 {
     peer_call_end(&r->call);
-    wait_list_remove(&r->apply_waiter);
     task_fini(&r->task);
     free(r->groups);
 }

@@ -18,9 +18,9 @@ struct share_groups;
 struct share_retention {
     const struct share_deps *deps;
     struct task task;
-    struct waiter apply_waiter;
     int64_t ended_ms; /* of the last pass, or the start of the broker */
     bool has_passed;
+    bool is_urgent; /* space is short, so the next pass does not wait for the interval */
     size_t topic_index;
 
     /* The current partition. */
@@ -36,6 +36,13 @@ int share_retention_start(struct share_retention *retention, const struct share_
 
 /** Stops the task, if it has started. */
 void share_retention_stop(struct share_retention *retention);
+
+/**
+ * Brings the next pass forward if the partition of a SHARE_CALL_DESCRIBE is short of space, or if
+ * the interval has changed. Each queue causes that call every few seconds, so this needs no timer.
+ */
+void share_retention_reschedule(
+    struct share_retention *retention, const struct peer_call_request *request);
 
 /** Serves SHARE_CALL_FIND_START at the coordinator. */
 void share_retention_serve(const struct share_groups *groups, struct peer_caller caller,

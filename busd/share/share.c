@@ -14,6 +14,8 @@ void
 shares_serve(struct shares *s, struct peer_caller caller, const struct peer_call_request *request)
 {
     bool is_valid = strlen(request->group_id) <= SHARE_GROUP_ID_BYTES_MAX;
+    if (request->call == SHARE_CALL_DESCRIBE)
+        share_retention_reschedule(&s->retention, request);
     if (is_valid && (request->call == SHARE_CALL_LOAD || request->call == SHARE_CALL_STORE))
         share_entries_serve(&s->entries, caller, request);
     else if (is_valid && request->call == SHARE_CALL_APPEND)
