@@ -392,6 +392,16 @@ settings_int(const struct settings *settings, unsigned id)
     return integral_defaults[settings->table->parent_first + id];
 }
 
+int64_t
+settings_retention_ms(const struct settings *topic)
+{
+    bool is_bounded_in_memory = settings_int(topic, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY &&
+                                settings_int(topic, TOPIC_RETENTION_BYTES) >= 0;
+    return is_bounded_in_memory && !settings_is_set(topic, TOPIC_RETENTION_MS)
+               ? -1
+               : settings_int(topic, TOPIC_RETENTION_MS);
+}
+
 bool
 settings_bool(const struct settings *settings, unsigned id)
 {

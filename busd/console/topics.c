@@ -24,7 +24,7 @@ describe_topic(struct view *view, json_t *topics, const struct topic_image *topi
             json_pack("{ss ss sI sI}", "cleanup.policy",
                 settings_text(settings, TOPIC_CLEANUP_POLICY), "storage.type",
                 settings_int(settings, TOPIC_STORAGE_TYPE) ? "memory" : "disk", "retention.ms",
-                (json_int_t)settings_int(settings, TOPIC_RETENTION_MS), "retention.bytes",
+                (json_int_t)settings_retention_ms(settings), "retention.bytes",
                 (json_int_t)settings_int(settings, TOPIC_RETENTION_BYTES)));
     json_t *partitions = view_set(view, entry, "partitions", json_array());
     for (int32_t i = 0; i < topic->partition_count && !view->is_full; i++) {

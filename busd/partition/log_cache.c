@@ -110,7 +110,7 @@ retention_config_of(const struct settings *settings)
     return (struct cleanup_config){
         .delete_enabled = settings_list_has(settings, TOPIC_CLEANUP_POLICY, "delete"),
         .compact = settings_list_has(settings, TOPIC_CLEANUP_POLICY, "compact"),
-        .retention_ms = settings_int(settings, TOPIC_RETENTION_MS),
+        .retention_ms = settings_retention_ms(settings),
         .has_queues = *settings_text(settings, TOPIC_RETENTION_QUEUES) != '\0',
         .retention_bytes = settings_int(settings, TOPIC_RETENTION_BYTES),
         .delete_retention_ms = settings_int(settings, TOPIC_DELETE_RETENTION_MS),

@@ -11,7 +11,7 @@ with shmbus.AdminClient() as admin:
     admin.create_topic("words", exist_ok=True)
     admin.create_topic("words.upper", exist_ok=True)
 
-reading = {"group.id": "upper", "isolation.level": "read_committed", "enable.auto.commit": False}
+reading = {"group.id": "upper", "enable.auto.commit": False}
 writing = {"transactional.id": f"upper-{sys.argv[1]}"}
 with shmbus.Consumer(reading) as consumer, shmbus.Producer(writing) as producer:
     consumer.subscribe(["words"])

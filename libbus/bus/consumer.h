@@ -244,11 +244,12 @@ int bus_position_restore(
  * Gets the end offset that is currently visible at the consumer's isolation.level. The leader is
  * asked if the partition is replicated or fetched; if it does not respond, the result is the last
  * end that the consumer has seen. With read_committed, the end is the last stable offset, where the
- * oldest open transaction begins. Only the leader knows it, so the call fails without a response.
+ * oldest open transaction begins. In an unreplicated partition that has had a transaction, the
+ * call then fails without a response from busd.
  *
  * Thread: owner. Blocks: for at most half a second, to ask the leader or if the log continues on a
  * control page that bus_poll() has not reached yet; up to `request.timeout.ms` if the consumer has
- * seen no end yet, or with read_committed.
+ * seen no end yet, or for that response.
  */
 int bus_end_offset(
     struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset);

@@ -33,7 +33,7 @@ shared_start(struct bus_consumer *consumer, const char *const *topics, size_t co
     if (setting)
         return err_set(
             BUS_ERR_INVALID_CONFIG, "a share group does not support %s: remove it", setting);
-    if (consumer->settings.isolation_level == SETTING_READ_COMMITTED)
+    if (consumer->settings.isolation_level == SETTING_READ_UNCOMMITTED)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "a worker cannot have its own isolation.level: remove it, and set the group's "
             "share.isolation.level");

@@ -258,13 +258,26 @@ find_stable_end(struct partition_reader *reader, int64_t deadline_ns, int64_t *e
     return rc;
 }
 
+/* Returns true if no transaction began before an end that the caller has read from the page. */
+static bool
+lacks_transactions(const struct partition_reader *reader)
+{
+    /* Relaxed: reading the end has acquired the store in busd's create_state(). */
+    return reader->source != SOURCE_LEADER &&
+           (atomic_load_explicit(&reader->attachment.mapping.control->flags, memory_order_relaxed) &
+               SHM_FLAG_NO_TXNS);
+}
+
 int
 reader_find_end(struct partition_reader *reader, const struct reader_context *context, int64_t *end)
 {
     *end = -1;
-    if (reader_reads_committed(context))
-        return find_stable_end(reader, reader_api_deadline_ns(context), end);
     int rc = reader->source == SOURCE_LEADER ? 0 : reader_page_end(reader, context, end);
+    if (reader_reads_committed(context) && !lacks_transactions(reader)) {
+        if (reader->source == SOURCE_LOCAL)
+            return find_stable_end(reader, reader_api_deadline_ns(context), end);
+        *end = -1; /* only an end that the leader has reported is known to be stable */
+    }
     /* A fenced page may not show the end, but reattaching would invalidate the last records. */
     if (reader->source == SOURCE_LOCAL && !reader_is_fenced(reader))
         return rc;
@@ -273,9 +286,8 @@ reader_find_end(struct partition_reader *reader, const struct reader_context *co
     bool is_known = rc == 0 && *end >= 0;
     if (is_known && reader->source != SOURCE_LOCAL && !conn_is_connected(context->bus->conn))
         return 0;
-    int64_t deadline_ns = is_known || reader->source != SOURCE_LEADER
-                              ? reader_deadline_ns()
-                              : reader_api_deadline_ns(context);
+    int64_t deadline_ns =
+        is_known || rc < 0 ? reader_deadline_ns() : reader_api_deadline_ns(context);
     struct offset_result found;
     rc = list_leader_offset(
         reader, BUS_OFFSET_END, reader_isolation_level(context), deadline_ns, &found);
@@ -292,7 +304,7 @@ resolve_bound(struct partition_reader *reader, const struct reader_context *cont
 {
     if (*offset != BUS_OFFSET_BEGINNING && *offset != BUS_OFFSET_END)
         return 0;
-    if (*offset == BUS_OFFSET_END && reader_reads_committed(context))
+    if (*offset == BUS_OFFSET_END && reader_reads_committed(context) && !lacks_transactions(reader))
         return find_stable_end(reader, deadline_ns, offset);
     if (reader_maps_whole_log(reader))
         return *offset == BUS_OFFSET_END ? reader_find_end(reader, context, offset) : 0;
@@ -304,13 +316,21 @@ resolve_bound(struct partition_reader *reader, const struct reader_context *cont
     return rc;
 }
 
+/* A reader of the latest value reports a deleted one like any other record that it has missed. */
 int
 reader_resolve_and_seek(struct partition_reader *reader, const struct reader_context *context,
     int64_t deadline_ns, int64_t offset)
 {
     if (offset != BUS_OFFSET_LAST) {
+        bool expects_latest = offset == BUS_OFFSET_BEGINNING &&
+                              context->settings->consume_mode == SETTING_CONSUME_LATEST;
         int rc = resolve_bound(reader, context, deadline_ns, &offset);
-        return rc < 0 ? rc : reader_seek(reader, context, offset);
+        if (rc == 0)
+            rc = reader_seek(reader, context, offset);
+        if (rc == 0 && expects_latest && reader->position > 0 &&
+            reader_find_end(reader, context, &offset) == 0 && reader->position >= offset)
+            reader_record_reset(reader, reader->position - 1);
+        return rc;
     }
     int64_t end = BUS_OFFSET_END;
     int64_t start =
@@ -318,7 +338,11 @@ reader_resolve_and_seek(struct partition_reader *reader, const struct reader_con
     int rc = resolve_bound(reader, context, deadline_ns, &start);
     if (rc == 0)
         rc = resolve_bound(reader, context, deadline_ns, &end);
-    return rc < 0 ? rc : reader_seek_last(reader, context, start, end, deadline_ns);
+    if (rc == 0)
+        rc = reader_seek_last(reader, context, start, end, deadline_ns);
+    if (rc == 0 && start > 0 && reader->position >= end)
+        reader_record_reset(reader, start - 1);
+    return rc;
 }
 
 /* Requests the bounds that show whether the position is in range. Fails as list_offsets() does. */

@@ -55,6 +55,7 @@ enum shm_flag {
     SHM_FLAG_FOLLOWER = 64,       /* layout 2: only batches from the leader are appended */
     SHM_FLAG_BELOW_MIN_ISR = 128, /* layout 2: acks=all fails with NOT_ENOUGH_REPLICAS */
     SHM_FLAG_MIRROR = 256,        /* layout 2: a copy of only the newest records */
+    SHM_FLAG_NO_TXNS = 512,       /* the log has never had a transactional batch */
     SHM_FLAG_BIAS = 0x8000,       /* busd can revoke a bias of the append lock; see lock.h */
 };
 

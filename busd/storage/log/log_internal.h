@@ -381,7 +381,7 @@ log_flags(const struct log *log)
     /* With replication, busd would need a barrier each time that it waits for the next batch. */
     bool allows_bias = log->manager->has_barrier && !(log->options.flags & SHM_FLAG_REPLICATED);
     return log->options.flags | (log_has_gaps(log) ? SHM_FLAG_OFFSET_GAPS : 0) |
-           (allows_bias ? SHM_FLAG_BIAS : 0);
+           (allows_bias ? SHM_FLAG_BIAS : 0) | (log->txns ? 0 : SHM_FLAG_NO_TXNS);
 }
 
 #endif

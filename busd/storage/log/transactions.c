@@ -29,6 +29,10 @@ create_state(struct log *log, int64_t first_offset)
         return err_no_memory();
     log->txns->first_offset = first_offset;
     pthread_mutex_init(&log->txns->file_lock, NULL);
+    /* Relaxed: the append of the first transactional batch releases it. */
+    if (log->generation)
+        atomic_fetch_and_explicit(&log->generation->mapping.control->flags,
+            ~(uint32_t)SHM_FLAG_NO_TXNS, memory_order_relaxed);
     return 0;
 }
 

@@ -18,7 +18,6 @@ from kafka_wire import text
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 from wire_client import batches, connection, share  # noqa: E402
 
-COMMITTED = ("isolation.level=read_committed", "auto.offset.reset=none")
 INIT_PRODUCER_ID, ADD_PARTITIONS_TO_TXN, END_TXN = 22, 24, 26
 COORDINATOR_IS_BUSY = (14, 15, 16, 51)
 TRANSACTIONAL = 16
@@ -96,7 +95,7 @@ def interleave(topic):
 
 
 def assigned(broker, topic):
-    member = Member(broker, *COMMITTED)
+    member = Member(broker, "auto.offset.reset=none")
     member.do(f"assign {topic} 0 0")
     return member
 
@@ -135,13 +134,12 @@ def commands():
     create("cli")
     good = interleave("cli")
     for broker in first, fetching:
-        assert consume(broker, "cli") == "abxycz"
-        assert consume(broker, "-l", "cli") == consume(broker, "-l", "-o", 0, "cli") == "z"
-        assert consume(broker, "-o", -3, "cli") == "ycz"
+        for options, values in ([], "abxycz"), (["-l"], "z"), (["-lo0"], "z"), (["-o-3"], "ycz"):
+            assert consume(broker, "--uncommitted", *options, "cli") == values, options
     good.send("d")
     for broker in first, fetching:
         for options, values in ([], "abc"), (["-l"], "c"), (["-o", -2], "bc"), (["-o", -5], "abc"):
-            assert consume(broker, "--committed", *options, "cli") == values, options
+            assert consume(broker, *options, "cli") == values, options
     for into, options, values in ("copy", [], "abc"), ("raw", ["--uncommitted"], "abxyczd"):
         first.busctl("replay", "cli", "--into", into, "--create", "-s", "max", *options)
         assert consume(first, into) == values
@@ -150,7 +148,7 @@ def commands():
     assert shown == {**dict.fromkeys((0, 1, 4)), **dict.fromkeys((2, 3, 7), "aborted"), 9: "open"}
 
     # A member commits the position after a marker, although it has printed nothing new.
-    process = spawn("consume", "-G", "g", "--committed", "cli")
+    process = spawn("consume", "-G", "g", "cli")
     observer = Member(first)
     harness.until(lambda: observer.offset("committed cli 0") == 9, "the first commit")
     good.end(False)
@@ -169,7 +167,7 @@ def parked():
     producer = Producer("p", "wide", 0)
     producer.send("late")
     first.busctl("produce", "-p", 1, "wide", stdin="early\n")
-    process = spawn("consume", "--committed", "-c", 2, "wide")
+    process = spawn("consume", "-c", 2, "wide")
     process.wait_for_line("early")
     producer.end(True)
     assert process.wait() == 0 and process.lines() == ["early", "late"], process.tail()
@@ -243,7 +241,13 @@ def without_busd():
     create("down")
     member = assigned(first, "down")
     interleave("down").send("d")
+    assert member.offset("end down 0") == 9
+    create("plain")
+    first.busctl("produce", "plain", stdin="a\n")
+    plain = assigned(first, "plain")
     assert first.stop() == 0
+    assert plain.offset("end plain 0") == 1
+    plain.end()
     expect(member, "down", [0, 1, 4], 9)
     member.end()
 

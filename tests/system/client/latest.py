@@ -29,6 +29,27 @@ def busctl(bus):
     harness.expect_failure(bus.busctl("consume", "-l", "-o", "0:2", "a.b", check=False), 2, "range")
 
 
+def retention():
+    settings = {"log.retention.ms": 1, "log.retention.check.interval.ms": 100}
+    memory = ["-c", "storage.type=memory"]
+    kept = {"preset": ["--memory", "4m"], "bounded": [*memory, "-c", "retention.bytes=4m"]}
+    expiring = {"disk": [], "unbounded": memory, "own": ["--memory", "4m", "-c", "retention.ms=1"]}
+    with harness.Bus(settings=settings) as bus:
+        bus.start()
+        for topic, options in {**kept, **expiring}.items():
+            bus.busctl("topic", "create", topic, *options)
+            assert not bus.busctl("consume", "-e", "-l", topic).stderr
+            bus.busctl("produce", topic, stdin="value\n")
+        for topic in expiring:
+            harness.until(lambda: bus.partitions(topic)[0]["start_offset"] == 1, "retention")
+            for options in ["-o", "last"], ["-l", "-o", "beginning"]:
+                done = bus.busctl("consume", "-e", *options, topic)
+                assert not done.stdout and "deleted" in done.stderr, done
+        for topic in kept:
+            assert bus.busctl("consume", "-e", "-l", topic).stdout == "value\n"
+
+
+tap.run("the latest value stays in memory, or its reader is warned", retention)
 with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"}) as brokers:
     leader, mirroring = brokers
     fetching = brokers.add({"mirrors.max": 0})

@@ -308,8 +308,8 @@ set_up(int new_mode)
     fake.hook = play_broker;
     struct bus_config *config = bus_config_new();
     CU_ASSERT_EQUAL(bus_config_set(config, "socket.path", fake.path), 0);
-    if (mode & COMMITTED)
-        CU_ASSERT_EQUAL(bus_config_set(config, "isolation.level", "read_committed"), 0);
+    if (!(mode & COMMITTED))
+        CU_ASSERT_EQUAL(bus_config_set(config, "isolation.level", "read_uncommitted"), 0);
     if (mode & LATEST)
         CU_ASSERT_EQUAL(bus_config_set(config, "consume.mode", "latest"), 0);
     CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);

@@ -18,7 +18,7 @@ enum {
     WAIT_MS = 1000, /* poll timeout, after which the patterns are checked again */
 };
 
-enum { OPT_DURABLE = OPT_LONG, OPT_COMMITTED };
+enum { OPT_DURABLE = OPT_LONG, OPT_UNCOMMITTED };
 
 struct consume {
     struct bus_config *config; /* owned */
@@ -64,8 +64,8 @@ static const struct opt_def options[] = {
         "default: %s\\n",
         OPT_NOTHING},
     {OPT_DURABLE, "durable", NULL, "read only records that are on stable storage", OPT_NOTHING},
-    {OPT_COMMITTED, "committed", NULL,
-        "skip the records of aborted transactions, and wait for open ones to end", OPT_NOTHING},
+    {OPT_UNCOMMITTED, "uncommitted", NULL,
+        "also print the records of aborted and open transactions", OPT_NOTHING},
     {'X', "set", "NAME=VALUE",
         "set a consumer setting (see 'config list -s consumer'); may be repeated",
         OPT_CLIENT_SETTING},
@@ -112,12 +112,12 @@ parse_option(struct opts *opts, struct consume *consume, int key)
         consume->format_text = opts->value;
         return CTL_OK;
     case OPT_DURABLE:
-    case OPT_COMMITTED:
+    case OPT_UNCOMMITTED:
         if (consume->isolation_key != 0 && consume->isolation_key != key)
-            return ctl_usage(opts->ctl, "--committed cannot be used with --durable");
+            return ctl_usage(opts->ctl, "--uncommitted cannot be used with --durable");
         consume->isolation_key = key;
         return opts_config(opts, consume->config, "isolation.level",
-            key == OPT_DURABLE ? "read_durable" : "read_committed");
+            key == OPT_DURABLE ? "read_durable" : "read_uncommitted");
     default:
         consume->has_reset_policy |= strncmp(opts->value, reset_name, strlen(reset_name)) == 0;
         return opts_config_pair(opts, consume->config);
@@ -268,7 +268,10 @@ consume_loop(struct ctl *ctl, struct consume *consume)
 {
     static struct bus_record records[POLL_RECORDS_MAX];
     const struct consume_topics *topics = &consume->topics;
-    bool finished = is_finished(consume, NULL);
+    /* Only a poll reports that the latest value was deleted. */
+    bool must_poll =
+        consume->is_latest || (consume->spec.from.kind == START_TAIL && !consume->spec.has_end);
+    bool finished = !must_poll && is_finished(consume, NULL);
     while (!finished) {
         int got = poll_topics(consume, records, 0);
         if (got == 0) {
