@@ -236,6 +236,8 @@ libbusd_la_SOURCES += \
 	busd/storage/log/reserve.h \
 	busd/storage/log/segment_swap.c \
 	busd/storage/log/segment_swap.h \
+	busd/storage/log/retention_lease.c \
+	busd/storage/log/retention_lease.h \
 	busd/storage/log/segments.c \
 	busd/storage/log/segments.h \
 	busd/storage/log/tail.c \
@@ -586,6 +588,7 @@ libbusd_la_SOURCES += \
 	busd/api/data/rejected_batches.c \
 	busd/api/data/rejected_batches.h \
 	busd/api/data/resolve_appends.c \
+	busd/api/data/retain_records.c \
 	busd/api/data/shm_attach.c
 
 libbusd_la_SOURCES += \

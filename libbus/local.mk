@@ -136,6 +136,7 @@ libprotocol_la_SOURCES = \
 	libbus/protocol/frame_reader.c \
 	libbus/protocol/via_broker.h \
 	libbus/protocol/schema.h \
+	libbus/protocol/retain.h \
 	libbus/protocol/share.h \
 	libbus/protocol/uvarint.h \
 	libbus/protocol/wire.c \
@@ -231,6 +232,8 @@ libclient_la_SOURCES += \
 	libbus/reader/context.h \
 	libbus/reader/decode.c \
 	libbus/reader/decode.h \
+	libbus/reader/fetch_once.c \
+	libbus/reader/fetch_once.h \
 	libbus/reader/fetcher.c \
 	libbus/reader/fetcher.h \
 	libbus/reader/held_buffer.c \
@@ -382,11 +385,28 @@ libclient_la_SOURCES += \
 	libbus/admin/users.c
 
 libclient_la_SOURCES += \
-	libbus/reqrep/envelope.c \
-	libbus/reqrep/envelope.h \
+	libbus/service/answered.c \
+	libbus/service/answered.h \
+	libbus/service/envelope.c \
+	libbus/service/envelope.h \
+	libbus/service/filter.c \
+	libbus/service/filter.h \
+	libbus/service/leader.c \
+	libbus/service/leader.h \
+	libbus/service/registry.c \
+	libbus/service/registry.h \
 	libbus/reqrep/find_readers.c \
 	libbus/reqrep/find_readers.h \
+	libbus/reqrep/in_flight.c \
+	libbus/reqrep/in_flight.h \
+	libbus/reqrep/leases.c \
+	libbus/reqrep/leases.h \
+	libbus/reqrep/replies.c \
+	libbus/reqrep/replies.h \
 	libbus/reqrep/requester.c \
+	libbus/reqrep/requester.h \
+	libbus/reqrep/send.c \
+	libbus/reqrep/send.h \
 	libbus/reqrep/responder.c
 
 libclient_la_SOURCES += \

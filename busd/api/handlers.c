@@ -90,6 +90,7 @@ const struct handler_entry handler_table[] = {
     {API_LIST_CLIENTS, handle_list_clients},
     {API_REPORT_POSITIONS, handle_report_positions},
     {API_FIND_READERS, handle_find_readers},
+    {API_RETAIN_RECORDS, handle_retain_records},
 };
 
 const size_t handler_table_count = sizeof handler_table / sizeof handler_table[0];

@@ -18,6 +18,24 @@ origin_queue_length(const char *name)
 }
 
 bool
+origin_is_service(const struct metadata_image *image, const struct topic_image *topic)
+{
+    char name[CLUSTER_TOPIC_NAME_MAX + sizeof replies_suffix];
+    snprintf(name, sizeof name, "%s%s", topic->name, replies_suffix);
+    return image_find_topic(image, name) != NULL;
+}
+
+const struct topic_image *
+origin_find_service(const struct metadata_image *image, const struct topic_image *topic)
+{
+    struct origin_iter iter = origins_of(image, topic);
+    for (struct origin origin; origin_next(&iter, &origin);)
+        if (origin.kind == ORIGIN_SERVICE && origin.topic)
+            return origin.topic;
+    return NULL;
+}
+
+bool
 origin_is_queue_of(const char *name, const char *group)
 {
     size_t length = strlen(group);

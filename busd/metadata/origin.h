@@ -50,6 +50,13 @@ bool origin_next(struct origin_iter *iter, struct origin *origin);
 /** Returns the length of T if `name` is T.dead, or else 0. */
 size_t origin_queue_length(const char *name);
 
+/** Returns true if the topic has a default reply topic. */
+bool origin_is_service(const struct metadata_image *image, const struct topic_image *topic);
+
+/** Returns the existing service whose replies the topic has, or NULL. */
+const struct topic_image *origin_find_service(
+    const struct metadata_image *image, const struct topic_image *topic);
+
 /** Returns true if `name` is `group` followed by ".dead". */
 bool origin_is_queue_of(const char *name, const char *group);
 

@@ -12,6 +12,7 @@
 #include "controller/controller.h"
 #include "coordinator/state_log/job.h"
 #include "metadata/group_settings.h"
+#include "metadata/origin.h"
 #include "metrics/metrics.h"
 #include "partition/log_cache.h"
 #include "partition/topic_stats.h"
@@ -429,7 +430,14 @@ static void
 trim(struct share_leader *l, const struct log_bounds *bounds)
 {
     l->log_start_offset = bounds->start_offset;
+    int64_t running = l->state.counts[SHARE_ACQUIRED];
     share_partition_trim(&l->state, bounds->start_offset);
+    running -= l->state.counts[SHARE_ACQUIRED];
+    /* A service overwrites the requests that its servers have taken. They are not lost. */
+    const struct topic_image *topic =
+        running > 0 ? image_find_topic_by_id(image_of(l), &l->key.topic_id) : NULL;
+    if (topic && origin_is_service(image_of(l), topic))
+        l->state.expired -= running;
 }
 
 static void

@@ -5,6 +5,7 @@
  *     bus_request(requester, &request, &reply, 1000);
  *
  *     bus_responder_open(bus, NULL, "resize", &responder);
+ *     bus_subscribe_shared(consumer, (const char *[]){"resize"}, 1);
  *     while (bus_poll(consumer, &request, 1, -1) > 0)
  *         bus_reply(responder, &request, &reply);
  *
@@ -12,9 +13,10 @@
  * replies through a responder. Requests and replies are ordinary records with the headers that
  * libbus(3) lists under "Request/reply"; an application's headers with those names are left out.
  *
- * A request gets at most one result, and never the reply to another request. A server may process
- * it more than once, as after the failure of a group member. After TIMED_OUT or NO_RESPONDERS, a
- * server may have processed the request, or may still do so.
+ * A request gets at most one result, and never the reply to another request. A rejected request
+ * never runs, and an answered or expired one does not start again. A request runs twice only if its
+ * server fails, or loses its lock, before the reply. The text of each error, except REMOTE_ERROR,
+ * says whether the request may have run.
  */
 #ifndef BUS_REQREP_H
 #define BUS_REQREP_H
@@ -46,8 +48,8 @@ void bus_requester_close(struct bus_requester **requester);
  * Sends a request and waits for its reply, which is valid until the next call on the requester.
  *
  * Fails with one of the errors of struct bus_request_result, with WRONG_STATE while requests of
- * bus_request_start() are in flight, or as bus_send_async() and bus_poll() do. `reply` is also set
- * for REMOTE_ERROR. Thread: owner. Blocks: up to `timeout_ms`, plus as bus_request_start() and
+ * bus_request_start() are in flight, or as bus_request_start() and bus_poll() do. `reply` is also
+ * set for REMOTE_ERROR. Thread: owner. Blocks: up to `timeout_ms`, plus as bus_request_start() and
  * bus_request_poll() may.
  */
 int bus_request(struct bus_requester *requester, const struct bus_message *request,
@@ -55,8 +57,12 @@ int bus_request(struct bus_requester *requester, const struct bus_message *reque
 
 /**
  * Sends a request without waiting for its reply. bus_request_poll() returns its result once, with
- * the id that this function returns. Ids count up from 1. Fails as bus_send_async() does, and the
- * request then has no result. Thread: owner. Blocks: like bus_send_async().
+ * the id that this function returns. Ids count up from 1.
+ *
+ * Fails with NO_RESPONDERS (no consumer reads the service), QUEUE_FULL (the service is busy, and
+ * `buffer.memory` is full), or as bus_send_async() does. The request then never runs, and has no
+ * result. Thread: owner. Blocks: after a second without replies, for a few calls to the brokers;
+ * up to 200 ms before NO_RESPONDERS; and to attach, like bus_send_async().
  */
 int64_t bus_request_start(
     struct bus_requester *requester, const struct bus_message *request, int timeout_ms);
@@ -65,7 +71,7 @@ int64_t bus_request_start(
 struct bus_request_result {
     int64_t id; /* from bus_request_start() */
     /* 0, or negated: REMOTE_ERROR (the server called bus_reply_error(), and bus_error() is its
-     * text), TIMED_OUT, or NO_RESPONDERS (no consumer has read the service for about 200 ms). */
+     * text), TIMED_OUT, or an error of the delivery of the request. */
     int error;
     struct bus_record reply; /* valid until the next call on the requester; zeroed if none */
     uint64_t reserved[4];
@@ -75,8 +81,7 @@ struct bus_request_result {
  * Waits up to `timeout_ms` for the result of any request in flight. Returns 1, or 0 on timeout
  * or after bus_requester_wakeup(). Results come in no particular order. Fails as bus_poll() does;
  * the requests then stay in flight. After UNKNOWN_TOPIC_OR_PARTITION, the reply topic was deleted,
- * and the next request looks for a new one. Thread: owner. Blocks: like bus_poll(), plus up to 100
- * ms if a broker does not respond.
+ * and the next request looks for a new one. Thread: owner. Blocks: like bus_poll().
  */
 int bus_request_poll(
     struct bus_requester *requester, struct bus_request_result *result, int timeout_ms);
@@ -99,6 +104,9 @@ struct bus_responder;
 /**
  * Opens a responder, and creates those of the service's topics that do not exist, as memory topics
  * on the local broker. `config` may be NULL and is copied; it holds the settings of a producer.
+ *
+ * Open it before the consumer subscribes to the service or assigns it by name. Every consumer of
+ * this process that does so afterwards is a server: its polls skip answered and expired requests.
  *
  * Fails with INVALID_ARGUMENT (the name), or as bus_topic_create() and bus_producer_topic() do.
  * Thread: any. Blocks: like those.
@@ -130,18 +138,20 @@ int bus_reply(struct bus_responder *responder, const struct bus_record *request,
 int bus_reply_error(
     struct bus_responder *responder, const struct bus_record *request, const char *text);
 
-/**
- * Replies to a request of which only a copy of the headers remains: like bus_reply() if `error` is
- * NULL, and otherwise like bus_reply_error(). Thread: any. Blocks: like bus_reply().
- */
-int bus_reply_to(struct bus_responder *responder, const struct bus_header *request_headers,
-    size_t header_count, const struct bus_message *reply, const char *error);
+/** The parts of a request's record that a reply needs. */
+struct bus_request_copy {
+    int32_t partition;
+    int64_t offset;
+    const struct bus_header *headers;
+    size_t header_count;
+};
 
 /**
- * Returns true if the request's timeout has passed, so that a server can skip it. Compares the
- * wall clocks of the two hosts. Thread: any. Blocks: no.
+ * Replies to a request whose record is no longer valid: like bus_reply() if `error` is NULL, and
+ * otherwise like bus_reply_error(). Thread: any. Blocks: like bus_reply().
  */
-bool bus_request_has_expired(const struct bus_record *request);
+int bus_reply_to(struct bus_responder *responder, const struct bus_request_copy *request,
+    const struct bus_message *reply, const char *error);
 
 #ifdef __cplusplus
 }

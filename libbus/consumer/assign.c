@@ -324,6 +324,8 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
     if (rc == 0 && (consumer->membership || consumer->worker))
         rc = err_set(BUS_ERR_WRONG_STATE,
             "cannot assign partitions while subscribed to a group: call bus_unsubscribe() first");
+    for (size_t i = 0; i < count && rc == 0; i++)
+        rc = consumer_detect_service(consumer, assignments[i].topic);
     if (rc < 0)
         return rc;
     struct new_assignment opened = {0};

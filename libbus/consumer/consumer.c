@@ -8,6 +8,7 @@
 #include "base/math.h"
 #include "client/bus.h"
 #include "client/list_offsets.h"
+#include "client/router.h"
 #include "consumer/assign.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
@@ -24,6 +25,7 @@
 #include "reader/fetcher.h"
 #include "reader/partition_reader.h"
 #include "reader/reader_source.h"
+#include "worker/worker.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -96,6 +98,9 @@ bus_consumer_close(struct bus_consumer **consumer)
     fetcher_fini(&old->context.fetcher);
     assignment_free(old->readers, old->count, old->whole_topics.first);
     commit_free_fetched(old);
+    if (old->filters) /* so that requesters learn at once that the service has lost a server */
+        positions_report_now(&old->bus->positions);
+    request_filter_free(&old->filters);
     wait_pool_free(&old->wait.pool);
     pthread_cond_destroy(&old->watcher.changed);
     pthread_mutex_destroy(&old->watcher.lock);
@@ -351,26 +356,10 @@ has_no_group_work(const struct bus_consumer *consumer)
            !consumer->whole_topics.first && !consumer_is_notified(consumer);
 }
 
-static __attribute__((noinline)) int
-poll_worker_or_fail(
+static inline __attribute__((always_inline)) int
+poll_assigned(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
 {
-    if (max_records < 1 || max_records > CONSUMER_RECORDS_MAX)
-        return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "cannot poll for %d records: the count must be between 1 and %d", max_records,
-            CONSUMER_RECORDS_MAX);
-    return shared_poll(consumer, records,
-        (int)min_i64(max_records, consumer->settings.max_poll_records), timeout_ms);
-}
-
-static __attribute__((noinline)) int
-poll_in_full(
-    struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
-{
-    if (fork_is_inherited(consumer->fork_depth))
-        return fork_error();
-    if (__builtin_expect((unsigned)max_records - 1 >= consumer->general_path_records_max, 0))
-        return poll_worker_or_fail(consumer, records, max_records, timeout_ms);
     if (max_records > consumer->settings.max_poll_records)
         max_records = (int)consumer->settings.max_poll_records;
     bool wait = timeout_ms != 0;
@@ -385,6 +374,71 @@ poll_in_full(
     if (membership)
         membership_poll_end(membership);
     return consume_wakeup(consumer, wait, rc);
+}
+
+/* Removes the requests that a server must not run. Returns the number of the other records. */
+static int
+filter_requests(struct bus_consumer *consumer, struct bus_record *records, int count)
+{
+    uint64_t handovers =
+        counter_get(&consumer->counters.rebalances) + counter_get(&consumer->context.lost_sessions);
+    int kept = 0;
+    for (const struct bus_record *record = records; record < records + count; record++) {
+        enum request_action action = request_filter_check(consumer->filters, record, handovers);
+        if (action == REQUEST_RUN) {
+            records[kept++] = *record;
+        } else if (consumer->worker) {
+            const struct job_ack accept = {.type = SHARE_ACK_ACCEPT};
+            const struct job_ack release = {.type = SHARE_ACK_RELEASE, .is_unseen = true};
+            (void)worker_ack(consumer->worker, record, action == REQUEST_SKIP ? accept : release);
+        } else if (action == REQUEST_DEFER) {
+            return bus_seek(consumer, record->topic, record->partition, records[0].offset);
+        }
+    }
+    return kept;
+}
+
+static int
+poll_server(
+    struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
+{
+    for (int64_t deadline_ns = poll_deadline_ns(timeout_ms);;) {
+        if (request_filter_prepare(consumer->filters)) {
+            int rc = consumer->worker ? shared_poll(consumer, records, max_records, timeout_ms)
+                                      : poll_assigned(consumer, records, max_records, timeout_ms);
+            if (rc <= 0 || (rc = filter_requests(consumer, records, rc)) != 0)
+                return rc;
+        } else if (consumer_is_woken(consumer) || !router_pause(deadline_ns)) {
+            return consume_wakeup(consumer, timeout_ms != 0, 0);
+        }
+        if (timeout_ms > 0)
+            timeout_ms = (int)max_i64((deadline_ns - clock_mono_ns()) / NS_PER_MS, 1);
+    }
+}
+
+/* Polls for a worker or a server, or rejects `max_records`. */
+static __attribute__((noinline)) int
+poll_in_role(
+    struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
+{
+    if (max_records < 1 || max_records > CONSUMER_RECORDS_MAX)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "cannot poll for %d records: the count must be between 1 and %d", max_records,
+            CONSUMER_RECORDS_MAX);
+    max_records = (int)min_i64(max_records, consumer->settings.max_poll_records);
+    return consumer->filters ? poll_server(consumer, records, max_records, timeout_ms)
+                             : shared_poll(consumer, records, max_records, timeout_ms);
+}
+
+static __attribute__((noinline)) int
+poll_in_full(
+    struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
+{
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
+    if (__builtin_expect((unsigned)max_records - 1 >= consumer->general_path_records_max, 0))
+        return poll_in_role(consumer, records, max_records, timeout_ms);
+    return poll_assigned(consumer, records, max_records, timeout_ms);
 }
 
 int

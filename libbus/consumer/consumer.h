@@ -14,6 +14,7 @@
 #include "consumer/consumer_wait.h"
 #include "consumer/rewind.h"
 #include "reader/context.h"
+#include "service/filter.h"
 
 #include <bus/consumer.h>
 
@@ -42,7 +43,7 @@ struct bus_consumer {
     int (*read)(struct partition_reader *reader, struct reader_context *context,
         struct bus_record *records, int max);
     unsigned short_path_records_max;
-    /* CONSUMER_RECORDS_MAX, or 0 for a worker, so that other polls need no test for one. */
+    /* CONSUMER_RECORDS_MAX, or 0 for a worker or a server, so that other polls need no test. */
     unsigned general_path_records_max;
     struct whole_topics whole_topics;
     struct consumer_wait wait;
@@ -55,8 +56,9 @@ struct bus_consumer {
     const struct partition_reader *last_failed; /* valid just after a read has failed */
     unsigned polls;                             /* number of polls so far */
 
-    struct membership *membership; /* owned; NULL: not subscribed */
-    struct worker *worker;         /* owned; NULL: not subscribed to a share group */
+    struct membership *membership;  /* owned; NULL: not subscribed */
+    struct worker *worker;          /* owned; NULL: not subscribed to a share group */
+    struct request_filter *filters; /* owned; NULL: not the server of a service */
     struct commit_queue commits;
     struct autocommit autocommit;
     struct consumer_rewind rewind;
@@ -71,6 +73,16 @@ struct bus_consumer {
     void *rebalanced_context;
     struct used_name group_name;
 };
+
+/** Makes the consumer a server if this process serves `topic`. Returns 0 or NO_MEMORY. */
+static inline int
+consumer_detect_service(struct bus_consumer *consumer, const char *topic)
+{
+    int rc = request_filter_add(&consumer->filters, &consumer->context, topic);
+    if (consumer->filters)
+        consumer->short_path_records_max = consumer->general_path_records_max = 0;
+    return rc;
+}
 
 /** Returns the deadline of a poll. Avoids reading the clock for one that does not block. */
 static inline int64_t

@@ -23,7 +23,7 @@ bus_on_rebalance(struct bus_consumer *consumer, bus_rebalance_callback *callback
 }
 
 static int
-check_subscription(const struct bus_consumer *consumer, size_t count)
+prepare_subscription(struct bus_consumer *consumer, const char *const *topics, size_t count)
 {
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
@@ -36,13 +36,16 @@ check_subscription(const struct bus_consumer *consumer, size_t count)
     if (consumer->worker)
         return err_set(BUS_ERR_WRONG_STATE,
             "the consumer is subscribed to a share group: call bus_unsubscribe() first");
-    return 0;
+    int rc = 0;
+    for (size_t i = 0; i < count && rc == 0; i++)
+        rc = topics[i] ? consumer_detect_service(consumer, topics[i]) : 0;
+    return rc;
 }
 
 int
 bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t count)
 {
-    int rc = check_subscription(consumer, count);
+    int rc = prepare_subscription(consumer, topics, count);
     if (rc < 0)
         return rc;
     if (consumer->membership)
@@ -57,7 +60,7 @@ bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t c
 int
 bus_subscribe_shared(struct bus_consumer *consumer, const char *const *topics, size_t count)
 {
-    int rc = check_subscription(consumer, count);
+    int rc = prepare_subscription(consumer, topics, count);
     if (rc == 0 && (consumer->membership || consumer->count > 0 || consumer->whole_topics.first))
         rc = err_set(BUS_ERR_WRONG_STATE, "the consumer has a subscription or an assignment: clear "
                                           "it before calling bus_subscribe_shared()");
@@ -73,7 +76,7 @@ bus_unsubscribe(struct bus_consumer *consumer)
         return fork_error();
     if (consumer->worker) {
         worker_close(&consumer->worker, consumer_deadline_ns(consumer));
-        consumer->general_path_records_max = CONSUMER_RECORDS_MAX;
+        consumer->general_path_records_max = consumer->filters ? 0 : CONSUMER_RECORDS_MAX;
         consumer->last_read = NULL;
     }
     if (!consumer->membership)

@@ -99,7 +99,8 @@ handle_log_full(struct producer_batch *batch, int64_t now_ns)
         writer->log_full_since_ns = now_ns;
         writer_report_delay(
             writer, err_set(BUS_ERR_DISK_FULL, "no preallocated log space left: busd is not "
-                                               "running or not keeping up, or its disk is full"));
+                                               "running or not keeping up, or its disk is full, "
+                                               "or the topic belongs to a service that is busy"));
     }
     int64_t since_ns = now_ns - writer->log_full_since_ns;
     /* busd knows whether the disk is full and responds at once. */

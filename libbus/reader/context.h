@@ -28,7 +28,8 @@ struct reader_context {
     enum cursor_isolation isolation;
     struct fetcher fetcher;
     struct reader_counters counters;
-    bus_reset_callback *on_reset; /* may be NULL */
+    _Atomic uint64_t lost_sessions; /* times that a worker has lost a partition of a session */
+    bus_reset_callback *on_reset;   /* may be NULL */
     void *on_reset_context;
 };
 

@@ -5,7 +5,7 @@
 
 #include "base/err.h"
 #include "base/math.h"
-#include "protocol/wire.h"
+#include "reader/fetch_once.h"
 
 enum { RANGE_GROWTH = 4 };
 
@@ -184,59 +184,15 @@ reader_skip_fetched(struct partition_reader *reader, struct reader_context *cont
     }
 }
 
-static int16_t
-fetch_error(const void *response)
-{
-    const struct fetch_response *body = response;
-    if (body->error_code != 0)
-        return body->error_code;
-    if (body->responses_count != 1 || body->responses[0].partitions_count != 1)
-        return err_to_wire(-BUS_ERR_UNKNOWN_SERVER_ERROR);
-    return body->responses[0].partitions[0].error_code;
-}
-
-/* Fetches batches from `fetch->offset` into `fetch`, which has none. */
-static int
-fetch_once(const struct partition_reader *reader, const struct reader_context *context,
-    int64_t deadline_ns, struct fetch_state *fetch)
-{
-    struct fetch_request_topic_partition partition;
-    wire_init(&fetch_request_topic_partition_schema, &partition);
-    partition.partition = reader->partition;
-    partition.fetch_offset = fetch->offset;
-    partition.partition_max_bytes = (int32_t)context->settings->max_partition_fetch_bytes;
-    struct fetch_request_topic topic = {.topic = reader->topic,
-        .topic_id = reader->topic_id,
-        .partitions = &partition,
-        .partitions_count = 1};
-    struct fetch_request request;
-    wire_init(&fetch_request_schema, &request);
-    request.isolation_level = (int8_t)reader_isolation_level(context);
-    request.topics = &topic;
-    request.topics_count = 1;
-    const struct routed_call call = {
-        API_FETCH, &request, CONN_WAIT_RESTART | CONN_RETRY, fetch_error};
-    struct conn_response *response;
-    int rc = router_call_leader(
-        context->bus, reader->topic, reader->partition, &call, deadline_ns, &response);
-    if (rc < 0)
-        return rc;
-    const struct fetch_response *body = response->message;
-    rc = conn_server_error(fetch_error(body), NULL);
-    if (rc == 0)
-        rc = fetch_state_store(fetch, body->responses[0].partitions);
-    conn_response_free(&response);
-    return rc;
-}
-
 /* Fetches at least [from, to), and raises `*last` to the last offset that has a record. */
 static int
 scan_fetched(const struct partition_reader *reader, const struct reader_context *context,
     int64_t from, int64_t to, int64_t deadline_ns, int64_t *last)
 {
     struct fetch_state fetch = {.offset = from};
+    const struct fetch_source source = {reader->topic, reader->topic_id, reader->partition};
     while (fetch.offset < to) {
-        int rc = fetch_once(reader, context, deadline_ns, &fetch);
+        int rc = fetch_once(&source, context, deadline_ns, &fetch);
         if (rc < 0 || !fetch.batches)
             return rc;
         *last = max_i64(*last, skip_buffered(&fetch));

@@ -1,23 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The client's side of request/reply: a producer for the service, a consumer of one partition of
- * the reply topic, and the table of requests in flight.
- *
- * A correlation id is a tag and the number of the request. The tag is the SipHash of that number
- * under the requester's random secret, so earlier ids reveal nothing about the next. The first
- * result removes the request from the table. So other requesters' replies, repeated ones and late
- * ones match nothing.
+ * The client's side of request/reply: a producer for the service, and a consumer of one partition
+ * of the reply topic. A request is rejected only before it is sent, because nothing can withdraw
+ * it.
  */
+#include "reqrep/requester.h"
+
 #include "base/bytes.h"
 #include "base/clock.h"
-#include "base/err.h"
-#include "base/hash.h"
-#include "base/heap.h"
+#include "base/list.h"
 #include "base/math.h"
 #include "client/metadata.h"
 #include "client/router.h"
 #include "process/fork.h"
-#include "reqrep/envelope.h"
+#include "producer/producer.h"
 #include "reqrep/find_readers.h"
+#include "reqrep/leases.h"
+#include "reqrep/replies.h"
+#include "reqrep/send.h"
 
 #include <errno.h>
 #include <stdatomic.h>
@@ -26,44 +25,9 @@
 #include <sys/random.h>
 
 enum {
-    TAG_BYTES = 16,
-    CORRELATION_ID_BYTES = TAG_BYTES + 8,
-    CHECK_MS = 100,    /* a request waits this long before a check for servers, and between two */
-    RECHECK_MS = 1000, /* after a check that has found a server, or has failed */
+    HANDOVER_MS = 200, /* a partition that moves within a group has no reader for a moment */
+    RECHECK_MS = 1000, /* a reply or a check for servers is valid this long */
     READS_PER_TIMER_CHECK = 1024,
-};
-
-/** A request in flight. */
-struct pending {
-    int64_t id;
-    uint64_t tag[2];
-    int64_t started_ns;
-    struct heap_node deadline; /* the key is monotonic nanoseconds, or INT64_MAX */
-    UT_hash_handle hh;
-};
-
-struct bus_requester {
-    unsigned fork_depth; /* of the process that opened the handle */
-    struct bus *bus;
-    struct bus_producer *producer;
-    struct bus_topic *requests;
-    struct bus_consumer *consumer;
-    char service[REPLY_TOPIC_BYTES_MAX], reply_topic[REPLY_TOPIC_BYTES_MAX];
-    int32_t reply_partition;
-    bool is_reply_topic_deleted; /* the next request assigns it again */
-    uint64_t secret[2];
-
-    int64_t last_request_id;
-    struct pending *pending; /* owned; a hash table by id, the oldest first */
-    struct heap deadlines;   /* of all of them */
-    unsigned reads;
-    _Atomic bool is_woken;
-
-    /* A partition that moves within a group has no reader for a moment. So a request fails only if
-     * two checks in a row have found no server since it started. */
-    int64_t next_check_ns;
-    int64_t last_miss_ns;       /* when the last check began, if it found no server; otherwise 0 */
-    int64_t unserved_before_ns; /* the requests that started before this time fail */
 };
 
 /* ---- opening and closing --------------------------------------------------------------------- */
@@ -94,7 +58,7 @@ choose_reply_partition(struct bus_requester *self)
     if (rc < 0)
         return rc;
     uint32_t count = (uint32_t)topic.partitions;
-    uint32_t first = (uint32_t)hash_bytes(self->secret, sizeof self->secret) % count;
+    uint32_t first = (uint32_t)hash_bytes(&self->lease_id, sizeof self->lease_id) % count;
     self->reply_partition = (int32_t)first;
     for (uint32_t i = 0; i < count && rc == 0; i++) {
         int32_t partition = (int32_t)((first + i) % count);
@@ -112,12 +76,50 @@ choose_reply_partition(struct bus_requester *self)
 static int
 assign_replies(struct bus_requester *self)
 {
+    pthread_mutex_lock(&self->lease_lock);
+    pthread_mutex_lock(&self->poll_lock);
     int rc = choose_reply_partition(self);
     const struct bus_assignment replies = {
         .topic = self->reply_topic, .partition = self->reply_partition, .offset = BUS_OFFSET_END};
-    if (rc == 0 && (rc = bus_assign(self->consumer, &replies, 1)) == 0)
-        self->is_reply_topic_deleted = false;
+    if (rc == 0 && (rc = bus_assign(self->consumer, &replies, 1)) == 0) {
+        self->poll_error = 0;
+        pthread_mutex_lock(&self->lock);
+        self->is_reply_topic_deleted = self->has_leases = false;
+        pthread_mutex_unlock(&self->lock);
+    }
+    pthread_mutex_unlock(&self->poll_lock);
+    pthread_mutex_unlock(&self->lease_lock);
     return rc;
+}
+
+/* Any other error may follow an attempt that has appended the request. */
+static bool
+is_rejection(int rc)
+{
+    return rc == -BUS_ERR_MESSAGE_TOO_LARGE || rc == -BUS_ERR_RECORD_LIST_TOO_LARGE ||
+           rc == -BUS_ERR_INVALID_RECORD;
+}
+
+static void
+on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
+{
+    struct bus_requester *self = context;
+    int rc = delivery->error;
+    pthread_mutex_lock(&self->lock);
+    /* A pointer may have only the low bits of the id. */
+    uintptr_t age = (uintptr_t)self->table.last_id - (uintptr_t)opaque;
+    struct pending *pending = in_flight_find(&self->table, self->table.last_id - (int64_t)age);
+    if (rc == 0 && delivery->partition < self->partition_count)
+        self->partitions[delivery->partition].next_offset = delivery->offset + 1;
+    if (pending && rc == 0) {
+        pending->partition = delivery->partition;
+        pending->offset = delivery->offset;
+    } else if (pending) {
+        err_hint(rc, "%s", is_rejection(rc) ? HAS_NOT_RUN : MAY_HAVE_RUN);
+        in_flight_save_result(&self->table, pending, rc, NULL);
+        bus_wakeup(self->consumer);
+    }
+    pthread_mutex_unlock(&self->lock);
 }
 
 static int
@@ -126,7 +128,7 @@ open_producer_and_consumer(struct bus_requester *self, struct bus_config *config
     /* The consumer must return every reply, and must leave the application's group alone. */
     static const char *const fixed[][2] = {{"group.id", ""}, {"consume.mode", "all"},
         {"auto.offset.reset", "earliest"}, {"allow.missing.topics", "false"},
-        {"allow.auto.create.topics", "false"}};
+        {"allow.auto.create.topics", "false"}, {"max.held.segments", "1000000"}};
     int rc = 0;
     for (size_t i = 0; i < sizeof fixed / sizeof *fixed && rc == 0; i++)
         rc = bus_config_set(config, fixed[i][0], fixed[i][1]);
@@ -139,7 +141,30 @@ open_producer_and_consumer(struct bus_requester *self, struct bus_config *config
             "service %s does not exist: start a server, which creates its topics", self->service);
     if (rc == 0)
         rc = bus_consumer_open(self->bus, config, &self->consumer);
-    return rc < 0 ? rc : assign_replies(self);
+    if (rc < 0)
+        return rc;
+    bus_producer_on_delivery(self->producer, on_delivery, self);
+    bus_on_reset(self->consumer, replies_on_reset, self);
+    self->partition_count = bus_topic_partitions(self->requests);
+    self->partitions = calloc((size_t)self->partition_count, sizeof *self->partitions);
+    if (!self->partitions)
+        return err_no_memory();
+    service_measure_skew(self->bus, self->service, bus_request_deadline_ns(self->bus),
+        &self->partitions[0].status.skew_ms);
+    return assign_replies(self);
+}
+
+static void
+init_locks(struct bus_requester *self)
+{
+    pthread_condattr_t attributes;
+    pthread_condattr_init(&attributes);
+    pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
+    pthread_cond_init(&self->changed, &attributes);
+    pthread_condattr_destroy(&attributes);
+    pthread_mutex_init(&self->lease_lock, NULL);
+    pthread_mutex_init(&self->poll_lock, NULL);
+    pthread_mutex_init(&self->lock, NULL);
 }
 
 int
@@ -151,25 +176,21 @@ bus_requester_open(struct bus *bus, const struct bus_config *config, const char 
         return err_no_memory();
     self->fork_depth = fork_depth;
     self->bus = bus;
+    init_locks(self);
     struct bus_config *own = settings_copy_config(config);
     int rc = own ? choose_reply_topic(self, service, bus_config_get(own, "reply.topic"))
                  : -BUS_ERR_NO_MEMORY;
-    if (rc == 0 && getrandom(self->secret, sizeof self->secret, 0) != (ssize_t)sizeof self->secret)
+    if (rc == 0 && (getrandom(self->table.secret, sizeof self->table.secret, 0) < 0 ||
+                       getrandom(&self->lease_id, sizeof self->lease_id, 0) < 0))
         rc = err_sys(errno, "getrandom");
     if (rc == 0)
         rc = open_producer_and_consumer(self, own);
+    if (rc == 0)
+        rc = leases_start(self);
     bus_config_free(&own);
     if (rc < 0)
         bus_requester_close(requester);
     return rc;
-}
-
-static void
-remove_pending(struct bus_requester *self, struct pending *pending)
-{
-    HASH_DEL(self->pending, pending);
-    heap_remove(&self->deadlines, &pending->deadline);
-    free(pending);
 }
 
 void
@@ -181,11 +202,17 @@ bus_requester_close(struct bus_requester **requester)
         return;
     char text[ERR_TEXT_BYTES_MAX]; /* the caller may have yet to read it */
     err_save(text, sizeof text);
-    bus_consumer_close(&old->consumer);
+    leases_stop(old);
     (void)bus_producer_close(&old->producer, 0);
-    while (old->pending)
-        remove_pending(old, old->pending);
-    heap_fini(&old->deadlines);
+    bus_hold_release(&old->hold);
+    bus_consumer_close(&old->consumer);
+    in_flight_fini(&old->table);
+    pthread_cond_destroy(&old->changed);
+    pthread_mutex_destroy(&old->lock);
+    pthread_mutex_destroy(&old->poll_lock);
+    pthread_mutex_destroy(&old->lease_lock);
+    free(old->partitions);
+    free(old->returned);
     free(old);
     err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s", text);
 }
@@ -198,169 +225,155 @@ deadline_after(int64_t now_ns, int timeout_ms)
     return timeout_ms < 0 ? INT64_MAX : now_ns + timeout_ms * NS_PER_MS;
 }
 
-static struct pending *
-add_pending(struct bus_requester *self, int timeout_ms)
+static int
+check_servers(struct bus_requester *self, int64_t now_ns, int64_t deadline_ns)
 {
-    struct pending *pending = calloc(1, sizeof *pending);
-    if (!pending || !heap_reserve(&self->deadlines, self->deadlines.count + 1)) {
-        free(pending);
-        return NULL;
+    bool was_missing = self->missed_ns != 0 && now_ns - self->missed_ns < RECHECK_MS * NS_PER_MS;
+    int64_t until_ns = was_missing ? 0 : min_i64(deadline_ns, now_ns + HANDOVER_MS * NS_PER_MS);
+    while (topic_lacks_readers(
+        self->bus, self->service, clock_mono_ns() + SERVICE_CALL_MS * NS_PER_MS)) {
+        self->missed_ns = now_ns;
+        if (!router_pause(until_ns))
+            return err_set(BUS_ERR_NO_RESPONDERS,
+                "service %s has no responders: no consumer reads its topic: start a server",
+                self->service);
     }
-    pending->id = ++self->last_request_id;
-    siphash128(self->secret, &pending->id, sizeof pending->id, pending->tag);
-    pending->started_ns = clock_mono_ns();
-    HASH_ADD(hh, self->pending, id, sizeof pending->id, pending);
-    if (!hash_added(&pending->hh)) {
-        free(pending);
-        return NULL;
+    self->missed_ns = 0;
+    self->served_until_ns = now_ns + RECHECK_MS * NS_PER_MS;
+    return 0;
+}
+
+/* A send would wait for the buffer regardless of the request's timeout. */
+static int
+check_buffer(const struct bus_requester *self)
+{
+    /* Relaxed: only this thread adds to it. */
+    size_t bytes = atomic_load_explicit(&self->producer->queued_bytes, memory_order_relaxed);
+    if (bytes < (size_t)self->producer->settings.buffer_memory)
+        return 0;
+    return err_set(BUS_ERR_QUEUE_FULL,
+        "service %s is busy or unreachable, and %zu bytes of requests are waiting (buffer.memory): "
+        "wait for their results",
+        self->service, bytes);
+}
+
+/* Takes `lock` once the requester can receive a reply. Returns 0, or an error without the lock. */
+static int
+lock_when_ready(struct bus_requester *self)
+{
+    pthread_mutex_lock(&self->lock);
+    while (!self->has_leases || self->is_reply_topic_deleted) {
+        bool must_assign = self->is_reply_topic_deleted;
+        pthread_mutex_unlock(&self->lock);
+        int rc = must_assign ? assign_replies(self) : 0;
+        if (rc < 0)
+            return rc;
+        leases_acquire(self);
+        pthread_mutex_lock(&self->lock);
     }
-    heap_set(&self->deadlines, &pending->deadline, deadline_after(pending->started_ns, timeout_ms));
-    return pending;
+    return 0;
+}
+
+enum concurrency { ALONE, WITH_OTHERS };
+
+static int64_t
+send_request(struct bus_requester *self, const struct bus_message *request, int timeout_ms,
+    enum concurrency concurrency)
+{
+    if (fork_is_inherited(self->fork_depth)) /* it would repeat the ids of its parent */
+        return fork_error();
+    int64_t now_ns = clock_mono_ns(), deadline_ns = deadline_after(now_ns, timeout_ms);
+    int rc = now_ns < self->served_until_ns ? 0 : check_servers(self, now_ns, deadline_ns);
+    if (rc < 0 || (rc = check_buffer(self)) < 0 || (rc = lock_when_ready(self)) < 0)
+        return rc;
+    bool is_busy = concurrency == ALONE && (self->table.pending || self->table.results);
+    struct pending *pending = is_busy ? NULL : in_flight_add(&self->table, deadline_ns);
+    if (!pending) {
+        pthread_mutex_unlock(&self->lock);
+        return !is_busy ? err_no_memory()
+                        : err_set(BUS_ERR_WRONG_STATE,
+                              "cannot wait for one reply while other requests are in flight: use "
+                              "bus_request_start() and bus_request_poll()");
+    }
+    int64_t number = pending->id;
+    pending->timeout_ms = timeout_ms;
+    pending->bytes = request->value_size;
+    self->used_ns = max_i64(self->used_ns, now_ns);
+    uint8_t id[CORRELATION_ID_BYTES], partition[sizeof(int32_t)], deadline[sizeof(int64_t)];
+    memcpy(id, pending->tag, TAG_BYTES);
+    bytes_put_i64(id + TAG_BYTES, number);
+    bytes_put_i32(partition, self->reply_partition);
+    bytes_put_i64(deadline, deadline_ns / NS_PER_MS + self->clock_offset_ms);
+    pthread_mutex_unlock(&self->lock);
+    const struct envelope envelope = {{
+        [ENVELOPE_CORRELATION_ID] = {id, sizeof id},
+        [ENVELOPE_REPLY_TOPIC] = {self->reply_topic, strlen(self->reply_topic)},
+        [ENVELOPE_REPLY_PARTITION] = {partition, sizeof partition},
+        [ENVELOPE_DEADLINE] = {timeout_ms < 0 ? NULL : deadline, sizeof deadline},
+    }};
+    struct bus_message message = *request;
+    message.opaque = (void *)(uintptr_t)number;
+    if ((rc = envelope_send(&envelope, self->requests, &message)) == 0)
+        return number;
+    bus_request_cancel(self, number);
+    return rc;
 }
 
 int64_t
 bus_request_start(
     struct bus_requester *requester, const struct bus_message *request, int timeout_ms)
 {
-    if (fork_is_inherited(requester->fork_depth)) /* it would repeat the ids of its parent */
-        return fork_error();
-    int rc = requester->is_reply_topic_deleted ? assign_replies(requester) : 0;
-    if (rc < 0)
-        return rc;
-    struct pending *pending = add_pending(requester, timeout_ms);
-    if (!pending)
-        return err_no_memory();
-    uint8_t id[CORRELATION_ID_BYTES], partition[sizeof(int32_t)], deadline[sizeof(int64_t)];
-    memcpy(id, pending->tag, TAG_BYTES);
-    bytes_put_i64(id + TAG_BYTES, pending->id);
-    bytes_put_i32(partition, requester->reply_partition);
-    bytes_put_i64(deadline, clock_wall_ms() + timeout_ms);
-    const struct envelope envelope = {{
-        [ENVELOPE_CORRELATION_ID] = {id, sizeof id},
-        [ENVELOPE_REPLY_TOPIC] = {requester->reply_topic, strlen(requester->reply_topic)},
-        [ENVELOPE_REPLY_PARTITION] = {partition, sizeof partition},
-        [ENVELOPE_DEADLINE] = {timeout_ms < 0 ? NULL : deadline, sizeof deadline},
-    }};
-    rc = envelope_send(&envelope, requester->requests, request);
-    if (rc == 0)
-        return pending->id;
-    remove_pending(requester, pending);
-    return rc;
-}
-
-static struct pending *
-find_pending(const struct bus_requester *self, int64_t id)
-{
-    struct pending *pending;
-    HASH_FIND(hh, self->pending, &id, sizeof id, pending);
-    return pending;
+    int64_t id = send_request(requester, request, timeout_ms, WITH_OTHERS);
+    return id < 0 ? err_hint((int)id, HAS_NOT_RUN) : id;
 }
 
 void
 bus_request_cancel(struct bus_requester *requester, int64_t id)
 {
-    struct pending *pending = find_pending(requester, id);
-    if (pending)
-        remove_pending(requester, pending);
+    if (fork_is_inherited(requester->fork_depth))
+        return;
+    pthread_mutex_lock(&requester->lock);
+    in_flight_cancel(&requester->table, id);
+    pthread_mutex_unlock(&requester->lock);
 }
 
 /* ---- results --------------------------------------------------------------------------------- */
 
-/* Ends a request. Returns true. */
+/*
+ * Takes a saved result, or else ends a request whose deadline is at most `expired_ns`. If there is
+ * neither, returns false and lowers `until_ns` to the next deadline.
+ */
 static bool
-finish(struct bus_requester *self, struct pending *pending, int error,
-    struct bus_request_result *result)
+take_result(struct bus_requester *self, int64_t expired_ns, struct bus_request_result *result,
+    int64_t *until_ns)
 {
-    *result = (struct bus_request_result){.id = pending->id, .error = error};
-    remove_pending(self, pending);
-    return true;
+    pthread_mutex_lock(&self->lock);
+    struct saved_result *saved = self->returned = self->table.results;
+    struct heap_node *first = heap_first(&self->table.deadlines);
+    bool has_expired = first && first->key <= expired_ns;
+    if (saved) {
+        DL_DELETE(self->table.results, saved);
+        *result = saved->result;
+        if (result->error < 0)
+            err_set((enum bus_err)(-result->error), "%s", saved->error_text);
+    } else if (has_expired) {
+        struct pending *late = HEAP_OWNER(first, struct pending, deadline);
+        int error =
+            err_set(BUS_ERR_TIMED_OUT, "service %s has not replied within %d ms: " MAY_HAVE_RUN,
+                self->service, late->timeout_ms);
+        *result = (struct bus_request_result){.id = late->id, .error = error};
+        in_flight_remove(&self->table, late);
+        self->served_until_ns = 0;
+    } else if (first) {
+        *until_ns = min_i64(*until_ns, first->key);
+    }
+    pthread_mutex_unlock(&self->lock);
+    return saved || has_expired;
 }
 
-/* The text goes to logs and terminals, so it loses its control characters. */
 static int
-remote_error(const struct envelope_value *error)
+wait_ms(int64_t now_ns, int64_t until_ns)
 {
-    char text[ERR_TEXT_BYTES_MAX];
-    size_t size = error->size < sizeof text ? error->size : sizeof text - 1;
-    memcpy(text, error->bytes, size);
-    for (size_t i = 0; i < size; i++)
-        if ((unsigned char)text[i] < ' ' || text[i] == 0x7f)
-            text[i] = ' ';
-    return err_set(BUS_ERR_REMOTE_ERROR, "%.*s", (int)size, text);
-}
-
-/* Returns true if the record is the reply to a request in flight, which then ends. */
-static bool
-take_reply(
-    struct bus_requester *self, const struct bus_record *record, struct bus_request_result *result)
-{
-    struct envelope envelope;
-    envelope_from_record(&envelope, record);
-    const struct envelope_value *id = &envelope.fields[ENVELOPE_CORRELATION_ID];
-    const struct envelope_value *error = &envelope.fields[ENVELOPE_ERROR];
-    if (id->size != CORRELATION_ID_BYTES)
-        return false;
-    struct pending *pending =
-        find_pending(self, bytes_get_i64((const uint8_t *)id->bytes + TAG_BYTES));
-    if (!pending || memcmp(id->bytes, pending->tag, TAG_BYTES) != 0)
-        return false;
-    finish(self, pending, error->bytes ? remote_error(error) : 0, result);
-    result->reply = *record;
-    return true;
-}
-
-/* Returns true if a request has timed out or has no server, and ends it. */
-static bool
-take_failure(struct bus_requester *self, int64_t now_ns, struct bus_request_result *result)
-{
-    struct heap_node *first = heap_first(&self->deadlines);
-    if (!first)
-        return false;
-    if (self->pending->started_ns < self->unserved_before_ns)
-        return finish(self, self->pending,
-            err_set(BUS_ERR_NO_RESPONDERS,
-                "service %s has no responders: no consumer reads its topic: start a server",
-                self->service),
-            result);
-    if (first->key > now_ns)
-        return false;
-    struct pending *late = HEAP_OWNER(first, struct pending, deadline);
-    return finish(self, late,
-        err_set(BUS_ERR_TIMED_OUT,
-            "service %s has not replied within %lld ms: the request may or may not have been "
-            "processed",
-            self->service, (long long)((first->key - late->started_ns) / NS_PER_MS)),
-        result);
-}
-
-static int64_t
-check_due_ns(const struct bus_requester *self)
-{
-    if (!self->pending)
-        return INT64_MAX;
-    return max_i64(self->pending->started_ns + CHECK_MS * NS_PER_MS, self->next_check_ns);
-}
-
-static void
-check_servers(struct bus_requester *self, int64_t now_ns)
-{
-    int64_t deadline_ns = min_i64(now_ns + CHECK_MS * NS_PER_MS, heap_first(&self->deadlines)->key);
-    bool is_miss = topic_lacks_readers(self->bus, self->service, deadline_ns);
-    if (is_miss)
-        self->unserved_before_ns = self->last_miss_ns;
-    self->last_miss_ns = is_miss ? now_ns : 0;
-    self->next_check_ns = now_ns + (is_miss ? CHECK_MS : RECHECK_MS) * NS_PER_MS;
-}
-
-/* Returns how long a poll may wait, which is until the caller's deadline or the next timer. */
-static int
-wait_ms(const struct bus_requester *self, int64_t now_ns, int64_t until_ns)
-{
-    if (self->pending && self->pending->started_ns < self->unserved_before_ns)
-        return 0;
-    if (self->pending)
-        until_ns =
-            min_i64(until_ns, min_i64(heap_first(&self->deadlines)->key, check_due_ns(self)));
     if (until_ns == INT64_MAX)
         return -1;
     return until_ns <= now_ns ? 0 : (int)((until_ns - now_ns + NS_PER_MS - 1) / NS_PER_MS);
@@ -374,33 +387,48 @@ take_wakeup(struct bus_requester *self)
            atomic_exchange_explicit(&self->is_woken, false, memory_order_seq_cst);
 }
 
+static int
+await_result(struct bus_requester *self, struct bus_request_result *result, int timeout_ms)
+{
+    int64_t now_ns = clock_mono_ns(), until_ns = deadline_after(now_ns, timeout_ms);
+    for (bool checks_timers = false;; now_ns = clock_mono_ns()) {
+        if (take_wakeup(self))
+            until_ns = now_ns;
+        int64_t due_ns = until_ns;
+        if (take_result(self, checks_timers ? now_ns : 0, result, &due_ns))
+            return 1;
+        if (checks_timers && now_ns >= until_ns)
+            return 0;
+        int rc = self->poll_error;
+        self->poll_error = 0;
+        if (rc < 0)
+            return err_set((enum bus_err)(-rc), "%s", self->poll_error_text);
+        /* Replies come first, but a stream of them must not defer the timeouts for ever. */
+        if (++self->reads % READS_PER_TIMER_CHECK == 0 &&
+            take_result(self, now_ns, result, &due_ns))
+            return 1;
+        rc = replies_read(self, result, wait_ms(now_ns, due_ns));
+        if (rc == REPLIES_OWN)
+            self->served_until_ns = now_ns + RECHECK_MS * NS_PER_MS;
+        if (rc < 0 || rc == REPLIES_OWN)
+            return rc;
+        checks_timers = rc == REPLIES_NONE || self->reads % READS_PER_TIMER_CHECK == 0;
+    }
+}
+
 int
 bus_request_poll(struct bus_requester *requester, struct bus_request_result *result, int timeout_ms)
 {
-    int64_t now_ns = clock_mono_ns(), until_ns = deadline_after(now_ns, timeout_ms);
-    for (;; now_ns = clock_mono_ns()) {
-        /* Replies come first, but a stream of them must not defer the timeouts for ever. */
-        bool is_streaming = ++requester->reads % READS_PER_TIMER_CHECK == 0;
-        if (is_streaming && take_failure(requester, now_ns, result))
-            return 1;
-        struct bus_record record;
-        if (take_wakeup(requester))
-            until_ns = now_ns;
-        int rc = bus_poll(requester->consumer, &record, 1, wait_ms(requester, now_ns, until_ns));
-        if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-            requester->is_reply_topic_deleted = true;
-        if (rc < 0 || (rc > 0 && take_reply(requester, &record, result)))
-            return rc;
-        if (rc > 0 && !is_streaming)
-            continue;
-        now_ns = clock_mono_ns();
-        if (take_failure(requester, now_ns, result))
-            return 1;
-        if (now_ns >= check_due_ns(requester))
-            check_servers(requester, now_ns);
-        if (now_ns >= until_ns)
-            return 0;
-    }
+    if (fork_is_inherited(requester->fork_depth))
+        return fork_error();
+    pthread_mutex_lock(&requester->poll_lock);
+    free(requester->returned);
+    requester->returned = NULL;
+    requester->lent.topic = NULL;
+    bus_hold_release(&requester->hold);
+    int rc = await_result(requester, result, timeout_ms);
+    pthread_mutex_unlock(&requester->poll_lock);
+    return rc < 0 ? err_hint(rc, "the requests in flight may or may not have run") : rc;
 }
 
 void
@@ -415,13 +443,9 @@ int
 bus_request(struct bus_requester *requester, const struct bus_message *request,
     struct bus_record *reply, int timeout_ms)
 {
-    if (requester->pending)
-        return err_set(BUS_ERR_WRONG_STATE,
-            "cannot wait for one reply while other requests are in flight: use bus_request_start() "
-            "and bus_request_poll()");
-    int64_t id = bus_request_start(requester, request, timeout_ms);
+    int64_t id = send_request(requester, request, timeout_ms, ALONE);
     if (id < 0)
-        return (int)id;
+        return err_hint((int)id, HAS_NOT_RUN);
     struct bus_request_result result = {0};
     int rc;
     while ((rc = bus_request_poll(requester, &result, -1)) == 0)

@@ -3,20 +3,21 @@
  * that may write the service can send one, so the envelope is untrusted input.
  */
 #include "base/bytes.h"
-#include "base/clock.h"
 #include "base/err.h"
 #include "client/metadata.h"
 #include "process/fork.h"
-#include "reqrep/envelope.h"
+#include "reqrep/send.h"
+#include "service/registry.h"
 
 #include <bus/admin.h>
 #include <stdlib.h>
 #include <string.h>
 
-#define SERVICE_PARTITION_BYTES "4m"
+/* A quiet service returns its memory. Replies outlast their requests, as the proof of an answer. */
+#define REQUEST_RETENTION "5m"
+#define REPLY_RETENTION "20m"
 
 enum {
-    SERVICE_PARTITIONS = 8,
     CORRELATION_ID_BYTES_MAX = 256,
     ERROR_BYTES_MAX = 500,
     PRIVATE_TOPICS_MAX = 64, /* that stay open; each keeps descriptors and mappings */
@@ -24,6 +25,7 @@ enum {
 
 struct bus_responder {
     unsigned fork_depth; /* of the process that opened the handle */
+    struct served_service *registration;
     struct bus_producer *producer;
     char default_name[REPLY_TOPIC_BYTES_MAX];
     struct bus_topic *default_topic;
@@ -34,15 +36,17 @@ struct bus_responder {
 };
 
 static int
-create_if_missing(struct bus *bus, const char *topic)
+create_if_missing(struct bus *bus, const char *topic, const char *retention)
 {
-    static const struct bus_setting memory = {BUS_SETTING_MEMORY, SERVICE_PARTITION_BYTES};
+    const struct bus_setting settings[] = {{BUS_SETTING_MEMORY, "4m"},
+        {"segment.preallocate.bytes", "256k"}, {"segment.ms", REQUEST_RETENTION},
+        {"retention.ms", retention}};
     struct metadata_topic found;
     /* The user may lack the right to create a topic that exists. */
     int rc = metadata_find(bus, topic, false, bus_request_deadline_ns(bus), &found);
     /* An existing reply topic has the ACLs of its service only once that exists too. */
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION || rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
-        rc = bus_topic_create(bus, topic, SERVICE_PARTITIONS, &memory, 1);
+        rc = bus_topic_create(bus, topic, 1, settings, sizeof settings / sizeof *settings);
     return rc == -BUS_ERR_TOPIC_ALREADY_EXISTS ? 0 : rc;
 }
 
@@ -74,11 +78,13 @@ bus_responder_open(struct bus *bus, const struct bus_config *config, const char 
         rc = open_producer(bus, config, &self->producer);
     /* In this order, a requester that finds the service also finds its reply topic. */
     if (rc == 0)
-        rc = create_if_missing(bus, self->default_name);
+        rc = create_if_missing(bus, self->default_name, REPLY_RETENTION);
     if (rc == 0)
-        rc = create_if_missing(bus, service);
+        rc = create_if_missing(bus, service, REQUEST_RETENTION);
     if (rc == 0)
         rc = bus_producer_topic(self->producer, self->default_name, &self->default_topic);
+    if (rc == 0 && !(self->registration = service_register(service)))
+        rc = err_no_memory();
     if (rc < 0)
         bus_responder_close(responder, 0);
     return rc;
@@ -92,6 +98,7 @@ bus_responder_close(struct bus_responder **responder, int timeout_ms)
     if (!old || fork_is_inherited(old->fork_depth))
         return 0;
     int rc = bus_producer_close(&old->producer, timeout_ms);
+    service_unregister(old->registration);
     pthread_mutex_destroy(&old->lock);
     free(old);
     return rc;
@@ -128,7 +135,10 @@ send_to_topic(struct bus_responder *self, const char *name, const struct envelop
     keep_open(self, name, topic);
     rc = envelope_send(envelope, topic, message);
     bus_topic_close(&topic);
-    return rc;
+    /* Servers read the receipts only in the default topic. */
+    const struct envelope receipt = {
+        .fields[ENVELOPE_RECEIPT] = envelope->fields[ENVELOPE_RECEIPT]};
+    return rc < 0 ? rc : envelope_send(&receipt, self->default_topic, &(struct bus_message){0});
 }
 
 /* Copies the name before it checks it, because a writer can change the log. */
@@ -144,8 +154,8 @@ read_reply_topic(const struct bus_responder *self, const struct envelope_value *
 }
 
 static int
-send_reply(struct bus_responder *self, const struct envelope *request,
-    const struct bus_message *reply, const char *error)
+send_reply(struct bus_responder *self, const struct bus_record *record,
+    const struct envelope *request, const struct bus_message *reply, const char *error)
 {
     const struct envelope_value *id = &request->fields[ENVELOPE_CORRELATION_ID];
     const struct envelope_value *partition = &request->fields[ENVELOPE_REPLY_PARTITION];
@@ -167,7 +177,11 @@ send_reply(struct bus_responder *self, const struct envelope *request,
         return err_set(BUS_ERR_INVALID_RECORD,
             "cannot reply: the request's header kafka_replyPartition must be a partition number of "
             "4 bytes");
-    struct envelope envelope = {.fields[ENVELOPE_CORRELATION_ID] = *id};
+    uint8_t receipt[RECEIPT_BYTES];
+    receipt_encode(
+        &(struct receipt){record->partition, record->offset, receipt_tag(request)}, receipt);
+    struct envelope envelope = {
+        {[ENVELOPE_CORRELATION_ID] = *id, [ENVELOPE_RECEIPT] = {receipt, sizeof receipt}}};
     if (error)
         envelope.fields[ENVELOPE_ERROR] =
             (struct envelope_value){error, strnlen(error, ERROR_BYTES_MAX)};
@@ -181,7 +195,7 @@ bus_reply(struct bus_responder *responder, const struct bus_record *request,
 {
     struct envelope envelope;
     envelope_from_record(&envelope, request);
-    return send_reply(responder, &envelope, reply, NULL);
+    return send_reply(responder, request, &envelope, reply, NULL);
 }
 
 int
@@ -189,23 +203,15 @@ bus_reply_error(struct bus_responder *responder, const struct bus_record *reques
 {
     struct envelope envelope;
     envelope_from_record(&envelope, request);
-    return send_reply(responder, &envelope, NULL, text);
+    return send_reply(responder, request, &envelope, NULL, text);
 }
 
 int
-bus_reply_to(struct bus_responder *responder, const struct bus_header *request_headers,
-    size_t header_count, const struct bus_message *reply, const char *error)
+bus_reply_to(struct bus_responder *responder, const struct bus_request_copy *request,
+    const struct bus_message *reply, const char *error)
 {
+    const struct bus_record record = {.partition = request->partition, .offset = request->offset};
     struct envelope envelope;
-    envelope_from_headers(&envelope, request_headers, header_count);
-    return send_reply(responder, &envelope, error ? NULL : reply, error);
-}
-
-bool
-bus_request_has_expired(const struct bus_record *request)
-{
-    struct envelope envelope;
-    envelope_from_record(&envelope, request);
-    const struct envelope_value *deadline = &envelope.fields[ENVELOPE_DEADLINE];
-    return deadline->size == sizeof(int64_t) && bytes_get_i64(deadline->bytes) < clock_wall_ms();
+    envelope_from_headers(&envelope, request->headers, request->header_count);
+    return send_reply(responder, &record, &envelope, error ? NULL : reply, error);
 }

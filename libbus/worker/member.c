@@ -13,6 +13,7 @@
 #include "process/thread.h"
 #include "protocol/share.h"
 #include "reader/partition_reader.h"
+#include "service/registry.h"
 #include "shm/wait.h"
 
 #include <errno.h>
@@ -310,7 +311,10 @@ share_member_new(struct bus *bus, const struct settings *settings, const char *c
         return err_no_memory();
     created->bus = bus;
     created->settings = settings;
-    created->purpose = SHARE_PURPOSE_QUEUE;
+    created->purpose = SHARE_PURPOSE_SERVICE;
+    for (size_t i = 0; i < count; i++)
+        if (!service_is_served(topics[i]))
+            created->purpose = SHARE_PURPOSE_QUEUE;
     snprintf(created->id, sizeof created->id, "%016" PRIx64 "%016" PRIx64, random[0], random[1]);
     arena_init(&created->arena, SUBSCRIPTION_BYTES_MAX);
     int rc = copy_topics(created, topics, count);

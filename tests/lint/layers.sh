@@ -22,7 +22,7 @@ awk '
         layer_of(2, "libbus/shm libbus/group")
         layer_of(3, "libbus/client")
         layer_of(4, "libbus/reader")
-        layer_of(4.5, "libbus/admin")
+        layer_of(4.5, "libbus/admin libbus/service")
         layer_of(5, "libbus/worker")
         layer_of(6, "libbus/producer libbus/consumer")
         layer_of(7, "libbus/reqrep libbus/transaction")
@@ -121,7 +121,7 @@ awk '
             next
         else if (layer[other] >= layer[own])
             report(own " (layer " layer[own] ") includes " header " (layer " layer[other] ")")
-        else if (own ~ /^busd/ && other ~ /^libbus\/(group|client|reader|worker|producer|consumer|admin|reqrep|transaction)$/)
+        else if (own ~ /^busd/ && other ~ /^libbus\/(group|client|reader|service|worker|producer|consumer|admin|reqrep|transaction)$/)
             report("busd must not use the client library: " header)
         else if (own ~ /^tools/ && other !~ /^(tools\/|libbus\/(base|process|record|shm|text)$)/)
             report("a tool may use only <bus/...>, base, process, record, shm and text: " header)

@@ -135,7 +135,7 @@ class Responder:
     def __new__(cls, connection: Connection, service: str, /) -> Responder: ...
     def reply(
         self,
-        request_headers: object,
+        request: tuple[int, int, object],
         value: object,
         key: object,
         headers: object,

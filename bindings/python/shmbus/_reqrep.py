@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import math
 import threading
-import time
 from typing import TYPE_CHECKING, Any, Callable, Mapping
 
 from . import _native
@@ -62,7 +61,8 @@ class Requester:
     ) -> Message:
         """Sends a request and returns its reply.
 
-        Raises REMOTE_ERROR with the server's message, NO_RESPONDERS or TIMED_OUT.
+        Raises REMOTE_ERROR with the server's message, or TIMED_OUT if the request may have run.
+        After NO_RESPONDERS or QUEUE_FULL, it never runs.
         """
         number = self._start(value, key, headers, timeout)
         try:
@@ -168,6 +168,7 @@ class Responder:
     """Replies to the requests that any Consumer of a service has read, in any order.
 
     Creates the topics of the service unless they exist. `config` holds the settings of libbus(3).
+    Open it before the Consumer starts to read, which then skips answered and expired requests.
     """
 
     def __init__(self, service: str, config: Mapping[str, Any] | None = None) -> None:
@@ -201,17 +202,11 @@ class Responder:
         text = text.replace("\0", " ").encode(errors="replace").decode()
         self._native.reply(_envelope(request), None, None, None, text)
 
-    @staticmethod
-    def has_expired(request: Message) -> bool:
-        """Returns whether the timeout of a request has passed, so that a server can skip it."""
-        deadline = dict(request.headers() or ()).get("bus_deadline") or b""
-        return len(deadline) == 8 and int.from_bytes(deadline, "big", signed=True) < (
-            time.time_ns() // 1_000_000
-        )
 
-
-def _envelope(request: Message) -> tuple[tuple[str, bytes | None], ...]:
-    return tuple(header for header in request.headers() or () if "\0" not in header[0])
+def _envelope(request: Message) -> tuple[int, int, tuple[tuple[str, bytes | None], ...]]:
+    headers = tuple(header for header in request.headers() or () if "\0" not in header[0])
+    partition, offset = request.partition(), request.offset()
+    return -1 if partition is None else partition, -1 if offset is None else offset, headers
 
 
 class Server:
@@ -237,8 +232,7 @@ class Server:
             while not self._is_stopping:
                 for job in self._queue.consume(1, WAIT_SLICE_MS / 1000):
                     with job:
-                        if not self._responder.has_expired(job.message):
-                            self._serve(job.message, handler)
+                        self._serve(job.message, handler)
 
     def close(self) -> None:
         """Ends run() after the request that it is serving. Without that, leaves the group."""

@@ -209,22 +209,26 @@ PyType_Spec requester_spec = {
 
 /* ---- responders ------------------------------------------------------------------------------ */
 
-/* reply(request_headers, value, key, headers, error), where `error` is a str or None. */
+/* reply((partition, offset, headers), value, key, headers, error); `error` is a str or None. */
 static PyObject *
 responder_reply(struct endpoint *self, PyObject *args)
 {
     PyObject *request_headers, *value, *key, *headers, *result = NULL;
     const char *error;
+    int partition;
+    long long offset;
     struct outgoing request = {0}, reply = {0};
-    if (PyArg_ParseTuple(args, "OOOOz", &request_headers, &value, &key, &headers, &error) &&
+    if (PyArg_ParseTuple(args, "(iLO)OOOz", &partition, &offset, &request_headers, &value, &key,
+            &headers, &error) &&
         outgoing_init(&request, Py_None, Py_None, BUS_PARTITION_ANY, Py_None, request_headers) &&
         outgoing_init(&reply, key, value, BUS_PARTITION_ANY, Py_None, headers) &&
         check_not_inherited(self->forks) &&
         (self->responder || error_raise(BUS_ERR_WRONG_STATE, "the responder is closed"))) {
         struct bus_responder *handle = self->responder;
         PyThreadState *thread = begin_use(self);
-        int rc = bus_reply_to(
-            handle, request.headers, request.message.header_count, &reply.message, error);
+        const struct bus_request_copy copy = {
+            partition, offset, request.headers, request.message.header_count};
+        int rc = bus_reply_to(handle, &copy, &reply.message, error);
         end_use(self, thread);
         result = none_or_error(rc);
     }

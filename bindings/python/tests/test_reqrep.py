@@ -3,7 +3,7 @@
 
 import asyncio
 
-from support import TIMEOUT, BusTest, harness, in_thread, shmbus
+from support import TIMEOUT, BusTest, in_thread, shmbus
 
 
 class RequestTest(BusTest):
@@ -58,12 +58,12 @@ class RequestTest(BusTest):
 
     def test_replies_in_any_order(self):
         responder, consumer, requester = self.responder(), self.reader(), self.requester()
-        with self.raises("TIMED_OUT"):
-            requester.request("late", timeout=0.01)
+        answered = requester.submit("late", timeout=TIMEOUT)
+        (late,) = self.read(consumer, 1)
+        responder.reply(late)
+        answered.result(TIMEOUT)
         futures = [requester.submit("v", "k", headers={"h": "1"}, timeout=None) for _ in range(3)]
-        late, *requests = self.read(consumer, 4)
-        harness.until(lambda: responder.has_expired(late), "the deadline")
-        self.assertFalse(responder.has_expired(requests[0]))
+        requests = self.read(consumer, 3)
         self.assertEqual((requests[0].key(), requests[0].headers()[0]), (b"k", ("h", b"1")))
         responder.reply(late, "ignored")
         responder.reply(requests[2], "third", headers={"h": "2"})
@@ -72,6 +72,7 @@ class RequestTest(BusTest):
         responder.reply_error(requests[1], "a\0b\udc80")
         with self.raises("REMOTE_ERROR", r"^a b\?$"):
             futures[1].result(TIMEOUT)
+        self.assertEqual([each.offset() for each in self.reader().consume(1, TIMEOUT)], [1])
         requester.close()
         responder.close()
         for call in futures[0].result, requester.request, lambda: responder.reply(late):

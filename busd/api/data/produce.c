@@ -23,6 +23,7 @@
 #include "replication/commit_wait.h"
 #include "shm/append.h"
 #include "storage/log/log.h"
+#include "storage/log/retention_lease.h"
 #include "storage/log/transactions.h"
 
 #include <string.h>
@@ -413,6 +414,11 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
         return rc < 0 ? rc : LOG_APPEND_BUSY;
     rc = commit_wait_append(&partition->commit, log, &batch,
         p->busy || (p->copied && !partition->admission) ? 0 : LOCK_TIMEOUT_MS, result);
+    /* A parked request would delay the RetainRecords after it, which ends the wait. */
+    if (rc == LOG_APPEND_BUSY && r->session->listener_kind != API_LISTENER_TCP &&
+        log_is_blocked_by_lease(log->log))
+        return err_set(BUS_ERR_THROTTLING_QUOTA_EXCEEDED,
+            "the service's topic is full of unanswered requests or unread replies");
     p->busy = p->busy || rc == LOG_APPEND_BUSY;
     if (rc == LOG_APPENDED && idempotent) {
         partition->producer.base_offset = result->base_offset;

@@ -13,6 +13,7 @@
 struct cleanup_config {
     bool delete_enabled;         /* cleanup.policy includes delete */
     bool compact;                /* cleanup.policy includes compact */
+    bool expects_leases;         /* the topic belongs to a service; see retention_lease.h */
     int64_t retention_ms;        /* -1: unlimited */
     int64_t retention_bytes;     /* -1: unlimited */
     int64_t delete_retention_ms; /* how long a compacted log keeps tombstones */

@@ -220,6 +220,9 @@ struct log {
     bool has_epochs_file; /* otherwise the epochs would be rebuilt from the whole log */
     bool epochs_saving;   /* epochs_save() is writing the file */
 
+    struct retention_lease *leases; /* owned; see retention_lease.h */
+    size_t lease_count, lease_capacity;
+
     struct log_txns *txns; /* owned; see transactions_internal.h */
 
     /* As last saved. To read it takes manager->mutex or checkpoint_lock, and to change it both. */

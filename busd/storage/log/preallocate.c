@@ -57,7 +57,9 @@ prealloc_next_step(int64_t step, int64_t lasted_ms, int64_t min, int64_t configu
 static int64_t
 expected_batch_bytes(const struct log_options *options)
 {
-    return min_i64(options->max_message_bytes, EXPECTED_BATCH_BYTES_MAX);
+    int64_t bytes = min_i64(options->max_message_bytes, EXPECTED_BATCH_BYTES_MAX);
+    return options->flags & SHM_FLAG_MEMORY ? min_i64(bytes, options->preallocate_bytes / 2)
+                                            : bytes;
 }
 
 void
@@ -218,6 +220,7 @@ needs_spare(const struct log *log, const struct shm_tail *tail)
         return false;
     /* Small records can exhaust a segment's offset range first; see must_roll() in shm/append.c. */
     return tail->position > spare_threshold(log) || tail->sealed ||
+           tail->position + requested_bytes(log) > prealloc_roll_position(log) ||
            tail->end_offset - tail->base_offset > INT32_MAX / 4;
 }
 
@@ -641,6 +644,9 @@ prealloc_ensure_spare(struct log *log, enum spare_urgency urgency)
     struct segment_spec spec = {.base_offset = -1};
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
+    /* The log rolls before it is full, so it no longer needs the memory of its last burst. */
+    if (urgency != SPARE_IF_NEEDED && log->in_memory)
+        log->prealloc_step = min_i64(log->prealloc_step, log->options.preallocate_bytes);
     bool needed = rc == 0 && is_open(&tail) && !log->spare &&
                   (urgency != SPARE_IF_NEEDED || needs_spare(log, &tail)) &&
                   !prealloc_awaits_retention(log);

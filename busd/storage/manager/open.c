@@ -35,6 +35,7 @@ log_free(struct log *log)
     free(log->deferred.error_text);
     txns_free(log);
     free(log->epochs);
+    free(log->leases);
     free(log->topic);
     free(log->name);
     free(log->dir);

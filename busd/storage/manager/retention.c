@@ -15,6 +15,7 @@
 #include "storage/log/generation.h"
 #include "storage/log/preallocate.h"
 #include "storage/log/producer_scan_internal.h"
+#include "storage/log/retention_lease.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/log/trash.h"
@@ -291,6 +292,7 @@ current_policy(struct log *log, const struct cleanup_snapshot *snapshot, bool by
     pthread_mutex_lock(&log->mutex);
     if (log_is_replicated(log))
         policy.limit_offset = log->high_watermark;
+    policy.limit_offset = min_i64(policy.limit_offset, log_leased_offset(log));
     if (log_is_recycling(log))
         policy.retention_bytes = -1; /* see enforce_memory_bound() */
     pthread_mutex_unlock(&log->mutex);
@@ -359,7 +361,9 @@ enforce_memory_bound(struct log *log, bool *more)
     pthread_mutex_lock(&log->mutex);
     bool is_replicated = log_is_replicated(log);
     size_t count = segments_over_bound(log);
-    while (is_replicated && count > 0 && log->segments[count]->base_offset > log->high_watermark)
+    int64_t limit =
+        min_i64(log_leased_offset(log), is_replicated ? log->high_watermark : INT64_MAX);
+    while (count > 0 && log->segments[count]->base_offset > limit)
         count--;
     int64_t offset = log->segments[count]->base_offset;
     bool advances = count > 0 && offset > log->start_offset;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Scenarios for request/reply, for reqrep.py. One thread plays both sides.
+ * Scenarios for request/reply, for reqrep.py. One process plays both sides.
  *
  * Usage: reqrep SCENARIO SERVICE SERVER_SOCKET CLIENT_SOCKET
  */
@@ -7,13 +7,15 @@
 
 #include <err.h>
 #include <pthread.h>
+#include <signal.h>
 #include <stdio.h>
 #include <string.h>
 
 #define CHECK(condition)                                                                           \
     ((condition) ? (void)0 : errx(1, "line %d: %s (%s)", __LINE__, #condition, bus_error()))
 
-enum { WAIT_MS = 60000, IN_FLIGHT = 300, REQUESTERS = 9 /* more than the reply partitions */ };
+enum { WAIT_MS = 60000, IN_FLIGHT = 300, REQUESTERS = 9 };
+enum { LARGE_BYTES = 300000, BURST = 36 /* that many are three times what a topic holds */ };
 
 static const char *service;
 static struct bus *server, *client;
@@ -21,6 +23,8 @@ static struct bus_responder *responder;
 static struct bus_consumer *consumer;
 static struct bus_requester *requester;
 static const struct bus_message hello = {.value = "hello", .value_size = 5};
+static char zeros[3 * LARGE_BYTES];
+static const struct bus_message large = {.value = zeros, .value_size = LARGE_BYTES};
 
 static struct bus_config *
 config_new(const char *name, const char *value)
@@ -131,18 +135,16 @@ failures(void)
 {
     struct bus_record reply;
     CHECK(bus_request(requester, &hello, &reply, 1) == -BUS_ERR_TIMED_OUT);
-    struct bus_record request = next_request();
-    while (!bus_request_has_expired(&request))
-        continue;
-    echo(&request);
+    CHECK(strstr(bus_error(), "may or may not have run"));
+    struct bus_request_result result;
+    CHECK(bus_request_poll(requester, &result, 50) == 0); /* the server's clock is coarse */
     bus_request_cancel(requester, bus_request_start(requester, &hello, WAIT_MS));
-    request = next_request();
-    CHECK(!bus_request_has_expired(&request));
+    struct bus_record request = next_request();
+    CHECK(request.offset == 1);
     echo(&request);
 
     /* A slow server is not a missing one. */
     int64_t id = bus_request_start(requester, &hello, -1);
-    struct bus_request_result result;
     CHECK(bus_request(requester, &hello, &reply, 1) == -BUS_ERR_WRONG_STATE);
     CHECK(bus_request_poll(requester, &result, 400) == 0);
     pthread_t thread;
@@ -163,14 +165,137 @@ no_responders(void)
     CHECK(bus_requester_open(client, NULL, "absent", &other) == -BUS_ERR_NO_RESPONDERS && !other);
     bus_consumer_close(&consumer);
     struct bus_record reply;
-    CHECK(bus_request(requester, &hello, &reply, WAIT_MS) == -BUS_ERR_NO_RESPONDERS);
+    CHECK(bus_request(requester, &hello, &reply, -1) == -BUS_ERR_NO_RESPONDERS);
+    CHECK(strstr(bus_error(), "has not run"));
     start_reading();
+    await_metadata(); /* the server's broker has the consumer's report by then */
     struct bus_request_result result;
     CHECK(bus_request_start(requester, &hello, -1) > 0);
     CHECK(bus_request_poll(requester, &result, 400) == 0);
     struct bus_record request = next_request();
+    CHECK(request.offset == 0);
     echo(&request);
     CHECK(next_result(requester).error == 0);
+}
+
+enum server_kind { ASSIGNED, MEMBER, WORKER };
+
+/* Replaces the consumer with one that starts at the beginning, and acknowledges nothing. */
+static void
+restart_server(enum server_kind kind, const char *group)
+{
+    char name[100];
+    snprintf(name, sizeof name, "%s-%s", service, group);
+    struct bus_config *config = config_new("group.id", name);
+    const struct bus_assignment all = {.topic = service, .offset = BUS_OFFSET_BEGINNING};
+    CHECK(bus_config_set(config, "enable.auto.commit", "false") == 0);
+    bus_consumer_close(&consumer);
+    CHECK(bus_consumer_open(server, config, &consumer) == 0);
+    bus_config_free(&config);
+    if (kind == ASSIGNED)
+        CHECK(bus_assign(consumer, &all, 1) == 0);
+    else
+        CHECK((kind == MEMBER ? bus_subscribe : bus_subscribe_shared)(consumer, &service, 1) == 0);
+}
+
+/* Replies to the next request, which must be the first without a reply. */
+static struct bus_record
+serve_in_order(const struct bus_message *reply)
+{
+    static int64_t offset;
+    struct bus_record request = next_request();
+    CHECK(request.offset == offset++ && bus_reply(responder, &request, reply) == 0);
+    CHECK(next_result(requester).error == 0);
+    return request;
+}
+
+static void
+answered_once(void)
+{
+    for (int i = 0; i < BURST + 9; i++)
+        CHECK(bus_request_start(requester, &hello, -1) > 0);
+    serve_in_order(&hello);
+    CHECK(bus_seek(consumer, service, 0, 0) == 0);
+    serve_in_order(&hello);
+    restart_server(MEMBER, "members");
+    serve_in_order(&hello);
+    restart_server(WORKER, "workers");
+    struct bus_record request = serve_in_order(&hello);
+    CHECK(bus_ack(consumer, &request, BUS_RELEASE) == 0);
+    serve_in_order(&hello);
+    next_request(); /* its server ends without a reply, so it runs again */
+    restart_server(WORKER, "workers");
+    serve_in_order(&hello);
+    restart_server(ASSIGNED, "none");
+    for (int i = 0; i <= BURST; i++) /* these replies overwrite the earlier ones */
+        serve_in_order(&large);
+    restart_server(WORKER, "new");
+    serve_in_order(&hello);
+    restart_server(ASSIGNED, "none");
+    serve_in_order(&hello);
+}
+
+/* No server reads before all requests are sent, and no requester before all replies are. */
+static void
+bursts(void)
+{
+    struct bus_requester *requesters[REQUESTERS];
+    const struct bus_message largest = {.value = zeros, .value_size = sizeof zeros};
+    CHECK(bus_request_start(requester, &hello, -1) > 0);
+    struct bus_record slow = next_request();
+    struct bus_hold *hold;
+    CHECK(bus_record_hold(consumer, &slow, &hold) == 0);
+    for (int i = 0; i < REQUESTERS; i++)
+        CHECK(bus_requester_open(client, NULL, service, &requesters[i]) == 0);
+    for (int i = 0; i < BURST; i++)
+        CHECK(bus_request_start(requesters[i % REQUESTERS], i == 1 ? &largest : &large, -1) > 0);
+    for (int i = 0; i < BURST; i++) {
+        struct bus_record request = next_request();
+        CHECK(request.offset == i + 1);
+        echo(&request);
+    }
+    echo(&slow);
+    bus_hold_release(&hold);
+    const struct bus_record first = next_result(requester).reply;
+    for (int i = 0; i < BURST; i++) {
+        struct bus_request_result result = next_result(requesters[i % REQUESTERS]);
+        CHECK(result.error == 0 && result.reply.value_size >= LARGE_BYTES);
+    }
+    /* A reply stays valid while the requester's thread reads the replies to others. */
+    for (int i = 0; i < BURST; i++) {
+        CHECK(bus_request_start(requesters[0], &hello, -1) > 0);
+        struct bus_record request = next_request();
+        CHECK(bus_reply(responder, &request, &large) == 0 && next_result(requesters[0]).error == 0);
+    }
+    CHECK(first.value_size == 5 && memcmp(first.value, "hello", 5) == 0);
+    for (int i = 0; i < REQUESTERS; i++)
+        bus_requester_close(&requesters[i]);
+}
+
+static void
+full_buffer(void)
+{
+    struct bus_config *config = config_new("buffer.memory", "4m");
+    bus_requester_close(&requester);
+    CHECK(bus_requester_open(client, config, service, &requester) == 0);
+    bus_config_free(&config);
+    int64_t id, count = 0;
+    while ((id = bus_request_start(requester, &large, -1)) > 0)
+        CHECK(++count < BURST);
+    CHECK(id == -BUS_ERR_QUEUE_FULL && strstr(bus_error(), "has not run"));
+    while (count-- > 0)
+        serve_in_order(&hello);
+    CHECK(bus_request_start(requester, &hello, -1) > 0 && next_request().value_size == 5);
+}
+
+/* The test overwrites the request while this process is stopped. */
+static void
+stopped(void)
+{
+    CHECK(bus_request_start(requester, &hello, -1) > 0);
+    next_request();
+    raise(SIGSTOP);
+    CHECK(next_result(requester).error == -BUS_ERR_TIMED_OUT && strstr(bus_error(), "was deleted"));
 }
 
 static int
@@ -179,7 +304,9 @@ reply_to(const char *topic, const void *partition, size_t partition_size)
     const struct bus_header headers[] = {{"kafka_correlationId", "1", 1},
         {"kafka_replyTopic", topic, topic ? strlen(topic) : 0},
         {"kafka_replyPartition", partition, partition_size}};
-    return bus_reply_to(responder, headers, sizeof headers / sizeof *headers, &hello, NULL);
+    const struct bus_request_copy copy = {
+        .headers = headers, .header_count = sizeof headers / sizeof *headers};
+    return bus_reply_to(responder, &copy, &hello, NULL);
 }
 
 static void
@@ -197,7 +324,8 @@ reply_topics(void)
     CHECK(reply_to(shared, "\377\377\377\377", 4) == -BUS_ERR_INVALID_RECORD);
     CHECK(reply_to(shared, "\0\1\0\0", 4) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CHECK(reply_to(own, NULL, 0) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
-    CHECK(bus_reply_to(responder, NULL, 0, &hello, NULL) == -BUS_ERR_INVALID_RECORD);
+    CHECK(bus_reply_to(responder, &(struct bus_request_copy){0}, &hello, NULL) ==
+          -BUS_ERR_INVALID_RECORD);
     struct bus_responder *other;
     CHECK(bus_responder_open(server, NULL, shared, &other) == -BUS_ERR_INVALID_ARGUMENT);
 
@@ -217,6 +345,7 @@ reply_topics(void)
     echo(&request);
     struct bus_request_result result = next_result(requester);
     CHECK(result.error == 0 && strcmp(result.reply.topic, own) == 0);
+    restart_server(ASSIGNED, "none"); /* it must skip that request too */
 
     CHECK(bus_topic_delete(server, own) == 0);
     CHECK(bus_request_poll(requester, &result, WAIT_MS) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
@@ -238,6 +367,10 @@ main(int argc, char **argv)
         {"many_in_flight", many_in_flight},
         {"failures", failures},
         {"no_responders", no_responders},
+        {"answered_once", answered_once},
+        {"bursts", bursts},
+        {"full_buffer", full_buffer},
+        {"stopped", stopped},
         {"reply_topics", reply_topics},
     };
     size_t i = 0;

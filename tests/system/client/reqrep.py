@@ -1,13 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """Request/reply on one broker and between two, with reqrep.c and with busctl."""
 
+import os
 import signal
+import struct
 
 import cluster
 import harness
+import kafka_wire
 import tap
 
 PROGRAM = harness.BUILD / "tests/system/client/reqrep"
+RETAIN_RECORDS, INVALID_TOPIC = 1026, 17
 PATIENT = ("request", "-t", f"{harness.TIMEOUT_S:.0f}s")
 
 
@@ -20,14 +24,14 @@ def run(scenario, server, client):
     before = topics(server)
     done = client.run(PROGRAM, scenario, service, server.socket, client.socket)
     assert done.returncode == 0 and not done.stderr, done
-    created = topics(server) - before - {f"{service}.replies.anna"}
+    created = topics(server) - before - {f"{service}.replies.anna", "__consumer_offsets"}
     assert created == {service, f"{service}.replies"}, created
     server.busctl("topic", "delete", *created)
 
 
-def serve(broker, *arguments):
+def serve(broker, *arguments, env=None):
     command = [broker.program("busctl"), "--socket", broker.socket, "reply", *arguments]
-    server = broker.spawn(command, "reply")
+    server = broker.spawn(command, "reply", env=env)
     server.wait_for_line("serving")
     return server
 
@@ -63,6 +67,73 @@ def group_of_servers(first, second):
     assert survivor.stop() == 0, survivor.tail()
 
 
+def stopped_requester(bus):
+    client = bus.spawn([PROGRAM, "stopped", "stopped", bus.socket, bus.socket], "stopped")
+    client.wait_stopped()
+    bus.busctl("produce", "stopped", stdin=("x" * 300000 + "\n") * 20)
+    client.signal(signal.SIGCONT)
+    assert client.wait() == 0, client.tail()
+
+
+def long_request(bus):
+    gate = bus.directory / "gate"
+    os.mkfifo(gate)
+    slow = serve(bus, "-c", 1, "long", "--", "cat", gate)
+    waiting = bus.spawn([bus.program("busctl"), "--socket", bus.socket, *PATIENT, "long", "a"], "a")
+    with open(gate, "w") as reply:
+        fast = serve(bus, "long")
+        bus.busctl(*PATIENT, "-f", "%o", "long", stdin=("x" * 300000 + "\n") * 20)
+        reply.write("done")
+    assert waiting.wait() == slow.wait() == 0 and waiting.out() == "done\n", waiting.tail()
+    assert "deleted unfinished" not in bus.busctl("health", check=False).stdout
+    assert fast.stop() == 0, fast.tail()
+
+
+def clocks(first, second):
+    def shifted(seconds):
+        path = first.directory / f"clock{seconds}"
+        path.write_bytes(struct.pack("=q", seconds))
+        return first.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(path)})
+
+    for seconds in 86400, -86400:
+        server, env = serve(first, "clock", "--", "cat", env=shifted(seconds)), shifted(-seconds)
+        harness.until(lambda: "clock" in topics(second), "the metadata")
+        assert second.busctl(*PATIENT, "clock", "a", env=env).stdout == "a\n"
+        server.signal(signal.SIGSTOP)
+        server.wait_stopped()
+        for _ in range(2):  # the first is then well past its deadline
+            late = first.busctl("request", "-t", "250ms", "clock", "b", env=env, check=False)
+            harness.expect_failure(late, 1, "may or may not have run")
+        server.signal(signal.SIGCONT)
+        server.wait_for_line("have expired")
+        assert first.busctl(*PATIENT, "clock", "c").stdout == "c\n" and server.stop() == 0
+
+
+def quiet_service(bus):
+    server = serve(bus, "quiet")
+    bus.busctl(*PATIENT, "quiet", stdin="ping\n" * 20)
+    files = [file for root in bus.shm_directories() for file in root.glob("**/quiet*/*")]
+    used = sum(file.stat().st_blocks * 512 for file in files)
+    assert 0 < used <= 1 << 20 and server.stop() == 0, (used, files)
+
+
+def lease_needs_service(bus):
+    def retain(topic):
+        body = b"\0" + bytes([len(topic) + 1]) + topic + struct.pack(">iqqb", 0, 1, 0, 0)
+        with kafka_wire.Client(str(bus.socket)) as client:
+            return struct.unpack_from(">h", client.request(RETAIN_RECORDS, 0, body).raw, -27)[0]
+
+    bus.busctl("topic", "create", "frames", "-r", 1, "--memory", "4m")
+    assert (retain(b"quiet"), retain(b"frames")) == (0, INVALID_TOPIC)
+
+
+def await_known_readers(bus):
+    """A broker that has just started assumes that every topic has readers."""
+    bus.busctl("topic", "create", "unread", "unread.replies", "-r", 1, "--memory", "4m")
+    command = "request", "-t", "50ms", "unread", "a"
+    harness.until(lambda: "no responders" in bus.busctl(*command, check=False).stderr, "readers")
+
+
 def bench(bus):
     before = topics(bus)
     (row,) = bus.json("bench", "request", "--count", 20, "--runs", 1)
@@ -74,7 +145,17 @@ with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"}) as brokers
     for where, broker in ("locally", a), ("between brokers", b):
         tap.run(f"each request gets its own reply once, {where}", run, "many_in_flight", a, broker)
         tap.run(f"timeouts and remote errors, {where}", run, "failures", a, broker)
+        tap.run(f"an answered request never runs again, {where}", run, "answered_once", a, broker)
+        tap.run(f"bursts of requests and replies wait, {where}", run, "bursts", a, broker)
+        tap.run(f"a full buffer rejects a request, {where}", run, "full_buffer", a, broker)
+    await_known_readers(a)
+    for where, broker in ("locally", a), ("between brokers", b):
         tap.run(f"no responders, {where}", run, "no_responders", a, broker)
+    tap.run("a stopped requester delays others briefly, and gets an error", stopped_requester, a)
+    tap.run("a long request neither stops the others nor counts as lost", long_request, a)
+    tap.run("deadlines follow the leader's clock", clocks, a, b)
+    tap.run("a quiet service takes less than a megabyte", quiet_service, a)
+    tap.run("only the topics of a service have leases", lease_needs_service, a)
     tap.run("replies go only to the topics of the service", run, "reply_topics", a, b)
     tap.run("busctl request and reply", commands, a)
     tap.run("servers share the requests, and take over from one that dies", group_of_servers, a, b)

@@ -23,7 +23,7 @@ STORES_NOTHING = """ApiVersions AttachBroker AttachPartition ClusterStatus Consu
     DescribeTopicPartitions DescribeTransactions DescribeUserScramCredentials DetachPartition
     ExportMetadata Fetch FindReaders Heartbeat ListClients ListConfigResources ListGroups
     ListOffsets ListPartitionReassignments ListTokens ListTransactions OffsetFetch
-    OffsetForLeaderEpoch OpenSegment ReportPositions ReportStall ResolveAppends Route
+    OffsetForLeaderEpoch OpenSegment ReportPositions ReportStall ResolveAppends RetainRecords Route
     SaslAuthenticate SaslHandshake ShareGroupDescribe UpdateFeatures""".split()
 
 # These select brokers or partitions that exist, and busd computes all that it stores for them.

@@ -120,14 +120,19 @@ serve(struct ctl *ctl, struct server *server)
         rc = bus_poll(server->consumer, &request, 1, -1);
         if (rc <= 0)
             continue;
-        if (!bus_request_has_expired(&request)) {
-            serve_one(ctl, server, &request);
-            server->count -= server->count > 0;
-        }
+        serve_one(ctl, server, &request);
+        server->count -= server->count > 0;
         (void)bus_ack(server->consumer, &request, BUS_ACCEPT); /* or else it is repeated */
     }
     interrupt_release();
     return rc;
+}
+
+static void
+print_warning(void *ctl, enum bus_log_level level, const char *message)
+{
+    if (level <= BUS_LOG_WARNING)
+        ctl_note(ctl, "%s", message);
 }
 
 static int
@@ -137,6 +142,7 @@ open_and_serve(struct ctl *ctl, struct server *server)
     int code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
+    bus_on_log(bus, print_warning, ctl);
     int rc = bus_responder_open(bus, server->config, server->service, &server->responder);
     if (rc == 0)
         rc = bus_consumer_open(bus, server->config, &server->consumer);

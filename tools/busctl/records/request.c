@@ -21,8 +21,7 @@ struct request {
 static const struct opt_def options[] = {
     {'t', "timeout", "TIME", "wait this long for each reply, as in 500ms or 1m; default: 5s",
         OPT_NOTHING},
-    {'k', "key", "KEY", "send this key, which selects the partition and so the server",
-        OPT_NOTHING},
+    {'k', "key", "KEY", "send this key", OPT_NOTHING},
     {'w', "whole", NULL, "send all of standard input as one request", OPT_NOTHING},
     {'f', "format", "FORMAT", "output format, as in 'consume'; default: %s\\n", OPT_NOTHING},
     {'X', "set", "NAME=VALUE", "set a client setting, such as reply.topic; may be repeated",

@@ -188,12 +188,6 @@ public:
         return bus_record_deliveries(record_.operator->());
     }
 
-    /** Returns true for a request whose timeout has passed, so that a server can skip it. */
-    bool has_expired() const
-    {
-        return bus_request_has_expired(record_.operator->());
-    }
-
     /** Returns a copy that stays valid. */
     OwnedRecord copy() const
     {

@@ -131,8 +131,8 @@ public:
 
     /**
      * Sends a request and returns its reply. Throws BUS_ERR_REMOTE_ERROR with the server's message,
-     * BUS_ERR_NO_RESPONDERS or BUS_ERR_TIMED_OUT, and BUS_ERR_WRONG_STATE while requests of start()
-     * are in flight.
+     * or BUS_ERR_TIMED_OUT if the request may have run. It never runs after BUS_ERR_NO_RESPONDERS,
+     * BUS_ERR_QUEUE_FULL, or BUS_ERR_WRONG_STATE (requests of start() are in flight).
      */
     Record request(const Message &message, Timeout timeout) SHMBUS_LIFETIMEBOUND
     {
@@ -245,10 +245,7 @@ public:
     template <class Handler>
     void run(Handler &&handler)
     {
-        queue_.run([&](const Job &request) {
-            if (!request->has_expired())
-                serve(*request, handler);
-        });
+        queue_.run([&](const Job &request) { serve(*request, handler); });
     }
 
     /** Returns the consumer, for example for its waker(). */

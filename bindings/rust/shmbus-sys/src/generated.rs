@@ -731,6 +731,16 @@ opaque!(bus_responder);
 
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
+pub struct bus_request_copy {
+    pub partition: i32,
+    pub offset: i64,
+    pub headers: *const bus_header,
+    pub header_count: usize,
+}
+zero_default!(bus_request_copy);
+
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
 pub struct bus_password {
     pub mechanism: bus_mechanism,
     pub iterations: i32,
@@ -964,8 +974,7 @@ extern "C" {
     pub fn bus_responder_close(responder: *mut *mut bus_responder, timeout_ms: c_int) -> c_int;
     pub fn bus_reply(responder: *mut bus_responder, request: *const bus_record, reply: *const bus_message) -> c_int;
     pub fn bus_reply_error(responder: *mut bus_responder, request: *const bus_record, text: *const c_char) -> c_int;
-    pub fn bus_reply_to(responder: *mut bus_responder, request_headers: *const bus_header, header_count: usize, reply: *const bus_message, error: *const c_char) -> c_int;
-    pub fn bus_request_has_expired(request: *const bus_record) -> bool;
+    pub fn bus_reply_to(responder: *mut bus_responder, request: *const bus_request_copy, reply: *const bus_message, error: *const c_char) -> c_int;
     pub fn bus_user_set(bus: *mut bus, user: *const c_char, passwords: *const bus_password, count: usize) -> c_int;
     pub fn bus_user_remove(bus: *mut bus, user: *const c_char, mechanism: bus_mechanism) -> c_int;
     pub fn bus_users_fetch(bus: *mut bus, user: *const c_char, users: *mut *mut bus_users) -> c_int;

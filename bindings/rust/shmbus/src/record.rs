@@ -101,12 +101,6 @@ impl Record {
         unsafe { sys::bus_record_deliveries(&self.0) }
     }
 
-    /// Returns true for a request whose timeout has passed, so that a server can skip it.
-    pub fn has_expired(&self) -> bool {
-        // SAFETY: See `topic`.
-        unsafe { sys::bus_request_has_expired(&self.0) }
-    }
-
     /// Returns a copy that does not borrow the consumer. Fails if the headers are corrupt.
     pub fn copy(&self) -> Result<OwnedRecord> {
         let own = |header: Header<'_>| (header.key.to_vec(), header.value.map(<[u8]>::to_vec));

@@ -51,8 +51,8 @@ impl Requester {
     }
 
     /// Sends a request and returns its reply. Fails with `REMOTE_ERROR` and the server's message,
-    /// with `NO_RESPONDERS` or `TIMED_OUT`, and with `WRONG_STATE` while requests of
-    /// [`start`](Self::start) are in flight.
+    /// or with `TIMED_OUT` if the request may have run. It never runs after `NO_RESPONDERS`,
+    /// `QUEUE_FULL`, or `WRONG_STATE` (requests of [`start`](Self::start) are in flight).
     pub fn request(
         &mut self,
         message: &Message<'_>,
@@ -179,7 +179,7 @@ impl Server {
             if requests.is_empty() {
                 return Ok(());
             }
-            for request in requests.iter().filter(|request| !request.has_expired()) {
+            for request in requests.iter() {
                 let reply = |value| self.responder.reply(request, &Message::new().value(&value));
                 if let Err(error) = handler(request).and_then(|value: T| Ok(reply(value)?)) {
                     // A malformed request must not end the server.

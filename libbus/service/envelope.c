@@ -1,24 +1,32 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The headers of requests and replies, and the names of reply topics; see envelope.h.
  */
-#include "reqrep/envelope.h"
+#include "service/envelope.h"
 
+#include "base/bytes.h"
 #include "base/err.h"
 #include "record/batch_iter.h"
+#include "record/crc32c.h"
 
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
-enum { HEADERS_ON_STACK = 16 };
+#define KEY(name)                                                                                  \
+    {                                                                                              \
+        name, sizeof name - 1                                                                      \
+    }
 
 /* The first three are those of Spring for Apache Kafka. */
-static const char *const keys[ENVELOPE_FIELDS] = {
-    [ENVELOPE_CORRELATION_ID] = "kafka_correlationId",
-    [ENVELOPE_REPLY_TOPIC] = "kafka_replyTopic",
-    [ENVELOPE_REPLY_PARTITION] = "kafka_replyPartition",
-    [ENVELOPE_DEADLINE] = "bus_deadline",
-    [ENVELOPE_ERROR] = "bus_error",
+static const struct {
+    const char *name;
+    size_t size;
+} keys[ENVELOPE_FIELDS] = {
+    [ENVELOPE_CORRELATION_ID] = KEY("kafka_correlationId"),
+    [ENVELOPE_REPLY_TOPIC] = KEY("kafka_replyTopic"),
+    [ENVELOPE_REPLY_PARTITION] = KEY("kafka_replyPartition"),
+    [ENVELOPE_DEADLINE] = KEY("bus_deadline"),
+    [ENVELOPE_ERROR] = KEY("bus_error"),
+    [ENVELOPE_RECEIPT] = KEY("bus_receipt"),
 };
 
 /* Returns the field that a header's key stands for, or -1. */
@@ -26,7 +34,7 @@ static int
 find_field(const void *key, size_t size)
 {
     for (int field = 0; field < ENVELOPE_FIELDS; field++)
-        if (strlen(keys[field]) == size && memcmp(keys[field], key, size) == 0)
+        if (keys[field].size == size && memcmp(keys[field].name, key, size) == 0)
             return field;
     return -1;
 }
@@ -68,33 +76,46 @@ envelope_from_headers(struct envelope *envelope, const struct bus_header *header
     }
 }
 
-int
-envelope_send(
-    const struct envelope *envelope, struct bus_topic *topic, const struct bus_message *message)
+size_t
+envelope_to_headers(
+    const struct envelope *envelope, const struct bus_message *message, struct bus_header *headers)
 {
-    if (message->header_count > (message->headers ? INT32_MAX : 0))
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid header_count %zu: %s",
-            message->header_count, message->headers ? "too many" : "headers is NULL");
-    struct bus_header few[HEADERS_ON_STACK];
-    size_t max = message->header_count + ENVELOPE_FIELDS, count = 0;
-    struct bus_header *headers = max > HEADERS_ON_STACK ? calloc(max, sizeof *headers) : few;
-    if (!headers)
-        return err_no_memory();
+    size_t count = 0;
     for (size_t i = 0; i < message->header_count; i++)
         if (find_header_field(&message->headers[i]) < 0)
             headers[count++] = message->headers[i];
     for (int field = 0; field < ENVELOPE_FIELDS; field++) {
         const struct envelope_value *value = &envelope->fields[field];
         if (value->bytes)
-            headers[count++] = (struct bus_header){keys[field], value->bytes, value->size};
+            headers[count++] = (struct bus_header){keys[field].name, value->bytes, value->size};
     }
-    struct bus_message enveloped = *message;
-    enveloped.headers = headers;
-    enveloped.header_count = count;
-    int rc = bus_send_async(topic, &enveloped);
-    if (headers != few)
-        free(headers);
-    return rc;
+    return count;
+}
+
+uint32_t
+receipt_tag(const struct envelope *request)
+{
+    const struct envelope_value *id = &request->fields[ENVELOPE_CORRELATION_ID];
+    return crc32c(id->bytes, id->size) | 1;
+}
+
+void
+receipt_encode(const struct receipt *receipt, uint8_t bytes[RECEIPT_BYTES])
+{
+    bytes_put_i32(bytes, receipt->partition);
+    bytes_put_i64(bytes + 4, receipt->offset);
+    bytes_put_i32(bytes + 12, (int32_t)receipt->tag);
+}
+
+bool
+receipt_decode(const struct envelope *reply, struct receipt *receipt)
+{
+    const uint8_t *bytes = reply->fields[ENVELOPE_RECEIPT].bytes;
+    if (reply->fields[ENVELOPE_RECEIPT].size != RECEIPT_BYTES)
+        return false;
+    *receipt = (struct receipt){
+        bytes_get_i32(bytes), bytes_get_i64(bytes + 4), (uint32_t)bytes_get_i32(bytes + 12)};
+    return receipt->partition >= 0 && receipt->offset >= 0;
 }
 
 static bool

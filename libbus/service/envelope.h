@@ -4,8 +4,8 @@
  *
  * Thread: any.
  */
-#ifndef REQREP_ENVELOPE_H
-#define REQREP_ENVELOPE_H
+#ifndef SERVICE_ENVELOPE_H
+#define SERVICE_ENVELOPE_H
 
 #include <bus/reqrep.h>
 
@@ -17,8 +17,9 @@ enum envelope_field {
     ENVELOPE_CORRELATION_ID,
     ENVELOPE_REPLY_TOPIC,
     ENVELOPE_REPLY_PARTITION, /* 4 bytes, big-endian */
-    ENVELOPE_DEADLINE,        /* 8 bytes, big-endian: milliseconds since the Unix epoch */
+    ENVELOPE_DEADLINE,        /* 8 bytes, big-endian: a timestamp; see service/leader.h */
     ENVELOPE_ERROR,
+    ENVELOPE_RECEIPT, /* struct receipt */
     ENVELOPE_FIELDS,
 };
 
@@ -38,11 +39,29 @@ void envelope_from_headers(
     struct envelope *envelope, const struct bus_header *headers, size_t count);
 
 /**
- * Sends a message with `envelope` in place of any that it has. Fails and blocks as bus_send_async()
- * does.
+ * Writes the headers of a message to `headers`, with `envelope` in place of any that the message
+ * has. Returns their number, which is at most ENVELOPE_FIELDS more than the message has.
  */
-int envelope_send(
-    const struct envelope *envelope, struct bus_topic *topic, const struct bus_message *message);
+size_t envelope_to_headers(
+    const struct envelope *envelope, const struct bus_message *message, struct bus_header *headers);
+
+/** Names the request that a reply answers. */
+struct receipt {
+    int32_t partition;
+    int64_t offset;
+    uint32_t tag; /* distinguishes the requests at one offset of a recreated or truncated log */
+};
+
+enum { RECEIPT_BYTES = 16 };
+
+/** Returns the tag for a request that has a correlation id. It is never 0. */
+uint32_t receipt_tag(const struct envelope *request);
+
+/** Encodes a receipt as the value of its header. */
+void receipt_encode(const struct receipt *receipt, uint8_t bytes[RECEIPT_BYTES]);
+
+/** Gets the receipt of a reply. Returns false if the reply has no valid one. */
+bool receipt_decode(const struct envelope *reply, struct receipt *receipt);
 
 /** Checks the name of a service, and gets its default reply topic. Returns 0 or INVALID_ARGUMENT.
  */

@@ -1,0 +1,61 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * RetainRecords, with which a requester keeps its requests and replies from being overwritten.
+ */
+#include "api/request/checks.h"
+#include "api/request/handlers.h"
+#include "base/clock.h"
+#include "base/err.h"
+#include "metadata/image.h"
+#include "metadata/origin.h"
+#include "partition/log_cache.h"
+#include "protocol/retain.h"
+#include "storage/log/retention_lease.h"
+
+/** A lease can stop the writers of a topic, so only the requesters of a service get one. */
+static int
+check_requester(const struct api_request *r, const struct topic_image *topic)
+{
+    const struct topic_image *service = origin_find_service(request_cluster(r), topic);
+    if (service) {
+        int rc = check_topic_read(r, topic);
+        return rc < 0 ? rc : check_topic_write(r, service);
+    }
+    int rc = check_topic_write(r, topic);
+    if (rc == 0 && !origin_is_service(request_cluster(r), topic))
+        return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION, "%s is not a service", topic->name);
+    return rc;
+}
+
+static int
+retain_records(struct api_request *r)
+{
+    const struct retain_records_request *request = r->message;
+    struct retain_records_response *out = r->response;
+    const struct topic_image *topic = request_find_topic(r, request->topic);
+    if (!topic)
+        return request_missing_topic(r, request->topic);
+    bool ends_lease = request->offset <= RETAIN_NOTHING;
+    struct cached_log *log;
+    struct log_bounds bounds;
+    int rc = ends_lease ? check_topic_visible(r, topic) : check_requester(r, topic);
+    if (rc < 0 || (rc = request_get_log(r, topic, request->partition, &log)) < 0 ||
+        (rc = log_bounds(log->log, &bounds)) < 0)
+        return rc;
+    out->timestamp = clock_wall_ms();
+    struct retention_lease lease = {.id = request->lease_id};
+    if (!ends_lease) {
+        out->start_offset = bounds.start_offset;
+        out->end_offset = bounds.visible_offset;
+        lease.offset = request->offset == RETAIN_FROM_END ? out->end_offset : request->offset;
+        lease.end_ms = clock_mono_ms() + RETAIN_LEASE_MS;
+    }
+    return log_set_retention_lease(log->log, &lease);
+}
+
+int
+handle_retain_records(struct api_request *r)
+{
+    struct retain_records_response *out = r->response;
+    out->error_code = request_error_code(r, retain_records(r));
+    return HANDLED_DONE;
+}

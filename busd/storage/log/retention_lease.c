@@ -1,0 +1,75 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The retention leases of a log; see retention_lease.h.
+ */
+#include "storage/log/retention_lease.h"
+
+#include "base/array.h"
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/math.h"
+#include "protocol/retain.h"
+#include "storage/log/log_internal.h"
+#include "storage/log/segments.h"
+
+enum { LEASES_MAX = 4096 };
+
+int64_t
+log_leased_offset(const struct log *log)
+{
+    int64_t offset = INT64_MAX, now_ms = clock_mono_ms();
+    /* The leases from before a restart are unknown until they are renewed, or would have ended. */
+    if (log->options.cleanup.expects_leases && !log->is_new &&
+        now_ms - log->manager->opened_ms < RETAIN_LEASE_MS)
+        return 0;
+    for (size_t i = 0; i < log->lease_count; i++)
+        if (log->leases[i].end_ms > now_ms)
+            offset = min_i64(offset, log->leases[i].offset);
+    return offset;
+}
+
+static bool
+is_blocked(const struct log *log)
+{
+    size_t surplus = log->count > 0 ? segments_over_bound(log) : 0;
+    return surplus > 0 && log->segments[surplus]->base_offset > log_leased_offset(log);
+}
+
+bool
+log_is_blocked_by_lease(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    bool result = !log->spare && is_blocked(log);
+    pthread_mutex_unlock(&log->mutex);
+    return result;
+}
+
+static int
+replace_lease(struct log *log, const struct retention_lease *lease)
+{
+    int64_t now_ms = clock_mono_ms();
+    size_t kept = 0;
+    for (size_t i = 0; i < log->lease_count; i++)
+        if (log->leases[i].id != lease->id && log->leases[i].end_ms > now_ms)
+            log->leases[kept++] = log->leases[i];
+    log->lease_count = kept;
+    if (lease->end_ms <= now_ms || !log_is_recycling(log))
+        return 0;
+    if (kept == LEASES_MAX)
+        return err_set(BUS_ERR_LIMIT_REACHED, "%s has %d active requesters", log->name, LEASES_MAX);
+    if (!ARRAY_RESERVE(log->leases, log->lease_capacity, kept + 1))
+        return err_no_memory();
+    log->leases[log->lease_count++] = *lease;
+    return 0;
+}
+
+int
+log_set_retention_lease(struct log *log, const struct retention_lease *lease)
+{
+    pthread_mutex_lock(&log->mutex);
+    bool was_blocked = is_blocked(log);
+    int rc = replace_lease(log, lease);
+    if (was_blocked && !is_blocked(log))
+        log_request_size_check(log);
+    pthread_mutex_unlock(&log->mutex);
+    return rc;
+}

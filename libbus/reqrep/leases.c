@@ -1,0 +1,208 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Acquires, renews and ends a requester's leases; see leases.h.
+ */
+#include "reqrep/leases.h"
+
+#include "base/clock.h"
+#include "base/math.h"
+#include "process/thread.h"
+#include "reqrep/replies.h"
+
+enum {
+    RENEW_MS_MIN = 2,
+    RENEW_MS_MAX = 100,
+    IDLE_MS = 1000,
+    TAKE_MS = 500, /* from the acquisition of a request until its server has read it */
+};
+
+static int
+set_lease(const struct bus_requester *self, const char *topic, int32_t partition, int64_t offset,
+    struct leader_status *status)
+{
+    const struct retain_records_request request = {
+        .topic = topic, .partition = partition, .lease_id = self->lease_id, .offset = offset};
+    return service_call_leader(self->bus, &request, status);
+}
+
+/*
+ * Returns the offset of the first request that may still wait for a server. One that is running
+ * needs no lease, and a long one would otherwise stop the service. `lock` held.
+ */
+static int64_t
+find_waiting_offset(struct bus_requester *self, int32_t index, int64_t now_ns)
+{
+    struct request_partition *partition = &self->partitions[index];
+    if (now_ns - partition->marked_ns >= TAKE_MS * NS_PER_MS) {
+        partition->taken_offset = partition->marked_offset;
+        partition->marked_offset = partition->answered_offset;
+        partition->marked_ns = now_ns;
+    }
+    for (const struct pending *each = self->table.pending; each; each = each->hh.next) {
+        if (each->deadline.key <= now_ns)
+            continue;
+        self->used_ns = now_ns;
+        if (each->partition == index && each->offset >= partition->taken_offset)
+            return each->offset;
+    }
+    return partition->next_offset;
+}
+
+/* Returns true if the log has deleted records since the last renewal. */
+static bool
+renew_requests(struct bus_requester *self, int32_t index)
+{
+    struct request_partition *partition = &self->partitions[index];
+    pthread_mutex_lock(&self->lock);
+    int64_t offset = find_waiting_offset(self, index, clock_mono_ns());
+    struct leader_status before = partition->status, status = before;
+    pthread_mutex_unlock(&self->lock);
+    int rc = set_lease(self, self->service, index, offset, &status);
+    pthread_mutex_lock(&self->lock);
+    if (status.end_offset < before.end_offset) /* the log was truncated or recreated */
+        *partition = (struct request_partition){0};
+    partition->status = status;
+    if (rc == 0)
+        partition->next_offset = max_i64(partition->next_offset, status.end_offset);
+    if (index == 0)
+        self->clock_offset_ms = clock_wall_ms() + status.skew_ms - clock_mono_ms();
+    /* The replies have had one more renewal to arrive. */
+    if (offset >= 0 && offset < min_i64(before.start_offset, status.start_offset)) {
+        in_flight_fail_range(&self->table, index, partition->answered_offset, before.start_offset,
+            "a range of requests");
+        bus_wakeup(self->consumer);
+    }
+    pthread_mutex_unlock(&self->lock);
+    return status.start_offset != before.start_offset;
+}
+
+/* Returns like renew_requests(). */
+static bool
+renew_replies(struct bus_requester *self)
+{
+    int64_t start_offset = self->reply_status.start_offset;
+    pthread_mutex_lock(&self->lock);
+    int64_t offset = self->reply_offset;
+    self->finished_bytes = 0;
+    pthread_mutex_unlock(&self->lock);
+    (void)set_lease(self, self->reply_topic, self->reply_partition, offset, &self->reply_status);
+    return self->reply_status.start_offset != start_offset;
+}
+
+/* Skips the replies to other requesters that have arrived while this one was idle. */
+static void
+skip_replies(struct bus_requester *self, int64_t end)
+{
+    int64_t position;
+    if (bus_position(self->consumer, self->reply_topic, self->reply_partition, &position) == 0 &&
+        position < end && replies_hold_lent(self))
+        (void)bus_seek(self->consumer, self->reply_topic, self->reply_partition, end);
+}
+
+void
+leases_acquire(struct bus_requester *self)
+{
+    pthread_mutex_lock(&self->lease_lock);
+    int rc = set_lease(
+        self, self->reply_topic, self->reply_partition, RETAIN_FROM_END, &self->reply_status);
+    int64_t end = rc == 0 ? self->reply_status.end_offset : RETAIN_FROM_END;
+    pthread_mutex_lock(&self->poll_lock);
+    skip_replies(self, end);
+    pthread_mutex_unlock(&self->poll_lock);
+    pthread_mutex_lock(&self->lock);
+    self->reply_offset = end;
+    for (int32_t i = 0; i < self->partition_count; i++)
+        self->partitions[i] = (struct request_partition){
+            .status.skew_ms = self->partitions[i].status.skew_ms, .next_offset = RETAIN_FROM_END};
+    pthread_mutex_unlock(&self->lock);
+    for (int32_t i = 0; i < self->partition_count; i++)
+        renew_requests(self, i);
+    pthread_mutex_lock(&self->lock);
+    self->has_leases = true;
+    self->used_ns = clock_mono_ns();
+    pthread_cond_signal(&self->changed);
+    pthread_mutex_unlock(&self->lock);
+    pthread_mutex_unlock(&self->lease_lock);
+}
+
+static void
+release_all(const struct bus_requester *self)
+{
+    struct leader_status status;
+    int rc = set_lease(self, self->reply_topic, self->reply_partition, RETAIN_NOTHING, &status);
+    for (int32_t i = 0; i < self->partition_count && rc == 0; i++)
+        rc = set_lease(self, self->service, i, RETAIN_NOTHING, &status);
+}
+
+/* Renews the leases, and ends them if the requester is idle. Returns like renew_requests(). */
+static bool
+renew_all(struct bus_requester *self)
+{
+    pthread_mutex_lock(&self->lease_lock);
+    int64_t started_ns = clock_mono_ns();
+    if (pthread_mutex_trylock(&self->poll_lock) == 0) {
+        replies_drain(self);
+        pthread_mutex_unlock(&self->poll_lock);
+    }
+    bool has_deleted = renew_replies(self);
+    for (int32_t i = 0; i < self->partition_count; i++)
+        has_deleted |= renew_requests(self, i);
+    pthread_mutex_lock(&self->lock);
+    bool is_idle = started_ns - self->used_ns >= IDLE_MS * NS_PER_MS;
+    if (is_idle)
+        self->has_leases = false;
+    pthread_mutex_unlock(&self->lock);
+    if (is_idle)
+        release_all(self);
+    pthread_mutex_unlock(&self->lease_lock);
+    return has_deleted;
+}
+
+/* Waits until a renewal is due. Returns false if the thread must end. */
+static bool
+await_renewal(struct bus_requester *self, int64_t pause_ms)
+{
+    pthread_mutex_lock(&self->lock);
+    while (!self->has_leases && !self->is_stopping)
+        pthread_cond_wait(&self->changed, &self->lock);
+    int64_t until_ns = clock_mono_ns() + pause_ms * NS_PER_MS;
+    const struct timespec until = {
+        .tv_sec = until_ns / 1000000000, .tv_nsec = until_ns % 1000000000};
+    if (!self->is_stopping && self->finished_bytes < LEASE_ADVANCE_BYTES)
+        pthread_cond_timedwait(&self->changed, &self->lock, &until);
+    bool continues = !self->is_stopping;
+    pthread_mutex_unlock(&self->lock);
+    return continues;
+}
+
+/* The pause follows the rate at which the topics wrap, so that writers rarely wait for a lease. */
+static void *
+run_thread(void *arg)
+{
+    for (int64_t pause_ms = RENEW_MS_MAX; await_renewal(arg, pause_ms);)
+        pause_ms = renew_all(arg) ? max_i64(pause_ms / 4, RENEW_MS_MIN)
+                                  : min_i64(pause_ms * 2, RENEW_MS_MAX);
+    return NULL;
+}
+
+int
+leases_start(struct bus_requester *self)
+{
+    /* The log callback runs on this thread. */
+    int errnum = thread_start(&self->thread, THREAD_STACK_DEFAULT, run_thread, self);
+    self->has_thread = errnum == 0;
+    return errnum == 0 ? 0 : err_sys(errnum, "start the requester's thread");
+}
+
+void
+leases_stop(struct bus_requester *self)
+{
+    if (!self->has_thread)
+        return;
+    pthread_mutex_lock(&self->lock);
+    self->is_stopping = true;
+    pthread_cond_signal(&self->changed);
+    pthread_mutex_unlock(&self->lock);
+    pthread_join(self->thread, NULL);
+    if (self->has_leases)
+        release_all(self);
+}

@@ -1,0 +1,111 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Matches replies with requests; see replies.h.
+ */
+#include "reqrep/replies.h"
+
+#include "base/math.h"
+
+#include <string.h>
+
+enum {
+    OVERHEAD_BYTES = 200,      /* of a request in the log, roughly */
+    DRAIN_RECORDS_MAX = 32768, /* the application may be waiting for the lock */
+};
+
+/* The text goes to logs and terminals, so it loses its control characters. */
+static int
+remote_error(const struct envelope_value *error)
+{
+    char text[ERR_TEXT_BYTES_MAX];
+    size_t size = error->size < sizeof text ? error->size : sizeof text - 1;
+    memcpy(text, error->bytes, size);
+    for (size_t i = 0; i < size; i++)
+        if ((unsigned char)text[i] < ' ' || text[i] == 0x7f)
+            text[i] = ' ';
+    return err_set(BUS_ERR_REMOTE_ERROR, "%.*s", (int)size, text);
+}
+
+void
+replies_on_reset(void *context, const char *topic, int32_t partition, int64_t from, int64_t to)
+{
+    struct bus_requester *self = context;
+    (void)topic, (void)partition;
+    pthread_mutex_lock(&self->lock);
+    self->has_skipped_replies |= self->reply_offset >= 0 && to > from;
+    self->reply_offset = to;
+    pthread_mutex_unlock(&self->lock);
+}
+
+static void
+apply_receipt(struct bus_requester *self, const struct envelope *reply)
+{
+    struct receipt receipt;
+    if (!receipt_decode(reply, &receipt) || receipt.partition >= self->partition_count)
+        return;
+    struct request_partition *partition = &self->partitions[receipt.partition];
+    partition->answered_offset = max_i64(partition->answered_offset, receipt.offset);
+    if (self->has_skipped_replies)
+        in_flight_fail_range(
+            &self->table, receipt.partition, 0, receipt.offset, "a range of replies");
+    self->has_skipped_replies = false;
+}
+
+static enum replies_status
+take_reply(struct bus_requester *self, struct bus_record *record, struct bus_request_result *result)
+{
+    struct envelope envelope;
+    envelope_from_record(&envelope, record);
+    apply_receipt(self, &envelope);
+    struct pending *pending = in_flight_match(&self->table, &envelope);
+    self->reply_offset = record->offset + 1;
+    self->finished_bytes += OVERHEAD_BYTES + record->value_size + (pending ? pending->bytes : 0);
+    if (self->finished_bytes >= LEASE_ADVANCE_BYTES && self->has_leases)
+        pthread_cond_signal(&self->changed);
+    if (!pending)
+        return REPLIES_OTHER;
+    const struct envelope_value *text = &envelope.fields[ENVELOPE_ERROR];
+    int error = text->bytes ? remote_error(text) : 0;
+    if (result) {
+        self->lent = *record;
+        *result = (struct bus_request_result){.id = pending->id, .error = error, .reply = *record};
+        in_flight_remove(&self->table, pending);
+    } else {
+        record->topic = self->reply_topic; /* it outlasts the assignment */
+        in_flight_save_result(&self->table, pending, error, record);
+    }
+    return REPLIES_OWN;
+}
+
+int
+replies_read(struct bus_requester *self, struct bus_request_result *result, int timeout_ms)
+{
+    struct bus_record record;
+    int rc = bus_poll(self->consumer, &record, 1, timeout_ms);
+    pthread_mutex_lock(&self->lock);
+    self->is_reply_topic_deleted |= rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    if (rc > 0)
+        rc = (int)take_reply(self, &record, result);
+    pthread_mutex_unlock(&self->lock);
+    return rc;
+}
+
+bool
+replies_hold_lent(struct bus_requester *self)
+{
+    if (self->lent.topic && bus_record_hold(self->consumer, &self->lent, &self->hold) < 0)
+        return false;
+    self->lent.topic = NULL;
+    return true;
+}
+
+void
+replies_drain(struct bus_requester *self)
+{
+    int rc = self->poll_error == 0 && replies_hold_lent(self);
+    for (int i = 0; i < DRAIN_RECORDS_MAX && rc > 0; i++)
+        rc = replies_read(self, NULL, 0);
+    if (rc < 0) {
+        self->poll_error = rc;
+        err_save(self->poll_error_text, sizeof self->poll_error_text);
+    }
+}

@@ -1,0 +1,70 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * struct bus_requester, which the application's thread shares with the thread of leases.h and with
+ * the producer's delivery callback. Its locks are taken in the order of their declarations.
+ */
+#ifndef REQREP_REQUESTER_H
+#define REQREP_REQUESTER_H
+
+#include "base/err.h"
+#include "client/bus.h"
+#include "reqrep/in_flight.h"
+#include "service/leader.h"
+
+/** What the requester knows of one partition of the requests. */
+struct request_partition {
+    struct leader_status status; /* from the last renewal */
+    int64_t next_offset; /* later requests get at least this offset; RETAIN_FROM_END if unknown */
+    /* Servers take requests in order. So the requests before the newest receipt are taken, and a
+     * while later their servers have read them. These offsets are from now, from `marked_ns`, and
+     * from the mark before. */
+    int64_t answered_offset, marked_offset, taken_offset;
+    int64_t marked_ns;
+};
+
+struct bus_requester {
+    /* Constant. */
+    unsigned fork_depth; /* of the process that opened the handle */
+    struct bus *bus;
+    struct bus_producer *producer;
+    struct bus_topic *requests;
+    char service[REPLY_TOPIC_BYTES_MAX], reply_topic[REPLY_TOPIC_BYTES_MAX];
+    int64_t lease_id;
+    int32_t partition_count;
+    pthread_t thread;
+    bool has_thread;
+
+    /* The application's. */
+    struct saved_result *returned; /* owned: the last result, if it was a saved one */
+    int64_t served_until_ns;       /* requests need no check for servers before this time */
+    int64_t missed_ns;             /* when the last check found no server, or 0 */
+    unsigned reads;
+    _Atomic bool is_woken;
+
+    pthread_mutex_t lease_lock; /* held during the calls to the leaders */
+    int32_t reply_partition;    /* only the application changes it */
+    struct leader_status reply_status;
+
+    pthread_mutex_t poll_lock;
+    struct bus_consumer *consumer;
+    struct bus_record lent; /* the application's reply, if the next poll would invalidate it */
+    struct bus_hold *hold;  /* owned: keeps that reply valid instead */
+    int poll_error;         /* of the thread's poll, for the application */
+    char poll_error_text[ERR_TEXT_BYTES_MAX];
+
+    pthread_mutex_t lock;
+    pthread_cond_t changed; /* wakes the thread */
+    struct in_flight table;
+    struct request_partition *partitions; /* owned */
+    int64_t reply_offset;                 /* the next one to read; RETAIN_FROM_END if unknown */
+    int64_t clock_offset_ms;              /* from the monotonic clock to the leader's wall clock */
+    int64_t used_ns;                      /* when a request was last known to be in flight */
+    size_t finished_bytes;                /* of requests and replies, since the last renewal */
+    bool has_leases, is_stopping;
+    bool has_skipped_replies;    /* since the last receipt */
+    bool is_reply_topic_deleted; /* the next request assigns it again */
+};
+
+/** The leases advance after this many finished bytes, which is the size of a default segment. */
+enum { LEASE_ADVANCE_BYTES = 1 << 20 };
+
+#endif

@@ -1,0 +1,187 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Decides which requests a server runs; see filter.h.
+ */
+#include "service/filter.h"
+
+#include "base/bytes.h"
+#include "base/err.h"
+#include "reader/partition_reader.h"
+#include "service/answered.h"
+#include "service/leader.h"
+#include "service/registry.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    SKEW_VALID_TO_RUN_MS = 10000,
+    SKEW_VALID_TO_SKIP_MS = 100,
+    WARNING_INTERVAL_MS = 60000,
+};
+
+enum receipts_state {
+    RECEIPTS_UNKNOWN,
+    /* Requests are delivered in order, so one before the newest receipt was delivered before. */
+    RECEIPTS_BEFORE_DELIVERY,
+    /* Other workers may have answered later requests since this one has acquired its own. */
+    RECEIPTS_AFTER_DELIVERY,
+};
+
+struct request_filter {
+    struct request_filter *next;
+    const struct reader_context *context;
+    struct answered answered;
+    enum receipts_state state;
+    uint64_t handovers;
+    bool has_loaded_in_poll;
+    int64_t skew_ms;
+    int64_t measured_ms, warned_ms; /* by the wall clock, so that a step of it ends the interval */
+    char service[];
+};
+
+static struct request_filter *
+find_filter(struct request_filter *list, const char *topic)
+{
+    while (list && strcmp(list->service, topic) != 0)
+        list = list->next;
+    return list;
+}
+
+int
+request_filter_add(
+    struct request_filter **list, const struct reader_context *context, const char *topic)
+{
+    struct request_filter *filter = find_filter(*list, topic);
+    if (filter)
+        filter->state = RECEIPTS_UNKNOWN;
+    if (filter || !service_is_served(topic))
+        return 0;
+    size_t size = strlen(topic) + 1;
+    if (!(filter = calloc(1, sizeof *filter + size)))
+        return err_no_memory();
+    memcpy(filter->service, topic, size);
+    filter->context = context;
+    filter->next = *list;
+    *list = filter;
+    return 0;
+}
+
+void
+request_filter_free(struct request_filter **list)
+{
+    for (struct request_filter *filter; (filter = *list); free(filter)) {
+        *list = filter->next;
+        answered_clear(&filter->answered);
+    }
+}
+
+/* Returns true, and restarts the interval, if it has passed. */
+static bool
+restart_if_due(int64_t *since_ms, int64_t now_ms, int64_t interval_ms)
+{
+    bool is_due = *since_ms == 0 || now_ms < *since_ms || now_ms - *since_ms >= interval_ms;
+    if (is_due)
+        *since_ms = now_ms;
+    return is_due;
+}
+
+static void
+load_receipts(struct request_filter *filter, enum receipts_state state)
+{
+    const struct reader_context *context = filter->context;
+    int rc = answered_load(
+        &filter->answered, context, filter->service, bus_request_deadline_ns(context->bus));
+    if (rc == 0)
+        service_measure_skew(
+            context->bus, filter->service, bus_request_deadline_ns(context->bus), &filter->skew_ms);
+    bool must_wait = reader_is_transient(rc) || rc == -BUS_ERR_NO_MEMORY;
+    filter->state = must_wait ? RECEIPTS_UNKNOWN : state;
+    if (rc < 0 && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION &&
+        restart_if_due(&filter->warned_ms, clock_wall_coarse_ms(), WARNING_INTERVAL_MS))
+        client_log(context->bus, BUS_LOG_WARNING,
+            "service %s: cannot read the earlier replies, so the server %s: %s", filter->service,
+            must_wait ? "waits" : "may repeat answered requests", err_text());
+}
+
+bool
+request_filter_prepare(struct request_filter *list)
+{
+    for (struct request_filter *filter = list; filter; filter = filter->next) {
+        filter->has_loaded_in_poll = false;
+        if (filter->state == RECEIPTS_UNKNOWN && conn_is_connected(filter->context->bus->conn))
+            load_receipts(filter, RECEIPTS_BEFORE_DELIVERY);
+        if (filter->state == RECEIPTS_UNKNOWN)
+            return false;
+    }
+    return true;
+}
+
+static bool
+has_expired(struct request_filter *filter, const struct bus_record *record,
+    const struct envelope_value *deadline)
+{
+    if (deadline->size != sizeof(int64_t))
+        return false;
+    struct bus *bus = filter->context->bus;
+    int64_t deadline_ms = bytes_get_i64(deadline->bytes), now_ms = clock_wall_coarse_ms();
+    int64_t valid_ms =
+        deadline_ms <= now_ms + filter->skew_ms ? SKEW_VALID_TO_SKIP_MS : SKEW_VALID_TO_RUN_MS;
+    if (restart_if_due(&filter->measured_ms, now_ms, valid_ms)) {
+        service_measure_skew(bus, filter->service, reader_deadline_ns(), &filter->skew_ms);
+        filter->measured_ms = now_ms = clock_wall_coarse_ms();
+    }
+    if (deadline_ms > now_ms + filter->skew_ms)
+        return false;
+    if (restart_if_due(&filter->warned_ms, now_ms, WARNING_INTERVAL_MS))
+        client_log(bus, BUS_LOG_WARNING,
+            "%s-%d: skipping requests from offset %lld that have expired by the leader's clock: "
+            "add servers, or raise the timeout of the requests",
+            record->topic, record->partition, (long long)record->offset);
+    return true;
+}
+
+/* Returns NULL for a partition that the last load has not found. */
+static struct answered_partition *
+find_partition(const struct request_filter *filter, int32_t partition)
+{
+    return partition < filter->answered.count ? &filter->answered.partitions[partition] : NULL;
+}
+
+enum request_action
+request_filter_check(
+    struct request_filter *list, const struct bus_record *record, uint64_t handovers)
+{
+    struct request_filter *filter = find_filter(list, record->topic);
+    if (!filter)
+        return REQUEST_RUN;
+    struct envelope envelope;
+    envelope_from_record(&envelope, record);
+    if (!envelope.fields[ENVELOPE_CORRELATION_ID].bytes)
+        return REQUEST_RUN;                     /* the reply then reports that it is no request */
+    uint32_t deliveries = record->private_bits; /* 0 unless the consumer is a worker */
+    struct answered_partition *partition = find_partition(filter, record->partition);
+    bool may_be_repeated =
+        deliveries > 1 || handovers != filter->handovers ||
+        (partition ? record->offset < partition->next_offset : filter->answered.count > 0);
+    if (may_be_repeated && !filter->has_loaded_in_poll) {
+        filter->handovers = handovers;
+        filter->has_loaded_in_poll = true;
+        load_receipts(filter, deliveries > 0 ? RECEIPTS_AFTER_DELIVERY : RECEIPTS_BEFORE_DELIVERY);
+        partition = find_partition(filter, record->partition);
+    }
+    if (filter->state == RECEIPTS_UNKNOWN)
+        return REQUEST_DEFER;
+    if (partition) {
+        partition->next_offset = record->offset + 1;
+        int64_t delivered_end =
+            filter->state == RECEIPTS_BEFORE_DELIVERY ? partition->newest : partition->oldest;
+        /* A group delivers a request again as soon as its server fails, so a receipt would be new.
+         */
+        bool may_have_lost_receipt =
+            filter->answered.is_partial && deliveries <= 1 && record->offset < delivered_end;
+        if (may_have_lost_receipt || answered_contains(partition, record->offset, &envelope))
+            return REQUEST_SKIP;
+    }
+    return has_expired(filter, record, &envelope.fields[ENVELOPE_DEADLINE]) ? REQUEST_SKIP
+                                                                            : REQUEST_RUN;
+}

@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Keeps a server from running requests that are answered or have expired.
+ *
+ * The filter reads the receipts only when a request may have been delivered before: when the server
+ * starts, goes back, or takes over from another one. In between, a request costs no call to busd.
+ *
+ * Thread: the consumer's.
+ */
+#ifndef SERVICE_FILTER_H
+#define SERVICE_FILTER_H
+
+#include "reader/context.h"
+
+/** The filter of one service, and the head of a list of them. */
+struct request_filter;
+
+/**
+ * Adds a filter to the list if this process serves `topic` and the list has none for it. `context`
+ * must outlive the list. Returns 0 or NO_MEMORY. Blocks: no.
+ */
+int request_filter_add(
+    struct request_filter **list, const struct reader_context *context, const char *topic);
+
+/** Frees the list. */
+void request_filter_free(struct request_filter **list);
+
+/**
+ * Call it before each poll. Returns false if the consumer must not read, because the receipts are
+ * unavailable at present. Blocks: up to `request.timeout.ms` until they have been read.
+ */
+bool request_filter_prepare(struct request_filter *list);
+
+enum request_action {
+    REQUEST_RUN,
+    REQUEST_SKIP,
+    REQUEST_DEFER, /* the receipts are unavailable: read the request again */
+};
+
+/**
+ * Decides on a record of any topic. `handovers` must change whenever the consumer may get the
+ * requests of another server as first deliveries. Blocks: like request_filter_prepare(), and now
+ * and then up to half a second for the leader's clock.
+ */
+enum request_action request_filter_check(
+    struct request_filter *list, const struct bus_record *record, uint64_t handovers);
+
+#endif

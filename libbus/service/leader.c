@@ -1,0 +1,60 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Sends RetainRecords; see leader.h.
+ */
+#include "service/leader.h"
+
+#include "base/clock.h"
+#include "base/math.h"
+#include "client/router.h"
+
+enum { REMOTE_CALL_MS = 1000 };
+
+static int16_t
+retain_error(const void *response)
+{
+    return ((const struct retain_records_response *)response)->error_code;
+}
+
+static int
+call_leader(struct bus *bus, const struct retain_records_request *request, int64_t deadline_ns,
+    struct leader_status *status)
+{
+    const struct routed_call call = {API_RETAIN_RECORDS, request, 0, retain_error};
+    struct conn_response *response;
+    int64_t sent_ms = clock_wall_ms();
+    int rc =
+        router_call_leader(bus, request->topic, request->partition, &call, deadline_ns, &response);
+    if (rc < 0)
+        return rc;
+    const struct retain_records_response *body = response->message;
+    int64_t leader_ms = min_i64(max_i64(body->timestamp, 0), INT64_MAX / 2);
+    int64_t own_ms = min_i64(max_i64(leader_ms, sent_ms), clock_wall_ms());
+    if ((rc = conn_server_error(body->error_code, NULL)) == 0)
+        *status = (struct leader_status){body->start_offset, body->end_offset, leader_ms - own_ms};
+    conn_response_free(&response);
+    return rc;
+}
+
+int
+service_call_leader(
+    struct bus *bus, const struct retain_records_request *request, struct leader_status *status)
+{
+    struct partition_route route;
+    int64_t deadline_ns = clock_mono_ns() + SERVICE_CALL_MS * NS_PER_MS;
+    int rc =
+        router_find_leader(bus, request->topic, request->partition, false, deadline_ns, &route);
+    if (rc < 0)
+        return rc;
+    if (route.leader != router_local_node(bus))
+        deadline_ns = clock_mono_ns() + REMOTE_CALL_MS * NS_PER_MS;
+    return call_leader(bus, request, deadline_ns, status);
+}
+
+void
+service_measure_skew(struct bus *bus, const char *service, int64_t deadline_ns, int64_t *skew_ms)
+{
+    const struct retain_records_request request = {.topic = service, .offset = RETAIN_NOTHING};
+    struct leader_status status = {0};
+    if (call_leader(bus, &request, deadline_ns, &status) == 0)
+        *skew_ms = status.skew_ms;
+}

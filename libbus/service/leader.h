@@ -1,0 +1,31 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The client side of RetainRecords, whose response also has the leader's wall clock. Requesters and
+ * servers both measure deadlines by the clock of the leader of the service's partition 0.
+ */
+#ifndef SERVICE_LEADER_H
+#define SERVICE_LEADER_H
+
+#include "client/bus.h"
+#include "protocol/retain.h"
+
+/** Local requests work without busd, so they wait only this long for a call to it. */
+enum { SERVICE_CALL_MS = 100 };
+
+struct leader_status {
+    int64_t start_offset, end_offset; /* 0 for RETAIN_NOTHING */
+    int64_t skew_ms; /* how far the leader's clock is ahead, at least; 0 if the clocks may agree */
+};
+
+/**
+ * Sends the request, and sets `status` on success. Fails as router_call_leader() does, or with the
+ * leader's error. Thread: any. Blocks: up to SERVICE_CALL_MS for the local broker, and up to a
+ * second for another one.
+ */
+int service_call_leader(
+    struct bus *bus, const struct retain_records_request *request, struct leader_status *status);
+
+/** Updates `skew_ms` if the leader responds. Thread: any. Blocks: until `deadline_ns`. */
+void service_measure_skew(
+    struct bus *bus, const char *service, int64_t deadline_ns, int64_t *skew_ms);
+
+#endif
