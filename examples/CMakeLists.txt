@@ -15,3 +15,9 @@ target_link_libraries(hello-cpp PRIVATE shmbus::shmbus)
 
 add_executable(camera frames/camera.cpp)
 target_link_libraries(camera PRIVATE shmbus::shmbus)
+
+add_executable(worker-c workers/worker.c)
+target_link_libraries(worker-c PRIVATE shmbus::bus)
+
+add_executable(worker-cpp workers/worker.cpp)
+target_link_libraries(worker-cpp PRIVATE shmbus::shmbus)

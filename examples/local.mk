@@ -13,4 +13,7 @@ EXTRA_DIST += \
 	examples/kafkajs/consumer.c \
 	examples/kafkajs/producer.js \
 	examples/request_reply/client.rs \
-	examples/request_reply/server.rs
+	examples/request_reply/server.rs \
+	examples/workers/worker.c \
+	examples/workers/worker.cpp \
+	examples/workers/worker.rs

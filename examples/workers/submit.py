@@ -1,13 +1,14 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Submits each of its arguments as a job for worker.py."""
+"""Submits each argument NAME=SECONDS as a job, which takes that long and writes results/NAME."""
 
 import sys
 
 import shmbus
 
 with shmbus.AdminClient() as admin:
-    admin.create_topic("jobs", exist_ok=True)
+    admin.ensure_queue("jobs")  # the jobs then wait for the first worker, however long that takes
 with shmbus.Producer() as producer:
-    for number in sys.argv[1:]:
-        producer.produce("jobs", number, key=f"job-{number}")
+    for argument in sys.argv[1:]:
+        name, _, seconds = argument.partition("=")
+        producer.produce("jobs", seconds, key=name)

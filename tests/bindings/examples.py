@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds the examples as a user does, against an installed library, and runs them."""
 
+import concurrent.futures
 import os
 import shutil
 import signal
@@ -14,6 +15,8 @@ toolchain.skip_if_sanitized()
 EXAMPLES = harness.SOURCE / "examples"
 # Only these parts, because a complete installation relinks programs that other tests are running.
 INSTALL = ["busincludeHEADERS", "libLTLIBRARIES", "pkgconfigDATA", "cxxincludeHEADERS", "cmakeDATA"]
+# With SHMBUS_ROUNDS, busd has the default lock too, so that the long job takes over half a minute.
+LOCK_S = 30 if "SHMBUS_ROUNDS" in os.environ else 6
 greetings = []
 
 
@@ -70,6 +73,54 @@ def request_reply():
     assert tools.run("target/debug/client", "again") == "AGAIN\n"
 
 
+def queue(*command):
+    settings = {} if LOCK_S == 30 else {"group.share.record.lock.duration.ms": LOCK_S * 1000}
+    with harness.Bus(settings=settings) as bus:
+        bus.start()
+        env, results = {**tools.env, "BUS_SOCKET": str(bus.socket)}, bus.directory / "results"
+
+        def submit(*jobs):
+            tools.run(sys.executable, EXAMPLES / "workers/submit.py", *jobs, BUS_SOCKET=bus.socket)
+
+        def until(predicate, what):
+            harness.until(predicate, what, detail=lambda: [each.tail() for each in workers])
+
+        def runs(name):
+            return sum(each.lines().count(f"running {name}") for each in workers)
+
+        def counts():
+            (row,) = bus.json("queue", "describe", "jobs")
+            return row["waiting"] + row["running"] + row["delayed"], row["dead"]
+
+        submit("a=0", "poison=soon", "b=0")
+        workers = [bus.spawn(["env", "-C", bus.directory, *command], w, env=env) for w in "xy"]
+        until(lambda: min(runs("a"), runs("b")) >= 2, "retries during the outage")
+        results.mkdir()
+        until(lambda: counts() == (0, 1), "the end of the first jobs")
+        submit(f"long={LOCK_S + 2}")
+        until(lambda: runs("long"), "the long job")
+        bus.kill()
+        bus.start()
+        submit("c=0")
+        until(lambda: len(os.listdir(results)) == 4 and counts() == (0, 1), "all results")
+        assert runs("long") == runs("c") == 1 and all(each.alive() for each in workers)
+        assert bus.busctl("consume", "-e", "-f", "%k=%s", "jobs.dead").stdout == "poison=soon"
+        bus.wait_problem("dead_letters")
+
+
+def queues(workers):
+    """The cases mostly wait, so they run at the same time."""
+    with concurrent.futures.ThreadPoolExecutor(len(workers)) as pool:
+        started = {
+            language: pool.submit(queue, *command)
+            for language, (needs, *command) in workers.items()
+            if all({**needs, **PYTHON}.values())
+        }
+        for language, (needs, *_) in workers.items():
+            name = f"a worker in {language} survives an outage, a bad and a long job, and a restart"
+            toolchain.case(name, lambda: started[language].result(), needs={**needs, **PYTHON})
+
+
 def kafkajs():
     consumer = tools.spawn(tools.directory / "cmake/orders")
     consumer.until(lambda _: "orders" in tools.bus.busctl("topic", "list").stdout, "the topic")
@@ -82,8 +133,8 @@ def kafkajs():
 
 
 def all_are_covered():
-    tested = {"frames", "hello", "kafkajs", "request_reply"}
-    tested |= {"exactly_once", "latest", "workers"}  # by bindings/python/tests
+    tested = {"frames", "hello", "kafkajs", "request_reply", "workers"}
+    tested |= {"exactly_once", "latest"}  # by bindings/python/tests
     present = {path.name for path in EXAMPLES.iterdir() if path.is_dir()} - {"build", "target"}
     assert present == tested, present ^ tested
 
@@ -108,5 +159,13 @@ with toolchain.started(listeners="127.0.0.1:0") as tools:
     toolchain.case("hello in Rust", hello, "Rust", "target/debug/hello", needs=RUST)
     toolchain.case("frames", frames, needs={**CMAKE, **PYTHON, "python3-numpy": numpy_python})
     toolchain.case("request and reply", request_reply, needs=RUST)
+    queues(
+        {
+            "C": (CMAKE, tools.directory / "cmake/worker-c"),
+            "C++": (CMAKE, tools.directory / "cmake/worker-cpp"),
+            "Python": (PYTHON, sys.executable, EXAMPLES / "workers/worker.py"),
+            "Rust": (RUST, tools.directory / "target/debug/worker"),
+        }
+    )
     toolchain.case("kafkajs", kafkajs, needs={**CMAKE, "kafkajs": has_kafkajs})
 tap.done()

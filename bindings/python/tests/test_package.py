@@ -7,7 +7,7 @@ import re
 import shutil
 import sys
 
-from support import BUILD, SOURCE, BusTest, harness, need, shmbus
+from support import BUILD, SOURCE, BusTest, need, shmbus
 
 PROJECT = SOURCE / "bindings/python"
 
@@ -72,12 +72,3 @@ class PackageTest(BusTest):
         self.assertEqual(self.example("latest/latest.py", "a=1", "b=2", "c=3"), "a=1\nb=2\nc=3\n")
         self.admin.compact("latest")
         self.assertEqual(self.example("latest/latest.py", "a=4", "c="), "a=4\nb=2\n")
-
-    def test_example_of_a_queue(self):
-        command = [sys.executable, SOURCE / "examples/workers/worker.py"]
-        workers = [self.bus.spawn(command, "worker", env=self.environment()) for _ in "ab"]
-        self.example("workers/submit.py", "no number", *range(1, 21))
-        results = lambda: sorted(line for worker in workers for line in worker.lines())
-        harness.until(lambda: len(results()) == 20, "the results")
-        self.assertEqual(results(), sorted(f"job-{n}: {n * n}" for n in range(1, 21)))
-        self.assertTrue(all(worker.alive() for worker in workers))

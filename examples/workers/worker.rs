@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Runs the jobs of submit.py, until Ctrl-C. Run any number of workers, and kill any of them.
+
+use shmbus::{Bus, Config, Job, Queue};
+use std::{fs, str, thread, time::Duration};
+
+fn parse(job: &Job<'_>) -> Option<(String, u64)> {
+    let name = str::from_utf8(job.key()?).ok()?;
+    let seconds = str::from_utf8(job.value()?).ok()?.parse().ok()?;
+    let is_valid = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric());
+    is_valid.then(|| (name.to_owned(), seconds))
+}
+
+fn run_job(job: Job<'_>) -> shmbus::Result<()> {
+    let (name, seconds) = match parse(&job) {
+        Some(parsed) => parsed,
+        None => return job.reject(), // no retry would help, so it becomes a dead letter
+    };
+    println!("running {name}");
+    thread::sleep(Duration::from_secs(seconds));
+    if let Err(error) = fs::write(format!("results/{name}"), "") {
+        eprintln!("cannot write the result: {error}");
+        return job.retry(Duration::ZERO); // after a delay that grows with each failure
+    }
+    job.accept()
+}
+
+fn main() -> shmbus::Result<()> {
+    let bus = Bus::open(&Config::new())?;
+    let mut queue = Queue::new(&bus, "jobs", &Config::new())?;
+    while let Some(job) = queue.poll(None)? {
+        if let Err(error) = run_job(job) {
+            eprintln!("the job may run again: {error}");
+        }
+    }
+    Ok(())
+}
