@@ -164,6 +164,10 @@ class Fixture:
         if name in ("OpenSegment", "DetachPartition", "ReportStall"):
             attached = self.call("AttachPartition", client=client, access=2)
             return {"generation": attached["generation"]}
+        if name == "RetainRecords":
+            for topic in "service", "service.replies":  # they exist after the first time
+                self.request("CreateTopics", **self.topic_values(topic))
+            return {"topic": "service"}
         if name == "RevokeToken":
             self.try_call("InviteBroker")  # fails if earlier requests have left too many tokens
             return {"id": self.call("ListTokens")["tokens"][0]["id"]}
