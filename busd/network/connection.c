@@ -31,9 +31,9 @@ enum {
      * smallest read buffer, so they take little of clients.max.bytes. */
     PRE_AUTH_FRAME_BYTES_MAX = 8192,
     PRE_AUTH_REQUESTS_MAX = 16,
-    KEPT_BYTES_MAX = 2 << 20,  /* read buffer that a busy connection keeps between requests */
-    ARRIVAL_BYTES_PER_MS = 16, /* minimum transfer rate; extends timeouts for large frames */
-    EVENTS_UNKNOWN = 1 << 16,  /* a poll error stops polling, so force an update */
+    KEPT_BYTES_MAX = 2 << 20, /* read buffer that a busy connection keeps between requests */
+    ARRIVAL_BYTES_PER_MS = 4, /* minimum transfer rate; extends timeouts for large frames */
+    EVENTS_UNKNOWN = 1 << 16, /* a poll error stops polling, so force an update */
 };
 
 static struct connection *

@@ -32,7 +32,7 @@ IDLE_BYTES_MAX = 32 << 10
 SEND_CHUNK_BYTES, VERIFY_CHUNK_BYTES = 1 << 20, 2 << 20
 BATCHES, BATCH_RECORDS = 32, 1000
 VALUE = b"any bytes" * 88
-SLOW_BYTES_PER_S = 5000
+SLOW_BYTES_PER_S = 1500
 # A segment size that exceeds the socket buffers.
 LARGE = {"log.segment.bytes": 64 << 20}
 
