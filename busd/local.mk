@@ -427,6 +427,7 @@ libbusd_la_SOURCES += \
 	busd/coordinator/offsets/expiration.h \
 	busd/coordinator/offsets/node.c \
 	busd/coordinator/offsets/node.h \
+	busd/coordinator/offsets/links.h \
 	busd/coordinator/offsets/offsets.c \
 	busd/coordinator/offsets/offsets.h \
 	busd/coordinator/offsets/offsets_internal.h \
@@ -675,6 +676,8 @@ libbusd_la_SOURCES += \
 	busd/api/status/health_survey.h \
 	busd/api/status/health_transactions.c \
 	busd/api/status/health_unusable.c \
+	busd/api/status/links.c \
+	busd/api/status/links.h \
 	busd/api/status/renewal.c \
 	busd/api/status/renewal.h \
 	busd/api/status/viewer.h \
@@ -739,6 +742,7 @@ libbusd_la_SOURCES += \
 	busd/http/internal.h \
 	busd/http/login.c \
 	busd/http/metrics_broker.c \
+	busd/http/metrics_links.c \
 	busd/http/metrics_page.c \
 	busd/http/metrics_page.h \
 	busd/http/request.c \

@@ -57,6 +57,8 @@ libbase_la_SOURCES += \
 	libbus/text/base64.c \
 	libbus/text/base64.h \
 	libbus/text/dead_letter_topic.h \
+	libbus/text/link_status.c \
+	libbus/text/link_status.h \
 	libbus/text/memory_topic.c \
 	libbus/text/memory_topic.h \
 	libbus/text/topic_pattern.c \

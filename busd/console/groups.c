@@ -4,6 +4,7 @@
 #include "api/group/committed_offset.h"
 #include "api/group/group_authorize.h"
 #include "api/request/checks.h"
+#include "api/status/links.h"
 #include "base/err.h"
 #include "console/view.h"
 #include "coordinator/group/consumer.h"
@@ -143,13 +144,31 @@ add_group(struct listing *l, const char *id, struct group_summary summary)
     return entry;
 }
 
+static void
+describe_link(struct view *view, json_t *entry, const char *id)
+{
+    const struct viewer viewer = {
+        .request = {.api = view->request.api, .session = view->request.session}};
+    struct link_view link;
+    const struct link_status *s = &link.status;
+    if (links_find(&viewer, id, &link))
+        view_set(view, entry, "link",
+            json_pack("{ss sI sI sI sI sI s[sss]}", "state", link.state, "silence_ms",
+                (json_int_t)link.silence_ms, "lag", (json_int_t)s->lag, "waiting",
+                (json_int_t)s->waiting, "skipped", (json_int_t)s->skipped, "dead_letters",
+                (json_int_t)s->dead_letters, "problems", s->problems[LINK_DOWN],
+                s->problems[LINK_STUCK], s->problems[LINK_SKIPPED]));
+}
+
 static int
 describe_group(void *context, const char *id, const struct group *group)
 {
     struct listing *l = context;
     struct view *view = l->view;
-    if (!add_group(l, id, group_summarize(group)))
+    json_t *entry = add_group(l, id, group_summarize(group));
+    if (!entry)
         return 0;
+    describe_link(view, entry, id);
     if (group && group->consumer)
         describe_consumer_members(view, l->members, group->consumer);
     else if (group)

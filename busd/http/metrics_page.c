@@ -18,6 +18,7 @@
 #include "partition/topic_stats.h"
 #include "record/utf8.h"
 #include "share/share.h"
+#include "text/link_status.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -232,6 +233,9 @@ put_group(struct http_request *r, const char *name)
 {
     struct scrape *s = r->state;
     const struct api_deps *deps = &r->api->deps;
+    bool is_of_link = s->metric >= METRIC_LINK_INFO && s->metric <= METRIC_LINK_LOOPED;
+    if (is_of_link && !link_is_name(name))
+        return 0;
     const struct share_group *share = share_groups_find(&deps->shares->groups, name);
     bool is_of_share = s->metric >= METRIC_SHARE_RECORDS;
     share = share && !share->is_deleted ? share : NULL;
@@ -243,6 +247,10 @@ put_group(struct http_request *r, const char *name)
         return err_no_memory();
     if (s->metric == METRIC_GROUP_OFFSET || s->metric == METRIC_GROUP_LAG)
         return offsets_each(deps->offsets, name, put_offset, &(struct group_pass){.r = r});
+    if (is_of_link) {
+        metrics_put_link(r, s->metric, name, (const char *)s->label.data);
+        return 0;
+    }
     if (is_of_share) {
         put_share_group(r, share);
         return 0;

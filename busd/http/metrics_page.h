@@ -16,6 +16,10 @@ int handle_metrics(struct http_request *r);
  */
 int metrics_put_broker(struct http_request *r);
 
+/** Appends a metric of a link, if `group` is a link's. `label` is that name, escaped. */
+void metrics_put_link(
+    struct http_request *r, enum metric metric, const char *group, const char *label);
+
 /** Appends the lines HELP and TYPE that precede the samples of a metric. */
 void metrics_put_header(struct buf *out, enum metric metric);
 

@@ -141,6 +141,18 @@ groups:
             {{ $labels.topic }}-{{ $labels.partition }}.
           description: "It has members and unread records, but commits no new offset."
 
+      # ShmbusHealthProblem covers a link that is stopped, down or stuck, or that skips records.
+      - alert: ShmbusLinkFallsBehind
+        expr: >
+          min_over_time(shmbus_link_lag_records[15m])
+          > max_over_time(shmbus_link_lag_records[15m] offset 30m)
+          and on (job, group) shmbus_link_info{state="connected"}
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The link {{ $labels.group }} is connected, but its lag keeps growing."
+          description: "Raise its --rate, forward fewer topics, or get a faster connection."
+
       - alert: ShmbusGroupMissesRecords
         expr: >
           max by (job, group, topic, partition) (shmbus_group_committed_offset)

@@ -15,6 +15,7 @@
 #include "metadata/image.h"
 #include "protocol/messages.h"
 #include "protocol/wire.h"
+#include "text/link_status.h"
 
 #include <bus/errors.h>
 #include <stdlib.h>
@@ -180,6 +181,17 @@ find_committer(const struct api_request *r, const struct consumer_group *group,
     return is_too_old ? BUS_ERR_UNSUPPORTED_VERSION : BUS_ERR_NONE;
 }
 
+/** The member of a link's group is only a lock. Unlike an operator, a forwarder adds metadata. */
+static bool
+is_from_forwarder(const struct offset_commit_request *request)
+{
+    if (!link_is_name(request->group_id) || request->topics_count < 1 ||
+        request->topics[0].partitions_count < 1)
+        return false;
+    const char *metadata = request->topics[0].partitions[0].committed_metadata;
+    return metadata && *metadata;
+}
+
 /** Checks the group and the member. Sets `*member` if that belongs to a consumer group. */
 static enum bus_err
 check_commit(const struct api_request *r, struct consumer_member **member)
@@ -194,8 +206,8 @@ check_commit(const struct api_request *r, struct consumer_member **member)
         error = coordinator_deny(r, request->group_id, ACL_READ);
     /* Before KIP-447, a producer did not know the member for which it committed. */
     bool is_transactional = change_of(r)->admission != NULL;
-    if (!error && is_transactional && claim.generation < 0 && !*claim.member_id &&
-        !claim.instance_id)
+    if (!error && (is_transactional || is_from_forwarder(request)) && claim.generation < 0 &&
+        !*claim.member_id && !claim.instance_id)
         return coordinator_check_access(r, request->group_id, ACL_READ);
     const struct group *group = error ? NULL : coordinator_find(r, request->group_id);
     if (group && group->consumer && group->consumer->first)

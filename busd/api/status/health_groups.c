@@ -2,6 +2,7 @@
  * The health checks of the groups that this broker coordinates.
  */
 #include "api/status/health_survey.h"
+#include "api/status/links.h"
 #include "base/programs.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
@@ -34,7 +35,8 @@ struct expiry_check {
     struct survey *survey;
     const struct groups *groups;
     const char *id;
-    const struct group *group;       /* NULL if it has no members */
+    const struct group *group; /* NULL for a link */
+    bool is_stalled_link;
     const struct topic_image *topic; /* the last one that was looked up in the subscriptions */
     struct subjects subjects;
 };
@@ -80,10 +82,8 @@ check_offset(
     const struct topic_image *topic = image_find_topic(s->image, name);
     /* A memory topic may turn over between two commits of a group that keeps up. */
     if (!topic || topic == check->topic || position->offset < 0 ||
-        settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY)
-        return 0;
-    /* With metadata, it is a remote forwarder's position, which may be in another log. */
-    if (!check->group && *position->metadata)
+        (settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY &&
+            !check->is_stalled_link))
         return 0;
     const struct cached_log *log = log_cache_find(s->api->deps.cache, topic->id.b, partition);
     if (!log || !has_expiring_records(log->log, position->offset))
@@ -97,17 +97,19 @@ check_offset(
     return 0;
 }
 
-/* Most groups without members are abandoned. That of a forwarder means that its link is down. */
+/* Most groups without members are abandoned. A forwarder does not subscribe to what it reads. */
 static int
 check_group(void *context, const char *id)
 {
-    static const char forwarder[] = "shmbus-forward.";
     struct expiry_check *check = context;
     const struct group *group = groups_find(check->groups, id);
     check->id = id;
-    check->group = group && group_member_count(group) > 0 ? group : NULL;
+    struct link_view link;
+    bool is_link = links_find(&check->survey->viewer, id, &link);
+    check->is_stalled_link = is_link && (!link.status.is_connected || link.status.waiting > 0);
+    check->group = group && group_member_count(group) > 0 && !link_is_name(id) ? group : NULL;
     check->topic = NULL;
-    if (!check->group && strncmp(id, forwarder, strlen(forwarder)) != 0)
+    if (!check->group && !link_is_name(id))
         return 0;
     return offsets_each(check->survey->api->deps.offsets, id, check_offset, check);
 }

@@ -83,6 +83,9 @@ void health_check_progress(struct survey *s);
 /** Checks that the rebalances of this broker's groups end, and that they keep up with retention. */
 void health_check_groups(struct survey *s);
 
+/** Checks the links of shmbus-forward whose groups this broker coordinates. */
+void health_check_links(struct survey *s);
+
 /** Checks the share-partitions that this broker leads. */
 void health_check_queues(struct survey *s);
 

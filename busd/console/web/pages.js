@@ -317,11 +317,26 @@ const jobColumns = () => [
   numberColumn("Oldest", (o) => o.oldest_ms, duration, true),
 ];
 
+const linkColumns = () => [
+  nameColumn("Link", "group", (g) => g.name),
+  { title: "State", order: (g) => g.link.state,
+    cell: (g) => badge(g.link.state, g.link.state === "connected" ? "good" : "warn") },
+  numberColumn("Last contact", (g) => g.link.silence_ms,
+    (ms) => (ms < 0 ? "never" : ms === 0 ? "now" : `${duration(ms)} ago`), true),
+  numberColumn("Lag", (g) => g.link.lag, count),
+  numberColumn("Waiting", (g) => g.link.waiting, count),
+  numberColumn("Skipped", (g) => g.link.skipped, count, true),
+  numberColumn("Dead", (g) => g.link.dead_letters, count, true),
+  textColumn("Problem", (g) => g.link.problems.find(Boolean), true),
+];
+
 export function groupsPage() {
   const groups = [...model.groups.values()];
   const queues = groups.filter((group) => group.type === "share");
+  const links = groups.filter((group) => group.link);
   return [
     lagChart(groups, "group"),
+    links.length > 0 && card("Links", null, table("links", linkColumns(), links)),
     queues.length > 0 && card("Queues", null, table("queues", queueColumns(), queues)),
     listCard("Groups", groupColumns(), groups, (g) => g.name, "There are no groups."),
   ];

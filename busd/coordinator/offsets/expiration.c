@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "coordinator/offsets/cache.h"
+#include "coordinator/offsets/links.h"
 #include "coordinator/offsets/offsets_internal.h"
 #include "coordinator/offsets/record.h"
 #include "coordinator/state_log/unusable.h"
@@ -113,6 +114,10 @@ expire_group(const struct expiration_context *expiration, struct offsets_group *
     struct offsets *o = expiration->offsets;
     MUST(state_log_partition_is_ready(o->log, group->partition));
     if (state_log_check_usable(o->log, STATE_LOG_GROUP_ID, group->name) < 0)
+        return;
+    /* A link stays known, however long it is stopped, until its topic is deleted. */
+    struct link_status link;
+    if (offsets_find_link(o, group->name, &link))
         return;
     enum offsets_usage usage = scan_subscriptions(o, group);
     size_t expired = 0;

@@ -124,6 +124,28 @@ def queues(page, brokers):
     first.busctl("queue", "delete", "jobs")
 
 
+def links(page, brokers):
+    name, first = "shmbus-forward.up", brokers.node(1)
+    first.busctl("topic", "create", name)
+    status = f"connected=1 contact=0 lag=7 waiting=1 skipped=2 dead=3 looped=0\n\n{HOSTILE}\n"
+    offset = {"PartitionIndex": 0, "CommittedOffset": 0, "CommittedMetadata": status}
+
+    def commit(broker):
+        with connection.Client(broker.socket) as client:
+            topics = [{"Name": name, "Partitions": [offset]}]
+            request = {"GroupId": name, "GenerationIdOrMemberEpoch": -1, "Topics": topics}
+            response = client.call("OffsetCommit", 8, **request)
+        return response["Topics"][0]["Partitions"][0]["ErrorCode"] == 0
+
+    harness.until(lambda: any(map(commit, brokers)), "a report")
+    go(page, "groups")
+    expected = [name, "stopped", "never", "7", "1", "2", "3"]
+    page.until(lambda: row(page, "links", name)[:7] == expected, "the link")
+    assert_inert(page)
+    first.busctl("topic", "delete", name)
+    page.until(lambda: not rows(page, "links"), "the end of the link")
+
+
 def open_transactions(page, brokers):
     brokers.node(1).busctl("topic", "create", "atomic", "-r", 1)
     with connection.Client(brokers.leader("atomic").socket) as leader:
@@ -324,6 +346,7 @@ def main():
                 ("throughput includes partitions that other brokers lead", throughput),
                 ("groups and clients, also with hostile names", groups_and_clients),
                 ("queues show their jobs", queues),
+                ("links show their status", links),
                 ("transactions, and the last stable offset", open_transactions),
                 ("the record browser seeks by offset and by time", seeking),
                 ("it merges and searches all partitions", all_partitions),

@@ -77,17 +77,17 @@ def produce(bus, topic, count, *options, line="x"):
     bus.busctl("produce", topic, *options, stdin=f"{line}\n" * count)
 
 
-def commit_on(client, group, topic, offset):
+def commit_on(client, group, topic, offset, metadata=""):
     """Commits an offset of partition 0. The name of the group is bytes."""
     body = struct.pack(">h", len(group)) + group + struct.pack(">i", -1) + wire.text("")
     body += struct.pack(">qi", -1, 1) + wire.text(topic)
-    body += struct.pack(">iiq", 1, 0, offset) + wire.text("")
+    body += struct.pack(">iiq", 1, 0, offset) + wire.text(metadata)
     return client.request(OFFSET_COMMIT, 2, body).raw[-2:] == bytes(2)
 
 
-def commit(bus, group, topic, offset):
+def commit(bus, group, topic, offset, metadata=""):
     with wire.Client(bus.socket) as client:
-        return commit_on(client, group, topic, offset)
+        return commit_on(client, group, topic, offset, metadata)
 
 
 # ---- one broker ---------------------------------------------------------------------------------
@@ -291,6 +291,9 @@ def hides_closed_topics():
 def matches_the_definitions(bus):
     """Every metric has samples, with the labels that the manual lists."""
     create_unusable(bus, "unusable")
+    bus.busctl("topic", "create", "shmbus-forward.up")
+    status = "connected=0 contact=1 lag=2 waiting=0 skipped=0 dead=0 looped=0\n\n\n"
+    assert commit(bus, b"shmbus-forward.up", "shmbus-forward.up", 0, status)
     bus.busctl("queue", "create", "jobs")
     harness.until(lambda: Scrape(bus).values("share_records"), "the counts of the queue")
     scrape = Scrape(bus)

@@ -104,6 +104,20 @@ tests:
           - {labels: '{alertname="ShmbusGroupStalled",group="a"}', value: 1}
           - {labels: '{alertname="ShmbusGroupMissesRecords",group="a"}', value: 1}
 
+  - name: links
+    interval: 1m
+    input_series:
+      - {series: 'shmbus_link_lag_records{group="slow"}', values: 0+10x120}
+      - {series: 'shmbus_link_info{group="slow",state="connected"}', values: 1x120}
+      - {series: 'shmbus_link_lag_records{group="catching-up"}', values: 5000-10x120}
+      - {series: 'shmbus_link_info{group="catching-up",state="connected"}', values: 1x120}
+      - {series: 'shmbus_link_lag_records{group="offline"}', values: 0+10x120}
+      - {series: 'shmbus_link_info{group="offline",state="disconnected"}', values: 1x120}
+    promql_expr_test:
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
+        eval_time: 110m
+        exp_samples: [{labels: '{alertname="ShmbusLinkFallsBehind",group="slow"}', value: 1}]
+
   - name: queues
     interval: 1m
     input_series:

@@ -1,0 +1,97 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The links of shmbus-forward, and their health checks; see links.h.
+ */
+#include "api/status/links.h"
+
+#include "api/status/health_survey.h"
+#include "base/clock.h"
+#include "base/math.h"
+#include "coordinator/group/coordinator.h"
+#include "coordinator/group/group.h"
+#include "coordinator/group/summary.h"
+#include "coordinator/offsets/links.h"
+
+#include <stdio.h>
+
+static bool
+has_members(const struct api *api, const char *id)
+{
+    const struct group *group = groups_find(coordinator_groups(api->deps.coordinator), id);
+    return group && group_member_count(group) > 0;
+}
+
+bool
+links_find(const struct viewer *viewer, const char *group, struct link_view *link)
+{
+    const struct api *api = viewer->request.api;
+    struct link_status *status = &link->status;
+    if (!offsets_find_link(api->deps.offsets, group, status))
+        return false;
+    /* A problem names topics and hosts. */
+    for (int i = 0; i < LINK_PROBLEMS; i++)
+        if (*status->problems[i] && !viewer_sees_group(viewer, group, false))
+            snprintf(status->problems[i], LINK_PROBLEM_BYTES, "see the forwarder's log");
+    link->is_running = has_members(api, group);
+    status->is_connected &= link->is_running;
+    link->state = status->is_connected ? "connected"
+                  : link->is_running   ? "disconnected"
+                                       : "stopped";
+    link->silence_ms = status->is_connected     ? 0
+                       : status->contact_ms > 0 ? max_i64(clock_wall_ms() - status->contact_ms, 0)
+                                                : -1;
+    return true;
+}
+
+struct findings {
+    struct survey *survey;
+    struct subjects stopped, problems[LINK_PROBLEMS];
+};
+
+static int
+check_link(void *context, const char *id, const struct group *group)
+{
+    (void)group;
+    struct findings *found = context;
+    const struct survey *s = found->survey;
+    struct link_view link;
+    if (!link_is_name(id))
+        return 0;
+    bool is_named = viewer_sees_group(&s->viewer, id, false);
+    const char *name = is_named ? id : "a hidden link";
+    if (!is_named && s->report->is_partial)
+        return 0;
+    if (!links_find(&s->viewer, id, &link)) {
+        if (has_members(s->api, id) && !image_find_topic(s->image, id))
+            subjects_add(
+                &found->problems[LINK_STUCK], "%.100s: it has no topic for its positions", name);
+        return 0;
+    }
+    if (!link.is_running)
+        subjects_add(&found->stopped, "%s", name);
+    for (int i = 0; i < LINK_PROBLEMS; i++)
+        if (*link.status.problems[i] && link.is_running)
+            subjects_add(&found->problems[i], "%.100s: %s", name, link.status.problems[i]);
+    return 0;
+}
+
+void
+health_check_links(struct survey *s)
+{
+    struct findings found = {.survey = s};
+    if (coordinator_each_group(s->api->deps.coordinator, check_link, &found) < 0)
+        s->is_out_of_memory = true;
+    /* Never critical, since a client causes each. */
+    survey_add_subjects(s, &found.stopped, "links whose forwarder is not running",
+        health_warning("link_stopped", "start shmbus-forward, or retire the link by deleting the "
+                                       "topic and the group of that name"));
+    survey_add_subjects(s, &found.problems[LINK_DOWN], "links that cannot connect",
+        health_warning("link_down", "check the network, the remote cluster and the credentials"));
+    survey_add_subjects(s, &found.problems[LINK_STUCK],
+        "links on which records wait after a failure",
+        health_warning("link_stuck",
+            "fix the cause, or give up a rejected record as shmbus-forward(1) describes"));
+    survey_add_subjects(s, &found.problems[LINK_SKIPPED],
+        "links that have passed over records within the last day",
+        health_warning(
+            "link_records_skipped", "find the offsets and the cause in the forwarder's log"));
+}
