@@ -127,6 +127,8 @@ check-quick:
 SLOW_TESTS = \
 	tests/system/daemon/installed.py \
 	tests/interop/segment_read.py \
+	tests/system/forward/long_faults.py \
+	tests/system/forward/slow_link.py \
 	tests/system/fault/compaction_faults.py \
 	tests/system/cluster/life_cycle.py
 

@@ -71,7 +71,7 @@ awk '
         allowed["jansson.h"] = "^busd/console/|^tools/busctl/(output/out_json|records/produce_json)\\.c"
         allowed["pcre2.h"] = "^busd/api/group/pattern\\.c"
         allowed["ncurses.h"] = "^tools/busctl/top/(screen|terminfo)\\.c"
-        allowed["librdkafka/rdkafka.h"] = "^tools/forward/remote\\.h"
+        allowed["librdkafka/rdkafka.h"] = "^tools/forward/kafka\\.h"
         allowed["uthash.h"] = "^libbus/base/hash\\.h"
         allowed["utlist.h"] = "^libbus/base/list\\.h"
         allowed["CUnit/CUnit.h"] = "^tests/"

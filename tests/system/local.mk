@@ -86,7 +86,11 @@ SYSTEM_TESTS = \
 	tests/system/fault/stuck_clients.py \
 	tests/system/forward/errors.py \
 	tests/system/forward/faults.py \
+	tests/system/forward/guide.py \
+	tests/system/forward/long_faults.py \
 	tests/system/forward/records.py \
+	tests/system/forward/rules.py \
+	tests/system/forward/slow_link.py \
 	tests/system/group/groups.py \
 	tests/system/group/groups_wire.py \
 	tests/system/group/local_members.py \

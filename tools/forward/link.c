@@ -8,7 +8,7 @@
 #include "base/hash.h"
 #include "base/math.h"
 
-#include <inttypes.h>
+#include <errno.h>
 #include <malloc.h>
 #include <poll.h>
 #include <pthread.h>
@@ -17,61 +17,104 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/eventfd.h>
 #include <unistd.h>
 
-enum {
-    STOP_TIMEOUT_S = 5,
-    REPEAT_MS = 600000,
-    DEFAULT_MESSAGE_BYTES = 1048588, /* Kafka's max.message.bytes */
-    ORIGIN_BYTES_MAX = 128,
-};
+enum { STOP_TIMEOUT_S = 5, REPEAT_MS = 600000 };
 
 static volatile sig_atomic_t is_stopping;
+static int wake_fd = -1;
 
 void
-topic_settings_inherit(struct topic_settings *settings, const char *name, const char *value)
+link_check_memory(bool has_succeeded)
 {
-    /* Retention and replication depend on a cluster's disks, so the target's defaults apply. */
-    static const char *const names[] = {"cleanup.policy", "delete.retention.ms",
-        "min.compaction.lag.ms", "max.message.bytes", "message.timestamp.type", NULL};
-    const char *const *known = names;
-    while (*known && strcmp(*known, name) != 0)
-        known++;
-    if (!*known || !value || settings->count == sizeof settings->items / sizeof *settings->items)
+    if (has_succeeded)
         return;
-    char *copy = settings->values[settings->count];
-    if (strcmp(name, "max.message.bytes") == 0) {
-        /* Records are batched again, so a small limit would reject records that were valid. */
-        int64_t bytes = max_i64(strtoll(value, NULL, 10), DEFAULT_MESSAGE_BYTES);
-        snprintf(copy, sizeof *settings->values, "%" PRId64,
-            min_i64(bytes, INT32_MAX - ORIGIN_BYTES_MAX) + ORIGIN_BYTES_MAX);
-    } else {
-        snprintf(copy, sizeof *settings->values, "%s",
-            strcmp(name, "message.timestamp.type") == 0 ? "CreateTime" : value);
-    }
-    settings->items[settings->count++] = (struct bus_setting){*known, copy};
+    trace(TRACE_ERROR, "out of memory");
+    _Exit(EXIT_FAILURE);
 }
 
-static bool
-equals(const void *bytes, size_t size, const char *text)
+void *
+link_alloc(size_t count, size_t size)
 {
-    return bytes && size == strlen(text) && memcmp(bytes, text, size) == 0;
+    void *memory = calloc(count, size);
+    link_check_memory(memory != NULL);
+    return memory;
 }
 
-bool
-header_names_origin(const struct bus_record_header *header, const char *cluster_id)
-{
-    return equals(header->key, header->key_size, ORIGIN_HEADER) &&
-           equals(header->value, header->value_size, cluster_id);
-}
-
-int
-link_config(const char *const *pairs, struct bus_config **config)
+/* The caller frees `*config`, also after an error. */
+static int
+build_config(const char *const *pairs, struct bus_config **config)
 {
     *config = bus_config_new();
     int rc = *config ? 0 : err_no_memory();
     for (; rc == 0 && pairs[0]; pairs += 2)
         rc = bus_config_set(*config, pairs[0], pairs[1]);
+    return rc;
+}
+
+int
+link_open_consumer(
+    const struct link *link, const char *const *settings, struct bus_consumer **consumer)
+{
+    struct bus_config *config;
+    int rc = build_config(settings, &config);
+    if (rc == 0)
+        rc = bus_consumer_open(link->bus, config, consumer);
+    bus_config_free(&config);
+    return rc;
+}
+
+int
+link_open_producer(
+    const struct link *link, const char *suffix, int timeout_ms, struct bus_producer **producer)
+{
+    char id[NAME_BYTES];
+    snprintf(id, sizeof id, "%s%s", link->name, suffix);
+    const char *const settings[] = {"direct", *suffix ? "auto" : "never", "linger.ms", "2",
+        "compression.type", "zstd", "max.block.ms", "5000",
+        link->is_exactly_once ? "transactional.id" : NULL, id, NULL};
+    struct bus_config *config;
+    int rc = build_config(settings, &config);
+    if (rc == 0)
+        rc = bus_producer_open(link->bus, config, producer);
+    bus_config_free(&config);
+    if (rc == 0 && link->is_exactly_once && (rc = bus_transaction_init(*producer, timeout_ms)) < 0)
+        bus_producer_close(producer, 0);
+    return rc;
+}
+
+static void
+on_log(void *context, enum bus_log_level level, const char *message)
+{
+    (void)context;
+    if (level == BUS_LOG_INFO)
+        trace(TRACE_INFO, "%s", message);
+    else if (level < BUS_LOG_INFO)
+        link_log((enum trace_level)level, "%s", message);
+}
+
+int
+link_connect(struct link *link, const char *socket)
+{
+    struct bus_config *config;
+    struct bus_status status = {0};
+    int rc = build_config(
+        (const char *[]){"client.id", "shmbus-forward", "socket.path", socket, NULL}, &config);
+    while (rc == 0 && !link_is_stopping()) {
+        rc = link->bus ? 0 : bus_open(config, &link->bus);
+        if (rc == 0)
+            rc = bus_status(link->bus, &status);
+        if (rc != -BUS_ERR_DAEMON_UNAVAILABLE && !bus_err_retriable(rc))
+            break;
+        link_log(TRACE_WARNING, "waiting for busd: %s", err_text());
+        link_wait(-1, RETRY_MS_MIN);
+        rc = 0;
+    }
+    bus_config_free(&config);
+    snprintf(link->local_id, sizeof link->local_id, "%s", status.cluster_id);
+    if (link->bus)
+        bus_on_log(link->bus, on_log, NULL);
     return rc;
 }
 
@@ -85,14 +128,16 @@ on_signal(int number)
     alarm(STOP_TIMEOUT_S);
 }
 
-void
-link_catch_signals(void)
+int
+link_init_process(void)
 {
     const struct sigaction action = {.sa_handler = on_signal};
     sigaction(SIGTERM, &action, NULL);
     sigaction(SIGINT, &action, NULL);
     sigaction(SIGALRM, &action, NULL);
     signal(SIGPIPE, SIG_IGN);
+    wake_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+    return wake_fd < 0 ? err_sys(errno, "cannot create an eventfd") : 0;
 }
 
 bool
@@ -101,22 +146,28 @@ link_is_stopping(void)
     return is_stopping;
 }
 
-void
-link_sleep_until(int64_t time_ms)
+int
+link_wake_fd(void)
 {
-    int64_t left_ms;
-    while (!is_stopping && (left_ms = time_ms - clock_mono_ms()) > 0)
-        poll(NULL, 0, (int)min_i64(left_ms, 1000));
-}
-
-int64_t
-link_transfer_ms(const struct link *link, int64_t bytes)
-{
-    return bytes * 1000 / link->rate;
+    return wake_fd;
 }
 
 void
-link_report(enum trace_level level, const char *format, ...)
+link_wake(void)
+{
+    eventfd_write(wake_fd, 1);
+}
+
+void
+link_wait(int fd, int timeout_ms)
+{
+    struct pollfd fds[] = {{.fd = wake_fd, .events = POLLIN}, {.fd = fd, .events = POLLIN}};
+    if (poll(fds, 2, timeout_ms) > 0 && fds[0].revents)
+        eventfd_read(wake_fd, &(eventfd_t){0});
+}
+
+void
+link_log(enum trace_level level, const char *format, ...)
 {
     enum { SLOTS = 256 };
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -138,15 +189,6 @@ link_report(enum trace_level level, const char *format, ...)
         trace(level, "%s", text);
     }
     pthread_mutex_unlock(&lock);
-}
-
-void
-link_report_skipped(const char *topic, int32_t partition, int64_t from, int64_t to)
-{
-    link_report(TRACE_ERROR,
-        "%s-%d: skipped %" PRId64 " records from offset %" PRId64
-        ", which were deleted before they were forwarded: raise the topic's retention",
-        topic, partition, to - from, from);
 }
 
 void

@@ -1,77 +1,119 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A link between the local cluster and a remote one: its options, and what both directions share.
- * docs/design/forwarding.md explains the design.
+ * A link between the local cluster and a remote one: its options, its parts, and the services of
+ * the process. docs/design/forwarding.md explains the design.
  *
- * Thread: the main thread, unless a function says otherwise.
+ * Thread, in all headers of this directory: the main thread, unless a function says otherwise.
  */
 #ifndef FORWARD_LINK_H
 #define FORWARD_LINK_H
 
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/math.h"
 #include "base/trace.h"
 
 #include <bus/bus.h>
+#include <regex.h>
 
-/** A forwarded record gains this header, with the id of the cluster that it has left. */
-#define ORIGIN_HEADER "shmbus.origin"
+#define TOPIC_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
 
 enum {
-    NAME_BYTES = 512,        /* for a topic, a group or a transactional id, with the prefix */
-    ROUND_MS = 500,          /* how long a round takes records before it commits them */
-    CALL_TIMEOUT_MS = 60000, /* for a call to either cluster */
+    PROBLEM_BYTES = 400,
+    NAME_BYTES = 512,         /* for a topic, a group or a transactional id, with the prefix */
+    LOCAL_TIMEOUT_MS = 30000, /* for a call to busd without which no partition can continue */
     RETRY_MS_MIN = 250,
     RETRY_MS_MAX = 30000,
 };
 
+/** A failure, and the time of the next attempt. There is none when it is zeroed. */
+struct hold {
+    int failures; /* in a row */
+    int64_t retry_ms, backoff_ms;
+    char problem[PROBLEM_BYTES];
+};
+
 struct link {
-    const char *address;    /* the remote cluster's bootstrap.servers */
-    const char *properties; /* the path of librdkafka's settings, or NULL */
-    const char *prefix;     /* of the target topics; may be "" */
-    const char *const *topics;
-    size_t topic_count;
-    int64_t rate; /* bytes of records per second; INT64_MAX: no limit */
-    bool is_exactly_once;
-    char name[250]; /* "shmbus-forward.NAME" */
+    /* The options. */
+    const char *address;          /* the remote cluster's bootstrap.servers */
+    const char *properties;       /* the path of librdkafka's settings, or NULL */
+    const char *prefix;           /* of the target topics; may be "" */
+    const char *dead_letters;     /* a local topic, or NULL */
+    const char *const *selectors; /* the names and patterns of the source topics */
+    regex_t *patterns;            /* for each selector that is one */
+    size_t selector_count;
+    int64_t rate;          /* bytes per second; 0: no limit */
+    int64_t max_outage_ms; /* a longer outage is a problem */
+    bool is_inbound;       /* --from */
+    bool is_exactly_once;  /* always with --from */
+    char name[250];        /* "shmbus-forward.NAME" */
+
+    /* The direction. */
+    const struct cluster_ops *source_cluster, *target_cluster;
+    const struct source_ops *source;
+    const struct sink_ops *sink;
+
     struct bus *bus;
-    char cluster_id[64]; /* of the local cluster */
+    char local_id[64], remote_id[64]; /* of the clusters; the latter is "" until it responds */
+    struct store *store;
+    struct topic *topics;         /* by name */
+    struct partition *partitions; /* of all topics; the one that has sent last is last */
+    bool is_new;                  /* it has no positions, and has not listed its topics yet */
+
+    /* The parts that last for one session. */
+    struct remote *remote;
+    struct channels *channels;
+    struct verifier *verifier;
+    void *reader; /* the state of `source` */
+
+    struct hold hold;                  /* a failure of the whole link, other than an outage */
+    char brokers[1024];                /* the remote cluster's, each after a comma */
+    int64_t allowed_bytes, allowed_ms; /* the traffic that --rate allows until that time */
+    int64_t contact_ms; /* the last response of the remote cluster, on the monotonic clock; or 0 */
+    char outage[ERR_TEXT_BYTES_MAX]; /* why the link is down, or "" */
+    bool needs_operator;             /* waiting will not end that outage */
 };
 
-/** The settings with which a target topic is created. Do not copy it: `items` points into it. */
-struct topic_settings {
-    struct bus_setting items[8];
-    char values[8][64];
-    size_t count;
-};
+/** Returns zeroed memory. Ends the process if there is none, which loses no record. */
+void *link_alloc(size_t count, size_t size);
 
-/** Adds a setting of a source topic, in the form that its target needs, or ignores it. */
-void topic_settings_inherit(struct topic_settings *settings, const char *name, const char *value);
+/** Ends the process, unless an allocation has succeeded. */
+void link_check_memory(bool has_succeeded);
 
-/** Returns true if a header says that its record has been in the cluster `cluster_id`. */
-bool header_names_origin(const struct bus_record_header *header, const char *cluster_id);
+/** Opens a local consumer. `settings` has pairs of a name and a value, and ends with NULL. */
+int link_open_consumer(
+    const struct link *link, const char *const *settings, struct bus_consumer **consumer);
 
 /**
- * Builds settings for libbus from pairs of a name and a value, which end at a NULL name. The caller
- * frees them, also after an error.
+ * Opens a local producer. If the link is exactly once, its transactional id is the link's name and
+ * `suffix`, and the call fences its predecessor. Leaves NULL after an error. Blocks: for busd.
  */
-int link_config(const char *const *pairs, struct bus_config **config);
+int link_open_producer(
+    const struct link *link, const char *suffix, int timeout_ms, struct bus_producer **producer);
 
-/** Makes SIGTERM and SIGINT request a stop, and end the process if that takes five seconds. */
-void link_catch_signals(void);
+/** Sets `bus` and `local_id`. Blocks: while busd is down, unless a stop is requested. */
+int link_connect(struct link *link, const char *socket);
+
+/**
+ * Prepares link_wait(). Makes SIGTERM and SIGINT request a stop, and end the process if that takes
+ * five seconds.
+ */
+int link_init_process(void);
 
 /** Returns true once a stop is requested. */
 bool link_is_stopping(void);
 
-/** Sleeps until `time_ms` on the monotonic clock, or until a stop is requested. */
-void link_sleep_until(int64_t time_ms);
+/** Returns the eventfd that ends link_wait(). Thread: any. */
+int link_wake_fd(void);
 
-/** Returns the time that --rate allots to `bytes`, in milliseconds. */
-int64_t link_transfer_ms(const struct link *link, int64_t bytes);
+/** Ends the current or the next link_wait(). Thread: any. */
+void link_wake(void);
+
+/** Waits for link_wake(), for a signal, or until `fd` is readable unless it is negative. */
+void link_wait(int fd, int timeout_ms);
 
 /** Logs a problem, unless the same line was logged in the last ten minutes. Thread: any. */
-void link_report(enum trace_level level, const char *format, ...)
+void link_log(enum trace_level level, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
-
-/** Logs that the source has deleted the offsets in [from, to) before they were forwarded. */
-void link_report_skipped(const char *topic, int32_t partition, int64_t from, int64_t to);
 
 /** Returns the memory that a backlog has needed to the system. */
 void link_release_memory(void);

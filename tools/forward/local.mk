@@ -15,17 +15,36 @@ endif
 tools_forward_shmbus_forward_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tools $(RDKAFKA_CFLAGS)
 tools_forward_shmbus_forward_LDADD = $(LIBBUS_LAYERS) $(RDKAFKA_LIBS)
 tools_forward_shmbus_forward_SOURCES = \
-	tools/forward/inbound.c \
-	tools/forward/inbound.h \
+	tools/forward/channel.c \
+	tools/forward/channel.h \
+	tools/forward/ends.h \
+	tools/forward/kafka.c \
+	tools/forward/kafka.h \
 	tools/forward/link.c \
 	tools/forward/link.h \
+	tools/forward/local.c \
+	tools/forward/local.h \
+	tools/forward/local_sink.c \
+	tools/forward/local_source.c \
 	tools/forward/main.c \
-	tools/forward/outbound.c \
-	tools/forward/outbound.h \
+	tools/forward/partition.c \
+	tools/forward/partition.h \
 	tools/forward/remote.c \
 	tools/forward/remote.h \
-	tools/forward/source.c \
-	tools/forward/source.h
+	tools/forward/remote_log.c \
+	tools/forward/remote_log.h \
+	tools/forward/remote_sink.c \
+	tools/forward/remote_source.c \
+	tools/forward/session.c \
+	tools/forward/session.h \
+	tools/forward/status.c \
+	tools/forward/status.h \
+	tools/forward/store.c \
+	tools/forward/store.h \
+	tools/forward/topics.c \
+	tools/forward/topics.h \
+	tools/forward/verifier.c \
+	tools/forward/verifier.h
 
 tools/forward/shmbus-forward@.service: tools/forward/service.in Makefile
 	$(AM_V_GEN)$(MKDIR_P) tools/forward && \

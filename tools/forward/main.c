@@ -3,18 +3,17 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
-#include "forward/inbound.h"
-#include "forward/outbound.h"
-#include "forward/remote.h"
+#include "forward/ends.h"
+#include "forward/kafka.h"
+#include "forward/session.h"
+#include "forward/topics.h"
 #include "text/units.h"
 
 #include <getopt.h>
 #include <stdlib.h>
 #include <string.h>
 
-#define TOPIC_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
-
-enum { EXIT_USAGE = 2, WORD_LENGTH_MAX = 100, RATE_MIN = 100 };
+enum { EXIT_USAGE = 2, WORD_LENGTH_MAX = 100, RATE_MIN = 1000, MAX_OUTAGE_MS = 600000 };
 
 static const char usage[] =
     "usage: shmbus-forward {--to | --from} HOST:PORT[,...] [OPTION]... TOPIC...\n"
@@ -27,8 +26,11 @@ static const char usage[] =
     "      --prefix TEXT      put this before the name of each target topic\n"
     "      --name NAME        keep the positions under this name (default: made\n"
     "                         of the direction, the address and the prefix)\n"
-    "      --exactly-once     store records and positions in one transaction\n"
-    "      --rate BYTES       forward at most this much per second, such as 200k\n"
+    "      --exactly-once     use transactions, so that no failure repeats a record\n"
+    "      --rate BYTES       transfer at most this much per second, such as 200k\n"
+    "      --dead-letters TOPIC\n"
+    "                         move rejected records to this local topic\n"
+    "      --max-outage TIME  report a longer outage to busd (default: 10m)\n"
     "      --socket PATH      the socket of busd\n"
     "  -h, --help             print this text\n"
     "      --version          print the version\n"
@@ -59,7 +61,7 @@ complete_link(struct arguments *a)
     link->address = a->to ? a->to : a->from;
     if (!a->to == !a->from || !*link->address)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "expected either --to or --from, with an address");
-    if (link->topic_count == 0)
+    if (link->selector_count == 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "expected a topic or a pattern");
     if (a->name)
         snprintf(link->name, sizeof link->name, "shmbus-forward.%s", a->name);
@@ -68,7 +70,15 @@ complete_link(struct arguments *a)
             a->to ? "to" : "from", link->address);
     for (char *c = link->name; *(c += strspn(c, TOPIC_CHARACTERS));)
         *c = '-';
+    link->is_inbound = a->from != NULL;
+    link->is_exactly_once |= link->is_inbound;
+    link->source_cluster = a->from ? &remote_cluster : &local_cluster;
+    link->target_cluster = a->from ? &local_cluster : &remote_cluster;
+    link->source = a->from ? &remote_source : &local_source;
+    link->sink = a->from ? &local_sink : &remote_sink;
     int rc = check_word("--prefix", link->prefix);
+    if (rc == 0)
+        rc = topics_check_selectors(link);
     return rc < 0 ? rc : check_word("--name", a->name);
 }
 
@@ -79,7 +89,8 @@ parse_arguments(int argc, char **argv, struct arguments *a)
     static const struct option options[] = {{"to", 1, NULL, 't'}, {"from", 1, NULL, 'f'},
         {"properties", 1, NULL, 'F'}, {"prefix", 1, NULL, 'p'}, {"name", 1, NULL, 'n'},
         {"exactly-once", 0, NULL, 'e'}, {"rate", 1, NULL, 'r'}, {"socket", 1, NULL, 's'},
-        {"help", 0, NULL, 'h'}, {"version", 0, NULL, 'v'}, {0}};
+        {"dead-letters", 1, NULL, 'd'}, {"max-outage", 1, NULL, 'o'}, {"help", 0, NULL, 'h'},
+        {"version", 0, NULL, 'v'}, {0}};
     for (int key; (key = getopt_long(argc, argv, ":F:h", options, NULL)) != -1;) {
         switch (key) {
         case 't':
@@ -108,6 +119,15 @@ parse_arguments(int argc, char **argv, struct arguments *a)
                 return err_set(BUS_ERR_INVALID_ARGUMENT,
                     "invalid --rate '%s': expected at least %d bytes, such as 200k", optarg,
                     RATE_MIN);
+            a->link.rate = min_i64(a->link.rate, INT32_MAX);
+            break;
+        case 'd':
+            a->link.dead_letters = optarg;
+            break;
+        case 'o':
+            if (!units_parse(optarg, "ms", &a->link.max_outage_ms) || a->link.max_outage_ms < 0)
+                return err_set(BUS_ERR_INVALID_ARGUMENT,
+                    "invalid --max-outage '%s': expected a duration, such as 12h", optarg);
             break;
         case 'h':
             fputs(usage, stdout);
@@ -120,62 +140,28 @@ parse_arguments(int argc, char **argv, struct arguments *a)
                 key == ':' ? "missing value for" : "unknown", argv[optind - 1]);
         }
     }
-    a->link.topics = (const char *const *)argv + optind;
-    a->link.topic_count = (size_t)(argc - optind);
+    a->link.selectors = (const char *const *)argv + optind;
+    a->link.selector_count = (size_t)(argc - optind);
     return complete_link(a);
-}
-
-static void
-on_log(void *context, enum bus_log_level level, const char *message)
-{
-    (void)context;
-    if (level == BUS_LOG_INFO)
-        trace(TRACE_INFO, "%s", message);
-    else if (level < BUS_LOG_INFO)
-        link_report((enum trace_level)level, "%s", message);
-}
-
-/* Sets link->bus and link->cluster_id. Waits while busd is down, unless a stop is requested. */
-static int
-connect_local(struct link *link, const char *socket)
-{
-    struct bus_config *config;
-    struct bus_status status = {0};
-    int rc = link_config(
-        (const char *[]){"client.id", "shmbus-forward", "socket.path", socket, NULL}, &config);
-    while (rc == 0 && !link_is_stopping()) {
-        rc = link->bus ? 0 : bus_open(config, &link->bus);
-        if (rc == 0)
-            rc = bus_status(link->bus, &status);
-        if (rc != -BUS_ERR_DAEMON_UNAVAILABLE && !bus_err_retriable(rc))
-            break;
-        link_report(TRACE_WARNING, "waiting for busd: %s", err_text());
-        link_sleep_until(clock_mono_ms() + RETRY_MS_MIN);
-        rc = 0;
-    }
-    bus_config_free(&config);
-    snprintf(link->cluster_id, sizeof link->cluster_id, "%s", status.cluster_id);
-    if (link->bus)
-        bus_on_log(link->bus, on_log, NULL);
-    return rc;
 }
 
 int
 main(int argc, char **argv)
 {
-    struct arguments a = {.link = {.prefix = "", .rate = INT64_MAX}, .socket = ""};
+    static struct arguments a = {
+        .link = {.prefix = "", .max_outage_ms = MAX_OUTAGE_MS}, .socket = ""};
     rd_kafka_conf_t *conf;
-    if (parse_arguments(argc, argv, &a) < 0 ||
-        remote_configure(&a.link, RD_KAFKA_CONSUMER, &conf) < 0) {
+    if (parse_arguments(argc, argv, &a) < 0 || kafka_configure(&a.link, NULL, NULL, &conf) < 0) {
         fprintf(stderr, "shmbus-forward: %s\n", err_text());
         return EXIT_USAGE;
     }
     rd_kafka_conf_destroy(conf);
     trace_open(TRACE_INFO);
-    link_catch_signals();
-    int rc = connect_local(&a.link, a.socket);
+    int rc = link_init_process();
+    if (rc == 0)
+        rc = link_connect(&a.link, a.socket);
     if (rc == 0 && !link_is_stopping())
-        rc = a.to ? outbound_run(&a.link) : inbound_run(&a.link);
+        rc = session_run_all(&a.link);
     if (rc < 0)
         trace(TRACE_ERROR, "%s", err_text());
     bus_close(&a.link.bus);

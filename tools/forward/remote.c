@@ -3,297 +3,486 @@
  */
 #include "forward/remote.h"
 
-#include "base/clock.h"
-#include "base/err.h"
+#include "base/hash.h"
 
-#include <ctype.h>
-#include <errno.h>
+#include <limits.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 
-enum { AWAIT_MS = 200 };
-
-/* ---- errors ---------------------------------------------------------------------------------- */
-
-static int
-fail(rd_kafka_resp_err_t code, const char *text)
-{
-    int rc = err_set(code < 0 ? BUS_ERR_NETWORK_EXCEPTION : BUS_ERR_INVALID_REQUEST, "%s",
-        text && *text ? text : rd_kafka_err2str(code));
-    switch (code) {
-    case RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED:
-    case RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED:
-    case RD_KAFKA_RESP_ERR_CLUSTER_AUTHORIZATION_FAILED:
-    case RD_KAFKA_RESP_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
-        return err_hint(rc, "grant the rights that shmbus-forward(1) lists");
-    case RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE:
-        return err_hint(rc, "raise max.message.bytes of the target topic above the size of the "
-                            "record and above batch.size");
-    default:
-        return rc;
-    }
-}
-
-int
-remote_code(rd_kafka_resp_err_t code)
-{
-    return code ? fail(code, NULL) : 0;
-}
-
-int
-remote_error(rd_kafka_error_t *error)
-{
-    if (!error)
-        return 0;
-    int rc = fail(rd_kafka_error_code(error), rd_kafka_error_string(error));
-    rd_kafka_error_destroy(error);
-    return rc;
-}
-
-static void
-on_log(const rd_kafka_t *client, int level, const char *facility, const char *text)
-{
-    (void)client;
-    /* A duration would make each repetition of a problem look new. */
-    const char *end = strstr(text, " (after ");
-    if (level >= TRACE_DEBUG)
-        trace(TRACE_INFO, "%s: %s", facility, text);
-    else if (strcmp(facility, "CONFWARN") != 0) /* producers and consumers share the settings */
-        link_report(TRACE_WARNING, "%.*s", end ? (int)(end - text) : (int)strlen(text), text);
-}
-
-static void
-on_error(rd_kafka_t *client, int code, const char *text, void *context)
-{
-    (void)code, (void)context;
-    on_log(client, TRACE_ERROR, "", text);
-}
-
-/* ---- settings -------------------------------------------------------------------------------- */
-
-static const struct preset {
-    const char *name, *value;
-    bool is_required;
-} presets[] = {
-    {"enable.idempotence", "true", true},
-    {"enable.gapless.guarantee", "true", true}, /* no record may follow one that has failed */
-    {"delivery.report.only.error", "true", true},
-    {"allow.auto.create.topics", "false", true},
-    {"enable.auto.commit", "false", true},
-    {"auto.offset.reset", "error", true},
-    {"isolation.level", "read_committed", true},
-    {"partition.assignment.strategy", "range", true},
-    {"check.crcs", "true", false}, /* or a corrupt record would get a new, valid checksum */
-    /* librdkafka's patterns also match internal topics. */
-    {"topic.blacklist", "^__consumer_offsets$,^__transaction_state$,^__share_group_state$", false},
-    {"client.id", "shmbus-forward", false},
-    {"log.thread.name", "false", false},
-    {"socket.keepalive.enable", "true", false},
-    {"ssl.endpoint.identification.algorithm", "https", false},
-    {"queue.buffering.max.kbytes", "32768", false},
-    {"queued.max.messages.kbytes", "8192", false},
+enum {
+    RESPONSE_MS = 7000,
+    TRANSFER_MS = 1200,
+    ROUND_TRIPS = 8, /* added to both; a new connection with TLS and SASL needs as many */
+    ROUND_TRIP_MS_MAX = 2000,
+    CALL_MS_MAX = 60000,
+    FILES_CHECK_MS = 1000,
+    PROBE_MS_MIN = 5000,
+    BURST_BYTES = 32768, /* above --rate, for the handshakes */
 };
 
-static int
-set(rd_kafka_conf_t *conf, const char *name, const char *value)
+static const char *const file_settings[] = {"ssl.ca.location", "ssl.certificate.location",
+    "ssl.key.location", "ssl.keystore.location", "ssl.crl.location"};
+
+struct remote {
+    struct kafka *control;
+    int64_t opened_ms, called_ms;
+    int64_t refresh_ms, silence_ms; /* from the settings */
+    int64_t round_trip_ms;          /* of the fastest call, or -1 */
+    int64_t slow_ms;                /* twice the time of the last call */
+    bool needs_probe, must_reconnect;
+    int64_t progress_bytes, progress_ms;
+    char *paths[sizeof file_settings / sizeof *file_settings];
+    uint64_t files_hash;
+    int64_t files_checked_ms;
+};
+
+/* ---- the speed of the link ------------------------------------------------------------------- */
+
+int
+remote_response_ms(const struct link *link)
 {
-    char text[ERR_TEXT_BYTES_MAX];
-    if (rd_kafka_conf_set(conf, name, value, text, sizeof text) != RD_KAFKA_CONF_OK)
-        return err_set(BUS_ERR_INVALID_CONFIG, "%s", text);
+    return (int)(RESPONSE_MS + ROUND_TRIPS * max_i64(link->remote->round_trip_ms, 0));
+}
+
+int
+remote_transfer_ms(const struct link *link)
+{
+    return remote_response_ms(link) - RESPONSE_MS + TRANSFER_MS;
+}
+
+int
+remote_query_ms(const struct link *link)
+{
+    return (int)min_i64(remote_transfer_ms(link) + link->remote->slow_ms, remote_response_ms(link));
+}
+
+int64_t
+remote_refresh_ms(const struct link *link)
+{
+    return link->remote->refresh_ms;
+}
+
+int
+remote_silence_ms(const struct link *link)
+{
+    return (int)link->remote->silence_ms;
+}
+
+bool
+remote_exceeds_rate(struct link *link)
+{
+    if (link->rate == 0)
+        return false;
+    /* Allowance that was not used lapses, except for one burst. */
+    int64_t now_ms = clock_mono_ms(), bytes = kafka_bytes(NULL);
+    int64_t gained = link->rate * min_i64(now_ms - link->allowed_ms, CALL_MS_MAX) / 1000;
+    link->allowed_bytes =
+        min_i64(link->allowed_bytes + gained, bytes + BURST_BYTES + link->rate / 10);
+    link->allowed_ms = now_ms;
+    return bytes > link->allowed_bytes;
+}
+
+/* ---- the client for requests ----------------------------------------------------------------- */
+
+static int
+configure_control(const struct link *link, rd_kafka_conf_t **conf)
+{
+    char id[NAME_BYTES];
+    const char *const defaults[] = {"group.id", kafka_default_id(link, id), "message.timeout.ms",
+        "60000", "topic.metadata.refresh.interval.ms", "60000", NULL};
+    return kafka_configure(link, defaults, link->is_inbound ? NULL : KAFKA_NO_GROUP, conf);
+}
+
+static void
+close_control(struct remote *r)
+{
+    if (r->control)
+        kafka_close(r->control);
+    free(r->control);
+}
+
+/* Keeps the old client if it fails. */
+static int
+replace_control(struct link *link, rd_kafka_conf_t *conf)
+{
+    struct kafka *k = link_alloc(1, sizeof *k);
+    int rc = kafka_open(k, link, RD_KAFKA_CONSUMER, conf);
+    if (rc < 0) {
+        free(k);
+        return rc;
+    }
+    close_control(link->remote);
+    link->remote->control = k;
     return 0;
 }
 
-static char *
-trim(char *text)
+rd_kafka_t *
+remote_client(const struct link *link)
 {
-    for (size_t n = strlen(text); n > 0 && isspace((unsigned char)text[n - 1]); n--)
-        text[n - 1] = '\0';
-    return text + strspn(text, " \t");
-}
-
-static int
-apply_line(const struct link *link, rd_kafka_conf_t *conf, char *line)
-{
-    const char *name = trim(strsep(&line, "="));
-    if (*name == '#' || (!*name && !line))
-        return 0;
-    if (!line)
-        return err_set(BUS_ERR_INVALID_CONFIG, "expected NAME=VALUE");
-    const char *value = trim(line);
-    for (const struct preset *p = presets; p < presets + sizeof presets / sizeof *p; p++)
-        if (p->is_required && strcmp(name, p->name) == 0 && strcmp(value, p->value) != 0)
-            return err_set(
-                BUS_ERR_INVALID_CONFIG, "%s must be %s: remove the line", name, p->value);
-    if (strcmp(name, "transactional.id") == 0 && !link->is_exactly_once)
-        return err_set(BUS_ERR_INVALID_CONFIG, "%s needs --exactly-once", name);
-    return set(conf, name, value);
-}
-
-static int
-apply_file(const struct link *link, rd_kafka_conf_t *conf)
-{
-    FILE *file = fopen(link->properties, "re");
-    char *line = NULL;
-    size_t capacity = 0;
-    int rc = 0;
-    for (int number = 1; file && rc == 0 && getline(&line, &capacity, file) >= 0; number++)
-        rc = err_prefix(apply_line(link, conf, line), "%s:%d", link->properties, number);
-    if (!file || ferror(file))
-        rc = err_set(
-            BUS_ERR_INVALID_CONFIG, "cannot read %s: %s", link->properties, strerror(errno));
-    if (file)
-        fclose(file);
-    free(line);
-    return rc;
-}
-
-int
-remote_configure(const struct link *link, rd_kafka_type_t type, rd_kafka_conf_t **conf)
-{
-    /* The hosts of a fleet have links of the same name. One ACL can cover all with the prefix. */
-    char id[NAME_BYTES];
-    snprintf(id, sizeof id, "%s%s.%s", link->prefix, link->name, link->cluster_id);
-    *conf = rd_kafka_conf_new();
-    rd_kafka_conf_set_log_cb(*conf, on_log);
-    rd_kafka_conf_set_error_cb(*conf, on_error);
-    int rc = set(*conf, "group.id", id);
-    for (size_t i = 0; rc == 0 && i < sizeof presets / sizeof *presets; i++)
-        rc = set(*conf, presets[i].name, presets[i].value);
-    if (rc == 0 && type == RD_KAFKA_PRODUCER) /* the target decides what is too large */
-        rc = set(*conf, "message.max.bytes", "1000000000");
-    if (rc == 0 && type == RD_KAFKA_PRODUCER)
-        rc = link->is_exactly_once ? set(*conf, "transactional.id", id)
-                                   : set(*conf, "message.timeout.ms", "60000");
-    if (rc == 0 && link->properties)
-        rc = apply_file(link, *conf);
-    if (rc == 0)
-        rc = set(*conf, "bootstrap.servers", link->address);
-    if (rc < 0)
-        rd_kafka_conf_destroy(*conf);
-    return rc;
-}
-
-/* ---- clients --------------------------------------------------------------------------------- */
-
-int
-remote_open(struct remote *remote, rd_kafka_type_t type, rd_kafka_conf_t *conf)
-{
-    char text[ERR_TEXT_BYTES_MAX];
-    *remote = (struct remote){
-        .client = rd_kafka_new(type, conf, text, sizeof text), .opened_ms = clock_mono_ms()};
-    if (remote->client)
-        return 0;
-    rd_kafka_conf_destroy(conf);
-    return err_set(BUS_ERR_INVALID_CONFIG, "invalid settings for librdkafka: %s", text);
-}
-
-int
-remote_await(struct remote *remote, const struct link *link)
-{
-    int64_t start_ms = clock_mono_ms();
-    char *id = rd_kafka_clusterid(remote->client, AWAIT_MS);
-    rd_kafka_poll(remote->client, 0);
-    snprintf(remote->cluster_id, sizeof remote->cluster_id, "%s", id ? id : "");
-    rd_kafka_mem_free(remote->client, id);
-    if (strcmp(remote->cluster_id, link->cluster_id) == 0)
-        return err_set(
-            BUS_ERR_INVALID_ARGUMENT, "%s is the local cluster: name another one", link->address);
-    if (*remote->cluster_id)
-        return 1;
-    link_sleep_until(start_ms + AWAIT_MS); /* the call does not wait for a cluster without an id */
-    if (start_ms - remote->opened_ms < CALL_TIMEOUT_MS)
-        return 0;
-    return err_set(BUS_ERR_NETWORK_EXCEPTION,
-        "cannot connect: check the network, the address, and the settings for TLS and SASL");
+    return link->remote->control->client;
 }
 
 void
-remote_close(struct remote *remote)
+remote_record_contact(struct link *link)
 {
-    if (remote->client)
-        rd_kafka_destroy_flags(remote->client, RD_KAFKA_DESTROY_F_NO_CONSUMER_CLOSE);
-    *remote = (struct remote){0};
+    if (*link->outage)
+        trace(TRACE_INFO, "%s responds again", link->address);
+    link->contact_ms = clock_mono_ms();
+    link->outage[0] = '\0';
+    link->needs_operator = false;
+}
+
+static void
+record_outage(struct link *link)
+{
+    const struct kafka *k = link->remote->control;
+    /* The first cause stays, since each change is a report to busd. */
+    if (*link->outage && (link->needs_operator || !k->is_rejected))
+        return;
+    snprintf(link->outage, sizeof link->outage, "cannot connect to %.100s: %.380s", link->address,
+        *k->error
+            ? k->error
+            : "no response: check the network, the address, and the settings for TLS and SASL");
+    link->needs_operator = k->is_rejected;
+    link_log(TRACE_ERROR, "%s", link->outage);
+}
+
+static int
+call_timeout_ms(const struct link *link)
+{
+    const struct remote *r = link->remote;
+    return (int)min_i64(remote_response_ms(link) + r->slow_ms, r->silence_ms);
+}
+
+/* New clients must also connect while the brokers of the link's address are down. */
+static void
+remember_brokers(struct link *link, const struct rd_kafka_metadata *metadata)
+{
+    size_t at = 0;
+    for (int i = 0; metadata->broker_cnt > 1 && i < metadata->broker_cnt; i++) {
+        const struct rd_kafka_metadata_broker *b = &metadata->brokers[i];
+        size_t room = sizeof link->brokers - at;
+        size_t length = (size_t)snprintf(link->brokers + at, room,
+            strchr(b->host, ':') ? ",[%s]:%d" : ",%s:%d", b->host, b->port);
+        if (length >= room)
+            break;
+        at += length;
+    }
+    link->brokers[at] = '\0';
+}
+
+static int
+request_metadata(struct link *link, bool lists_all, rd_kafka_topic_t *only,
+    const struct rd_kafka_metadata **metadata)
+{
+    struct remote *r = link->remote;
+    int64_t start_ms = clock_mono_ms();
+    rd_kafka_resp_err_t code =
+        rd_kafka_metadata(r->control->client, lists_all, only, metadata, call_timeout_ms(link));
+    kafka_release_topics(r->control);
+    rd_kafka_poll(r->control->client, 0);
+    r->called_ms = clock_mono_ms();
+    r->slow_ms = 2 * (r->called_ms - start_ms);
+    r->needs_probe = false;
+    if (!code) {
+        if (r->round_trip_ms < 0 || r->called_ms - start_ms < r->round_trip_ms)
+            r->round_trip_ms = min_i64(r->called_ms - start_ms, ROUND_TRIP_MS_MAX);
+        r->control->error[0] = '\0';
+        r->control->is_rejected = false;
+        remote_record_contact(link);
+        remember_brokers(link, *metadata);
+        return 0;
+    }
+    record_outage(link);
+    r->must_reconnect |= r->control->is_rejected;
+    /* Only this connection may be broken, or only its broker. */
+    rd_kafka_conf_t *conf;
+    if (configure_control(link, &conf) == 0)
+        replace_control(link, conf);
+    return err_set(BUS_ERR_NETWORK_EXCEPTION, "%s", link->outage);
+}
+
+static bool
+probe(struct link *link)
+{
+    const struct rd_kafka_metadata *metadata;
+    /* Without a topic, librdkafka would request all cached ones, and allow their creation. */
+    const struct topic *smallest = NULL;
+    for (const struct topic *t = link->topics; t; t = t->hh.next)
+        if (!smallest || t->capacity < smallest->capacity)
+            smallest = t;
+    rd_kafka_topic_t *only = smallest ? kafka_topic(link->remote->control,
+                                            link->is_inbound ? smallest->name : smallest->target)
+                                      : NULL;
+    if (request_metadata(link, link->is_inbound && !only, only, &metadata) < 0)
+        return false;
+    rd_kafka_metadata_destroy(metadata);
+    return true;
+}
+
+/* ---- connecting again ------------------------------------------------------------------------ */
+
+static uint64_t
+hash_file(uint64_t previous, const char *path)
+{
+    struct stat st;
+    if (!path || stat(path, &st) < 0 || !S_ISREG(st.st_mode))
+        return previous;
+    const uint64_t parts[] = {previous, st.st_ino, (uint64_t)st.st_size,
+        (uint64_t)st.st_ctim.tv_sec, (uint64_t)st.st_ctim.tv_nsec};
+    return hash_bytes(parts, sizeof parts);
+}
+
+static uint64_t
+hash_credentials(const struct remote *r, uint64_t hash)
+{
+    for (size_t i = 0; i < sizeof r->paths / sizeof *r->paths; i++)
+        hash = hash_file(hash, r->paths[i]);
+    return hash;
+}
+
+int
+remote_open(struct link *link)
+{
+    struct remote *r = link->remote = link_alloc(1, sizeof *r);
+    uint64_t hash = hash_file(0, link->properties); /* before the file is read */
+    rd_kafka_conf_t *conf;
+    int rc = configure_control(link, &conf);
+    if (rc < 0)
+        return rc;
+    for (size_t i = 0; i < sizeof r->paths / sizeof *r->paths; i++) {
+        char path[PATH_MAX] = "";
+        rd_kafka_conf_get(conf, file_settings[i], path, &(size_t){sizeof path});
+        link_check_memory((r->paths[i] = strdup(path)) != NULL);
+    }
+    r->files_hash = hash_credentials(r, hash);
+    r->opened_ms = r->called_ms = clock_mono_ms();
+    r->round_trip_ms = -1;
+    r->refresh_ms = kafka_get(conf, "topic.metadata.refresh.interval.ms");
+    r->silence_ms = kafka_get(conf, "message.timeout.ms");
+    r->refresh_ms = r->refresh_ms > 0 ? r->refresh_ms : CALL_MS_MAX;
+    r->silence_ms = r->silence_ms > 0 ? min_i64(r->silence_ms, TRANSFER_MS_MAX) : CALL_MS_MAX;
+    return replace_control(link, conf);
+}
+
+void
+remote_close(struct link *link)
+{
+    struct remote *r = link->remote;
+    if (!r)
+        return;
+    close_control(r);
+    for (size_t i = 0; i < sizeof r->paths / sizeof *r->paths; i++)
+        free(r->paths[i]);
+    free(r);
+    link->remote = NULL;
+    link->remote_id[0] = '\0';
+}
+
+void
+remote_poll(struct link *link, struct kafka *k)
+{
+    rd_kafka_poll(k->client, 0);
+    link->remote->needs_probe |= *k->error != '\0';
+    k->error[0] = '\0';
+}
+
+static int
+await_cluster(struct link *link)
+{
+    struct remote *r = link->remote;
+    rd_kafka_poll(r->control->client, 0);
+    kafka_find_cluster(r->control, link->remote_id, sizeof link->remote_id);
+    if (strcmp(link->remote_id, link->local_id) == 0)
+        return err_set(
+            BUS_ERR_INVALID_ARGUMENT, "%s is the local cluster: name another one", link->address);
+    if (*link->remote_id) {
+        remote_record_contact(link);
+        trace(TRACE_INFO, "forwarding %s %s", link->is_inbound ? "from" : "to", link->address);
+        return 0;
+    }
+    bool is_late = clock_mono_ms() - r->opened_ms >= max_i64(r->silence_ms, RESPONSE_MS);
+    if (*r->control->error || is_late)
+        record_outage(link);
+    return is_late || r->control->is_rejected ? REMOTE_RECONNECT : 0;
+}
+
+/* One large transfer can keep every response out of a slow link. */
+static bool
+has_lost_contact(const struct link *link, int64_t now_ms)
+{
+    struct remote *r = link->remote;
+    int64_t bytes = kafka_bytes(NULL);
+    if (bytes - r->progress_bytes >= BURST_BYTES) {
+        r->progress_bytes = bytes;
+        r->progress_ms = now_ms;
+    }
+    return *link->outage && (now_ms - max_i64(link->contact_ms, r->progress_ms) >= r->silence_ms ||
+                                now_ms - link->contact_ms >= TRANSFER_MS_MAX);
+}
+
+int
+remote_serve(struct link *link)
+{
+    struct remote *r = link->remote;
+    int64_t now_ms = clock_mono_ms();
+    if (now_ms - r->files_checked_ms >= FILES_CHECK_MS) {
+        r->files_checked_ms = now_ms;
+        if (hash_credentials(r, hash_file(0, link->properties)) != r->files_hash) {
+            trace(TRACE_INFO, "the settings or the certificates have changed: connecting again");
+            return REMOTE_RECONNECT;
+        }
+    }
+    if (!*link->remote_id)
+        return await_cluster(link);
+    if (r->must_reconnect || has_lost_contact(link, now_ms))
+        return REMOTE_RECONNECT;
+    rd_kafka_poll(r->control->client, 0);
+    /* With --from, the refresh of the topics comes first, and serves as the probe. */
+    int64_t interval_ms = *link->outage                          ? RETRY_MS_MIN
+                          : r->needs_probe || *r->control->error ? PROBE_MS_MIN
+                                                                 : r->refresh_ms + PROBE_MS_MIN;
+    if (now_ms - r->called_ms >= interval_ms)
+        probe(link);
+    return 0;
 }
 
 /* ---- topics ---------------------------------------------------------------------------------- */
 
-int
-remote_count_partitions(struct remote *remote, const char *topic)
+static void
+visit_topic(struct link *link, const struct rd_kafka_metadata_topic *t, topic_visitor *visit)
 {
-    rd_kafka_topic_t *handle = rd_kafka_topic_new(remote->client, topic, NULL);
-    if (!handle)
-        return remote_code(rd_kafka_last_error());
+    if (t->err) {
+        bool is_missing = t->err == RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART;
+        visit(link, t->topic, is_missing ? 0 : kafka_code(t->err, NULL), NULL);
+        return;
+    }
+    int32_t *leaders = link_alloc((size_t)t->partition_cnt + 1, sizeof *leaders);
+    for (int i = 0; i < t->partition_cnt; i++)
+        if (t->partitions[i].id >= 0 && t->partitions[i].id < t->partition_cnt)
+            leaders[t->partitions[i].id] = t->partitions[i].leader;
+    visit(link, t->topic, t->partition_cnt, leaders);
+    free(leaders);
+}
+
+static int
+look_up_topics(struct link *link, const char **names, size_t count, topic_visitor *visit)
+{
     const struct rd_kafka_metadata *metadata;
-    int rc = remote_code(rd_kafka_metadata(remote->client, 0, handle, &metadata, CALL_TIMEOUT_MS));
-    rd_kafka_topic_destroy(handle);
+    for (size_t i = 0; i < count; i++)
+        kafka_topic(link->remote->control, names[i]); /* the request names those with a handle */
+    int rc = request_metadata(link, !names, NULL, &metadata);
     if (rc < 0)
         return rc;
-    const struct rd_kafka_metadata_topic *found = metadata->topics;
-    if (metadata->topic_cnt == 1 && found->err != RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART)
-        rc = found->err ? remote_code(found->err) : found->partition_cnt;
+    for (int i = 0; i < metadata->topic_cnt; i++)
+        if (metadata->topics[i].topic)
+            visit_topic(link, &metadata->topics[i], visit);
     rd_kafka_metadata_destroy(metadata);
-    return rc;
+    return 0;
 }
 
-/* Waits for the result of an admin request, which has its own timeout, and frees the queue. */
+struct admin_call {
+    rd_kafka_queue_t *queue;
+    rd_kafka_AdminOptions_t *options;
+};
+
+static struct admin_call
+begin_call(const struct link *link, size_t topics)
+{
+    enum { TOPIC_MS = 200 }; /* the settings of a topic have 2 kB */
+    char text[ERR_TEXT_BYTES_MAX];
+    struct admin_call call = {rd_kafka_queue_new(remote_client(link)),
+        rd_kafka_AdminOptions_new(remote_client(link), RD_KAFKA_ADMIN_OP_ANY)};
+    int64_t timeout_ms =
+        min_i64(call_timeout_ms(link) + (int64_t)topics * TOPIC_MS, TRANSFER_MS_MAX);
+    rd_kafka_AdminOptions_set_request_timeout(call.options, (int)timeout_ms, text, sizeof text);
+    return call;
+}
+
+/* The caller destroys `*result`, also after an error. */
 static int
-await_result(rd_kafka_queue_t *queue, rd_kafka_event_t **result)
+finish_call(struct admin_call call, rd_kafka_event_t **result)
 {
     do
-        *result = rd_kafka_queue_poll(queue, CALL_TIMEOUT_MS);
+        *result = rd_kafka_queue_poll(call.queue, CALL_MS_MAX);
     while (!*result);
-    rd_kafka_queue_destroy(queue);
-    rd_kafka_resp_err_t code = rd_kafka_event_error(*result);
-    return code ? fail(code, rd_kafka_event_error_string(*result)) : 0;
+    rd_kafka_queue_destroy(call.queue);
+    rd_kafka_AdminOptions_destroy(call.options);
+    return kafka_code(rd_kafka_event_error(*result), rd_kafka_event_error_string(*result));
 }
 
-int
-remote_create_topic(struct remote *remote, const char *topic, int32_t partitions,
-    const struct topic_settings *settings)
+static int
+describe_topics(struct link *link, const char **names, size_t count, setting_visitor *visit)
 {
-    char text[ERR_TEXT_BYTES_MAX];
-    rd_kafka_NewTopic_t *request = rd_kafka_NewTopic_new(topic, partitions, -1, text, sizeof text);
-    if (!request)
-        return err_set(BUS_ERR_INVALID_REQUEST, "%s", text);
-    for (size_t i = 0; i < settings->count; i++)
-        rd_kafka_NewTopic_set_config(request, settings->items[i].name, settings->items[i].value);
-    rd_kafka_queue_t *queue = rd_kafka_queue_new(remote->client);
-    rd_kafka_CreateTopics(remote->client, &request, 1, NULL, queue);
-    rd_kafka_NewTopic_destroy(request);
+    rd_kafka_ConfigResource_t **requests = link_alloc(count, sizeof *requests);
+    for (size_t i = 0; i < count; i++)
+        requests[i] = rd_kafka_ConfigResource_new(RD_KAFKA_RESOURCE_TOPIC, names[i]);
+    struct admin_call call = begin_call(link, count);
+    rd_kafka_DescribeConfigs(remote_client(link), requests, count, call.options, call.queue);
+    rd_kafka_ConfigResource_destroy_array(requests, count);
+    free(requests);
 
     rd_kafka_event_t *result;
-    size_t count = 0;
-    int rc = await_result(queue, &result);
+    int rc = finish_call(call, &result);
+    const rd_kafka_ConfigResource_t **topics =
+        rc == 0 ? rd_kafka_DescribeConfigs_result_resources(result, &count) : NULL;
+    for (size_t i = 0; topics && i < count; i++) {
+        size_t n = 0;
+        const rd_kafka_ConfigEntry_t **entries =
+            topics[i] ? rd_kafka_ConfigResource_configs(topics[i], &n) : NULL;
+        for (size_t k = 0; k < n; k++)
+            visit(link, rd_kafka_ConfigResource_name(topics[i]),
+                rd_kafka_ConfigEntry_name(entries[k]), rd_kafka_ConfigEntry_value(entries[k]));
+    }
+    rd_kafka_event_destroy(result);
+    return err_prefix(rc, "cannot read the topic's settings");
+}
+
+/* Returns 1 if it should be repeated without the optional settings. */
+static int
+request_topics(struct link *link, const struct new_target *targets, size_t count, size_t omitted)
+{
+    char text[ERR_TEXT_BYTES_MAX];
+    rd_kafka_NewTopic_t **requests = link_alloc(count, sizeof *requests);
+    for (size_t i = 0; i < count; i++) {
+        const struct new_target *t = &targets[i];
+        requests[i] = rd_kafka_NewTopic_new(t->topic->target, t->partitions, -1, text, sizeof text);
+        for (size_t k = 0; k < t->setting_count - omitted; k++)
+            rd_kafka_NewTopic_set_config(requests[i], t->settings[k].name, t->settings[k].value);
+    }
+    struct admin_call call = begin_call(link, count);
+    rd_kafka_CreateTopics(remote_client(link), requests, count, call.options, call.queue);
+    rd_kafka_NewTopic_destroy_array(requests, count);
+    free(requests);
+
+    rd_kafka_event_t *result;
+    size_t n = 0;
+    int rc = finish_call(call, &result);
     const rd_kafka_topic_result_t **topics =
-        rc == 0 ? rd_kafka_CreateTopics_result_topics(result, &count) : NULL;
-    rd_kafka_resp_err_t code = count == 1 ? rd_kafka_topic_result_error(topics[0]) : 0;
-    if (code && code != RD_KAFKA_RESP_ERR_TOPIC_ALREADY_EXISTS)
-        rc = fail(code, rd_kafka_topic_result_error_string(topics[0]));
+        rc == 0 ? rd_kafka_CreateTopics_result_topics(result, &n) : NULL;
+    for (size_t i = 0; i < n && i < count; i++) {
+        rd_kafka_resp_err_t code = topics[i] ? rd_kafka_topic_result_error(topics[i]) : 0;
+        if (!code) {
+            trace(TRACE_INFO, "created topic %s at %s", targets[i].topic->target, link->address);
+        } else if (omitted == 0 && (code == RD_KAFKA_RESP_ERR_INVALID_CONFIG ||
+                                       code == RD_KAFKA_RESP_ERR_POLICY_VIOLATION)) {
+            rc = 1;
+        } else if (code != RD_KAFKA_RESP_ERR_TOPIC_ALREADY_EXISTS) {
+            err_prefix(kafka_code(code, rd_kafka_topic_result_error_string(topics[i])),
+                "cannot create the topic");
+            topic_fail_write(targets[i].topic);
+        }
+    }
     rd_kafka_event_destroy(result);
     return err_prefix(rc, "cannot create the topic");
 }
 
-int
-remote_describe_topic(struct remote *remote, const char *topic, struct topic_settings *settings)
+static int
+create_topics(struct link *link, const struct new_target *targets, size_t count)
 {
-    rd_kafka_ConfigResource_t *request =
-        rd_kafka_ConfigResource_new(RD_KAFKA_RESOURCE_TOPIC, topic);
-    rd_kafka_queue_t *queue = rd_kafka_queue_new(remote->client);
-    rd_kafka_DescribeConfigs(remote->client, &request, 1, NULL, queue);
-    rd_kafka_ConfigResource_destroy(request);
-
-    rd_kafka_event_t *result;
-    size_t count = 0;
-    int rc = await_result(queue, &result);
-    const rd_kafka_ConfigResource_t **topics =
-        rc == 0 ? rd_kafka_DescribeConfigs_result_resources(result, &count) : NULL;
-    if (count == 1) {
-        rc = remote_code(rd_kafka_ConfigResource_error(topics[0]));
-        const rd_kafka_ConfigEntry_t **entries = rd_kafka_ConfigResource_configs(topics[0], &count);
-        for (size_t i = 0; i < count; i++)
-            topic_settings_inherit(settings, rd_kafka_ConfigEntry_name(entries[i]),
-                rd_kafka_ConfigEntry_value(entries[i]));
-    }
-    rd_kafka_event_destroy(result);
-    return err_prefix(rc, "cannot read the settings of %s", topic);
+    int rc = request_topics(link, targets, count, 0);
+    return rc > 0 ? request_topics(link, targets, count, OPTIONAL_SETTINGS) : rc;
 }
+
+const struct cluster_ops remote_cluster = {look_up_topics, describe_topics, create_topics, probe};

@@ -1,58 +1,56 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The remote cluster: librdkafka's settings, clients and errors, and the administration of topics.
- *
- * Functions return 0 or a negative error. NETWORK_EXCEPTION means that the client has failed or got
- * no response, and INVALID_REQUEST that the cluster has rejected the request.
- *
- * Thread: the main thread. Blocks: calls that need a response, for up to CALL_TIMEOUT_MS.
+ * The remote cluster: whether it responds, when to connect again, and how fast the link is. It has
+ * a client of its own, so that its requests (remote_cluster in ends.h) wait for no records.
  */
 #ifndef FORWARD_REMOTE_H
 #define FORWARD_REMOTE_H
 
-#include "forward/link.h"
+#include "forward/ends.h"
+#include "forward/kafka.h"
 
-#include <librdkafka/rdkafka.h>
-
-/** A client of the remote cluster. Closed when zeroed. */
-struct remote {
-    rd_kafka_t *client;
-    int64_t opened_ms;    /* on the monotonic clock */
-    char cluster_id[128]; /* "" until the cluster has responded */
+enum {
+    REMOTE_RECONNECT = 1,
+    TRANSFER_MS_MAX = 300000, /* librdkafka's longest timeout */
+    PROGRESS_BYTES = 2048,    /* less traffic than this may be only requests for metadata */
 };
 
-/**
- * Reads the link's file of settings, and builds those of a client. The caller owns them. Fails with
- * INVALID_CONFIG, also if the file contradicts a setting on which the guarantees depend.
- */
-int remote_configure(const struct link *link, rd_kafka_type_t type, rd_kafka_conf_t **conf);
+/** Sets link->remote, and connects in the background. Call remote_close() also after an error. */
+int remote_open(struct link *link);
 
-/** Creates a client, which connects in the background. Always takes ownership of `conf`. */
-int remote_open(struct remote *remote, rd_kafka_type_t type, rd_kafka_conf_t *conf);
+/** Clears link->remote, which may be NULL, and link->remote_id. */
+void remote_close(struct link *link);
 
 /**
- * Waits briefly for the first response. Returns 1 once `cluster_id` is set, and otherwise 0. Fails
- * CALL_TIMEOUT_MS after remote_open(), or with INVALID_ARGUMENT if the cluster is the local one.
+ * Sets link->remote_id and link->outage. Returns 0, REMOTE_RECONNECT if all clients must be
+ * replaced, or INVALID_ARGUMENT if the cluster is the local one. Blocks: for an occasional probe.
  */
-int remote_await(struct remote *remote, const struct link *link);
+int remote_serve(struct link *link);
 
-/** Destroys the client, if any, without delivering or committing anything. */
-void remote_close(struct remote *remote);
+/** Serves another client of the link. If one of its connections has failed, a probe follows. */
+void remote_poll(struct link *link, struct kafka *k);
 
-/** Converts a code of librdkafka, which may be 0, and adds a hint to the message. */
-int remote_code(rd_kafka_resp_err_t code);
+/** Records that the cluster has responded. */
+void remote_record_contact(struct link *link);
 
-/** Converts and frees an error of librdkafka, which may be NULL. */
-int remote_error(rd_kafka_error_t *error);
+/** Returns the client for requests. A call of remote_cluster may replace it. */
+rd_kafka_t *remote_client(const struct link *link);
 
-/** Returns the number of partitions of a topic, 0 if it does not exist, or an error. */
-int remote_count_partitions(struct remote *remote, const char *topic);
+/** Returns the time within which a working broker responds to a small request. */
+int remote_response_ms(const struct link *link);
 
-/** Creates a topic with the default number of replicas, unless it exists. */
-int remote_create_topic(struct remote *remote, const char *topic, int32_t partitions,
-    const struct topic_settings *settings);
+/** Returns how long one transfer should take: long enough to outweigh the round trips. */
+int remote_transfer_ms(const struct link *link);
 
-/** Passes each setting of a topic to topic_settings_inherit(). */
-int remote_describe_topic(
-    struct remote *remote, const char *topic, struct topic_settings *settings);
+/** Returns a short timeout, for a query that is repeated and must not delay the link. */
+int remote_query_ms(const struct link *link);
+
+/** Returns the time between two requests for the cluster's metadata. */
+int64_t remote_refresh_ms(const struct link *link);
+
+/** Returns the time without contact after which the link connects again. */
+int remote_silence_ms(const struct link *link);
+
+/** Returns true while the link has transferred more than --rate allows. */
+bool remote_exceeds_rate(struct link *link);
 
 #endif

@@ -7,7 +7,7 @@ import harness
 import tap
 from forwarding import GROUP, ONCE, create, expect, send, values
 
-LARGE = "x" * 1100000
+LARGE = forwarding.noise(1500000)
 
 
 def usage():
@@ -25,7 +25,9 @@ def usage():
             ((*to, "-F", bus.directory, "t"), "", "cannot read"),
             ((*to, "t"), "\nnope=1", "stdin:2: No such configuration property"),
             ((*to, "t"), "acks", "expected NAME=VALUE"),
-            ((*to, "t"), "enable.idempotence=false", "must be true"),
+            ((*to, "t"), "enable.auto.commit=true", "must be false"),
+            ((*to, "--max-outage", "long", "t"), "", "invalid --max-outage"),
+            ((*to, "shmbus-forward.x"), "", "cannot forward topic"),
             (("--to", f"127.0.0.1:{bus.kafka()[0][1]}", "t"), "", "is the local cluster"),
         ):
             command = forwarding.PROGRAM, "--socket", bus.socket, "-F", "/dev/stdin", *arguments
@@ -76,10 +78,9 @@ def missing_rights(*mode):
         forwarder = link.forward("--to", *mode, "--prefix", "s.", "^")
         if mode:
             forwarder.wait_for_line("(?i)transactional.id.*grant the rights")
-            grant("-g", "s.*", "-o", "read")
             grant("--transactional-id", "s.*", "-o", "write")
-        forwarder.wait_for_line("new-0 waits at offset 0: .*cannot create.*grant the rights")
-        forwarder.wait_for_line("old-0 waits at offset 0: .*authorization.*grant the rights")
+        forwarder.wait_for_line("new waits: .*cannot create.*grant the rights")
+        forwarder.wait_for_line("old waits: .*authorization.*grant the rights")
         link.wait_lag(free=0, new=2, old=2)
         grant("-t", "s.*", "-o", "create,write")
         for topic in "s.free", "s.new", "s.old":
@@ -125,10 +126,32 @@ def few_partitions():
     with forwarding.link() as link:
         create(link.edge, "t", "-p", 2)
         create(link.center, "t")
-        send(link.edge, "t", "a", "-p", 1)
-        link.forward("--to", ONCE, "t").wait_for_line("t-1 waits .*needs as many partitions")
-        link.center.busctl("topic", "alter", "t", "-p", 2)
+        for partition in 0, 1:
+            send(link.edge, "t", "a", "-p", partition)
+        link.forward("--to", ONCE, "t")
+        link.wait_lag(t=0)
+        expect(link.center, "t", "aa")
+
+
+def oversized_request():
+    with forwarding.link() as link:
+        link.center.busctl("config", "set", "socket.request.max.bytes=65536")
+        create(link.edge, "images", "t")
+        send(link.edge, "images", [forwarding.noise(200000)])
+        link.forward("--to", "images", "t")
+        link.wait_health("link_stuck", "images-0 waits at offset 0: .*socket.request.max.bytes")
+        send(link.edge, "t", "a")
         expect(link.center, "t", "a")
+
+
+def memory_retention():
+    with forwarding.link(start=False) as link:
+        link.edge.start()
+        create(link.edge, "t", "--memory", "4m")
+        link.forward("--to", "t")
+        link.wait_lag(t=0)
+        send(link.edge, "t", ["x" * 100000] * 30)
+        link.wait_health("unread_records_expiring", f"{GROUP} in t")
 
 
 def retention():
@@ -199,7 +222,9 @@ forwarding.run("a record that is too large, at least once", too_large, "--to")
 forwarding.run("a record that is too large, exactly once", too_large, "--to", ONCE)
 forwarding.run("a record that is too large, with --from", too_large, "--from")
 forwarding.run("the invalid record of a batch is found", invalid_in_batch)
-forwarding.run("--exactly-once waits for enough partitions", few_partitions)
+forwarding.run("--exactly-once merges partitions", few_partitions)
+forwarding.run("a record that makes the target disconnect", oversized_request)
+forwarding.run("health warns before a memory topic overtakes a link", memory_retention)
 forwarding.run("health warns of retention, and skipped records are counted", retention)
 forwarding.run("--from counts skipped records", remote_retention)
 forwarding.run("--from stops at a corrupt batch", corrupt_source)

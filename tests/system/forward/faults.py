@@ -7,13 +7,13 @@ SHMBUS_ROUNDS repeats the faults in a random order, and SHMBUS_SEED repeats that
 import os
 import random
 
-import checker
 import disk
 import forwarding
 import harness
 import tap
-from forwarding import COMMITTED, GROUP, ONCE, create, expect, send
+from forwarding import GROUP, ONCE, create, expect, send
 
+END_TXN = 26
 ROUNDS = int(os.environ.get("SHMBUS_ROUNDS", 1))
 SEED = int(os.environ.get("SHMBUS_SEED", random.randrange(1 << 30)))
 
@@ -23,8 +23,6 @@ TIMEOUTS = {
     "transaction.timeout.ms": 3000,
     "socket.timeout.ms": 2000,
     "socket.connection.setup.timeout.ms": 3000,
-    "session.timeout.ms": 2000,
-    "heartbeat.interval.ms": 200,
 }
 
 
@@ -39,12 +37,16 @@ class Scenario:
         link.start_center()
         for bus in link.edge, link.center:
             create(bus, "t", "-p", 3)
+        # This topic is rejected throughout, because its record has no key.
+        create(self.source, "rejected")
+        create(self.target, "rejected", "-c", "cleanup.policy=compact")
+        send(self.source, "rejected", "a", "-X", "direct=never")
         self.start_forwarder()
         self.start_producer()
 
     def start_forwarder(self):
         self.forwarder = self.link.forward(
-            self.direction, *self.mode, "t", properties=TIMEOUTS, env=self.shadowed()
+            self.direction, *self.mode, "t", "rejected", properties=TIMEOUTS, env=self.shadowed()
         )
 
     def shadowed(self):
@@ -89,21 +91,8 @@ class Scenario:
         self.start_forwarder()
 
     def check(self):
-        self.producers[-1].stop()
-        history = checker.History()
-        for producer in self.producers:
-            history.add_producer(producer.lines())
-        reader = self.target.worker("consume", "t", 0, 0, COMMITTED)
-
-        def has_all(_):
-            history.reads.clear()
-            history.add_consumer("target", reader.lines())
-            return {read[2:] for read in history.reads["target"]} >= set(history.acked)
-
-        reader.until(has_all, "all acknowledged records")
         repeats = self.direction == "--to" and not self.mode
-        violations = checker.check_copy(history, "target", duplicates_allowed=repeats)
-        assert not violations, violations[:10]
+        forwarding.check_history(self.producers, self.target, repeats)
 
 
 def faults(direction, *mode):
@@ -134,7 +123,7 @@ def reused_offsets(*mode):
         forwarder = link.forward("--to", *mode, "^")
         link.wait_lag(t=0, memory=0)
         assert forwarder.stop() == 0
-        if mode:  # only the positions at the target remain
+        if mode:  # only the topic of positions remains
             edge.busctl("group", "delete", GROUP)
         storage.lose_power(0)
         storage.start()
@@ -166,21 +155,28 @@ def unflushed_source():
         assert forwarding.values(edge, "t") == list("ab")
 
 
-def expired_offsets(direction):
-    with forwarding.link() as link:
-        source, target = link.ends(direction)
-        create(source, "t")
-        send(source, "t", "ab")
-        forwarder = link.forward(direction, ONCE, "t")
-        expect(target, "t", "ab")
-        if direction == "--to":
-            link.wait_lag(t=0)
-        assert forwarder.stop() == 0
-        delete = "group", "delete", link.center.json("group", "list")[0]["group"]
-        harness.until(lambda: not link.center.busctl(*delete, check=False).returncode, "no member")
-        send(source, "t", "c")
-        link.forward(direction, ONCE, "t")
-        expect(target, "t", "abc")
+def interrupted_commit(arrives):
+    """The forwarder dies before the response to EndTxn, and the center keeps no offsets for it."""
+    with forwarding.link(relay={"protocol": "SASL_PLAINTEXT"}) as link:
+
+        def on_request(data):
+            if data[4:6] != END_TXN.to_bytes(2, "big"):
+                return True
+            link.relay.passes_responses = False
+            return arrives
+
+        create(link.edge, "t")
+        send(link.edge, "t", "ab")
+        link.relay.on_request = on_request
+        forwarder = link.forward("--to", ONCE, "t")
+        harness.until(lambda: not link.relay.passes_responses, "a commit")
+        expect(link.center, "t", "ab" if arrives else "")
+        forwarder.kill()
+        link.relay.on_request, link.relay.passes_responses = lambda _: True, True
+        assert link.center.json("group", "list") == []
+        send(link.edge, "t", "c")
+        link.forward("--to", ONCE, "t")
+        expect(link.center, "t", "abc")
 
 
 def lost_positions():
@@ -202,7 +198,7 @@ def slow_link():
     """The backlog needs three times the timeout of a transaction."""
     with forwarding.link(hosts=True) as link:
         link.hosts.limit_rate(link.center, "100kbit")
-        sent = [f"{n:01000}" for n in range(600)]
+        sent = [forwarding.noise(1333) for _ in range(600)]
         create(link.edge, "t")
         send(link.edge, "t", sent)
         forwarder = link.forward("--to", ONCE, "t", properties={"transaction.timeout.ms": 16000})
@@ -217,8 +213,8 @@ forwarding.run("--from survives all faults, exactly once", faults, "--from", **I
 forwarding.run("offsets that a power loss frees, at least once", reused_offsets)
 forwarding.run("offsets that a power loss frees, exactly once", reused_offsets, ONCE)
 forwarding.run("the target commits only what the edge has flushed", unflushed_source)
-for way in "--to", "--from":
-    forwarding.run(f"{way} repeats nothing if the center forgets its offsets", expired_offsets, way)
+forwarding.run("a commit without a response is not repeated", interrupted_commit, True)
+forwarding.run("a commit that has not arrived is repeated", interrupted_commit, False)
 forwarding.run("--from fetches again what the edge has lost", lost_positions)
 if ROUNDS > 1:
     forwarding.run("a slow link catches up", slow_link, **IP)

@@ -9,9 +9,7 @@ import cluster_load
 import forwarding
 import harness
 import tap
-from forwarding import ONCE, create, expect, records, send, values
-
-REFRESH = {"topic.metadata.refresh.interval.ms": 300, "metadata.max.age.ms": 60000}
+from forwarding import ONCE, REFRESH, create, expect, records, send, values
 
 
 def fields(direction):
@@ -30,7 +28,8 @@ def fields(direction):
         forwarder = link.forward(direction, "--prefix", "p.", r"^s\.", properties=REFRESH)
 
         harness.until(lambda: len(records(target, "p.s.all")) >= len(rows), "all records")
-        origin = {"key": "shmbus.origin", "value": source.json("status")[0]["cluster_id"]}
+        cluster = source.json("status")[0]["cluster_id"]
+        origin = {"key": "shmbus.origin", "value": f"{cluster}/p.s.all"}
         assert [{**row, "offset": None} for row in records(target, "p.s.all")] == [
             {**row, "topic": "p.s.all", "offset": None, "headers": [*row["headers"], origin]}
             for row in records(source, "s.all")
@@ -60,7 +59,7 @@ def loop():
         for n, (source, target) in enumerate(map(link.ends, ("--to", "--from", "--to"))):
             send(source, "t", "abc"[n])
             expect(target, "t", "abc"[: n + 1])
-        link.wait_lag(t=0, **{"shmbus-forward.down": 0})
+        link.wait_lag(t=0)
         assert "shmbus-forward" not in link.center.busctl("topic", "list").stdout
 
 
@@ -78,20 +77,19 @@ def recreated(direction):
             assert forwarder.stop() == 0
 
 
-def changed_while_running():
+def changed_while_running(direction):
     with forwarding.link() as link:
-        source, target = link.center, link.edge
+        source, target = link.ends(direction)
         create(source, "t")
         send(source, "t", "ab")
         # With a committed offset, the pattern also matches __consumer_offsets.
-        forwarder = link.forward("--from", "^.*", properties=REFRESH)
-        link.wait_remote_offset(2)
+        forwarder = link.forward(direction, "^.*", properties=REFRESH)
+        expect(target, "t", "ab")
         for bus in target, source:
             bus.busctl("topic", "alter", "t", "-p", 2)
         send(source, "t", "z", "-p", 1)
         expect(target, "t", "abz")
         assert records(target, "t")[-1]["partition"] == 1
-        link.wait_remote_offset(3)
 
         forwarder.signal(signal.SIGSTOP)
         source.busctl("topic", "delete", "t")
@@ -134,28 +132,29 @@ def aborted(direction):
         expect(target, "t", "ab")
 
 
-def standby():
+def standby(direction):
     with forwarding.link() as link:
-        create(link.edge, "t")
-        send(link.edge, "t", "a")
-        first = link.forward("--to", ONCE, "t")
-        expect(link.center, "t", "a")
-        link.forward("--to", ONCE, "t").wait_for_line("another forwarder runs this link")
+        source, target = link.ends(direction)
+        create(source, "t")
+        send(source, "t", "a")
+        first = link.forward(direction, ONCE, "t")
+        expect(target, "t", "a")
+        link.forward(direction, ONCE, "t").wait_for_line("another forwarder runs this link")
         first.kill()
-        send(link.edge, "t", "b")
-        expect(link.center, "t", "ab")
+        send(source, "t", "b")
+        expect(target, "t", "ab")
 
 
 def rate(direction):
     """Checks only that the link is not too fast, which no load can cause."""
-    with forwarding.link() as link:
+    with forwarding.link(relay={"rate": 1e9}) as link:
         source, target = link.ends(direction)
         create(source, "t")
-        send(source, "t", ["x" * 100] * 5000)
+        send(source, "t", [forwarding.noise(1000) for _ in range(3000)], "-X", "batch.size=8192")
         start = time.monotonic()
-        link.forward(direction, "--rate", 1000, "t")
-        harness.until(lambda: len(values(target, "t")) > 10, "three rounds")
-        assert len(values(target, "t")) <= 10 * (time.monotonic() - start + 1)
+        link.forward(direction, "--rate", 50000, "t")
+        harness.until(lambda: len(values(target, "t")) > 250, "several batches")
+        assert link.relay.bytes <= 50000 * (time.monotonic() - start + 4), link.relay.bytes
 
 
 for way in "--to", "--from":
@@ -163,7 +162,7 @@ for way in "--to", "--from":
     forwarding.run(f"{way}: a recreated topic is forwarded from its beginning", recreated, way)
     forwarding.run(f"{way}: --rate limits the link", rate, way)
     forwarding.run(f"{way}: aborted records are not forwarded", aborted, way)
-forwarding.run("--from: a topic grows and is recreated while it is read", changed_while_running)
+    forwarding.run(f"{way}: a topic grows and is recreated in use", changed_while_running, way)
+    forwarding.run(f"{way}: a second forwarder waits, and takes over", standby, way)
 forwarding.run("no record returns to its origin", loop)
-forwarding.run("a second forwarder waits, and takes over", standby)
 tap.done()

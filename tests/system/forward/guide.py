@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs the commands and the files of docs/forwarding.md, and then acts as a stolen gateway."""
+
+import re
+import shlex
+import textwrap
+
+import forwarding
+import harness
+import tap
+from forwarding import UID, create, expect, send, values
+
+GUIDE = (harness.SOURCE / "docs/forwarding.md").read_text()
+PASSWORD = "a long secret"
+
+
+def start_unit(link, name, *arguments):
+    command = link.program, "--socket", link.edge.socket, "--name", name, *arguments
+    return link.edge.spawn(command, "forward", preexec=link.preexec)
+
+
+def run_sections(link, *numbers, site="site7"):
+    text = "".join(GUIDE.split("\n## ")[number] for number in numbers)
+    for old, new in (
+        ("site7", site),
+        ("PASSWORD", PASSWORD),
+        ("/etc/shmbus/forward", str(link.directory)),
+        ("kafka.example.com:9093", link.address),
+        ("acl add shmbus-forward", f"acl add {UID}"),
+    ):
+        text = text.replace(old, new)
+    for name, lines in re.findall(r"(?m)^`(\S+)`:\n\n((?:    .*\n)+)", text):
+        (link.directory / name).write_text(textwrap.dedent(lines))
+        (link.directory / name).chmod(0o644)
+    for host, line, command in re.findall(r"(?m)^    (\w+)# (?:echo (\S+) \| )?(.*)", text):
+        program, *arguments = shlex.split(command)
+        if program == "shmbusctl":
+            bus = link.center if host == "center" else link.edge
+            done = bus.busctl(*arguments, stdin=f"{line or PASSWORD}\n", check=False)
+            # The machine may cause warnings of its own, such as one about its disk.
+            is_unrelated = arguments == ["health"] and done.stdout and "link" not in done.stdout
+            assert done.returncode == 0 or is_unrelated, done
+        elif program == "systemctl":
+            for name in re.findall(r"@(\w+)", command):
+                words = re.sub(r"(?m)^\w+=", "", (link.directory / f"{name}.conf").read_text())
+                start_unit(link, name, *words.split())
+        else:
+            assert program == "install" and arguments[-1] == str(link.directory), command
+
+
+def fleet():
+    with forwarding.link(start=False, unprivileged=True) as link:
+        edge, center = link.edge, link.center
+        edge.start()
+        center.start()
+        run_sections(link, 1, site="site70")
+        create(center, "site70.secret")
+        run_sections(link, 1, 2, 3)
+        expect(center, "site7.sensors.temperature", ["21.5"])
+        expect(edge, "commands.site7", ["calibrate"])
+        link.wait_remote_offset(1)
+        run_sections(link, 4)
+
+        foreign = "site70.secret", "commands.site70"
+        create(edge, *foreign)
+        for topic in *foreign, "commands.site7":
+            send(edge, topic, ["forged"])
+        login = link.address, "-F", link.directory / "client.properties"
+        for way, topics in ("--from", foreign), ("--to", (*foreign, "commands.site7")):
+            thief = start_unit(link, f"thief{way}", way, *login, *topics)
+            for topic in topics:
+                thief.wait_for_line(f"{topic} waits: .*authorization failed")
+                assert "forged" not in values(center, topic)
+            thief.kill()
+
+        run_sections(link, 5)
+        link.wait_health("link_down", "authentication")
+
+
+forwarding.run("the guide's gateway reaches only its own topics", fleet)
+tap.done()

@@ -1,0 +1,69 @@
+# SPDX-License-Identifier: Apache-2.0
+"""shmbus-forward with its default timeouts, and faults that take a minute or more to show."""
+
+import re
+import signal
+
+import cluster
+import forwarding
+import harness
+import tap
+from forwarding import create, expect, send
+
+
+def failed_broker(direction, *mode):
+    """Both ends are clusters. One broker of each hangs, and has the only replica of a topic."""
+    common = {"listeners": "127.0.0.1:0", "offsets.topic.num.partitions": 1}
+    with cluster.Cluster(3, settings=common) as edge, cluster.Cluster(3, settings=common) as hub:
+        sources, targets = (edge, hub) if direction == "--to" else (hub, edge)
+        source, target, topics = sources.node(1), targets.node(1), ("free", "unread", "unwritten")
+        for brokers, bad in (sources, "unread"), (targets, "unwritten"):
+            for topic in topics:
+                brokers.node(3 if topic == bad else 1).busctl("topic", "create", topic, "-r", 1)
+        command = forwarding.PROGRAM, direction, f"127.0.0.1:{hub.node(1).kafka()[0][1]}", *mode
+        command += "--socket", edge.node(1).socket, *topics
+        forwarder = edge.node(1).spawn(command, "forward")
+
+        def pass_records(expected, *names):
+            for topic in names:
+                send(source, topic, expected[-1])
+                expect(target, topic, expected, repeats=direction == "--to" and not mode)
+
+        try:
+            pass_records("a", *topics)
+            for brokers in sources, targets:
+                brokers.node(3).busd.signal(signal.SIGSTOP)
+            send(source, "unwritten", "b")
+            pass_records("ab", "free")
+            for topic in "unread", "unwritten":
+                forwarder.wait_for_line(f"{topic}-0 waits", 180)
+            pass_records("abc", "free")
+            assert not re.search("free.* waits", forwarder.err())
+            for brokers in sources, targets:
+                brokers.node(3).busd.signal(signal.SIGCONT)
+            forwarder.wait_for_line("unwritten-0 continues", 180)
+            pass_records("abc", "unwritten")
+            pass_records("ab", "unread")
+        finally:
+            print("# " + forwarder.err().replace("\n", "\n# "))
+
+
+def outlasts_the_offsets(direction):
+    with forwarding.link(start=False) as link:
+        link.edge.settings["offsets.retention.minutes"] = 1
+        link.edge.settings["offsets.retention.check.interval.ms"] = 1000
+        link.edge.start()
+        create(link.edge, "t")
+        forwarder = link.forward(direction, "--max-outage", 0, "t")
+        link.edge.wait_problem("link_down")
+        assert forwarder.stop() == 0
+        link.edge.busctl("group", "reset", "later", "t", "--to", "end", "--execute")
+        harness.until(lambda: len(link.edge.json("group", "list")) < 2, "an expiration", 180)
+        link.wait_health("link_stopped", forwarding.GROUP)
+
+
+for way in forwarding.MODES:
+    name = " ".join(way)
+    forwarding.run(f"{name}: a failed broker stops only its partitions", failed_broker, *way)
+forwarding.run("the status of a stopped link does not expire", outlasts_the_offsets, "--to")
+tap.done()

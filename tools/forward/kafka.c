@@ -1,0 +1,406 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A client of librdkafka; see kafka.h.
+ */
+#include "forward/kafka.h"
+
+#include "base/check.h"
+#include "base/hash.h"
+#include "base/list.h"
+
+#include <ctype.h>
+#include <errno.h>
+#include <linux/tcp.h>
+#include <netinet/in.h>
+#include <pthread.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+enum {
+    PACKET_HEADER_BYTES = 52,
+    KEEPALIVE_S = 120,      /* shorter than most NATs remember a connection */
+    PACING_RATE_MIN = 8192, /* at which 1 MB arrives within librdkafka's longest timeout */
+};
+
+struct kafka_topic {
+    UT_hash_handle hh;
+    rd_kafka_topic_t *handle;
+};
+
+/* ---- errors ---------------------------------------------------------------------------------- */
+
+/* A duration would make each repetition of a problem look new. */
+static int
+length_without_duration(const char *text)
+{
+    const char *end = strstr(text, " (after ");
+    return end ? (int)(end - text) : (int)strlen(text);
+}
+
+int
+kafka_code(rd_kafka_resp_err_t code, const char *text)
+{
+    if (!code)
+        return 0;
+    text = text && *text ? text : rd_kafka_err2str(code);
+    int rc = err_set(
+        code < RD_KAFKA_RESP_ERR_UNKNOWN ? BUS_ERR_NETWORK_EXCEPTION : BUS_ERR_INVALID_REQUEST,
+        "%.*s", length_without_duration(text), text);
+    switch (code) {
+    case RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED:
+    case RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED:
+    case RD_KAFKA_RESP_ERR_CLUSTER_AUTHORIZATION_FAILED:
+    case RD_KAFKA_RESP_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
+        return err_hint(rc, "grant the rights that shmbus-forward(1) lists");
+    case RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE:
+        return err_hint(rc, "raise max.message.bytes of the target topic");
+    default:
+        return rc;
+    }
+}
+
+int
+kafka_error(rd_kafka_error_t *error)
+{
+    if (!error)
+        return 0;
+    int rc = kafka_code(rd_kafka_error_code(error), rd_kafka_error_string(error));
+    rd_kafka_error_destroy(error);
+    return rc;
+}
+
+static void
+on_log(const rd_kafka_t *client, int level, const char *facility, const char *text)
+{
+    (void)client;
+    if (level >= TRACE_DEBUG)
+        trace(TRACE_INFO, "%s: %s", facility, text);
+    /* Producers and consumers share the settings, and replacing a client is no failure. */
+    else if (level <= TRACE_WARNING && strcmp(facility, "CONFWARN") != 0 &&
+             strcmp(facility, "TERMINATE") != 0 && !strstr(text, "handle destroyed"))
+        link_log(TRACE_WARNING, "%.*s", length_without_duration(text), text);
+}
+
+static void
+on_error(rd_kafka_t *client, int code, const char *text, void *context)
+{
+    struct kafka *k = context;
+    if (code == RD_KAFKA_RESP_ERR__ALL_BROKERS_DOWN) /* another error names the cause */
+        return;
+    on_log(client, TRACE_ERROR, "", text);
+    snprintf(k->error, sizeof k->error, "%.*s", length_without_duration(text), text);
+    /* A connection that breaks during the login or the handshake has these codes too. */
+    k->is_rejected = (code == RD_KAFKA_RESP_ERR__AUTHENTICATION && !strstr(text, "Local:")) ||
+                     strstr(text, "certificate");
+}
+
+/* ---- sockets --------------------------------------------------------------------------------- */
+
+static struct {
+    pthread_mutex_t lock; /* also for closed_bytes of each client */
+    struct open_socket {
+        struct open_socket *next;
+        struct kafka *owner;
+        int fd;
+    } * open;
+    int64_t closed_bytes;
+} sockets = {.lock = PTHREAD_MUTEX_INITIALIZER};
+
+static int64_t
+socket_bytes(int fd, int64_t header_bytes)
+{
+    struct tcp_info info = {0};
+    getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &(socklen_t){sizeof info});
+    return (int64_t)(info.tcpi_bytes_acked + info.tcpi_bytes_received) +
+           header_bytes * ((int64_t)info.tcpi_segs_in + info.tcpi_segs_out);
+}
+
+static int
+open_socket(int domain, int type, int protocol, void *context)
+{
+    struct kafka *k = context;
+    int fd = socket(domain, type | SOCK_CLOEXEC, protocol);
+    if (fd < 0)
+        return fd;
+    /* An abandoned batch must neither occupy the link nor arrive after its successors. */
+    setsockopt(fd, SOL_SOCKET, SO_LINGER, &(struct linger){.l_onoff = 1}, sizeof(struct linger));
+    setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &(int){KEEPALIVE_S}, sizeof(int));
+    int rate = (int)min_i64(max_i64(k->rate, PACING_RATE_MIN), INT32_MAX);
+    if (k->rate > 0)
+        setsockopt(fd, SOL_SOCKET, SO_MAX_PACING_RATE, &rate, sizeof rate);
+    struct open_socket *s = link_alloc(1, sizeof *s);
+    pthread_mutex_lock(&sockets.lock);
+    *s = (struct open_socket){sockets.open, k, fd};
+    sockets.open = s;
+    pthread_mutex_unlock(&sockets.lock);
+    return fd;
+}
+
+static int
+close_socket(int fd, void *context)
+{
+    (void)context;
+    struct open_socket *s;
+    pthread_mutex_lock(&sockets.lock);
+    LL_SEARCH_SCALAR(sockets.open, s, fd, fd);
+    if (s) {
+        s->owner->closed_bytes += socket_bytes(fd, 0);
+        sockets.closed_bytes += socket_bytes(fd, PACKET_HEADER_BYTES);
+        LL_DELETE(sockets.open, s);
+    }
+    pthread_mutex_unlock(&sockets.lock);
+    free(s);
+    return close(fd);
+}
+
+int64_t
+kafka_bytes(const struct kafka *k)
+{
+    pthread_mutex_lock(&sockets.lock);
+    int64_t bytes = k ? k->closed_bytes : sockets.closed_bytes;
+    for (const struct open_socket *s = sockets.open; s; s = s->next)
+        if (!k || s->owner == k)
+            bytes += socket_bytes(s->fd, k ? 0 : PACKET_HEADER_BYTES);
+    pthread_mutex_unlock(&sockets.lock);
+    return bytes;
+}
+
+/* ---- settings -------------------------------------------------------------------------------- */
+
+static const struct preset {
+    const char *name, *value;
+    bool is_required;
+} presets[] = {
+    {"allow.auto.create.topics", "false", true},
+    {"enable.auto.commit", "false", true},
+    {"auto.offset.reset", "error", true},
+    {"isolation.level", "read_committed", true},
+    {"enable.partition.eof", "true", true},
+    {"check.crcs", "true", false}, /* or a corrupt record would get a new, valid checksum */
+    {"client.id", "shmbus-forward", false},
+    {"log.thread.name", "false", false},
+    {"log.connection.close", "false", false},
+    {"socket.keepalive.enable", "true", false},
+    {"socket.nagle.disable", "true", false},
+    {"ssl.endpoint.identification.algorithm", "https", false},
+    /* The forwarder decides by the progress of a transfer when to give it up. */
+    {"socket.timeout.ms", "300000", false},
+    {"socket.max.fails", "0", false},
+    {"api.version.request.timeout.ms", "60000", false},
+    {"socket.connection.setup.timeout.ms", "60000", false},
+};
+
+static int
+set(rd_kafka_conf_t *conf, const char *name, const char *value)
+{
+    char text[ERR_TEXT_BYTES_MAX];
+    if (rd_kafka_conf_set(conf, name, value, text, sizeof text) != RD_KAFKA_CONF_OK)
+        return err_set(BUS_ERR_INVALID_CONFIG, "%s", text);
+    return 0;
+}
+
+static char *
+trim(char *text)
+{
+    for (size_t n = strlen(text); n > 0 && isspace((unsigned char)text[n - 1]); n--)
+        text[n - 1] = '\0';
+    return text + strspn(text, " \t");
+}
+
+static int
+apply_line(const struct link *link, rd_kafka_conf_t *conf, char *line)
+{
+    const char *name = trim(strsep(&line, "="));
+    if (*name == '#' || (!*name && !line))
+        return 0;
+    if (!line)
+        return err_set(BUS_ERR_INVALID_CONFIG, "expected NAME=VALUE");
+    const char *value = trim(line);
+    for (const struct preset *p = presets; p < presets + sizeof presets / sizeof *p; p++)
+        if (p->is_required && strcmp(name, p->name) == 0 && strcmp(value, p->value) != 0)
+            return err_set(
+                BUS_ERR_INVALID_CONFIG, "%s must be %s: remove the line", name, p->value);
+    if (strcmp(name, "transactional.id") == 0 && !link->is_exactly_once)
+        return err_set(BUS_ERR_INVALID_CONFIG, "%s needs --exactly-once", name);
+    return set(conf, name, value);
+}
+
+static int
+apply_file(const struct link *link, rd_kafka_conf_t *conf)
+{
+    FILE *file = fopen(link->properties, "re");
+    char *line = NULL;
+    size_t capacity = 0;
+    int rc = 0;
+    for (int number = 1; file && rc == 0 && getline(&line, &capacity, file) >= 0; number++)
+        rc = err_prefix(apply_line(link, conf, line), "%s:%d", link->properties, number);
+    if (!file || ferror(file))
+        rc = err_set(
+            BUS_ERR_INVALID_CONFIG, "cannot read %s: %s", link->properties, strerror(errno));
+    if (file)
+        fclose(file);
+    free(line);
+    return rc;
+}
+
+static int
+set_all(rd_kafka_conf_t *conf, const char *const *pairs)
+{
+    int rc = 0;
+    for (; rc == 0 && pairs && pairs[0]; pairs += 2)
+        rc = set(conf, pairs[0], pairs[1]);
+    return rc;
+}
+
+int
+kafka_configure(const struct link *link, const char *const *defaults, const char *const *fixed,
+    rd_kafka_conf_t **conf)
+{
+    *conf = rd_kafka_conf_new();
+    for (size_t i = 0; i < sizeof presets / sizeof *presets; i++)
+        kafka_set(*conf, presets[i].name, "%s", presets[i].value);
+    /* Older versions lack these. The first costs traffic, and the second would idle the link. */
+    set(*conf, "enable.metrics.push", "false");
+    set(*conf, "fetch.queue.backoff.ms", "10");
+    int rc = set_all(*conf, defaults);
+    if (rc == 0 && link->properties)
+        rc = apply_file(link, *conf);
+    if (rc == 0)
+        rc = set_all(*conf, fixed);
+    if (rc < 0)
+        rd_kafka_conf_destroy(*conf);
+    return rc;
+}
+
+void
+kafka_set(rd_kafka_conf_t *conf, const char *name, const char *format, ...)
+{
+    char *value;
+    va_list arguments;
+    va_start(arguments, format);
+    link_check_memory(vasprintf(&value, format, arguments) >= 0);
+    va_end(arguments);
+    int rc = set(conf, name, value);
+    MUST(rc == 0);
+    free(value);
+}
+
+int64_t
+kafka_get(const rd_kafka_conf_t *conf, const char *name)
+{
+    char text[32] = "";
+    rd_kafka_conf_get(conf, name, text, &(size_t){sizeof text});
+    return strtoll(text, NULL, 10);
+}
+
+const char *
+kafka_default_id(const struct link *link, char *id)
+{
+    /* The hosts of a fleet have links of the same name. One ACL can cover all with the prefix. */
+    snprintf(id, NAME_BYTES, "%s%s.%s", link->prefix, link->name, link->local_id);
+    return id;
+}
+
+/* ---- clients --------------------------------------------------------------------------------- */
+
+void
+kafka_watch_queue(rd_kafka_queue_t *queue)
+{
+    rd_kafka_queue_io_event_enable(queue, link_wake_fd(), &(uint64_t){1}, sizeof(uint64_t));
+}
+
+int
+kafka_open(struct kafka *k, const struct link *link, rd_kafka_type_t type, rd_kafka_conf_t *conf)
+{
+    char text[ERR_TEXT_BYTES_MAX];
+    *k = (struct kafka){.rate = link->rate};
+    kafka_set(conf, "bootstrap.servers", "%s%s", link->address, link->brokers);
+    /* The forwarder refreshes what it needs. An age above 35 minutes overflows in librdkafka 2.0.
+     */
+    kafka_set(conf, "topic.metadata.refresh.interval.ms", "1500000");
+    kafka_set(conf, "metadata.max.age.ms", "2000000");
+    rd_kafka_conf_set_opaque(conf, k);
+    rd_kafka_conf_set_log_cb(conf, on_log);
+    rd_kafka_conf_set_error_cb(conf, on_error);
+    rd_kafka_conf_set_socket_cb(conf, open_socket);
+    rd_kafka_conf_set_closesocket_cb(conf, close_socket);
+    k->client = rd_kafka_new(type, conf, text, sizeof text);
+    if (!k->client) {
+        rd_kafka_conf_destroy(conf);
+        return err_set(BUS_ERR_INVALID_CONFIG, "invalid settings for librdkafka: %s", text);
+    }
+    rd_kafka_queue_t *queue = rd_kafka_queue_get_main(k->client);
+    kafka_watch_queue(queue);
+    rd_kafka_queue_destroy(queue);
+    return 0;
+}
+
+void
+kafka_close(struct kafka *k)
+{
+    kafka_release_topics(k);
+    if (k->client)
+        rd_kafka_destroy_flags(k->client, RD_KAFKA_DESTROY_F_NO_CONSUMER_CLOSE);
+    *k = (struct kafka){0};
+}
+
+bool
+kafka_find_cluster(struct kafka *k, char *id, size_t size)
+{
+    char *found = rd_kafka_clusterid(k->client, 0);
+    snprintf(id, size, "%s", found ? found : "");
+    rd_kafka_mem_free(k->client, found);
+    return *id != '\0';
+}
+
+rd_kafka_topic_t *
+kafka_topic(struct kafka *k, const char *name)
+{
+    struct kafka_topic *t;
+    unsigned length = (unsigned)strlen(name);
+    HASH_FIND(hh, k->topics, name, length, t);
+    if (!t) {
+        t = link_alloc(1, sizeof *t);
+        t->handle = rd_kafka_topic_new(k->client, name, NULL);
+        MUST(t->handle); /* the name is short, and rd_kafka_new() has checked the settings */
+        HASH_ADD_KEYPTR(hh, k->topics, rd_kafka_topic_name(t->handle), length, t);
+        link_check_memory(hash_added(&t->hh));
+    }
+    return t->handle;
+}
+
+void
+kafka_release_topics(struct kafka *k)
+{
+    while (k->topics) {
+        struct kafka_topic *t = k->topics;
+        HASH_DEL(k->topics, t);
+        rd_kafka_topic_destroy(t->handle);
+        free(t);
+    }
+}
+
+int
+kafka_parse(
+    const rd_kafka_message_t *m, struct bus_record *record, struct bus_record_header **headers)
+{
+    rd_kafka_headers_t *all = NULL;
+    rd_kafka_resp_err_t code = rd_kafka_message_headers(m, &all);
+    size_t count = code ? 0 : rd_kafka_header_cnt(all);
+    *headers = link_alloc(count + 1, sizeof **headers);
+    for (size_t i = 0; i < count; i++) {
+        struct bus_record_header *h = &(*headers)[i];
+        rd_kafka_header_get_all(all, i, &h->key, &h->value, &h->value_size);
+        h->key_size = strlen(h->key);
+    }
+    *record = (struct bus_record){.offset = m->offset,
+        .timestamp_ms = rd_kafka_message_timestamp(m, NULL),
+        .header_count = (int32_t)count,
+        .key = m->key,
+        .key_size = (uint32_t)m->key_len,
+        .value = m->payload,
+        .value_size = (uint32_t)m->len};
+    return code == RD_KAFKA_RESP_ERR__NOENT ? 0 : kafka_code(code, NULL);
+}

@@ -1,0 +1,373 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The source of --to: one consumer. A partition is paused as soon as its queue has a record, and is
+ * read further only for a batch, so a backlog stays in the log.
+ */
+#include "forward/ends.h"
+#include "forward/store.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum { POLL_RECORDS = 64, POLLS_MAX = 20000 /* in one pass, in case all records are loops */ };
+
+struct cursor {
+    enum { CURSOR_CLOSED, CURSOR_READING, CURSOR_PAUSED } state;
+    int64_t record_bytes; /* the largest so far */
+};
+
+struct reader {
+    struct bus_consumer *consumer;
+    struct bus_consumer *trial; /* bus_assign() fails as a whole, so this tries each partition */
+    bool has_applied_resets;
+};
+
+static struct cursor *
+cursor_of(struct partition *p)
+{
+    if (!p->cursor)
+        p->cursor = link_alloc(1, sizeof(struct cursor));
+    return p->cursor;
+}
+
+static void
+close_cursor(struct reader *r, struct partition *p)
+{
+    cursor_of(p)->state = CURSOR_CLOSED;
+    bus_pause(r->consumer, p->topic->name, p->index);
+}
+
+/* ---- positions ------------------------------------------------------------------------------- */
+
+/* Copies a consumer's position to `at`. A batch may end within a poll, so the parts are needed. */
+static void
+get_position(struct bus_consumer *consumer, const struct partition *p, struct position *at)
+{
+    char text[BUS_POSITION_BYTES];
+    if (bus_position_save(consumer, p->topic->name, p->index, text) == 0)
+        sscanf(text, "%" SCNd64 ":%" SCNd64 ":%39s", &at->offset, &at->mark, at->topic_id);
+}
+
+/* The log is older than the position, and its epochs do not say where the two part. */
+static int
+seek_by_time(struct bus_consumer *consumer, struct partition *p, int64_t start_offset)
+{
+    int64_t offset = 0;
+    int rc = bus_seek_time(consumer, p->topic->name, p->index, position_next_time(&p->read));
+    if (rc < 0 || (rc = bus_position(consumer, p->topic->name, p->index, &offset)) < 0)
+        return rc;
+    offset = min_i64(offset, p->read.offset);
+    partition_count_loss(p, start_offset, offset, OLDER_RECORDS);
+    return bus_seek(consumer, p->topic->name, p->index, offset);
+}
+
+/* Moves a consumer from the start of the log to p->read, or to where the log now continues. */
+static int
+restore_position(struct bus_consumer *consumer, struct partition *p)
+{
+    struct position start = {0}, *at = &p->read;
+    get_position(consumer, p, &start);
+    if (strcmp(at->topic_id, "-") != 0 && strcmp(at->topic_id, start.topic_id) != 0) {
+        trace(TRACE_WARNING, "%s-%d was recreated: forwarding it from its beginning",
+            p->topic->name, p->index);
+        partition_count_loss(p, at->offset, p->end_offset, "were deleted with their topic");
+        *at = (struct position){0, -1, -1, -1, at->skipped, at->looped, "-"};
+        p->end_offset = 0;
+        p->published_offset = -1;
+    }
+    char text[BUS_POSITION_BYTES];
+    snprintf(text, sizeof text, "%" PRId64 ":%" PRId64 ":%s", at->offset, at->mark, start.topic_id);
+    int rc = at->offset <= start.offset
+                 ? 0
+                 : bus_position_restore(consumer, p->topic->name, p->index, text);
+    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
+        rc = seek_by_time(consumer, p, start.offset);
+    if (rc < 0)
+        return rc;
+    partition_skip_deleted(p, start.offset);
+    get_position(consumer, p, at);
+    return 0;
+}
+
+static void
+on_reset(void *link, const char *topic, int32_t index, int64_t from, int64_t to)
+{
+    struct partition *p = partition_find(link, topic, index);
+    p->read.offset = min_i64(from, to);
+    partition_skip_deleted(p, to);
+}
+
+/* ---- the assignment -------------------------------------------------------------------------- */
+
+static struct bus_assignment
+assignment_of(const struct partition *p)
+{
+    return (struct bus_assignment){
+        .topic = p->topic->name, .partition = p->index, .offset = BUS_OFFSET_BEGINNING};
+}
+
+static void
+assign_open_cursors(struct link *link, size_t count)
+{
+    struct reader *r = link->reader;
+    struct bus_assignment *list = link_alloc(count + 1, sizeof *list);
+    count = 0;
+    for (struct partition *p = link->partitions; p; p = p->next)
+        if (cursor_of(p)->state != CURSOR_CLOSED)
+            list[count++] = assignment_of(p);
+    /* Both assignments together could exceed the limit on file descriptors. */
+    bus_assign(r->trial, NULL, 0);
+    bus_assign(r->consumer, NULL, 0);
+    int rc = bus_assign(r->consumer, list, count);
+    free(list);
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct cursor *c = p->cursor;
+        if (c->state == CURSOR_CLOSED)
+            continue;
+        c->state = rc < 0 ? CURSOR_CLOSED : CURSOR_READING;
+        if (rc < 0 || restore_position(r->consumer, p) < 0) {
+            partition_fail_read(p);
+            if (rc == 0)
+                close_cursor(r, p);
+        }
+    }
+}
+
+static void
+update_assignment(struct link *link)
+{
+    struct reader *r = link->reader;
+    int64_t now_ms = clock_mono_ms();
+    bool has_changed = false;
+    size_t count = 0;
+    for (struct partition *p = link->partitions; p; p = p->next, count++) {
+        struct cursor *c = cursor_of(p);
+        if (partition_may_read(p, now_ms) == (c->state != CURSOR_CLOSED))
+            continue;
+        const struct bus_assignment one = assignment_of(p);
+        if (c->state == CURSOR_CLOSED && bus_assign(r->trial, &one, 1) < 0) {
+            partition_fail_read(p);
+            continue;
+        }
+        c->state = c->state == CURSOR_CLOSED ? CURSOR_READING : CURSOR_CLOSED;
+        has_changed = true;
+    }
+    if (has_changed)
+        assign_open_cursors(link, count);
+}
+
+/* ---- reading --------------------------------------------------------------------------------- */
+
+static void
+set_paused(struct reader *r, struct partition *p, bool is_paused)
+{
+    struct cursor *c = cursor_of(p);
+    if (c->state != (is_paused ? CURSOR_READING : CURSOR_PAUSED))
+        return;
+    c->state = is_paused ? CURSOR_PAUSED : CURSOR_READING;
+    (is_paused ? bus_pause : bus_resume)(r->consumer, p->topic->name, p->index);
+}
+
+static void
+append_records(struct link *link, struct partition *p, const struct bus_record *records, int count)
+{
+    struct cursor *c = p->cursor;
+    get_position(((struct reader *)link->reader)->consumer, p, &p->read);
+    for (int i = 0; i < count; i++) {
+        struct bus_record copy = records[i];
+        struct bus_record_header *headers =
+            link_alloc((size_t)copy.header_count + 1, sizeof *headers);
+        for (int k = 0; bus_record_next_header(&copy, &headers[k]) > 0;)
+            k++;
+        partition_append(link, p, &records[i], headers);
+        free(headers);
+        c->record_bytes = max_i64(c->record_bytes, p->last ? p->last->bytes : 0);
+    }
+}
+
+/* bus_poll() does not return the partition of an error, so each one is polled alone. */
+static void
+find_failures(struct link *link)
+{
+    struct reader *r = link->reader;
+    link_log(TRACE_WARNING, "cannot read: %s", err_text());
+    for (struct partition *p = link->partitions; p; p = p->next)
+        set_paused(r, p, true);
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct bus_record record;
+        set_paused(r, p, false);
+        int rc = bus_poll(r->consumer, &record, 1, 0);
+        if (rc < 0) {
+            partition_fail_read(p);
+            close_cursor(r, p);
+        } else if (rc > 0) {
+            append_records(link, p, &record, 1);
+        }
+        set_paused(r, p, true);
+    }
+}
+
+/* Reads one record into each empty queue, and `bytes` into that of `filled` unless it is NULL. */
+static void
+read_records(struct link *link, struct partition *filled, int64_t bytes)
+{
+    struct reader *r = link->reader;
+    struct bus_record records[POLL_RECORDS];
+    for (int polls = 0; polls < POLLS_MAX; polls++) {
+        int64_t room =
+            filled ? (bytes - filled->queued_bytes) / (cursor_of(filled)->record_bytes + 1) : 0;
+        int rc = bus_poll(r->consumer, records, (int)min_i64(max_i64(room, 1), POLL_RECORDS), 0);
+        if (rc < 0)
+            find_failures(link);
+        if (rc <= 0)
+            return;
+        struct partition *p = partition_find(link, records->topic, records->partition);
+        append_records(link, p, records, rc);
+        set_paused(r, p, p->queued_bytes > (p == filled ? bytes : 0));
+    }
+}
+
+static int
+poll_source(struct link *link, int *fd)
+{
+    struct reader *r = link->reader;
+    if (!r->has_applied_resets)
+        return 0;
+    if (bus_connected(link->bus))
+        update_assignment(link);
+    if (!*link->remote_id) /* without it, a loop cannot be recognized */
+        return 0;
+    for (struct partition *p = link->partitions; p; p = p->next)
+        set_paused(r, p, p->first);
+    read_records(link, NULL, 0);
+    *fd = bus_consumer_fd(r->consumer);
+    return *fd < 0 ? *fd : 0;
+}
+
+static void
+fill_queue(struct link *link, struct partition *p, int64_t bytes)
+{
+    struct reader *r = link->reader;
+    set_paused(r, p, p->queued_bytes > bytes);
+    read_records(link, p, bytes);
+    set_paused(r, p, true);
+    /* After a power loss, the producer of a record that is not durable would send it again. */
+    if (link->is_exactly_once && partition_exists(p) &&
+        bus_position_flush(r->consumer, p->topic->name, p->index) < 0) {
+        partition_truncate(p, NULL, p->position);
+        partition_fail_read(p);
+        close_cursor(r, p);
+    }
+}
+
+/* ---- the group ------------------------------------------------------------------------------- */
+
+static int
+commit_positions(struct link *link)
+{
+    size_t count = 0;
+    for (const struct partition *p = link->partitions; p; p = p->next)
+        count++;
+    struct bus_commit_change *changes = link_alloc(count + 1, sizeof *changes);
+    count = 0;
+    for (const struct partition *p = link->partitions; p; p = p->next)
+        if (partition_needs_publishing(p))
+            changes[count++] = (struct bus_commit_change){.topic = p->topic->name,
+                .partition = p->index,
+                .offset = p->position.offset,
+                .metadata = OWN_COMMIT};
+    int rc = count > 0 ? bus_commits_set(link->bus, link->name, changes, count) : 0;
+    for (const struct bus_commit_change *c = changes; c < changes + count; c++)
+        if (!c->error)
+            partition_find(link, c->topic, c->partition)->published_offset = c->offset;
+    free(changes);
+    return rc;
+}
+
+static void
+publish(struct link *link)
+{
+    if (((struct reader *)link->reader)->has_applied_resets && commit_positions(link) < 0)
+        link_log(TRACE_WARNING, "cannot show the lag: %s", err_text());
+}
+
+static int
+apply_resets(struct link *link)
+{
+    struct bus_commits *commits = NULL;
+    struct bus_commit_state commit;
+    int rc = bus_commits_fetch(link->bus, (const char *[]){link->name}, 1, &commits);
+    for (size_t i = 0; rc == 0 && bus_commits_get(commits, i, &commit) == 0; i++) {
+        struct partition *p = partition_find(link, commit.topic, commit.partition);
+        if (p && !*commit.metadata && commit.offset >= 0 && commit.offset != p->position.offset)
+            partition_reset(p, commit.offset);
+    }
+    bus_commits_free(&commits);
+    if (rc == 0)
+        rc = store_save(link);
+    ((struct reader *)link->reader)->has_applied_resets = rc == 0;
+    if (rc == 0)
+        publish(link); /* or the next session would apply them again */
+    return rc;
+}
+
+/* A paused partition notices neither its new end nor the deletion of the record that it waits at.
+ */
+static void
+refresh_cursor(struct link *link, struct partition *p)
+{
+    struct reader *r = link->reader;
+    int64_t offset;
+    /* A position also moves without a record: past markers and aborted records. */
+    if (bus_position(r->consumer, p->topic->name, p->index, &offset) == 0 &&
+        offset > p->read.offset)
+        get_position(r->consumer, p, &p->read);
+    if (!p->first && *link->remote_id && p->read_hold.failures == 0)
+        p->end_offset = p->read.offset;
+    else if (bus_end_offset(r->consumer, p->topic->name, p->index, &offset) == 0)
+        p->end_offset = offset;
+    if (p->read.offset >= p->end_offset)
+        p->read_hold = (struct hold){0};
+    if (partition_is_held(p) &&
+        bus_offset_find(link->bus, p->topic->name, p->index, BUS_OFFSET_BEGINNING, &offset, NULL) ==
+            0 &&
+        offset >= p->first->after.offset) {
+        partition_truncate(p, NULL, p->position);
+        close_cursor(r, p);
+    }
+}
+
+static int
+refresh_source(struct link *link)
+{
+    for (struct partition *p = link->partitions; p; p = p->next)
+        if (cursor_of(p)->state != CURSOR_CLOSED && partition_may_read(p, clock_mono_ms()))
+            refresh_cursor(link, p);
+    return ((struct reader *)link->reader)->has_applied_resets ? 0 : apply_resets(link);
+}
+
+static int
+open_source(struct link *link)
+{
+    static const char *const settings[] = {"isolation.level", "read_committed", "check.crcs",
+        "true", "auto.offset.reset", "earliest", "default.api.timeout.ms", "10000", NULL};
+    struct reader *r = link->reader = link_alloc(1, sizeof *r);
+    int rc = link_open_consumer(link, settings, &r->consumer);
+    if (rc < 0)
+        return rc;
+    bus_on_reset(r->consumer, on_reset, link);
+    return link_open_consumer(link, settings, &r->trial);
+}
+
+static void
+close_source(struct link *link)
+{
+    struct reader *r = link->reader;
+    bus_consumer_close(&r->trial);
+    bus_consumer_close(&r->consumer);
+    free(r);
+}
+
+const struct source_ops local_source = {
+    open_source, close_source, refresh_source, poll_source, fill_queue, publish};

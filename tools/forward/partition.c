@@ -1,0 +1,406 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The state of each source topic and partition; see partition.h.
+ */
+#include "forward/partition.h"
+
+#include "base/backoff.h"
+#include "base/list.h"
+
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+/* Its value is "CLUSTER/TOPIC": the cluster that a record has left, and the topic it went to. */
+#define ORIGIN_HEADER "shmbus.origin"
+
+enum {
+    PARTITIONS_MAX = 100000, /* of a topic */
+    HOLD_MS_MIN = 1000,
+    HOLD_MS_MAX = 60000, /* plus 1 ms for each byte that an attempt costs */
+    HOLD_BYTES_MAX = 3600000 - HOLD_MS_MAX,
+    RECORD_FRAMING_BYTES = 32,
+    HEADER_FRAMING_BYTES = 10,
+};
+
+int64_t
+position_next_time(const struct position *at)
+{
+    return at->newest_ms < 0 || at->newest_ms == INT64_MAX ? INT64_MAX : at->newest_ms + 1;
+}
+
+/* ---- the table ------------------------------------------------------------------------------- */
+
+struct topic *
+topic_find(const struct link *link, const char *name)
+{
+    struct topic *t;
+    HASH_FIND(hh, link->topics, name, (unsigned)strlen(name), t);
+    return t;
+}
+
+struct topic *
+topic_get(struct link *link, const char *name)
+{
+    struct topic *t = topic_find(link, name);
+    size_t length = strspn(name, TOPIC_CHARACTERS);
+    if (t || length == 0 || length >= sizeof t->name || name[length])
+        return t;
+    t = link_alloc(1, sizeof *t);
+    memcpy(t->name, name, length);
+    snprintf(t->target, sizeof t->target, "%s%s", link->prefix, name);
+    HASH_ADD_KEYPTR(hh, link->topics, t->name, (unsigned)length, t);
+    link_check_memory(hash_added(&t->hh));
+    return t;
+}
+
+struct partition *
+partition_find(const struct link *link, const char *topic, int32_t index)
+{
+    const struct topic *t = topic_find(link, topic);
+    return t && index >= 0 && index < t->capacity ? t->partitions[index] : NULL;
+}
+
+struct partition *
+partition_get(struct link *link, struct topic *t, int32_t index)
+{
+    if (index < 0 || index >= PARTITIONS_MAX)
+        return NULL;
+    if (index >= t->capacity) {
+        t->partitions = realloc(t->partitions, (size_t)(index + 1) * sizeof *t->partitions);
+        link_check_memory(t->partitions);
+        while (t->capacity <= index)
+            t->partitions[t->capacity++] = NULL;
+    }
+    if (t->partitions[index])
+        return t->partitions[index];
+    struct partition *p = t->partitions[index] = link_alloc(1, sizeof *p);
+    p->topic = t;
+    p->index = index;
+    p->position =
+        (struct position){.last_offset = -1, .mark = -1, .newest_ms = -1, .topic_id = "-"};
+    p->read = p->position;
+    p->doubt.target_offset = p->published_offset = -1;
+    p->is_new = link->is_new;
+    p->is_dirty = true;
+    DL_APPEND(link->partitions, p);
+    return p;
+}
+
+void
+partitions_free(struct link *link)
+{
+    while (link->partitions) {
+        struct partition *p = link->partitions;
+        link->partitions = p->next;
+        partition_truncate(p, NULL, p->position);
+        free(p);
+    }
+    while (link->topics) {
+        struct topic *t = link->topics;
+        HASH_DEL(link->topics, t);
+        free(t->partitions);
+        free(t);
+    }
+}
+
+/* ---- failures -------------------------------------------------------------------------------- */
+
+void
+hold_set(struct hold *hold, int64_t bytes, const char *format, ...)
+{
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(hold->problem, sizeof hold->problem, format, arguments);
+    va_end(arguments);
+    link_log(TRACE_ERROR, "%s", hold->problem);
+    hold->failures++;
+    hold->backoff_ms =
+        backoff_next(hold->backoff_ms, HOLD_MS_MIN, HOLD_MS_MAX + min_i64(bytes, HOLD_BYTES_MAX));
+    hold->retry_ms = clock_mono_ms() + hold->backoff_ms;
+}
+
+void
+topic_fail_write(struct topic *t)
+{
+    /* The batches that were sent together count as one attempt. */
+    if (clock_mono_ms() >= t->write_hold.retry_ms)
+        hold_set(
+            &t->write_hold, 0, "%s waits: cannot write to %s: %s", t->name, t->target, err_text());
+    t->target_partitions = 0;
+}
+
+void
+partition_fail_read(struct partition *p)
+{
+    hold_set(&p->read_hold, 0, "%s-%d waits at offset %" PRId64 ": cannot read: %s", p->topic->name,
+        p->index, p->read.offset, err_text());
+}
+
+void
+partition_fail_write(struct partition *p)
+{
+    hold_set(&p->write_hold, p->first->bytes,
+        "%s-%d waits at offset %" PRId64 ": cannot write to %s: %s", p->topic->name, p->index,
+        p->first->after.last_offset, p->topic->target, err_text());
+    p->needs_lookup = true;
+}
+
+bool
+partition_exists(const struct partition *p)
+{
+    return p->index < p->topic->source_partitions;
+}
+
+bool
+partition_may_read(const struct partition *p, int64_t now_ms)
+{
+    return partition_exists(p) && p->leader >= 0 && p->read.offset >= 0 &&
+           p->doubt.target_offset < 0 && now_ms >= p->read_hold.retry_ms;
+}
+
+bool
+partition_may_write(const struct partition *p, int64_t now_ms)
+{
+    return p->first && !p->batch.channel && now_ms >= p->write_hold.retry_ms &&
+           now_ms >= p->topic->write_hold.retry_ms;
+}
+
+bool
+partition_is_suspect(const struct partition *p)
+{
+    return p->suspect_records > 0 || p->write_hold.failures > 0 || p->topic->is_suspect ||
+           p->topic->write_hold.failures > 0;
+}
+
+bool
+partition_is_held(const struct partition *p)
+{
+    return p->first && !p->batch.channel &&
+           (p->write_hold.failures > 0 || p->topic->write_hold.failures > 0);
+}
+
+bool
+partition_needs_publishing(const struct partition *p)
+{
+    return partition_exists(p) && !p->is_new && p->position.offset >= 0 &&
+           p->position.offset != p->published_offset;
+}
+
+void
+partition_report(struct partition *p, int count, enum batch_status status)
+{
+    struct sent_batch *b = &p->batch;
+    /* The first failure with a cause of its own counts. Relaxed: `pending` publishes it. */
+    enum batch_status old = atomic_load_explicit(&b->status, memory_order_relaxed);
+    while (old <= BATCH_CANCELLED && status > old)
+        if (atomic_compare_exchange_weak_explicit(
+                &b->status, &old, status, memory_order_relaxed, memory_order_relaxed)) {
+            if (status != BATCH_CANCELLED)
+                err_save(b->error, sizeof b->error);
+            break;
+        }
+    /* Release: pairs with the load in collect_answers(). */
+    if (atomic_fetch_sub_explicit(&b->pending, count, memory_order_release) == count)
+        link_wake();
+}
+
+/* ---- loops ----------------------------------------------------------------------------------- */
+
+static bool
+equals(const void *bytes, size_t size, const char *text)
+{
+    return size == strlen(text) && memcmp(bytes, text, size) == 0;
+}
+
+static bool
+is_origin(const struct bus_record_header *h)
+{
+    return h->value && equals(h->key, h->key_size, ORIGIN_HEADER);
+}
+
+static size_t
+cluster_length(const struct bus_record_header *origin)
+{
+    const char *slash = memrchr(origin->value, '/', origin->value_size);
+    return slash ? (size_t)(slash - (const char *)origin->value) : origin->value_size;
+}
+
+/* Returns false if a program has copied the headers from a record of another topic. */
+static bool
+was_forwarded_to(const struct bus_record_header *headers, size_t count, const char *topic)
+{
+    while (count > 0 && !is_origin(&headers[count - 1]))
+        count--;
+    if (count == 0)
+        return false;
+    const struct bus_record_header *h = &headers[count - 1];
+    size_t at = cluster_length(h) + 1;
+    return at > h->value_size || equals((const char *)h->value + at, h->value_size - at, topic);
+}
+
+bool
+origin_includes(const struct bus_record_header *headers, size_t count, const char *topic,
+    const char *cluster_id)
+{
+    for (size_t i = 0; i < count; i++)
+        if (is_origin(&headers[i]) &&
+            equals(headers[i].value, cluster_length(&headers[i]), cluster_id))
+            return was_forwarded_to(headers, count, topic);
+    return false;
+}
+
+/* ---- the queue ------------------------------------------------------------------------------- */
+
+/* Copies bytes to zeroed memory, and leaves a NUL after them. Returns the copy, or NULL for NULL.
+ */
+static const char *
+put_bytes(char **at, const void *bytes, size_t size)
+{
+    char *copy = bytes ? memcpy(*at, bytes, size) : NULL;
+    *at += size + 1;
+    return copy;
+}
+
+static void
+put_header(struct queued_record *r, char **at, struct bus_record_header h)
+{
+    h.key = put_bytes(at, h.key ? h.key : "", h.key_size);
+    h.value = put_bytes(at, h.value, h.value_size);
+    r->headers[r->header_count++] = h;
+}
+
+static struct queued_record *
+copy_record(const struct topic *t, const char *source_id, const struct bus_record *record,
+    const struct bus_record_header *headers)
+{
+    char text[2 * NAME_BYTES];
+    int length = snprintf(text, sizeof text, "%s/%s", source_id, t->target);
+    const struct bus_record_header origin = {
+        ORIGIN_HEADER, strlen(ORIGIN_HEADER), text, (size_t)length};
+    size_t count = (size_t)record->header_count;
+    size_t bytes = RECORD_FRAMING_BYTES + origin.key_size + origin.value_size + record->key_size +
+                   record->value_size;
+    for (size_t i = 0; i < count; i++)
+        bytes += HEADER_FRAMING_BYTES + headers[i].key_size + headers[i].value_size;
+
+    struct queued_record *r = link_alloc(1, sizeof *r + (count + 1) * sizeof *headers + bytes);
+    char *at = (char *)&r->headers[count + 1];
+    r->bytes = (int64_t)bytes;
+    r->timestamp_ms = record->timestamp_ms;
+    r->key_size = record->key_size;
+    r->key = put_bytes(&at, record->key, r->key_size);
+    r->value_size = record->value_size;
+    r->value = put_bytes(&at, record->value, r->value_size);
+    /* Before the new origin, copied ones would count again. */
+    bool keeps_origins = was_forwarded_to(headers, count, t->name);
+    for (size_t i = 0; i < count; i++)
+        if (keeps_origins || !is_origin(&headers[i]))
+            put_header(r, &at, headers[i]);
+    put_header(r, &at, origin);
+    return r;
+}
+
+void
+partition_append(const struct link *link, struct partition *p, const struct bus_record *record,
+    const struct bus_record_header *headers)
+{
+    const char *source_id = link->is_inbound ? link->remote_id : link->local_id;
+    const char *target_id = link->is_inbound ? link->local_id : link->remote_id;
+    p->read.last_offset = record->offset;
+    p->read.offset = record->offset + 1;
+    p->read.newest_ms = max_i64(p->read.newest_ms, record->timestamp_ms);
+    if (p->read_hold.failures > 0)
+        p->read_hold = (struct hold){0};
+    if (origin_includes(headers, (size_t)record->header_count, p->topic->name, target_id)) {
+        p->read.looped++;
+        return;
+    }
+    struct queued_record *r = copy_record(p->topic, source_id, record, headers);
+    r->after = p->read;
+    *(p->last ? &p->last->next : &p->first) = r;
+    p->last = r;
+    p->queued_bytes += r->bytes;
+}
+
+static void
+remove_record(struct partition *p, struct queued_record **at)
+{
+    struct queued_record *r = *at;
+    *at = r->next;
+    p->queued_bytes -= r->bytes;
+    free(r);
+}
+
+void
+partition_truncate(struct partition *p, struct queued_record *last, struct position read)
+{
+    for (struct queued_record **at = last ? &last->next : &p->first; *at;)
+        remove_record(p, at);
+    p->last = last;
+    p->read = read;
+}
+
+void
+partition_advance(struct partition *p, int count)
+{
+    for (int i = 0; i < count; i++) {
+        p->position = p->first->after;
+        remove_record(p, &p->first);
+    }
+    if (!p->first)
+        p->last = NULL;
+    p->suspect_records = p->suspect_records > count ? p->suspect_records - count : 0;
+    p->write_hold = (struct hold){0};
+    p->is_dirty = true;
+}
+
+void
+partition_catch_up(struct partition *p)
+{
+    if (p->first || memcmp(&p->position, &p->read, sizeof p->read) == 0)
+        return;
+    if (p->read.offset != p->position.offset)
+        p->write_hold = (struct hold){0};
+    p->position = p->read;
+    p->is_dirty = true;
+}
+
+/* ---- records that are not forwarded ---------------------------------------------------------- */
+
+void
+partition_count_loss(struct partition *p, int64_t from, int64_t to, const char *why)
+{
+    if (to <= from)
+        return;
+    link_log(TRACE_ERROR, "%s-%d: skipped %" PRId64 " records from offset %" PRId64 ", which %s",
+        p->topic->name, p->index, to - from, from, why);
+    p->read.skipped += to - from;
+    p->loss_ms = clock_wall_ms();
+}
+
+void
+partition_skip_deleted(struct partition *p, int64_t start_offset)
+{
+    if (!p->is_new)
+        partition_count_loss(p, p->read.offset, start_offset,
+            "were deleted before they were forwarded: raise the topic's retention");
+    p->read.offset = max_i64(p->read.offset, start_offset);
+    p->is_new = false;
+}
+
+void
+partition_reset(struct partition *p, int64_t offset)
+{
+    struct position *at = &p->position;
+    trace(TRACE_WARNING, "%s-%d: moving from offset %" PRId64 " to %" PRId64 ", as its group has",
+        p->topic->name, p->index, at->offset, offset);
+    int64_t skipped = p->is_new || at->offset < 0 ? 0 : max_i64(offset - at->offset, 0);
+    *at = (struct position){offset, -1, -1, -1, at->skipped + skipped, at->looped, "-"};
+    partition_truncate(p, NULL, *at);
+    p->read_hold = p->write_hold = (struct hold){0};
+    p->doubt.target_offset = p->published_offset = -1;
+    p->is_new = false;
+    p->is_dirty = true;
+}

@@ -1,0 +1,196 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The state of each source topic and partition, which is the same in both directions. The source
+ * appends records to a partition's queue, a channel sends the start of the queue as a batch, and
+ * the position advances when the target has that batch.
+ */
+#ifndef FORWARD_PARTITION_H
+#define FORWARD_PARTITION_H
+
+#include "base/hash.h"
+#include "forward/link.h"
+
+#include <stdatomic.h>
+
+enum { INHERITED_SETTINGS = 8 };
+
+/** For partition_count_loss(). */
+#define OLDER_RECORDS "are in a log that was replaced, but are no newer than the forwarded ones"
+
+/** How far a partition has come, and what identifies the log up to there. */
+struct position {
+    int64_t offset;      /* of the next record; -1 if the stored position is invalid */
+    int64_t last_offset; /* of the last record, or -1 */
+    int64_t mark;        /* local: the leader epoch; remote: the checksum of the last record */
+    int64_t newest_ms;   /* the largest timestamp, or -1 if it is unknown */
+    int64_t skipped;     /* offsets that were passed over */
+    int64_t looped;      /* records that came from the target */
+    char topic_id[40];   /* local; "-" if it is unknown */
+};
+
+/** A copy of a record, with the headers that the target gets. */
+struct queued_record {
+    struct queued_record *next;
+    struct position after;
+    int64_t bytes; /* at least its size in an uncompressed batch */
+    int64_t timestamp_ms;
+    const void *key, *value;
+    size_t key_size, value_size, header_count;
+    struct bus_record_header headers[]; /* each key is followed by a NUL */
+};
+
+enum batch_status {
+    BATCH_OK,
+    BATCH_CANCELLED,    /* its transaction has failed, possibly because of another batch */
+    BATCH_FAILED,       /* the cause may be the partition, its broker or the connection */
+    BATCH_REJECTED,     /* the target does not accept one of its records, or its size */
+    BATCH_TOPIC_FAILED, /* the target accepts nothing for the topic */
+};
+
+/** The first records of a queue, on their way to the target. */
+struct sent_batch {
+    struct channel *channel; /* NULL if there is no batch */
+    int32_t target_index;
+    int count;
+    int64_t bytes;
+    struct position after;
+    int64_t sent_ms, progress_ms;
+    int64_t acked_before; /* the channel's acked_bytes when the batch was sent */
+    int64_t wire_end;     /* the channel's wire_bytes by which the batch has been transmitted */
+    bool is_answered;
+    /* The sink's result; see partition_report(). */
+    _Atomic int pending;
+    _Atomic enum batch_status status;
+    char error[PROBLEM_BYTES];
+    int64_t target_offset; /* of the last record, if the target is remote; otherwise -1 */
+};
+
+struct partition {
+    struct partition *prev, *next;
+    struct topic *topic;
+    int32_t index;
+
+    /* What the store keeps. */
+    struct position position; /* the target has all earlier records */
+    int64_t dead_letters;
+    int64_t loss_ms;           /* the last skip or dead letter, on the wall clock; or 0 */
+    struct doubt {             /* a remote transaction that may have committed; see verifier.h */
+        int64_t target_offset; /* -1 if there is none */
+        int32_t target_index;
+        struct position after;
+    } doubt;
+    bool is_dirty;
+
+    /* Reading. */
+    bool is_new;    /* as old as the link, and unread: what is deleted by now is no loss */
+    int32_t leader; /* at the source, or -1 */
+    int64_t end_offset;
+    int64_t published_offset; /* in the group that shows the lag, or -1 */
+    struct position read;     /* after the queue */
+    struct hold read_hold;
+    void *cursor; /* the state of the source; freed at the end of a session */
+    struct queued_record *first, *last;
+    int64_t queued_bytes;
+
+    /* Writing. */
+    struct sent_batch batch;
+    struct hold write_hold;
+    bool needs_lookup;   /* of its target, before the next batch */
+    int suspect_records; /* this many must arrive before it may use the main channel again */
+    int64_t limit_bytes, limit_until_ms; /* for its batches, after a larger one has failed */
+};
+
+struct topic {
+    UT_hash_handle hh;
+    char name[250], target[NAME_BYTES];
+    struct partition **partitions; /* by index; NULL for one that was never seen */
+    int32_t capacity;
+    int32_t source_partitions; /* 0 while it is missing or not selected */
+    int32_t target_partitions; /* 0 until the next lookup */
+    struct hold read_hold, write_hold;
+    bool is_suspect; /* one batch must arrive before it may use the main channel again */
+
+    /* Private to topics.c. */
+    enum { LOOKUP_DONE, LOOKUP_PENDING, LOOKUP_MISSING, LOOKUP_CREATED } lookup;
+    bool is_listed, was_created, is_compared; /* by this process */
+    char settings[INHERITED_SETTINGS][24];    /* of the source; "" if unknown */
+};
+
+/** Returns the smallest timestamp that no record before a position can have. */
+int64_t position_next_time(const struct position *at);
+
+/** Returns a known source topic, or NULL. */
+struct topic *topic_find(const struct link *link, const char *name);
+
+/** Finds or adds a source topic. Returns NULL if the name is invalid. */
+struct topic *topic_get(struct link *link, const char *name);
+
+/** Logs err_text(), and delays all writes to the topic's target. */
+void topic_fail_write(struct topic *t);
+
+/** Returns a known partition, or NULL. */
+struct partition *partition_find(const struct link *link, const char *topic, int32_t index);
+
+/** Finds a partition, or adds it at offset 0. Returns NULL if the index is out of range. */
+struct partition *partition_get(struct link *link, struct topic *t, int32_t index);
+
+/** Frees all topics and partitions. */
+void partitions_free(struct link *link);
+
+/** Logs a problem, and schedules the next attempt, which will transfer `bytes`. */
+void hold_set(struct hold *hold, int64_t bytes, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+
+/** Logs err_text(), and delays reading. The queue is still sent. */
+void partition_fail_read(struct partition *p);
+
+/** Logs err_text(), and delays writing the first record of the queue. */
+void partition_fail_write(struct partition *p);
+
+/** Returns true if the source has the partition, and the link selects it. */
+bool partition_exists(const struct partition *p);
+
+/** Returns true if the source should read the partition now. */
+bool partition_may_read(const struct partition *p, int64_t now_ms);
+
+/** Returns true if the partition has records, no batch, and no delay. */
+bool partition_may_write(const struct partition *p, int64_t now_ms);
+
+/** Returns true if the partition's next batch may fail, and so must be sent apart from others. */
+bool partition_is_suspect(const struct partition *p);
+
+/** Returns true if the first record of the queue waits after a failure, and is not on its way. */
+bool partition_is_held(const struct partition *p);
+
+/** Returns true if the group that shows the lag lacks the partition's position. */
+bool partition_needs_publishing(const struct partition *p);
+
+/** Returns true if the origin headers show that a record in `topic` came through `cluster_id`. */
+bool origin_includes(const struct bus_record_header *headers, size_t count, const char *topic,
+    const char *cluster_id);
+
+/** Advances `read` past a record, and queues a copy of it unless it came from the target. */
+void partition_append(const struct link *link, struct partition *p, const struct bus_record *record,
+    const struct bus_record_header *headers);
+
+/** Removes the records after `last`, or all if it is NULL, and sets `read`. None may be sent. */
+void partition_truncate(struct partition *p, struct queued_record *last, struct position read);
+
+/** Removes the first `count` records, which have arrived, and advances the position. */
+void partition_advance(struct partition *p, int count);
+
+/** Advances the position to `read` if the queue is empty. */
+void partition_catch_up(struct partition *p);
+
+/** Counts and logs that the offsets in [from, to) are not forwarded. `why` follows "which". */
+void partition_count_loss(struct partition *p, int64_t from, int64_t to, const char *why);
+
+/** Advances `read` to the start of the source's log, and counts the loss. */
+void partition_skip_deleted(struct partition *p, int64_t start_offset);
+
+/** Empties the queue, and continues at the offset that an operator has chosen. */
+void partition_reset(struct partition *p, int64_t offset);
+
+/** Reports the result of `count` records of the batch. A failure takes err_text(). Thread: any. */
+void partition_report(struct partition *p, int count, enum batch_status status);
+
+#endif

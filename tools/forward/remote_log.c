@@ -1,0 +1,257 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Where --from continues in a remote log; see remote_log.h.
+ */
+#include "forward/remote_log.h"
+
+#include "record/crc32c.h"
+
+#include <stdlib.h>
+
+struct remote_cursor *
+remote_cursor(struct partition *p)
+{
+    if (!p->cursor)
+        p->cursor = link_alloc(1, sizeof(struct remote_cursor));
+    return p->cursor;
+}
+
+void
+remote_log_open(struct partition *p)
+{
+    struct remote_cursor *c = p->cursor;
+    c->is_different = false;
+    c->fetch_offset = p->read.last_offset;
+    c->state = p->read.last_offset >= 0 ? LOG_VERIFYING
+               : p->read.offset > 0     ? LOG_LOCATING
+                                        : LOG_READING;
+}
+
+int64_t
+remote_log_fetch_offset(struct partition *p)
+{
+    const struct remote_cursor *c = remote_cursor(p);
+    if (c->state == LOG_CLOSED || c->state == LOG_LOCATING)
+        return -1;
+    return c->state == LOG_READING ? p->read.offset : c->fetch_offset;
+}
+
+/* ---- records --------------------------------------------------------------------------------- */
+
+static int64_t
+checksum(const struct bus_record *r)
+{
+    uint32_t crc = (uint32_t)r->timestamp_ms;
+    if (r->key)
+        crc = crc32c_extend(crc, r->key, r->key_size);
+    return r->value ? crc32c_extend(crc, r->value, r->value_size) : crc;
+}
+
+static void
+finish_search(struct partition *p, int64_t offset)
+{
+    struct remote_cursor *c = p->cursor;
+    offset = min_i64(offset, c->search_end);
+    if (c->is_different || offset < p->read.offset) {
+        trace(TRACE_WARNING, "%s-%d was recreated or truncated: continuing at offset %lld",
+            p->topic->name, p->index, (long long)offset);
+        partition_count_loss(p, c->start_offset, offset, OLDER_RECORDS);
+    }
+    p->read.offset = offset;
+    p->read.last_offset = -1;
+    partition_skip_deleted(p, c->start_offset);
+    c->state = LOG_READING;
+}
+
+static void
+begin_unchecked(struct partition *p)
+{
+    struct remote_cursor *c = p->cursor;
+    if (c->is_unchecked)
+        return;
+    c->is_unchecked = true;
+    c->checked = p->read;
+    c->checked_last = p->last;
+}
+
+static void
+handle_record(struct link *link, struct partition *p, const struct bus_record *record,
+    const struct bus_record_header *headers)
+{
+    struct remote_cursor *c = p->cursor;
+    if (c->state == LOG_VERIFYING) {
+        bool is_present = record->offset == p->read.last_offset;
+        c->is_different = is_present && checksum(record) != p->read.mark;
+        c->state = is_present && !c->is_different ? LOG_READING : LOG_LOCATING;
+        return;
+    }
+    if (c->state == LOG_SEARCHING) {
+        c->fetch_offset = record->offset;
+        if (record->offset < c->search_end && record->timestamp_ms <= p->read.newest_ms)
+            return;
+        finish_search(p, record->offset);
+    }
+    /* Only markers were between the last record and the position, unless the log was truncated. */
+    if (record->offset < (p->read.last_offset >= 0 ? p->read.last_offset + 1 : p->read.offset))
+        return;
+    begin_unchecked(p);
+    p->read.mark = checksum(record);
+    p->is_new = false;
+    partition_append(link, p, record, headers);
+}
+
+static void
+handle_end(struct partition *p, int64_t offset)
+{
+    struct remote_cursor *c = p->cursor;
+    if (c->state == LOG_VERIFYING) {
+        c->state = LOG_LOCATING;
+        return;
+    }
+    /* An open transaction ends the log early. */
+    if (c->state == LOG_SEARCHING && offset < c->search_end)
+        return;
+    if (c->state == LOG_SEARCHING)
+        finish_search(p, offset);
+    p->read.offset = max_i64(p->read.offset, offset); /* past markers and aborted records */
+    p->read_hold = (struct hold){0};
+    p->is_new = false;
+}
+
+void
+remote_log_handle(struct link *link, struct partition *p, const rd_kafka_message_t *m)
+{
+    struct remote_cursor *c = p->cursor;
+    struct bus_record record;
+    struct bus_record_header *headers = NULL;
+    int rc = 0;
+    if (m->err == RD_KAFKA_RESP_ERR__PARTITION_EOF)
+        handle_end(p, m->offset);
+    else if (m->err == RD_KAFKA_RESP_ERR__AUTO_OFFSET_RESET)
+        c->state = LOG_LOCATING;
+    else if (m->err) /* librdkafka would continue after a batch that it cannot decode */
+        rc = kafka_code(m->err, rd_kafka_message_errstr(m));
+    else if ((rc = kafka_parse(m, &record, &headers)) == 0)
+        handle_record(link, p, &record, headers);
+    free(headers);
+    if (rc < 0) {
+        partition_fail_read(p);
+        c->state = LOG_CLOSED;
+    }
+}
+
+/* ---- queries --------------------------------------------------------------------------------- */
+
+/* Queries the partitions of one leader, or of all for -1. A failure of all changes no cursor. */
+static bool
+query_leader(struct link *link, int32_t leader, int timeout_ms)
+{
+    rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
+    for (struct partition *p = link->partitions; p; p = p->next)
+        if (remote_cursor(p)->is_queried && (leader < 0 || p->leader == leader))
+            rd_kafka_topic_partition_list_add(list, p->topic->name, p->index)->offset =
+                remote_cursor(p)->query;
+    rd_kafka_resp_err_t code =
+        list->cnt > 0 ? rd_kafka_offsets_for_times(remote_client(link), list, timeout_ms) : 0;
+    for (int i = 0; (!code || leader >= 0) && i < list->cnt; i++) {
+        const rd_kafka_topic_partition_t *e = &list->elems[i];
+        struct remote_cursor *c = partition_find(link, e->topic, e->partition)->cursor;
+        c->is_queried = kafka_code(code ? code : e->err, NULL) == 0;
+        c->query = e->offset;
+    }
+    rd_kafka_topic_partition_list_destroy(list);
+    return !code;
+}
+
+/* Returns the smallest leader of a queried partition after `leader`, or -1. */
+static int32_t
+next_leader(const struct link *link, int32_t leader)
+{
+    int32_t next = -1;
+    for (struct partition *p = link->partitions; p; p = p->next)
+        if (remote_cursor(p)->is_queried && p->leader > leader && (next < 0 || p->leader < next))
+            next = p->leader;
+    return next;
+}
+
+void
+remote_log_query(struct link *link, int timeout_ms)
+{
+    for (struct partition *p = link->partitions; p; p = p->next)
+        remote_cursor(p)->is_queried &= p->leader >= 0;
+    /* librdkafka returns no offset at all if one leader fails. */
+    int32_t leader = next_leader(link, -1);
+    if (next_leader(link, leader) >= 0 && query_leader(link, -1, timeout_ms))
+        return;
+    for (; leader >= 0; leader = next_leader(link, leader))
+        query_leader(link, leader, timeout_ms);
+}
+
+void
+remote_log_locate(struct link *link)
+{
+    int timeout_ms = remote_query_ms(link);
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct remote_cursor *c = remote_cursor(p);
+        c->is_queried = c->state == LOG_LOCATING;
+        c->query = RD_KAFKA_OFFSET_BEGINNING;
+        if (c->is_queried && p->read_hold.failures == 0)
+            timeout_ms = remote_response_ms(link);
+    }
+    if (next_leader(link, -1) < 0)
+        return;
+    remote_log_query(link, timeout_ms);
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct remote_cursor *c = p->cursor;
+        if (c->is_queried)
+            c->start_offset = c->query;
+        c->query = RD_KAFKA_OFFSET_END;
+    }
+    remote_log_query(link, timeout_ms);
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct remote_cursor *c = p->cursor;
+        if (c->is_queried)
+            p->end_offset = c->query;
+        c->query = position_next_time(&p->read);
+    }
+    remote_log_query(link, timeout_ms);
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct remote_cursor *c = p->cursor;
+        if (c->state != LOG_LOCATING)
+            continue;
+        if (!c->is_queried || c->start_offset < 0 || p->end_offset < 0) {
+            err_set(BUS_ERR_NETWORK_EXCEPTION, "its leader does not return its offsets");
+            partition_fail_read(p);
+            c->state = LOG_CLOSED;
+            continue;
+        }
+        /* A marker can be newer than the records after it, so the search goes on from there. */
+        c->search_end = min_i64(p->read.offset, p->end_offset);
+        c->fetch_offset = c->query;
+        c->state = LOG_SEARCHING;
+        if (c->query < 0 || c->query >= c->search_end)
+            finish_search(p, c->search_end);
+    }
+}
+
+void
+remote_log_check(struct link *link)
+{
+    /* librdkafka keeps its fetch offset when a log is replaced by one that is at least as long. */
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct remote_cursor *c = remote_cursor(p);
+        c->is_unchecked &= c->checked.offset > 0 && !c->has_unordered_time;
+        c->is_queried = c->is_unchecked;
+        c->query = position_next_time(&c->checked);
+    }
+    remote_log_query(link, remote_response_ms(link));
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct remote_cursor *c = p->cursor;
+        int64_t last = c->checked.last_offset >= 0 ? c->checked.last_offset : c->checked.offset - 1;
+        if (c->is_unchecked && (!c->is_queried || (c->query >= 0 && c->query <= last))) {
+            partition_truncate(p, c->checked_last, c->checked);
+            c->state = LOG_CLOSED;
+            c->has_unordered_time = true;
+        }
+        c->is_unchecked = false;
+    }
+}

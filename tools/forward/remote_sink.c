@@ -1,0 +1,276 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The sink of --to. Each of our batches is one batch of the protocol, which the target accepts or
+ * rejects as a whole. So no record passes one that has failed, even without a transaction.
+ */
+#include "forward/remote.h"
+#include "forward/store.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+
+/* From librdkafka 2.5 on, for the other records of a batch that has an invalid one. */
+enum { ERR_INVALID_DIFFERENT_RECORD = -138 };
+
+struct sink {
+    struct link *link;
+    enum channel_kind kind;
+    /* The last one sends. The others go on fencing their ids until it has started. */
+    struct kafka all[IDS_PER_CHANNEL], *producer;
+    int count;
+    int64_t connected_ms; /* of `producer`, or 0 */
+    rd_kafka_resp_err_t lookup_error;
+    bool is_ready;
+    bool has_queued; /* since the last poll */
+};
+
+static enum batch_status
+classify(rd_kafka_resp_err_t code)
+{
+    switch ((int)code) {
+    case RD_KAFKA_RESP_ERR_NO_ERROR:
+        return BATCH_OK;
+    case RD_KAFKA_RESP_ERR__PURGE_QUEUE:
+    case RD_KAFKA_RESP_ERR__PURGE_INFLIGHT:
+    case RD_KAFKA_RESP_ERR__STATE:
+    case RD_KAFKA_RESP_ERR__FATAL:
+        return BATCH_CANCELLED;
+    case RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE:
+    case RD_KAFKA_RESP_ERR_RECORD_LIST_TOO_LARGE:
+    case RD_KAFKA_RESP_ERR_INVALID_RECORD:
+    case RD_KAFKA_RESP_ERR_INVALID_MSG: /* INVALID_RECORD, in older versions of Produce */
+    case RD_KAFKA_RESP_ERR_INVALID_TIMESTAMP:
+    case ERR_INVALID_DIFFERENT_RECORD:
+        return BATCH_REJECTED;
+    case RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED:
+    case RD_KAFKA_RESP_ERR_TOPIC_EXCEPTION:
+    case RD_KAFKA_RESP_ERR_UNSUPPORTED_COMPRESSION_TYPE:
+        return BATCH_TOPIC_FAILED;
+    default:
+        return BATCH_FAILED;
+    }
+}
+
+static void
+on_delivery(rd_kafka_t *client, const rd_kafka_message_t *m, void *context)
+{
+    (void)client, (void)context;
+    struct partition *p = m->_private;
+    p->batch.target_offset = m->offset;
+    int rc = kafka_code(m->err, NULL);
+    if (m->err == RD_KAFKA_RESP_ERR__TRANSPORT)
+        err_hint(rc, "check that socket.request.max.bytes of the target allows the record");
+    partition_report(p, 1, classify(m->err));
+}
+
+static int
+configure_producer(
+    const struct link *link, enum channel_kind kind, int spare, rd_kafka_conf_t **conf)
+{
+    /* Few retries, since each costs a transfer, and only the last one reports its error. */
+    static const char *const fixed[] = {"request.required.acks", "all", "message.timeout.ms", "0",
+        "retries", "2", "linger.ms", "0", "batch.size", "1000000000", "message.max.bytes",
+        "1000000000", "batch.num.messages", "1000000", "queue.buffering.max.messages", "1000000",
+        "queue.buffering.max.kbytes", "2097151", "delivery.report.only.error", "false", NULL};
+    char id[NAME_BYTES];
+    /* An open transaction delays the target's consumers, so only large records get much time. */
+    const char *const defaults[] = {"compression.type", "zstd", "transaction.timeout.ms",
+        kind == CHANNEL_MAIN ? "60000" : "300000",
+        link->is_exactly_once ? "transactional.id" : NULL, kafka_default_id(link, id), NULL};
+    int rc = kafka_configure(link, defaults, fixed, conf);
+    if (rc < 0)
+        return rc;
+    rd_kafka_conf_set_dr_msg_cb(*conf, on_delivery);
+    if (!link->is_exactly_once)
+        return 0;
+    rd_kafka_conf_get(*conf, "transactional.id", id, &(size_t){sizeof id});
+    kafka_set(*conf, "transactional.id", "%s:%d", id, (int)kind + spare * CHANNELS);
+    kafka_set(*conf, "socket.timeout.ms", "%" PRId64,
+        min_i64(kafka_get(*conf, "transaction.timeout.ms"), kafka_get(*conf, "socket.timeout.ms")));
+    return 0;
+}
+
+static int
+open_next_producer(struct sink *s)
+{
+    rd_kafka_conf_t *conf;
+    int rc = configure_producer(s->link, s->kind, s->count, &conf);
+    s->producer = &s->all[s->count++];
+    s->connected_ms = 0;
+    return rc < 0 ? rc : kafka_open(s->producer, s->link, RD_KAFKA_PRODUCER, conf);
+}
+
+static void
+close_sink(void *sink)
+{
+    struct sink *s = sink;
+    for (int i = 0; i < s->count; i++)
+        kafka_close(&s->all[i]);
+    free(s);
+}
+
+static int
+open_sink(struct link *link, enum channel_kind kind, void **sink)
+{
+    struct sink *s = link_alloc(1, sizeof *s);
+    s->link = link;
+    s->kind = kind;
+    int rc = open_next_producer(s);
+    if (rc == 0)
+        *sink = s;
+    else
+        close_sink(s);
+    return rc;
+}
+
+static int
+poll_start(struct sink *s)
+{
+    rd_kafka_t *client = s->producer->client;
+    char id[sizeof s->link->remote_id];
+    if (!kafka_find_cluster(s->producer, id, sizeof id))
+        return 0;
+    if (!s->link->is_exactly_once)
+        return 1;
+    /* This fences the previous producer. After a timeout, the next call continues. */
+    rd_kafka_error_t *error = rd_kafka_init_transactions(client, 1);
+    if (error && rd_kafka_error_is_retriable(error)) {
+        rd_kafka_error_destroy(error);
+        if (s->connected_ms == 0)
+            s->connected_ms = clock_mono_ms();
+        int64_t wait_ms = s->count * max_i64(ID_WAIT_MS, 2 * remote_query_ms(s->link));
+        bool is_blocked = clock_mono_ms() - s->connected_ms >= wait_ms && !*s->link->outage;
+        return is_blocked && s->count < IDS_PER_CHANNEL ? open_next_producer(s) : 0;
+    }
+    for (struct kafka *k = s->all; k < s->producer; k++)
+        kafka_close(k);
+    /* The target learns of a transaction only with its first record, so this cannot time out. */
+    int rc = kafka_error(error ? error : rd_kafka_begin_transaction(client));
+    return rc < 0 ? rc : 1;
+}
+
+static int
+poll_sink(void *sink)
+{
+    struct sink *s = sink;
+    char text[ERR_TEXT_BYTES_MAX];
+    if (s->has_queued)
+        rd_kafka_flush(s->producer->client, 1); /* resuming does not wake the threads that send */
+    s->has_queued = false;
+    rd_kafka_poll(s->producer->client, 0);
+    if (!s->is_ready && s->producer->is_rejected)
+        return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "%s", s->producer->error);
+    remote_poll(s->link, s->producer);
+    rd_kafka_resp_err_t code = rd_kafka_fatal_error(s->producer->client, text, sizeof text);
+    int rc = code ? kafka_code(code, text) : s->is_ready ? 1 : poll_start(s);
+    s->is_ready |= rc > 0;
+    return rc;
+}
+
+static rd_kafka_resp_err_t
+produce(struct sink *s, rd_kafka_topic_t *topic, struct partition *p, const struct queued_record *r)
+{
+    rd_kafka_headers_t *headers = rd_kafka_headers_new(r->header_count);
+    for (const struct bus_record_header *h = r->headers; h < r->headers + r->header_count; h++)
+        rd_kafka_header_add(
+            headers, h->key, (ssize_t)h->key_size, h->value, (ssize_t)h->value_size);
+    /* The value is not copied: it stays in the queue until its report, or until close_sink(). */
+    rd_kafka_resp_err_t code = rd_kafka_producev(s->producer->client, RD_KAFKA_V_RKT(topic),
+        RD_KAFKA_V_PARTITION(p->batch.target_index), RD_KAFKA_V_KEY(r->key, r->key_size),
+        RD_KAFKA_V_VALUE((void *)r->value, r->value_size), RD_KAFKA_V_TIMESTAMP(r->timestamp_ms),
+        RD_KAFKA_V_HEADERS(headers), RD_KAFKA_V_OPAQUE(p), RD_KAFKA_V_END);
+    if (code)
+        rd_kafka_headers_destroy(headers);
+    return code;
+}
+
+/* Only a partition that the producer knows can be paused. One request finds those of all topics. */
+static rd_kafka_resp_err_t
+pause_target(struct sink *s, rd_kafka_topic_partition_list_t *one)
+{
+    rd_kafka_t *client = s->producer->client;
+    if (!rd_kafka_pause_partitions(client, one) && !one->elems->err)
+        return 0;
+    if (s->lookup_error) /* the channel is failing, and each further attempt would block */
+        return s->lookup_error;
+    for (const struct topic *t = s->link->topics; t; t = t->hh.next)
+        if (t->target_partitions > 0)
+            kafka_topic(s->producer, t->target);
+    const struct rd_kafka_metadata *metadata;
+    s->lookup_error =
+        rd_kafka_metadata(client, false, NULL, &metadata, 2 * remote_response_ms(s->link));
+    if (s->lookup_error)
+        return s->lookup_error;
+    rd_kafka_metadata_destroy(metadata);
+    rd_kafka_resp_err_t code = rd_kafka_pause_partitions(client, one);
+    return s->lookup_error = code ? code : one->elems->err;
+}
+
+static void
+send_batch(void *sink, struct partition *p)
+{
+    struct sink *s = sink;
+    rd_kafka_topic_t *topic = kafka_topic(s->producer, p->topic->target);
+    rd_kafka_topic_partition_list_t *one = rd_kafka_topic_partition_list_new(1);
+    rd_kafka_topic_partition_list_add(one, p->topic->target, p->batch.target_index);
+    /* librdkafka would otherwise send the first records while the others are being added. */
+    rd_kafka_resp_err_t code = pause_target(s, one);
+    int left = p->batch.count;
+    for (const struct queued_record *r = p->first; !code && left > 0; r = r->next) {
+        code = produce(s, topic, p, r);
+        left -= !code;
+    }
+    rd_kafka_resume_partitions(s->producer->client, one);
+    rd_kafka_topic_partition_list_destroy(one);
+    s->has_queued = true;
+    if (kafka_code(code, NULL) < 0)
+        partition_report(p, left, classify(code));
+}
+
+static int
+commit(void *sink, const struct channel *channel)
+{
+    struct sink *s = sink;
+    struct link *link = s->link;
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        const struct sent_batch *b = &p->batch;
+        if (b->channel != channel)
+            continue;
+        if (b->target_offset < 0)
+            return err_set(BUS_ERR_NETWORK_EXCEPTION, "the target has not returned an offset");
+        p->doubt = (struct doubt){b->target_offset, b->target_index, b->after};
+        p->is_dirty = true;
+    }
+    int rc = store_save(link);
+    if (rc == 0)
+        rc = kafka_error(rd_kafka_commit_transaction(s->producer->client, remote_silence_ms(link)));
+    if (rc == 0)
+        rc = kafka_error(rd_kafka_begin_transaction(s->producer->client));
+    for (struct partition *p = link->partitions; p && rc == 0; p = p->next)
+        if (p->batch.channel == channel)
+            p->doubt.target_offset = -1;
+    return rc;
+}
+
+static enum batch_status
+explain(void *sink)
+{
+    struct sink *s = sink;
+    char text[ERR_TEXT_BYTES_MAX] = "the producer has failed";
+    rd_kafka_resp_err_t code = rd_kafka_fatal_error(s->producer->client, text, sizeof text);
+    /* A transaction that has failed cannot commit, and the attempt returns the cause. */
+    rd_kafka_error_t *error =
+        code ? NULL : rd_kafka_commit_transaction(s->producer->client, remote_query_ms(s->link));
+    bool is_denied = rd_kafka_error_code(error) == RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED;
+    if (kafka_error(error) == 0)
+        err_set(BUS_ERR_NETWORK_EXCEPTION, "%s", text);
+    return is_denied ? BATCH_TOPIC_FAILED : BATCH_FAILED;
+}
+
+static int64_t
+wire_bytes(void *sink)
+{
+    return kafka_bytes(((struct sink *)sink)->producer);
+}
+
+const struct sink_ops remote_sink = {
+    open_sink, close_sink, poll_sink, send_batch, commit, explain, wire_bytes};

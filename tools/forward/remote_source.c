@@ -1,0 +1,439 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The source of --from: two consumers without a group. The backlog fetcher has short waits, and
+ * responses that follow the speed of the link. The tail fetcher has the partitions that have caught
+ * up, and waits long, so an idle link costs little and a new record waits for no backlog.
+ */
+#include "forward/remote_log.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    FETCH_BYTES_MIN = 32768,
+    FETCH_BYTES_MAX = 1 << 20,
+    QUEUED_BYTES_MAX = 1 << 20, /* of the partitions that the sink takes */
+    MESSAGES_MAX = 20000,       /* in one pass */
+    BACKLOG_WAIT_MS = 250,
+    TAIL_WAIT_MS = 20000,
+    WAIT_MS_MAX = 240000,
+    CALM_MS = 10000, /* without a backlog, before a partition returns to the tail */
+    BUSY_BYTES_PER_S = 500,
+    MEASURE_MS = 500,
+};
+
+struct fetcher {
+    struct kafka consumer;
+    rd_kafka_queue_t *queue;
+    bool is_drained; /* removing a partition now discards no response that has arrived */
+    int64_t bytes, progress_ms;
+};
+
+struct reader {
+    struct fetcher fetchers[FETCHERS];
+    int64_t fetch_bytes;                 /* of the backlog fetcher */
+    int64_t measured_ms, measured_bytes; /* where its current measurement began; 0 if none has */
+    int64_t checked_ms, checked_bytes;   /* the last check_progress() */
+    int64_t arrival_ms;                  /* when a record last arrived, or the link was last idle */
+    bool has_read_group;
+};
+
+/* ---- fetchers -------------------------------------------------------------------------------- */
+
+/* Empty fetches may use a quarter of --rate. */
+static int
+fetch_wait_ms(const struct link *link, enum fetcher_kind kind)
+{
+    enum { FETCH_BYTES = 400, PARTITION_BYTES = 100 };
+    int64_t bytes = FETCH_BYTES;
+    for (const struct partition *p = link->partitions; p; p = p->next)
+        bytes += PARTITION_BYTES;
+    int64_t wait_ms = link->rate > 0 ? min_i64(4 * 1000 * bytes / link->rate, WAIT_MS_MAX) : 0;
+    return (int)max_i64(wait_ms, kind == FETCHER_TAIL ? TAIL_WAIT_MS : BACKLOG_WAIT_MS);
+}
+
+static int
+open_fetcher(struct link *link, enum fetcher_kind kind)
+{
+    struct reader *r = link->reader;
+    struct fetcher *f = &r->fetchers[kind];
+    rd_kafka_conf_t *conf;
+    int rc = kafka_configure(link, NULL, KAFKA_NO_GROUP, &conf);
+    if (rc < 0)
+        return rc;
+    int64_t bytes = kind == FETCHER_TAIL ? FETCH_BYTES_MIN : r->fetch_bytes;
+    if (link->rate > 0)
+        bytes = min_i64(bytes, link->rate);
+    /* A broker returns a larger batch all the same. */
+    kafka_set(conf, "message.max.bytes", "%" PRId64, bytes);
+    kafka_set(conf, "fetch.max.bytes", "%" PRId64, bytes);
+    kafka_set(conf, "max.partition.fetch.bytes", "%" PRId64, bytes);
+    kafka_set(conf, "queued.max.messages.kbytes", "%" PRId64, link->rate > 0 ? bytes / 1000 : 4096);
+    kafka_set(conf, "queued.min.messages", "%" PRId64, link->rate > 0 ? bytes / 32 : 50000);
+    kafka_set(conf, "fetch.wait.max.ms", "%d", fetch_wait_ms(link, kind));
+    rc = kafka_open(&f->consumer, link, RD_KAFKA_CONSUMER, conf);
+    if (rc < 0)
+        return rc;
+    f->queue = rd_kafka_queue_new(f->consumer.client);
+    f->progress_ms = clock_mono_ms();
+    kafka_watch_queue(f->queue);
+    return 0;
+}
+
+static void
+stop_fetching(struct reader *r, struct partition *p, enum fetcher_kind kind)
+{
+    struct remote_cursor *c = remote_cursor(p);
+    if (c->is_fetched[kind])
+        rd_kafka_consume_stop(kafka_topic(&r->fetchers[kind].consumer, p->topic->name), p->index);
+    c->is_fetched[kind] = false;
+    c->is_on_tail &= kind != FETCHER_TAIL;
+}
+
+static int
+start_fetching(struct link *link, struct partition *p, enum fetcher_kind kind)
+{
+    struct fetcher *f = &((struct reader *)link->reader)->fetchers[kind];
+    int rc = f->queue ? 0 : open_fetcher(link, kind);
+    if (rc == 0 && rd_kafka_consume_start_queue(kafka_topic(&f->consumer, p->topic->name), p->index,
+                       remote_log_fetch_offset(p), f->queue) < 0)
+        rc = kafka_code(rd_kafka_last_error(), NULL);
+    remote_cursor(p)->is_fetched[kind] = rc == 0;
+    return rc;
+}
+
+static void
+close_fetcher(struct link *link, enum fetcher_kind kind)
+{
+    struct reader *r = link->reader;
+    struct fetcher *f = &r->fetchers[kind];
+    if (!f->queue)
+        return;
+    for (struct partition *p = link->partitions; p; p = p->next)
+        stop_fetching(r, p, kind);
+    rd_kafka_queue_destroy(f->queue);
+    kafka_close(&f->consumer);
+    *f = (struct fetcher){0};
+    if (kind == FETCHER_BACKLOG)
+        r->measured_ms = 0;
+}
+
+/* librdkafka's settings are fixed, so another size needs another client. */
+static void
+adapt_fetch_size(struct link *link, int64_t now_ms)
+{
+    struct reader *r = link->reader;
+    const struct fetcher *f = &r->fetchers[FETCHER_BACKLOG];
+    int64_t elapsed_ms = now_ms - r->measured_ms, bytes = f->bytes - r->measured_bytes;
+    if (r->measured_ms > 0 && (elapsed_ms < MEASURE_MS || bytes < r->fetch_bytes))
+        return;
+    int64_t size =
+        r->measured_ms > 0 ? bytes * remote_transfer_ms(link) / elapsed_ms : r->fetch_bytes;
+    size = min_i64(max_i64(size, FETCH_BYTES_MIN), FETCH_BYTES_MAX);
+    r->measured_ms = now_ms;
+    r->measured_bytes = f->bytes;
+    if (size >= 2 * r->fetch_bytes || size <= r->fetch_bytes / 4) {
+        r->fetch_bytes = size;
+        close_fetcher(link, FETCHER_BACKLOG);
+    }
+}
+
+/* ---- the assignment -------------------------------------------------------------------------- */
+
+static bool
+is_blocked(const struct partition *p)
+{
+    return p->first && (partition_is_suspect(p) || p->needs_lookup);
+}
+
+/* A partition stays with the backlog fetcher until the tail fetcher's current wait has ended. */
+static bool
+belongs_to(struct partition *p, enum fetcher_kind kind, int64_t now_ms)
+{
+    const struct remote_cursor *c = p->cursor;
+    bool is_calm = c->state == LOG_READING && c->is_heard &&
+                   (c->behind_ms == 0 || (now_ms - c->behind_ms >= CALM_MS && !c->is_behind));
+    if (remote_log_fetch_offset(p) < 0 || is_blocked(p))
+        return false;
+    return kind == FETCHER_TAIL ? is_calm : !is_calm || !c->is_on_tail;
+}
+
+static void
+update_cursors(struct link *link, int64_t now_ms)
+{
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct remote_cursor *c = remote_cursor(p);
+        if (!partition_may_read(p, now_ms))
+            c->state = LOG_CLOSED;
+        if (remote_log_fetch_offset(p) >= 0)
+            continue;
+        for (enum fetcher_kind kind = 0; kind < FETCHERS; kind++)
+            stop_fetching(link->reader, p, kind);
+        c->is_heard = false;
+        if (c->state == LOG_CLOSED && partition_may_read(p, now_ms))
+            remote_log_open(p);
+    }
+    remote_log_locate(link);
+}
+
+static int
+update_fetcher(struct link *link, enum fetcher_kind kind, int64_t now_ms)
+{
+    struct reader *r = link->reader;
+    bool is_used = false;
+    int rc = 0;
+    for (struct partition *p = link->partitions; p && rc == 0; p = p->next) {
+        const struct remote_cursor *c = p->cursor;
+        bool belongs = belongs_to(p, kind, now_ms);
+        if (belongs && !c->is_fetched[kind])
+            rc = start_fetching(link, p, kind);
+        else if (!belongs && (r->fetchers[kind].is_drained || is_blocked(p)))
+            stop_fetching(r, p, kind);
+        is_used |= c->is_fetched[kind];
+    }
+    if (rc == 0 && !is_used)
+        close_fetcher(link, kind);
+    return rc;
+}
+
+/* ---- reading --------------------------------------------------------------------------------- */
+
+/* Returns the bytes by which the queue has grown. */
+static int64_t
+handle_message(
+    struct link *link, enum fetcher_kind kind, const rd_kafka_message_t *m, int64_t now_ms)
+{
+    const struct fetcher *f = &((struct reader *)link->reader)->fetchers[kind];
+    struct partition *p =
+        m->rkt ? partition_find(link, rd_kafka_topic_name(m->rkt), m->partition) : NULL;
+    if (!p || remote_log_fetch_offset(p) < 0 || !remote_cursor(p)->is_fetched[kind])
+        return 0;
+    struct remote_cursor *c = p->cursor;
+    int64_t start, end = -1, bytes = p->queued_bytes;
+    remote_log_handle(link, p, m);
+    bytes = p->queued_bytes - bytes;
+    if (m->err && m->err != RD_KAFKA_RESP_ERR__PARTITION_EOF)
+        return 0;
+    if (m->err || !c->is_heard || m->offset >= p->end_offset - 1)
+        rd_kafka_get_watermark_offsets(f->consumer.client, p->topic->name, p->index, &start, &end);
+    if (end >= 0)
+        p->end_offset = end;
+    int64_t record_bytes = max_i64(bytes, (int64_t)m->len + 1);
+    c->is_behind = !m->err && p->end_offset - m->offset - 1 > FETCH_BYTES_MIN / record_bytes + 1;
+    if (c->is_behind)
+        c->behind_ms = now_ms;
+    c->is_heard = true;
+    c->is_on_tail |= kind == FETCHER_TAIL;
+    c->silent_refreshes = 0;
+    return bytes;
+}
+
+static void
+drain_fetcher(struct link *link, enum fetcher_kind kind, int64_t room)
+{
+    struct reader *r = link->reader;
+    struct fetcher *f = &r->fetchers[kind];
+    if (!f->queue)
+        return;
+    remote_poll(link, &f->consumer);
+    int64_t now_ms = clock_mono_ms(), bytes = kafka_bytes(&f->consumer);
+    /* Taking records makes room for the next fetch, so with --rate only those that are there. */
+    size_t count = min_size(rd_kafka_queue_length(f->queue), MESSAGES_MAX), taken = 0;
+    if (bytes > f->bytes || count > 0)
+        f->progress_ms = now_ms;
+    f->bytes = bytes;
+    for (rd_kafka_message_t *m;
+         taken < count && room > 0 && (m = rd_kafka_consume_queue(f->queue, 0)); taken++) {
+        room -= handle_message(link, kind, m, now_ms);
+        if (!m->err)
+            r->arrival_ms = now_ms;
+        rd_kafka_message_destroy(m);
+    }
+    f->is_drained = rd_kafka_queue_length(f->queue) == 0;
+    if (taken > 0)
+        link_wake();
+    bool is_behind = false;
+    for (struct partition *p = link->partitions; p; p = p->next)
+        is_behind |= remote_cursor(p)->is_behind && remote_cursor(p)->is_fetched[kind];
+    int64_t wait_ms = fetch_wait_ms(link, kind);
+    if (now_ms - f->progress_ms >= wait_ms + remote_silence_ms(link) / 2 + remote_response_ms(link))
+        close_fetcher(link, kind); /* its connections are broken */
+    else if (kind == FETCHER_BACKLOG && !is_behind)
+        r->measured_ms = 0;
+    else if (kind == FETCHER_BACKLOG && taken > 0)
+        adapt_fetch_size(link, now_ms);
+}
+
+static int
+poll_source(struct link *link, int *fd)
+{
+    (void)fd;
+    if (!((struct reader *)link->reader)->has_read_group || link_is_stopping())
+        return 0;
+    int64_t room = QUEUED_BYTES_MAX;
+    for (const struct partition *p = link->partitions; p; p = p->next)
+        room -= is_blocked(p) ? 0 : p->queued_bytes;
+    bool may_read = !remote_exceeds_rate(link);
+    drain_fetcher(link, FETCHER_TAIL, may_read ? room + QUEUED_BYTES_MAX : 0);
+    drain_fetcher(link, FETCHER_BACKLOG, may_read ? room : 0);
+    remote_log_check(link);
+    int64_t now_ms = clock_mono_ms();
+    update_cursors(link, now_ms);
+    int rc = update_fetcher(link, FETCHER_TAIL, now_ms);
+    return rc < 0 ? rc : update_fetcher(link, FETCHER_BACKLOG, now_ms);
+}
+
+/* ---- the group ------------------------------------------------------------------------------- */
+
+/* The group shows the lag to the remote cluster's operators. Nothing depends on this commit. */
+static void
+publish(struct link *link)
+{
+    if (!((struct reader *)link->reader)->has_read_group || *link->outage)
+        return;
+    rd_kafka_t *client = remote_client(link);
+    rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        if (!partition_needs_publishing(p))
+            continue;
+        rd_kafka_topic_partition_t *e =
+            rd_kafka_topic_partition_list_add(list, p->topic->name, p->index);
+        e->offset = p->published_offset = p->position.offset;
+        e->metadata_size = strlen(OWN_COMMIT);
+        e->metadata =
+            memcpy(rd_kafka_mem_malloc(client, sizeof OWN_COMMIT), OWN_COMMIT, sizeof OWN_COMMIT);
+    }
+    if (list->cnt > 0 && link_is_stopping()) {
+        rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
+        rd_kafka_commit_queue(client, list, queue, NULL, NULL);
+        rd_kafka_event_destroy(rd_kafka_queue_poll(queue, 1000));
+        rd_kafka_queue_destroy(queue);
+    } else if (list->cnt > 0) {
+        rd_kafka_commit(client, list, true);
+    }
+    rd_kafka_topic_partition_list_destroy(list);
+}
+
+/* An operator of the remote cluster may skip records, but cannot make old ones arrive again. */
+static void
+apply_resets(struct link *link)
+{
+    struct reader *r = link->reader;
+    rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
+    for (struct partition *p = link->partitions; p; p = p->next)
+        if (partition_exists(p) && !p->batch.channel &&
+            (!r->has_read_group || partition_is_held(p) || p->read_hold.failures > 0))
+            rd_kafka_topic_partition_list_add(list, p->topic->name, p->index);
+    int timeout_ms = r->has_read_group ? remote_query_ms(link) : remote_response_ms(link);
+    rd_kafka_resp_err_t code =
+        list->cnt > 0 ? rd_kafka_committed(remote_client(link), list, timeout_ms) : 0;
+    /* Without its coordinator the link continues, but an outage must not hide a reset. */
+    if (kafka_code(code, NULL) < 0)
+        link_log(TRACE_WARNING, "cannot read the group that shows the lag: %s", err_text());
+    r->has_read_group = r->has_read_group || !code || remote_cluster.probe(link);
+    for (int i = 0; !code && i < list->cnt; i++) {
+        const rd_kafka_topic_partition_t *e = &list->elems[i];
+        struct partition *p = partition_find(link, e->topic, e->partition);
+        if (!p || e->err || p->batch.channel)
+            continue;
+        p->published_offset = e->metadata_size > 0 ? e->offset : -1;
+        if (e->metadata_size == 0 && e->offset > p->position.offset) {
+            partition_reset(p, e->offset);
+            remote_cursor(p)->state = LOG_CLOSED;
+        }
+    }
+    rd_kafka_topic_partition_list_destroy(list);
+}
+
+/* ---- refreshing ------------------------------------------------------------------------------ */
+
+/* The record at which a partition waits is given up when the source deletes it. */
+static void
+release_deleted(struct link *link)
+{
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        remote_cursor(p)->is_queried = partition_is_held(p) && partition_exists(p);
+        remote_cursor(p)->query = RD_KAFKA_OFFSET_BEGINNING;
+    }
+    remote_log_query(link, remote_query_ms(link));
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct remote_cursor *c = p->cursor;
+        if (c->is_queried && c->query >= p->first->after.offset) {
+            partition_truncate(p, NULL, p->position);
+            c->state = LOG_CLOSED;
+        }
+    }
+}
+
+/* librdkafka reports nothing about a partition whose leader it cannot find or reach. */
+static void
+check_progress(struct link *link)
+{
+    struct reader *r = link->reader;
+    int64_t now_ms = clock_mono_ms(), bytes = kafka_bytes(NULL);
+    if (now_ms - r->checked_ms < remote_response_ms(link))
+        return;
+    /* While records arrive or wait, a partition may only be waiting for its turn. */
+    bool is_busy = (bytes - r->checked_bytes) * 1000 / (now_ms - r->checked_ms) >= BUSY_BYTES_PER_S;
+    if (!is_busy)
+        r->arrival_ms = now_ms;
+    is_busy &= now_ms - r->arrival_ms < TRANSFER_MS_MAX + remote_refresh_ms(link);
+    for (const struct fetcher *f = r->fetchers; f < r->fetchers + FETCHERS; f++)
+        is_busy |= f->queue && !f->is_drained;
+    r->checked_ms = now_ms;
+    r->checked_bytes = bytes;
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        remote_cursor(p)->is_queried = remote_log_fetch_offset(p) >= 0 && partition_exists(p);
+        remote_cursor(p)->query = RD_KAFKA_OFFSET_END;
+    }
+    remote_log_query(link, remote_query_ms(link));
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct remote_cursor *c = p->cursor;
+        c->has_unordered_time = false;
+        if (c->is_queried)
+            p->end_offset = c->query;
+        if (c->is_queried && c->query == p->read.offset && c->is_heard)
+            p->read_hold = (struct hold){0};
+        bool is_silent = remote_log_fetch_offset(p) >= 0 && !is_blocked(p) &&
+                         (!c->is_queried || (c->query != p->read.offset && !is_busy));
+        c->silent_refreshes = is_silent ? c->silent_refreshes + 1 : 0;
+        if (c->silent_refreshes < 2)
+            continue;
+        err_set(BUS_ERR_TIMED_OUT,
+            "no records arrive from broker %d: check it, and the speed of the link", p->leader);
+        partition_fail_read(p);
+        p->read_hold.retry_ms = 0; /* a transfer may be under way */
+        c->silent_refreshes = 0;
+        for (enum fetcher_kind kind = 0; c->is_queried && kind < FETCHERS; kind++)
+            close_fetcher(link, kind);
+    }
+}
+
+static int
+refresh_source(struct link *link)
+{
+    apply_resets(link);
+    release_deleted(link);
+    check_progress(link);
+    return ((struct reader *)link->reader)->has_read_group ? 0 : -BUS_ERR_NETWORK_EXCEPTION;
+}
+
+static int
+open_source(struct link *link)
+{
+    struct reader *r = link->reader = link_alloc(1, sizeof *r);
+    r->fetch_bytes = FETCH_BYTES_MIN;
+    /* It connects while the topics are being listed. */
+    return *link->outage ? 0 : open_fetcher(link, FETCHER_BACKLOG);
+}
+
+static void
+close_source(struct link *link)
+{
+    for (enum fetcher_kind kind = 0; kind < FETCHERS; kind++)
+        close_fetcher(link, kind);
+    free(link->reader);
+}
+
+const struct source_ops remote_source = {
+    open_source, close_source, refresh_source, poll_source, NULL, publish};

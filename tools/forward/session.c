@@ -1,0 +1,214 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The main loop; see session.h.
+ */
+#include "forward/session.h"
+
+#include "base/backoff.h"
+#include "forward/channel.h"
+#include "forward/remote.h"
+#include "forward/status.h"
+#include "forward/store.h"
+#include "forward/topics.h"
+#include "forward/verifier.h"
+
+#include <stdlib.h>
+
+enum {
+    BUSY_WAIT_MS = 20,
+    IDLE_WAIT_MS = 250,
+    SAVE_MS = 1000, /* between writes of the positions, the lag and the status */
+    LOCAL_REFRESH_MS = 1000,
+    STOP_MS = 2000,    /* for the batches that are on their way */
+    STABLE_MS = 30000, /* a session that has lasted this long has overcome the last failure */
+};
+
+struct session {
+    struct link *link;
+    struct reporter *reporter;
+    int64_t started_ms, refresh_ms, refresh_backoff_ms, save_ms;
+    bool was_busy; /* since the last save */
+};
+
+static bool
+is_source_incomplete(const struct link *link)
+{
+    for (const struct topic *t = link->topics; t; t = t->hh.next)
+        if (t->read_hold.failures > 0)
+            return true;
+    for (const struct partition *p = link->partitions; p; p = p->next)
+        if (partition_exists(p) && p->leader < 0)
+            return true;
+    return false;
+}
+
+static int
+refresh_source(struct session *s)
+{
+    struct link *link = s->link;
+    bool is_reachable = link->is_inbound ? *link->remote_id != '\0' : bus_connected(link->bus);
+    if (!is_reachable || clock_mono_ms() < s->refresh_ms)
+        return 0;
+    int rc = topics_refresh(link);
+    if (rc == 0)
+        rc = link->source->refresh(link);
+    bool is_outage = rc == -BUS_ERR_NETWORK_EXCEPTION;
+    int64_t interval_ms = link->is_inbound ? remote_refresh_ms(link) : LOCAL_REFRESH_MS;
+    if (is_outage || is_source_incomplete(link))
+        interval_ms = s->refresh_backoff_ms =
+            backoff_next(s->refresh_backoff_ms, LOCAL_REFRESH_MS, interval_ms);
+    else
+        s->refresh_backoff_ms = 0;
+    s->refresh_ms = clock_mono_ms() + interval_ms;
+    return is_outage ? 0 : rc;
+}
+
+static int
+save_state(struct session *s)
+{
+    struct link *link = s->link;
+    if (!bus_connected(link->bus))
+        return 0;
+    int rc = store_save(link);
+    if (rc < 0 && link->is_exactly_once)
+        return rc;
+    /* Forwarding continues, since it may be what saves the records of a full disk. */
+    if (rc < 0)
+        hold_set(&link->hold, 0, "%s", err_text());
+    else if (clock_mono_ms() - s->started_ms >= STABLE_MS)
+        link->hold = (struct hold){0};
+    link->source->publish(link);
+    status_report(s->reporter, link);
+    s->save_ms = rc < 0 ? link->hold.retry_ms : clock_mono_ms() + SAVE_MS;
+    return 0;
+}
+
+/* Moves records from the source to the target. Returns like channels_serve(). */
+static int
+run_pass(struct session *s, int *fd)
+{
+    struct link *link = s->link;
+    int rc = link_is_stopping() ? 0 : refresh_source(s);
+    if (rc < 0 || (rc = link->source->poll(link, fd)) < 0)
+        return rc;
+    for (struct partition *p = link->partitions; p; p = p->next)
+        partition_catch_up(p);
+    if (!*link->remote_id)
+        return !*link->outage && !link_is_stopping();
+    if ((rc = verifier_serve(link)) < 0)
+        return rc;
+    topics_prepare_targets(link);
+    return channels_serve(link);
+}
+
+/* Returns 0 after a stop, after the loss of the ownership, or if the link must connect again. */
+static int
+run_session(struct session *s)
+{
+    struct link *link = s->link;
+    int64_t stop_ms = INT64_MAX;
+    while (store_is_owner(link)) {
+        int fd = -1, rc = link_is_stopping() ? 0 : remote_serve(link);
+        if (rc == REMOTE_RECONNECT)
+            return save_state(s);
+        if (rc < 0 || (rc = run_pass(s, &fd)) < 0)
+            return rc;
+        bool is_busy = rc > 0;
+        int64_t now_ms = clock_mono_ms();
+        if (link_is_stopping()) {
+            stop_ms = min_i64(stop_ms, now_ms + STOP_MS);
+            if (!is_busy || now_ms >= stop_ms)
+                return save_state(s);
+        }
+        s->was_busy |= is_busy;
+        if (now_ms >= s->save_ms) {
+            if ((rc = save_state(s)) < 0)
+                return rc;
+            if (s->was_busy && !is_busy)
+                link_release_memory();
+            s->was_busy = is_busy;
+        }
+        link_wait(fd, is_busy ? BUSY_WAIT_MS : IDLE_WAIT_MS);
+    }
+    return 0;
+}
+
+static int
+open_session(struct link *link)
+{
+    int rc = channels_open(link);
+    if (rc == 0)
+        rc = store_load(link);
+    if (rc == 0)
+        rc = remote_open(link);
+    return rc < 0 ? rc : link->source->open(link);
+}
+
+static void
+close_session(struct link *link)
+{
+    channels_close(link);
+    verifier_close(link);
+    if (link->reader)
+        link->source->close(link);
+    link->reader = NULL;
+    remote_close(link);
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        partition_truncate(p, NULL, p->position);
+        free(p->cursor);
+        p->cursor = NULL;
+        p->topic->target_partitions = 0;
+    }
+    link_release_memory();
+}
+
+/* Runs sessions for as long as this process owns the link. */
+static int
+run_owner(struct link *link, char *error)
+{
+    struct reporter reporter;
+    status_init(&reporter, link);
+    for (int64_t backoff_ms = 0; !link_is_stopping() && store_is_owner(link);) {
+        int64_t now_ms = clock_mono_ms();
+        struct session s = {
+            link, &reporter, .started_ms = now_ms, .save_ms = now_ms + RETRY_MS_MIN};
+        int rc = open_session(link);
+        if (rc == 0)
+            rc = run_session(&s);
+        err_save(error, ERR_TEXT_BYTES_MAX);
+        if (rc < 0 && rc != -BUS_ERR_INVALID_ARGUMENT) {
+            /* A call that an outage interrupts is no problem of its own. */
+            if (rc == -BUS_ERR_NETWORK_EXCEPTION && link->remote && !remote_cluster.probe(link))
+                link_log(TRACE_WARNING, "starting again: %s", error);
+            else
+                hold_set(&link->hold, 0, "%s", error);
+            status_report(&reporter, link);
+        }
+        close_session(link);
+        if (rc == -BUS_ERR_INVALID_ARGUMENT)
+            return rc;
+        now_ms = clock_mono_ms();
+        backoff_ms = backoff_next(
+            now_ms - s.started_ms >= STABLE_MS ? 0 : backoff_ms, RETRY_MS_MIN, RETRY_MS_MAX);
+        while (!link_is_stopping() && clock_mono_ms() < now_ms + backoff_ms)
+            link_wait(-1, RETRY_MS_MIN);
+    }
+    return 0;
+}
+
+int
+session_run_all(struct link *link)
+{
+    char error[ERR_TEXT_BYTES_MAX] = "";
+    int rc = 0;
+    while (rc == 0 && !link_is_stopping()) {
+        if (store_open(link) >= 0) {
+            rc = run_owner(link, error);
+        } else {
+            link_log(TRACE_ERROR, "cannot join group %s: %s", link->name, err_text());
+            link_wait(-1, SAVE_MS);
+        }
+        store_close(link);
+        partitions_free(link);
+    }
+    return rc < 0 ? err_set(BUS_ERR_INVALID_ARGUMENT, "%s", error) : 0;
+}

@@ -1,0 +1,124 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Reports the status of a link to busd; see status.h.
+ */
+#include "forward/status.h"
+
+#include "forward/channel.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+/* Each report is a write to the disk. */
+enum {
+    COUNTERS_MS = 15000,  /* between reports in which only the counters differ */
+    CONTACT_MS = 3600000, /* between reports in which only the last contact differs */
+    LOSS_SHOWN_MS = 86400000,
+};
+
+void
+status_init(struct reporter *reporter, const struct link *link)
+{
+    struct bus_commits *commits = NULL;
+    struct bus_commit_state commit;
+    struct link_status stored;
+    *reporter = (struct reporter){.started_ms = clock_mono_ms()};
+    int rc = bus_commits_fetch(link->bus, (const char *[]){link->name}, 1, &commits);
+    for (size_t i = 0; rc == 0 && bus_commits_get(commits, i, &commit) == 0; i++)
+        if (strcmp(commit.topic, link->name) == 0 && link_status_parse(commit.metadata, &stored))
+            reporter->last.contact_ms = stored.contact_ms;
+    bus_commits_free(&commits);
+}
+
+static void
+add_hold(struct link_status *s, const struct hold *hold)
+{
+    if (hold->failures > 0 && s->waiting++ == 0)
+        snprintf(s->problems[LINK_STUCK], LINK_PROBLEM_BYTES, "%s", hold->problem);
+}
+
+static void
+add_topics(struct link_status *s, const struct link *link)
+{
+    const struct partition *lossy = NULL;
+    for (const struct topic *t = link->topics; t; t = t->hh.next) {
+        bool has_records = false;
+        for (int32_t i = 0; i < t->capacity; i++) {
+            const struct partition *p = t->partitions[i];
+            if (!p)
+                continue;
+            s->skipped += p->read.skipped;
+            s->looped += p->position.looped;
+            s->dead_letters += p->dead_letters;
+            if (p->loss_ms > (lossy ? lossy->loss_ms : 0))
+                lossy = p;
+            if (!partition_exists(p) && !p->first)
+                continue;
+            int64_t lag = max_i64(max_i64(p->end_offset, p->read.offset) - p->position.offset, 0);
+            s->lag += lag;
+            has_records |= lag > 0;
+            add_hold(s, p->write_hold.failures > 0 ? &p->write_hold : &p->read_hold);
+        }
+        add_hold(s, has_records && t->write_hold.failures > 0 ? &t->write_hold : &t->read_hold);
+    }
+    if (lossy && llabs(clock_wall_ms() - lossy->loss_ms) < LOSS_SHOWN_MS)
+        snprintf(s->problems[LINK_SKIPPED], LINK_PROBLEM_BYTES,
+            "%s-%d has %" PRId64 " skipped records and %" PRId64 " dead letters",
+            lossy->topic->name, lossy->index, lossy->read.skipped, lossy->dead_letters);
+}
+
+static void
+build_status(const struct reporter *reporter, const struct link *link, struct link_status *s)
+{
+    int64_t now_ms = clock_mono_ms(), wall_ms = clock_wall_ms();
+    *s = (struct link_status){.is_connected = *link->remote_id && !*link->outage,
+        .contact_ms = link->contact_ms > 0 ? wall_ms - (now_ms - link->contact_ms)
+                                           : reporter->last.contact_ms};
+    /* A restart does not end an outage. The wall clock may have been set back, though. */
+    int64_t outage_ms = max_i64(now_ms - max_i64(link->contact_ms, reporter->started_ms),
+        s->contact_ms > 0 ? wall_ms - s->contact_ms : 0);
+    if (*link->outage && (link->needs_operator || outage_ms >= link->max_outage_ms))
+        snprintf(s->problems[LINK_DOWN], LINK_PROBLEM_BYTES, "%s", link->outage);
+    add_hold(s, &link->hold);
+    for (enum channel_kind kind = 0; link->channels && kind < CHANNELS; kind++)
+        add_hold(s, channels_hold(link, kind));
+    add_topics(s, link);
+}
+
+static bool
+is_due(const struct reporter *reporter, const struct link_status *s, int64_t offset)
+{
+    const struct link_status *last = &reporter->last;
+    int64_t age_ms = clock_mono_ms() - reporter->reported_ms;
+    if (reporter->reported_ms == 0 || link_is_stopping() || s->is_connected != last->is_connected ||
+        s->waiting != last->waiting || memcmp(s->problems, last->problems, sizeof s->problems) != 0)
+        return true;
+    if (s->lag != last->lag || offset != reporter->offset)
+        return age_ms >= COUNTERS_MS;
+    return age_ms >= CONTACT_MS;
+}
+
+void
+status_report(struct reporter *reporter, const struct link *link)
+{
+    struct link_status status;
+    build_status(reporter, link, &status);
+    char text[LINK_STATUS_BYTES];
+    struct bus_commit_change change = {.topic = link->name, .metadata = text};
+    if (!bus_connected(link->bus))
+        return;
+    /* At the end of the topic, the offset adds nothing to the group's lag. */
+    if (bus_offset_find(link->bus, link->name, 0, BUS_OFFSET_END, &change.offset, NULL) < 0)
+        change.offset = reporter->offset;
+    if (!is_due(reporter, &status, change.offset))
+        return;
+    link_status_format(&status, text);
+    if (bus_commits_set(link->bus, link->name, &change, 1) < 0) {
+        link_log(TRACE_WARNING, "cannot report the link's status: %s", err_text());
+        return;
+    }
+    reporter->last = status;
+    reporter->offset = change.offset;
+    reporter->reported_ms = clock_mono_ms();
+}

@@ -1,0 +1,376 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The source topics of a link and their targets; see topics.h.
+ */
+#include "forward/topics.h"
+
+#include "text/link_status.h"
+#include "text/topic_pattern.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define UNLIMITED "9223372036854775807"
+
+enum {
+    DEFAULT_MESSAGE_BYTES = 1048588, /* Kafka's defaults */
+    DEFAULT_RETENTION_MS = 604800000,
+    ORIGIN_BYTES_MAX = 512,
+    /* What the remote cluster can make a local topic cost. */
+    LOCAL_PARTITIONS_MAX = 128,
+    LOCAL_MESSAGE_BYTES_MAX = 16 << 20,
+};
+
+/* Those before MESSAGE_BYTES are copied. Those from there to STORAGE_TYPE are limits. */
+enum { CLEANUP_POLICY, MESSAGE_BYTES = 3, RETENTION, BEFORE_MAX, AFTER_MAX, STORAGE_TYPE };
+static const char *const setting_names[INHERITED_SETTINGS] = {"cleanup.policy",
+    "delete.retention.ms", "min.compaction.lag.ms", "max.message.bytes", "retention.ms",
+    "message.timestamp.before.max.ms", "message.timestamp.after.max.ms", "storage.type"};
+
+/** The names of some topics at both ends. */
+struct names {
+    const char **sources, **targets; /* one allocation */
+    size_t count;
+};
+
+static struct names
+collect_names(const struct link *link, bool (*matches)(const struct topic *))
+{
+    size_t max = HASH_COUNT(link->topics) + 1;
+    struct names names = {.sources = link_alloc(2 * max, sizeof *names.sources)};
+    names.targets = names.sources + max;
+    for (const struct topic *t = link->topics; t; t = t->hh.next)
+        if (matches(t)) {
+            names.sources[names.count] = t->name;
+            names.targets[names.count++] = t->target;
+        }
+    return names;
+}
+
+static bool
+is_queried(const struct topic *t)
+{
+    return t->lookup == LOOKUP_PENDING || t->lookup == LOOKUP_CREATED;
+}
+
+/* ---- sources --------------------------------------------------------------------------------- */
+
+static bool
+is_named(const struct link *link, const char *name)
+{
+    for (size_t i = 0; i < link->selector_count; i++)
+        if (strcmp(link->selectors[i], name) == 0)
+            return true;
+    return false;
+}
+
+static bool
+is_reserved(const char *name)
+{
+    return link_is_name(name) || strcmp(name, "__consumer_offsets") == 0 ||
+           strcmp(name, "__transaction_state") == 0 || strcmp(name, "__share_group_state") == 0;
+}
+
+static bool
+is_selected(const struct link *link, const char *name)
+{
+    char local[NAME_BYTES];
+    snprintf(local, sizeof local, "%s%s", link->is_inbound ? link->prefix : "", name);
+    bool is_own = link->dead_letters && strcmp(local, link->dead_letters) == 0;
+    if (is_own || is_reserved(name) || is_reserved(local))
+        return false;
+    for (size_t i = 0; i < link->selector_count; i++)
+        if (topic_is_pattern(link->selectors[i]) &&
+            regexec(&link->patterns[i], name, 0, NULL, 0) == 0)
+            return true;
+    return is_named(link, name);
+}
+
+int
+topics_check_selectors(struct link *link)
+{
+    int rc = 0;
+    link->patterns = link_alloc(link->selector_count, sizeof *link->patterns);
+    for (size_t i = 0; i < link->selector_count && rc == 0; i++)
+        if (topic_is_pattern(link->selectors[i]))
+            rc = topic_pattern_compile(&link->patterns[i], link->selectors[i]);
+    for (size_t i = 0; i < link->selector_count && rc == 0; i++) {
+        const char *name = link->selectors[i];
+        if (!topic_is_pattern(name) && (!is_selected(link, name) || !topic_get(link, name)))
+            rc = err_set(BUS_ERR_INVALID_ARGUMENT,
+                "cannot forward topic '%s': its name is invalid, internal or a link's own", name);
+    }
+    return rc;
+}
+
+static void
+update_partitions(struct link *link, struct topic *t, int32_t count, const int32_t *leaders)
+{
+    if (count > t->source_partitions)
+        t->target_partitions = 0; /* the target may have grown too */
+    t->source_partitions = count;
+    for (int32_t i = 0; i < count; i++) {
+        struct partition *p = partition_get(link, t, i);
+        if (!p) {
+            hold_set(&t->read_hold, 0, "%s: only %d partitions are forwarded", t->name, i);
+            return;
+        }
+        if (leaders[i] < 0) {
+            err_set(BUS_ERR_LEADER_NOT_AVAILABLE, "the partition has no leader");
+            partition_fail_read(p);
+        } else if (p->leader < 0) {
+            p->read_hold.retry_ms = 0;
+        }
+        p->leader = leaders[i];
+    }
+    for (int32_t i = count; i < t->capacity; i++) {
+        struct partition *p = t->partitions[i];
+        if (p && p->read.offset >= 0) {
+            partition_count_loss(p, p->read.offset, p->end_offset, "were deleted with their topic");
+            p->end_offset = 0;
+        }
+    }
+}
+
+static void
+visit_source(struct link *link, const char *name, int32_t partitions, const int32_t *leaders)
+{
+    struct topic *t = is_selected(link, name) ? topic_get(link, name) : NULL;
+    if (!t)
+        return;
+    t->lookup = LOOKUP_DONE;
+    if (partitions < 0) {
+        t->source_partitions = 0;
+        hold_set(&t->read_hold, 0, "%s waits: cannot read it: %s", name, err_text());
+        return;
+    }
+    if (partitions == 0 && is_named(link, name))
+        hold_set(&t->read_hold, 0,
+            "%s does not exist at the source: create it, or correct the name", name);
+    else
+        t->read_hold = (struct hold){0};
+    update_partitions(link, t, partitions, leaders);
+}
+
+int
+topics_refresh(struct link *link)
+{
+    bool has_pattern = false;
+    for (size_t i = 0; i < link->selector_count; i++) {
+        const char *name = link->selectors[i];
+        if (topic_is_pattern(name))
+            has_pattern = true;
+        else
+            topic_get(link, name);
+    }
+    /* A list omits a topic that was closed to the link, just like one that was deleted. */
+    for (struct topic *t = link->topics; t; t = t->hh.next) {
+        bool is_deleted = t->is_listed && t->source_partitions == 0 && t->read_hold.failures == 0;
+        t->lookup = !is_deleted && is_selected(link, t->name) ? LOOKUP_PENDING : LOOKUP_DONE;
+    }
+    int rc = has_pattern ? link->source_cluster->lookup(link, NULL, 0, visit_source) : 0;
+    struct names names = collect_names(link, is_queried);
+    if (rc == 0 && names.count > 0)
+        rc = link->source_cluster->lookup(link, names.sources, names.count, visit_source);
+    free(names.sources);
+    for (struct topic *t = link->topics; t; t = t->hh.next) {
+        t->is_listed |= t->lookup == LOOKUP_DONE;
+        t->lookup = LOOKUP_DONE;
+    }
+    if (rc == 0)
+        link->is_new = false;
+    return rc;
+}
+
+/* ---- the settings of targets ----------------------------------------------------------------- */
+
+static struct topic *
+find_by_target(const struct link *link, const char *target)
+{
+    size_t length = strlen(link->prefix);
+    return strncmp(target, link->prefix, length) == 0 ? topic_find(link, target + length) : NULL;
+}
+
+static void
+visit_source_setting(struct link *link, const char *topic, const char *name, const char *value)
+{
+    struct topic *t = topic_find(link, topic);
+    for (int i = 0; t && value && i < INHERITED_SETTINGS; i++)
+        if (strcmp(name, setting_names[i]) == 0)
+            snprintf(t->settings[i], sizeof t->settings[i], "%s", value);
+}
+
+static int64_t
+parse_limit(const char *text)
+{
+    int64_t limit = strtoll(text, NULL, 10);
+    return limit < 0 ? INT64_MAX : limit;
+}
+
+/* The size of a memory topic decides how long it keeps a record. */
+static int64_t
+source_limit(const struct topic *t, int setting)
+{
+    bool is_unused = setting == RETENTION && strcmp(t->settings[STORAGE_TYPE], "memory") == 0;
+    return is_unused ? 0 : parse_limit(t->settings[setting]);
+}
+
+static void
+visit_target_setting(struct link *link, const char *topic, const char *name, const char *value)
+{
+    const struct topic *t = find_by_target(link, topic);
+    for (int i = MESSAGE_BYTES; t && value && i < STORAGE_TYPE; i++)
+        if (strcmp(name, setting_names[i]) == 0 && parse_limit(value) < source_limit(t, i))
+            link_log(TRACE_WARNING, "the target %s has %s=%s, but its source has %s: it may %s",
+                topic, name, value, t->settings[i],
+                i == RETENTION ? "delete a backlog early" : "reject records");
+}
+
+static void
+add_setting(struct new_target *target, const char *name, const char *value)
+{
+    if (*value)
+        target->settings[target->setting_count++] = (struct bus_setting){name, value};
+}
+
+static void
+plan_target(const struct link *link, struct topic *t, struct new_target *target)
+{
+    /* Records are batched again, so a small limit would only make the batches small. */
+    int64_t bytes = max_i64(source_limit(t, MESSAGE_BYTES), DEFAULT_MESSAGE_BYTES);
+    bytes =
+        min_i64(bytes, link->is_inbound ? LOCAL_MESSAGE_BYTES_MAX : INT32_MAX - ORIGIN_BYTES_MAX);
+    target->topic = t;
+    target->partitions =
+        (int32_t)min_i64(t->source_partitions > 0 ? t->source_partitions : t->capacity,
+            link->is_inbound ? LOCAL_PARTITIONS_MAX : INT32_MAX);
+    snprintf(
+        target->message_bytes, sizeof target->message_bytes, "%" PRId64, bytes + ORIGIN_BYTES_MAX);
+    for (int i = 0; i < MESSAGE_BYTES; i++)
+        add_setting(target, setting_names[i], t->settings[i]);
+    add_setting(target, setting_names[MESSAGE_BYTES], target->message_bytes);
+    int64_t retention_ms = source_limit(t, RETENTION);
+    bool would_fill_gateway = link->is_inbound && retention_ms == INT64_MAX;
+    if (retention_ms > DEFAULT_RETENTION_MS && !would_fill_gateway)
+        add_setting(target, setting_names[RETENTION], t->settings[RETENTION]);
+    add_setting(target, "message.timestamp.type", "CreateTime");
+    /* The source has applied its limits already, by its own clock and before any outage. */
+    add_setting(target, setting_names[BEFORE_MAX], UNLIMITED);
+    add_setting(target, setting_names[AFTER_MAX], UNLIMITED);
+}
+
+/* ---- targets --------------------------------------------------------------------------------- */
+
+static void
+visit_target(struct link *link, const char *name, int32_t partitions, const int32_t *leaders)
+{
+    struct topic *t = find_by_target(link, name);
+    if (!t || !is_queried(t))
+        return;
+    /* A topic that was just created may take a moment to reach this broker. */
+    if (partitions <= 0 && t->lookup == LOOKUP_CREATED && !t->was_created) {
+        t->was_created = true;
+        return;
+    }
+    if (partitions == 0 && t->lookup == LOOKUP_CREATED)
+        partitions = err_set(BUS_ERR_LEADER_NOT_AVAILABLE, "the new topic is not ready");
+    t->lookup = partitions == 0 ? LOOKUP_MISSING : LOOKUP_DONE;
+    t->target_partitions = partitions;
+    if (partitions < 0)
+        topic_fail_write(t);
+    for (int32_t i = 0; partitions > 0 && i < t->capacity; i++) {
+        struct partition *p = t->partitions[i];
+        if (!p || p->batch.channel)
+            continue;
+        p->needs_lookup = leaders[i % partitions] < 0;
+        if (p->needs_lookup && partition_may_write(p, clock_mono_ms())) {
+            err_set(BUS_ERR_LEADER_NOT_AVAILABLE, "partition %d has no leader", i % partitions);
+            partition_fail_write(p);
+        }
+    }
+}
+
+static int
+look_up_targets(struct link *link)
+{
+    struct names names = collect_names(link, is_queried);
+    int rc = names.count > 0
+                 ? link->target_cluster->lookup(link, names.targets, names.count, visit_target)
+                 : 0;
+    free(names.sources);
+    return rc;
+}
+
+static int
+create_targets(struct link *link, size_t max)
+{
+    struct new_target *targets = link_alloc(max, sizeof *targets);
+    size_t count = 0;
+    for (struct topic *t = link->topics; t; t = t->hh.next) {
+        if (t->lookup != LOOKUP_MISSING)
+            continue;
+        if (*t->settings[CLEANUP_POLICY]) {
+            plan_target(link, t, &targets[count++]);
+        } else {
+            err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+                "cannot read the source's settings: grant DescribeConfigs, or create the target");
+            topic_fail_write(t);
+        }
+    }
+    int rc = count > 0 ? link->target_cluster->create(link, targets, count) : 0;
+    for (size_t i = 0; i < count; i++) {
+        struct topic *t = targets[i].topic;
+        if (rc < 0)
+            topic_fail_write(t);
+        if (clock_mono_ms() >= t->write_hold.retry_ms)
+            t->lookup = LOOKUP_CREATED;
+    }
+    free(targets);
+    return rc < 0 ? rc : look_up_targets(link);
+}
+
+static bool
+needs_settings(const struct topic *t)
+{
+    return t->lookup == LOOKUP_MISSING || (t->target_partitions > 0 && !t->is_compared);
+}
+
+void
+topics_prepare_targets(struct link *link)
+{
+    int64_t now_ms = clock_mono_ms();
+    bool is_needed = false;
+    for (struct partition *p = link->partitions; p; p = p->next)
+        if (partition_may_write(p, now_ms) && (p->needs_lookup || !p->topic->target_partitions)) {
+            p->topic->lookup = LOOKUP_PENDING;
+            is_needed = true;
+        }
+    if (!is_needed)
+        return;
+    int rc = look_up_targets(link);
+    struct names names = collect_names(link, needs_settings);
+    if (rc == 0 && names.count > 0) {
+        rc = link->source_cluster->describe(link, names.sources, names.count, visit_source_setting);
+        if (rc == 0)
+            rc = create_targets(link, names.count);
+        if (rc == 0)
+            link->target_cluster->describe(link, names.targets, names.count, visit_target_setting);
+    }
+    free(names.sources);
+    char cause[ERR_TEXT_BYTES_MAX];
+    err_save(cause, sizeof cause);
+    bool is_fault =
+        rc < 0 && link->target_cluster->probe(link) && link->source_cluster->probe(link);
+    for (struct topic *t = link->topics; t; t = t->hh.next) {
+        if (t->lookup != LOOKUP_DONE && is_fault) {
+            err_set(BUS_ERR_INVALID_REQUEST, "%s", cause);
+            topic_fail_write(t);
+        } else if (t->lookup != LOOKUP_DONE) {
+            t->write_hold.retry_ms =
+                max_i64(t->write_hold.retry_ms, clock_mono_ms() + RETRY_MS_MIN);
+        }
+        t->is_compared |= t->target_partitions > 0;
+        t->lookup = LOOKUP_DONE;
+    }
+}

@@ -1,0 +1,178 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Resolves transactions that are in doubt; see verifier.h.
+ */
+#include "forward/verifier.h"
+
+#include "forward/remote.h"
+
+#include <stdlib.h>
+
+struct verifier {
+    struct kafka consumer;
+    int64_t bytes, progress_ms;
+    struct query {
+        struct partition *partition;
+        rd_kafka_topic_t *topic; /* NULL once it has ended */
+    } * queries;
+    size_t count;
+};
+
+static void
+end_query(struct query *q)
+{
+    if (q->topic)
+        rd_kafka_consume_stop(q->topic, q->partition->doubt.target_index);
+    q->topic = NULL;
+}
+
+void
+verifier_close(struct link *link)
+{
+    struct verifier *v = link->verifier;
+    if (!v)
+        return;
+    for (size_t i = 0; i < v->count; i++)
+        end_query(&v->queries[i]);
+    kafka_close(&v->consumer);
+    free(v->queries);
+    free(v);
+    link->verifier = NULL;
+}
+
+static bool
+is_due(const struct partition *p, int64_t now_ms)
+{
+    return p->doubt.target_offset >= 0 && partition_exists(p) && now_ms >= p->read_hold.retry_ms;
+}
+
+static int
+open_verifier(struct link *link)
+{
+    static const char *const fixed[] = {"group.id", NULL, "max.partition.fetch.bytes", "16384",
+        "queued.min.messages", "1", "fetch.wait.max.ms", "500", "topic.metadata.propagation.max.ms",
+        "10000", NULL};
+    int64_t now_ms = clock_mono_ms();
+    size_t count = 0;
+    for (const struct partition *p = link->partitions; p; p = p->next)
+        count += is_due(p, now_ms);
+    if (count == 0)
+        return 0;
+    struct verifier *v = link->verifier = link_alloc(1, sizeof *v);
+    v->queries = link_alloc(count, sizeof *v->queries);
+    v->progress_ms = now_ms;
+    rd_kafka_conf_t *conf;
+    int rc = kafka_configure(link, NULL, fixed, &conf);
+    if (rc == 0)
+        rc = kafka_open(&v->consumer, link, RD_KAFKA_CONSUMER, conf);
+    for (struct partition *p = link->partitions; p && rc == 0; p = p->next) {
+        if (!is_due(p, now_ms))
+            continue;
+        rd_kafka_topic_t *topic = kafka_topic(&v->consumer, p->topic->target);
+        bool is_taken = false;
+        for (const struct query *q = v->queries; q < v->queries + v->count; q++)
+            is_taken |=
+                q->topic == topic && q->partition->doubt.target_index == p->doubt.target_index;
+        if (is_taken)
+            continue;
+        if (rd_kafka_consume_start(topic, p->doubt.target_index, p->doubt.target_offset) < 0)
+            return kafka_code(rd_kafka_last_error(), NULL);
+        v->queries[v->count++] = (struct query){p, topic};
+    }
+    return rc;
+}
+
+static void
+resolve(struct query *q, bool has_committed)
+{
+    struct partition *p = q->partition;
+    end_query(q);
+    if (has_committed)
+        p->position = p->read = p->doubt.after;
+    p->doubt.target_offset = -1;
+    p->read_hold = (struct hold){0};
+    p->is_dirty = true;
+    link_wake();
+}
+
+static void
+fail_query(struct query *q)
+{
+    struct partition *p = q->partition;
+    hold_set(&p->read_hold, 0,
+        "%s-%d waits: cannot find the result of its last transaction in %s: %s", p->topic->name,
+        p->index, p->topic->target, err_text());
+    end_query(q);
+}
+
+static bool
+is_own_record(const struct link *link, const struct partition *p, const rd_kafka_message_t *m)
+{
+    struct bus_record record;
+    struct bus_record_header *headers;
+    bool is_own =
+        kafka_parse(m, &record, &headers) == 0 && m->offset == p->doubt.target_offset &&
+        origin_includes(headers, (size_t)record.header_count, p->topic->target, link->local_id);
+    free(headers);
+    return is_own;
+}
+
+static void
+handle_message(struct link *link, struct query *q, const rd_kafka_message_t *m)
+{
+    const struct partition *p = q->partition;
+    int64_t start = -1, end = -1;
+    switch (m->err) {
+    case RD_KAFKA_RESP_ERR_NO_ERROR:
+        resolve(q, is_own_record(link, p, m));
+        break;
+    case RD_KAFKA_RESP_ERR__PARTITION_EOF:
+        /* Otherwise this is the last stable offset, and the transaction is still open. */
+        rd_kafka_get_watermark_offsets(
+            link->verifier->consumer.client, p->topic->target, m->partition, &start, &end);
+        if (m->offset > p->doubt.target_offset || m->offset == end)
+            resolve(q, false);
+        break;
+    case RD_KAFKA_RESP_ERR__AUTO_OFFSET_RESET:
+    case RD_KAFKA_RESP_ERR__UNKNOWN_PARTITION:
+    case RD_KAFKA_RESP_ERR__UNKNOWN_TOPIC:
+    case RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART:
+        trace(TRACE_WARNING, "%s-%d: the target has deleted the last transaction: sending it again",
+            p->topic->name, p->index);
+        resolve(q, false);
+        break;
+    default:
+        kafka_code(m->err, rd_kafka_message_errstr(m));
+        fail_query(q);
+    }
+}
+
+int
+verifier_serve(struct link *link)
+{
+    struct verifier *v = link->verifier;
+    if (!v)
+        return open_verifier(link);
+    remote_poll(link, &v->consumer);
+    int64_t now_ms = clock_mono_ms(), bytes = kafka_bytes(&v->consumer);
+    /* Empty fetches are no progress, but a large batch is. */
+    if (bytes - v->bytes >= 16 * PROGRESS_BYTES || *link->outage) {
+        v->bytes = bytes;
+        v->progress_ms = now_ms;
+    }
+    bool is_done = true;
+    for (struct query *q = v->queries; q < v->queries + v->count; q++) {
+        rd_kafka_message_t *m =
+            q->topic ? rd_kafka_consume(q->topic, q->partition->doubt.target_index, 0) : NULL;
+        if (m) {
+            handle_message(link, q, m);
+            rd_kafka_message_destroy(m);
+        } else if (q->topic && now_ms - v->progress_ms >= 3 * remote_response_ms(link)) {
+            err_set(BUS_ERR_TIMED_OUT, "the partition has no leader, or an open transaction");
+            fail_query(q);
+        }
+        is_done &= !q->topic;
+    }
+    if (is_done)
+        verifier_close(link);
+    return 0;
+}
