@@ -421,7 +421,7 @@ serve_sink(struct link *link, struct channel *c)
         rc = err_set(BUS_ERR_TIMED_OUT, "no response: check the brokers and their addresses");
     if (c->state != CHANNEL_OPENING) {
         if (rc < 0) {
-            link_log(TRACE_WARNING, "replacing a producer: %s", err_text());
+            trace(TRACE_WARNING, "replacing a producer: %s", err_text());
             c->state = CHANNEL_FAILING;
         }
     } else if (rc < 0) {

@@ -80,7 +80,7 @@ on_log(const rd_kafka_t *client, int level, const char *facility, const char *te
     /* Producers and consumers share the settings, and replacing a client is no failure. */
     else if (level <= TRACE_WARNING && strcmp(facility, "CONFWARN") != 0 &&
              strcmp(facility, "TERMINATE") != 0 && !strstr(text, "handle destroyed"))
-        link_log(TRACE_WARNING, "%.*s", length_without_duration(text), text);
+        trace(TRACE_WARNING, "%.*s", length_without_duration(text), text);
 }
 
 static void

@@ -5,22 +5,19 @@
 
 #include "base/clock.h"
 #include "base/err.h"
-#include "base/hash.h"
 #include "base/math.h"
 
 #include <errno.h>
 #include <malloc.h>
 #include <poll.h>
-#include <pthread.h>
 #include <signal.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/eventfd.h>
 #include <unistd.h>
 
-enum { STOP_TIMEOUT_S = 5, REPEAT_MS = 600000 };
+enum { STOP_TIMEOUT_S = 5 };
 
 static volatile sig_atomic_t is_stopping;
 static int wake_fd = -1;
@@ -88,10 +85,8 @@ static void
 on_log(void *context, enum bus_log_level level, const char *message)
 {
     (void)context;
-    if (level == BUS_LOG_INFO)
-        trace(TRACE_INFO, "%s", message);
-    else if (level < BUS_LOG_INFO)
-        link_log((enum trace_level)level, "%s", message);
+    if (level <= BUS_LOG_INFO)
+        trace((enum trace_level)level, "%s", message);
 }
 
 int
@@ -107,7 +102,7 @@ link_connect(struct link *link, const char *socket)
             rc = bus_status(link->bus, &status);
         if (rc != -BUS_ERR_DAEMON_UNAVAILABLE && !bus_err_retriable(rc))
             break;
-        link_log(TRACE_WARNING, "waiting for busd: %s", err_text());
+        trace(TRACE_WARNING, "waiting for busd: %s", err_text());
         link_wait(-1, RETRY_MS_MIN);
         rc = 0;
     }
@@ -164,31 +159,6 @@ link_wait(int fd, int timeout_ms)
     struct pollfd fds[] = {{.fd = wake_fd, .events = POLLIN}, {.fd = fd, .events = POLLIN}};
     if (poll(fds, 2, timeout_ms) > 0 && fds[0].revents)
         eventfd_read(wake_fd, &(eventfd_t){0});
-}
-
-void
-link_log(enum trace_level level, const char *format, ...)
-{
-    enum { SLOTS = 256 };
-    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-    static struct logged_line {
-        uint64_t hash;
-        int64_t time_ms;
-    } lines[SLOTS];
-    char text[2 * ERR_TEXT_BYTES_MAX];
-    va_list arguments;
-    va_start(arguments, format);
-    vsnprintf(text, sizeof text, format, arguments);
-    va_end(arguments);
-
-    struct logged_line line = {hash_bytes(text, strlen(text)), clock_mono_ms()};
-    struct logged_line *slot = &lines[line.hash % SLOTS];
-    pthread_mutex_lock(&lock);
-    if (slot->hash != line.hash || line.time_ms - slot->time_ms >= REPEAT_MS) {
-        *slot = line;
-        trace(level, "%s", text);
-    }
-    pthread_mutex_unlock(&lock);
 }
 
 void

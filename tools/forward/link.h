@@ -111,10 +111,6 @@ void link_wake(void);
 /** Waits for link_wake(), for a signal, or until `fd` is readable unless it is negative. */
 void link_wait(int fd, int timeout_ms);
 
-/** Logs a problem, unless the same line was logged in the last ten minutes. Thread: any. */
-void link_log(enum trace_level level, const char *format, ...)
-    __attribute__((format(printf, 2, 3)));
-
 /** Returns the memory that a backlog has needed to the system. */
 void link_release_memory(void);
 

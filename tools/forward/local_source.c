@@ -191,7 +191,7 @@ static void
 find_failures(struct link *link)
 {
     struct reader *r = link->reader;
-    link_log(TRACE_WARNING, "cannot read: %s", err_text());
+    trace(TRACE_WARNING, "cannot read: %s", err_text());
     for (struct partition *p = link->partitions; p; p = p->next)
         set_paused(r, p, true);
     for (struct partition *p = link->partitions; p; p = p->next) {
@@ -289,7 +289,7 @@ static void
 publish(struct link *link)
 {
     if (((struct reader *)link->reader)->has_applied_resets && commit_positions(link) < 0)
-        link_log(TRACE_WARNING, "cannot show the lag: %s", err_text());
+        trace(TRACE_WARNING, "cannot show the lag: %s", err_text());
 }
 
 static int

@@ -157,6 +157,7 @@ main(int argc, char **argv)
     }
     rd_kafka_conf_destroy(conf);
     trace_open(TRACE_INFO);
+    trace_limit_repeats();
     int rc = link_init_process();
     if (rc == 0)
         rc = link_connect(&a.link, a.socket);
@@ -165,5 +166,6 @@ main(int argc, char **argv)
     if (rc < 0)
         trace(TRACE_ERROR, "%s", err_text());
     bus_close(&a.link.bus);
+    trace_flush_repeats(true);
     return rc == 0 ? EXIT_SUCCESS : rc == -BUS_ERR_INVALID_ARGUMENT ? EXIT_USAGE : EXIT_FAILURE;
 }

@@ -114,7 +114,7 @@ hold_set(struct hold *hold, int64_t bytes, const char *format, ...)
     va_start(arguments, format);
     vsnprintf(hold->problem, sizeof hold->problem, format, arguments);
     va_end(arguments);
-    link_log(TRACE_ERROR, "%s", hold->problem);
+    trace(TRACE_ERROR, "%s", hold->problem);
     hold->failures++;
     hold->backoff_ms =
         backoff_next(hold->backoff_ms, HOLD_MS_MIN, HOLD_MS_MAX + min_i64(bytes, HOLD_BYTES_MAX));
@@ -374,7 +374,7 @@ partition_count_loss(struct partition *p, int64_t from, int64_t to, const char *
 {
     if (to <= from)
         return;
-    link_log(TRACE_ERROR, "%s-%d: skipped %" PRId64 " records from offset %" PRId64 ", which %s",
+    trace(TRACE_ERROR, "%s-%d: skipped %" PRId64 " records from offset %" PRId64 ", which %s",
         p->topic->name, p->index, to - from, from, why);
     p->read.skipped += to - from;
     p->loss_ms = clock_wall_ms();

@@ -145,7 +145,7 @@ record_outage(struct link *link)
             ? k->error
             : "no response: check the network, the address, and the settings for TLS and SASL");
     link->needs_operator = k->is_rejected;
-    link_log(TRACE_ERROR, "%s", link->outage);
+    trace(TRACE_ERROR, "%s", link->outage);
 }
 
 static int

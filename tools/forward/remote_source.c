@@ -329,7 +329,7 @@ apply_resets(struct link *link)
         list->cnt > 0 ? rd_kafka_committed(remote_client(link), list, timeout_ms) : 0;
     /* Without its coordinator the link continues, but an outage must not hide a reset. */
     if (kafka_code(code, NULL) < 0)
-        link_log(TRACE_WARNING, "cannot read the group that shows the lag: %s", err_text());
+        trace(TRACE_WARNING, "cannot read the group that shows the lag: %s", err_text());
     r->has_read_group = r->has_read_group || !code || remote_cluster.probe(link);
     for (int i = 0; !code && i < list->cnt; i++) {
         const rd_kafka_topic_partition_t *e = &list->elems[i];

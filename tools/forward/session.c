@@ -66,6 +66,7 @@ static int
 save_state(struct session *s)
 {
     struct link *link = s->link;
+    trace_flush_repeats(false);
     if (!bus_connected(link->bus))
         return 0;
     int rc = store_save(link);
@@ -178,7 +179,7 @@ run_owner(struct link *link, char *error)
         if (rc < 0 && rc != -BUS_ERR_INVALID_ARGUMENT) {
             /* A call that an outage interrupts is no problem of its own. */
             if (rc == -BUS_ERR_NETWORK_EXCEPTION && link->remote && !remote_cluster.probe(link))
-                link_log(TRACE_WARNING, "starting again: %s", error);
+                trace(TRACE_WARNING, "starting again: %s", error);
             else
                 hold_set(&link->hold, 0, "%s", error);
             status_report(&reporter, link);
@@ -204,7 +205,7 @@ session_run_all(struct link *link)
         if (store_open(link) >= 0) {
             rc = run_owner(link, error);
         } else {
-            link_log(TRACE_ERROR, "cannot join group %s: %s", link->name, err_text());
+            trace(TRACE_ERROR, "cannot join group %s: %s", link->name, err_text());
             link_wait(-1, SAVE_MS);
         }
         store_close(link);

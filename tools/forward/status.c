@@ -115,7 +115,7 @@ status_report(struct reporter *reporter, const struct link *link)
         return;
     link_status_format(&status, text);
     if (bus_commits_set(link->bus, link->name, &change, 1) < 0) {
-        link_log(TRACE_WARNING, "cannot report the link's status: %s", err_text());
+        trace(TRACE_WARNING, "cannot report the link's status: %s", err_text());
         return;
     }
     reporter->last = status;

@@ -68,11 +68,11 @@ store_open(struct link *link)
     int64_t log_ms = clock_mono_ms() + STANDBY_LOG_MS;
     for (int wait_ms = 10; rc >= 0 && s->ownership == OWNER_NOT_YET && !link_is_stopping();) {
         if (ensure_topic(link) < 0) {
-            link_log(TRACE_ERROR, "cannot keep positions in topic %s: %s", link->name, err_text());
+            trace(TRACE_ERROR, "cannot keep positions in topic %s: %s", link->name, err_text());
             log_ms = clock_mono_ms() + STANDBY_LOG_MS;
             wait_ms = 1000;
         } else if (clock_mono_ms() >= log_ms) {
-            link_log(TRACE_WARNING, "waiting for group %s: another forwarder runs this link",
+            trace(TRACE_WARNING, "waiting for group %s: another forwarder runs this link",
                 link->name);
             wait_ms = 1000;
         }
@@ -95,7 +95,7 @@ bool
 store_is_owner(struct link *link)
 {
     if (bus_poll(link->store->member, &(struct bus_record){0}, 1, 0) < 0)
-        link_log(TRACE_WARNING, "group %s: %s", link->name, err_text());
+        trace(TRACE_WARNING, "group %s: %s", link->name, err_text());
     return link->store->ownership == OWNER_NOW;
 }
 
@@ -153,7 +153,7 @@ load_record(struct link *link, const struct bus_record *record)
         return;
     struct partition *p = t ? partition_get(link, t, index) : NULL;
     if (!p) {
-        link_log(TRACE_WARNING, "topic %s: ignoring a record whose key is not TOPIC-PARTITION",
+        trace(TRACE_WARNING, "topic %s: ignoring a record whose key is not TOPIC-PARTITION",
             link->name);
         return;
     }
@@ -312,7 +312,7 @@ store_dead_letter(struct link *link, struct partition *p, const char *reason)
         err_set(BUS_ERR_INVALID_RECORD, "%.150s; cannot write its dead letter: %s", reason, cause);
         return 0;
     }
-    link_log(TRACE_ERROR, "%s-%d: moved the record at offset %" PRId64 " to %s: %s", p->topic->name,
+    trace(TRACE_ERROR, "%s-%d: moved the record at offset %" PRId64 " to %s: %s", p->topic->name,
         p->index, p->first->after.last_offset, link->dead_letters, reason);
     partition_advance(p, 1);
     p->dead_letters++;

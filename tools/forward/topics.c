@@ -222,8 +222,8 @@ visit_target_setting(struct link *link, const char *topic, const char *name, con
     const struct topic *t = find_by_target(link, topic);
     for (int i = MESSAGE_BYTES; t && value && i < STORAGE_TYPE; i++)
         if (strcmp(name, setting_names[i]) == 0 && parse_limit(value) < source_limit(t, i))
-            link_log(TRACE_WARNING, "the target %s has %s=%s, but its source has %s: it may %s",
-                topic, name, value, t->settings[i],
+            trace(TRACE_WARNING, "the target %s has %s=%s, but its source has %s: it may %s", topic,
+                name, value, t->settings[i],
                 i == RETENTION ? "delete a backlog early" : "reject records");
 }
 
