@@ -125,6 +125,14 @@ fail_batch(struct link *link, struct partition *p, enum batch_status status)
 {
     bool was_alone = p->batch.channel->kind == CHANNEL_ISOLATED;
     release_batch(p);
+    /* A transaction that has failed returns the first error for its other batches too. */
+    if (link->is_exactly_once && !was_alone && status > BATCH_FAILED) {
+        if (status == BATCH_REJECTED)
+            p->suspect_records = p->batch.count;
+        else
+            p->topic->is_suspect = true;
+        return 0;
+    }
     if (status == BATCH_REJECTED)
         return handle_rejection(link, p);
     if (status == BATCH_TOPIC_FAILED) {
