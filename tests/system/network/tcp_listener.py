@@ -32,7 +32,7 @@ IDLE_BYTES_MAX = 32 << 10
 SEND_CHUNK_BYTES, VERIFY_CHUNK_BYTES = 1 << 20, 2 << 20
 BATCHES, BATCH_RECORDS = 32, 1000
 VALUE = b"any bytes" * 88
-SLOW_BYTES_PER_S = 1500
+SLOW_BYTES_PER_S = 1000
 # A segment size that exceeds the socket buffers.
 LARGE = {"log.segment.bytes": 64 << 20}
 
@@ -445,7 +445,8 @@ def slowly_read_response_times_out():
     """A client that reads very slowly would otherwise keep the response's files open for days."""
     with running_bus(**LARGE, **{"response.send.timeout.ms": 5000}) as bus:
         fill(bus)
-        with wire.Client(bus.kafka()[0], receive_bytes=4096, segment_bytes=536) as slow:
+        # Bytes that the kernel buffers extend the timeout, and small segments keep them few.
+        with wire.Client(bus.kafka()[0], receive_bytes=1024, segment_bytes=128) as slow:
             slow.send(wire.FETCH, 4, wire.fetch("t", 0, 0, max_bytes=1 << 30))
             start, received = time.monotonic(), 0
 
