@@ -169,6 +169,7 @@ give_up(struct replication *r)
             "; handing the leadership over to a replica that has them");
         isr_request_handover(&replica->isr, s->repair.successor);
         task_wake(&replica->task);
+        replica->health.backoff_ms = 0; /* as a follower, it can soon be copied again */
     }
     scrub_end_repair(r, true);
     if (leaves) {
