@@ -25,12 +25,11 @@
 
 enum {
     MIB = 1 << 20,
-    LOW_SPACE_PERCENT = 10,     /* less free space is a warning, */
-    LOW_SPACE_MIB_MAX = 10240,  /* unless it is still this much */
-    NO_SPACE_MIB = 2,           /* less is not enough for the first write to a partition */
-    LOW_LIMIT_DIVISOR = 10,     /* a limit of which at most a tenth remains is a warning */
-    DELETED_EARLY_MS = 3600000, /* an early deletion is reported for this long */
-    OPEN_FAILURE_MS = 60000,    /* a log that no client has asked for since then may work again */
+    LOW_SPACE_PERCENT = 10,    /* less free space is a warning, */
+    LOW_SPACE_MIB_MAX = 10240, /* unless it is still this much */
+    NO_SPACE_MIB = 2,          /* less is not enough for the first write to a partition */
+    LOW_LIMIT_DIVISOR = 10,    /* a limit of which at most a tenth remains is a warning */
+    OPEN_FAILURE_MS = 60000,   /* a log that no client has asked for since then may work again */
 };
 
 static void
@@ -69,15 +68,17 @@ check_early_deletion(struct survey *s)
 {
     struct disk_report disk = log_manager_disk_report(s->api->deps.manager);
     char use[HEALTH_MESSAGE_BYTES / 4] = "";
-    if (s->report->is_partial || disk.deleted_early_bytes == 0 ||
-        clock_mono_ms() - disk.deleted_early_ms > DELETED_EARLY_MS)
+    if (s->report->is_partial || !log_manager_has_deleted_early(s->api->deps.manager))
         return;
+    char what[80] = "records early before busd last started";
+    if (disk.deleted_early_bytes > 0)
+        snprintf(what, sizeof what, "%lld MiB of records early since busd started",
+            (long long)((disk.deleted_early_bytes + MIB - 1) / MIB));
     describe_use(&disk.space, use, sizeof use);
     survey_add_problem(s,
         health_warning("deleted_early", "lower retention.ms or retention.bytes to what fits, or "
                                         "provide more space; the log of busd names the partitions"),
-        "data.full.policy has deleted %lld MiB of records early since busd started%s",
-        (long long)((disk.deleted_early_bytes + MIB - 1) / MIB), use);
+        "data.full.policy has deleted %s%s", what, use);
 }
 
 /** Returns true if the space is low or used up. */

@@ -278,6 +278,16 @@ prealloc_expect_space(struct log *log)
         clock_mono_ms() + FREEING_MS, memory_order_relaxed);
 }
 
+/* Other logs may keep taking what data.full.policy frees, so this wait has no limit of its own. */
+static bool
+is_deleting_early(const struct log *log)
+{
+    const struct reclaim_state *reclaim = &log->manager->reclaim;
+    int64_t deleted_ms = atomic_load_explicit(&reclaim->deleted_ms, memory_order_relaxed);
+    return log->space && deleted_ms > 0 && clock_mono_ms() - deleted_ms < WAIT_MS_MAX &&
+           !atomic_load_explicit(&reclaim->cannot_delete, memory_order_relaxed);
+}
+
 bool
 prealloc_awaits_space(const struct log *log)
 {
@@ -286,8 +296,9 @@ prealloc_awaits_space(const struct log *log)
     bool is_freeing =
         log->full_ms <
         atomic_load_explicit(&manager->freeing_until_ms[log->in_memory], memory_order_relaxed);
-    return log->disk_full && clock_mono_ms() - log->full_since_ms < WAIT_MS_MAX &&
-           (is_freeing || log->awaited_pass > 0);
+    bool expects_space =
+        clock_mono_ms() - log->full_since_ms < WAIT_MS_MAX && (is_freeing || log->awaited_pass > 0);
+    return log->disk_full && (expects_space || is_deleting_early(log));
 }
 
 int

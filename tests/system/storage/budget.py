@@ -111,6 +111,8 @@ def oldest_records_go(direct):
     with limited_bus("delete") as bus:
         create(bus, "kept", "retention.ms=-1")
         create(bus, "state", "cleanup.policy=compact")
+        create(bus, "tiny")
+        bus.busctl("produce", "tiny", stdin="a\n")
         create(bus, "old")
         create(bus, "t")
         for topic in ("kept", "state", "old"):
@@ -126,7 +128,11 @@ def oldest_records_go(direct):
         bus.busctl("config", "set", "data.max.bytes=20m")
         harness.until(lambda: allocated(bus.data) < 20 * MIB, "the lower limit")
         fill(bus, "kept")
-        assert start_offset(bus, "kept") == 0
+        assert start_offset(bus, "kept") == start_offset(bus, "tiny") == 0
+        bus.busctl("config", "set", "data.max.bytes=64m")
+        bus.kill()
+        bus.start()
+        assert "early before busd last started" in health(bus), health(bus)
 
 
 run_on("tmpfs", "compacted partitions take more updates than fit", compaction_keeps_up)

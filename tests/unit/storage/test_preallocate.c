@@ -436,6 +436,22 @@ test_time_until_full(void)
     fixture_fini(&fixture);
 }
 
+/* For a minute, other logs have taken all the space that was freed. */
+static void
+test_wait_for_early_deletion(void)
+{
+    set_up();
+    struct log *log = fixture.log;
+    log->disk_full = true;
+    log->full_since_ms = clock_mono_ms() - MINUTE_MS;
+    CU_ASSERT_FALSE(prealloc_awaits_space(log));
+    log->manager->reclaim.deleted_ms = clock_mono_ms();
+    CU_ASSERT_TRUE(prealloc_awaits_space(log));
+    log->manager->reclaim.cannot_delete = true;
+    CU_ASSERT_FALSE(prealloc_awaits_space(log));
+    fixture_fini(&fixture);
+}
+
 static const struct unit_case cases[] = {
     {"the next step depends on how long the last one lasted", test_step},
     {"a nearly empty log uses little space and requests no more", test_small_log},
@@ -456,6 +472,7 @@ static const struct unit_case cases[] = {
     {"a lack of space is reported only while it lasts", test_shortage_ends_without_writers},
     {"only what is needed now comes from the reserve", test_grants},
     {"the time until the disk is full follows its growth", test_time_until_full},
+    {"a writer waits while old records are deleted", test_wait_for_early_deletion},
     {NULL, NULL},
 };
 
