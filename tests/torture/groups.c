@@ -133,8 +133,9 @@ static int
 restore(struct groups *groups)
 {
     static const struct group_image_member members[] = {
-        {"m1", NULL, "c", "h", 6000, 6000, {(const uint8_t *)"s", 1}, {(const uint8_t *)"a", 1}, 0},
-        {"m2", "i", "c", "h", 6000, 6000, {NULL, 0}, {NULL, 0}, 0},
+        {"m1", NULL, "c", "h", 6000, 6000, {(const uint8_t *)"s", 1}, {(const uint8_t *)"a", 1}, 0,
+            {{0}}},
+        {"m2", "i", "c", "h", 6000, 6000, {NULL, 0}, {NULL, 0}, 0, {{0}}},
     };
     const struct group_image image = {.id = "saved",
         .protocol_type = "consumer",
