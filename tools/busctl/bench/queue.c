@@ -186,6 +186,9 @@ run_phase(struct queue_client *c)
     if (c->self->phase == BATCHED)
         return measure_rate(c, count * BATCHED_FACTOR, BATCH_JOBS);
     int rc = measure_rate(c, 0, 1); /* opens the session */
+    const struct bus_setting no_backoff = {"share.retry.backoff.ms", "0"};
+    if (rc == 0) /* or the result would be just that setting */
+        rc = bus_group_settings_alter(c->client.bus, c->self->topic.name, &no_backoff, 1);
     for (int64_t i = 0; rc == 0 && i < min_i64(count, KILLS_MAX); i++)
         rc = measure_kill(c);
     return rc;
