@@ -61,18 +61,32 @@ parse(struct opts *opts, struct create_args *args)
     return CTL_OK;
 }
 
+/** Returns the value that the command line gives a setting, or NULL. */
+static const char *
+find_setting(const struct create_args *args, const char *name)
+{
+    for (size_t i = 0; i < args->settings.count; i++)
+        if (strcmp(args->settings.items[i].name, name) == 0)
+            return args->settings.items[i].value;
+    return NULL;
+}
+
 /** Unlike a program's declaration, the command replaces a dead-letter topic that the group has. */
 static int
 create(struct ctl *ctl, struct bus *bus, const struct create_args *args)
 {
+    enum { DEFAULTS = 2 };
     char dead[DEAD_LETTER_TOPIC_BYTES];
     size_t count = 0;
-    struct bus_setting *settings = calloc(args->settings.count + 2, sizeof *settings);
+    struct bus_setting *settings = calloc(args->settings.count + DEFAULTS, sizeof *settings);
     if (!settings)
         return ctl_no_memory(ctl);
     dead_letter_topic_name(args->name, dead);
-    settings[count++] = (struct bus_setting){QUEUE_DEAD_SETTING, dead};
-    settings[count++] = (struct bus_setting){"errors.deadletterqueue.copy.record.enable", "true"};
+    const struct bus_setting defaults[DEFAULTS] = {
+        {QUEUE_DEAD_SETTING, dead}, {"errors.deadletterqueue.copy.record.enable", "true"}};
+    for (size_t i = 0; i < DEFAULTS; i++)
+        if (!find_setting(args, defaults[i].name))
+            settings[count++] = defaults[i];
     for (size_t i = 0; i < args->settings.count; i++)
         settings[count++] = args->settings.items[i];
     int rc = bus_queue_ensure(bus, args->name, args->topic, (int32_t)args->partitions,
@@ -82,8 +96,12 @@ create(struct ctl *ctl, struct bus *bus, const struct create_args *args)
         return ctl_fail(ctl, "%s with --topic", bus_error());
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+    const char *letters = find_setting(args, QUEUE_DEAD_SETTING);
     return ctl_done(ctl, "queue", args->name, "%s with topics %s and %s",
-        rc == 0 ? "updated" : "created", args->topic, dead);
+        rc == 0 ? "updated" : "created", args->topic,
+        !letters   ? dead
+        : *letters ? letters
+                   : "none for dead letters");
 }
 
 static int
