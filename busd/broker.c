@@ -255,6 +255,7 @@ open_shares(struct broker *broker, const struct broker_options *options)
         .replication = broker->replication,
         .calls = &broker->calls,
         .state_log = broker->state_log,
+        .offsets = broker->offsets,
         .groups = coordinator_groups(broker->coordinator),
         .worker = options->api.validator,
         .authorize_letters = authorize_letters,

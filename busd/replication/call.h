@@ -26,6 +26,7 @@ enum peer_call_type {
     SHARE_CALL_APPEND = 3,
     SHARE_CALL_DESCRIBE = 4,
     SHARE_CALL_FIND_START = 5,
+    SHARE_CALL_FIND_UNREAD = 6, /* FIND_START for all groups in the state log's partition Serial */
     LOG_CALL_FLUSH = 8,
     STATE_CALL_RENEW = 12, /* the only call without a response */
     TXN_CALL_ADMIT = 16,

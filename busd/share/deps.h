@@ -16,6 +16,7 @@ struct controller;
 struct groups;
 struct log_bounds;
 struct log_cache;
+struct offsets;
 struct peer_calls;
 struct replication;
 struct share_time;
@@ -36,6 +37,7 @@ struct share_deps {
     struct replication *replication;
     struct peer_calls *calls;
     struct state_log *state_log;
+    const struct offsets *offsets;
     struct groups *groups; /* the other groups, whose limits apply to both kinds together */
     struct worker *worker; /* builds dead letters */
     /** Returns 0 if the group may write dead letters of `source` to `target`, or else an error. */

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/math.h"
 #include "controller/controller.h"
+#include "coordinator/offsets/offsets.h"
 #include "metadata/group_settings.h"
 #include "partition/log_cache.h"
 #include "share/entry.h"
@@ -56,6 +57,64 @@ share_retention_serve(const struct share_groups *groups, struct peer_caller call
     peer_call_respond(deps->calls, caller, rc, &response);
 }
 
+/** The lowest offset and the lowest leader epoch that the groups have reached in a partition. */
+struct unread {
+    const struct share_deps *deps;
+    const struct peer_call_request *request;
+    const char *topic;
+    struct peer_call_response lowest;
+};
+
+static void
+add_position(struct unread *u, int64_t offset, int32_t epoch)
+{
+    u->lowest.start_offset = min_i64(u->lowest.start_offset, offset);
+    u->lowest.leader_epoch = (int32_t)min_i64(u->lowest.leader_epoch, epoch);
+}
+
+static int
+add_consumer_group(void *context, const char *group)
+{
+    struct unread *u = context;
+    struct offsets_position position;
+    if (state_log_partition_for(u->deps->state_log, group) == u->request->serial &&
+        offsets_find(u->deps->offsets, group, u->topic, u->request->partition, &position))
+        add_position(u, position.offset, position.read_epoch);
+    return 0;
+}
+
+static int
+add_share_group(struct unread *u, const struct share_group *group)
+{
+    if (state_log_partition_for(u->deps->state_log, group->id) != u->request->serial ||
+        !share_topic_find(group, &u->request->topic_id))
+        return 0;
+    struct settings settings = image_group_layer(&u->deps->controller->image, group->id);
+    bool letters_need_originals = *settings_text(&settings, GROUP_DEAD_LETTER_TOPIC_NAME) &&
+                                  !settings_bool(&settings, GROUP_DEAD_LETTER_COPY_RECORD_ENABLE);
+    struct peer_call_response start = {0};
+    int rc = letters_need_originals ? 0 : find_start(group, u->request, &start);
+    add_position(u, start.start_offset, start.leader_epoch);
+    return rc;
+}
+
+void
+share_retention_serve_unread(const struct share_groups *groups, struct peer_caller caller,
+    const struct peer_call_request *request)
+{
+    const struct share_deps *deps = groups->deps;
+    const struct topic_image *topic =
+        image_find_topic_by_id(&deps->controller->image, &request->topic_id);
+    struct unread u = {deps, request, topic ? topic->name : "",
+        {.start_offset = topic ? INT64_MAX : 0, .leader_epoch = INT32_MAX}};
+    int rc = state_log_partition_ready(deps->state_log, (int32_t)request->serial);
+    if (rc == 0)
+        rc = offsets_each_name(deps->offsets, add_consumer_group, &u);
+    for (const struct share_group *group = groups->by_id; group && rc == 0; group = group->hh.next)
+        rc = add_share_group(&u, group);
+    peer_call_respond(deps->calls, caller, rc, &u.lowest);
+}
+
 void
 share_retention_remove_group(const struct share_deps *deps, const char *group)
 {
@@ -74,13 +133,14 @@ share_retention_remove_group(const struct share_deps *deps, const char *group)
 
 /* ---- the leader ------------------------------------------------------------------------------ */
 
-/** Returns 0 once a group's response has lowered r->offset, PEER_CALL_PENDING or an error. */
+/** Returns 0 once the response of `node` has lowered *lowest, PEER_CALL_PENDING or an error. */
 static int
-query_group(struct share_retention *r)
+query_coordinator(struct share_retention *r, int32_t node, int64_t *lowest)
 {
-    int32_t node = state_log_find_coordinator(r->deps->state_log, r->key.group);
-    struct peer_call_request request = {.call = SHARE_CALL_FIND_START,
-        .group_id = r->key.group,
+    struct peer_call_request request = {
+        .call = r->key.group ? SHARE_CALL_FIND_START : SHARE_CALL_FIND_UNREAD,
+        .group_id = r->key.group ? r->key.group : "",
+        .serial = r->state_partition,
         .topic_id = r->key.topic_id,
         .partition = r->key.partition,
         .user = ""};
@@ -96,9 +156,29 @@ query_group(struct share_retention *r)
     /* S2: the state says nothing of the records after the end of its epoch. */
     if (offset != INT64_MAX && (rc = share_open_log(r->deps, &r->key, &log, &bounds)) == 0)
         rc = log_find_epoch_end(log->log, r->call.response.leader_epoch, &end);
-    r->offset = min_i64(r->offset, min_i64(offset, end.end_offset));
+    *lowest = min_i64(*lowest, min_i64(offset, end.end_offset));
     peer_call_end(&r->call);
     return rc;
+}
+
+/** Returns 0 once r->unread_offset is final, or PEER_CALL_PENDING. */
+static int
+query_all_groups(struct share_retention *r)
+{
+    const struct metadata_image *image = &r->deps->controller->image;
+    const struct topic_image *state = image_find_topic(image, OFFSETS_TOPIC);
+    for (; state && r->unread_offset > 0 && r->state_partition < state->partition_count;
+         r->state_partition++) {
+        int32_t node = image_leader(image, &state->partitions[r->state_partition]);
+        int rc = query_coordinator(r, node, &r->unread_offset);
+        if (rc == PEER_CALL_PENDING)
+            return rc;
+        if (rc < 0)
+            r->unread_offset = 0;
+    }
+    if (r->unread_offset == INT64_MAX) /* no group has read the partition */
+        r->unread_offset = 0;
+    return 0;
 }
 
 /** Returns 0 once the partition has its permission, PEER_CALL_PENDING or an error. */
@@ -108,11 +188,40 @@ check_partition(struct share_retention *r)
     struct cached_log *log;
     struct log_bounds bounds;
     int rc = 0;
-    while (rc == 0 && (r->call.calls || (r->key.group = strsep(&r->remaining, ","))))
-        rc = query_group(r);
+    while (rc == 0 && r->key.group) {
+        int32_t node = state_log_find_coordinator(r->deps->state_log, r->key.group);
+        if ((rc = query_coordinator(r, node, &r->offset)) == 0)
+            r->key.group = strsep(&r->remaining, ",");
+    }
+    if (rc == 0)
+        rc = query_all_groups(r);
     if (rc == 0 && (rc = share_open_log(r->deps, &r->key, &log, &bounds)) == 0)
-        log_permit_expiry(log->log, r->offset);
+        log_permit_expiry(log->log, r->offset, min_i64(r->offset, r->unread_offset));
     return rc;
+}
+
+/** Returns true if a topic exists for its queue, and not for the history of its records. */
+static bool
+holds_only_jobs(const struct topic_image *topic)
+{
+    return settings_list_has(&topic->settings, TOPIC_RETENTION_QUEUES, topic->name) &&
+           !settings_is_set(&topic->settings, TOPIC_RETENTION_MS) &&
+           strcmp(settings_text(&topic->settings, TOPIC_CLEANUP_POLICY), "delete") == 0;
+}
+
+/** Leaves r->groups NULL if the partition needs no check. */
+static void
+start_partition(struct share_retention *r, const struct topic_image *topic)
+{
+    const struct cached_log *log = log_cache_find(r->deps->cache, topic->id.b, r->key.partition);
+    if (!log && !log_cache_needs_cleanup(r->deps->cache, topic, r->key.partition))
+        return;
+    r->offset = INT64_MAX;
+    r->unread_offset =
+        log && log_space_is_short(log->log) && holds_only_jobs(topic) ? INT64_MAX : 0;
+    r->state_partition = 0;
+    r->remaining = r->groups = strdup(settings_text(&topic->settings, TOPIC_RETENTION_QUEUES));
+    r->key.group = strsep(&r->remaining, ",");
 }
 
 /** Advances to the next partition that this broker leads. Returns its topic, or NULL at the end. */
@@ -157,11 +266,7 @@ step_pass(struct share_retention *r, int64_t now_ms)
             r->is_urgent = false;
             return next_pass_ms(r);
         }
-        r->offset = INT64_MAX;
-        if (log_cache_find(r->deps->cache, topic->id.b, r->key.partition) ||
-            log_cache_needs_cleanup(r->deps->cache, topic, r->key.partition))
-            r->remaining = r->groups =
-                strdup(settings_text(&topic->settings, TOPIC_RETENTION_QUEUES));
+        start_partition(r, topic);
     }
     if (r->groups && check_partition(r) == PEER_CALL_PENDING)
         return now_ms + PEER_CALL_POLL_MS;

@@ -3,6 +3,9 @@
  * its own. Once in each check interval, its leader queries the coordinators of those groups, and
  * permits one check below their lowest unfinished offset. Followers adopt the leader's log start.
  *
+ * While space is short, a queue's own topic need not keep finished jobs for retention.ms. The
+ * leader then also queries every partition of the state log, because any group may read the topic.
+ *
  * Thread: event loop. No function blocks; the task does, to open logs.
  */
 #ifndef SHARE_RETENTION_H
@@ -25,9 +28,11 @@ struct share_retention {
 
     /* The current partition. */
     struct share_key key;
-    char *groups;    /* owned; its retention.queues, split so far; NULL between partitions */
-    char *remaining; /* of those groups; NULL if there are none */
-    int64_t offset;  /* below which the others have finished all records */
+    char *groups;          /* owned; its retention.queues, split so far; NULL between partitions */
+    char *remaining;       /* of those groups; NULL if there are none */
+    int64_t offset;        /* below which the others have finished all records */
+    int64_t unread_offset; /* likewise for all groups; 0 if nothing may be deleted early */
+    int32_t state_partition; /* the one to query once key.group is NULL */
     struct peer_call call;
 };
 
@@ -46,6 +51,10 @@ void share_retention_reschedule(
 
 /** Serves SHARE_CALL_FIND_START at the coordinator. */
 void share_retention_serve(const struct share_groups *groups, struct peer_caller caller,
+    const struct peer_call_request *request);
+
+/** Serves SHARE_CALL_FIND_UNREAD at the leader of a partition of the state log. */
+void share_retention_serve_unread(const struct share_groups *groups, struct peer_caller caller,
     const struct peer_call_request *request);
 
 /** Starts to remove a deleted group from retention.queues of all topics. A failure is harmless. */

@@ -24,6 +24,8 @@ shares_serve(struct shares *s, struct peer_caller caller, const struct peer_call
         share_leaders_describe(&s->leaders, caller, request);
     else if (is_valid && request->call == SHARE_CALL_FIND_START)
         share_retention_serve(&s->groups, caller, request);
+    else if (request->call == SHARE_CALL_FIND_UNREAD)
+        share_retention_serve_unread(&s->groups, caller, request);
     else
         peer_call_respond(
             s->deps.calls, caller, err_set(BUS_ERR_INVALID_REQUEST, "invalid call"), NULL);

@@ -161,6 +161,11 @@ struct position_hint {
     int64_t position;
 };
 
+/** The arguments of log_permit_expiry(); zero once they have been applied. */
+struct expiry_permission {
+    int64_t offset, finished_offset;
+};
+
 struct log {
     struct log_manager *manager;
     struct log *next, *prev;    /* list of open logs; guarded by manager->mutex */
@@ -266,8 +271,9 @@ struct log {
         int64_t failed_offset;   /* reading failed here; it is retried once */
         int64_t retry_ns;        /* earliest time of that retry */
     } producer_scan;
-    bool active_index_failed;     /* the last attempt to index the active segment failed */
-    int64_t expirable_offset;     /* of log_permit_expiry(), until it is applied; otherwise 0 */
+    bool active_index_failed; /* the last attempt to index the active segment failed */
+    struct expiry_permission expiry;
+    int64_t unfinished_at_offset; /* base of the active segment when queues last freed nothing */
     bool size_check_due;          /* enforce retention.bytes before the log takes more space */
     int64_t size_checked_offset;  /* end_offset at the last such check */
     int64_t retention_checked_ms; /* last retention check, monotonic; -1 if one is due */

@@ -139,9 +139,10 @@ int64_t log_expiring_offset(struct log *log);
 
 /**
  * Has maintenance apply retention.ms once to the records below `offset`, in a log whose
- * cleanup_config has queues. Blocks: briefly.
+ * cleanup_config has queues, and delete the closed segments below `finished_offset`, which is at
+ * most `offset`, whatever their age. Blocks: briefly.
  */
-void log_permit_expiry(struct log *log, int64_t offset);
+void log_permit_expiry(struct log *log, int64_t offset, int64_t finished_offset);
 
 /**
  * Returns the clock_mono_ms() at which the oldest running background flush or log_manager_flush()

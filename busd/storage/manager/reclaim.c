@@ -55,6 +55,14 @@ is_worth_compacting(const struct log *log)
     return dirty >= max_i64(log->disk_full ? 0 : log->share_bytes / 4, DIRTY_BYTES_MIN);
 }
 
+/* Returns true if the next log_permit_expiry() may free a segment. Requires log->mutex. */
+static bool
+may_have_finished_jobs(struct log *log)
+{
+    return log->options.cleanup.has_queues && log->options.cleanup.retention_ms >= 0 &&
+           log->count > 1 && log->unfinished_at_offset != segments_active(log)->base_offset;
+}
+
 struct cleaning {
     bool has_cleaner;
     bool has_waiting_writer; /* it lacks space, and has not been rejected yet */
@@ -72,6 +80,8 @@ clean_log(void *context, struct log *log)
     bool is_usable = log_tail(log, &tail) == 0;
     bool compacts = is_usable && pass->has_cleaner && is_worth_compacting(log);
     bool is_compacting = log->cleaner.requested;
+    if (pass->has_waiting_writer && may_have_finished_jobs(log))
+        prealloc_expect_space(log);
     pthread_mutex_unlock(&log->mutex);
     /* The cleaner has a low priority, and can take long on a busy host. */
     if (compacts ? log_request_compaction(log) == 0 : is_compacting && pass->has_waiting_writer)

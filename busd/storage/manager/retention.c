@@ -236,10 +236,13 @@ log_expiring_offset(struct log *log)
 }
 
 void
-log_permit_expiry(struct log *log, int64_t offset)
+log_permit_expiry(struct log *log, int64_t offset, int64_t finished_offset)
 {
     pthread_mutex_lock(&log->mutex);
-    log->expirable_offset = offset;
+    log->expiry = (struct expiry_permission){offset, finished_offset};
+    if (log_space_is_short(log) && log->count > 1 &&
+        finished_offset < log->segments[1]->base_offset)
+        log->unfinished_at_offset = segments_active(log)->base_offset;
     pthread_mutex_unlock(&log->mutex);
 }
 
@@ -301,21 +304,24 @@ current_policy(struct log *log, const struct cleanup_snapshot *snapshot, bool by
 
 /*
  * Advances the log start offset past what exceeds retention.bytes and, if `by_age`, retention.ms.
- * `expirable_offset` is that of log_permit_expiry(), or 0.
+ * `permission` is that of log_permit_expiry(), or NULL.
  * Sets *unfinished if the check must be repeated once more of the log has been read.
  */
 static int
-enforce_retention(struct log *log, bool by_age, int64_t expirable_offset, bool *unfinished)
+enforce_retention(
+    struct log *log, bool by_age, const struct expiry_permission *permission, bool *unfinished)
 {
     struct cleanup_snapshot snapshot;
     int rc = log_cleanup_snapshot(log, &snapshot);
     if (rc < 0)
         return rc;
     struct retention_policy policy = current_policy(log, &snapshot, by_age);
-    if (expirable_offset > 0)
-        policy.limit_offset = min_i64(policy.limit_offset, expirable_offset);
-    else if (snapshot.cleanup.has_queues)
+    if (permission) {
+        policy.limit_offset = min_i64(policy.limit_offset, permission->offset);
+        policy.log_start_offset = max_i64(policy.log_start_offset, permission->finished_offset);
+    } else if (snapshot.cleanup.has_queues) {
         policy.cutoff_ms = INT64_MIN;
+    }
     size_t count = retention_count_deletable(
         &policy, snapshot.segments, snapshot.log.count, snapshot.log.total_bytes);
     *unfinished = count == snapshot.log.count && snapshot.unindexed;
@@ -325,7 +331,7 @@ enforce_retention(struct log *log, bool by_age, int64_t expirable_offset, bool *
     else if (count > 0)
         offset = snapshot.segments[count - 1].next_offset;
     free(snapshot.segments);
-    if (offset <= policy.log_start_offset)
+    if (offset <= snapshot.log.log_start_offset)
         return 0;
     rc = producer_scan_before_delete(log, offset);
     if (rc != 0) {
@@ -397,14 +403,16 @@ static int
 apply_permitted_expiry(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    int64_t offset = log->expirable_offset;
+    const struct expiry_permission permission = log->expiry;
     pthread_mutex_unlock(&log->mutex);
-    if (offset <= 0)
+    if (permission.offset <= 0)
         return 0;
     bool unfinished = false;
-    int rc = enforce_retention(log, true, offset, &unfinished);
+    int rc = enforce_retention(log, true, &permission, &unfinished);
+    pthread_mutex_lock(&log->mutex);
     if (!unfinished)
-        log_permit_expiry(log, 0);
+        log->expiry = (struct expiry_permission){0};
+    pthread_mutex_unlock(&log->mutex);
     return rc;
 }
 
@@ -418,7 +426,7 @@ log_apply_retention(struct log *log, bool *more)
         log->size_checked_offset = log->end_offset;
     log->size_check_due = false;
     pthread_mutex_unlock(&log->mutex);
-    int rc = by_age || by_size ? enforce_retention(log, by_age, 0, &unfinished) : 0;
+    int rc = by_age || by_size ? enforce_retention(log, by_age, NULL, &unfinished) : 0;
     if (unfinished && by_age)
         log->retention_checked_ms = -1;
     *more = unfinished && by_size;

@@ -324,6 +324,40 @@ def retains_unfinished_jobs(count):
             assert "late in kept-0" in problem(bus, "queue_records_expired")
 
 
+def frees_finished_jobs(count):
+    def submit(topic, jobs):
+        bus.busctl("produce", topic, stdin=("x" * 400_000 + "\n") * jobs)
+
+    def start_of(topic):
+        return bus.partitions(topic)[0]["start_offset"]
+
+    with cluster.Cluster(count, settings={"data.max.bytes": 48 << 20}) as brokers:
+        bus = brokers.node(1)
+        others = {
+            "plain": (),
+            "consumed": (),
+            "shared": (),
+            "history": ("-cretention.ms=1d",),
+            "uncopied": ("-cerrors.deadletterqueue.copy.record.enable=false",),
+            "stream": ("-t", "stream"),
+        }
+        for topic, options in others.items():
+            name = "other" if topic == "stream" else topic
+            bus.busctl("queue", "create", name, "-csegment.bytes=1m", *options)
+            submit(topic, 6)
+            bus.busctl("work", "-c", 6, "-t", topic, name)
+        bus.busctl("consume", "--group", "slow", "-c", 1, "consumed")
+        bus.busctl("queue", "create", "idle", "-t", "shared", "-cshare.retain.unfinished=false")
+        bus.busctl("queue", "create", "jobs")
+        for _ in range(7):  # with the others, more than the capacity
+            submit("jobs", 14)
+            bus.busctl("work", "-c", 14, "jobs")
+        assert start_of("jobs") > 0 and (count > 1 or start_of("plain") > 0)
+        bus.wait_problem("queue_records_expired", present=False)
+        starts = {topic: start_of(topic) for topic in others if topic != "plain"}
+        assert starts.pop("consumed") <= 1 and not any(starts.values()), starts
+
+
 def reports_stopped_queues(bus):
     create(bus, "stuck", 3, "-c", "share.partition.max.unfinished.records=2")
     bus.busctl("topic", "delete", "--yes", "stuck.dead")
@@ -332,6 +366,8 @@ def reports_stopped_queues(bus):
         assert "stuck.dead does not exist" in problem(bus, "dead_letters_unwritable")
         assert "stuck in stuck-0" in problem(bus, "queue_full")
         assert describe(bus, "stuck")["partitions"][0]["unwritten"] == 2
+    harness.until(lambda: "no worker" in problem(bus, "dead_letters_unwritable"), "the warning")
+    with worker(bus, "stuck") as w:
         bus.busctl("queue", "create", "stuck")
         assert [offset for offset, _, _ in w.take()] == [2]
         bus.wait_problem("queue_full", present=False)
@@ -380,4 +416,5 @@ with harness.Bus(settings={**harness.SMALL_SEGMENTS, **SETTINGS}) as single:
 tap.run("the leader, the coordinator and busctl are on different brokers", on_three_brokers)
 for size in 1, 3:
     tap.run(f"retention by age deletes only finished jobs ({size})", retains_unfinished_jobs, size)
+    tap.run(f"a full disk loses only finished jobs ({size})", frees_finished_jobs, size)
 tap.done()
