@@ -192,7 +192,7 @@ collect_answers(struct link *link, struct channel *c)
 {
     int64_t now_ms = clock_mono_ms(), answered_ms = INT64_MAX, wire_from = INT64_MAX;
     int64_t wire_bytes = link->sink->wire_bytes ? link->sink->wire_bytes(c->sink) : 0;
-    if (wire_bytes - c->wire_bytes >= PROGRESS_BYTES) {
+    if (wire_bytes > c->wire_bytes) {
         wire_from = c->wire_bytes;
         c->wire_bytes = wire_bytes;
     }

@@ -91,7 +91,7 @@ struct sink_ops {
     int (*commit)(void *sink, const struct channel *channel);
     /** After BATCH_CANCELLED, sets err_text() to the cause, and returns the status for it. */
     enum batch_status (*explain)(void *sink);
-    /** Returns the bytes that have crossed the network. May be NULL. */
+    /** Returns a count that grows while a batch crosses the network. May be NULL. */
     int64_t (*wire_bytes)(void *sink);
 };
 

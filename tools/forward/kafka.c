@@ -20,8 +20,9 @@
 
 enum {
     PACKET_HEADER_BYTES = 52,
-    KEEPALIVE_S = 120,      /* shorter than most NATs remember a connection */
-    PACING_RATE_MIN = 8192, /* at which 1 MB arrives within librdkafka's longest timeout */
+    TRANSFER_BYTES_MIN = 2048, /* less may be only a request for metadata, or its response */
+    KEEPALIVE_S = 120,         /* shorter than most NATs remember a connection */
+    PACING_RATE_MIN = 8192,    /* at which 1 MB arrives within librdkafka's longest timeout */
 };
 
 struct kafka_topic {
@@ -104,15 +105,23 @@ static struct {
         struct open_socket *next;
         struct kafka *owner;
         int fd;
+        uint64_t acked, received; /* where kafka_transfer_bytes() continues */
     } * open;
     int64_t closed_bytes;
 } sockets = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
-static int64_t
-socket_bytes(int fd, int64_t header_bytes)
+static struct tcp_info
+socket_info(int fd)
 {
     struct tcp_info info = {0};
     getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &(socklen_t){sizeof info});
+    return info;
+}
+
+static int64_t
+socket_bytes(int fd, int64_t header_bytes)
+{
+    struct tcp_info info = socket_info(fd);
     return (int64_t)(info.tcpi_bytes_acked + info.tcpi_bytes_received) +
            header_bytes * ((int64_t)info.tcpi_segs_in + info.tcpi_segs_out);
 }
@@ -132,7 +141,7 @@ open_socket(int domain, int type, int protocol, void *context)
         setsockopt(fd, SOL_SOCKET, SO_MAX_PACING_RATE, &rate, sizeof rate);
     struct open_socket *s = link_alloc(1, sizeof *s);
     pthread_mutex_lock(&sockets.lock);
-    *s = (struct open_socket){sockets.open, k, fd};
+    *s = (struct open_socket){.next = sockets.open, .owner = k, .fd = fd};
     sockets.open = s;
     pthread_mutex_unlock(&sockets.lock);
     return fd;
@@ -165,6 +174,27 @@ kafka_bytes(const struct kafka *k)
             bytes += socket_bytes(s->fd, k ? 0 : PACKET_HEADER_BYTES);
     pthread_mutex_unlock(&sockets.lock);
     return bytes;
+}
+
+int64_t
+kafka_transfer_bytes(struct kafka *k)
+{
+    pthread_mutex_lock(&sockets.lock);
+    for (struct open_socket *s = sockets.open; s; s = s->next) {
+        if (s->owner != k)
+            continue;
+        struct tcp_info info = socket_info(s->fd);
+        int64_t acked = (int64_t)(info.tcpi_bytes_acked - s->acked);
+        int64_t received = (int64_t)(info.tcpi_bytes_received - s->received);
+        bool is_one_way = acked == 0 || received == 0;
+        if (is_one_way && acked + received < TRANSFER_BYTES_MIN)
+            continue;
+        k->transfer_bytes += is_one_way ? acked + received : 0;
+        s->acked = info.tcpi_bytes_acked;
+        s->received = info.tcpi_bytes_received;
+    }
+    pthread_mutex_unlock(&sockets.lock);
+    return k->transfer_bytes;
 }
 
 /* ---- settings -------------------------------------------------------------------------------- */

@@ -20,6 +20,7 @@ struct kafka {
     struct kafka_topic *topics;
     int64_t rate;                   /* the link's */
     int64_t closed_bytes;           /* of its closed sockets; see kafka_bytes() */
+    int64_t transfer_bytes;         /* see kafka_transfer_bytes() */
     char error[ERR_TEXT_BYTES_MAX]; /* the last failure of a connection, or "" */
     bool is_rejected;               /* that was a failed login or a certificate that is not valid */
 };
@@ -63,6 +64,13 @@ void kafka_release_topics(struct kafka *k);
  * NULL, returns those of all clients so far, with the headers of TCP and IP.
  */
 int64_t kafka_bytes(const struct kafka *k);
+
+/**
+ * Returns a count of bytes that grows only while a long request or response is in transit, which
+ * means that a connection has moved bytes in only one direction since an earlier call. It thus
+ * omits the requests that a client repeats while it waits for a leader or a coordinator.
+ */
+int64_t kafka_transfer_bytes(struct kafka *k);
 
 /** Returns true, and copies the id of the cluster, once it has responded. */
 bool kafka_find_cluster(struct kafka *k, char *id, size_t size);

@@ -11,7 +11,6 @@
 enum {
     REMOTE_RECONNECT = 1,
     TRANSFER_MS_MAX = 300000, /* librdkafka's longest timeout */
-    PROGRESS_BYTES = 2048,    /* less traffic than this may be only requests for metadata */
 };
 
 /** Sets link->remote, and connects in the background. Call remote_close() also after an error. */

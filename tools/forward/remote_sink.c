@@ -269,7 +269,7 @@ explain(void *sink)
 static int64_t
 wire_bytes(void *sink)
 {
-    return kafka_bytes(((struct sink *)sink)->producer);
+    return kafka_transfer_bytes(((struct sink *)sink)->producer);
 }
 
 const struct sink_ops remote_sink = {

@@ -153,9 +153,8 @@ verifier_serve(struct link *link)
     if (!v)
         return open_verifier(link);
     remote_poll(link, &v->consumer);
-    int64_t now_ms = clock_mono_ms(), bytes = kafka_bytes(&v->consumer);
-    /* Empty fetches are no progress, but a large batch is. */
-    if (bytes - v->bytes >= 16 * PROGRESS_BYTES || *link->outage) {
+    int64_t now_ms = clock_mono_ms(), bytes = kafka_transfer_bytes(&v->consumer);
+    if (bytes > v->bytes || *link->outage) {
         v->bytes = bytes;
         v->progress_ms = now_ms;
     }

@@ -48,6 +48,24 @@ def failed_broker(direction, *mode):
             print("# " + forwarder.err().replace("\n", "\n# "))
 
 
+def search_for_a_leader(direction, *mode):
+    """A client requests metadata all the time, which a long name makes look like a transfer."""
+    common, topic = {"listeners": "127.0.0.1:0", "offsets.topic.num.partitions": 1}, "t" * 240
+    with cluster.Cluster(3, settings=common) as targets, harness.Bus(settings=common) as source:
+        source.start()
+        target = targets.node(1)
+        edge, hub = (source, target) if direction == "--to" else (target, source)
+        source.busctl("topic", "create", topic)
+        targets.node(3).busctl("topic", "create", topic, "-r", 1)
+        command = forwarding.PROGRAM, direction, f"127.0.0.1:{hub.kafka()[0][1]}", *mode
+        forwarder = edge.spawn((*command, "--socket", edge.socket, topic), "forward")
+        send(source, topic, "a")
+        expect(target, topic, "a")
+        targets.node(3).kill()
+        send(source, topic, ["b" * 900000])
+        forwarder.wait_for_line("t-0 waits at offset 1")
+
+
 def outlasts_the_offsets(direction):
     with forwarding.link(start=False) as link:
         link.edge.settings["offsets.retention.minutes"] = 1
@@ -65,5 +83,6 @@ def outlasts_the_offsets(direction):
 for way in forwarding.MODES:
     name = " ".join(way)
     forwarding.run(f"{name}: a failed broker stops only its partitions", failed_broker, *way)
+    forwarding.run(f"{name}: the search for a leader is no progress", search_for_a_leader, *way)
 forwarding.run("the status of a stopped link does not expire", outlasts_the_offsets, "--to")
 tap.done()
