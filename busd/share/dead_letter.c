@@ -35,6 +35,7 @@ enum {
     RETRY_MS_MAX = 1000,
     FAILURE_AFTER_MS = 3000, /* longer than an election or a busy lock */
     OWN_HEADERS = 6,
+    OWN_HEADERS_BYTES_MAX = SHARE_GROUP_ID_BYTES_MAX + 1024,
     NUMBER_BYTES = 24,
 };
 
@@ -215,7 +216,7 @@ dead_letters_check_topic(const struct topic_image *topic)
 }
 
 static void
-on_source_recorded(void *context, int rc, const struct metadata_delta *delta)
+on_target_altered(void *context, int rc, const struct metadata_delta *delta)
 {
     struct dead_letters *letters = context;
     (void)delta;
@@ -224,6 +225,24 @@ on_source_recorded(void *context, int rc, const struct metadata_delta *delta)
         letters->retry_ms = 0;
         task_wake(letters->task);
     }
+}
+
+/** Proposes a change of `target`. Returns the error with which this attempt ends. */
+static int
+alter_target(
+    struct dead_letters *letters, const struct topic_image *target, struct setting_change change)
+{
+    struct controller *controller = letters->deps->controller;
+    const struct metadata_record record = {
+        .type = METADATA_TOPIC_ALTER, .id = target->id, .settings = &change, .setting_count = 1};
+    int rc = controller_check(controller, &record);
+    if (rc == 0 && !letters->proposal)
+        rc = controller_propose(controller, &record,
+            clock_source_mono_ms(letters->deps->clock) + FAILURE_AFTER_MS, on_target_altered,
+            letters, &letters->proposal);
+    if (rc == 0)
+        rc = err_set(BUS_ERR_REQUEST_TIMED_OUT, "the controller has not responded");
+    return err_prefix(rc, "cannot extend %s of topic %s", change.name, target->name);
 }
 
 /** Returns 0 if the rights of `source` apply to `target`. Otherwise proposes that, and fails. */
@@ -241,16 +260,7 @@ record_source(struct dead_letters *letters, const char *source, const struct top
         return 0;
     struct setting_change change = {
         setting_table_topic.defs[TOPIC_ACCESS_SOURCES].name, source, SETTING_OP_APPEND};
-    const struct metadata_record record = {
-        .type = METADATA_TOPIC_ALTER, .id = target->id, .settings = &change, .setting_count = 1};
-    int rc = controller_check(controller, &record);
-    if (rc == 0 && !letters->proposal)
-        rc = controller_propose(controller, &record,
-            clock_source_mono_ms(letters->deps->clock) + FAILURE_AFTER_MS, on_source_recorded,
-            letters, &letters->proposal);
-    if (rc == 0)
-        rc = err_set(BUS_ERR_REQUEST_TIMED_OUT, "the controller has not responded");
-    return err_prefix(rc, "cannot extend access.sources of topic %s", target->name);
+    return alter_target(letters, target, change);
 }
 
 static int
@@ -276,6 +286,28 @@ choose_target(struct dead_letters *letters, const char *name, struct letter_job 
     if (rc == 0)
         rc = deps->authorize_letters(deps->context, letters->source->group, source, topic);
     return rc < 0 ? rc : record_source(letters, source->name, topic);
+}
+
+/**
+ * Returns 0 unless a dead-letter topic that belongs to the jobs' topic is too small for the letter
+ * of a batch. Otherwise proposes a larger limit, and fails: retention would delete the only copy.
+ */
+static int
+ensure_letter_fits(struct dead_letters *letters, const struct letter_job *job, size_t bytes)
+{
+    const struct topic_image *target =
+        image_find_topic_by_id(&letters->deps->controller->image, &job->target_id);
+    size_t needed = bytes + OWN_HEADERS_BYTES_MAX;
+    size_t limit =
+        (size_t)min_i64(settings_int(&target->settings, TOPIC_SEGMENT_BYTES), MEMORY_BYTES_MAX);
+    if (min_size(needed, limit) <= job->max_bytes ||
+        !settings_list_has(&target->settings, TOPIC_ACCESS_PARENT, job->topic))
+        return 0;
+    char value[NUMBER_BYTES];
+    snprintf(value, sizeof value, "%zu", min_size(2 * needed, limit)); /* so that this is rare */
+    return alter_target(letters, target,
+        (struct setting_change){
+            setting_table_topic.defs[TOPIC_MAX_MESSAGE_BYTES].name, value, SETTING_OP_SET});
 }
 
 static bool
@@ -335,6 +367,8 @@ start_job(struct dead_letters *letters)
         *source = (struct letter_source){*range, {.fd = -1}, range->first, false};
         if (settings_bool(&group, GROUP_DEAD_LETTER_COPY_RECORD_ENABLE))
             rc = read_source(log, &bounds, source);
+        if (rc == 0)
+            rc = ensure_letter_fits(letters, job, source->slice.bytes);
     }
     if (rc == 0 && (rc = async_job_start(&job->job, letters->task, deps->worker)) == 0)
         letters->job = job;
