@@ -6,6 +6,7 @@
 #include "base/math.h"
 #include "reader/decode.h"
 #include "reader/held_buffer.h"
+#include "text/retry_header.h"
 
 /* ---- finding the batches --------------------------------------------------------------------- */
 
@@ -179,7 +180,7 @@ take_record(struct read *read, const struct record *record, int32_t deliveries)
     return 0;
 }
 
-/* Acknowledges the unread offsets below `end`, which compaction has left without records. */
+/* Acknowledges the unread offsets below `end`, which have no records for this group. */
 static int
 take_gap(const struct read *read, int64_t end)
 {
@@ -189,6 +190,28 @@ take_gap(const struct read *read, int64_t end)
     jobs_set_ack(
         &read->partition->jobs, job, (struct job_ack){.type = SHARE_ACK_GAP}, read->now_ns);
     return 0;
+}
+
+/*
+ * Removes RETRY_HEADER, which the application must not copy to a new job. Returns false if it names
+ * another queue of this topic.
+ */
+static bool
+apply_retry_header(const struct read *read, struct record *record)
+{
+    struct record_header_cursor next = {0};
+    struct record_header header;
+    if (record->header_count == 0 || record_header_next(record, &next, &header) != 1 ||
+        !retry_header_matches(header.key, (size_t)header.key_bytes) || header.value_bytes < 0)
+        return true;
+    record->headers += next.at;
+    record->headers_bytes -= next.at;
+    record->header_count--;
+    const char *topic = read->partition->topic, *group = read->context->readers->settings->group_id;
+    size_t bytes = (size_t)header.value_bytes, at = strlen(topic) + 1;
+    if (bytes < at || memcmp(header.value, topic, at - 1) != 0 || header.value[at - 1] != ' ')
+        return true;
+    return bytes - at == strlen(group) && memcmp(header.value + at, group, bytes - at) == 0;
 }
 
 /* Takes one step in the current batch. Returns 0 or an error. */
@@ -212,7 +235,10 @@ read_record(struct read *read)
     }
     reader->iter = iter;
     reader->position = offset + 1;
-    return offset == range->first ? take_record(read, &record, range->deliveries) : 0;
+    if (offset != range->first)
+        return 0;
+    return apply_retry_header(read, &record) ? take_record(read, &record, range->deliveries)
+                                             : take_gap(read, offset + 1);
 }
 
 static int

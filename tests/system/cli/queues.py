@@ -208,6 +208,39 @@ def retries_after_recreation(bus):
     assert counts(describe(bus, "again")) == (2, 0, 0, 0)
 
 
+def retries_for_one_queue(bus):
+    create(bus, "orders", 1)
+    bus.busctl("queue", "create", "bills", "-t", "orders")
+    for _ in range(2):
+        reject_all(bus, "orders", 1)
+        bus.busctl("queue", "retry", "orders")
+    assert [len(headers) for *_, headers in read(bus, "orders")] == [0, 1, 1]
+    bus.busctl("produce", "orders", stdin="next\n")
+    for name in "orders", "bills":
+        assert bus.busctl("work", "-c", 2, "-t", "orders", name).stdout == "job 0\nnext\n"
+        wait_counts(bus, name, 0, 0, 0, 0)
+
+
+def keeps_shared_topic(bus):
+    create(bus, "photos", 3)
+    bus.busctl("queue", "create", "faces", "-t", "photos")
+    assert "another queue" in bus.busctl("queue", "delete", "photos").stderr
+    assert counts(describe(bus, "faces")) == (3, 0, 0, 0)
+
+
+def copies_largest_job(bus):
+    bus.busctl("queue", "create", "large", "-c", "max.message.bytes=5000")
+    produce(bus, "large", [(None, b"x" * 4900, [])])
+    reject_all(bus, "large", 1)
+    assert [job[1] for job in read(bus, "large.dead")] == [b"x" * 4900]
+
+
+def work_prints_warnings(bus):
+    work = bus.spawn([BUSCTL, "--socket", bus.socket, "work", "misspelt"], "work")
+    work.wait_for_line("topic misspelt does not exist")
+    work.kill()
+
+
 def retry_stops(bus):
     create(bus, "stops", 2)
     bus.busctl("topic", "create", "victim")
@@ -404,6 +437,10 @@ with harness.Bus(settings={**harness.SMALL_SEGMENTS, **SETTINGS}) as single:
         ("queue retry sends the original if a letter has no copy", retries_without_copies),
         ("queue retry takes no original from a new topic of that name", retries_after_recreation),
         ("queue retry stops at a forged letter, and repeats nothing", retry_stops),
+        ("queue retry repeats no job in another queue", retries_for_one_queue),
+        ("queue delete keeps a topic that another queue reads", keeps_shared_topic),
+        ("the letter of a job of the largest size has its copy", copies_largest_job),
+        ("busctl work says why it waits", work_prints_warnings),
         ("queue create protects the dead letters like the jobs", protects_letters),
         ("a job with very many headers takes little memory", bounds_memory),
         ("queue reset and delete", resets_and_deletes),

@@ -40,14 +40,26 @@ unset_settings(struct bus *bus, const struct queue *queue)
     return rc;
 }
 
+static bool
+may_delete_topic(
+    const struct ctl *ctl, struct bus *bus, const struct queue *queue, const char *topic)
+{
+    if (!queue_may_share_topic(bus, queue, topic))
+        return true;
+    ctl_note(ctl, "keeping topic %s, which may have the jobs of another queue; see 'topic delete'",
+        topic);
+    return false;
+}
+
 static int
 delete_queue(struct ctl *ctl, struct bus *bus, const struct queue *queue, bool confirm)
 {
     const char *topics[2];
     size_t count = 0;
-    if (queue_reads_topic(queue->commits, queue->name))
+    if (queue_reads_topic(queue->commits, queue->name) &&
+        may_delete_topic(ctl, bus, queue, queue->name))
         topics[count++] = queue->name;
-    if (owns_dead_letters(queue))
+    if (owns_dead_letters(queue) && may_delete_topic(ctl, bus, queue, queue->dead_letter_topic))
         topics[count++] = queue->dead_letter_topic;
     if (confirm) {
         fprintf(stderr, "Delete queue %s", queue->name);

@@ -56,6 +56,24 @@ queue_reads_topic(const struct bus_commits *commits, const char *topic)
     return false;
 }
 
+bool
+queue_may_share_topic(struct bus *bus, const struct queue *queue, const char *topic)
+{
+    struct bus_groups *groups = NULL;
+    struct bus_group_state state;
+    bool may_share = bus_groups_fetch(bus, NULL, &groups) < 0;
+    for (size_t i = 0; !may_share && bus_groups_get(groups, i, &state) == 0; i++) {
+        if (strcmp(state.type, "share") != 0 || strcmp(state.group, queue->name) == 0)
+            continue;
+        struct bus_commits *commits;
+        may_share = bus_commits_fetch(bus, &state.group, 1, &commits) < 0 ||
+                    queue_reads_topic(commits, topic);
+        bus_commits_free(&commits);
+    }
+    bus_groups_free(&groups);
+    return may_share;
+}
+
 int
 queue_find_offsets(
     struct bus *bus, const char *topic, int64_t which, struct bus_offset_query **offsets)

@@ -34,6 +34,9 @@ void queue_fini(struct queue *queue);
 /** Returns true if `commits` has an offset for the topic. */
 bool queue_reads_topic(const struct bus_commits *commits, const char *topic);
 
+/** Returns true if another queue reads the topic, or if that cannot be determined. */
+bool queue_may_share_topic(struct bus *bus, const struct queue *queue, const char *topic);
+
 /**
  * Looks up BUS_OFFSET_BEGINNING or BUS_OFFSET_END in all partitions of a topic. Returns their
  * number, or the first error. The caller frees `*offsets` even on failure.

@@ -13,6 +13,7 @@
 #include "busctl/cli/number.h"
 #include "busctl/queue/queue.h"
 #include "record/crc32c.h"
+#include "text/retry_header.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -54,6 +55,8 @@ struct retry {
     struct bus_offset_query *ends; /* owned; later letters may be of the jobs that this run sends */
     int end_count;
     struct sent_job *sent; /* owned; hash table */
+    char last_topic[TEXT_BYTES];
+    char retry_header[2 * TEXT_BYTES]; /* for last_topic; empty if that has no other queue */
 };
 
 static const char *const examples[] = {
@@ -125,6 +128,17 @@ read_original(struct retry *r, const struct letter *letter, struct bus_record *j
     return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? 0 : rc < 0 ? rc : job->offset == letter->offset;
 }
 
+static void
+update_retry_header(struct retry *r, const char *topic)
+{
+    if (strcmp(topic, r->last_topic) == 0)
+        return;
+    snprintf(r->last_topic, sizeof r->last_topic, "%s", topic);
+    r->retry_header[0] = '\0';
+    if (queue_may_share_topic(r->bus, &r->queue, topic))
+        snprintf(r->retry_header, sizeof r->retry_header, "%s %s", topic, r->queue.name);
+}
+
 /** Sends a job with its headers from number `first` on. */
 static int
 send_job(struct retry *r, const struct letter *letter, const struct bus_record *job, int32_t first)
@@ -142,9 +156,16 @@ send_job(struct retry *r, const struct letter *letter, const struct bus_record *
         .value = job->value,
         .value_size = job->value_size,
         .headers = headers};
-    int rc = headers ? 0 : err_no_memory();
+    if (!headers)
+        return err_no_memory();
+    update_retry_header(r, letter->headers[TOPIC]);
+    if (r->retry_header[0])
+        headers[message.header_count++] =
+            (struct bus_header){RETRY_HEADER, r->retry_header, strlen(r->retry_header)};
+    size_t first_copied = message.header_count;
+    int rc = 0;
     for (int32_t i = 0; rc == 0 && bus_record_next_header(&unread, &h) == 1; i++) {
-        if (i < first)
+        if (i < first || retry_header_matches(h.key, h.key_size))
             continue;
         char *key = strndup(h.key, h.key_size);
         headers[message.header_count++] = (struct bus_header){key, h.value, h.value_size};
@@ -152,7 +173,7 @@ send_job(struct retry *r, const struct letter *letter, const struct bus_record *
     }
     if (rc == 0 && (rc = bus_producer_topic(r->producer, letter->headers[TOPIC], &topic)) == 0)
         rc = bus_send(topic, &message, NULL);
-    for (size_t i = 0; i < message.header_count; i++)
+    for (size_t i = first_copied; i < message.header_count; i++)
         free((char *)headers[i].key);
     free(headers);
     return rc;

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "base/math.h"
+#include "busctl/cli/context.h"
 #include "busctl/records/supervisor.h"
 
 #include <errno.h>
@@ -85,6 +86,13 @@ check_result(char **command, struct supervisor_result result)
         return err_set(
             BUS_ERR_REMOTE_ERROR, "%s has exited with status %d", command[0], WEXITSTATUS(status));
     return 0;
+}
+
+void
+handler_print_warning(void *ctl, enum bus_log_level level, const char *message)
+{
+    if (level <= BUS_LOG_WARNING)
+        ctl_note(ctl, "%s", message);
 }
 
 int

@@ -128,13 +128,6 @@ serve(struct ctl *ctl, struct server *server)
     return rc;
 }
 
-static void
-print_warning(void *ctl, enum bus_log_level level, const char *message)
-{
-    if (level <= BUS_LOG_WARNING)
-        ctl_note(ctl, "%s", message);
-}
-
 static int
 open_and_serve(struct ctl *ctl, struct server *server)
 {
@@ -142,7 +135,7 @@ open_and_serve(struct ctl *ctl, struct server *server)
     int code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
-    bus_on_log(bus, print_warning, ctl);
+    bus_on_log(bus, handler_print_warning, ctl);
     int rc = bus_responder_open(bus, server->config, server->service, &server->responder);
     if (rc == 0)
         rc = bus_consumer_open(bus, server->config, &server->consumer);
