@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The steps of a graceful stop in a cluster.
+ * The steps of a graceful stop.
  */
 #include "graceful_stop.h"
 
@@ -8,9 +8,11 @@
 #include "broker.h"
 #include "replication/replication.h"
 #include "runtime/loop.h"
+#include "share/share.h"
 
 enum {
     POLL_MS = 1,
+    STORE_TIMEOUT_MS = 2000,
     HANDOVER_TIMEOUT_MS = 5000,
     LEAVE_TIMEOUT_MS = 2000,
 };
@@ -60,9 +62,37 @@ on_timer(void *context)
     controller_leave(controller);
 }
 
+static void
+on_store_timer(void *context)
+{
+    struct stop *stop = context;
+    if (!share_leaders_prepare_stop(&stop->broker->shares->leaders)) {
+        if (clock_mono_ms() < stop->deadline_ms)
+            return;
+        trace(TRACE_WARNING, "stopping without having stored all share groups, because that takes "
+                             "too long; their last jobs may run again");
+    }
+    loop_stop(stop->loop);
+}
+
+static void
+store_share_groups(struct broker *broker, struct loop *loop)
+{
+    struct stop stop = {
+        .broker = broker, .loop = loop, .deadline_ms = clock_mono_ms() + STORE_TIMEOUT_MS};
+    struct loop_timer *timer;
+    if (share_leaders_prepare_stop(&broker->shares->leaders) ||
+        loop_timer_new(loop, on_store_timer, &stop, &timer) < 0)
+        return;
+    loop_timer_start(timer, POLL_MS, POLL_MS);
+    loop_run(loop);
+    loop_timer_free(&timer);
+}
+
 void
 graceful_stop(struct broker *broker, struct loop *loop)
 {
+    store_share_groups(broker, loop);
     struct stop stop = {
         .broker = broker, .loop = loop, .deadline_ms = clock_mono_ms() + HANDOVER_TIMEOUT_MS};
     struct loop_timer *timer;

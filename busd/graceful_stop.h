@@ -8,9 +8,9 @@ struct broker;
 struct loop;
 
 /**
- * Hands the replicated partitions over, and then has this broker fenced. Each step is given up
- * after a few seconds. Does nothing in a cluster of one. Thread: event loop, but outside its
- * callbacks. Blocks: it runs the loop, and so continues to serve clients.
+ * Stores the acknowledgements of share groups. In a cluster, then hands the replicated partitions
+ * over, and has this broker fenced. Each step is given up after a few seconds. Thread: event loop,
+ * but outside its callbacks. Blocks: it runs the loop, and so continues to serve clients.
  */
 void graceful_stop(struct broker *broker, struct loop *loop);
 

@@ -76,6 +76,7 @@ struct share_leader {
     struct read_wait records; /* those of the Store; S5 */
     int64_t token;
     int64_t sent_serial, stored_serial, refused_serial;
+    int64_t stop_serial; /* of the Store with all changes from before is_stopping */
     int64_t base_serial; /* stored_serial, or 0 if this load has stored nothing */
     int64_t store_ms;    /* when the next Store is due; INT64_MAX if there is no need */
     int64_t retry_ms, backoff_ms;
@@ -530,8 +531,9 @@ run_leader(void *context)
     if (l->phase != UNLOADED)
         due_ms = min_i64(due_ms, run_call(l));
     bool has_work =
-        l->phase == LOADED && (l->call.calls || l->store_ms != INT64_MAX || l->grace_end_ms != 0 ||
-                                  dead_letters_are_selected(&l->dead_letters));
+        l->phase == LOADED &&
+        (l->call.calls || l->store_ms != INT64_MAX || l->grace_end_ms != 0 ||
+            l->state.counts[SHARE_ACQUIRED] > 0 || dead_letters_are_selected(&l->dead_letters));
     /* The report of lost records must outlast the last worker. */
     int64_t report_until_ms = max_i64(l->report_expiry_until_ms, l->report_drop_until_ms);
     bool is_reported = l->phase == LOADED && now_ms(l) < report_until_ms;
@@ -607,6 +609,21 @@ share_leaders_fini(struct share_leaders *leaders)
         free_leader(leaders->by_key);
 }
 
+bool
+share_leaders_prepare_stop(struct share_leaders *leaders)
+{
+    bool is_done = true;
+    for (struct share_leader *l = leaders->by_key; l; l = l->hh.next) {
+        if (l->phase != LOADED)
+            continue;
+        if (!leaders->is_stopping)
+            l->stop_serial = l->sent_serial + (l->state.has_changed || l->store_ms != INT64_MAX);
+        is_done &= check_stored(l, l->stop_serial) != PEER_CALL_PENDING;
+    }
+    leaders->is_stopping = true;
+    return is_done;
+}
+
 /** Reads the offsets of a partition that this broker leads, without keeping its log open. */
 static int
 read_offsets(
@@ -642,6 +659,20 @@ share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
     peer_call_respond(leaders->calls, caller, rc, &response);
 }
 
+/** Returns true if an abandoned record waits, and all workers were silent for a lock's duration. */
+static bool
+is_stalled(const struct share_leader *l)
+{
+    int64_t since_ms = now_ms(l) - config_of(l).lock_ms;
+    for (const struct share_handle *h = l->handles; h; h = h->next)
+        if (h->worker.active_ms > since_ms)
+            return false;
+    for (size_t i = 0; l->handles && i < l->state.range_count; i++)
+        if (l->state.ranges[i].state == SHARE_AVAILABLE && l->state.ranges[i].deaths > 0)
+            return true;
+    return false;
+}
+
 void
 share_leaders_each_problem(
     const struct share_leaders *leaders, share_problem_visitor *each, void *context)
@@ -659,6 +690,8 @@ share_leaders_each_problem(
             each(context, &l->key, SHARE_PROBLEM_EXPIRED, NULL);
         if (now_ms(l) < l->report_drop_until_ms)
             each(context, &l->key, SHARE_PROBLEM_DROPPED, NULL);
+        if (is_stalled(l))
+            each(context, &l->key, SHARE_PROBLEM_STALLED, NULL);
     }
 }
 
@@ -686,6 +719,16 @@ share_release(struct share_handle *handle)
         return;
     const struct share_config config = config_of(l);
     share_partition_release(&l->state, &config, now_ms(l), handle->holder);
+    task_wake(&l->task);
+}
+
+void
+share_await_claims(struct share_handle *handle)
+{
+    struct share_leader *l = handle->leader;
+    if (!l || !handle->may_claim)
+        return;
+    share_partition_await_claims(&l->state, handle->holder, now_ms(l) + SHARE_GRACE_MS);
     task_wake(&l->task);
 }
 

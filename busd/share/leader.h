@@ -26,6 +26,7 @@ struct share_leaders {
     struct share_leader *by_key; /* owned; hash table */
     uint64_t last_holder;
     struct fair_share memory; /* bytes for unfinished records, by the user that loaded them */
+    bool is_stopping;         /* every acknowledgement waits for its Store */
 };
 
 /** One session's use of a share-partition. It is closed when zeroed. All members are private. */
@@ -44,6 +45,12 @@ struct share_handle {
 /** Frees all share-partitions without storing them. All handles must be closed. */
 void share_leaders_fini(struct share_leaders *leaders);
 
+/**
+ * Sets `is_stopping`, and has the acknowledgements from before that stored. Returns true once they
+ * are, or cannot be; the caller repeats the call until then.
+ */
+bool share_leaders_prepare_stop(struct share_leaders *leaders);
+
 /** Serves SHARE_CALL_DESCRIBE. */
 void share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
     const struct peer_call_request *request);
@@ -56,6 +63,7 @@ enum share_problem {
     SHARE_PROBLEM_UNUSABLE,     /* the stored state is invalid */
     SHARE_PROBLEM_DROPPED,      /* dead records got no dead letter within the last hour */
     SHARE_PROBLEM_OVERDUE,      /* a group without workers keeps records beyond their retention */
+    SHARE_PROBLEM_STALLED,      /* locks have ended, and the workers no longer fetch */
     SHARE_PROBLEMS
 };
 
@@ -153,6 +161,12 @@ int share_acknowledge(struct share_handle *handle, struct share_ack *acks, size_
 
 /** Releases the handle's records. Does nothing if it is closed. */
 void share_release(struct share_handle *handle);
+
+/**
+ * Takes the records from the handle, but keeps them locked for SHARE_GRACE_MS, since their worker
+ * may still run them. Does nothing unless that worker can claim them.
+ */
+void share_await_claims(struct share_handle *handle);
 
 /** Returns the argument for share_confirm(). Call it before applying a request's acknowledgements.
  */

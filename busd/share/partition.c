@@ -17,6 +17,9 @@
 
 enum { ALONE_AFTER_FAILURES = 2, ALONE_AFTER_DEATHS = 2 };
 
+/* Holds the records of a lost session until they are claimed. */
+static const uint64_t absent_holder = UINT64_MAX;
+
 void
 share_partition_fini(struct share_partition *p)
 {
@@ -286,7 +289,9 @@ may_claim(const struct share_partition *p, const struct share_config *config,
     if (i == p->range_count || p->ranges[i].first > claim->offset ||
         share_range_is_dead(&p->ranges[i]) || p->ranges[i].deliveries > claim->deliveries)
         return false;
-    return p->ranges[i].state == SHARE_ACQUIRED ? p->ranges[i].holder == claim->holder : has_room;
+    if (p->ranges[i].state != SHARE_ACQUIRED)
+        return has_room;
+    return p->ranges[i].holder == claim->holder || p->ranges[i].holder == absent_holder;
 }
 
 bool
@@ -418,6 +423,20 @@ share_partition_acknowledge(struct share_partition *p, const struct share_config
     }
     normalize(p);
     return 0;
+}
+
+void
+share_partition_await_claims(struct share_partition *p, uint64_t holder, int64_t end_ms)
+{
+    MUST(holder != 0);
+    for (size_t i = 0; i < p->range_count; i++) {
+        struct share_range *range = &p->ranges[i];
+        if (range->holder == holder) {
+            range->holder = absent_holder;
+            range->deadline_ms = min_i64(range->deadline_ms, end_ms);
+        }
+    }
+    normalize(p);
 }
 
 void

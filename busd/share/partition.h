@@ -169,6 +169,9 @@ struct share_acks {
 int share_partition_acknowledge(struct share_partition *p, const struct share_config *config,
     int64_t now_ms, const struct share_acks *acks);
 
+/** Lets any holder claim the records of `holder`, whose locks end at `end_ms` at the latest. */
+void share_partition_await_claims(struct share_partition *p, uint64_t holder, int64_t end_ms);
+
 /** Releases all records of a holder. */
 void share_partition_release(
     struct share_partition *p, const struct share_config *config, int64_t now_ms, uint64_t holder);

@@ -13,6 +13,7 @@
 #include "controller/version.h"
 #include "metadata/group_settings.h"
 #include "protocol/wire.h"
+#include "share/share.h"
 
 #include <inttypes.h>
 #include <string.h>
@@ -164,7 +165,8 @@ acknowledge_all(struct api_request *r, const struct share_acknowledge_request *r
                 continue;
             }
             item->is_listed = true;
-            item->is_confirming = !(uses_private_tags(r) && request->no_wait);
+            item->is_confirming = !(uses_private_tags(r) && request->no_wait) ||
+                                  r->api->deps.shares->leaders.is_stopping;
             item->begun = share_begin_confirm(&p->handle);
             int rc =
                 listed->acknowledgement_batches_count > 0 ? acknowledge(r, request, listed, p) : 0;

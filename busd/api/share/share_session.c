@@ -135,11 +135,24 @@ share_session_close(struct api *api, struct share_session *s)
     share_session_unref(s);
 }
 
+/** Closes a session whose worker may be alive. */
+static void
+close_lost_session(struct api *api, struct share_session *s)
+{
+    for (struct session_partition *p = s->partitions; p; p = p->hh.next)
+        share_await_claims(&p->handle);
+    share_session_close(api, s);
+}
+
 void
 share_sessions_end(struct api *api, struct session *owner)
 {
+    bool has_tunnel_failed = owner->remote && !owner->is_closed_by_client;
     while (owner->share_sessions)
-        share_session_close(api, owner->share_sessions);
+        if (has_tunnel_failed)
+            close_lost_session(api, owner->share_sessions);
+        else
+            share_session_close(api, owner->share_sessions);
 }
 
 static int
@@ -179,7 +192,7 @@ share_session_get(struct api_request *r, const char *group, const char *member, 
     HASH_FIND(hh, r->api->share_sessions, key, key_bytes, s);
     if (epoch == SHARE_EPOCH_OPEN) {
         if (s)
-            share_session_close(r->api, s);
+            close_lost_session(r->api, s);
         int rc = open_session(r, key, key_bytes, &s);
         if (rc < 0)
             return rc;

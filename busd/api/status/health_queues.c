@@ -116,5 +116,8 @@ health_check_queues(struct survey *s)
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_OVERDUE],
         "queues without workers, whose jobs are kept beyond retention.ms",
         health_warning("queue_overdue", "start a worker, or run '" BUSCTL " queue delete'"));
+    survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_STALLED],
+        "queues in which a job has lost its worker, and no worker polls",
+        health_warning("queue_stalled", "restart the workers that hang, or add workers"));
     check_dead_letters(s);
 }

@@ -342,6 +342,27 @@ def restart(bus, stop):
         queue.expect_empty()
 
 
+def clean_stop(bus):
+    """The second poll carries the acceptance, for whose Store nothing waits."""
+    with Queue(bus) as queue:
+        queue.send("ab")
+        worker = queue.worker("enable.auto.commit=true")
+        worker.take(2, at_once=1)
+        assert bus.stop() == 0
+        bus.start()
+        queue.send("c")
+        assert "a" not in [job.value for job in worker.take()]
+
+
+def hung_worker(bus):
+    with Queue(bus, "share.record.lock.duration.ms=500") as queue:
+        queue.send("a")
+        queue.worker("max.job.duration.ms=0").take()
+        bus.wait_problem("queue_stalled")
+        queue.worker().take()
+        bus.wait_problem("queue_stalled", present=False)
+
+
 def late_claim(bus):
     with Queue(bus) as queue:
         queue.send("ab")
@@ -533,6 +554,24 @@ def delays_fail_over(brokers):
         expect_delayed(queue, brokers.node(1), 60)
 
 
+def worker_loses_its_broker(brokers):
+    with Queue(brokers.node(1)) as queue:
+        leader = brokers.leader(queue.name)
+        host = brokers.others(leader)[0]
+        queue.send("ab")
+        other = queue.worker(via=leader)
+        other.finish(other.take())
+        worker = queue.worker(via=host)
+        worker.take()
+        before = time.monotonic()
+        host.kill()
+        assert [job.value for job in other.take()] == ["b"]
+        assert time.monotonic() - before >= 2.9
+        worker.process.wait_for_line("lost the lock on offset 1")
+        host.start()
+        brokers.wait_healthy()
+
+
 def fail_over(brokers):
     with Queue(brokers.node(1)) as queue:
         leader = brokers.leader(queue.name)
@@ -584,10 +623,13 @@ with harness.Bus(settings=harness.SMALL_SEGMENTS) as one:
     tap.run("so does a lost lock", ends_command, one, None)
     tap.run("a worker keeps its jobs when busd is killed", restart, one, one.kill)
     tap.run("and when busd is stopped", restart, one, one.stop)
+    tap.run("a clean stop repeats no accepted job", clean_stop, one)
+    tap.run("health reports a queue whose workers hang", hung_worker, one)
     tap.run("a late claim fails only for the job that another worker has", late_claim, one)
 tap.run("delays cost few bytes, and outlast compaction and a wrong clock", many_delays)
 with cluster.Cluster(3, settings={"cluster.auto.rebalance": "false"}) as three:
     tap.run("leaders take turns; only the local one is read in place", leaders_take_turns, three)
     tap.run("delays outlast their leader and their coordinator", delays_fail_over, three)
+    tap.run("a job stays locked until its worker gives it up", worker_loses_its_broker, three)
     tap.run("a worker follows a fail-over", fail_over, three)
 tap.done()

@@ -169,6 +169,19 @@ claim(uint64_t holder, int64_t offset, int32_t deliveries)
 }
 
 static void
+test_lost_session(void)
+{
+    reset();
+    ASSERT_ACQUIRES(ANNA, 2, "0-1x1 ");
+    share_partition_await_claims(&p, ANNA, 1);
+    share_partition_release(&p, &config, 0, ANNA);
+    ASSERT_ACQUIRES(BEN, 1, "2-2x1 ");
+    CU_ASSERT(claim(ANNA, 0, 1) && !claim(BEN, 0, 1));
+    share_partition_tick(&p, &config, 1);
+    ASSERT_ACQUIRES(BEN, 1, "1-1x2 ");
+}
+
+static void
 test_claims(void)
 {
     reset();
@@ -319,6 +332,7 @@ static const struct unit_case cases[] = {
     {"the backoff doubles up to its maximum", test_backoff},
     {"jitter spreads the retries", test_jitter},
     {"a claim takes no record from another worker, and revives none", test_claims},
+    {"the records of a lost session wait for a claim", test_lost_session},
     {"retention finishes all but dead records, and counts them", test_retention},
     {"the stored state has no locks, and no wall clock changes its delays", test_stored_state},
     {"layers restore the state, and their size follows the changes", test_layers},
