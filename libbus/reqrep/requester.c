@@ -27,6 +27,8 @@
 enum {
     HANDOVER_MS = 200, /* a partition that moves within a group has no reader for a moment */
     RECHECK_MS = 1000, /* a reply or a check for servers is valid this long */
+    CHECK_MS_MAX = 2000,
+    CHECKS_PER_TIMEOUT = 20,
     READS_PER_TIMER_CHECK = 1024,
 };
 
@@ -230,8 +232,12 @@ check_servers(struct bus_requester *self, int64_t now_ns, int64_t deadline_ns)
 {
     bool was_missing = self->missed_ns != 0 && now_ns - self->missed_ns < RECHECK_MS * NS_PER_MS;
     int64_t until_ns = was_missing ? 0 : min_i64(deadline_ns, now_ns + HANDOVER_MS * NS_PER_MS);
-    while (topic_lacks_readers(
-        self->bus, self->service, clock_mono_ns() + SERVICE_CALL_MS * NS_PER_MS)) {
+    /* If a busy broker responds too late, a request without a server waits for its whole timeout.
+     */
+    int64_t check_ns =
+        min_i64((deadline_ns - now_ns) / CHECKS_PER_TIMEOUT, CHECK_MS_MAX * NS_PER_MS);
+    check_ns = max_i64(check_ns, SERVICE_CALL_MS * NS_PER_MS);
+    while (topic_lacks_readers(self->bus, self->service, clock_mono_ns() + check_ns)) {
         self->missed_ns = now_ns;
         if (!router_pause(until_ns))
             return err_set(BUS_ERR_NO_RESPONDERS,
@@ -239,7 +245,7 @@ check_servers(struct bus_requester *self, int64_t now_ns, int64_t deadline_ns)
                 self->service);
     }
     self->missed_ns = 0;
-    self->served_until_ns = now_ns + RECHECK_MS * NS_PER_MS;
+    self->served_until_ns = clock_mono_ns() + RECHECK_MS * NS_PER_MS;
     return 0;
 }
 
