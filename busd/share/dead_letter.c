@@ -36,6 +36,7 @@ enum {
     FAILURE_AFTER_MS = 3000, /* longer than an election or a busy lock */
     OWN_HEADERS = 6,
     OWN_HEADERS_BYTES_MAX = SHARE_GROUP_ID_BYTES_MAX + 1024,
+    COMPRESSION_RATIO_MAX = 16, /* so that a small job cannot fill the disk with its letter */
     NUMBER_BYTES = 24,
 };
 
@@ -58,8 +59,10 @@ struct letter_job {
     int32_t target_partition;
 
     struct batch_builder builder;
-    size_t max_bytes;  /* of the batch */
-    size_t held_bytes; /* its part of total_held_bytes */
+    size_t max_bytes;        /* of the batch */
+    size_t raised_max_bytes; /* up to which the target's limit may be raised; may be 0 */
+    size_t needed_bytes;     /* of a letter for which it must be; otherwise 0 */
+    size_t held_bytes;       /* its part of total_held_bytes */
     struct buf batches, scratch;
     int rc;
     char error[ERR_TEXT_BYTES_MAX];
@@ -115,6 +118,15 @@ add_letter(struct letter_job *job, struct letter_source *source, const struct re
     bool has_content =
         record && (record->key_bytes >= 0 || record->value_bytes >= 0 || record->header_count > 0);
     int rc = has_content ? append_copy(job, bare, record) : BUILDER_OK;
+    if (has_content && rc == -BUS_ERR_MESSAGE_TOO_LARGE) {
+        size_t needed =
+            record->headers_bytes +
+            (size_t)((int64_t)record->key_bytes + record->value_bytes + OWN_HEADERS_BYTES_MAX);
+        if (needed > job->max_bytes && needed <= job->raised_max_bytes) {
+            job->needed_bytes = needed;
+            return rc;
+        }
+    }
     if (!has_content || rc == -BUS_ERR_MESSAGE_TOO_LARGE)
         rc = builder_append(&job->builder, &bare);
     source->written_end += rc == BUILDER_OK;
@@ -282,29 +294,28 @@ choose_target(struct dead_letters *letters, const char *name, struct letter_job 
     const struct share_deps *deps = letters->deps;
     const struct topic_image *source =
         image_find_topic_by_id(&deps->controller->image, &letters->source->topic_id);
+    int64_t unpacked_max =
+        min_i64(COMPRESSION_RATIO_MAX * settings_int(&source->settings, TOPIC_MAX_MESSAGE_BYTES),
+            MEMORY_BYTES_MAX);
+    if (settings_list_has(&topic->settings, TOPIC_ACCESS_PARENT, source->name))
+        job->raised_max_bytes =
+            (size_t)min_i64(unpacked_max, settings_int(&topic->settings, TOPIC_SEGMENT_BYTES));
     int rc = dead_letters_check_topic(topic);
     if (rc == 0)
         rc = deps->authorize_letters(deps->context, letters->source->group, source, topic);
     return rc < 0 ? rc : record_source(letters, source->name, topic);
 }
 
-/**
- * Returns 0 unless a dead-letter topic that belongs to the jobs' topic is too small for the letter
- * of a batch. Otherwise proposes a larger limit, and fails: retention would delete the only copy.
- */
+/** Proposes a limit under which a letter has its copy, which outlasts the job's retention. */
 static int
-ensure_letter_fits(struct dead_letters *letters, const struct letter_job *job, size_t bytes)
+raise_target_limit(struct dead_letters *letters, const struct letter_job *job)
 {
     const struct topic_image *target =
         image_find_topic_by_id(&letters->deps->controller->image, &job->target_id);
-    size_t needed = bytes + OWN_HEADERS_BYTES_MAX;
-    size_t limit =
-        (size_t)min_i64(settings_int(&target->settings, TOPIC_SEGMENT_BYTES), MEMORY_BYTES_MAX);
-    if (min_size(needed, limit) <= job->max_bytes ||
-        !settings_list_has(&target->settings, TOPIC_ACCESS_PARENT, job->topic))
-        return 0;
+    if (!target)
+        return err_set(BUS_ERR_UNKNOWN_TOPIC_ID, "the dead-letter topic was deleted");
     char value[NUMBER_BYTES];
-    snprintf(value, sizeof value, "%zu", min_size(2 * needed, limit)); /* so that this is rare */
+    snprintf(value, sizeof value, "%zu", min_size(2 * job->needed_bytes, job->raised_max_bytes));
     return alter_target(letters, target,
         (struct setting_change){
             setting_table_topic.defs[TOPIC_MAX_MESSAGE_BYTES].name, value, SETTING_OP_SET});
@@ -367,8 +378,6 @@ start_job(struct dead_letters *letters)
         *source = (struct letter_source){*range, {.fd = -1}, range->first, false};
         if (settings_bool(&group, GROUP_DEAD_LETTER_COPY_RECORD_ENABLE))
             rc = read_source(log, &bounds, source);
-        if (rc == 0)
-            rc = ensure_letter_fits(letters, job, source->slice.bytes);
     }
     if (rc == 0 && (rc = async_job_start(&job->job, letters->task, deps->worker)) == 0)
         letters->job = job;
@@ -409,6 +418,8 @@ static int
 start_append(struct dead_letters *letters)
 {
     struct letter_job *job = letters->job;
+    if (job->needed_bytes > 0)
+        return raise_target_limit(letters, job);
     const void *batch;
     size_t bytes;
     int rc = job->rc < 0 ? err_set((enum bus_err) - job->rc, "%s", job->error)

@@ -231,8 +231,11 @@ def keeps_shared_topic(bus):
 def copies_largest_job(bus):
     bus.busctl("queue", "create", "large", "-c", "max.message.bytes=5000")
     produce(bus, "large", [(None, b"x" * 4900, [])])
-    reject_all(bus, "large", 1)
-    assert [job[1] for job in read(bus, "large.dead")] == [b"x" * 4900]
+    with connection.Client(bus.socket) as client:
+        packed = batches.build([(int(time.time() * 1000), None, b"y" * 50000, [])], batches.GZIP)
+        assert fixture.produce(client, "large", packed, acks=-1)["ErrorCode"] == 0
+    reject_all(bus, "large", 2)
+    assert [job[1] for job in read(bus, "large.dead")] == [b"x" * 4900, b"y" * 50000]
 
 
 def work_prints_warnings(bus):
