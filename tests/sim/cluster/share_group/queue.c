@@ -135,6 +135,16 @@ bounds_on(int32_t node, int topic)
     return bounds;
 }
 
+/**
+ * Returns true if a broker that has served a request of this step has since crashed or taken the
+ * log offline. The start offset that it applied is then unknown.
+ */
+static bool
+has_lost_log(int32_t node, int topic)
+{
+    return bounds_on(node, topic).end_offset == 0;
+}
+
 void
 queue_begin_step(void)
 {
@@ -311,7 +321,7 @@ queue_deliver(struct queue_session *session, int topic, struct bytes batch, int3
     session->served_by[topic] = load->id;
     int32_t unfinished =
         count_unfinished(load, topic, bounds_on(session->node, topic).start_offset);
-    SIM_MUST(unfinished <= plan->unfinished_max || !sim_broker(session->node),
+    SIM_MUST(unfinished <= plan->unfinished_max || has_lost_log(session->node, topic),
         "Q5: %s: %d records are unfinished", q->name, unfinished);
 }
 
@@ -355,7 +365,7 @@ queue_acknowledge(const struct queue_session *session, struct queue_ack *ack)
         return;
     }
     if (lock->holder != session->id || step_began_ms >= lock->end_ms) {
-        SIM_MUST(!sim_broker(session->node),
+        SIM_MUST(has_lost_log(session->node, ack->topic),
             "Q3: %s: node %d takes an acknowledgement of offset %" PRId64 " without its lock",
             q->name, session->node, ack->offset);
         return;
