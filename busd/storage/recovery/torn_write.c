@@ -168,13 +168,23 @@ has_one_wrong_bit(const struct invalid_batch *batch, struct batch_boundary *next
     return rc < 0 ? rc : !rc;
 }
 
+/* Segments are preallocated, so a file that ends within a batch is no sign of a torn write. */
+static int
+classify_last_batch(const struct invalid_batch *batch, int64_t end)
+{
+    int rc = has_unwritten_sector(batch, end);
+    return rc < 0 ? rc : rc ? TORN_WRITE_POSSIBLE : TORN_WRITE_CORRUPT_END;
+}
+
 int
 torn_write_classify(
     const struct invalid_batch *batch, int64_t end_offset, struct batch_boundary *next)
 {
     struct batch_reader *reader = batch->reader;
-    if (remaining_bytes(batch) < BATCH_HEADER_BYTES)
+    if (remaining_bytes(batch) <= 0)
         return TORN_WRITE_POSSIBLE;
+    if (remaining_bytes(batch) < BATCH_HEADER_BYTES)
+        return classify_last_batch(batch, reader->end);
     int rc = has_one_wrong_bit(batch, next);
     if (rc < 0 || (rc == 1 && next->offset <= end_offset))
         return rc < 0 ? rc : TORN_WRITE_CORRUPT_RANGE;
@@ -194,6 +204,5 @@ torn_write_classify(
     bool continues = is_after || (rc == READER_BATCH && next->offset == claimed.offset);
     if (continues && (rc = has_unwritten_sector(batch, next->position)) <= 0)
         return rc < 0 ? rc : TORN_WRITE_CORRUPT_RANGE;
-    rc = has_unwritten_sector(batch, claimed.position);
-    return rc < 0 ? rc : rc ? TORN_WRITE_POSSIBLE : TORN_WRITE_CORRUPT_END;
+    return classify_last_batch(batch, claimed.position);
 }
