@@ -69,7 +69,7 @@ plant "acknowledge before the followers flush" busd/replication/isr.c \
     'input->flushes ? min_i64(durable, end) : end' 'end' \
     'R2: '
 plant "never fence a silent broker" busd/raft/decisions.c \
-    'if (heartbeat_has_expired(q, peer->node))' 'if (false)' \
+    'if (heartbeat_is_silent(q, peer) && !lease_may_be_inherited(q))' 'if (false)' \
     'more than 15 s' pause
 plant "health: overlook a partition that cannot commit" busd/replication/stall.c \
     'offset > stall->offset' 'offset >= stall->offset' \
@@ -150,7 +150,7 @@ plant "comparison: ignore the evidence of a loss" busd/metadata/election.c \
     'has_evidence ? node & candidates_of(p) : 0' 'has_evidence && false' \
     'R2: ' lost-directory
 plant "comparison: take a corrupt batch for a torn write" busd/storage/recovery/verify_tail.c \
-    'rc < 0 ? rc : log_note_loss(scan->log, LOG_LOSS_EVIDENT)' 'rc < 0 ? rc : 0' \
+    'return log_note_loss(scan->log, LOG_LOSS_EVIDENT)' 'return 0' \
     'R2: ' bit-flip-at-rest
 plant "comparison: never overrule a single report" busd/metadata/election.c \
     'if (p->leader < 0 && __builtin_popcount(witnesses) >= 2)' 'if (true)' \
@@ -264,7 +264,7 @@ plant "let a direct writer see its lost batch as committed" busd/replication/lea
     'log_fence_writers(replica->log->log) != 0' 'false' \
     'corrupt batch .* is acknowledged' invalid-batch
 plant "resolve a lost batch as committed" busd/api/data/resolve_appends.c \
-    '!batch_is_placeholder(&header)' 'true' \
+    '!batch_is_placeholder(header)' 'true' \
     'corrupt batch .* is acknowledged' invalid-batch
 plant "rollback: go on behind the revision that another broker has seen" busd/raft/rollback.c \
     'in->echo_revision > log->state.revision' 'false' \
