@@ -202,12 +202,12 @@ def in_flight_limit():
             client.send(wire.API_VERSIONS, 0, b"")
             wait_until_idle(bus)
         assert not select.select([client.socket for client in clients], [], [], 0)[0]
-        (warning,) = [
+        warnings = [
             line
             for line in bus.busd.err().splitlines()
             if "max.in.flight.requests.per.user" in line
         ]
-        assert clients[2].name() in warning, warning
+        assert len(warnings) == 4 and clients[2].name() in warnings[0], warnings
         clients.pop(2).close()
         with wire.Client(bus.kafka()[0], source=("127.0.0.2", 0)) as other:
             other.api_versions()
