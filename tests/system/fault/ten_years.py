@@ -12,6 +12,7 @@ import contextlib
 import os
 import pathlib
 import re
+import time
 
 import cluster
 import gateway
@@ -33,7 +34,11 @@ TOPICS = {
     "live": (1, "--memory", "4m"),
 }
 # Each jump ends the leases, so a check that only a jump starts would never find a coordinator.
-CLUSTER_SETTINGS = {"offsets.retention.check.interval.ms": 200}
+CLUSTER_SETTINGS = {
+    "offsets.retention.check.interval.ms": 200,
+    "log.retention.check.interval.ms": 1000,
+}
+CLUSTER_PAUSE_S = 5  # between the jumps of a wait, for the same reason
 CLIENTS = 4  # of each kind in a round
 PADDING = b" " * 32000  # two rounds a year write more than the disk holds
 
@@ -47,7 +52,8 @@ NOISE = {
     "private memory": MIB,
     "descriptors": 10,
     "mappings": 64,  # the stacks of the flushers, which start on demand
-    "bytes read at the start": 256 * KIB,
+    # The elections of a cluster fill the history of the metadata, which keeps 1 MiB.
+    "bytes read at the start": 256 * KIB + (MIB if BROKERS > 1 else 0),
     "page faults at the start": 500,
 }
 
@@ -116,7 +122,7 @@ class Site:
             self.add_host(stack)
         self.bus = self.hosts[0].bus
         self.config = {"socket.path": str(self.bus.socket)}
-        self.round = 0
+        self.round = self.jumped_at = 0
         self.table = {}
         self.peak_bytes = 0
         self.brokers.wait_healthy()
@@ -145,6 +151,7 @@ class Site:
         for host in self.hosts:
             host.let_pass(seconds)
         self.brokers.wait_healthy()
+        self.jumped_at = time.monotonic()
 
     def power_cut(self, **boot):
         """Returns the work of the starts."""
@@ -212,6 +219,13 @@ class Site:
         self.table = {key: value for key, value in self.table.items() if value}
         assert {key: value.encode() for key, value in table.items() if value} == self.table
 
+    def start_checks(self):
+        """Also ages the records that busd has dated only after the last jump."""
+        if BROKERS == 1:
+            self.let_pass(DAY)
+        elif time.monotonic() - self.jumped_at > CLUSTER_PAUSE_S:
+            self.let_pass(8 * DAY)
+
     def unexpired(self):
         partitions = [p for t in ("stream", "jobs", "ledger") for p in self.bus.partitions(t)]
         return [p for p in partitions if p["start_offset"] < p["end_offset"]]
@@ -238,7 +252,7 @@ class Site:
         self.read(sent)
         self.let_pass(max(self.round * 365 * DAY // ROUNDS - self.hosts[0].time, 8 * DAY))
         harness.until(
-            lambda: not self.unexpired() or self.let_pass(DAY), "expiry", detail=self.unexpired
+            lambda: not self.unexpired() or self.start_checks(), "expiry", detail=self.unexpired
         )
 
     def measure(self):
@@ -269,6 +283,7 @@ def ten_years():
         growth = lambda: grown(second, site.measure())
         harness.until(lambda: not growth(), "the figures of the second year", detail=growth)
         work = site.power_cut()
+        print("# history:", [path.stat().st_size for path in site.bus.data.glob("meta/history*")])
         print(f"# {dict(work)}; peak private memory: {site.peak_bytes / MIB:.1f} MiB")
         assert not grown(second, work), grown(second, work)
         assert site.peak_bytes <= PRIVATE_BYTES_MAX
