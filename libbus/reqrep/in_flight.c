@@ -10,9 +10,18 @@
 #include <stdlib.h>
 #include <string.h>
 
+static bool
+insert_pending(struct in_flight *table, struct pending *pending)
+{
+    HASH_ADD_BYHASHVALUE(hh, table->by_id, id, sizeof pending->id, (unsigned)pending->id, pending);
+    return hash_added(&pending->hh);
+}
+
 struct pending *
 in_flight_add(struct in_flight *table, int64_t deadline_ns)
 {
+    if (!table->by_id && !insert_pending(table, &table->sentinel))
+        return NULL;
     struct pending *pending = malloc(sizeof *pending);
     if (!pending || !heap_reserve(&table->deadlines, table->deadlines.count + 1)) {
         free(pending);
@@ -20,9 +29,7 @@ in_flight_add(struct in_flight *table, int64_t deadline_ns)
     }
     *pending = (struct pending){.id = ++table->last_id, .partition = -1};
     siphash128(table->secret, &pending->id, sizeof pending->id, pending->tag);
-    HASH_ADD_BYHASHVALUE(
-        hh, table->pending, id, sizeof pending->id, (unsigned)pending->id, pending);
-    if (!hash_added(&pending->hh)) {
+    if (!insert_pending(table, pending)) {
         free(pending);
         return NULL;
     }
@@ -34,8 +41,8 @@ struct pending *
 in_flight_find(const struct in_flight *table, int64_t id)
 {
     struct pending *pending; /* consecutive ids need no hash function */
-    HASH_FIND_BYHASHVALUE(hh, table->pending, &id, sizeof id, (unsigned)id, pending);
-    return pending;
+    HASH_FIND_BYHASHVALUE(hh, table->by_id, &id, sizeof id, (unsigned)id, pending);
+    return pending == &table->sentinel ? NULL : pending;
 }
 
 struct pending *
@@ -52,7 +59,7 @@ in_flight_match(const struct in_flight *table, const struct envelope *reply)
 void
 in_flight_remove(struct in_flight *table, struct pending *pending)
 {
-    HASH_DEL(table->pending, pending);
+    HASH_DEL(table->by_id, pending);
     heap_remove(&table->deadlines, &pending->deadline);
     free(pending);
 }
@@ -90,7 +97,7 @@ void
 in_flight_fail_range(
     struct in_flight *table, int32_t partition, int64_t from, int64_t to, const char *what)
 {
-    for (struct pending *pending = table->pending, *next; pending; pending = next) {
+    for (struct pending *pending = in_flight_oldest(table), *next; pending; pending = next) {
         next = pending->hh.next;
         if (pending->partition != partition || pending->offset < from || pending->offset >= to)
             continue;
@@ -120,9 +127,10 @@ in_flight_cancel(struct in_flight *table, int64_t id)
 void
 in_flight_fini(struct in_flight *table)
 {
-    while (table->pending)
-        in_flight_remove(table, table->pending);
+    while (in_flight_oldest(table))
+        in_flight_remove(table, in_flight_oldest(table));
     while (table->results)
         in_flight_cancel(table, table->results->result.id);
+    HASH_CLEAR(hh, table->by_id);
     heap_fini(&table->deadlines);
 }

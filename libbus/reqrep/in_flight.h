@@ -40,14 +40,22 @@ struct saved_result {
     _Alignas(16) char bytes[]; /* the value, the key, the headers and the text */
 };
 
-/** Starts zeroed, except for the secret. */
+/** Starts zeroed, except for the secret. Must not move. */
 struct in_flight {
     uint64_t secret[2];
     int64_t last_id;
-    struct pending *pending;      /* owned; a hash table by id, the oldest first */
-    struct heap deadlines;        /* of all of them */
+    struct pending *by_id;   /* owned; a hash table: the sentinel, then the oldest first */
+    struct pending sentinel; /* id 0; an empty table would be freed, after almost every request */
+    struct heap deadlines;   /* of all of them */
     struct saved_result *results; /* owned; a queue */
 };
+
+/** Returns the oldest request without a result, or NULL. The others follow through hh.next. */
+static inline struct pending *
+in_flight_oldest(const struct in_flight *table)
+{
+    return table->sentinel.hh.next;
+}
 
 /** Adds a request with a deadline in monotonic nanoseconds. Returns NULL without memory. */
 struct pending *in_flight_add(struct in_flight *table, int64_t deadline_ns);

@@ -37,7 +37,7 @@ find_waiting_offset(struct bus_requester *self, int32_t index, int64_t now_ns)
         partition->marked_offset = partition->answered_offset;
         partition->marked_ns = now_ns;
     }
-    for (const struct pending *each = self->table.pending; each; each = each->hh.next) {
+    for (const struct pending *each = in_flight_oldest(&self->table); each; each = each->hh.next) {
         if (each->deadline.key <= now_ns)
             continue;
         self->used_ns = now_ns;

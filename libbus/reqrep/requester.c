@@ -292,7 +292,7 @@ send_request(struct bus_requester *self, const struct bus_message *request, int 
     int rc = now_ns < self->served_until_ns ? 0 : check_servers(self, now_ns, deadline_ns);
     if (rc < 0 || (rc = check_buffer(self)) < 0 || (rc = lock_when_ready(self)) < 0)
         return rc;
-    bool is_busy = concurrency == ALONE && (self->table.pending || self->table.results);
+    bool is_busy = concurrency == ALONE && (in_flight_oldest(&self->table) || self->table.results);
     struct pending *pending = is_busy ? NULL : in_flight_add(&self->table, deadline_ns);
     if (!pending) {
         pthread_mutex_unlock(&self->lock);

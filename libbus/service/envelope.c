@@ -30,11 +30,13 @@ static const struct {
 };
 
 /* Returns the field that a header's key stands for, or -1. */
-static int
+static inline int
 find_field(const void *key, size_t size)
 {
+    /* With constant sizes, memcmp() is no call. Each request and its reply have ten look-ups. */
+#pragma GCC unroll 8
     for (int field = 0; field < ENVELOPE_FIELDS; field++)
-        if (keys[field].size == size && memcmp(keys[field].name, key, size) == 0)
+        if (keys[field].size == size && memcmp(keys[field].name, key, keys[field].size) == 0)
             return field;
     return -1;
 }
@@ -48,13 +50,13 @@ find_header_field(const struct bus_header *header)
 void
 envelope_from_record(struct envelope *envelope, const struct bus_record *record)
 {
-    const struct record encoded = {.headers = record->headers,
-        .headers_bytes = record->headers_size,
-        .header_count = record->header_count};
-    struct record_header_cursor cursor = {0};
+    const uint8_t *at = record->headers, *end = at ? at + record->headers_size : NULL;
     struct record_header header;
     *envelope = (struct envelope){0};
-    while (record_header_next(&encoded, &cursor, &header) > 0) {
+    for (int32_t i = 0; i < record->header_count; i++) {
+        if (!batch_iter_bytes(&at, end, &header.key, &header.key_bytes) || header.key_bytes < 0 ||
+            !batch_iter_bytes(&at, end, &header.value, &header.value_bytes))
+            return;
         int field = find_field(header.key, (size_t)header.key_bytes);
         if (field >= 0 && header.value_bytes < 0)
             envelope->fields[field] = (struct envelope_value){0};
