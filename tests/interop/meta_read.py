@@ -237,7 +237,7 @@ def offsets():
         METADATA,
         -1,
     ), entry
-    assert entry["leader epoch"] == -1 and 0 <= entry["age"] <= table[b"0" + bytes(4)], entry
+    assert entry["leader epoch"] == -1 and 0 <= entry["age"] <= table[b"0" + bytes(4)]["now"], entry
     own, row = fixture.topics()["__consumer_offsets"]
     ends = {key: row for key, row in table.items() if key[:1] == b"1"}
     assert len(ends) == len(row["partitions"]) and all(e["topic"] == own for e in ends.values())
@@ -251,10 +251,10 @@ def group():
     row = next(r for key, r in table.items() if key[:1] == b"3" and r["name"] == "h")
     metadata = row["metadata"]
     (member,) = metadata.pop("members")
-    assert 0 <= row["since"] <= table[b"0" + bytes(4)] and metadata.pop("since") > 0, row
+    assert 0 <= row["since"] <= table[b"0" + bytes(4)]["now"] and metadata.pop("since") > 0, row
     expected = {"type": "consumer", "generation": 1, "protocol": "range", "leader": fixture.member}
     assert metadata == expected, metadata
-    assert member.pop("host") is not None
+    assert member.pop("host") is not None and len(member.pop(1001)) == 16
     assert member == {
         **{"id": fixture.member, "instance": None, "client": "me"},
         **{"rebalance": REBALANCE_MS, "session": SESSION_MS},

@@ -89,15 +89,21 @@ class Fields:
         length = self.number("H")
         return None if length == 65535 else self.take(length).decode()
 
+    def length(self, fmt):
+        return self.number(fmt)
+
+    def tags(self):
+        return {}
+
     def text(self):
-        length = self.number("h")
+        length = self.length("h")
         return None if length == -1 else self.take(length).decode()
 
     def format_version(self, version=1):
         expect(self.number("b") == version, "unknown format version")
 
     def array(self, fmt, each):
-        return [each() for _ in range(self.number(fmt))]
+        return [each() for _ in range(self.length(fmt))]
 
     def node(self):
         return self.number("i")
@@ -230,30 +236,47 @@ def pending_deletion(f):
     return {"name": f.string(), "partitions": f.number("i"), "memory": f.number("b")}
 
 
+class FlexibleFields(Fields):
+    def varint(self):
+        byte = self.number("B")
+        return byte if byte < 128 else byte - 128 + (self.varint() << 7)
+
+    def length(self, _):
+        return self.varint() - 1
+
+    def tags(self):
+        return {self.varint(): self.take(self.varint()) for _ in range(self.varint())}
+
+
 def member(f):
     row = {name: f.text() for name in ("id", "instance", "client", "host")}
     row.update({name: f.number("i") for name in ("rebalance", "session")})
-    row.update({name: f.take(f.number("i")) for name in ("subscription", "assignment")})
-    return row
+    row.update({name: f.take(f.length("i")) for name in ("subscription", "assignment")})
+    return {**row, **f.tags()}
 
 
 def group_metadata(f):
-    expect(f.number("h") == 3, "version")
-    return {
+    version = f.number("h")
+    expect(version in (3, 4), "version")
+    f = (FlexibleFields if version == 4 else Fields)(f.rest())
+    row = {
         "type": f.text(),
         "generation": f.number("i"),
         "protocol": f.text(),
         "leader": f.text(),
         "since": f.number("q"),
         "members": f.array("i", lambda: member(f)),
+        **f.tags(),
     }
+    f.end()
+    return row
 
 
 def offsets_entry(key, f):
     kind = key[:1]
     expect(len(key) == (13 if kind == b"4" else 5), f"invalid key {key.hex()}")
     if kind == b"0":
-        return f.number("q")
+        return {"now": f.number("q"), "reference": f.number("q")}
     if kind == b"1":
         return {"topic": f.uuid(), "end": f.number("q")}
     if kind == b"2":
