@@ -89,6 +89,7 @@ SYSTEM_TESTS = \
 	tests/system/forward/guide.py \
 	tests/system/forward/long_faults.py \
 	tests/system/forward/records.py \
+	tests/system/forward/recovery.py \
 	tests/system/forward/rules.py \
 	tests/system/forward/slow_link.py \
 	tests/system/group/groups.py \

@@ -304,10 +304,11 @@ static bool
 is_target_busy(const struct partition *p)
 {
     const struct topic *t = p->topic;
-    for (int32_t i = p->index % t->target_partitions; i < t->capacity; i += t->target_partitions)
-        if (t->partitions[i] &&
-            (t->partitions[i]->batch.channel || t->partitions[i]->doubt.target_offset >= 0))
+    for (int32_t i = p->index % t->target_partitions; i < t->capacity; i += t->target_partitions) {
+        const struct partition *other = t->partitions[i];
+        if (other && (other->batch.channel || partition_is_in_doubt(other)))
             return true;
+    }
     return false;
 }
 

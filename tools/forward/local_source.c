@@ -186,26 +186,28 @@ append_records(struct link *link, struct partition *p, const struct bus_record *
     }
 }
 
-/* bus_poll() does not return the partition of an error, so each one is polled alone. */
-static void
-find_failures(struct link *link)
+/* bus_poll() names the partition of an error only in the text, and does not fail again at once. */
+static const struct partition *
+find_failed_partition(const struct link *link)
 {
-    struct reader *r = link->reader;
-    trace(TRACE_WARNING, "cannot read: %s", err_text());
-    for (struct partition *p = link->partitions; p; p = p->next)
-        set_paused(r, p, true);
-    for (struct partition *p = link->partitions; p; p = p->next) {
-        struct bus_record record;
-        set_paused(r, p, false);
-        int rc = bus_poll(r->consumer, &record, 1, 0);
-        if (rc < 0) {
-            partition_fail_read(p);
-            close_cursor(r, p);
-        } else if (rc > 0) {
-            append_records(link, p, &record, 1);
-        }
-        set_paused(r, p, true);
+    for (const struct partition *p = link->partitions; p; p = p->next) {
+        char prefix[NAME_BYTES];
+        int length = snprintf(prefix, sizeof prefix, "%s-%d: ", p->topic->name, p->index);
+        if (strncmp(err_text(), prefix, (size_t)length) == 0)
+            return p;
     }
+    return NULL;
+}
+
+/* Delays the partition that has failed with err_text(), or all if it is NULL. */
+static void
+fail_cursors(struct link *link, const struct partition *failed)
+{
+    for (struct partition *p = link->partitions; p; p = p->next)
+        if ((!failed || p == failed) && cursor_of(p)->state != CURSOR_CLOSED) {
+            partition_fail_read(p);
+            close_cursor(link->reader, p);
+        }
 }
 
 /* Reads one record into each empty queue, and `bytes` into that of `filled` unless it is NULL. */
@@ -219,7 +221,7 @@ read_records(struct link *link, struct partition *filled, int64_t bytes)
             filled ? (bytes - filled->queued_bytes) / (cursor_of(filled)->record_bytes + 1) : 0;
         int rc = bus_poll(r->consumer, records, (int)min_i64(max_i64(room, 1), POLL_RECORDS), 0);
         if (rc < 0)
-            find_failures(link);
+            fail_cursors(link, find_failed_partition(link));
         if (rc <= 0)
             return;
         struct partition *p = partition_find(link, records->topic, records->partition);
@@ -323,7 +325,8 @@ refresh_cursor(struct link *link, struct partition *p)
     if (bus_position(r->consumer, p->topic->name, p->index, &offset) == 0 &&
         offset > p->read.offset)
         get_position(r->consumer, p, &p->read);
-    if (!p->first && *link->remote_id && p->read_hold.failures == 0)
+    bool has_caught_up = !p->first && p->read.offset >= p->end_offset;
+    if (has_caught_up && *link->remote_id && p->read_hold.failures == 0)
         p->end_offset = p->read.offset;
     else if (bus_end_offset(r->consumer, p->topic->name, p->index, &offset) == 0)
         p->end_offset = offset;

@@ -154,6 +154,12 @@ partition_exists(const struct partition *p)
 }
 
 bool
+partition_is_in_doubt(const struct partition *p)
+{
+    return p->doubt.target_offset >= 0 && partition_exists(p);
+}
+
+bool
 partition_may_read(const struct partition *p, int64_t now_ms)
 {
     return partition_exists(p) && p->leader >= 0 && p->read.offset >= 0 &&

@@ -149,6 +149,9 @@ void partition_fail_write(struct partition *p);
 /** Returns true if the source has the partition, and the link selects it. */
 bool partition_exists(const struct partition *p);
 
+/** Returns true if the partition waits for the result of its last transaction. */
+bool partition_is_in_doubt(const struct partition *p);
+
 /** Returns true if the source should read the partition now. */
 bool partition_may_read(const struct partition *p, int64_t now_ms);
 

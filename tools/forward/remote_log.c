@@ -55,6 +55,7 @@ finish_search(struct partition *p, int64_t offset)
         trace(TRACE_WARNING, "%s-%d was recreated or truncated: continuing at offset %lld",
             p->topic->name, p->index, (long long)offset);
         partition_count_loss(p, c->start_offset, offset, OLDER_RECORDS);
+        c->alarm_end = 0;
     }
     p->read.offset = offset;
     p->read.last_offset = -1;
@@ -233,6 +234,13 @@ remote_log_locate(struct link *link)
     }
 }
 
+/* Returns true if a query for position_next_time() has found an offset that was already read. */
+static bool
+is_already_read(const struct position *at, int64_t offset)
+{
+    return offset >= 0 && offset <= (at->last_offset >= 0 ? at->last_offset : at->offset - 1);
+}
+
 void
 remote_log_check(struct link *link)
 {
@@ -246,12 +254,30 @@ remote_log_check(struct link *link)
     remote_log_query(link, remote_response_ms(link));
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
-        int64_t last = c->checked.last_offset >= 0 ? c->checked.last_offset : c->checked.offset - 1;
-        if (c->is_unchecked && (!c->is_queried || (c->query >= 0 && c->query <= last))) {
+        if (c->is_unchecked && (!c->is_queried || is_already_read(&c->checked, c->query))) {
             partition_truncate(p, c->checked_last, c->checked);
             c->state = LOG_CLOSED;
             c->has_unordered_time = true;
         }
         c->is_unchecked = false;
+    }
+}
+
+void
+remote_log_check_idle(struct link *link)
+{
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct remote_cursor *c = p->cursor;
+        c->is_queried &= c->state == LOG_READING && c->query == p->read.offset && c->query > 0;
+        c->query = position_next_time(&p->read);
+    }
+    remote_log_query(link, remote_query_ms(link));
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct remote_cursor *c = p->cursor;
+        /* A marker or a skipped record can be newer too, and each alarm costs a fetch. */
+        if (c->is_queried && is_already_read(&p->read, c->query) && c->query + 1 != c->alarm_end) {
+            c->alarm_end = c->query + 1;
+            c->state = LOG_CLOSED;
+        }
     }
 }

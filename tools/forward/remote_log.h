@@ -23,6 +23,7 @@ struct remote_cursor {
     int64_t start_offset, search_end;
     bool is_different;       /* the log is known not to be the one that was forwarded */
     bool has_unordered_time; /* remote_log_check() has raised an alarm since the last refresh */
+    int64_t alarm_end; /* follows the offset of the last alarm of remote_log_check_idle(); or 0 */
 
     /* The records that remote_log_check() has yet to confirm follow these. */
     bool is_unchecked;
@@ -69,5 +70,11 @@ void remote_log_locate(struct link *link);
  * them and closes the cursor. Call it before they are sent. Blocks: for one query.
  */
 void remote_log_check(struct link *link);
+
+/**
+ * Closes the cursors whose log may have been replaced by one that ends at their position, since no
+ * fetch shows that. Call it after a query for the end offsets. Blocks: for one query.
+ */
+void remote_log_check_idle(struct link *link);
 
 #endif

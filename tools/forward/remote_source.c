@@ -206,7 +206,8 @@ handle_message(
     const struct fetcher *f = &((struct reader *)link->reader)->fetchers[kind];
     struct partition *p =
         m->rkt ? partition_find(link, rd_kafka_topic_name(m->rkt), m->partition) : NULL;
-    if (!p || remote_log_fetch_offset(p) < 0 || !remote_cursor(p)->is_fetched[kind])
+    if (!p || !partition_exists(p) || remote_log_fetch_offset(p) < 0 ||
+        !remote_cursor(p)->is_fetched[kind])
         return 0;
     struct remote_cursor *c = p->cursor;
     int64_t start, end = -1, bytes = p->queued_bytes;
@@ -407,6 +408,7 @@ check_progress(struct link *link)
         for (enum fetcher_kind kind = 0; c->is_queried && kind < FETCHERS; kind++)
             close_fetcher(link, kind);
     }
+    remote_log_check_idle(link);
 }
 
 static int

@@ -130,6 +130,15 @@ update_partitions(struct link *link, struct topic *t, int32_t count, const int32
             partition_count_loss(p, p->read.offset, p->end_offset, "were deleted with their topic");
             p->end_offset = 0;
         }
+        /* As with retention, a record that waits is given up when the source deletes it. */
+        if (p && partition_is_held(p)) {
+            partition_count_loss(
+                p, p->position.offset, p->read.offset, "were deleted with their topic");
+            struct position read = p->position;
+            read.skipped = p->read.skipped;
+            partition_truncate(p, NULL, read);
+            p->write_hold = (struct hold){0};
+        }
     }
 }
 

@@ -42,7 +42,7 @@ verifier_close(struct link *link)
 static bool
 is_due(const struct partition *p, int64_t now_ms)
 {
-    return p->doubt.target_offset >= 0 && partition_exists(p) && now_ms >= p->read_hold.retry_ms;
+    return partition_is_in_doubt(p) && now_ms >= p->read_hold.retry_ms;
 }
 
 static int

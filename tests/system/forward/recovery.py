@@ -1,0 +1,86 @@
+# SPDX-License-Identifier: Apache-2.0
+"""shmbus-forward continues, or reports why it cannot, when a log or a position changes under it."""
+
+import signal
+
+import forwarding
+import harness
+import tap
+from forwarding import GROUP, ONCE, REFRESH, create, expect, noise, records, send
+
+
+def corrupt_record(direction):
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t", "other")
+        for value in "a", "corrupt", "c":
+            send(source, "t", [value])
+        source.stop()
+        with open(next(source.data.glob("topics/t-0/0*.log")), "r+b") as file:
+            file.seek(file.read().index(b"corrupt"))
+            file.write(b"C")
+        source.start()
+        forwarder = link.forward(direction, "t", "other")
+        link.wait_health("link_stuck", "t-0 waits at offset 1: cannot read")
+        send(source, "other", "x")
+        expect(target, "other", "x")
+        assert "other-0 waits" not in forwarder.err()
+        expect(target, "t", "a")
+        source.busctl("topic", "delete-records", "--yes", "t:0", "--before", "offset", 2)
+        expect(target, "t", "ac")
+        source.busctl("topic", "delete", "t")
+
+
+def recreated_unseen(direction):
+    """The forwarder never finds the topic missing, and the new log ends where the old one did."""
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        send(source, "t", "a")
+        forwarder = link.forward(direction, "t", properties=REFRESH)
+        expect(target, "t", "a")
+        forwarder.signal(signal.SIGSTOP)
+        source.busctl("topic", "delete", "t")
+        create(source, "t")
+        send(source, "t", "b")
+        forwarder.signal(signal.SIGCONT)
+        expect(target, "t", "ab")
+
+
+def deleted_while_held(direction):
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        create(target, "t", "-c", "max.message.bytes=1000")
+        send(source, "t", [noise(4000)])
+        link.forward(direction, "^t", properties=REFRESH)
+        link.wait_health("link_stuck", "t-0 waits at offset 0")
+        source.busctl("topic", "delete", "t")
+        link.wait_health("link_records_skipped", "t-0 has 1 skipped")
+        link.edge.wait_problem("link_stuck", present=False)
+
+
+def doubt_of_deleted_partition():
+    with forwarding.link() as link:
+        create(link.edge, "t", "-p", 2)
+        create(link.center, "t")
+        send(link.edge, "t", "a", "-p", 1)
+        forwarder = link.forward("--to", ONCE, "t")
+        expect(link.center, "t", "a")
+        assert forwarder.stop() == 0
+        # This is what a crash during the commit leaves.
+        doubts = [row["value"] for row in records(link.edge, GROUP) if row["value"][-2:] != " -"]
+        send(link.edge, GROUP, [doubts[0]], "--key", "t-1")
+        link.edge.busctl("topic", "delete", "t")
+        create(link.edge, "t")
+        send(link.edge, "t", "b")
+        link.forward("--to", ONCE, "t")
+        expect(link.center, "t", "ab")
+
+
+for way in "--to", "--from":
+    forwarding.run(f"{way}: a corrupt record is reported", corrupt_record, way)
+    forwarding.run(f"{way}: a topic is recreated between two refreshes", recreated_unseen, way)
+    forwarding.run(f"{way}: a record that waits is deleted with its topic", deleted_while_held, way)
+forwarding.run("the transaction of a deleted partition delays no other", doubt_of_deleted_partition)
+tap.done()
