@@ -72,7 +72,7 @@ restore_position(struct bus_consumer *consumer, struct partition *p)
         trace(TRACE_WARNING, "%s-%d was recreated: forwarding it from its beginning",
             p->topic->name, p->index);
         partition_count_loss(p, at->offset, p->end_offset, "were deleted with their topic");
-        *at = (struct position){0, -1, -1, -1, at->skipped, at->looped, "-"};
+        *at = (struct position){0, -1, -1, -1, at->skipped, at->looped, "-", 0};
         p->end_offset = 0;
         p->published_offset = -1;
     }

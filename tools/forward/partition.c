@@ -375,6 +375,13 @@ partition_catch_up(struct partition *p)
 
 /* ---- records that are not forwarded ---------------------------------------------------------- */
 
+/* The remote cluster chooses the offsets from which `count` results. */
+static int64_t
+add_skipped(const struct position *at, int64_t count)
+{
+    return min_i64(at->skipped + min_i64(count, COUNT_MAX), COUNT_MAX);
+}
+
 void
 partition_count_loss(struct partition *p, int64_t from, int64_t to, const char *why)
 {
@@ -382,7 +389,7 @@ partition_count_loss(struct partition *p, int64_t from, int64_t to, const char *
         return;
     trace(TRACE_ERROR, "%s-%d: skipped %" PRId64 " records from offset %" PRId64 ", which %s",
         p->topic->name, p->index, to - from, from, why);
-    p->read.skipped += to - from;
+    p->read.skipped = add_skipped(&p->read, to - from);
     p->loss_ms = clock_wall_ms();
 }
 
@@ -403,7 +410,7 @@ partition_reset(struct partition *p, int64_t offset)
     trace(TRACE_WARNING, "%s-%d: moving from offset %" PRId64 " to %" PRId64 ", as its group has",
         p->topic->name, p->index, at->offset, offset);
     int64_t skipped = p->is_new || at->offset < 0 ? 0 : max_i64(offset - at->offset, 0);
-    *at = (struct position){offset, -1, -1, -1, at->skipped + skipped, at->looped, "-"};
+    *at = (struct position){offset, -1, -1, -1, add_skipped(at, skipped), at->looped, "-", offset};
     partition_truncate(p, NULL, *at);
     p->read_hold = p->write_hold = (struct hold){0};
     p->doubt.target_offset = p->published_offset = -1;

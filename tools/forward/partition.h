@@ -13,18 +13,22 @@
 
 enum { INHERITED_SETTINGS = 8 };
 
+/** The limit of a partition's lag and skipped records, so that their sums cannot overflow. */
+#define COUNT_MAX INT64_C(1000000000000)
+
 /** For partition_count_loss(). */
 #define OLDER_RECORDS "are in a log that was replaced, but are no newer than the forwarded ones"
 
 /** How far a partition has come, and what identifies the log up to there. */
 struct position {
-    int64_t offset;      /* of the next record; -1 if the stored position is invalid */
-    int64_t last_offset; /* of the last record, or -1 */
-    int64_t mark;        /* local: the leader epoch; remote: the checksum of the last record */
-    int64_t newest_ms;   /* the largest timestamp, or -1 if it is unknown */
-    int64_t skipped;     /* offsets that were passed over */
-    int64_t looped;      /* records that came from the target */
-    char topic_id[40];   /* local; "-" if it is unknown */
+    int64_t offset;       /* of the next record; -1 if the stored position is invalid */
+    int64_t last_offset;  /* of the last record, or -1 */
+    int64_t mark;         /* local: the leader epoch; remote: the checksum of the last record */
+    int64_t newest_ms;    /* the largest timestamp, or -1 if it is unknown */
+    int64_t skipped;      /* offsets that were passed over */
+    int64_t looped;       /* records that came from the target */
+    char topic_id[40];    /* local; "-" if it is unknown */
+    int64_t reset_offset; /* of the last reset: `newest_ms` does not cover the earlier records */
 };
 
 /** A copy of a record, with the headers that the target gets. */

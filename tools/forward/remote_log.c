@@ -59,6 +59,7 @@ finish_search(struct partition *p, int64_t offset)
     }
     p->read.offset = offset;
     p->read.last_offset = -1;
+    p->read.reset_offset = min_i64(p->read.reset_offset, offset);
     partition_skip_deleted(p, c->start_offset);
     c->state = LOG_READING;
 }
@@ -227,9 +228,12 @@ remote_log_locate(struct link *link)
         }
         /* A marker can be newer than the records after it, so the search goes on from there. */
         c->search_end = min_i64(p->read.offset, p->end_offset);
-        c->fetch_offset = c->query;
+        /* A record that an operator has skipped may be newer than all forwarded ones. */
+        bool is_replaced = c->is_different || p->end_offset < p->read.offset;
+        bool is_recreated = is_replaced && c->query == c->start_offset;
+        c->fetch_offset = is_recreated ? c->query : max_i64(c->query, p->read.reset_offset);
         c->state = LOG_SEARCHING;
-        if (c->query < 0 || c->query >= c->search_end)
+        if (c->query < 0 || c->fetch_offset >= c->search_end)
             finish_search(p, c->search_end);
     }
 }

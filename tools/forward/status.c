@@ -56,7 +56,7 @@ add_topics(struct link_status *s, const struct link *link)
             if (!partition_exists(p) && !p->first)
                 continue;
             int64_t lag = max_i64(max_i64(p->end_offset, p->read.offset) - p->position.offset, 0);
-            s->lag += lag;
+            s->lag += min_i64(lag, COUNT_MAX);
             has_records |= lag > 0;
             add_hold(s, p->write_hold.failures > 0 ? &p->write_hold : &p->read_hold);
         }

@@ -12,7 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { POSITION_BYTES = 176, VALUE_BYTES = 512, STANDBY_LOG_MS = 2000 };
+enum { POSITION_BYTES = 200, VALUE_BYTES = 512, STANDBY_LOG_MS = 2000 };
 
 struct store {
     struct bus_consumer *member;
@@ -108,11 +108,11 @@ parse_position(const char *text, struct position *at)
     int length = 0;
     *at = (struct position){0};
     int count = sscanf(text,
-        "%18" SCNd64 " %18" SCNd64 " %10" SCNd64 " %19" SCNd64 " %18" SCNd64 " %18" SCNd64
-        " %39s%n",
+        "%19" SCNd64 " %19" SCNd64 " %10" SCNd64 " %19" SCNd64 " %18" SCNd64 " %18" SCNd64
+        " %39s %19" SCNd64 "%n",
         &at->offset, &at->last_offset, &at->mark, &at->newest_ms, &at->skipped, &at->looped,
-        at->topic_id, &length);
-    return count == 7 && at->offset >= 0 ? text + length : NULL;
+        at->topic_id, &at->reset_offset, &length);
+    return count == 8 && at->offset >= 0 ? text + length : NULL;
 }
 
 static bool
@@ -122,7 +122,8 @@ parse_value(const char *text, struct partition *p)
     int64_t last;
     /* Earlier versions stored only the offset and the timestamp of the last record. */
     if (sscanf(text, "%18" SCNd64 " %*[-0-9]%n", &last, &length) == 1 && !text[length]) {
-        p->position = (struct position){last + 1, -1, -1, -1, .topic_id = "-"};
+        p->position =
+            (struct position){last + 1, -1, -1, -1, .topic_id = "-", .reset_offset = last + 1};
         return last >= 0;
     }
     text = parse_position(text, &p->position);
@@ -218,8 +219,9 @@ static const char *
 format_position(const struct position *at, char *text)
 {
     snprintf(text, POSITION_BYTES,
-        "%" PRId64 " %" PRId64 " %" PRId64 " %" PRId64 " %" PRId64 " %" PRId64 " %s", at->offset,
-        at->last_offset, at->mark, at->newest_ms, at->skipped, at->looped, at->topic_id);
+        "%" PRId64 " %" PRId64 " %" PRId64 " %" PRId64 " %" PRId64 " %" PRId64 " %s %" PRId64,
+        at->offset, at->last_offset, at->mark, at->newest_ms, at->skipped, at->looped, at->topic_id,
+        at->reset_offset);
     return text;
 }
 

@@ -1,11 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 """shmbus-forward continues, or reports why it cannot, when a log or a position changes under it."""
 
+import json
 import signal
+import time
 
 import forwarding
 import harness
 import tap
+import wire_member
 from forwarding import GROUP, ONCE, REFRESH, create, expect, noise, records, send
 
 
@@ -78,9 +81,51 @@ def doubt_of_deleted_partition():
         expect(link.center, "t", "ab")
 
 
+def skipped_record_is_newest(direction):
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t", "-c", "cleanup.policy=compact")
+
+        def run_until(expected):
+            forwarder = link.forward(direction, "t")
+            expect(target, "t", expected)
+            group = harness.until(lambda: source.json("group", "list"), "a group")[0]["group"]
+            assert forwarder.stop() == 0
+            return group
+
+        send(source, "t", "a", "--key", "first")
+        group = run_until("a")
+        odd = {"key": "odd", "value": "X", "timestamp": int(time.time() + 1800) * 1000}
+        send(source, "t", [json.dumps(odd)], "-J")
+        source.busctl("group", "reset", group, "t", "--to", "end", "--execute")
+        send(source, "t", "b", "--key", "last")
+        run_until("ab")
+        send(source, "t", "c", "--key", "last")
+        source.busctl("topic", "compact", "t")
+        run_until("abc")
+
+
+def largest_reset():
+    with forwarding.link() as link:
+        create(link.center, "t")
+        send(link.center, "t", "a")
+        forwarder = link.forward("--from", "t", properties={"group.id": "g"})
+        link.wait_remote_offset(1)
+        assert forwarder.stop() == 0
+        assert wire_member.Member(link.center, "operator").commit(2**63 - 1, "") == 0
+        forwarder = link.forward("--from", "t", properties={"group.id": "g"})
+        link.wait_remote_offset(1)
+        assert forwarder.stop() == 0
+        send(link.center, "t", "b")
+        link.forward("--from", "t")
+        expect(link.edge, "t", "ab")
+
+
 for way in "--to", "--from":
+    forwarding.run(f"{way}: a skipped record stays skipped", skipped_record_is_newest, way)
     forwarding.run(f"{way}: a corrupt record is reported", corrupt_record, way)
     forwarding.run(f"{way}: a topic is recreated between two refreshes", recreated_unseen, way)
     forwarding.run(f"{way}: a record that waits is deleted with its topic", deleted_while_held, way)
 forwarding.run("the transaction of a deleted partition delays no other", doubt_of_deleted_partition)
+forwarding.run("no offset of the remote group makes a position invalid", largest_reset)
 tap.done()
