@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/math.h"
+#include "record/crc32c.h"
 
 #include <errno.h>
 #include <malloc.h>
@@ -89,13 +90,26 @@ on_log(void *context, enum bus_log_level level, const char *message)
         trace((enum trace_level)level, "%s", message);
 }
 
+/* Covers what is forwarded and where to. The order of the selectors does not matter. */
+static unsigned
+hash_arguments(const struct link *link)
+{
+    uint32_t route = crc32c_extend(link->is_inbound, link->address, strlen(link->address) + 1);
+    route = crc32c_extend(route, link->prefix, strlen(link->prefix) + 1);
+    uint32_t sum = 0;
+    for (size_t i = 0; i < link->selector_count; i++)
+        sum += crc32c_extend(route, link->selectors[i], strlen(link->selectors[i]));
+    return sum;
+}
+
 int
 link_connect(struct link *link, const char *socket)
 {
+    snprintf(link->client_id, sizeof link->client_id, "shmbus-forward-%08x", hash_arguments(link));
     struct bus_config *config;
     struct bus_status status = {0};
     int rc = build_config(
-        (const char *[]){"client.id", "shmbus-forward", "socket.path", socket, NULL}, &config);
+        (const char *[]){"client.id", link->client_id, "socket.path", socket, NULL}, &config);
     while (rc == 0 && !link_is_stopping()) {
         rc = link->bus ? 0 : bus_open(config, &link->bus);
         if (rc == 0)

@@ -54,6 +54,7 @@ struct link {
 
     struct bus *bus;
     char local_id[64], remote_id[64]; /* of the clusters; the latter is "" until it responds */
+    char client_id[32];               /* equal for forwarders that can replace each other */
     struct store *store;
     struct topic *topics;         /* by name */
     struct partition *partitions; /* of all topics; the one that has sent last is last */
@@ -90,7 +91,7 @@ int link_open_consumer(
 int link_open_producer(
     const struct link *link, const char *suffix, int timeout_ms, struct bus_producer **producer);
 
-/** Sets `bus` and `local_id`. Blocks: while busd is down, unless a stop is requested. */
+/** Sets `bus`, `local_id` and `client_id`. Blocks: while busd is down, until a stop. */
 int link_connect(struct link *link, const char *socket);
 
 /**

@@ -280,10 +280,23 @@ remote_close(struct link *link)
     link->remote_id[0] = '\0';
 }
 
+/* librdkafka continues with a new cluster at the same address, but loops are recognized by id. */
+static void
+serve_client(struct link *link, struct kafka *k)
+{
+    char id[sizeof link->remote_id];
+    rd_kafka_poll(k->client, 0);
+    if (*link->remote_id && kafka_find_cluster(k, id, sizeof id) &&
+        strcmp(id, link->remote_id) != 0) {
+        trace(TRACE_WARNING, "%s is now another cluster: connecting again", link->address);
+        link->remote->must_reconnect = true;
+    }
+}
+
 void
 remote_poll(struct link *link, struct kafka *k)
 {
-    rd_kafka_poll(k->client, 0);
+    serve_client(link, k);
     link->remote->needs_probe |= *k->error != '\0';
     k->error[0] = '\0';
 }
@@ -336,9 +349,9 @@ remote_serve(struct link *link)
     }
     if (!*link->remote_id)
         return await_cluster(link);
+    serve_client(link, r->control);
     if (r->must_reconnect || has_lost_contact(link, now_ms))
         return REMOTE_RECONNECT;
-    rd_kafka_poll(r->control->client, 0);
     /* With --from, the refresh of the topics comes first, and serves as the probe. */
     int64_t interval_ms = *link->outage                          ? RETRY_MS_MIN
                           : r->needs_probe || *r->control->error ? PROBE_MS_MIN

@@ -38,6 +38,21 @@ add_hold(struct link_status *s, const struct hold *hold)
         snprintf(s->problems[LINK_STUCK], LINK_PROBLEM_BYTES, "%s", hold->problem);
 }
 
+/* A forwarder that waits for the link cannot report, so the owner does it. */
+static void
+add_other_forwarders(struct link_status *s, const struct link *link)
+{
+    static const struct hold conflict = {.failures = 1,
+        .problem = "a forwarder with other arguments waits for this link: give it its own --name"};
+    struct bus_groups *groups = NULL;
+    struct bus_member_state member;
+    int rc = bus_groups_fetch(link->bus, link->name, &groups);
+    for (size_t i = 0; rc == 0 && bus_groups_member(groups, 0, i, &member) == 0; i++)
+        if (strcmp(member.client_id, link->client_id) != 0)
+            add_hold(s, &conflict);
+    bus_groups_free(&groups);
+}
+
 static void
 add_topics(struct link_status *s, const struct link *link)
 {
@@ -108,6 +123,7 @@ status_report(struct reporter *reporter, const struct link *link)
     struct bus_commit_change change = {.topic = link->name, .metadata = text};
     if (!bus_connected(link->bus))
         return;
+    add_other_forwarders(&status, link);
     /* At the end of the topic, the offset adds nothing to the group's lag. */
     if (bus_offset_find(link->bus, link->name, 0, BUS_OFFSET_END, &change.offset, NULL) < 0)
         change.offset = reporter->offset;

@@ -2,6 +2,7 @@
 """shmbus-forward continues, or reports why it cannot, when a log or a position changes under it."""
 
 import json
+import shutil
 import signal
 import time
 
@@ -121,11 +122,45 @@ def largest_reset():
         expect(link.edge, "t", "ab")
 
 
+def shared_name(direction):
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t", "other")
+        send(source, "t", "a")
+        link.forward(direction, "t")
+        expect(target, "t", "a")
+        link.forward(direction, "t").wait_for_line("another forwarder runs this link")
+        second = link.forward(direction, "other")
+        link.wait_health("link_stuck", "its own --name")
+        assert second.stop() == 0
+        link.edge.wait_problem("link_stuck", present=False)
+
+
+def replaced_cluster():
+    with forwarding.link() as link:
+        create(link.edge, "t")
+        send(link.edge, "t", "a")
+        forwarder = link.forward("--to", "t", properties=REFRESH)
+        link.wait_lag(t=0)
+        forwarder.signal(signal.SIGSTOP)  # or a rejected login would start a new session
+        link.center.stop()
+        shutil.rmtree(link.center.data)
+        link.start_center()
+        forwarder.signal(signal.SIGCONT)
+        forwarder.until(lambda _: "is now another cluster" in forwarder.err(), "a new session")
+        cluster = link.center.json("status")[0]["cluster_id"]
+        loop = {"value": "loop", "headers": [{"key": "shmbus.origin", "value": f"{cluster}/t"}]}
+        send(link.edge, "t", map(json.dumps, (loop, {"value": "b"})), "-J")
+        expect(link.center, "t", "b")
+
+
 for way in "--to", "--from":
+    forwarding.run(f"{way}: two links with one name are reported", shared_name, way)
     forwarding.run(f"{way}: a skipped record stays skipped", skipped_record_is_newest, way)
     forwarding.run(f"{way}: a corrupt record is reported", corrupt_record, way)
     forwarding.run(f"{way}: a topic is recreated between two refreshes", recreated_unseen, way)
     forwarding.run(f"{way}: a record that waits is deleted with its topic", deleted_while_held, way)
 forwarding.run("the transaction of a deleted partition delays no other", doubt_of_deleted_partition)
 forwarding.run("no offset of the remote group makes a position invalid", largest_reset)
+forwarding.run("a loop through a new cluster at the old address is cut", replaced_cluster)
 tap.done()
