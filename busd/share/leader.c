@@ -64,6 +64,7 @@ struct share_leader {
     struct share_partition state; /* empty unless it is LOADED */
     struct share_charge memory;   /* of the state */
     int64_t log_start_offset;
+    int64_t progress_ms;   /* of the last fetch or acknowledgement below the limit of locks */
     bool awaits_age_clock; /* it could still leap when last read */
     int64_t report_expiry_until_ms, report_drop_until_ms;
     int32_t awaited_workers; /* of the previous load, until grace_end_ms; S6 */
@@ -260,6 +261,7 @@ complete_load(struct share_leader *l)
     l->awaited_workers = l->state.workers;
     l->grace_end_ms = l->awaited_workers > 0 ? now_ms(l) + SHARE_GRACE_MS : 0;
     l->token = l->call.response.token;
+    l->progress_ms = now_ms(l);
     l->log_start_offset = bounds.start_offset;
     return 0;
 }
@@ -624,18 +626,6 @@ share_leaders_prepare_stop(struct share_leaders *leaders)
     return is_done;
 }
 
-/** Reads the offsets of a partition that this broker leads, without keeping its log open. */
-static int
-read_offsets(
-    const struct share_deps *deps, const struct share_key *key, struct partition_stats *log)
-{
-    const struct metadata_image *image = &deps->controller->image;
-    if (share_find_leader(deps, key) != image->local_node)
-        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "this broker does not lead the partition");
-    return log_cache_stats(
-        deps->cache, image_find_topic_by_id(image, &key->topic_id), key->partition, log);
-}
-
 void
 share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
     const struct peer_call_request *request)
@@ -643,7 +633,7 @@ share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
     const struct share_key key = {request->group_id, request->topic_id, request->partition};
     struct share_leader *l = find_leader(leaders, &key);
     struct partition_stats log = {0};
-    int rc = read_offsets(leaders->deps, &key, &log);
+    int rc = share_read_offsets(leaders->deps, &key, &log);
     struct peer_call_response response = {.start_offset = log.start_offset,
         .end_offset = log.high_watermark,
         .is_loaded = l && l->phase == LOADED,
@@ -659,15 +649,26 @@ share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
     peer_call_respond(leaders->calls, caller, rc, &response);
 }
 
-/** Returns true if an abandoned record waits, and all workers were silent for a lock's duration. */
+static bool
+is_at_lock_limit(const struct share_leader *l, const struct share_config *config)
+{
+    return l->state.counts[SHARE_ACQUIRED] >= config->acquired_max;
+}
+
+/** Returns true if records wait for workers that have made no progress for a lock's duration. */
 static bool
 is_stalled(const struct share_leader *l)
 {
-    int64_t since_ms = now_ms(l) - config_of(l).lock_ms;
-    for (const struct share_handle *h = l->handles; h; h = h->next)
-        if (h->worker.active_ms > since_ms)
-            return false;
-    for (size_t i = 0; l->handles && i < l->state.range_count; i++)
+    const struct share_config config = config_of(l);
+    struct partition_stats log = {0};
+    if (!l->handles || now_ms(l) - l->progress_ms < config.lock_ms)
+        return false;
+    if (is_at_lock_limit(l, &config))
+        return l->state.counts[SHARE_AVAILABLE] > 0 ||
+               (share_read_offsets(l->table->deps, &l->key, &log) == 0 &&
+                   l->state.next < log.high_watermark);
+    /* Without an abandoned record, the application may just have paused. */
+    for (size_t i = 0; i < l->state.range_count; i++)
         if (l->state.ranges[i].state == SHARE_AVAILABLE && l->state.ranges[i].deaths > 0)
             return true;
     return false;
@@ -893,6 +894,8 @@ share_acquire(struct share_handle *handle, struct cached_log *log,
     if (rc < 0)
         return rc;
     trim(l, &bounds);
+    if (!is_at_lock_limit(l, &scan.config))
+        l->progress_ms = acquisition->now_ms;
     struct log_read_options options = *limits;
     options.offset = share_partition_peek(&l->state, &scan.config);
     options.on_batch = acquire_batch;
@@ -963,6 +966,8 @@ share_acknowledge(struct share_handle *handle, struct share_ack *items, size_t c
     if (rc < 0)
         return rc;
     share_holder_add_acks(&handle->worker, &acks, is_slowed(handle), now_ms(l));
+    if (!is_at_lock_limit(l, &config))
+        l->progress_ms = now_ms(l);
     for (size_t i = 0; i < count; i++)
         if (items[i].type != SHARE_ACK_RENEW) {
             handle->ack_serial = l->sent_serial + 1;

@@ -9,7 +9,9 @@
 #include "metadata/group_settings.h"
 #include "partition/aborted_list.h"
 #include "partition/log_cache.h"
+#include "partition/topic_stats.h"
 #include "protocol/messages.h"
+#include "share/stats.h"
 
 #include <stdlib.h>
 
@@ -124,4 +126,15 @@ share_describe_log(const struct share_deps *deps, const struct share_key *key, i
             return;
         }
     }
+}
+
+int
+share_read_offsets(
+    const struct share_deps *deps, const struct share_key *key, struct partition_stats *log)
+{
+    const struct metadata_image *image = &deps->controller->image;
+    if (share_find_leader(deps, key) != image->local_node)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "this broker does not lead the partition");
+    return log_cache_stats(
+        deps->cache, image_find_topic_by_id(image, &key->topic_id), key->partition, log);
 }

@@ -32,4 +32,10 @@ int share_read(const struct share_deps *deps, const struct share_key *key, struc
 void share_describe_log(const struct share_deps *deps, const struct share_key *key, int64_t offset,
     struct peer_call_response *response);
 
+struct partition_stats;
+
+/** Reads the offsets of a partition that this broker leads, without keeping its log open. */
+int share_read_offsets(
+    const struct share_deps *deps, const struct share_key *key, struct partition_stats *log);
+
 #endif

@@ -117,7 +117,9 @@ health_check_queues(struct survey *s)
         "queues without workers, whose jobs are kept beyond retention.ms",
         health_warning("queue_overdue", "start a worker, or run '" BUSCTL " queue delete'"));
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_STALLED],
-        "queues in which a job has lost its worker, and no worker polls",
-        health_warning("queue_stalled", "restart the workers that hang, or add workers"));
+        "queues whose workers take no waiting jobs",
+        health_warning("queue_workers_stuck",
+            "restart the workers that hang, and check that they acknowledge each job; "
+            "otherwise add workers, or raise share.partition.max.record.locks"));
     check_dead_letters(s);
 }

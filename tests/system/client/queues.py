@@ -358,9 +358,20 @@ def hung_worker(bus):
     with Queue(bus, "share.record.lock.duration.ms=500") as queue:
         queue.send("a")
         queue.worker("max.job.duration.ms=0").take()
-        bus.wait_problem("queue_stalled")
+        bus.wait_problem("queue_workers_stuck")
         queue.worker().take()
-        bus.wait_problem("queue_stalled", present=False)
+        bus.wait_problem("queue_workers_stuck", present=False)
+
+
+def unacknowledged_jobs(bus):
+    limits = "share.record.lock.duration.ms=3000", "share.partition.max.record.locks=100"
+    with Queue(bus, *limits) as queue:
+        queue.send(texts(101))
+        worker = queue.worker()
+        worker.take(100)
+        bus.wait_problem("queue_workers_stuck")
+        assert worker.call("close") == "OK"
+        bus.wait_problem("queue_workers_stuck", present=False)
 
 
 def late_claim(bus):
@@ -625,6 +636,7 @@ with harness.Bus(settings=harness.SMALL_SEGMENTS) as one:
     tap.run("and when busd is stopped", restart, one, one.stop)
     tap.run("a clean stop repeats no accepted job", clean_stop, one)
     tap.run("health reports a queue whose workers hang", hung_worker, one)
+    tap.run("and one whose workers acknowledge nothing", unacknowledged_jobs, one)
     tap.run("a late claim fails only for the job that another worker has", late_claim, one)
 tap.run("delays cost few bytes, and outlast compaction and a wrong clock", many_delays)
 with cluster.Cluster(3, settings={"cluster.auto.rebalance": "false"}) as three:
