@@ -224,19 +224,62 @@ check_group(const struct queue *q)
 }
 
 int
+queue_check_name(const char *queue)
+{
+    if (!strpbrk(queue, ", \t\r\n"))
+        return 0;
+    return err_set(BUS_ERR_INVALID_GROUP_ID,
+        "invalid queue name '%s': retention.queues cannot list it, so waiting jobs would expire: "
+        "choose a name without commas and white space",
+        queue);
+}
+
+static int
+check_cleanup_policy(const struct queue *q, const char *policy)
+{
+    if (!policy || !strstr(policy, "compact"))
+        return 0;
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "queue %s cannot use topic %s: compaction would delete waiting jobs: set "
+        "cleanup.policy=delete",
+        q->name, q->topic);
+}
+
+/** Creates the topic of the jobs unless it exists. Rejects a compacted one. */
+static int
+ensure_job_topic(const struct queue *q, struct bus_setting *selected)
+{
+    static const char policy[] = "cleanup.policy";
+    size_t count = select_settings(q, false, selected);
+    int rc = 0;
+    for (size_t i = 0; rc == 0 && i < count; i++)
+        if (strcmp(selected[i].name, policy) == 0)
+            rc = check_cleanup_policy(q, selected[i].value);
+    if (rc == 0)
+        rc = bus_topic_ensure(
+            q->bus, q->topic, q->partitions, q->replication_factor, selected, count);
+    struct bus_settings *current;
+    if (rc < 0 || (rc = bus_settings_fetch(q->bus, q->topic, &current)) < 0)
+        return rc;
+    rc = check_cleanup_policy(q, find_value(current, policy, BUS_SETTING_DEFAULT));
+    bus_settings_free(&current);
+    return rc;
+}
+
+int
 bus_queue_ensure(struct bus *bus, const char *queue, const char *topic, int32_t partitions,
     int32_t replication_factor, const struct bus_setting *settings, size_t setting_count)
 {
     const struct queue q = {
         bus, queue, topic ? topic : queue, partitions, replication_factor, settings, setting_count};
-    int created = check_group(&q);
+    int rc = queue_check_name(queue);
+    int created = rc < 0 ? rc : check_group(&q);
     if (created < 0)
         return created;
     struct bus_setting *selected = calloc(setting_count + 1, sizeof *selected);
     if (!selected)
         return err_no_memory();
-    int rc = bus_topic_ensure(bus, q.topic, partitions, replication_factor, selected,
-        select_settings(&q, false, selected));
+    rc = ensure_job_topic(&q, selected);
     if (rc >= 0)
         rc = configure_group(&q, selected);
     free(selected);

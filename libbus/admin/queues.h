@@ -6,6 +6,9 @@
 
 #include <bus/client.h>
 
+/** Returns 0, or INVALID_GROUP_ID if no queue may have this name. Thread: any. Blocks: no. */
+int queue_check_name(const char *queue);
+
 /**
  * Creates the topic QUEUE.dead for the jobs of `topic`, unless it exists. Returns like
  * bus_topic_ensure(). Thread: any. Blocks: like that function.

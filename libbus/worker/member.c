@@ -318,6 +318,8 @@ share_member_new(struct bus *bus, const struct settings *settings, const char *c
     snprintf(created->id, sizeof created->id, "%016" PRIx64 "%016" PRIx64, random[0], random[1]);
     arena_init(&created->arena, SUBSCRIPTION_BYTES_MAX);
     int rc = copy_topics(created, topics, count);
+    if (rc == 0 && created->purpose == SHARE_PURPOSE_QUEUE)
+        rc = queue_check_name(settings->group_id);
     if (rc < 0)
         share_member_free(created);
     else

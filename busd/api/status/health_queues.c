@@ -77,6 +77,21 @@ check_dead_letters(struct survey *s)
                                        " queue retry', or delete those records"));
 }
 
+static void
+check_compaction(struct survey *s)
+{
+    struct subjects subjects = {0};
+    for (size_t i = 0; i < s->image->topic_count; i++) {
+        const struct topic_image *topic = image_topic_at(s->image, i);
+        if (*settings_text(&topic->settings, TOPIC_RETENTION_QUEUES) &&
+            settings_list_has(&topic->settings, TOPIC_CLEANUP_POLICY, "compact") &&
+            viewer_sees_topic(&s->viewer, topic))
+            subjects_add(&subjects, "%s", topic->name);
+    }
+    survey_add_subjects(s, &subjects, "topics of queues in which compaction deletes waiting jobs",
+        health_warning("queue_compacted", "set cleanup.policy=delete on the topic"));
+}
+
 void
 health_check_queues(struct survey *s)
 {
@@ -122,4 +137,5 @@ health_check_queues(struct survey *s)
             "restart the workers that hang, and check that they acknowledge each job; "
             "otherwise add workers, or raise share.partition.max.record.locks"));
     check_dead_letters(s);
+    check_compaction(s);
 }

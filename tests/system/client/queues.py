@@ -281,6 +281,19 @@ def compacted_topic(bus):
         assert worker.call("commit") == worker.call("close") == "OK"
         queue.send(["d:7"], "-k", ":")
         assert summary(queue.worker().take()) == [("7", 1)]
+        bus.wait_problem("queue_compacted")
+        for arguments in [queue.name], ["absent", "-c", "cleanup.policy=compact,delete"]:
+            done = bus.busctl("queue", "create", *arguments, check=False)
+            harness.expect_failure(done, 1, "compaction would delete")
+        assert "absent" not in bus.busctl("topic", "list").stdout
+        bus.busctl("topic", "alter", queue.name, "-c", "cleanup.policy=delete")
+        bus.wait_problem("queue_compacted", present=False)
+
+
+def invalid_names(bus):
+    for command in ("queue", "create", "a b"), ("work", "a,b"):
+        done = bus.busctl(*command, "-t", "jobs", check=False)
+        harness.expect_failure(done, 1, "invalid queue name")
 
 
 def undecodable_batch(bus):
@@ -406,12 +419,12 @@ def automatic_renewal(bus):
 def defaults(bus):
     bus.busctl("topic", "create", "plain")
     bus.busctl("produce", "plain", stdin="a\n")
-    bus.busctl("config", "set", "-g", "my jobs", "share.delivery.count.limit=2")
+    bus.busctl("config", "set", "-g", "my:jobs", "share.delivery.count.limit=2")
     before = time.monotonic()
-    bus.busctl("work", "-c", 2, "-t", "plain", "my jobs", "--", "false")
+    bus.busctl("work", "-c", 2, "-t", "plain", "my:jobs", "--", "false")
     assert time.monotonic() - before >= 1
     assert bus.busctl("consume", "-o", "beginning", "-c", 1, "my_jobs.dead").stdout == "a\n"
-    settings = {row["name"]: row["value"] for row in bus.json("config", "list", "-g", "my jobs")}
+    settings = {row["name"]: row["value"] for row in bus.json("config", "list", "-g", "my:jobs")}
     assert settings["share.isolation.level"] == "read_committed", settings
 
 
@@ -620,6 +633,7 @@ with harness.Bus(settings=harness.SMALL_SEGMENTS) as one:
     tap.run("a poison record goes to the dead-letter topic alone", poison_record, one)
     tap.run("compressed batches, and jobs of earlier segments", batches_and_segments, one)
     tap.run("a compacted topic", compacted_topic, one)
+    tap.run("a name that retention.queues cannot list is rejected", invalid_names, one)
     tap.run("only a batch that cannot be decoded counts as delivered", undecodable_batch, one)
     tap.run("a topic that appears, grows and is created again", changing_topic, one)
     tap.run("wrong calls, and a group of another type", mistakes, one)
