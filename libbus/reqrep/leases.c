@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/math.h"
 #include "process/thread.h"
+#include "producer/producer.h"
 #include "reqrep/replies.h"
 
 enum {
@@ -47,6 +48,27 @@ find_waiting_offset(struct bus_requester *self, int32_t index, int64_t now_ns)
     return partition->next_offset;
 }
 
+/*
+ * Gives the requests before `start_offset` a timeout if they have none. They may still be running,
+ * but no other server can take over if theirs dies. `lock` held.
+ */
+static void
+limit_deleted_requests(struct bus_requester *self, int32_t index, int64_t start_offset)
+{
+    for (struct pending *each = in_flight_oldest(&self->table); each; each = each->hh.next) {
+        if (each->partition != index)
+            continue;
+        if (each->offset >= start_offset)
+            break;
+        if (each->timeout_ms >= 0)
+            continue;
+        each->timeout_ms = (int)min_i64(self->producer->settings.max_job_duration_ms, INT32_MAX);
+        heap_set(&self->table.deadlines, &each->deadline,
+            clock_mono_ns() + each->timeout_ms * NS_PER_MS);
+        bus_wakeup(self->consumer);
+    }
+}
+
 /* Returns true if the log has deleted records since the last renewal. */
 static bool
 renew_requests(struct bus_requester *self, int32_t index)
@@ -58,8 +80,10 @@ renew_requests(struct bus_requester *self, int32_t index)
     pthread_mutex_unlock(&self->lock);
     int rc = set_lease(self, self->service, index, offset, &status);
     pthread_mutex_lock(&self->lock);
-    if (status.end_offset < before.end_offset) /* the log was truncated or recreated */
+    bool is_truncated = status.end_offset < before.end_offset; /* or recreated */
+    if (is_truncated)
         *partition = (struct request_partition){0};
+    limit_deleted_requests(self, index, is_truncated ? INT64_MAX : status.start_offset);
     partition->status = status;
     if (rc == 0)
         partition->next_offset = max_i64(partition->next_offset, status.end_offset);

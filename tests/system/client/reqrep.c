@@ -298,6 +298,32 @@ stopped(void)
     CHECK(next_result(requester).error == -BUS_ERR_TIMED_OUT && strstr(bus_error(), "was deleted"));
 }
 
+/* The server never replies to a request that later ones overwrite, or whose topic is replaced. */
+static void
+abandoned(void)
+{
+    struct bus_requester *patient;
+    struct bus_config *config = config_new("max.job.duration.ms", "1");
+    CHECK(bus_requester_open(client, config, service, &patient) == 0);
+    bus_config_free(&config);
+    CHECK(bus_request_start(patient, &hello, -1) > 0);
+    next_request();
+    for (int i = 0; i < BURST; i++) {
+        CHECK(bus_request_start(requester, &large, -1) > 0);
+        struct bus_record request = next_request();
+        CHECK(bus_reply(responder, &request, &hello) == 0 && next_result(requester).error == 0);
+    }
+    CHECK(next_result(patient).error == -BUS_ERR_TIMED_OUT);
+    CHECK(bus_request_start(patient, &hello, -1) > 0);
+    next_request();
+    bus_consumer_close(&consumer);
+    CHECK(bus_topic_delete(server, service) == 0);
+    CHECK(bus_responder_close(&responder, WAIT_MS) == 0);
+    CHECK(bus_responder_open(server, NULL, service, &responder) == 0);
+    CHECK(next_result(patient).error == -BUS_ERR_TIMED_OUT);
+    bus_requester_close(&patient);
+}
+
 static int
 reply_to(const char *topic, const void *partition, size_t partition_size)
 {
@@ -371,6 +397,7 @@ main(int argc, char **argv)
         {"bursts", bursts},
         {"full_buffer", full_buffer},
         {"stopped", stopped},
+        {"abandoned", abandoned},
         {"reply_topics", reply_topics},
     };
     size_t i = 0;

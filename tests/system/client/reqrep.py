@@ -153,6 +153,7 @@ with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"}) as brokers
         tap.run(f"no responders, {where}", run, "no_responders", a, broker)
     tap.run("a stopped requester delays others briefly, and gets an error", stopped_requester, a)
     tap.run("a long request neither stops the others nor counts as lost", long_request, a)
+    tap.run("a deleted request ends even without a timeout", run, "abandoned", a, a)
     tap.run("deadlines follow the leader's clock", clocks, a, b)
     tap.run("a quiet service takes less than a megabyte", quiet_service, a)
     tap.run("only the topics of a service have leases", lease_needs_service, a)
