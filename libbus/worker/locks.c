@@ -112,7 +112,7 @@ locks_suspend(
     worker_partition_drop_unread(context, partition);
     partition->must_claim = partition->was_fetched;
     partition->request = NOT_LISTED;
-    counter_add(&context->readers->lost_sessions, partition->is_listed);
+    counter_add(&context->readers->lost_sessions, partition->is_listed || partition->was_fetched);
     partition->is_listed = partition->is_unconfirmed = false;
     worker_wake_thread(context);
 }

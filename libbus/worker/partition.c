@@ -69,6 +69,9 @@ worker_partition_add_unread(struct worker_context *context, struct worker_partit
     if (acquired->location)
         context->local_node = partition->leader;
     context->may_run_alone |= unread.runs_alone;
+    /* A new epoch ends all locks, also if the leader and its session stay. */
+    counter_add(&context->readers->lost_sessions, unread.leader_epoch != partition->leader_epoch);
+    partition->leader_epoch = unread.leader_epoch;
     partition->unread = unread;
     DL_APPEND(context->unread, partition);
     return 0;

@@ -36,6 +36,7 @@ struct worker_partition {
     struct uuid topic_id;
     int32_t index;
     int32_t leader;       /* -1: none, or the topic is deleted */
+    int32_t leader_epoch; /* of the last records; before those, of the first metadata */
     int32_t sole_replica; /* -1 if there are several */
 
     bool is_listed;      /* the leader's session is known to fetch it */

@@ -112,8 +112,10 @@ update_partition(struct worker_context *context, struct worker_partition *partit
         locks_lose_all(context, partition, "the topic was deleted");
     partition->leader = now ? now->leader_id : -1;
     partition->backoff_ms = partition->retry_ns = 0;
-    if (now)
+    if (now && !is_same) {
         partition->topic_id = found->topic_id;
+        partition->leader_epoch = now->leader_epoch;
+    }
 }
 
 static int

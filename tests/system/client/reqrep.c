@@ -235,6 +235,26 @@ answered_once(void)
     serve_in_order(&hello);
 }
 
+/* The group lacks the acceptance of request 1. The test starts a leader epoch during the stop. */
+static void
+new_epoch(void)
+{
+    struct bus_consumer *other = consumer;
+    consumer = NULL;
+    restart_server(WORKER, "workers");
+    CHECK(bus_request_start(requester, &hello, -1) > 0);
+    struct bus_record request = serve_in_order(&hello);
+    CHECK(bus_ack(consumer, &request, BUS_ACCEPT) == 0 && bus_commit_sync(consumer) == 0);
+    CHECK(bus_request_start(requester, &hello, -1) > 0);
+    CHECK(bus_poll(other, &request, 1, WAIT_MS) == 1 && request.offset == 1);
+    echo(&request);
+    CHECK(next_result(requester).error == 0);
+    bus_consumer_close(&other);
+    raise(SIGSTOP);
+    CHECK(bus_request_start(requester, &hello, -1) > 0);
+    CHECK(next_request().offset == 2);
+}
+
 /* No server reads before all requests are sent, and no requester before all replies are. */
 static void
 bursts(void)
@@ -394,6 +414,7 @@ main(int argc, char **argv)
         {"failures", failures},
         {"no_responders", no_responders},
         {"answered_once", answered_once},
+        {"new_epoch", new_epoch},
         {"bursts", bursts},
         {"full_buffer", full_buffer},
         {"stopped", stopped},

@@ -75,6 +75,14 @@ def stopped_requester(bus):
     assert client.wait() == 0, client.tail()
 
 
+def new_epoch(bus):
+    client = bus.spawn([PROGRAM, "new_epoch", "epoch", bus.socket, bus.socket], "epoch")
+    client.wait_stopped()
+    bus.busctl("topic", "alter", "epoch", "-r", 2)
+    client.signal(signal.SIGCONT)
+    assert client.wait() == 0, client.tail()
+
+
 def long_request(bus):
     gate = bus.directory / "gate"
     os.mkfifo(gate)
@@ -154,6 +162,7 @@ with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"}) as brokers
     tap.run("a stopped requester delays others briefly, and gets an error", stopped_requester, a)
     tap.run("a long request neither stops the others nor counts as lost", long_request, a)
     tap.run("a deleted request ends even without a timeout", run, "abandoned", a, a)
+    tap.run("a new leader epoch repeats no answered request", new_epoch, a)
     tap.run("deadlines follow the leader's clock", clocks, a, b)
     tap.run("a quiet service takes less than a megabyte", quiet_service, a)
     tap.run("only the topics of a service have leases", lease_needs_service, a)
