@@ -42,18 +42,20 @@ CLUSTER_PAUSE_S = 5  # between the jumps of a wait, for the same reason
 CLIENTS = 4  # of each kind in a round
 PADDING = b" " * 32000  # two rounds a year write more than the disk holds
 
+# The elections of a cluster lengthen its metadata log, which is cut after every 4096 entries.
+METADATA_LOG_BYTES = 2 * MIB if BROKERS > 1 else 0
 # By how much a figure may rise, besides a tenth.
 NOISE = {
     "disk": 8 * MIB,
     "log bytes": 96 * KIB,  # of compacted topics, until they are half dirty
     "files": 32,
     "LMDB": 256 * KIB,
+    "metadata log": METADATA_LOG_BYTES,
     "shared memory": MIB,
     "private memory": MIB,
     "descriptors": 10,
     "mappings": 64,  # the stacks of the flushers, which start on demand
-    # The elections of a cluster fill the history of the metadata, which keeps 1 MiB.
-    "bytes read at the start": 256 * KIB + (MIB if BROKERS > 1 else 0),
+    "bytes read at the start": 256 * KIB + METADATA_LOG_BYTES,
     "page faults at the start": 500,
 }
 
@@ -91,7 +93,8 @@ def usage(bus):
         "disk": allocated_bytes(files),
         "log bytes": sum(len(read_log(path)) for path in files if path.suffix == ".log"),
         "files": len(files),
-        "LMDB": allocated_bytes(path for path in files if path.suffix == ".mdb"),
+        "LMDB": allocated_bytes(bus.data.glob("meta/*.mdb")),
+        "metadata log": allocated_bytes(bus.data.glob("raft/*.mdb")),
         "shared memory": allocated_bytes(shared),
         "private memory": private_bytes(bus),
         "descriptors": len(os.listdir(proc(bus, "fd"))),
@@ -283,7 +286,6 @@ def ten_years():
         growth = lambda: grown(second, site.measure())
         harness.until(lambda: not growth(), "the figures of the second year", detail=growth)
         work = site.power_cut()
-        print("# history:", [path.stat().st_size for path in site.bus.data.glob("meta/history*")])
         print(f"# {dict(work)}; peak private memory: {site.peak_bytes / MIB:.1f} MiB")
         assert not grown(second, work), grown(second, work)
         assert site.peak_bytes <= PRIVATE_BYTES_MAX
