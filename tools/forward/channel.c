@@ -229,9 +229,11 @@ static int
 fail_channel(struct link *link, struct channel *c, int64_t now_ms)
 {
     int rc = 0, batches = c->batches;
+    bool has_timed_out = false;
     for (struct partition *p = link->partitions; p && rc >= 0; p = p->next) {
         if (p->batch.channel != c)
             continue;
+        has_timed_out |= is_overdue(link, p, now_ms);
         if (is_overdue(link, p, now_ms))
             err_set(BUS_ERR_TIMED_OUT,
                 "no response: check the partition's leader and its replicas, "
@@ -252,6 +254,10 @@ fail_channel(struct link *link, struct channel *c, int64_t now_ms)
     for (struct topic *t = link->topics; t && c->kind == CHANNEL_MAIN; t = t->hh.next)
         t->target_partitions = 0;
     close_channel(link, c);
+    /* An older producer may ask the silent broker for metadata, and blame a sound partition. */
+    struct channel *isolated = &link->channels->all[CHANNEL_ISOLATED];
+    if (has_timed_out && isolated->batches == 0)
+        close_channel(link, isolated);
     return rc;
 }
 

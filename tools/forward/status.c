@@ -73,7 +73,9 @@ add_topics(struct link_status *s, const struct link *link)
             int64_t lag = max_i64(max_i64(p->end_offset, p->read.offset) - p->position.offset, 0);
             s->lag += min_i64(lag, COUNT_MAX);
             has_records |= lag > 0;
-            add_hold(s, p->write_hold.failures > 0 ? &p->write_hold : &p->read_hold);
+            /* A failure of the whole topic explains an earlier one of its partition. */
+            const struct hold *cause = t->write_hold.failures > 0 ? &t->write_hold : &p->write_hold;
+            add_hold(s, p->write_hold.failures > 0 ? cause : &p->read_hold);
         }
         add_hold(s, has_records && t->write_hold.failures > 0 ? &t->write_hold : &t->read_hold);
     }
