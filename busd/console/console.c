@@ -88,10 +88,8 @@ peer_query_start(struct peer_query *call, struct console *console, int32_t node,
     if (!connection)
         return -BUS_ERR_BROKER_NOT_AVAILABLE;
     struct remote_client client;
-    const char *groups[API_GROUPS_MAX];
-    authorize_describe(console->api, session, &client);
-    for (int i = 0; i < client.group_count; i++)
-        groups[i] = client.groups[i];
+    if (authorize_describe(console->api, session, &client) < 0)
+        return -BUS_ERR_NO_MEMORY;
     struct peer_console_request message = *query;
     message.id = ++console->last_id;
     message.principal = authorize_principal(console->api, session);
@@ -100,10 +98,11 @@ peer_query_start(struct peer_query *call, struct console *console, int32_t node,
     message.is_sasl = session->listener && session->listener->sasl;
     message.is_self = client.is_self;
     message.is_admin = client.is_admin;
-    message.groups = groups;
+    message.groups = client.groups;
     message.groups_count = client.group_count;
     message.rights_epoch = console->api->deps.controller->image.rights_epoch;
     transport_send(transport_of(console), connection, PEER_CONSOLE_REQUEST, &message);
+    free(client.groups);
     *call = (struct peer_query){.console = console,
         .node = node,
         .id = message.id,
@@ -218,13 +217,11 @@ read_identity(struct remote_session *remote, const struct transport_event *event
         .client = {.node = event->node,
             .is_self = query->is_self,
             .is_admin = query->is_admin,
+            .groups = query->groups,
             .group_count = query->groups_count},
         .listener = {.sasl = query->is_sasl}};
     bool is_valid = strncmp(query->principal, "User:", strlen("User:")) == 0 &&
-                    copy_name(session->principal, sizeof session->principal, query->principal) &&
-                    query->groups_count <= API_GROUPS_MAX;
-    for (int32_t i = 0; is_valid && i < query->groups_count; i++)
-        is_valid = copy_name(remote->client.groups[i], ACCESS_GROUP_BYTES, query->groups[i]);
+                    copy_name(session->principal, sizeof session->principal, query->principal);
     if (is_valid)
         return 0;
     return err_set(

@@ -56,7 +56,7 @@ int console_run_view(struct console *console, struct view_run *run, struct sessi
 
 /**
  * Sends a query to broker `node` on behalf of `session`. The page will be appended to `out`, and
- * `task` woken. Returns VIEW_PENDING or BROKER_NOT_AVAILABLE.
+ * `task` woken. Returns VIEW_PENDING, NO_MEMORY or BROKER_NOT_AVAILABLE.
  */
 int peer_query_start(struct peer_query *call, struct console *console, int32_t node,
     struct session *session, const struct peer_console_request *query, struct task *task,

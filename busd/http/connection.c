@@ -384,5 +384,6 @@ http_connection_free(struct http_connection *c)
     tls_finish(&c->stream);
     task_fini(&c->timer);
     close(c->stream.fd);
+    free(c->session.groups);
     free(c);
 }

@@ -25,6 +25,7 @@
 #include "text/base64.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <strings.h>
 #include <sys/stat.h>
@@ -66,6 +67,7 @@ reset_session(struct http_connection *c)
         .port = c->server->endpoint.port,
         .loopback = c->server->is_loopback,
         .tls = c->server->tls != NULL};
+    free(c->session.groups);
     c->session = (struct session){.listener_kind = API_LISTENER_TCP,
         .uid = (uid_t)-1,
         .name = c->client.name,

@@ -767,6 +767,7 @@ connection_open(struct connection *c)
     metrics_add(rc < 0 ? METRIC_CONNECTIONS_REJECTED : METRIC_CONNECTIONS_ACCEPTED, 1);
     if (rc < 0) {
         close(c->stream.fd);
+        free(c->session.groups);
         free(c);
         return rc;
     }
@@ -774,7 +775,12 @@ connection_open(struct connection *c)
     c->reader.retain_bytes = KEPT_BYTES_MAX;
     connection_configure(c);
     link_connection(c);
-    rc = loop_fd_new(c->server->options.loop, c->stream.fd, on_ready, c, &c->watch);
+    /* A user with subordinate group ids can give each connection 256 KiB of groups. */
+    int64_t group_kib = c->session.group_count * (int64_t)sizeof(gid_t) / 1024;
+    if (group_kib > 0)
+        rc = resource_limit_charge(&c->limits, RESOURCE_BYTES, group_kib * 1024);
+    if (rc == 0)
+        rc = loop_fd_new(c->server->options.loop, c->stream.fd, on_ready, c, &c->watch);
     if (rc < 0)
         connection_free(c);
     else
@@ -789,6 +795,7 @@ close_and_release(struct connection *c)
     resource_limit_release_all(&c->limits);
     fair_share_release(&c->server->connection_share, &c->share);
     server_release_entity(c->server, c->entity);
+    free(c->session.groups);
     free(c);
 }
 

@@ -27,9 +27,8 @@ struct remote_connection {
 
 /* ---- at the origin --------------------------------------------------------------------------- */
 
-void
-remote_client_describe(
-    struct connection *c, struct client_names *names, struct peer_tunnel_open *message)
+int
+remote_client_describe(struct connection *c, struct peer_tunnel_open *message)
 {
     const struct api *api = c->server->options.api;
     struct session *session = &c->session;
@@ -44,17 +43,18 @@ remote_client_describe(
         message->account = session->account;
         message->is_tls = session->listener->tls;
         message->is_sasl = session->listener->sasl;
-        return;
+        return 0;
     }
-    authorize_describe(api, session, &names->client);
-    for (int i = 0; i < names->client.group_count; i++)
-        names->groups[i] = names->client.groups[i];
+    struct remote_client client;
+    if (authorize_describe(api, session, &client) < 0)
+        return -BUS_ERR_NO_MEMORY;
     message->principal = message->account = authorize_principal(api, session);
-    message->groups = names->groups;
-    message->groups_count = names->client.group_count;
-    message->is_self = names->client.is_self;
-    message->is_admin = names->client.is_admin;
+    message->groups = client.groups;
+    message->groups_count = client.group_count;
+    message->is_self = client.is_self;
+    message->is_admin = client.is_admin;
     message->pid = (int32_t)session->pid;
+    return 0;
 }
 
 void
@@ -105,6 +105,7 @@ static void
 fini_connection(struct connection *c)
 {
     free(((struct remote_connection *)c)->client.brokers);
+    free(((struct remote_connection *)c)->client.groups);
 }
 
 static const struct connection_kind libbus_kind = {
@@ -177,12 +178,27 @@ read_identity(struct remote_connection *remote, const struct peer_tunnel_open *m
     client->is_admin = message->is_admin;
     snprintf(c->name, sizeof c->name, "%.40s, pid %d on broker %d", session->principal,
         message->pid, client->node);
-    for (; client->group_count < message->groups_count; client->group_count++)
-        if (client->group_count == API_GROUPS_MAX ||
-            !copy_text(client->groups[client->group_count], sizeof client->groups[0],
-                message->groups[client->group_count]))
-            return false;
     return is_named;
+}
+
+static int
+copy_groups(struct remote_client *client, const struct peer_tunnel_open *message)
+{
+    if (message->is_tcp || message->groups_count <= 0)
+        return 0;
+    size_t bytes = 0;
+    for (int32_t i = 0; i < message->groups_count; i++)
+        bytes += sizeof(char *) + strlen(message->groups[i]) + 1;
+    client->groups = malloc(bytes);
+    if (!client->groups)
+        return err_no_memory();
+    client->group_count = message->groups_count;
+    char *next = (char *)(client->groups + client->group_count);
+    for (int i = 0; i < client->group_count; i++) {
+        client->groups[i] = next;
+        next = mempcpy(next, message->groups[i], strlen(message->groups[i]) + 1);
+    }
+    return 0;
 }
 
 int
@@ -200,6 +216,8 @@ remote_client_accept(struct server *server, int32_t node, const struct peer_tunn
         return err_set(BUS_ERR_INVALID_REQUEST, "broker %d sent an invalid client identity", node);
     }
     int rc = connection_open(c);
+    if (rc == 0 && (rc = copy_groups(&remote->client, message)) < 0)
+        connection_free(c);
     if (rc == 0)
         *connection = c;
     return rc;

@@ -17,18 +17,12 @@ struct server;
 
 /* ---- at the origin --------------------------------------------------------------------------- */
 
-/** Storage for the strings of a PeerTunnelOpen. */
-struct client_names {
-    struct remote_client client;
-    const char *groups[API_GROUPS_MAX];
-};
-
 /**
- * Fills in all of `message` but its id. It points into `names` and the connection. Blocks: to look
- * up the names of the user and the groups.
+ * Fills in a zeroed `message`, except for its id. The caller frees message->groups; the other
+ * strings belong to the connection. Returns 0 or NO_MEMORY. Blocks: to look up the names of the
+ * user and the groups.
  */
-void remote_client_describe(
-    struct connection *connection, struct client_names *names, struct peer_tunnel_open *message);
+int remote_client_describe(struct connection *connection, struct peer_tunnel_open *message);
 
 /** Storage for the entries of a PeerTunnelBrokers. */
 struct broker_list {

@@ -541,17 +541,19 @@ tunnel_start(struct connection *c, int32_t node)
     if (rc < 0)
         return rc;
     struct link *link = find_outbound_link(tunnels, node);
-    struct tunnel *t = tunnel_new(tunnels, link, ++tunnels->last_id);
-    if (!t)
+    struct peer_tunnel_open message = {.id = ++tunnels->last_id};
+    rc = remote_client_describe(c, &message);
+    struct tunnel *t = rc == 0 ? tunnel_new(tunnels, link, message.id) : NULL;
+    if (!t) {
+        free(message.groups);
         return -BUS_ERR_NO_MEMORY;
+    }
     t->connection = c;
     t->stream = &c->stream;
     t->watch = c->watch;
     c->tunnel = t;
-    struct peer_tunnel_open message = {.id = t->id};
-    struct client_names names;
-    remote_client_describe(c, &names, &message);
     transport_send(tunnels->transport, link->connection, PEER_TUNNEL_OPEN, &message);
+    free(message.groups);
     return 0;
 }
 

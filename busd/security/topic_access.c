@@ -7,7 +7,30 @@
 
 #include <assert.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
+
+static int
+compare_gids(const void *a, const void *b)
+{
+    const uint32_t *left = a, *right = b;
+    return (*left > *right) - (*left < *right);
+}
+
+void
+gids_sort(uint32_t *gids, size_t count)
+{
+    if (count > 1)
+        qsort(gids + 1, count - 1, sizeof *gids, compare_gids);
+}
+
+const uint32_t *
+gids_find(const uint32_t *gids, size_t count, uint32_t gid)
+{
+    if (count == 0)
+        return NULL;
+    return gids[0] == gid ? gids : bsearch(&gid, gids + 1, count - 1, sizeof gid, compare_gids);
+}
 
 static bool
 in_group(const struct access_client *client, const char *name, const struct user_resolver *resolver)
@@ -19,10 +42,7 @@ in_group(const struct access_client *client, const char *name, const struct user
     uint32_t gid;
     if (client->gid_count == 0 || !resolver->gid_of(resolver->context, name, &gid))
         return false;
-    for (size_t i = 0; i < client->gid_count; i++)
-        if (client->gids[i] == gid)
-            return true;
-    return false;
+    return gids_find(client->gids, client->gid_count, gid) != NULL;
 }
 
 static bool
@@ -86,4 +106,20 @@ topic_access_names_user(const struct settings *topic, const char *name)
            (settings_list_has(topic, TOPIC_ACCESS_DIRECT, item) ||
                settings_list_has(topic, TOPIC_ACCESS_WRITE, item) ||
                settings_list_has(topic, TOPIC_ACCESS_READ, item));
+}
+
+void
+topic_access_for_each_group(
+    const struct settings *topic, void (*visit)(void *context, const char *name), void *context)
+{
+    static const unsigned ids[] = {TOPIC_ACCESS_DIRECT, TOPIC_ACCESS_WRITE, TOPIC_ACCESS_READ};
+    for (size_t i = 0; i < sizeof ids / sizeof ids[0]; i++) {
+        for (const char *list = settings_text(topic, ids[i]); *list;) {
+            char name[ACCESS_NAME_BYTES_MAX + 1];
+            size_t n = strcspn(list, ",");
+            if (access_word_parse(list, n, name) == ACCESS_WORD_GROUP)
+                visit(context, name);
+            list += n + (list[n] == ',');
+        }
+    }
 }

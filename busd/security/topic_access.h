@@ -22,9 +22,9 @@ struct topic_access {
 /** The identity of a client. */
 struct access_client {
     uint32_t uid;
-    const uint32_t *gids; /* borrowed; primary group first */
+    const uint32_t *gids; /* borrowed; see gids_sort() */
     size_t gid_count;
-    const char (*group_names)[ACCESS_GROUP_BYTES]; /* borrowed; for a client on another host */
+    const char *const *group_names; /* borrowed; for a client on another host */
     size_t group_name_count;
     const char *name; /* name authenticated by other means than the uid, or NULL */
     bool is_self;     /* busd's own uid, root, or one of super.users */
@@ -38,10 +38,20 @@ struct user_resolver {
     bool (*name_of)(void *context, uint32_t uid, char *name, size_t bytes);
     /* Likewise for a group. */
     bool (*group_name_of)(void *context, uint32_t gid, char *name, size_t bytes);
-    /* Stores up to `max` groups of `uid`, and returns their number. If NULL, there are none. */
-    int (*groups_of)(void *context, uint32_t uid, uint32_t *gids, int max);
+    /* Allocates the groups of `uid`, and returns their number. If NULL, there are none. */
+    int (*groups_of)(void *context, uint32_t uid, uint32_t **gids);
     void *context;
 };
+
+/** Sorts the supplementary groups, which follow the primary one. A process can have 65536. */
+void gids_sort(uint32_t *gids, size_t count);
+
+/** Returns the element that equals `gid` in an array from gids_sort(), or NULL. */
+const uint32_t *gids_find(const uint32_t *gids, size_t count, uint32_t gid);
+
+/** Calls `visit` with the NAME of each item group:NAME in the access.* settings of a topic. */
+void topic_access_for_each_group(
+    const struct settings *topic, void (*visit)(void *context, const char *name), void *context);
 
 /** Returns the client's rights on the topic with these settings. Pure except for `resolver`. */
 struct topic_access topic_access_get(const struct settings *topic,

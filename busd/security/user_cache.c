@@ -6,6 +6,7 @@
 #include "base/clock.h"
 
 #include <grp.h>
+#include <limits.h>
 #include <pwd.h>
 #include <stdlib.h>
 #include <string.h>
@@ -111,18 +112,21 @@ group_name_of(void *context, uint32_t gid, char *name, size_t bytes)
 
 /** Looks up the groups of a uid. Not cached, so that a former member loses its rights at once. */
 static int
-groups_of(void *context, uint32_t uid, uint32_t *gids, int max)
+groups_of(void *context, uint32_t uid, uint32_t **gids)
 {
     struct passwd user, *found = NULL;
     char *buffer = malloc(ENTRY_BYTES_MAX);
     int count = 0;
     (void)context;
-    if (buffer && getpwuid_r(uid, &user, buffer, ENTRY_BYTES_MAX, &found) == 0 && found) {
-        count = max;
-        /* A list that is only too long also fails, but raises the count. */
-        if (getgrouplist(user.pw_name, user.pw_gid, gids, &count) < 0)
-            count = count > max ? max : 0;
+    *gids = malloc(NGROUPS_MAX * sizeof **gids);
+    if (*gids && buffer && getpwuid_r(uid, &user, buffer, ENTRY_BYTES_MAX, &found) == 0 && found) {
+        count = NGROUPS_MAX;
+        if (getgrouplist(user.pw_name, user.pw_gid, *gids, &count) < 0)
+            count = 0;
     }
+    uint32_t *smaller = realloc(*gids, ((size_t)count + 1) * sizeof **gids);
+    if (smaller)
+        *gids = smaller;
     free(buffer);
     return count;
 }

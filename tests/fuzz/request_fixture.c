@@ -149,14 +149,14 @@ init_session(struct fuzz_fixture *w, int index, uid_t uid, const char *name)
         .name = "PLAINTEXT://127.0.0.1:9092", .host = "127.0.0.1", .port = 9092, .loopback = true};
     struct fuzz_session *p = &w->sessions[index];
     bool local = uid != (uid_t)-1;
-    *p = (struct fuzz_session){.kick_fd = -1};
+    *p = (struct fuzz_session){.kick_fd = -1, .gid = uid};
     buf_init(&p->response.frame);
     resource_limit_init(&p->limits, name, NULL);
     p->session = (struct session){
         .ops = local ? &unix_ops : &kafka_ops,
         .listener_kind = local ? API_LISTENER_UNIX : API_LISTENER_TCP,
         .uid = uid,
-        .groups = {local ? uid : 0},
+        .groups = &p->gid,
         .group_count = local,
         .same_pid_namespace = local,
         .limits = &p->limits,

@@ -24,6 +24,7 @@ enum {
 
 struct fuzz_session {
     struct session session; /* must be first: the callbacks cast from it */
+    gid_t gid;
     struct resource_limit limits;
     struct encoded_response response; /* the latest one */
     int responses;                    /* since the request was sent */

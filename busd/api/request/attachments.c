@@ -162,17 +162,23 @@ attach_may_write(struct api *api, struct session *session, const struct topic_im
 
 enum { REVOKE_RETRY_MS = 1000 }; /* after a failure */
 
-static_assert((int)GRANT_GROUPS_MAX == (int)API_GROUPS_MAX, "a grant holds all groups");
+static const struct topic_image *
+find_topic(const struct api *api, const uint8_t *topic_id)
+{
+    struct uuid id;
+    memcpy(id.b, topic_id, sizeof id.b);
+    return image_find_topic_by_id(&api->deps.controller->image, &id);
+}
 
 int
 attach_record_grant(struct api *api, struct session *session, struct cached_log *log, bool writable)
 {
     if (session->uid == 0 || session->uid == api->deps.own_uid)
         return 0; /* they can open the files themselves */
-    struct grant grant = {
-        .uid = session->uid, .writable = writable, .group_count = (uint32_t)session->group_count};
-    for (int i = 0; i < session->group_count; i++)
-        grant.groups[i] = session->groups[i];
+    struct grant grant = {.uid = session->uid, .writable = writable};
+    /* A group that does not fit can only cause a needless revocation. */
+    grant.group_count = (uint32_t)authorize_select_groups(
+        api, session, find_topic(api, log->topic_id), grant.groups, GRANT_GROUPS_MAX);
     return log_add_grant(log->log, &grant);
 }
 
@@ -183,14 +189,6 @@ struct reauthorization {
     bool busy;   /* a revocation was postponed */
     bool failed; /* a revocation failed */
 };
-
-static const struct topic_image *
-find_topic(const struct api *api, const uint8_t *topic_id)
-{
-    struct uuid id;
-    memcpy(id.b, topic_id, sizeof id.b);
-    return image_find_topic_by_id(&api->deps.controller->image, &id);
-}
 
 static bool
 is_authorized(
@@ -246,13 +244,16 @@ reauthorize_grant(void *context, struct grants_key key, const struct grant *gran
         topic ? image_find_partition(topic, key.partition) : NULL;
     if (!partition || !image_has_local_replica(&state->api->deps.controller->image, partition))
         return false;
+    gid_t groups[GRANT_GROUPS_MAX];
     struct session session = {.listener_kind = API_LISTENER_UNIX,
         .uid = grant->uid,
+        .groups = groups,
         .same_pid_namespace = true,
         .address = "",
         .authenticated = true};
-    for (uint32_t i = 0; i < grant->group_count && i < API_GROUPS_MAX; i++)
+    for (uint32_t i = 0; i < grant->group_count && i < GRANT_GROUPS_MAX; i++)
         session.groups[session.group_count++] = grant->groups[i];
+    gids_sort(groups, (size_t)session.group_count);
     if (grant->uid != GRANT_UID_UNKNOWN &&
         is_authorized(state->api, &session, topic, grant->writable))
         return true;

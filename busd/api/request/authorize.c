@@ -13,6 +13,7 @@
 #include "security/topic_access.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 static const char user_prefix[] = "User:";
@@ -117,17 +118,21 @@ authorize_credentials(const struct api *api, struct session *session)
     };
 }
 
-bool
-authorize_is_member(const struct api *api, const struct session *session, const char *group)
+/** Returns the element of session->groups for a group's name, or NULL. */
+static const uint32_t *
+find_group(const struct api *api, const struct session *session, const char *group)
 {
     const struct user_resolver *names = api->deps.names;
     uint32_t gid;
     if (session->group_count == 0 || !names->gid_of(names->context, group, &gid))
-        return false;
-    for (int i = 0; i < session->group_count; i++)
-        if (session->groups[i] == gid)
-            return true;
-    return false;
+        return NULL;
+    return gids_find(session->groups, (size_t)session->group_count, gid);
+}
+
+bool
+authorize_is_member(const struct api *api, const struct session *session, const char *group)
+{
+    return find_group(api, session, group) != NULL;
 }
 
 bool
@@ -137,19 +142,80 @@ authorize_is_super(const struct api *api, struct session *session)
            (session->remote && session->remote->is_admin) || is_super_user(api, session);
 }
 
-void
+enum {
+    FEW_GROUPS = 32,               /* they fit wherever a client's groups are sent or stored */
+    DESCRIBED_GROUPS_MAX = 1024,   /* the lookup of each name blocks the event loop */
+    OLD_DESCRIBED_GROUPS_MAX = 64, /* a broker before METADATA_VERSION_LAYERS rejects more */
+};
+
+struct group_selection {
+    const struct api *api;
+    const struct session *session;
+    uint32_t *gids;
+    int count, max;
+};
+
+static void
+select_gid(struct group_selection *selection, uint32_t gid)
+{
+    for (int i = 0; i < selection->count; i++)
+        if (selection->gids[i] == gid)
+            return;
+    if (selection->count < selection->max)
+        selection->gids[selection->count++] = gid;
+}
+
+static void
+select_if_member(void *context, const char *name)
+{
+    struct group_selection *selection = context;
+    const uint32_t *gid = find_group(selection->api, selection->session, name);
+    if (gid)
+        select_gid(selection, *gid);
+}
+
+int
+authorize_select_groups(const struct api *api, const struct session *session,
+    const struct topic_image *topic, uint32_t *gids, int max)
+{
+    const struct metadata_image *image = &api->deps.controller->image;
+    struct group_selection selection = {.api = api, .session = session, .gids = gids, .max = max};
+    if (session->group_count > FEW_GROUPS) {
+        select_if_member(&selection, ADMIN_GROUP);
+        if (topic)
+            topic_access_for_each_group(&topic->settings, select_if_member, &selection);
+        else
+            for (size_t i = 0; (topic = image_topic_at(image, i)); i++)
+                topic_access_for_each_group(&topic->settings, select_if_member, &selection);
+    }
+    for (int i = 0; i < session->group_count && selection.count < max; i++)
+        select_gid(&selection, session->groups[i]);
+    return selection.count;
+}
+
+int
 authorize_describe(
     const struct api *api, const struct session *session, struct remote_client *client)
 {
     const struct user_resolver *names = api->deps.names;
+    uint32_t gids[DESCRIBED_GROUPS_MAX];
+    bool is_upgraded = api->deps.controller->image.version >= METADATA_VERSION_LAYERS;
+    int count = authorize_select_groups(
+        api, session, NULL, gids, is_upgraded ? DESCRIBED_GROUPS_MAX : OLD_DESCRIBED_GROUPS_MAX);
     *client = (struct remote_client){.is_self = is_root_or_self(api, session),
         .is_admin = authorize_is_member(api, session, ADMIN_GROUP),
-        .group_count = session->group_count};
-    for (int i = 0; i < session->group_count; i++)
-        if (!names->group_name_of || !names->group_name_of(names->context, session->groups[i],
-                                         client->groups[i], sizeof client->groups[i]))
-            snprintf(
-                client->groups[i], sizeof client->groups[i], "%u", (unsigned)session->groups[i]);
+        .group_count = count,
+        .groups = calloc((size_t)count + 1, sizeof(char *) + ACCESS_GROUP_BYTES)};
+    if (!client->groups)
+        return err_no_memory();
+    char *name = (char *)(client->groups + count);
+    for (int i = 0; i < count; i++, name += ACCESS_GROUP_BYTES) {
+        if (!names->group_name_of ||
+            !names->group_name_of(names->context, gids[i], name, ACCESS_GROUP_BYTES))
+            snprintf(name, ACCESS_GROUP_BYTES, "%u", (unsigned)gids[i]);
+        client->groups[i] = name;
+    }
+    return 0;
 }
 
 void
@@ -157,8 +223,8 @@ authorize_load_groups(const struct api *api, struct session *session)
 {
     const struct user_resolver *names = api->deps.names;
     if (names->groups_of)
-        session->group_count =
-            names->groups_of(names->context, session->uid, session->groups, API_GROUPS_MAX);
+        session->group_count = names->groups_of(names->context, session->uid, &session->groups);
+    gids_sort(session->groups, (size_t)session->group_count);
 }
 
 const struct socket_owner *
@@ -171,6 +237,7 @@ authorize_socket_owner(const struct api *api, struct session *session)
     authorize_load_groups(api, &user);
     snprintf(owner->principal, sizeof owner->principal, "%s", authorize_principal(api, &user));
     owner->is_admin = is_root_or_self(api, &user) || authorize_is_member(api, &user, ADMIN_GROUP);
+    free(user.groups);
     return owner;
 }
 

@@ -61,13 +61,24 @@ int authorize_check_login(const struct api *api, const struct session *session);
 bool authorize_is_super(const struct api *api, struct session *session);
 
 /**
- * Describes a client of the Unix socket for another broker. A group without a name is called by its
- * number, as a user is. Blocks: to look up the groups.
+ * Copies up to `max` of the session's groups to `gids`, and returns their number. Of a long list,
+ * those come first that give rights to `topic`, or to any topic if that is NULL.
  */
-void authorize_describe(
+int authorize_select_groups(const struct api *api, const struct session *session,
+    const struct topic_image *topic, uint32_t *gids, int max);
+
+/**
+ * Describes a client of the Unix socket for another broker. A group without a name is called by its
+ * number, as a user is. The caller frees client->groups. Returns 0 or NO_MEMORY. Blocks: to look up
+ * the groups.
+ */
+int authorize_describe(
     const struct api *api, const struct session *session, struct remote_client *client);
 
-/** Fills in the groups of the session's uid from the user database. Blocks: for the lookup. */
+/**
+ * Fills in the groups of the session's uid from the user database. The caller frees them. Blocks:
+ * for the lookup.
+ */
 void authorize_load_groups(const struct api *api, struct session *session);
 
 /**

@@ -19,11 +19,18 @@
 #include <stdlib.h>
 #include <string.h>
 
+enum {
+    STORED_GROUPS_MAX = 256,
+    STORED_GROUPS_BYTES = SETTING_TEXT_BYTES_MAX - 512, /* leaves room for the other fields */
+};
+
 /** The session of a client that may have disconnected, and what that session borrows. */
 struct stored_client {
     struct session session;
     struct listener_info listener;
     struct remote_client remote;
+    const char *names[STORED_GROUPS_MAX];
+    gid_t gids[STORED_GROUPS_MAX];
     char text[SETTING_TEXT_BYTES_MAX];
 };
 
@@ -36,14 +43,18 @@ dead_letter_format_user(struct api_request *r)
     if (session->remote) {
         client = *session->remote;
     } else {
-        authorize_describe(r->api, session, &client);
+        if (authorize_describe(r->api, session, &client) < 0)
+            return NULL;
         client.node = request_cluster(r)->local_node;
     }
-    char groups[sizeof client.groups + 1] = "";
+    char groups[STORED_GROUPS_BYTES] = "";
     size_t used = 0;
-    for (int i = 0; i < client.group_count; i++)
-        if (!strpbrk(client.groups[i], ",;"))
+    /* The groups that give rights come first. */
+    for (int i = 0; i < client.group_count && i < STORED_GROUPS_MAX; i++)
+        if (!strpbrk(client.groups[i], ",;") && used + strlen(client.groups[i]) + 1 < sizeof groups)
             used += (size_t)snprintf(groups + used, sizeof groups - used, "%s,", client.groups[i]);
+    if (!session->remote)
+        free(client.groups);
     return arena_format(&r->arena, "%d;%s%s%s%s;%s;%s;%s", client.node,
         session->listener_kind == API_LISTENER_UNIX ? "unix" : "tcp",
         listener && listener->loopback ? "+loopback" : "", listener && listener->tls ? "+tls" : "",
@@ -61,9 +72,11 @@ resolve_ids(const struct user_resolver *names, struct stored_client *client)
         return;
     session->uid = id;
     session->remote = NULL;
+    session->groups = client->gids;
     for (int i = 0; i < client->remote.group_count; i++)
         if (names->gid_of(names->context, client->remote.groups[i], &id))
             session->groups[session->group_count++] = id;
+    gids_sort(session->groups, (size_t)session->group_count);
 }
 
 /** Returns false if the text is malformed. */
@@ -79,10 +92,11 @@ parse_user(const struct api *api, const char *text, struct stored_client *client
         return false;
     bool is_unix = strstr(fields[LISTENER], "unix") != NULL;
     struct remote_client *remote = &client->remote;
-    *remote = (struct remote_client){.node = (int32_t)strtol(fields[NODE], NULL, 10)};
+    *remote = (struct remote_client){
+        .node = (int32_t)strtol(fields[NODE], NULL, 10), .groups = client->names};
     for (char *name;
-         remote->group_count < API_GROUPS_MAX && (name = strsep(&fields[GROUPS], ",")) && *name;)
-        snprintf(remote->groups[remote->group_count++], ACCESS_GROUP_BYTES, "%s", name);
+         remote->group_count < STORED_GROUPS_MAX && (name = strsep(&fields[GROUPS], ",")) && *name;)
+        remote->groups[remote->group_count++] = name;
     client->listener =
         (struct listener_info){.loopback = strstr(fields[LISTENER], "+loopback") != NULL,
             .tls = strstr(fields[LISTENER], "+tls") != NULL,

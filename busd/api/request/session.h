@@ -45,7 +45,6 @@ struct client_quota;
 struct worker;
 
 enum {
-    API_GROUPS_MAX = 64,     /* groups per session; further ones are ignored */
     API_SEGMENT_FDS_MAX = 8, /* segment fds passed with an attachment */
     API_FDS_MAX = 4 + API_SEGMENT_FDS_MAX,
     API_PIPELINED_MAX = 32,    /* pipelined requests per session */
@@ -136,7 +135,7 @@ struct remote_client {
     bool is_self;     /* runs as root or as that broker's own user */
     bool is_admin;    /* is in the group of administrators */
     int group_count;
-    char groups[API_GROUPS_MAX][ACCESS_GROUP_BYTES];
+    const char **groups; /* names; the creator of the struct frees them */
     int32_t broker_count;
     struct broker_address *brokers; /* what that broker advertises to the client */
 };
@@ -155,9 +154,9 @@ struct socket_owner {
  */
 struct session {
     const struct session_ops *ops;
-    unsigned listener_kind;       /* the kind of listener, Unix or TCP */
-    uid_t uid;                    /* reported by the kernel; (uid_t)-1 over TCP */
-    gid_t groups[API_GROUPS_MAX]; /* primary group first, then SO_PEERGROUPS */
+    unsigned listener_kind; /* the kind of listener, Unix or TCP */
+    uid_t uid;              /* reported by the kernel; (uid_t)-1 over TCP */
+    gid_t *groups;          /* see gids_sort(); the creator of the session frees them */
     int group_count;
     pid_t pid; /* for display only; 0 if unknown */
     /* Whether the client shares busd's PID namespace. Direct appends require that, because the

@@ -17,43 +17,23 @@
 #define SO_PEERGROUPS 59
 #endif
 
-/** Appends supplementary groups after the primary one, ignoring those that do not fit. */
-static void
-add_groups(struct session *session, const gid_t *groups, size_t count)
-{
-    for (size_t i = 0; i < count && session->group_count < API_GROUPS_MAX; i++)
-        session->groups[session->group_count++] = groups[i];
-}
-
-/** Reads a group list that needs `bytes` bytes, more than the stack buffer holds. */
 static int
-read_many_groups(int fd, struct session *session, socklen_t bytes)
+read_groups(int fd, gid_t primary, struct session *session)
 {
-    gid_t *groups = malloc(bytes);
-    if (!groups)
-        return err_no_memory();
-    int rc = getsockopt(fd, SOL_SOCKET, SO_PEERGROUPS, groups, &bytes);
-    if (rc < 0)
-        rc = err_sys(errno, "SO_PEERGROUPS");
-    else
-        add_groups(session, groups, bytes / sizeof groups[0]);
-    free(groups);
-    return rc;
-}
-
-static int
-read_groups(int fd, struct session *session)
-{
-    gid_t groups[API_GROUPS_MAX];
-    socklen_t bytes = sizeof groups;
-    if (getsockopt(fd, SOL_SOCKET, SO_PEERGROUPS, groups, &bytes) == 0) {
-        add_groups(session, groups, bytes / sizeof groups[0]);
-        return 0;
-    }
-    if (errno == ERANGE && bytes > sizeof groups)
-        return read_many_groups(fd, session, bytes);
+    socklen_t bytes = 0;
     /* Kernels before 4.13 lack SO_PEERGROUPS; only the primary group is known then. */
-    return errno == ENOPROTOOPT ? 0 : err_sys(errno, "SO_PEERGROUPS");
+    if (getsockopt(fd, SOL_SOCKET, SO_PEERGROUPS, NULL, &bytes) < 0 && errno != ERANGE &&
+        errno != ENOPROTOOPT)
+        return err_sys(errno, "SO_PEERGROUPS");
+    session->groups = malloc(sizeof primary + bytes);
+    if (!session->groups)
+        return err_no_memory();
+    session->groups[0] = primary;
+    if (bytes > 0 && getsockopt(fd, SOL_SOCKET, SO_PEERGROUPS, session->groups + 1, &bytes) < 0)
+        return err_sys(errno, "SO_PEERGROUPS");
+    session->group_count = 1 + (int)(bytes / sizeof primary);
+    gids_sort(session->groups, (size_t)session->group_count);
+    return 0;
 }
 
 /** Returns true if /proc belongs to this process's PID namespace. */
@@ -105,7 +85,5 @@ peer_cred_read(int fd, struct session *session)
     session->uid = cred.uid;
     session->pid = cred.pid;
     session->same_pid_namespace = in_our_pid_namespace(cred.pid);
-    session->groups[0] = cred.gid;
-    session->group_count = 1;
-    return read_groups(fd, session);
+    return read_groups(fd, cred.gid, session);
 }

@@ -604,7 +604,6 @@ sim_session_open(struct sim_session *session, int32_t node, const struct session
     resource_limit_init(&session->limits, "the client", NULL);
     session->session = (struct session){.ops = ops,
         .listener_kind = API_LISTENER_UNIX,
-        .group_count = 1,
         .same_pid_namespace = true,
         .limits = &session->limits,
         .name = "a simulated client",

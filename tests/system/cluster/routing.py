@@ -159,6 +159,7 @@ def rights_by_name(a, edge):
     assert may_read("named", ANNA) and may_read("named", EDGE_DAEMON)
     assert not may_read("named", 1), "the serving broker has looked at a uid"
     assert may_read("named", 4711, STAFF) and not may_read("named", 4711)
+    assert may_read("named", 4711, *range(STAFF - 2000, STAFF + 2000))
     assert may_read("private", 0) and not may_read("private", ANNA, STAFF)
     local_topic(a, "guarded")
     edge.busctl("acl", "add", "anna", "-t", "guarded", "-o", "read")
