@@ -69,6 +69,8 @@ libbase_la_SOURCES += \
 libbase_la_SOURCES += \
 	libbus/process/bias.c \
 	libbus/process/bias.h \
+	libbus/process/checkers.c \
+	libbus/process/checkers.h \
 	libbus/process/fd.c \
 	libbus/process/fd.h \
 	libbus/process/fork.c \

@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "process/checkers.h"
 #include "process/fd.h"
 #include "shm/guard.h"
 #include "shm/pin.h"
@@ -83,10 +84,12 @@ map_segment(struct attachment *attachment, int fd, const struct segment_info *in
     /* The log has stopped recycling, so busd will not free the files for this process. */
     if (info->reuse == SHM_REUSE_NONE)
         shm_segment_cache_clear(&attachment->recyclable);
-    int rc = info->reuse == SHM_REUSE_NONE
-                 ? shm_segment_open(fd, (size_t)info->capacity, writable, segment)
-                 : shm_segment_cache_open(
-                       &attachment->recyclable, fd, (size_t)info->capacity, writable, segment);
+    size_t capacity = (size_t)info->capacity;
+    int rc;
+    if (info->reuse != SHM_REUSE_NONE)
+        rc = shm_segment_cache_open(&attachment->recyclable, fd, capacity, writable, segment);
+    else
+        rc = shm_segment_open_growing(fd, capacity, writable, segment);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
     if ((*segment)->fd >= 0 && fd_is_scarce(fd))
@@ -96,6 +99,10 @@ map_segment(struct attachment *attachment, int fd, const struct segment_info *in
     (*segment)->base_offset = info->base_offset;
     (*segment)->next_offset = info->next_offset;
     (*segment)->end = info->end > 0 ? (size_t)info->end : 0;
+    if ((*segment)->end >
+        (*segment)->capacity) /* the file was truncated, which the cursor reports */
+        (*segment)->end = (*segment)->capacity;
+    tsan_release(*segment); /* for a prefetch */
     return 0;
 }
 
@@ -139,7 +146,9 @@ segment_request(const struct attachment *attachment, int64_t seq, int64_t offset
         .generation = (int32_t)attachment->generation,
         .seq = seq,
         .offset = offset,
-        .reuse = attachment->access == ATTACH_WRITE ? SHM_REUSE_WRITER : SHM_REUSE_READER,
+        .reuse = checker_limits_mappings()            ? SHM_REUSE_NONE
+                 : attachment->access == ATTACH_WRITE ? SHM_REUSE_WRITER
+                                                      : SHM_REUSE_READER,
         .layout_version = SHM_LAYOUT_VERSION};
 }
 
@@ -187,6 +196,7 @@ take_prefetched(struct attachment *attachment, struct shm_segment **segment)
     /* Acquire: pairs with on_prefetch_response(). */
     *segment = atomic_exchange_explicit(&attachment->prefetched, NULL, memory_order_acquire);
     if (*segment) {
+        tsan_acquire(*segment);
         attachment->prefetching = false;
         return 0;
     }
@@ -600,7 +610,7 @@ attach_once(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
         .access = (int8_t)attachment->access,
         .leader_epoch = attachment->query_epoch,
         .mirror_offset = attachment->mirror_offset,
-        .reuses_mappings = true,
+        .reuses_mappings = !checker_limits_mappings(),
         .layout_version = SHM_LAYOUT_VERSION};
     uint32_t epoch = conn_epoch(attachment->bus->conn);
     struct conn_response *response;
@@ -707,6 +717,8 @@ attachment_release_deleted(struct attachment *attachment)
     /* Acquire: pairs with on_prefetch_response(). */
     const struct shm_segment *prefetched =
         atomic_load_explicit(&attachment->prefetched, memory_order_acquire);
+    if (prefetched)
+        tsan_acquire(prefetched);
     if (prefetched && attachment_segment_is_deleted(attachment, prefetched))
         cancel_prefetch(attachment);
 }

@@ -3,20 +3,24 @@
  */
 #include "client/bus.h"
 
+#include "base/backoff.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "client/router.h"
 #include "config.h"
+#include "process/fd.h"
 #include "process/fork.h"
 #include "shm/broker_page.h"
 
+#include <fcntl.h>
+#include <poll.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
-#include <time.h>
+#include <sys/un.h>
 #include <unistd.h>
 
 const char *
@@ -36,7 +40,7 @@ is_trusted_dir(const char *dir)
 
 enum {
     DIR_BYTES_MAX = 200,
-    DAEMON_POLL_MS = 10, /* between attempts to connect during daemon.wait.ms */
+    DAEMON_BACKOFF_MS_MIN = 10, /* between attempts to connect during daemon.wait.ms */
 };
 
 /* The default socket paths that apply to this process, in the order in which they are tried. */
@@ -94,19 +98,50 @@ find_socket(char path[SETTINGS_STRING_BYTES_MAX])
     memcpy(path, candidates.paths[index < candidates.count ? index : 0], SETTINGS_STRING_BYTES_MAX);
 }
 
+/* Prefixes `path` with `dir`, unless that is inaccessible or too long for a socket address. */
+static bool
+prepend_dir(const char *dir, char *path)
+{
+    char joined[sizeof((struct sockaddr_un *)0)->sun_path];
+    struct stat status;
+    int length = snprintf(joined, sizeof joined, "%s/%s", strcmp(dir, "/") == 0 ? "" : dir, path);
+    if (length < 0 || (size_t)length >= sizeof joined || stat(dir, &status) < 0)
+        return false;
+    memcpy(path, joined, (size_t)length + 1);
+    return true;
+}
+
+/* Makes a relative socket path independent of the working directory, for later connections. */
+static void
+resolve_socket(struct bus *bus)
+{
+    char dir[DIR_BYTES_MAX], *path = bus->settings.socket_path;
+    if (getcwd(dir, sizeof dir) && prepend_dir(dir, path))
+        return;
+    fd_begin();
+    bus->start_dir = fd_adopt(open(".", O_PATH | O_CLOEXEC));
+    fd_end();
+    snprintf(dir, sizeof dir, "/proc/self/fd/%d", bus->start_dir);
+    (void)prepend_dir(dir, path); /* otherwise only the relative path can work */
+}
+
 /* Connects within daemon.wait.ms. Each attempt searches again: busd may appear at any path. */
 static int
 connect_to_daemon(struct bus *bus)
 {
     struct settings *settings = &bus->settings;
-    bool has_path = *settings->socket_path != '\0';
+    bool has_path = *settings->socket_path != '\0', has_resolved = false;
     int64_t deadline_ns = settings->daemon_wait_ms < 0
                               ? INT64_MAX
                               : clock_mono_ns() + settings->daemon_wait_ms * NS_PER_MS;
-    for (;;) {
+    for (int64_t pause_ms = 0;;) {
         if (!has_path)
             *settings->socket_path = '\0';
         find_socket(settings->socket_path);
+        if (!has_resolved && *settings->socket_path != '/') {
+            resolve_socket(bus);
+            has_path = has_resolved = true;
+        }
         int rc = conn_open(settings, &bus->conn);
         if (rc == -BUS_ERR_NETWORK_EXCEPTION)
             rc = -BUS_ERR_DAEMON_UNAVAILABLE;
@@ -114,8 +149,10 @@ connect_to_daemon(struct bus *bus)
         if ((rc != -BUS_ERR_DAEMON_UNAVAILABLE && rc != -BUS_ERR_TIMED_OUT) ||
             clock_mono_ns() >= deadline_ns)
             return rc;
-        struct timespec pause = {.tv_nsec = DAEMON_POLL_MS * NS_PER_MS};
-        nanosleep(&pause, NULL);
+        pause_ms =
+            backoff_next(pause_ms, DAEMON_BACKOFF_MS_MIN, settings->reconnect_backoff_max_ms);
+        int64_t left_ms = (deadline_ns - clock_mono_ns()) / NS_PER_MS + 1;
+        poll(NULL, 0, (int)min_i64(pause_ms, max_i64(left_ms, 0)));
     }
 }
 
@@ -138,12 +175,14 @@ bus_open(const struct bus_config *config, struct bus **bus)
     if (!created)
         return err_no_memory();
     created->fork_depth = fork_depth;
+    created->start_dir = -1;
     settings_from_config(config, &created->settings);
     int rc = router_new(&created->router);
     if (rc == 0)
         rc = connect_to_daemon(created);
     if (rc < 0) {
         router_free(&created->router);
+        fd_close(created->start_dir);
         free(created);
         return rc;
     }
@@ -165,6 +204,7 @@ bus_close(struct bus **bus)
         return;
     router_free(&old->router);
     conn_close(&old->conn);
+    fd_close(old->start_dir);
     positions_fini(&old->positions);
     while (old->attachment_refs) {
         struct attachment_ref *ref = old->attachment_refs;

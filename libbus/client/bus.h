@@ -27,6 +27,7 @@ struct shm_broker_page;
 struct bus {
     unsigned fork_depth; /* of the process that opened the handle */
     struct settings settings;
+    int start_dir;         /* descriptor that settings.socket_path refers to, or -1 */
     struct conn *conn;     /* to the local broker */
     struct router *router; /* owned; see client/router.h */
     pthread_mutex_t attachment_refs_lock;

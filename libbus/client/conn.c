@@ -6,6 +6,7 @@
 
 #include "base/clock.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "client/conn_internal.h"
 #include "process/fd.h"
 #include "process/fork.h"
@@ -349,18 +350,28 @@ timespec_of(int64_t ns)
     return (struct timespec){.tv_sec = ns / 1000000000, .tv_nsec = ns % 1000000000};
 }
 
+/* Requests attempts at growing intervals, which prolong the wait by about an eighth. */
 static int
 await_connection(struct conn *conn, bool once, int64_t deadline_ns)
 {
-    struct timespec until = timespec_of(deadline_ns);
+    int64_t start_ns = 0, attempt_ns = 0;
     bool is_over = false;
     pthread_mutex_lock(&conn->lock);
     uint64_t failed_attempts = conn->failed_attempts;
     while (conn->fd < 0 && !is_over) {
-        conn->urgent = true;
-        conn_wake(conn);
-        is_over = pthread_cond_timedwait(&conn->changed, &conn->lock, &until) == ETIMEDOUT ||
-                  (once && conn->failed_attempts != failed_attempts);
+        int64_t now_ns = clock_mono_ns();
+        if (start_ns == 0)
+            start_ns = now_ns;
+        if (now_ns >= attempt_ns) {
+            conn->urgent = true;
+            conn_wake(conn);
+            attempt_ns = now_ns + max_i64((now_ns - start_ns) / 8,
+                                      conn->settings.reconnect_backoff_ms * NS_PER_MS);
+        }
+        struct timespec until = timespec_of(min_i64(attempt_ns, deadline_ns));
+        pthread_cond_timedwait(&conn->changed, &conn->lock, &until);
+        is_over =
+            clock_mono_ns() >= deadline_ns || (once && conn->failed_attempts != failed_attempts);
     }
     int rc = conn->fd < 0 ? disconnected_error(conn) : 0;
     pthread_mutex_unlock(&conn->lock);

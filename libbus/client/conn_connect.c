@@ -3,6 +3,7 @@
  */
 #include "client/conn_connect.h"
 
+#include "base/backoff.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
@@ -24,8 +25,9 @@
 
 enum {
     HANDSHAKE_BYTES_MAX = 1 << 20,
-    HANDSHAKE_VERSION = 3, /* an ApiVersions version that every busd supports */
-    BACKLOG_RETRY_MS = 2,  /* between attempts while busd's listen backlog is full */
+    HANDSHAKE_VERSION = 3,    /* an ApiVersions version that every busd supports */
+    BACKLOG_RETRY_MS_MIN = 2, /* between attempts while busd's listen backlog is full */
+    BACKLOG_RETRY_MS_MAX = 100,
 };
 
 /** Reports the directory that blocks access to `path`: the innermost one that can be stat()ed. */
@@ -92,12 +94,14 @@ connect_error(const char *path, int errnum)
 static int
 connect_until(int fd, const struct sockaddr_un *address, int64_t deadline_ns)
 {
+    int64_t pause_ms = 0;
     while (connect(fd, (const struct sockaddr *)address, sizeof *address) < 0) {
         if (errno != EAGAIN && errno != EINTR)
             return errno;
         if (clock_mono_ns() >= deadline_ns)
             return EAGAIN;
-        struct timespec pause = {.tv_nsec = BACKLOG_RETRY_MS * NS_PER_MS};
+        pause_ms = backoff_next(pause_ms, BACKLOG_RETRY_MS_MIN, BACKLOG_RETRY_MS_MAX);
+        struct timespec pause = {.tv_nsec = pause_ms * NS_PER_MS};
         nanosleep(&pause, NULL);
     }
     return 0;

@@ -14,6 +14,7 @@
 #include "consumer/membership.h"
 #include "consumer/reader_array.h"
 #include "consumer/shared.h"
+#include "process/checkers.h"
 #include "process/fork.h"
 #include "reader/context.h"
 #include "reader/partition_reader.h"
@@ -368,6 +369,7 @@ on_response(void *context, int rc, struct conn_response *response)
         memcpy(commit->text, err_text(), sizeof commit->text);
     /* The application may free the commit as soon as it sees has_response. */
     struct bus_consumer *consumer = commit->consumer;
+    tsan_release(&commit->has_response);
     /* Release: pairs with the acquire in has_response(). */
     atomic_store_explicit(&commit->has_response, true, memory_order_release);
     wait_word_wake(&consumer->group_word);
@@ -376,7 +378,10 @@ on_response(void *context, int rc, struct conn_response *response)
 static bool
 has_response(const struct commit *commit)
 {
-    return atomic_load_explicit(&commit->has_response, memory_order_acquire);
+    if (!atomic_load_explicit(&commit->has_response, memory_order_acquire))
+        return false;
+    tsan_acquire(&commit->has_response);
+    return true;
 }
 
 static struct commit *

@@ -20,6 +20,7 @@
 #include "consumer/membership_poll.h"
 #include "consumer/reader_array.h"
 #include "consumer/shared.h"
+#include "process/checkers.h"
 #include "process/fork.h"
 #include "reader/decode.h"
 #include "reader/fetcher.h"
@@ -58,6 +59,8 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
         is_latest
             ? 0
             : (unsigned)min_i64(new_consumer->settings.max_poll_records, CONSUMER_RECORDS_MAX);
+    if (is_under_tsan)
+        new_consumer->short_path_records_max = new_consumer->general_path_records_max = 0;
     /* On a single CPU, the producer cannot run while we spin. */
     if (sysconf(_SC_NPROCESSORS_ONLN) < 2)
         new_consumer->settings.spin_us = 0;
@@ -416,7 +419,7 @@ poll_server(
     }
 }
 
-/* Polls for a worker or a server, or rejects `max_records`. */
+/* Polls for a worker, a server or a program with ThreadSanitizer, or rejects `max_records`. */
 static __attribute__((noinline)) int
 poll_in_role(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
@@ -426,8 +429,16 @@ poll_in_role(
             "cannot poll for %d records: the count must be between 1 and %d", max_records,
             CONSUMER_RECORDS_MAX);
     max_records = (int)min_i64(max_records, consumer->settings.max_poll_records);
-    return consumer->filters ? poll_server(consumer, records, max_records, timeout_ms)
-                             : shared_poll(consumer, records, max_records, timeout_ms);
+    int rc;
+    if (consumer->filters)
+        rc = poll_server(consumer, records, max_records, timeout_ms);
+    else if (consumer->worker)
+        rc = shared_poll(consumer, records, max_records, timeout_ms);
+    else
+        rc = poll_assigned(consumer, records, max_records, timeout_ms);
+    if (is_under_tsan && rc > 0)
+        tsan_acquire(tsan_partition(records->topic, records->partition));
+    return rc;
 }
 
 static __attribute__((noinline)) int

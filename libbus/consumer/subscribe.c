@@ -8,6 +8,7 @@
 #include "consumer/membership.h"
 #include "consumer/rebalance.h"
 #include "consumer/shared.h"
+#include "process/checkers.h"
 #include "process/fork.h"
 #include "worker/worker.h"
 
@@ -76,7 +77,8 @@ bus_unsubscribe(struct bus_consumer *consumer)
         return fork_error();
     if (consumer->worker) {
         worker_close(&consumer->worker, consumer_deadline_ns(consumer));
-        consumer->general_path_records_max = consumer->filters ? 0 : CONSUMER_RECORDS_MAX;
+        consumer->general_path_records_max =
+            consumer->filters || is_under_tsan ? 0 : CONSUMER_RECORDS_MAX;
         consumer->last_read = NULL;
     }
     if (!consumer->membership)

@@ -3,6 +3,8 @@
  */
 #include "process/mapping.h"
 
+#include "process/checkers.h"
+
 #include <errno.h>
 #include <sys/mman.h>
 
@@ -14,7 +16,10 @@
 void *
 mmap_unlocked(void *at, size_t bytes, int protection, int flags, int fd)
 {
+    /* ThreadSanitizer would record a write here, and not notice that mremap() frees the page. */
+    tsan_ignore_begin();
     void *page = mmap(NULL, 1, PROT_NONE, flags, fd, 0);
+    tsan_ignore_end();
     if (page == MAP_FAILED)
         return MAP_FAILED;
     munlock(page, 1);

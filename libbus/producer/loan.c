@@ -8,6 +8,7 @@
 #include "base/bytes.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "process/checkers.h"
 #include "process/fork.h"
 #include "producer/accumulator.h"
 #include "producer/delivery.h"
@@ -254,6 +255,7 @@ commit_direct(struct loan *loan, struct bus_delivery *delivery)
         batch_stamp_log_append(loan->bytes, loan->size, loan->timestamp_ms);
     }
     loan->reservation.size_bytes = loan->size;
+    tsan_release_partition(writer->topic->name, writer->partition);
     int rc = shm_loan_commit(&writer->attachment.mapping, &loan->reservation, 1);
     idempotence_advance(
         &writer->idempotence, 1); /* even on failure: log recovery may find the batch */

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "process/checkers.h"
 #include "producer/producer.h"
 
 #include <stdlib.h>
@@ -65,7 +66,10 @@ writer_get(struct bus_topic *topic, int32_t partition)
     pthread_mutex_lock(&topic->producer->lock);
     writer = atomic_load_explicit(&topic->writers[partition], memory_order_relaxed);
     if (!writer) {
+        /* This spares topic_writer() an annotation. */
+        tsan_ignore_begin();
         writer = writer_new(topic, partition);
+        tsan_ignore_end();
         /* Release, both: they pair with topic_writer() and topic_writers_end(). */
         atomic_store_explicit(&topic->writers[partition], writer, memory_order_release);
         if (writer && partition >= atomic_load_explicit(&topic->writers_end, memory_order_relaxed))

@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "process/checkers.h"
 #include "producer/idempotence.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
@@ -98,6 +99,7 @@ produce_request_send(struct producer_batch *batch)
     if (rc < 0)
         return rc;
     producer_batch_set_state(batch, BATCH_IN_FLIGHT);
+    tsan_release_partition(writer->topic->name, writer->partition);
     rc = conn_start(batch->conn, API_PRODUCE, &request, on_response, batch, &batch->call);
     if (rc < 0)
         producer_batch_set_state(batch, BATCH_WAITING);

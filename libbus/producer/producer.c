@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "process/checkers.h"
 #include "process/fork.h"
 #include "producer/accumulator.h"
 #include "producer/delivery.h"
@@ -123,7 +124,8 @@ bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_p
     new_producer->builder_options.level = (int)new_producer->settings.compression_level;
     new_producer->builder_options.attributes = new_producer->txn.id ? BATCH_ATTR_TRANSACTIONAL : 0;
     if (new_producer->linger_ns == 0 && new_producer->settings.compression_type == CODEC_NONE &&
-        new_producer->settings.direct != SETTING_DIRECT_NEVER && batch_plain_is_supported())
+        new_producer->settings.direct != SETTING_DIRECT_NEVER && batch_plain_is_supported() &&
+        !is_under_tsan)
         new_producer->short_path = SHORT_PATH_PLAIN;
     if (new_producer->settings.exclusive && !bias_register()) {
         client_log(bus, BUS_LOG_WARNING,

@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "process/checkers.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "producer/replicated_ack.h"
@@ -105,6 +106,7 @@ writer_append(struct partition_writer *writer, const struct append_batch *batch,
         return APPEND_FENCED;
     if (has_null_key && writer_is_compacted(writer))
         return writer_reject_null_key(writer);
+    tsan_release_partition(writer->topic->name, writer->partition);
     int rc = __builtin_expect(writer->is_replicated, 0)
                  ? append_replicated(writer, batch, now_ns, result)
                  : shm_append(&writer->attachment.mapping, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS,

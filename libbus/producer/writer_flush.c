@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "client/router.h"
+#include "process/checkers.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "shm/append.h"
@@ -304,15 +305,15 @@ static int
 lock_until(pthread_mutex_t *mutex, int64_t deadline_ns)
 {
 #ifdef __GLIBC__
-    struct timespec until = {
+    struct timespec deadline = {
         .tv_sec = deadline_ns / 1000000000, .tv_nsec = deadline_ns % 1000000000};
-    return pthread_mutex_clocklock(mutex, CLOCK_MONOTONIC, &until);
-#else
-    /* musl waits only by the wall clock, so setting that clock moves this timeout. */
+    if (!is_under_tsan)
+        return pthread_mutex_clocklock(mutex, CLOCK_MONOTONIC, &deadline);
+#endif
+    /* musl and ThreadSanitizer know only this function, whose timeout moves with the wall clock. */
     int64_t until_ms = clock_wall_ms() + (deadline_ns - clock_mono_ns()) / NS_PER_MS + 2;
     struct timespec until = {.tv_sec = until_ms / 1000, .tv_nsec = until_ms % 1000 * NS_PER_MS};
     return pthread_mutex_timedlock(mutex, &until);
-#endif
 }
 
 static int

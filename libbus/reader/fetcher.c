@@ -17,6 +17,7 @@
 #include "base/list.h"
 #include "base/math.h"
 #include "client/list_offsets.h"
+#include "process/checkers.h"
 #include "reader/held_buffer.h"
 #include "reader/partition_reader.h"
 #include "shm/wait.h"
@@ -127,6 +128,7 @@ on_response(void *context, int rc, struct conn_response *response)
     struct leader_conn *leader = context;
     (void)rc; /* every failure of a call that was started leads to a retry */
     leader->response = response;
+    tsan_release(&leader->is_complete);
     /* Release: pairs with the load in finish_request(). */
     atomic_store_explicit(&leader->is_complete, true, memory_order_release);
     wait_word_wake(&leader->fetcher->word);
@@ -298,7 +300,9 @@ static void
 finish_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t now_ns)
 {
     /* Acquire: pairs with on_response(). */
-    if (!atomic_load_explicit(&leader->is_complete, memory_order_acquire)) {
+    bool is_complete = atomic_load_explicit(&leader->is_complete, memory_order_acquire);
+    tsan_acquire(&leader->is_complete);
+    if (!is_complete) {
         if (now_ns < leader->deadline_ns &&
             !(leader->is_long_poll && lacks_partition(run, leader))) {
             lower_due(&run->context->fetcher, leader->deadline_ns);

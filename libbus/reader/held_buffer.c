@@ -4,6 +4,7 @@
 #include "reader/held_buffer.h"
 
 #include "base/err.h"
+#include "process/checkers.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -17,9 +18,11 @@ struct held_buffer {
 static bool
 drop_reference(struct held_buffer *held)
 {
+    tsan_release(held);
     /* Acq_rel: the thread that drops the last reference sees all other threads' accesses. */
     if (atomic_fetch_sub_explicit(&held->references, 1, memory_order_acq_rel) > 1)
         return false;
+    tsan_acquire(held);
     free(held);
     return true;
 }

@@ -4,6 +4,7 @@
  */
 #include "service/registry.h"
 
+#include "process/checkers.h"
 #include "process/fork.h"
 
 #include <stdatomic.h>
@@ -24,6 +25,7 @@ find_service(const char *name, int min_responders)
 {
     /* Acquire: pairs with service_register(). */
     struct served_service *entry = atomic_load_explicit(&services, memory_order_acquire);
+    tsan_acquire(&services);
     for (; entry; entry = entry->next)
         if (!fork_is_inherited(entry->fork_depth) && strcmp(entry->name, name) == 0 &&
             atomic_load_explicit(&entry->responders, memory_order_relaxed) >= min_responders)
@@ -41,6 +43,7 @@ service_register(const char *service)
             return NULL;
         entry->fork_depth = fork_depth;
         memcpy(entry->name, service, size);
+        tsan_release(&services);
         /* Release: pairs with find_service(). */
         while (!atomic_compare_exchange_weak_explicit(
             &services, &entry->next, entry, memory_order_release, memory_order_relaxed))

@@ -204,8 +204,11 @@ find_space(struct shm_partition *mapping, size_t bytes, bool roll_only, struct a
     }
     if (segment->corrupt)
         return missing_page_error();
-    if (tail.position + (uint64_t)bytes > segment->capacity)
-        return corrupt_page_error();
+    if (tail.position + (uint64_t)bytes > segment->capacity) {
+        point->seq = tail.seq;
+        return shm_segment_is_outgrown(segment, tail.position + bytes) ? NEED_SEGMENT
+                                                                       : corrupt_page_error();
+    }
     *point = (struct append_point){.slot = &control->slots[(uint64_t)tail.seq % SHM_SLOTS],
         .segment = segment,
         .published = SHM_PUBLISHED(tail.position, (uint32_t)(tail.end_offset - tail.base_offset)),
@@ -239,8 +242,11 @@ lock_and_find_space(struct shm_partition *mapping, size_t bytes, bool roll_only,
         shm_unlock(&mapping->control->append_lock);
         if (rc != NEED_SEGMENT)
             return rc;
-        struct shm_segment *segment;
-        rc = shm_partition_segment(mapping, point->seq, &segment);
+        struct shm_segment *segment,
+            **mapped = &mapping->segments[(uint64_t)point->seq % SHM_SLOTS];
+        rc = *mapped && (*mapped)->seq == point->seq
+                 ? shm_partition_remap(mapping, mapped)
+                 : shm_partition_segment(mapping, point->seq, &segment);
         /* Other writers may have moved on, and busd recycled the segment. Relaxed: the next attempt
          * reads the word again under the lock. */
         if (rc == -BUS_ERR_RESOURCE_NOT_FOUND &&

@@ -179,6 +179,20 @@ lacks_last_batches(const struct cursor *cursor)
            ((flags & SHM_FLAG_REPLICATED) || !(flags & SHM_FLAG_MEMORY));
 }
 
+/* Maps the part of the cursor's segment that `tail` has added. Returns like refresh(). */
+static __attribute__((noinline, cold)) int
+remap(struct cursor *cursor, const struct shm_tail *tail)
+{
+    uint64_t inode = cursor->segment->inode;
+    int rc = shm_partition_remap(cursor->mapping, &cursor->segment);
+    if (rc < 0 && rc != -BUS_ERR_RESOURCE_NOT_FOUND)
+        return rc;
+    if (rc == 0 && cursor->segment->inode == inode)
+        return cursor_extend(cursor, tail) ? AGAIN : CURSOR_FENCED;
+    cursor_seek(cursor, cursor->offset); /* retention or compaction has removed the file */
+    return AGAIN;
+}
+
 /* Checks the control page for more data once everything known has been read. */
 static int
 refresh(struct cursor *cursor)
@@ -203,7 +217,8 @@ refresh(struct cursor *cursor)
     if (cursor_extend(cursor, &tail))
         return AGAIN;
     if (tail.position != cursor->position || tail.position > tail.limit || tail.base_offset < 0)
-        return CURSOR_FENCED;
+        return shm_segment_is_outgrown(segment, tail.position) ? remap(cursor, &tail)
+                                                               : CURSOR_FENCED;
     if (!tail.sealed) {
         prefault_ahead(cursor, tail.limit);
         return end_of_generation(cursor);

@@ -122,7 +122,7 @@ static int
 sync_segment(
     struct shm_partition *mapping, const struct shm_segment *segment, bool with_file_system)
 {
-    if (segment->fd < 0 && !with_file_system) {
+    if (segment->fd < 0 && !with_file_system && segment->capacity == segment->full_capacity) {
         /* This is fdatasync() on the mapped file, unless the guard has replaced the mapping. */
         if (msync(segment->bytes, segment->capacity, MS_SYNC) < 0)
             return sync_failed(mapping);

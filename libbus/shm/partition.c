@@ -11,6 +11,7 @@
 #include "shm/lock.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <signal.h>
 #include <string.h>
 #include <sys/mman.h>
@@ -208,6 +209,34 @@ shm_segment_put_fd(const struct shm_segment *segment, int fd)
 {
     if (fd != segment->fd)
         fd_close(fd);
+}
+
+int
+shm_partition_remap(struct shm_partition *mapping, struct shm_segment **segment)
+{
+    struct shm_segment *old = *segment, *larger;
+    int fd = shm_partition_get_fd(mapping, old);
+    if (fd < 0)
+        return fd;
+    if (fd == old->fd) {
+        fd_begin();
+        fd = fd_adopt(fcntl(fd, F_DUPFD_CLOEXEC, 0));
+        fd_end();
+        if (fd < 0)
+            return err_sys(errno, "map a segment again");
+    }
+    int rc = shm_segment_open_growing(fd, old->full_capacity, old->writable, &larger);
+    if (rc < 0)
+        return rc;
+    if (old->fd < 0)
+        shm_segment_close_fd(larger);
+    guard_exclude_from_fork(larger->bytes);
+    larger->seq = old->seq;
+    larger->base_offset = old->base_offset;
+    shm_segment_unref(segment);
+    *segment = larger;
+    mapping->added++;
+    return 0;
 }
 
 void

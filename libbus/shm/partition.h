@@ -93,6 +93,12 @@ int shm_partition_replace_doorbell(struct shm_partition *mapping, int fd);
 /** Returns the descriptor of a segment, or a new one if it has none, or an error of the source. */
 int shm_partition_get_fd(const struct shm_partition *mapping, const struct shm_segment *segment);
 
+/**
+ * Replaces a reference to an outgrown segment with one to a new mapping of its file. Returns 0, or
+ * an error with nothing changed.
+ */
+int shm_partition_remap(struct shm_partition *mapping, struct shm_segment **segment);
+
 /** Ends the use of a descriptor from shm_partition_get_fd(). */
 void shm_segment_put_fd(const struct shm_segment *segment, int fd);
 

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/math.h"
+#include "process/checkers.h"
 #include "process/fd.h"
 #include "process/mapping.h"
 #include "shm/guard.h"
@@ -28,6 +29,12 @@ enum {
 #define MADV_POPULATE_READ 22
 #define MADV_POPULATE_WRITE 23
 #endif
+
+static size_t
+round_to_pages(size_t bytes)
+{
+    return (bytes + PAGE_BYTES - 1) & ~(size_t)(PAGE_BYTES - 1);
+}
 
 static int
 mmap_error(size_t capacity, int errnum)
@@ -61,8 +68,13 @@ fits_file_size_limit(size_t capacity)
     return getrlimit(RLIMIT_FSIZE, &limit) == 0 && capacity <= limit.rlim_cur;
 }
 
-int
-shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **segment)
+/*
+ * Maps no more than the file has if `fits_file` is set. valgrind has address space for some 60
+ * default segments, and ThreadSanitizer for 1000. valgrind's leak check also reads every mapped
+ * word at exit, and takes a SIGBUS for each one past the end of a file.
+ */
+static int
+open_segment(int fd, size_t capacity, bool writable, bool fits_file, struct shm_segment **segment)
 {
     struct shm_segment *created = calloc(1, sizeof *created);
     if (!created) {
@@ -74,7 +86,7 @@ shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **se
         .inode = !writable && fstat(fd, &status) == 0 ? status.st_ino : 0,
         .base_offset = -1,
         .next_offset = -1,
-        .capacity = (capacity + PAGE_BYTES - 1) & ~(size_t)(PAGE_BYTES - 1),
+        .capacity = round_to_pages(capacity),
         .first_use = SIZE_MAX,
         .flush_position = SIZE_MAX,
         .fd = fd,
@@ -82,6 +94,10 @@ shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **se
         .owners = 1,
         .writable = writable,
         .can_pwrite = writable && fits_file_size_limit(capacity)};
+    created->full_capacity = created->capacity;
+    if (fits_file && fstat(fd, &status) == 0)
+        created->capacity =
+            min_size(created->capacity, round_to_pages((size_t)max_i64(status.st_size, 1)));
     int rc = map(created);
     if (rc < 0) {
         fd_close(fd);
@@ -90,6 +106,18 @@ shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **se
     }
     *segment = created;
     return 0;
+}
+
+int
+shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **segment)
+{
+    return open_segment(fd, capacity, writable, false, segment);
+}
+
+int
+shm_segment_open_growing(int fd, size_t capacity, bool writable, struct shm_segment **segment)
+{
+    return open_segment(fd, capacity, writable, checker_limits_mappings(), segment);
 }
 
 void
@@ -111,9 +139,13 @@ shm_segment_ref(struct shm_segment *segment)
 static void
 drop_owner(struct shm_segment *segment)
 {
-    /* Acq_rel: pairs with the other owner's decrement, and with the load in is_idle(). */
-    if (!segment || atomic_fetch_sub_explicit(&segment->owners, 1, memory_order_acq_rel) > 1)
+    if (!segment)
         return;
+    tsan_release(segment);
+    /* Acq_rel: pairs with the other owner's decrement, and with the load in is_idle(). */
+    if (atomic_fetch_sub_explicit(&segment->owners, 1, memory_order_acq_rel) > 1)
+        return;
+    tsan_acquire(segment);
     guard_remove(segment->bytes);
     /* Close first: fd_close() holds a lock, and the last reference to a deleted file frees it. */
     fd_close(segment->fd);
@@ -128,11 +160,13 @@ shm_segment_unref(struct shm_segment **segment)
     *segment = NULL;
     if (!old)
         return;
+    tsan_release(old);
     /* Acq_rel: the thread that drops the last reference sees all other threads' accesses. */
     int before = atomic_fetch_sub_explicit(&old->references, 1, memory_order_acq_rel);
     MUST(before > 0);
     if (before > 1)
         return;
+    tsan_acquire(old);
     if (old->pin) {
         guard_remove(old->pin);
         munmap(old->pin, PAGE_BYTES);

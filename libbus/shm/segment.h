@@ -18,6 +18,7 @@ struct shm_segment {
     uint64_t inode;         /* of the file; 0 for a writer, or if unknown */
     uint8_t *bytes;         /* the mapping */
     size_t capacity;        /* mapped bytes */
+    size_t full_capacity;   /* more than `capacity` if only a part is mapped; see below */
     size_t end;             /* valid bytes of a closed segment; 0 while active */
     size_t populated;       /* pages below this are prefaulted or precede `first_use` */
     size_t first_use;       /* the lowest position accessed */
@@ -40,10 +41,23 @@ struct shm_segment {
 int shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **segment);
 
 /**
+ * Like shm_segment_open(), but under valgrind or ThreadSanitizer it maps only the current size of
+ * the file. Appends and cursors then call shm_partition_remap() as it grows.
+ */
+int shm_segment_open_growing(int fd, size_t capacity, bool writable, struct shm_segment **segment);
+
+/**
  * Releases a reference and sets the pointer to NULL. The last release ends the pin and, unless a
  * cache has the segment, unmaps and closes the file. Thread: any.
  */
 void shm_segment_unref(struct shm_segment **segment);
+
+/** Returns true if the first `bytes` of the segment are valid, but not all of them are mapped. */
+static inline bool
+shm_segment_is_outgrown(const struct shm_segment *segment, size_t bytes)
+{
+    return bytes > segment->capacity && bytes <= segment->full_capacity;
+}
 
 /** Closes the descriptor and keeps the mapping. No other thread may use the segment yet. */
 void shm_segment_close_fd(struct shm_segment *segment);

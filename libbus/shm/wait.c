@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "process/bias.h"
+#include "process/checkers.h"
 #include "shm/lock.h"
 
 #include <errno.h>
@@ -168,10 +169,10 @@ wait_sleep(struct wait_set *set, int64_t deadline_ns)
         clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &until, NULL);
     } else if (set->count == 1) {
         sleep_on_one(set, until_ns);
-    } else if (sleep_on_all(set, until_ns) < 0 && errno != EAGAIN && errno != EINTR &&
-               errno != ETIMEDOUT) {
-        /* The kernel is older than 5.16, or a sandbox rejects futex_waitv. Wait on the first word
-         * only, with a short timeout. */
+    } else if (is_under_valgrind || (sleep_on_all(set, until_ns) < 0 && errno != EAGAIN &&
+                                        errno != EINTR && errno != ETIMEDOUT)) {
+        /* The kernel is older than 5.16, or a sandbox or valgrind rejects futex_waitv. Wait on the
+         * first word only, with a short timeout. */
         bound_ns = now_ns + FALLBACK_POLL_MS * NS_PER_MS;
         sleep_on_one(set, until_ns < bound_ns ? until_ns : bound_ns);
     }

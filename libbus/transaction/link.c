@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/math.h"
+#include "process/checkers.h"
 #include "shm/wait.h"
 
 enum {
@@ -53,6 +54,7 @@ on_response(void *context, int rc, struct conn_response *response)
     struct coordinator_link *link = context;
     link->rc = rc;
     link->response = response;
+    tsan_release(&link->is_done);
     wait_word_wake(&link->is_done);
 }
 
@@ -91,6 +93,7 @@ await_response(struct coordinator_link *link, const char *key, int64_t deadline_
             return err_set(BUS_ERR_TIMED_OUT, "the coordinator has not responded");
         wait_sleep(&set, min_i64(deadline_ns, link->lookup_ns));
     }
+    tsan_acquire(&link->is_done);
     link->call = 0;
     return link->rc == 0
                ? 0

@@ -6,6 +6,7 @@
 #include "base/array.h"
 #include "base/backoff.h"
 #include "base/check.h"
+#include "process/checkers.h"
 #include "reader/partition_reader.h"
 #include "worker/locks.h"
 
@@ -97,6 +98,7 @@ on_response(void *context, int rc, struct conn_response *response)
     struct session *session = context;
     (void)rc; /* a NULL response is all we need to know */
     session->response = response;
+    tsan_release(&session->is_complete);
     /* Release: pairs with the load in session_receive(). */
     atomic_store_explicit(&session->is_complete, true, memory_order_release);
     wait_word_wake(session->context->poll_word);
@@ -348,6 +350,7 @@ session_receive(struct session *session, int64_t now_ns)
     if (session->request == SESSION_IDLE ||
         !atomic_load_explicit(&session->is_complete, memory_order_acquire))
         return;
+    tsan_acquire(&session->is_complete);
     int rc = receive_response(session, now_ns);
     if (rc < 0)
         fail_session(session, rc, now_ns);

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Builds the examples as a user does, against an installed library, and runs them."""
+"""Builds the examples as a user does, against an installed library, and runs them. Those in C and
+C++ have ThreadSanitizer, although the library does not."""
 
 import concurrent.futures
 import os
@@ -36,7 +37,9 @@ def install():
 def cmake_builds():
     package = f"-Dshmbus_DIR={installed('shmbus-config.cmake').parent}"
     warnings = " ".join(toolchain.WARNINGS)
-    tools.run("cmake", "-S", EXAMPLES, "-B", "cmake", package, CFLAGS=warnings, CXXFLAGS=warnings)
+    flags = f"{warnings} -fsanitize=thread"
+    tools.env["TSAN_OPTIONS"] = "halt_on_error=1"
+    tools.run("cmake", "-S", EXAMPLES, "-B", "cmake", package, CFLAGS=flags, CXXFLAGS=flags)
     tools.run("cmake", "--build", "cmake")
     other = tools.directory / "other"
     other.mkdir()

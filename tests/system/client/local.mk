@@ -2,16 +2,19 @@
 # System tests of libbus, which also run with --disable-daemon.
 
 CLIENT_TESTS = \
+	tests/system/client/checkers.py \
 	tests/system/client/embedding.py \
 	tests/system/client/isolation.py \
 	tests/system/client/latest.py \
 	tests/system/client/many_partitions.py \
+	tests/system/client/process_state.py \
 	tests/system/client/producer_api.py \
 	tests/system/client/queues.py \
+	tests/system/client/realtime.py \
 	tests/system/client/reqrep.py \
 	tests/system/client/transactions.py
 TESTS += $(CLIENT_TESTS)
-EXTRA_DIST += $(CLIENT_TESTS)
+EXTRA_DIST += $(CLIENT_TESTS) tests/system/client/checkers.c tests/system/client/realtime.c
 
 check_PROGRAMS += tests/system/client/host
 tests_system_client_host_LDADD = libbus.la

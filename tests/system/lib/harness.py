@@ -353,6 +353,14 @@ class Bus:
             os.chmod(self.directory, 0o755)
         return copy
 
+    def compile(self, source, *flags):
+        """Builds a C program of the source tree against libbus.so, and returns its path."""
+        program, libraries = self.directory / pathlib.Path(source).stem, BUILD / ".libs"
+        command = [*os.environ["CC"].split(), "-g", "-pthread", *flags, f"-I{SOURCE}/libbus"]
+        command += [SOURCE / source, f"-L{libraries}", f"-Wl,-rpath,{libraries}", "-lbus"]
+        subprocess.run([*command, "-o", program], check=True)
+        return program
+
     def spawn(self, arguments, name, **options):
         self.names += 1
         process = Process(arguments, self.directory, f"{name}-{self.names}", **options)

@@ -1,0 +1,34 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Counts what a send and a poll cost a real-time thread; see docs/c.md and realtime.c."""
+
+import collections
+import os
+import re
+
+import harness
+import tap
+
+WARM_UP, RECORDS = 11000, 3000  # of 100 bytes each: over 1 MiB, and then less than 512 KiB
+
+
+def counts():
+    if os.environ["SANITIZED"] == "yes":
+        raise tap.Skip("a sanitizer interferes")
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t", "-c", "storage.type=memory")
+        program, log = bus.compile("tests/system/client/realtime.c"), bus.directory / "calls"
+        env = bus.environment(extra={"BUS_SOCKET": str(bus.socket)})
+        done = bus.run("strace", "-o", log, program, WARM_UP, RECORDS, env=env)
+        assert done.returncode == 0, done.stderr
+        names = re.findall(r'^(?:write\(-1, ")?(\w+)', log.read_text(), re.M)
+    assert "allocation" in names[names.index("end") :]
+    found = collections.Counter(names[names.index("send") : names.index("end")])
+    assert found.pop("send") == found.pop("poll") == RECORDS
+    # A send that meets the periodic check for deleted segments waits, and then wakes.
+    allowed = collections.Counter(madvise=2, write=1, futex=4)
+    assert not found - allowed, found
+
+
+tap.run("sends and polls allocate nothing, and rarely call the kernel", counts, needs=["strace"])
+tap.done()
