@@ -17,6 +17,8 @@ libbusctl_la_SOURCES += \
 	tools/busctl/output/out_text.c \
 	tools/busctl/output/progress.c \
 	tools/busctl/output/progress.h \
+	tools/busctl/output/stdout.c \
+	tools/busctl/output/stdout.h \
 	tools/busctl/output/table.c \
 	tools/busctl/output/table.h \
 	tools/busctl/output/text.c \

@@ -13,6 +13,7 @@ SYSTEM_TESTS = \
 	tests/system/cli/group_admin.py \
 	tests/system/cli/health.py \
 	tests/system/cli/interrupted.py \
+	tests/system/cli/pipes.py \
 	tests/system/cli/log_files.py \
 	tests/system/cli/queues.py \
 	tests/system/cli/records.py \

@@ -3,16 +3,14 @@
  */
 #include "busctl/cli/command.h"
 #include "busctl/cli/context.h"
+#include "busctl/cli/interrupt.h"
+#include "busctl/output/stdout.h"
 #include "process/fd.h"
 
 #include <locale.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
-
-enum { STDOUT_BYTES = 64 * 1024 };
-
-static char stdout_bytes[STDOUT_BYTES];
 
 /**
  * Suggests the full commands for a bare subcommand such as "list". Returns false if no group has a
@@ -124,27 +122,36 @@ print_help(const struct ctl *ctl)
         help_program(ctl, NULL, false);
 }
 
+static int
+run(struct ctl *ctl, int argc, char **argv)
+{
+    /* The words to complete must not go through option parsing. */
+    if (argc > 1 && strcmp(argv[1], "__complete") == 0)
+        return complete_words(ctl, argc - 2, argv + 2);
+    struct opts opts;
+    opts_init(&opts, ctl, NULL, argc, argv, true);
+    if (opts_next(&opts) == OPTS_EXIT)
+        return opts.exit_code;
+    char **words = opts_arguments(&opts);
+    if (!words[0]) {
+        help_program(ctl, NULL, true);
+        return CTL_USAGE;
+    }
+    return dispatch(ctl, argc - (int)(words - argv), words);
+}
+
 int
 main(int argc, char **argv)
 {
     fd_reserve_standard();
     setlocale(LC_CTYPE, "");
     signal(SIGPIPE, SIG_IGN);
-    setvbuf(stdout, stdout_bytes, _IOFBF, sizeof stdout_bytes);
     struct ctl ctl = {.program = "busctl", .help = print_help};
     if (argc > 0 && argv[0][0])
         ctl.program = strrchr(argv[0], '/') ? strrchr(argv[0], '/') + 1 : argv[0];
-    /* The words to complete must not go through option parsing. */
-    if (argc > 1 && strcmp(argv[1], "__complete") == 0)
-        return complete_words(&ctl, argc - 2, argv + 2);
-    struct opts opts;
-    opts_init(&opts, &ctl, NULL, argc, argv, true);
-    if (opts_next(&opts) == OPTS_EXIT)
-        return opts.exit_code;
-    char **words = opts_arguments(&opts);
-    if (!words[0]) {
-        help_program(&ctl, NULL, true);
-        return CTL_USAGE;
-    }
-    return dispatch(&ctl, argc - (int)(words - argv), words);
+    if (!stdout_init(interrupted))
+        return ctl_no_memory(&ctl);
+    int code = run(&ctl, argc, argv);
+    stdout_flush();
+    return code == CTL_OK ? ctl_flush(&ctl) : code;
 }

@@ -4,6 +4,7 @@
 #include "busctl/cli/context.h"
 
 #include "busctl/cli/command.h"
+#include "busctl/output/stdout.h"
 #include "text/units.h"
 
 #include <errno.h>
@@ -30,6 +31,7 @@ print_message(const struct ctl *ctl, const char *format, va_list args)
 int
 ctl_fail(const struct ctl *ctl, const char *format, ...)
 {
+    stdout_flush();
     va_list args;
     va_start(args, format);
     print_message(ctl, format, args);
@@ -237,9 +239,7 @@ ctl_confirm_names(const char *prompt, char **names)
 int
 ctl_flush(const struct ctl *ctl)
 {
-    if (fflush(stdout) == 0 && !ferror(stdout))
+    if (stdout_flush() || stdout_error() == EPIPE || stdout_error() == ECANCELED)
         return CTL_OK;
-    if (errno == EPIPE)
-        return CTL_OK;
-    return ctl_fail(ctl, "cannot write to standard output: %s", strerror(errno));
+    return ctl_fail(ctl, "cannot write to standard output: %s", strerror(stdout_error()));
 }

@@ -3,6 +3,7 @@
  */
 #include "busctl/cli/command.h"
 #include "busctl/cli/interrupt.h"
+#include "busctl/output/stdout.h"
 
 #include <string.h>
 #include <time.h>
@@ -57,7 +58,7 @@ print_all(struct ctl *ctl, struct bus_consumer *consumer, bool follows)
     int rc = bus_assign(consumer, &all, 1), code = CTL_OK;
     if (rc == 0 && !follows)
         rc = bus_end_offset(consumer, TOPIC, 0, &end);
-    while (rc >= 0 && code == CTL_OK && next < end && !interrupted() && !ferror(stdout)) {
+    while (rc >= 0 && code == CTL_OK && next < end && !interrupted() && !stdout_error()) {
         struct bus_record records[RECORDS_MAX];
         rc = bus_poll(consumer, records, RECORDS_MAX, POLL_MS);
         for (int i = 0; i < rc; i++) {

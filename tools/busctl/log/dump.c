@@ -5,6 +5,7 @@
 #include "busctl/log/index_file.h"
 #include "busctl/log/segment_file.h"
 #include "busctl/log/segment_list.h"
+#include "busctl/output/stdout.h"
 #include "record/codec.h"
 #include "record/transactions.h"
 
@@ -171,7 +172,7 @@ dump_file(struct ctl *ctl, struct dump *dump, const struct segment_entry *entry)
         position += (int64_t)batch_bytes(&header);
     }
     segment_file_close(&file);
-    return ferror(stdout) ? CTL_FAILED : code;
+    return stdout_error() ? CTL_FAILED : code;
 }
 
 static void
@@ -289,7 +290,7 @@ run(struct ctl *ctl, struct opts *opts)
         return code;
     for (char **path = opts_arguments(opts); *path && code == CTL_OK; path++)
         code = dump_path(ctl, &dump, *path);
-    if (ferror(stdout))
+    if (stdout_error())
         return ctl_flush(ctl);
     return code == CTL_OK && dump.corrupt ? CTL_FAILED : code;
 }

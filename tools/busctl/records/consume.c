@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/interrupt.h"
+#include "busctl/output/stdout.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -205,12 +206,12 @@ print_records(struct ctl *ctl, struct consume *consume, const struct bus_record 
         /* Ignore records that were appended after the command started. */
         if (range && records[i].offset >= range->end && !consume->is_latest)
             break;
-        if (consume_print(ctl, &consume->format, &records[i]) != CTL_OK)
+        if (consume_print(ctl, &consume->format, &records[i], NULL) != CTL_OK ||
+            !stdout_wait(STDOUT_HAS_ROOM, -1))
             return CTL_FAILED;
         consume->count -= consume->count > 0;
     }
-    /* ctl_flush() reports the stdout error later. */
-    return ferror(stdout) ? CTL_FAILED : CTL_OK;
+    return CTL_OK;
 }
 
 /**
@@ -275,7 +276,7 @@ consume_loop(struct ctl *ctl, struct consume *consume)
     while (!finished) {
         int got = poll_topics(consume, records, 0);
         if (got == 0) {
-            if (fflush(stdout) != 0)
+            if (!stdout_flush())
                 return CTL_FAILED;
             /* A partition may end with markers, or batches that compaction has emptied. */
             if (is_finished(consume, NULL))
@@ -287,8 +288,8 @@ consume_loop(struct ctl *ctl, struct consume *consume)
             return ctl_fail_bus(ctl, got, topics->count == 1 ? topics->items[0].topic : NULL);
         if (got > 0 && print_records(ctl, consume, records, got) != CTL_OK)
             return CTL_FAILED;
-        finished = is_finished(consume, got > 0 ? records : NULL) ||
-                   (got == 0 && consume_stdout_is_closed());
+        finished =
+            is_finished(consume, got > 0 ? records : NULL) || (got == 0 && stdout_is_closed());
     }
     return CTL_OK;
 }
@@ -316,12 +317,12 @@ run_standalone(struct ctl *ctl, struct opts *opts, struct consume *consume, stru
     }
     bus_consumer_close(&consume->consumer);
     /* A reader that closes the pipe early is not an error. */
-    return code == CTL_FAILED && ferror(stdout) ? ctl_flush(ctl) : code;
+    return code == CTL_FAILED && stdout_error() ? ctl_flush(ctl) : code;
 }
 
 /**
- * Runs group mode. Auto-commit is disabled because libbus cannot know which records have been
- * flushed to stdout.
+ * Runs group mode. Auto-commit is disabled because libbus cannot know which records have
+ * reached the reader of stdout.
  */
 static int
 run_group(struct ctl *ctl, struct opts *opts, struct consume *consume, struct bus *bus)

@@ -103,15 +103,16 @@ void consume_topics_fini(struct consume_topics *topics);
 
 /* ---- consume_print.c ---- */
 
-/** Prints a record with `format`, or as JSON. Returns an exit code; the caller checks ferror(). */
-int consume_print(struct ctl *ctl, const struct format *format, const struct bus_record *record);
+/**
+ * Prints a record with `format`, or as JSON, and sets `end` (may be NULL) to its end in the output.
+ * Returns an exit code. The caller then calls stdout_wait().
+ */
+int consume_print(
+    struct ctl *ctl, const struct format *format, const struct bus_record *record, uint64_t *end);
 
 /** Implements bus_reset_callback: reports the reset on stderr. `context` is the struct ctl. */
 void consume_report_reset(
     void *context, const char *topic, int32_t partition, int64_t from, int64_t to);
-
-/** Returns true if stdout is a pipe whose reader has closed it. Does not write to it. */
-bool consume_stdout_is_closed(void);
 
 /* ---- consume_group.c ---- */
 

@@ -1,12 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `consume -G`: prints records as a member of a consumer group. Offsets are committed only after
- * stdout has been flushed, so that a crash loses no records.
+ * `consume -G`: prints records as a member of a consumer group. A record is committed only after
+ * the reader of stdout has taken it, so that the end of either process skips no records.
  */
 #include "busctl/records/consume.h"
 
 #include "base/array.h"
+#include "base/check.h"
 #include "base/clock.h"
+#include "base/err.h"
+#include "base/math.h"
 #include "busctl/cli/interrupt.h"
+#include "busctl/output/stdout.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -28,13 +32,24 @@ struct assigned_partition {
     int64_t position; /* at the last check of has_moved() */
 };
 
+/** A record that a poll has returned, and that the reader of stdout may not have taken. */
+struct pending_record {
+    const char *topic; /* belongs to the assigned_partition */
+    int32_t partition;
+    int64_t offset;
+    uint64_t end; /* its end in the output; UINT64_MAX until it is printed */
+};
+
 struct group_consumer {
     struct ctl *ctl;
     struct bus *bus;
     const struct consume_group *request;
     struct bus_consumer *consumer;
-    struct assigned_partition *assigned; /* owned */
+    struct assigned_partition *assigned; /* owned; sorted */
     size_t assigned_count, held_capacity;
+    struct pending_record *pending; /* owned; in the order of the output */
+    size_t pending_count, pending_capacity;
+    uint64_t delivered;  /* stdout_delivered() at the last commit */
     size_t ended_count;  /* this many of the first assigned partitions have reached their end */
     int64_t remaining;   /* records to print; -1: no limit */
     int64_t commit_ms;   /* time of the next periodic commit */
@@ -42,9 +57,7 @@ struct group_consumer {
     int64_t empty_ms;    /* when the assignment became empty */
     bool reported_empty; /* see report_no_assignment() */
     bool needs_commit;   /* records printed or partitions assigned since the last commit */
-    bool partly_printed; /* printing failed in the middle of a poll's records */
-    bool stdout_closed;  /* buffered output will never be read */
-    int code;            /* exit code of a failed callback */
+    int code;            /* exit code of a failure after which nothing is committed */
 };
 
 /* ---- Assignment ------------------------------------------------------------------------------ */
@@ -74,20 +87,29 @@ compare_partitions(const void *a, const void *b)
                       : (left->partition > right->partition) - (left->partition < right->partition);
 }
 
+static struct assigned_partition *
+find_partition(const struct group_consumer *g, const char *topic, int32_t partition)
+{
+    struct assigned_partition key = {.topic = topic, .partition = partition};
+    if (g->assigned_count == 0)
+        return NULL;
+    return bsearch(&key, g->assigned, g->assigned_count, sizeof key, compare_partitions);
+}
+
 static void
 remove_partitions(struct group_consumer *g, const struct bus_assignment *list, size_t count)
 {
-    if (g->assigned_count == 0)
-        return;
-    qsort(g->assigned, g->assigned_count, sizeof *g->assigned, compare_partitions);
     for (size_t i = 0; i < count; i++) {
-        struct assigned_partition key = {.topic = list[i].topic, .partition = list[i].partition};
-        struct assigned_partition *found =
-            bsearch(&key, g->assigned, g->assigned_count, sizeof key, compare_partitions);
+        struct assigned_partition *found = find_partition(g, list[i].topic, list[i].partition);
         if (found)
             found->is_removed = true;
     }
     size_t kept = 0;
+    for (size_t i = 0; i < g->pending_count; i++)
+        if (!find_partition(g, g->pending[i].topic, g->pending[i].partition)->is_removed)
+            g->pending[kept++] = g->pending[i];
+    g->pending_count = kept;
+    kept = 0;
     for (size_t i = 0; i < g->assigned_count; i++) {
         if (g->assigned[i].is_removed)
             free((char *)g->assigned[i].topic);
@@ -118,26 +140,99 @@ add_partition(struct group_consumer *g, const struct bus_assignment *one)
         g->code = ctl_fail_bus(g->ctl, rc, NULL);
 }
 
-/** Flushes stdout and commits the printed records. Retriable errors are fatal only if `last`. */
+/* ---- Commits --------------------------------------------------------------------------------- */
+
+static void
+drop_delivered(struct group_consumer *g, uint64_t delivered)
+{
+    size_t count = 0;
+    while (count < g->pending_count && g->pending[count].end <= delivered)
+        count++;
+    g->pending_count -= count;
+    if (count > 0)
+        memmove(g->pending, g->pending + count, g->pending_count * sizeof *g->pending);
+}
+
+/** Commits each partition up to its first pending record. Fails like bus_commit_sync(). */
+static int
+commit_before_pending(struct group_consumer *g)
+{
+    struct bus_assignment *offsets = calloc(g->assigned_count, sizeof *offsets);
+    if (!offsets)
+        return err_no_memory();
+    for (size_t i = 0; i < g->assigned_count; i++) {
+        struct bus_assignment *one = &offsets[i];
+        one->topic = g->assigned[i].topic;
+        one->partition = g->assigned[i].partition;
+        if (bus_position(g->consumer, one->topic, one->partition, &one->offset) < 0)
+            one->offset = -1;
+    }
+    for (size_t i = 0; i < g->pending_count; i++) {
+        const struct pending_record *record = &g->pending[i];
+        struct bus_assignment *one =
+            &offsets[find_partition(g, record->topic, record->partition) - g->assigned];
+        one->offset = min_i64(one->offset, record->offset);
+    }
+    size_t count = 0;
+    for (size_t i = 0; i < g->assigned_count; i++)
+        if (offsets[i].offset >= 0)
+            offsets[count++] = offsets[i];
+    int rc = count > 0 ? bus_commit_offsets(g->consumer, offsets, count) : 0;
+    free(offsets);
+    return rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION ? 0 : rc; /* the others are committed */
+}
+
+/** Commits the delivered records. Retriable errors are fatal only if `last`. */
 static int
 commit(struct group_consumer *g, bool last)
 {
-    if (g->stdout_closed)
-        return CTL_OK;
-    if (fflush(stdout) != 0)
-        return CTL_FAILED;
-    if (!g->request->commits)
-        return CTL_OK;
-    int rc = bus_commit_sync(g->consumer);
+    g->delivered = stdout_delivered();
+    drop_delivered(g, g->delivered);
+    int rc = 0;
+    if (g->request->commits)
+        rc = g->pending_count > 0 ? commit_before_pending(g) : bus_commit_sync(g->consumer);
     g->commit_ms = clock_mono_ms() + COMMIT_MS;
-    if (rc == 0)
-        g->needs_commit = false;
+    g->needs_commit = rc < 0 && g->needs_commit;
     /* During a rebalance or while busd is unavailable, the next commit retries. A member that has
      * lost its partitions has nothing to commit. */
     if (rc == 0 || (bus_err_retriable(rc) && !last) || rc == -BUS_ERR_REBALANCE_IN_PROGRESS ||
         rc == -BUS_ERR_UNKNOWN_MEMBER_ID)
         return CTL_OK;
     return ctl_fail_bus(g->ctl, rc, NULL);
+}
+
+/** Returns true if the reader has taken records since the last commit. */
+static bool
+has_delivered(const struct group_consumer *g)
+{
+    return stdout_delivered() > g->delivered;
+}
+
+/** Works like stdout_wait(), and commits meanwhile. Returns an exit code. */
+static int
+await_reader(struct group_consumer *g, enum stdout_goal goal)
+{
+    if (goal == STDOUT_DELIVERED && !g->request->commits)
+        goal = STDOUT_WRITTEN;
+    for (int timeout_ms = 0; !stdout_wait(goal, timeout_ms); timeout_ms = WAIT_MS) {
+        if (stdout_error())
+            return CTL_FAILED;
+        if (clock_mono_ms() < g->commit_ms || !has_delivered(g) || !bus_connected(g->bus))
+            continue;
+        g->needs_commit = true;
+        if ((g->code = commit(g, false)) != CTL_OK)
+            return g->code;
+    }
+    return CTL_OK;
+}
+
+/** Lets the reader finish, so that no other member repeats its records, and commits. */
+static int
+drain_and_commit(struct group_consumer *g, bool last)
+{
+    (void)await_reader(g, STDOUT_DELIVERED); /* ctl_flush() reports an error of stdout */
+    g->needs_commit |= has_delivered(g);
+    return g->code == CTL_OK ? commit(g, last && g->needs_commit) : g->code;
 }
 
 static void
@@ -147,11 +242,13 @@ on_rebalance(void *context, struct bus_consumer *consumer, enum bus_rebalance ev
     struct group_consumer *g = context;
     (void)consumer;
     if (event == BUS_REVOKED && g->code == CTL_OK)
-        g->code = commit(g, false);
+        g->code = drain_and_commit(g, false);
     report_rebalance(g, event, list, count);
     remove_partitions(g, list, count);
     for (size_t i = 0; event == BUS_ASSIGNED && i < count; i++)
         add_partition(g, &list[i]);
+    if (g->assigned_count > 0)
+        qsort(g->assigned, g->assigned_count, sizeof *g->assigned, compare_partitions);
     /* Commit the initial position, so that a member that started at the end resumes there. */
     g->needs_commit |= event == BUS_ASSIGNED;
 }
@@ -206,17 +303,31 @@ is_finished(struct group_consumer *g)
     return interrupted() || g->remaining == 0 || (g->request->exit_at_end && is_at_end(g));
 }
 
+/** Prints the records of one poll, which belong to one partition. */
 static int
-print_records(struct group_consumer *g, const struct bus_record *records, int count)
+print_records(struct group_consumer *g, const struct bus_record *records, size_t count)
 {
-    for (int i = 0; i < count; i++)
-        if (consume_print(g->ctl, g->request->format, &records[i]) != CTL_OK) {
-            g->partly_printed = true;
-            return CTL_FAILED;
-        }
-    g->remaining -= g->remaining > 0 ? count : 0;
-    g->needs_commit |= count > 0;
-    return ferror(stdout) ? CTL_FAILED : CTL_OK;
+    const struct assigned_partition *from = find_partition(g, records->topic, records->partition);
+    MUST(from);
+    if (g->pending_count + count > g->pending_capacity) {
+        drop_delivered(g, stdout_delivered());
+        if (!ARRAY_RESERVE(g->pending, g->pending_capacity, 2 * (g->pending_count + count)))
+            return g->code = ctl_no_memory(g->ctl);
+    }
+    for (size_t i = 0; i < count; i++)
+        g->pending[g->pending_count++] =
+            (struct pending_record){from->topic, from->partition, records[i].offset, UINT64_MAX};
+    g->remaining -= g->remaining > 0 ? (int64_t)count : 0;
+    g->needs_commit = true;
+    int code = CTL_OK;
+    for (size_t i = 0; code == CTL_OK && i < count; i++) {
+        /* A commit removes records from the start of the array. */
+        struct pending_record *pending = &g->pending[g->pending_count - (count - i)];
+        code = consume_print(g->ctl, g->request->format, &records[i], &pending->end);
+        if (code == CTL_OK)
+            code = await_reader(g, STDOUT_HAS_ROOM);
+    }
+    return code;
 }
 
 /**
@@ -236,7 +347,7 @@ poll_and_print(struct group_consumer *g, int timeout_ms, int *got)
     }
     if (*got < 0)
         return ctl_fail_bus(g->ctl, *got, NULL);
-    return g->code == CTL_OK ? print_records(g, records, *got) : g->code;
+    return g->code == CTL_OK && *got > 0 ? print_records(g, records, (size_t)*got) : g->code;
 }
 
 /** Returns true if a position has changed since the last call. Markers move it without output. */
@@ -260,16 +371,13 @@ consume_loop(struct group_consumer *g)
     while (code == CTL_OK && !is_finished(g)) {
         code = poll_and_print(g, 0, &got);
         if (code == CTL_OK && got == 0 && !is_finished(g)) {
-            g->stdout_closed = consume_stdout_is_closed();
-            if (g->stdout_closed)
-                return CTL_OK;
-            if (fflush(stdout) != 0)
+            if (stdout_is_closed() || await_reader(g, STDOUT_WRITTEN) != CTL_OK)
                 return CTL_FAILED;
             code = poll_and_print(g, g->request->exit_at_end ? CONSUME_END_WAIT_MS : WAIT_MS, &got);
         }
         /* Each commit waits for stable storage, so skip it when nothing has changed. */
         if (code == CTL_OK && clock_mono_ms() >= g->commit_ms && bus_connected(g->bus)) {
-            g->needs_commit |= has_moved(g);
+            g->needs_commit |= has_moved(g) || has_delivered(g);
             code = g->needs_commit ? commit(g, false) : CTL_OK;
         }
         report_no_assignment(g);
@@ -307,9 +415,11 @@ run(struct group_consumer *g)
         return ctl_fail_bus(g->ctl, rc, NULL);
     interrupt_catch(g->consumer);
     int code = consume_loop(g);
+    if (code == CTL_FAILED && g->code == CTL_OK && stdout_error())
+        code = CTL_OK; /* ctl_flush() decides whether that is a failure */
     /* Commit even after a failed poll, so that earlier records are not printed again. */
-    if (!g->partly_printed && g->code == CTL_OK && !ferror(stdout)) {
-        int last = commit(g, g->needs_commit);
+    if (g->code == CTL_OK) {
+        int last = drain_and_commit(g, true);
         code = code == CTL_OK ? last : code;
     }
     interrupt_release();
@@ -333,11 +443,12 @@ consume_group(struct ctl *ctl, struct bus *bus, struct bus_config *config,
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
     code = run(&g);
-    /* After a failure, keep the final rebalance callback from committing unflushed records. */
+    /* After a failure, keep the final rebalance callback from committing again. */
     g.code = code;
     bus_consumer_close(&g.consumer);
     while (g.assigned_count > 0)
         free((char *)g.assigned[--g.assigned_count].topic);
     free(g.assigned);
-    return code == CTL_FAILED && ferror(stdout) ? ctl_flush(ctl) : code;
+    free(g.pending);
+    return code;
 }

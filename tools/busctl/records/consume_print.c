@@ -3,9 +3,9 @@
  */
 #include "busctl/records/consume.h"
 
-#include <poll.h>
+#include "busctl/output/stdout.h"
+
 #include <stdlib.h>
-#include <unistd.h>
 
 static int
 print_json(struct out *out, const struct bus_record *record)
@@ -39,12 +39,20 @@ print_json(struct out *out, const struct bus_record *record)
 }
 
 int
-consume_print(struct ctl *ctl, const struct format *format, const struct bus_record *record)
+consume_print(
+    struct ctl *ctl, const struct format *format, const struct bus_record *record, uint64_t *end)
 {
-    if (!ctl->json)
+    int code = CTL_OK;
+    stdout_begin_record();
+    if (ctl->json)
+        code = print_json(ctl->out, record);
+    else
         format_write(format, record, stdout);
-    else if (print_json(ctl->out, record) != CTL_OK)
+    uint64_t position = stdout_end_record();
+    if (code != CTL_OK)
         return ctl_no_memory(ctl);
+    if (end)
+        *end = position;
     return CTL_OK;
 }
 
@@ -52,6 +60,7 @@ void
 consume_report_reset(void *context, const char *topic, int32_t partition, int64_t from, int64_t to)
 {
     const struct ctl *ctl = context;
+    stdout_flush(); /* the notice follows the records before it */
     if (to > from)
         ctl_note(ctl,
             "%s-%d: skipped offsets %lld to %lld, because records were deleted before they were "
@@ -62,11 +71,4 @@ consume_report_reset(void *context, const char *topic, int32_t partition, int64_
             "%s-%d: went back from offset %lld to %lld, because the log ends before that position "
             "or was truncated",
             topic, (int)partition, (long long)from, (long long)to);
-}
-
-bool
-consume_stdout_is_closed(void)
-{
-    struct pollfd out = {.fd = STDOUT_FILENO};
-    return poll(&out, 1, 0) == 1 && (out.revents & POLLERR);
 }

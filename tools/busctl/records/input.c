@@ -6,6 +6,7 @@
 #include "base/err.h"
 
 #include <errno.h>
+#include <poll.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -107,6 +108,10 @@ input_fill(struct input *input)
     if (rc < 0)
         return rc;
     ssize_t got = read(input->fd, input->buffer + input->used, input->capacity - input->used);
+    if (got < 0 && errno == EAGAIN) { /* another process has made the input non-blocking */
+        poll(&(struct pollfd){.fd = input->fd, .events = POLLIN}, 1, -1);
+        return 0;
+    }
     if (got < 0)
         return errno == EINTR ? 0 : err_sys(errno, "read");
     input->used += (size_t)got;

@@ -2,6 +2,7 @@
  * `request`: sends requests to a service, one at a time, and prints the replies.
  */
 #include "busctl/cli/command.h"
+#include "busctl/output/stdout.h"
 #include "busctl/records/consume.h"
 #include "busctl/records/input.h"
 
@@ -74,7 +75,7 @@ send_one(struct ctl *ctl, const struct request *request, const char *value, size
         return ctl_fail(ctl, "the server has replied with an error: %s", bus_error());
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
-    int code = consume_print(ctl, &request->format, &reply);
+    int code = consume_print(ctl, &request->format, &reply, NULL);
     return code == CTL_OK ? ctl_flush(ctl) : code;
 }
 
@@ -87,7 +88,7 @@ send_input(struct ctl *ctl, const struct request *request)
     int code = CTL_OK, status;
     char *value;
     size_t size;
-    while (code == CTL_OK && !ferror(stdout) &&
+    while (code == CTL_OK && !stdout_error() &&
            (status = input_next(&input, &value, &size)) != INPUT_END) {
         if (status == INPUT_RECORD)
             code = send_one(ctl, request, value, size);

@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/interrupt.h"
+#include "busctl/output/stdout.h"
 #include "busctl/records/handler.h"
 
 #include <errno.h>
@@ -55,13 +56,16 @@ parse(struct opts *opts, struct work *work)
     return opts_config(opts, work->config, "group.id", work->queue);
 }
 
+/** Prints a job, and waits until the reader has taken it. */
 static int
 print_job(const struct bus_record *job)
 {
+    stdout_begin_record();
     if (job->value)
         fwrite(job->value, 1, job->value_size, stdout);
     putchar('\n');
-    return fflush(stdout) == 0 && !ferror(stdout) ? 0 : err_sys(errno, "cannot print the job");
+    stdout_end_record();
+    return stdout_wait(STDOUT_DELIVERED, -1) ? 0 : err_sys(stdout_error(), "cannot print the job");
 }
 
 /** Returns an error only if every job would fail, and so use up its deliveries. */
@@ -109,7 +113,7 @@ open_and_work(struct ctl *ctl, struct work *work)
         rc = bus_subscribe_shared(work->consumer, &work->topic, 1);
     if (rc == 0)
         rc = run_jobs(ctl, work);
-    if (rc < 0)
+    if (rc < 0 && stdout_error() != ECANCELED)
         code = ctl_fail_bus(ctl, rc, work->queue);
     bus_consumer_close(&work->consumer);
     bus_close(&bus);

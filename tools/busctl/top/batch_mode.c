@@ -3,6 +3,7 @@
  */
 #include "base/clock.h"
 #include "busctl/cli/interrupt.h"
+#include "busctl/output/stdout.h"
 #include "busctl/top/top.h"
 
 #include <poll.h>
@@ -135,7 +136,7 @@ print_frame(struct ctl *ctl, const struct top *top, bool first)
     }
     out_flush(ctl->out);
     /* ctl_flush() reports the stdout error later. */
-    return ferror(stdout) ? CTL_FAILED : CTL_OK;
+    return stdout_error() ? CTL_FAILED : CTL_OK;
 }
 
 /**
@@ -169,5 +170,5 @@ top_batch(struct ctl *ctl, struct top *top)
         top->count -= top->count > 0;
     }
     /* A reader that closes the pipe early is not an error. */
-    return code == CTL_FAILED && ferror(stdout) ? ctl_flush(ctl) : code;
+    return code == CTL_FAILED && stdout_error() ? ctl_flush(ctl) : code;
 }

@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "busctl/output/stdout.h"
 
 #include <errno.h>
 #include <ncurses.h>
@@ -23,7 +24,7 @@ top_screen_open(void)
             "TERM is not set: set it to your terminal type, or use -b");
     /* Check first: on failure, initscr() would exit and newterm() would leak memory. */
     if (top_screen_is_supported())
-        screen = newterm(NULL, stdout, stdin);
+        screen = newterm(NULL, stdout_original(), stdin);
     if (!screen)
         return err_set(BUS_ERR_UNSUPPORTED_VERSION,
             "terminal type '%s' (TERM) is unknown or lacks cursor addressing: try TERM=vt100, or "

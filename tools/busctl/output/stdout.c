@@ -1,0 +1,272 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Writes whole records to standard output. stdio alone cannot: it writes whenever its buffer is
+ * full, and discards that buffer on EINTR or EAGAIN.
+ */
+#include "busctl/output/stdout.h"
+
+#include "base/array.h"
+#include "base/backoff.h"
+#include "base/buf.h"
+#include "base/clock.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <poll.h>
+#include <signal.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/ioctl.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+enum {
+    BUFFER_BYTES = 64 * 1024,
+    STOP_WAIT_MS = 1000,
+    /* No event says that a pipe has become empty, so it is checked at growing intervals. */
+    CHECK_NS_MIN = 10000,
+    CHECK_NS_MAX = 200000000,
+};
+
+static struct {
+    FILE *original;
+    bool (*is_stopping)(void);
+    mode_t mode;
+    bool can_block; /* a pipe, socket or terminal */
+    bool is_in_record;
+    int error;
+    int64_t stop_ms; /* when to stop waiting for the reader, or 0 */
+    struct buf buffer;
+    /* Positions in the output, in bytes. */
+    uint64_t buffer_start, written, delivered;
+    uint64_t *ends; /* of the records in the buffer */
+    size_t end_count, end_capacity;
+    size_t next; /* index of the first unwritten record */
+} output;
+
+static void
+fail(int errnum)
+{
+    if (output.error == 0)
+        output.error = errnum == ECONNRESET ? EPIPE : errnum;
+}
+
+/** Returns the events that have occurred, or 0. `timeout_ns` is less than a second. */
+static int
+poll_output(short events, int64_t timeout_ns)
+{
+    struct pollfd fd = {.fd = STDOUT_FILENO, .events = events};
+    return ppoll(&fd, 1, &(struct timespec){.tv_nsec = timeout_ns}, NULL) > 0 ? fd.revents : 0;
+}
+
+/** Removes a partly written record from the end of a file, as on a full disk. */
+static void
+truncate_partial_record(uint64_t bytes)
+{
+    struct stat status;
+    if (bytes == 0 || fstat(STDOUT_FILENO, &status) < 0 || !S_ISREG(status.st_mode) ||
+        lseek(STDOUT_FILENO, 0, SEEK_CUR) != status.st_size ||
+        ftruncate(STDOUT_FILENO, status.st_size - (off_t)bytes) < 0)
+        return;
+    lseek(STDOUT_FILENO, 0, SEEK_END);
+    output.written -= bytes;
+}
+
+/** Writes one record, or as many as fit in one write(). */
+static void
+write_records(void)
+{
+    uint64_t max = output.can_block ? PIPE_BUF : BUFFER_BYTES;
+    uint64_t whole = output.written, end = output.ends[output.next];
+    for (size_t i = output.next; i < output.end_count && output.ends[i] - whole <= max; i++)
+        end = output.ends[i];
+    /* Not even SIGKILL splits an atomic write. During any other, signals must wait. */
+    bool is_atomic = S_ISFIFO(output.mode) && end - whole <= PIPE_BUF;
+    sigset_t blocked, old;
+    if (!is_atomic) {
+        sigfillset(&blocked);
+        sigdelset(&blocked, SIGTSTP);
+        sigdelset(&blocked, SIGTTOU);
+        pthread_sigmask(SIG_BLOCK, &blocked, &old);
+    }
+    while (output.written < end && output.error == 0) {
+        const uint8_t *bytes = output.buffer.data + (output.written - output.buffer_start);
+        ssize_t n = write(STDOUT_FILENO, bytes, (size_t)(end - output.written));
+        if (n > 0)
+            output.written += (uint64_t)n;
+        else if (n < 0 && (errno == EAGAIN || errno == EINTR))
+            poll_output(POLLOUT, CHECK_NS_MAX);
+        else
+            fail(n < 0 ? errno : EIO);
+    }
+    while (output.next < output.end_count && output.ends[output.next] <= output.written)
+        whole = output.ends[output.next++];
+    truncate_partial_record(output.written - whole);
+    if (!is_atomic)
+        pthread_sigmask(SIG_SETMASK, &old, NULL);
+}
+
+/** Empties the buffer once all records are written. It keeps an incomplete line. */
+static void
+drop_written(void)
+{
+    if (output.next < output.end_count)
+        return;
+    size_t bytes = (size_t)(output.written - output.buffer_start);
+    output.buffer.length -= bytes;
+    if (output.buffer.length > 0)
+        memmove(output.buffer.data, output.buffer.data + bytes, output.buffer.length);
+    output.buffer_start = output.written;
+    output.next = output.end_count = 0;
+}
+
+uint64_t
+stdout_delivered(void)
+{
+    /* Other writers, and the overhead of a socket, can only make the result too low. */
+    int unread = 0;
+    if (S_ISFIFO(output.mode))
+        ioctl(STDOUT_FILENO, FIONREAD, &unread);
+    if (S_ISSOCK(output.mode)) {
+        ioctl(STDOUT_FILENO, TIOCOUTQ, &unread);
+        /* A reader that closes a socket discards its contents, which is reported as an error. */
+        if (output.error == EPIPE || (poll_output(0, 0) & POLLERR))
+            return output.delivered;
+    }
+    if (output.delivered + (uint64_t)unread < output.written)
+        output.delivered = output.written - (uint64_t)unread;
+    return output.delivered;
+}
+
+bool
+stdout_is_closed(void)
+{
+    if (poll_output(0, 0) & (POLLERR | POLLHUP)) {
+        (void)stdout_delivered();
+        fail(EPIPE);
+    }
+    return output.error != 0;
+}
+
+static bool
+is_reached(enum stdout_goal goal)
+{
+    if (output.end_count > 0)
+        return goal == STDOUT_HAS_ROOM && output.buffer.length < BUFFER_BYTES &&
+               output.end_count < BUFFER_BYTES;
+    return goal != STDOUT_DELIVERED || stdout_delivered() == output.written;
+}
+
+bool
+stdout_wait(enum stdout_goal goal, int timeout_ms)
+{
+    int64_t start_ms = -1, pause_ns = 0;
+    while (output.error == 0 && !is_reached(goal)) {
+        bool must_write = output.end_count > 0;
+        if (must_write && (!output.can_block || poll_output(POLLOUT, 0))) {
+            write_records();
+            drop_written();
+            continue;
+        }
+        int64_t now_ms = clock_mono_ms();
+        if (start_ms < 0)
+            start_ms = now_ms;
+        if (timeout_ms >= 0 && now_ms - start_ms >= timeout_ms)
+            return false;
+        if (output.stop_ms == 0 && output.is_stopping())
+            output.stop_ms = now_ms + STOP_WAIT_MS;
+        pause_ns = backoff_next(pause_ns, CHECK_NS_MIN, CHECK_NS_MAX);
+        if (output.stop_ms != 0 && now_ms >= output.stop_ms)
+            fail(ECANCELED);
+        else if (must_write)
+            poll_output(POLLOUT, CHECK_NS_MAX);
+        else if (poll_output(0, pause_ns) && !is_reached(goal))
+            fail(EPIPE);
+    }
+    return output.error == 0;
+}
+
+/** Ends a record after the first `length` bytes of the buffer, and returns that position. */
+static uint64_t
+mark_end(size_t length)
+{
+    if (output.error == 0 && !ARRAY_RESERVE(output.ends, output.end_capacity, output.end_count + 1))
+        fail(ENOMEM);
+    if (output.error != 0)
+        return UINT64_MAX;
+    return output.ends[output.end_count++] = output.buffer_start + length;
+}
+
+/** Implements cookie_write_function_t. */
+static ssize_t
+on_print(void *cookie, const char *bytes, size_t size)
+{
+    (void)cookie;
+    size_t before = output.buffer.length;
+    if (output.error == 0)
+        buf_put(&output.buffer, bytes, size);
+    if (buf_failed(&output.buffer))
+        fail(ENOMEM);
+    if (!output.is_in_record) {
+        for (size_t i = 0; i < size; i++)
+            if (bytes[i] == '\n')
+                mark_end(before + i + 1);
+        stdout_wait(STDOUT_WRITTEN, -1);
+    }
+    return output.error == 0 ? (ssize_t)size : 0;
+}
+
+void
+stdout_begin_record(void)
+{
+    flockfile(stdout);
+    output.is_in_record = true;
+}
+
+uint64_t
+stdout_end_record(void)
+{
+    fflush_unlocked(stdout);
+    output.is_in_record = false;
+    funlockfile(stdout);
+    return mark_end(output.buffer.length);
+}
+
+bool
+stdout_flush(void)
+{
+    fflush(stdout);
+    if (output.buffer.length > 0)
+        mark_end(output.buffer.length);
+    return stdout_wait(STDOUT_WRITTEN, -1);
+}
+
+int
+stdout_error(void)
+{
+    return output.error;
+}
+
+FILE *
+stdout_original(void)
+{
+    return output.original ? output.original : stdout;
+}
+
+bool
+stdout_init(bool (*is_stopping)(void))
+{
+    FILE *stream = fopencookie(NULL, "w", (cookie_io_functions_t){.write = on_print});
+    if (!stream)
+        return false;
+    struct stat status;
+    /* A read-only descriptor never becomes writable; write() reports the error. */
+    if (fstat(STDOUT_FILENO, &status) == 0 &&
+        (fcntl(STDOUT_FILENO, F_GETFL) & O_ACCMODE) != O_RDONLY)
+        output.mode = status.st_mode;
+    output.can_block = S_ISFIFO(output.mode) || S_ISSOCK(output.mode) || isatty(STDOUT_FILENO);
+    output.is_stopping = is_stopping;
+    output.original = stdout;
+    stdout = stream;
+    return true;
+}
