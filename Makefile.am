@@ -127,6 +127,7 @@ check-quick:
 SLOW_TESTS = \
 	tests/system/daemon/installed.py \
 	tests/interop/segment_read.py \
+	tests/system/cli/slow_reader.py \
 	tests/system/forward/long_faults.py \
 	tests/system/forward/slow_link.py \
 	tests/system/fault/compaction_faults.py \

@@ -250,15 +250,32 @@ disconnected_error(const struct conn *conn)
     return err_set((enum bus_err) - conn->last_error, "%s", conn->last_error_text);
 }
 
+/*
+ * Requests a prompt attempt to connect, if one is due. The intervals grow so that they prolong a
+ * wait by about an eighth. The caller holds the lock.
+ */
+static void
+request_attempt(struct conn *conn, struct attempts *attempts)
+{
+    int64_t now_ns = clock_mono_ns();
+    if (now_ns < attempts->next_ns)
+        return;
+    if (attempts->first_ns == 0)
+        attempts->first_ns = now_ns;
+    int64_t pause_ms = min_i64(
+        (now_ns - attempts->first_ns) / NS_PER_MS / 8, conn->settings.reconnect_backoff_max_ms);
+    attempts->next_ns = now_ns + max_i64(pause_ms, conn->settings.reconnect_backoff_ms) * NS_PER_MS;
+    conn->urgent = true;
+    conn_wake(conn);
+}
+
 /* Encodes a request at the end of the send buffer. The caller holds the lock. */
 static int
 enqueue(struct conn *conn, int16_t api_key, const void *request, struct call *call)
 {
     /* In a cluster, callers do not wait for one broker; they poll, and need a prompt attempt. */
-    if (conn->fd < 0 && conn_is_cluster(conn) && !conn->urgent) {
-        conn->urgent = true;
-        conn_wake(conn);
-    }
+    if (conn->fd < 0 && conn_is_cluster(conn))
+        request_attempt(conn, &conn->polled);
     if (conn->fd < 0)
         return disconnected_error(conn);
     const struct api_info *api = api_find(api_key);
@@ -350,25 +367,16 @@ timespec_of(int64_t ns)
     return (struct timespec){.tv_sec = ns / 1000000000, .tv_nsec = ns % 1000000000};
 }
 
-/* Requests attempts at growing intervals, which prolong the wait by about an eighth. */
 static int
 await_connection(struct conn *conn, bool once, int64_t deadline_ns)
 {
-    int64_t start_ns = 0, attempt_ns = 0;
+    struct attempts attempts = {0};
     bool is_over = false;
     pthread_mutex_lock(&conn->lock);
     uint64_t failed_attempts = conn->failed_attempts;
     while (conn->fd < 0 && !is_over) {
-        int64_t now_ns = clock_mono_ns();
-        if (start_ns == 0)
-            start_ns = now_ns;
-        if (now_ns >= attempt_ns) {
-            conn->urgent = true;
-            conn_wake(conn);
-            attempt_ns = now_ns + max_i64((now_ns - start_ns) / 8,
-                                      conn->settings.reconnect_backoff_ms * NS_PER_MS);
-        }
-        struct timespec until = timespec_of(min_i64(attempt_ns, deadline_ns));
+        request_attempt(conn, &attempts);
+        struct timespec until = timespec_of(min_i64(attempts.next_ns, deadline_ns));
         pthread_cond_timedwait(&conn->changed, &conn->lock, &until);
         is_over =
             clock_mono_ns() >= deadline_ns || (once && conn->failed_attempts != failed_attempts);

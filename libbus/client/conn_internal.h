@@ -24,6 +24,11 @@ struct call {
     void *context;
 };
 
+/** The attempts to connect that have been requested in one wait. Both times are 0 at first. */
+struct attempts {
+    int64_t first_ns, next_ns;
+};
+
 struct conn {
     unsigned fork_depth; /* of the process that opened the handle */
     struct settings settings;
@@ -41,7 +46,8 @@ struct conn {
     int wake_fd;            /* eventfd that wakes the thread */
     int stop_fd;            /* eventfd that stops the thread, even during a handshake */
     bool stopping;
-    bool urgent; /* a caller is waiting for the connection */
+    bool urgent;            /* a caller is waiting for the connection */
+    struct attempts polled; /* of the callers that poll for the connection */
     uint64_t failed_attempts;
     struct buf out;
     size_t out_at;     /* bytes of `out` already sent */

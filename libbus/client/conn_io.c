@@ -57,6 +57,7 @@ conn_connect(struct conn *conn)
     }
     pthread_mutex_lock(&conn->lock);
     conn->fd = fd;
+    conn->polled = (struct attempts){0};
     conn->versions = handshake.versions;
     atomic_store_explicit(&conn->local_node, handshake.local_node, memory_order_relaxed);
     atomic_store_explicit(&conn->is_cluster, handshake.is_cluster, memory_order_relaxed);

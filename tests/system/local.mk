@@ -16,6 +16,7 @@ SYSTEM_TESTS = \
 	tests/system/cli/pipes.py \
 	tests/system/cli/log_files.py \
 	tests/system/cli/queues.py \
+	tests/system/cli/slow_reader.py \
 	tests/system/cli/records.py \
 	tests/system/cli/replay.py \
 	tests/system/cli/terminal.py \

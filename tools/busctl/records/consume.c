@@ -166,7 +166,9 @@ parse_topics(struct opts *opts, struct consume *consume)
 static int
 parse(struct opts *opts, struct consume *consume)
 {
-    int code = CTL_OK;
+    /* A slow reader can take hours to empty a pipe. A member that left its group meanwhile could
+     * not commit, and would print the same records again. */
+    int code = opts_config(opts, consume->config, "max.poll.interval.ms", "2147483647");
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return -1;

@@ -18,8 +18,9 @@
 enum {
     POLL_RECORDS_MAX = 1000,
     WAIT_MS = 500,
-    COMMIT_MS = 1000, /* commit interval while records are arriving */
-    EMPTY_MS = 1000,  /* how long -e waits for an assignment in one member epoch */
+    COMMIT_MS = 1000,  /* commit interval while records are arriving */
+    EMPTY_MS = 1000,   /* how long -e waits for an assignment in one member epoch */
+    STALL_MINUTES = 5, /* the usual max.poll.interval.ms */
     LINE_BYTES_MAX = 1000,
 };
 
@@ -214,9 +215,19 @@ await_reader(struct group_consumer *g, enum stdout_goal goal)
 {
     if (goal == STDOUT_DELIVERED && !g->request->commits)
         goal = STDOUT_WRITTEN;
+    int64_t stall_ms = 0;
     for (int timeout_ms = 0; !stdout_wait(goal, timeout_ms); timeout_ms = WAIT_MS) {
         if (stdout_error())
             return CTL_FAILED;
+        if (stall_ms == 0 || has_delivered(g)) {
+            stall_ms = clock_mono_ms() + STALL_MINUTES * 60000;
+        } else if (clock_mono_ms() >= stall_ms) {
+            stall_ms = INT64_MAX;
+            ctl_note(g->ctl,
+                "group %s: the output has not been read for %d minutes; the partitions of this "
+                "member wait until its reader continues or ends",
+                g->request->group, STALL_MINUTES);
+        }
         if (clock_mono_ms() < g->commit_ms || !has_delivered(g) || !bus_connected(g->bus))
             continue;
         g->needs_commit = true;
