@@ -89,6 +89,7 @@ SYSTEM_TESTS = \
 	tests/system/forward/errors.py \
 	tests/system/forward/faults.py \
 	tests/system/forward/guide.py \
+	tests/system/forward/incidents.py \
 	tests/system/forward/long_faults.py \
 	tests/system/forward/records.py \
 	tests/system/forward/recovery.py \

@@ -338,7 +338,7 @@ send_batch(struct link *link, struct channel *c, struct partition *p, int64_t ma
         max = min_i64(max, p->limit_bytes);
     if (link->source->fill)
         link->source->fill(link, p, max);
-    if (!p->first)
+    if (!p->first || !remote_confirm_id(link, p))
         return;
     struct sent_batch *b = &p->batch;
     *b = (struct sent_batch){.channel = c,
@@ -452,6 +452,7 @@ int
 channels_serve(struct link *link)
 {
     bool is_busy = false;
+    remote_check_connections(link);
     for (struct channel *c = link->channels->all; c < link->channels->all + CHANNELS; c++) {
         serve_sink(link, c);
         int rc = c->sink ? collect_answers(link, c) : 0;

@@ -7,15 +7,20 @@
 
 #include "forward/partition.h"
 
-/** The metadata of our commits in the group that shows the lag. An operator's reset has none. */
+/** Starts the metadata of our commits in the group that shows the lag. A reset has none. */
 #define OWN_COMMIT "forwarded"
 
+struct leader {
+    int32_t id;    /* -1 if there is none */
+    int32_t epoch; /* -1 if it is unknown */
+};
+
 /**
- * Receives the number of a topic's partitions and the leader of each, which may be -1. The number
+ * Receives the number of a topic's partitions and the leader of each. The number
  * is 0 if the topic does not exist, and negative for the error in err_text().
  */
 typedef void topic_visitor(
-    struct link *link, const char *name, int32_t partitions, const int32_t *leaders);
+    struct link *link, const char *name, int32_t partitions, const struct leader *leaders);
 
 typedef void setting_visitor(
     struct link *link, const char *topic, const char *name, const char *value);

@@ -108,6 +108,7 @@ static struct {
         uint64_t acked, received; /* where kafka_transfer_bytes() continues */
     } * open;
     int64_t closed_bytes;
+    uint32_t changes;
 } sockets = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 static struct tcp_info
@@ -143,6 +144,7 @@ open_socket(int domain, int type, int protocol, void *context)
     pthread_mutex_lock(&sockets.lock);
     *s = (struct open_socket){.next = sockets.open, .owner = k, .fd = fd};
     sockets.open = s;
+    sockets.changes++;
     pthread_mutex_unlock(&sockets.lock);
     return fd;
 }
@@ -158,10 +160,20 @@ close_socket(int fd, void *context)
         s->owner->closed_bytes += socket_bytes(fd, 0);
         sockets.closed_bytes += socket_bytes(fd, PACKET_HEADER_BYTES);
         LL_DELETE(sockets.open, s);
+        sockets.changes++;
     }
     pthread_mutex_unlock(&sockets.lock);
     free(s);
     return close(fd);
+}
+
+uint32_t
+kafka_socket_changes(void)
+{
+    pthread_mutex_lock(&sockets.lock);
+    uint32_t changes = sockets.changes;
+    pthread_mutex_unlock(&sockets.lock);
+    return changes;
 }
 
 int64_t

@@ -72,6 +72,9 @@ int64_t kafka_bytes(const struct kafka *k);
  */
 int64_t kafka_transfer_bytes(struct kafka *k);
 
+/** Returns a number that changes whenever a client opens or closes a socket. */
+uint32_t kafka_socket_changes(void);
+
 /** Returns true, and copies the id of the cluster, once it has responded. */
 bool kafka_find_cluster(struct kafka *k, char *id, size_t size);
 

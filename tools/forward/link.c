@@ -102,6 +102,13 @@ hash_arguments(const struct link *link)
     return sum;
 }
 
+uint32_t
+link_identity(const struct link *link)
+{
+    uint32_t crc = crc32c_extend(link->is_inbound, link->local_id, strlen(link->local_id));
+    return crc32c_extend(crc, link->name, strlen(link->name)) | 1;
+}
+
 int
 link_connect(struct link *link, const char *socket)
 {

@@ -59,6 +59,8 @@ struct link {
     struct topic *topics;         /* by name */
     struct partition *partitions; /* of all topics; the one that has sent last is last */
     bool is_new;                  /* it has no positions, and has not listed its topics yet */
+    bool has_lost_positions; /* until it has listed its topics; see is_outdated in partition.h */
+    bool had_positions;      /* in an earlier session of this process */
 
     /* The parts that last for one session. */
     struct remote *remote;
@@ -93,6 +95,9 @@ int link_open_producer(
 
 /** Sets `bus`, `local_id` and `client_id`. Blocks: while busd is down, until a stop. */
 int link_connect(struct link *link, const char *socket);
+
+/** Returns a checksum of the local cluster's id, the name and the direction. It is never 0. */
+uint32_t link_identity(const struct link *link);
 
 /**
  * Prepares link_wait(). Makes SIGTERM and SIGINT request a stop, and end the process if that takes

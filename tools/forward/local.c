@@ -39,10 +39,12 @@ visit_topics(struct link *link, const char *name, topic_visitor *visit)
     int rc = bus_topics_fetch(link->bus, name, &topics);
     for (size_t i = 0; rc == 0 && i < bus_topics_count(topics); i++) {
         int32_t count = bus_topics_partitions(topics, i);
-        int32_t *leaders = link_alloc((size_t)count + 1, sizeof *leaders);
+        struct leader *leaders = link_alloc((size_t)count + 1, sizeof *leaders);
         struct bus_partition_replicas replicas;
         for (int32_t k = 0; k < count; k++)
-            leaders[k] = bus_topics_replicas(topics, i, k, &replicas) == 0 ? replicas.leader : -1;
+            leaders[k] = bus_topics_replicas(topics, i, k, &replicas) == 0
+                             ? (struct leader){replicas.leader, replicas.leader_epoch}
+                             : (struct leader){-1, -1};
         visit(link, bus_topics_name(topics, i), count, leaders);
         free(leaders);
     }

@@ -130,7 +130,7 @@ commit(void *sink, const struct channel *channel)
     int rc = 0;
     for (const struct partition *p = s->link->partitions; p && rc == 0; p = p->next)
         if (p->batch.channel == channel)
-            rc = store_put(s->positions, p, &p->batch.after);
+            rc = store_put(s->link, s->positions, p, &p->batch.after);
     /* A successor may not fence a spare id, but it waits for the positions that are in the log. */
     if (rc == 0 && s->has_spare_id && (rc = bus_flush(s->producer, LOCAL_TIMEOUT_MS)) == 0 &&
         !store_is_owner(s->link))

@@ -2,6 +2,7 @@
  * The source of --to: one consumer. A partition is paused as soon as its queue has a record, and is
  * read further only for a batch, so a backlog stays in the log.
  */
+#include "base/topic_id.h"
 #include "forward/ends.h"
 #include "forward/store.h"
 
@@ -14,7 +15,8 @@ enum { POLL_RECORDS = 64, POLLS_MAX = 20000 /* in one pass, in case all records 
 
 struct cursor {
     enum { CURSOR_CLOSED, CURSOR_READING, CURSOR_PAUSED } state;
-    int64_t record_bytes; /* the largest so far */
+    int64_t record_bytes;     /* the largest so far */
+    int64_t refreshed_offset; /* p->read.offset at the last refresh */
 };
 
 struct reader {
@@ -26,8 +28,10 @@ struct reader {
 static struct cursor *
 cursor_of(struct partition *p)
 {
-    if (!p->cursor)
-        p->cursor = link_alloc(1, sizeof(struct cursor));
+    if (!p->cursor) {
+        struct cursor *c = p->cursor = link_alloc(1, sizeof *c);
+        c->refreshed_offset = p->read.offset;
+    }
     return p->cursor;
 }
 
@@ -47,6 +51,13 @@ get_position(struct bus_consumer *consumer, const struct partition *p, struct po
     char text[BUS_POSITION_BYTES];
     if (bus_position_save(consumer, p->topic->name, p->index, text) == 0)
         sscanf(text, "%" SCNd64 ":%" SCNd64 ":%39s", &at->offset, &at->mark, at->topic_id);
+}
+
+static void
+rewind_log(struct partition *p, int64_t offset)
+{
+    partition_rewind(p, offset, p->end_offset);
+    p->end_offset = offset;
 }
 
 /* The log is older than the position, and its epochs do not say where the two part. */
@@ -69,12 +80,8 @@ restore_position(struct bus_consumer *consumer, struct partition *p)
     struct position start = {0}, *at = &p->read;
     get_position(consumer, p, &start);
     if (strcmp(at->topic_id, "-") != 0 && strcmp(at->topic_id, start.topic_id) != 0) {
-        trace(TRACE_WARNING, "%s-%d was recreated: forwarding it from its beginning",
-            p->topic->name, p->index);
-        partition_count_loss(p, at->offset, p->end_offset, "were deleted with their topic");
-        *at = (struct position){0, -1, -1, -1, at->skipped, at->looped, "-", 0};
-        p->end_offset = 0;
-        p->published_offset = -1;
+        rewind_log(p, 0);
+        *at = (struct position){0, -1, -1, -1, at->skipped, at->looped, "-", 0, 0};
     }
     char text[BUS_POSITION_BYTES];
     snprintf(text, sizeof text, "%" PRId64 ":%" PRId64 ":%s", at->offset, at->mark, start.topic_id);
@@ -83,8 +90,11 @@ restore_position(struct bus_consumer *consumer, struct partition *p)
                  : bus_position_restore(consumer, p->topic->name, p->index, text);
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
         rc = seek_by_time(consumer, p, start.offset);
-    if (rc < 0)
+    int64_t offset;
+    if (rc < 0 || (rc = bus_position(consumer, p->topic->name, p->index, &offset)) < 0)
         return rc;
+    if (offset < at->offset)
+        rewind_log(p, offset);
     partition_skip_deleted(p, start.offset);
     get_position(consumer, p, at);
     return 0;
@@ -94,7 +104,9 @@ static void
 on_reset(void *link, const char *topic, int32_t index, int64_t from, int64_t to)
 {
     struct partition *p = partition_find(link, topic, index);
-    p->read.offset = min_i64(from, to);
+    p->read.offset = from;
+    if (to < from)
+        rewind_log(p, to);
     partition_skip_deleted(p, to);
 }
 
@@ -302,8 +314,20 @@ apply_resets(struct link *link)
     int rc = bus_commits_fetch(link->bus, (const char *[]){link->name}, 1, &commits);
     for (size_t i = 0; rc == 0 && bus_commits_get(commits, i, &commit) == 0; i++) {
         struct partition *p = partition_find(link, commit.topic, commit.partition);
-        if (p && !*commit.metadata && commit.offset >= 0 && commit.offset != p->position.offset)
+        if (!p || commit.offset < 0 || commit.offset == p->position.offset)
+            continue;
+        /* Our own commit is the best substitute for a position that was deleted. */
+        bool is_own = *commit.metadata != '\0';
+        if (!is_own || p->is_new) {
             partition_reset(p, commit.offset);
+            p->is_outdated = is_own;
+        }
+    }
+    /* A restore repeats only what was unsent at the time of the backup, so the link continues. */
+    for (struct partition *p = link->partitions; p && rc == 0; p = p->next) {
+        if (p->is_outdated)
+            partition_record_incident(p, INCIDENT_POSITION_LOST);
+        p->is_outdated = false;
     }
     bus_commits_free(&commits);
     if (rc == 0)
@@ -314,6 +338,54 @@ apply_resets(struct link *link)
     return rc;
 }
 
+/* ---- refreshing ------------------------------------------------------------------------------ */
+
+static bool
+is_recreated(const struct link *link, const struct partition *p)
+{
+    struct bus_topics *topics = NULL;
+    char id[TOPIC_ID_BYTES];
+    bool differs = bus_topics_fetch(link->bus, p->topic->name, &topics) == 0 &&
+                   bus_topics_count(topics) == 1 &&
+                   strcmp(topic_id_text(bus_topics_id(topics, 0), id), p->read.topic_id) != 0;
+    bus_topics_free(&topics);
+    return differs;
+}
+
+/* Returns false also if the link may not read the topic's settings. */
+static bool
+is_on_disk(const struct link *link, const struct topic *t)
+{
+    struct bus_settings *all = NULL;
+    struct bus_setting_state setting;
+    bool is_disk = false;
+    int rc = bus_settings_fetch(link->bus, t->name, &all);
+    for (size_t i = 0; rc == 0 && bus_settings_get(all, i, &setting) == 0; i++)
+        is_disk |= strcmp(setting.name, "storage.type") == 0 && strcmp(setting.value, "disk") == 0;
+    bus_settings_free(&all);
+    return is_disk;
+}
+
+/* After a reboot, a memory topic may start again just at the position. Only its epoch shows that.
+ */
+static void
+check_epoch(struct link *link, struct partition *p)
+{
+    struct cursor *c = cursor_of(p);
+    if (p->checked_epoch >= 0 && p->checked_epoch != p->leader_epoch &&
+        !is_on_disk(link, p->topic)) {
+        int64_t start;
+        int rc = bus_offset_find(
+            link->bus, p->topic->name, p->index, BUS_OFFSET_BEGINNING, &start, NULL);
+        if (rc < 0 || start >= c->refreshed_offset)
+            partition_record_incident(p, INCIDENT_LOG_LOST);
+        close_cursor(link->reader, p); /* a paused one would not notice a truncation */
+    }
+    p->is_dirty |= p->checked_epoch != p->leader_epoch;
+    p->checked_epoch = p->leader_epoch;
+    c->refreshed_offset = p->read.offset;
+}
+
 /* A paused partition notices neither its new end nor the deletion of the record that it waits at.
  */
 static void
@@ -321,6 +393,10 @@ refresh_cursor(struct link *link, struct partition *p)
 {
     struct reader *r = link->reader;
     int64_t offset;
+    if (partition_is_held(p) && is_recreated(link, p)) {
+        close_cursor(r, p);
+        return;
+    }
     /* A position also moves without a record: past markers and aborted records. */
     if (bus_position(r->consumer, p->topic->name, p->index, &offset) == 0 &&
         offset > p->read.offset)
@@ -344,9 +420,12 @@ refresh_cursor(struct link *link, struct partition *p)
 static int
 refresh_source(struct link *link)
 {
-    for (struct partition *p = link->partitions; p; p = p->next)
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        if (partition_exists(p) && p->leader >= 0)
+            check_epoch(link, p);
         if (cursor_of(p)->state != CURSOR_CLOSED && partition_may_read(p, clock_mono_ms()))
             refresh_cursor(link, p);
+    }
     return ((struct reader *)link->reader)->has_applied_resets ? 0 : apply_resets(link);
 }
 
@@ -367,6 +446,9 @@ static void
 close_source(struct link *link)
 {
     struct reader *r = link->reader;
+    /* If the topic of positions was deleted, the next session has only the group. */
+    if (bus_connected(link->bus))
+        publish(link);
     bus_consumer_close(&r->trial);
     bus_consumer_close(&r->consumer);
     free(r);

@@ -5,6 +5,7 @@
 
 #include "base/backoff.h"
 #include "base/list.h"
+#include "record/crc32c.h"
 
 #include <inttypes.h>
 #include <stdarg.h>
@@ -14,6 +15,8 @@
 
 /* Its value is "CLUSTER/TOPIC": the cluster that a record has left, and the topic it went to. */
 #define ORIGIN_HEADER "shmbus.origin"
+
+#define LOST_RECORDS "were in a log that was recreated or truncated"
 
 enum {
     PARTITIONS_MAX = 100000, /* of a topic */
@@ -82,7 +85,9 @@ partition_get(struct link *link, struct topic *t, int32_t index)
         (struct position){.last_offset = -1, .mark = -1, .newest_ms = -1, .topic_id = "-"};
     p->read = p->position;
     p->doubt.target_offset = p->published_offset = -1;
+    p->leader_epoch = p->checked_epoch = -1;
     p->is_new = link->is_new;
+    p->is_outdated = link->has_lost_positions;
     p->is_dirty = true;
     DL_APPEND(link->partitions, p);
     return p;
@@ -162,7 +167,7 @@ partition_is_in_doubt(const struct partition *p)
 bool
 partition_may_read(const struct partition *p, int64_t now_ms)
 {
-    return partition_exists(p) && p->leader >= 0 && p->read.offset >= 0 &&
+    return partition_exists(p) && p->leader >= 0 && p->read.offset >= 0 && !p->is_outdated &&
            p->doubt.target_offset < 0 && now_ms >= p->read_hold.retry_ms;
 }
 
@@ -190,7 +195,7 @@ partition_is_held(const struct partition *p)
 bool
 partition_needs_publishing(const struct partition *p)
 {
-    return partition_exists(p) && !p->is_new && p->position.offset >= 0 &&
+    return partition_exists(p) && !p->is_new && !p->is_outdated && p->position.offset >= 0 &&
            p->position.offset != p->published_offset;
 }
 
@@ -255,6 +260,16 @@ origin_includes(const struct bus_record_header *headers, size_t count, const cha
             equals(headers[i].value, cluster_length(&headers[i]), cluster_id))
             return was_forwarded_to(headers, count, topic);
     return false;
+}
+
+static uint32_t
+hash_route(const struct bus_record_header *headers, size_t count)
+{
+    uint32_t route = 0;
+    for (const struct bus_record_header *h = headers; h < headers + count; h++)
+        if (is_origin(h))
+            route = crc32c_extend(route, h->value, cluster_length(h)) | 1;
+    return route;
 }
 
 /* ---- the queue ------------------------------------------------------------------------------- */
@@ -325,6 +340,9 @@ partition_append(const struct link *link, struct partition *p, const struct bus_
     }
     struct queued_record *r = copy_record(p->topic, source_id, record, headers);
     r->after = p->read;
+    const struct bus_record_header *added = &r->headers[r->header_count - 1];
+    r->route =
+        link->is_inbound ? hash_route(added, 1) : hash_route(r->headers, r->header_count - 1);
     *(p->last ? &p->last->next : &p->first) = r;
     p->last = r;
     p->queued_bytes += r->bytes;
@@ -362,9 +380,24 @@ partition_advance(struct partition *p, int count)
     p->is_dirty = true;
 }
 
+static void
+skip_deleted_records(struct partition *p)
+{
+    int count = 0;
+    for (const struct queued_record *r = p->first; r && r->is_deleted; r = r->next)
+        count++;
+    int64_t offset = p->first->after.last_offset;
+    partition_count_loss(p, offset, offset + count, LOST_RECORDS);
+    for (struct queued_record *r = p->first; r; r = r->next)
+        r->after.skipped += count;
+    partition_advance(p, count);
+}
+
 void
 partition_catch_up(struct partition *p)
 {
+    if (partition_is_held(p) && p->first->is_deleted)
+        skip_deleted_records(p);
     if (p->first || memcmp(&p->position, &p->read, sizeof p->read) == 0)
         return;
     if (p->read.offset != p->position.offset)
@@ -393,6 +426,46 @@ partition_count_loss(struct partition *p, int64_t from, int64_t to, const char *
     p->loss_ms = clock_wall_ms();
 }
 
+const char *
+incident_text(enum incident incident)
+{
+    static const char *const texts[INCIDENTS] = {
+        [INCIDENT_LOG_LOST] =
+            "may have lost unread records: its log was deleted, truncated, or emptied by a reboot",
+        [INCIDENT_POSITION_LOST] =
+            "may have repeated or lost records: its position was restored or deleted",
+        [INCIDENT_CLUSTER_REPLACED] =
+            "may have repeated or lost records: the remote cluster was replaced",
+        [INCIDENT_TRANSACTION_DELETED] =
+            "may have repeated records: the target has deleted a transaction that was in doubt",
+    };
+    return texts[incident];
+}
+
+void
+partition_record_incident(struct partition *p, enum incident incident)
+{
+    trace(TRACE_ERROR, "%s-%d %s", p->topic->name, p->index, incident_text(incident));
+    p->incident = incident;
+    p->incident_ms = clock_wall_ms();
+    p->is_dirty = true;
+}
+
+void
+partition_rewind(struct partition *p, int64_t offset, int64_t old_end)
+{
+    trace(TRACE_WARNING, "%s-%d was recreated or truncated: continuing at offset %" PRId64,
+        p->topic->name, p->index, offset);
+    partition_count_loss(p, p->read.offset, old_end, LOST_RECORDS);
+    partition_record_incident(p, INCIDENT_LOG_LOST);
+    for (struct queued_record *r = p->first; r; r = r->next)
+        r->is_deleted |= r->after.last_offset >= offset;
+    if (!p->first)
+        p->write_hold = (struct hold){0};
+    p->read.offset = offset;
+    p->published_offset = -1;
+}
+
 void
 partition_skip_deleted(struct partition *p, int64_t start_offset)
 {
@@ -410,7 +483,8 @@ partition_reset(struct partition *p, int64_t offset)
     trace(TRACE_WARNING, "%s-%d: moving from offset %" PRId64 " to %" PRId64 ", as its group has",
         p->topic->name, p->index, at->offset, offset);
     int64_t skipped = p->is_new || at->offset < 0 ? 0 : max_i64(offset - at->offset, 0);
-    *at = (struct position){offset, -1, -1, -1, add_skipped(at, skipped), at->looped, "-", offset};
+    *at = (struct position){
+        offset, -1, -1, -1, add_skipped(at, skipped), at->looped, "-", offset, at->records};
     partition_truncate(p, NULL, *at);
     p->read_hold = p->write_hold = (struct hold){0};
     p->doubt.target_offset = p->published_offset = -1;

@@ -29,6 +29,16 @@ struct position {
     int64_t looped;       /* records that came from the target */
     char topic_id[40];    /* local; "-" if it is unknown */
     int64_t reset_offset; /* of the last reset: `newest_ms` does not cover the earlier records */
+    int64_t records;      /* remote: all that were read; unlike the offset, it never decreases */
+};
+
+/** An event that may have lost or repeated records, which cannot be counted. These are stored. */
+enum incident {
+    INCIDENT_LOG_LOST,
+    INCIDENT_POSITION_LOST,
+    INCIDENT_CLUSTER_REPLACED,
+    INCIDENT_TRANSACTION_DELETED,
+    INCIDENTS,
 };
 
 /** A copy of a record, with the headers that the target gets. */
@@ -37,6 +47,8 @@ struct queued_record {
     struct position after;
     int64_t bytes; /* at least its size in an uncompressed batch */
     int64_t timestamp_ms;
+    uint32_t route; /* a checksum of the other clusters that it came through; 0 if there are none */
+    bool is_deleted; /* the source no longer has it */
     const void *key, *value;
     size_t key_size, value_size, header_count;
     struct bus_record_header headers[]; /* each key is followed by a NUL */
@@ -82,11 +94,17 @@ struct partition {
         int32_t target_index;
         struct position after;
     } doubt;
+    enum incident incident; /* the last one */
+    int64_t incident_ms;    /* on the wall clock; or 0 */
+    uint32_t remote_hash;   /* of the remote cluster's id; or 0 */
+    int32_t checked_epoch;  /* local: the last leader epoch that was checked for a loss; or -1 */
+    bool is_deleted;        /* at the source, and that was reported */
+    bool is_outdated;       /* the link may have been past `position` before, so it does not read */
     bool is_dirty;
 
     /* Reading. */
-    bool is_new;    /* as old as the link, and unread: what is deleted by now is no loss */
-    int32_t leader; /* at the source, or -1 */
+    bool is_new; /* as old as the link, and unread: what is deleted by now is no loss */
+    int32_t leader, leader_epoch; /* at the source, or -1 */
     int64_t end_offset;
     int64_t published_offset; /* in the group that shows the lag, or -1 */
     struct position read;     /* after the queue */
@@ -185,11 +203,23 @@ void partition_truncate(struct partition *p, struct queued_record *last, struct 
 /** Removes the first `count` records, which have arrived, and advances the position. */
 void partition_advance(struct partition *p, int count);
 
-/** Advances the position to `read` if the queue is empty. */
+/** Gives up held records that are deleted. Advances the position to `read` if none is queued. */
 void partition_catch_up(struct partition *p);
 
 /** Counts and logs that the offsets in [from, to) are not forwarded. `why` follows "which". */
 void partition_count_loss(struct partition *p, int64_t from, int64_t to, const char *why);
+
+/** Returns the description of an incident, which follows the name of a partition. */
+const char *incident_text(enum incident incident);
+
+/** Logs an incident, and keeps it for the status. */
+void partition_record_incident(struct partition *p, enum incident incident);
+
+/**
+ * Moves `read` back to `offset`, from which on the source has lost its log, and reports the loss.
+ * That log is known to have reached `old_end`.
+ */
+void partition_rewind(struct partition *p, int64_t offset, int64_t old_end);
 
 /** Advances `read` to the start of the source's log, and counts the loss. */
 void partition_skip_deleted(struct partition *p, int64_t start_offset);

@@ -4,6 +4,7 @@
 #include "forward/remote.h"
 
 #include "base/hash.h"
+#include "record/crc32c.h"
 
 #include <limits.h>
 #include <stdlib.h>
@@ -19,6 +20,7 @@ enum {
     FILES_CHECK_MS = 1000,
     PROBE_MS_MIN = 5000,
     BURST_BYTES = 32768, /* above --rate, for the handshakes */
+    ROUTES = 509,
 };
 
 static const char *const file_settings[] = {"ssl.ca.location", "ssl.certificate.location",
@@ -35,6 +37,8 @@ struct remote {
     char *paths[sizeof file_settings / sizeof *file_settings];
     uint64_t files_hash;
     int64_t files_checked_ms;
+    uint32_t routes[ROUTES]; /* a cache of those for which the id was confirmed */
+    uint32_t socket_changes; /* at that time */
 };
 
 /* ---- the speed of the link ------------------------------------------------------------------- */
@@ -301,6 +305,48 @@ remote_poll(struct link *link, struct kafka *k)
     k->error[0] = '\0';
 }
 
+void
+remote_check_connections(struct link *link)
+{
+    struct remote *r = link->remote;
+    uint32_t changes = kafka_socket_changes();
+    if (changes != r->socket_changes)
+        memset(r->routes, 0, sizeof r->routes);
+    r->socket_changes = changes;
+}
+
+bool
+remote_confirm_id(struct link *link, const struct partition *p)
+{
+    struct remote *r = link->remote;
+    const struct queued_record *record = p->first;
+    while (record && (record->route == 0 || r->routes[record->route % ROUTES] == record->route))
+        record = record->next;
+    if (record && !r->must_reconnect) {
+        if (*link->outage || !probe(link))
+            return false;
+        serve_client(link, r->control);
+        for (; record; record = record->next)
+            r->routes[record->route % ROUTES] = record->route;
+    }
+    return !r->must_reconnect;
+}
+
+/* The new cluster may be a restored copy, whose records carry the old id or are missing. */
+static void
+compare_stored_id(struct link *link)
+{
+    uint32_t hash = crc32c_extend(0, link->remote_id, strlen(link->remote_id)) | 1;
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        if (p->remote_hash == hash || !partition_exists(p))
+            continue;
+        if (p->remote_hash != 0)
+            partition_record_incident(p, INCIDENT_CLUSTER_REPLACED);
+        p->remote_hash = hash;
+        p->is_dirty = true;
+    }
+}
+
 static int
 await_cluster(struct link *link)
 {
@@ -349,6 +395,7 @@ remote_serve(struct link *link)
     }
     if (!*link->remote_id)
         return await_cluster(link);
+    compare_stored_id(link);
     serve_client(link, r->control);
     if (r->must_reconnect || has_lost_contact(link, now_ms))
         return REMOTE_RECONNECT;
@@ -371,10 +418,10 @@ visit_topic(struct link *link, const struct rd_kafka_metadata_topic *t, topic_vi
         visit(link, t->topic, is_missing ? 0 : kafka_code(t->err, NULL), NULL);
         return;
     }
-    int32_t *leaders = link_alloc((size_t)t->partition_cnt + 1, sizeof *leaders);
+    struct leader *leaders = link_alloc((size_t)t->partition_cnt + 1, sizeof *leaders);
     for (int i = 0; i < t->partition_cnt; i++)
         if (t->partitions[i].id >= 0 && t->partitions[i].id < t->partition_cnt)
-            leaders[t->partitions[i].id] = t->partitions[i].leader;
+            leaders[t->partitions[i].id] = (struct leader){t->partitions[i].leader, -1};
     visit(link, t->topic, t->partition_cnt, leaders);
     free(leaders);
 }

@@ -28,6 +28,15 @@ int remote_serve(struct link *link);
 /** Serves another client of the link. If one of its connections has failed, a probe follows. */
 void remote_poll(struct link *link, struct kafka *k);
 
+/** Makes remote_confirm_id() notice new connections. Call it between reading and sending. */
+void remote_check_connections(struct link *link);
+
+/**
+ * Returns true if link->remote_id, by which the queued records were labeled and checked for loops,
+ * is still the cluster's id. Blocks: for a probe, if their route or a connection is new.
+ */
+bool remote_confirm_id(struct link *link, const struct partition *p);
+
 /** Records that the cluster has responded. */
 void remote_record_contact(struct link *link);
 

@@ -52,10 +52,9 @@ finish_search(struct partition *p, int64_t offset)
     struct remote_cursor *c = p->cursor;
     offset = min_i64(offset, c->search_end);
     if (c->is_different || offset < p->read.offset) {
-        trace(TRACE_WARNING, "%s-%d was recreated or truncated: continuing at offset %lld",
-            p->topic->name, p->index, (long long)offset);
+        partition_rewind(p, offset, c->checked_end);
         partition_count_loss(p, c->start_offset, offset, OLDER_RECORDS);
-        c->alarm_end = 0;
+        c->alarm_end = c->checked_end = 0;
     }
     p->read.offset = offset;
     p->read.last_offset = -1;
@@ -97,6 +96,7 @@ handle_record(struct link *link, struct partition *p, const struct bus_record *r
         return;
     begin_unchecked(p);
     p->read.mark = checksum(record);
+    p->read.records++;
     p->is_new = false;
     partition_append(link, p, record, headers);
 }
@@ -251,6 +251,8 @@ remote_log_check(struct link *link)
     /* librdkafka keeps its fetch offset when a log is replaced by one that is at least as long. */
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = remote_cursor(p);
+        if (c->is_unchecked && c->checked.offset == 0)
+            c->checked_end = p->end_offset;
         c->is_unchecked &= c->checked.offset > 0 && !c->has_unordered_time;
         c->is_queried = c->is_unchecked;
         c->query = position_next_time(&c->checked);
@@ -262,6 +264,8 @@ remote_log_check(struct link *link)
             partition_truncate(p, c->checked_last, c->checked);
             c->state = LOG_CLOSED;
             c->has_unordered_time = true;
+        } else if (c->is_unchecked) {
+            c->checked_end = p->end_offset;
         }
         c->is_unchecked = false;
     }
@@ -272,14 +276,22 @@ remote_log_check_idle(struct link *link)
 {
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
-        c->is_queried &= c->state == LOG_READING && c->query == p->read.offset && c->query > 0;
+        bool is_idle = c->query == p->read.offset || p->write_hold.failures > 0 ||
+                       p->topic->write_hold.failures > 0;
+        c->is_queried &= c->state == LOG_READING && is_idle && p->read.offset > 0;
         c->query = position_next_time(&p->read);
     }
     remote_log_query(link, remote_query_ms(link));
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
-        /* A marker or a skipped record can be newer too, and each alarm costs a fetch. */
-        if (c->is_queried && is_already_read(&p->read, c->query) && c->query + 1 != c->alarm_end) {
+        if (!c->is_queried)
+            continue;
+        if (p->end_offset < p->read.offset) {
+            c->state = LOG_CLOSED;
+        } else if (!is_already_read(&p->read, c->query)) {
+            c->checked_end = p->end_offset;
+        } else if (c->query + 1 != c->alarm_end) {
+            /* A marker or a skipped record can be newer too, and each alarm costs a fetch. */
             c->alarm_end = c->query + 1;
             c->state = LOG_CLOSED;
         }

@@ -21,6 +21,7 @@ struct remote_cursor {
     } state;
     int64_t fetch_offset; /* where a fetcher starts, unless LOG_READING */
     int64_t start_offset, search_end;
+    int64_t checked_end;     /* the end offset when the log last passed a check; or 0 */
     bool is_different;       /* the log is known not to be the one that was forwarded */
     bool has_unordered_time; /* remote_log_check() has raised an alarm since the last refresh */
     int64_t alarm_end; /* follows the offset of the last alarm of remote_log_check_idle(); or 0 */
@@ -72,8 +73,9 @@ void remote_log_locate(struct link *link);
 void remote_log_check(struct link *link);
 
 /**
- * Closes the cursors whose log may have been replaced by one that ends at their position, since no
- * fetch shows that. Call it after a query for the end offsets. Blocks: for one query.
+ * Closes the cursors whose log may have been replaced although no fetch shows it: the partition is
+ * held, or the new log ends at its position. Call it after a query for the end offsets. Blocks: for
+ * one query.
  */
 void remote_log_check_idle(struct link *link);
 

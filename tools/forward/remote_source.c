@@ -20,6 +20,7 @@ enum {
     CALM_MS = 10000, /* without a backlog, before a partition returns to the tail */
     BUSY_BYTES_PER_S = 500,
     MEASURE_MS = 500,
+    METADATA_BYTES = 64, /* of a commit */
 };
 
 struct fetcher {
@@ -146,6 +147,13 @@ is_blocked(const struct partition *p)
     return p->first && (partition_is_suspect(p) || p->needs_lookup);
 }
 
+/* A blocked partition still fetches what identifies its log. */
+static bool
+is_paused(struct partition *p)
+{
+    return is_blocked(p) && remote_cursor(p)->state == LOG_READING;
+}
+
 /* A partition stays with the backlog fetcher until the tail fetcher's current wait has ended. */
 static bool
 belongs_to(struct partition *p, enum fetcher_kind kind, int64_t now_ms)
@@ -153,7 +161,7 @@ belongs_to(struct partition *p, enum fetcher_kind kind, int64_t now_ms)
     const struct remote_cursor *c = p->cursor;
     bool is_calm = c->state == LOG_READING && c->is_heard &&
                    (c->behind_ms == 0 || (now_ms - c->behind_ms >= CALM_MS && !c->is_behind));
-    if (remote_log_fetch_offset(p) < 0 || is_blocked(p))
+    if (remote_log_fetch_offset(p) < 0 || is_paused(p))
         return false;
     return kind == FETCHER_TAIL ? is_calm : !is_calm || !c->is_on_tail;
 }
@@ -187,7 +195,7 @@ update_fetcher(struct link *link, enum fetcher_kind kind, int64_t now_ms)
         bool belongs = belongs_to(p, kind, now_ms);
         if (belongs && !c->is_fetched[kind])
             rc = start_fetching(link, p, kind);
-        else if (!belongs && (r->fetchers[kind].is_drained || is_blocked(p)))
+        else if (!belongs && (r->fetchers[kind].is_drained || is_paused(p)))
             stop_fetching(r, p, kind);
         is_used |= c->is_fetched[kind];
     }
@@ -286,7 +294,7 @@ poll_source(struct link *link, int *fd)
 
 /* ---- the group ------------------------------------------------------------------------------- */
 
-/* The group shows the lag to the remote cluster's operators. Nothing depends on this commit. */
+/* The group shows the lag to the remote cluster's operators, and outlasts a local restore. */
 static void
 publish(struct link *link)
 {
@@ -300,9 +308,9 @@ publish(struct link *link)
         rd_kafka_topic_partition_t *e =
             rd_kafka_topic_partition_list_add(list, p->topic->name, p->index);
         e->offset = p->published_offset = p->position.offset;
-        e->metadata_size = strlen(OWN_COMMIT);
-        e->metadata =
-            memcpy(rd_kafka_mem_malloc(client, sizeof OWN_COMMIT), OWN_COMMIT, sizeof OWN_COMMIT);
+        e->metadata = rd_kafka_mem_malloc(client, METADATA_BYTES);
+        e->metadata_size = (size_t)snprintf(e->metadata, METADATA_BYTES,
+            OWN_COMMIT " %" PRIx32 " %" PRId64, link_identity(link), p->position.records);
     }
     if (list->cnt > 0 && link_is_stopping()) {
         rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
@@ -315,6 +323,64 @@ publish(struct link *link)
     rd_kafka_topic_partition_list_destroy(list);
 }
 
+/* Checks whether a forwarder's commit shows that the link has been past its position. */
+static void
+compare_commit(const struct link *link, struct partition *p, const rd_kafka_topic_partition_t *e)
+{
+    char text[METADATA_BYTES] = "";
+    memcpy(text, e->metadata, min_size(e->metadata_size, sizeof text - 1));
+    uint32_t identity;
+    int64_t records;
+    bool is_own = sscanf(text, OWN_COMMIT " %8" SCNx32 " %18" SCNd64, &identity, &records) == 2 &&
+                  identity == link_identity(link);
+    p->published_offset = is_own ? e->offset : -1;
+    if (is_own && records > p->position.records && p->position.offset >= 0 && !p->is_outdated)
+        p->is_outdated = p->is_dirty = true;
+    /* This gateway may replace that one, or only share its group, which must not stop it. */
+    else if (!is_own && p->is_new && e->offset > 0)
+        partition_record_incident(p, INCIDENT_POSITION_LOST);
+}
+
+/* A backup copies one topic after another, so even a position at the end may not fit its target. */
+static void
+accept_position(struct partition *p)
+{
+    partition_record_incident(p, INCIDENT_POSITION_LOST);
+    p->is_outdated = false;
+    p->read_hold = (struct hold){0};
+    p->published_offset = -1;
+}
+
+/* An outdated position waits for a reset, unless no record follows it. */
+static void
+hold_outdated(struct link *link)
+{
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        remote_cursor(p)->is_queried = p->is_outdated && partition_exists(p);
+        remote_cursor(p)->query = RD_KAFKA_OFFSET_END;
+    }
+    remote_log_query(link, remote_query_ms(link));
+    char group[NAME_BYTES] = "";
+    rd_kafka_conf_get(
+        rd_kafka_conf(remote_client(link)), "group.id", group, &(size_t){sizeof group});
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        const struct remote_cursor *c = p->cursor;
+        if (!p->is_outdated || !partition_exists(p))
+            continue;
+        p->is_new = false; /* so that it is stored, since the group may expire */
+        if (c->is_queried)
+            p->end_offset = c->query;
+        if (c->is_queried && c->query == p->position.offset)
+            accept_position(p);
+        else
+            hold_set(&p->read_hold, 0,
+                "%s-%d waits at offset %" PRId64
+                ": its position was restored or deleted, so records "
+                "could arrive again: reset the remote group %s to the offset at which to continue",
+                p->topic->name, p->index, p->position.offset, group);
+    }
+}
+
 /* An operator of the remote cluster may skip records, but cannot make old ones arrive again. */
 static void
 apply_resets(struct link *link)
@@ -323,7 +389,8 @@ apply_resets(struct link *link)
     rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
     for (struct partition *p = link->partitions; p; p = p->next)
         if (partition_exists(p) && !p->batch.channel &&
-            (!r->has_read_group || partition_is_held(p) || p->read_hold.failures > 0))
+            (!r->has_read_group || p->published_offset < 0 || partition_is_held(p) ||
+                p->read_hold.failures > 0))
             rd_kafka_topic_partition_list_add(list, p->topic->name, p->index);
     int timeout_ms = r->has_read_group ? remote_query_ms(link) : remote_response_ms(link);
     rd_kafka_resp_err_t code =
@@ -337,8 +404,14 @@ apply_resets(struct link *link)
         struct partition *p = partition_find(link, e->topic, e->partition);
         if (!p || e->err || p->batch.channel)
             continue;
-        p->published_offset = e->metadata_size > 0 ? e->offset : -1;
-        if (e->metadata_size == 0 && e->offset > p->position.offset) {
+        if (e->metadata_size > 0) {
+            compare_commit(link, p, e);
+            continue;
+        }
+        p->published_offset = -1;
+        if (p->is_outdated && e->offset >= 0)
+            accept_position(p);
+        if (e->offset > p->position.offset) {
             partition_reset(p, e->offset);
             remote_cursor(p)->state = LOG_CLOSED;
         }
@@ -415,6 +488,7 @@ static int
 refresh_source(struct link *link)
 {
     apply_resets(link);
+    hold_outdated(link);
     release_deleted(link);
     check_progress(link);
     return ((struct reader *)link->reader)->has_read_group ? 0 : -BUS_ERR_NETWORK_EXCEPTION;

@@ -155,6 +155,7 @@ close_session(struct link *link)
     remote_close(link);
     for (struct partition *p = link->partitions; p; p = p->next) {
         partition_truncate(p, NULL, p->position);
+        link->had_positions |= p->position.offset > 0;
         free(p->cursor);
         p->cursor = NULL;
         p->topic->target_partitions = 0;

@@ -53,6 +53,12 @@ add_other_forwarders(struct link_status *s, const struct link *link)
     bus_groups_free(&groups);
 }
 
+static bool
+is_recent(int64_t wall_ms)
+{
+    return llabs(clock_wall_ms() - wall_ms) < LOSS_SHOWN_MS;
+}
+
 static void
 add_topics(struct link_status *s, const struct link *link)
 {
@@ -79,10 +85,28 @@ add_topics(struct link_status *s, const struct link *link)
         }
         add_hold(s, has_records && t->write_hold.failures > 0 ? &t->write_hold : &t->read_hold);
     }
-    if (lossy && llabs(clock_wall_ms() - lossy->loss_ms) < LOSS_SHOWN_MS)
+    if (lossy && is_recent(lossy->loss_ms))
         snprintf(s->problems[LINK_SKIPPED], LINK_PROBLEM_BYTES,
             "%s-%d has %" PRId64 " skipped records and %" PRId64 " dead letters",
             lossy->topic->name, lossy->index, lossy->read.skipped, lossy->dead_letters);
+}
+
+static void
+add_last_incident(struct link_status *s, const struct link *link)
+{
+    const struct partition *last = NULL;
+    /* The order of link->partitions changes, and each change of the text is a report. */
+    for (const struct topic *t = link->topics; t; t = t->hh.next)
+        for (int32_t i = 0; i < t->capacity; i++) {
+            const struct partition *p = t->partitions[i];
+            if (p && is_recent(p->incident_ms) && p->incident_ms > (last ? last->incident_ms : 0))
+                last = p;
+        }
+    char *text = s->problems[LINK_SKIPPED];
+    size_t length = strlen(text);
+    if (last)
+        snprintf(text + length, LINK_PROBLEM_BYTES - length, "%s%s-%d %s", length > 0 ? "; " : "",
+            last->topic->name, last->index, incident_text(last->incident));
 }
 
 static void
@@ -101,6 +125,7 @@ build_status(const struct reporter *reporter, const struct link *link, struct li
     for (enum channel_kind kind = 0; link->channels && kind < CHANNELS; kind++)
         add_hold(s, channels_hold(link, kind));
     add_topics(s, link);
+    add_last_incident(s, link);
 }
 
 static bool

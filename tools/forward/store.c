@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The positions of a link; see store.h. A record's key is "TOPIC-PARTITION". Its value has the
  * position, the number of dead letters, the time of the last loss, and any transaction in doubt.
+ * After a semicolon follow the link's identity, or 0 for an outdated position, and the other stored
+ * members of struct partition.
  */
 #include "forward/store.h"
 
@@ -12,7 +14,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { POSITION_BYTES = 200, VALUE_BYTES = 512, STANDBY_LOG_MS = 2000 };
+enum { POSITION_BYTES = 200, VALUE_BYTES = 640, STANDBY_LOG_MS = 2000 };
 
 struct store {
     struct bus_consumer *member;
@@ -135,6 +137,27 @@ parse_value(const char *text, struct partition *p)
            (p->doubt.target_index >= 0 && parse_position(text + length, &p->doubt.after));
 }
 
+/* Parses the text from the semicolon on, which earlier versions did not store. */
+static bool
+parse_history(struct link *link, const char *text, struct partition *p)
+{
+    uint32_t identity;
+    unsigned incident, is_deleted;
+    if (!text)
+        return true;
+    int count =
+        sscanf(text, "; %8" SCNx32 " %8" SCNx32 " %18" SCNd64 " %10" SCNd32 " %1u %1u %18" SCNd64,
+            &identity, &p->remote_hash, &p->position.records, &p->checked_epoch, &is_deleted,
+            &incident, &p->incident_ms);
+    if (count != 7 || incident >= INCIDENTS)
+        return false;
+    p->incident = (enum incident)incident;
+    p->is_deleted = is_deleted;
+    p->is_outdated = identity != link_identity(link);
+    link->has_lost_positions = p->is_outdated && identity != 0; /* the last record decides */
+    return true;
+}
+
 static void
 load_record(struct link *link, const struct bus_record *record)
 {
@@ -158,7 +181,7 @@ load_record(struct link *link, const struct bus_record *record)
             link->name);
         return;
     }
-    if (!parse_value(value, p)) {
+    if (!parse_value(value, p) || !parse_history(link, strchr(value, ';'), p)) {
         p->position = (struct position){.offset = -1, .topic_id = "-"};
         p->doubt.target_offset = -1;
     }
@@ -198,12 +221,19 @@ store_load(struct link *link)
     struct store *s = link->store;
     if (s->producer)
         bus_producer_close(&s->producer, 0);
-    int rc = link_open_producer(link, "", LOCAL_TIMEOUT_MS, &s->producer);
+    /* busd may have been restored from a backup while this process ran. */
+    struct bus_status status;
+    int rc = bus_status(link->bus, &status);
+    if (rc == 0) {
+        snprintf(link->local_id, sizeof link->local_id, "%s", status.cluster_id);
+        rc = link_open_producer(link, "", LOCAL_TIMEOUT_MS, &s->producer);
+    }
     if (rc == 0)
         rc = bus_producer_topic(s->producer, link->name, &s->topic);
     if (rc == 0)
         rc = read_topic(link);
     link->is_new = !link->partitions;
+    link->has_lost_positions |= rc == 0 && link->is_new && link->had_positions;
     for (struct partition *p = link->partitions; p && rc == 0; p = p->next)
         if (p->position.offset < 0)
             hold_set(&p->read_hold, 0,
@@ -226,14 +256,19 @@ format_position(const struct position *at, char *text)
 }
 
 int
-store_put(struct bus_topic *topic, const struct partition *p, const struct position *position)
+store_put(const struct link *link, struct bus_topic *topic, const struct partition *p,
+    const struct position *position)
 {
     char key[NAME_BYTES], value[VALUE_BYTES], certain[POSITION_BYTES], doubtful[POSITION_BYTES];
     snprintf(key, sizeof key, "%s-%d", p->topic->name, p->index);
-    snprintf(value, sizeof value, "%s %" PRId64 " %" PRId64 " %" PRId64 " %d %s",
+    snprintf(value, sizeof value,
+        "%s %" PRId64 " %" PRId64 " %" PRId64 " %d %s; %" PRIx32 " %" PRIx32 " %" PRId64
+        " %d %d %d %" PRId64,
         format_position(position, certain), p->dead_letters, p->loss_ms, p->doubt.target_offset,
         p->doubt.target_index,
-        p->doubt.target_offset < 0 ? "-" : format_position(&p->doubt.after, doubtful));
+        p->doubt.target_offset < 0 ? "-" : format_position(&p->doubt.after, doubtful),
+        p->is_outdated ? 0 : link_identity(link), p->remote_hash, position->records,
+        p->checked_epoch, p->is_deleted, (int)p->incident, p->incident_ms);
     const struct bus_message message = {.has_partition = true,
         .key = key,
         .key_size = strlen(key),
@@ -261,7 +296,7 @@ finish_save(struct link *link)
     struct store *s = link->store;
     int rc = 0;
     for (const struct partition *p = link->partitions; p && rc == 0; p = p->next)
-        rc = needs_saving(p) ? store_put(s->topic, p, &p->position) : 0;
+        rc = needs_saving(p) ? store_put(link, s->topic, p, &p->position) : 0;
     if (rc == 0)
         rc = link->is_exactly_once ? bus_transaction_commit(s->producer, NULL, LOCAL_TIMEOUT_MS)
                                    : bus_flush(s->producer, LOCAL_TIMEOUT_MS);

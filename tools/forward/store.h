@@ -28,7 +28,8 @@ int store_load(struct link *link);
 int store_save(struct link *link);
 
 /** Adds a partition's state, with `position`, to the open transaction of a producer's `topic`. */
-int store_put(struct bus_topic *topic, const struct partition *p, const struct position *position);
+int store_put(const struct link *link, struct bus_topic *topic, const struct partition *p,
+    const struct position *position);
 
 /**
  * Moves the first record of a queue to the topic of --dead-letters. Returns 1, 0 if that topic has

@@ -105,7 +105,7 @@ topics_check_selectors(struct link *link)
 }
 
 static void
-update_partitions(struct link *link, struct topic *t, int32_t count, const int32_t *leaders)
+update_partitions(struct link *link, struct topic *t, int32_t count, const struct leader *leaders)
 {
     if (count > t->source_partitions)
         t->target_partitions = 0; /* the target may have grown too */
@@ -116,19 +116,26 @@ update_partitions(struct link *link, struct topic *t, int32_t count, const int32
             hold_set(&t->read_hold, 0, "%s: only %d partitions are forwarded", t->name, i);
             return;
         }
-        if (leaders[i] < 0) {
+        if (leaders[i].id < 0) {
             err_set(BUS_ERR_LEADER_NOT_AVAILABLE, "the partition has no leader");
             partition_fail_read(p);
         } else if (p->leader < 0) {
             p->read_hold.retry_ms = 0;
         }
-        p->leader = leaders[i];
+        p->leader = leaders[i].id;
+        p->leader_epoch = leaders[i].epoch;
+        p->is_dirty |= p->is_deleted;
+        p->is_deleted = false;
     }
     for (int32_t i = count; i < t->capacity; i++) {
         struct partition *p = t->partitions[i];
         if (p && p->read.offset >= 0) {
             partition_count_loss(p, p->read.offset, p->end_offset, "were deleted with their topic");
             p->end_offset = 0;
+        }
+        if (p && !p->is_deleted) {
+            partition_record_incident(p, INCIDENT_LOG_LOST);
+            p->is_deleted = true;
         }
         /* As with retention, a record that waits is given up when the source deletes it. */
         if (p && partition_is_held(p)) {
@@ -143,7 +150,7 @@ update_partitions(struct link *link, struct topic *t, int32_t count, const int32
 }
 
 static void
-visit_source(struct link *link, const char *name, int32_t partitions, const int32_t *leaders)
+visit_source(struct link *link, const char *name, int32_t partitions, const struct leader *leaders)
 {
     struct topic *t = is_selected(link, name) ? topic_get(link, name) : NULL;
     if (!t)
@@ -187,9 +194,13 @@ topics_refresh(struct link *link)
         t->is_listed |= t->lookup == LOOKUP_DONE;
         t->lookup = LOOKUP_DONE;
     }
-    if (rc == 0)
-        link->is_new = false;
-    return rc;
+    if (rc < 0)
+        return rc;
+    /* Only now is it known which partitions have lost their position altogether. */
+    for (struct partition *p = link->partitions; p && link->has_lost_positions; p = p->next)
+        p->is_dirty = true;
+    link->is_new = link->has_lost_positions = false;
+    return 0;
 }
 
 /* ---- the settings of targets ----------------------------------------------------------------- */
@@ -272,7 +283,7 @@ plan_target(const struct link *link, struct topic *t, struct new_target *target)
 /* ---- targets --------------------------------------------------------------------------------- */
 
 static void
-visit_target(struct link *link, const char *name, int32_t partitions, const int32_t *leaders)
+visit_target(struct link *link, const char *name, int32_t partitions, const struct leader *leaders)
 {
     struct topic *t = find_by_target(link, name);
     if (!t || !is_queried(t))
@@ -292,7 +303,7 @@ visit_target(struct link *link, const char *name, int32_t partitions, const int3
         struct partition *p = t->partitions[i];
         if (!p || p->batch.channel)
             continue;
-        p->needs_lookup = leaders[i % partitions] < 0;
+        p->needs_lookup = leaders[i % partitions].id < 0;
         if (p->needs_lookup && partition_may_write(p, clock_mono_ms())) {
             err_set(BUS_ERR_LEADER_NOT_AVAILABLE, "partition %d has no leader", i % partitions);
             partition_fail_write(p);

@@ -136,8 +136,7 @@ handle_message(struct link *link, struct query *q, const rd_kafka_message_t *m)
     case RD_KAFKA_RESP_ERR__UNKNOWN_PARTITION:
     case RD_KAFKA_RESP_ERR__UNKNOWN_TOPIC:
     case RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART:
-        trace(TRACE_WARNING, "%s-%d: the target has deleted the last transaction: sending it again",
-            p->topic->name, p->index);
+        partition_record_incident(q->partition, INCIDENT_TRANSACTION_DELETED);
         resolve(q, false);
         break;
     default:

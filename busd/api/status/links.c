@@ -91,7 +91,7 @@ health_check_links(struct survey *s)
         health_warning("link_stuck",
             "fix the cause, or give up a rejected record as shmbus-forward(1) describes"));
     survey_add_subjects(s, &found.problems[LINK_SKIPPED],
-        "links that have passed over records within the last day",
+        "links that may have lost or repeated records within the last day",
         health_warning(
             "link_records_skipped", "find the offsets and the cause in the forwarder's log"));
 }

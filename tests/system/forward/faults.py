@@ -179,21 +179,6 @@ def interrupted_commit(arrives):
         expect(link.center, "t", "abc")
 
 
-def lost_positions():
-    """The edge is behind the center's group, as after a restore. That is no request to skip."""
-    with forwarding.link() as link:
-        create(link.center, "t")
-        send(link.center, "t", "ab")
-        forwarder = link.forward("--from", "t")
-        link.wait_remote_offset(2)
-        assert forwarder.stop() == 0
-        for topic in "t", GROUP:
-            link.edge.busctl("topic", "delete", topic)
-        send(link.center, "t", "c")
-        link.forward("--from", "t")
-        expect(link.edge, "t", "abc")
-
-
 def slow_link():
     """The backlog needs three times the timeout of a transaction."""
     with forwarding.link(hosts=True) as link:
@@ -215,7 +200,6 @@ forwarding.run("offsets that a power loss frees, exactly once", reused_offsets, 
 forwarding.run("the target commits only what the edge has flushed", unflushed_source)
 forwarding.run("a commit without a response is not repeated", interrupted_commit, True)
 forwarding.run("a commit that has not arrived is repeated", interrupted_commit, False)
-forwarding.run("--from fetches again what the edge has lost", lost_positions)
 if ROUNDS > 1:
     forwarding.run("a slow link catches up", slow_link, **IP)
 tap.done()

@@ -2,7 +2,6 @@
 """shmbus-forward continues, or reports why it cannot, when a log or a position changes under it."""
 
 import json
-import shutil
 import signal
 import time
 
@@ -73,7 +72,7 @@ def doubt_of_deleted_partition():
         expect(link.center, "t", "a")
         assert forwarder.stop() == 0
         # This is what a crash during the commit leaves.
-        doubts = [row["value"] for row in records(link.edge, GROUP) if row["value"][-2:] != " -"]
+        doubts = [row["value"] for row in records(link.edge, GROUP) if " -;" not in row["value"]]
         send(link.edge, GROUP, [doubts[0]], "--key", "t-1")
         link.edge.busctl("topic", "delete", "t")
         create(link.edge, "t")
@@ -136,24 +135,6 @@ def shared_name(direction):
         link.edge.wait_problem("link_stuck", present=False)
 
 
-def replaced_cluster():
-    with forwarding.link() as link:
-        create(link.edge, "t")
-        send(link.edge, "t", "a")
-        forwarder = link.forward("--to", "t", properties=REFRESH)
-        link.wait_lag(t=0)
-        forwarder.signal(signal.SIGSTOP)  # or a rejected login would start a new session
-        link.center.stop()
-        shutil.rmtree(link.center.data)
-        link.start_center()
-        forwarder.signal(signal.SIGCONT)
-        forwarder.until(lambda _: "is now another cluster" in forwarder.err(), "a new session")
-        cluster = link.center.json("status")[0]["cluster_id"]
-        loop = {"value": "loop", "headers": [{"key": "shmbus.origin", "value": f"{cluster}/t"}]}
-        send(link.edge, "t", map(json.dumps, (loop, {"value": "b"})), "-J")
-        expect(link.center, "t", "b")
-
-
 for way in "--to", "--from":
     forwarding.run(f"{way}: two links with one name are reported", shared_name, way)
     forwarding.run(f"{way}: a skipped record stays skipped", skipped_record_is_newest, way)
@@ -162,5 +143,4 @@ for way in "--to", "--from":
     forwarding.run(f"{way}: a record that waits is deleted with its topic", deleted_while_held, way)
 forwarding.run("the transaction of a deleted partition delays no other", doubt_of_deleted_partition)
 forwarding.run("no offset of the remote group makes a position invalid", largest_reset)
-forwarding.run("a loop through a new cluster at the old address is cut", replaced_cluster)
 tap.done()

@@ -1,0 +1,193 @@
+# SPDX-License-Identifier: Apache-2.0
+"""shmbus-forward prevents or reports losses and repeats when a log, its positions or a whole
+cluster is replaced."""
+
+import json
+import re
+import shutil
+import signal
+
+import forwarding
+import harness
+import tap
+from forwarding import GROUP, ONCE, REFRESH, create, expect, noise, records, send, values
+
+SKIPPED = "link_records_skipped"
+LOST = "t-0 may have lost unread records"
+
+
+def forward_all(link, direction, expected, **options):
+    """Runs a forwarder until the target has these values and the source's group shows that."""
+    forwarder = link.forward(direction, "^t", **options)
+    expect(link.ends(direction)[1], "t", expected)
+    if direction == "--to":
+        harness.until(lambda: link.lag().get("t") == 0, "a commit")
+    else:
+        link.wait_remote_offset(len(expected))
+    return forwarder
+
+
+def recreated_while_held(new, direction, *mode):
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        create(target, "t", "-c", "max.message.bytes=1000")
+        send(source, "t", [noise(4000), "X"])
+        forwarder = link.forward(direction, *mode, "t", properties=REFRESH)
+        link.wait_health("link_stuck", "t-0 waits at offset 0")
+        forwarder.signal(signal.SIGSTOP)
+        source.busctl("topic", "delete", "t")
+        create(source, "t")
+        send(source, "t", new)
+        forwarder.signal(signal.SIGCONT)
+        link.wait_health(SKIPPED, f"t-0 has 2 skipped.*{LOST}")
+        expect(target, "t", new)
+        link.edge.wait_problem("link_stuck", present=False)
+
+
+def deleted_while_stopped(direction):
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t", "t2")
+        send(source, "t", "a")
+        assert forward_all(link, direction, "a").stop() == 0
+        send(source, "t", "X")
+        source.busctl("topic", "delete", "t")
+        forwarder = link.forward(direction, "^t")
+        link.wait_health(SKIPPED, LOST)
+        assert forwarder.stop() == 0
+        # The report outlasts a restart, but its day does not start again.
+        send(source, "t2", "a")
+        forwarder = link.forward(direction, "^t")
+        expect(target, "t2", "a")
+        link.wait_health(SKIPPED, LOST)
+        assert LOST not in forwarder.err()
+
+
+def memory_topic(direction, forwarded):
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t", "--memory", "4m")
+        create(source, "t.disk")
+        send(source, "t", forwarded)
+        assert forward_all(link, direction, forwarded).stop() == 0
+        send(source, "t", "X")
+        source.kill()
+        source.remove_shared_memory()
+        source.start()
+        send(source, "t", "bcd")
+        forwarder = link.forward(direction, "^t")
+        expect(target, "t", forwarded + "bcd")
+        link.wait_health(SKIPPED, LOST)
+        assert "t.disk-0 may" not in forwarder.err()
+
+
+def replaced_cluster(direction):
+    """The first records after the replacement are checked against the new id, or get it."""
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        send(source, "t", "a")
+        forwarder = forward_all(link, direction, "a")
+        forwarder.signal(signal.SIGSTOP)  # or a rejected login would start a new session
+        link.center.stop()
+        shutil.rmtree(link.center.data)
+        link.start_center()
+        create(link.center, "t")
+
+        def origin(bus):
+            return [{"key": "shmbus.origin", "value": f"{bus.json('status')[0]['cluster_id']}/t"}]
+
+        rows = {"value": "loop", "headers": origin(target)}, {"value": "b"}
+        send(source, "t", map(json.dumps, rows), "-J")
+        forwarder.signal(signal.SIGCONT)
+        expect(target, "t", "b" if direction == "--to" else "ab")
+        assert records(target, "t")[-1]["headers"] == origin(source)
+        forwarder.until(lambda _: "remote cluster was replaced" in forwarder.err(), "a report")
+        link.wait_health(SKIPPED, "t-0 may have")
+
+
+def continue_at(link, direction, forwarder, offset):
+    """Expects the report of a lost position. --from also waits for an operator's offset."""
+    if direction == "--from":
+        link.wait_health("link_stuck", "t-0 waits.*position was restored or deleted")
+        assert "c" not in values(link.edge, "t")
+        group = re.search(r"reset the remote group (\S+)", forwarder.err())[1]
+        link.center.busctl("group", "reset", group, "t", "--to", "offset", offset, "--execute")
+    link.wait_health(SKIPPED, "may have repeated.*position was restored or deleted")
+
+
+def deleted_positions(direction, is_running):
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        send(source, "t", "ab")
+        if is_running:  # the group may not have the position yet
+            forwarder = link.forward(direction, ONCE, "^t", properties=REFRESH)
+            expect(target, "t", "ab")
+        else:
+            assert forward_all(link, direction, "ab").stop() == 0
+        link.edge.busctl("topic", "delete", GROUP)
+        if not is_running:
+            forwarder = link.forward(direction, "^t", properties=REFRESH)
+        continue_at(link, direction, forwarder, 2)
+        send(source, "t", "c")
+        expect(target, "t", "abc")
+
+
+def restored_gateway(direction, is_file_copy):
+    """A backup gets a new cluster id. A copy of the files keeps the old one."""
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        edge, backup = link.edge, link.directory / "backup"
+        create(source, "t", "t.idle")
+        send(source, "t", "a")
+        assert forward_all(link, direction, "a").stop() == 0
+        send(source, "t", "b")
+        if is_file_copy:
+            edge.stop()
+            shutil.copytree(edge.data, backup)
+            edge.start()
+        else:
+            edge.busctl("backup", backup)
+        assert forward_all(link, direction, "ab").stop() == 0
+        edge.stop()
+        edge.remove_shared_memory()
+        shutil.rmtree(edge.data)
+        if is_file_copy:
+            shutil.move(backup, edge.data)
+        else:
+            edge.busctl("restore", backup, edge.data)
+        edge.start()
+        send(source, "t", "c")
+        forwarder = link.forward(direction, "^t", properties=REFRESH)
+        # Even now, the remote cluster cannot move the position back.
+        continue_at(link, direction, forwarder, 0)
+        expect(target, "t", "abc", repeats=direction == "--to")
+        edge.wait_problem("link_stuck", present=False)
+
+
+def shared_group():
+    with forwarding.link() as link:
+        create(link.center, "t")
+        send(link.center, "t", "a")
+        forward_all(link, "--from", "a", properties={"group.id": "g"})
+        link.forward("--from", "--prefix", "p.", "t", name="new", properties={"group.id": "g"})
+        expect(link.edge, "p.t", "a")
+        link.wait_health(SKIPPED, "new: t-0 may have repeated")
+
+
+for way in forwarding.MODES:
+    forwarding.run(f"{' '.join(way)}: a held log is recreated", recreated_while_held, "abc", *way)
+for way in "--to", "--from":
+    forwarding.run(f"{way}: a held log is recreated empty", recreated_while_held, "", way)
+    forwarding.run(f"{way}: a topic is deleted unseen", deleted_while_stopped, way)
+    forwarding.run(f"{way}: a reboot empties a memory topic", memory_topic, way, "a")
+    forwarding.run(f"{way}: no record loops through a new cluster", replaced_cluster, way)
+    forwarding.run(f"{way}: the positions are deleted", deleted_positions, way, False)
+    forwarding.run(f"{way}: the positions are deleted in use", deleted_positions, way, True)
+    forwarding.run(f"{way}: the gateway is restored from a backup", restored_gateway, way, False)
+forwarding.run("--to: a memory topic starts again at the position", memory_topic, "--to", "")
+forwarding.run("--from: the gateway is restored from its files", restored_gateway, "--from", True)
+forwarding.run("--from: the commit of another link stops nothing", shared_group)
+tap.done()
