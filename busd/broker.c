@@ -6,6 +6,7 @@
 #include "api/api.h"
 #include "api/group/membership.h"
 #include "api/request/dead_letter_rights.h"
+#include "api/request/leader_wait.h"
 #include "api/request/partition_limits.h"
 #include "api/request/request.h"
 #include "api/status/renewal.h"
@@ -182,6 +183,8 @@ serve_call(void *context, struct peer_caller caller, const struct peer_call_requ
         read_wait_serve(&broker->calls, caller, request);
     else if (request->call == STATE_CALL_RENEW)
         renewal_serve(broker->api, request->data);
+    else if (request->call == BROKER_CALL_PROBE)
+        leader_wait_serve(broker->api, caller, request);
     else if (request->call >= TXN_CALL_ADMIT)
         txn_component_serve(broker->txns, caller, request);
     else

@@ -550,6 +550,8 @@ libbusd_la_SOURCES += \
 	busd/api/request/handlers.h \
 	busd/api/request/inherit.c \
 	busd/api/request/inherit.h \
+	busd/api/request/leader_wait.c \
+	busd/api/request/leader_wait.h \
 	busd/api/request/metadata_topic.c \
 	busd/api/request/metadata_topic.h \
 	busd/api/request/missing_log.c \
@@ -684,6 +686,8 @@ libbusd_la_SOURCES += \
 	busd/api/txn/describe_producers.c \
 	busd/api/txn/describe_transactions.c \
 	busd/api/txn/init_producer_id.c \
+	busd/api/txn/offsets_watch.c \
+	busd/api/txn/offsets_watch.h \
 	busd/api/txn/transaction.c \
 	busd/api/txn/txn_request.c \
 	busd/api/txn/txn_request.h \

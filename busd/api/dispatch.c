@@ -12,6 +12,7 @@
 #include "api/security/sasl.h"
 #include "api/share/share_session.h"
 #include "api/status/activity.h"
+#include "api/txn/offsets_watch.h"
 #include "api/txn/txn_request.h"
 #include "base/err.h"
 #include "controller/controller.h"
@@ -95,7 +96,9 @@ call_handler(struct api_request *r, const uint8_t *body, size_t n)
     if (rc < 0)
         return err_prefix(rc, "%s", r->info->name);
     activity_note_request(r);
-    return handler_find(r->info->key)(r);
+    rc = handler_find(r->info->key)(r);
+    r->session->is_established |= !is_allowed_before_auth(r);
+    return rc;
 }
 
 /**
@@ -250,6 +253,7 @@ api_session_closed(struct api *api, struct session *session)
         request_cancel(session->requests);
     group_drop_pending_ids(coordinator_groups(api->deps.coordinator),
         clock_source_mono_ms(api->deps.clock), &session->pending_ids);
+    offsets_watch_end(session);
     txn_request_end_session(api, session);
     membership_end_session(api, session);
     share_sessions_end(api, session);

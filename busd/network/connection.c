@@ -145,6 +145,13 @@ connection_pipeline(struct session *session)
         connection_resume_later(c);
 }
 
+void
+connection_close_later(struct session *session, const char *why)
+{
+    connection_fail(connection_of(session), why);
+    connection_resume_later(connection_of(session));
+}
+
 /* ---- routing --------------------------------------------------------------------------------- */
 
 /** Returns true if a tunnel has taken over the stream and the polling. */

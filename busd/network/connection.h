@@ -241,6 +241,9 @@ void connection_respond(struct session *session, struct encoded_response *respon
  */
 void connection_pipeline(struct session *session);
 
+/** Implements session_ops.close. */
+void connection_close_later(struct session *session, const char *why);
+
 /** Implements session_ops.route. */
 int connection_route(struct session *session, int32_t node);
 

@@ -128,7 +128,9 @@ static const struct connection_kind kafka_kind = {
     .identify = identify_client,
     .set_limits = tcp_listener_set_limits,
     .fini = fini_connection,
-    .ops = {.respond = connection_respond, .pipeline = connection_pipeline},
+    .ops = {.respond = connection_respond,
+        .pipeline = connection_pipeline,
+        .close = connection_close_later},
 };
 
 /** Copies a string. Returns false if it does not fit; a shortened name could be another user's. */

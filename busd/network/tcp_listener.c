@@ -48,7 +48,7 @@ struct tunnel_port {
 struct tcp_endpoint {
     struct tcp_listener *listener;
     struct endpoint spec;
-    const struct endpoint *advertised; /* NULL: the address the client connected to */
+    const struct endpoint *advertised; /* NULL if advertised.listeners has no entry */
     struct address address;            /* bound address */
     struct loop_fd *watch;
     struct tunnel_port *tunnel_ports;
@@ -147,6 +147,9 @@ advertised_port(const struct tcp_endpoint *endpoint)
 static struct listener_info
 describe_listener(const struct tcp_endpoint *endpoint, const char *host)
 {
+    const char *given = endpoint->spec.host;
+    if (host_classify(given) == HOST_NAME || strcmp(given, "localhost") == 0)
+        host = given;
     return (struct listener_info){
         .name = endpoint->name,
         .host = endpoint->advertised ? endpoint->advertised->host : host,
@@ -159,8 +162,8 @@ describe_listener(const struct tcp_endpoint *endpoint, const char *host)
 }
 
 /**
- * Fills in the address that is advertised to this client. Unless advertised.listeners overrides it,
- * that is the address the client connected to, which it can certainly reach.
+ * Describes the listener for this client. Unless the settings give a name or an advertised address,
+ * its host is the address that the client connected to, which it can certainly reach.
  */
 static int
 fill_listener_info(struct tcp_connection *tcp)
@@ -292,7 +295,8 @@ static const struct connection_kind kind = {
     .fini = end_tls,
     .ops = {.respond = connection_respond,
         .pipeline = connection_pipeline,
-        .tunnel_port = get_tunnel_port},
+        .tunnel_port = get_tunnel_port,
+        .close = connection_close_later},
 };
 
 /* ---- accepting ------------------------------------------------------------------------------ */
@@ -446,19 +450,12 @@ ensure_tunnel_port(struct tcp_endpoint *endpoint, int32_t node)
     return port->port;
 }
 
-/** The network gets no port that the administrator has not configured. */
-static bool
-may_tunnel(const struct listener_info *info)
-{
-    return info->loopback && endpoint_is_loopback(info->host);
-}
-
 /** Implements session_ops.tunnel_port. */
 static int
 get_tunnel_port(struct session *session, int32_t node)
 {
     struct tcp_connection *tcp = (struct tcp_connection *)session;
-    int rc = may_tunnel(&tcp->info)
+    int rc = placement_may_tunnel(&tcp->info)
                  ? ensure_tunnel_port(tcp->endpoint, node)
                  : err_set(BUS_ERR_BROKER_NOT_AVAILABLE,
                        "broker %d has no listener that this client can reach: add one with the "
@@ -481,7 +478,7 @@ reopen_tunnel_ports(struct tcp_endpoint *endpoint)
     char host[ADDRESS_TEXT_BYTES];
     address_host(&endpoint->address, host);
     struct listener_info info = describe_listener(endpoint, host);
-    for (size_t i = 0; i < image->node_count && may_tunnel(&info); i++)
+    for (size_t i = 0; i < image->node_count && placement_may_tunnel(&info); i++)
         if (placement_needs_tunnel(options->api, &info, &image->nodes[i]) &&
             ensure_tunnel_port(endpoint, image->nodes[i].id) < 0)
             trace(TRACE_WARNING, "%s", err_text());

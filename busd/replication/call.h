@@ -28,7 +28,8 @@ enum peer_call_type {
     SHARE_CALL_FIND_START = 5,
     SHARE_CALL_FIND_UNREAD = 6, /* FIND_START for all groups in the state log's partition Serial */
     LOG_CALL_FLUSH = 8,
-    STATE_CALL_RENEW = 12, /* the only call without a response */
+    STATE_CALL_RENEW = 12,  /* the only call without a response */
+    BROKER_CALL_PROBE = 14, /* see api/request/leader_wait.h */
     TXN_CALL_ADMIT = 16,
     TXN_CALL_QUERY = 17,
     TXN_CALL_MARK = 18,

@@ -64,6 +64,8 @@ static void
 set_connection(
     struct replication *r, struct replication_peer *peer, bool outbound, uint64_t connection)
 {
+    if (outbound && peer->outbound && !connection)
+        peer->closed_ms = replication_now_ms(r);
     *(outbound ? &peer->outbound : &peer->inbound) = connection;
     if (outbound)
         track_stability(r, peer, connection != 0);

@@ -25,6 +25,7 @@ struct replication_peer {
     int64_t rights_epoch;            /* that it enforces, as of its last fetch */
     int64_t sent_rights_epoch;       /* in the last fetch from this broker */
     int64_t opened_ms;               /* when `outbound` was last opened */
+    int64_t closed_ms;               /* when it was last closed, or 0 */
     int64_t unstable_until_ms;       /* see peer_is_unstable() */
     struct delay_history commit_delay; /* that it causes as a follower */
 };

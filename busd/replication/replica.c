@@ -58,6 +58,12 @@ replica_check_leader(const struct cached_log *log)
     return log->replica->isr.is_handing_over ? not_leader(log, "is handing it over") : 0;
 }
 
+bool
+replica_is_handing_over(const struct cached_log *log)
+{
+    return is_leading(log) && log->replica->isr.is_handing_over;
+}
+
 static bool
 has_lease(const struct replication *r)
 {

@@ -25,6 +25,9 @@ struct node_info;
  */
 int replica_check_leader(const struct cached_log *log);
 
+/** Returns true if this broker leads the partition, but is handing it over to another. */
+bool replica_is_handing_over(const struct cached_log *log);
+
 /**
  * Like replica_check_leader(), and also checks the lease (NOT_LEADER_OR_FOLLOWER) and, with
  * `acks_all`, the size of the ISR (NOT_ENOUGH_REPLICAS).

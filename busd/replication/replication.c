@@ -206,6 +206,13 @@ replication_connection(struct replication *r, int32_t node)
     return peer ? peer->outbound : 0;
 }
 
+int64_t
+replication_closed_ms(struct replication *r, int32_t node)
+{
+    const struct replication_peer *peer = replication_find_peer(r, node);
+    return peer ? peer->closed_ms : 0;
+}
+
 void
 replication_subscribe_calls(struct replication *r,
     void (*receive)(void *context, const struct transport_event *event), void *context)
@@ -270,6 +277,12 @@ replication_hand_over(struct replication *r)
 {
     r->is_stopping = true;
     scan_all_topics(r);
+}
+
+bool
+replication_is_stopping(const struct replication *r)
+{
+    return r->is_stopping;
 }
 
 bool

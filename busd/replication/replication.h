@@ -65,6 +65,9 @@ int replication_get_leader_log(struct replication *replication, const struct top
 /** Returns the connection on which this broker fetches from `node`, or 0 if there is none. */
 uint64_t replication_connection(struct replication *replication, int32_t node);
 
+/** Returns the monotonic time at which the last such connection to `node` closed, or 0. */
+int64_t replication_closed_ms(struct replication *replication, int32_t node);
+
 /** Sets the receiver of the messages of call.h, which use the same connections, or NULL. */
 void replication_subscribe_calls(struct replication *replication,
     void (*receive)(void *context, const struct transport_event *event), void *context);
@@ -74,6 +77,9 @@ int replication_broker_page_fd(struct replication *replication);
 
 /** Begins a graceful stop: stops appends to replicated partitions for good, and hands them over. */
 void replication_hand_over(struct replication *replication);
+
+/** Returns true once replication_hand_over() has been called. */
+bool replication_is_stopping(const struct replication *replication);
 
 /** Returns true if every partition has been handed over, or has no follower that could take it. */
 bool replication_is_handed_over(const struct replication *replication);

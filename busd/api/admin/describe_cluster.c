@@ -35,7 +35,8 @@ add_brokers(struct api_request *r, struct describe_cluster_response *out)
         return -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; i < image->node_count; i++) {
         bool is_fenced = !broker_is_live(r, &image->nodes[i]);
-        if (is_fenced ? !request->include_fenced_brokers : !broker_is_listed(r, &image->nodes[i]))
+        if (is_fenced ? !request->include_fenced_brokers
+                      : !broker_is_reachable(r, &image->nodes[i]))
             continue;
         struct describe_cluster_response_broker *broker = &out->brokers[out->brokers_count++];
         broker->broker_id = image->nodes[i].id;

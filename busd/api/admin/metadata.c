@@ -6,6 +6,7 @@
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/leader_wait.h"
 #include "api/request/metadata_topic.h"
 #include "api/request/placement.h"
 #include "api/request/proposal_iter.h"
@@ -21,6 +22,22 @@ enum {
     AUTO_CREATE_TIMEOUT_MS = 1000,
 };
 
+/**
+ * Returns true if the response lists a broker. Tools send requests to every listed broker, so a
+ * fenced one is omitted, except for a transactional producer of librdkafka, which would hang
+ * (api/txn/offsets_watch.h). On a new connection, only the request can suggest a producer.
+ */
+static bool
+is_listed(const struct api_request *r, const struct node_info *node)
+{
+    const struct metadata_request *request = r->message;
+    bool may_be_producer = request->topics_count > 0 && request->allow_auto_topic_creation;
+    bool needs_fenced = r->session->is_librdkafka &&
+                        (r->session->is_transactional ||
+                            (may_be_producer && leader_wait_is_failing_over(r, node->id)));
+    return (broker_is_live(r, node) || needs_fenced) && broker_is_reachable(r, node);
+}
+
 static int
 add_brokers(struct api_request *r, struct metadata_response *out)
 {
@@ -29,7 +46,7 @@ add_brokers(struct api_request *r, struct metadata_response *out)
     if (!out->brokers)
         return -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; i < image->node_count; i++) {
-        if (!broker_is_listed(r, &image->nodes[i]))
+        if (!is_listed(r, &image->nodes[i]))
             continue;
         struct metadata_response_broker *broker = &out->brokers[out->brokers_count++];
         broker->node_id = image->nodes[i].id;
@@ -87,17 +104,21 @@ fill_history(struct api_request *r, struct metadata_response_topic *out)
     return 0;
 }
 
+static const struct topic_image *
+find_topic(const struct api_request *r, const struct metadata_request_topic *requested)
+{
+    return requested->name ? image_find_topic(request_cluster(r), requested->name)
+                           : request_find_topic_by_id(r, &requested->topic_id);
+}
+
 /** Returns the requested topic at `index`, or NULL with the error in *rc. */
 static const struct topic_image *
 named_topic(const struct api_request *r, int32_t index, int *rc)
 {
     const struct metadata_request *request = r->message;
     const struct metadata_request_topic *requested = &request->topics[index];
-    const struct metadata_image *image = request_cluster(r);
     const int *creations = r->state ? proposal_iter_context(r) : NULL;
-    const struct topic_image *topic = requested->name
-                                          ? image_find_topic(image, requested->name)
-                                          : request_find_topic_by_id(r, &requested->topic_id);
+    const struct topic_image *topic = find_topic(r, requested);
     if (topic)
         return topic;
     if (creations && creations[index] < 0)
@@ -197,17 +218,22 @@ add_named_topics(struct api_request *r, struct metadata_response *out)
     return rc;
 }
 
+static bool
+requests_all_topics(const struct api_request *r)
+{
+    const struct metadata_request *request = r->message;
+    /* Version 0 has no null array; it uses an empty one to request all topics. */
+    return request->topics_count < 0 || (r->header.api_version == 0 && request->topics_count == 0);
+}
+
 static int
 fill_response(struct api_request *r)
 {
     const struct metadata_request *request = r->message;
     struct metadata_response *out = r->response;
-    /* Version 0 has no null array; it uses an empty one to request all topics. */
-    bool all =
-        request->topics_count < 0 || (r->header.api_version == 0 && request->topics_count == 0);
     int rc = add_brokers(r, out);
     if (rc == 0)
-        rc = all ? add_all_topics(r, out) : add_named_topics(r, out);
+        rc = requests_all_topics(r) ? add_all_topics(r, out) : add_named_topics(r, out);
     out->cluster_id = metastore_identity(r->api->deps.controller->metastore)->cluster_id;
     /* Clients send administrative requests there. This broker accepts them, and is alive. */
     out->controller_id = controller_node_id(r->api->deps.controller);
@@ -264,15 +290,11 @@ finish_creation(struct api_request *r, int32_t index, int rc, const struct metad
     return 0;
 }
 
-int
-handle_metadata(struct api_request *r)
+static int
+create_and_respond(struct api_request *r)
 {
     static const struct proposal_iter_ops ops = {prepare_creation, finish_creation, fill_response};
-    struct metadata_request *request = r->message;
-    /* As in Kafka, an id takes precedence. The Java client sends the name "" with it. */
-    for (int32_t i = 0; i < request->topics_count; i++)
-        if (r->header.api_version >= IDS_FROM_VERSION && has_id(&request->topics[i]))
-            request->topics[i].name = NULL;
+    const struct metadata_request *request = r->message;
     if (!should_auto_create(r))
         return fill_response(r);
     const struct proposal_iter iter = {.ops = &ops,
@@ -280,4 +302,40 @@ handle_metadata(struct api_request *r)
         .timeout_ms = controller_is_member(r->api->deps.controller) ? AUTO_CREATE_TIMEOUT_MS : 0,
         .context = arena_array(&r->arena, (size_t)request->topics_count, sizeof(int))};
     return iter.context ? proposal_iter_run(r, &iter) : -BUS_ERR_NO_MEMORY;
+}
+
+/* ---- waiting for a fail-over ----------------------------------------------------------------- */
+
+static void
+collect_leaders(struct api_request *r, struct leader_wait *wait)
+{
+    const struct metadata_request *request = r->message;
+    const struct metadata_image *image = request_cluster(r);
+    bool all = requests_all_topics(r);
+    size_t count = all ? image->topic_count : (size_t)request->topics_count;
+    int64_t remaining = image->partition_total; /* bounds a request that repeats a topic */
+    for (size_t i = 0; i < count && remaining > 0; i++) {
+        const struct topic_image *topic =
+            all ? image_topic_at(image, i) : find_topic(r, &request->topics[i]);
+        if (!topic)
+            continue;
+        remaining -= topic->partition_count;
+        if (!request_may_describe(r, topic))
+            continue;
+        for (int32_t k = 0; k < topic->partition_count; k++)
+            leader_wait_add_leader(wait, image_leader(image, &topic->partitions[k]));
+    }
+}
+
+int
+handle_metadata(struct api_request *r)
+{
+    struct metadata_request *request = r->message;
+    /* As in Kafka, an id takes precedence. The Java client sends the name "" with it. */
+    for (int32_t i = 0; i < request->topics_count; i++)
+        if (r->header.api_version >= IDS_FROM_VERSION && has_id(&request->topics[i]))
+            request->topics[i].name = NULL;
+    if (!r->session->listener || request_cluster(r)->node_count == 1)
+        return create_and_respond(r);
+    return leader_wait_run(r, collect_leaders, create_and_respond);
 }

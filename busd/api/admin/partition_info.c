@@ -14,11 +14,9 @@ broker_is_live(const struct api_request *r, const struct node_info *node)
 }
 
 bool
-broker_is_listed(const struct api_request *r, const struct node_info *node)
+broker_is_reachable(const struct api_request *r, const struct node_info *node)
 {
     struct broker_address address;
-    if (!broker_is_live(r, node))
-        return false;
     placement_locate(r->api, r->session, node, &address);
     /* libbus reaches every broker through this one, and needs no address. */
     return !r->session->listener || address.port > 0;

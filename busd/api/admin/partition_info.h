@@ -14,11 +14,8 @@ struct api_request;
  */
 bool broker_is_live(const struct api_request *r, const struct node_info *node);
 
-/**
- * Returns true if the client is told about a broker: this one always, and another if it is not
- * fenced and the client has a way to reach it.
- */
-bool broker_is_listed(const struct api_request *r, const struct node_info *node);
+/** Returns true if the client has a way to reach a broker while that is running. */
+bool broker_is_reachable(const struct api_request *r, const struct node_info *node);
 
 /**
  * Sets `*nodes` to the replicas of a partition on other brokers that are fenced, allocated in the

@@ -6,6 +6,7 @@
 #include "api/group/group_authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/leader_wait.h"
 #include "api/request/placement.h"
 #include "api/request/request.h"
 #include "base/err.h"
@@ -32,8 +33,7 @@ enum {
     KNOWN_ID_FROM_VERSION = 4,
     SKIP_FROM_VERSION = 9,
     ONE_MEMBER_UNTIL_VERSION = 2,
-    ID_NAME_BYTES_MAX = 255, /* bytes of the client id used in a member id */
-    CREATION_WAIT_MS = 1000,
+    ID_NAME_BYTES_MAX = 255,   /* bytes of the client id used in a member id */
     GROUP_TOPICS_BASE = 65536, /* see check_subscriptions() */
     GROUP_TOPICS_PER_TOPIC = 8,
 };
@@ -56,7 +56,7 @@ coordinator_at(struct api_request *r, const char *key, int32_t node)
 }
 
 static struct find_coordinator_response_coordinator
-find_coordinator(struct api_request *r, int8_t type, const char *key, bool *is_creating)
+find_coordinator(struct api_request *r, int8_t type, const char *key, struct leader_wait *wait)
 {
     struct find_coordinator_response_coordinator found = {
         .key = key, .node_id = -1, .host = "", .port = -1};
@@ -70,9 +70,13 @@ find_coordinator(struct api_request *r, int8_t type, const char *key, bool *is_c
                              : coordinator_error(check_transactional_id(r, ACL_DESCRIBE, key));
     if (error && type == KEY_TRANSACTION)
         found.error_message = request_error_text(r);
-    int32_t node = error ? -1 : state_log_find_coordinator(r->api->deps.state_log, key);
+    struct state_log *log = r->api->deps.state_log;
+    int32_t node = error ? -1 : state_log_find_coordinator(log, key);
+    if (node >= 0)
+        leader_wait_add_coordinator(wait, node, state_log_partition_for(log, key));
+    else if (node == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
+        leader_wait_add_change(wait); /* __consumer_offsets is being created */
     if (!error && node < 0) {
-        *is_creating = node == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
         error = BUS_ERR_COORDINATOR_NOT_AVAILABLE;
         found.error_message = request_error_text(r);
     }
@@ -80,44 +84,39 @@ find_coordinator(struct api_request *r, int8_t type, const char *key, bool *is_c
     return error ? found : coordinator_at(r, key, node);
 }
 
-/** Waits briefly for the creation of __consumer_offsets, since clients back off for longer. */
-int
-handle_find_coordinator(struct api_request *r)
+static void
+fill_coordinators(struct api_request *r, struct leader_wait *wait)
 {
     const struct find_coordinator_request *request = r->message;
     struct find_coordinator_response *out = r->response;
-    bool is_creating = false;
     if (r->header.api_version > ONE_KEY_UNTIL_VERSION) {
-        out->coordinators_count = request->coordinator_keys_count;
-        if (!r->state)
-            out->coordinators = wire_array(&find_coordinator_response_coordinator_schema, &r->arena,
-                (size_t)out->coordinators_count);
-        if (!out->coordinators)
-            return -BUS_ERR_NO_MEMORY;
         for (int32_t i = 0; i < out->coordinators_count; i++)
             out->coordinators[i] =
-                find_coordinator(r, request->key_type, request->coordinator_keys[i], &is_creating);
+                find_coordinator(r, request->key_type, request->coordinator_keys[i], wait);
     } else {
         struct find_coordinator_response_coordinator found =
-            find_coordinator(r, request->key_type, request->key, &is_creating);
+            find_coordinator(r, request->key_type, request->key, wait);
         out->error_code = found.error_code;
         out->error_message = found.error_message;
         out->node_id = found.node_id;
         out->host = found.host;
         out->port = found.port;
     }
-    int64_t *expires_ms = r->state;
-    if (!is_creating || (expires_ms && request_now_ms(r) >= *expires_ms))
-        return HANDLED_DONE;
-    if (!expires_ms) {
-        if (!(r->state = expires_ms = arena_alloc(&r->arena, sizeof *expires_ms)))
+}
+
+int
+handle_find_coordinator(struct api_request *r)
+{
+    const struct find_coordinator_request *request = r->message;
+    struct find_coordinator_response *out = r->response;
+    if (r->header.api_version > ONE_KEY_UNTIL_VERSION) {
+        out->coordinators_count = request->coordinator_keys_count;
+        out->coordinators = wire_array(&find_coordinator_response_coordinator_schema, &r->arena,
+            (size_t)out->coordinators_count);
+        if (!out->coordinators)
             return -BUS_ERR_NO_MEMORY;
-        *expires_ms = request_now_ms(r) + CREATION_WAIT_MS;
     }
-    r->wake = handle_find_coordinator;
-    r->deadline_ms = *expires_ms;
-    request_wait(r, &r->api->deps.controller->apply_waiters);
-    return HANDLED_PARKED;
+    return leader_wait_run(r, fill_coordinators, NULL);
 }
 
 /** Converts an error like coordinator_error_code(), and logs a member's request for a missing

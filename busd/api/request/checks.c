@@ -264,6 +264,7 @@ check_transactions_enabled(const struct api_request *r)
 int
 check_transactional_id(const struct api_request *r, enum acl_operation operation, const char *id)
 {
+    r->session->is_transactional = true;
     if (!*id || strlen(id) > TXN_ID_BYTES_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST, "invalid transactional id: expected 1 to %d bytes",
             TXN_ID_BYTES_MAX);

@@ -88,7 +88,7 @@ int check_transactions_enabled(const struct api_request *r);
 /**
  * Checks a transactional id, and its ACLs for an operation. Returns 0, INVALID_REQUEST,
  * TRANSACTIONAL_ID_AUTHORIZATION_FAILED or, for ACL_WRITE, an error of
- * check_transactions_enabled().
+ * check_transactions_enabled(). Marks the session as transactional.
  */
 int check_transactional_id(
     const struct api_request *r, enum acl_operation operation, const char *id);

@@ -150,44 +150,126 @@ placement_assign_new(const struct api_request *r, const int32_t *nodes, int32_t 
 static void
 set_address(struct broker_address *address, const char *host, int32_t port)
 {
-    snprintf(address->host, sizeof address->host, "%s", host);
+    snprintf(address->host, sizeof address->host, "%.*s", ENDPOINT_HOST_BYTES_MAX, host);
     address->port = port;
 }
 
-/** Selects one of another node's listeners. Returns false if the client can reach none of them. */
-static bool
-select_listener(const struct controller *controller, const struct listener_info *used,
-    const struct node_info *node, struct broker_address *address)
+bool
+placement_may_tunnel(const struct listener_info *used)
 {
-    const struct metadata_image *image = &controller->image;
-    const struct node_info *own = image_find_node(image, controller_node_id(controller));
-    struct endpoint listeners[LISTENERS_MAX];
-    int count = endpoint_parse_list(node->addresses.listeners, listeners);
-    const char *host = node->addresses.host;
+    return used->loopback && endpoint_is_loopback(used->host);
+}
+
+/** Returns this broker's addresses: those of its last run, until its listeners are open. */
+static const struct node_addresses *
+own_addresses(const struct controller *controller)
+{
+    const struct node_info *own =
+        image_find_node(&controller->image, controller_node_id(controller));
+    return own && !controller->registration.is_wanted ? &own->addresses
+                                                      : &controller->registration.addresses;
+}
+
+/** Returns true if a client reaches the loopback addresses that a broker on `host` advertises. */
+static bool
+reaches_loopback(
+    const struct controller *controller, const struct listener_info *used, const char *host)
+{
     /* Brokers behind one NAT share their advertised host, but not their loopback interface. */
     bool is_same_host =
-        !*settings_text(&image->settings, BROKER_CLUSTER_ADVERTISED_LISTENER) &&
-        (endpoint_is_loopback(host) || (own && strcmp(own->addresses.host, host) == 0));
+        !*settings_text(&controller->image.settings, BROKER_CLUSTER_ADVERTISED_LISTENER) &&
+        (endpoint_is_loopback(host) || strcmp(own_addresses(controller)->host, host) == 0);
     /* Brokers in containers advertise loopback ports of their host for listeners that are public.
      */
     bool is_forwarded = used->is_advertised && !used->loopback;
-    bool reaches_loopback = endpoint_is_loopback(used->host) && (is_same_host || is_forwarded);
-    const struct endpoint *best = NULL;
-    for (int i = 0; i < count; i++) {
-        const struct endpoint *listener = &listeners[i];
-        if (listener->sasl != used->sasl || listener->tls != used->tls)
-            continue;
-        bool is_loopback = endpoint_is_loopback(listener->host);
-        if (is_loopback && reaches_loopback) {
-            best = listener;
-            break;
-        }
-        if (!is_loopback && !best)
-            best = listener;
+    return endpoint_is_loopback(used->host) && (is_same_host || is_forwarded);
+}
+
+/** Finds a node's listeners in a scope that the client can use. Returns their number. */
+static int
+find_listeners(const struct controller *controller, const struct listener_info *used,
+    const struct node_info *node, enum listener_scope scope, struct endpoint found[LISTENERS_MAX])
+{
+    const struct node_addresses *addresses =
+        node->id == controller_node_id(controller) ? own_addresses(controller) : &node->addresses;
+    bool is_loopback = scope == SCOPE_LOOPBACK;
+    if (scope == SCOPE_TUNNEL ||
+        (is_loopback && !reaches_loopback(controller, used, addresses->host)))
+        return 0;
+    int count = 0, total = endpoint_parse_list(addresses->listeners, found);
+    for (int i = 0; i < total; i++) {
+        /* A client of "localhost" uses 127.0.0.1 and ::1 in turn, so these count as one. */
+        bool is_alias = is_loopback && count > 0 && found[count - 1].port == found[i].port;
+        if (found[i].sasl == used->sasl && found[i].tls == used->tls &&
+            endpoint_is_loopback(found[i].host) == is_loopback && !is_alias)
+            found[count++] = found[i];
     }
-    if (best)
-        set_address(address, best->host, best->port);
-    return best != NULL;
+    return count;
+}
+
+/** Returns the index of the client's own listener, or 0. A wildcard is known only by its port. */
+static int
+find_rank(const struct listener_info *used, const struct endpoint *listeners, int count)
+{
+    int rank = -1;
+    for (int i = 0; i < count; i++)
+        if (listeners[i].port == used->port && (rank < 0 || !strcmp(listeners[i].host, used->host)))
+            rank = i;
+    return rank < 0 ? 0 : rank;
+}
+
+/** Sets choice->rank. Returns true if every broker that may lead has a listener in its scope. */
+static bool
+try_scope(const struct controller *controller, const struct listener_info *used,
+    struct listener_choice *choice)
+{
+    static const struct uuid unregistered;
+    bool is_complete = true;
+    for (size_t i = 0; i < controller->image.node_count; i++) {
+        const struct node_info *node = &controller->image.nodes[i];
+        struct endpoint listeners[LISTENERS_MAX];
+        int count = find_listeners(controller, used, node, choice->scope, listeners);
+        bool is_own = node->id == controller_node_id(controller);
+        bool may_lead = !uuid_equal(&node->boot, &unregistered) && !node->is_lost &&
+                        !(node->addresses.omitted_roles & NODE_ROLE_REPLICA);
+        if (is_own)
+            choice->rank = find_rank(used, listeners, count);
+        if (count == 0 && (is_own || may_lead))
+            is_complete = false;
+    }
+    return is_complete;
+}
+
+/**
+ * Chooses one kind of listener for all brokers, so that each broker to which the client is sent
+ * makes the same choice. In tunnels, the addresses all come from the broker of the client.
+ */
+static struct listener_choice
+choose_listeners(const struct controller *controller, const struct listener_info *used)
+{
+    struct listener_choice choice = {SCOPE_LOOPBACK, 0, controller->applied_index + 1};
+    if (try_scope(controller, used, &choice))
+        return choice;
+    choice.scope = SCOPE_NETWORK;
+    if (!try_scope(controller, used, &choice) && placement_may_tunnel(used))
+        choice.scope = SCOPE_TUNNEL;
+    return choice;
+}
+
+/** Sets `address` to the chosen listener of a node. Returns false if the node has none. */
+static bool
+select_listener(const struct controller *controller, const struct listener_info *used,
+    struct listener_choice choice, const struct node_info *node, struct broker_address *address)
+{
+    struct endpoint listeners[LISTENERS_MAX];
+    int count = find_listeners(controller, used, node, choice.scope, listeners);
+    if (count == 0 && choice.scope == SCOPE_NETWORK)
+        count = find_listeners(controller, used, node, SCOPE_LOOPBACK, listeners);
+    if (count == 0)
+        return false;
+    const struct endpoint *listener = &listeners[choice.rank < count ? choice.rank : 0];
+    set_address(address, listener->host, listener->port);
+    return true;
 }
 
 bool
@@ -197,29 +279,43 @@ placement_needs_tunnel(
     const struct controller *controller = api->deps.controller;
     struct broker_address address;
     return node->id != controller_node_id(controller) &&
-           !select_listener(controller, used, node, &address);
+           !select_listener(controller, used, choose_listeners(controller, used), node, &address);
+}
+
+/** Implements placement_locate() for a Kafka client that has connected to this broker. */
+static void
+locate_listener(const struct controller *controller, struct session *session,
+    const struct node_info *node, struct broker_address *address)
+{
+    const struct listener_info *used = session->listener;
+    if (controller->image.node_count > 1) {
+        if (session->listener_choice.next_index != controller->applied_index + 1)
+            session->listener_choice = choose_listeners(controller, used);
+        if (select_listener(controller, used, session->listener_choice, node, address))
+            return;
+    }
+    if (node->id == controller_node_id(controller)) {
+        set_address(address, used->host, used->port);
+    } else if (session->ops->tunnel_port) {
+        int port = session->ops->tunnel_port(session, node->id);
+        if (port > 0)
+            set_address(address, used->host, port);
+    }
 }
 
 void
 placement_locate(const struct api *api, struct session *session, const struct node_info *node,
     struct broker_address *address)
 {
-    const struct controller *controller = api->deps.controller;
-    const struct listener_info *used = session->listener;
-    int32_t own = controller_node_id(controller);
     *address = (struct broker_address){.node = node->id, .port = -1};
-    if (!used) {
+    if (!session->listener) {
         set_address(address, node->addresses.host, node->addresses.port);
     } else if (session->remote) {
         for (int32_t i = 0; i < session->remote->broker_count; i++)
             if (session->remote->brokers[i].node == node->id)
                 *address = session->remote->brokers[i];
-    } else if (node->id == own) {
-        set_address(address, used->host, used->port);
-    } else if (!select_listener(controller, used, node, address) && session->ops->tunnel_port) {
-        int port = session->ops->tunnel_port(session, node->id);
-        if (port > 0)
-            set_address(address, used->host, port);
+    } else {
+        locate_listener(api->deps.controller, session, node, address);
     }
 }
 

@@ -46,15 +46,18 @@ int placement_assign_new(const struct api_request *r, const int32_t *nodes, int3
     struct replica_assignment *assignment);
 
 /**
- * Finds the address at which a session's client reaches a node. For a Kafka client, that is its own
- * listener, or the other node's listener with the same protocol, or else a local port that leads to
- * that node through a tunnel. If there is none, the host is "" and the port is -1. A libbus client
- * is told the node's cluster.listener, for display only.
+ * Finds the address at which a session's client reaches a node. A Kafka client gets the same
+ * address from every broker that it is sent to: a listener with its protocol, or else a local port
+ * that leads to the node through a tunnel. If there is none, the host is "" and the port is -1. A
+ * libbus client gets the node's cluster.listener, for display only.
  */
 void placement_locate(const struct api *api, struct session *session, const struct node_info *node,
     struct broker_address *address);
 
-/** Returns true if the clients of a listener can reach a node only through a tunnel. */
+/** Returns true if a listener may have tunnel ports. The network gets only configured ports. */
+bool placement_may_tunnel(const struct listener_info *used);
+
+/** Returns true if the clients of a listener reach a node through a tunnel. */
 bool placement_needs_tunnel(
     const struct api *api, const struct listener_info *used, const struct node_info *node);
 

@@ -29,6 +29,7 @@ struct coordinator;
 struct group_pending_id;
 struct log_cache;
 struct offsets;
+struct offsets_watch;
 struct state_log;
 struct producer_trackers;
 struct rejected_batch;
@@ -107,6 +108,8 @@ struct session_ops {
      * a tunnel, or a negative error. NULL except for TCP.
      */
     int (*tunnel_port)(struct session *session, int32_t node);
+    /** Logs `why` and closes the connection after this call. NULL except for Kafka clients. */
+    void (*close)(struct session *session, const char *why);
 };
 
 /** The TCP endpoint that a client connected to: its advertised address and security protocol. */
@@ -114,10 +117,17 @@ struct listener_info {
     const char *name; /* as configured: "SASL_PLAINTEXT://0.0.0.0:9092" */
     const char *host; /* advertised to the client, along with `port` */
     int32_t port;
-    bool is_advertised; /* `host` is from advertised.listeners, not the address connected to */
+    bool is_advertised; /* `host` is from advertised.listeners */
     bool loopback;      /* bound to a loopback address */
     bool tls;           /* traffic is encrypted */
     bool sasl;          /* clients must authenticate with SASL */
+};
+
+/** Which of each broker's listeners, among those with its protocol, a Kafka client is given. */
+struct listener_choice {
+    enum listener_scope { SCOPE_LOOPBACK, SCOPE_NETWORK, SCOPE_TUNNEL } scope;
+    int rank;           /* among the listeners of that scope, from 0 */
+    int64_t next_index; /* it holds until this entry of the metadata log is applied; 0: none */
 };
 
 /** The address at which a Kafka client reaches a broker. */
@@ -212,7 +222,11 @@ struct session {
     int64_t producer_ids[SESSION_PRODUCER_IDS];
     size_t producer_id_count; /* ever */
 
-    bool is_librdkafka; /* according to its ApiVersions request */
+    bool is_librdkafka;    /* according to its ApiVersions request */
+    bool is_established;   /* it has sent a request after the handshake and the login */
+    bool is_transactional; /* it has named a transactional id */
+    struct offsets_watch *offsets_watch;    /* owned; see api/txn/offsets_watch.h; may be NULL */
+    struct listener_choice listener_choice; /* cached by placement_locate() */
 };
 
 /** Results of api_dispatch(). */

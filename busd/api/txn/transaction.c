@@ -4,6 +4,7 @@
 #include "api/group/group_authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/txn/offsets_watch.h"
 #include "api/txn/txn_request.h"
 #include "coordinator/txn/txns.h"
 #include "metadata/image.h"
@@ -94,6 +95,8 @@ respond_add_offsets(struct api_request *r, int rc, struct txn_producer producer)
     struct add_offsets_to_txn_response *out = r->response;
     (void)producer;
     out->error_code = txn_request_error_code(r, rc);
+    if (rc == 0)
+        offsets_watch_start(r);
 }
 
 int
@@ -135,6 +138,7 @@ handle_end_txn(struct api_request *r)
         .producer = {request->producer_id, request->producer_epoch},
         .commits = request->committed,
         .ending = r->header.api_version < END_TXN_V2_FROM_VERSION ? TXN_ENDING_V1 : TXN_ENDING_V2};
+    offsets_watch_end(r->session);
     if (request->chain && r->session->listener_kind == API_LISTENER_UNIX)
         op.ending = TXN_ENDING_CHAINED;
     int rc = txn_request_authorize(r, ACL_WRITE, request->transactional_id);

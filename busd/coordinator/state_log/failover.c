@@ -33,6 +33,18 @@ not_coordinator(const struct state_log_partition *partition)
         partition->index);
 }
 
+/** Returns true if another broker may be the leader soon or already, whatever the image says. */
+static bool
+may_be_replaced(const struct state_log_partition *partition)
+{
+    const struct state_log *log = partition->state_log;
+    int64_t now_ms = clock_source_mono_ms(log->options.clock);
+    bool is_starting =
+        now_ms - log->opened_ms < state_log_setting(log, BROKER_BROKER_SESSION_TIMEOUT_MS);
+    return (partition->handle && replica_is_handing_over(partition->handle)) ||
+           (now_ms >= controller_lease_ms(log->options.controller) && !is_starting);
+}
+
 int
 state_log_check_leader(const struct state_log_partition *partition)
 {
@@ -44,9 +56,12 @@ state_log_check_leader(const struct state_log_partition *partition)
         return 0;
     bool may_lead = partition->handle && partition->handle->replica &&
                     replica_check_append(partition->handle, false) == 0;
-    if (!may_lead || (partition->ready && partition->epoch != image_leader_epoch(image, info)))
+    if (may_lead && (!partition->ready || partition->epoch == image_leader_epoch(image, info)))
+        return 0;
+    if (may_be_replaced(partition))
         return not_coordinator(partition);
-    return 0;
+    return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
+        "this broker is still taking over " OFFSETS_TOPIC "-%" PRId32 ": retry", partition->index);
 }
 
 void

@@ -7,7 +7,10 @@
 
 #include "coordinator/state_log/state_log_internal.h"
 
-/** Returns 0 if this broker may act as the partition's coordinator now, or else NOT_COORDINATOR. */
+/**
+ * Returns 0 if this broker may act as the partition's coordinator now, COORDINATOR_LOAD_IN_PROGRESS
+ * if it has been elected but has yet to take that role, or else NOT_COORDINATOR.
+ */
 int state_log_check_leader(const struct state_log_partition *partition);
 
 /**

@@ -439,6 +439,7 @@ on_admit_done(struct txn_op *op, int rc)
     struct txn_entry *e = rc == 0 ? find_active(call->coordinator, op->producer.id) : NULL;
     struct txn_registration *p = e ? txn_find(&e->txn, &call->partition) : NULL;
     if (p) {
+        e->offsets_admissions += txn_partition_has_offsets(deps, &call->partition);
         /* Only the coordinator that has added the partition sees all its admissions. */
         if (p->version > 0 && call->admitted_end > p->admitted_end)
             p->admitted_end = call->admitted_end;

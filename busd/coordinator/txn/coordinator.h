@@ -24,7 +24,8 @@ struct txn_entry {
     bool has_disconnected; /* the producer has closed that connection */
     struct uuid boot;      /* as in the last txn_op of that connection */
     uint64_t touched_version, encoded_version, stored_version;
-    uint64_t abandon_version; /* of the last txn_abandon() */
+    uint64_t abandon_version;    /* of the last txn_abandon() */
+    uint64_t offsets_admissions; /* how often a group's coordinator has requested one */
     struct txn_coordinator *coordinator;
     struct state_log_object *object;
     struct marker_senders markers;

@@ -105,6 +105,16 @@ def stream(work):
     job.emit({"sent": acknowledged})
 
 
+def tick(work):
+    producer = confluent_kafka.Producer(settings(work, **{"enable.idempotence": True}))
+    for number in itertools.count():
+        partition = number % work["partitions"]
+        producer.produce(work["topic"], str(number), None, partition, lambda e, _: raise_for(e))
+        producer.flush()
+        job.emit({"event": "sent"})
+        producer.poll(work["pause_ms"] / 1000)
+
+
 def to_record(message):
     return job.record(
         message.partition(),
@@ -147,7 +157,8 @@ def time(work):
 def group(work):
     ended = []
     signal.signal(signal.SIGTERM, lambda *_: ended.append(True))
-    own = {"group.id": work["group"], "auto.offset.reset": "earliest", "enable.auto.commit": False}
+    own = {"group.id": work["group"], "auto.offset.reset": "earliest"}
+    own["enable.auto.commit"] = work.get("auto_commit", False)
     if work.get("protocol") == "consumer":
         own["group.protocol"] = "consumer"
     else:
@@ -169,6 +180,8 @@ def group(work):
             continue
         raise_for(message.error())
         job.emit({"event": "record", "topic": message.topic(), **to_record(message)})
+        if work.get("auto_commit"):
+            continue
         try:
             consumer.commit(message, asynchronous=False)
         except confluent_kafka.KafkaException as error:
@@ -289,5 +302,5 @@ def administer(work):
 
 
 if __name__ == "__main__":
-    operations = (produce, stream, consume, time, group, transact, transform)
+    operations = (produce, stream, tick, consume, time, group, transact, transform)
     job.run(sys.argv[1], {"admin": administer, **{one.__name__: one for one in operations}})

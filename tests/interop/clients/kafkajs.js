@@ -84,6 +84,17 @@ async function produce(work) {
   await producer.disconnect();
 }
 
+async function tick(work) {
+  const producer = open(work).producer({ idempotent: true });
+  await producer.connect();
+  for (let number = 0; ; number += 1) {
+    const messages = [{ partition: number % work.partitions, value: String(number) }];
+    await producer.send({ topic: work.topic, messages });
+    emit({ event: 'sent' });
+    await new Promise((resolve) => setTimeout(resolve, work.pause_ms));
+  }
+}
+
 // A repeated header name maps to a list of values.
 function headersOf(record) {
   const headers = {};
@@ -159,6 +170,7 @@ async function group(work) {
     heartbeatInterval: 500,
     maxWaitTimeInMs: 500, // it sends no heartbeat while it waits for records
     rebalanceTimeout: 10000,
+    ...(work.retries ? { retry: { retries: work.retries } } : {}),
     ...(work.assignor === 'range' ? { partitionAssigners: [rangeAssigner] } : {}),
   });
   consumer.on(consumer.events.GROUP_JOIN, ({ payload }) => {
@@ -221,7 +233,7 @@ async function copyBatch(work, producer, batch, end, number) {
 // before the offsets are fetched, and any error ends the process.
 async function transform(work) {
   const kafka = open(work);
-  const retry = { retries: 20, initialRetryTime: 50, maxRetryTime: 200 };
+  const retry = { retries: work.retries || 20, initialRetryTime: 50, maxRetryTime: 200 };
   const producer = kafka.producer({
     transactionalId: work.id,
     transactionTimeout: work.timeout_ms,
@@ -414,5 +426,5 @@ async function administer(work) {
   await admin.disconnect();
 }
 
-const operations = { produce, consume, time, group, transact, transform, admin: administer };
+const operations = { produce, tick, consume, time, group, transact, transform, admin: administer };
 zstd.init().then(() => run(operations));

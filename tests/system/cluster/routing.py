@@ -343,7 +343,7 @@ def mixed_listeners():
         a = brokers.add({"listeners": "0.0.0.0:9092"})
         b = brokers.add({"listeners": "127.0.0.1:9092,0.0.0.0:9093"})
         with connect(a, DEFAULT) as client:
-            assert addresses(client) == {1: DEFAULT, 2: (b.address, 9093)}
+            assert addresses(client) == {1: (a.address, 9092), 2: (b.address, 9093)}
 
 
 # ---- failures -----------------------------------------------------------------------------------

@@ -1,0 +1,168 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Which brokers and addresses a Kafka client gets from a cluster, also during a fail-over."""
+
+import contextlib
+import itertools
+import select
+import sys
+
+import cluster
+import harness
+import tap
+
+sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
+from wire_client import connection, txn
+from wire_client.fixture import expect_equal
+
+SETTINGS = {
+    "listeners": "127.0.0.1:0",
+    "offsets.topic.num.partitions": 3,
+    "cluster.auto.rebalance": "false",
+    "leader.imbalance.check.interval.ms": 0,
+}
+GROUP, TRANSACTION = 0, 1
+LOCAL = "127.0.0.1"
+
+
+def connect(broker, software="wire", address=None):
+    with broker.on_host():
+        client = connection.Client(address or broker.kafka()[0], transport="tcp")
+    client.call("ApiVersions", 3, ClientSoftwareName=software, ClientSoftwareVersion="1")
+    return client
+
+
+def listed(client, topics=()):
+    rows = [{"Name": topic} for topic in topics]
+    response = client.call("Metadata", 4, Topics=rows, AllowAutoTopicCreation=False)
+    return {row["NodeId"]: (row["Host"], row["Port"]) for row in response["Brokers"]}
+
+
+def coordinator(client, key, kind=GROUP):
+    return txn.call(client, "FindCoordinator", 3, Key=key, KeyType=kind)["NodeId"]
+
+
+def key_at(broker):
+    """Returns a group id or transactional id that the broker coordinates."""
+    with connect(broker) as client:
+        return next(key for key in "abc" if coordinator(client, key) == broker.node)
+
+
+def first_use(brokers):
+    with contextlib.ExitStack() as stack:
+        clients = {broker.node: stack.enter_context(connect(broker)) for broker in brokers}
+        for key in "abc":
+            client = clients[coordinator(clients[1], key)]
+            response = client.call("OffsetFetch", 3, GroupId=key, Topics=None)
+            assert response["ErrorCode"] in (0, txn.LOADING), response
+
+
+def restarted_coordinator():
+    """The broker cannot get its lease, since the other one is stopped."""
+    settings = {"broker.restart.grace.ms": 600000, "broker.session.timeout.ms": 600000}
+    with cluster.Cluster(2, settings={**SETTINGS, **settings}) as brokers:
+        a, b = brokers
+        key = key_at(a)
+        with b.paused():
+            a.kill()
+            a.start()
+            with connect(a) as client:
+                responses = [
+                    client.call("OffsetFetch", 3, GroupId=key, Topics=None),
+                    client.call("DescribeTransactions", 0, TransactionalIds=[key]),
+                    client.call("ShareGroupDescribe", 1, GroupIds=[key]),
+                ]
+            expect_equal(txn.errors(responses), [txn.LOADING] * 3)
+
+
+def held_responses(brokers):
+    """No election can end the wait, since the third broker is stopped."""
+    victim = brokers.leader("t")
+    key, (other, third) = key_at(victim), brokers.others(victim)
+    with connect(other) as first, connect(other) as second, connect(other) as unrelated:
+        listed(first)
+        with third.paused():
+            victim.kill()
+            first.send("Metadata", 1, Topics=[{"Name": "t"}])
+            second.send("FindCoordinator", 3, Key=key, KeyType=GROUP)
+            for _ in range(2):  # the second request is handled after both of those
+                listed(unrelated)
+            assert not select.select([first.link, second.link], [], [], 0)[0], "not held"
+            expect_equal(first.receive()["Topics"][0]["Partitions"][0]["LeaderId"], victim.node)
+            expect_equal(second.receive()["NodeId"], victim.node)
+    brokers.wait_fenced(victim)
+
+
+def fenced_broker(brokers):
+    running = {broker.node for broker in brokers.running()}
+    for software, is_transactional in itertools.product(("wire", "librdkafka"), (False, True)):
+        with connect(brokers.observer(), software) as client:
+            coordinator(client, "a", TRANSACTION if is_transactional else GROUP)
+            expected = {1, 2, 3} if software == "librdkafka" and is_transactional else running
+            for topics in (), ("t",):
+                expect_equal(set(listed(client, topics)), expected)
+
+
+def missing_offsets(brokers):
+    broker = brokers.observer()
+    with connect(broker) as client:
+        (topic,) = client.call("Metadata", 7, Topics=[{"Name": "__consumer_offsets"}])["Topics"]
+    moved = max(topic["Partitions"], key=lambda row: row["LeaderEpoch"])
+    group, *ids = [key for key in "abcdefghi" if ord(key) % 3 == moved["PartitionIndex"]]
+    broker = brokers.node(moved["LeaderId"])
+    with connect(broker, "librdkafka") as first, connect(broker, "librdkafka") as second:
+        slow, stuck = txn.start(first, ids[0], txn.V1), txn.start(second, ids[1], txn.V1)
+        slow.send_offset(group, "t", 0)
+        assert stuck.add_group(group) == 0
+        assert second.link.recv(1) == b""
+        assert slow.commit() == 0
+    broker.busd.wait_for_line("wait for a former coordinator")
+    with connect(broker) as stuck.client:
+        assert stuck.offset_commit(group, "t", 0) == 0 and stuck.commit() == 0
+
+
+def expect_addresses(broker, start, expected):
+    """A client on the broker's host gets the same addresses wherever it is sent."""
+    for address in start, *expected:
+        with connect(broker, address=address) as client:
+            harness.until(
+                lambda: list(listed(client).values()) == expected,
+                f"{address} to list {expected}",
+                detail=lambda: str(listed(client)),
+            )
+            rows = client.call("DescribeCluster", 0)["Brokers"]
+            expect_equal([(row["Host"], row["Port"]) for row in rows], expected)
+            for key in "abc":
+                row = txn.call(client, "FindCoordinator", 3, Key=key, KeyType=GROUP)
+                expect_equal((row["Host"], row["Port"]), expected[row["NodeId"] - 1])
+
+
+def several_listeners():
+    settings = {**SETTINGS, "allow.anonymous.remote": "true"}
+    settings["listeners"] = f"{LOCAL}:9092,:9093,:9094"
+    with cluster.Cluster(2, hosts=True, settings=settings) as brokers:
+        a, b = brokers
+        for start, port in (9092, 9093), (9093, 9093), (9094, 9094):
+            expect_addresses(a, (LOCAL, start), [(a.address, port), (b.address, port)])
+        c = brokers.add({"listeners": f"{LOCAL}:9092"})
+        expect_addresses(a, (LOCAL, 9092), [(LOCAL, 9092), (LOCAL, 19094), (LOCAL, 19095)])
+        expect_addresses(c, (LOCAL, 9092), [(LOCAL, 19093), (LOCAL, 19094), (LOCAL, 9092)])
+
+
+def names():
+    settings = {"listeners": "bus.example:0,localhost:0", "allow.anonymous.remote": "true"}
+    with cluster.Cluster(1, settings={**settings, "cluster.listener": None}) as (broker,):
+        for name, (_, port) in zip(("bus.example", "localhost"), broker.kafka()):
+            with connect(broker, address=("localhost", port)) as client:
+                expect_equal(listed(client), {1: (name, port)})
+
+
+with cluster.Cluster(3, settings=SETTINGS) as shared:
+    shared.node(1).busctl("topic", "create", "t", "-r", 3)
+    tap.run("the first coordinator that is named accepts the group", first_use, shared)
+    tap.run("a response that names a failed broker is held for a while", held_responses, shared)
+    tap.run("only librdkafka's transactions need a fenced broker", fenced_broker, shared)
+    tap.run("librdkafka must reconnect if its offsets do not arrive", missing_offsets, shared)
+tap.run("a coordinator that is starting is loading", restarted_coordinator)
+tap.run("all brokers choose the same listeners for a client", several_listeners)
+tap.run("a single broker advertises the name of its listener", names)
+tap.done()
