@@ -317,6 +317,7 @@ setting_value_fini(const struct setting_def *def, struct setting_value *value)
     if (value->set && (def->type == SETTING_STRING || def->type == SETTING_LIST))
         free(value->string);
     free(value->unusable);
+    free(value->spelling);
     *value = (struct setting_value){0};
 }
 
@@ -363,4 +364,38 @@ setting_value_format(const struct setting_def *def, const struct setting_value *
         return value->string;
     }
     return "";
+}
+
+static bool
+consists_of(const char *text, const char *characters)
+{
+    return text[strspn(text, characters)] == '\0';
+}
+
+bool
+setting_spelling_is_portable(const struct setting_def *def, const char *text, const char *canonical)
+{
+    if (strlen(text) > 2 * strlen(canonical) + SETTING_FORMAT_BYTES)
+        return false;
+    switch (def->type) {
+    case SETTING_BOOL:
+        return strcasecmp(text, canonical) == 0;
+    case SETTING_INT:
+    case SETTING_LONG:
+        /* In many languages, a leading zero means octal. */
+        return text[0] == '+' && strcmp(text + 1, canonical) == 0;
+    case SETTING_DOUBLE:
+        return consists_of(text, "0123456789+-.eE");
+    case SETTING_LIST:
+        for (; *text; text++)
+            if (*text == *canonical)
+                canonical++;
+            else if (*text != ' ')
+                return false;
+        return true;
+    case SETTING_ENUM:
+    case SETTING_STRING:
+        break;
+    }
+    return false;
 }

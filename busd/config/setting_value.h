@@ -13,7 +13,9 @@ struct setting_value {
         char *string;   /* STRING, LIST; owned */
     };
     char *unusable; /* owned; the stored form of a value that is set aside, or NULL */
-    bool set;       /* the union is valid; with `unusable`, it holds the safe value */
+    char *spelling; /* owned; the text as written if that is not the canonical one, or NULL */
+    bool is_implicit;
+    bool set; /* the union is valid; with `unusable`, it holds the safe value */
 };
 
 /**
@@ -30,6 +32,13 @@ void setting_value_fini(const struct setting_def *def, struct setting_value *val
 /** Returns the canonical text of a value, in `buffer` or borrowed from the value. Pure. */
 const char *setting_value_format(const struct setting_def *def, const struct setting_value *value,
     char buffer[SETTING_FORMAT_BYTES]);
+
+/**
+ * Returns true if `text`, which parses to the value `canonical`, has the same meaning in Kafka and
+ * is not padded excessively. Pure.
+ */
+bool setting_spelling_is_portable(
+    const struct setting_def *def, const char *text, const char *canonical);
 
 /** Returns true if a LIST in canonical form contains the `n`-byte item `word`. Pure. */
 bool setting_list_has(const char *list, const char *word, size_t n);

@@ -95,16 +95,18 @@ allocate_values(struct settings *settings)
 static int
 copy_value(struct settings *to, const struct settings *from, unsigned id)
 {
-    if (from->values[id].unusable)
-        return settings_load(to, id, from->values[id].unusable);
-    to->values[id] = from->values[id];
-    if (from->table->defs[id].type != SETTING_STRING && from->table->defs[id].type != SETTING_LIST)
-        return 0;
-    to->values[id].string = strdup(from->values[id].string);
-    if (to->values[id].string)
-        return 0;
-    to->values[id].set = false;
-    return err_no_memory();
+    const struct setting_value *value = &from->values[id];
+    struct setting_value *copy = &to->values[id];
+    enum setting_type type = from->table->defs[id].type;
+    bool has_string = value->set && (type == SETTING_STRING || type == SETTING_LIST);
+    *copy = *value;
+    if (has_string)
+        copy->string = strdup(value->string);
+    copy->unusable = value->unusable ? strdup(value->unusable) : NULL;
+    copy->spelling = value->spelling ? strdup(value->spelling) : NULL;
+    bool has_failed = (has_string && !copy->string) || (value->unusable && !copy->unusable) ||
+                      (value->spelling && !copy->spelling);
+    return has_failed ? err_no_memory() : 0;
 }
 
 int
@@ -170,16 +172,54 @@ set_aside(
     return rc;
 }
 
+/** Returns 0 if `value` now reads back as `text`, INVALID_CONFIG if it cannot, or NO_MEMORY. */
+static int
+keep_spelling(const struct setting_def *def, struct setting_value *value, const char *text)
+{
+    char buffer[SETTING_FORMAT_BYTES];
+    const char *canonical = setting_value_format(def, value, buffer);
+    if (strcmp(text, canonical) == 0)
+        return 0;
+    if (!setting_spelling_is_portable(def, text, canonical))
+        return -BUS_ERR_INVALID_CONFIG;
+    free(value->spelling);
+    value->spelling = strdup(text);
+    return value->spelling ? 0 : err_no_memory();
+}
+
+int
+settings_keep_spelling(struct settings *settings, unsigned id, const char *text)
+{
+    MUST(settings_is_set(settings, id));
+    if (settings_is_set_aside(settings, id))
+        return 0;
+    int rc = keep_spelling(&settings->table->defs[id], &settings->values[id], text);
+    return rc == -BUS_ERR_NO_MEMORY ? rc : 0;
+}
+
+void
+settings_mark_implicit(struct settings *settings, unsigned id)
+{
+    MUST(settings_is_set(settings, id));
+    settings->values[id].is_implicit = true;
+}
+
+bool
+settings_is_implicit(const struct settings *settings, unsigned id)
+{
+    return settings_is_set(settings, id) && settings->values[id].is_implicit;
+}
+
 int
 settings_load(struct settings *settings, unsigned id, const char *stored)
 {
     MUST(id < settings->table->count);
     const struct setting_def *def = &settings->table->defs[id];
-    char buffer[SETTING_FORMAT_BYTES];
     struct setting_value value;
     int rc = setting_value_parse(def, stored, &value);
-    bool is_canonical = rc == 0 && strcmp(setting_value_format(def, &value, buffer), stored) == 0;
-    if (!is_canonical && rc != -BUS_ERR_NO_MEMORY)
+    if (rc == 0)
+        rc = keep_spelling(def, &value, stored);
+    if (rc < 0 && rc != -BUS_ERR_NO_MEMORY)
         rc = set_aside(settings->table, id, stored, &value);
     if (rc == 0)
         rc = allocate_values(settings);
@@ -255,8 +295,12 @@ settings_alter(struct settings *settings, unsigned id, enum setting_op op, const
         settings_unset(settings, id);
         return 0;
     }
-    if (op == SETTING_OP_SET)
-        return settings_set(settings, id, text);
+    if (op == SETTING_OP_SET || op == SETTING_OP_SET_IMPLICIT) {
+        int rc = settings_set(settings, id, text);
+        if (rc == 0 && op == SETTING_OP_SET_IMPLICIT)
+            settings_mark_implicit(settings, id);
+        return rc;
+    }
     if (op != SETTING_OP_APPEND && op != SETTING_OP_SUBTRACT)
         return err_set(BUS_ERR_INVALID_REQUEST, "%s: unknown operation %d", def->name, (int)op);
     if (def->type != SETTING_LIST)
@@ -438,6 +482,13 @@ settings_format(const struct settings *settings, unsigned id, char buffer[SETTIN
     const struct setting_value *value = find_effective(&settings, &id);
     const struct setting_def *def = &settings->table->defs[id];
     return value ? setting_value_format(def, value, buffer) : def->default_value;
+}
+
+const char *
+settings_written(const struct settings *settings, unsigned id, char buffer[SETTING_FORMAT_BYTES])
+{
+    const struct setting_value *value = find_effective(&settings, &id);
+    return value && value->spelling ? value->spelling : settings_format(settings, id, buffer);
 }
 
 const char *

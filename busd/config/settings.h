@@ -168,7 +168,7 @@ int settings_find(const struct setting_table *table, const char *name);
 int settings_set(struct settings *settings, unsigned id, const char *text);
 
 /**
- * Sets a value from its stored form. Text that is not the canonical form of a valid value is set
+ * Sets a value from its stored form. Text that settings_written() cannot have returned is set
  * aside: the layer keeps it, but uses setting_safe_value(). Returns 0 or NO_MEMORY.
  */
 int settings_load(struct settings *settings, unsigned id, const char *stored);
@@ -185,6 +185,7 @@ enum setting_op {
     SETTING_OP_DELETE = 1, /* revert to the inherited value */
     SETTING_OP_APPEND = 2, /* lists only */
     SETTING_OP_SUBTRACT = 3,
+    SETTING_OP_SET_IMPLICIT = 4, /* only in metadata records; see settings_is_implicit() */
 };
 
 /**
@@ -192,6 +193,18 @@ enum setting_op {
  * INVALID_REQUEST for an unknown operation.
  */
 int settings_alter(struct settings *settings, unsigned id, enum setting_op op, const char *text);
+
+/**
+ * Keeps the text from which the layer's own value was just set, for settings_written(), unless a
+ * Kafka client could not parse it, as with "7d". Returns 0 or NO_MEMORY.
+ */
+int settings_keep_spelling(struct settings *settings, unsigned id, const char *text);
+
+/** Marks the layer's own value, which must exist, as implicit until it is next changed. */
+void settings_mark_implicit(struct settings *settings, unsigned id);
+
+/** Returns true if the layer has a value of its own that busd has chosen, rather than a user. */
+bool settings_is_implicit(const struct settings *settings, unsigned id);
 
 /** Reverts a setting to the value inherited from the parent. */
 void settings_unset(struct settings *settings, unsigned id);
@@ -239,9 +252,13 @@ enum { SETTING_FORMAT_BYTES = 48 }; /* large enough for any number */
 const char *settings_format(
     const struct settings *settings, unsigned id, char buffer[SETTING_FORMAT_BYTES]);
 
+/** Like settings_format(), but returns the user's spelling if that was kept. Do not compare it. */
+const char *settings_written(
+    const struct settings *settings, unsigned id, char buffer[SETTING_FORMAT_BYTES]);
+
 /**
- * Returns the stored form of the layer's own value, also if that is set aside, or NULL if the layer
- * has none. The result is valid for as long as that of settings_format().
+ * Returns the layer's own value in canonical form, or as stored if it is set aside, or NULL if the
+ * layer has none. The result is valid for as long as that of settings_format().
  */
 const char *settings_stored(
     const struct settings *settings, unsigned id, char buffer[SETTING_FORMAT_BYTES]);

@@ -388,6 +388,12 @@ topic_default_value(const struct topic_image *topic, unsigned id)
     return "2";
 }
 
+enum setting_op
+image_implicit_op(const struct metadata_image *image)
+{
+    return image->version >= METADATA_VERSION_LAYERS ? SETTING_OP_SET_IMPLICIT : SETTING_OP_SET;
+}
+
 const char *
 topic_format_setting(
     const struct topic_image *topic, unsigned id, char buffer[SETTING_FORMAT_BYTES])

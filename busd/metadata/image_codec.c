@@ -14,6 +14,7 @@
 #include "metadata/replica_set.h"
 #include "protocol/arena.h"
 
+#include <stdio.h>
 #include <string.h>
 
 /** The first byte of a key. These values are stored on disk. */
@@ -43,6 +44,11 @@ enum { STATE_DRAINING = 1, STATE_REMOVING = 2, STATE_LOST = 4, STATE_NEW = 8, ST
 
 /* ---- encoding -------------------------------------------------------------------------------- */
 
+/* Precedes the name of a setting whose value is implicit. */
+#define IMPLICIT_MARK "~"
+
+enum { SETTING_NAME_BYTES = 128 };
+
 static void
 put_settings(struct buf *out, const struct settings *settings)
 {
@@ -51,11 +57,15 @@ put_settings(struct buf *out, const struct settings *settings)
         count += settings_is_set(settings, i);
     pack_i32(out, count);
     for (unsigned i = 0; i < settings->table->count; i++) {
-        char buffer[SETTING_FORMAT_BYTES];
+        char name[SETTING_NAME_BYTES], buffer[SETTING_FORMAT_BYTES];
         if (!settings_is_set(settings, i))
             continue;
-        pack_string(out, settings->table->defs[i].name);
-        pack_string(out, settings_stored(settings, i, buffer));
+        snprintf(name, sizeof name, "%s%s", settings_is_implicit(settings, i) ? IMPLICIT_MARK : "",
+            settings->table->defs[i].name);
+        pack_string(out, name);
+        pack_string(out, settings_is_set_aside(settings, i)
+                             ? settings_stored(settings, i, buffer)
+                             : settings_written(settings, i, buffer));
     }
 }
 
@@ -374,6 +384,8 @@ get_settings(struct unpack *in, struct settings *settings, struct arena *arena)
         in->bad = in->bad || !name || !value;
         if (in->bad)
             break;
+        bool is_implicit = name[0] == IMPLICIT_MARK[0];
+        name += is_implicit;
         /* An unknown setting may be a protection, for which this busd knows no safe value. */
         int id = settings_find(settings->table, name);
         if (id < 0)
@@ -383,6 +395,8 @@ get_settings(struct unpack *in, struct settings *settings, struct arena *arena)
                 name, value);
         if (settings_load(settings, (unsigned)id, value) < 0)
             return -BUS_ERR_NO_MEMORY;
+        if (is_implicit)
+            settings_mark_implicit(settings, (unsigned)id);
     }
     return 0;
 }

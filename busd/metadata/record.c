@@ -265,7 +265,7 @@ get_settings(struct unpack *in, struct metadata_record *record, struct arena *ar
         settings[i].op = (enum setting_op)unpack_u8(in);
         settings[i].name = unpack_string(in, arena);
         settings[i].value = unpack_string(in, arena);
-        if (!settings[i].name || settings[i].op > SETTING_OP_SUBTRACT ||
+        if (!settings[i].name || settings[i].op > SETTING_OP_SET_IMPLICIT ||
             (!settings[i].value && settings[i].op != SETTING_OP_DELETE))
             in->bad = true;
     }

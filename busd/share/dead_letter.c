@@ -317,8 +317,8 @@ raise_target_limit(struct dead_letters *letters, const struct letter_job *job)
     char value[NUMBER_BYTES];
     snprintf(value, sizeof value, "%zu", min_size(2 * job->needed_bytes, job->raised_max_bytes));
     return alter_target(letters, target,
-        (struct setting_change){
-            setting_table_topic.defs[TOPIC_MAX_MESSAGE_BYTES].name, value, SETTING_OP_SET});
+        (struct setting_change){setting_table_topic.defs[TOPIC_MAX_MESSAGE_BYTES].name, value,
+            image_implicit_op(&letters->deps->controller->image)});
 }
 
 static bool

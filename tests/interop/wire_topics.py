@@ -495,6 +495,68 @@ def lists_config_resources(bus, own):
         expect_equal([request(kind) for kind in (0, 6, 64, -128)], [(35, set())] * 4)
 
 
+def own_settings(client, kind, name):
+    """Returns the values that a tool takes for those that were set on the resource."""
+    resource = {"ResourceType": kind, "ResourceName": name, "ConfigurationKeys": None}
+    (row,) = client.call("DescribeConfigs", 4, Resources=[resource])["Results"]
+    assert row["ErrorCode"] == 0, row
+    inherited = (FROM_STATIC, FROM_DEFAULT)
+    return {c["Name"]: c["Value"] for c in row["Configs"] if c["ConfigSource"] not in inherited}
+
+
+def restarts(bus):
+    """Yields a client, and another after a restart of busd."""
+    with fixture.connect(bus) as client:
+        yield client
+    assert bus.stop() == 0
+    bus.start()
+    bus.address = bus.kafka()[0] if bus.transport == "tcp" else bus.socket
+    with fixture.connect(bus) as client:
+        yield client
+
+
+@with_bus()
+def keeps_spellings(bus, own):
+    ratios = ("1.0", "1", "0.50", ".5", "0.00001", "1.0E-4")
+    kept = [("min.cleanable.dirty.ratio", ratio) for ratio in ratios] + [
+        ("cleanup.policy", "delete, compact"),
+        ("leader.replication.throttled.replicas", "0:1, 0:2"),
+        ("preallocate", "False"),
+        ("retention.ms", "+5000"),
+    ]
+    cases = [(name, value, value) for name, value in kept] + [
+        ("retention.ms", "5s", "5000"),
+        ("cleanup.policy", "Compact", "compact"),
+        ("min.cleanable.dirty.ratio", "0x1p-1", "0.5"),
+        ("min.cleanable.dirty.ratio", "0.5" + "0" * 1000, "0.5"),
+    ]
+    for i, (name, written, _) in enumerate(cases):
+        fixture.create(own, f"t{i}", **{name: written})
+        bus.busctl("topic", "alter", f"t{i}", "-c", "flush.ms=7")
+    for client in restarts(bus):
+        for i, (name, _, read) in enumerate(cases):
+            expect_equal(own_settings(client, 2, f"t{i}"), {name: read, "flush.ms": "7"})
+
+
+@with_bus(**{"log.storage.type": "memory"})
+def reports_implicit_values(bus, own):
+    fixture.create(own, "chosen", storage_type="memory")
+    fixture.create(own, "jobs")
+    bus.busctl("produce", "jobs", stdin="a\n")
+    bus.busctl("queue", "create", "jobs")
+    bus.busctl("work", "-c", 1, "jobs", "--", "cat")
+    is_libbus = bus.transport == "unix"
+    stored = {"storage.type": "memory", "retention.queues": "jobs"}
+    throttle = ["leader.replication.throttled.rate"]
+    broker = {"ResourceType": 4, "ResourceName": str(NODE), "ConfigurationKeys": throttle}
+    for client in restarts(bus):
+        expect_equal(own_settings(client, 2, "chosen"), {"storage.type": "memory"})
+        expect_equal(own_settings(client, 2, "jobs"), stored if is_libbus else {})
+        expect_equal("share.delivery.count.limit" in own_settings(client, 32, "jobs"), is_libbus)
+        (row,) = client.call("DescribeConfigs", 4, Resources=[broker])["Results"]
+        expect_equal(bool(row["Configs"]), is_libbus)
+
+
 fixture.run("CreateTopics: every version", creates)
 fixture.run("CreateTopics: the values that Kafka accepts", accepts_kafka_values)
 fixture.run("CreatePartitions: every version", adds_partitions)
@@ -502,6 +564,8 @@ fixture.run("DeleteTopics: every version", deletes)
 fixture.run("DeleteRecords: every version", deletes_records)
 fixture.run("DescribeTopicPartitions: pagination", topic_pages)
 fixture.run("DescribeConfigs: every version", describes_configs)
+fixture.run("DescribeConfigs: a value reads back as it was written", keeps_spellings)
+fixture.run("DescribeConfigs: what busd has stored is no user's choice", reports_implicit_values)
 fixture.run("AlterConfigs: every version", alters_configs)
 fixture.run("IncrementalAlterConfigs: every version", alters_incrementally)
 fixture.run("ListConfigResources: every version", lists_config_resources)

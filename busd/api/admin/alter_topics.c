@@ -53,6 +53,8 @@ prepare_dependent(struct api_request *r, const struct topic_image *dependent,
         return -BUS_ERR_NO_MEMORY;
     *copy = *change;
     copy->value = value;
+    if (copy->op == SETTING_OP_SET)
+        copy->op = image_implicit_op(request_cluster(r));
     *record = (struct metadata_record){
         .type = METADATA_TOPIC_ALTER, .id = dependent->id, .settings = copy, .setting_count = 1};
     return 0;

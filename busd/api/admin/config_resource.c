@@ -94,6 +94,18 @@ resource_find(const struct api_request *r, int8_t type, const char *name, struct
 }
 
 bool
+resource_reports_as_default(
+    const struct api_request *r, const struct settings *settings, unsigned id)
+{
+    unsigned broker_id = settings->table->parent_first + id;
+    bool is_maintained = broker_id == BROKER_TOPIC_RETENTION_QUEUES ||
+                         broker_id == BROKER_TOPIC_ACCESS_SOURCES ||
+                         broker_id == BROKER_GROUP_DEAD_LETTER_USER;
+    return r->session->listener_kind != API_LISTENER_UNIX &&
+           (is_maintained || settings_is_implicit(settings, id));
+}
+
+bool
 resource_has_value(const struct api_request *r, const struct resource *resource, unsigned id)
 {
     const struct metadata_image *image = request_cluster(r);

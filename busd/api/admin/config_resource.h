@@ -44,6 +44,13 @@ int resource_authorize(
 int resource_find(
     const struct api_request *r, int8_t type, const char *name, struct resource *resource);
 
+/**
+ * Returns true if a value that busd has stored in a topic or group is reported to this client as a
+ * default. Kafka's tools delete the values that their user has not declared.
+ */
+bool resource_reports_as_default(
+    const struct api_request *r, const struct settings *settings, unsigned id);
+
 /** Returns true if a setting has a value that deleting it from this resource would remove. */
 bool resource_has_value(const struct api_request *r, const struct resource *resource, unsigned id);
 

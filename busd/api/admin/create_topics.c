@@ -2,6 +2,7 @@
  * CreateTopics.
  */
 #include "api/admin/create_topics.h"
+#include "api/admin/config_resource.h"
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -151,11 +152,16 @@ fill_settings(struct api_request *r, const struct topic_image *topic,
     out->configs_count = 0;
     for (unsigned index = 0; index < setting_table_topic.count; index++) {
         char buffer[SETTING_FORMAT_BYTES];
-        const char *value = topic_format_setting(topic, index, buffer);
+        enum setting_source source = settings_source(&topic->settings, index);
+        const char *value = source == SETTING_FROM_DEFAULT
+                                ? topic_default_value(topic, index)
+                                : settings_written(&topic->settings, index, buffer);
+        if (resource_reports_as_default(r, &topic->settings, index))
+            source = SETTING_FROM_DEFAULT;
         struct create_topics_response_topic_config *config = &out->configs[out->configs_count++];
         config->name = setting_table_topic.defs[index].name;
         config->value = arena_string(&r->arena, value, strlen(value));
-        config->config_source = (int8_t)settings_source(&topic->settings, index);
+        config->config_source = (int8_t)source;
     }
     return 0;
 }

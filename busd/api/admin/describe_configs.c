@@ -25,7 +25,7 @@ static const char *
 format_value(struct api_request *r, const struct settings *settings, unsigned index)
 {
     char buffer[SETTING_FORMAT_BYTES];
-    const char *text = settings_format(settings, index, buffer);
+    const char *text = settings_written(settings, index, buffer);
     return arena_string(&r->arena, text, strlen(text));
 }
 
@@ -148,6 +148,16 @@ is_requested(const struct describe_configs_request_resource *requested, const ch
     return false;
 }
 
+/** Kafka's throttles have no default, so its tools take any value for a throttle that is set. */
+static bool
+is_unset_throttle(const struct settings *broker, unsigned id)
+{
+    return (id == BROKER_LEADER_REPLICATION_THROTTLED_RATE ||
+               id == BROKER_FOLLOWER_REPLICATION_THROTTLED_RATE ||
+               id == BROKER_REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND) &&
+           settings_source(broker, id) == SETTING_FROM_DEFAULT;
+}
+
 /**
  * For Kafka's tools, broker "" means only the values that are set for all brokers, and a value that
  * they have set for one broker has that as its source; they write back what they read. On the Unix
@@ -164,8 +174,9 @@ fill_configs(struct api_request *r, const struct describe_configs_request_resour
     int rc = 0;
     for (unsigned index = 0; index < settings->table->count && rc == 0; index++) {
         bool has_value = resource_has_value(r, resource, index);
-        if (!is_requested(requested, settings->table->defs[index].name) ||
-            (is_broker && !is_unix && resource->node < 0 && !has_value))
+        bool is_omitted = is_broker && !is_unix && !has_value &&
+                          (resource->node < 0 || is_unset_throttle(settings, index));
+        if (is_omitted || !is_requested(requested, settings->table->defs[index].name))
             continue;
         struct describe_configs_response_result_config *config =
             &out->configs[out->configs_count++];
@@ -174,7 +185,9 @@ fill_configs(struct api_request *r, const struct describe_configs_request_resour
             set_default(config, topic_default_value(resource->topic, index));
         if (is_unix || !has_value)
             continue;
-        config->config_source = (int8_t)settings->source;
+        config->is_default = resource_reports_as_default(r, settings, index);
+        config->config_source =
+            (int8_t)(config->is_default ? SETTING_FROM_DEFAULT : settings->source);
         if (config->synonyms_count > 0)
             config->synonyms[0].source = config->config_source;
     }

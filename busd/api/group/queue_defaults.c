@@ -33,6 +33,7 @@ struct defaults {
     struct settings group;
     struct setting_change items[GROUP_SETTINGS];
     size_t count;
+    enum setting_op op;
     char dead_letter_topic[DEAD_LETTER_TOPIC_BYTES];
 };
 
@@ -42,8 +43,7 @@ add_default(struct defaults *d, enum group_setting id, const char *value)
 {
     if (settings_source(&d->group, id) != SETTING_FROM_DEFAULT)
         return false;
-    d->items[d->count++] =
-        (struct setting_change){setting_table_group.defs[id].name, value, SETTING_OP_SET};
+    d->items[d->count++] = (struct setting_change){setting_table_group.defs[id].name, value, d->op};
     return true;
 }
 
@@ -76,6 +76,7 @@ prepare_group(struct api_request *r, struct metadata_record *record)
     if (!d)
         return -BUS_ERR_NO_MEMORY;
     d->group = image_group_layer(request_cluster(r), request->group_id);
+    d->op = image_implicit_op(request_cluster(r));
     add_default(d, GROUP_SHARE_ISOLATION_LEVEL, "read_committed");
     int rc =
         request->purpose == SHARE_PURPOSE_QUEUE ? add_queue_defaults(r, request->group_id, d) : 0;
