@@ -7,6 +7,7 @@
 #define REPLICATION_PEERS_H
 
 #include "raft/delay.h"
+#include "replication/throttle.h"
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -28,6 +29,7 @@ struct replication_peer {
     int64_t closed_ms;               /* when it was last closed, or 0 */
     int64_t unstable_until_ms;       /* see peer_is_unstable() */
     struct delay_history commit_delay; /* that it causes as a follower */
+    struct throttle_bucket throttle;   /* for its rate as a follower */
 };
 
 /** Returns true if the outbound connections to a broker open, but have recently not lasted. */

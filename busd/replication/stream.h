@@ -31,7 +31,9 @@ struct replica_stream {
     unsigned sweep_count; /* of the component, at that time */
     /* The records below this offset are throttled. It is INT64_MAX until the first is sent. */
     int64_t throttled_offset;
-    int64_t retry_ms; /* the next batch is unreadable, and is tried again then; otherwise 0 */
+    unsigned limits;       /* a bit for each enum throttle_limit that applies; 0 if not yet known */
+    uint64_t limits_as_of; /* the throttle's settings_count */
+    int64_t retry_ms;      /* the next batch is unreadable, and is tried again then; otherwise 0 */
     int64_t lost_end_offset;      /* no replica has the records from next_offset to here */
     struct marker_search *search; /* owned; for the markers of that range; may be NULL */
     struct copy_progress progress;

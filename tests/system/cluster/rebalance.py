@@ -353,8 +353,11 @@ class Scenario:
             move(self.brokers, "slow", [1])
             alter(2, "slow", replica_list, f"0:{node}")
             assert reassign(a, "slow", [1, 2]) == 0
-            a.busctl("topic", "create", side, "-r", 3)  # an unthrottled copy takes less than this
+            a.busctl("topic", "create", side, "-r", 1)
             a.busctl("produce", side, stdin="v\n")
+            for replicas in ([1, 2], [1, 2, 3]):  # the same leader, with the same follower or not
+                assert reassign(a, side, replicas) == 0
+                self.brokers.until(lambda: len(listed(a)) == 1, "the move without a throttle")
             assert listed(a), side
             alter(4, str(node), rate, None)
             wait_settled(self.brokers)
