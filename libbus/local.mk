@@ -136,6 +136,7 @@ libprotocol_la_SOURCES = \
 	libbus/protocol/apis.h \
 	libbus/protocol/arena.c \
 	libbus/protocol/arena.h \
+	libbus/protocol/assignment.h \
 	libbus/protocol/frame.c \
 	libbus/protocol/frame.h \
 	libbus/protocol/frame_reader.c \

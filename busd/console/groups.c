@@ -12,7 +12,7 @@
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/summary.h"
 #include "metadata/image.h"
-#include "protocol/wire.h"
+#include "protocol/assignment.h"
 #include "share/share.h"
 
 #include <string.h>
@@ -52,9 +52,7 @@ add_classic_assignment(struct view *view, json_t *member, struct bytes bytes)
     struct consumer_protocol_assignment assignment;
     struct arena arena;
     arena_init(&arena, ASSIGNMENT_BYTES_MAX);
-    /* The bytes start with the version. Later versions only add fields. */
-    if (bytes.len >= 2 && wire_decode_prefix(&consumer_protocol_assignment_schema, 0,
-                              bytes.data + 2, (size_t)bytes.len - 2, &assignment, &arena) == 0) {
+    if (assignment_decode(bytes, &assignment, &arena) == 0) {
         json_t *topics = view_set(view, member, "assignment", json_array());
         for (int32_t i = 0; i < assignment.assigned_partitions_count; i++)
             add_topic(view, topics, assignment.assigned_partitions[i].topic,
@@ -70,7 +68,7 @@ add_consumer_assignment(struct view *view, json_t *member, const struct consumer
     struct consumer_topic_view *list;
     struct arena arena;
     arena_init(&arena, ASSIGNMENT_BYTES_MAX);
-    int32_t count = consumer_list_topics(m, CONSUMER_ASSIGNMENT, &arena, &list);
+    int32_t count = consumer_list_topics(m, CONSUMER_OWNED, &arena, &list);
     json_t *topics = count < 0 ? NULL : view_set(view, member, "assignment", json_array());
     for (int32_t i = 0; i < count; i++)
         add_topic(view, topics, list[i].name, list[i].partitions, list[i].partition_count);

@@ -4,17 +4,15 @@
 #include "admin/fan_out.h"
 #include "admin/group_request.h"
 #include "base/array.h"
-#include "base/bytes.h"
 #include "base/err.h"
 #include "base/programs.h"
-#include "protocol/wire.h"
+#include "protocol/assignment.h"
 
 #include <bus/groups.h>
 #include <stdlib.h>
 #include <string.h>
 
 enum {
-    ASSIGNMENT_VERSION_BYTES = 2,
     MEMBER_TYPE_CLASSIC = 0,
     ASSIGNMENTS_MEMORY_MAX = 64 << 20, /* for all members in one snapshot */
 };
@@ -93,10 +91,8 @@ read_classic_assignment(
     if (from.len <= 0)
         return 0;
     int rc = -BUS_ERR_INVALID_REQUEST;
-    if (strcmp(protocol_type, "consumer") == 0 && from.len > ASSIGNMENT_VERSION_BYTES)
-        rc = wire_decode(&consumer_protocol_assignment_schema, bytes_get_i16(from.data),
-            from.data + ASSIGNMENT_VERSION_BYTES, (size_t)from.len - ASSIGNMENT_VERSION_BYTES,
-            &decoded, arena);
+    if (strcmp(protocol_type, "consumer") == 0)
+        rc = assignment_decode(from, &decoded, arena);
     if (rc == 0)
         return set_assignment(arena, member, &decoded);
     member->state.partitions = -1;
@@ -576,5 +572,9 @@ bus_group_remove_member(struct bus *bus, const char *group, const char *member)
         return err_set(BUS_ERR_UNKNOWN_MEMBER_ID,
             "group %.200s has no member %.300s: see " BUSCTL " group describe --members", group,
             member);
+    if (error == BUS_ERR_GROUP_ID_NOT_FOUND) /* a missing group has no such member */
+        return err_set(BUS_ERR_GROUP_ID_NOT_FOUND,
+            "group %.200s is a share group, whose members cannot be removed: stop the worker",
+            group);
     return group_error(group, error);
 }

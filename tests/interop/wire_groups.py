@@ -33,13 +33,13 @@ def join(client, version, group, member="", instance=None, **values):
     )
 
 
-def join_and_sync(client, group, version=9):
+def join_and_sync(client, group, version=9, assigned=b"assignment"):
     """Creates a stable group with one member. Returns the member id and the generation."""
     response = join(client, version, group)
     if response["ErrorCode"] == 79:
         response = join(client, version, group, response["MemberId"])
     assert response["ErrorCode"] == 0, response
-    assignment = [{"MemberId": response["MemberId"], "Assignment": b"assignment"}]
+    assignment = [{"MemberId": response["MemberId"], "Assignment": assigned}]
     synced = client.call(
         "SyncGroup",
         5,
@@ -50,7 +50,7 @@ def join_and_sync(client, group, version=9):
         ProtocolName="range",
         Assignments=assignment,
     )
-    expect_fields(synced, {"ErrorCode": 0, "Assignment": b"assignment"})
+    expect_fields(synced, {"ErrorCode": 0, "Assignment": assigned})
     return response["MemberId"], response["GenerationId"]
 
 
@@ -566,6 +566,46 @@ def consumer_describe(bus, client):
             **since(version, 1, MemberType=1)})  # fmt: skip
 
 
+def owners(bus, group):
+    return [row["member"] for row in bus.json("group", "describe", group)[0]["partitions"]]
+
+
+@with_bus(**FAST)
+def describes_owners(bus, client):
+    bus.busctl("topic", "create", "t", "-p", "2")
+    for version, extra in (4, b""), (0, b"more"), (99, b"more"):
+        assigned = struct.pack(">hih1siii", version, 1, 1, b"t", 1, 0, -1) + extra
+        member, _ = join_and_sync(client, f"v{version}", assigned=assigned)
+        expect_equal(owners(bus, f"v{version}"), [member])
+    for member in "ab":
+        client.call("ConsumerGroupHeartbeat", 1, **JOINING, GroupId="g", MemberId=member)
+    owned = [{**fixture.named(client, "t", True), "Partitions": [0, 1]}]
+    fields = {**JOINING, "MemberEpoch": 1, "TopicPartitions": owned}
+    revoking = client.call("ConsumerGroupHeartbeat", 1, **fields, GroupId="g", MemberId="a")
+    assert len(revoking["Assignment"]["TopicPartitions"][0]["Partitions"]) == 1, revoking
+    expect_equal(owners(bus, "g"), ["a", "a"])
+
+
+@with_bus(**FAST)
+def names_types(bus, client):
+    fixture.create(client, "t")
+    join_and_sync(client, "classic")
+    client.call("ConsumerGroupHeartbeat", 1, **JOINING, GroupId="consumer", MemberId="m")
+    client.call("ShareGroupHeartbeat", 1, GroupId="share", MemberId="m", SubscribedTopicNames=["t"])
+    apis = {
+        "classic": ("DescribeGroups", 6, "Groups"),
+        "consumer": ("ConsumerGroupDescribe", 1, "GroupIds"),
+        "share": ("ShareGroupDescribe", 1, "GroupIds"),
+    }
+    for own, (api, version, field) in apis.items():
+        for other in apis.keys() - {own}:
+            (row,) = client.call(api, version, **{field: [other]})["Groups"]
+            assert row["ErrorCode"] == 69 and f"is a {other} group" in row["ErrorMessage"], row
+    removal = bus.busctl("group", "remove-member", "share", "m", check=False)
+    assert "is a share group" in removal.stderr, removal
+    assert "does not exist" not in bus.busd.err()
+
+
 fixture.run("FindCoordinator: every version", coordinator)
 fixture.run("JoinGroup: every version", joins)
 fixture.run("JoinGroup: static members", static_members)
@@ -582,4 +622,6 @@ fixture.run("ListGroups: every version", lists)
 fixture.run("DeleteGroups: every version", deletes)
 fixture.run("ConsumerGroupHeartbeat: every version", consumer_heartbeats)
 fixture.run("ConsumerGroupDescribe: every version", consumer_describe)
+fixture.run("busctl names the owner in any assignment, and during a revocation", describes_owners)
+fixture.run("a group of another type is not reported as missing", names_types)
 fixture.done(wire_client.GROUPS)

@@ -244,7 +244,8 @@ describe_as_classic(
         else
             copier.failed |=
                 consumer_classic_subscription(m, &r->arena, &item->member_metadata) < 0;
-        copier.failed |= consumer_classic_assignment(m, &r->arena, &item->member_assignment) < 0;
+        copier.failed |=
+            consumer_classic_assignment(m, CONSUMER_OWNED, &r->arena, &item->member_assignment) < 0;
     }
     return copier.failed ? -BUS_ERR_NO_MEMORY : 0;
 }
@@ -289,8 +290,8 @@ describe_group(struct api_request *r, const char *id, struct describe_groups_res
     if (r->header.api_version < NOT_FOUND_FROM_VERSION)
         return describe_as_classic(r, group, out);
     out->group_state = "Dead";
-    out->error_code = BUS_ERR_GROUP_ID_NOT_FOUND;
-    out->error_message = "the group is not a classic group: use ConsumerGroupDescribe";
+    out->error_code = coordinator_error_code(r, coordinator_not_found(r, id));
+    out->error_message = request_error_text(r);
     return 0;
 }
 
@@ -330,7 +331,7 @@ describe_partitions(struct copier *c, const struct consumer_member *member,
     struct consumer_group_describe_response_group_member *out)
 {
     struct consumer_topic_view *assigned, *target;
-    int32_t assigned_count = consumer_list_topics(member, CONSUMER_ASSIGNMENT, c->arena, &assigned);
+    int32_t assigned_count = consumer_list_topics(member, CONSUMER_OWNED, c->arena, &assigned);
     int32_t target_count = consumer_list_topics(member, CONSUMER_TARGET, c->arena, &target);
     struct consumer_group_describe_response_group_member_assignment *a =
         arena_alloc(c->arena, sizeof *a);
@@ -410,8 +411,8 @@ describe_consumer_group(
     out->group_id = id;
     if (!error && (!group || !group->consumer)) {
         /* Clients try DescribeGroups next, which logs a group that is missing. */
-        error = BUS_ERR_GROUP_ID_NOT_FOUND;
-        out->error_message = "there is no consumer group with this id";
+        error = coordinator_not_found(r, id);
+        out->error_message = request_error_text(r);
     }
     out->error_code = coordinator_error_code(r, error);
     if (error)

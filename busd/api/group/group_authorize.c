@@ -14,6 +14,7 @@
 #include "coordinator/group/consumer.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/subscription.h"
+#include "coordinator/group/summary.h"
 #include "coordinator/state_log/state_log.h"
 #include "coordinator/state_log/unusable.h"
 #include "metadata/group_settings.h"
@@ -72,7 +73,7 @@ static enum bus_err
 reject_type(const struct api_request *r, const char *id)
 {
     enum bus_err error = coordinator_check_access(r, id, ACL_DESCRIBE);
-    return error ? error : BUS_ERR_GROUP_ID_NOT_FOUND;
+    return error ? error : coordinator_not_found(r, id);
 }
 
 enum bus_err
@@ -99,12 +100,36 @@ coordinator_find(const struct api_request *r, const char *group)
     return groups_find(coordinator_groups(r->api->deps.coordinator), group);
 }
 
+/** Returns the type of a group as ListGroups reports it, or NULL if the group does not exist. */
+static const char *
+find_type(const struct api_request *r, const char *id)
+{
+    const struct share_group *share_group = coordinator_find_share(r, id);
+    if (share_group)
+        return share_group_summarize(share_group).type;
+    const struct group *group = coordinator_find(r, id);
+    return group || offsets_has_group(r->api->deps.offsets, id) ? group_summarize(group).type
+                                                                : NULL;
+}
+
+enum bus_err
+coordinator_not_found(const struct api_request *r, const char *group)
+{
+    const char *type = find_type(r, group);
+    if (type)
+        err_set(BUS_ERR_GROUP_ID_NOT_FOUND,
+            "group %.200s is a %s group: use a client or tool for that type", group, type);
+    else
+        err_set(BUS_ERR_GROUP_ID_NOT_FOUND, "group %s does not exist", group);
+    return BUS_ERR_GROUP_ID_NOT_FOUND;
+}
+
 enum bus_err
 coordinator_missing(const struct api_request *r, const char *group)
 {
-    missing_log_group(r, group);
-    err_set(BUS_ERR_GROUP_ID_NOT_FOUND, "group %s does not exist", group);
-    return BUS_ERR_GROUP_ID_NOT_FOUND;
+    if (!find_type(r, group))
+        missing_log_group(r, group);
+    return coordinator_not_found(r, group);
 }
 
 bool

@@ -35,9 +35,12 @@ enum bus_err coordinator_check_group(const struct api_request *r, const char *gr
 enum bus_err coordinator_check_share_group(const struct api_request *r, const char *group);
 
 /**
- * Sets the error text for an unknown group, logs it (see api/request/missing_log.h), and returns
- * GROUP_ID_NOT_FOUND.
+ * Returns GROUP_ID_NOT_FOUND for a group that is missing or of another type, with an error text
+ * that says which. The client must be allowed to see the group.
  */
+enum bus_err coordinator_not_found(const struct api_request *r, const char *group);
+
+/** Like coordinator_not_found(), but logs a missing group; see api/request/missing_log.h. */
 enum bus_err coordinator_missing(const struct api_request *r, const char *group);
 
 /**

@@ -476,7 +476,7 @@ sync_consumer_group(
         return HANDLED_DONE;
     out->protocol_type = SUBSCRIPTION_CONSUMER;
     out->protocol_name = member->identity.classic_protocol;
-    return consumer_classic_assignment(member, &r->arena, &out->assignment);
+    return consumer_classic_assignment(member, CONSUMER_ASSIGNMENT, &r->arena, &out->assignment);
 }
 
 int

@@ -251,8 +251,8 @@ describe_group(
     if (!error)
         error = coordinator_check_access(r, id, ACL_DESCRIBE);
     if (!error && !group) {
-        error = BUS_ERR_GROUP_ID_NOT_FOUND;
-        out->error_message = "there is no share group with this id";
+        error = coordinator_not_found(r, id);
+        out->error_message = request_error_text(r);
     }
     out->group_id = id;
     out->error_code = coordinator_error_code(r, error);

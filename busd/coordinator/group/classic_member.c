@@ -8,6 +8,7 @@
 #include "base/bytes.h"
 #include "base/err.h"
 #include "coordinator/group/consumer_internal.h"
+#include "protocol/assignment.h"
 #include "protocol/messages.h"
 #include "protocol/wire.h"
 
@@ -107,8 +108,8 @@ convert_member(struct consumer_group *group, const struct group_member *from, st
     struct consumer_interest interest;
     struct consumer_protocol_assignment assignment = {0};
     int rc = read_subscription(group_member_metadata(from), arena, &interest, owned);
-    if (rc == 0 && from->assignment.len > 0)
-        rc = decode(&consumer_protocol_assignment_schema, 0, from->assignment, &assignment, arena);
+    if (rc == 0)
+        rc = assignment_decode(from->assignment, &assignment, arena);
     if (rc < 0)
         return rc;
     struct consumer_member *member =

@@ -30,7 +30,7 @@ collect(const struct consumer_member *member, enum consumer_list list,
     size_t count = 0;
     for (const struct consumer_partition *p = is_target ? member->target : member->owned; p;
          p = is_target ? p->next_target : p->next_owned) {
-        if (!is_target && p->is_revoking)
+        if (list == CONSUMER_ASSIGNMENT && p->is_revoking)
             continue;
         if (out)
             out[count] = p;
@@ -84,11 +84,11 @@ encode(const struct schema *schema, const void *message, struct arena *arena, st
 }
 
 int
-consumer_classic_assignment(
-    const struct consumer_member *member, struct arena *arena, struct bytes *out)
+consumer_classic_assignment(const struct consumer_member *member, enum consumer_list list,
+    struct arena *arena, struct bytes *out)
 {
     struct consumer_topic_view *topics;
-    int32_t count = consumer_list_topics(member, CONSUMER_ASSIGNMENT, arena, &topics);
+    int32_t count = consumer_list_topics(member, list, arena, &topics);
     if (count < 0)
         return count;
     struct consumer_protocol_assignment assignment = {.assigned_partitions_count = count};

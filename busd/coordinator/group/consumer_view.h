@@ -12,6 +12,7 @@ struct consumer_member;
 
 enum consumer_list {
     CONSUMER_ASSIGNMENT, /* what the member owns, without what it is revoking */
+    CONSUMER_OWNED,      /* with what it is revoking, which it may still be reading */
     CONSUMER_TARGET,
 };
 
@@ -28,8 +29,8 @@ int32_t consumer_list_topics(const struct consumer_member *member, enum consumer
     struct arena *arena, struct consumer_topic_view **topics);
 
 /** Encodes a member's assignment as a classic leader would. Returns 0 or NO_MEMORY. */
-int consumer_classic_assignment(
-    const struct consumer_member *member, struct arena *arena, struct bytes *assignment);
+int consumer_classic_assignment(const struct consumer_member *member, enum consumer_list list,
+    struct arena *arena, struct bytes *assignment);
 
 /** Encodes a member's topics as a classic member would. Returns 0 or NO_MEMORY. */
 int consumer_classic_subscription(

@@ -195,22 +195,19 @@ test_bad_assignments(void)
     static const uint8_t negative_count[] = {0, 0, 0x80, 0, 0, 0, 255, 255, 255, 255};
     static const uint8_t many_partitions[] = {
         0, 0, 0, 0, 0, 1, 0, 1, 't', 0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 1};
-    static const uint8_t other_version[] = {0x7f, 0xff, 0, 0, 0, 0, 255, 255, 255, 255};
+    static const uint8_t negative_version[] = {0xff, 0xff, 0, 0, 0, 0, 255, 255, 255, 255};
     static const uint8_t nul_in_name[] = {
         0, 0, 0, 0, 0, 1, 0, 2, 't', 0, 0, 0, 0, 0, 255, 255, 255, 255};
-    uint8_t longer[sizeof good_assignment + 1] = {0};
-    memcpy(longer, good_assignment, sizeof good_assignment);
     set_up(handle_groups);
     set_assignment(0, huge_count, sizeof huge_count);
     set_assignment(1, negative_count, sizeof negative_count);
     set_assignment(2, many_partitions, sizeof many_partitions);
-    set_assignment(3, other_version, sizeof other_version);
+    set_assignment(3, negative_version, sizeof negative_version);
     set_assignment(4, nul_in_name, sizeof nul_in_name);
-    set_assignment(5, longer, sizeof longer);
-    set_assignment(6, "\0", 1);
+    set_assignment(5, "\0", 1);
     struct bus_groups *groups;
     CU_ASSERT_EQUAL_FATAL(bus_groups_fetch(bus, "a", &groups), 0);
-    for (size_t i = 0; i < 7; i++)
+    for (size_t i = 0; i < 6; i++)
         CU_ASSERT_EQUAL(partitions_of(groups, i), -1);
     struct bus_topic_partition assigned;
     CU_ASSERT_EQUAL(bus_groups_assigned(groups, 0, 0, 0, &assigned), -BUS_ERR_INVALID_ARGUMENT);
