@@ -80,7 +80,7 @@ describe_classic_members(struct view *view, json_t *members, const struct group 
 {
     bool shows_topics = group->state == GROUP_STABLE &&
                         strcmp(group->protocol_type, SUBSCRIPTION_CONSUMER) == 0 &&
-                        coordinator_allows_topics(&view->request, group, ACL_DESCRIBE);
+                        coordinator_shows_classic_topics(&view->request, group);
     for (const struct group_member *m = group->first; m && !view->is_full; m = m->next) {
         if (!view_next_item(view))
             continue;

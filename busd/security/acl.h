@@ -159,6 +159,10 @@ enum acl_result {
  */
 enum acl_result acl_authorize(const struct acl_set *set, const struct acl_action *action);
 
+/** Returns true if an ACL with exactly the resource's name allows the action, and none denies it.
+ */
+bool acl_allows_by_name(const struct acl_set *set, const struct acl_action *action);
+
 /** Returns true if a Deny ACL matches the action, so that no Allow ACL can permit it. */
 bool acl_has_deny(const struct acl_set *set, const struct acl_action *action);
 

@@ -150,6 +150,15 @@ acl_has_deny(const struct acl_set *set, const struct acl_action *action)
     return evaluate_all(set, action).denied;
 }
 
+bool
+acl_allows_by_name(const struct acl_set *set, const struct acl_action *action)
+{
+    struct match_result found = {0};
+    if (set->count > 0)
+        evaluate_literals(set, action->name, action, &found);
+    return found.allowed && !acl_has_deny(set, action);
+}
+
 enum acl_result
 acl_authorize(const struct acl_set *set, const struct acl_action *action)
 {

@@ -55,7 +55,8 @@ sasl_handshake(struct sasl *sasl, unsigned offered, const char *mechanism, bool 
             "unexpected SaslHandshake during authentication: finish the exchange or reconnect");
     if ((requested & offered) == 0)
         return err_set(BUS_ERR_UNSUPPORTED_SASL_MECHANISM,
-            "SASL mechanism %.40s is not enabled: choose one of those listed in the response",
+            "SASL mechanism %.40s is not enabled: choose one of those listed in the response, "
+            "or see the broker setting sasl.enabled.mechanisms",
             mechanism ? mechanism : "(null)");
     if (sasl->authenticated && requested != sasl->used)
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,

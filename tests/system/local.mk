@@ -114,6 +114,7 @@ SYSTEM_TESTS = \
 	tests/system/network/pipelining.py \
 	tests/system/network/quotas.py \
 	tests/system/network/inherited_rights.py \
+	tests/system/network/kafka_rights.py \
 	tests/system/network/revocation.py \
 	tests/system/network/security.py \
 	tests/system/network/shared_host.py \

@@ -43,6 +43,19 @@ check_no_paths(const struct change_list *changes)
     return 0;
 }
 
+/** Tools set these lists on every topic that they move. They have no effect on an internal one. */
+static bool
+changes_only_throttles(const struct change_list *changes)
+{
+    for (size_t i = 0; i < changes->count; i++) {
+        int id = settings_find(&setting_table_topic, changes->items[i].name);
+        if (id != TOPIC_LEADER_REPLICATION_THROTTLED_REPLICAS &&
+            id != TOPIC_FOLLOWER_REPLICATION_THROTTLED_REPLICAS)
+            return false;
+    }
+    return changes->count > 0;
+}
+
 static int
 make_record(struct api_request *r, const struct resource *resource,
     const struct change_list *changes, struct metadata_record *record)
@@ -58,7 +71,12 @@ make_record(struct api_request *r, const struct resource *resource,
     };
     if (resource->topic)
         record->id = resource->topic->id;
-    int rc = check_access_settings(r, changes->items, changes->count);
+    int rc = 0;
+    if (resource->topic && topic_name_is_internal(resource->name) &&
+        !changes_only_throttles(changes))
+        rc = check_topic_acl(r, ACL_ALTER_CONFIGS, resource->name, "change the settings of", false);
+    if (rc == 0)
+        rc = check_access_settings(r, changes->items, changes->count);
     if (rc == 0 && resource->type == RESOURCE_GROUP)
         return group_config_authorize(r, record);
     return rc < 0 || resource->type != RESOURCE_BROKER ? rc : check_no_paths(changes);
@@ -83,7 +101,7 @@ static int16_t
 error_code_of(struct api_request *r, int rc, const char *name)
 {
     return request_error_code(
-        r, rc == -BUS_ERR_UNKNOWN_TOPIC_ID ? request_missing_topic(r, name) : rc);
+        r, rc == -BUS_ERR_UNKNOWN_TOPIC_ID ? request_unknown_topic(r, name) : rc);
 }
 
 static int

@@ -141,7 +141,7 @@ describe_topic(struct api_request *r, const struct topic_image *topic, bool is_l
         const struct replica_assignment *new = is_planned && !is_cancel ? &move->isr : &p->target;
         *next += is_planned;
         count_replicas(r, p, &old, moves ? new : NULL);
-        if (moves && request_may_describe(r, topic))
+        if (moves && request_may_list(r, ACL_DESCRIBE, topic))
             rc = add_move(r, topic, i, &old, new);
     }
     return rc;
@@ -179,7 +179,7 @@ make_plan(struct api_request *r, struct plan *plan)
     const struct rebalance_request *request = r->message;
     const struct metadata_image *image = request_cluster(r);
     const struct topic_image *only = request->topic ? request_find_topic(r, request->topic) : NULL;
-    if (request->topic && (!only || !request_may_describe(r, only)))
+    if (request->topic && (!only || !request_may_list(r, ACL_DESCRIBE, only)))
         return request_missing_topic(r, request->topic);
     if (request->action == BUS_REBALANCE_STATUS)
         return describe(r, only, plan);

@@ -19,6 +19,10 @@ resource_authorize(
 {
     bool is_describe = operation == ACL_DESCRIBE_CONFIGS;
     const char *what = is_describe ? "describe the settings of" : "change the settings of";
+    /* For an internal topic, the handler also checks which settings change. */
+    if (type == RESOURCE_TOPIC && topic_name_is_internal(name) && request_find_topic(r, name) &&
+        authorize(r, operation, ACL_TOPIC, name, is_describe))
+        return 0;
     if (type == RESOURCE_TOPIC)
         return check_topic_acl(r, operation, name, what, is_describe);
     if (type != RESOURCE_GROUP)
@@ -38,9 +42,9 @@ find_topic(const struct api_request *r, struct resource *resource)
 {
     resource->topic = request_find_topic(r, resource->name);
     if (!resource->topic)
-        return request_missing_topic(r, resource->name);
+        return request_unknown_topic(r, resource->name);
     resource->settings = resource->topic->settings;
-    return check_topic_visible(r, resource->topic);
+    return check_topic_open(r, resource->topic);
 }
 
 static bool

@@ -37,9 +37,10 @@ int resource_authorize(
     const struct api_request *r, enum acl_operation operation, int8_t type, const char *name);
 
 /**
- * Looks up a resource by type and name. A broker's name is its node id, or "" for all brokers. A
- * group need not exist. Returns 0, UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED (the
- * client may not describe the topic), INVALID_GROUP_ID or INVALID_REQUEST.
+ * Looks up a resource after resource_authorize(). A broker's name is its node id, or "" for all
+ * brokers. A group need not exist. Returns 0, UNKNOWN_TOPIC_OR_PARTITION,
+ * TOPIC_AUTHORIZATION_FAILED (the access.* settings hide the topic), INVALID_GROUP_ID or
+ * INVALID_REQUEST.
  */
 int resource_find(
     const struct api_request *r, int8_t type, const char *name, struct resource *resource);

@@ -239,9 +239,10 @@ fill_resource(struct api_request *r, const struct describe_configs_request_resou
     struct resource resource;
     int rc = check_keys(requested);
     if (rc == 0)
-        rc = resource_find(r, requested->resource_type, requested->resource_name, &resource);
+        rc = resource_authorize(
+            r, ACL_DESCRIBE_CONFIGS, requested->resource_type, requested->resource_name);
     if (rc == 0)
-        rc = resource_authorize(r, ACL_DESCRIBE_CONFIGS, requested->resource_type, resource.name);
+        rc = resource_find(r, requested->resource_type, requested->resource_name, &resource);
     if (rc < 0)
         return rc;
     /* Only that broker knows its static settings. */

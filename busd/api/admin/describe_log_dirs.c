@@ -64,7 +64,7 @@ describe_partition(
     struct cached_log *log;
     struct log_usage usage;
     const struct partition_info *info = topic ? image_find_partition(topic, partition) : NULL;
-    if (!info || !request_may_describe(r, topic) ||
+    if (!info || !request_may_list(r, ACL_DESCRIBE, topic) ||
         !nodes_contain(info->replicas, info->replica_count, request_cluster(r)->local_node))
         return 0;
     int rc = log_cache_get(r->api->deps.cache, topic, partition, &log);

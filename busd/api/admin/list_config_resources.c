@@ -76,18 +76,20 @@ list_resources(struct api_request *r, int types)
         &r->arena, groups + brokers + topics);
     int rc = out->config_resources ? 0 : -BUS_ERR_NO_MEMORY;
     bool needs_acl = groups > 0 && may_have_hidden_groups(r);
+    bool sees_all =
+        request_has_cluster_acl(r, ACL_DESCRIBE_CONFIGS) && !request_has_closed_topic(r);
     for (size_t i = 0; rc == 0 && i < groups; i++) {
         const char *name = image->group_settings.items[i]->name;
         enum acl_result result =
             authorize_query(r->api, r->session, ACL_DESCRIBE_CONFIGS, ACL_GROUP, name);
-        if (result == ACL_ALLOWED || (result == ACL_NO_MATCH && !needs_acl))
+        if (sees_all || result == ACL_ALLOWED || (result == ACL_NO_MATCH && !needs_acl))
             rc = add_resource(r, RESOURCE_GROUP, name);
     }
     for (size_t i = 0; rc == 0 && i < brokers; i++)
         rc = add_resource(
             r, RESOURCE_BROKER, arena_format(&r->arena, "%" PRId32, image->nodes[i].id));
     for (size_t i = 0; rc == 0 && i < topics; i++)
-        if (request_may_describe(r, image_topic_at(image, i)))
+        if (request_may_list(r, ACL_DESCRIBE_CONFIGS, image_topic_at(image, i)))
             rc = add_resource(r, RESOURCE_TOPIC, image_topic_at(image, i)->name);
     return rc;
 }

@@ -12,6 +12,7 @@
 #include "api/request/proposal_iter.h"
 #include "base/err.h"
 #include "controller/controller.h"
+#include "coordinator/state_log/state_log.h"
 #include "metadata/image.h"
 #include "metastore/metastore.h"
 #include "protocol/wire.h"
@@ -111,6 +112,15 @@ find_topic(const struct api_request *r, const struct metadata_request_topic *req
                            : request_find_topic_by_id(r, &requested->topic_id);
 }
 
+/** Lag monitors request __consumer_offsets before any group exists, and exit if it is unknown. */
+static bool
+creates_offsets_topic(const struct api_request *r, const char *name)
+{
+    const struct metadata_request *request = r->message;
+    return name && strcmp(name, OFFSETS_TOPIC) == 0 && request->allow_auto_topic_creation &&
+           authorize(r, ACL_DESCRIBE, ACL_TOPIC, name, true);
+}
+
 /** Returns the requested topic at `index`, or NULL with the error in *rc. */
 static const struct topic_image *
 named_topic(const struct api_request *r, int32_t index, int *rc)
@@ -127,6 +137,8 @@ named_topic(const struct api_request *r, int32_t index, int *rc)
         *rc = -BUS_ERR_UNKNOWN_TOPIC_ID;
     else if (topic_check_name(requested->name) < 0)
         *rc = -BUS_ERR_INVALID_TOPIC_EXCEPTION;
+    else if (creates_offsets_topic(r, requested->name))
+        *rc = -BUS_ERR_LEADER_NOT_AVAILABLE;
     else
         *rc = request_missing_topic(r, requested->name);
     return NULL;
@@ -244,6 +256,19 @@ fill_response(struct api_request *r)
 
 /* ---- automatic topic creation ---------------------------------------------------------------- */
 
+static void
+create_offsets_topic(const struct api_request *r)
+{
+    const struct metadata_request *request = r->message;
+    for (int32_t i = 0; i < request->topics_count; i++) {
+        if (!creates_offsets_topic(r, request->topics[i].name))
+            continue;
+        if (state_log_ensure_topic(r->api->deps.state_log) < 0)
+            request_log_bad_data(r); /* the response has no message */
+        return;
+    }
+}
+
 static bool
 is_missing(const struct api_request *r, int32_t index)
 {
@@ -295,6 +320,7 @@ create_and_respond(struct api_request *r)
 {
     static const struct proposal_iter_ops ops = {prepare_creation, finish_creation, fill_response};
     const struct metadata_request *request = r->message;
+    create_offsets_topic(r);
     if (!should_auto_create(r))
         return fill_response(r);
     const struct proposal_iter iter = {.ops = &ops,

@@ -60,7 +60,7 @@ find_partition(
         return NULL;
     const struct topic_image *topic = request_find_topic(r, item->topic);
     if (!topic) {
-        *rc = request_missing_topic(r, item->topic);
+        *rc = request_unknown_topic(r, item->topic);
         return NULL;
     }
     const struct partition_info *partition = image_find_partition(topic, item->index);
@@ -222,7 +222,7 @@ add_needed_elections(struct api_request *r, struct items *items)
             continue;
         rc = add_elections(r, &needed, items);
         /* The elections take place, but the response omits a hidden topic. */
-        if (!request_may_describe(r, topic))
+        if (!request_may_list(r, ACL_ALTER, topic))
             response->replica_election_results_count--;
     }
     return rc;
@@ -380,7 +380,7 @@ list_topic(
         if (!partition || (partition->target.count == 0 && partition->adding_count == 0))
             continue;
         if (!out) {
-            if (!request_may_describe(r, topic))
+            if (!request_may_list(r, ACL_DESCRIBE, topic))
                 return 0;
             out = &response->topics[response->topics_count++];
             out->name = topic->name;

@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * OffsetForLeaderEpoch: looks up the end offset of a leader epoch.
  */
+#include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/partition_iter.h"
 #include "base/err.h"
 #include "partition/log_cache.h"
 #include "protocol/wire.h"
+#include "security/topic_access.h"
 #include "storage/log/log.h"
 
 static int
@@ -15,7 +17,9 @@ find_end(struct api_request *r, const struct topic_image *topic,
     struct log_epoch_end *end)
 {
     struct cached_log *log;
-    int rc = check_topic_describe(r, topic);
+    bool acts_as_broker = request_has_cluster_acl(r, ACL_CLUSTER_ACTION) &&
+                          authorize_by_settings(r->api, r->session, topic).read;
+    int rc = acts_as_broker ? 0 : check_topic_describe(r, topic);
     if (rc == 0)
         rc = request_get_log(r, topic, requested->partition, &log);
     if (rc == 0)

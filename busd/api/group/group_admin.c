@@ -140,8 +140,7 @@ handle_list_groups(struct api_request *r)
     l->r = r;
     sort_filter(request->states_filter, request->states_filter_count);
     sort_filter(request->types_filter, request->types_filter_count);
-    l->sees_all = authorize_query(r->api, r->session, ACL_DESCRIBE, ACL_CLUSTER,
-                      ACL_CLUSTER_NAME) == ACL_ALLOWED;
+    l->sees_all = request_has_cluster_acl(r, ACL_DESCRIBE);
     if (coordinator_is_loading(r->api->deps.coordinator))
         out->error_code = coordinator_error_code(r, BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
     int rc = coordinator_each_group(r->api->deps.coordinator, list_group, l);
@@ -182,7 +181,6 @@ copy_bytes(struct copier *c, struct bytes bytes)
 
 /**
  * Describes a group's members. Metadata and assignments are final, and shown, only if it is stable.
- * They name topics, which an ACL on the group does not reveal.
  */
 static int
 describe_members(
@@ -191,7 +189,7 @@ describe_members(
     struct copier copier = {.arena = &r->arena}, *c = &copier;
     const struct bytes none = {NULL, 0};
     bool is_stable = group->state == GROUP_STABLE;
-    bool shows_topics = is_stable && coordinator_allows_topics(r, group, ACL_DESCRIBE);
+    bool shows_topics = is_stable && coordinator_shows_classic_topics(r, group);
     out->group_state = group_state_name(group->state);
     out->protocol_type = copy_text(c, group->protocol_type);
     out->protocol_data = is_stable ? copy_text(c, group->protocol) : "";
@@ -368,7 +366,7 @@ describe_subscription(struct copier *c, const struct consumer_interest *interest
     out->subscribed_topic_regex = copy_text(c, interest->pattern);
 }
 
-/** Shows the subscriptions and assignments only if describe_members() would. */
+/** Shows the subscriptions and assignments only if the client may describe their topics. */
 static int
 describe_consumers(struct api_request *r, const struct consumer_group *group,
     struct consumer_group_describe_response_group *out)

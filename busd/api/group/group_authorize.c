@@ -257,6 +257,27 @@ coordinator_allows_topics(
            subscription_each_topic(group, is_forbidden_to_members, &check) != SUBSCRIPTION_FOUND;
 }
 
+static bool
+is_closed_by_settings(void *context, const char *bytes, size_t n)
+{
+    const struct topic_check *check = context;
+    char name[CLUSTER_TOPIC_NAME_MAX + 1];
+    snprintf(name, sizeof name, "%.*s", (int)n, bytes);
+    const struct topic_image *topic = request_find_topic(check->r, name);
+    return topic && !topic_name_is_internal(name) &&
+           !authorize_by_settings(check->r->api, check->r->session, topic).read;
+}
+
+bool
+coordinator_shows_classic_topics(const struct api_request *r, const struct group *group)
+{
+    struct topic_check check = {r, ACL_DESCRIBE};
+    if (request_is_admin(r) ||
+        authorize_query(r->api, r->session, ACL_DESCRIBE, ACL_GROUP, group->id) != ACL_ALLOWED)
+        return coordinator_allows_topics(r, group, ACL_DESCRIBE);
+    return subscription_each_topic(group, is_closed_by_settings, &check) != SUBSCRIPTION_FOUND;
+}
+
 bool
 coordinator_allows_share_topics(
     const struct api_request *r, const struct share_group *group, enum acl_operation operation)

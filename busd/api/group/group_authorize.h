@@ -57,6 +57,12 @@ enum bus_err coordinator_check_access(
 bool coordinator_allows(
     const struct api_request *r, const char *group, enum acl_operation operation);
 
+/**
+ * Returns true if the client may see the subscriptions and assignments of a classic group. As in
+ * Kafka, an ACL on the group is enough, but it does not override the access.* settings.
+ */
+bool coordinator_shows_classic_topics(const struct api_request *r, const struct group *group);
+
 /** Rejects an operation on a group with deny_operation(). Returns GROUP_AUTHORIZATION_FAILED. */
 enum bus_err coordinator_deny(
     const struct api_request *r, const char *group, enum acl_operation operation);

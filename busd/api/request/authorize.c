@@ -306,13 +306,15 @@ evaluate_settings(const struct api *api, struct session *session, const struct t
     struct access_client identity = authorize_credentials(api, session);
     struct topic_access access =
         inherit_settings(&api->deps.controller->image, topic, &identity, api->deps.names);
-    /* An internal topic has the groups of all users, so the defaults for other topics do not open
-     * it. Super users read it to make backups. */
+    /* An internal topic has the groups of all users, so neither the defaults nor the patterns for
+     * other topics open it. Super users read it to make backups. */
     if (topic_name_is_internal(topic->name)) {
         bool is_super = authorize_is_super(api, session);
         access.direct &= is_super;
-        access.read =
-            is_super || topic_access_lists_reader(&topic->settings, &identity, api->deps.names);
+        struct acl_action read = authorize_action(api, session, ACL_READ, ACL_TOPIC, topic->name);
+        bool has_acl = access.read && acl_allows_by_name(&api->deps.controller->image.acls, &read);
+        access.read = is_super || has_acl ||
+                      topic_access_lists_reader(&topic->settings, &identity, api->deps.names);
     }
     return access;
 }

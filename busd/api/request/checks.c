@@ -67,6 +67,21 @@ request_may_describe(const struct api_request *r, const struct topic_image *topi
 }
 
 bool
+request_has_cluster_acl(const struct api_request *r, enum acl_operation operation)
+{
+    return authorize_query(r->api, r->session, operation, ACL_CLUSTER, ACL_CLUSTER_NAME) ==
+           ACL_ALLOWED;
+}
+
+bool
+request_may_list(
+    const struct api_request *r, enum acl_operation operation, const struct topic_image *topic)
+{
+    return request_may_describe(r, topic) ||
+           (request_has_cluster_acl(r, operation) && settings_allow_describe(r, topic));
+}
+
+bool
 request_has_closed_topic(const struct api_request *r)
 {
     const struct metadata_image *image = request_cluster(r);
@@ -111,10 +126,18 @@ check_topic_visible(const struct api_request *r, const struct topic_image *topic
 }
 
 int
+check_topic_open(const struct api_request *r, const struct topic_image *topic)
+{
+    return settings_allow_describe(r, topic) ? 0 : check_topic_visible(r, topic);
+}
+
+int
 check_topic_id(const struct api_request *r, const struct topic_image *topic)
 {
     char id[TOPIC_ID_BYTES];
-    int rc = check_topic_visible(r, topic);
+    /* As in Kafka, denying Describe takes no other right away. */
+    struct topic_access access = request_access(r, topic);
+    int rc = access.read || access.via_broker ? 0 : check_topic_visible(r, topic);
     if (rc == 0)
         return 0;
     return err_set((enum bus_err) - rc,
@@ -177,6 +200,13 @@ check_topic_read(const struct api_request *r, const struct topic_image *topic)
 {
     if (request_access(r, topic).read)
         return 0;
+    struct access_client client = authorize_credentials(r->api, r->session);
+    if (topic_name_is_internal(topic->name) &&
+        topic_access_get(&topic->settings, &client, r->api->deps.names).read)
+        return deny_operation(r, ACL_READ, ACL_TOPIC, topic->name,
+            "%s (%s) is not authorized to read topic %s: requires an ACL for Read with exactly "
+            "that name, or being a super user",
+            r->session->name, authorize_principal(r->api, r->session), topic->name);
     if (depends_on_origin(r, ACL_READ, topic))
         return deny_by_origin(r, ACL_READ, "read", topic->name);
     return deny_topic(r, ACL_READ, "read", topic->name,
@@ -466,6 +496,12 @@ request_missing_topic(const struct api_request *r, const char *name)
 {
     if (name && !acls_allow_describe(r, name))
         return deny_topic(r, ACL_DESCRIBE, "describe", name, NULL);
+    return request_unknown_topic(r, name);
+}
+
+int
+request_unknown_topic(const struct api_request *r, const char *name)
+{
     if (metadata_topic_matches(name, NULL))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "topic %s can only be read; see '" BUSCTL " cluster log'", name);

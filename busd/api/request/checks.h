@@ -26,6 +26,19 @@ bool request_may_describe(const struct api_request *r, const struct topic_image 
 /** Checks request_may_describe(). Returns like check_topic_read(). */
 int check_topic_visible(const struct api_request *r, const struct topic_image *topic);
 
+/** Like check_topic_visible(), but ignores the ACLs: for an operation that these have allowed. */
+int check_topic_open(const struct api_request *r, const struct topic_image *topic);
+
+/** Returns true for a super user, or if an ACL rather than a default allows this on the cluster. */
+bool request_has_cluster_acl(const struct api_request *r, enum acl_operation operation);
+
+/**
+ * Returns true if a request that needs `operation` on the cluster may show the topic. As in Kafka,
+ * an ACL for that is enough, but it does not override the access.* settings.
+ */
+bool request_may_list(
+    const struct api_request *r, enum acl_operation operation, const struct topic_image *topic);
+
 /** Returns true if check_topic_describe() would succeed. */
 bool request_may_see_offsets(const struct api_request *r, const struct topic_image *topic);
 
@@ -148,6 +161,9 @@ struct topic_image *request_find_topic(const struct api_request *r, const char *
  * authorization error as if the topic existed.
  */
 int request_missing_topic(const struct api_request *r, const char *name);
+
+/** Like request_missing_topic(), for a client that may know that the topic does not exist. */
+int request_unknown_topic(const struct api_request *r, const char *name);
 
 /** Returns the topic with this id (borrowed), or NULL with the error text set. */
 struct topic_image *request_find_topic_by_id(const struct api_request *r, const struct uuid *id);

@@ -6,6 +6,7 @@
 #include "api/request/request_job.h"
 #include "base/err.h"
 #include "coordinator/txn/txns.h"
+#include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "partition/producer_state.h"
 #include "partition/producer_tracker.h"
@@ -86,6 +87,18 @@ add_producers(void *context, const struct producer_state *state)
     return 0;
 }
 
+/** Finds the log of any replica: `kafka-transactions find-hanging` also queries followers. */
+static int
+find_log(struct api_request *r, const struct topic_image *topic, int32_t partition,
+    struct cached_log **log)
+{
+    const struct partition_info *p = image_find_partition(topic, partition);
+    int32_t node = request_cluster(r)->local_node;
+    bool is_follower = p && p->leader != node && nodes_contain(p->replicas, p->replica_count, node);
+    *log = is_follower ? log_cache_find(r->api->deps.cache, topic->id.b, partition) : NULL;
+    return *log && (*log)->replica ? 0 : request_get_log(r, topic, partition, log);
+}
+
 /** Lists the producers of a partition. Returns 0, TRACKER_CATCHING_UP or a negative error. */
 static int
 list_producers(struct api_request *r, const char *name, int32_t partition,
@@ -93,10 +106,14 @@ list_producers(struct api_request *r, const char *name, int32_t partition,
 {
     const struct topic_image *topic = request_find_topic(r, name);
     struct cached_log *log;
-    int rc = topic ? check_topic_read(r, topic) : request_missing_topic(r, name);
+    if (!topic)
+        return request_missing_topic(r, name);
+    /* An internal topic has no producers, so the response reveals nothing. */
+    bool is_internal = topic_name_is_internal(name);
+    int rc = is_internal ? check_topic_visible(r, topic) : check_topic_read(r, topic);
     if (rc == 0)
-        rc = request_get_log(r, topic, partition, &log);
-    if (rc == 0)
+        rc = find_log(r, topic, partition, &log);
+    if (rc == 0 && !is_internal)
         rc = trackers_inspect(r->api->deps.trackers, log, add_producers,
             &(struct listing){.r = r, .entry = entry, .log = log->log});
     return rc;

@@ -2,12 +2,14 @@
  * WriteTxnMarkers, with which an administrator aborts a transaction (KIP-664). Unlike in Kafka, a
  * transaction that its coordinator knows is aborted there, and so in all its partitions.
  */
+#include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "coordinator/txn/txns.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "protocol/wire.h"
+#include "security/topic_access.h"
 #include "storage/log/transactions.h"
 
 #include <inttypes.h>
@@ -31,7 +33,11 @@ static int
 find_log(struct api_request *r, const struct abort_item *item, struct txn_partition *partition,
     struct cached_log **log)
 {
-    int rc = check_cluster_admin(r, "abort transactions");
+    /* Kafka requires either of these ACLs, and none on the topic. */
+    bool has_acl =
+        item->marker->resolved_offset < 0 &&
+        (request_has_cluster_acl(r, ACL_ALTER) || request_has_cluster_acl(r, ACL_CLUSTER_ACTION));
+    int rc = has_acl ? 0 : check_cluster_admin(r, "abort transactions");
     if (rc < 0)
         return rc;
     bool is_abort = !item->marker->transaction_result && item->marker->producer_id >= 0 &&
@@ -41,9 +47,11 @@ find_log(struct api_request *r, const struct abort_item *item, struct txn_partit
                                                 "epoch, for a topic that is not internal");
     const struct topic_image *topic = request_find_topic(r, item->topic);
     if (!topic)
-        return request_missing_topic(r, item->topic);
+        return has_acl ? request_unknown_topic(r, item->topic)
+                       : request_missing_topic(r, item->topic);
     *partition = (struct txn_partition){topic->id, item->out->partition_index};
-    rc = check_topic_write(r, topic);
+    if (!has_acl || !authorize_by_settings(r->api, r->session, topic).via_broker)
+        rc = check_topic_write(r, topic);
     if (rc == 0)
         rc = check_transactions_enabled(r);
     return rc < 0 ? rc : request_get_log(r, topic, partition->index, log);

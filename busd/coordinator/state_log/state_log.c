@@ -217,6 +217,12 @@ create_offsets_topic(struct state_log *log)
                         &log->proposal);
 }
 
+int
+state_log_ensure_topic(struct state_log *log)
+{
+    return log->partition_count > 0 || log->proposal ? 0 : create_offsets_topic(log);
+}
+
 int32_t
 state_log_find_coordinator(struct state_log *log, const char *name)
 {
@@ -224,7 +230,7 @@ state_log_find_coordinator(struct state_log *log, const char *name)
     if (state_log_is_single_broker(log))
         return image->local_node;
     if (log->partition_count == 0) {
-        if (!log->proposal && create_offsets_topic(log) < 0)
+        if (state_log_ensure_topic(log) < 0)
             return err_prefix(-BUS_ERR_COORDINATOR_NOT_AVAILABLE, "cannot create " OFFSETS_TOPIC);
         return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
             OFFSETS_TOPIC " is being created, which needs a quorum");

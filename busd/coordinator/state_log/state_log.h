@@ -73,6 +73,12 @@ int state_log_partition_ready(const struct state_log *log, int32_t partition);
 int32_t state_log_partition_count(const struct state_log *log);
 
 /**
+ * Creates __consumer_offsets unless it exists. A single broker blocks for that; a member of a
+ * cluster only proposes it. Returns 0 or a negative error.
+ */
+int state_log_ensure_topic(struct state_log *log);
+
+/**
  * Returns the node id of a name's coordinator, or COORDINATOR_NOT_AVAILABLE if it has none. In a
  * cluster without __consumer_offsets, proposes that topic and returns COORDINATOR_LOAD_IN_PROGRESS.
  */

@@ -16,6 +16,7 @@ import harness
 import history
 import tap
 from cluster_load import OFFSETS, TOPIC, call, connection
+from wire_client.batches import build as build_batch
 
 RATE = "cluster.rebalance.bytes.per.second"
 KINDS = ("produce", "stream")
@@ -370,6 +371,27 @@ class Scenario:
         alter(2, "slow", "leader.replication.throttled.replicas", "*")
         move(self.brokers, "slow", [1, 2])
 
+    def producers_on_followers(self):
+        a = self.a
+        a.busctl("topic", "create", "tracked", "-r", 3)
+        leader = self.brokers.node(rows(a, "tracked")[0]["LeaderId"])
+        batch = build_batch([(0, None, b"v", [])], ProducerId=7, ProducerEpoch=0, BaseSequence=0)
+        data = [{"Name": "tracked", "PartitionData": [{"Records": batch}]}]
+
+        def produce():
+            response = call(leader, "Produce", 9, Acks=-1, TimeoutMs=10000, TopicData=data)
+            return response["Responses"][0]["PartitionResponses"][0]["ErrorCode"] == 0
+
+        self.brokers.until(produce, "the leader to accept the batch")
+        topics = [{"Name": "tracked", "PartitionIndexes": [0]}]
+
+        def has_producer(node):
+            response = call(self.brokers.node(node), "DescribeProducers", 0, Topics=topics)
+            return len(response["Topics"][0]["Partitions"][0]["ActiveProducers"]) == 1
+
+        nodes = replicas(a, "tracked")[0]
+        self.brokers.until(lambda: all(map(has_producer, nodes)), "the producer on each replica")
+
     def one_broker(self):
         a, b = self.a, self.brokers.node(2)
 
@@ -423,6 +445,7 @@ def main():
             ("a replica that moved while its broker was down is deleted", s.strays),
             ("a log with a trailing gap or a stale epoch can be moved", s.irregular_logs),
             ("a new replica gets a batch that is intact only on a follower", s.corrupt_leader),
+            ("a follower describes the producers in its log", s.producers_on_followers),
             ("a setting of one broker overrides that of all", s.one_broker),
             ("Kafka's throttles apply to the replicas that they list", s.kafka_throttles),
             ("a move ends although records are deleted faster than the rate", s.fast_retention),

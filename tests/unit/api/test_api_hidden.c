@@ -567,7 +567,7 @@ static const struct unit_case cases[] = {
     {"a member's ids do not let another user act", test_member_ids},
     {"a member that has lost its access can still leave", test_revoked_member_leaves},
     {"an ACL on a group does not show its closed topics", test_group_acl_shows_no_topic},
-    {"only access.read opens the internal topics", test_internal_topics},
+    {"no default or wildcard opens the internal topics", test_internal_topics},
     {"a producer id is valid only for its user", test_producer_ids},
     {NULL, NULL},
 };

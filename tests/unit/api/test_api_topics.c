@@ -115,8 +115,7 @@ test_auto_create(void)
     CU_ASSERT_EQUAL(metadata_one(0, 4, "old", no_id, true)->error_code, 0);
     CU_ASSERT_EQUAL(
         metadata_one(0, 4, "n/w", no_id, true)->error_code, BUS_ERR_INVALID_TOPIC_EXCEPTION);
-    CU_ASSERT_EQUAL(metadata_one(0, 4, "__consumer_offsets", no_id, true)->error_code,
-        BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CU_ASSERT_EQUAL(metadata_one(0, 4, "__consumer_offsets", no_id, true)->error_code, 0);
     api_fixture_fini(&f);
 }
 
