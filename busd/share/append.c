@@ -101,8 +101,10 @@ append_batch(struct share_append *a, const struct peer_call_request *request)
         rc = dead_letters_check_topic(target);
     if (rc == 0)
         rc = check_rights_apply(deps, target, request->data.data, &header);
-    const struct append_batch batch = {
-        request->data.data, bytes, (uint32_t)header.last_offset_delta + 1, true};
+    const struct append_batch batch = {.bytes = request->data.data,
+        .size_bytes = bytes,
+        .offset_count = (uint32_t)header.last_offset_delta + 1,
+        .flush = true};
     if (rc == 0)
         rc = commit_wait_append(&a->commit, log, &batch, LOCK_TIMEOUT_MS, &result);
     return rc == LOG_APPEND_BUSY ? err_set(BUS_ERR_REQUEST_TIMED_OUT, "the append lock is busy")

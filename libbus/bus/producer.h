@@ -2,10 +2,9 @@
  * libbus: the producer.
  *
  * A record is added to the current batch of its partition. The batch is appended to the mapped log
- * when it reaches `batch.size`, when it is `linger.ms` old, or on bus_flush(). With linger.ms=0
- * (the default), it is appended by the end of the call that filled it. If the process may not map
- * the partition for writing, the batch is sent through busd's socket, which is slower but has the
- * same semantics.
+ * when it reaches `batch.size`, when it is `linger.ms` old, or on bus_flush(). By default, it
+ * is appended by the end of the call that filled it; see bus_send_async(). If the process may not
+ * map the partition for writing, the batch is sent through busd's socket, which is slower.
  *
  * In a cluster, batches are appended in place where the local broker leads the partition, and are
  * sent to the leader otherwise. The producer follows a change of leader until
@@ -150,8 +149,13 @@ int bus_topic_path(struct bus_topic *topic, int32_t partition, const char **reas
 /**
  * Queues a record and returns. The delivery callback reports the result.
  *
- * While the log has no preallocated space, records wait in the buffer (`buffer.memory`). If the
- * buffer is full, the call waits up to `max.block.ms` (0: not at all) and then fails with
+ * If the partition is unreplicated and written in place, and the producer has neither `linger.ms`
+ * nor a delivery callback, the record is in the log when the call returns, and survives a crash of
+ * the process. With a callback, that needs linger.ms=0. The call waits up to a second for busd to
+ * preallocate space or for another writer, but not longer than `max.block.ms`.
+ *
+ * After that, or if there is no space and no busd, records wait in the buffer (`buffer.memory`). If
+ * the buffer is full, the call waits up to `max.block.ms` (0: not at all) and then fails with
  * QUEUE_FULL. It also fails with MESSAGE_TOO_LARGE, INVALID_RECORD (no key on a compacted topic),
  * INVALID_TIMESTAMP, INVALID_ARGUMENT or UNKNOWN_TOPIC_OR_PARTITION (an explicit partition does not
  * exist). If the partition is not attached yet, the call attaches it, which waits for busd up to

@@ -29,6 +29,8 @@ enum {
     SPACE_POLL_US = 100,       /* between checks for preallocated space */
     HOLD_MS_MAX = 100,         /* a held batch has no delivery.timeout.ms yet */
     UNCOMMITTED_BACKLOG = 256, /* after a fail-over, each may need a request of its own */
+    UNFLUSHED_BACKLOG = 64,    /* records in a topic; a shorter burst is not delayed */
+    UNFLUSHED_HOLD_MS = 1,
     CONTEXTS_MIN = 64,
 };
 
@@ -151,7 +153,8 @@ grow_waiting_batch(struct partition_writer *writer)
 {
     size_t capacity = builder_capacity(&writer->builder), bytes = 0;
     size_t max = writer->limits.max_grown;
-    if (max <= capacity || writer->limits.is_stale || !writer_has_backlog(writer))
+    if (max <= capacity || writer->limits.is_stale || writer_is_local_only(writer) ||
+        !writer_has_backlog(writer))
         return false;
     for (const struct producer_batch *at = writer->queue; at && bytes < max; at = at->next)
         bytes += at->charged;
@@ -418,7 +421,8 @@ dispatch_batch(
     struct append_batch batch = {.bytes = bytes,
         .size_bytes = size,
         .offset_count = (uint32_t)builder_count(&writer->builder),
-        .flush = writer_must_flush(writer)};
+        .flush = writer_must_flush(writer),
+        .defers_flush = !waiter && !writer->topic->producer->delivered && !writer->is_replicated};
     struct append_result result;
     rc = append_with_retry(writer, &batch, &result);
     if (__builtin_expect(rc == APPEND_DONE, 1))
@@ -450,11 +454,20 @@ writer_send(struct partition_writer *writer)
         (void)writer_send_with_waiter(writer, NULL, NULL);
 }
 
+/* Returns true if records with delivery reports arrive much faster than flushes complete. */
+static bool
+has_flush_backlog(const struct bus_topic *topic)
+{
+    /* Relaxed: a late value only changes the size of a batch. */
+    return topic->producer->batches_for_flush && atomic_load_explicit(&topic->unflushed_records,
+                                                     memory_order_relaxed) >= UNFLUSHED_BACKLOG;
+}
+
 bool
 writer_has_backlog(const struct partition_writer *writer)
 {
-    if (writer->mode == WRITE_DIRECT && !writer->is_replicated)
-        return false;
+    if (writer_is_local_only(writer))
+        return has_flush_backlog(writer->topic);
     return writer->ack.batches >= UNCOMMITTED_BACKLOG ||
            (writer->unsent >= writer_settings(writer)->max_in_flight && route_is_cluster(writer));
 }
@@ -467,7 +480,8 @@ writer_send_or_hold(struct partition_writer *writer)
     if (!writer_has_backlog(writer)) {
         (void)writer_send_with_waiter(writer, NULL, NULL);
     } else if (writer->linger_deadline_ns == 0) {
-        writer->linger_deadline_ns = producer_coarse_ns() + HOLD_MS_MAX * NS_PER_MS;
+        int64_t hold_ms = writer_is_local_only(writer) ? UNFLUSHED_HOLD_MS : HOLD_MS_MAX;
+        writer->linger_deadline_ns = clock_mono_ns() + hold_ms * NS_PER_MS;
         sender_wake(writer, writer->linger_deadline_ns);
     }
 }

@@ -48,9 +48,10 @@ int writer_add_similar(struct partition_writer *writer, const struct bus_message
 void writer_send(struct partition_writer *writer);
 
 /**
- * Like writer_send(), at the end of a call with linger.ms=0. If the batch would only wait for
+ * Like writer_send(), at the end of a call without linger. If the batch would only wait for
  * others for a replicated or remote partition, leaves it open for more records, as Kafka's producer
- * does. The sender then sends it. Writer lock held.
+ * does. So it does if many delivery reports wait for a flush. The sender then sends it. Writer lock
+ * held.
  */
 void writer_send_or_hold(struct partition_writer *writer);
 

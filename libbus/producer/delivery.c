@@ -40,7 +40,7 @@ claim(struct delivery_queue *queue, unsigned expected)
     if (!atomic_compare_exchange_strong_explicit(&queue->flags, &expected,
             expected | DELIVERY_CLAIMED, memory_order_acquire, memory_order_relaxed))
         return false;
-    /* Relaxed: see inside_callback(). */
+    /* Relaxed: see delivery_is_in_callback(). */
     atomic_store_explicit(&queue->thread, bias_thread_id(), memory_order_relaxed);
     return true;
 }
@@ -55,9 +55,8 @@ end_claim(struct delivery_queue *queue)
            DELIVERY_PENDING;
 }
 
-/* Returns true inside the delivery callback, where waiting for buffer space would deadlock. */
-static bool
-inside_callback(const struct bus_producer *producer)
+bool
+delivery_is_in_callback(const struct bus_producer *producer)
 {
     /* Relaxed: only this thread stores or removes its own id. */
     return atomic_load_explicit(&producer->delivery.thread, memory_order_relaxed) ==
@@ -129,7 +128,7 @@ producer_await_buffer(struct bus_producer *producer)
     struct timespec until = {.tv_sec = until_ns / 1000000000, .tv_nsec = until_ns % 1000000000};
     int errnum = 0;
     pthread_mutex_lock(&producer->lock);
-    bool waits = producer->settings.max_block_ms > 0 && !inside_callback(producer);
+    bool waits = producer->settings.max_block_ms > 0 && !delivery_is_in_callback(producer);
     while (atomic_load_explicit(&producer->queued_bytes, memory_order_relaxed) >= limit && waits &&
            errnum != ETIMEDOUT)
         errnum = pthread_cond_timedwait(&producer->progress, &producer->lock, &until);

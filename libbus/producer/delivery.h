@@ -35,6 +35,9 @@ bool delivery_claim(struct delivery_queue *queue);
 void delivery_finish(
     struct bus_producer *producer, void *opaque, const struct bus_delivery *delivery);
 
+/** Returns true inside the delivery callback, where waiting for the sender would deadlock. */
+bool delivery_is_in_callback(const struct bus_producer *producer);
+
 /** Runs the callbacks of completed batches, unless another thread is doing so. No lock held. */
 void producer_deliver(struct bus_producer *producer);
 

@@ -59,6 +59,7 @@ struct partition_writer {
     /* The batches that have left the builder; see producer_batch.h. */
     struct producer_batch *queue; /* in send order */
     int unsent;                   /* WAITING or IN_FLIGHT; nothing may overtake these */
+    int64_t unsent_since_ns;      /* when `unsent` was last 0 */
     int in_flight;
     int unflushed; /* in BATCH_APPENDED */
     uint64_t batches_created;
@@ -142,6 +143,13 @@ writer_control_flags(const struct partition_writer *writer)
 {
     /* Relaxed: the flags publish no other data. */
     return atomic_load_explicit(&writer->attachment.mapping.control->flags, memory_order_relaxed);
+}
+
+/** Returns true if the writer appends in place to an unreplicated log. Writer lock held. */
+static inline bool
+writer_is_local_only(const struct partition_writer *writer)
+{
+    return writer->mode == WRITE_DIRECT && !writer->is_replicated;
 }
 
 /** Returns true if a direct append must be passed to replicated_ack_add(). Writer lock held. */

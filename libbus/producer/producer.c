@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "process/checkers.h"
 #include "process/fork.h"
 #include "producer/accumulator.h"
@@ -20,6 +21,8 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+
+enum { APPEND_WAIT_MS = 1000 };
 
 static void
 init_sync(struct bus_producer *producer)
@@ -118,7 +121,9 @@ bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_p
     }
     new_producer->fork_depth = fork_depth;
     new_producer->bus = bus;
-    new_producer->linger_ns = new_producer->settings.linger_ms * NS_PER_MS;
+    new_producer->linger_ns = max_i64(new_producer->settings.linger_ms, 0) * NS_PER_MS;
+    new_producer->append_wait_ns =
+        min_i64(new_producer->settings.max_block_ms, APPEND_WAIT_MS) * NS_PER_MS;
     new_producer->builder_options = BUILDER_OPTIONS_PLAIN;
     new_producer->builder_options.codec = new_producer->settings.compression_type;
     new_producer->builder_options.level = (int)new_producer->settings.compression_level;
@@ -146,6 +151,7 @@ bus_producer_on_delivery(
 {
     producer->delivered = callback;
     producer->delivered_context = context;
+    producer->batches_for_flush = callback && producer->settings.linger_ms < 0;
     if (producer->short_path != SHORT_PATH_NONE)
         producer->short_path = callback ? SHORT_PATH_WITH_CALLBACK : SHORT_PATH_PLAIN;
 }

@@ -50,6 +50,7 @@ struct bus_topic {
     uint64_t refresh_call;                       /* handle of the latest refresh */
     _Atomic(struct partition_writer *) *writers; /* PRODUCER_PARTITIONS_MAX slots, filled lazily */
     _Atomic int32_t writers_end;                 /* one past the highest slot in use */
+    _Atomic int64_t unflushed_records;           /* in batches of state BATCH_APPENDED */
 };
 
 struct bus_producer {
@@ -62,6 +63,8 @@ struct bus_producer {
     void *partitioner_context;
     struct builder_options builder_options;
     int64_t linger_ns;
+    int64_t append_wait_ns; /* see send_await_append() */
+    bool batches_for_flush; /* it has a delivery callback, and linger.ms is not set */
     enum short_path short_path;
     struct conn_task release_task; /* releases the deleted segments of idle writers */
     _Atomic size_t queued_bytes;   /* total charged to buffer.memory */

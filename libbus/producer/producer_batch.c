@@ -35,8 +35,10 @@ producer_batch_new(struct partition_writer *writer, enum batch_state state)
     batch->state = state;
     batch->base_offset = -1;
     batch->log_append_time_ms = -1;
-    batch->deadline_ns =
-        producer_coarse_ns() + writer->topic->producer->settings.delivery_timeout_ms * NS_PER_MS;
+    int64_t now_ns = producer_coarse_ns();
+    if (writer->unsent == 0)
+        writer->unsent_since_ns = now_ns;
+    batch->deadline_ns = now_ns + writer->topic->producer->settings.delivery_timeout_ms * NS_PER_MS;
     DL_APPEND(writer->queue, batch);
     writer->unsent += is_unsent(state);
     writer->in_flight += state == BATCH_IN_FLIGHT;
@@ -50,7 +52,11 @@ producer_batch_set_state(struct producer_batch *batch, enum batch_state state)
     struct partition_writer *writer = batch->writer;
     writer->unsent += is_unsent(state) - is_unsent(batch->state);
     writer->in_flight += (state == BATCH_IN_FLIGHT) - (batch->state == BATCH_IN_FLIGHT);
-    writer->unflushed += (state == BATCH_APPENDED) - (batch->state == BATCH_APPENDED);
+    int unflushed = (state == BATCH_APPENDED) - (batch->state == BATCH_APPENDED);
+    writer->unflushed += unflushed;
+    if (unflushed != 0) /* relaxed: see has_flush_backlog() */
+        atomic_fetch_add_explicit(&writer->topic->unflushed_records,
+            unflushed * (int64_t)batch->records, memory_order_relaxed);
     writer->ack.batches += (state == BATCH_UNCOMMITTED) - (batch->state == BATCH_UNCOMMITTED);
     if (writer->ack.batches == 0)
         writer->ack.is_in_doubt = false;

@@ -76,11 +76,11 @@ open_window(struct partition_writer *writer)
 {
     if (writer->mode != WRITE_DIRECT || writer->queue || builder_count(&writer->builder) > 0 ||
         writer->log_full_since_ns || writer->route.failing_since_ns ||
-        attachment_is_stale(&writer->attachment) || writer_must_flush(writer) ||
-        writer_must_commit(writer))
+        attachment_is_stale(&writer->attachment) || writer_must_commit(writer))
         return false;
     writer_prefetch(writer, producer_coarse_ns());
-    if (!shm_window_open(&writer->attachment.mapping, &writer->window))
+    bool acks_all = writer_settings(writer)->acks == SETTING_ACKS_ALL;
+    if (!shm_window_open(&writer->attachment.mapping, acks_all, &writer->window))
         return false;
     if (writer->topic->producer->settings.exclusive)
         request_bias(writer);
@@ -205,6 +205,9 @@ append_record(struct partition_writer *writer, const struct bus_message *message
     if (UNLIKELY(now->tv_nsec != writer->tick.tv_nsec || now->tv_sec != writer->tick.tv_sec) &&
         !begin_tick(writer, now))
         return NOT_SHORT;
+    bool is_awaited = waiter || (extras && extras->delivery);
+    if (is_awaited && UNLIKELY(window->is_flushed))
+        return NOT_SHORT;
     if (UNLIKELY(window->flags & (SHM_FLAG_COMPACTED | SHM_FLAG_REPLICATED)) &&
         !topic_accepts(writer, message))
         return NOT_SHORT;
@@ -230,6 +233,8 @@ append_record(struct partition_writer *writer, const struct bus_message *message
     if (UNLIKELY(status != APPEND_DONE))
         return status == APPEND_FENCED ? NOT_SHORT
                                        : queue_in_doubt(writer, message, waiter, extras);
+    if (!is_awaited && window->is_flushed)
+        writer->flush_end = shm_window_offset(window, &append) + 1;
     writer->last_end = append.bytes + plain.size;
     idempotence_advance(&writer->idempotence, 1);
     writer_count_batch(&writer->counters, true, 1, plain.size);
@@ -244,8 +249,8 @@ append_record(struct partition_writer *writer, const struct bus_message *message
 
 /*
  * Appends a record as a batch of its own, if nothing else is due. `waiter` and `extras` may be
- * NULL. Returns 0 if the record is in the log and needs no flush (the delivery of either is filled
- * in), NOT_SHORT, WRITER_QUEUED or a negative error.
+ * NULL. Returns 0 if the record is in the log and nobody awaits its flush (the delivery of either
+ * is filled in), NOT_SHORT, WRITER_QUEUED or a negative error.
  */
 static inline __attribute__((always_inline)) int
 send_short(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
@@ -342,7 +347,11 @@ bus_send_async(struct bus_topic *topic, const struct bus_message *message)
     int rc = try_short_path(topic, partition, message, NULL);
     if (UNLIKELY(rc == NOT_SHORT))
         return send_async_general(topic, partition, message);
-    return UNLIKELY(rc == WRITER_QUEUED) ? 0 : rc;
+    if (UNLIKELY(rc == WRITER_QUEUED)) {
+        send_await_append(topic_writer(topic, partition));
+        return 0;
+    }
+    return rc;
 }
 
 int

@@ -21,7 +21,8 @@
 
 enum {
     USED_WRITERS_MAX = 64, /* writers whose batches one call keeps open until it returns */
-    LEADER_POLL_MS = 10,   /* with direct=require, while the partition has no leader */
+    APPEND_POLL_US = 250,
+    LEADER_POLL_MS = 10, /* with direct=require, while the partition has no leader */
 };
 
 /* ---- partitions ----------------------------------------------------------------------------- */
@@ -147,14 +148,48 @@ send_timestamp(const struct bus_message *message, int64_t *now_ms, int64_t *time
 
 /* ---- asynchronous sends ---------------------------------------------------------------------- */
 
-/* Sends the writer's batch, for linger.ms=0. The usual case, an empty queue, needs no checks. */
+/* Returns true if send_await_append() must go on waiting. Writer lock held. */
+static bool
+expects_append(const struct partition_writer *writer)
+{
+    const struct bus_producer *producer = writer->topic->producer;
+    /* On a full disk, each batch fails, and the next one must not wait again. */
+    int64_t since_ns =
+        writer->log_full_since_ns ? writer->log_full_since_ns : writer->unsent_since_ns;
+    return writer->unsent > 0 && writer_is_local_only(writer) && bus_connected(producer->bus) &&
+           !delivery_is_in_callback(producer) &&
+           clock_mono_ns() - since_ns < producer->append_wait_ns;
+}
+
+/* Works like send_await_append(). Writer lock held, but released meanwhile. */
+static void
+await_append(struct partition_writer *writer)
+{
+    while (expects_append(writer)) {
+        writer_unlock(writer);
+        nanosleep(&(struct timespec){.tv_nsec = APPEND_POLL_US * 1000}, NULL);
+        writer_lock(writer);
+    }
+}
+
+void
+send_await_append(struct partition_writer *writer)
+{
+    writer_lock(writer);
+    await_append(writer);
+    writer_unlock(writer);
+}
+
+/* Sends the writer's batch, without linger. The usual case, an empty queue, needs no checks. */
 static inline void
 send_at_end_of_call(struct partition_writer *writer)
 {
-    if (__builtin_expect(!writer->queue, 1))
+    if (__builtin_expect(!writer->queue && !writer->topic->producer->batches_for_flush, 1))
         writer_send(writer);
     else
         writer_send_or_hold(writer);
+    if (__builtin_expect(writer->unsent > 0, 0))
+        await_append(writer);
 }
 
 /* The writers that one bus_send_many() call has added records to. */

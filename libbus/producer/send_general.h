@@ -44,4 +44,11 @@ int send_await(
 /** Waits up to delivery.timeout.ms until all records below `end` are flushed. No lock held. */
 int send_flush(struct partition_writer *writer, int64_t end);
 
+/**
+ * Gives the sender time to append the batches that the caller could not, so that a crash after the
+ * call does not lose them. Does nothing for a replicated or remote log, or without busd. No lock
+ * held. Blocks: until the oldest batch has waited for a second, or for max.block.ms.
+ */
+void send_await_append(struct partition_writer *writer);
+
 #endif

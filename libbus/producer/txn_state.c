@@ -24,7 +24,7 @@ producer_txn_init(struct bus_producer *producer)
             BUS_ERR_INVALID_CONFIG, "transactional.id conflicts with enable.idempotence=false");
     settings->enable_idempotence = SETTING_IDEMPOTENCE_TRUE;
     settings->direct = SETTING_DIRECT_NEVER;
-    if (settings->linger_ms == 0)
+    if (settings->linger_ms <= 0)
         settings->linger_ms = LINGER_MS_DEFAULT;
     producer->txn.id = settings->transactional_id;
     return 0;

@@ -145,6 +145,7 @@ open_producer_and_consumer(struct bus_requester *self, struct bus_config *config
         rc = bus_consumer_open(self->bus, config, &self->consumer);
     if (rc < 0)
         return rc;
+    self->producer->append_wait_ns = 0; /* a request has its own timeout */
     bus_producer_on_delivery(self->producer, on_delivery, self);
     bus_on_reset(self->consumer, replies_on_reset, self);
     self->partition_count = bus_topic_partitions(self->requests);

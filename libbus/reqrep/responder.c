@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "client/metadata.h"
 #include "process/fork.h"
+#include "producer/producer.h"
 #include "reqrep/send.h"
 #include "service/registry.h"
 
@@ -60,6 +61,8 @@ open_producer(struct bus *bus, const struct bus_config *config, struct bus_produ
     int rc = bus_config_set(own, "allow.auto.create.topics", "false");
     if (rc == 0)
         rc = bus_producer_open(bus, own, producer);
+    if (rc == 0) /* one slow requester must not delay the replies to others */
+        (*producer)->append_wait_ns = 0;
     bus_config_free(&own);
     return rc;
 }

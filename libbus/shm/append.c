@@ -362,15 +362,22 @@ is_trickle(const struct shm_control *control, const struct append_point *point)
         segment->flush_seq = flush_seq;
         segment->fast = grew;
     }
-    return !grew && !segment->fast && point->position >= TRICKLE_POSITION_MIN;
+    return !grew && !segment->fast;
+}
+
+/* Returns the position from which a trickle uses pwrite(). */
+static size_t
+trickle_start(bool is_flushed)
+{
+    return is_flushed ? 0 : TRICKLE_POSITION_MIN;
 }
 
 /*
  * Returns true if the batch should be written with pwrite() instead of through the mapping. A store
  * into the mapping faults on each new page and again after each flush, and makes the kernel write
  * back a whole large folio. pwrite() avoids the faults and dirties only the changed blocks. It is
- * therefore used for batches that will be flushed or are large enough to justify a system call, and
- * for a trickle, where each background flush would write megabytes for a few records.
+ * therefore used for batches that are large enough to justify a system call, and for a trickle,
+ * where each flush would write megabytes for a few records.
  */
 static bool
 should_use_pwrite(const struct shm_control *control, const struct append_batch *batch,
@@ -381,8 +388,12 @@ should_use_pwrite(const struct shm_control *control, const struct append_batch *
         return false;
     if (batch->size_bytes >= WRITE_BYTES_MIN)
         return true;
-    return !(flags & SHM_FLAG_MEMORY) &&
-           ((batch->flush && (flags & SHM_FLAG_FLUSH_ON_ACK)) || is_trickle(control, point));
+    if (flags & SHM_FLAG_MEMORY)
+        return false;
+    bool is_flushed = batch->flush && (flags & SHM_FLAG_FLUSH_ON_ACK);
+    if (is_flushed && !batch->defers_flush)
+        return true;
+    return is_trickle(control, point) && point->position >= trickle_start(is_flushed);
 }
 
 /* Sets the fields that the log assigns in the header at `head`. The records are at `body`. */
@@ -544,7 +555,8 @@ shm_roll(struct shm_partition *mapping, int64_t deadline_ns)
 
 /* Returns the position up to which shm_append() would do nothing but copy and publish. */
 static size_t
-window_end(const struct shm_control *control, const struct append_point *point, uint32_t flags)
+window_end(const struct shm_control *control, const struct append_point *point, uint32_t flags,
+    bool is_flushed)
 {
     struct shm_segment *segment = point->segment;
     /* Relaxed: a writer may notice a change of either word late. */
@@ -558,13 +570,11 @@ window_end(const struct shm_control *control, const struct append_point *point, 
         min_size(end, SHM_SEGMENT_BYTES_MAX), shm_segment_prefault_position(segment, point->limit));
     if (!segment->can_pwrite || (flags & SHM_FLAG_MEMORY))
         return end;
-    bool may_trickle =
-        is_trickle(control, point) || (!segment->fast && point->position < TRICKLE_POSITION_MIN);
-    return may_trickle ? min_size(end, TRICKLE_POSITION_MIN) : end;
+    return is_trickle(control, point) ? min_size(end, trickle_start(is_flushed)) : end;
 }
 
 bool
-shm_window_open(struct shm_partition *mapping, struct shm_window *window)
+shm_window_open(struct shm_partition *mapping, bool acks_all, struct shm_window *window)
 {
     static const _Atomic uint32_t never_ended = 0;
     struct shm_control *control = mapping->control;
@@ -580,12 +590,14 @@ shm_window_open(struct shm_partition *mapping, struct shm_window *window)
         return false;
     struct append_point point = {
         .segment = segment, .position = tail.position, .limit = tail.limit};
+    bool is_flushed = acks_all && (flags & SHM_FLAG_FLUSH_ON_ACK) && !(flags & SHM_FLAG_MEMORY);
     *window = (struct shm_window){.control = control,
         .slot = &control->slots[(uint64_t)seq % SHM_SLOTS],
         .segment = segment,
         .seq = seq,
         .base_offset = tail.base_offset,
-        .end = (uint32_t)window_end(control, &point, flags),
+        .end = (uint32_t)window_end(control, &point, flags, is_flushed),
+        .is_flushed = is_flushed,
         .batch_bytes_max = segment->can_pwrite ? WRITE_BYTES_MIN - 1 : WINDOW_BATCH_BYTES_MAX,
         .flags = flags,
         .generation = mapping->ended_generation ? control->generation : UINT32_MAX,

@@ -22,6 +22,7 @@ struct append_batch {
     size_t size_bytes;     /* at least BATCH_HEADER_BYTES */
     uint32_t offset_count; /* lastOffsetDelta + 1 */
     bool flush;            /* shm_flush() will follow, and the followers should flush too */
+    bool defers_flush;     /* nobody awaits that flush yet */
 };
 
 /** The values that an append assigned to the batch. */

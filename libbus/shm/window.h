@@ -29,6 +29,7 @@ struct shm_window {
     uint32_t flags; /* of the control page; the window closes when they change */
     uint32_t generation;
     const _Atomic uint32_t *ended_generation; /* never NULL */
+    bool is_flushed;                          /* a batch is acknowledged only after a flush */
 };
 
 /** An append between shm_window_enter() and shm_window_commit(). */
@@ -39,11 +40,11 @@ struct window_append {
 };
 
 /**
- * Opens a window at the tail of the log, for batches that need no flush. Returns false if there is
- * none. Open it again many times a second, since busd's flushes and preallocation move its end.
- * Thread: the mapping's user. Blocks: no.
+ * Opens a window at the tail of the log, for batches whose flush nobody awaits yet. Returns false
+ * if there is none. Open it again many times a second, since busd's flushes and preallocation move
+ * its end. Thread: the mapping's user. Blocks: no.
  */
-bool shm_window_open(struct shm_partition *mapping, struct shm_window *window);
+bool shm_window_open(struct shm_partition *mapping, bool acks_all, struct shm_window *window);
 
 /** Takes the append lock for shm_window_enter(), if that needs no sleep. Returns true if so. */
 bool shm_window_lock(struct shm_partition *mapping);

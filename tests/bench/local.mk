@@ -83,8 +83,14 @@ tests_bench_peers_bench_terms_SOURCES = \
 	tests/bench/lib/results.h \
 	tests/bench/peers/bench_terms.c
 if HAVE_RDKAFKA
-EXTRA_PROGRAMS += tests/bench/bench_kafka
+EXTRA_PROGRAMS += tests/bench/bench_defaults tests/bench/bench_kafka
 endif
+tests_bench_bench_defaults_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests $(RDKAFKA_CFLAGS)
+tests_bench_bench_defaults_LDADD = libbus.la $(RDKAFKA_LIBS)
+tests_bench_bench_defaults_SOURCES = \
+	tests/bench/bench_defaults.c \
+	tests/bench/lib/results.c \
+	tests/bench/lib/results.h
 tests_bench_bench_kafka_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests $(RDKAFKA_CFLAGS)
 tests_bench_bench_kafka_LDADD = libprotocol.la librecord.la libbase.la $(RDKAFKA_LIBS)
 tests_bench_bench_kafka_SOURCES = \

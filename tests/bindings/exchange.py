@@ -4,9 +4,11 @@ must then read the same bytes, headers, timestamps and offsets.
 
 `PEER write` sends RECORDS, the last one by a loan, and prints their offsets. `PEER read COUNT`
 prints a line per record: the offset, the timestamp, the key, the value, and the key and value of
-each header. Bytes are printed as x and hexadecimal digits, and a null value as a hyphen."""
+each header. Bytes are printed as x and hexadecimal digits, and a null value as a hyphen.
+`PEER crash` sends 20000 records with default settings, and aborts."""
 
 import shutil
+import signal
 import sys
 
 import harness
@@ -54,6 +56,14 @@ def reads(language):
         assert found == line(offset, *record), (found[:700], line(offset, *record)[:700])
 
 
+def crashes(language):
+    tools.bus.busctl("topic", "create", "crash")
+    done = tools.attempt(*programs[language], "crash")
+    count = len(tools.bus.busctl("consume", "-e", "-f", ".", "crash").stdout)
+    tools.bus.busctl("topic", "delete", "crash")
+    assert (done.returncode, count) == (-signal.SIGABRT, 20000), (done, count)
+
+
 def kcat(*arguments):
     host, port = tools.bus.kafka()[0]
     done = tools.attempt("kcat", "-q", "-b", f"{host}:{port}", "-t", "exchange", *arguments)
@@ -97,5 +107,6 @@ with toolchain.started(listeners="127.0.0.1:0") as tools:
     toolchain.case("kcat writes", kcat_writes, needs=KCAT)
     for name, needs in LANGUAGES.items():
         toolchain.case(f"{name} reads the records of all", reads, name, needs=needs)
+        toolchain.case(f"{name} loses no record in a crash", crashes, name, needs=needs)
     toolchain.case("kcat reads the records of all", kcat_reads, needs=KCAT)
 tap.done()

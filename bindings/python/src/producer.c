@@ -704,6 +704,9 @@ open_handle(struct producer *self, const struct connection *connection)
     self->buffer_bytes = strtoull(bus_config_get(connection->config, "buffer.memory"), NULL, 10);
     snprintf(doubled, sizeof doubled, "%" PRIu64, self->buffer_bytes * 2);
     bus_config_set(connection->config, "buffer.memory", doubled); /* fails above the maximum */
+    /* The program has not asked for on_delivery(), so that must not hold its records back. */
+    if (strcmp(bus_config_get(connection->config, "linger.ms"), "-1") == 0)
+        bus_config_set(connection->config, "linger.ms", "0");
     return bus_producer_open(connection->bus, connection->config, &self->handle);
 }
 

@@ -88,6 +88,19 @@ read_records(struct bus *bus, long count)
     bus_consumer_close(&consumer);
 }
 
+static void
+stream_and_crash(struct bus *bus)
+{
+    static const char value[100];
+    struct bus_producer *producer;
+    struct bus_topic *topic;
+    check(bus_producer_open(bus, NULL, &producer));
+    check(bus_producer_topic(producer, "crash", &topic));
+    for (int i = 0; i < 20000; i++)
+        check(bus_send_async(topic, &(struct bus_message){.value = value, .value_size = 100}));
+    abort();
+}
+
 int
 main(int argc, char **argv)
 {
@@ -95,6 +108,8 @@ main(int argc, char **argv)
     check(bus_open(NULL, &bus));
     if (argc > 2)
         read_records(bus, strtol(argv[2], NULL, 10));
+    else if (strcmp(argv[1], "crash") == 0)
+        stream_and_crash(bus);
     else
         write_records(bus);
     bus_close(&bus);

@@ -4,6 +4,7 @@
 #include <shmbus/producer.hpp>
 
 #include <cstdio>
+#include <cstdlib>
 
 using namespace shmbus;
 using namespace std::literals;
@@ -57,11 +58,24 @@ read_records(const Bus &bus, long count)
     }
 }
 
+static void
+stream_and_crash(const Bus &bus)
+{
+    Producer producer(bus);
+    Topic topic = producer.topic("crash");
+    std::string value(100, 'x');
+    for (int i = 0; i < 20000; i++)
+        topic.send_async({.value = value});
+    std::abort();
+}
+
 int
 main(int argc, char **argv)
 {
     if (argc > 2)
         read_records(Bus(), std::stol(argv[2]));
+    else if (argv[1] == "crash"sv)
+        stream_and_crash(Bus());
     else
         write_records(Bus());
 }

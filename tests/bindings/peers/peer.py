@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The Python program of tests/bindings/exchange.py."""
 
+import os
 import sys
 
 import shmbus
@@ -33,7 +34,16 @@ def read_records(count):
             print(record.offset(), record.timestamp()[1], *shown)
 
 
+def stream_and_crash():
+    producer = shmbus.Producer()
+    for _ in range(20000):
+        producer.produce("crash", bytes(100))
+    os.abort()
+
+
 if len(sys.argv) > 2:
     read_records(int(sys.argv[2]))
+elif sys.argv[1] == "crash":
+    stream_and_crash()
 else:
     write_records()

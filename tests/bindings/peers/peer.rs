@@ -47,10 +47,20 @@ fn read_records(bus: &Bus, count: i64) -> Result<()> {
     Ok(())
 }
 
+fn stream_and_crash(bus: &Bus) -> Result<()> {
+    let producer = Producer::new(bus, &Config::new())?;
+    let topic = producer.topic("crash")?;
+    for _ in 0..20000 {
+        topic.send_async(&Message::new().value(&[0u8; 100]))?;
+    }
+    std::process::abort()
+}
+
 fn main() -> Result<()> {
     let bus = Bus::open(&Config::new())?;
     match std::env::args().nth(2) {
         Some(count) => read_records(&bus, count.parse().unwrap()),
+        None if std::env::args().any(|word| word == "crash") => stream_and_crash(&bus),
         None => write_records(&bus),
     }
 }

@@ -12,6 +12,7 @@ CLIENT_TESTS = \
 	tests/system/client/queues.py \
 	tests/system/client/realtime.py \
 	tests/system/client/reqrep.py \
+	tests/system/client/streams.py \
 	tests/system/client/transactions.py
 TESTS += $(CLIENT_TESTS)
 EXTRA_DIST += $(CLIENT_TESTS) tests/system/client/checkers.c tests/system/client/realtime.c
@@ -39,6 +40,10 @@ tests_system_client_queues_SOURCES = tests/system/client/queues.c
 check_PROGRAMS += tests/system/client/reqrep
 tests_system_client_reqrep_LDADD = libbus.la
 tests_system_client_reqrep_SOURCES = tests/system/client/reqrep.c
+
+check_PROGRAMS += tests/system/client/streams
+tests_system_client_streams_LDADD = libbus.la
+tests_system_client_streams_SOURCES = tests/system/client/streams.c
 
 check_PROGRAMS += tests/system/client/transactions
 tests_system_client_transactions_LDADD = libbus.la

@@ -172,7 +172,7 @@ prepare_window(void)
     bias_register();
     shm_lock(&word, 0); /* initializes the thread */
     shm_unlock(&word);
-    if (!shm_window_open(&mapping, &window))
+    if (!shm_window_open(&mapping, false, &window))
         window.control = NULL;
 }
 

@@ -492,7 +492,8 @@ append_transactional(int64_t producer_id, bool is_marker)
         bytes[BATCH_AT_ATTRIBUTES + 1] = BATCH_ATTR_TRANSACTIONAL;
     batch_seal(bytes, sizeof bytes);
     struct cached_log *log = log_cache_find(f.api->deps.cache, api_fixture_topic_id(&f, "t").b, 0);
-    const struct append_batch batch = {bytes, sizeof bytes, 1, false};
+    const struct append_batch batch = {
+        .bytes = bytes, .size_bytes = sizeof bytes, .offset_count = 1};
     CU_ASSERT_EQUAL(log_append(log->log, &batch, 1000, &result), LOG_APPENDED);
 }
 

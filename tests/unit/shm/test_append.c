@@ -225,7 +225,7 @@ test_old_batch_keeps_its_offset(void)
     CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&writer, &tail), 0);
     uint8_t *first = writer.segments[0]->bytes, *old = first + tail.position;
     memcpy(old, first, tail.position); /* as in a recycled file */
-    CU_ASSERT_FATAL(shm_window_open(&writer, &window));
+    CU_ASSERT_FATAL(shm_window_open(&writer, false, &window));
     CU_ASSERT_FATAL(shm_window_enter(&writer, &window, &pending));
     CU_ASSERT_FATAL(shm_window_begin(&window, tail.position, &pending));
     CU_ASSERT_EQUAL(bytes_get_i64(old + BATCH_AT_BASE_OFFSET), 0);

@@ -380,7 +380,8 @@ test_forged_batches(void)
     txn_log_append(f, "aA");
     storage_client_open(f->storage, &mapping, NULL);
     txn_log_encode(f, 0, &batch);
-    const struct append_batch append = {batch.data, batch.length, 1, false};
+    const struct append_batch append = {
+        .bytes = batch.data, .size_bytes = batch.length, .offset_count = 1};
     CU_ASSERT_EQUAL(shm_append(&mapping, &append, INT64_MAX, &result), APPEND_DONE);
     bytes_put_i16(batch.data + BATCH_AT_ATTRIBUTES, BATCH_ATTR_TRANSACTIONAL | BATCH_ATTR_CONTROL);
     batch_seal(batch.data, batch.length);

@@ -1,0 +1,56 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What a stream of records costs with default settings, and what a crash of its producer leaves."""
+
+import collections
+import signal
+
+import harness
+import tap
+
+COUNT = 50000
+Result = collections.namedtuple("Result", "batches reports pwrites")
+
+
+def stream(count, kind, end, *linger, topic=(), busd_fault=None):
+    """Runs streams.c, whose flushes are slow, and checks that the log has all records."""
+    with harness.Bus(**{"flush.interval.ms": 3600000}) as bus:
+        bus.start(env=bus.environment(fault=busd_fault))
+        bus.busctl("topic", "create", "t", *topic)
+        fault = "after:pwrite@.log:1+:delay:0;before:fdatasync:1+:delay:50"
+        env = bus.environment(fault=fault, extra={"BUS_SOCKET": str(bus.socket)})
+        program = harness.BUILD / "tests/system/client/streams"
+        done = bus.run(program, count, kind, end, *linger, env=env)
+        assert done.returncode == (0 if end == "flush" else -signal.SIGKILL), done.stderr
+        durable = ["--durable"] if end == "flush" else []
+        found = bus.busctl("consume", "-e", *durable, "t").stdout.split()
+        assert [int(word) for word in found] == list(range(count)), len(found)
+        batches, reports = map(int, done.stdout.split() or (0, 0))
+        return Result(batches, reports, (bus.directory / "faults").read_text().count(" pwrite "))
+
+
+def fast_stream():
+    assert stream(COUNT, "plain", "flush").pwrites < COUNT / 10
+
+
+def slow_log():
+    assert stream(1000, "plain", "flush").pwrites == 1000
+
+
+def stream_with_reports():
+    result = stream(COUNT, "callback", "flush")
+    assert result.reports == COUNT and result.batches < COUNT / 4, result
+
+
+def slow_preallocation():
+    """The last record needs a segment that busd has only begun to prepare."""
+    fault = "before:fallocate@.log:1+:delay:60"
+    stream(13000, "plain", "crash", topic=["-c", "segment.bytes=1048576"], busd_fault=fault)
+
+
+tap.run("a fast stream goes through the mapping, and a flush covers it", fast_stream)
+tap.run("a slow log is written with pwrite()", slow_log)
+tap.run("a stream with delivery reports is batched", stream_with_reports)
+tap.run("a short burst with reports is not held back", stream, 60, "callback", "crash")
+tap.run("nor is a stream with linger.ms=0", stream, 5000, "callback", "crash", 0)
+tap.run("a crash loses no record that had to wait for space", slow_preallocation)
+tap.done()
