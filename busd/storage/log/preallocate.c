@@ -34,6 +34,8 @@ enum {
     FREEING_MS = 2000,   /* how long writers wait for a compaction, or for deleted segments */
     WAIT_MS_MAX = 10000, /* and for all of them together */
     SHARE_BYTES_MIN = 64 * 1024,
+    SMALL_LOG_STEPS = 8, /* all small logs together keep this many base steps */
+    SMALL_LOG_STEP_BYTES_MIN = 32 * 1024,
 };
 
 int64_t
@@ -90,14 +92,37 @@ min_extension(const struct log *log)
     return log->space ? PREALLOC_STEP_BYTES_FULL : FILES_PREALLOC_MIN;
 }
 
+static int64_t
+unlimited_base_step(const struct log_options *options)
+{
+    /* Half a step is always available, so the largest batch fits even while busd is down. */
+    int64_t two_batches = files_round_up(2 * expected_batch_bytes(options));
+    return max_i64(two_batches, min_i64(STEP_BYTES_MIN, options->preallocate_bytes));
+}
+
+/* Returns the minimum step of a log that is not small, or is one of few. */
+static int64_t
+base_step(const struct log *log)
+{
+    return min_i64(unlimited_base_step(&log->options), prealloc_max_step(log));
+}
+
+/*
+ * A small log among many gets its part of a fixed amount, or twice its size: half a step then holds
+ * any batch that the log has. The state log must outlast a disk that another program fills.
+ */
 int64_t
 prealloc_min_step(const struct log *log)
 {
-    const struct log_options *options = &log->options;
-    /* Half a step is always available, so the largest batch fits even while busd is down. */
-    int64_t two_batches = files_round_up(2 * expected_batch_bytes(options));
-    int64_t bytes = max_i64(two_batches, min_i64(STEP_BYTES_MIN, options->preallocate_bytes));
-    return min_i64(bytes, prealloc_max_step(log));
+    int64_t base = base_step(log), size = log->end_position, logs;
+    if (!log->space || log->options.is_state_log)
+        return base;
+    for (size_t i = 0; i + 1 < log->count && size < base; i++)
+        size += max_i64(log->segments[i]->end, 0);
+    (void)space_capacity(log->space, &logs);
+    int64_t part = unlimited_base_step(&log->options) * SMALL_LOG_STEPS / logs;
+    part = max_i64(part, SMALL_LOG_STEP_BYTES_MIN);
+    return min_i64(files_round_up(max_i64(part, 2 * size)), base);
 }
 
 int64_t
@@ -530,6 +555,9 @@ prealloc_extend(struct log *log, int64_t min)
         min = max_i64(min, requested_bytes(log));
     if (rc == 0 && is_open(&tail) && needs_extension(log, min)) {
         prealloc_adjust_step(log);
+        /* A writer has run out of space. It should not wait again at each size of a small step. */
+        if (requested_bytes(log) > 0)
+            log->prealloc_step = max_i64(log->prealloc_step, base_step(log));
         request = active_request(log, min);
         spare_req = spare_request(log);
     }
@@ -748,8 +776,10 @@ int
 log_preallocate(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    /* A batch that may never come must neither take from the reserve nor count as a failure. */
-    int64_t bytes = log_space_is_short(log) && log->space ? 0 : log->share_bytes / 4;
+    /* A batch that may never come must not enlarge a small log, take from the reserve, or count as
+     * a failure. */
+    bool is_small = prealloc_min_step(log) < base_step(log);
+    int64_t bytes = is_small || (log_space_is_short(log) && log->space) ? 0 : log->share_bytes / 4;
     bytes = max_i64(min_i64(bytes, expected_batch_bytes(&log->options)), requested_bytes(log));
     pthread_mutex_unlock(&log->mutex);
     int rc = log_run_now(log, add_space, bytes);

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Space can always be freed, and is taken only when it is needed."""
 
+import json
 import os
 import pathlib
 
@@ -52,6 +53,21 @@ def unused_partitions_are_released():
             harness.until(lambda: allocated(bus.data / "topics") < 3 * MIB, "the space")
         bus.busctl("produce", "-p", "7", "t", stdin="x\n")
         assert kept_records(bus, "t") == 3
+
+
+def quiet_partitions_are_small():
+    """Each partition gets one record, and two of them then get the largest batch."""
+    count = 64
+    records = "".join(json.dumps({"partition": i, "value": "x"}) + "\n" for i in range(count))
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t", "-p", str(count))
+        bus.busctl("produce", "-J", "t", stdin=records)
+        assert allocated(bus.data / "topics") < 56 * MIB
+        for partition, direct in enumerate(("require", "never"), count - 2):
+            options = ("-X", f"direct={direct}", "-p", str(partition))
+            bus.busctl("produce", *options, "t", stdin="x" * (MIB - 100) + "\n")
+        assert kept_records(bus, "t") == count + 2
 
 
 def retention_bounds_topic(storage, direct):
@@ -210,6 +226,7 @@ def trickle_after_burst():
 
 tap.run("reading a partition reserves no space", reading_reserves_nothing)
 tap.run("partitions that a producer did not use are released", unused_partitions_are_released)
+tap.run("many quiet partitions share their preallocation", quiet_partitions_are_small)
 for storage, direct in (("disk", "auto"), ("disk", "never"), ("memory", "auto")):
     name = f"retention.bytes bounds a {storage} topic, direct={direct}"
     tap.run(name, retention_bounds_topic, storage, direct)

@@ -204,6 +204,57 @@ test_largest_batch(void)
     fixture_fini(&fixture);
 }
 
+/* Opens the log as one of 256, and attaches a writer. */
+static void
+set_up_among_many(struct shm_partition *mapping)
+{
+    set_up();
+    struct space *space = fixture.log->space;
+    log_close(&fixture.log);
+    space->open_logs += 255;
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    storage_client_open(&fixture, mapping, NULL);
+}
+
+static void
+test_quiet_log_among_many(void)
+{
+    struct shm_partition mapping;
+    set_up_among_many(&mapping);
+    CU_ASSERT_EQUAL(bytes_ahead(), 32 * 1024);
+    for (int i = 0; i < 40; i++) {
+        CU_ASSERT_EQUAL(storage_client_append(&mapping, 1000), APPEND_DONE);
+        backdate_step(20000);
+        CU_ASSERT_EQUAL(log_preallocate(fixture.log), 0);
+        CU_ASSERT(bytes_ahead() >= 16 * 1024 && bytes_ahead() <= 96 * 1024);
+    }
+    shm_partition_fini(&mapping);
+    fixture_fini(&fixture);
+}
+
+static void
+test_burst_among_many(void)
+{
+    enum { BYTES = 50000 };
+    struct shm_partition mapping;
+    set_up_among_many(&mapping);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 3), APPEND_DONE);
+    fixture_maintain(&fixture);
+    backdate_step(MINUTE_MS + 1000);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, BYTES), APPEND_NO_SPACE);
+    fixture_maintain(&fixture);
+    CU_ASSERT(bytes_ahead() >= MIB);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, BYTES), APPEND_DONE);
+    for (int minutes = 0; minutes < 5; minutes++) {
+        backdate_step(MINUTE_MS + 1000);
+        fixture_maintain(&fixture);
+    }
+    CU_ASSERT(bytes_ahead() < 3 * BYTES);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, BYTES), APPEND_DONE);
+    shm_partition_fini(&mapping);
+    fixture_fini(&fixture);
+}
+
 /* busd restarts while a client is writing fast, and may restart again. */
 static void
 test_restart(void)
@@ -460,6 +511,8 @@ static const struct unit_case cases[] = {
     {"an early request for space is handled", test_early_request},
     {"a large batch gets the space it needs", test_large_batch},
     {"the largest batch always fits", test_largest_batch},
+    {"a quiet log among many takes little space", test_quiet_log_among_many},
+    {"a burst waits once, and leaves space for its repetition", test_burst_among_many},
     {"a restart keeps the existing preallocation", test_restart},
     {"an idle log releases its excess preallocation", test_idle_log},
     {"nothing is released during an append", test_idle_log_with_a_writer},
