@@ -261,11 +261,13 @@ worker_post(struct worker *worker, void (*run)(void *context), void *context)
         if (worker->queued + worker->running_count > worker->thread_count &&
             worker->thread_count < worker->options.threads_max)
             (void)start_thread(worker);
-        pthread_cond_signal(&worker->work);
     }
     pthread_mutex_unlock(&worker->mutex);
-    if (!full)
+    if (!full) {
+        /* A thread that is woken under the mutex often has to sleep again for it. */
+        pthread_cond_signal(&worker->work);
         return 0;
+    }
     free(job);
     return err_set(BUS_ERR_QUEUE_FULL, "job queue is full: %zu jobs are waiting for thread %s",
         worker->options.jobs_max, worker->options.name);

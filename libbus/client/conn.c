@@ -81,6 +81,7 @@ init_sync(struct conn *conn)
     pthread_mutex_init(&conn->lock, NULL);
     pthread_mutex_init(&conn->callback_lock, NULL);
     pthread_mutex_init(&conn->tasks_lock, NULL);
+    pthread_mutex_init(&conn->read_lock, NULL);
 }
 
 static void
@@ -94,6 +95,7 @@ conn_free(struct conn *conn)
     frame_reader_fini(&conn->reader);
     buf_fini(&conn->out);
     pthread_cond_destroy(&conn->changed);
+    pthread_mutex_destroy(&conn->read_lock);
     pthread_mutex_destroy(&conn->tasks_lock);
     pthread_mutex_destroy(&conn->callback_lock);
     pthread_mutex_destroy(&conn->lock);
@@ -216,6 +218,17 @@ void
 conn_wake(struct conn *conn)
 {
     eventfd_write(conn->wake_fd, 1); /* a full counter also wakes the thread */
+}
+
+void
+conn_set_reader(struct conn *conn, enum conn_reader reader)
+{
+    pthread_mutex_lock(&conn->lock);
+    bool must_wake = conn->read_by != reader; /* to poll for other events */
+    conn->read_by = reader;
+    pthread_mutex_unlock(&conn->lock);
+    if (must_wake)
+        conn_wake(conn);
 }
 
 void

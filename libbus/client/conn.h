@@ -2,8 +2,9 @@
  * The connection from a `struct bus` to busd. Requests are pipelined over a Unix socket, and
  * responses may carry file descriptors.
  *
- * Any thread may send. Only the connection's thread reads, and it completes calls in wire order.
- * While busd is unreachable, that thread reconnects with exponential backoff, and calls fail
+ * Any thread may send. The connection's thread reads, unless conn_set_reader() leaves that to the
+ * caller. Calls complete in wire order.
+ * While busd is unreachable, the thread reconnects with exponential backoff, and calls fail
  * immediately unless their flags say to wait.
  */
 #ifndef CLIENT_CONN_H
@@ -40,7 +41,7 @@ int conn_response_take_fd(struct conn_response *response, int index);
 /**
  * Called once for each call that conn_start() accepted, unless it was cancelled. On success, `rc`
  * is 0 and the callback owns `response`. Otherwise `rc` is negative, `response` is NULL and the
- * error message is set. Runs on the connection's thread with a lock held, so it may take only
+ * error message is set. Runs on the thread that reads, with a lock held, so it may take only
  * leaf locks and must not call any conn_ function.
  */
 typedef void conn_callback(void *context, int rc, struct conn_response *response);
@@ -109,6 +110,25 @@ const char *conn_path(const struct conn *conn);
  */
 int conn_start(struct conn *conn, int16_t api_key, const void *request, conn_callback *callback,
     void *context, uint64_t *call);
+
+/** The thread that reads the responses. */
+enum conn_reader {
+    CONN_READER_THREAD, /* the connection's own; the default */
+    CONN_READER_CALLER, /* one that waits in conn_receive(), which saves a wake-up */
+};
+
+/**
+ * Sets the reader of a connection that has one user. The connection's thread detects a disconnect
+ * in either case. Thread: any. Blocks: no.
+ */
+void conn_set_reader(struct conn *conn, enum conn_reader reader);
+
+/**
+ * With CONN_READER_CALLER, reads responses and runs their callbacks until no call is in flight. If
+ * the deadline, a signal or an error comes first, it sets CONN_READER_THREAD, so the remaining
+ * calls complete without the caller. Thread: any. Blocks: until `deadline_ns`.
+ */
+void conn_receive(struct conn *conn, int64_t deadline_ns);
 
 /**
  * Cancels a call. On return, its callback has either finished or will never run. Thread: any.

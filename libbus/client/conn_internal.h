@@ -46,6 +46,7 @@ struct conn {
     int wake_fd;            /* eventfd that wakes the thread */
     int stop_fd;            /* eventfd that stops the thread, even during a handshake */
     bool stopping;
+    enum conn_reader read_by;
     bool urgent;            /* a caller is waiting for the connection */
     struct attempts polled; /* of the callers that poll for the connection */
     uint64_t failed_attempts;
@@ -70,13 +71,17 @@ struct conn {
     pthread_mutex_t tasks_lock; /* held while the tasks run; taken before any other lock */
     struct conn_task *tasks;
 
-    /* Private to the connection's thread. */
-    int64_t tasks_due_ms;
-    pthread_t thread;
+    /* Held to read or close the socket, and for the next fields. Taken before `callback_lock`. */
+    pthread_mutex_t read_lock;
+    bool has_read_failed; /* with `last_error`; the thread has yet to disconnect */
     struct frame_reader reader;
     int fds[CONN_FDS_MAX]; /* received but not yet assigned to a response */
     int fd_count;
     bool fds_lost; /* the kernel dropped some because the fd limit was reached */
+
+    /* Private to the connection's thread. */
+    int64_t tasks_due_ms;
+    pthread_t thread;
     int64_t backoff_ms;
     uint64_t random;
 };

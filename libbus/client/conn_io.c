@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The connection's thread: sends queued requests, dispatches responses and their file descriptors,
- * and reconnects.
+ * and reconnects. A caller of conn_receive() sends and dispatches in its place.
  */
 #include "base/clock.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "client/conn_internal.h"
 #include "process/fd.h"
 #include "protocol/wire.h"
@@ -211,7 +212,7 @@ dispatch_response(struct conn *conn, const uint8_t *frame, size_t bytes)
     pthread_mutex_unlock(&conn->lock);
     if (!call)
         return err_set(BUS_ERR_INVALID_REQUEST, "received a response with no request outstanding");
-    /* No lock is needed: only this thread removes calls, and these fields never change. */
+    /* Only the holder of read_lock removes calls, and these fields never change. */
     struct conn_response *response;
     int rc = decode_response(call, frame, bytes, &response);
     if (rc < 0)
@@ -345,7 +346,7 @@ disconnect(struct conn *conn, int rc)
     conn->urgent = true; /* a restarted busd is usually back immediately */
     pthread_mutex_unlock(&conn->lock);
     close_fds(conn);
-    conn->fds_lost = false;
+    conn->fds_lost = conn->has_read_failed = false;
     frame_reader_fini(&conn->reader);
 }
 
@@ -439,33 +440,96 @@ run_tasks(struct conn *conn)
     return timeout_ms;
 }
 
+/* Returns the socket with the events for which `reader` waits. The caller holds the lock. */
+static struct pollfd
+socket_events(const struct conn *conn, enum conn_reader reader)
+{
+    int events = POLLRDHUP | (conn->read_by == reader ? POLLIN : 0) |
+                 (conn->out_at < conn->out.length ? POLLOUT : 0);
+    return (struct pollfd){.fd = conn->fd, .events = (short)events};
+}
+
+/* Sends and receives after poll(). An error must end the connection. Requires read_lock. */
+static int
+handle_events(struct conn *conn, short events)
+{
+    if (conn->has_read_failed)
+        return err_set((enum bus_err) - conn->last_error, "%s", conn->last_error_text);
+    if (events & POLLOUT) {
+        pthread_mutex_lock(&conn->lock);
+        conn_write(conn);
+        pthread_mutex_unlock(&conn->lock);
+    }
+    return events & (POLLIN | POLLRDHUP | POLLHUP | POLLERR) ? receive(conn) : 0;
+}
+
+/* Makes the connection's thread disconnect, since it may be polling the socket. Requires read_lock.
+ */
+static void
+request_disconnect(struct conn *conn, int rc)
+{
+    conn->has_read_failed = true;
+    pthread_mutex_lock(&conn->lock);
+    conn_record_error(conn, rc);
+    shutdown(conn->fd, SHUT_RDWR);
+    pthread_mutex_unlock(&conn->lock);
+}
+
+/* Returns false if the connection's thread must take over. Requires read_lock. */
+static bool
+receive_all(struct conn *conn, int64_t deadline_ns)
+{
+    for (;;) {
+        pthread_mutex_lock(&conn->lock);
+        bool is_done = !conn->head || conn->read_by != CONN_READER_CALLER;
+        struct pollfd polled = socket_events(conn, CONN_READER_CALLER);
+        pthread_mutex_unlock(&conn->lock);
+        if (is_done)
+            return true;
+        int64_t left_ms = (max_i64(deadline_ns - clock_mono_ns(), 0) + NS_PER_MS - 1) / NS_PER_MS;
+        if (poll(&polled, 1, (int)min_i64(left_ms, INT32_MAX)) <= 0)
+            return false;
+        int rc = handle_events(conn, polled.revents);
+        if (rc < 0)
+            request_disconnect(conn, rc);
+        if (rc < 0 || (polled.revents & POLLNVAL))
+            return false;
+    }
+}
+
+void
+conn_receive(struct conn *conn, int64_t deadline_ns)
+{
+    pthread_mutex_lock(&conn->read_lock);
+    bool is_done = receive_all(conn, deadline_ns);
+    pthread_mutex_unlock(&conn->read_lock);
+    if (!is_done)
+        conn_set_reader(conn, CONN_READER_THREAD);
+}
+
 /* Runs one iteration of the I/O loop: waits for the socket or a wakeup, then sends and receives. */
 static void
 poll_once(struct conn *conn)
 {
     int timeout_ms = run_tasks(conn);
     pthread_mutex_lock(&conn->lock);
-    bool wants_to_send = conn->out_at < conn->out.length;
-    pthread_mutex_unlock(&conn->lock);
     struct pollfd polled[3] = {
-        {.fd = conn->fd, .events = (short)(wants_to_send ? POLLIN | POLLOUT : POLLIN)},
+        socket_events(conn, CONN_READER_THREAD),
         {.fd = conn->wake_fd, .events = POLLIN},
         {.fd = conn->stop_fd, .events = POLLIN},
     };
+    pthread_mutex_unlock(&conn->lock);
     if (poll(polled, 3, timeout_ms) < 0)
         return;
     if (polled[1].revents)
         drain_wake(conn);
-    if (polled[0].revents & POLLOUT) {
-        pthread_mutex_lock(&conn->lock);
-        conn_write(conn);
-        pthread_mutex_unlock(&conn->lock);
-    }
-    if (polled[0].revents & (POLLIN | POLLHUP | POLLERR)) {
-        int rc = receive(conn);
-        if (rc < 0)
-            disconnect(conn, rc);
-    }
+    if (!polled[0].revents)
+        return;
+    pthread_mutex_lock(&conn->read_lock);
+    int rc = handle_events(conn, polled[0].revents);
+    if (rc < 0)
+        disconnect(conn, rc);
+    pthread_mutex_unlock(&conn->read_lock);
 }
 
 void *

@@ -16,8 +16,10 @@ enum {
 void
 link_cancel(struct coordinator_link *link)
 {
-    if (link->call)
+    if (link->call) {
         conn_cancel(link->conn, link->call);
+        conn_set_reader(link->conn, CONN_READER_THREAD);
+    }
     link->call = 0;
     conn_response_free(&link->response);
 }
@@ -47,7 +49,7 @@ connect_to_coordinator(struct coordinator_link *link, const char *key)
     return rc < 0 ? rc : conn_await_attempt(link->conn, deadline_ns);
 }
 
-/* Runs on the connection's thread. */
+/* Runs on the connection's thread, or in conn_receive(). */
 static void
 on_response(void *context, int rc, struct conn_response *response)
 {
@@ -70,6 +72,7 @@ link_start(struct coordinator_link *link, const char *key, const struct routed_c
     link->lookup_ns = clock_mono_ns() + LOOKUP_INTERVAL_MS * NS_PER_MS;
     /* Relaxed: conn_start() orders it before on_response(). */
     atomic_store_explicit(&link->is_done, 0, memory_order_relaxed);
+    conn_set_reader(link->conn, CONN_READER_CALLER);
     rc = conn_start(link->conn, call->api_key, call->request, on_response, link, &link->call);
     link->attempts += rc == 0;
     return rc;
@@ -82,6 +85,7 @@ await_response(struct coordinator_link *link, const char *key, int64_t deadline_
     struct wait_set set;
     wait_init(&set);
     wait_add_seen(&set, &link->is_done, 0);
+    conn_receive(link->conn, min_i64(deadline_ns, link->lookup_ns));
     /* Acquire: pairs with wait_word_wake() in on_response(). */
     while (!atomic_load_explicit(&link->is_done, memory_order_acquire)) {
         int64_t now_ns = clock_mono_ns();

@@ -85,13 +85,13 @@ fail_session(struct session *session, int rc, int64_t now_ns)
             locks_lose_all(context, context->partitions[i], bus_err_text(-rc));
     session->epoch = SHARE_EPOCH_OPEN;
     session->failed_count = 0;
-    session->has_records = false;
+    session->has_records = session->has_backlog = false;
     session_back_off(session, now_ns);
 }
 
 /* ---- requests -------------------------------------------------------------------------------- */
 
-/* Runs on the connection's thread. */
+/* Runs on the connection's thread, or in conn_receive(). */
 static void
 on_response(void *context, int rc, struct conn_response *response)
 {
@@ -195,6 +195,8 @@ start_request(struct session *session, enum session_request kind, int max_record
     arena_init(&arena, REQUEST_BYTES_MAX);
     /* Relaxed: the connection's lock orders it before the callback. */
     atomic_store_explicit(&session->is_complete, false, memory_order_relaxed);
+    session->has_backlog &= is_fetch(kind);
+    conn_set_reader(session->conn, session->has_backlog ? CONN_READER_CALLER : CONN_READER_THREAD);
     int rc = fill_partitions(session, kind, now_ns, &arena, &request);
     if (rc == 0)
         rc = forget_failed(session, &arena, &request);
@@ -356,6 +358,8 @@ session_receive(struct session *session, int64_t now_ns)
         fail_session(session, rc, now_ns);
     else if (is_fetch(session->request) && !session->has_records)
         session->backoff_ms = 0;
+    session->has_backlog = is_fetch(session->request) && session->has_records &&
+                           now_ns - session->sent_ns < SESSION_RECEIVE_MS * NS_PER_MS;
     conn_response_free(&session->response);
     session->request = SESSION_IDLE;
 }

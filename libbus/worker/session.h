@@ -13,6 +13,9 @@
 
 #include "worker/context.h"
 
+/** How long a poll reads the connection itself. It notices no bus_wakeup() meanwhile. */
+enum { SESSION_RECEIVE_MS = 1 };
+
 enum session_request {
     SESSION_IDLE,
     SESSION_LONG_POLL, /* waits for records */
@@ -37,6 +40,9 @@ struct session {
     int64_t retry_ns;   /* no fetch is sent before this time */
     int64_t fetched_ns; /* when the last one was sent */
     bool has_records;   /* the last fetch brought records, so the leader probably has more */
+    /* The last request brought records within SESSION_RECEIVE_MS. The thread that sends the next
+     * fetch must call conn_receive(). */
+    bool has_backlog;
 
     /* The partitions that have failed since the last request. */
     struct failed_partition *failed;

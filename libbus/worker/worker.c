@@ -23,7 +23,8 @@ struct worker {
     pthread_mutex_t lock;
     struct worker_context context;
     struct share_member *member;
-    struct session *sessions; /* one for each broker that leads a partition */
+    struct session *sessions;  /* one for each broker that leads a partition */
+    struct session *receiving; /* a poll is reading its connection without the lock; or NULL */
     int64_t release_deleted_ns;
     int64_t commit_began_ns;
     pthread_t thread;
@@ -68,17 +69,23 @@ send_claims(struct session *session, int64_t now_ns)
 
 /* ---- the member's callbacks ------------------------------------------------------------------ */
 
-static int
-update_sessions(struct worker *worker)
+static void
+free_unused_sessions(struct worker *worker)
 {
-    struct worker_context *context = &worker->context;
     for (struct session *session = worker->sessions, *next; session; session = next) {
         next = session->next;
-        if (!session_get_needs(session).has_partitions) {
+        if (session != worker->receiving && !session_get_needs(session).has_partitions) {
             LL_DELETE(worker->sessions, session);
             session_free(session);
         }
     }
+}
+
+static int
+update_sessions(struct worker *worker)
+{
+    struct worker_context *context = &worker->context;
+    free_unused_sessions(worker);
     for (size_t i = 0; i < context->count; i++) {
         int32_t leader = context->partitions[i]->leader;
         if (leader < 0 || find_session(worker, leader))
@@ -236,6 +243,8 @@ request_records(struct worker *worker, struct worker_poll *poll, int64_t now_ns)
     int candidates = 0;
     bool is_waiting = false;
     for (struct session *session = worker->sessions; session; session = session->next) {
+        /* A poll that reads one connection would not notice the records of another leader. */
+        session->has_backlog &= !worker->sessions->next;
         bool may_fetch = prepare_session(session, poll, now_ns);
         if (may_fetch && !session->has_records) {
             session_send(session, SESSION_LONG_POLL, poll->max, now_ns);
@@ -259,6 +268,22 @@ request_records(struct worker *worker, struct worker_poll *poll, int64_t now_ns)
     }
 }
 
+/* Reads the response to a fetch from a backlog. Lock held, but released meanwhile. */
+static void
+receive_from_backlog(struct worker *worker)
+{
+    struct session *session = worker->sessions;
+    if (!session || !session->has_backlog || session->request == SESSION_IDLE)
+        return;
+    int64_t deadline_ns = session->sent_ns + SESSION_RECEIVE_MS * NS_PER_MS;
+    worker->receiving = session;
+    pthread_mutex_unlock(&worker->lock);
+    conn_receive(session->conn, deadline_ns);
+    pthread_mutex_lock(&worker->lock);
+    worker->receiving = NULL;
+    free_unused_sessions(worker);
+}
+
 int
 worker_poll_step(struct worker *worker, struct worker_poll *poll)
 {
@@ -280,6 +305,7 @@ worker_poll_step(struct worker *worker, struct worker_poll *poll)
         rc = read_unread(worker, poll, now_ns);
     if (rc == 0 && !is_isolating) {
         request_records(worker, poll, now_ns);
+        receive_from_backlog(worker);
         rc = saved_error_take(&context->poll_error);
     }
     pthread_mutex_unlock(&worker->lock);

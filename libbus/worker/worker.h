@@ -46,7 +46,8 @@ struct worker_poll {
 
 /**
  * Reads acquired records or, if there are none, requests some. Returns their number or an error.
- * Invalidates the records of earlier steps. Thread: owner. Blocks: as unread_read() does.
+ * Invalidates the records of earlier steps. Thread: owner. Blocks: as unread_read() does, and for
+ * a millisecond for the response.
  */
 int worker_poll_step(struct worker *worker, struct worker_poll *poll);
 

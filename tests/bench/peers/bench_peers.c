@@ -4,7 +4,9 @@
  * reader. The other protocols are implemented by hand, so that their client libraries are not part
  * of the measurement. The output is JSON lines like those of `busctl bench suite --json`.
  *
- *     bench_peers BUS_SOCKET REDIS_SOCKET NATS_PORT [1k]      "-" skips one; 1k: values of 1 KiB
+ *     bench_peers BUS_SOCKET REDIS_SOCKET NATS_PORT [1k|jobs]
+ *
+ * "-" skips a bus. 1k: values of 1 KiB. jobs: instead, a worker takes and accepts jobs singly.
  */
 #include "bench/lib/results.h"
 #include "bench/peers/peers.h"
@@ -121,6 +123,23 @@ measure(const struct peer *peer, const char *address, size_t size, int count)
     results_print_json(name, "us until woken", woken, RUNS);
 }
 
+static void
+measure_jobs(const struct peer *peer, const char *address)
+{
+    double rates[RUNS];
+    void *link = peer->open(address, true);
+    for (int i = 0; i <= RUNS * SINGLES; i++)
+        peer->publish(link, value, 100, 1);
+    peer->work(link, 1); /* joins the group */
+    for (int i = 0; i < RUNS; i++) {
+        int64_t since_ns = now_ns();
+        peer->work(link, SINGLES);
+        rates[i] = thousands_per_second(SINGLES, since_ns);
+    }
+    peer->close(link);
+    results_print_json(peer->name, "k single jobs/s", rates, RUNS);
+}
+
 int
 main(int argc, char **argv)
 {
@@ -128,15 +147,21 @@ main(int argc, char **argv)
         const struct peer *peer;
         int count; /* records per run, sized for a few seconds at most */
     } peers[] = {{&peer_bus, 2000000}, {&peer_redis, 200000}, {&peer_nats, 200000}};
-    if (argc != 4 && (argc != 5 || strcmp(argv[4], "1k") != 0)) {
-        fprintf(
-            stderr, "usage: bench_peers BUS_SOCKET REDIS_SOCKET NATS_PORT [1k] ('-' skips one)\n");
+    bool is_jobs = argc == 5 && strcmp(argv[4], "jobs") == 0;
+    if (argc != 4 && !is_jobs && (argc != 5 || strcmp(argv[4], "1k") != 0)) {
+        fprintf(stderr,
+            "usage: bench_peers BUS_SOCKET REDIS_SOCKET NATS_PORT [1k|jobs] ('-' skips one)\n");
         return 2;
     }
     setvbuf(stdout, NULL, _IOLBF, 0);
     memset(value, 'v', sizeof value);
-    for (int i = 0; i < 3; i++)
-        if (strcmp(argv[i + 1], "-") != 0)
+    for (int i = 0; i < 3; i++) {
+        if (strcmp(argv[i + 1], "-") == 0)
+            continue;
+        if (!is_jobs)
             measure(peers[i].peer, argv[i + 1], argc == 5 ? VALUE_MAX : 100, peers[i].count);
+        else if (peers[i].peer->work)
+            measure_jobs(peers[i].peer, argv[i + 1]);
+    }
     return 0;
 }

@@ -13,7 +13,7 @@ struct link {
     struct bus *bus;
     struct bus_producer *producer;
     struct bus_topic *topic;
-    struct bus_consumer *consumer;
+    struct bus_consumer *consumer, *worker;
 };
 
 static const char name[] = "bench-peers";
@@ -75,14 +75,35 @@ link_read(void *context, int count)
     }
 }
 
+/* Each poll accepts the job of the previous one. */
+static void
+link_work(void *context, int count)
+{
+    struct link *link = context;
+    struct bus_record job;
+    if (!link->worker) {
+        struct bus_config *config = bus_config_new();
+        if (!config)
+            peer_fail("worker", "out of memory");
+        need(bus_config_set(config, "group.id", name), "group.id");
+        need(bus_consumer_open(link->bus, config, &link->worker), "worker");
+        need(bus_subscribe_shared(link->worker, (const char *[]){name}, 1), name);
+        bus_config_free(&config);
+    }
+    for (int got; count > 0; count -= got)
+        need(got = bus_poll(link->worker, &job, 1, TIMEOUT_MS), "poll");
+    need(bus_commit_sync(link->worker), "commit");
+}
+
 static void
 link_close(void *context)
 {
     struct link *link = context;
     bus_consumer_close(&link->consumer);
+    bus_consumer_close(&link->worker);
     bus_producer_close(&link->producer, TIMEOUT_MS);
     bus_close(&link->bus);
     free(link);
 }
 
-const struct peer peer_bus = {"shmbus", link_open, link_publish, link_read, link_close};
+const struct peer peer_bus = {"shmbus", link_open, link_publish, link_read, link_close, link_work};

@@ -119,4 +119,5 @@ nats_close(void *link)
     free(nats);
 }
 
-const struct peer peer_nats = {"NATS JetStream", nats_open, nats_publish, nats_read, nats_close};
+const struct peer peer_nats = {
+    "NATS JetStream", nats_open, nats_publish, nats_read, nats_close, NULL};

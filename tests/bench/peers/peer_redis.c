@@ -61,29 +61,55 @@ text_of(struct redis *redis)
     return text_line(redis->text);
 }
 
+/* Sends an XREAD or XREADGROUP command. Returns the number of records in the response. */
+static int
+request_records(struct redis *redis, const char *command)
+{
+    text_send(redis->text, command, strlen(command));
+    const char *line = text_line(redis->text);
+    if (strcmp(line, "*1") != 0)
+        peer_fail("XREAD", line);
+    text_line(redis->text);
+    text_of(redis);
+    int count = (int)strtol(text_line(redis->text) + 1, NULL, 10);
+    for (int i = 0; i < count; i++) {
+        text_line(redis->text);
+        snprintf(redis->seen, sizeof redis->seen, "%s", text_of(redis));
+        text_line(redis->text);
+        text_of(redis);
+        text_skip(redis->text, strtoul(text_line(redis->text) + 1, NULL, 10) + 2);
+    }
+    return count;
+}
+
 static void
 redis_read(void *link, int count)
 {
     struct redis *redis = link;
     char command[HEAD_BYTES];
     while (count > 0) {
-        int n = snprintf(command, sizeof command, "XREAD COUNT %d BLOCK 0 STREAMS bench %s\r\n",
+        snprintf(command, sizeof command, "XREAD COUNT %d BLOCK 0 STREAMS bench %s\r\n",
             count < BATCH_RECORDS ? count : BATCH_RECORDS, redis->seen);
-        text_send(redis->text, command, (size_t)n);
+        count -= request_records(redis, command);
+    }
+}
+
+/* A job takes two round trips, as with the usual client libraries. */
+static void
+redis_work(void *link, int count)
+{
+    static const char create[] = "XGROUP CREATE bench g 0\r\n";
+    struct redis *redis = link;
+    char command[HEAD_BYTES];
+    text_send(redis->text, create, strlen(create));
+    text_line(redis->text); /* the group may exist */
+    while (count > 0) {
+        count -= request_records(redis, "XREADGROUP GROUP g w COUNT 1 BLOCK 0 STREAMS bench >\r\n");
+        snprintf(command, sizeof command, "XACK bench g %s\r\n", redis->seen);
+        text_send(redis->text, command, strlen(command));
         const char *line = text_line(redis->text);
-        if (strcmp(line, "*1") != 0)
-            peer_fail("XREAD", line);
-        text_line(redis->text);
-        text_of(redis);
-        int got = (int)strtol(text_line(redis->text) + 1, NULL, 10);
-        count -= got;
-        for (; got > 0; got--) {
-            text_line(redis->text);
-            snprintf(redis->seen, sizeof redis->seen, "%s", text_of(redis));
-            text_line(redis->text);
-            text_of(redis);
-            text_skip(redis->text, strtoul(text_line(redis->text) + 1, NULL, 10) + 2);
-        }
+        if (strcmp(line, ":1") != 0)
+            peer_fail("XACK", line);
     }
 }
 
@@ -96,4 +122,4 @@ redis_close(void *link)
 }
 
 const struct peer peer_redis = {
-    "Redis Streams", redis_open, redis_publish, redis_read, redis_close};
+    "Redis Streams", redis_open, redis_publish, redis_read, redis_close, redis_work};

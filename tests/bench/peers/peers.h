@@ -23,6 +23,9 @@ struct peer {
     void (*read)(void *link, int count);
 
     void (*close)(void *link);
+
+    /** Takes and accepts `count` records singly, as a worker of a queue. May be NULL. */
+    void (*work)(void *link, int count);
 };
 
 extern const struct peer peer_bus;   /* address: the socket of a busd */

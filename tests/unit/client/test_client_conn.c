@@ -6,6 +6,7 @@
 #include "client/conn.h"
 #include "lib/fake_busd.h"
 #include "process/fd.h"
+#include "shm/wait.h"
 #include "unit/unit.h"
 
 #include <bus/bus.h>
@@ -412,6 +413,86 @@ test_close_with_calls(void)
     CU_ASSERT_EQUAL(done.count, 0);
 }
 
+struct receipt {
+    _Atomic uint32_t is_done;
+    int rc;
+    pthread_t thread;
+};
+
+static void
+on_receipt(void *context, int rc, struct conn_response *response)
+{
+    struct receipt *receipt = context;
+    conn_response_free(&response);
+    receipt->rc = rc;
+    receipt->thread = pthread_self();
+    wait_word_wake(&receipt->is_done);
+}
+
+static void
+start_as_reader(struct receipt *receipt)
+{
+    struct metadata_request_topic topic = {.name = "t"};
+    struct metadata_request request = {.topics = &topic, .topics_count = 1};
+    atomic_store(&receipt->is_done, 0);
+    conn_set_reader(conn, CONN_READER_CALLER);
+    CU_ASSERT_EQUAL_FATAL(conn_start(conn, API_METADATA, &request, on_receipt, receipt, NULL), 0);
+}
+
+static int
+await_receipt(struct receipt *receipt)
+{
+    struct wait_set set;
+    int64_t deadline_ns = test_deadline();
+    wait_init(&set);
+    wait_add_seen(&set, &receipt->is_done, 0);
+    while (!atomic_load(&receipt->is_done) && clock_mono_ns() < deadline_ns)
+        wait_sleep(&set, deadline_ns);
+    CU_ASSERT_FATAL(atomic_load(&receipt->is_done) != 0);
+    return receipt->rc;
+}
+
+/* The connection's thread may read once more before it sees the change. */
+static void
+test_caller_reads(void)
+{
+    struct receipt receipt;
+    int passed_on = 0;
+    set_up();
+    for (int i = 0; i < 50; i++) {
+        start_as_reader(&receipt);
+        conn_receive(conn, test_deadline());
+        CU_ASSERT_FATAL(atomic_load(&receipt.is_done) && receipt.rc == 0);
+        passed_on += !pthread_equal(receipt.thread, pthread_self());
+    }
+    CU_ASSERT(passed_on <= 1);
+    for (int i = 0; i < 50; i++) {
+        start_as_reader(&receipt);
+        conn_receive(conn, 0);
+        CU_ASSERT_EQUAL(await_receipt(&receipt), 0);
+    }
+    tear_down();
+}
+
+static void
+test_caller_loses_connection(void)
+{
+    struct receipt receipt;
+    for (int receives = 0; receives < 2; receives++) {
+        set_up();
+        fake.hook = half_response;
+        start_as_reader(&receipt);
+        if (receives)
+            conn_receive(conn, test_deadline());
+        CU_ASSERT_EQUAL(await_receipt(&receipt), -BUS_ERR_NETWORK_EXCEPTION);
+        CU_ASSERT_EQUAL(conn_await(conn, test_deadline()), 0);
+        start_as_reader(&receipt);
+        conn_receive(conn, test_deadline());
+        CU_ASSERT_EQUAL(await_receipt(&receipt), 0);
+        tear_down();
+    }
+}
+
 static const struct unit_case cases[] = {
     {"a call returns the response", test_call},
     {"the error has a hint when busd is not running", test_no_listener},
@@ -427,6 +508,8 @@ static const struct unit_case cases[] = {
     {"times out at the deadline", test_no_response},
     {"completes pipelined calls in order", test_pipelined},
     {"closing fails the calls in flight", test_close_with_calls},
+    {"a caller reads its responses, or leaves them to the thread", test_caller_reads},
+    {"reconnects while the caller is the reader", test_caller_loses_connection},
     {NULL, NULL},
 };
 
