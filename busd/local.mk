@@ -39,10 +39,14 @@ libbusd_la_SOURCES += \
 
 libbusd_la_SOURCES += \
 	busd/metastore/backup.c \
+	busd/metastore/btrfs_reserve.c \
+	busd/metastore/btrfs_reserve.h \
 	busd/metastore/cache_tables.c \
 	busd/metastore/env.c \
 	busd/metastore/env.h \
 	busd/metastore/lmdb_verify.c \
+	busd/metastore/map_fault.c \
+	busd/metastore/map_fault.h \
 	busd/metastore/metastore.c \
 	busd/metastore/metastore.h \
 	busd/metastore/metastore_internal.h \
@@ -223,6 +227,8 @@ libbusd_la_SOURCES += \
 	busd/storage/log/log.c \
 	busd/storage/log/log.h \
 	busd/storage/log/log_internal.h \
+	busd/storage/log/missing.c \
+	busd/storage/log/missing.h \
 	busd/storage/log/offset_lookup.c \
 	busd/storage/log/offset_lookup.h \
 	busd/storage/log/preallocate.c \
@@ -294,6 +300,8 @@ libbusd_la_SOURCES += \
 	busd/metadata/settings_map.h
 
 libbusd_la_SOURCES += \
+	busd/storage/recovery/loss_segments.c \
+	busd/storage/recovery/loss_segments.h \
 	busd/storage/recovery/lost_markers.c \
 	busd/storage/recovery/lost_markers.h \
 	busd/storage/recovery/partition_metadata.c \

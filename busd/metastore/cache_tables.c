@@ -40,6 +40,12 @@ metastore_table_save(struct metastore *metastore, enum metastore_table table,
     return env_end(&metastore->env, txn, rc);
 }
 
+static int
+call_stat(struct env_call *call)
+{
+    return mdb_stat(call->txn, call->env->tables[call->table], call->context);
+}
+
 int64_t
 metastore_table_bytes(struct metastore *metastore, enum metastore_table table)
 {
@@ -48,7 +54,8 @@ metastore_table_bytes(struct metastore *metastore, enum metastore_table table)
     int rc = env_begin(&metastore->env, false, &txn);
     if (rc < 0)
         return rc;
-    rc = mdb_stat(txn, metastore->env.tables[table_of(table)], &stat);
+    rc = env_call(
+        call_stat, &(struct env_call){&metastore->env, txn, table_of(table), .context = &stat});
     env_end_read(&metastore->env, txn);
     if (rc != 0)
         return env_error(&metastore->env, rc, "cannot read table statistics");

@@ -1,12 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Opening LMDB, transactions, error translation, and checksummed entries.
+ *
+ * LMDB runs without its lock file. A store into that mapping raises SIGBUS on a full file system
+ * that copies on write. A writer then keeps only the last commit intact, so all readers use one
+ * snapshot, which each writer replaces before the next can begin.
  */
 #include "metastore/env.h"
 
+#include "base/buf.h"
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "metastore/btrfs_reserve.h"
+#include "metastore/map_fault.h"
 #include "record/crc32c.h"
 
 #include <errno.h>
@@ -61,6 +68,112 @@ env_error(const struct env *env, int rc, const char *what)
     }
 }
 
+/* ---- calls that read the mapping ------------------------------------------------------------- */
+
+struct attempt {
+    int (*function)(struct env_call *call);
+    struct env_call *call;
+    int rc;
+};
+
+static void
+run_attempt(void *context)
+{
+    struct attempt *attempt = context;
+    attempt->rc = attempt->function(attempt->call);
+}
+
+int
+env_call(int (*function)(struct env_call *call), struct env_call *call)
+{
+    struct attempt attempt = {function, call, EIO};
+    bool writes = call->txn && call->txn != call->env->snapshot;
+    if (!(writes && call->env->has_fault) && !map_fault_try(run_attempt, &attempt) && writes)
+        call->env->has_fault = true;
+    return attempt.rc;
+}
+
+static int
+call_begin_read(struct env_call *call)
+{
+    return mdb_txn_begin(call->env->lmdb, NULL, MDB_RDONLY, call->context);
+}
+
+static int
+call_begin_write(struct env_call *call)
+{
+    return mdb_txn_begin(call->env->lmdb, NULL, 0, call->context);
+}
+
+static int
+call_commit(struct env_call *call)
+{
+    return mdb_txn_commit(call->txn);
+}
+
+struct usage {
+    MDB_envinfo info;
+    MDB_stat stat;
+};
+
+static int
+call_usage(struct env_call *call)
+{
+    struct usage *usage = call->context;
+    int rc = mdb_env_info(call->env->lmdb, &usage->info);
+    return rc == 0 ? mdb_env_stat(call->env->lmdb, &usage->stat) : rc;
+}
+
+static int
+call_put(struct env_call *call)
+{
+    return mdb_put(
+        call->txn, call->env->tables[call->table], &call->key, &call->value, MDB_RESERVE);
+}
+
+static int
+call_delete(struct env_call *call)
+{
+    return mdb_del(call->txn, call->env->tables[call->table], &call->key, NULL);
+}
+
+static int
+call_clear(struct env_call *call)
+{
+    return mdb_drop(call->txn, call->env->tables[call->table], 0);
+}
+
+/* Copies the value to the buffer call->context. */
+static int
+call_get(struct env_call *call)
+{
+    int rc = mdb_get(call->txn, call->env->tables[call->table], &call->key, &call->value);
+    if (rc == 0)
+        buf_put(call->context, call->value.mv_data, call->value.mv_size);
+    return rc;
+}
+
+/* For each entry of a table: the sizes of its key and value, and then those. */
+struct table_copy {
+    MDB_cursor *cursor;
+    struct buf entries;
+};
+
+static int
+call_copy_table(struct env_call *call)
+{
+    struct table_copy *copy = call->context;
+    int rc = mdb_cursor_open(call->txn, call->env->tables[call->table], &copy->cursor);
+    while (
+        rc == 0 && (rc = mdb_cursor_get(copy->cursor, &call->key, &call->value, MDB_NEXT)) == 0) {
+        const size_t sizes[] = {call->key.mv_size, call->value.mv_size};
+        buf_put(&copy->entries, sizes, sizeof sizes);
+        buf_put(&copy->entries, call->key.mv_data, sizes[0]);
+        buf_put(&copy->entries, call->value.mv_data, sizes[1]);
+    }
+    return rc == MDB_NOTFOUND ? 0 : rc;
+}
+
 /* ---- opening --------------------------------------------------------------------------------- */
 
 static int
@@ -81,7 +194,7 @@ open_lmdb(struct env *env)
     if (rc == 0)
         rc = mdb_env_set_maxdbs(env->lmdb, ENV_TABLES_MAX);
     if (rc == 0)
-        rc = mdb_env_open(env->lmdb, env->dir, MDB_NOTLS, 0600);
+        rc = mdb_env_open(env->lmdb, env->dir, MDB_NOTLS | MDB_NOLOCK, 0600);
     return rc == 0 ? 0 : env_error(env, rc, "cannot open the metadata");
 }
 
@@ -96,11 +209,35 @@ open_tables(struct env *env, MDB_txn *txn, unsigned flags)
     return 0;
 }
 
+/* Requires both locks. */
+static void
+close_lmdb(struct env *env)
+{
+    mdb_txn_abort(env->snapshot);
+    mdb_env_close(env->lmdb);
+    env->snapshot = NULL;
+    env->lmdb = NULL;
+    env->has_fault = false;
+}
+
+/* Returns an LMDB code, and closes the environment unless that is 0. Requires both locks. */
+static int
+take_snapshot(struct env *env)
+{
+    mdb_txn_abort(env->snapshot);
+    env->snapshot = NULL;
+    int rc = env_call(call_begin_read, &(struct env_call){.env = env, .context = &env->snapshot});
+    if (rc != 0)
+        close_lmdb(env);
+    return rc;
+}
+
 int
 env_open(struct env *env, MDB_txn **txn)
 {
     MUST(env->table_count <= ENV_TABLES_MAX);
-    pthread_rwlock_init(&env->lock, NULL);
+    pthread_mutex_init(&env->write_lock, NULL);
+    pthread_mutex_init(&env->read_lock, NULL);
     pthread_mutex_init(&env->reserve_lock, NULL);
     if (mkdir(env->dir, 0700) < 0 && errno != EEXIST)
         return err_sys(errno, "cannot create directory %s", env->dir);
@@ -118,8 +255,11 @@ env_open(struct env *env, MDB_txn **txn)
 void
 env_close(struct env *env)
 {
-    mdb_env_close(env->lmdb);
-    pthread_rwlock_destroy(&env->lock);
+    close_lmdb(env);
+    buf_fini(&env->values[0]);
+    buf_fini(&env->values[1]);
+    pthread_mutex_destroy(&env->write_lock);
+    pthread_mutex_destroy(&env->read_lock);
     pthread_mutex_destroy(&env->reserve_lock);
 }
 
@@ -140,48 +280,28 @@ open_again(struct env *env)
     rc = open_tables(env, txn, 0);
     /* Table handles stay open only after a commit, even in a read-only transaction. */
     int committed = mdb_txn_commit(txn);
+    if (rc == 0 && committed == 0)
+        committed = take_snapshot(env);
     return rc == 0 && committed != 0 ? env_error(env, committed, "cannot open the metadata") : rc;
 }
 
-/**
- * Closes and reopens the environment, unless another thread has done so since the caller read
- * `reopen_count`. After an error, the next call tries again.
- */
+/* Reopens the environment if an error has closed it. Requires write_lock. */
 static int
-reopen(struct env *env, uint64_t reopen_count)
+ensure_open(struct env *env)
 {
-    int rc = 0;
-    pthread_rwlock_wrlock(&env->lock);
-    MUST(reopen_count <= env->reopen_count);
-    if (env->reopen_count == reopen_count) {
-        mdb_env_close(env->lmdb);
-        env->lmdb = NULL;
-        rc = open_again(env);
-        if (rc < 0) {
-            mdb_env_close(env->lmdb);
-            env->lmdb = NULL;
-        } else {
-            trace_failure("", "reopened %s/data.mdb after a failed write", env->dir);
-        }
-        env->reopen_count++;
-    }
-    pthread_rwlock_unlock(&env->lock);
+    if (env->lmdb)
+        return 0;
+    pthread_mutex_lock(&env->read_lock);
+    int rc = open_again(env);
+    if (rc < 0)
+        close_lmdb(env);
+    else
+        trace_failure("", "reopened %s/data.mdb after a failed write", env->dir);
+    pthread_mutex_unlock(&env->read_lock);
     return rc;
 }
 
 /* ---- transactions ---------------------------------------------------------------------------- */
-
-/** Returns an LMDB code. MDB_PANIC also means that the last attempt to reopen failed. */
-static int
-try_begin(struct env *env, bool write, MDB_txn **txn, uint64_t *reopen_count)
-{
-    pthread_rwlock_rdlock(&env->lock);
-    *reopen_count = env->reopen_count;
-    int rc = env->lmdb ? mdb_txn_begin(env->lmdb, NULL, write ? 0 : MDB_RDONLY, txn) : MDB_PANIC;
-    if (rc != 0)
-        pthread_rwlock_unlock(&env->lock);
-    return rc;
-}
 
 /*
  * Preallocates space after the last page, so that the commits that free space succeed on a full
@@ -192,14 +312,13 @@ try_begin(struct env *env, bool write, MDB_txn **txn, uint64_t *reopen_count)
 static bool
 extend_reserve(struct env *env)
 {
-    MDB_envinfo info;
-    MDB_stat stat;
+    struct usage usage;
     int fd;
-    if (mdb_env_info(env->lmdb, &info) != 0 || mdb_env_stat(env->lmdb, &stat) != 0 ||
+    if (env_call(call_usage, &(struct env_call){.env = env, .context = &usage}) != 0 ||
         mdb_env_get_fd(env->lmdb, &fd) != 0)
         return true;
-    int64_t used = (int64_t)(info.me_last_pgno + 1) * stat.ms_psize;
-    int64_t reserve = (int64_t)RESERVE_PAGES * stat.ms_psize;
+    int64_t used = (int64_t)(usage.info.me_last_pgno + 1) * usage.stat.ms_psize;
+    int64_t reserve = (int64_t)RESERVE_PAGES * usage.stat.ms_psize;
     int64_t *reserved = &env->reserved_bytes;
     bool is_low = false;
     pthread_mutex_lock(&env->reserve_lock);
@@ -221,48 +340,73 @@ env_check_reserve(struct env *env)
     return extend_reserve(env) ? 0 : env_error(env, ENOSPC, "cannot store metadata");
 }
 
+static int
+begin_read(struct env *env, MDB_txn **txn)
+{
+    for (;;) {
+        pthread_mutex_lock(&env->read_lock);
+        if ((*txn = env->snapshot))
+            return 0;
+        pthread_mutex_unlock(&env->read_lock);
+        pthread_mutex_lock(&env->write_lock);
+        int rc = ensure_open(env);
+        pthread_mutex_unlock(&env->write_lock);
+        if (rc < 0)
+            return rc;
+    }
+}
+
+static void
+end_write(struct env *env)
+{
+    pthread_mutex_lock(&env->read_lock);
+    if (env->has_fault)
+        close_lmdb(env);
+    else if (env->lmdb)
+        (void)take_snapshot(env);
+    pthread_mutex_unlock(&env->read_lock);
+    pthread_mutex_unlock(&env->write_lock);
+}
+
 int
 env_begin(struct env *env, bool write, MDB_txn **txn)
 {
-    uint64_t reopen_count;
-    int rc = try_begin(env, write, txn, &reopen_count);
-    if (rc == MDB_PANIC) {
-        int reopened = reopen(env, reopen_count);
-        if (reopened < 0)
-            return reopened;
-        rc = try_begin(env, write, txn, &reopen_count);
+    if (!write)
+        return begin_read(env, txn);
+    pthread_mutex_lock(&env->write_lock);
+    int rc = ensure_open(env);
+    if (rc == 0 &&
+        (rc = env_call(call_begin_write, &(struct env_call){.env = env, .context = txn})) != 0) {
+        env->has_fault = true;
+        rc = env_error(env, rc, "cannot begin a transaction");
     }
-    if (rc == 0 && write)
+    if (rc < 0)
+        end_write(env);
+    else
         (void)extend_reserve(env);
-    return rc == 0 ? 0 : env_error(env, rc, "cannot begin a transaction");
-}
-
-static int
-commit_or_abort(struct env *env, MDB_txn *txn, int rc)
-{
-    MUST(mdb_txn_env(txn) == env->lmdb);
-    if (rc < 0) {
-        mdb_txn_abort(txn);
-        return rc;
-    }
-    int committed = mdb_txn_commit(txn);
-    return committed == 0 ? rc : env_error(env, committed, "cannot store metadata");
+    return rc;
 }
 
 int
 env_end(struct env *env, MDB_txn *txn, int rc)
 {
-    rc = commit_or_abort(env, txn, rc);
-    pthread_rwlock_unlock(&env->lock);
-    return rc;
+    MUST(mdb_txn_env(txn) == env->lmdb);
+    if (rc >= 0)
+        btrfs_reserve_update(env->dir);
+    int committed = rc < 0 ? 0 : env_call(call_commit, &(struct env_call){.env = env, .txn = txn});
+    /* An abandoned transaction may refer to cursors on the stack, which an abort would free. */
+    if (rc < 0 && !env->has_fault)
+        mdb_txn_abort(txn);
+    end_write(env);
+    return committed == 0 ? rc : env_error(env, committed, "cannot store metadata");
 }
 
 void
 env_end_read(struct env *env, MDB_txn *txn)
 {
-    MUST(mdb_txn_env(txn) == env->lmdb);
-    mdb_txn_abort(txn);
-    pthread_rwlock_unlock(&env->lock);
+    MUST(txn == env->snapshot);
+    buf_fini(&env->values[1]);
+    pthread_mutex_unlock(&env->read_lock);
 }
 
 /* ---- entries --------------------------------------------------------------------------------- */
@@ -271,6 +415,13 @@ static uint32_t
 crc_of(const void *key, size_t key_bytes, const void *value, size_t value_bytes)
 {
     return crc32c_extend(crc32c(key, key_bytes), value, value_bytes);
+}
+
+static struct env_call
+call_for(struct env *env, MDB_txn *txn, unsigned table, const struct metastore_entry *entry)
+{
+    return (struct env_call){
+        env, txn, table, .key = {entry->key_bytes, (void *)(uintptr_t)entry->key}};
 }
 
 int
@@ -282,12 +433,12 @@ env_put(struct env *env, MDB_txn *txn, unsigned table, const struct metastore_en
             "invalid metadata entry size: key %zu and value %zu bytes; the limits are %d and %d",
             entry->key_bytes, entry->value_bytes, METASTORE_KEY_BYTES_MAX,
             METASTORE_VALUE_BYTES_MAX);
-    MDB_val key = {entry->key_bytes, (void *)(uintptr_t)entry->key};
-    MDB_val value = {CRC_BYTES + entry->value_bytes, NULL};
-    int rc = mdb_put(txn, env->tables[table], &key, &value, MDB_RESERVE);
+    struct env_call call = call_for(env, txn, table, entry);
+    call.value.mv_size = CRC_BYTES + entry->value_bytes;
+    int rc = env_call(call_put, &call);
     if (rc != 0)
         return env_error(env, rc, "cannot store metadata");
-    uint8_t *at = value.mv_data;
+    uint8_t *at = call.value.mv_data;
     bytes_put_u32(at, crc_of(entry->key, entry->key_bytes, entry->value, entry->value_bytes));
     if (entry->value_bytes > 0)
         memcpy(at + CRC_BYTES, entry->value, entry->value_bytes);
@@ -297,15 +448,15 @@ env_put(struct env *env, MDB_txn *txn, unsigned table, const struct metastore_en
 int
 env_remove(struct env *env, MDB_txn *txn, unsigned table, const struct metastore_entry *entry)
 {
-    MDB_val key = {entry->key_bytes, (void *)(uintptr_t)entry->key};
-    int rc = mdb_del(txn, env->tables[table], &key, NULL);
+    struct env_call call = call_for(env, txn, table, entry);
+    int rc = env_call(call_delete, &call);
     return rc == 0 || rc == MDB_NOTFOUND ? 0 : env_error(env, rc, "cannot delete metadata");
 }
 
 int
 env_clear(struct env *env, MDB_txn *txn, unsigned table)
 {
-    int rc = mdb_drop(txn, env->tables[table], 0);
+    int rc = env_call(call_clear, &(struct env_call){env, txn, .table = table});
     return rc == 0 ? 0 : env_error(env, rc, "cannot clear a table");
 }
 
@@ -328,48 +479,44 @@ env_decode_value(
 int
 env_get(struct env *env, MDB_txn *txn, unsigned table, struct metastore_entry *entry)
 {
-    MDB_val key = {entry->key_bytes, (void *)(uintptr_t)entry->key};
-    MDB_val value;
-    int rc = mdb_get(txn, env->tables[table], &key, &value);
-    if (rc == MDB_NOTFOUND)
-        return ENV_NONE;
-    return rc == 0 ? env_decode_value(env, &key, &value, entry)
-                   : env_error(env, rc, "cannot read metadata");
-}
-
-static int
-iterate_cursor(struct env *env, MDB_cursor *cursor,
-    int (*each)(void *context, const struct metastore_entry *entry), void *context)
-{
-    MDB_val key, value;
-    int rc;
-    while ((rc = mdb_cursor_get(cursor, &key, &value, MDB_NEXT)) == 0) {
-        struct metastore_entry entry;
-        int result = env_decode_value(env, &key, &value, &entry);
-        if (result == 0)
-            result = each(context, &entry);
-        if (result < 0)
-            return result;
-    }
-    return rc == MDB_NOTFOUND ? 0 : env_error(env, rc, "cannot read metadata");
+    struct env_call call = call_for(env, txn, table, entry);
+    struct buf *copy = call.context = &env->values[txn == env->snapshot];
+    buf_clear(copy);
+    int rc = env_call(call_get, &call);
+    if (rc != 0)
+        return rc == MDB_NOTFOUND ? ENV_NONE : env_error(env, rc, "cannot read metadata");
+    if (buf_reserve(copy, CRC_BYTES) < 0 || buf_failed(copy))
+        return err_no_memory();
+    return env_decode_value(env, &call.key, &(MDB_val){copy->length, copy->data}, entry);
 }
 
 int
 env_each(struct env *env, unsigned table,
     int (*each)(void *context, const struct metastore_entry *entry), void *context)
 {
-    MDB_txn *txn;
-    MDB_cursor *cursor;
-    int rc = env_begin(env, false, &txn);
+    struct table_copy copy = {0};
+    struct env_call call = {.env = env, .table = table, .context = &copy};
+    int rc = env_begin(env, false, &call.txn);
     if (rc < 0)
         return rc;
-    rc = mdb_cursor_open(txn, env->tables[table], &cursor);
-    if (rc == 0) {
-        rc = iterate_cursor(env, cursor, each, context);
-        mdb_cursor_close(cursor);
-    } else {
+    rc = env_call(call_copy_table, &call);
+    mdb_cursor_close(copy.cursor);
+    env_end_read(env, call.txn);
+    if (rc != 0)
         rc = env_error(env, rc, "cannot read metadata");
+    else if (buf_failed(&copy.entries))
+        rc = err_no_memory();
+    for (size_t at = 0; rc >= 0 && at < copy.entries.length;) {
+        struct metastore_entry entry;
+        size_t sizes[2];
+        memcpy(sizes, copy.entries.data + at, sizeof sizes);
+        uint8_t *key = copy.entries.data + at + sizeof sizes;
+        at += sizeof sizes + sizes[0] + sizes[1];
+        rc = env_decode_value(
+            env, &(MDB_val){sizes[0], key}, &(MDB_val){sizes[1], key + sizes[0]}, &entry);
+        if (rc == 0)
+            rc = each(context, &entry);
     }
-    env_end_read(env, txn);
-    return rc;
+    buf_fini(&copy.entries);
+    return rc < 0 ? rc : 0;
 }

@@ -5,6 +5,7 @@
 #ifndef METASTORE_ENV_H
 #define METASTORE_ENV_H
 
+#include "base/buf.h"
 #include "metastore/metastore.h"
 
 #include <lmdb.h>
@@ -26,8 +27,11 @@ struct env {
 
     MDB_env *lmdb;
     MDB_dbi tables[ENV_TABLES_MAX];
-    pthread_rwlock_t lock; /* held shared by transactions, exclusively to reopen */
-    uint64_t reopen_count; /* protected by the lock */
+    pthread_mutex_t write_lock; /* held by a write transaction; outermost */
+    pthread_mutex_t read_lock; /* held by the user of `snapshot`; replacing that takes both locks */
+    MDB_txn *snapshot;         /* reads the last commit; NULL if the environment must be reopened */
+    bool has_fault; /* the write transaction was abandoned at a SIGBUS; protected by write_lock */
+    struct buf values[2]; /* the last results of env_get() for the writer and for the reader */
     pthread_mutex_t reserve_lock;
     int64_t reserved_bytes; /* data.mdb is preallocated up to here; protected by reserve_lock */
 };
@@ -46,9 +50,9 @@ void env_close(struct env *env);
 int env_error(const struct env *env, int rc, const char *what);
 
 /**
- * Begins a transaction and takes the lock shared. A `write` transaction waits for any other writer.
- * LMDB disables the environment after a write fails midway; in that case it is reopened first.
- * Returns 0 or a negative error.
+ * Begins a transaction and takes its lock. A writer waits for other writers, and a reader for other
+ * readers. LMDB disables the environment after a write fails midway; in that case it is reopened
+ * first. Returns 0 or a negative error.
  */
 int env_begin(struct env *env, bool write, MDB_txn **txn);
 
@@ -68,6 +72,21 @@ int env_end(struct env *env, MDB_txn *txn, int rc);
 /** Ends a read-only transaction and releases the lock. */
 void env_end_read(struct env *env, MDB_txn *txn);
 
+/** The arguments and results of a function for env_call(). */
+struct env_call {
+    struct env *env;
+    MDB_txn *txn;
+    unsigned table;
+    MDB_val key, value;
+    void *context;
+};
+
+/**
+ * Runs a function that reads LMDB's mapping, and returns its LMDB code, or EIO if a page cannot be
+ * read. Every access to the mapping must use this.
+ */
+int env_call(int (*function)(struct env_call *call), struct env_call *call);
+
 /** Stores an entry, prefixing the value with its CRC. Returns 0 or a negative error. */
 int env_put(struct env *env, MDB_txn *txn, unsigned table, const struct metastore_entry *entry);
 
@@ -81,7 +100,7 @@ int env_clear(struct env *env, MDB_txn *txn, unsigned table);
 enum env_status { ENV_FOUND = 0, ENV_NONE = 1 };
 
 /**
- * Looks up entry->key. The value points into the map and is valid until the transaction ends.
+ * Looks up entry->key. The value is valid until the next call or the end of the transaction.
  * Returns ENV_FOUND, ENV_NONE, or an error, which is CORRUPT_MESSAGE for a CRC mismatch.
  */
 int env_get(struct env *env, MDB_txn *txn, unsigned table, struct metastore_entry *entry);
@@ -91,8 +110,8 @@ int env_decode_value(
     const struct env *env, const MDB_val *key, const MDB_val *value, struct metastore_entry *entry);
 
 /**
- * Calls `each` for every entry of a table in key order, in a new transaction. The entry is valid
- * only during the call. Stops at the first error and returns it.
+ * Calls `each` for every entry of a table in key order, on a copy and without a lock. The entry is
+ * valid only during the call. Stops at the first error and returns it.
  */
 int env_each(struct env *env, unsigned table,
     int (*each)(void *context, const struct metastore_entry *entry), void *context);

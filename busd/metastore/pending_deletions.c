@@ -14,27 +14,25 @@ metastore_each_deletion(struct metastore *metastore,
     return env_each(&metastore->env, TABLE_DELETIONS, each, context);
 }
 
-/** Deletes all checkpoints of a topic. */
+/** Deletes all checkpoints of the topic whose id is call->key. Returns an LMDB code. */
 static int
-delete_checkpoints(
-    struct metastore *metastore, MDB_txn *txn, const uint8_t topic_id[TOPIC_ID_BYTES])
+delete_checkpoints(struct env_call *call)
 {
     MDB_cursor *cursor;
-    MDB_val key = {TOPIC_ID_BYTES, (void *)(uintptr_t)topic_id}, value;
-    int rc = mdb_cursor_open(txn, metastore->env.tables[TABLE_CHECKPOINTS], &cursor);
+    MDB_val key = call->key, value;
+    int rc = mdb_cursor_open(call->txn, call->env->tables[call->table], &cursor);
     if (rc != 0)
-        return env_error(&metastore->env, rc, "cannot delete metadata");
+        return rc;
     rc = mdb_cursor_get(cursor, &key, &value, MDB_SET_RANGE);
     while (rc == 0 && key.mv_size > TOPIC_ID_BYTES &&
-           memcmp(key.mv_data, topic_id, TOPIC_ID_BYTES) == 0) {
+           memcmp(key.mv_data, call->key.mv_data, TOPIC_ID_BYTES) == 0) {
         rc = mdb_cursor_del(cursor, 0);
         /* The cursor is now on the next entry, but MDB_GET_CURRENT fails at the end of a page. */
         if (rc == 0)
             rc = mdb_cursor_get(cursor, &key, &value, MDB_NEXT);
     }
     mdb_cursor_close(cursor);
-    return rc == 0 || rc == MDB_NOTFOUND ? 0
-                                         : env_error(&metastore->env, rc, "cannot delete metadata");
+    return rc == MDB_NOTFOUND ? 0 : rc;
 }
 
 int
@@ -45,8 +43,12 @@ metastore_finish_deletion(struct metastore *metastore, const uint8_t topic_id[TO
     int rc = env_begin(&metastore->env, true, &txn);
     if (rc < 0)
         return rc;
-    rc = delete_checkpoints(metastore, txn, topic_id);
-    if (rc == 0)
+    struct env_call call = {&metastore->env, txn, TABLE_CHECKPOINTS,
+        .key = {TOPIC_ID_BYTES, (void *)(uintptr_t)topic_id}};
+    rc = env_call(delete_checkpoints, &call);
+    if (rc != 0)
+        rc = env_error(&metastore->env, rc, "cannot delete metadata");
+    else
         rc = env_remove(&metastore->env, txn, TABLE_DELETIONS, &entry);
     return env_end(&metastore->env, txn, rc);
 }

@@ -856,6 +856,8 @@ acquire_batch(void *context, const struct batch_header *batch)
 {
     struct scan *scan = context;
     int64_t end = batch_next_offset(batch);
+    if (batch_is_loss(batch))
+        share_partition_expire(scan->state, end);
     return share_partition_acquire(scan->state, &scan->config, scan->acquisition,
                batch->count > 0 ? batch->base_offset : end, end) == 0 &&
            scan->acquisition->remaining > 0 &&

@@ -275,6 +275,14 @@ share_partition_acquire(struct share_partition *p, const struct share_config *co
     return 0;
 }
 
+void
+share_partition_expire(struct share_partition *p, int64_t end)
+{
+    int64_t finished = p->next - share_partition_unfinished(p);
+    skip_to(p, end);
+    p->expired += p->next - share_partition_unfinished(p) - finished;
+}
+
 static bool
 may_claim(const struct share_partition *p, const struct share_config *config,
     const struct share_claim *claim)

@@ -200,12 +200,15 @@ store_fetched(struct copy *copy, struct fetch_response_topic_partition *fetched)
 {
     struct buf kept = {0};
     bool is_state_log = strcmp(copy->topic->name, OFFSETS_TOPIC) == 0;
-    int rc = backup_filter(fetched, copy->offset, is_state_log, &kept);
+    struct batch_header first;
+    bool has_batch =
+        batch_header_read(fetched->records.data, (size_t)fetched->records.len, &first) == BATCH_OK;
+    int rc = has_batch && batch_is_loss(&first)
+                 ? err_set(BUS_ERR_INVALID_RECORD, "their segment file was deleted or truncated")
+                 : backup_filter(fetched, copy->offset, is_state_log, &kept);
     if (rc == 0 || (rc != -BUS_ERR_NO_MEMORY && kept.length > 0))
         rc = store_batches(copy, kept.data, kept.length);
-    struct batch_header first;
-    if (rc < 0 &&
-        batch_header_read(fetched->records.data, (size_t)fetched->records.len, &first) == BATCH_OK)
+    if (rc < 0 && has_batch)
         copy->resume_offset = batch_next_offset(&first);
     buf_fini(&kept);
     return rc;

@@ -253,6 +253,14 @@ int bus_loan_commit(struct bus_loan *loan, struct bus_delivery *delivery);
 /** Cancels a loan without publishing it. Thread: the one that called bus_loan(). Blocks: no. */
 void bus_loan_abort(struct bus_loan *loan);
 
+/**
+ * For language bindings that map the pages of a loan a second time: a fault in the `size` bytes at
+ * `pages` then fails the commit instead of killing the process. Call it again with NULL before the
+ * loan ends and before unmapping them. Returns 0, LIMIT_REACHED, or CORRUPT_MESSAGE if there has
+ * been a fault. Thread: any, but not during another call for the loan. Blocks: no.
+ */
+int bus_loan_guard(struct bus_loan *loan, void *pages, size_t size);
+
 /* ---- transactions ---------------------------------------------------------------------------- */
 
 /*

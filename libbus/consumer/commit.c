@@ -91,9 +91,9 @@ fill_request(struct offset_commit_request *request, const struct bus_assignment 
 /*
  * Says which log each offset belongs to. The leader epoch lets the next consumer detect truncation
  * (KIP-320). The topic id lets the coordinator reject the offset if the topic was recreated, which
- * can happen at any time before the request arrives.
+ * can happen at any time before the request arrives. Fails like reader_check_intact().
  */
-static void
+static int
 identify_logs(const struct bus_consumer *consumer, const struct offset_commit_request *request,
     const struct bus_assignment *sorted, size_t count)
 {
@@ -110,7 +110,11 @@ identify_logs(const struct bus_consumer *consumer, const struct offset_commit_re
             &request->topics[0].partitions[found - sorted];
         entry->committed_leader_epoch = reader_leader_epoch(reader, found->offset);
         entry->topic_id = reader->topic_id;
+        int rc = reader_check_intact(reader, found->offset);
+        if (rc < 0)
+            return rc;
     }
+    return 0;
 }
 
 /* Sorts `list` and builds the request. Call commit_request_fini() even if this fails. */
@@ -137,7 +141,7 @@ commit_request_init(struct commit_request *commit_req, const struct bus_consumer
     qsort(list, count, sizeof *list, compare_assignments);
     int rc = fill_request(&commit_req->request, list, count, &commit_req->arena);
     if (rc == 0)
-        identify_logs(consumer, &commit_req->request, list, count);
+        rc = identify_logs(consumer, &commit_req->request, list, count);
     return rc;
 }
 

@@ -48,7 +48,7 @@ rewind_check(const struct bus_consumer *consumer)
             "the consumer has lost a partition whose records it had returned");
     for (size_t i = 0; i < consumer->count; i++) {
         const struct partition_reader *reader = consumer->readers[i];
-        if (reader->has_lost_records)
+        if (reader->has_lost_records || reader_intact_end(reader) < reader->position)
             return err_set(BUS_ERR_TRANSACTION_ABORTABLE,
                 "%s-%d has lost records that the consumer had returned", reader->topic,
                 reader->partition);

@@ -25,6 +25,7 @@
 #include "producer/writer_report.h"
 #include "record/batch_header.h"
 #include "record/single.h"
+#include "shm/guard.h"
 
 #include <stdlib.h>
 #include <time.h>
@@ -54,6 +55,7 @@ struct loan {
     size_t capacity;                /* for the value */
     int64_t timestamp_ms;
     struct batch_single single;
+    void *guarded; /* see bus_loan_guard(); or NULL */
 };
 
 static int
@@ -345,6 +347,29 @@ bus_loan_commit(struct bus_loan *loan, struct bus_delivery *delivery)
     result.error = rc;
     if (delivery)
         *delivery = result;
+    return rc;
+}
+
+int
+bus_loan_guard(struct bus_loan *loan, void *pages, size_t size)
+{
+    struct loan *state = loan->owner;
+    if (!state || !state->direct || fork_is_inherited(state->writer->topic->producer->fork_depth))
+        return 0;
+    struct shm_segment *segment =
+        state->writer->attachment.mapping.segments[(uint64_t)state->reservation.seq % SHM_SLOTS];
+    if (state->guarded)
+        guard_remove(state->guarded);
+    state->guarded = NULL;
+    /* Relaxed: the flag publishes no other data. */
+    if (atomic_load_explicit(&segment->corrupt, memory_order_relaxed))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "a page of the loan is missing: the file was "
+                                                "truncated, or the disk is full or has failed");
+    int rc = pages ? guard_add(pages, size, &segment->corrupt) : 0;
+    if (pages && rc == 0) {
+        guard_exclude_from_fork(pages);
+        state->guarded = pages;
+    }
     return rc;
 }
 

@@ -60,7 +60,7 @@ handle_failure(struct partition_reader *reader, const struct reader_context *con
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
         return reader_handle_out_of_range(reader, context);
     if (rc == CURSOR_FENCED || rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER ||
-        rc == -BUS_ERR_UNKNOWN_TOPIC_ID)
+        rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_PARTITION_OFFLINE)
         return reader_reattach(reader, context, true);
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? rc : reader_fail(reader, rc);
 }
@@ -86,6 +86,8 @@ filter_batch(struct partition_reader *reader, const struct reader_context *conte
         return reader_reject_batch(reader, next, err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch"));
     reader->has_progressed |= rc == LOOKAHEAD_SKIP || reader->lookahead.cursor.offset > ahead;
     reader->iter_state = ITER_BETWEEN_BATCHES;
+    if (batch_is_loss(header) && next > reader->position)
+        return reader_skip_loss(reader, context, next);
     if (rc == LOOKAHEAD_SKIP) {
         if (header->leader_epoch > reader->epoch)
             reader->epoch = header->leader_epoch;
@@ -248,7 +250,8 @@ decode_records(const struct partition_reader *reader, struct batch_iter *iter,
  * if the batch is exhausted) or a negative error.
  */
 static int
-take_records(struct partition_reader *reader, struct bus_record *records, int max, uint64_t *bytes)
+take_records(struct partition_reader *reader, const struct reader_context *context,
+    struct bus_record *records, int max, uint64_t *bytes)
 {
     struct batch_iter *it = &reader->iter;
     struct record first;
@@ -256,16 +259,19 @@ take_records(struct partition_reader *reader, struct bus_record *records, int ma
     /* Offsets increase, so only the first records can precede the position. */
     while ((rc = batch_iter_next(it, &first)) > 0 && first.offset < reader->position)
         continue;
-    if (rc < 0)
-        return reader_reject_batch(reader, reader->batch_next, rc);
     int taken = rc;
     if (taken > 0) {
         reader_export_record(reader, &first, records);
         *bytes = (uint64_t)records->key_size + records->value_size;
         taken += decode_records(
             reader, it, records + 1, it->remaining < max - 1 ? it->remaining : max - 1, bytes);
-        reader_move(reader, records[taken - 1].offset + 1);
     }
+    if (__builtin_expect(reader_has_fault(reader), 0))
+        return reader_handle_decode_fault(reader, context);
+    if (rc < 0)
+        return reader_reject_batch(reader, reader->batch_next, rc);
+    if (taken > 0)
+        reader_move(reader, records[taken - 1].offset + 1);
     if (taken < max && (it->remaining > 0 || it->at != it->end)) {
         reader->iter_state = ITER_CORRUPT; /* return the valid records first */
         return taken;
@@ -510,6 +516,9 @@ read_one_batch(struct partition_reader *reader, struct reader_context *context,
 {
     if (__builtin_expect(reader->deletion_reported, 0))
         return 0;
+    if (__builtin_expect(reader_has_fault(reader), 0) &&
+        reader_intact_end(reader) < reader->position)
+        return reader_handle_fault(reader);
     for (;;) {
         if (reader->iter_state == ITER_CORRUPT)
             return reader_reject_batch(reader, reader->batch_next,
@@ -524,7 +533,7 @@ read_one_batch(struct partition_reader *reader, struct reader_context *context,
                 continue;
         }
         uint64_t bytes = 0;
-        int taken = take_records(reader, records, max, &bytes);
+        int taken = take_records(reader, context, records, max, &bytes);
         if (taken != 0)
             return taken < 0 ? taken : reader_finish_read(reader, context, records, taken, bytes);
     }
@@ -591,6 +600,8 @@ reader_read_latest(struct partition_reader *reader, struct reader_context *conte
     (void)max;
     if (reader->deletion_reported)
         return 0;
+    if (reader_has_fault(reader) && reader_intact_end(reader) < reader->position)
+        return reader_handle_fault(reader);
     int rc = skip_superseded(reader, context);
     while (rc > 0 &&
            (reader->iter_state == ITER_BETWEEN_BATCHES || reader->iter_state == ITER_UNDECIDED)) {

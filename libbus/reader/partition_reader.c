@@ -11,9 +11,11 @@
 #include "reader/fetcher.h"
 #include "reader/held_buffer.h"
 #include "shm/flush.h"
+#include "shm/guard.h"
 
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 enum { RETRY_MS = 20 }; /* backoff for a reader that needs busd */
 
@@ -116,6 +118,43 @@ reader_leader_epoch(const struct partition_reader *reader, int64_t offset)
     if (uses_page_epoch(reader))
         return reader_page_epoch(reader);
     return offset <= reader->position ? reader->epoch : -1;
+}
+
+/* The position of the fault identifies the batch, so a poll has nothing to remember for this. */
+int64_t
+reader_intact_end(const struct partition_reader *reader)
+{
+    const struct shm_segment *segment = reader->cursor.segment;
+    /* The application has no pointer past the cursor. */
+    if (!reader_has_fault(reader) ||
+        guard_fault_position(segment->bytes) >= reader->cursor.position)
+        return INT64_MAX;
+    size_t end = guard_fault_position(segment->bytes);
+    end -= end % (size_t)sysconf(_SC_PAGESIZE);
+    /* A truncated file can end before that page, so the headers alone are no proof. */
+    int64_t offset = reader->cursor.seek_offset;
+    struct batch_header header;
+    for (size_t at = 0; batch_header_read(segment->bytes + at, end - at, &header) == BATCH_OK;
+         at += batch_bytes(&header)) {
+        if (batch_next_offset(&header) <= offset)
+            continue;
+        if (!batch_crc_ok(segment->bytes + at, batch_bytes(&header)))
+            break;
+        offset = batch_next_offset(&header);
+    }
+    return offset;
+}
+
+int
+reader_check_intact(const struct partition_reader *reader, int64_t offset)
+{
+    int64_t end = reader_intact_end(reader);
+    if (offset <= end)
+        return 0;
+    return err_set(BUS_ERR_CORRUPT_MESSAGE,
+        "%s-%d: the records from offset %lld on may have been read as zeros, because their file "
+        "was truncated or the disk failed: discard them, and poll again",
+        reader->topic, reader->partition, (long long)end);
 }
 
 bool
@@ -242,7 +281,7 @@ reader_release_deleted(struct partition_reader *reader, bool has_live_records)
     attachment_release_deleted(&reader->attachment);
     if (ahead->segment && attachment_segment_is_deleted(&reader->attachment, ahead->segment))
         cursor_seek(ahead, ahead->offset);
-    if (has_live_records || !segment ||
+    if (has_live_records || !segment || reader_has_fault(reader) ||
         !attachment_segment_is_deleted(&reader->attachment, segment))
         return;
     /* Not reader_set_position(): this may be the watcher thread, and the application's thread reads

@@ -197,6 +197,21 @@ bool reader_has_waited(struct partition_reader *reader);
  */
 void reader_release_deleted(struct partition_reader *reader, bool has_live_records);
 
+/** Returns true if a page of the reader's segment could not be read, and now shows zeros. */
+static inline bool
+reader_has_fault(const struct partition_reader *reader)
+{
+    const struct shm_segment *segment = reader->cursor.segment;
+    /* Relaxed: pairs with the SIGBUS handler, which ran on the thread that read the page. */
+    return segment && atomic_load_explicit(&segment->corrupt, memory_order_relaxed);
+}
+
+/** Returns the first offset whose record the application may have read as zeros, or INT64_MAX. */
+int64_t reader_intact_end(const struct partition_reader *reader);
+
+/** Returns 0 if the records below `offset` may be committed, or else CORRUPT_MESSAGE. */
+int reader_check_intact(const struct partition_reader *reader, int64_t offset);
+
 /** Returns the leader epoch to commit with `offset`, or -1 if it is unknown. */
 int32_t reader_leader_epoch(const struct partition_reader *reader, int64_t offset);
 

@@ -85,10 +85,11 @@ try_next_generation(struct partition_reader *reader, const struct reader_context
 }
 
 /*
- * busd verifies the batch that it looks up, and so learns of the corruption. Returns true if it
- * finds a valid batch, as after it has rewritten a marker. Preserves the error text.
+ * busd verifies the batch that it looks up, and so learns of the corruption. Returns 0 if it
+ * finds a valid batch, as after it has rewritten a marker, or else its error. Preserves the error
+ * text.
  */
-static bool
+static int
 report_corruption(struct partition_reader *reader, int64_t offset)
 {
     const struct shm_source *source = &reader->attachment.mapping.source;
@@ -96,12 +97,12 @@ report_corruption(struct partition_reader *reader, int64_t offset)
     uint32_t position;
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
-    bool is_valid = source->open(source->context, -1, offset, &segment, &position) == 0;
-    if (is_valid)
+    int rc = source->open(source->context, -1, offset, &segment, &position);
+    if (rc == 0)
         shm_segment_unref(&segment);
     reader->reported_end = (uint64_t)offset + 1;
     err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", text);
-    return is_valid;
+    return rc;
 }
 
 /* Continues at the leader, while busd repairs the local replica. Returns 1. */
@@ -125,10 +126,56 @@ reader_handle_corruption(struct partition_reader *reader, const struct reader_co
         return 1;
     bool may_report =
         reader->source == SOURCE_LOCAL && reader->reported_end != (uint64_t)reader->position + 1;
-    if (!may_report || !report_corruption(reader, reader->position))
+    int rc = may_report ? report_corruption(reader, reader->position) : -BUS_ERR_CORRUPT_MESSAGE;
+    /* busd is recording a loss, or replacing the control page. */
+    bool is_pending = rc == -BUS_ERR_LEADER_NOT_AVAILABLE ||
+                      rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER ||
+                      (rc == -BUS_ERR_PARTITION_OFFLINE && !reader_has_waited(reader));
+    if (is_pending) {
+        reader->reported_end = 0;
+        return reader_back_off(reader);
+    }
+    if (rc < 0 && rc != -BUS_ERR_OFFSET_OUT_OF_RANGE)
         return reader_return_error(reader, -BUS_ERR_CORRUPT_MESSAGE);
     reader_set_position(reader, reader->position);
     return 1;
+}
+
+int
+reader_skip_loss(
+    struct partition_reader *reader, const struct reader_context *context, int64_t end_offset)
+{
+    int64_t from = reader->position;
+    if (context->settings->auto_offset_reset == SETTING_RESET_NONE) {
+        reader_set_position(reader, from);
+        return reader_return_error(
+            reader, err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
+                        "offsets %lld to %lld are missing from the log: seek to %lld to continue",
+                        (long long)from, (long long)end_offset - 1, (long long)end_offset));
+    }
+    reader_move(reader, end_offset);
+    reader_record_reset(reader, from);
+    return 1;
+}
+
+int
+reader_handle_fault(struct partition_reader *reader)
+{
+    int64_t offset = reader_intact_end(reader);
+    int rc = reader_check_intact(reader, reader->position);
+    reader->has_lost_records = true;
+    reader_set_position(reader, offset);
+    return rc;
+}
+
+int
+reader_handle_decode_fault(struct partition_reader *reader, const struct reader_context *context)
+{
+    reader_set_position(reader, reader->position);
+    err_set(BUS_ERR_CORRUPT_MESSAGE, "cannot read offset %lld: a page of the file is missing",
+        (long long)reader->position);
+    int rc = reader_handle_corruption(reader, context);
+    return rc < 0 ? rc : 0;
 }
 
 /* Returns true if the reader must query busd before it knows that the topic is still the same. */
@@ -150,7 +197,7 @@ int
 reader_refresh(struct partition_reader *reader, const struct reader_context *context)
 {
     if (!is_stale(reader) || reader->deleted || reader->lacks_position ||
-        clock_mono_ns() < reader->next_refresh_ns)
+        reader_has_fault(reader) || clock_mono_ns() < reader->next_refresh_ns)
         return 0;
     int rc = reader->source == SOURCE_LEADER
                  ? reader_update_route(reader, reader_deadline_ns())

@@ -44,4 +44,18 @@ int reader_refresh(struct partition_reader *reader, const struct reader_context 
 /** Returns true if busd is up and is known to have the same topic that the reader opened. */
 bool reader_is_current(const struct partition_reader *reader);
 
+/**
+ * Skips a loss batch that ends at `end_offset`, and reports that like a reset. Returns 1, or
+ * OFFSET_OUT_OF_RANGE with auto.offset.reset=none.
+ */
+int reader_skip_loss(
+    struct partition_reader *reader, const struct reader_context *context, int64_t end_offset);
+
+/** Goes back to reader_intact_end(), which is below the position. Returns CORRUPT_MESSAGE. */
+int reader_handle_fault(struct partition_reader *reader);
+
+/** Discards a batch whose mapping failed while it was decoded. Returns 0 or CORRUPT_MESSAGE. */
+int reader_handle_decode_fault(
+    struct partition_reader *reader, const struct reader_context *context);
+
 #endif

@@ -81,7 +81,8 @@ reader_update_route(struct partition_reader *reader, int64_t deadline_ns)
     int64_t index = local_broker_metadata_index(bus);
     if (rc == 0)
         rc = router_find_leader(bus, reader->topic, reader->partition, false, deadline_ns, &route);
-    if (rc == 0)
+    /* The route on a single broker has no id, but Fetch rejects an old one. */
+    if (rc == 0 && router_is_routed(bus, reader->topic))
         rc = check_topic_id(reader, &route.topic_id);
     if (rc < 0)
         return rc;
@@ -105,7 +106,7 @@ reader_detect_deletions(struct partition_reader *const *readers, size_t count, i
         struct partition_route route;
         int rc = router_find_leader(
             reader->attachment.bus, reader->topic, reader->partition, false, deadline_ns, &route);
-        if (rc == 0)
+        if (rc == 0 && router_is_routed(reader->attachment.bus, reader->topic))
             rc = check_topic_id(reader, &route.topic_id);
         reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
     }

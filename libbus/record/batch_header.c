@@ -128,6 +128,14 @@ batch_write_placeholder(void *p, int64_t offset, int32_t count, int32_t leader_e
 }
 
 void
+batch_write_loss(void *p, int64_t offset, int32_t count, int32_t leader_epoch)
+{
+    batch_write_placeholder(p, offset, count, leader_epoch);
+    bytes_put_i64((uint8_t *)p + BATCH_AT_BASE_TIMESTAMP, BATCH_LOSS_TIMESTAMP);
+    batch_seal(p, BATCH_HEADER_BYTES);
+}
+
+void
 batch_patch(void *p, int64_t base_offset, int32_t leader_epoch)
 {
     uint8_t *at = p;

@@ -124,6 +124,19 @@ batch_is_placeholder(const struct batch_header *h)
     return h->count == 0 && h->producer_id < 0 && h->max_timestamp < 0;
 }
 
+enum { BATCH_LOSS_TIMESTAMP = -2 }; /* the base timestamp of a loss batch */
+
+/** Writes a loss batch: a placeholder for records whose file was deleted or truncated. */
+void batch_write_loss(void *p, int64_t offset, int32_t count, int32_t leader_epoch);
+
+/** Returns true for a loss batch, which readers report. It may stand for transaction markers too.
+ */
+static inline bool
+batch_is_loss(const struct batch_header *h)
+{
+    return batch_is_placeholder(h) && h->base_timestamp == BATCH_LOSS_TIMESTAMP;
+}
+
 /** Sets the fields that the log assigns and the CRC does not cover. `p` need not be aligned. */
 void batch_patch(void *p, int64_t base_offset, int32_t leader_epoch);
 

@@ -13,6 +13,7 @@
 #include <stdint.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <unistd.h>
 
 /*
  * A region is in use while `start` is nonzero. Writers hold the mutex. The handler runs on the
@@ -22,8 +23,9 @@ struct region {
     _Atomic uintptr_t start;
     _Atomic size_t bytes;
     _Atomic bool *_Atomic corrupt;
-    bool parent_only;    /* see guard_exclude_from_fork(); the handler does not read it */
-    long fork_users;     /* see guard_keep_in_fork(); the handler does not read it */
+    _Atomic size_t fault_position; /* see guard_fault_position() */
+    bool parent_only;              /* see guard_exclude_from_fork(); the handler does not read it */
+    long fork_users;               /* see guard_keep_in_fork(); the handler does not read it */
     struct region *next; /* in its bucket or in the free list; the handler does not read it */
 };
 
@@ -49,6 +51,7 @@ static int regions_used;                         /* the regions after these have
 static struct sigaction previous;
 static atomic_flag previous_has_run = ATOMIC_FLAG_INIT;
 static bool installed;
+static size_t page_bytes;
 
 /*
  * Copies a region. Returns false if it is free or is reused during the read. Acquire: pairs with
@@ -108,16 +111,24 @@ on_sigbus(int number, siginfo_t *info, void *context)
     int saved_errno = errno;
     struct mapping mapping;
     /* si_addr is meaningless in a signal that a process sent, because the sender controls it. */
-    if (info->si_code <= 0 || !region_at((uintptr_t)info->si_addr, &mapping)) {
+    struct region *region =
+        info->si_code > 0 ? region_at((uintptr_t)info->si_addr, &mapping) : NULL;
+    if (!region) {
         forward_signal(number, info, context);
         errno = saved_errno;
         return;
     }
+    size_t position = (uintptr_t)info->si_addr - mapping.start, lowest = SIZE_MAX;
+    /* Relaxed: the position publishes no other data. */
+    while (position < lowest && !atomic_compare_exchange_weak_explicit(&region->fault_position,
+                                    &lowest, position, memory_order_relaxed, memory_order_relaxed))
+        continue;
+    size_t kept = position - position % page_bytes;
     /* Relaxed: all threads read zeros, whether or not they see the flag yet. */
     atomic_store_explicit(mapping.corrupt, true, memory_order_relaxed);
     /* The address came from a pointer to this mapping, so the cast is safe. */
-    void *zeros = mmap_unlocked((void *)mapping.start, mapping.bytes, PROT_READ | PROT_WRITE,
-        MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1);
+    void *zeros = mmap_unlocked((void *)(mapping.start + kept), mapping.bytes - kept,
+        PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1);
     if (zeros == MAP_FAILED)
         signal(number, SIG_DFL);
     /* Another thread may have restored the mapping and cleared the flag in between. */
@@ -190,6 +201,7 @@ register_fork_handlers(void)
 static void
 install_handler(void)
 {
+    page_bytes = (size_t)sysconf(_SC_PAGESIZE);
     sigaction(SIGBUS, NULL, &previous);
     bool has_handler = previous.sa_handler != SIG_DFL && previous.sa_handler != SIG_IGN;
     int flags = (SA_NODEFER | SA_RESTART) & (has_handler ? previous.sa_flags : ~0);
@@ -236,6 +248,7 @@ guard_add(void *start, size_t bytes, _Atomic bool *corrupt)
         *bucket = region;
         region->parent_only = false;
         region->fork_users = 0;
+        atomic_store_explicit(&region->fault_position, SIZE_MAX, memory_order_relaxed);
         /* Release, all three: pairs with region_read(). */
         atomic_store_explicit(&region->bytes, bytes, memory_order_release);
         atomic_store_explicit(&region->corrupt, corrupt, memory_order_release);
@@ -246,6 +259,17 @@ guard_add(void *start, size_t bytes, _Atomic bool *corrupt)
         return err_set(BUS_ERR_LIMIT_REACHED, "too many shared mappings in one process: use fewer "
                                               "partitions, or raise vm.max_map_count");
     return 0;
+}
+
+size_t
+guard_fault_position(const void *start)
+{
+    pthread_mutex_lock(&mutex);
+    struct region *region = *find_link(start);
+    size_t position =
+        region ? atomic_load_explicit(&region->fault_position, memory_order_relaxed) : SIZE_MAX;
+    pthread_mutex_unlock(&mutex);
+    return position;
 }
 
 void

@@ -3,8 +3,8 @@
  *
  * Any process that can write a file can also truncate it. Touching the lost pages then raises
  * SIGBUS in every process that maps the file, as does a disk read error. The guard's handler
- * replaces the whole mapping with zero pages and sets the owner's flag, so the reader finds no
- * valid batch and reports corruption. Any other SIGBUS is forwarded to the previous handler.
+ * replaces the mapping with zeros from that page on, and sets the owner's flag, so the reader finds
+ * no valid batch and reports corruption. Any other SIGBUS is forwarded to the previous handler.
  *
  * If a thread faults while it blocks SIGBUS, the kernel kills the process without running the
  * handler. Threads that block all signals must therefore leave SIGBUS unblocked.
@@ -23,6 +23,9 @@ enum { GUARD_REGIONS_MAX = 1 << 20 };
  * Thread: any.
  */
 int guard_add(void *start, size_t bytes, _Atomic bool *corrupt);
+
+/** Returns the lowest position in a mapping whose access has failed, or SIZE_MAX. Thread: any. */
+size_t guard_fault_position(const void *start);
 
 /**
  * Keeps a registered mapping out of forked children, where it would prevent a deleted file from

@@ -311,7 +311,8 @@ int
 shm_partition_segment(struct shm_partition *mapping, int64_t seq, struct shm_segment **segment)
 {
     struct shm_segment *cached = mapping->segments[(uint64_t)seq % SHM_SLOTS];
-    if (cached && cached->seq == seq) {
+    /* A reader maps a file again after a fault, since its page may be readable now. */
+    if (cached && cached->seq == seq && (cached->writable || !cached->corrupt)) {
         *segment = cached;
         return 0;
     }

@@ -23,7 +23,8 @@ attach(struct partition_reader *reader, const struct worker_partition *partition
     struct attachment *attachment = &reader->attachment;
     uint32_t generation = (uint32_t)partition->unread.location.generation;
     if (attachment->mapped && attachment->generation == generation &&
-        !attachment_is_stale(attachment) && !attachment_is_fenced(attachment))
+        !attachment_is_stale(attachment) && !attachment_is_fenced(attachment) &&
+        !reader_has_fault(reader))
         return 0;
     reader->iter_state = ITER_BETWEEN_BATCHES;
     cursor_fini(&reader->cursor);
@@ -224,6 +225,8 @@ read_record(struct read *read)
     struct batch_iter iter = reader->iter;
     struct record record;
     int rc = batch_iter_next(&iter, &record);
+    if (reader_has_fault(reader))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "a page of the file is missing");
     if (rc < 0)
         return rc;
     int64_t offset = rc > 0 ? record.offset : reader->batch_next;

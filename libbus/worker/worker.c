@@ -348,6 +348,17 @@ worker_lock_ms(struct worker *worker, const struct bus_record *record)
     return left_ns > 0 ? (int)max_i64(left_ns / NS_PER_MS, 1) : fail_not_locked(record->offset);
 }
 
+/* Sets `ack`, but releases a job that the application may have read as zeros, and then fails. */
+static int
+ack_if_intact(struct worker_context *context, struct worker_partition *partition, struct job *job,
+    struct job_ack ack, int64_t now_ns)
+{
+    int rc = partition->reader ? reader_check_intact(partition->reader, job->first + 1) : 0;
+    jobs_set_ack(
+        &partition->jobs, job, rc < 0 ? (struct job_ack){.type = SHARE_ACK_RELEASE} : ack, now_ns);
+    return rc < 0 ? saved_error_set(&context->commit_error, rc) : 0;
+}
+
 static int
 set_ack(struct worker_context *context, const struct bus_record *record, struct job_ack ack)
 {
@@ -361,8 +372,7 @@ set_ack(struct worker_context *context, const struct bus_record *record, struct 
         job->limit_ns = now_ns + context->readers->settings->max_job_duration_ms * NS_PER_MS;
     if (partition->jobs.ack_count == 0)
         worker_wake_thread(context);
-    jobs_set_ack(&partition->jobs, job, ack, now_ns);
-    return 0;
+    return ack_if_intact(context, partition, job, ack, now_ns);
 }
 
 int
@@ -381,7 +391,8 @@ accept_jobs(struct worker_context *context, struct worker_partition *partition, 
     for (size_t i = 0; i < jobs->count; i++) {
         struct job *job = &jobs->items[i];
         if (job_is_running(job) && now_ns < job->lock_end_ns)
-            jobs_set_ack(jobs, job, (struct job_ack){.type = SHARE_ACK_ACCEPT}, now_ns);
+            (void)ack_if_intact(
+                context, partition, job, (struct job_ack){.type = SHARE_ACK_ACCEPT}, now_ns);
         else if (job_is_running(job))
             saved_error_set(&context->commit_error, fail_not_locked(job->first));
     }

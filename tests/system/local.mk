@@ -79,6 +79,7 @@ SYSTEM_TESTS = \
 	tests/system/fault/kill_daemon.py \
 	tests/system/fault/kill_steps.py \
 	tests/system/fault/lost_markers.py \
+	tests/system/fault/missing_files.py \
 	tests/system/fault/offsets_crash.py \
 	tests/system/fault/power_loss.py \
 	tests/system/fault/queue_faults.py \

@@ -286,7 +286,9 @@ end_loan(struct loan *self, bool commits, size_t size)
     self->producer->loan = NULL;
     self->value = NULL;
     if (value && value->spare) {
-        return_page_tables(value);
+        /* After a fault, the pages are no longer those of the log. */
+        if (bus_loan_guard(&self->task->loan, NULL, 0) == 0)
+            return_page_tables(value);
         loan_value_detach(value);
     } else if (value) {
         if (commits)
@@ -327,6 +329,14 @@ check_reply(const struct loan *self)
 }
 
 static bool
+guard_value(struct loan *self)
+{
+    const struct loan_value *value = self->value;
+    int rc = value->spare ? bus_loan_guard(&self->task->loan, value->pages, value->mapped_size) : 0;
+    return rc == 0 || error_raise(rc, bus_error());
+}
+
+static bool
 begin_loan(struct loan *self, PyObject *name)
 {
     struct producer *producer = self->task->producer = self->producer;
@@ -343,7 +353,7 @@ begin_loan(struct loan *self, PyObject *name)
     producer->loan = self;
     producer->borrower = pthread_self();
     return await_reply(self) && check_open(self) && check_reply(self) &&
-           (self->value = loan_value_new(&self->task->loan));
+           (self->value = loan_value_new(&self->task->loan)) && guard_value(self);
 }
 
 PyObject *

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests zero-copy values and loans, and that no use of them shows or changes the wrong bytes."""
 
+import contextlib
 import ctypes
 import gc
 import itertools
@@ -335,3 +336,85 @@ class LoanTest(BusTest):
         for view in views:
             self.assertRaises(TypeError, type(view.obj))
             self.assertRaises(TypeError, object.__new__, type(view.obj))
+
+
+class MissingFileTest(BusTest):
+    def segments(self):
+        return sorted(self.bus.partition_dir(self.topic).glob("0*.log"))
+
+    @contextlib.contextmanager
+    def reports_skip(self, consumer):
+        with self.assertLogs("shmbus", "WARNING") as logs:
+            yield
+            self.assertIsNone(consumer.poll(0))  # a poll logs the warnings of the previous one
+        self.assertIn("skipped offsets", str(logs.output))
+
+    def wait_for_recovery(self):
+        self.bus.busd.wait_for_line(f"{self.topic}-0: recovered")
+
+    def test_a_fault_in_a_loan_fails_the_commit(self):
+        for size in (50000, 500000):
+            self.topic = self.create_topic()
+            producer = self.producer()
+            with self.assertRaises(shmbus.Error), producer.loan(self.topic, size) as loan:
+                os.truncate(self.segments()[0], 0)
+                loan.value[:] = b"x" * size
+            self.wait_for_recovery()
+            producer.send(self.topic, b"next")
+            self.assertEqual(self.values(), [b"next"])
+
+    def read_with_fault(self, consumer):
+        """Returns a message whose value has been read as zeros."""
+        self.fill(b"x" * 200000)
+        message = consumer.poll(TIMEOUT)
+        os.truncate(self.segments()[0], 0)
+        self.assertEqual(bytes(message.value()), bytes(200000))
+        return message
+
+    def test_a_record_from_a_failed_mapping_is_not_committed(self):
+        settings = {"group.id": self.topic, "enable.auto.commit": False}
+        consumer = self.reader(settings, zero_copy=True)
+        self.read_with_fault(consumer)
+        with self.raises("CORRUPT_MESSAGE", "offset 0 on"):
+            consumer.commit(asynchronous=False)
+        with self.raises("CORRUPT_MESSAGE", "offset 0 on"):
+            consumer.poll(TIMEOUT)
+        self.wait_for_recovery()
+        self.fill(b"next")
+        with self.reports_skip(consumer):
+            self.assertEqual(consumer.poll(TIMEOUT).offset(), 1)
+
+    def test_a_job_from_a_failed_mapping_is_not_accepted(self):
+        queue = shmbus.Queue(self.topic, config=self.config(), zero_copy=True)
+        self.addCleanup(queue.close)
+        job = self.read_with_fault(queue)
+        with self.raises("CORRUPT_MESSAGE", "zeros"):
+            job.accept()
+        with self.raises("CORRUPT_MESSAGE", "zeros"):
+            queue.commit()
+
+    def test_a_consumer_in_a_truncated_segment_continues(self):
+        producer = self.producer()
+        for value in numbered(15, 100000):
+            producer.send(self.topic, value)
+        consumer = self.reader()
+        self.read(consumer, 1)
+        os.truncate(self.segments()[0], 350000)
+        with self.reports_skip(consumer):
+            offsets = [message.offset() for message in self.read(consumer, 7)]
+        self.assertEqual(offsets, [1, 2, *range(10, 15)])
+
+    def test_records_stay_aborted_without_their_marker(self):
+        writer = self.producer({"acks": "all", "transactional.id": self.topic})
+        with self.assertRaises(KeyError), writer.transaction():
+            for _ in range(2):
+                writer.send(self.topic, b"a" * 600000)
+            raise KeyError
+        with writer.transaction():
+            writer.send(self.topic, b"c" * 600000)
+        harness.until(lambda: len(self.segments()) == 3, "the names of the segments")
+        self.segments()[1].unlink()
+        consumer = self.reader({"isolation.level": "read_committed"})
+        with self.reports_skip(consumer):
+            message = consumer.poll(TIMEOUT)
+        self.assertEqual(message.value()[:1], b"c")

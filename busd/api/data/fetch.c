@@ -89,13 +89,14 @@ check_codecs(const struct log_slice *slice)
 /**
  * Reads a slice, skipping batches that compaction has emptied, even across segments, as long as
  * data follows. Some clients (kafkajs) do not advance past a response without records and would
- * repeat the request forever.
+ * repeat the request forever. libbus `reports_loss`, and so needs the loss batches.
  */
 static int
-read_slice(struct log *log, struct log_read_options *options, struct log_slice *slice)
+read_slice(
+    struct log *log, bool reports_loss, struct log_read_options *options, struct log_slice *slice)
 {
     int rc = log_read(log, options, slice);
-    while (slice->bytes > 0 && !slice->has_records) {
+    while (slice->bytes > 0 && !slice->has_records && !(reports_loss && slice->is_loss)) {
         struct log_slice next;
         options->offset = slice->next_offset;
         if (log_read(log, options, &next) < 0 || next.bytes == 0)
@@ -133,7 +134,7 @@ read_records(struct api_request *r, const struct cached_log *log,
         .on_aborted = f->isolation == LOG_READ_STABLE ? add_aborted : NULL,
         .context = &f->aborted,
     };
-    int rc = read_slice(log->log, &options, slice);
+    int rc = read_slice(log->log, r->session->listener_kind == API_LISTENER_UNIX, &options, slice);
     /* Clients retry after this error, but pass CORRUPT_MESSAGE on to the application. */
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && replica_expects_repair(log, requested->fetch_offset))
         rc = err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "the batch is being repaired");
@@ -144,7 +145,8 @@ read_records(struct api_request *r, const struct cached_log *log,
         return rc;
     }
     f->more = f->more || slice->has_more;
-    if (slice->has_records) /* empty batches do not count towards min_bytes */
+    /* Empty batches do not count towards min_bytes, unless they hold up the records after them. */
+    if (slice->has_records || (slice->is_loss && slice->has_more))
         f->bytes += slice->bytes;
     f->left -= slice->bytes < f->left ? slice->bytes : f->left;
     /* Each slice keeps a file open until it is sent, so end the response as if it were full. */

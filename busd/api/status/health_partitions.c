@@ -17,7 +17,7 @@ struct findings {
     struct subjects offline, below_min_isr, under_replicated;
     struct subjects undecided;
     struct subjects unresolved;
-    struct subjects failed, corrupt, unmaintained, uncompacted;
+    struct subjects failed, corrupt, missing, unmaintained, uncompacted;
 };
 
 static void
@@ -42,6 +42,10 @@ survey_log(struct survey *s, struct findings *found, const struct topic_image *t
 {
     struct log_faults faults;
     log_faults(log->log, &faults);
+    if (faults.missing_ranges > 0)
+        subjects_add(&found->missing, "%s-%d on broker %d (offsets %" PRId64 " to %" PRId64 "%s)",
+            topic->name, log->partition, s->image->local_node, faults.missing_offset,
+            faults.missing_end_offset - 1, faults.missing_ranges > 1 ? ", and earlier ones" : "");
     bool in_memory = settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY;
     struct subjects *subjects = faults.is_offline          ? &found->failed
                                 : faults.lacks_space       ? &s->blocked[in_memory]
@@ -122,6 +126,12 @@ health_check_partitions(struct survey *s)
             "check this broker's disk. If it waits for a broker that is down, start that, or give "
             "up its records with '" BUSCTL
             " cluster drain ID --force'. If no replica has them, consumers must seek past them"));
+    survey_add_subjects(s, &found.missing,
+        "partitions that have lost records because segment files were deleted or truncated",
+        health_warning("missing_records",
+            "consumers skip these offsets. Stop the program that changes the data directory, and "
+            "use retention to free space. The warning ends when retention or '" BUSCTL
+            " topic delete-records' has passed the range"));
     survey_add_subjects(s, &found.unresolved,
         "transactions whose marker may be corrupt and whose status is unknown, so that "
         "read_committed consumers and new replicas stop",

@@ -276,6 +276,8 @@ fits_in_group(const struct cleaner_job *job, int64_t bytes, size_t at)
     const struct cleaner_source *source = &job->sources[at];
     if (at == job->group.first)
         return true;
+    if (source->is_loss || job->sources[job->group.first].is_loss)
+        return false;
     return !source->skipped && source->base_offset < job->map_end_offset &&
            bytes + source->bytes <= job->segment_bytes &&
            bytes + source->bytes <= job->group.free_bytes &&

@@ -40,6 +40,7 @@ struct cleaner_source {
     int64_t base_offset, next_offset;
     int64_t bytes;
     bool skipped; /* corrupt or unreadable, so kept as it is */
+    bool is_loss; /* a loss segment, which must remain a file of its own */
 };
 
 /** The new segment that is being written from sources [first, end). */

@@ -30,6 +30,7 @@ struct segment_stats {
     int64_t bytes;
     /* On the age clock, when its first and its last record had arrived; INT64_MAX if unknown. */
     int64_t first_arrival_ms, last_arrival_ms;
+    bool is_loss; /* it has only a loss batch */
 };
 
 /** Statistics of a partition. */

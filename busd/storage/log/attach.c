@@ -6,6 +6,7 @@
 #include "storage/log/append.h"
 #include "storage/log/generation.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/missing.h"
 #include "storage/log/offset_lookup.h"
 #include "storage/log/preallocate.h"
 #include "storage/log/segments.h"
@@ -121,8 +122,12 @@ open_segment(
         rc = err_no_memory();
     if (rc == 0) {
         out->fd = open(path, (out->writable ? O_RDWR : O_RDONLY) | O_CLOEXEC);
-        rc = out->fd < 0 ? err_sys(errno, "cannot open %s", path)
-                         : check_file_size(log, segment, out->fd);
+        if (out->fd >= 0)
+            rc = check_file_size(log, segment, out->fd);
+        else if (errno == ENOENT && segment->next_offset < 0)
+            rc = log_mark_corrupt(log, "a segment file was deleted");
+        else
+            rc = err_sys(errno, "cannot open %s", path);
     }
     if (rc == 0)
         segment_pin(segment, out->fd);
@@ -246,7 +251,9 @@ open_segment_locked(
     if (rc == 0)
         rc = open_segment(log, found, query->access, segment);
     segment->position = position;
-    return rc;
+    if (rc < 0)
+        (void)segment_check_file(log, found);
+    return log_defer_read(log, found, rc);
 }
 
 int

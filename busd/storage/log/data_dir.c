@@ -16,10 +16,14 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/fs.h>
+#include <linux/magic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/ioctl.h>
 #include <sys/random.h>
+#include <sys/vfs.h>
 #include <unistd.h>
 
 enum { FORMAT_TEXT_BYTES = 256 };
@@ -171,11 +175,29 @@ open_shm_dir(struct log_manager *manager)
     return manager->memory_deleted_dir ? 0 : err_no_memory();
 }
 
+/*
+ * Has Btrfs overwrite the files that are created under `dir` in place. Otherwise every write needs
+ * a new block, and preallocation guarantees nothing.
+ */
+static void
+disable_copy_on_write(const char *dir)
+{
+    int flags, fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (fd < 0)
+        return;
+    struct statfs disk;
+    if (fstatfs(fd, &disk) == 0 && (uint32_t)disk.f_type == BTRFS_SUPER_MAGIC &&
+        ioctl(fd, FS_IOC_GETFLAGS, &flags) == 0 && !(flags & FS_NOCOW_FL))
+        (void)ioctl(fd, FS_IOC_SETFLAGS, &(int){flags | FS_NOCOW_FL});
+    close(fd);
+}
+
 static int
 open_data_dir(struct log_manager *manager)
 {
     /* The parent of an existing one cannot always be flushed; see create_format(). */
     int rc = access(manager->data_dir, X_OK) == 0 ? 0 : files_make_dir(manager->data_dir);
+    disable_copy_on_write(manager->data_dir);
     if (rc == 0)
         rc = lock_data_dir(manager);
     if (rc == 0)

@@ -10,6 +10,7 @@
 #include "shm/append.h"
 #include "shm/guard.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/missing.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 
@@ -221,7 +222,7 @@ fill_options(
         .max_message_bytes = log->options.max_message_bytes,
         .segment_bytes =
             (uint32_t)(segment_bytes < active->capacity ? segment_bytes : active->capacity),
-        .log_start_offset = log->start_offset,
+        .log_start_offset = log_readable_start(log),
         .durable_offset = options->durable_offset,
         .first_seq = (int64_t)(log->count - 1 - options->first),
         .offline = log->flush_failed,

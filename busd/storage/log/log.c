@@ -12,6 +12,7 @@
 #include "storage/log/generation.h"
 #include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/missing.h"
 #include "storage/log/preallocate.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
@@ -81,7 +82,8 @@ log_publish_settings(struct log *log)
         &control->max_message_bytes, log->options.max_message_bytes, memory_order_relaxed);
     atomic_store_explicit(&control->segment_bytes, (uint32_t)bytes, memory_order_relaxed);
     atomic_store_explicit(&control->leader_epoch, log->options.leader_epoch, memory_order_relaxed);
-    atomic_store_explicit(&control->log_start_offset, log->start_offset, memory_order_relaxed);
+    atomic_store_explicit(
+        &control->log_start_offset, log_readable_start(log), memory_order_relaxed);
     prealloc_publish_threshold(log);
     /* Release: pairs with visible_end() in cursor.c. */
     atomic_store_explicit(&control->high_watermark, log->high_watermark, memory_order_release);
@@ -162,7 +164,7 @@ log_bounds(struct log *log, struct log_bounds *bounds)
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     if (rc == 0) {
-        *bounds = (struct log_bounds){.start_offset = log->start_offset,
+        *bounds = (struct log_bounds){.start_offset = log_readable_start(log),
             .end_offset = tail.end_offset,
             .visible_offset = log_read_limit(log, &tail, LOG_READ_VISIBLE),
             .stable_offset = log_read_limit(log, &tail, LOG_READ_STABLE),

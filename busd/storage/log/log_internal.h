@@ -120,6 +120,9 @@ struct log_watch {
     struct generation *generation; /* holds a reference */
 };
 
+/** Whether a segment's file must be searched for missing records; see missing.h. */
+enum segment_check { SEGMENT_UNCHECKED, SEGMENT_CHECK_DUE, SEGMENT_CHECKED };
+
 /** A segment of a log. A spare is the preallocated segment that the next roll activates. */
 struct segment {
     int64_t base_offset;        /* -1 for the spare */
@@ -145,6 +148,8 @@ struct segment {
     struct log_file *file;      /* holds a reference, or NULL */
     struct index index;
     int64_t lost_offset, lost_end_offset; /* the last corrupt range that a lookup has met, or 0 */
+    enum segment_check check;
+    bool is_loss; /* the file has only a loss batch */
 };
 
 /** The start offset of a leader epoch. */
@@ -215,7 +220,7 @@ struct log {
     int64_t end_offset;          /* last value read from the tail; only a truncation lowers it */
     int64_t end_position;        /* in the active segment */
     int64_t growth_bytes;        /* appended since the log was opened */
-    int64_t lost_end_offset;     /* the end of a memory topic when its active segment was deleted */
+    int64_t lost_end_offset;     /* the end when the active segment was deleted or truncated */
     int64_t idle_offset;         /* end offset at the last maintenance pass */
     struct arrivals arrivals;    /* see storage/log/age.h */
 
@@ -277,6 +282,13 @@ struct log {
     bool size_check_due;          /* enforce retention.bytes before the log takes more space */
     int64_t size_checked_offset;  /* end_offset at the last such check */
     int64_t retention_checked_ms; /* last retention check, monotonic; -1 if one is due */
+
+    struct missing_state {        /* see missing.h */
+        int64_t truncated_offset; /* base of the segment that ended at lost_end_offset */
+        int64_t retry_ms;         /* a loss could not be recorded; try again at this time; or 0 */
+        size_t next_segment;      /* for log_poll_files() */
+        bool is_check_due;        /* a segment may be in SEGMENT_CHECK_DUE */
+    } missing;
 
     uint64_t last_scrub_id;
     bool has_suspect; /* a segment may have a suspect_end_offset */

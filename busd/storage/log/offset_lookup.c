@@ -9,6 +9,7 @@
 #include "base/trace.h"
 #include "record/transactions.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/missing.h"
 #include "storage/log/segments.h"
 #include "storage/log/transactions_internal.h"
 #include "storage/segment/batch_reader.h"
@@ -380,7 +381,12 @@ log_locate(struct log *log, struct segment *segment, int64_t offset, struct batc
     } else if (rc == READER_BATCH && offset == segment->lost_offset) {
         segment->lost_end_offset = 0;
     }
-    if (rc < 0)
-        log_report_corruption(log, segment, offset);
+    if (rc >= 0)
+        return rc;
+    log_report_corruption(log, segment, offset);
+    bool may_be_missing =
+        reader->batch.base_offset == segment->next_offset || segment_may_have_hole(log, segment);
+    if (segment_check_file(log, segment) && is_lost && may_be_missing)
+        segment_request_check(log, segment);
     return rc;
 }

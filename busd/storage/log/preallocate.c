@@ -12,6 +12,7 @@
 #include "record/batch_header.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/missing.h"
 #include "storage/log/reserve.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
@@ -453,6 +454,12 @@ prealloc_add_writer(struct log *log)
 static int
 extend_segment(struct log *log, struct segment *segment, const struct prealloc_request *request)
 {
+    /* Extending a truncated file would hide that it has lost records. */
+    pthread_mutex_lock(&log->mutex);
+    bool is_intact = segment_check_file(log, segment);
+    pthread_mutex_unlock(&log->mutex);
+    if (!is_intact)
+        return err_set(BUS_ERR_PARTITION_OFFLINE, "a segment file was truncated or deleted");
     char *path = segment_path(log, segment);
     if (!path)
         return err_no_memory();

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/math.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/missing.h"
 #include "storage/log/offset_lookup.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
@@ -33,11 +34,12 @@ struct read_state {
 int
 log_check_range(struct log *log, const struct shm_tail *tail, int64_t offset)
 {
-    if (offset >= log->start_offset && offset <= tail->end_offset)
+    int64_t start_offset = log_readable_start(log);
+    if (offset >= start_offset && offset <= tail->end_offset)
         return 0;
     return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
         "%s: offset %" PRId64 " is out of range (%" PRId64 " to %" PRId64 ")", log->name, offset,
-        log->start_offset, tail->end_offset);
+        start_offset, tail->end_offset);
 }
 
 int
@@ -207,6 +209,7 @@ fill_slice(struct read_state *state)
     slice->file = log_file_ref(state->segment->file);
     slice->fd = slice->file->fd;
     slice->segment_offset = state->segment->base_offset;
+    slice->is_loss = state->segment->is_loss;
     slice->is_recyclable = state->segment->file_id > 0;
     log_add_hint(
         state->log, state->segment, slice->next_offset, slice->position + (int64_t)slice->bytes);
@@ -271,7 +274,9 @@ read_locked(struct log *log, const struct log_read_options *options, struct log_
         slice->resume_offset =
             has_range ? slice->next_offset : segment_end_offset(log, state.segment);
     slice->has_more = slice->next_offset < state.limit_offset;
-    return rc;
+    /* busd's own readers cannot wait, and skip the range like a corrupt one. */
+    bool may_wait = state.segment && options->isolation != LOG_READ_END;
+    return may_wait ? log_defer_read(log, state.segment, rc) : rc;
 }
 
 int

@@ -11,6 +11,7 @@
 #include "base/trace.h"
 #include "shm/flush.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/missing.h"
 #include "storage/log/segments.h"
 #include "storage/txn/state.h"
 
@@ -151,7 +152,7 @@ log_read_limit(struct log *log, const struct shm_tail *tail, enum log_isolation 
     if ((log->options.flags & SHM_FLAG_REPLICATED) && log->high_watermark < end)
         end = log->high_watermark;
     if (isolation == LOG_READ_STABLE)
-        return min_i64(end, max_i64(txns_stable_offset(log->txns, end), log->start_offset));
+        return min_i64(end, max_i64(txns_stable_offset(log->txns, end), log_readable_start(log)));
     if (isolation == LOG_READ_DURABLE && !log->in_memory) {
         /* Acquire: pairs with raise_durable() in shm/flush.c. */
         int64_t durable = atomic_load_explicit(

@@ -431,6 +431,10 @@ scan_run(struct log *log, int64_t *offset)
     struct segment *segment = log->segments[segments_find(log, *offset)];
     int64_t from = *offset, end_offset = segment_end_offset(log, segment);
     segment->verified = (struct range_set){0};
+    if (segment->is_loss) {
+        *offset = end_offset;
+        return add_unknown_range(log, from, end_offset, true);
+    }
     int rc = log_locate(log, segment, from, &reader);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && reader.batch.base_offset > from)
         end_offset = min_i64(end_offset, reader.batch.base_offset);

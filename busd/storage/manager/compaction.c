@@ -45,7 +45,8 @@ copy_sources(struct cleaner_job *job, const struct cleanup_snapshot *snapshot)
     for (size_t i = 0; i < count; i++) {
         job->sources[i] = (struct cleaner_source){.base_offset = segments[i].base_offset,
             .next_offset = segments[i].next_offset,
-            .bytes = segments[i].bytes};
+            .bytes = segments[i].bytes,
+            .is_loss = segments[i].is_loss};
         job->bytes_before += segments[i].bytes;
         if (segments[i].next_offset > job->clean_offset)
             job->bytes_total += segments[i].bytes;

@@ -8,6 +8,7 @@
 #include "base/trace.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/leader_epochs.h"
+#include "storage/log/missing.h"
 #include "storage/log/offset_lookup.h"
 #include "storage/log/producer_scan_internal.h"
 #include "storage/log/segments.h"
@@ -43,6 +44,7 @@ struct indexer {
     int64_t interval;   /* index.interval.bytes */
     int64_t flushed;    /* recovery would not remove corruption below this position */
     bool corrupt;       /* the log ends with garbage: replace the shm generation */
+    bool has_skipped;   /* an invalid range was skipped */
     struct index index; /* working copy of the segment's index */
     struct index_batch *batch;
     struct producer_scan producer_scan;
@@ -183,6 +185,7 @@ handle_corruption(struct indexer *indexer, struct batch_reader *reader)
     }
     trace(TRACE_ERROR, "%s: segment %020" PRId64 ".log is corrupt on disk at position %" PRId64,
         indexer->log->name, indexer->segment->base_offset, index->position);
+    indexer->has_skipped = true;
     report_corruption(indexer, from);
     if (rc == READER_END) {
         index->position = indexer->end;
@@ -353,6 +356,9 @@ log_index_tail(struct log *log, bool *more)
         publish_index(&indexer);
     else
         defer_segment(&indexer);
+    bool ends_early = indexer.index.complete && indexer.index.offset < indexer.end_offset;
+    if (!log_is_replicated(log) && (ends_early || indexer.has_skipped))
+        segment_request_check(log, indexer.segment);
     /* After a closed segment, the producer scan may have work even if nothing is left to index. */
     *more = indexer.closed || (rc == 0 && choose_segment(log) != NULL);
     pthread_mutex_unlock(&log->mutex);

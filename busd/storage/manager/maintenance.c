@@ -11,6 +11,7 @@
 #include "storage/log/generation.h"
 #include "storage/log/generation_roll.h"
 #include "storage/log/leader_epochs.h"
+#include "storage/log/missing.h"
 #include "storage/log/preallocate.h"
 #include "storage/log/producer_scan_internal.h"
 #include "storage/log/segment_swap.h"
@@ -18,6 +19,7 @@
 #include "storage/log/tail.h"
 #include "storage/log/transactions_internal.h"
 #include "storage/manager/manager_internal.h"
+#include "storage/recovery/loss_segments.h"
 #include "storage/recovery/recovery.h"
 
 #include <inttypes.h>
@@ -229,6 +231,19 @@ update_share(struct log *log)
         log_publish_settings(log);
 }
 
+/* Follows compaction_maintain(), because a finished job may have a copy of a missing segment. */
+static int
+record_losses(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    bool has_loss = log_has_unrecorded_loss(log);
+    pthread_mutex_unlock(&log->mutex);
+    if (!has_loss)
+        return 0;
+    compaction_detach(log);
+    return log_record_losses(log);
+}
+
 static int
 run_maintenance(struct log *log, bool *more)
 {
@@ -258,8 +273,10 @@ run_maintenance(struct log *log, bool *more)
     /* Compaction and retention come first: they free space, which the later steps need on a full
      * disk. */
     rc = compaction_maintain(log);
+    int next = record_losses(log);
+    rc = rc < 0 ? rc : next;
     bool more_to_delete;
-    int next = log_apply_retention(log, &more_to_delete);
+    next = log_apply_retention(log, &more_to_delete);
     rc = rc < 0 ? rc : next;
     next = maintain_tail(log, more);
     *more |= more_to_delete;
@@ -311,10 +328,29 @@ log_needs_maintenance(struct log *log)
     bool needed = log_tail(log, &tail) < 0 || segments_active(log)->spare_number >= 0 ||
                   prealloc_is_needed(log, &tail);
     needed = needed || log->cleaner.requested || log->size_check_due ||
-             log->leader_start_offset > log->start_offset ||
+             log_has_unrecorded_loss(log) || log->leader_start_offset > log->start_offset ||
              (log->txns && log->txns->needs_rebuild);
     pthread_mutex_unlock(&log->mutex);
     return needed || compaction_needs_maintenance(log);
+}
+
+/* Requires log->mutex. */
+static void
+find_missing_offsets(const struct log *log, struct log_faults *faults)
+{
+    faults->missing_offset = log->start_offset;
+    faults->missing_end_offset = log_lacks_first_segment(log) ? log->segments[0]->base_offset : 0;
+    faults->missing_ranges = faults->missing_end_offset > 0;
+    for (size_t i = 0; i < log->count; i++) {
+        const struct segment *segment = log->segments[i];
+        if (!segment->is_loss || segment->next_offset <= log->start_offset)
+            continue;
+        if (faults->missing_ranges == 0 || segment->base_offset != faults->missing_end_offset) {
+            faults->missing_offset = segment->base_offset;
+            faults->missing_ranges++;
+        }
+        faults->missing_end_offset = segment->next_offset;
+    }
 }
 
 void
@@ -327,6 +363,8 @@ log_faults(struct log *log, struct log_faults *faults)
         atomic_load_explicit(&log->maintenance_failed, memory_order_relaxed);
     pthread_mutex_lock(&log->mutex);
     faults->lacks_space = log_lacks_space(log);
+    find_missing_offsets(log, faults);
+    faults->maintenance_fails |= log->missing.retry_ms != 0 && !log_is_replicated(log);
     faults->lost_offset = faults->lost_end_offset = 0;
     for (size_t i = 0; i < log->count && !log_is_replicated(log); i++) {
         if (log->segments[i]->lost_end_offset <= log->start_offset)

@@ -53,6 +53,7 @@ segment_stats_of(const struct log *log, const struct segment *segment)
     return (struct segment_stats){.base_offset = segment->base_offset,
         .next_offset = segment->next_offset,
         .bytes = known_bytes(segment),
+        .is_loss = segment->is_loss,
         .first_arrival_ms = arrivals_time_ms(&log->arrivals, segment->base_offset),
         .last_arrival_ms = arrivals_time_ms(&log->arrivals, segment->next_offset - 1)};
 }

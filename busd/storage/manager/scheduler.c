@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/math.h"
 #include "storage/log/generation.h"
+#include "storage/log/missing.h"
 #include "storage/log/tail.h"
 #include "storage/manager/manager_internal.h"
 #include "storage/manager/reclaim.h"
@@ -78,8 +79,7 @@ detect_lost_objects(struct log *log, bool shm_dir_changed)
     pthread_mutex_lock(&log->mutex);
     if (!log->deleted && (shm_dir_changed || log->in_memory) && generation_is_lost(log))
         (void)log_mark_corrupt(log, "its files in " SHM_DIR_PARENT " were deleted");
-    else if (!log->deleted && !log->in_memory && generation_lacks_segment(log))
-        (void)log_mark_corrupt(log, "its active segment was deleted from the data directory");
+    log_poll_files(log);
     pthread_mutex_unlock(&log->mutex);
 }
 

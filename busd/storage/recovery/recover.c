@@ -13,6 +13,7 @@
 #include "storage/log/generation.h"
 #include "storage/log/generation_roll.h"
 #include "storage/log/leader_epochs.h"
+#include "storage/log/missing.h"
 #include "storage/log/preallocate.h"
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
@@ -77,11 +78,28 @@ check_roll(const struct shm_control *control, const struct shm_tail *tail)
     return 0;
 }
 
+/*
+ * Makes an unreplicated log whose active segment was deleted or truncated continue at its previous
+ * end, so that no offset is used twice, and in a new file. A replica fetches the records again.
+ */
+static void
+keep_end_offset(struct log *log, int64_t base_offset, int64_t end_offset)
+{
+    if (log_is_replicated(log))
+        return;
+    log->missing.truncated_offset = base_offset;
+    log->lost_end_offset = end_offset;
+    log->active_exposed = true;
+}
+
 /* The active segment may still have its spare name. */
 static int
 add_activated_spare(struct log *log, const struct files_list *list, const struct shm_tail *tail)
 {
     const struct files_entry *entry = find_file(list, true, tail->seq);
+    /* The previous slot or the checkpoint shows that the base offset is not just corrupt. */
+    if (!entry && (tail->seq > 0 || tail->base_offset == log->checkpoint.segment_base))
+        keep_end_offset(log, tail->base_offset, tail->end_offset);
     if (!entry)
         return inconsistent_error("the active segment is missing");
     struct segment *segment = segment_new(tail->base_offset, entry->number);
@@ -103,8 +121,10 @@ adopt_active(struct log *log, const struct shm_control *control, const struct sh
 {
     struct segment *active = segments_active(log);
     MUST(active && active->base_offset == tail->base_offset);
-    if (tail->limit > active->allocated)
+    if (tail->limit > active->allocated) {
+        keep_end_offset(log, tail->base_offset, tail->end_offset);
         return inconsistent_error("the active segment is smaller than its write limit");
+    }
     if (tail->end_offset < log->checkpoint.durable_offset)
         return inconsistent_error("the log ends before its checkpoint");
     /* Relaxed: only a hint, validated below. Clients have mapped at least this much of the segment.
@@ -481,15 +501,11 @@ log_recover(struct log *log)
     return recover_without_control_page(log);
 }
 
-/*
- * Recreates the directory of a log. If its active segment was deleted, the log continues at its
- * previous end, so that no offset is used twice. A replica fetches the records again instead.
- */
+/* Recreates the directory of a log, and handles the loss of the files that writers were using. */
 static int
-restore_dir(struct log *log)
+restore_dir(struct log *log, int64_t published_end)
 {
     struct files_list list;
-    struct shm_tail tail;
     int rc = partition_metadata_ensure(log);
     if (rc < 0 || log_is_replicated(log))
         return rc;
@@ -498,14 +514,13 @@ restore_dir(struct log *log)
         return rc;
     const struct segment *active = segments_active(log);
     bool all_deleted = list.count == 0 || list.entries[0].spare;
-    if (all_deleted || (active && !find_file(&list, false, active->base_offset) &&
-                           !find_file(&list, true, active->spare_number))) {
-        if (log->generation && shm_partition_tail(&log->generation->mapping, &tail) == 0 &&
-            tail.end_offset > log->end_offset)
-            log->end_offset = tail.end_offset;
-        log->lost_end_offset = log->end_offset;
+    if (all_deleted || (active && segment_file_is_short(log, active)) ||
+        (log->spare && segment_file_is_short(log, log->spare))) {
+        if (published_end > log->end_offset)
+            log->end_offset = published_end;
+        keep_end_offset(log, active ? active->base_offset : log->end_offset, log->end_offset);
     }
-    if (all_deleted)
+    if (all_deleted && log->in_memory)
         log->start_offset = log->end_offset;
     files_list_fini(&list);
     return 0;
@@ -519,12 +534,15 @@ log_rebuild(struct log *log)
         generation_fence_current(log);
     else
         generation_fence(log, log->generation_number, SHM_STATE_FENCED);
+    /* The end is final after the fence, and cannot be read from an invalidated page. */
+    struct shm_tail tail;
+    bool has_tail = log->generation && shm_partition_tail(&log->generation->mapping, &tail) == 0;
     generation_invalidate(log, log->generation_number);
     int rc = shm_dir_ensure(&log->manager->shm);
     /* The grants may have been deleted too. */
     log->active_exposed |= generation_is_lost(log);
     if (rc == 0)
-        rc = restore_dir(log);
+        rc = restore_dir(log, has_tail ? tail.end_offset : 0);
     if (rc == 0)
         rc = log_writers_alive(log, &alive);
     if (rc < 0)

@@ -113,4 +113,7 @@ int quarantine_set_time(const struct log *log, const char *path);
  */
 int quarantine_prune(const char *dir, const struct age_clock *clock);
 
+/** Copies bytes [from, to) of `fd` to a new file and syncs it. Returns 0 or an error. */
+int copy_file_part(int fd, int64_t from, int64_t to, const char *path);
+
 #endif

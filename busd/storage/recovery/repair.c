@@ -290,6 +290,7 @@ update_segment(struct log *log, struct segment *segment, const struct log_corrup
     (void)files_remove_indexes(log->dir, segment->base_offset);
     index_reset(&segment->index);
     segment->retry_ns = 0;
+    segment->check = SEGMENT_UNCHECKED;
     log_wake_maintenance(log);
 }
 

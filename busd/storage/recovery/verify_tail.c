@@ -16,6 +16,7 @@
 #include "storage/log/segments.h"
 #include "storage/log/transactions_internal.h"
 #include "storage/log/truncate.h"
+#include "storage/recovery/loss_segments.h"
 #include "storage/recovery/recovery.h"
 #include "storage/recovery/torn_write.h"
 #include "storage/segment/batch_reader.h"
@@ -63,6 +64,7 @@ log_load_segments(struct log *log, const struct files_list *list)
         if (log->count > 0) {
             segments_active(log)->next_offset = segment->base_offset;
             segments_active(log)->preexisting = true;
+            segment_detect_loss(log, segments_active(log));
         }
         int rc = segments_push(log, segment);
         if (rc < 0)
@@ -235,7 +237,8 @@ static int
 handle_invalid_batch(struct scan *scan, struct segment *segment, struct batch_reader *reader)
 {
     const struct log *log = scan->log;
-    if (log->generation)
+    bool was_flushed = segment->next_offset >= 0 && scan->offset < scan->checkpoint.durable_offset;
+    if (log->generation || log->lost_end_offset > 0 || was_flushed)
         return skip_invalid_batch(scan, segment, reader);
     if (log->in_memory || log_is_replicated(log))
         return READER_END;
@@ -449,9 +452,8 @@ zero_after_end(struct log *log, struct segment *segment, int fd, int64_t end)
     return rc;
 }
 
-/* Copies bytes [from, to) to a new file and syncs it. */
-static int
-copy_out(int fd, int64_t from, int64_t to, const char *path)
+int
+copy_file_part(int fd, int64_t from, int64_t to, const char *path)
 {
     int out = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     int rc = out < 0 ? err_sys(errno, "cannot create %s", path) : 0;
@@ -513,7 +515,7 @@ quarantine_remainder(struct scan *scan, const struct segment *segment, int fd)
     char *path;
     rc = quarantine_path(log->dir, segment->base_offset, &path);
     if (rc == 0)
-        rc = copy_out(fd, scan->position, to, path);
+        rc = copy_file_part(fd, scan->position, to, path);
     if (rc == 0)
         rc = quarantine_set_time(log, path);
     if (rc < 0 && path)
@@ -608,11 +610,11 @@ set_log_end(struct scan *scan, struct recovery_result *end)
                 " are missing from the segment files",
                 log->name, scan->offset, min_end_offset - 1);
     }
-    if (log->count == 0)
+    if (log->count == 0 && (log->in_memory || log_is_replicated(log)))
         log->start_offset = end->offset; /* so that readers skip the lost range */
     /* Without a checkpoint, as after a restore, only the files tell where the log starts. */
-    if (log->count > 0 && scan->checkpoint.generation == 0 && !log_is_replicated(log) &&
-        log->start_offset < log->segments[0]->base_offset)
+    if (log->count > 0 && scan->checkpoint.generation == 0 && !log->generation &&
+        !log_is_replicated(log) && log->start_offset < log->segments[0]->base_offset)
         log->start_offset = log->segments[0]->base_offset;
     log->end_offset = end->offset;
     log->end_position = scan->position;
@@ -709,7 +711,7 @@ log_verify_tail(
         .list = &list,
         .restored_offset = -1,
         .checkpoint = log_get_checkpoint(log),
-        .known_end = log->end_offset};
+        .known_end = max_i64(log->end_offset, log->lost_end_offset)};
     scan.rebooted = !log->generation &&
                     memcmp(scan.checkpoint.boot_id, log->manager->boot_id, STORAGE_ID_BYTES) != 0;
     int rc = segment_swap_recover(log);

@@ -182,12 +182,13 @@ def partial_restore():
         assert done.returncode == 3 and done.stderr.count("is corrupt") == 4, done
         new.start()
         assert values(new, "intact") == WORDS and values(new, "flipped", "-o", 2) == ["last"]
-        for topic, before in (("flipped", "first\n"), ("missing", "")):
-            done = new.busctl("consume", "-e", topic, check=False)
-            assert (done.returncode, done.stdout) == (1, before), done
-            assert bounds(new, topic) == [(0, 3)]
+        done = new.busctl("consume", "-e", "flipped", check=False)
+        assert (done.returncode, done.stdout) == (1, "first\n"), done
+        assert new.busctl("consume", "-e", "missing").stdout == ""
+        new.wait_problem("missing_records")
+        assert bounds(new, "flipped") == [(0, 3)] and bounds(new, "missing") == [(3, 3)]
         done = new.busctl("backup", new.directory / "second", check=False)
-        assert done.returncode == 3 and "missing-0: offsets 0 to 2" in done.stderr, done
+        assert done.returncode == 3 and "flipped-0: offset" in done.stderr, done
 
 
 def history(bus):

@@ -6,13 +6,15 @@ A producer gets an error with the partition and a hint. Partitions with prealloc
 continue, acknowledged records survive, no process gets SIGBUS, and everything recovers once
 space is freed."""
 
+import os
 import re
 
 import harness
 import history
 import tap
-from small_disk import DISK_BYTES, Disk, skip_reason
+from small_disk import DISK_BYTES, Disk, bus_on_disk, run_on
 
+FILE_SYSTEMS = os.environ.get("SHMBUS_FILE_SYSTEMS", "tmpfs ext4").split()
 PARTITIONS = 16  # the number that a producer attaches before it writes
 SETTINGS = {
     **harness.SMALL_SEGMENTS,
@@ -124,6 +126,35 @@ def fill_and_free(bus, disk):
     bus.start()
     violations = history.check([direct], bus.read_all("direct"))
     assert not violations, violations[:20]
+
+
+def restart_and_delete(kind, has_snapshot=False):
+    """busd survives a disk that another program keeps full, starts on it, and deletes a topic."""
+    with bus_on_disk(kind, 4 * DISK_BYTES, SETTINGS) as (bus, disk):
+
+        def fill():
+            for _ in range(3):  # a flush can free blocks
+                bus.run("sync", "-f", disk.path)
+                disk.fill()
+
+        for topic in ("t", "second"):
+            bus.busctl("topic", "create", topic, "-p", "1")
+        worker = bus.worker("produce", "t", 1, 0, *SHORT_TIMEOUTS, "worker.pause_us=1000")
+        worker.wait_for_lines("ack", 50)
+        if has_snapshot:
+            done = bus.run("btrfs", "subvolume", "snapshot", "-r", disk.path, disk.path / "copy")
+            assert done.returncode == 0, done
+        # Btrfs goes on freeing blocks, which the producer would get.
+        worker.until(lambda _: disk.fill() or worker.count("fail") > 0, "an error")
+        stop_cleanly(worker)
+        fill()
+        bus.busctl("topic", "delete", "-y", "second")
+        fill()
+        assert bus.stop() in (0, 1), bus.busd.tail()
+        fill()
+        bus.start()
+        bus.busctl("topic", "delete", "-y", "t")
+        harness.until(lambda: not bus.partition_dir("t").exists(), "space", detail=bus.busd.tail)
 
 
 def many_partitions(kind):
@@ -297,14 +328,12 @@ def metadata(*writes):
         history.expect_valid([worker], bus.read_all("t"))
 
 
-for kind in ("tmpfs", "ext4"):
-    reason = skip_reason(kind)
-    if reason:
-        tap.skip(f"a full {kind}", reason)
-        tap.skip(f"many partitions on a small {kind}", reason)
-    else:
-        tap.run(f"a full {kind}", real_disk, kind)
-        tap.run(f"many partitions on a small {kind}", many_partitions, kind)
+for kind in FILE_SYSTEMS:
+    run_on(kind, f"a full {kind}", real_disk, kind)
+    run_on(kind, f"many partitions on a small {kind}", many_partitions, kind)
+    run_on(kind, f"a restart and a deletion on a full {kind}", restart_and_delete, kind)
+    if kind == "btrfs":
+        run_on(kind, "a full btrfs with a snapshot", restart_and_delete, kind, True)
 
 for name, rules, early in (
     ("segments", "before:fallocate@full-0:1+:ENOSPC", False),

@@ -15,6 +15,8 @@ import tap
 
 DISK_BYTES = 16 << 20
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2
+# The smallest size of each kind of file system, and the options of its mkfs.
+FORMATS = {"ext4": (0, "-F", "-m", "0"), "xfs": (300 << 20, "-f"), "btrfs": (200 << 20, "-f")}
 
 
 class Disk:
@@ -27,9 +29,10 @@ class Disk:
             self._run("mount", "-t", "tmpfs", "-o", f"size={size}", "shmbus-test", self.path)
         else:
             image = directory / "image"
+            min_size, *options = FORMATS[kind]
             with open(image, "wb") as file:
-                file.truncate(size)
-            self._run("mkfs.ext4", "-q", "-F", "-m", "0", image)
+                file.truncate(max(size, min_size))
+            self._run(f"mkfs.{kind}", "-q", *options, image)
             self._run("mount", "-o", "loop", image, self.path)
         self.ballast = self.path / "ballast"
 
@@ -39,7 +42,7 @@ class Disk:
     def fill(self):
         """Allocates every free block."""
         fd = os.open(self.ballast, os.O_WRONLY | os.O_CREAT)
-        size, step = 0, 1 << 20
+        size, step = os.fstat(fd).st_size, 1 << 20
         while step >= 4096:
             try:
                 os.posix_fallocate(fd, size, step)
@@ -81,8 +84,9 @@ def skip_reason(kind):
     """Returns the reason why this kind of file system cannot be mounted, or None."""
     if os.geteuid() != 0:
         return "mounting requires root"
-    if kind == "ext4" and not (shutil.which("mkfs.ext4") and os.path.exists("/dev/loop-control")):
-        return "no mkfs.ext4 or no loop devices"
+    can_format = shutil.which(f"mkfs.{kind}") and os.path.exists("/dev/loop-control")
+    if kind in FORMATS and not can_format:
+        return f"no mkfs.{kind} or no loop devices"
     probe = pathlib.Path(tempfile.mkdtemp(prefix="shmbus-mount-probe-"))
     result = subprocess.run(
         ["mount", "-t", "tmpfs", "shmbus-test", str(probe)], check=False, capture_output=True

@@ -79,6 +79,23 @@ all_entries(struct metastore *metastore)
 }
 
 static void
+test_truncated_while_open(void)
+{
+    for (long pages = 0; pages <= 2; pages += 2) {
+        struct metastore *metastore;
+        make_dir();
+        CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
+        CU_ASSERT_EQUAL(commit(metastore, "a", "1"), 0);
+        CU_ASSERT_EQUAL(truncate(path_of("data.mdb"), pages * sysconf(_SC_PAGESIZE)), 0);
+        CU_ASSERT_PTR_NOT_NULL(strstr(all_entries(metastore), "cannot read metadata"));
+        CU_ASSERT(commit(metastore, "b", "2") < 0);
+        CU_ASSERT(commit(metastore, "b", "2") < 0);
+        metastore_close(&metastore);
+        remove_dir();
+    }
+}
+
+static void
 test_entries(void)
 {
     struct metastore *metastore;
@@ -505,6 +522,7 @@ static const struct unit_case cases[] = {
     {"a corrupt backup is rejected", test_corrupt_backup},
     {"flipped bits are rejected or harmless", test_bit_flips},
     {"a truncated file is rejected with recovery instructions", test_truncated_file},
+    {"a file that is truncated while it is open causes errors", test_truncated_while_open},
     {"newer formats are rejected", test_newer_versions},
     {"a file with 16 KiB pages is accepted", test_large_pages},
     {"logs without metadata are detected when meta is a symlink", test_linked_dir},

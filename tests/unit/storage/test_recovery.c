@@ -293,8 +293,11 @@ test_lost_end_of_segment(void)
         fixture_reboot(&fixture);
         CU_ASSERT_EQUAL(truncate(fixture_path(&fixture, first_log), 0), 0);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-        CU_ASSERT_EQUAL(fixture_read(&fixture, 0), -BUS_ERR_CORRUPT_MESSAGE);
-        CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "missing from the segment files"));
+        CU_ASSERT_EQUAL(fixture_read(&fixture, 0), -BUS_ERR_LEADER_NOT_AVAILABLE);
+        fixture_maintain(&fixture);
+        CU_ASSERT_EQUAL(fixture_read(&fixture, 0), -BUS_ERR_OFFSET_OUT_OF_RANGE);
+        CU_ASSERT_EQUAL(
+            fixture_bounds(&fixture).start_offset, fixture.log->segments[1]->base_offset);
         fixture_fini(&fixture);
     }
 }

@@ -124,6 +124,12 @@ check_batch(struct segment_check *check, const uint8_t *bytes, const struct batc
     int64_t base = check_offset(check, header->base_offset);
     if (segment_file_verify(check->file, bytes, header) < 0) {
         report_problem(check, header->base_offset, bus_error());
+    } else if (batch_is_loss(header)) {
+        char problem[160];
+        snprintf(problem, sizeof problem,
+            "offsets %lld to %lld are missing: their file was deleted or truncated",
+            (long long)base, (long long)base + header->last_offset_delta);
+        report_problem(check, base, problem);
     } else {
         verify->batches++;
         verify->records += header->count;

@@ -958,6 +958,7 @@ extern "C" {
     pub fn bus_loan(topic: *mut bus_topic, message: *const bus_message, loan: *mut bus_loan) -> c_int;
     pub fn bus_loan_commit(loan: *mut bus_loan, delivery: *mut bus_delivery) -> c_int;
     pub fn bus_loan_abort(loan: *mut bus_loan);
+    pub fn bus_loan_guard(loan: *mut bus_loan, pages: *mut c_void, size: usize) -> c_int;
     pub fn bus_transaction_init(producer: *mut bus_producer, timeout_ms: c_int) -> c_int;
     pub fn bus_transaction_begin(producer: *mut bus_producer) -> c_int;
     pub fn bus_transaction_commit(producer: *mut bus_producer, consumer: *mut bus_consumer, timeout_ms: c_int) -> c_int;

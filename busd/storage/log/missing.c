@@ -1,0 +1,93 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Detects deleted and truncated segment files; see missing.h.
+ */
+#include "storage/log/missing.h"
+
+#include "base/err.h"
+#include "base/math.h"
+#include "storage/log/offset_lookup.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+
+enum { POLLED_SEGMENTS = 4 }; /* per log and pass; a read notices a loss at once */
+
+bool
+segment_file_is_short(const struct log *log, const struct segment *segment)
+{
+    struct stat status;
+    int64_t bytes = segment->next_offset >= 0 ? segment->end : segment->allocated;
+    char *path = segment_path(log, segment);
+    bool is_short = path && (stat(path, &status) == 0 ? status.st_size < bytes : errno == ENOENT);
+    free(path);
+    return is_short;
+}
+
+void
+segment_request_check(struct log *log, struct segment *segment)
+{
+    if (segment->check != SEGMENT_UNCHECKED || segment->next_offset < 0)
+        return;
+    segment->check = SEGMENT_CHECK_DUE;
+    log->missing.is_check_due = true;
+    log_report_corruption(log, segment, INT64_MAX);
+    if (!log_is_replicated(log))
+        log_wake_maintenance(log);
+}
+
+bool
+segment_check_file(struct log *log, struct segment *segment)
+{
+    if (log->deleted || !segment_file_is_short(log, segment))
+        return true;
+    if (segment->next_offset < 0)
+        (void)log_mark_corrupt(log, "a segment file was truncated or deleted");
+    else if (segment->check == SEGMENT_CHECKED)
+        segment->check = SEGMENT_UNCHECKED;
+    segment_request_check(log, segment);
+    return false;
+}
+
+void
+log_poll_files(struct log *log)
+{
+    if (log->count == 0 || log->corrupt)
+        return;
+    (void)segment_check_file(log, segments_active(log));
+    if (log->spare)
+        (void)segment_check_file(log, log->spare);
+    size_t closed = log->count - 1;
+    for (size_t i = 0; i < closed && i < POLLED_SEGMENTS; i++)
+        (void)segment_check_file(log, log->segments[log->missing.next_segment++ % closed]);
+}
+
+bool
+log_lacks_first_segment(const struct log *log)
+{
+    return !log_is_replicated(log) && !log->in_memory && log->count > 0 &&
+           log->start_offset < log->segments[0]->base_offset;
+}
+
+int
+log_defer_read(struct log *log, const struct segment *segment, int rc)
+{
+    bool is_pending = log->corrupt || segment->check == SEGMENT_CHECK_DUE;
+    if (rc >= 0 || !is_pending || log_is_replicated(log) || log->missing.retry_ms != 0)
+        return rc;
+    return err_set(BUS_ERR_LEADER_NOT_AVAILABLE,
+        "%s: busd is checking a segment file for missing records; try again", log->name);
+}
+
+int64_t
+log_readable_start(const struct log *log)
+{
+    if (log_is_replicated(log) || log->count == 0)
+        return log->start_offset;
+    size_t at = segments_find(log, log->start_offset);
+    while (at + 1 < log->count && log->segments[at]->is_loss)
+        at++;
+    return max_i64(log->start_offset, log->segments[at]->base_offset);
+}
