@@ -191,7 +191,8 @@ def auto_create(bus, _):
         assert topic_id != codec.ZERO_UUID
         expect_equal(row, topic_row(version, name, topic_id, 3))
         response = client.call("Metadata", version, Topics=[{"Name": "__consumer_offsets"}])
-        assert response["Topics"][0]["Partitions"] == [] or response["Topics"][0]["IsInternal"]
+        (row,) = response["Topics"]
+        assert row["Partitions"] and (version == 0 or row["IsInternal"]), row
 
 
 @with_bus(**{"auto.create.topics.enable": "false"})
