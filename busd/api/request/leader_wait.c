@@ -115,11 +115,19 @@ advance_probe(struct leader_wait *wait, struct probe *probe)
     probe->retry_ms = request_now_ms(r) + PROBE_INTERVAL_MS;
 }
 
+/** Returns true if the broker of a probe has just failed, or is stopping. */
+static bool
+is_being_replaced(const struct leader_wait *wait, const struct probe *probe)
+{
+    return probe->rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER ||
+           leader_wait_is_failing_over(wait->request, probe->node);
+}
+
 /** Returns for how many milliseconds from its start a request waits for an unconfirmed broker. */
 static int64_t
 wait_limit_ms(const struct leader_wait *wait, const struct probe *probe)
 {
-    if (leader_wait_is_failing_over(wait->request, probe->node))
+    if (is_being_replaced(wait, probe))
         return FAIL_OVER_WAIT_MS;
     switch (probe->rc) {
     case PEER_CALL_PENDING:
@@ -162,8 +170,8 @@ poll_wait(struct api_request *r)
     for (struct probe *probe = wait->probes; probe; probe = probe->next) {
         if (!probe->is_needed)
             continue;
-        wait->has_seen_fail_over |= leader_wait_is_failing_over(r, probe->node);
         advance_probe(wait, probe);
+        wait->has_seen_fail_over |= is_being_replaced(wait, probe);
         must_wait |= probe->is_needed && waited_ms < wait_limit_ms(wait, probe);
     }
     if (must_wait) {
@@ -194,14 +202,14 @@ leader_wait_run(struct api_request *r, leader_wait_collect *collect, request_han
     return poll_wait(r);
 }
 
-/** Uses a coordinator's errors for leaders too, since only these tell "not yet" from "not here". */
+/** Returns 0, or an error from which wait_limit_ms() derives how long to wait. */
 static int
 check_ready(const struct api_deps *deps, const struct peer_call_request *request)
 {
+    if (replication_is_stopping(deps->replication))
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the broker is stopping");
     if (deps->controller->applied_index != request->serial)
         return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, "the metadata is changing");
-    if (replication_is_stopping(deps->replication))
-        return err_set(BUS_ERR_NOT_COORDINATOR, "the broker is stopping");
     if (request->partition != NO_PARTITION)
         return state_log_partition_ready(deps->state_log, request->partition);
     if (clock_source_mono_ms(deps->clock) >= controller_lease_ms(deps->controller))

@@ -44,7 +44,7 @@ function open(work) {
     clientId: 'interop-kafkajs',
     brokers: work.servers.split(','),
     logLevel: logLevel.ERROR,
-    retry: { retries: 8 },
+    retry: work.retry || { retries: 8 },
   };
   const { protocol = 'PLAINTEXT', mechanism, user, password, ca } = work.security || {};
   if (protocol.endsWith('SSL')) options.ssl = ca ? { ca: [fs.readFileSync(ca, 'utf8')] } : true;
@@ -170,7 +170,7 @@ async function group(work) {
     heartbeatInterval: 500,
     maxWaitTimeInMs: 500, // it sends no heartbeat while it waits for records
     rebalanceTimeout: 10000,
-    ...(work.retries ? { retry: { retries: work.retries } } : {}),
+    retry: work.retry,
     ...(work.assignor === 'range' ? { partitionAssigners: [rangeAssigner] } : {}),
   });
   consumer.on(consumer.events.GROUP_JOIN, ({ payload }) => {
@@ -233,7 +233,7 @@ async function copyBatch(work, producer, batch, end, number) {
 // before the offsets are fetched, and any error ends the process.
 async function transform(work) {
   const kafka = open(work);
-  const retry = { retries: work.retries || 20, initialRetryTime: 50, maxRetryTime: 200 };
+  const retry = work.retry || { retries: 20, initialRetryTime: 50, maxRetryTime: 200 };
   const producer = kafka.producer({
     transactionalId: work.id,
     transactionTimeout: work.timeout_ms,

@@ -22,7 +22,10 @@ from wire_client.fixture import expect_equal
 CLIENTS = ("confluent", "current-librdkafka", "kafkajs")
 NODES, PARTITIONS, PORT = (1, 2, 3), 3, 9092
 SERVERS = ",".join(f"host-{node}:{PORT + node}" for node in NODES)
+# kafkajs uses up its retries on a coordinator that is down.
+RETRY = {"retries": 3, "initialRetryTime": 50, "maxRetryTime": 100}
 SETTINGS = {
+    "group.initial.rebalance.delay.ms": 0,
     "allow.anonymous.remote": "true",
     "offsets.topic.num.partitions": 3,
     "group.min.session.timeout.ms": 1000,
@@ -40,7 +43,7 @@ class Application:
             broker.busctl("topic", "create", topic, "-p", PARTITIONS, "-r", 3)
         self.producer = self.start("tick", topic=self.input, partitions=PARTITIONS, pause_ms=100)
         work = {"group": self.output, "topics": [self.output], "session_ms": 3000}
-        self.member = self.start("group", auto_commit=True, retries=1, **work)
+        self.member = self.start("group", auto_commit=True, retry=RETRY, **work)
         self.start_pipeline()
 
     def start(self, op, **work):
@@ -51,7 +54,7 @@ class Application:
     def start_pipeline(self):
         work = {"input": self.input, "output": self.output, "partitions": PARTITIONS}
         work.update(group=self.input, id=self.client, name="p", session_ms=3000, timeout_ms=120000)
-        self.pipeline = self.start("transform", retries=5, **work)
+        self.pipeline = self.start("transform", retry=RETRY, **work)
 
     def received(self):
         rows = [row for row in map(json.loads, self.member.lines()) if row["event"] == "record"]
