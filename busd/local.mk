@@ -533,6 +533,8 @@ libbusd_la_SOURCES += \
 	busd/share/layers.h \
 	busd/share/leader.c \
 	busd/share/leader.h \
+	busd/share/leader_problems.c \
+	busd/share/leader_state.h \
 	busd/share/partition.c \
 	busd/share/partition.h \
 	busd/share/reader.c \

@@ -22,6 +22,7 @@
 #include "runtime/clock_source.h"
 #include "share/dead_letter.h"
 #include "share/layers.h"
+#include "share/leader_state.h"
 #include "share/reader.h"
 #include "share/stats.h"
 #include "storage/log/log.h"
@@ -35,69 +36,12 @@ enum {
     RETRY_MS_MIN = 10,
     RETRY_MS_MAX = 500,
     REFUSAL_REPORT_MS = 60000,
-    STALL_MS = 10000,
     JITTER_PERCENT = 25,
     AGE_CLOCK_POLL_MS = 1000,
     LOSS_REPORT_MS = 3600000,
     UNFINISHED_MIN = 8, /* records that a share-partition may have without any free memory */
     KEY_BYTES_MAX = PARTITION_KEY_BYTES + SHARE_GROUP_ID_BYTES_MAX,
 };
-
-enum phase { UNLOADED, LOADING, LOADED };
-
-struct share_leader {
-    struct share_leaders *table;
-    struct share_key key; /* the group points into `hash_key` */
-    struct share_handle *handles;
-    struct task task;
-    struct waiter apply_waiter, append_waiter;
-    struct wait_list record_waiters, store_waiters;
-
-    enum phase phase;
-    int32_t leader_epoch;   /* unless it is UNLOADED */
-    enum share_start start; /* LOADING */
-    char *user;             /* owned; of the last request that has started a load */
-    int refusal;            /* the error of the last call, until retry_ms */
-    char *refusal_text;     /* owned; may be NULL */
-    int64_t report_refusal_until_ms;
-
-    struct share_partition state; /* empty unless it is LOADED */
-    struct share_charge memory;   /* of the state */
-    int64_t log_start_offset;
-    int64_t progress_ms;   /* of the last fetch or acknowledgement below the limit of locks */
-    bool awaits_age_clock; /* it could still leap when last read */
-    int64_t report_expiry_until_ms, report_drop_until_ms;
-    int32_t awaited_workers; /* of the previous load, until grace_end_ms; S6 */
-    int64_t grace_end_ms;    /* 0 once it has ended */
-    struct dead_letters dead_letters;
-    int64_t dead_serial; /* of the Store that shows the selected records as dead */
-
-    struct peer_call call;    /* the Load or the Store */
-    int64_t done_offset;      /* after the last record that was acknowledged or has died */
-    struct read_wait records; /* those of the Store; S5 */
-    int64_t token;
-    int64_t sent_serial, stored_serial, refused_serial;
-    int64_t stop_serial; /* of the Store with all changes from before is_stopping */
-    int64_t base_serial; /* stored_serial, or 0 if this load has stored nothing */
-    int64_t store_ms;    /* when the next Store is due; INT64_MAX if there is no need */
-    int64_t retry_ms, backoff_ms;
-    int64_t calling_since_ms; /* the first call since the last success; INT64_MAX if none */
-
-    UT_hash_handle hh;
-    uint8_t hash_key[]; /* the partition's key, then the group id with a NUL */
-};
-
-static int64_t
-now_ms(const struct share_leader *l)
-{
-    return clock_source_mono_ms(l->table->deps->clock);
-}
-
-static const struct metadata_image *
-image_of(const struct share_leader *l)
-{
-    return &l->table->deps->controller->image;
-}
 
 /* Acknowledgements can make a range of each unfinished record, and must not fail for memory. */
 static void
@@ -118,8 +62,8 @@ unfinished_quota(const struct share_leader *l)
     return max_i64(bytes / (int64_t)sizeof(struct share_range), UNFINISHED_MIN);
 }
 
-static struct share_config
-config_of(const struct share_leader *l)
+struct share_config
+share_leader_config(const struct share_leader *l)
 {
     struct settings s = image_group_layer(image_of(l), l->key.group);
     return (struct share_config){
@@ -255,7 +199,7 @@ complete_load(struct share_leader *l)
     else if ((rc = restore(l, log->log, &bounds)) < 0)
         return rc;
     bool has_missed_jobs = l->call.response.data.len <= 0 && bounds.start_offset > 0 &&
-                           starts_at_earliest(l) && config_of(l).keeps_dead;
+                           starts_at_earliest(l) && share_leader_config(l).keeps_dead;
     if (has_missed_jobs)
         report_expiry(l, bounds.start_offset);
     l->awaited_workers = l->state.workers;
@@ -484,7 +428,7 @@ static int64_t
 run_state(struct share_leader *l)
 {
     struct share_partition *p = &l->state;
-    const struct share_config config = config_of(l);
+    const struct share_config config = share_leader_config(l);
     if (l->awaits_age_clock && !age_now(l->table->deps->age_clock).may_leap) {
         l->awaits_age_clock = false;
         share_layers_add_downtime(p, share_now(l->table->deps));
@@ -649,53 +593,6 @@ share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
     peer_call_respond(leaders->calls, caller, rc, &response);
 }
 
-static bool
-is_at_lock_limit(const struct share_leader *l, const struct share_config *config)
-{
-    return l->state.counts[SHARE_ACQUIRED] >= config->acquired_max;
-}
-
-/** Returns true if records wait for workers that have made no progress for a lock's duration. */
-static bool
-is_stalled(const struct share_leader *l)
-{
-    const struct share_config config = config_of(l);
-    struct partition_stats log = {0};
-    if (!l->handles || now_ms(l) - l->progress_ms < config.lock_ms)
-        return false;
-    if (is_at_lock_limit(l, &config))
-        return l->state.counts[SHARE_AVAILABLE] > 0 ||
-               (share_read_offsets(l->table->deps, &l->key, &log) == 0 &&
-                   l->state.next < log.high_watermark);
-    /* Without an abandoned record, the application may just have paused. */
-    for (size_t i = 0; i < l->state.range_count; i++)
-        if (l->state.ranges[i].state == SHARE_AVAILABLE && l->state.ranges[i].deaths > 0)
-            return true;
-    return false;
-}
-
-void
-share_leaders_each_problem(
-    const struct share_leaders *leaders, share_problem_visitor *each, void *context)
-{
-    for (const struct share_leader *l = leaders->by_key; l; l = l->hh.next) {
-        if (l->calling_since_ms <= now_ms(l) - STALL_MS)
-            each(context, &l->key, SHARE_PROBLEM_UNSTORED,
-                l->call.has_response ? "its jobs are not flushed; check the disks of that partition"
-                                     : NULL);
-        else if (now_ms(l) < l->report_refusal_until_ms)
-            each(context, &l->key, SHARE_PROBLEM_UNSTORED, l->refusal_text);
-        if (l->dead_letters.failure)
-            each(context, &l->key, SHARE_PROBLEM_DEAD_LETTERS, l->dead_letters.failure);
-        if (now_ms(l) < l->report_expiry_until_ms)
-            each(context, &l->key, SHARE_PROBLEM_EXPIRED, NULL);
-        if (now_ms(l) < l->report_drop_until_ms)
-            each(context, &l->key, SHARE_PROBLEM_DROPPED, NULL);
-        if (is_stalled(l))
-            each(context, &l->key, SHARE_PROBLEM_STALLED, NULL);
-    }
-}
-
 /* ---- handles --------------------------------------------------------------------------------- */
 
 int
@@ -718,7 +615,7 @@ share_release(struct share_handle *handle)
     struct share_leader *l = handle->leader;
     if (!l)
         return;
-    const struct share_config config = config_of(l);
+    const struct share_config config = share_leader_config(l);
     share_partition_release(&l->state, &config, now_ms(l), handle->holder);
     task_wake(&l->task);
 }
@@ -801,7 +698,7 @@ share_claim(struct share_handle *handle, struct cached_log *log, struct share_cl
     int32_t leader_epoch)
 {
     struct share_leader *l = handle->leader;
-    const struct share_config config = config_of(l);
+    const struct share_config config = share_leader_config(l);
     struct log_bounds bounds;
     struct log_epoch_end end;
     if (leader_epoch < 0 || log_bounds(log->log, &bounds) < 0 ||
@@ -830,7 +727,7 @@ is_slowed(const struct share_handle *handle)
     const struct share_leader *l = handle->leader;
     if (!share_holder_is_failing(&handle->worker))
         return false;
-    const struct share_config config = config_of(l);
+    const struct share_config config = share_leader_config(l);
     for (const struct share_handle *h = l->handles; h && config.backoff_ms > 0; h = h->next)
         if (share_holder_is_healthy(&h->worker, &config, now_ms(l)))
             return true;
@@ -888,7 +785,7 @@ share_acquire(struct share_handle *handle, struct cached_log *log,
     struct log_slice *slice)
 {
     struct share_leader *l = handle->leader;
-    struct scan scan = {&l->state, config_of(l), acquisition};
+    struct scan scan = {&l->state, share_leader_config(l), acquisition};
     struct log_bounds bounds;
     MUST(l->phase == LOADED);
     *slice = (struct log_slice){.fd = -1};
@@ -962,7 +859,7 @@ share_acknowledge(struct share_handle *handle, struct share_ack *items, size_t c
     if (handle->first_serial == 0)
         return err_set(BUS_ERR_INVALID_RECORD_STATE,
             "this session holds no records of the partition; a new leader epoch ends all locks");
-    const struct share_config config = config_of(l);
+    const struct share_config config = share_leader_config(l);
     const struct share_acks acks = {items, count, handle->holder, l->log_start_offset};
     int rc = share_partition_acknowledge(&l->state, &config, now_ms(l), &acks);
     if (rc < 0)

@@ -1,0 +1,81 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The state of a share-partition at its leader. Private to the files that implement leader.h.
+ *
+ * Thread: event loop. No function blocks.
+ */
+#ifndef SHARE_LEADER_STATE_H
+#define SHARE_LEADER_STATE_H
+
+#include "controller/controller.h"
+#include "replication/read_wait.h"
+#include "runtime/clock_source.h"
+#include "runtime/task.h"
+#include "share/dead_letter.h"
+#include "share/leader.h"
+
+enum phase { UNLOADED, LOADING, LOADED };
+
+struct share_leader {
+    struct share_leaders *table;
+    struct share_key key; /* the group points into `hash_key` */
+    struct share_handle *handles;
+    struct task task;
+    struct waiter apply_waiter, append_waiter;
+    struct wait_list record_waiters, store_waiters;
+
+    enum phase phase;
+    int32_t leader_epoch;   /* unless it is UNLOADED */
+    enum share_start start; /* LOADING */
+    char *user;             /* owned; of the last request that has started a load */
+    int refusal;            /* the error of the last call, until retry_ms */
+    char *refusal_text;     /* owned; may be NULL */
+    int64_t report_refusal_until_ms;
+
+    struct share_partition state; /* empty unless it is LOADED */
+    struct share_charge memory;   /* of the state */
+    int64_t log_start_offset;
+    int64_t progress_ms;   /* of the last fetch or acknowledgement below the limit of locks */
+    bool awaits_age_clock; /* it could still leap when last read */
+    int64_t report_expiry_until_ms, report_drop_until_ms;
+    int32_t awaited_workers; /* of the previous load, until grace_end_ms; S6 */
+    int64_t grace_end_ms;    /* 0 once it has ended */
+    struct dead_letters dead_letters;
+    int64_t dead_serial; /* of the Store that shows the selected records as dead */
+
+    struct peer_call call;    /* the Load or the Store */
+    int64_t done_offset;      /* after the last record that was acknowledged or has died */
+    struct read_wait records; /* those of the Store; S5 */
+    int64_t token;
+    int64_t sent_serial, stored_serial, refused_serial;
+    int64_t stop_serial; /* of the Store with all changes from before is_stopping */
+    int64_t base_serial; /* stored_serial, or 0 if this load has stored nothing */
+    int64_t store_ms;    /* when the next Store is due; INT64_MAX if there is no need */
+    int64_t retry_ms, backoff_ms;
+    int64_t calling_since_ms; /* the first call since the last success; INT64_MAX if none */
+
+    UT_hash_handle hh;
+    uint8_t hash_key[]; /* the partition's key, then the group id with a NUL */
+};
+
+static inline int64_t
+now_ms(const struct share_leader *l)
+{
+    return clock_source_mono_ms(l->table->deps->clock);
+}
+
+static inline const struct metadata_image *
+image_of(const struct share_leader *l)
+{
+    return &l->table->deps->controller->image;
+}
+
+static inline bool
+is_at_lock_limit(const struct share_leader *l, const struct share_config *config)
+{
+    return l->state.counts[SHARE_ACQUIRED] >= config->acquired_max;
+}
+
+/** Returns the current settings of the group, within the memory of its user. */
+struct share_config share_leader_config(const struct share_leader *l);
+
+#endif
