@@ -45,8 +45,10 @@ fetch_once(const struct fetch_source *source, const struct reader_context *conte
         return rc;
     const struct fetch_response *body = response->message;
     rc = conn_server_error(fetch_error(body), NULL);
-    if (rc == 0)
+    if (rc == 0) {
+        fetch->high_watermark = body->responses[0].partitions->high_watermark;
         rc = fetch_state_store(fetch, body->responses[0].partitions);
+    }
     conn_response_free(&response);
     return rc;
 }

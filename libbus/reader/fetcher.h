@@ -38,8 +38,9 @@ enum fetch_status {
 /** The fetcher's state of one partition. When zeroed, nothing is buffered or requested. */
 struct fetch_state {
     enum fetch_status status;
-    int64_t offset; /* where the next request starts: the end of `batches` */
-    int32_t epoch;  /* of the batch before `offset`, or -1 */
+    int64_t offset;         /* where the next request starts: the end of `batches` */
+    int32_t epoch;          /* of the batch before `offset`, or -1 */
+    int64_t high_watermark; /* only fetch_once() sets it */
 
     uint64_t request_id;                  /* the last request that included the partition, or 0 */
     int32_t topic_index, partition_index; /* its place in that request */

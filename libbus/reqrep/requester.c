@@ -311,6 +311,11 @@ send_request(struct bus_requester *self, const struct bus_message *request, int 
     bytes_put_i64(id + TAG_BYTES, number);
     bytes_put_i32(partition, self->reply_partition);
     bytes_put_i64(deadline, deadline_ns / NS_PER_MS + self->clock_offset_ms);
+    struct bus_message message = *request;
+    /* A server recognizes a late delivery by the leader's clock. */
+    if (message.timestamp_ms == BUS_TIME_NOW ||
+        (message.timestamp_ms == 0 && !message.has_timestamp))
+        message.timestamp_ms = now_ns / NS_PER_MS + self->clock_offset_ms;
     pthread_mutex_unlock(&self->lock);
     const struct envelope envelope = {{
         [ENVELOPE_CORRELATION_ID] = {id, sizeof id},
@@ -318,7 +323,6 @@ send_request(struct bus_requester *self, const struct bus_message *request, int 
         [ENVELOPE_REPLY_PARTITION] = {partition, sizeof partition},
         [ENVELOPE_DEADLINE] = {timeout_ms < 0 ? NULL : deadline, sizeof deadline},
     }};
-    struct bus_message message = *request;
     message.opaque = (void *)(uintptr_t)number;
     if ((rc = envelope_send(&envelope, self->requests, &message)) == 0)
         return number;

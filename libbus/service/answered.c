@@ -41,15 +41,25 @@ find_bound(const struct scan *scan, struct offset_query query, int64_t *offset)
     return rc;
 }
 
+int
+answered_find_log_end(struct answered *answered, const struct reader_context *context,
+    const char *service, int32_t partition)
+{
+    const struct scan scan = {
+        .context = context, .deadline_ns = bus_request_deadline_ns(context->bus)};
+    const struct offset_query end = {
+        .topic = service, .partition = partition, .timestamp_ms = BUS_OFFSET_END};
+    answered->partitions[partition].is_log_end_current = true;
+    return find_bound(&scan, end, &answered->partitions[partition].log_end);
+}
+
 static int
 add_receipt(const struct scan *scan, const struct receipt *receipt)
 {
     struct answered_partition *partition = &scan->answered->partitions[receipt->partition];
-    if (partition->log_end < 0) {
-        const struct offset_query end = {.topic = scan->service,
-            .partition = receipt->partition,
-            .timestamp_ms = BUS_OFFSET_END};
-        int rc = find_bound(scan, end, &partition->log_end);
+    if (receipt->offset >= partition->log_end && !partition->is_log_end_current) {
+        int rc =
+            answered_find_log_end(scan->answered, scan->context, scan->service, receipt->partition);
         if (rc < 0)
             return rc;
     }
@@ -95,22 +105,28 @@ scan_batch(struct scan *scan, const uint8_t *bytes, const struct batch_header *h
     return rc;
 }
 
+/* Reads from `*from` to `to` or the high watermark, and advances `*from`. */
 static int
-scan_range(struct scan *scan, int64_t from, int64_t to)
+scan_range(struct scan *scan, int64_t *from, int64_t to)
 {
-    struct fetch_state fetch = {.offset = from};
+    struct fetch_state fetch = {.offset = *from};
+    bool is_update = to == INT64_MAX;
     int rc = 0;
     while (rc == 0 && fetch.offset < to) {
         if ((rc = fetch_once(&scan->replies, scan->context, scan->deadline_ns, &fetch)) < 0 ||
             !fetch.batches)
             break;
+        to = min_i64(to, fetch.high_watermark);
         const uint8_t *bytes;
         struct batch_header header;
         while (rc == 0 && fetch_state_next(&fetch, &bytes, &header) && header.base_offset < to) {
             scan->bytes += batch_bytes(&header);
             rc = scan_batch(scan, bytes, &header);
+            *from = batch_next_offset(&header);
         }
         fetch_state_drop_batches(&fetch);
+        if (rc == 0 && is_update && scan->bytes >= SCAN_BYTES_MAX)
+            rc = ANSWERED_GAP;
     }
     return rc;
 }
@@ -127,12 +143,13 @@ scan_partition(struct scan *scan)
     query.timestamp_ms = BUS_OFFSET_END;
     if (rc == 0)
         rc = find_bound(scan, query, &to);
+    scan->answered->reply_ends[scan->replies.partition] = to;
     start = max_i64(start, to - RECEIPTS_MAX);
     scan->bytes = scan->range = 0;
     for (int64_t count = 1; rc == 0 && to > start && scan->bytes < SCAN_BYTES_MAX;
          count *= RANGE_GROWTH) {
         int64_t from = max_i64(start, to - count);
-        rc = scan_range(scan, from, to);
+        rc = scan_range(scan, &(int64_t){from}, to);
         to = from;
         scan->range++;
     }
@@ -153,13 +170,55 @@ answered_load(struct answered *answered, const struct reader_context *context, c
         return rc;
     if (!(answered->partitions = calloc((size_t)requests.partitions, sizeof *answered->partitions)))
         return err_no_memory();
-    while (answered->count < requests.partitions)
-        answered->partitions[answered->count++].log_end = -1;
+    answered->count = requests.partitions;
+    if (!(answered->reply_ends = calloc((size_t)replies.partitions, sizeof *answered->reply_ends)))
+        return err_no_memory();
+    answered->reply_count = replies.partitions;
+    answered->replies_id = replies.id;
     struct scan scan = {answered, context, service, deadline_ns, .replies = {name, replies.id, 0}};
     for (; rc == 0 && scan.replies.partition < replies.partitions; scan.replies.partition++)
         rc = scan_partition(&scan);
     buf_fini(&scan.decompressed);
+    if (rc < 0)
+        answered->reply_count = 0; /* an update would fail too */
     return rc;
+}
+
+static int
+update_partition(struct scan *scan)
+{
+    struct answered *answered = scan->answered;
+    scan->bytes = scan->range = 0;
+    int rc = scan_range(scan, &answered->reply_ends[scan->replies.partition], INT64_MAX);
+    if (rc != ANSWERED_GAP && rc != -BUS_ERR_OFFSET_OUT_OF_RANGE)
+        return rc;
+    for (int32_t i = 0; i < answered->count; i++) {
+        struct answered_partition *partition = &answered->partitions[i];
+        partition->is_log_end_current = false;
+        for (size_t j = 0; partition->slots && j < RECEIPTS_MAX; j++)
+            partition->slots[j].range = UINT32_MAX;
+    }
+    rc = scan_partition(scan);
+    return rc < 0 ? rc : ANSWERED_GAP;
+}
+
+int
+answered_update(struct answered *answered, const struct reader_context *context,
+    const char *service, int64_t deadline_ns)
+{
+    char name[REPLY_TOPIC_BYTES_MAX];
+    struct scan scan = {
+        answered, context, service, deadline_ns, .replies = {name, answered->replies_id, 0}};
+    bool has_gap = false;
+    int rc = service_get_reply_topic(service, name);
+    for (int32_t i = 0; i < answered->count; i++)
+        answered->partitions[i].is_log_end_current = false;
+    for (; rc >= 0 && scan.replies.partition < answered->reply_count; scan.replies.partition++) {
+        rc = update_partition(&scan);
+        has_gap |= rc == ANSWERED_GAP;
+    }
+    buf_fini(&scan.decompressed);
+    return rc >= 0 && has_gap ? ANSWERED_GAP : rc;
 }
 
 bool
@@ -176,5 +235,6 @@ answered_clear(struct answered *answered)
     for (int32_t i = 0; i < answered->count; i++)
         free(answered->partitions[i].slots);
     free(answered->partitions);
+    free(answered->reply_ends);
     *answered = (struct answered){0};
 }

@@ -14,7 +14,13 @@ struct answered_partition {
     struct receipt_slot *slots; /* owned; indexed by offset; NULL if there are no receipts */
     int64_t oldest, newest;     /* the offsets of the receipts; 0 if there are none */
     int64_t log_end;            /* a receipt from here on belongs to an earlier log */
-    int64_t next_offset;        /* for the caller: after the last request that it has seen since */
+    bool is_log_end_current;    /* it was read since the last load or update has begun */
+
+    /* For the caller. A load zeroes them. */
+    int64_t next_offset; /* after the last request that it has seen */
+    int64_t seen_ms;     /* when it has seen that one, by the wall clock */
+    int64_t lost_end;    /* requests below this were delivered, but may have lost their receipts */
+    int64_t backlog_end; /* requests below this may have been delivered */
 };
 
 /** Empty when zeroed. */
@@ -22,6 +28,9 @@ struct answered {
     struct answered_partition *partitions; /* owned */
     int32_t count;
     bool is_partial; /* older replies were deleted, or were too many to read */
+    struct uuid replies_id;
+    int64_t *reply_ends; /* owned; up to where each partition of the replies was read */
+    int32_t reply_count;
 };
 
 /**
@@ -30,6 +39,20 @@ struct answered {
  */
 int answered_load(struct answered *answered, const struct reader_context *context,
     const char *service, int64_t deadline_ns);
+
+enum { ANSWERED_GAP = 1 };
+
+/**
+ * Adds the receipts since the last load or update, usually with one Fetch. Returns 0, ANSWERED_GAP
+ * if it may have missed some, or an error like answered_load(). Blocks: until `deadline_ns`.
+ */
+int answered_update(struct answered *answered, const struct reader_context *context,
+    const char *service, int64_t deadline_ns);
+
+/** Gets the current end of a partition of the requests into its `log_end`. Fails and blocks as
+ * list_offsets() does. */
+int answered_find_log_end(struct answered *answered, const struct reader_context *context,
+    const char *service, int32_t partition);
 
 /** Returns true if the request at `offset` has a receipt. */
 bool answered_contains(

@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "reader/partition_reader.h"
 #include "service/answered.h"
 #include "service/leader.h"
@@ -17,6 +18,7 @@ enum {
     SKEW_VALID_TO_RUN_MS = 10000,
     SKEW_VALID_TO_SKIP_MS = 100,
     WARNING_INTERVAL_MS = 60000,
+    LATE_MS = 1000, /* well below the time after which a group takes a request from its server */
 };
 
 enum receipts_state {
@@ -33,7 +35,8 @@ struct request_filter {
     struct answered answered;
     enum receipts_state state;
     uint64_t handovers;
-    bool has_loaded_in_poll;
+    bool has_loaded_in_poll, has_updated_in_poll;
+    bool may_lack_locks; /* on the requests of this poll, and receipts were missed */
     int64_t skew_ms;
     int64_t measured_ms, warned_ms; /* by the wall clock, so that a step of it ends the interval */
     char service[];
@@ -94,6 +97,10 @@ load_receipts(struct request_filter *filter, enum receipts_state state)
     if (rc == 0)
         service_measure_skew(
             context->bus, filter->service, bus_request_deadline_ns(context->bus), &filter->skew_ms);
+    for (int32_t i = 0; filter->answered.is_partial && i < filter->answered.count; i++) {
+        struct answered_partition *p = &filter->answered.partitions[i];
+        p->lost_end = state == RECEIPTS_BEFORE_DELIVERY ? p->newest : p->oldest;
+    }
     bool must_wait = reader_is_transient(rc) || rc == -BUS_ERR_NO_MEMORY;
     filter->state = must_wait ? RECEIPTS_UNKNOWN : state;
     if (rc < 0 && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION &&
@@ -107,7 +114,7 @@ bool
 request_filter_prepare(struct request_filter *list)
 {
     for (struct request_filter *filter = list; filter; filter = filter->next) {
-        filter->has_loaded_in_poll = false;
+        filter->has_loaded_in_poll = filter->has_updated_in_poll = filter->may_lack_locks = false;
         if (filter->state == RECEIPTS_UNKNOWN && conn_is_connected(filter->context->bus->conn))
             load_receipts(filter, RECEIPTS_BEFORE_DELIVERY);
         if (filter->state == RECEIPTS_UNKNOWN)
@@ -118,12 +125,12 @@ request_filter_prepare(struct request_filter *list)
 
 static bool
 has_expired(struct request_filter *filter, const struct bus_record *record,
-    const struct envelope_value *deadline)
+    const struct envelope_value *deadline, int64_t now_ms)
 {
     if (deadline->size != sizeof(int64_t))
         return false;
     struct bus *bus = filter->context->bus;
-    int64_t deadline_ms = bytes_get_i64(deadline->bytes), now_ms = clock_wall_coarse_ms();
+    int64_t deadline_ms = bytes_get_i64(deadline->bytes);
     int64_t valid_ms =
         deadline_ms <= now_ms + filter->skew_ms ? SKEW_VALID_TO_SKIP_MS : SKEW_VALID_TO_RUN_MS;
     if (restart_if_due(&filter->measured_ms, now_ms, valid_ms)) {
@@ -147,6 +154,52 @@ find_partition(const struct request_filter *filter, int32_t partition)
     return partition < filter->answered.count ? &filter->answered.partitions[partition] : NULL;
 }
 
+static void
+reload_receipts(struct request_filter *filter, const struct bus_record *record)
+{
+    bool is_worker = record->private_bits > 0;
+    filter->has_loaded_in_poll = true;
+    load_receipts(filter, is_worker ? RECEIPTS_AFTER_DELIVERY : RECEIPTS_BEFORE_DELIVERY);
+}
+
+static bool
+is_recent(int64_t then_ms, int64_t now_ms)
+{
+    return then_ms > now_ms - LATE_MS && then_ms < now_ms + LATE_MS;
+}
+
+/*
+ * Reads the new receipts if another server may have had the request, although this is a first
+ * delivery. Either the request precedes this server's takeover, or it may have been so long on its
+ * way here that the group has delivered it again. Returns true if it may have blocked, and replaced
+ * `partition`.
+ */
+static bool
+update_receipts(struct request_filter *filter, struct answered_partition *partition,
+    const struct bus_record *record, int64_t now_ms)
+{
+    const struct reader_context *context = filter->context;
+    bool is_late = !is_recent(partition->seen_ms, now_ms) &&
+                   !is_recent(record->timestamp_ms, now_ms + filter->skew_ms);
+    bool is_first = partition->backlog_end == 0;
+    if (!is_first && !is_late &&
+        record->offset >= max_i64(partition->backlog_end, partition->next_offset))
+        return false;
+    int rc = 0;
+    if (is_first) { /* the takeover is complete only now */
+        rc = answered_find_log_end(&filter->answered, context, filter->service, record->partition);
+        partition->backlog_end = partition->log_end;
+    }
+    if (rc == 0 && !filter->has_updated_in_poll && !filter->has_loaded_in_poll)
+        rc = answered_update(
+            &filter->answered, context, filter->service, bus_request_deadline_ns(context->bus));
+    filter->has_updated_in_poll = true;
+    filter->may_lack_locks |= rc == ANSWERED_GAP && is_late && record->private_bits > 0;
+    if (rc < 0) /* the reply topic may be a new one; the load reports an error that lasts */
+        reload_receipts(filter, record);
+    return true;
+}
+
 enum request_action
 request_filter_check(
     struct request_filter *list, const struct bus_record *record, uint64_t handovers)
@@ -160,28 +213,33 @@ request_filter_check(
         return REQUEST_RUN;                     /* the reply then reports that it is no request */
     uint32_t deliveries = record->private_bits; /* 0 unless the consumer is a worker */
     struct answered_partition *partition = find_partition(filter, record->partition);
-    bool may_be_repeated =
-        deliveries > 1 || handovers != filter->handovers ||
-        (partition ? record->offset < partition->next_offset : filter->answered.count > 0);
+    bool may_be_repeated = deliveries > 1 || handovers != filter->handovers ||
+                           (partition ? deliveries == 0 && record->offset < partition->next_offset
+                                      : filter->answered.count > 0);
     if (may_be_repeated && !filter->has_loaded_in_poll) {
         filter->handovers = handovers;
-        filter->has_loaded_in_poll = true;
-        load_receipts(filter, deliveries > 0 ? RECEIPTS_AFTER_DELIVERY : RECEIPTS_BEFORE_DELIVERY);
+        reload_receipts(filter, record);
         partition = find_partition(filter, record->partition);
     }
-    if (filter->state == RECEIPTS_UNKNOWN)
+    int64_t now_ms = clock_wall_coarse_ms();
+    bool can_update =
+        partition && filter->state != RECEIPTS_UNKNOWN && filter->answered.reply_count > 0;
+    if (can_update && update_receipts(filter, partition, record, now_ms)) {
+        partition = find_partition(filter, record->partition);
+        now_ms = clock_wall_coarse_ms();
+    }
+    /* After a release, the leader delivers the request again only if it is unfinished. */
+    if (filter->state == RECEIPTS_UNKNOWN || filter->may_lack_locks)
         return REQUEST_DEFER;
     if (partition) {
         partition->next_offset = record->offset + 1;
-        int64_t delivered_end =
-            filter->state == RECEIPTS_BEFORE_DELIVERY ? partition->newest : partition->oldest;
+        partition->seen_ms = now_ms;
         /* A group delivers a request again as soon as its server fails, so a receipt would be new.
          */
-        bool may_have_lost_receipt =
-            filter->answered.is_partial && deliveries <= 1 && record->offset < delivered_end;
+        bool may_have_lost_receipt = deliveries <= 1 && record->offset < partition->lost_end;
         if (may_have_lost_receipt || answered_contains(partition, record->offset, &envelope))
             return REQUEST_SKIP;
     }
-    return has_expired(filter, record, &envelope.fields[ENVELOPE_DEADLINE]) ? REQUEST_SKIP
-                                                                            : REQUEST_RUN;
+    return has_expired(filter, record, &envelope.fields[ENVELOPE_DEADLINE], now_ms) ? REQUEST_SKIP
+                                                                                    : REQUEST_RUN;
 }

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Keeps a server from running requests that are answered or have expired.
  *
- * The filter reads the receipts only when a request may have been delivered before: when the server
- * starts, goes back, or takes over from another one. In between, a request costs no call to busd.
+ * The filter reads the receipts only when another server may have had a request. It loads them when
+ * the server starts, goes back, or takes over from another one. It updates them for the requests
+ * that exist by then, and for one that arrives late. Other requests cost no call to busd.
  *
  * Thread: the consumer's.
  */

@@ -255,6 +255,51 @@ new_epoch(void)
     CHECK(next_request().offset == 2);
 }
 
+/* The worker gets each request as a first delivery, as after a leader has lost its state. */
+static void
+late_reply(void)
+{
+    struct bus_record request;
+    struct bus_consumer *former = consumer;
+    consumer = NULL;
+    for (int i = 0; i < 3; i++)
+        CHECK(bus_request_start(requester, &hello, -1) > 0);
+    for (int i = 0; i < 2; i++)
+        CHECK(bus_poll(former, &request, 1, WAIT_MS) == 1 && request.offset == i);
+    restart_server(WORKER, "workers");
+    serve_in_order(&hello);
+    echo(&request);
+    CHECK(next_result(requester).error == 0 && next_request().offset == 2);
+    bus_consumer_close(&former);
+}
+
+/* A request reaches the worker over a second late. The second time, receipts are overwritten. */
+static void
+late_delivery(void)
+{
+    struct bus_consumer *other = consumer;
+    struct bus_request_result result;
+    consumer = NULL;
+    restart_server(WORKER, "workers");
+    CHECK(bus_request_start(requester, &hello, -1) > 0);
+    struct bus_record request, own = serve_in_order(&hello);
+    for (int round = 0; round < 2; round++) {
+        for (int i = 0; i < round * BURST; i++)
+            CHECK(bus_reply(responder, &own, &large) == 0);
+        CHECK(round == 0 || next_result(requester).error == 0);
+        CHECK(bus_request_start(requester, &hello, -1) > 0);
+        CHECK(bus_poll(other, &request, 1, WAIT_MS) == 1 && request.offset == own.offset + 1);
+        echo(&request);
+        CHECK(next_result(requester).error == 0);
+        CHECK(bus_request_poll(requester, &result, 1100) == 0);
+        CHECK(bus_request_start(requester, &hello, -1) > 0);
+        own = next_request();
+        CHECK(own.offset == request.offset + 1);
+        CHECK(bus_seek(other, service, 0, own.offset + 1) == 0);
+    }
+    bus_consumer_close(&other);
+}
+
 /* No server reads before all requests are sent, and no requester before all replies are. */
 static void
 bursts(void)
@@ -415,6 +460,8 @@ main(int argc, char **argv)
         {"no_responders", no_responders},
         {"answered_once", answered_once},
         {"new_epoch", new_epoch},
+        {"late_reply", late_reply},
+        {"late_delivery", late_delivery},
         {"bursts", bursts},
         {"full_buffer", full_buffer},
         {"stopped", stopped},
