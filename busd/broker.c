@@ -191,6 +191,14 @@ serve_call(void *context, struct peer_caller caller, const struct peer_call_requ
         shares_serve(broker->shares, caller, request);
 }
 
+static bool
+prepare_handover(void *context, const struct uuid *topic_id, int32_t partition)
+{
+    struct broker *broker = context;
+    return !broker->shares ||
+           share_leaders_prepare_handover(&broker->shares->leaders, topic_id, partition);
+}
+
 static int
 open_replication(struct broker *broker, const struct broker_options *options)
 {
@@ -200,6 +208,8 @@ open_replication(struct broker *broker, const struct broker_options *options)
         .controller = options->api.controller,
         .cache = &broker->cache,
         .trackers = broker->trackers,
+        .prepare_handover = prepare_handover,
+        .context = broker,
     };
     int rc = replication_new(&replication, &broker->replication);
     broker->calls =

@@ -329,6 +329,8 @@ step_handover(struct isr_state *state, const struct isr_input *input)
         return -1;
     int64_t elapsed_ms = input->now_ms - state->handover_ms;
     int32_t successor = find_successor(state, input);
+    if (successor >= 0 && input->is_storing && elapsed_ms < ISR_STORE_TIMEOUT_MS)
+        return -1;
     /* Give the producers that are waiting for a commit their answer, if it is coming. */
     bool is_drained = state->high_watermark >= input->end_offset &&
                       state->committed_offset >= input->flush_wanted;

@@ -18,6 +18,7 @@ enum {
     ISR_JOIN_LAG_MS = 500,          /* a follower that lags less is about to join the ISR */
     ISR_HANDOVER_TIMEOUT_MS = 1000, /* how long appends pause for the preferred leader */
     ISR_HANDOVER_RETRY_MS = 5000,   /* pause after a handover that has timed out */
+    ISR_STORE_TIMEOUT_MS = 5000,    /* how long a handover waits for isr_input.is_storing */
     ISR_TICK_MS = 50,               /* see struct running_clock */
     ISR_ISOLATED_MS = 10000,        /* how long an isolated leader waits to be deposed */
     ISR_PREFERRED_MS_MAX =
@@ -56,6 +57,7 @@ struct isr_input {
     bool flushes;         /* committing requires stable storage */
     bool is_sealed;       /* the log takes no appends, so end_offset is final */
     bool is_stopping;     /* the broker is shutting down */
+    bool is_storing;      /* the successor needs state outside the log that is not stored yet */
 };
 
 /** The proposals that may still be applied. */

@@ -233,18 +233,39 @@ queue_streams(struct replica *replica, const struct log_bounds *bounds)
     return is_awaited || !is_streaming;
 }
 
+/* Returns false if a handover must wait. A broker that stops has waited before it. */
+static bool
+prepare_handover(const struct replica *replica)
+{
+    const struct replication *r = replica->owner;
+    return !replica->isr.is_handing_over || r->is_stopping ||
+           r->options.prepare_handover(r->options.context, &replica->topic->id, replica->index);
+}
+
 void
 leader_run(struct replica *replica, const struct log_bounds *bounds)
 {
     struct isr_state *isr = &replica->isr;
+    const struct replication *r = replica->owner;
+    bool was_handing_over = isr->is_handing_over, is_storing = !prepare_handover(replica);
+    if (is_storing) /* the state refers to records, and a sealed log takes no requests to flush */
+        replica->flush_wanted = bounds->end_offset;
     struct isr_input input = input_of(replica, bounds);
+    input.is_storing = is_storing;
     bool was_pending = isr->pending != ISR_PENDING_NONE;
     int32_t pending_epoch = isr->proposal.partition_epoch;
     if (isr_step(isr, &input)) {
         if (!was_pending || pending_epoch != isr->proposal.partition_epoch)
             trace_proposal(replica);
+        if (is_storing && isr->proposal.leader != r->image->local_node)
+            trace(TRACE_WARNING,
+                "topic %s partition %d: handing over without having stored all share groups, "
+                "because that takes too long; their last jobs may run again",
+                replica->topic->name, replica->index);
         proposals_add(replica);
     }
+    if (!was_handing_over) /* before any client can notice it */
+        (void)prepare_handover(replica);
     publish_state(replica, bounds);
     commit_timer_update(replica, &input);
     replica->is_busy = isr->committed_offset < bounds->end_offset ||

@@ -22,6 +22,7 @@ struct replication;
 struct task_queue;
 struct topic_image;
 struct transport_event;
+struct uuid;
 
 /** What replication uses. Everything is borrowed and must outlive it, also the transport. */
 struct replication_options {
@@ -30,6 +31,10 @@ struct replication_options {
     struct controller *controller;
     struct log_cache *cache;
     struct producer_trackers *trackers;
+    /* Is polled during a handover. Returns true once the successor would find all state that this
+     * broker keeps for the partition outside its log. */
+    bool (*prepare_handover)(void *context, const struct uuid *topic_id, int32_t partition);
+    void *context;
 };
 
 /**

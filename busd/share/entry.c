@@ -145,7 +145,8 @@ open_entry(struct share_group *group, const struct uuid *id, int32_t partition, 
     int rc = state_log_open(group->table->deps->state_log, &key, *entry, &(*entry)->object);
     (*entry)->monitor = (struct share_monitor){.all = group->table->monitors,
         .key = {group->id, *id, partition},
-        .layers = &(*entry)->layers};
+        .layers = &(*entry)->layers,
+        .object = (*entry)->object};
     if (rc == 0)
         rc = share_monitor_start(&(*entry)->monitor);
     if (rc == 0 && user)

@@ -78,12 +78,18 @@ share_leader_config(const struct share_leader *l)
     };
 }
 
+static const struct partition_info *
+partition_of(const struct share_leader *l)
+{
+    const struct topic_image *topic = image_find_topic_by_id(image_of(l), &l->key.topic_id);
+    return topic ? image_find_partition(topic, l->key.partition) : NULL;
+}
+
 /** Returns the epoch in which this broker leads the partition, or -1. */
 static int32_t
 current_epoch(const struct share_leader *l)
 {
-    const struct topic_image *topic = image_find_topic_by_id(image_of(l), &l->key.topic_id);
-    const struct partition_info *p = topic ? image_find_partition(topic, l->key.partition) : NULL;
+    const struct partition_info *p = partition_of(l);
     return p && p->leader == image_of(l)->local_node ? image_leader_epoch(image_of(l), p) : -1;
 }
 
@@ -105,16 +111,24 @@ unload(struct share_leader *l)
     share_partition_fini(&l->state);
     fair_share_release(&l->table->memory, &l->memory);
     l->phase = UNLOADED;
+    l->is_leaving = l->is_for_letters = false;
     l->store_ms = l->calling_since_ms = INT64_MAX;
     wait_list_wake(&l->record_waiters);
     wait_list_wake(&l->store_waiters);
     task_wake(&l->task);
 }
 
+/** Keeps the state in a new epoch only if no other broker has led, and the log is unchanged. */
 static void
 unload_if_deposed(struct share_leader *l)
 {
-    if (l->phase != UNLOADED && current_epoch(l) != l->leader_epoch)
+    int32_t epoch = current_epoch(l);
+    if (l->phase == UNLOADED || epoch == l->leader_epoch)
+        return;
+    if (l->phase == LOADED && epoch - 1 == l->leader_epoch &&
+        partition_of(l)->truncation_epoch < epoch)
+        l->leader_epoch = epoch;
+    else
         unload(l);
 }
 
@@ -140,6 +154,23 @@ check_stored(struct share_leader *l, int64_t serial)
             "cannot store the share-partition, so a fail-over would repeat its records: %s",
             l->refusal_text ? l->refusal_text : "");
     hasten_store(l, serial);
+    return PEER_CALL_PENDING;
+}
+
+static int
+start_load(struct share_leader *l, const struct share_origin *origin)
+{
+    if (l->refusal && now_ms(l) < l->retry_ms)
+        return err_set((enum bus_err) - l->refusal, "%s", l->refusal_text ? l->refusal_text : "");
+    free(l->user);
+    if (!(l->user = strdup(origin->user)))
+        return err_no_memory();
+    fair_share_charge(&l->table->memory, &l->memory, l->user, 0);
+    l->refusal = 0;
+    l->start = origin->start;
+    l->leader_epoch = current_epoch(l);
+    l->phase = LOADING;
+    task_wake(&l->task);
     return PEER_CALL_PENDING;
 }
 
@@ -192,6 +223,8 @@ complete_load(struct share_leader *l)
     int rc = share_open_log(l->table->deps, &l->key, &log, &bounds);
     if (rc < 0)
         return rc;
+    if (l->is_for_letters && l->call.response.data.len <= 0) /* a worker chooses the new start */
+        return err_set(BUS_ERR_GROUP_ID_NOT_FOUND, "the offsets of the group were deleted");
     l->awaits_age_clock = age_now(l->table->deps->age_clock).may_leap;
     if (l->call.response.data.len <= 0)
         l->state.next = starts_at_earliest(l) ? bounds.start_offset
@@ -202,11 +235,12 @@ complete_load(struct share_leader *l)
                            starts_at_earliest(l) && share_leader_config(l).keeps_dead;
     if (has_missed_jobs)
         report_expiry(l, bounds.start_offset);
+    l->state.has_changed |= l->is_for_letters; /* S2 may have removed the dead records */
     l->awaited_workers = l->state.workers;
     l->grace_end_ms = l->awaited_workers > 0 ? now_ms(l) + SHARE_GRACE_MS : 0;
     l->token = l->call.response.token;
     l->progress_ms = now_ms(l);
-    l->log_start_offset = bounds.start_offset;
+    l->log_start_offset = 0; /* the state is not trimmed yet */
     return 0;
 }
 
@@ -326,7 +360,7 @@ complete_call(struct share_leader *l)
     l->calling_since_ms = INT64_MAX;
     peer_call_end(&l->call);
     wait_list_wake(&l->store_waiters);
-    if (dead_letters_are_selected(&l->dead_letters))
+    if (dead_letters_are_selected(&l->dead_letters) || l->state.has_changed)
         task_wake(&l->task);
     return 0;
 }
@@ -363,8 +397,14 @@ run_dead_letters(struct share_leader *l, const struct share_config *config)
         return INT64_MAX;
     }
     int64_t due_ms = INT64_MAX;
-    if (dead_letters_are_selected(letters) && l->stored_serial >= l->dead_serial)
+    bool may_write = l->stored_serial >= l->dead_serial && (letters->job || !l->table->is_stopping);
+    if (dead_letters_are_selected(letters) && may_write) {
         due_ms = dead_letters_run(letters, &l->state);
+        if (!dead_letters_are_selected(letters)) { /* until the Store, a load would repeat them */
+            l->final_serial = l->sent_serial + 1;
+            hasten_store(l, l->final_serial);
+        }
+    }
     if (!dead_letters_are_selected(letters) && dead_letters_select(letters, &l->state)) {
         l->done_offset = max_i64(l->done_offset, l->state.next);
         l->dead_serial = l->sent_serial + 1;
@@ -419,6 +459,8 @@ count_workers(struct share_leader *l)
         wait_list_wake(&l->store_waiters);
     }
     int32_t workers = l->grace_end_ms != 0 ? present + missing : present;
+    if (l->is_leaving) /* an idle worker drops the partition now, but returns to the successor */
+        workers = (int32_t)max_i64(workers, l->state.workers);
     l->state.has_changed |= workers != l->state.workers;
     l->state.workers = workers;
 }
@@ -476,10 +518,11 @@ run_leader(void *context)
     int64_t due_ms = l->phase == LOADED ? run_state(l) : INT64_MAX;
     if (l->phase != UNLOADED)
         due_ms = min_i64(due_ms, run_call(l));
-    bool has_work =
-        l->phase == LOADED &&
-        (l->call.calls || l->store_ms != INT64_MAX || l->grace_end_ms != 0 ||
-            l->state.counts[SHARE_ACQUIRED] > 0 || dead_letters_are_selected(&l->dead_letters));
+    bool has_work = l->phase != LOADED
+                        ? l->is_for_letters
+                        : (l->state.has_changed || l->call.calls || l->store_ms != INT64_MAX ||
+                              l->grace_end_ms != 0 || l->state.counts[SHARE_ACQUIRED] > 0 ||
+                              dead_letters_are_selected(&l->dead_letters));
     /* The report of lost records must outlast the last worker. */
     int64_t report_until_ms = max_i64(l->report_expiry_until_ms, l->report_drop_until_ms);
     bool is_reported = l->phase == LOADED && now_ms(l) < report_until_ms;
@@ -555,19 +598,51 @@ share_leaders_fini(struct share_leaders *leaders)
         free_leader(leaders->by_key);
 }
 
+/** S7. Returns true once the next load would repeat nothing, or the Store was rejected. */
+static bool
+prepare_to_leave(struct share_leader *l)
+{
+    if (l->phase != LOADED)
+        return true;
+    if (!l->is_leaving)
+        l->final_serial = l->sent_serial + (l->state.has_changed || l->store_ms != INT64_MAX);
+    l->is_leaving = true;
+    bool is_writing_letters = l->dead_letters.job && !l->dead_letters.failure;
+    return check_stored(l, l->final_serial) != PEER_CALL_PENDING && !is_writing_letters;
+}
+
 bool
 share_leaders_prepare_stop(struct share_leaders *leaders)
 {
-    bool is_done = true;
-    for (struct share_leader *l = leaders->by_key; l; l = l->hh.next) {
-        if (l->phase != LOADED)
-            continue;
-        if (!leaders->is_stopping)
-            l->stop_serial = l->sent_serial + (l->state.has_changed || l->store_ms != INT64_MAX);
-        is_done &= check_stored(l, l->stop_serial) != PEER_CALL_PENDING;
-    }
-    leaders->is_stopping = true;
+    bool is_done = leaders->is_stopping = true;
+    for (struct share_leader *l = leaders->by_key; l; l = l->hh.next)
+        is_done &= prepare_to_leave(l);
     return is_done;
+}
+
+bool
+share_leaders_prepare_handover(
+    struct share_leaders *leaders, const struct uuid *topic_id, int32_t partition)
+{
+    bool is_done = true;
+    for (struct share_leader *l = leaders->by_key; l; l = l->hh.next)
+        if (l->key.partition == partition && uuid_equal(&l->key.topic_id, topic_id))
+            is_done &= prepare_to_leave(l);
+    return is_done;
+}
+
+/** Loads a share-partition whose dead records an earlier leader has left without letters. */
+static void
+load_for_letters(struct share_leaders *leaders, const struct share_key *key, const char *user)
+{
+    struct share_leader *l = find_leader(leaders, key);
+    struct cached_log *log;
+    struct log_bounds bounds;
+    if ((l && l->phase != UNLOADED) || share_open_log(leaders->deps, key, &log, &bounds) < 0 ||
+        replica_check_append(log, false) < 0 || (!l && !(l = add_leader(leaders, key))))
+        return;
+    l->is_for_letters = start_load(l, &(struct share_origin){.user = user}) == PEER_CALL_PENDING;
+    task_wake(&l->task);
 }
 
 void
@@ -575,6 +650,8 @@ share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
     const struct peer_call_request *request)
 {
     const struct share_key key = {request->group_id, request->topic_id, request->partition};
+    if (request->flags & SHARE_DESCRIBE_HAS_DEAD)
+        load_for_letters(leaders, &key, request->user);
     struct share_leader *l = find_leader(leaders, &key);
     struct partition_stats log = {0};
     int rc = share_read_offsets(leaders->deps, &key, &log);
@@ -652,23 +729,6 @@ share_handle_is_idle(const struct share_handle *handle)
 
 /* ---- acquiring ------------------------------------------------------------------------------- */
 
-static int
-start_load(struct share_leader *l, const struct share_origin *origin)
-{
-    if (l->refusal && now_ms(l) < l->retry_ms)
-        return err_set((enum bus_err) - l->refusal, "%s", l->refusal_text ? l->refusal_text : "");
-    free(l->user);
-    if (!(l->user = strdup(origin->user)))
-        return err_no_memory();
-    fair_share_charge(&l->table->memory, &l->memory, l->user, 0);
-    l->refusal = 0;
-    l->start = origin->start;
-    l->leader_epoch = current_epoch(l);
-    l->phase = LOADING;
-    task_wake(&l->task);
-    return PEER_CALL_PENDING;
-}
-
 int
 share_prepare(
     struct share_handle *handle, struct cached_log *log, const struct share_origin *origin)
@@ -681,6 +741,7 @@ share_prepare(
     if (l->phase != LOADED)
         return l->phase == LOADING ? PEER_CALL_PENDING : start_load(l, origin);
     handle->may_claim = origin->may_claim;
+    l->is_leaving &= l->table->is_stopping; /* any handover has ended */
     /* S3 and S4: only a Store shows that the group has not been reset since the load. */
     if (handle->first_serial == 0)
         handle->first_serial = l->sent_serial + 1;
@@ -858,7 +919,7 @@ share_acknowledge(struct share_handle *handle, struct share_ack *items, size_t c
         unload_if_deposed(l);
     if (handle->first_serial == 0)
         return err_set(BUS_ERR_INVALID_RECORD_STATE,
-            "this session holds no records of the partition; a new leader epoch ends all locks");
+            "this session holds no records of the partition; a new leader ends all locks");
     const struct share_config config = share_leader_config(l);
     const struct share_acks acks = {items, count, handle->holder, l->log_start_offset};
     int rc = share_partition_acknowledge(&l->state, &config, now_ms(l), &acks);
@@ -875,6 +936,13 @@ share_acknowledge(struct share_handle *handle, struct share_ack *items, size_t c
         }
     task_wake(&l->task);
     return 0;
+}
+
+bool
+share_must_confirm(const struct share_handle *handle)
+{
+    const struct share_leader *l = handle->leader;
+    return l && (l->is_leaving || l->table->is_stopping);
 }
 
 uint64_t

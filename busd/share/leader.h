@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The share-partitions that this broker leads. Each is loaded from the coordinator of its group on
  * first use, changes in memory, and is stored there again; docs/design/queues.md has the rules S1
- * to S6. It is unloaded when its leader epoch ends, and freed once it is unused and stored.
+ * to S7. It is unloaded when the leadership ends, and freed once it is unused and stored.
  *
  * Thread: event loop. No function blocks, except to open and read a log.
  */
@@ -51,7 +51,11 @@ void share_leaders_fini(struct share_leaders *leaders);
  */
 bool share_leaders_prepare_stop(struct share_leaders *leaders);
 
-/** Serves SHARE_CALL_DESCRIBE. */
+/** Like share_leaders_prepare_stop(), for one partition that this broker is handing over. */
+bool share_leaders_prepare_handover(
+    struct share_leaders *leaders, const struct uuid *topic_id, int32_t partition);
+
+/** Serves SHARE_CALL_DESCRIBE. Loads the share-partition if it has dead letters to write. */
 void share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
     const struct peer_call_request *request);
 
@@ -105,7 +109,7 @@ struct share_origin {
 int share_prepare(
     struct share_handle *handle, struct cached_log *log, const struct share_origin *origin);
 
-/** Returns the leader epoch of the load, after share_prepare(). */
+/** Returns the current leader epoch, after share_prepare(). */
 int32_t share_leader_epoch(const struct share_handle *handle);
 
 /**
@@ -167,6 +171,9 @@ void share_release(struct share_handle *handle);
  * may still run them. Does nothing unless that worker can claim them.
  */
 void share_await_claims(struct share_handle *handle);
+
+/** Returns true if even a request with NoWait must wait for share_confirm(); S7. */
+bool share_must_confirm(const struct share_handle *handle);
 
 /** Returns the argument for share_confirm(). Call it before applying a request's acknowledgements.
  */

@@ -26,6 +26,7 @@ struct share_leader {
     enum phase phase;
     int32_t leader_epoch;   /* unless it is UNLOADED */
     enum share_start start; /* LOADING */
+    bool is_for_letters;    /* the coordinator has requested the load, and not a worker */
     char *user;             /* owned; of the last request that has started a load */
     int refusal;            /* the error of the last call, until retry_ms */
     char *refusal_text;     /* owned; may be NULL */
@@ -47,9 +48,10 @@ struct share_leader {
     struct read_wait records; /* those of the Store; S5 */
     int64_t token;
     int64_t sent_serial, stored_serial, refused_serial;
-    int64_t stop_serial; /* of the Store with all changes from before is_stopping */
-    int64_t base_serial; /* stored_serial, or 0 if this load has stored nothing */
-    int64_t store_ms;    /* when the next Store is due; INT64_MAX if there is no need */
+    bool is_leaving;      /* a stop or a handover has begun */
+    int64_t final_serial; /* then: of the last Store with changes for which no request waits */
+    int64_t base_serial;  /* stored_serial, or 0 if this load has stored nothing */
+    int64_t store_ms;     /* when the next Store is due; INT64_MAX if there is no need */
     int64_t retry_ms, backoff_ms;
     int64_t calling_since_ms; /* the first call since the last success; INT64_MAX if none */
 
@@ -57,18 +59,21 @@ struct share_leader {
     uint8_t hash_key[]; /* the partition's key, then the group id with a NUL */
 };
 
+/** Returns the monotonic time. */
 static inline int64_t
 now_ms(const struct share_leader *l)
 {
     return clock_source_mono_ms(l->table->deps->clock);
 }
 
+/** Returns the current metadata (borrowed). */
 static inline const struct metadata_image *
 image_of(const struct share_leader *l)
 {
     return &l->table->deps->controller->image;
 }
 
+/** Returns true if workers hold as many locks as the group permits. */
 static inline bool
 is_at_lock_limit(const struct share_leader *l, const struct share_config *config)
 {

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/math.h"
 #include "controller/controller.h"
+#include "coordinator/state_log/object.h"
 #include "metadata/group_settings.h"
 #include "runtime/clock_source.h"
 #include "share/partition.h"
@@ -52,12 +53,12 @@ share_stats_count(const struct share_monitor *m, const struct peer_call_response
     stats->is_unusable = rc == -BUS_ERR_CORRUPT_MESSAGE;
     if (rc < 0 || m->layers->count == 0)
         return rc;
+    stats->dead = p.counts[SHARE_REJECTED] + p.counts[SHARE_EXHAUSTED];
     if (leader) {
         share_partition_trim(&p, leader->start_offset);
         stats->lag = share_partition_unfinished(&p) + max_i64(leader->end_offset - p.next, 0);
         stats->acquired = leader->acquired;
         stats->delayed = p.counts[SHARE_DELAYED];
-        stats->dead = p.counts[SHARE_REJECTED] + p.counts[SHARE_EXHAUSTED];
         stats->waiting = max_i64(stats->lag - stats->acquired - stats->delayed - stats->dead, 0);
         /* A loaded leader may have finished them since its last Store, and reports the others. */
         stats->expired = leader->is_loaded ? 0 : p.expired;
@@ -75,13 +76,15 @@ share_stats_start_call(const struct share_monitor *m, struct peer_call *call, st
     struct share_stats stored;
     if (share_stats_count(m, NULL, &stored) < 0 || stored.start_offset < 0)
         return;
+    const char *user = stored.dead > 0 ? state_log_user(m->object) : NULL;
     struct peer_call_request request = {.call = SHARE_CALL_DESCRIBE,
         .group_id = m->key.group,
         .topic_id = m->key.topic_id,
         .partition = m->key.partition,
         .offset = stored.start_offset,
         .timestamp = stored.start_offset == m->stats.start_offset ? m->stats.oldest_timestamp : -1,
-        .user = ""};
+        .flags = stored.dead > 0 ? SHARE_DESCRIBE_HAS_DEAD : 0,
+        .user = user ? user : ""};
     (void)peer_call_start(
         m->all->calls, call, share_find_leader(m->all->deps, &m->key), &request, task);
 }
@@ -91,6 +94,8 @@ complete_call(struct share_monitor *m)
 {
     bool has_succeeded = m->call.calls && peer_call_check(&m->call, m->call.node) == 0;
     (void)share_stats_count(m, has_succeeded ? &m->call.response : NULL, &m->stats);
+    bool is_unloaded = has_succeeded && m->stats.dead > 0 && !m->call.response.is_loaded;
+    m->unloaded_count = is_unloaded ? m->unloaded_count + 1 : 0;
     peer_call_end(&m->call);
 }
 

@@ -18,9 +18,13 @@
 
 struct metadata_image;
 struct settings;
+struct state_log_object;
 struct topic_image;
 
-/** The counts are valid only if `lag` is not negative. */
+/** Flags of SHARE_CALL_DESCRIBE. A load for the dead letters is charged to User. */
+enum { SHARE_DESCRIBE_HAS_DEAD = 1 };
+
+/** The counts other than `dead` are valid only if `lag` is not negative. */
 struct share_stats {
     int64_t start_offset; /* -1 if there is no valid state */
     int64_t lag;          /* the sum of the next four; -1 if the leader has not responded */
@@ -42,8 +46,10 @@ struct share_monitor {
     struct share_monitors *all;
     struct share_key key;
     const struct share_layers *layers;
+    const struct state_log_object *object; /* of the entry */
 
     struct share_stats stats; /* the last result */
+    int64_t unloaded_count;   /* of results in a row with dead records that no leader has loaded */
     struct task task;
     struct peer_call call;
     int64_t due_ms;

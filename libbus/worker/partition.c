@@ -69,7 +69,7 @@ worker_partition_add_unread(struct worker_context *context, struct worker_partit
     if (acquired->location)
         context->local_node = partition->leader;
     context->may_run_alone |= unread.runs_alone;
-    /* A new epoch ends all locks, also if the leader and its session stay. */
+    /* A new epoch may end all locks, also if the leader and its session stay. */
     counter_add(&context->readers->lost_sessions, unread.leader_epoch != partition->leader_epoch);
     partition->leader_epoch = unread.leader_epoch;
     partition->unread = unread;

@@ -165,8 +165,8 @@ acknowledge_all(struct api_request *r, const struct share_acknowledge_request *r
                 continue;
             }
             item->is_listed = true;
-            item->is_confirming = !(uses_private_tags(r) && request->no_wait) ||
-                                  r->api->deps.shares->leaders.is_stopping;
+            item->is_confirming =
+                !(uses_private_tags(r) && request->no_wait) || share_must_confirm(&p->handle);
             item->begun = share_begin_confirm(&p->handle);
             int rc =
                 listed->acknowledgement_batches_count > 0 ? acknowledge(r, request, listed, p) : 0;

@@ -36,8 +36,8 @@ check_monitor(
         add_problem(found, &m->key, SHARE_PROBLEM_UNUSABLE, NULL);
     if (m->stats.expired > 0)
         add_problem(found, &m->key, SHARE_PROBLEM_EXPIRED, "no worker reads it");
-    if (m->stats.dead > 0 && !group->members)
-        add_problem(found, &m->key, SHARE_PROBLEM_DEAD_LETTERS, "no worker runs; start one");
+    if (m->unloaded_count > 1) /* the first call only starts the load */
+        add_problem(found, &m->key, SHARE_PROBLEM_DEAD_LETTERS, "its leader does not load it");
     const struct metadata_image *image = found->survey->image;
     const struct settings settings = image_group_layer(image, group->id);
     if (m->stats.waiting > 0 && blocked >= share_unfinished_max(image, &settings))

@@ -402,12 +402,25 @@ def reports_stopped_queues(bus):
         assert "stuck.dead does not exist" in problem(bus, "dead_letters_unwritable")
         assert "stuck in stuck-0" in problem(bus, "queue_full")
         assert describe(bus, "stuck")["partitions"][0]["unwritten"] == 2
-    harness.until(lambda: "no worker" in problem(bus, "dead_letters_unwritable"), "the warning")
+    bus.kill()
+    bus.start()
+    harness.until(lambda: "not exist" in problem(bus, "dead_letters_unwritable"), "the warning")
+    bus.busctl("queue", "create", "stuck")
+    wait_letters(bus, "stuck", 2)
+    bus.wait_problem("dead_letters_unwritable", present=False)
     with worker(bus, "stuck") as w:
-        bus.busctl("queue", "create", "stuck")
         assert [offset for offset, _, _ in w.take()] == [2]
         bus.wait_problem("queue_full", present=False)
         wait_counts(bus, "stuck", 0, 1, 0, 2)
+
+
+def counts_letters_once(bus):
+    create(bus, "once", 5)
+    with worker(bus, "once") as w:
+        assert len(w.take(5)) == 5
+        for offset in range(5):
+            assert w.ack(batch(offset, offset, REJECT)) == 0
+            assert describe(bus, "once")["dead"] == offset + 1
 
 
 def on_three_brokers():
@@ -449,7 +462,8 @@ with harness.Bus(settings={**harness.SMALL_SEGMENTS, **SETTINGS}) as single:
         ("queue reset and delete", resets_and_deletes),
         ("health reports deleted jobs, with and without a worker", reports_expired_jobs),
         ("health reports dropped records", reports_dropped_records),
-        ("health reports a queue that has stopped", reports_stopped_queues),
+        ("a job counts once while its letter is written", counts_letters_once),
+        ("health reports unwritten letters, which need no worker", reports_stopped_queues),
     ):
         tap.run(title, function, single)
     assert single.stop() == 0, single.busd.tail()

@@ -12,6 +12,7 @@ import subprocess
 import time
 
 import cluster
+import cluster_load
 import harness
 import tap
 
@@ -342,6 +343,7 @@ def restart(bus, stop):
         worker, other = queue.worker(), queue.worker()
         worker.finish(worker.take())
         b, c = worker.take(2)
+        assert other.call("counters") == [0, 0]  # it has connected
         other.start("watch", 10)
         stop()
         worker.ack([b])
@@ -545,7 +547,7 @@ def benchmark(bus):
     assert [len(each) for each in before] == [len(bus.json(of, "list")) for of in ("topic", "group")]
 
 
-# ---- three brokers ----
+# ---- several brokers ----
 
 
 def leaders_take_turns(brokers):
@@ -576,6 +578,43 @@ def delays_fail_over(brokers):
             broker.start()
             brokers.wait_healthy()
         expect_delayed(queue, brokers.node(1), 60)
+
+
+def planned_moves():
+    """Each move begins while a slow Store keeps the leader from sending the last acceptance."""
+
+    def call(name, topics):
+        return cluster_load.call(bus, name, 0, Topics=topics)
+
+    def has_moved():
+        return not call("ListPartitionReassignments", None)["Topics"]
+
+    def stored_start():
+        return bus.json("queue", "describe", queue.name)[0]["partitions"][0]["start"]
+
+    with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"}) as brokers:
+        bus = brokers.node(1)
+        slow, fault = bus.directory / "slow", f"before:fdatasync@{OFFSETS}:1+:delay:600"
+        for broker in brokers:
+            assert broker.stop() == 0
+            broker.start(env=broker.environment(fault=fault, when=slow))
+            brokers.wait_healthy()
+        with Queue(bus, options=["-r", 1]) as queue:
+            queue.send(texts(10))
+            worker = queue.worker("enable.auto.commit=true")
+            worker.take()
+            for replicas in [1, 2], [2, 1]:  # a new epoch of the same leader, and a handover
+                slow.touch()
+                (accepted,) = worker.take()
+                harness.until(lambda: stored_start() == accepted.offset, "the Store")
+                worker.take()
+                partitions = [{"PartitionIndex": 0, "Replicas": replicas}]
+                topics = [{"Name": queue.name, "Partitions": partitions}]
+                call("AlterPartitionReassignments", topics)
+                brokers.until(has_moved, "the move")
+                slow.unlink()
+                assert brokers.partition(queue.name, via=bus)["leader"] == replicas[0]
+                assert worker.take()[0].offset > accepted.offset, replicas
 
 
 def worker_loses_its_broker(brokers):
@@ -658,4 +697,5 @@ with cluster.Cluster(3, settings={"cluster.auto.rebalance": "false"}) as three:
     tap.run("delays outlast their leader and their coordinator", delays_fail_over, three)
     tap.run("a job stays locked until its worker gives it up", worker_loses_its_broker, three)
     tap.run("a worker follows a fail-over", fail_over, three)
+tap.run("a planned move repeats no accepted job", planned_moves)
 tap.done()

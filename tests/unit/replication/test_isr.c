@@ -281,6 +281,22 @@ test_graceful_stop(void)
 }
 
 static void
+test_handover_awaits_store(void)
+{
+    for (int times_out = 0; times_out <= 1; times_out++) {
+        begin("123", 10, 10, false);
+        report(2, 10, 10);
+        report(3, 10, 10);
+        isr_request_handover(&state, 2);
+        step(1);
+        input.is_sealed = input.is_storing = true;
+        ASSERT_STEP(ISR_STORE_TIMEOUT_MS - 2, "");
+        input.is_storing = times_out;
+        ASSERT_STEP(1 + times_out, "2:123");
+    }
+}
+
+static void
 test_preferred_leader(void)
 {
     begin("123", 10, 10, false);
@@ -383,6 +399,7 @@ static const struct unit_case cases[] = {
     {"a restarted leader waits out the proposals of its last run", test_restart},
     {"an epoch is committed when all members have reported and flushed", test_epoch_committed},
     {"a stopping leader hands over to a follower with the whole log", test_graceful_stop},
+    {"a handover waits for a Store, but not for ever", test_handover_awaits_store},
     {"the preferred leader takes over after the interval", test_preferred_leader},
     {"a corrupt leader hands over, and is not preferred as a follower", test_corrupt_replicas},
     {"time in which busd did not run is not counted", test_running_clock},

@@ -8,8 +8,11 @@
 #include "busctl/output/text.h"
 #include "busctl/queue/queue.h"
 
+#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
+
+enum { LETTER_WAIT_MS = 1000, LETTER_POLL_MS = 10 };
 
 /** The jobs of a partition or of a queue. -1 means unknown, or that no job has an age. */
 struct jobs {
@@ -55,6 +58,30 @@ count_letters(struct bus *bus, const char *topic)
     free(starts);
     free(ends);
     return sum;
+}
+
+static bool
+has_unwritten_letters(const struct queue *queue)
+{
+    struct bus_commit_state commit;
+    for (size_t i = 0; bus_commits_get(queue->commits, i, &commit) == 0; i++)
+        if (count_partition(&commit).dead > 0)
+            return true;
+    return false;
+}
+
+/** A job whose letter is being written may be in both topics, and would count twice. */
+static void
+await_letters(struct bus *bus, struct queue *queue, int64_t deadline_ms)
+{
+    while (has_unwritten_letters(queue) && clock_mono_ms() < deadline_ms) {
+        struct bus_commits *commits;
+        if (poll(NULL, 0, LETTER_POLL_MS) < 0 ||
+            bus_commits_fetch(bus, &queue->name, 1, &commits) < 0)
+            return;
+        bus_commits_free(&queue->commits);
+        queue->commits = commits;
+    }
 }
 
 /** The dead jobs include those whose letters are written. */
@@ -124,12 +151,14 @@ list(struct ctl *ctl, struct bus *bus)
     int code = CTL_OK, rc = bus_groups_fetch(bus, NULL, &groups);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+    int64_t deadline_ms = clock_mono_ms() + LETTER_WAIT_MS;
     out_list(ctl->out, NULL);
     for (size_t i = 0; i < bus_groups_count(groups); i++) {
         struct queue queue;
         if (!group_is_shared(groups, i))
             continue;
         if (queue_init_at(ctl, bus, groups, i, &queue) == CTL_OK) {
+            await_letters(bus, &queue, deadline_ms);
             out_object(ctl->out, NULL);
             put_summary(ctl, bus, &queue);
             out_end(ctl->out);
@@ -150,6 +179,7 @@ describe(struct ctl *ctl, struct bus *bus, char **names)
     for (size_t shown = 0; *names; names++) {
         struct queue queue;
         if (queue_init(ctl, bus, *names, &queue) == CTL_OK) {
+            await_letters(bus, &queue, clock_mono_ms() + LETTER_WAIT_MS);
             if (shown++ > 0 && !ctl->json)
                 fputc('\n', stdout);
             out_object(ctl->out, NULL);

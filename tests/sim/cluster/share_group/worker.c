@@ -10,6 +10,8 @@
 #include "coordinator/state_log/state_log.h"
 #include "record/batch_header.h"
 #include "share/holder.h"
+#include "share/leader_state.h"
+#include "share/share.h"
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/clients/connection.h"
 #include "sim/cluster/share_group/calls.h"
@@ -300,6 +302,17 @@ believes_to_lead(int32_t node, int topic)
     return found && found->partitions->leader == node;
 }
 
+/** S7: during a handover, even a request with NoWait waits for its Store. */
+static bool
+is_handing_over(const struct worker *w)
+{
+    const struct broker *broker = sim_broker(w->session.node);
+    const struct share_leader *l = broker ? broker->shares->leaders.by_key : NULL;
+    while (l && !(l->is_leaving && strcmp(l->key.group, share_plans[w->group].id) == 0))
+        l = l->hh.next;
+    return l != NULL;
+}
+
 /** Reports the acknowledgements of the request. `response` is NULL if that is parked. */
 static void
 report_acks(struct worker *w, const struct share_fetch_response *response)
@@ -339,10 +352,12 @@ fetch(struct worker *w, bool is_faulty)
         request.max_bytes = (int32_t)random_between(1, 4000);
         request.max_records = (int32_t)random_between(1, RECORDS_MAX);
     }
+    /* A request that waits for one partition would hide the error of another from report_acks(). */
+    bool lists_all = request.no_wait && !is_handing_over(w);
     int chosen = (int)random_below(JOB_TOPICS);
     for (int topic = 0; topic < JOB_TOPICS; topic++) {
         struct worker_topic *t = &w->topics[topic];
-        t->is_listed = t->is_fetched && (request.no_wait || topic == chosen);
+        t->is_listed = t->is_fetched && (lists_all || topic == chosen);
         t->sent.count = 0;
         if (t->is_listed)
             choose_acks(w, t, is_faulty, request.is_renew_ack);
@@ -384,6 +399,8 @@ check_wait(struct worker *w)
 {
     bool waits = !sim_is_idle(&w->leader) && w->awaits_record && w->leader.session.node != 0 &&
                  sim_broker_is_serving(w->session.node);
+    if (waits && is_handing_over(w))
+        waits = w->awaits_record = false;
     for (int topic = 0; topic < JOB_TOPICS; topic++) {
         struct worker_topic *t = &w->topics[topic];
         bool may_be_paused =
