@@ -232,7 +232,7 @@ open_segment_locked(
     struct log *log, const struct log_segment_query *query, struct log_segment *segment)
 {
     struct shm_tail tail;
-    struct segment *found;
+    struct segment *found = NULL;
     int rc = log_tail(log, &tail);
     if (rc == 0 && query->seq < 0 && query->generation != 0 &&
         query->generation != log->generation_number)
