@@ -152,7 +152,8 @@ int bus_topic_path(struct bus_topic *topic, int32_t partition, const char **reas
  * If the partition is unreplicated and written in place, and the producer has neither `linger.ms`
  * nor a delivery callback, the record is in the log when the call returns, and survives a crash of
  * the process. With a callback, that needs linger.ms=0. The call waits up to a second for busd to
- * preallocate space or for another writer, but not longer than `max.block.ms`.
+ * preallocate space or for another writer, but not longer than `max.block.ms`. If that wait times
+ * out, the producer does not repeat it for ten seconds, for any partition.
  *
  * After that, or if there is no space and no busd, records wait in the buffer (`buffer.memory`). If
  * the buffer is full, the call waits up to `max.block.ms` (0: not at all) and then fails with

@@ -63,7 +63,8 @@ struct bus_producer {
     void *partitioner_context;
     struct builder_options builder_options;
     int64_t linger_ns;
-    int64_t append_wait_ns; /* see send_await_append() */
+    int64_t append_wait_ns;                  /* see send_await_append() */
+    _Atomic int64_t no_append_wait_until_ns; /* set when such a wait has timed out */
     bool batches_for_flush; /* it has a delivery callback, and linger.ms is not set */
     enum short_path short_path;
     struct conn_task release_task; /* releases the deleted segments of idle writers */

@@ -22,6 +22,7 @@
 enum {
     USED_WRITERS_MAX = 64, /* writers whose batches one call keeps open until it returns */
     APPEND_POLL_US = 250,
+    NO_APPEND_WAIT_MS = 10000,
     LEADER_POLL_MS = 10, /* with direct=require, while the partition has no leader */
 };
 
@@ -148,28 +149,42 @@ send_timestamp(const struct bus_message *message, int64_t *now_ms, int64_t *time
 
 /* ---- asynchronous sends ---------------------------------------------------------------------- */
 
-/* Returns true if send_await_append() must go on waiting. Writer lock held. */
+/* Returns true if the sender can append the writer's batches while this thread waits. */
 static bool
 expects_append(const struct partition_writer *writer)
 {
     const struct bus_producer *producer = writer->topic->producer;
+    return writer->unsent > 0 && writer_is_local_only(writer) && bus_connected(producer->bus) &&
+           !delivery_is_in_callback(producer);
+}
+
+static bool
+is_append_overdue(const struct partition_writer *writer)
+{
     /* On a full disk, each batch fails, and the next one must not wait again. */
     int64_t since_ns =
         writer->log_full_since_ns ? writer->log_full_since_ns : writer->unsent_since_ns;
-    return writer->unsent > 0 && writer_is_local_only(writer) && bus_connected(producer->bus) &&
-           !delivery_is_in_callback(producer) &&
-           clock_mono_ns() - since_ns < producer->append_wait_ns;
+    return clock_mono_ns() - since_ns >= writer->topic->producer->append_wait_ns;
 }
 
 /* Works like send_await_append(). Writer lock held, but released meanwhile. */
 static void
 await_append(struct partition_writer *writer)
 {
-    while (expects_append(writer)) {
+    /* Relaxed: a late value costs one more wait. */
+    _Atomic int64_t *no_wait_until_ns = &writer->topic->producer->no_append_wait_until_ns;
+    if (!expects_append(writer) || is_append_overdue(writer) ||
+        clock_mono_ns() < atomic_load_explicit(no_wait_until_ns, memory_order_relaxed))
+        return;
+    do {
         writer_unlock(writer);
         nanosleep(&(struct timespec){.tv_nsec = APPEND_POLL_US * 1000}, NULL);
         writer_lock(writer);
-    }
+    } while (expects_append(writer) && !is_append_overdue(writer));
+    /* A full disk or a busd that hangs would make the caller wait for each partition in turn. */
+    if (is_append_overdue(writer))
+        atomic_store_explicit(no_wait_until_ns, clock_mono_ns() + NO_APPEND_WAIT_MS * NS_PER_MS,
+            memory_order_relaxed);
 }
 
 void

@@ -2,6 +2,7 @@
  * The producer of streams.py. It sends numbered records of 100 bytes to the topic "t".
  *
  *     streams COUNT plain|callback flush|crash [LINGER_MS]
+ *     streams PARTITIONS overflow crash
  */
 #include <bus/bus.h>
 
@@ -10,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/resource.h>
 
 static long reported;
 
@@ -30,6 +32,29 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
     reported++;
 }
 
+/* Stops itself, and then exceeds the space of each partition. Prints how often it slept for each.
+ */
+static void
+overflow(struct bus_topic *topic, long partitions)
+{
+    static char value[1000000];
+    struct bus_message message = {.value = value, .has_partition = true};
+    for (message.partition = 0; message.partition < partitions; message.partition++)
+        check(bus_send_async(topic, &message));
+    raise(SIGSTOP);
+    message.value_size = sizeof value;
+    for (message.partition = 0; message.partition < partitions; message.partition++) {
+        struct rusage before, after;
+        getrusage(RUSAGE_THREAD, &before);
+        for (int i = 0; i < 5; i++)
+            check(bus_send_async(topic, &message));
+        getrusage(RUSAGE_THREAD, &after);
+        printf("%ld\n", after.ru_nvcsw - before.ru_nvcsw);
+    }
+    fflush(stdout);
+    raise(SIGKILL);
+}
+
 int
 main(int argc, char **argv)
 {
@@ -44,7 +69,10 @@ main(int argc, char **argv)
     if (strcmp(argv[2], "callback") == 0)
         bus_producer_on_delivery(producer, on_delivery, NULL);
     check(bus_producer_topic(producer, "t", &topic));
-    for (long i = 0, count = strtol(argv[1], NULL, 10); i < count; i++) {
+    long count = strtol(argv[1], NULL, 10);
+    if (strcmp(argv[2], "overflow") == 0)
+        overflow(topic, count);
+    for (long i = 0; i < count; i++) {
         char value[101];
         snprintf(value, sizeof value, "%0100ld", i);
         check(bus_send_async(

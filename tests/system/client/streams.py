@@ -8,6 +8,7 @@ import harness
 import tap
 
 COUNT = 50000
+PROGRAM = harness.BUILD / "tests/system/client/streams"
 Result = collections.namedtuple("Result", "batches reports pwrites")
 
 
@@ -18,8 +19,7 @@ def stream(count, kind, end, *linger, topic=(), busd_fault=None):
         bus.busctl("topic", "create", "t", *topic)
         fault = "after:pwrite@.log:1+:delay:0;before:fdatasync:1+:delay:50"
         env = bus.environment(fault=fault, extra={"BUS_SOCKET": str(bus.socket)})
-        program = harness.BUILD / "tests/system/client/streams"
-        done = bus.run(program, count, kind, end, *linger, env=env)
+        done = bus.run(PROGRAM, count, kind, end, *linger, env=env)
         assert done.returncode == (0 if end == "flush" else -signal.SIGKILL), done.stderr
         durable = ["--durable"] if end == "flush" else []
         found = bus.busctl("consume", "-e", *durable, "t").stdout.split()
@@ -47,10 +47,26 @@ def slow_preallocation():
     stream(13000, "plain", "crash", topic=["-c", "segment.bytes=1048576"], busd_fault=fault)
 
 
+def stopped_busd():
+    """The wait for the sender sleeps up to 4000 times, and the short one before it up to 200."""
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t", "-p", "5")
+        env = bus.environment(extra={"BUS_SOCKET": str(bus.socket)})
+        producer = bus.spawn([PROGRAM, "5", "overflow", "crash"], "producer", env=env)
+        producer.wait_stopped()
+        with bus.paused():
+            producer.signal(signal.SIGCONT)
+            producer.wait()
+        sleeps = [int(word) for word in producer.out().split()]
+        assert len(sleeps) == 5 and sum(count > 500 for count in sleeps) <= 1, sleeps
+
+
 tap.run("a fast stream goes through the mapping, and a flush covers it", fast_stream)
 tap.run("a slow log is written with pwrite()", slow_log)
 tap.run("a stream with delivery reports is batched", stream_with_reports)
 tap.run("a short burst with reports is not held back", stream, 60, "callback", "crash")
 tap.run("nor is a stream with linger.ms=0", stream, 5000, "callback", "crash", 0)
 tap.run("a crash loses no record that had to wait for space", slow_preallocation)
+tap.run("a producer waits once for a busd that hangs, not for each partition", stopped_busd)
 tap.done()
