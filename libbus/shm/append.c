@@ -24,6 +24,7 @@ enum {
     WRITE_BYTES_MIN = 32 * 1024,      /* batches of this size or more use pwritev() */
     TRICKLE_BYTES = 256 * 1024,       /* so do logs that grow by less between two flushes */
     TRICKLE_POSITION_MIN = 64 * 1024, /* except at the start of a segment, where folios are small */
+    TRICKLE_RECORDS = 2048,           /* with acks=all, fewer records are a trickle at any size */
     WINDOWS_PER_SEGMENT_MIN = 16,
 };
 
@@ -344,20 +345,24 @@ prepare_ahead(
 
 /*
  * Returns true if the segment has grown by less than TRICKLE_BYTES both since the last flush and
- * between the two before. A new writer assumes so. Requires the append lock.
+ * between the two before. If `is_flushed`, fewer than TRICKLE_RECORDS count as well: their system
+ * calls cost little. A new writer assumes so. Requires the append lock.
  */
 static bool
-is_trickle(const struct shm_control *control, const struct append_point *point)
+is_trickle(const struct shm_control *control, const struct append_point *point, bool is_flushed)
 {
     struct shm_segment *segment = point->segment;
     /* Relaxed: only a statistic. A wrong value selects the other way to write the same bytes. */
     uint32_t flush_seq = atomic_load_explicit(&control->flush_seq, memory_order_relaxed);
     if (segment->flush_position == SIZE_MAX) {
+        segment->flush_offset = point->base_offset;
         segment->flush_position = point->position;
         segment->flush_seq = flush_seq;
     }
-    bool grew = point->position - segment->flush_position >= TRICKLE_BYTES;
+    bool grew = point->position - segment->flush_position >= TRICKLE_BYTES &&
+                (!is_flushed || point->base_offset - segment->flush_offset >= TRICKLE_RECORDS);
     if (flush_seq != segment->flush_seq) {
+        segment->flush_offset = point->base_offset;
         segment->flush_position = point->position;
         segment->flush_seq = flush_seq;
         segment->fast = grew;
@@ -393,7 +398,7 @@ should_use_pwrite(const struct shm_control *control, const struct append_batch *
     bool is_flushed = batch->flush && (flags & SHM_FLAG_FLUSH_ON_ACK);
     if (is_flushed && !batch->defers_flush)
         return true;
-    return is_trickle(control, point) && point->position >= trickle_start(is_flushed);
+    return is_trickle(control, point, is_flushed) && point->position >= trickle_start(is_flushed);
 }
 
 /* Sets the fields that the log assigns in the header at `head`. The records are at `body`. */
@@ -570,7 +575,7 @@ window_end(const struct shm_control *control, const struct append_point *point, 
         min_size(end, SHM_SEGMENT_BYTES_MAX), shm_segment_prefault_position(segment, point->limit));
     if (!segment->can_pwrite || (flags & SHM_FLAG_MEMORY))
         return end;
-    return is_trickle(control, point) ? min_size(end, trickle_start(is_flushed)) : end;
+    return is_trickle(control, point, is_flushed) ? min_size(end, trickle_start(is_flushed)) : end;
 }
 
 bool
@@ -588,8 +593,10 @@ shm_window_open(struct shm_partition *mapping, bool acks_all, struct shm_window 
         !shm_slot_read(control, seq, &tail) || tail.base_offset < 0 ||
         tail.base_offset > INT64_MAX - UINT32_MAX || must_roll(control, &tail, 0))
         return false;
-    struct append_point point = {
-        .segment = segment, .position = tail.position, .limit = tail.limit};
+    struct append_point point = {.segment = segment,
+        .base_offset = tail.end_offset,
+        .position = tail.position,
+        .limit = tail.limit};
     bool is_flushed = acks_all && (flags & SHM_FLAG_FLUSH_ON_ACK) && !(flags & SHM_FLAG_MEMORY);
     *window = (struct shm_window){.control = control,
         .slot = &control->slots[(uint64_t)seq % SHM_SLOTS],

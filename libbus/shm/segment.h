@@ -23,6 +23,7 @@ struct shm_segment {
     size_t populated;       /* pages below this are prefaulted or precede `first_use` */
     size_t first_use;       /* the lowest position accessed */
     size_t flush_position;  /* where this writer appended when it last saw a new flush */
+    int64_t flush_offset;   /* the offset at that position */
     uint32_t flush_seq;     /* the number of that flush */
     bool fast;              /* the segment grew quickly before that flush; see is_trickle() */
     int fd;                 /* owned; -1 after shm_segment_close_fd() */

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The producer of streams.py. It sends numbered records of 100 bytes to the topic "t".
+ * The producer of streams.py. It sends numbered records of 100 bytes (large: 1024) to the topic
+ * "t".
  *
- *     streams COUNT plain|callback flush|crash [LINGER_MS]
+ *     streams COUNT plain|large|callback flush|crash [LINGER_MS]
  *     streams PARTITIONS overflow crash
  */
 #include <bus/bus.h>
@@ -72,11 +73,13 @@ main(int argc, char **argv)
     long count = strtol(argv[1], NULL, 10);
     if (strcmp(argv[2], "overflow") == 0)
         overflow(topic, count);
+    int size = strcmp(argv[2], "large") == 0 ? 1024 : 100;
     for (long i = 0; i < count; i++) {
-        char value[101];
-        snprintf(value, sizeof value, "%0100ld", i);
+        char value[1025];
+        snprintf(value, sizeof value, "%0*ld", size, i);
         check(bus_send_async(
-            topic, &(struct bus_message){.value = value, .value_size = 100, .opaque = (void *)i}));
+            topic, &(struct bus_message){
+                       .value = value, .value_size = (size_t)size, .opaque = (void *)i}));
     }
     if (strcmp(argv[3], "crash") == 0)
         raise(SIGKILL);

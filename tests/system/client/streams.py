@@ -34,6 +34,7 @@ def fast_stream():
 
 def slow_log():
     assert stream(1000, "plain", "flush").pwrites == 1000
+    assert stream(1000, "large", "flush").pwrites == 1000
 
 
 def stream_with_reports():
