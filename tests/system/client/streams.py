@@ -14,7 +14,7 @@ Result = collections.namedtuple("Result", "batches reports pwrites")
 
 def stream(count, kind, end, *linger, topic=(), busd_fault=None):
     """Runs streams.c, whose flushes are slow, and checks that the log has all records."""
-    with harness.Bus(**{"flush.interval.ms": 3600000}) as bus:
+    with harness.Bus(settings={"flush.interval.ms": 3600000}) as bus:
         bus.start(env=bus.environment(fault=busd_fault))
         bus.busctl("topic", "create", "t", *topic)
         fault = "after:pwrite@.log:1+:delay:0;before:fdatasync:1+:delay:50"
