@@ -320,6 +320,9 @@ allows_share_group(
 int
 coordinator_check_share_topic(const struct api_request *r, const char *id, const char *name)
 {
+    int rc = check_topic_shareable(r, name);
+    if (rc < 0)
+        return rc;
     struct settings settings = image_group_layer(request_cluster(r), id);
     const char *target_name = settings_text(&settings, GROUP_DEAD_LETTER_TOPIC_NAME);
     const struct topic_image *target = image_find_topic(request_cluster(r), target_name);

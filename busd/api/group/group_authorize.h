@@ -120,8 +120,8 @@ bool coordinator_allows_share_topics(
 /**
  * Checks that the client may make a share group read a topic. If the topic is new to the group, its
  * records gain a way into the dead-letter topic, so the client must be allowed to write there,
- * unless the topic is its origin or an ACL lets the client use the group. Returns 0 or
- * -BUS_ERR_GROUP_AUTHORIZATION_FAILED.
+ * unless the topic is its origin or an ACL lets the client use the group. Returns 0,
+ * -BUS_ERR_GROUP_AUTHORIZATION_FAILED or the error of check_topic_shareable().
  */
 int coordinator_check_share_topic(
     const struct api_request *r, const char *group, const char *topic);

@@ -214,6 +214,15 @@ check_topic_read(const struct api_request *r, const struct topic_image *topic)
 }
 
 int
+check_topic_shareable(const struct api_request *r, const char *topic)
+{
+    if (!topic_name_is_internal(topic))
+        return 0;
+    return deny_request(r, BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+        "a share group cannot read topic %s, which stores its own state: use a consumer", topic);
+}
+
+int
 check_topic_write(const struct api_request *r, const struct topic_image *topic)
 {
     if (request_access(r, topic).via_broker)

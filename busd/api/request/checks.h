@@ -60,6 +60,12 @@ int check_topic_id(const struct api_request *r, const struct topic_image *topic)
  */
 int check_topic_read(const struct api_request *r, const struct topic_image *topic);
 
+/**
+ * Rejects an internal topic for a share group. The group stores its state there, so each delivery
+ * would produce another record to deliver. Returns 0 or -BUS_ERR_TOPIC_AUTHORIZATION_FAILED.
+ */
+int check_topic_shareable(const struct api_request *r, const char *topic);
+
 /** Checks write access, direct or via the broker. Returns like check_topic_read(). */
 int check_topic_write(const struct api_request *r, const struct topic_image *topic);
 

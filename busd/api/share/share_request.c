@@ -40,6 +40,7 @@ share_request_find_topic(const struct api_request *r, const struct session_parti
     int rc = topic ? check_topic_id(r, topic) : -BUS_ERR_UNKNOWN_TOPIC_ID;
     const struct share_request *s = r->state;
     if (rc < 0 || (rc = check_topic_read(r, topic)) < 0 ||
+        (rc = check_topic_shareable(r, topic->name)) < 0 ||
         (rc = dead_letter_check_worker(r, s->session->group, topic)) < 0)
         return rc;
     const struct partition_info *p = image_find_partition(topic, partition->key.index);

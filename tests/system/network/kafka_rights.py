@@ -177,6 +177,18 @@ class Scenario:
         self.bus.busctl("topic", "alter", OFFSETS, "-c", "access.read=self")
         expect_equal(errors(self.call("Fetch", 4, ReplicaId=-1, Topics=topics)), {29})
 
+    def offsets_as_queue(self, api, version):
+        self.bus.busctl("topic", "alter", OFFSETS, "-c", "access.read=*")
+        self.grant((READ, (2, OFFSETS)), (READ, (3, api)))
+        (topic_id,) = values(self.call("Metadata", 12, Topics=[{"Name": OFFSETS}]), "TopicId")
+        topics = [{"TopicName": OFFSETS, "TopicId": topic_id, "Partitions": [{}]}]
+        member = {"GroupId": api, "MemberId": "m", "SubscribedTopicNames": [OFFSETS]}
+        with connection.Client(self.bus.kafka()[0], transport="tcp") as client:
+            fields = select(codec.APIS[api].request, {**member, "Topics": topics, "MaxRecords": 1})
+            response = client.call(api, version, **fields)
+        expect_equal(errors(response), {29})
+        assert "use a consumer" in str(response), response
+
     def is_logged(self, api, resource):
         lines = self.bus.busd.err().splitlines()
         return any(f"denied {api} request" in s and f" {resource[1]};" in s for s in lines)
@@ -234,6 +246,8 @@ def main():
             tap.run(f"{row[0]} on {', '.join(name for _, (_, name) in row[3:])}", s.request, *row)
         tap.run("an ACL on the cluster covers the topics that no setting closes", s.listings)
         tap.run("an ACL on a classic group shows its subscriptions", s.subscriptions)
+        for row in ("AlterShareGroupOffsets", 0), ("ShareGroupHeartbeat", 1), ("ShareFetch", 1):
+            tap.run(f"{row[0]} rejects {OFFSETS}", s.offsets_as_queue, *row)
         untested = set(wire_client.DRIVEN) - {row[0] for row in rows} - UNRESTRICTED - FILTERED
         tap.case("the table has every API", not untested, untested)
         assert bus.stop() == 0, bus.busd.tail()
