@@ -218,7 +218,7 @@ find_position(struct log *log, struct segment *segment, int64_t offset, int64_t 
 {
     struct batch_reader reader;
     /* This is also how a client reports a corrupt batch, which must then be read again. */
-    if (log_is_replicated(log) || log->txns)
+    if (!segment_check_file(log, segment) || log_is_replicated(log) || log->txns)
         segment->verified = (struct range_set){0};
     int rc = log_locate(log, segment, offset, &reader);
     *position = rc == READER_BATCH ? reader.batch_position : reader.position;

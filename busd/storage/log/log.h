@@ -149,8 +149,7 @@ struct log_slice {
     bool has_unsupported_codec; /* a batch uses one of unsupported_codecs */
     bool is_recyclable;         /* `file` pins it, but not what sendfile() leaves in a socket */
     bool has_more;              /* more readable data follows the slice */
-    bool has_records;           /* false if compaction emptied all of its batches */
-    bool is_loss;               /* the slice is a loss batch */
+    bool has_records, is_loss;  /* without records, it has compacted batches or a loss batch */
     int64_t resume_offset; /* after an error: the end of the range or segment that failed, or 0 */
 };
 

@@ -18,6 +18,7 @@
 #include "storage/log/data_dir.h"
 #include "storage/log/deferred.h"
 #include "storage/log/log.h"
+#include "storage/log/missing.h"
 #include "storage/log/producer_scan.h"
 #include "storage/segment/file_pool.h"
 #include "storage/segment/files.h"
@@ -119,9 +120,6 @@ struct generation {
 struct log_watch {
     struct generation *generation; /* holds a reference */
 };
-
-/** Whether a segment's file must be searched for missing records; see missing.h. */
-enum segment_check { SEGMENT_UNCHECKED, SEGMENT_CHECK_DUE, SEGMENT_CHECKED };
 
 /** A segment of a log. A spare is the preallocated segment that the next roll activates. */
 struct segment {
@@ -283,13 +281,7 @@ struct log {
     int64_t size_checked_offset;  /* end_offset at the last such check */
     int64_t retention_checked_ms; /* last retention check, monotonic; -1 if one is due */
 
-    struct missing_state {        /* see missing.h */
-        int64_t truncated_offset; /* base of the segment that ended at lost_end_offset */
-        int64_t retry_ms;         /* a loss could not be recorded; try again at this time; or 0 */
-        size_t next_segment;      /* for log_poll_files() */
-        bool is_check_due;        /* a segment may be in SEGMENT_CHECK_DUE */
-    } missing;
-
+    struct missing_state missing;
     uint64_t last_scrub_id;
     bool has_suspect; /* a segment may have a suspect_end_offset */
 

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "base/math.h"
+#include "storage/log/log_internal.h"
 #include "storage/log/offset_lookup.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
@@ -24,6 +25,13 @@ segment_file_is_short(const struct log *log, const struct segment *segment)
     bool is_short = path && (stat(path, &status) == 0 ? status.st_size < bytes : errno == ENOENT);
     free(path);
     return is_short;
+}
+
+bool
+segment_may_have_hole(const struct log *log, const struct segment *segment)
+{
+    return segment->base_offset >= log->missing.truncated_offset &&
+           segment->base_offset < log->lost_end_offset;
 }
 
 void

@@ -6,18 +6,29 @@
 #ifndef STORAGE_LOG_MISSING_H
 #define STORAGE_LOG_MISSING_H
 
-#include "storage/log/log_internal.h"
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct log;
+struct segment;
+
+/** Whether a segment's file must be searched for missing records. */
+enum segment_check { SEGMENT_UNCHECKED, SEGMENT_CHECK_DUE, SEGMENT_CHECKED };
+
+/** The part of a log that belongs to this module. */
+struct missing_state {
+    int64_t truncated_offset; /* base of the segment that ended at lost_end_offset */
+    int64_t retry_ms;         /* a loss could not be recorded; try again at this time; or 0 */
+    size_t next_segment;      /* for log_poll_files() */
+    bool is_check_due;        /* a segment may be in SEGMENT_CHECK_DUE */
+};
 
 /** Returns true if the segment's file does not exist, or is shorter than the log expects. */
 bool segment_file_is_short(const struct log *log, const struct segment *segment);
 
 /** Returns true if the segment's file was truncated while writers could append to it. */
-static inline bool
-segment_may_have_hole(const struct log *log, const struct segment *segment)
-{
-    return segment->base_offset >= log->missing.truncated_offset &&
-           segment->base_offset < log->lost_end_offset;
-}
+bool segment_may_have_hole(const struct log *log, const struct segment *segment);
 
 /** Has maintenance search a closed segment for missing records, unless it has done so before. */
 void segment_request_check(struct log *log, struct segment *segment);

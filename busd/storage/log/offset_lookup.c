@@ -245,14 +245,13 @@ seek_to_start(struct segment *segment, const struct scan_start *start, struct ba
 /*
  * Fails if a closed segment ends before `offset`, as when its file was truncated between two
  * batches or the next file is missing. Compaction leaves no such gap, because it keeps the last
- * batch of a segment. An unreplicated memory topic promises no records, so its readers continue.
+ * batch of a segment.
  */
 static int
 check_segment_end(
     struct log *log, const struct segment *segment, int64_t offset, struct batch_reader *reader)
 {
-    if ((log->in_memory && !log_is_replicated(log)) || offset < segment->base_offset ||
-        offset >= segment->next_offset)
+    if (offset < segment->base_offset || offset >= segment->next_offset)
         return READER_END;
     batch_reader_seek(reader, reader->end, -1);
     reader->batch.base_offset = segment->next_offset; /* as for any corrupt range */

@@ -357,7 +357,7 @@ log_index_tail(struct log *log, bool *more)
     else
         defer_segment(&indexer);
     bool ends_early = indexer.index.complete && indexer.index.offset < indexer.end_offset;
-    if (!log_is_replicated(log) && (ends_early || indexer.has_skipped))
+    if (ends_early || (indexer.has_skipped && !log_is_replicated(log)))
         segment_request_check(log, indexer.segment);
     /* After a closed segment, the producer scan may have work even if nothing is left to index. */
     *more = indexer.closed || (rc == 0 && choose_segment(log) != NULL);
