@@ -126,9 +126,8 @@ check_batch(struct segment_check *check, const uint8_t *bytes, const struct batc
         report_problem(check, header->base_offset, bus_error());
     } else if (batch_is_loss(header)) {
         char problem[160];
-        snprintf(problem, sizeof problem,
-            "offsets %lld to %lld are missing: their file was deleted or truncated",
-            (long long)base, (long long)base + header->last_offset_delta);
+        snprintf(problem, sizeof problem, VERIFY_MISSING_FORMAT, (long long)base,
+            (long long)base + header->last_offset_delta);
         report_problem(check, base, problem);
     } else {
         verify->batches++;
@@ -155,6 +154,12 @@ skip_corruption(struct segment_check *check, const char *problem)
         if (got == (ssize_t)sizeof first && bytes_get_i64(first) != check->offset)
             return false;
     }
+    char with_range[ERR_TEXT_BYTES_MAX + 80];
+    if (next < 0 && check->offset >= 0 && check->offset < check->entry->next) {
+        snprintf(with_range, sizeof with_range, "%s; offsets %lld to %lld cannot be read", problem,
+            (long long)check->offset, (long long)check->entry->next - 1);
+        problem = with_range;
+    }
     report_problem(check, check->offset, problem);
     /* Do not report the resulting offset gap as a second problem. */
     check->offset = -1;
@@ -173,15 +178,20 @@ check_remainder(struct segment_check *check)
     return skip_corruption(check, "a batch header is zero, but more data follows");
 }
 
+/** Compaction leaves no gap here, because it keeps the last batch of a segment. */
 static void
 check_end(struct segment_check *check)
 {
     int64_t next = check->entry->next;
-    if (next < 0 || check->offset < 0 || check->offset == next || allows_gap(check, next))
+    if (next < 0 || check->offset < 0 || check->offset == next || check->verify->compacted)
         return;
     char problem[160];
-    snprintf(problem, sizeof problem,
-        "the segment ends here, but the next one starts at offset %lld", (long long)next);
+    if (check->offset < next)
+        snprintf(problem, sizeof problem, VERIFY_MISSING_FORMAT, (long long)check->offset,
+            (long long)next - 1);
+    else
+        snprintf(problem, sizeof problem,
+            "the segment ends here, but the next one starts at offset %lld", (long long)next);
     report_problem(check, check->offset, problem);
 }
 
