@@ -244,6 +244,8 @@ libclient_la_SOURCES += \
 	libbus/reader/fetcher.h \
 	libbus/reader/held_buffer.c \
 	libbus/reader/held_buffer.h \
+	libbus/reader/mapping_fault.c \
+	libbus/reader/mapping_fault.h \
 	libbus/reader/latest.c \
 	libbus/reader/latest.h \
 	libbus/reader/lookahead.c \

@@ -91,10 +91,10 @@ fill_request(struct offset_commit_request *request, const struct bus_assignment 
 /*
  * Says which log each offset belongs to. The leader epoch lets the next consumer detect truncation
  * (KIP-320). The topic id lets the coordinator reject the offset if the topic was recreated, which
- * can happen at any time before the request arrives. Fails like reader_check_intact().
+ * can happen at any time before the request arrives. Fails like rewind_check_intact().
  */
 static int
-identify_logs(const struct bus_consumer *consumer, const struct offset_commit_request *request,
+identify_logs(struct bus_consumer *consumer, const struct offset_commit_request *request,
     const struct bus_assignment *sorted, size_t count)
 {
     for (size_t i = 0; count > 0 && i < consumer->count; i++) {
@@ -110,7 +110,7 @@ identify_logs(const struct bus_consumer *consumer, const struct offset_commit_re
             &request->topics[0].partitions[found - sorted];
         entry->committed_leader_epoch = reader_leader_epoch(reader, found->offset);
         entry->topic_id = reader->topic_id;
-        int rc = reader_check_intact(reader, found->offset);
+        int rc = rewind_check_intact(consumer, consumer->readers[i], found->offset);
         if (rc < 0)
             return rc;
     }
@@ -119,7 +119,7 @@ identify_logs(const struct bus_consumer *consumer, const struct offset_commit_re
 
 /* Sorts `list` and builds the request. Call commit_request_fini() even if this fails. */
 static int
-commit_request_init(struct commit_request *commit_req, const struct bus_consumer *consumer,
+commit_request_init(struct commit_request *commit_req, struct bus_consumer *consumer,
     struct bus_assignment *list, size_t count)
 {
     const char *instance = consumer->settings.group_instance_id;

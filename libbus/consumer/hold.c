@@ -10,6 +10,7 @@
 #include "consumer/consumer_eventfd.h"
 #include "process/fork.h"
 #include "reader/held_buffer.h"
+#include "reader/mapping_fault.h"
 
 #include <stdlib.h>
 
@@ -17,6 +18,7 @@ struct bus_hold {
     unsigned fork_depth;         /* of the process that created it */
     struct shm_segment *segment; /* contains the record, unless `batch` does */
     struct held_file *file;      /* counts `segment` if it is in shared memory, or NULL */
+    struct held_span *span;      /* watches `segment` for faults, or NULL */
     struct held_buffer *batch;
     struct held_buffer *value; /* its copy for value.alignment, or NULL */
 };
@@ -61,6 +63,8 @@ hold_memory(struct partition_reader *reader, const struct bus_record *record, in
     int rc = 0;
     if (segment && contains(segment->bytes, segment->capacity, inside)) {
         rc = hold_segment(reader, max_segments, hold);
+        if (rc == 0)
+            rc = held_span_acquire(reader, record, &hold->span);
     } else if (contains(unpacked->data, unpacked->length, inside)) {
         rc = held_buffer_acquire(&reader->held_decompressed, unpacked->data, &hold->batch);
     } else if (contains(fetch->batches, fetch->size, inside)) {
@@ -105,6 +109,7 @@ bus_hold_release(struct bus_hold **hold)
         return;
     if (old->segment)
         shm_segment_keep_in_fork(old->segment, -1);
+    held_span_release(old->span);
     hold_limit_release(old->file);
     shm_segment_unref(&old->segment);
     held_buffer_release(old->batch);

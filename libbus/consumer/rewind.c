@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "consumer/consumer.h"
+#include "reader/mapping_fault.h"
 #include "reader/partition_reader.h"
 
 static uint64_t
@@ -38,7 +39,25 @@ rewind_drop_readers(
 }
 
 int
-rewind_check(const struct bus_consumer *consumer)
+rewind_check_intact(struct bus_consumer *consumer, struct partition_reader *reader, int64_t offset)
+{
+    /* A commit need not make a system call for each idle partition. */
+    if (offset == reader->rewind_offset)
+        return 0;
+    fd_watcher_lock(&consumer->watcher);
+    if (!reader_find_fault(reader, offset < reader->position ? RECORDS_IN_USE : RECORDS_FINISHED)) {
+        fd_watcher_unlock(&consumer->watcher);
+        return 0;
+    }
+    int rc = offset > reader->fault_offset ? reader_fault_error(reader) : 0;
+    reader->iter_state = ITER_CORRUPT;
+    consumer_unpark(consumer, reader);
+    consumer_unlock_changed(consumer);
+    return rc;
+}
+
+int
+rewind_check(struct bus_consumer *consumer)
 {
     if (consumer->rewind.is_outdated)
         return err_set(BUS_ERR_TRANSACTION_ABORTABLE,
@@ -47,8 +66,8 @@ rewind_check(const struct bus_consumer *consumer)
         return err_set(BUS_ERR_TRANSACTION_ABORTABLE,
             "the consumer has lost a partition whose records it had returned");
     for (size_t i = 0; i < consumer->count; i++) {
-        const struct partition_reader *reader = consumer->readers[i];
-        if (reader->has_lost_records || reader_intact_end(reader) < reader->position)
+        struct partition_reader *reader = consumer->readers[i];
+        if (reader->has_lost_records || rewind_check_intact(consumer, reader, reader->position) < 0)
             return err_set(BUS_ERR_TRANSACTION_ABORTABLE,
                 "%s-%d has lost records that the consumer had returned", reader->topic,
                 reader->partition);

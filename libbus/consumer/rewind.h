@@ -37,7 +37,14 @@ void rewind_drop_readers(
  * Fails with TRANSACTION_ABORTABLE if the positions no longer cover all uncommitted records. The
  * output for those records would be committed without their offsets, and so be produced twice.
  */
-int rewind_check(const struct bus_consumer *consumer);
+int rewind_check(struct bus_consumer *consumer);
+
+/**
+ * Returns 0 if `offset` may be committed, or CORRUPT_MESSAGE if an earlier record may have been
+ * read as zeros. The next poll then returns to that record. Takes the watcher lock.
+ */
+int rewind_check_intact(
+    struct bus_consumer *consumer, struct partition_reader *reader, int64_t offset);
 
 /** Records that a commit has advanced the `rewind_offset` of some readers. */
 void rewind_committed(struct bus_consumer *consumer);

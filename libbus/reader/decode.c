@@ -10,6 +10,7 @@
 #include "reader/fetcher.h"
 #include "reader/held_buffer.h"
 #include "reader/latest.h"
+#include "reader/mapping_fault.h"
 #include "reader/partition_reader.h"
 #include "reader/reader_errors.h"
 #include "reader/reader_report.h"
@@ -133,6 +134,9 @@ begin_batch(struct partition_reader *reader, const struct reader_context *contex
         if (buf_failed(&reader->compressed))
             return reader_reject_batch(reader, next, err_no_memory());
         bytes = reader->compressed.data;
+        if (cursor_batch_is_truncated(&reader->cursor))
+            return reader_reject_batch(
+                reader, next, err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch"));
     }
     if (header->base_offset < verify_below(reader, context) && !batch_crc_ok(bytes, size)) {
         /* A leader trusts a batch for up to a second. Then it notices this too, and repairs it. */
@@ -254,6 +258,7 @@ take_records(struct partition_reader *reader, const struct reader_context *conte
     struct bus_record *records, int max, uint64_t *bytes)
 {
     struct batch_iter *it = &reader->iter;
+    const uint8_t *start = it->at;
     struct record first;
     int rc;
     /* Offsets increase, so only the first records can precede the position. */
@@ -266,8 +271,10 @@ take_records(struct partition_reader *reader, const struct reader_context *conte
         taken += decode_records(
             reader, it, records + 1, it->remaining < max - 1 ? it->remaining : max - 1, bytes);
     }
-    if (__builtin_expect(reader_has_fault(reader), 0))
+    if (__builtin_expect(reader_has_decoded_zeros(reader, it), 0)) {
+        it->at = start; /* the end of what the application has got */
         return reader_handle_decode_fault(reader, context);
+    }
     if (rc < 0)
         return reader_reject_batch(reader, reader->batch_next, rc);
     if (taken > 0)
@@ -400,8 +407,9 @@ is_between_batches(const struct partition_reader *reader)
 static inline bool
 can_peek(const struct partition_reader *reader)
 {
-    return reader->source != SOURCE_LEADER && !reader->reported_fetching &&
-           is_between_batches(reader) && !attachment_is_stale(&reader->attachment);
+    /* A reader that fetches has no segment, so cursor_peek() fails. */
+    return !reader->reported_fetching && is_between_batches(reader) &&
+           !attachment_is_stale(&reader->attachment);
 }
 
 /*
@@ -516,10 +524,9 @@ read_one_batch(struct partition_reader *reader, struct reader_context *context,
 {
     if (__builtin_expect(reader->deletion_reported, 0))
         return 0;
-    if (__builtin_expect(reader_has_fault(reader), 0) &&
-        reader_intact_end(reader) < reader->position)
-        return reader_handle_fault(reader);
     for (;;) {
+        if (reader->iter_state == ITER_CORRUPT && reader->fault_offset != INT64_MAX)
+            return reader_handle_fault(reader);
         if (reader->iter_state == ITER_CORRUPT)
             return reader_reject_batch(reader, reader->batch_next,
                 err_set(BUS_ERR_CORRUPT_MESSAGE, "a record is malformed"));
@@ -600,7 +607,7 @@ reader_read_latest(struct partition_reader *reader, struct reader_context *conte
     (void)max;
     if (reader->deletion_reported)
         return 0;
-    if (reader_has_fault(reader) && reader_intact_end(reader) < reader->position)
+    if (reader->iter_state == ITER_CORRUPT && reader->fault_offset != INT64_MAX)
         return reader_handle_fault(reader);
     int rc = skip_superseded(reader, context);
     while (rc > 0 &&

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/math.h"
 #include "reader/fetch_once.h"
+#include "reader/mapping_fault.h"
 
 enum { RANGE_GROWTH = 4 };
 
@@ -107,10 +108,13 @@ int
 reader_skip_mapped(struct partition_reader *reader, struct reader_context *context, int64_t end)
 {
     if (skip_plain(&reader->cursor, end)) {
+        reader->cursor.seek_offset = reader->cursor.offset;
         reader->iter_state = ITER_BETWEEN_BATCHES;
         supersede(reader, context, reader->position, end - 1);
         return 0;
     }
+    if (reader_has_fault(reader) && reader_find_fault(reader, RECORDS_FINISHED))
+        return reader_fault_error(reader);
     struct cursor last;
     int rc = search_mapped(reader, context, reader->cursor.offset, end, &last);
     if (last.segment) {
@@ -118,6 +122,7 @@ reader_skip_mapped(struct partition_reader *reader, struct reader_context *conte
         cursor_fini(&reader->cursor);
         cursor_unread(&last, last.offset - 1);
         reader->cursor = last;
+        reader->cursor.stops_after_zeros = true;
         reader->iter_state = ITER_BETWEEN_BATCHES;
         supersede(reader, context, reader->position, last.offset);
     } else if (rc == 0 && reader->iter_state == ITER_IN_BATCH) {

@@ -10,12 +10,11 @@
 #include "client/router.h"
 #include "reader/fetcher.h"
 #include "reader/held_buffer.h"
+#include "reader/mapping_fault.h"
 #include "shm/flush.h"
-#include "shm/guard.h"
 
 #include <stdlib.h>
 #include <string.h>
-#include <unistd.h>
 
 enum { RETRY_MS = 20 }; /* backoff for a reader that needs busd */
 
@@ -34,6 +33,8 @@ reader_new(struct bus *bus, const char *topic, int32_t partition)
     reader->partition = partition;
     reader->committed = reader->sent = reader->truncated_at = reader->known_end = -1;
     reader->reset_from = -1;
+    reader->fault_offset = reader->held_fault_offset = INT64_MAX;
+    pthread_mutex_init(&reader->spans_lock, NULL);
     reader->epoch = reader->route.leader = -1;
     attachment_init(&reader->attachment, bus, name, partition, ATTACH_READ);
     positions_add(&bus->positions, &reader->reported, name, partition);
@@ -53,6 +54,8 @@ reader_free(struct partition_reader **reader)
     positions_remove(&old->attachment.bus->positions, &old->reported);
     wait_item_remove(&old->wait);
     cursor_fini(&old->cursor);
+    held_spans_fini(old);
+    pthread_mutex_destroy(&old->spans_lock);
     lookahead_reset(&old->lookahead);
     attachment_fini(&old->attachment);
     fetch_state_reset(&old->fetch);
@@ -120,43 +123,6 @@ reader_leader_epoch(const struct partition_reader *reader, int64_t offset)
     return offset <= reader->position ? reader->epoch : -1;
 }
 
-/* The position of the fault identifies the batch, so a poll has nothing to remember for this. */
-int64_t
-reader_intact_end(const struct partition_reader *reader)
-{
-    const struct shm_segment *segment = reader->cursor.segment;
-    /* The application has no pointer past the cursor. */
-    if (!reader_has_fault(reader) ||
-        guard_fault_position(segment->bytes) >= reader->cursor.position)
-        return INT64_MAX;
-    size_t end = guard_fault_position(segment->bytes);
-    end -= end % (size_t)sysconf(_SC_PAGESIZE);
-    /* A truncated file can end before that page, so the headers alone are no proof. */
-    int64_t offset = reader->cursor.seek_offset;
-    struct batch_header header;
-    for (size_t at = 0; batch_header_read(segment->bytes + at, end - at, &header) == BATCH_OK;
-         at += batch_bytes(&header)) {
-        if (batch_next_offset(&header) <= offset)
-            continue;
-        if (!batch_crc_ok(segment->bytes + at, batch_bytes(&header)))
-            break;
-        offset = batch_next_offset(&header);
-    }
-    return offset;
-}
-
-int
-reader_check_intact(const struct partition_reader *reader, int64_t offset)
-{
-    int64_t end = reader_intact_end(reader);
-    if (offset <= end)
-        return 0;
-    return err_set(BUS_ERR_CORRUPT_MESSAGE,
-        "%s-%d: the records from offset %lld on may have been read as zeros, because their file "
-        "was truncated or the disk failed: discard them, and poll again",
-        reader->topic, reader->partition, (long long)end);
-}
-
 bool
 reader_is_deleted(const struct partition_reader *reader)
 {
@@ -192,13 +158,23 @@ reader_page_end(
     return 0;
 }
 
+/* Releases the cursor's segment. The next read reports a fault in what was returned from it. */
+static void
+seek_cursor(struct partition_reader *reader, int64_t offset)
+{
+    if (reader_find_fault(reader, RECORDS_FINISHED))
+        reader->iter_state = ITER_CORRUPT;
+    else
+        reader->iter_state = ITER_BETWEEN_BATCHES;
+    cursor_seek(&reader->cursor, offset);
+}
+
 void
 reader_set_position(struct partition_reader *reader, int64_t offset)
 {
-    reader->iter_state = ITER_BETWEEN_BATCHES;
+    seek_cursor(reader, offset);
     reader_move(reader, offset);
     reader->retry_ns = 0;
-    cursor_seek(&reader->cursor, offset);
     lookahead_reset(&reader->lookahead);
     fetch_state_reset(&reader->fetch);
 }
@@ -281,11 +257,10 @@ reader_release_deleted(struct partition_reader *reader, bool has_live_records)
     attachment_release_deleted(&reader->attachment);
     if (ahead->segment && attachment_segment_is_deleted(&reader->attachment, ahead->segment))
         cursor_seek(ahead, ahead->offset);
-    if (has_live_records || !segment || reader_has_fault(reader) ||
+    if (has_live_records || !segment ||
         !attachment_segment_is_deleted(&reader->attachment, segment))
         return;
     /* Not reader_set_position(): this may be the watcher thread, and the application's thread reads
      * the position without the lock. */
-    reader->iter_state = ITER_BETWEEN_BATCHES;
-    cursor_seek(&reader->cursor, reader->position);
+    seek_cursor(reader, reader->position);
 }

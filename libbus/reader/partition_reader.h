@@ -30,7 +30,7 @@ enum iter_state {
     ITER_BETWEEN_BATCHES,
     ITER_UNDECIDED, /* the next batch is in an open transaction, so `lookahead` waits */
     ITER_IN_BATCH,  /* `iter` has more records */
-    ITER_CORRUPT,   /* `iter` found corruption after the records that were returned */
+    ITER_CORRUPT,   /* `iter` found corruption after the returned records, or see `fault_offset` */
 };
 
 /** A fetching reader's search for the newest record in [start, end); see latest.c. */
@@ -85,6 +85,12 @@ struct partition_reader {
     struct wait_item wait;          /* must be removed before the control page is unmapped */
     struct lookahead lookahead;
     bool has_progressed; /* a read passed batches without returning them; the owner clears it */
+
+    /* See mapping_fault.h. */
+    int64_t fault_offset; /* the first record that may have been read as zeros, or INT64_MAX */
+    pthread_mutex_t spans_lock;   /* guards the next two, since any thread may acknowledge a job */
+    struct held_span *held_spans; /* the newest first */
+    int64_t held_fault_offset;    /* like `fault_offset`, of the spans that have been removed */
 
     /* See consumer/rewind.h. The reader changes them only when a reset takes it back. */
     int64_t rewind_offset;
@@ -196,21 +202,6 @@ bool reader_has_waited(struct partition_reader *reader);
  * held.
  */
 void reader_release_deleted(struct partition_reader *reader, bool has_live_records);
-
-/** Returns true if a page of the reader's segment could not be read, and now shows zeros. */
-static inline bool
-reader_has_fault(const struct partition_reader *reader)
-{
-    const struct shm_segment *segment = reader->cursor.segment;
-    /* Relaxed: pairs with the SIGBUS handler, which ran on the thread that read the page. */
-    return segment && atomic_load_explicit(&segment->corrupt, memory_order_relaxed);
-}
-
-/** Returns the first offset whose record the application may have read as zeros, or INT64_MAX. */
-int64_t reader_intact_end(const struct partition_reader *reader);
-
-/** Returns 0 if the records below `offset` may be committed, or else CORRUPT_MESSAGE. */
-int reader_check_intact(const struct partition_reader *reader, int64_t offset);
 
 /** Returns the leader epoch to commit with `offset`, or -1 if it is unknown. */
 int32_t reader_leader_epoch(const struct partition_reader *reader, int64_t offset);

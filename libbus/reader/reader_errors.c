@@ -5,7 +5,9 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "reader/context.h"
+#include "reader/mapping_fault.h"
 #include "reader/partition_reader.h"
 #include "reader/reader_source.h"
 
@@ -119,6 +121,8 @@ leave_corrupt_replica(struct partition_reader *reader)
 int
 reader_handle_corruption(struct partition_reader *reader, const struct reader_context *context)
 {
+    if (reader_find_fault(reader, RECORDS_FINISHED))
+        return reader_handle_fault(reader);
     /* busd has an index of transactions, and so may not need the marker. */
     if (reader->source != SOURCE_LOCAL || reader->iter_state == ITER_UNDECIDED)
         return leave_corrupt_replica(reader);
@@ -161,10 +165,16 @@ reader_skip_loss(
 int
 reader_handle_fault(struct partition_reader *reader)
 {
-    int64_t offset = reader_intact_end(reader);
-    int rc = reader_check_intact(reader, reader->position);
+    /* The records that are read again must be verified. */
+    reader->live_from = max_i64(reader->live_from, reader->position);
+    (void)reader_find_fault(reader, RECORDS_FINISHED);
+    /* A held record may be older than the last commit or seek. */
+    int64_t offset = max_i64(reader->fault_offset, reader->rewind_offset);
+    reader_set_position(reader, min_i64(reader->position, offset));
+    int rc = reader_fault_error(reader);
+    reader->fault_offset = INT64_MAX;
+    reader->iter_state = ITER_BETWEEN_BATCHES;
     reader->has_lost_records = true;
-    reader_set_position(reader, offset);
     return rc;
 }
 
@@ -172,7 +182,7 @@ int
 reader_handle_decode_fault(struct partition_reader *reader, const struct reader_context *context)
 {
     reader_set_position(reader, reader->position);
-    err_set(BUS_ERR_CORRUPT_MESSAGE, "cannot read offset %lld: a page of the file is missing",
+    err_set(BUS_ERR_CORRUPT_MESSAGE, "cannot read offset %lld: a part of the file is missing",
         (long long)reader->position);
     int rc = reader_handle_corruption(reader, context);
     return rc < 0 ? rc : 0;
@@ -196,8 +206,10 @@ reader_is_current(const struct partition_reader *reader)
 int
 reader_refresh(struct partition_reader *reader, const struct reader_context *context)
 {
+    if (reader->fault_offset != INT64_MAX)
+        return reader_handle_fault(reader);
     if (!is_stale(reader) || reader->deleted || reader->lacks_position ||
-        reader_has_fault(reader) || clock_mono_ns() < reader->next_refresh_ns)
+        clock_mono_ns() < reader->next_refresh_ns)
         return 0;
     int rc = reader->source == SOURCE_LEADER
                  ? reader_update_route(reader, reader_deadline_ns())

@@ -51,7 +51,7 @@ bool reader_is_current(const struct partition_reader *reader);
 int reader_skip_loss(
     struct partition_reader *reader, const struct reader_context *context, int64_t end_offset);
 
-/** Goes back to reader_intact_end(), which is below the position. Returns CORRUPT_MESSAGE. */
+/** Goes back to reader->fault_offset, and clears that. Returns CORRUPT_MESSAGE. */
 int reader_handle_fault(struct partition_reader *reader);
 
 /** Discards a batch whose mapping failed while it was decoded. Returns 0 or CORRUPT_MESSAGE. */

@@ -221,7 +221,8 @@ attach(struct partition_reader *reader, bool may_rewind, unsigned flags, int64_t
         return rc;
     }
     struct shm_tail tail;
-    if (!was_mapped && shm_partition_tail(&attachment->mapping, &tail) == 0)
+    /* Also for a later shm generation, which busd may have started because a file was truncated. */
+    if (shm_partition_tail(&attachment->mapping, &tail) == 0)
         reader->live_from = tail.end_offset;
     adopt_page(reader, may_rewind);
     reader_check_invariants(reader);
@@ -455,6 +456,7 @@ reader_open(struct partition_reader *reader, const struct reader_context *contex
     struct shm_tail tail;
     bool is_bound = offset < 0;
     cursor_init(&reader->cursor, &reader->attachment.mapping, 0, context->isolation);
+    reader->cursor.stops_after_zeros = true;
     reader_move(reader, offset);
     reader->epoch = is_bound ? -1 : epoch;
     int rc = connect_reader(reader, deadline_ns);

@@ -4,6 +4,11 @@
 #include "shm/cursor.h"
 
 #include "base/err.h"
+#include "shm/guard.h"
+
+#include <errno.h>
+#include <string.h>
+#include <unistd.h>
 
 enum {
     REFRESHES_MAX = 64, /* more segments than a reader can cross in one call */
@@ -102,12 +107,70 @@ locate(struct cursor *cursor)
     return rc < 0 ? rc : enter_segment(cursor, segment, position);
 }
 
+static int
+corruption_error(struct cursor *cursor, const char *reason)
+{
+    return err_set(BUS_ERR_CORRUPT_MESSAGE,
+        "corrupt data at offset %lld (segment position %u): %s; seek past it to continue",
+        (long long)cursor->offset, cursor->position, reason);
+}
+
+/* Truncation zeroes everything after some position, so any later byte that is not 0 disproves it.
+ */
+bool
+cursor_batch_is_truncated(const struct cursor *cursor)
+{
+    if (!cursor->segment || cursor->offset == cursor->seek_offset)
+        return false;
+    const uint8_t *end = cursor->segment->bytes + cursor->position;
+    const uint8_t *batch = end - cursor->last_bytes;
+    size_t page_bytes = (size_t)getpagesize();
+    size_t next_page = ((cursor->position - 1) | (page_bytes - 1)) + 1;
+    size_t next_magic = cursor->position + BATCH_AT_MAGIC;
+    /* A writer may have extended the file again. */
+    if (batch[BATCH_AT_MAGIC] == 0)
+        return true;
+    static const uint8_t zeros[1 + BATCH_AT_MAGIC + 1];
+    /* The last byte of a record without headers is 0. */
+    bool has_next = next_magic < cursor->end && next_magic < next_page;
+    if (has_next ? memcmp(end - 1, zeros, sizeof zeros) != 0 : (end[-2] | end[-1]) != 0)
+        return false;
+    if (!has_next && cursor->last_bytes > LARGE_BATCH_BYTES &&
+        shm_segment_probe(cursor->segment, next_page) == 0)
+        return false;
+    return !batch_crc_ok(batch, cursor->last_bytes);
+}
+
+bool
+cursor_has_shown_zeros(const struct cursor *cursor)
+{
+    const struct shm_segment *segment = cursor->segment;
+    if (!segment || cursor->offset == cursor->seek_offset)
+        return false;
+    if (shm_segment_fault_start(segment) < cursor->position)
+        return guard_fault_position(segment->bytes) < cursor->position;
+    return shm_segment_probe(segment, cursor->position - 1) != EFAULT &&
+           cursor_batch_is_truncated(cursor);
+}
+
+/* Returns AGAIN, or CORRUPT_MESSAGE if the caller still needs the segment as evidence. */
+static int
+leave_segment(struct cursor *cursor)
+{
+    if (cursor->stops_after_zeros && cursor_has_shown_zeros(cursor))
+        return corruption_error(cursor, "the file was truncated");
+    shm_segment_unref(&cursor->segment);
+    return AGAIN;
+}
+
 /* Moves from the end of a segment to the next one. */
 static int
 next_segment(struct cursor *cursor, int64_t next_offset)
 {
     int64_t seq = cursor->segment->seq;
-    shm_segment_unref(&cursor->segment);
+    int rc = leave_segment(cursor);
+    if (rc < 0)
+        return rc;
     if (next_offset > cursor->offset)
         cursor->offset = next_offset;
     cursor->position = cursor->end = 0;
@@ -116,7 +179,7 @@ next_segment(struct cursor *cursor, int64_t next_offset)
         next.base_offset != next_offset)
         return AGAIN;
     struct shm_segment *segment;
-    int rc = shm_partition_segment(cursor->mapping, seq + 1, &segment);
+    rc = shm_partition_segment(cursor->mapping, seq + 1, &segment);
     /* The writers have overtaken the reader, which locate() will report. */
     if (rc == -BUS_ERR_RESOURCE_NOT_FOUND)
         return AGAIN;
@@ -158,25 +221,16 @@ prefault_ahead(struct cursor *cursor, uint32_t limit)
         shm_segment_prefault(cursor->segment, cursor->position, limit);
 }
 
-static int
-corruption_error(struct cursor *cursor, const char *reason)
-{
-    return err_set(BUS_ERR_CORRUPT_MESSAGE,
-        "corrupt data at offset %lld (segment position %u): %s; seek past it to continue",
-        (long long)cursor->offset, cursor->position, reason);
-}
-
 /*
  * Returns true if a closed segment, read to its end, has lost records. Compaction leaves no such
- * gap, because it keeps the last batch of a segment. Mirrors and unreplicated memory topics may.
+ * gap, because it keeps the last batch of a segment. A mirror may.
  */
 static bool
 lacks_last_batches(const struct cursor *cursor)
 {
     /* Relaxed: busd sets the flags before it passes a segment to which they apply. */
     uint32_t flags = atomic_load_explicit(&cursor->mapping->control->flags, memory_order_relaxed);
-    return cursor->offset < cursor->segment->next_offset && !(flags & SHM_FLAG_MIRROR) &&
-           ((flags & SHM_FLAG_REPLICATED) || !(flags & SHM_FLAG_MEMORY));
+    return cursor->offset < cursor->segment->next_offset && !(flags & SHM_FLAG_MIRROR);
 }
 
 /* Maps the part of the cursor's segment that `tail` has added. Returns like refresh(). */
@@ -211,8 +265,7 @@ refresh(struct cursor *cursor)
     struct shm_tail tail;
     if (!shm_slot_read(cursor->mapping->control, segment->seq, &tail)) {
         /* The slot was reused, so the segment is closed and busd knows where it ends. */
-        shm_segment_unref(&cursor->segment);
-        return AGAIN;
+        return leave_segment(cursor);
     }
     if (cursor_extend(cursor, &tail))
         return AGAIN;

@@ -34,6 +34,7 @@ struct cursor {
     int64_t required_offset;       /* visible end needed to return the batch at `position` */
     int64_t seek_offset;           /* the last `offset` that need not be the end of a batch */
     enum cursor_isolation isolation;
+    bool stops_after_zeros; /* fail instead of leaving a segment if cursor_has_shown_zeros() */
 };
 
 /** Initializes a cursor at `offset`. Nothing is opened until cursor_next(). */
@@ -45,6 +46,7 @@ static inline void
 cursor_copy(struct cursor *to, const struct cursor *from)
 {
     *to = *from;
+    to->stops_after_zeros = false;
     if (to->segment)
         shm_segment_ref(to->segment);
 }
@@ -95,6 +97,19 @@ cursor_unread(struct cursor *cursor, int64_t offset)
 
 /** Returns true if cursor_next() has work to do. Reads shared memory and makes no system call. */
 bool cursor_ready(const struct cursor *cursor);
+
+/**
+ * Returns true if the file has lost the end of the batch that was returned last. The rest of the
+ * page in which a truncated file ends shows zeros without a fault. Reads the mapping, and so may
+ * cause a fault. Blocks: for a system call, if the batch is large, the newest, and ends in zeros.
+ */
+bool cursor_batch_is_truncated(const struct cursor *cursor);
+
+/**
+ * Returns true if a caller that has finished with the batches of this segment may have read zeros
+ * in their place. A page that was lost after its last use does not count. Makes a system call.
+ */
+bool cursor_has_shown_zeros(const struct cursor *cursor);
 
 /* ---- the short path: inline, and within one segment ------------------------------------------ */
 
@@ -185,10 +200,10 @@ static inline __attribute__((always_inline)) bool
 cursor_peek(struct cursor *cursor, struct batch_range *range)
 {
     struct shm_segment *segment = cursor->segment;
-    const struct shm_control *control = cursor->mapping->control;
-    struct shm_tail tail;
     if (!segment)
         return false;
+    const struct shm_control *control = cursor->mapping->control;
+    struct shm_tail tail;
     if (cursor->position >= cursor->end &&
         (segment->next_offset >= 0 || !shm_slot_read(control, segment->seq, &tail) ||
             !cursor_extend(cursor, &tail)))
@@ -196,8 +211,9 @@ cursor_peek(struct cursor *cursor, struct batch_range *range)
     int64_t end_offset = cursor_visible_end(cursor);
     if (end_offset > cursor->end_offset)
         end_offset = cursor->end_offset;
-    if (segment->next_offset >= 0 && end_offset > segment->next_offset)
-        end_offset = segment->next_offset;
+    /* No header follows the last batch of a closed segment, so cursor_advance() cannot check it. */
+    if (segment->next_offset >= 0 && end_offset >= segment->next_offset)
+        end_offset = segment->next_offset - 1;
     *range = (struct batch_range){.at = segment->bytes + cursor->position,
         .end = segment->bytes + cursor->end,
         .offset = cursor->offset,
@@ -209,15 +225,19 @@ cursor_peek(struct cursor *cursor, struct batch_range *range)
 /**
  * Moves to the start of `range`, which is the rest of a result of cursor_peek(). `last_bytes` is
  * the size of the last batch that was read. Returns false, and does not move, if a page of the
- * segment was missing; what was read must then be discarded.
+ * segment was missing, or zeros are in place of the next batch; what was read must then be
+ * discarded.
  */
 static inline bool
 cursor_advance(struct cursor *cursor, const struct batch_range *range, uint32_t last_bytes)
 {
+    uint32_t position = (uint32_t)(range->at - cursor->segment->bytes);
+    if (position + BATCH_AT_MAGIC < cursor->end && range->at[BATCH_AT_MAGIC] == 0)
+        return false;
     /* Relaxed: the signal handler that sets it runs on the thread that touched the page. */
     if (atomic_load_explicit(&cursor->segment->corrupt, memory_order_relaxed))
         return false;
-    cursor->position = (uint32_t)(range->at - cursor->segment->bytes);
+    cursor->position = position;
     cursor->offset = range->offset;
     cursor->last_bytes = last_bytes;
     return true;

@@ -246,6 +246,25 @@ shm_segment_prefault_position(const struct shm_segment *segment, size_t limit)
     return populated - min_size(half, PREFAULT_BYTES_MAX / 2);
 }
 
+size_t
+shm_segment_fault_start(const struct shm_segment *segment)
+{
+    /* Relaxed: the handler ran on the thread that read the page. */
+    if (!atomic_load_explicit(&segment->corrupt, memory_order_relaxed))
+        return SIZE_MAX;
+    size_t position = guard_fault_position(segment->bytes);
+    return position - position % (size_t)getpagesize();
+}
+
+int
+shm_segment_probe(const struct shm_segment *segment, size_t position)
+{
+    if (position >= min_size(segment->capacity, shm_segment_fault_start(segment)))
+        return EFAULT;
+    uint8_t *page = segment->bytes + position - position % (size_t)getpagesize();
+    return madvise(page, 1, MADV_POPULATE_READ) == 0 ? 0 : errno;
+}
+
 /* ---- the mappings of recyclable files -------------------------------------------------------- */
 
 /* Returns true if only the cache owns the segment. That lasts while the cache is locked. */

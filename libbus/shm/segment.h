@@ -88,6 +88,15 @@ bool shm_segment_prefault(struct shm_segment *segment, size_t position, size_t l
  */
 size_t shm_segment_prefault_position(const struct shm_segment *segment, size_t limit);
 
+/** Returns the position from which the guard has replaced the mapping by zeros, or SIZE_MAX. */
+size_t shm_segment_fault_start(const struct shm_segment *segment);
+
+/**
+ * Tests the page at `position` with a system call instead of a fault. Returns 0, EFAULT if it is
+ * missing, or another errno value if the kernel cannot tell. Blocks: to read the page.
+ */
+int shm_segment_probe(const struct shm_segment *segment, size_t position);
+
 enum { SHM_CACHE_FILES = 16 };
 
 /**

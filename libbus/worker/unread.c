@@ -6,6 +6,7 @@
 #include "base/math.h"
 #include "reader/decode.h"
 #include "reader/held_buffer.h"
+#include "reader/mapping_fault.h"
 #include "text/retry_header.h"
 
 /* ---- finding the batches --------------------------------------------------------------------- */
@@ -225,8 +226,8 @@ read_record(struct read *read)
     struct batch_iter iter = reader->iter;
     struct record record;
     int rc = batch_iter_next(&iter, &record);
-    if (reader_has_fault(reader))
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "a page of the file is missing");
+    if (reader_has_decoded_zeros(reader, &iter))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "a part of the file is missing");
     if (rc < 0)
         return rc;
     int64_t offset = rc > 0 ? record.offset : reader->batch_next;
@@ -268,12 +269,32 @@ read_batches(struct read *read)
     return rc;
 }
 
+/* Releases the running jobs that may have been read as zeros, before the reader moves on. */
+static void
+release_faulty_jobs(
+    struct worker_context *context, struct worker_partition *partition, int64_t now_ns)
+{
+    struct partition_reader *reader = partition->reader;
+    if (!reader || !reader_find_fault(reader, RECORDS_IN_USE))
+        return;
+    for (size_t i = 0; i < partition->jobs.count; i++) {
+        struct job *job = &partition->jobs.items[i];
+        if (!job_is_running(job) || job->first < reader->fault_offset)
+            continue;
+        jobs_set_ack(&partition->jobs, job, (struct job_ack){.type = SHARE_ACK_RELEASE}, now_ns);
+        saved_error_set(&context->commit_error, reader_fault_error(reader));
+    }
+    reader->fault_offset = INT64_MAX;
+    worker_wake_thread(context);
+}
+
 int
 unread_read(struct worker_context *context, struct worker_partition *partition,
     struct bus_record *records, int max, int64_t now_ns)
 {
     struct read read = {context, partition, records, .max = max, .now_ns = now_ns};
     struct unread *unread = &partition->unread;
+    release_faulty_jobs(context, partition, now_ns);
     int rc = unread->is_begun ? 0 : begin_unread(context, partition);
     int64_t failed_end = 0;
     if (rc == 0 && (rc = read_batches(&read)) < 0 && read.count == 0 &&

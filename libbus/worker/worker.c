@@ -6,6 +6,7 @@
 #include "base/list.h"
 #include "base/math.h"
 #include "process/thread.h"
+#include "reader/mapping_fault.h"
 #include "reader/partition_reader.h"
 #include "worker/locks.h"
 #include "worker/member.h"
@@ -353,7 +354,10 @@ static int
 ack_if_intact(struct worker_context *context, struct worker_partition *partition, struct job *job,
     struct job_ack ack, int64_t now_ns)
 {
-    int rc = partition->reader ? reader_check_intact(partition->reader, job->first + 1) : 0;
+    struct partition_reader *reader = partition->reader;
+    bool has_fault =
+        reader && reader_find_fault(reader, RECORDS_IN_USE) && job->first >= reader->fault_offset;
+    int rc = has_fault ? reader_fault_error(reader) : 0;
     jobs_set_ack(
         &partition->jobs, job, rc < 0 ? (struct job_ack){.type = SHARE_ACK_RELEASE} : ack, now_ns);
     return rc < 0 ? saved_error_set(&context->commit_error, rc) : 0;

@@ -404,6 +404,59 @@ class MissingFileTest(BusTest):
             offsets = [message.offset() for message in self.read(consumer, 7)]
         self.assertEqual(offsets, [1, 2, *range(10, 15)])
 
+    def cut_in(self, value):
+        """Truncates the first segment in the middle of a value. Its page raises no SIGBUS."""
+        path = self.segments()[0]
+        os.truncate(path, path.read_bytes().index(value) + len(value) // 2)
+
+    def test_a_truncated_record_is_not_returned(self):
+        values = [letter.encode() * 100 for letter in "abcde"]
+        for is_one_batch in (False, True):
+            self.topic = self.create_topic()
+            consumer = self.reader()
+            self.assertIsNone(consumer.poll(0))  # it verifies no CRC of later records
+            for batch in [values] if is_one_batch else [[value] for value in values]:
+                self.bus.busctl("produce", self.topic, stdin=b"\n".join(batch).decode() + "\n")
+            self.read(consumer, 1)
+            self.cut_in(values[1])
+            self.assertIsNone(consumer.poll(0))
+            self.wait_for_recovery()
+            self.fill(b"next")
+            self.assertEqual(consumer.poll(TIMEOUT).value(), b"next")
+
+    def test_a_record_in_the_last_page_is_not_committed(self):
+        consumer = self.reader({"group.id": self.topic, "enable.auto.commit": False})
+        queue = shmbus.Queue(self.topic, f"{self.topic}.q", self.config())
+        self.addCleanup(queue.close)
+        self.fill(b"x" * 100)
+        self.read(consumer, 1)
+        job = queue.poll(TIMEOUT)
+        self.cut_in(b"x" * 100)
+        with self.raises("CORRUPT_MESSAGE", "offset 0 on"):
+            consumer.commit(asynchronous=False)
+        for call in (job.accept, queue.commit):
+            with self.raises("CORRUPT_MESSAGE", "offset 0 on"):
+                call()
+
+    def test_a_held_record_of_an_earlier_segment_is_not_committed(self):
+        for is_released in (False, True):
+            self.topic = self.create_topic()
+            settings = {"group.id": self.topic, "enable.auto.commit": False}
+            consumer = self.reader(settings, zero_copy=True)
+            self.fill(b"a" * 600000)
+            self.fill(b"b" * 600000)
+            messages = self.read(consumer, 2)
+            os.truncate(self.segments()[0], 600000)
+            self.assertEqual(messages[0].value()[-1], 0)
+            if is_released:
+                messages.clear()
+            with self.raises("CORRUPT_MESSAGE", "offset 0 on"):
+                consumer.commit(asynchronous=False)
+            with self.raises("CORRUPT_MESSAGE", "offset 0 on"):
+                consumer.poll(TIMEOUT)
+            self.assertEqual(consumer.poll(TIMEOUT).offset(), 1)
+            consumer.commit(asynchronous=False)
+
     def test_records_stay_aborted_without_their_marker(self):
         writer = self.producer({"acks": "all", "transactional.id": self.topic})
         with self.assertRaises(KeyError), writer.transaction():
@@ -413,7 +466,10 @@ class MissingFileTest(BusTest):
         with writer.transaction():
             writer.send(self.topic, b"c" * 600000)
         harness.until(lambda: len(self.segments()) == 3, "the names of the segments")
+        writer.close()
+        self.assertEqual(self.bus.stop(), 0)  # saves the index of transactions
         self.segments()[1].unlink()
+        self.bus.start()
         consumer = self.reader({"isolation.level": "read_committed"})
         with self.reports_skip(consumer):
             message = consumer.poll(TIMEOUT)
