@@ -259,6 +259,7 @@ soak: all-for-check
 	$(BASH) $(srcdir)/tests/arm64.sh
 	$(MAKE) $(AM_MAKEFLAGS) soak-cluster
 	SHMBUS_ROUNDS=40 SHMBUS_TEST_LIMIT_S=7200 $(MAKE) $(AM_MAKEFLAGS) check TESTS=tests/system/forward/faults.py
+	SHMBUS_ROUNDS=1 SHMBUS_TEST_LIMIT_S=7200 $(MAKE) $(AM_MAKEFLAGS) check TESTS=tests/system/fault/missing_files.py
 	SHMBUS_FILE_SYSTEMS="xfs btrfs" $(MAKE) $(AM_MAKEFLAGS) check TESTS=tests/system/fault/disk_full.py
 	$(BASH) $(srcdir)/tests/soak.sh $(SOAK_MINUTES)
 

@@ -1,21 +1,40 @@
 # SPDX-License-Identifier: Apache-2.0
 """Fault F28: each kind of file of a partition is deleted, emptied or shortened, while busd runs,
-after a stop and after a crash. Every combination has its own topic.
+after a stop and after a crash. Every combination has its own topic. Without SHMBUS_ROUNDS, the test
+runs a sample that has every kind of file for every kind of topic.
 
 Each kind of reader gets the records that remain, no offset is used twice, and the consumer, health
-and `log verify` name what is missing."""
+and `log verify` name what is missing. A replica is repaired."""
 
 import itertools
 import os
 import re
 import struct
 
+import cluster
+import cluster_load
 import harness
 import tap
 
 RECORDS = 70
 VALUE = "x" * 50000
-SETTINGS = {**harness.SMALL_SEGMENTS, "listeners": "127.0.0.1:0"}
+SETTINGS = {
+    **harness.SMALL_SEGMENTS,
+    "listeners": "127.0.0.1:0",
+    "group.initial.rebalance.delay.ms": 0,
+    "log.cleaner.backoff.ms": 100,
+    "log.initial.task.delay.ms": 0,
+    "offsets.topic.num.partitions": 1,
+}
+STATES = ("running", "stopped", "killed")
+CHANGES = ("deleted", "emptied", "shortened")
+KINDS = {
+    "plain": (),
+    "compacted": ("-c", "cleanup.policy=compact", "-c", "min.cleanable.dirty.ratio=0.01"),
+    "memory": ("-c", "storage.type=memory"),
+    "replicated": ("-r", "3"),
+}
+SUPERSEDED = {3, 23, 43}  # have the key of the next record
 FILES = {
     "first": lambda segments, _: segments[:1],
     "middle": lambda segments, _: segments[1:2],
@@ -38,26 +57,56 @@ def batches(path):
         yield at, range(base, base + delta + 1)
 
 
+def topics_for(state, *kinds):
+    def is_sampled(kind, which, how):
+        turn = list(KINDS).index(kind) + list(FILES).index(which)
+        return state == STATES[turn % 3] and how == CHANGES[(turn // 3 + turn) % 3]
+
+    cases = itertools.product(kinds, FILES, CHANGES)
+    return [".".join(c) for c in cases if "SHMBUS_ROUNDS" in os.environ or is_sampled(*c)]
+
+
+def directory_of(bus, topic):
+    if topic.startswith("memory"):
+        return next(path for shm in bus.shm_directories() for path in shm.rglob(f"{topic}-0"))
+    return bus.partition_dir(topic)
+
+
 def segments_of(bus, topic):
-    return sorted(bus.partition_dir(topic).glob("0*.log"))
+    return sorted(directory_of(bus, topic).glob("0*.log"))
+
+
+def written(topic):
+    return set(range(RECORDS)) - (SUPERSEDED if topic.startswith("compacted") else set())
 
 
 def create(bus, topic):
-    bus.busctl("topic", "create", topic, "-p", "1")
-    bus.busctl("produce", "-X", "batch.size=128", topic, stdin=f"{VALUE}\n" * RECORDS)
-    harness.until(lambda: len(segments_of(bus, topic)) == 4, "the names of the segments")
+    bus.busctl("topic", "create", topic, "-p", "1", *KINDS.get(topic.split(".")[0], ()))
+    lines = "".join(f"{n + (n in SUPERSEDED)}:{VALUE}\n" for n in range(RECORDS))
+    bus.busctl("produce", "-X", "batch.size=128", "-k", ":", topic, stdin=lines)
+
+
+def wait_stored(bus, topic):
+    """Waits until the segments have their names, and have been compacted or replicated."""
+
+    def stored():
+        paths = segments_of(bus, topic)
+        return {offset for path in paths for _, offsets in batches(path) for offset in offsets}
+
+    harness.until(lambda: stored() == written(topic), f"the segments of {topic}", detail=stored)
 
 
 def change_files(bus, topic):
     """Applies the fault that the topic is named after. Returns the offsets that it removes."""
-    which, how = topic.split(".")
+    _, which, how = topic.split(".")[:3]
     segments = segments_of(bus, topic)
-    others = {path for path in bus.partition_dir(topic).iterdir() if path.suffix != ".new"}
+    others = {path for path in directory_of(bus, topic).iterdir() if path.suffix != ".new"}
     lost = set()
     for path in FILES[which](segments, others - set(segments)):
         found = list(batches(path)) if path in segments else [(path.stat().st_size, [])]
         size = found[-1][0] * 4 // 7 if how == "shortened" else 0
-        lost.update(*(offsets for end, offsets in found if end > size))
+        gone = [offset for end, offsets in found if end > size for offset in offsets]
+        lost.update(range(gone[0], gone[-1] + 1) if gone else ())
         if how == "deleted":
             path.unlink()
         else:
@@ -75,45 +124,83 @@ def named_offsets(text):
     return {offset for first, last in ranges for offset in range(int(first), int(last) + 1)}
 
 
+def check_verify(bus, topic, lost):
+    def verify():
+        return bus.busctl("log", "verify", directory_of(bus, topic), check=False).stderr
+
+    harness.until(lambda: named_offsets(verify()) == lost, "log verify", detail=verify)
+
+
 def check_readers(bus, topic, lost):
-    remaining = sorted(set(range(RECORDS)) - lost)
+    remaining = sorted(written(topic) - lost)
     group = bus.busctl("consume", "-G", f"g.{topic}", "-e", "-f", "%o\n", topic)
     assert numbers(group) == [offset for offset in remaining if offset > 0], group
     assert named_offsets(group.stderr) == lost - {0}, group
     address = "{}:{}".format(*bus.kafka()[0])
     kcat = ("kcat", "-b", address, "-X", "fetch.wait.max.ms=10", "-C", "-e", "-f", "%o\n")
     assert numbers(bus.run(*kcat, "-t", topic)) == remaining
-    bus.busctl("produce", topic, stdin="new\n")
+    bus.busctl("produce", "-k", ":", topic, stdin="key:new\n")
     assert numbers(bus.busctl("consume", "-e", "-f", "%o\n", topic)) == remaining + [RECORDS]
     jobs = bus.busctl("work", "-c", len(remaining) + 1, topic).stdout.split()
     assert jobs == [VALUE] * len(remaining) + ["new"], len(jobs)
     if lost:
+        check_verify(bus, topic, lost)
 
-        def verify():
-            return bus.busctl("log", "verify", bus.partition_dir(topic), check=False).stderr
 
-        harness.until(lambda: named_offsets(verify()) == lost, "log verify", detail=verify)
+def apply_faults(bus, state, topics):
+    """Returns the lost offsets of each topic."""
+    for topic in topics:
+        wait_stored(bus, topic)
+    if state == "running":
+        with bus.paused():
+            return {topic: change_files(bus, topic) for topic in topics}
+    if state == "stopped":
+        assert bus.stop() == 0, bus.busd.tail()
+    else:
+        bus.kill()
+    lost = {topic: change_files(bus, topic) for topic in topics}
+    for topic in topics:
+        # After a crash, the checkpoint may be older than the last segment.
+        if state == "stopped" and lost[topic] and not topic.startswith("memory"):
+            tap.run(f"log verify without busd: {topic}", check_verify, bus, topic, lost[topic])
+    bus.start()
+    return lost
 
 
 def matrix(state):
-    topics = [".".join(p) for p in itertools.product(FILES, ("deleted", "emptied", "shortened"))]
+    topics = topics_for(state, "plain", "compacted", "memory")
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         for topic in topics:
             create(bus, topic)
             bus.busctl("consume", "-G", f"g.{topic}", "-c", "1", "-f", "%o\n", topic)
-        if state == "stopped":
-            assert bus.stop() == 0, bus.busd.tail()
-        elif state == "killed":
-            bus.kill()
-        if state == "running":
-            with bus.paused():
-                lost = {topic: change_files(bus, topic) for topic in topics}
-        else:
-            lost = {topic: change_files(bus, topic) for topic in topics}
-            bus.start()
+        lost = apply_faults(bus, state, topics)
         for topic in topics:
             tap.run(f"{state}: {topic}", check_readers, bus, topic, lost[topic], needs=["kcat"])
+
+
+def check_repair(brokers, victim, topic):
+    def stored(broker):
+        return cluster_load.stored_batches(broker, topic, 0)
+
+    done = victim.busctl("consume", "-c", RECORDS, "-f", "%o\n", topic)
+    assert numbers(done) == list(range(RECORDS)), done
+    for other in brokers.others(victim):
+        brokers.until(lambda: stored(victim) == stored(other), "the repair")
+    assert len(stored(victim)) == RECORDS
+
+
+def replicated_matrix():
+    """The broker that loses files leads some of the topics."""
+    with cluster.Cluster(3, settings={"offsets.topic.num.partitions": 1}) as brokers:
+        for victim, state in zip(brokers, STATES):
+            topics = [f"{topic}.{state}" for topic in topics_for(state, "replicated")]
+            for topic in topics:
+                create(victim, topic)
+            apply_faults(victim, state, topics)
+            for topic in topics:
+                tap.run(topic, check_repair, brokers, victim, topic)
+            brokers.wait_healthy()
 
 
 def health_and_restore():
@@ -121,6 +208,7 @@ def health_and_restore():
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         create(bus, "t")
+        wait_stored(bus, "t")
         first, second = segments_of(bus, "t")[:2]
         first.rename(bus.directory / "moved")
         for _ in range(2):
@@ -140,10 +228,11 @@ def health_and_restore():
 def no_reset():
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
-        create(bus, "middle.deleted")
-        lost = change_files(bus, "middle.deleted")
+        create(bus, "plain.middle.deleted")
+        wait_stored(bus, "plain.middle.deleted")
+        lost = change_files(bus, "plain.middle.deleted")
         options = ("-e", "-o", "0", "-X", "auto.offset.reset=none", "-f", "%o\n")
-        done = bus.busctl("consume", *options, "middle.deleted", check=False)
+        done = bus.busctl("consume", *options, "plain.middle.deleted", check=False)
         assert done.returncode == 1 and named_offsets(done.stderr) == lost, done
 
 
@@ -166,8 +255,9 @@ def writer_continues(size):
         assert acked == sorted(set(acked)) and set(acked[first_safe:]) <= set(read), (acked, read)
 
 
-for busd_state in ("running", "stopped", "killed"):
+for busd_state in STATES:
     matrix(busd_state)
+replicated_matrix()
 tap.run("health names a missing file until it is back", health_and_restore)
 tap.run("with auto.offset.reset=none, a loss is an error", no_reset)
 tap.run("the active segment is emptied under a producer", writer_continues, 0)
