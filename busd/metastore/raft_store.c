@@ -9,6 +9,7 @@
 #include "base/file.h"
 #include "metastore/metastore_internal.h"
 
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -25,6 +26,7 @@ struct raft_store {
     struct env env;
     const struct metastore *metastore;
     bool is_foreign;
+    atomic_bool is_unusable; /* relaxed: it publishes no other data */
     MDB_txn *txn;
 };
 
@@ -137,7 +139,15 @@ raft_store_read(struct raft_store *store, int64_t key, struct buf *value)
 int
 raft_store_begin(struct raft_store *store)
 {
-    return env_begin(&store->env, true, &store->txn);
+    int rc = env_begin(&store->env, true, &store->txn);
+    atomic_store_explicit(&store->is_unusable, rc < 0, memory_order_relaxed);
+    return rc;
+}
+
+bool
+raft_store_is_unusable(const struct raft_store *store)
+{
+    return store && atomic_load_explicit(&store->is_unusable, memory_order_relaxed);
 }
 
 int

@@ -42,6 +42,9 @@ int raft_store_read(struct raft_store *store, int64_t key, struct buf *value);
 /** Begins a transaction. Returns 0, after which raft_store_end() must be called, or an error. */
 int raft_store_begin(struct raft_store *store);
 
+/** Returns true if the last raft_store_begin() has failed. Accepts NULL. Thread: any. */
+bool raft_store_is_unusable(const struct raft_store *store);
+
 /** Stores a value in the transaction, or deletes the key if `size` is 0. Returns 0 or an error. */
 int raft_store_put(struct raft_store *store, int64_t key, const void *value, size_t size);
 

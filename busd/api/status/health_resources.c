@@ -11,6 +11,7 @@
 #include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
+#include "metastore/raft_store.h"
 #include "partition/log_cache.h"
 #include "partition/producer_tracker.h"
 #include "replication/mirror/mirror.h"
@@ -158,7 +159,10 @@ static void
 check_daemon(struct survey *s)
 {
     const struct api_deps *deps = &s->api->deps;
-    if (deps->controller->store.failure < 0 || log_manager_checkpoints_fail(deps->manager))
+    if (raft_store_is_unusable(deps->controller->raft_store))
+        survey_add_problem(s, health_critical("metadata_store", "check the disk, and restart busd"),
+            "the metadata cannot change, because raft/data.mdb is truncated or unreadable");
+    else if (deps->controller->store.failure < 0 || log_manager_checkpoints_fail(deps->manager))
         survey_add_problem(s,
             health_critical("metadata_store",
                 "see the log of busd; free disk space, or raise metadata.map.bytes"),

@@ -199,6 +199,19 @@ def unknown():
             expect(bus, UNKNOWN, "ermission", nobody=True)
 
 
+def metadata_log_is_truncated():
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "before")
+        os.truncate(bus.data / "raft/data.mdb", 0)
+        assert bus.busctl("topic", "create", "after", check=False).returncode == 1
+        expect(bus, CRITICAL, "raft/data.mdb")
+        bus.kill()
+        bus.start()
+        bus.busctl("topic", "create", "after")
+
+
+tap.run("a truncated metadata log is critical", metadata_log_is_truncated)
 tap.run("a busd that is down or hangs is critical", without_response)
 tap.run("a wrong command line or a lack of rights is unknown", unknown)
 if isolate():
