@@ -146,6 +146,7 @@ main(int argc, char **argv)
     fd_reserve_standard();
     setlocale(LC_CTYPE, "");
     signal(SIGPIPE, SIG_IGN);
+    signal(SIGXFSZ, SIG_IGN);
     struct ctl ctl = {.program = "busctl", .help = print_help};
     if (argc > 0 && argv[0][0])
         ctl.program = strrchr(argv[0], '/') ? strrchr(argv[0], '/') + 1 : argv[0];

@@ -94,7 +94,6 @@ def reader_stalls():
 
 def file_is_full():
     def limit():
-        signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
         resource.setrlimit(resource.RLIMIT_FSIZE, (800000, 800000))
 
     arguments = ["consume", "-e", "-G", "file", "large"]
@@ -110,6 +109,38 @@ def unread_job():
         reader.close()
         assert process.wait(harness.TIMEOUT_S) == 1
     assert sorted(bus.busctl("work", "-c", 2, "jobs").stdout.split()) == ["b", "c"]
+
+
+def idle_worker():
+    bus.busctl("produce", "jobs", stdin="d\n")
+    with started("work", "jobs") as (process, reader):
+        assert reader.read(2) == b"d\n"
+        reader.close()
+        assert process.wait(harness.TIMEOUT_S) == 0
+
+
+def hangup():
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the tests may run under nohup
+    with started("consume", "-G", "hangup", "small") as (process, reader):
+        process.send_signal(signal.SIGHUP)
+        output = reader.read(LINE)
+        assert process.wait(harness.TIMEOUT_S) == 0
+    assert output + remaining("hangup") == TOPICS["small"]
+
+
+def truncated_while_blocked(topic, size, *options):
+    """The first poll returns more than the pipe and the buffer of busctl can take."""
+    lines = [f"{i:04}" * 500 for i in range(700)]
+    bus.busctl("topic", "create", topic, "-c", "segment.bytes=1m")
+    batching = "-X", "batch.size=500000", "-X", "linger.ms=10000"
+    bus.busctl("produce", *batching, topic, stdin="\n".join(lines))
+    with started("consume", "-e", *options, topic) as (process, reader):
+        wait_until_full(process)
+        os.truncate(min(bus.partition_dir(topic).glob("0*.log")), size)
+        output = reader.readall().decode().splitlines()
+        assert output == sorted(set(output) & set(lines)), "invented or repeated records"
+        assert process.wait(harness.TIMEOUT_S) == 1
+    assert bus.busctl("consume", "-e", *options, topic).stdout.split()[-1] == lines[-1]
 
 
 with harness.Bus() as bus:
@@ -128,4 +159,8 @@ with harness.Bus() as bus:
     tap.run("a stalled reader prevents neither commits nor the exit", reader_stalls)
     tap.run("a full file ends with a whole record", file_is_full)
     tap.run("a job that is left in the pipe is delivered again", unread_job)
+    tap.run("an idle worker ends with its reader", idle_worker)
+    tap.run("what was read before SIGHUP is committed", hangup)
+    tap.run("a truncated segment is not printed as zeros", truncated_while_blocked, "cut", 0)
+    tap.run("nor by a member of a group", truncated_while_blocked, "part", 200001, "-G", "part")
 tap.done()

@@ -314,6 +314,17 @@ def busd_restarts():
     assert by_partition("gap2", "key", "value") == by_partition("gap", "key", "value")
 
 
+def source_is_truncated():
+    bus.busctl("topic", "create", "cut")
+    script("cut", [f"{OLD_MS + i * 1000} - {hexed('v')}" for i in range(200)])
+    bus.busctl("topic", "create", "cut2")
+    process = bus.spawn([BUSCTL, "--socket", bus.socket, "replay", "cut", "--into", "cut2"], "cut")
+    harness.until(lambda: consumed("cut2"), "a record", detail=process.tail)
+    os.truncate(min(bus.partition_dir("cut").glob("0*.log")), 0)
+    assert process.wait() == 1 and "truncated" in process.err(), process.tail()
+    assert {row["value"] for row in consumed("cut2")} == {"v"}
+
+
 with bus:
     bus.start()
     tap.run("a replay at full speed makes an exact copy", copies)
@@ -327,5 +338,6 @@ with bus:
     tap.run("a signal stops the replay, which reports its count", interrupted)
     tap.run("the progress line", progress)
     tap.run("busd restarts during a replay", busd_restarts)
+    tap.run("a truncated source is not replayed as zeros", source_is_truncated)
     tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The handler for SIGINT and SIGTERM.
+ * The handler for SIGINT, SIGTERM and SIGHUP.
  */
 #include "busctl/cli/interrupt.h"
 
@@ -22,6 +22,15 @@ on_signal(int signal_number)
     errno = saved;
 }
 
+/* The handler is not reset, because both the shell and the kernel may report one hangup. */
+static void
+set_hangup_handler(void (*handler)(int))
+{
+    struct sigaction old;
+    if (sigaction(SIGHUP, NULL, &old) == 0 && old.sa_handler != SIG_IGN)
+        sigaction(SIGHUP, &(struct sigaction){.sa_handler = handler}, NULL);
+}
+
 void
 interrupt_catch(struct bus_consumer *consumer)
 {
@@ -31,6 +40,7 @@ interrupt_catch(struct bus_consumer *consumer)
     sigemptyset(&action.sa_mask);
     sigaction(SIGINT, &action, NULL);
     sigaction(SIGTERM, &action, NULL);
+    set_hangup_handler(on_signal);
 }
 
 void
@@ -38,6 +48,7 @@ interrupt_release(void)
 {
     signal(SIGINT, SIG_DFL);
     signal(SIGTERM, SIG_DFL);
+    set_hangup_handler(SIG_DFL);
     polling_consumer = NULL;
 }
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Graceful shutdown on SIGINT and SIGTERM.
+ * Graceful shutdown on SIGINT and SIGTERM, and on SIGHUP unless that is ignored, as by nohup(1).
  */
 #ifndef BUSCTL_CLI_INTERRUPT_H
 #define BUSCTL_CLI_INTERRUPT_H
@@ -8,9 +8,9 @@
 #include <stdbool.h>
 
 /**
- * Installs handlers for both signals. A signal makes blocking system calls fail with EINTR and
+ * Installs handlers for the signals. A signal makes blocking system calls fail with EINTR and
  * wakes a bus_poll() on `consumer` (may be NULL; borrowed until interrupt_release()). A second
- * signal terminates the process. Thread: main.
+ * SIGINT or SIGTERM terminates the process. Thread: main.
  */
 void interrupt_catch(struct bus_consumer *consumer);
 

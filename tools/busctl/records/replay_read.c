@@ -110,8 +110,10 @@ poll_source(struct ctl *ctl, struct replay_sources *sources, struct replay_sourc
         while (got > 0 && source->records[got - 1].offset >= source->range->end)
             got--;
         source->count = got;
-        if (got > 0)
+        if (got > 0) {
+            source->sentinel = sentinel_find(&source->records[got - 1]);
             return CTL_OK;
+        }
     }
     sources->was_interrupted |= !at_end(sources, source);
     return CTL_OK;
@@ -142,6 +144,12 @@ replay_sources_first(const struct replay_sources *sources)
 {
     const struct replay_source *source = first_source(sources);
     return source ? &source->records[source->at] : NULL;
+}
+
+bool
+replay_sources_first_is_intact(const struct replay_sources *sources)
+{
+    return sentinel_is_intact(first_source(sources)->sentinel);
 }
 
 bool

@@ -84,7 +84,8 @@ supervisor_run(char **command, int input, int output, int control, int lease_ms)
     pid_t pid = signals < 0 ? -1 : fork();
     if (pid == 0) {
         prctl(PR_SET_PDEATHSIG, (long)SIGKILL);
-        signal(SIGPIPE, SIG_DFL); /* busctl ignores it */
+        signal(SIGPIPE, SIG_DFL); /* busctl ignores both */
+        signal(SIGXFSZ, SIG_DFL);
         pthread_sigmask(SIG_SETMASK, &old, NULL);
         if (dup2(input, STDIN_FILENO) >= 0 && dup2(output, STDOUT_FILENO) >= 0)
             execvp(command[0], command);

@@ -87,11 +87,16 @@ run_job(const struct ctl *ctl, const struct work *work, const struct bus_record 
 static int
 run_jobs(const struct ctl *ctl, struct work *work)
 {
+    enum { OUTPUT_CHECK_MS = 500 };
     int rc = 0;
+    bool prints = !*work->command;
     interrupt_catch(work->consumer);
     while (rc >= 0 && work->count != 0 && !interrupted()) {
+        /* Without a reader, the next job would only use up a delivery. */
+        if (prints && stdout_is_closed())
+            break;
         struct bus_record job;
-        if ((rc = bus_poll(work->consumer, &job, 1, -1)) <= 0)
+        if ((rc = bus_poll(work->consumer, &job, 1, prints ? OUTPUT_CHECK_MS : -1)) <= 0)
             continue;
         rc = run_job(ctl, work, &job);
         work->count -= work->count > 0;
