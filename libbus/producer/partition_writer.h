@@ -35,6 +35,7 @@ struct partition_writer {
     const uint8_t *last_end; /* where the short path stopped writing; only for prefetching */
     struct bus_topic *topic;
     int32_t partition;
+    int32_t topic_partitions; /* as of `tick` */
     struct writer_idempotence idempotence;
     struct writer_counters counters;
     struct biased_mutex lock; /* see writer_lock() */

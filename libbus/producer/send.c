@@ -100,6 +100,7 @@ begin_tick(struct partition_writer *writer, const struct timespec *now)
             return false;
         writer->window_until_ms = now_ms + WINDOW_MS;
     }
+    writer->topic_partitions = bus_topic_partitions(writer->topic);
     writer->tick = *now;
     writer->tick_ms = now_ms;
     batch_template_init(
@@ -198,9 +199,7 @@ append_record(struct partition_writer *writer, const struct bus_message *message
 {
     struct shm_partition *mapping = &writer->attachment.mapping;
     const struct shm_window *window = &writer->window;
-    /* Relaxed: only a hint. */
-    if (atomic_load_explicit(&writer->topic->partitions, memory_order_relaxed) >
-        CACHED_PARTITIONS_MAX)
+    if (writer->topic_partitions > CACHED_PARTITIONS_MAX)
         prefetch_pages(writer);
     if (UNLIKELY(now->tv_nsec != writer->tick.tv_nsec || now->tv_sec != writer->tick.tv_sec) &&
         !begin_tick(writer, now))
@@ -238,7 +237,8 @@ append_record(struct partition_writer *writer, const struct bus_message *message
     writer->last_end = append.bytes + plain.size;
     idempotence_advance(&writer->idempotence, 1);
     writer_count_batch(&writer->counters, true, 1, plain.size);
-    writer_move_sticky(writer);
+    if (writer->topic_partitions > 1)
+        writer_move_sticky(writer);
     struct bus_delivery *delivery = waiter ? &waiter->delivery : extras ? extras->delivery : NULL;
     if (delivery)
         *delivery = (struct bus_delivery){.partition = writer->partition,
