@@ -333,7 +333,7 @@ def configuration():
     )
     expect_error(["produce", "-X", "batch.size=1", "kept"], USAGE, "batch.size", "128", HELP)
     expect_error(["produce", "--acks", "2", "kept"], USAGE, "acks", "0|1|all", HELP)
-    expect_error(["produce", "--linger", "-1", "kept"], USAGE, "linger.ms", "0..900000", HELP)
+    expect_error(["produce", "--linger", "-2", "kept"], USAGE, "linger.ms", "-1..900000", HELP)
     expect_error(
         ["produce", "--compression", "rar", "kept"], USAGE, "compression.type", "zstd", HELP
     )

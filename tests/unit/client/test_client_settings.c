@@ -57,7 +57,7 @@ test_number_limits(void)
     expect("linger.ms", "0", "0");
     expect("linger.ms", "900000", "900000");
     expect_rejected("linger.ms", "900001");
-    expect_rejected("linger.ms", "-1");
+    expect_rejected("linger.ms", "-2");
     expect("batch.size", "128", "128");
     expect_rejected("batch.size", "127");
     expect_rejected("batch.size", "");
@@ -157,7 +157,7 @@ test_parsed(void)
     struct settings settings;
     settings_from_config(NULL, &settings);
     CU_ASSERT_EQUAL(settings.acks, SETTING_ACKS_ALL);
-    CU_ASSERT_EQUAL(settings.linger_ms, 0);
+    CU_ASSERT_EQUAL(settings.linger_ms, -1);
     CU_ASSERT_EQUAL(bus_config_set(config, "acks", "1"), 0);
     CU_ASSERT_EQUAL(bus_config_set(config, "isolation.level", "read_durable"), 0);
     CU_ASSERT_EQUAL(bus_config_set(config, "socket.path", "/a/b"), 0);
