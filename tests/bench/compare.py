@@ -46,6 +46,13 @@ ROWS = (
     ("round trip, topic on disk, p50", "round trip, disk", "p50 ns"),
     ("round trip, topic on disk, p99.9", "round trip, disk", "p99.9 ns"),
 )
+DEFAULT_ROWS = (  # the cases of bench_defaults
+    "100 B",
+    "100 B, 24 partitions",
+    "100 B, delivery callback",
+    "1 KiB",
+    "1 KiB, 24 partitions",
+)
 PEER_ROWS = (
     ("records published per second, in batches", "k published/s"),
     ("records read per second", "k read/s"),
@@ -132,10 +139,14 @@ def version_of(program):
     return re.search(r"v=?(\d+\.\d+)", output(program, "--version"))[1]
 
 
+def free_address():
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return probe.getsockname()
+
+
 def measure_peers(build, directory, bus_socket):
     redis_socket = f"{directory}/redis.sock"
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        host, port = probe.getsockname()
+    host, port = free_address()
     redis = ["redis-server", "--port", 0, "--unixsocket", redis_socket, "--dir", directory]
     redis += ["--appendonly", "yes", "--save", ""]
     nats = ["nats-server", "-js", "-sd", f"{directory}/nats", "-a", host, "-p", port]
@@ -156,13 +167,16 @@ def measure(build):
         "processor": model[1] if model else os.uname().machine,
         "cpus": len(os.sched_getaffinity(0)),
         "load": round(os.getloadavg()[0], 2),
+        "librdkafka": output("pkg-config", "--modversion", "rdkafka").strip(),
         "redis": version_of("redis-server"),
         "nats": version_of("nats-server"),
     }
     with tempfile.TemporaryDirectory(prefix="compare-", dir=build) as directory:
         path = f"{directory}/bus.sock"
         busd = [build / "busd/busd", "--data", f"{directory}/data", "--socket", path]
-        with server(path, *busd, "--set", "listeners="):
+        listener = "%s:%d" % free_address()
+        with server(path, *busd, "--set", f"listeners={listener}"):
+            results["defaults"] = rows_of(build / "tests/bench/bench_defaults", path, listener)
             suite = [build / "tools/busctl/busctl", "--socket", path, "--json", "bench", "suite"]
             results["suite"] = rows_of(*suite, "--runs", 5, "--time-limit", 140)
             results["ring"] = rows_of(build / "tests/bench/peers/bench_terms")
@@ -204,6 +218,10 @@ def paragraph(text):
 
 def render_text(results):
     suite, ring, peers = results["suite"], results["ring"], results["peers"]
+    defaults = [("default settings", "libbus", f"librdkafka {results['librdkafka']}")]
+    for case in DEFAULT_ROWS:
+        keys = ((f"{client}, {case}", "M records/s") for client in ("libbus", "librdkafka"))
+        defaults.append((case, *(shown(need(results["defaults"], *key), key[1]) for key in keys)))
     fast = [("", "shmbus", "bare ring buffer")]
     for label, *key in ROWS:
         fast.append((label, shown(need(suite, *key), key[1]), shown(find(ring, *key), key[1])))
@@ -215,11 +233,17 @@ def render_text(results):
     idle = "idle consumer, 1000 partitions"
     line = shown(need(suite, "round trip of a cache line", "p50 ns"), "p50 ns")
     blocks = (
+        paragraph(
+            f"All figures are medians, measured on {results['date']} with {results['cpus']} CPUs "
+            f"({results['processor']}). With the default settings, a topic is on disk and a record "
+            "is acknowledged once it is on stable storage. One thread sends one record at a time "
+            "without waiting, through shared memory or over TCP to the same broker."
+        ),
+        table(*defaults),
         "![Bars that compare shmbus with a bare ring buffer; the table has the figures]"
         "(performance.svg)",
         paragraph(
-            f"Medians of `busctl bench suite`, measured on {results['date']} with "
-            f"{results['cpus']} CPUs ({results['processor']}). One process sends one record at a "
+            "In `busctl bench suite`, one process sends one record at a "
             "time with `acks=1`, and another polls without sleeping and reads each value. A round "
             f"trip carries 32 bytes; that of a cache line took {line}. The bare ring buffer is "
             "[`bench_terms`](../tests/bench/peers/bench_terms.c), our own minimal program in the "
