@@ -393,9 +393,22 @@ skip_deleted_records(struct partition *p)
     partition_advance(p, count);
 }
 
+/* As with retention, records that wait are given up when the source deletes them. */
+static void
+drop_queue_of_deleted(struct partition *p)
+{
+    partition_count_loss(p, p->position.offset, p->read.offset, "were deleted with their topic");
+    struct position read = p->position;
+    read.skipped = p->read.skipped;
+    partition_truncate(p, NULL, read);
+    p->write_hold = (struct hold){0};
+}
+
 void
 partition_catch_up(struct partition *p)
 {
+    if (partition_is_held(p) && p->is_deleted)
+        drop_queue_of_deleted(p);
     if (partition_is_held(p) && p->first->is_deleted)
         skip_deleted_records(p);
     if (p->first || memcmp(&p->position, &p->read, sizeof p->read) == 0)

@@ -137,15 +137,6 @@ update_partitions(struct link *link, struct topic *t, int32_t count, const struc
             partition_record_incident(p, INCIDENT_LOG_LOST);
             p->is_deleted = true;
         }
-        /* As with retention, a record that waits is given up when the source deletes it. */
-        if (p && partition_is_held(p)) {
-            partition_count_loss(
-                p, p->position.offset, p->read.offset, "were deleted with their topic");
-            struct position read = p->position;
-            read.skipped = p->read.skipped;
-            partition_truncate(p, NULL, read);
-            p->write_hold = (struct hold){0};
-        }
     }
 }
 

@@ -63,6 +63,25 @@ def deleted_while_held(direction):
         link.edge.wait_problem("link_stuck", present=False)
 
 
+def deleted_during_attempt():
+    with forwarding.link() as link:
+        create(link.edge, "t")
+        create(link.center, "t", "-c", "max.message.bytes=1000")
+        send(link.edge, "t", "a")
+        forwarder = link.forward("--to", "^t", properties=REFRESH)
+        link.wait_lag(t=0)
+        link.center.busd.signal(signal.SIGSTOP)
+        try:
+            send(link.edge, "t", [noise(4000)])
+            link.wait_lag(t=1)
+            link.edge.busctl("topic", "delete", "t")
+            forwarder.wait_for_line("t-0 may have lost unread records")
+        finally:
+            link.center.busd.signal(signal.SIGCONT)
+        link.wait_health("link_records_skipped", "t-0 has 1 skipped")
+        link.edge.wait_problem("link_stuck", present=False)
+
+
 def doubt_of_deleted_partition():
     with forwarding.link() as link:
         create(link.edge, "t", "-p", 2)
@@ -141,6 +160,7 @@ for way in "--to", "--from":
     forwarding.run(f"{way}: a corrupt record is reported", corrupt_record, way)
     forwarding.run(f"{way}: a topic is recreated between two refreshes", recreated_unseen, way)
     forwarding.run(f"{way}: a record that waits is deleted with its topic", deleted_while_held, way)
+forwarding.run("a topic is deleted while its record is being rejected", deleted_during_attempt)
 forwarding.run("the transaction of a deleted partition delays no other", doubt_of_deleted_partition)
 forwarding.run("no offset of the remote group makes a position invalid", largest_reset)
 tap.done()
