@@ -38,14 +38,16 @@ find_waiting_offset(struct bus_requester *self, int32_t index, int64_t now_ns)
         partition->marked_offset = partition->answered_offset;
         partition->marked_ns = now_ns;
     }
+    /* Without idempotence, a retry can put an older request after a newer one. */
+    int64_t offset = INT64_MAX;
     for (const struct pending *each = in_flight_oldest(&self->table); each; each = each->hh.next) {
         if (each->deadline.key <= now_ns)
             continue;
         self->used_ns = now_ns;
         if (each->partition == index && each->offset >= partition->taken_offset)
-            return each->offset;
+            offset = min_i64(offset, each->offset);
     }
-    return partition->next_offset;
+    return offset < INT64_MAX ? offset : partition->next_offset;
 }
 
 /*
@@ -69,6 +71,39 @@ limit_deleted_requests(struct bus_requester *self, int32_t index, int64_t start_
     }
 }
 
+/* Returns the id of the oldest request whose offset is not known yet, or INT64_MAX. `lock` held. */
+static int64_t
+find_unacknowledged_id(const struct bus_requester *self)
+{
+    for (const struct pending *each = in_flight_oldest(&self->table); each; each = each->hh.next)
+        if (each->partition < 0)
+            return each->id;
+    return INT64_MAX;
+}
+
+/*
+ * A request may be in the log before its acknowledgement arrives, so the lease follows the end of
+ * the log only after the acknowledgements. But the request may also be waiting for space that this
+ * lease holds. The lease therefore passes what servers have taken, and lags by its own duration at
+ * most. `lock` held.
+ */
+static void
+follow_end(struct bus_requester *self, struct request_partition *partition)
+{
+    const struct seen_end now = {
+        partition->status.end_offset, self->table.last_id, clock_mono_ns()};
+    struct seen_end *seen = &partition->seen_end;
+    int64_t id = find_unacknowledged_id(self);
+    int64_t offset = min_i64(partition->answered_offset, now.offset);
+    if (id > now.last_id)
+        *seen = now;
+    if (id > seen->last_id || now.time_ns - seen->time_ns >= RETAIN_LEASE_MS * NS_PER_MS) {
+        offset = max_i64(offset, seen->offset);
+        *seen = now;
+    }
+    partition->next_offset = max_i64(partition->next_offset, offset);
+}
+
 /* Returns true if the log has deleted records since the last renewal. */
 static bool
 renew_requests(struct bus_requester *self, int32_t index)
@@ -86,7 +121,7 @@ renew_requests(struct bus_requester *self, int32_t index)
     limit_deleted_requests(self, index, is_truncated ? INT64_MAX : status.start_offset);
     partition->status = status;
     if (rc == 0)
-        partition->next_offset = max_i64(partition->next_offset, status.end_offset);
+        follow_end(self, partition);
     if (index == 0)
         self->clock_offset_ms = clock_wall_ms() + status.skew_ms - clock_mono_ms();
     /* The replies have had one more renewal to arrive. */

@@ -10,10 +10,20 @@
 #include "reqrep/in_flight.h"
 #include "service/leader.h"
 
+/** An end offset that the leader has reported. */
+struct seen_end {
+    int64_t offset;
+    int64_t last_id; /* later requests are not before the offset */
+    int64_t time_ns;
+};
+
 /** What the requester knows of one partition of the requests. */
 struct request_partition {
     struct leader_status status; /* from the last renewal */
-    int64_t next_offset; /* later requests get at least this offset; RETAIN_FROM_END if unknown */
+    /* Requests whose offset is not known yet need no lease before this one. RETAIN_FROM_END at
+     * first. */
+    int64_t next_offset;
+    struct seen_end seen_end; /* the next value of `next_offset` */
     /* Servers take requests in order. So the requests before the newest receipt are taken, and a
      * while later their servers have read them. These offsets are from now, from `marked_ns`, and
      * from the mark before. */

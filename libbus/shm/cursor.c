@@ -4,6 +4,7 @@
 #include "shm/cursor.h"
 
 #include "base/err.h"
+#include "base/math.h"
 #include "shm/guard.h"
 
 #include <errno.h>
@@ -60,7 +61,7 @@ out_of_range(const struct cursor *cursor, int64_t start, int64_t end)
 {
     return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
         "offset %lld is out of range: the log spans %lld to %lld", (long long)cursor->offset,
-        (long long)start, (long long)end);
+        (long long)start, (long long)max_i64(start, end));
 }
 
 /* Takes over a reference. The mapping must not pin earlier segments, even if the reader never

@@ -3,6 +3,9 @@
  *
  * Usage: reqrep SCENARIO SERVICE SERVER_SOCKET CLIENT_SOCKET
  */
+#include "producer/producer.h"
+#include "reqrep/requester.h"
+
 #include <bus/bus.h>
 
 #include <err.h>
@@ -10,6 +13,7 @@
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
+#include <unistd.h>
 
 #define CHECK(condition)                                                                           \
     ((condition) ? (void)0 : errx(1, "line %d: %s (%s)", __LINE__, #condition, bus_error()))
@@ -337,6 +341,40 @@ bursts(void)
         bus_requester_close(&requesters[i]);
 }
 
+static bus_delivery_callback *report_delivery;
+
+/* Acts like a sender thread that gets no CPU for a while. */
+static void
+report_delivery_late(void *context, void *opaque, const struct bus_delivery *delivery)
+{
+    usleep(700 * 1000);
+    report_delivery(context, opaque, delivery);
+}
+
+/* Others fill the topic before a requester learns the offset of its request. */
+static void
+late_acknowledgement(void)
+{
+    struct bus_producer *producer;
+    struct bus_topic *topic;
+    struct bus_request_result result;
+    CHECK(bus_producer_open(server, NULL, &producer) == 0);
+    CHECK(bus_producer_topic(producer, service, &topic) == 0);
+    report_delivery = requester->producer->delivered;
+    bus_producer_on_delivery(requester->producer, report_delivery_late, requester);
+    CHECK(bus_request_start(requester, &hello, -1) > 0);
+    CHECK(next_request().offset == 0);
+    for (int i = 0; i < BURST; i++)
+        CHECK(bus_send_async(topic, &large) == 0);
+    CHECK(bus_request_poll(requester, &result, 1000) == 0);
+    CHECK(bus_seek(consumer, service, 0, 0) == 0);
+    struct bus_record request = next_request();
+    CHECK(request.offset == 0);
+    echo(&request);
+    CHECK(next_result(requester).error == 0);
+    CHECK(bus_producer_close(&producer, WAIT_MS) == 0);
+}
+
 static void
 full_buffer(void)
 {
@@ -463,6 +501,7 @@ main(int argc, char **argv)
         {"late_reply", late_reply},
         {"late_delivery", late_delivery},
         {"bursts", bursts},
+        {"late_acknowledgement", late_acknowledgement},
         {"full_buffer", full_buffer},
         {"stopped", stopped},
         {"abandoned", abandoned},
