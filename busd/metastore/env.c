@@ -153,6 +153,19 @@ call_get(struct env_call *call)
     return rc;
 }
 
+/*
+ * The first use of a table in a transaction reads the mapping. mdb_cursor_open() would do that
+ * between allocating the cursor and returning it.
+ */
+int
+env_open_cursor(const struct env_call *call, MDB_cursor **cursor)
+{
+    MDB_stat unused;
+    MDB_dbi table = call->env->tables[call->table];
+    int rc = mdb_stat(call->txn, table, &unused);
+    return rc == 0 ? mdb_cursor_open(call->txn, table, cursor) : rc;
+}
+
 /* For each entry of a table: the sizes of its key and value, and then those. */
 struct table_copy {
     MDB_cursor *cursor;
@@ -163,7 +176,7 @@ static int
 call_copy_table(struct env_call *call)
 {
     struct table_copy *copy = call->context;
-    int rc = mdb_cursor_open(call->txn, call->env->tables[call->table], &copy->cursor);
+    int rc = env_open_cursor(call, &copy->cursor);
     while (
         rc == 0 && (rc = mdb_cursor_get(copy->cursor, &call->key, &call->value, MDB_NEXT)) == 0) {
         const size_t sizes[] = {call->key.mv_size, call->value.mv_size};

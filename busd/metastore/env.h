@@ -87,6 +87,9 @@ struct env_call {
  */
 int env_call(int (*function)(struct env_call *call), struct env_call *call);
 
+/** Opens a cursor within env_call(), so that a fault cannot leak it. Returns an LMDB code. */
+int env_open_cursor(const struct env_call *call, MDB_cursor **cursor);
+
 /** Stores an entry, prefixing the value with its CRC. Returns 0 or a negative error. */
 int env_put(struct env *env, MDB_txn *txn, unsigned table, const struct metastore_entry *entry);
 

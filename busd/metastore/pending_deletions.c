@@ -20,7 +20,7 @@ delete_checkpoints(struct env_call *call)
 {
     MDB_cursor *cursor;
     MDB_val key = call->key, value;
-    int rc = mdb_cursor_open(call->txn, call->env->tables[call->table], &cursor);
+    int rc = env_open_cursor(call, &cursor);
     if (rc != 0)
         return rc;
     rc = mdb_cursor_get(cursor, &key, &value, MDB_SET_RANGE);
