@@ -457,6 +457,27 @@ class MissingFileTest(BusTest):
             self.assertEqual(consumer.poll(TIMEOUT).offset(), 1)
             consumer.commit(asynchronous=False)
 
+    def test_transactions_keep_their_status_without_the_active_segment(self):
+        writers = [self.producer({"acks": "all", "transactional.id": self.topic + n}) for n in "ac"]
+        with writers[1].transaction(), self.assertRaises(KeyError), writers[0].transaction():
+            for writer, value in zip(writers, (b"aborted", b"committed")):
+                writer.send(self.topic, value)
+                writer.flush()
+            self.fill(b"x" * 600000)
+            self.fill(b"y" * 600000)
+            raise KeyError
+        self.read(self.reader(), 3)  # both markers are written
+        harness.until(lambda: len(self.segments()) == 2, "the names of the segments")
+        self.segments()[1].unlink()
+        self.wait_for_recovery()
+        with writers[0].transaction():
+            writers[0].send(self.topic, b"next")
+        for _ in range(2):
+            lines = self.bus.busctl("consume", "-c", 3, self.topic).stdout.split()
+            self.assertEqual([line[0] for line in lines], list("cxn"))
+            self.assertEqual(self.bus.stop(), 0)
+            self.bus.start()
+
     def test_records_stay_aborted_without_their_marker(self):
         writer = self.producer({"acks": "all", "transactional.id": self.topic})
         with self.assertRaises(KeyError), writer.transaction():
@@ -466,10 +487,7 @@ class MissingFileTest(BusTest):
         with writer.transaction():
             writer.send(self.topic, b"c" * 600000)
         harness.until(lambda: len(self.segments()) == 3, "the names of the segments")
-        writer.close()
-        self.assertEqual(self.bus.stop(), 0)  # saves the index of transactions
         self.segments()[1].unlink()
-        self.bus.start()
         consumer = self.reader({"isolation.level": "read_committed"})
         with self.reports_skip(consumer):
             message = consumer.poll(TIMEOUT)

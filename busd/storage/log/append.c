@@ -196,6 +196,8 @@ append_and_record(struct log *log, const struct append_batch *batch, int64_t dea
     if (batch_has_txn_records(&header) && (rc = txns_enable(log, log->end_offset)) < 0)
         return rc;
     rc = shm_append(&log->generation->mapping, batch, deadline_ns, result);
+    if (rc == APPEND_IN_DOUBT)
+        txns_invalidate(log);
     if (rc != APPEND_DONE)
         return rc;
     header.base_offset = result->base_offset;

@@ -104,8 +104,20 @@ txns_enable(struct log *log, int64_t offset)
 void
 txns_apply(struct log *log, const void *batch, const struct batch_header *header)
 {
-    if (log->txns && recent_txns_apply(&log->txns->recent, batch, header) < 0)
+    if (!log->txns)
+        return;
+    log->txns->applied_offset = max_i64(log->txns->applied_offset, batch_next_offset(header));
+    if (recent_txns_apply(&log->txns->recent, batch, header) < 0) {
+        txns_invalidate(log);
         (void)log_mark_corrupt(log, "out of memory");
+    }
+}
+
+void
+txns_invalidate(struct log *log)
+{
+    if (log->txns)
+        log->txns->applied_offset = INT64_MAX;
 }
 
 /* ---- queries --------------------------------------------------------------------------------- */
@@ -504,6 +516,7 @@ load_and_unlock(struct log *log)
     int rc = 0;
     while (rc == 0 && offset < log->end_offset)
         rc = scan_run(log, &offset);
+    txns->applied_offset = rc == 0 ? log->end_offset : INT64_MAX;
     return err_prefix(rc, "cannot read the transactions at offset %" PRId64, offset);
 }
 
@@ -514,6 +527,17 @@ txns_load(struct log *log)
         return 0;
     pthread_mutex_lock(&log->txns->file_lock);
     return load_and_unlock(log);
+}
+
+int
+txns_recover(struct log *log)
+{
+    const struct log_txns *txns = log->txns;
+    /* A replica gets lost markers by a repair. An unknown range may be readable again. */
+    bool is_current = txns && !log_is_replicated(log) && txns->applied_offset > 0 &&
+                      txns->applied_offset <= log->end_offset &&
+                      txns->unknown.end_offset <= log->start_offset;
+    return is_current ? 0 : txns_load(log);
 }
 
 /* A save holds file_lock across flushes, and the event loop may be waiting for log->mutex. */
@@ -539,6 +563,8 @@ txns_truncate(struct log *log)
     log->txns->version++;
     /* If the file is missing, an interrupted call may not have flushed its deletion. */
     if (rc < 0 || max_i64(checkpoint.offset, checkpoint.unknown.end_offset) > log->end_offset) {
+        if (log->txns->saved_offset > 0)
+            txns_invalidate(log);
         rc = files_remove(log->dir, TXN_CHECKPOINT_FILE);
         if (rc == 0 && !log->in_memory)
             rc = file_sync_dir(log->dir);

@@ -24,6 +24,9 @@ void txns_free(struct log *log);
 /** Records a batch that has been appended. If memory runs out, has maintenance recover the log. */
 void txns_apply(struct log *log, const void *batch, const struct batch_header *header);
 
+/** Reports that the state may differ from the files, so that txns_recover() reads those. */
+void txns_invalidate(struct log *log);
+
 /** Works like log_each_aborted_txn(). */
 int txns_search(struct log *log, const struct txn_search *search);
 
@@ -54,6 +57,12 @@ int txns_truncate(struct log *log);
  * not be read. Requires both locks. Blocks: to read, and for a running txns_save().
  */
 int txns_load(struct log *log);
+
+/**
+ * Works like txns_load() after the rebuild of an open log, but keeps a state that still describes
+ * the log. It may have the only copy of the markers in a deleted or truncated segment.
+ */
+int txns_recover(struct log *log);
 
 /** Works like txns_load() if a rebuild is due and no save is running; otherwise returns 0. */
 int txns_maintain(struct log *log);

@@ -555,7 +555,7 @@ log_rebuild(struct log *log)
     if (rc == 0 && log_is_replicated(log))
         rc = epochs_load(log);
     if (rc == 0)
-        rc = txns_load(log);
+        rc = txns_recover(log);
     log->corrupt = rc < 0;
     return rc;
 }

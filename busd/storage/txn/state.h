@@ -33,8 +33,9 @@ struct log_txns {
     int64_t saved_offset;        /* of the transaction checkpoint; 0 if there is none */
     int64_t saved_stable_offset; /* the last stable offset there */
     int64_t compacted_offset;    /* the saved entries below it have no records left */
-    bool needs_rebuild;          /* maintenance must read the whole log */
-    bool save_failed;            /* has been logged */
+    int64_t applied_offset; /* the end of what it describes; INT64_MAX if it may lack a batch */
+    bool needs_rebuild;     /* maintenance must read the whole log */
+    bool save_failed;       /* has been logged */
 
     pthread_mutex_t file_lock; /* held to change the files; innermost lock */
     uint64_t version;          /* a change, under both locks, cancels a save that has begun */
