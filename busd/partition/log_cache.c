@@ -183,6 +183,14 @@ log_cache_peek(const struct log_cache *cache, const struct topic_image *topic, i
            log_peek_stats(cache->manager, &options, stats);
 }
 
+bool
+log_cache_peek_missing(
+    const struct log_cache *cache, const struct topic_image *topic, int32_t partition)
+{
+    struct log_options options = options_of(cache, topic, partition);
+    return log_peek_missing(cache->manager, &options);
+}
+
 enum { FLUSH_MS_MIN = 10 }; /* same minimum as flush.interval.ms */
 
 static void

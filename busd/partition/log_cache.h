@@ -132,6 +132,10 @@ bool log_cache_needs_cleanup(
 bool log_cache_peek(const struct log_cache *cache, const struct topic_image *topic,
     int32_t partition, struct partition_stats *stats);
 
+/** Works like log_peek_missing(). */
+bool log_cache_peek_missing(
+    const struct log_cache *cache, const struct topic_image *topic, int32_t partition);
+
 /** Pins a log, which prevents its eviction but not its deletion. */
 void log_cache_pin(struct cached_log *log);
 

@@ -13,6 +13,7 @@
 
 struct closed_log {
     bool is_known;
+    bool is_complete; /* log_peek_missing() has found nothing */
     struct partition_stats stats;
 };
 
@@ -47,16 +48,42 @@ ensure_topic(struct log_cache *cache, const uint8_t *id)
     return NULL;
 }
 
-/** Without memory, the state is read from the disk the next time. */
+/** Returns NULL if out of memory. The state is then read from the disk the next time. */
+static struct closed_log *
+ensure_closed(struct topic_stats *topic, int32_t partition)
+{
+    size_t count = (size_t)partition + 1;
+    if (!topic || !ARRAY_RESERVE(topic->closed, topic->closed_capacity, count))
+        return NULL;
+    while (topic->closed_count < count)
+        topic->closed[topic->closed_count++] = (struct closed_log){0};
+    return &topic->closed[partition];
+}
+
 static void
 remember(struct topic_stats *topic, int32_t partition, const struct partition_stats *stats)
 {
-    size_t count = (size_t)partition + 1;
-    if (!ARRAY_RESERVE(topic->closed, topic->closed_capacity, count))
-        return;
-    while (topic->closed_count < count)
-        topic->closed[topic->closed_count++].is_known = false;
-    topic->closed[partition] = (struct closed_log){true, *stats};
+    struct closed_log *closed = ensure_closed(topic, partition);
+    if (closed)
+        *closed = (struct closed_log){.is_known = true, .stats = *stats};
+}
+
+struct cached_log *
+log_cache_find_for_health(
+    struct log_cache *cache, const struct topic_image *topic, int32_t partition)
+{
+    const struct partition_info *info = &topic->partitions[partition];
+    struct cached_log *log = log_cache_find(cache, topic->id.b, partition);
+    if (log || info->replica_count != 1 || info->replicas[0] != cache->image->local_node)
+        return log;
+    struct closed_log *closed = ensure_closed(ensure_topic(cache, topic->id.b), partition);
+    if (closed && closed->is_complete)
+        return NULL;
+    if (log_cache_peek_missing(cache, topic, partition))
+        return log_cache_get(cache, topic, partition, &log) == 0 ? log : NULL;
+    if (closed)
+        closed->is_complete = true;
+    return NULL;
 }
 
 int
@@ -100,7 +127,7 @@ topic_stats_invalidate(struct log_cache *cache, const uint8_t *topic_id, int32_t
 {
     struct topic_stats *topic = find_topic(cache, topic_id);
     if (topic && (size_t)partition < topic->closed_count)
-        topic->closed[partition].is_known = false;
+        topic->closed[partition] = (struct closed_log){0};
 }
 
 void

@@ -27,6 +27,13 @@ int log_cache_stats(struct log_cache *cache, const struct topic_image *topic, in
  */
 struct log_appended log_cache_appended(struct log_cache *cache, const struct topic_image *topic);
 
+/**
+ * Returns the log of a partition (borrowed) if it may have a fault to report, or else NULL. Opens
+ * a log that may lack records. Blocks: for the disk, on the first call for a closed log.
+ */
+struct cached_log *log_cache_find_for_health(
+    struct log_cache *cache, const struct topic_image *topic, int32_t partition);
+
 /* For log_cache.c. */
 
 /** Remembers the state of a log that is about to be closed. */

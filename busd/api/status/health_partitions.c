@@ -5,6 +5,7 @@
 #include "base/programs.h"
 #include "metadata/comparison.h"
 #include "partition/log_cache.h"
+#include "partition/topic_stats.h"
 #include "replication/replica.h"
 #include "storage/log/transactions.h"
 #include "storage/manager/manager.h"
@@ -90,7 +91,7 @@ survey_topic(struct survey *s, struct findings *found, const struct topic_image 
             subjects_add(subjects, "%s-%d", topic->name, i);
         if (s->quorum && partition->leader < 0 && partition->comparison.reported)
             add_undecided(s, found, topic, i);
-        const struct cached_log *log = log_cache_find(s->api->deps.cache, topic->id.b, i);
+        const struct cached_log *log = log_cache_find_for_health(s->api->deps.cache, topic, i);
         if (log)
             survey_log(s, found, topic, log);
     }

@@ -105,6 +105,27 @@ log_peek_stats(
     return is_known;
 }
 
+bool
+log_peek_missing(struct log_manager *manager, const struct log_options *options)
+{
+    struct log_checkpoint saved;
+    struct files_list list;
+    if (log_read_checkpoint(manager, options, &saved) != 0)
+        return false;
+    bool has_loss = false, lacks_start = !(options->flags & SHM_FLAG_MEMORY) &&
+                                         saved.durable_offset > saved.log_start_offset;
+    char *dir = log_dir(manager, options);
+    if (dir && files_list_read(dir, &list) == 0) {
+        for (size_t i = 0; i < list.count && !list.entries[i].spare; i++) {
+            has_loss |= list.entries[i].bytes == BATCH_HEADER_BYTES;
+            lacks_start &= list.entries[i].number > saved.log_start_offset;
+        }
+        files_list_fini(&list);
+    }
+    free(dir);
+    return has_loss || lacks_start;
+}
+
 static int
 add_file_bytes(void *context, int dir_fd, const char *name)
 {

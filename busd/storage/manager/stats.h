@@ -41,6 +41,12 @@ int log_take_stats(struct log *log, struct partition_stats *stats, struct log_ap
 bool log_peek_stats(
     struct log_manager *manager, const struct log_options *options, struct partition_stats *stats);
 
+/**
+ * Returns true if the directory of a log that is not open may have a loss segment, or lacks its
+ * first segment. Blocks: on disk I/O.
+ */
+bool log_peek_missing(struct log_manager *manager, const struct log_options *options);
+
 /** Returns the bytes that a partition of a memory topic occupies, open or not. Blocks: briefly. */
 int64_t log_memory_bytes(const struct log_manager *manager, const char *topic, int32_t partition);
 
