@@ -42,6 +42,7 @@ struct partition_writer {
 
     enum write_mode mode;
     bool is_replicated;    /* `attachment` maps a replicated log */
+    int64_t offline_ns;    /* since when attaching again has failed with PARTITION_OFFLINE, or 0 */
     int64_t try_direct_ns; /* via broker: when to try direct access again */
     struct attachment attachment;
     /* Incremented when `attachment` moves to another shm generation or topic. */

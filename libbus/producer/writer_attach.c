@@ -125,6 +125,8 @@ attach_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline
         writer->flush_end = 0; /* unflushed records were deleted with the topic */
     if (is_recreated || (was_deleted && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION))
         topic_refresh(writer->topic, clock_mono_ns());
+    if (rc >= 0)
+        writer->offline_ns = 0;
     int reason = PATH_VIA_BROKER + (uint8_t)writer->attachment.via_broker_reason;
     if (writer->is_replicated || route_is_cluster(writer))
         rc = attach_in_cluster(writer, rc, deadline_ns, &reason);
@@ -163,13 +165,25 @@ writer_open(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
     return rc;
 }
 
+/* busd is probably replacing the control page, so the error is final only if it lasts. */
+static int
+offline_error(struct partition_writer *writer)
+{
+    int64_t now_ns = clock_mono_ns();
+    if (writer->offline_ns == 0)
+        writer->offline_ns = now_ns;
+    return now_ns - writer->offline_ns < REPLACE_WAIT_MS * NS_PER_MS
+               ? -BUS_ERR_NOT_LEADER_OR_FOLLOWER
+               : -BUS_ERR_PARTITION_OFFLINE;
+}
+
 int
 writer_reattach(struct partition_writer *writer, int64_t deadline_ns)
 {
     int rc = attach_mapping(writer, 0, deadline_ns);
     if (rc < 0) {
         writer->attachment.retry_ns = producer_coarse_ns() + REATTACH_WAIT_MS * NS_PER_MS;
-        return rc;
+        return rc == -BUS_ERR_PARTITION_OFFLINE ? offline_error(writer) : rc;
     }
     if (rc == ATTACH_CHANGED && writer_must_flush(writer))
         /* On failure, the next flush attaches. */

@@ -253,6 +253,9 @@ lock_and_find_space(struct shm_partition *mapping, size_t bytes, bool roll_only,
         if (rc == -BUS_ERR_RESOURCE_NOT_FOUND &&
             atomic_load_explicit(&mapping->control->active_seq, memory_order_relaxed) > point->seq)
             continue;
+        /* The page was open, so busd is about to replace it. */
+        if (rc == -BUS_ERR_PARTITION_OFFLINE)
+            return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "busd is rebuilding the partition");
         if (rc < 0)
             return rc;
     }

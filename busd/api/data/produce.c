@@ -25,6 +25,7 @@
 #include "storage/log/log.h"
 #include "storage/log/retention_lease.h"
 #include "storage/log/transactions.h"
+#include "storage/manager/manager.h"
 
 #include <string.h>
 
@@ -124,6 +125,20 @@ causes_failover(struct api_request *r, const struct produce_partition *partition
            (p->isr_count + p->eligible_count > 1 || p->leader != request_cluster(r)->local_node);
 }
 
+/** Returns true if `rc` has rejected a batch only because busd is rebuilding the log. */
+static bool
+awaits_rebuild(struct api_request *r, const struct produce_partition *partition, int rc)
+{
+    if (rc != -BUS_ERR_PARTITION_OFFLINE || partition->step != PARTITION_APPEND)
+        return false;
+    struct log_faults faults;
+    struct cached_log *log =
+        log_cache_find(r->api->deps.cache, partition->topic_id.b, partition->out->index);
+    if (log)
+        log_faults(log->log, &faults);
+    return log && !faults.stays_offline;
+}
+
 static struct batch_metadata
 producer_of(const struct batch_header *header)
 {
@@ -157,7 +172,7 @@ fail_partition(struct api_request *r, struct produce_partition *partition, int r
     partition->out->error_message = request_error_text(r);
     partition->out->base_offset = -1;
     /* libbus takes a storage error as final, which it is only for the last replica. */
-    if (causes_failover(r, partition, rc))
+    if (causes_failover(r, partition, rc) || awaits_rebuild(r, partition, rc))
         partition->out->error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
     if (partition->step <= PARTITION_APPEND && !is_bad_data(rc) &&
         bus_err_retriable(partition->out->error_code))

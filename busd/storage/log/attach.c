@@ -248,6 +248,8 @@ open_segment_locked(
     if (query->seq < 0)
         rc = find_position(log, found, query->offset, &segment->position);
     int64_t position = segment->position;
+    if (rc == 0 && log->corrupt)
+        rc = log_tail(log, &tail); /* the lookup has found that a file has changed */
     if (rc == 0)
         rc = open_segment(log, found, query->access, segment);
     segment->position = position;

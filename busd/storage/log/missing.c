@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "base/math.h"
+#include "record/batch_header.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/offset_lookup.h"
 #include "storage/log/segments.h"
@@ -15,6 +16,17 @@
 #include <sys/stat.h>
 
 enum { POLLED_SEGMENTS = 4 }; /* per log and pass; a read notices a loss at once */
+
+/* Returns true if the operator has moved the original file over a loss segment. */
+static bool
+is_restored(const struct log *log, const struct segment *segment)
+{
+    struct stat status;
+    char *path = segment->is_loss ? segment_path(log, segment) : NULL;
+    bool has_grown = path && stat(path, &status) == 0 && status.st_size > BATCH_HEADER_BYTES;
+    free(path);
+    return has_grown;
+}
 
 bool
 segment_file_is_short(const struct log *log, const struct segment *segment)
@@ -49,6 +61,10 @@ segment_request_check(struct log *log, struct segment *segment)
 bool
 segment_check_file(struct log *log, struct segment *segment)
 {
+    if (!log->deleted && is_restored(log, segment)) {
+        (void)log_mark_corrupt(log, "a missing segment file is back");
+        return false;
+    }
     if (log->deleted || !segment_file_is_short(log, segment))
         return true;
     if (segment->next_offset < 0)

@@ -33,7 +33,7 @@ bool segment_may_have_hole(const struct log *log, const struct segment *segment)
 /** Has maintenance search a closed segment for missing records, unless it has done so before. */
 void segment_request_check(struct log *log, struct segment *segment);
 
-/** Starts the recovery from a file that segment_file_is_short(). Returns false in that case. */
+/** Starts the recovery from a short file or a replaced loss segment, and then returns false. */
 bool segment_check_file(struct log *log, struct segment *segment);
 
 /** Calls segment_check_file() for the active segment, the spare and the next few closed ones. */

@@ -362,6 +362,7 @@ log_faults(struct log *log, struct log_faults *faults)
     faults->maintenance_fails =
         atomic_load_explicit(&log->maintenance_failed, memory_order_relaxed);
     pthread_mutex_lock(&log->mutex);
+    faults->stays_offline = log->flush_failed || log->rebuild_failed || log_is_unrecoverable(log);
     faults->lacks_space = log_lacks_space(log);
     find_missing_offsets(log, faults);
     faults->maintenance_fails |= log->missing.retry_ms != 0 && !log_is_replicated(log);

@@ -121,8 +121,9 @@ int log_request_compaction(struct log *log);
 
 /** What is currently wrong with a log. The cause of each has been logged. */
 struct log_faults {
-    bool is_offline;  /* a flush has failed, or the control page is corrupt */
-    bool lacks_space; /* its last preallocation failed, and preallocations still fail */
+    bool is_offline;    /* a flush has failed, or the control page is corrupt */
+    bool stays_offline; /* no rebuild is expected to end that */
+    bool lacks_space;   /* its last preallocation failed, and preallocations still fail */
     bool maintenance_fails;
     bool compaction_fails;                /* the last run failed, or skipped a segment */
     int64_t lost_offset, lost_end_offset; /* a corrupt range of an unreplicated log, or 0 */

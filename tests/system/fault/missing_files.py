@@ -225,6 +225,32 @@ def health_and_restore():
         bus.wait_problem("missing_records", False)
 
 
+def unused_log():
+    """Neither a client nor retention opens the log after the restart."""
+    with harness.Bus(settings={**SETTINGS, "log.initial.task.delay.ms": 3600000}) as bus:
+        bus.start()
+        create(bus, "t")
+        wait_stored(bus, "t")
+        segments_of(bus, "t")[1].unlink()
+        bus.wait_problem("missing_records")
+        assert bus.stop() == 0, bus.busd.tail()
+        bus.start()
+        assert "lost records" in bus.busctl("health", check=False).stdout
+
+
+def moved_back():
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start()
+        create(bus, "t")
+        wait_stored(bus, "t")
+        path = segments_of(bus, "t")[1]
+        path.rename(bus.directory / "moved")
+        assert len(numbers(bus.busctl("consume", "-e", "-f", "%o\n", "t"))) < RECORDS
+        (bus.directory / "moved").rename(path)
+        assert numbers(bus.busctl("consume", "-e", "-f", "%o\n", "t")) == list(range(RECORDS))
+        bus.wait_problem("missing_records", False)
+
+
 def no_reset():
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
@@ -259,6 +285,8 @@ for busd_state in STATES:
     matrix(busd_state)
 replicated_matrix()
 tap.run("health names a missing file until it is back", health_and_restore)
+tap.run("health names the loss of an unused log after a restart", unused_log)
+tap.run("a file is moved back under a running busd", moved_back)
 tap.run("with auto.offset.reset=none, a loss is an error", no_reset)
 tap.run("the active segment is emptied under a producer", writer_continues, 0)
 tap.run("the active segment is shortened under a producer", writer_continues, 5000)
