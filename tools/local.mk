@@ -110,7 +110,6 @@ libbusctl_la_SOURCES += \
 	tools/busctl/records/replay_run.c \
 	tools/busctl/records/reply.c \
 	tools/busctl/records/request.c \
-	tools/busctl/records/sentinel.h \
 	tools/busctl/records/supervisor.c \
 	tools/busctl/records/supervisor.h \
 	tools/busctl/records/work.c

@@ -67,6 +67,8 @@ hold_memory(struct partition_reader *reader, const struct bus_record *record, in
             rc = held_span_acquire(reader, record, &hold->span);
     } else if (contains(unpacked->data, unpacked->length, inside)) {
         rc = held_buffer_acquire(&reader->held_decompressed, unpacked->data, &hold->batch);
+    } else if (contains(reader->copies.data, reader->copies.length, inside)) {
+        rc = held_buffer_acquire(&reader->held_copies, reader->copies.data, &hold->batch);
     } else if (contains(fetch->batches, fetch->size, inside)) {
         rc = held_buffer_acquire(&fetch->held, fetch->batches, &hold->batch);
     } else {

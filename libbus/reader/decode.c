@@ -3,6 +3,7 @@
  */
 #include "reader/decode.h"
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
@@ -21,8 +22,34 @@
 enum {
     VALUE_ALIGNMENT = 16,
     READ_BYTES_MAX = 256 * 1024, /* a read starts no batch after this much, to stay in the cache */
+    COPY_BYTES = 64 * 1024,      /* a read copies at most this much, or else one batch */
     TAIL_PAUSE_NS = 3000,        /* see plan_pause() */
 };
+
+size_t
+reader_copy_room(const struct partition_reader *reader)
+{
+    size_t room = reader->copies.capacity - reader->copies.length;
+    return room > VALUE_ALIGNMENT ? room - VALUE_ALIGNMENT : 0;
+}
+
+const uint8_t *
+reader_copy(struct partition_reader *reader, const uint8_t *bytes, size_t size, bool is_first)
+{
+    struct buf *copies = &reader->copies;
+    if (is_first) {
+        size_t needed = size + VALUE_ALIGNMENT;
+        held_buffer_reclaim(&reader->held_copies, copies);
+        buf_clear(copies);
+        if (buf_reserve(copies, needed > COPY_BYTES ? needed : COPY_BYTES) < 0)
+            return NULL;
+    }
+    MUST(size <= reader_copy_room(reader));
+    uint8_t *to = copies->data + copies->length;
+    to += ((uintptr_t)bytes - (uintptr_t)to) % VALUE_ALIGNMENT;
+    copies->length = (size_t)(to - copies->data) + size;
+    return memcpy(to, bytes, size);
+}
 
 /* ---- finding the next batch ------------------------------------------------------------------ */
 
@@ -134,9 +161,12 @@ begin_batch(struct partition_reader *reader, const struct reader_context *contex
         if (buf_failed(&reader->compressed))
             return reader_reject_batch(reader, next, err_no_memory());
         bytes = reader->compressed.data;
-        if (cursor_batch_is_truncated(&reader->cursor))
+        if (bytes[size - 1] == 0 && !batch_crc_ok(bytes, size)) /* the file may be truncated */
             return reader_reject_batch(
                 reader, next, err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch"));
+    } else if (reader_copies_batches(reader, context->settings) &&
+               !(bytes = reader_copy(reader, bytes, size, true))) {
+        return reader_reject_batch(reader, next, err_no_memory());
     }
     if (header->base_offset < verify_below(reader, context) && !batch_crc_ok(bytes, size)) {
         /* A leader trusts a batch for up to a second. Then it notices this too, and repairs it. */
@@ -271,7 +301,8 @@ take_records(struct partition_reader *reader, const struct reader_context *conte
         taken += decode_records(
             reader, it, records + 1, it->remaining < max - 1 ? it->remaining : max - 1, bytes);
     }
-    if (__builtin_expect(reader_has_decoded_zeros(reader, it), 0)) {
+    int32_t header_count = taken > 0 ? records[taken - 1].header_count : 0;
+    if (__builtin_expect(reader_has_decoded_zeros(reader, it, header_count), 0)) {
         it->at = start; /* the end of what the application has got */
         return reader_handle_decode_fault(reader, context);
     }
@@ -362,7 +393,7 @@ static struct taken
 take_batches(const struct partition_reader *reader, struct batch_range *range, bool has_gaps,
     int64_t verify_end, struct bus_record *records, int max)
 {
-    struct taken taken = {.epoch = reader->epoch};
+    struct taken taken = {0};
     size_t size = (size_t)(range->end - range->at);
     const uint8_t *stop = range->at + (size < READ_BYTES_MAX ? size : READ_BYTES_MAX);
     struct batch_iter it;
@@ -376,21 +407,26 @@ take_batches(const struct partition_reader *reader, struct batch_range *range, b
             (it.base_offset < range->offset || !has_gaps ||
                 cursor_starts_below(it.end, range->end, next)))
             break;
-        if (__builtin_expect(it.base_offset < verify_end, 0) && !batch_crc_ok(range->at, size))
-            break;
         uint64_t bytes = taken.bytes;
         if (decode_records(reader, &it, &records[taken.records], it.count, &bytes) < it.count ||
             it.at != it.end)
             break;
-        int32_t epoch = once_i32(range->at + BATCH_AT_LEADER_EPOCH);
+        const struct bus_record *last = &records[taken.records + it.count - 1];
+        if (it.base_offset < verify_end
+                ? !batch_crc_ok(range->at, size)
+                : reader->min_last_byte > 0 && batch_last_byte(it.end, last->header_count) == 0 &&
+                      reader->cursor.segment)
+            break;
         taken = (struct taken){.records = taken.records + it.count,
             .batches = taken.batches + 1,
             .bytes = bytes,
-            .last_bytes = (uint32_t)size,
-            .epoch = epoch > taken.epoch ? epoch : taken.epoch};
+            .last_bytes = (uint32_t)size};
         range->at = it.end;
         range->offset = next;
     }
+    if (taken.batches > 0) /* epochs never decrease in a log */
+        taken.epoch = (int32_t)max_i64(
+            reader->epoch, once_i32(range->at - taken.last_bytes + BATCH_AT_LEADER_EPOCH));
     return taken;
 }
 
@@ -445,10 +481,12 @@ reader_read_simple(struct partition_reader *reader, struct reader_context *conte
     const uint8_t *last = NULL, *next;
     struct bus_record *to = records;
     struct record record;
-    uint64_t bytes = 0;
-    while ((next = batch_read_simple(range.at, range.end, range.offset, &record))) {
+    uint32_t bytes = 0; /* of one segment */
+    while ((next = batch_read_simple(
+                range.at, range.end, range.offset, reader->min_last_byte, &record))) {
         reader_export_record(reader, &record, to);
-        bytes += (uint64_t)to->key_size + to->value_size;
+        to->value_size = (uint32_t)record.value_bytes; /* saves the test for a null value */
+        bytes += to->key_size + to->value_size;
         to++;
         last = range.at;
         range.at = next;
@@ -471,6 +509,33 @@ reader_read_simple(struct partition_reader *reader, struct reader_context *conte
     return count;
 }
 
+/* Works like take_batches(), on a verified copy of the start of `range`. */
+static __attribute__((noinline)) struct taken
+take_copies(
+    struct partition_reader *reader, struct batch_range *range, struct bus_record *records, int max)
+{
+    const uint8_t *end = range->at;
+    const uint8_t *limit = end + min_size((size_t)(range->end - end), COPY_BYTES - VALUE_ALIGNMENT);
+    struct batch_iter it;
+    for (int left = max; batch_iter_init_plain(&it, end, (size_t)(limit - end)) && it.count <= left;
+         left -= it.count) {
+        /* The copy does not have the header that follows its last batch. */
+        if (cursor_starts_below(it.end, range->end, it.base_offset + it.last_delta + 1))
+            break;
+        end = it.end;
+    }
+    size_t size = (size_t)(end - range->at);
+    const uint8_t *start = reader_copy(reader, range->at, size, true);
+    if (!start)
+        return (struct taken){0};
+    struct batch_range copy = {start, start + size, range->offset, range->end_offset};
+    struct taken taken =
+        take_batches(reader, &copy, cursor_has_gaps(&reader->cursor), INT64_MAX, records, max);
+    range->at += copy.at - start;
+    range->offset = copy.offset;
+    return taken;
+}
+
 /* Reads plain batches from the mapped log. Returns 0 if read_one_batch() must continue. */
 static int
 read_mapped(struct partition_reader *reader, struct reader_context *context,
@@ -481,11 +546,14 @@ read_mapped(struct partition_reader *reader, struct reader_context *context,
     if (!can_peek(reader) || !cursor_peek(cursor, &range))
         return 0;
     shm_segment_prefault(cursor->segment, cursor->position, cursor->end);
-    int count = reader_read_simple(reader, context, records, max);
+    int64_t verify_end = verify_below(reader, context);
+    int count = range.offset < verify_end ? 0 : reader_read_simple(reader, context, records, max);
     if (count > 0)
         return count;
-    struct taken taken = take_batches(
-        reader, &range, cursor_has_gaps(cursor), verify_below(reader, context), records, max);
+    struct taken taken =
+        reader_copies_batches(reader, context->settings)
+            ? take_copies(reader, &range, records, max)
+            : take_batches(reader, &range, cursor_has_gaps(cursor), verify_end, records, max);
     if (taken.records == 0 || !cursor_advance(cursor, &range, taken.last_bytes))
         return 0;
     reader_move(reader, range.offset);

@@ -29,6 +29,26 @@ int reader_read_latest(struct partition_reader *reader, struct reader_context *c
 int reader_read_simple(struct partition_reader *reader, struct reader_context *context,
     struct bus_record *records, int max);
 
+/**
+ * Returns true if the reader copies each batch out of the mapping before it verifies that. Nothing
+ * that then happens to the file can change the records.
+ */
+static inline bool
+reader_copies_batches(const struct partition_reader *reader, const struct settings *settings)
+{
+    return settings->check_crcs == SETTING_CRCS_TRUE && reader->source != SOURCE_LEADER;
+}
+
+/** Returns the size of the largest batch that can follow the copies of the current read. */
+size_t reader_copy_room(const struct partition_reader *reader);
+
+/**
+ * Copies mapped batches, and keeps their alignment. The copy that `is_first` in a read replaces the
+ * earlier ones; any other must fit reader_copy_room(). Returns it, or NULL if out of memory.
+ */
+const uint8_t *reader_copy(
+    struct partition_reader *reader, const uint8_t *bytes, size_t size, bool is_first);
+
 /** Returns true if reader_read() may make progress at `now_ns`. */
 bool reader_ready(const struct partition_reader *reader, int64_t now_ns);
 

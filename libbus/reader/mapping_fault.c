@@ -160,12 +160,24 @@ held_spans_fini(struct partition_reader *reader)
 
 /* ---- the reader ------------------------------------------------------------------------------ */
 
+bool
+reader_verify_zeros(struct partition_reader *reader)
+{
+    const struct cursor *cursor = &reader->cursor;
+    const uint8_t *batch = cursor->segment->bytes + cursor->position - cursor->last_bytes;
+    if (!batch_crc_ok(batch, cursor->last_bytes))
+        return false;
+    reader->min_last_byte = 0;
+    return true;
+}
+
 /* Returns true if the mapping has failed before the next record of the cursor's segment. */
 static bool
 has_returned_zeros(const struct partition_reader *reader, enum records_use use)
 {
     const struct cursor *cursor = &reader->cursor;
-    if (!cursor->segment)
+    bool returns_copies = reader->copies.data != NULL;
+    if (!cursor->segment || returns_copies)
         return false;
     size_t at = (uintptr_t)reader->iter.at - (uintptr_t)cursor->segment->bytes;
     bool is_in_batch = reader->iter_state == ITER_IN_BATCH || reader->iter_state == ITER_CORRUPT;

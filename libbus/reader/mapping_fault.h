@@ -31,14 +31,28 @@ reader_has_fault(const struct partition_reader *reader)
     return segment && atomic_load_explicit(&segment->corrupt, memory_order_relaxed);
 }
 
-/** Returns true if the records that `iter` has just decoded from the mapping may have zeros. */
+/**
+ * Verifies the cursor's last batch, whose data ends in 0. After a success, the reader takes that
+ * for a property of the stream: a CRC for each such batch would slow down every poll.
+ */
+bool reader_verify_zeros(struct partition_reader *reader);
+
+/**
+ * Returns true if the records that `iter` has just decoded from the mapping may have zeros. The
+ * last of them has `header_count` headers.
+ */
 static inline bool
-reader_has_decoded_zeros(const struct partition_reader *reader, const struct batch_iter *iter)
+reader_has_decoded_zeros(
+    struct partition_reader *reader, const struct batch_iter *iter, int32_t header_count)
 {
     const struct cursor *cursor = &reader->cursor;
     if (!cursor->segment)
         return false;
-    /* No record has the length 0. A check of the newest batch would slow down every poll. */
+    bool ends_batch = iter->at == cursor->segment->bytes + cursor->position;
+    if (ends_batch && batch_last_byte(iter->at, header_count) < reader->min_last_byte &&
+        !reader_verify_zeros(reader))
+        return true;
+    /* No record has the length 0. */
     bool is_suspect = iter->at < iter->end
                           ? *iter->at == 0
                           : cursor->position < cursor->end || cursor->segment->next_offset >= 0;

@@ -33,6 +33,7 @@ reader_new(struct bus *bus, const char *topic, int32_t partition)
     reader->partition = partition;
     reader->committed = reader->sent = reader->truncated_at = reader->known_end = -1;
     reader->reset_from = -1;
+    reader->min_last_byte = 1;
     reader->fault_offset = reader->held_fault_offset = INT64_MAX;
     pthread_mutex_init(&reader->spans_lock, NULL);
     reader->epoch = reader->route.leader = -1;
@@ -41,6 +42,7 @@ reader_new(struct bus *bus, const char *topic, int32_t partition)
     buf_init(&reader->compressed);
     buf_init(&reader->decompressed);
     buf_init(&reader->aligned);
+    buf_init(&reader->copies);
     return reader;
 }
 
@@ -61,9 +63,11 @@ reader_free(struct partition_reader **reader)
     fetch_state_reset(&old->fetch);
     held_buffer_reclaim(&old->held_decompressed, &old->decompressed);
     held_buffer_reclaim(&old->held_aligned, &old->aligned);
+    held_buffer_reclaim(&old->held_copies, &old->copies);
     buf_fini(&old->compressed);
     buf_fini(&old->decompressed);
     buf_fini(&old->aligned);
+    buf_fini(&old->copies);
     free(old->topic);
     free(old);
 }

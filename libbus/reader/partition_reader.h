@@ -67,7 +67,8 @@ struct partition_reader {
     struct buf compressed;    /* a private copy of a compressed batch */
     struct buf decompressed;  /* its records */
     struct buf aligned;       /* the values of the last read that were copied for value.alignment */
-    struct held_buffer *held_decompressed, *held_aligned; /* see held_buffer.h */
+    struct buf copies; /* the uncompressed batches of the last read; see reader_copies_batches() */
+    struct held_buffer *held_decompressed, *held_aligned, *held_copies; /* see held_buffer.h */
 
     bool has_topic_id;
     struct uuid topic_id; /* of the topic when the reader was opened */
@@ -87,7 +88,8 @@ struct partition_reader {
     bool has_progressed; /* a read passed batches without returning them; the owner clears it */
 
     /* See mapping_fault.h. */
-    int64_t fault_offset; /* the first record that may have been read as zeros, or INT64_MAX */
+    uint8_t min_last_byte; /* of an unverified batch: 1, or 0 once an intact one has ended in 0 */
+    int64_t fault_offset;  /* the first record that may have been read as zeros, or INT64_MAX */
     pthread_mutex_t spans_lock;   /* guards the next two, since any thread may acknowledge a job */
     struct held_span *held_spans; /* the newest first */
     int64_t held_fault_offset;    /* like `fault_offset`, of the spans that have been removed */

@@ -93,7 +93,7 @@ batch_header_write(void *p, const struct batch_header *h)
 static uint32_t
 batch_crc(const uint8_t *p, size_t bytes)
 {
-    return crc32c(p + BATCH_AT_ATTRIBUTES, bytes - BATCH_AT_ATTRIBUTES);
+    return crc32c_extend(0, p + BATCH_AT_ATTRIBUTES, bytes - BATCH_AT_ATTRIBUTES);
 }
 
 bool

@@ -7,6 +7,7 @@
 #define RECORD_BATCH_ITER_H
 
 #include "base/buf.h"
+#include "base/bytes.h"
 #include "record/batch_header.h"
 #include "record/varint.h"
 
@@ -80,8 +81,7 @@ batch_iter_init_plain(struct batch_iter *it, const uint8_t *batch, size_t avail)
         return false;
     size_t bytes = (size_t)(uint32_t)once_i32(batch + BATCH_AT_LENGTH) + BATCH_OVERHEAD_BYTES;
     int16_t attributes = once_i16(batch + BATCH_AT_ATTRIBUTES);
-    if (bytes < BATCH_HEADER_BYTES || bytes > avail ||
-        once_u8(batch + BATCH_AT_MAGIC) != BATCH_MAGIC ||
+    if (bytes < BATCH_HEADER_BYTES || bytes > avail || batch[BATCH_AT_MAGIC] != BATCH_MAGIC ||
         (attributes & (BATCH_ATTR_CODEC | BATCH_ATTR_CONTROL | BATCH_ATTR_TRANSACTIONAL)))
         return false;
     it->at = batch + BATCH_HEADER_BYTES;
@@ -264,29 +264,43 @@ batch_iter_next(struct batch_iter *it, struct record *out)
     return -BUS_ERR_CORRUPT_MESSAGE;
 }
 
-/** Reads a length that is not negative and takes at most two bytes. Two must be readable. */
+/**
+ * Reads a length that takes at most two bytes. Two must be readable. A negative length becomes at
+ * least 2^31, which exceeds any batch.
+ */
 static inline bool
 batch_short_length(const uint8_t **p, size_t *length)
 {
-    size_t zigzag = once_u8((*p)++);
+    uint32_t zigzag = once_u8((*p)++);
     if (zigzag >= 0x80) {
-        size_t second = once_u8((*p)++);
+        uint32_t second = once_u8((*p)++);
         if (second >= 0x80)
             return false;
         zigzag += (second - 1) << 7;
     }
-    *length = zigzag >> 1;
-    return !(zigzag & 1);
+    *length = zigzag >> 1 | zigzag << 31;
+    return true;
+}
+
+/**
+ * Returns the last byte of the batch that ends at `end`, apart from a header count of 0. Its last
+ * record has `header_count` headers. A truncation that changes a batch makes this byte 0.
+ */
+static inline uint8_t
+batch_last_byte(const uint8_t *end, int32_t header_count)
+{
+    return header_count > 0 ? end[-1] : end[-2];
 }
 
 /**
  * Decodes a batch as a producer writes it that sends one small record at a time: no attributes, and
- * one record of less than 8 KiB, at `offset`, with a value. Nothing at or after
- * `limit` is read. Returns the end of the batch, or NULL for any other bytes, without setting an
- * error. Thread: any. Blocks: no.
+ * one record of less than 8 KiB, at `offset`, with a value, and with a batch_last_byte() of at
+ * least `min_last_byte`. Nothing at or after `limit` is read. Returns the end of the batch, or NULL
+ * for any other bytes, without setting an error. Thread: any. Blocks: no.
  */
 static inline const uint8_t *
-batch_read_simple(const uint8_t *batch, const uint8_t *limit, int64_t offset, struct record *out)
+batch_read_simple(const uint8_t *batch, const uint8_t *limit, int64_t offset, uint8_t min_last_byte,
+    struct record *out)
 {
     enum { BYTES_MIN = BATCH_HEADER_BYTES + 7 };
     size_t avail = (size_t)(limit - batch), length;
@@ -295,37 +309,38 @@ batch_read_simple(const uint8_t *batch, const uint8_t *limit, int64_t offset, st
     size_t bytes = (size_t)(uint32_t)once_i32(batch + BATCH_AT_LENGTH) + BATCH_OVERHEAD_BYTES;
     /* The attributes and the last offset delta are six adjacent bytes. */
     if (bytes < BYTES_MIN || bytes > avail || once_i64(batch + BATCH_AT_BASE_OFFSET) != offset ||
-        once_u8(batch + BATCH_AT_MAGIC) != BATCH_MAGIC ||
+        batch[BATCH_AT_MAGIC] != BATCH_MAGIC ||
         (once_i64(batch + BATCH_AT_ATTRIBUTES) & ~INT64_C(0xffff)) != 0 ||
-        once_i32(batch + BATCH_AT_COUNT) != 1)
+        bytes_get_i32(batch + BATCH_AT_COUNT) != 1)
         return NULL;
-    const uint8_t *p = batch + BATCH_HEADER_BYTES, *last = batch + bytes - 1;
-    if (!batch_short_length(&p, &length) || length != (size_t)(last + 1 - p))
+    const uint8_t *p = batch + BATCH_HEADER_BYTES, *end = batch + bytes;
+    if (!batch_short_length(&p, &length) || length != (size_t)(end - p))
         return NULL;
     /* The record's attributes, timestamp delta and offset delta, and a byte of the key's length. */
     uint32_t start = (uint32_t)once_i32(p);
-    *out = (struct record){.offset = offset, .key_bytes = -1, .headers = last + 1};
+    *out = (struct record){.offset = offset, .key_bytes = -1, .headers = end};
     if (start == BATCH_NULL_CODE) {
         p += 4;
     } else {
         p += 3;
-        if (start > 0xff || !batch_short_length(&p, &length) || (ptrdiff_t)length > last - p)
+        if (start > 0xff || !batch_short_length(&p, &length) || (int64_t)length >= end - p)
             return NULL;
         out->key = p;
         out->key_bytes = (int32_t)length;
         p += length;
     }
     /* The value is followed by at least one byte, the header count. */
-    if (p >= last || !batch_short_length(&p, &length))
+    if (end - p < 2 || !batch_short_length(&p, &length))
         return NULL;
-    if (__builtin_expect((ptrdiff_t)length == last - p, 1)
-            ? once_u8(last) != 0
-            : (ptrdiff_t)length > last - p || !batch_iter_headers(p + length, last + 1, out))
+    if (__builtin_expect((int64_t)length + 1 == end - p, 1)
+            ? end[-1] != 0 || batch_last_byte(end, 0) < min_last_byte
+            : (int64_t)length >= end - p || !batch_iter_headers(p + length, end, out) ||
+                  batch_last_byte(end, 1) < min_last_byte)
         return NULL;
     out->value = p;
     out->value_bytes = (int32_t)length;
     out->timestamp = once_i64(batch + BATCH_AT_BASE_TIMESTAMP);
-    return last + 1;
+    return end;
 }
 
 /** One header of a record. The pointers are valid as long as the record's. */

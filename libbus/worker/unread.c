@@ -81,14 +81,19 @@ begin_unread(struct worker_context *context, struct worker_partition *partition)
     return 0;
 }
 
-/* Like cursor_next(), but returns 0 if it would have to leave the segment or to report an error. */
+/*
+ * Like cursor_next(), but returns 0 if it would have to leave the segment, to report an error, or
+ * to return more than `max_bytes`.
+ */
 static int
-next_in_segment(struct cursor *cursor, const uint8_t **bytes, struct batch_header *header)
+next_in_segment(
+    struct cursor *cursor, size_t max_bytes, const uint8_t **bytes, struct batch_header *header)
 {
     struct batch_range range;
     if (!cursor_peek(cursor, &range) ||
         batch_header_read(range.at, (size_t)(range.end - range.at), header) != BATCH_OK ||
-        header->base_offset != range.offset || batch_next_offset(header) > range.end_offset)
+        header->base_offset != range.offset || batch_next_offset(header) > range.end_offset ||
+        batch_bytes(header) > max_bytes)
         return 0;
     *bytes = range.at;
     range.at += batch_bytes(header);
@@ -98,8 +103,8 @@ next_in_segment(struct cursor *cursor, const uint8_t **bytes, struct batch_heade
 
 /* Returns 1 and a batch, an error, or 0 if that would invalidate the records read so far. */
 static int
-next_batch(struct partition_reader *reader, bool has_records, const uint8_t **bytes,
-    struct batch_header *header)
+next_batch(struct partition_reader *reader, const struct settings *settings, bool has_records,
+    const uint8_t **bytes, struct batch_header *header)
 {
     struct fetch_state *fetch = &reader->fetch;
     if (reader->source == SOURCE_LEADER) {
@@ -109,8 +114,9 @@ next_batch(struct partition_reader *reader, bool has_records, const uint8_t **by
         fetch->at += batch_bytes(header);
         return 1;
     }
+    size_t room = reader_copies_batches(reader, settings) ? reader_copy_room(reader) : SIZE_MAX;
     if (has_records)
-        return next_in_segment(&reader->cursor, bytes, header);
+        return next_in_segment(&reader->cursor, room, bytes, header);
     int rc = cursor_next(&reader->cursor, bytes, header);
     /* The leader counts the records that retention has deleted, once they are released. */
     if (rc == CURSOR_EMPTY || rc == CURSOR_FENCED || rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
@@ -121,8 +127,8 @@ next_batch(struct partition_reader *reader, bool has_records, const uint8_t **by
 /* ---- decoding -------------------------------------------------------------------------------- */
 
 static int
-begin_batch(struct partition_reader *reader, const struct settings *settings, const uint8_t *bytes,
-    const struct batch_header *header)
+begin_batch(struct partition_reader *reader, const struct settings *settings, bool has_records,
+    const uint8_t *bytes, const struct batch_header *header)
 {
     size_t size = batch_bytes(header);
     bool is_fetched = reader->source == SOURCE_LEADER;
@@ -141,6 +147,9 @@ begin_batch(struct partition_reader *reader, const struct settings *settings, co
         if (buf_failed(&reader->compressed))
             return err_no_memory();
         bytes = reader->compressed.data;
+    } else if (reader_copies_batches(reader, settings) &&
+               !(bytes = reader_copy(reader, bytes, size, !has_records))) {
+        return err_no_memory();
     }
     /* The leader has verified the batches in its log. */
     bool verifies = settings->check_crcs == SETTING_CRCS_AUTO
@@ -226,7 +235,7 @@ read_record(struct read *read)
     struct batch_iter iter = reader->iter;
     struct record record;
     int rc = batch_iter_next(&iter, &record);
-    if (reader_has_decoded_zeros(reader, &iter))
+    if (reader_has_decoded_zeros(reader, &iter, rc > 0 ? record.header_count : 0))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "a part of the file is missing");
     if (rc < 0)
         return rc;
@@ -249,6 +258,7 @@ static int
 read_batches(struct read *read)
 {
     struct partition_reader *reader = read->partition->reader;
+    const struct settings *settings = read->context->readers->settings;
     int rc = 0;
     while (rc == 0 && read->count < read->max && read->partition->unread.ranges) {
         if (reader->iter_state == ITER_IN_BATCH) {
@@ -261,9 +271,9 @@ read_batches(struct read *read)
         const uint8_t *bytes;
         struct batch_header header;
         reader->batch_next = 0; /* unknown, if the header is corrupt */
-        if ((rc = next_batch(reader, read->count > 0, &bytes, &header)) <= 0)
+        if ((rc = next_batch(reader, settings, read->count > 0, &bytes, &header)) <= 0)
             return rc;
-        if ((rc = begin_batch(reader, read->context->readers->settings, bytes, &header)) == 0)
+        if ((rc = begin_batch(reader, settings, read->count > 0, bytes, &header)) == 0)
             reader->iter_state = ITER_IN_BATCH;
     }
     return rc;

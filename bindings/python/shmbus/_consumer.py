@@ -59,6 +59,7 @@ class Consumer:
     stays valid and unchanged for as long as it, or an array made from it, is referenced, even after
     close(). Meanwhile it keeps its whole segment from being freed. Once the views keep
     max.held.segments segments of a partition in shared memory, further values are copied.
+    Without `zero_copy`, `check.crcs` defaults to true, so that a truncated file causes no zeros.
 
     With `enable.auto.commit`, messages count as processed at the next poll or at close(). They do
     not if an exception ends a `with` statement, or if the consumer is never closed.
@@ -73,6 +74,8 @@ class Consumer:
         settings = dict(config or {})
         self._on_commit = check_callback("on_commit", settings.pop("on_commit", None))
         self._on_reset = check_callback("on_reset", settings.pop("on_reset", None))
+        if not zero_copy:
+            settings.setdefault("check.crcs", "true")
         connection = connect(settings)
         self._connection: _native.Connection | None = connection
         self._native = _native.Consumer(connection, zero_copy)

@@ -29,7 +29,7 @@ class Requester:
     """
 
     def __init__(self, service: str, config: Mapping[str, Any] | None = None) -> None:
-        connection = connect(config or {})
+        connection = connect({"check.crcs": "true", **(config or {})})
         self._connection: _native.Connection | None = connection
         self._native = interruptible(_native.Requester, connection, service)
         self._results: dict[int, Message | Error] = {}  # polled, and not yet taken

@@ -363,6 +363,15 @@ class MissingFileTest(BusTest):
             producer.send(self.topic, b"next")
             self.assertEqual(self.values(), [b"next"])
 
+    def test_a_send_waits_for_the_rebuild(self):
+        for direct in ("require", "never"):
+            self.topic = self.create_topic()
+            producer = self.producer({"direct": direct, "acks": 1})
+            producer.send(self.topic, b"lost")
+            os.truncate(self.segments()[0], 0)
+            producer.send(self.topic, b"next")
+            self.assertEqual(self.read(self.reader(), 1)[0].value(), b"next")
+
     def read_with_fault(self, consumer):
         """Returns a message whose value has been read as zeros."""
         self.fill(b"x" * 200000)
@@ -413,7 +422,7 @@ class MissingFileTest(BusTest):
         values = [letter.encode() * 100 for letter in "abcde"]
         for is_one_batch in (False, True):
             self.topic = self.create_topic()
-            consumer = self.reader()
+            consumer = self.reader({"check.crcs": "auto"})
             self.assertIsNone(consumer.poll(0))  # it verifies no CRC of later records
             for batch in [values] if is_one_batch else [[value] for value in values]:
                 self.bus.busctl("produce", self.topic, stdin=b"\n".join(batch).decode() + "\n")
@@ -424,9 +433,44 @@ class MissingFileTest(BusTest):
             self.fill(b"next")
             self.assertEqual(consumer.poll(TIMEOUT).value(), b"next")
 
+    def test_the_newest_batch_is_not_returned_after_a_truncation(self):
+        in_place = [(True, b"a", size) for size in (100, 9000)]
+        cases = itertools.product([*in_place, (False, bytes(9), 100)], (False, True))
+        for (zero_copy, first, size), appends in cases:
+            self.topic = self.create_topic()
+            producer, consumer = self.producer(), self.reader(zero_copy=zero_copy)
+            self.assertIsNone(consumer.poll(0))
+            producer.send(self.topic, first)
+            self.read(consumer, 1)
+            producer.send(self.topic, b"b" * size + b"last bytes")
+            self.cut_in(b"last bytes")
+            if appends:
+                producer.send(self.topic, b"next")
+            message = consumer.poll(0)
+            self.wait_for_recovery()
+            self.fill(b"next")
+            self.assertEqual(bytes((message or consumer.poll(TIMEOUT)).value()), b"next")
+
+    def test_verified_records_outlast_their_file(self):
+        for size, count in (100, 3), (200000, 1):
+            self.topic = self.create_topic()
+            producer, values = self.producer(), list(numbered(count, size))
+            for value in values:
+                producer.send(self.topic, value)
+            settings = {"check.crcs": True}
+            queue = shmbus.Queue(self.topic, config=self.config(settings), zero_copy=True)
+            self.addCleanup(queue.close)
+            messages = self.read(self.reader(settings, zero_copy=True), count)
+            messages += queue.consume(count, TIMEOUT)
+            os.truncate(self.segments()[0], 0)
+            self.assertEqual([bytes(message.value()) for message in messages], values * 2)
+            messages[-1].accept()
+            queue.commit()
+
     def test_a_record_in_the_last_page_is_not_committed(self):
-        consumer = self.reader({"group.id": self.topic, "enable.auto.commit": False})
-        queue = shmbus.Queue(self.topic, f"{self.topic}.q", self.config())
+        settings = {"group.id": self.topic, "enable.auto.commit": False}
+        consumer = self.reader(settings, zero_copy=True)
+        queue = shmbus.Queue(self.topic, f"{self.topic}.q", self.config(), zero_copy=True)
         self.addCleanup(queue.close)
         self.fill(b"x" * 100)
         self.read(consumer, 1)

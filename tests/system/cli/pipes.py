@@ -139,8 +139,7 @@ def truncated_while_blocked(topic, size, *options):
         os.truncate(min(bus.partition_dir(topic).glob("0*.log")), size)
         output = reader.readall().decode().splitlines()
         assert output == sorted(set(output) & set(lines)), "invented or repeated records"
-        assert process.wait(harness.TIMEOUT_S) == 1
-    assert bus.busctl("consume", "-e", *options, topic).stdout.split()[-1] == lines[-1]
+        assert process.wait(harness.TIMEOUT_S) == 0 and output[-1] == lines[-1]
 
 
 with harness.Bus() as bus:

@@ -678,7 +678,7 @@ is_simple(const uint8_t *bytes, size_t size)
     struct record simple, general;
     struct batch_header header;
     struct batch_iter it;
-    const uint8_t *end = batch_read_simple(bytes, bytes + size, 0, &simple);
+    const uint8_t *end = batch_read_simple(bytes, bytes + size, 0, 0, &simple);
     if (!end)
         return false;
     CU_ASSERT_EQUAL_FATAL(batch_header_read(bytes, size, &header), BATCH_OK);

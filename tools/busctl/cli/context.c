@@ -202,6 +202,15 @@ ctl_connect_with(const struct ctl *ctl, struct bus_config *config, struct bus **
     return rc < 0 ? ctl_fail_bus(ctl, rc, ctl->socket) : CTL_OK;
 }
 
+struct bus_config *
+ctl_consumer_config_new(void)
+{
+    struct bus_config *config = bus_config_new();
+    if (config && bus_config_set(config, "check.crcs", "true") < 0)
+        bus_config_free(&config);
+    return config;
+}
+
 int
 ctl_connect(const struct ctl *ctl, struct bus **bus)
 {

@@ -68,6 +68,12 @@ int ctl_done(const struct ctl *ctl, const char *kind, const char *name, const ch
 int ctl_done_settings(const struct ctl *ctl, const char *kind, const char *owner,
     const struct bus_setting *settings, size_t count);
 
+/**
+ * Works like bus_config_new(), for a command that passes records on. Its polls return verified
+ * copies, which a truncation of the log cannot turn into zeros.
+ */
+struct bus_config *ctl_consumer_config_new(void);
+
 /** Connects to busd. Reports errors and returns an exit code. */
 int ctl_connect(const struct ctl *ctl, struct bus **bus);
 

@@ -39,8 +39,7 @@ static struct {
     struct buf buffer;
     /* Positions in the output, in bytes. */
     uint64_t buffer_start, written, delivered;
-    size_t record_start; /* of the last record, in the buffer */
-    uint64_t *ends;      /* of the records in the buffer */
+    uint64_t *ends; /* of the records in the buffer */
     size_t end_count, end_capacity;
     size_t next; /* index of the first unwritten record */
 } output;
@@ -222,7 +221,6 @@ stdout_begin_record(void)
 {
     flockfile(stdout);
     output.is_in_record = true;
-    output.record_start = output.buffer.length;
 }
 
 uint64_t
@@ -232,15 +230,6 @@ stdout_end_record(void)
     output.is_in_record = false;
     funlockfile(stdout);
     return mark_end(output.buffer.length);
-}
-
-void
-stdout_discard_record(void)
-{
-    if (output.error != 0)
-        return;
-    output.buffer.length = output.record_start;
-    output.end_count--;
 }
 
 bool

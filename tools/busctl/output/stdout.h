@@ -27,9 +27,6 @@ void stdout_begin_record(void);
 /** Ends the record and returns the position of its end, in bytes. stdout_wait() writes it. */
 uint64_t stdout_end_record(void);
 
-/** Takes back the record that stdout_end_record() has just ended. */
-void stdout_discard_record(void);
-
 enum stdout_goal {
     STDOUT_HAS_ROOM,  /* the buffer can take another record */
     STDOUT_WRITTEN,   /* the kernel has all records */

@@ -311,7 +311,7 @@ fetch_parent(struct retry *r)
 static int
 open_clients(struct retry *r)
 {
-    struct bus_config *config = bus_config_new();
+    struct bus_config *config = ctl_consumer_config_new();
     int rc = config ? 0 : err_no_memory();
     snprintf(r->group, sizeof r->group, "%s.retry", r->queue.dead_letter_topic);
     if (rc == 0 && (rc = bus_config_set(config, "acks", "all")) == 0 &&

@@ -204,16 +204,12 @@ print_records(struct ctl *ctl, struct consume *consume, const struct bus_record 
     struct consume_ranges *topic =
         consume->exit_at_end ? consume_topics_find(&consume->topics, records[0].topic) : NULL;
     struct consume_range *range = topic ? consume_ranges_find(topic, records[0].partition) : NULL;
-    const uint8_t *sentinel = sentinel_find(&records[count - 1]);
     for (int i = 0; i < count && consume->count != 0; i++) {
         /* Ignore records that were appended after the command started. */
         if (range && records[i].offset >= range->end && !consume->is_latest)
             break;
-        if (consume_print(ctl, &consume->format, &records[i], NULL) != CTL_OK)
-            return CTL_FAILED;
-        if (!sentinel_is_intact(sentinel))
-            return consume_reread(ctl, consume->consumer, &records[i]);
-        if (!stdout_wait(STDOUT_HAS_ROOM, -1))
+        if (consume_print(ctl, &consume->format, &records[i], NULL) != CTL_OK ||
+            !stdout_wait(STDOUT_HAS_ROOM, -1))
             return CTL_FAILED;
         consume->count -= consume->count > 0;
     }
@@ -350,7 +346,7 @@ run(struct ctl *ctl, struct opts *opts)
 {
     struct consume consume = {.start_text = "beginning", .format_text = "%s\\n", .count = -1};
     struct bus *bus;
-    consume.config = bus_config_new();
+    consume.config = ctl_consumer_config_new();
     if (!consume.config)
         return ctl_no_memory(ctl);
     int code = parse(opts, &consume);

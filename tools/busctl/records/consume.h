@@ -7,7 +7,6 @@
 #include "busctl/cli/context.h"
 #include "busctl/cli/timeparse.h"
 #include "busctl/records/format.h"
-#include "busctl/records/sentinel.h"
 #include "text/topic_pattern.h"
 
 /** The poll timeout before an end. A poll that only passes markers or aborted records runs out. */
@@ -110,12 +109,6 @@ void consume_topics_fini(struct consume_topics *topics);
  */
 int consume_print(
     struct ctl *ctl, const struct format *format, const struct bus_record *record, uint64_t *end);
-
-/**
- * Takes back the last consume_print(), whose record may have been zeros, and seeks to that record.
- * The next poll then reports what is lost. Returns an exit code.
- */
-int consume_reread(struct ctl *ctl, struct bus_consumer *consumer, const struct bus_record *record);
 
 /** Implements bus_reset_callback: reports the reset on stderr. `context` is the struct ctl. */
 void consume_report_reset(

@@ -320,7 +320,6 @@ print_records(struct group_consumer *g, const struct bus_record *records, size_t
 {
     const struct assigned_partition *from = find_partition(g, records->topic, records->partition);
     MUST(from);
-    const uint8_t *sentinel = sentinel_find(&records[count - 1]);
     if (g->pending_count + count > g->pending_capacity) {
         drop_delivered(g, stdout_delivered());
         if (!ARRAY_RESERVE(g->pending, g->pending_capacity, 2 * (g->pending_count + count)))
@@ -329,17 +328,13 @@ print_records(struct group_consumer *g, const struct bus_record *records, size_t
     for (size_t i = 0; i < count; i++)
         g->pending[g->pending_count++] =
             (struct pending_record){from->topic, from->partition, records[i].offset, UINT64_MAX};
+    g->remaining -= g->remaining > 0 ? (int64_t)count : 0;
     g->needs_commit = true;
     int code = CTL_OK;
     for (size_t i = 0; code == CTL_OK && i < count; i++) {
         /* A commit removes records from the start of the array. */
         struct pending_record *pending = &g->pending[g->pending_count - (count - i)];
         code = consume_print(g->ctl, g->request->format, &records[i], &pending->end);
-        if (code == CTL_OK && !sentinel_is_intact(sentinel)) {
-            g->pending_count -= count - i;
-            return g->code = consume_reread(g->ctl, g->consumer, &records[i]);
-        }
-        g->remaining -= g->remaining > 0;
         if (code == CTL_OK)
             code = await_reader(g, STDOUT_HAS_ROOM);
     }

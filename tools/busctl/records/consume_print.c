@@ -56,14 +56,6 @@ consume_print(
     return CTL_OK;
 }
 
-int
-consume_reread(struct ctl *ctl, struct bus_consumer *consumer, const struct bus_record *record)
-{
-    stdout_discard_record();
-    int rc = bus_seek(consumer, record->topic, record->partition, record->offset);
-    return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : CTL_OK;
-}
-
 void
 consume_report_reset(void *context, const char *topic, int32_t partition, int64_t from, int64_t to)
 {

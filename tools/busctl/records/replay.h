@@ -19,7 +19,6 @@ struct replay_source {
     struct bus_consumer *consumer; /* owned */
     struct consume_range *range;   /* borrowed */
     struct bus_record *records;    /* owned; the result of the last poll */
-    const uint8_t *sentinel;       /* of `records` */
     int count;
     int at;           /* index of the next record */
     int64_t position; /* all lower offsets have been taken */
@@ -35,9 +34,6 @@ struct replay_sources {
     int64_t offsets;        /* total length of all ranges */
     int64_t offsets_passed; /* how many of them have been taken */
 };
-
-/** Returns false if the record of replay_sources_first() may have become zeros since its poll. */
-bool replay_sources_first_is_intact(const struct replay_sources *sources);
 
 /** Opens a consumer at the start of each range. Reports errors and returns an exit code. */
 int replay_sources_open(struct ctl *ctl, struct bus *bus, struct replay_sources *sources);

@@ -29,7 +29,7 @@ source_open(struct ctl *ctl, struct bus *bus, struct replay_sources *sources, si
         .topic = sources->ranges.topic, .items = &sources->ranges.items[index], .count = 1};
     source->range = one.items;
     source->records = calloc((size_t)sources->poll_records, sizeof *source->records);
-    struct bus_config *config = bus_config_new();
+    struct bus_config *config = ctl_consumer_config_new();
     if (!source->records || !config) {
         bus_config_free(&config);
         return ctl_no_memory(ctl);
@@ -110,10 +110,8 @@ poll_source(struct ctl *ctl, struct replay_sources *sources, struct replay_sourc
         while (got > 0 && source->records[got - 1].offset >= source->range->end)
             got--;
         source->count = got;
-        if (got > 0) {
-            source->sentinel = sentinel_find(&source->records[got - 1]);
+        if (got > 0)
             return CTL_OK;
-        }
     }
     sources->was_interrupted |= !at_end(sources, source);
     return CTL_OK;
@@ -144,12 +142,6 @@ replay_sources_first(const struct replay_sources *sources)
 {
     const struct replay_source *source = first_source(sources);
     return source ? &source->records[source->at] : NULL;
-}
-
-bool
-replay_sources_first_is_intact(const struct replay_sources *sources)
-{
-    return sentinel_is_intact(first_source(sources)->sentinel);
 }
 
 bool

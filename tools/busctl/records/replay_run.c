@@ -183,8 +183,6 @@ wait_ns(struct replay *replay, const struct bus_record *record)
 static int
 replay_record(struct ctl *ctl, struct replay *replay, const struct bus_record *record)
 {
-    if (!replay_sources_first_is_intact(&replay->sources))
-        return fail_record(ctl, replay, record, "its file was truncated or the disk failed");
     int code = CTL_OK;
     if (replay->dry_run)
         count(replay, record);

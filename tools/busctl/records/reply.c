@@ -156,7 +156,7 @@ open_and_serve(struct ctl *ctl, struct server *server)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct server server = {.config = bus_config_new(), .count = -1};
+    struct server server = {.config = ctl_consumer_config_new(), .count = -1};
     if (!server.config)
         return ctl_no_memory(ctl);
     int code = parse(opts, &server);

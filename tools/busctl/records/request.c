@@ -122,7 +122,7 @@ static int
 run(struct ctl *ctl, struct opts *opts)
 {
     struct request request = {
-        .config = bus_config_new(), .timeout_ms = 5000, .format_text = "%s\\n"};
+        .config = ctl_consumer_config_new(), .timeout_ms = 5000, .format_text = "%s\\n"};
     if (!request.config)
         return ctl_no_memory(ctl);
     int code = parse(opts, &request);

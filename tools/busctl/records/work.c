@@ -128,7 +128,7 @@ open_and_work(struct ctl *ctl, struct work *work)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct work work = {.config = bus_config_new(), .count = -1};
+    struct work work = {.config = ctl_consumer_config_new(), .count = -1};
     if (!work.config)
         return ctl_no_memory(ctl);
     int code = parse(opts, &work);
