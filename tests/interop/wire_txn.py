@@ -159,7 +159,7 @@ def end_txn(bus, client):
     commit, abort = txn.Producer.commit, txn.Producer.abort
     for version, producer in each_producer(bus, "EndTxn"):
         expect_equal(producer.commit(), INVALID_TXN_STATE)
-        expect_equal(producer.abort(), 0 if version >= 5 else INVALID_TXN_STATE)
+        expect_equal(producer.abort(), 0)
         for end, opposite, marker in ((commit, abort, COMMIT), (abort, commit, ABORT)):
             producer.send(t, "value")
             before = copy.copy(producer)
@@ -169,6 +169,7 @@ def end_txn(bus, client):
             expect_equal(opposite(before), INVALID_TXN_STATE)
             log += [(before.id, before.epoch, "value"), (before.id, producer.epoch, marker)]
         expect_identity_checked(producer, version, commit)
+    bus.busd.wait_for_line("no later one has reached the coordinator")
     expect_equal([entry[1:] for entry in txn.stable_log(client, t)], log)
 
 
@@ -320,7 +321,8 @@ def timeout(_, client):
         if producer.versions is V2:
             expect_equal((producer.commit(), producer.abort()), (ABORTABLE, 0))
         else:
-            expect_equal(producer.commit(), PRODUCER_FENCED)
+            expect_equal((producer.commit(), producer.abort()), (PRODUCER_FENCED, 0))
+            expect_equal(producer.add(t), PRODUCER_FENCED)
         expect_equal(producer.init(), 0)  # KIP-360
         producer.send(t, "next")
         expect_equal((producer.commit(), read_committed(client, t)), (0, ["next"]))

@@ -53,7 +53,8 @@ txn_request_error_code(const struct api_request *r, int rc)
         r->header.api_key == API_INIT_PRODUCER_ID ? INIT_FENCED_FROM_VERSION : FENCED_FROM_VERSION;
     if (rc == -BUS_ERR_PRODUCER_FENCED && r->header.api_version < since)
         return BUS_ERR_INVALID_PRODUCER_EPOCH;
-    if (rc == -BUS_ERR_UNSUPPORTED_VERSION || rc == -BUS_ERR_POLICY_VIOLATION)
+    if (rc == -BUS_ERR_UNSUPPORTED_VERSION || rc == -BUS_ERR_POLICY_VIOLATION ||
+        rc == -BUS_ERR_INVALID_TXN_STATE)
         request_log_bad_data(r); /* Kafka's responses have no message that could name the remedy */
     return request_error_code(r, (int)coordinator_error(rc));
 }

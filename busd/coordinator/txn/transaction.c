@@ -291,6 +291,11 @@ repeat_decision(const struct txn *txn, bool commits)
 {
     if (commits == (txn->state == TXN_PREPARE_COMMIT || txn->state == TXN_COMPLETE_COMMIT))
         return 0;
+    if (!commits && txn->ending == TXN_ENDING_V1) /* C7 */
+        return err_set(BUS_ERR_INVALID_TXN_STATE,
+            "cannot abort: the last transaction is committed, and no later one has reached the "
+            "coordinator: create a new producer; for librdkafka, see socket.timeout.ms in "
+            "shmbus-kafka(7)");
     return err_set(BUS_ERR_INVALID_TXN_STATE, "the transaction is already %s: close the producer",
         commits ? "aborted" : "committed");
 }
@@ -299,7 +304,7 @@ int
 txn_end(struct txn *txn, struct txn_producer producer, bool commits, enum txn_ending ending)
 {
     bool is_v1 = ending == TXN_ENDING_V1;
-    if (!is_v1 && was_aborted(txn, producer))
+    if (was_aborted(txn, producer) && !(is_v1 && commits))
         return commits ? fail_aborted(BUS_ERR_TRANSACTION_ABORTABLE) : 0;
     bool is_decided = txn->state != TXN_EMPTY && txn->state != TXN_ONGOING;
     if (is_decided && is_same(producer, txn->decided) &&
@@ -310,7 +315,9 @@ txn_end(struct txn *txn, struct txn_producer producer, bool commits, enum txn_en
         return rc;
     if (txn->marker_count > 0)
         return TXN_WAIT;
-    /* With V2, the producer cannot know whether a batch that failed has opened the transaction. */
+    /* A producer cannot know whether a request that failed has opened the transaction. */
+    if (txn->admitted_count == 0 && is_v1 && !commits)
+        return 0;
     if (txn->admitted_count == 0 && (is_v1 || (commits && !is_chained(txn))))
         return err_set(BUS_ERR_INVALID_TXN_STATE, "no transaction is open: close the producer");
     decide(txn, commits, ending);
