@@ -459,7 +459,7 @@ get_tunnel_port(struct session *session, int32_t node)
                  ? ensure_tunnel_port(tcp->endpoint, node)
                  : err_set(BUS_ERR_BROKER_NOT_AVAILABLE,
                        "broker %d has no listener that this client can reach: add one with the "
-                       "protocol of %s to its listeners",
+                       "protocol and the position of %s to its listeners",
                        node, tcp->endpoint->name);
     if (rc < 0)
         server_log(session->name, err_text());

@@ -219,25 +219,54 @@ find_rank(const struct listener_info *used, const struct endpoint *listeners, in
     return rank < 0 ? 0 : rank;
 }
 
+static bool
+is_registered(const struct node_info *node)
+{
+    static const struct uuid unregistered;
+    return !uuid_equal(&node->boot, &unregistered) && !node->is_lost;
+}
+
+/**
+ * Returns true if a broker lacks the chosen listener, and the first listeners can replace it on all
+ * brokers. One with another host cannot, since the client may have no route to its network.
+ */
+static bool
+should_use_first(const struct controller *controller, const struct listener_info *used,
+    struct listener_choice choice)
+{
+    bool is_missing = false;
+    for (size_t i = 0; i < controller->image.node_count; i++) {
+        const struct node_info *node = &controller->image.nodes[i];
+        struct endpoint listeners[LISTENERS_MAX];
+        int count = find_listeners(controller, used, node, choice.scope, listeners);
+        if (count <= choice.rank)
+            is_missing |= count > 0 && is_registered(node);
+        else if (choice.scope == SCOPE_NETWORK &&
+                 strcmp(listeners[choice.rank].host, listeners[0].host) != 0)
+            return false;
+    }
+    return is_missing;
+}
+
 /** Sets choice->rank. Returns true if every broker that may lead has a listener in its scope. */
 static bool
 try_scope(const struct controller *controller, const struct listener_info *used,
     struct listener_choice *choice)
 {
-    static const struct uuid unregistered;
     bool is_complete = true;
     for (size_t i = 0; i < controller->image.node_count; i++) {
         const struct node_info *node = &controller->image.nodes[i];
         struct endpoint listeners[LISTENERS_MAX];
         int count = find_listeners(controller, used, node, choice->scope, listeners);
         bool is_own = node->id == controller_node_id(controller);
-        bool may_lead = !uuid_equal(&node->boot, &unregistered) && !node->is_lost &&
-                        !(node->addresses.omitted_roles & NODE_ROLE_REPLICA);
+        bool may_lead = is_registered(node) && !(node->addresses.omitted_roles & NODE_ROLE_REPLICA);
         if (is_own)
             choice->rank = find_rank(used, listeners, count);
         if (count == 0 && (is_own || may_lead))
             is_complete = false;
     }
+    if (choice->rank > 0 && should_use_first(controller, used, *choice))
+        choice->rank = 0;
     return is_complete;
 }
 
@@ -266,9 +295,9 @@ select_listener(const struct controller *controller, const struct listener_info 
     int count = find_listeners(controller, used, node, choice.scope, listeners);
     if (count == 0 && choice.scope == SCOPE_NETWORK)
         count = find_listeners(controller, used, node, SCOPE_LOOPBACK, listeners);
-    if (count == 0)
+    if (count <= choice.rank)
         return false;
-    const struct endpoint *listener = &listeners[choice.rank < count ? choice.rank : 0];
+    const struct endpoint *listener = &listeners[choice.rank];
     set_address(address, listener->host, listener->port);
     return true;
 }

@@ -152,6 +152,24 @@ def several_listeners():
         expect_addresses(c, (LOCAL, 9092), [(LOCAL, 19093), (LOCAL, 19094), (LOCAL, 9092)])
 
 
+def extra_listener():
+    with cluster.Cluster(1, settings=SETTINGS) as brokers:
+        a, b = brokers.node(1), brokers.add({"listeners": f"{LOCAL}:0,127.0.0.2:0"})
+        expect_addresses(b, b.kafka()[1], [a.kafka()[0], b.kafka()[0]])
+
+
+def extra_network_listeners():
+    settings = {**SETTINGS, "allow.anonymous.remote": "true", "listeners": ":9092"}
+    with cluster.Cluster(1, hosts=True, settings=settings) as brokers:
+        a, b = brokers.node(1), brokers.add({"listeners": ":9092,:9093"})
+        expect_addresses(a, (b.address, 9093), [(a.address, 9092), (b.address, 9092)])
+        advertised = "inner.example:9092,outer.example:9093"
+        c = brokers.add({"listeners": ":9092,:9093", "advertised.listeners": advertised})
+        with connect(a, address=(c.address, 9093)) as client:
+            expect_equal(listed(client), {2: (b.address, 9093), 3: ("outer.example", 9093)})
+        c.busd.wait_for_line("broker 1 has no listener that this client can reach")
+
+
 def names():
     settings = {"listeners": "bus.example:0,localhost:0", "allow.anonymous.remote": "true"}
     with cluster.Cluster(1, settings={**settings, "cluster.listener": None}) as (broker,):
@@ -168,5 +186,7 @@ with cluster.Cluster(3, settings=SETTINGS) as shared:
     tap.run("librdkafka must reconnect if its offsets do not arrive", missing_offsets, shared)
 tap.run("a coordinator that is starting is loading", restarted_coordinator)
 tap.run("all brokers choose the same listeners for a client", several_listeners)
+tap.run("an extra listener gives its broker no second address", extra_listener)
+tap.run("a client of an extra listener stays in its network", extra_network_listeners)
 tap.run("a single broker advertises the name of its listener", names)
 tap.done()
