@@ -553,6 +553,8 @@ libbusd_la_SOURCES += \
 	busd/api/request/authorize.h \
 	busd/api/request/checks.c \
 	busd/api/request/checks.h \
+	busd/api/request/client_library.c \
+	busd/api/request/client_library.h \
 	busd/api/request/denial.c \
 	busd/api/request/denial.h \
 	busd/api/request/dead_letter_rights.c \

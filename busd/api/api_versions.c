@@ -8,8 +8,6 @@
 #include "controller/version.h"
 #include "protocol/wire.h"
 
-#include <string.h>
-
 /** Kafka's features. Each has its level from a metadata.version on, and level 0 before. */
 static const struct feature {
     const char *name;
@@ -98,10 +96,6 @@ handle_api_versions(struct api_request *r)
         response->error_code = BUS_ERR_INVALID_REQUEST;
         return HANDLED_DONE;
     }
-    /* Confluent's bindings replace the name of the library with their own. */
-    r->session->is_librdkafka =
-        r->header.api_version >= 3 && (strstr(request->client_software_name, "rdkafka") ||
-                                          strstr(request->client_software_name, "confluent-kafka"));
     if (r->session->listener_kind == API_LISTENER_UNIX) {
         const struct metadata_image *image = request_cluster(r);
         response->node_id = controller_node_id(r->api->deps.controller);

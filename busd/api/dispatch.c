@@ -96,6 +96,7 @@ call_handler(struct api_request *r, const uint8_t *body, size_t n)
     if (rc < 0)
         return err_prefix(rc, "%s", r->info->name);
     activity_note_request(r);
+    r->session->library = client_library_of(r);
     rc = handler_find(r->info->key)(r);
     r->session->is_established |= !is_allowed_before_auth(r);
     return rc;

@@ -21,6 +21,7 @@ enum {
     IDS_FROM_VERSION = 12, /* first version that accepts topic ids */
     /* Without a quorum, the client still needs the leaders of the other topics soon. */
     AUTO_CREATE_TIMEOUT_MS = 1000,
+    HANGS_FROM_VERSION = 12, /* that of librdkafka 2.10 */
 };
 
 /**
@@ -33,9 +34,11 @@ is_listed(const struct api_request *r, const struct node_info *node)
 {
     const struct metadata_request *request = r->message;
     bool may_be_producer = request->topics_count > 0 && request->allow_auto_topic_creation;
-    bool needs_fenced = r->session->is_librdkafka &&
-                        (r->session->is_transactional ||
-                            (may_be_producer && leader_wait_is_failing_over(r, node->id)));
+    bool may_hang =
+        r->session->library == CLIENT_LIBRDKAFKA && r->header.api_version >= HANGS_FROM_VERSION;
+    bool needs_fenced =
+        may_hang && (r->session->is_transactional ||
+                        (may_be_producer && leader_wait_is_failing_over(r, node->id)));
     return (broker_is_live(r, node) || needs_fenced) && broker_is_reachable(r, node);
 }
 

@@ -344,7 +344,8 @@ check_sequence(struct api_request *r, const struct produce_partition *partition,
     bool has_gap = rc == -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER;
     /* When the leader changes, librdkafka can send a batch before it has queued the previous one
      * for its retry. */
-    bool may_be_early = r->session->is_librdkafka && log->replica && relation != REJECTED_FIRST;
+    bool may_be_early =
+        r->session->library != CLIENT_OTHER && log->replica && relation != REJECTED_FIRST;
     if (has_gap && (relation == REJECTED_NEXT || may_be_early))
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
             "topic %s partition %d expects an earlier batch to be sent again first",

@@ -5,6 +5,7 @@
 #ifndef API_REQUEST_SESSION_H
 #define API_REQUEST_SESSION_H
 
+#include "api/request/client_library.h"
 #include "base/buf.h"
 #include "base/trace.h"
 #include "config/endpoint.h"
@@ -222,7 +223,7 @@ struct session {
     int64_t producer_ids[SESSION_PRODUCER_IDS];
     size_t producer_id_count; /* ever */
 
-    bool is_librdkafka;    /* according to its ApiVersions request */
+    enum client_library library;
     bool is_established;   /* it has sent a request after the handshake and the login */
     bool is_transactional; /* it has named a transactional id */
     struct offsets_watch *offsets_watch;    /* owned; see api/txn/offsets_watch.h; may be NULL */

@@ -57,7 +57,8 @@ offsets_watch_start(const struct api_request *r)
     const struct add_offsets_to_txn_request *request = r->message;
     const struct txns *txns = r->api->deps.txns;
     struct session *session = r->session;
-    if (!session->is_librdkafka || !session->ops->close || !r->api->deps.controller->transport)
+    if (session->library != CLIENT_LIBRDKAFKA || !session->ops->close ||
+        !r->api->deps.controller->transport)
         return;
     offsets_watch_end(session);
     struct txn_partition partition = txn_partition_of_group(&txns->deps, request->group_id);

@@ -48,7 +48,7 @@ class Application:
 
     def start(self, op, **work):
         # The brokers fail in quick succession, so the back-off would grow to ten seconds.
-        work["settings"] = {"reconnect.backoff.max.ms": 200}
+        work["settings"] = {"reconnect.backoff.max.ms": 200, "client.software.name": "renamed"}
         return jobs.start(self.broker, self.client, op, servers=SERVERS, **work)
 
     def start_pipeline(self):

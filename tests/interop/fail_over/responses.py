@@ -26,16 +26,16 @@ PROBE_WAIT_S = 0.09  # on a slow machine, the wait may time out before the test 
 LOCAL = "127.0.0.1"
 
 
-def connect(broker, software="wire", address=None):
+def connect(broker, software="wire", address=None, version=3):
     with broker.on_host():
         client = connection.Client(address or broker.kafka()[0], transport="tcp")
-    client.call("ApiVersions", 3, ClientSoftwareName=software, ClientSoftwareVersion="1")
+    client.call("ApiVersions", version, ClientSoftwareName=software, ClientSoftwareVersion="1")
     return client
 
 
-def listed(client, topics=()):
+def listed(client, topics=(), version=4):
     rows = [{"Name": topic} for topic in topics]
-    response = client.call("Metadata", 4, Topics=rows, AllowAutoTopicCreation=False)
+    response = client.call("Metadata", version, Topics=rows, AllowAutoTopicCreation=False)
     return {row["NodeId"]: (row["Host"], row["Port"]) for row in response["Brokers"]}
 
 
@@ -98,12 +98,21 @@ def held_responses(brokers):
 
 def fenced_broker(brokers):
     running = {broker.node for broker in brokers.running()}
-    for software, is_transactional in itertools.product(("wire", "librdkafka"), (False, True)):
-        with connect(brokers.observer(), software) as client:
-            coordinator(client, "a", TRANSACTION if is_transactional else GROUP)
-            expected = {1, 2, 3} if software == "librdkafka" and is_transactional else running
+    clients = [  # with the versions of ApiVersions, FindCoordinator and Metadata
+        ("librdkafka", 4, 3, 13, True),
+        ("renamed-2.10", 3, 2, 12, True),
+        ("renamed-2.11", 3, 3, 13, True),
+        ("old", 3, 2, 10, False),
+        ("java-3", 3, 3, 12, False),
+        ("java-4", 4, 3, 13, False),
+    ]
+    for row, kind in itertools.product(clients, (GROUP, TRANSACTION)):
+        software, handshake, find, metadata, may_hang = row
+        with connect(brokers.observer(), software, version=handshake) as client:
+            txn.call(client, "FindCoordinator", find, Key="a", KeyType=kind)
+            expected = {1, 2, 3} if may_hang and kind == TRANSACTION else running
             for topics in (), ("t",):
-                expect_equal(set(listed(client, topics)), expected)
+                assert set(listed(client, topics, metadata)) == expected, (software, kind)
 
 
 def missing_offsets(brokers):
@@ -113,8 +122,9 @@ def missing_offsets(brokers):
     moved = max(topic["Partitions"], key=lambda row: row["LeaderEpoch"])
     group, *ids = [key for key in "abcdefghi" if ord(key) % 3 == moved["PartitionIndex"]]
     broker = brokers.node(moved["LeaderId"])
-    with connect(broker, "librdkafka") as first, connect(broker, "librdkafka") as second:
-        slow, stuck = txn.start(first, ids[0], txn.V1), txn.start(second, ids[1], txn.V1)
+    versions = {**txn.V1, "AddOffsetsToTxn": 0}
+    with connect(broker, "renamed") as first, connect(broker, "renamed") as second:
+        slow, stuck = txn.start(first, ids[0], versions), txn.start(second, ids[1], versions)
         slow.send_offset(group, "t", 0)
         assert stuck.add_group(group) == 0
         assert second.link.recv(1) == b""

@@ -201,7 +201,7 @@ def batches_after_a_rejection(brokers):
             assert send(1, 2, 3, 1, 2, 3, 4) == [NOT_LEADER] * 2 + [0] * 4
             assert send(2, 1, 0, 1) == [NOT_LEADER, 0, 0]  # the log does not know this producer
             assert send(3, 2, 2) == [NOT_LEADER, OUT_OF_ORDER]  # it has given up batch 1
-            client.call("ApiVersions", 3, ClientSoftwareName="librdkafka", ClientSoftwareVersion="2")
+            client.call("ApiVersions", 3, ClientSoftwareName="renamed", ClientSoftwareVersion="2")
             assert send(1, 6, 5, 6) == [NOT_LEADER, 0, 0]  # batch 6 has overtaken batch 5
             assert send(1, 8, 9, 8) == [NOT_LEADER, NOT_LEADER, OUT_OF_ORDER]
 
