@@ -526,6 +526,7 @@ def keeps_spellings(bus, own):
     ]
     cases = [(name, value, value) for name, value in kept] + [
         ("retention.ms", "5s", "5000"),
+        ("retention.ms", "05000", "5000"),  # as in Kafka
         ("cleanup.policy", "Compact", "compact"),
         ("min.cleanable.dirty.ratio", "0x1p-1", "0.5"),
         ("min.cleanable.dirty.ratio", "0.5" + "0" * 1000, "0.5"),

@@ -31,14 +31,18 @@ static int
 check_delete(const struct api_request *r, const struct topic_image *topic)
 {
     bool direct = request_access(r, topic).direct;
-    if (!authorize(r, ACL_DELETE, ACL_TOPIC, topic->name, direct))
+    bool is_authorized = authorize(r, ACL_DELETE, ACL_TOPIC, topic->name, direct);
+    if (topic_name_is_internal(topic->name))
+        return deny_request(r,
+            is_authorized ? BUS_ERR_INVALID_TOPIC_EXCEPTION : BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+            "cannot delete records of topic %s: it is internal to busd; delete groups or their "
+            "offsets instead",
+            topic->name);
+    if (!is_authorized)
         return deny_operation(r, ACL_DELETE, ACL_TOPIC, topic->name,
             "%s is not authorized to delete records of topic %s: denied by the topic setting "
             "access.direct or by the ACLs",
             r->session->name, topic->name);
-    if (topic_name_is_internal(topic->name))
-        return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
-            "cannot delete records of topic %s: it is internal to busd", topic->name);
     if (strcmp(settings_text(&topic->settings, TOPIC_CLEANUP_POLICY), "compact") == 0)
         return err_set(BUS_ERR_POLICY_VIOLATION,
             "cannot delete records of topic %s: its cleanup.policy does not include delete",

@@ -227,6 +227,9 @@ check_topic_write(const struct api_request *r, const struct topic_image *topic)
 {
     if (request_access(r, topic).via_broker)
         return 0;
+    if (topic_name_is_internal(topic->name))
+        return deny_request(r, BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+            "cannot write to topic %s: it is internal to busd", topic->name);
     if (depends_on_origin(r, ACL_WRITE, topic))
         return deny_by_origin(r, ACL_WRITE, "write to", topic->name);
     return deny_topic(r, ACL_WRITE, "write to", topic->name,

@@ -172,6 +172,11 @@ class Scenario:
             expect_equal(errors(self.call("IncrementalAlterConfigs", 1, **change)), expected)
         expect_equal(errors(self.call("Fetch", 4, ReplicaId=-1, Topics=topics)), {29})
         harness.until(lambda: f"-t {OFFSETS} -o read" in self.bus.busd.err(), "the hint")
+        data = [{"Name": OFFSETS, "PartitionData": [{}]}]
+        expect_equal(errors(self.call("Produce", 9, Acks=1, TopicData=data)), {29})
+        expect_equal(errors(self.call("DeleteRecords", 2, Topics=topics)), {29})
+        for action in "write to", "delete records of":  # no ACL would allow these
+            self.bus.busd.wait_for_line(f"cannot {action} topic {OFFSETS}: it is internal")
         self.grant((READ, (2, OFFSETS)))
         assert not errors(self.call("Fetch", 4, ReplicaId=-1, Topics=topics))
         self.bus.busctl("topic", "alter", OFFSETS, "-c", "access.read=self")
