@@ -513,6 +513,7 @@ class MissingFileTest(BusTest):
         self.read(self.reader(), 3)  # both markers are written
         harness.until(lambda: len(self.segments()) == 2, "the names of the segments")
         self.segments()[1].unlink()
+        self.reader()  # busd notices the loss before it next saves the transactions
         self.wait_for_recovery()
         with writers[0].transaction():
             writers[0].send(self.topic, b"next")
