@@ -8,10 +8,11 @@
 #include <stdlib.h>
 
 struct verifier {
-    struct kafka consumer;
+    struct kafka committed, uncommitted; /* by isolation level; opened on first use */
     int64_t bytes, progress_ms;
     struct query {
         struct partition *partition;
+        struct kafka *consumer;
         rd_kafka_topic_t *topic; /* NULL once it has ended */
     } * queries;
     size_t count;
@@ -33,7 +34,8 @@ verifier_close(struct link *link)
         return;
     for (size_t i = 0; i < v->count; i++)
         end_query(&v->queries[i]);
-    kafka_close(&v->consumer);
+    kafka_close(&v->committed);
+    kafka_close(&v->uncommitted);
     free(v->queries);
     free(v);
     link->verifier = NULL;
@@ -46,11 +48,36 @@ is_due(const struct partition *p, int64_t now_ms)
 }
 
 static int
+open_consumer(struct link *link, struct kafka *consumer)
+{
+    bool is_committed = consumer == &link->verifier->committed;
+    const char *const fixed[] = {"group.id", NULL, "max.partition.fetch.bytes", "16384",
+        "queued.min.messages", "1", "fetch.wait.max.ms", "500", "topic.metadata.propagation.max.ms",
+        "10000", "isolation.level", is_committed ? "read_committed" : "read_uncommitted", NULL};
+    rd_kafka_conf_t *conf;
+    int rc = kafka_configure(link, NULL, fixed, &conf);
+    return rc < 0 ? rc : kafka_open(consumer, link, RD_KAFKA_CONSUMER, conf);
+}
+
+static int
+start_query(struct link *link, struct query *q, struct kafka *consumer)
+{
+    const struct partition *p = q->partition;
+    int rc = consumer->client ? 0 : open_consumer(link, consumer);
+    if (rc < 0)
+        return rc;
+    rd_kafka_topic_t *topic = kafka_topic(consumer, p->topic->target);
+    if (rd_kafka_consume_start(topic, p->doubt.target_index, p->doubt.target_offset) < 0)
+        return kafka_code(rd_kafka_last_error(), NULL);
+    q->consumer = consumer;
+    q->topic = topic;
+    link->verifier->progress_ms = clock_mono_ms();
+    return 0;
+}
+
+static int
 open_verifier(struct link *link)
 {
-    static const char *const fixed[] = {"group.id", NULL, "max.partition.fetch.bytes", "16384",
-        "queued.min.messages", "1", "fetch.wait.max.ms", "500", "topic.metadata.propagation.max.ms",
-        "10000", NULL};
     int64_t now_ms = clock_mono_ms();
     size_t count = 0;
     for (const struct partition *p = link->partitions; p; p = p->next)
@@ -59,24 +86,18 @@ open_verifier(struct link *link)
         return 0;
     struct verifier *v = link->verifier = link_alloc(1, sizeof *v);
     v->queries = link_alloc(count, sizeof *v->queries);
-    v->progress_ms = now_ms;
-    rd_kafka_conf_t *conf;
-    int rc = kafka_configure(link, NULL, fixed, &conf);
-    if (rc == 0)
-        rc = kafka_open(&v->consumer, link, RD_KAFKA_CONSUMER, conf);
+    int rc = 0;
     for (struct partition *p = link->partitions; p && rc == 0; p = p->next) {
         if (!is_due(p, now_ms))
             continue;
-        rd_kafka_topic_t *topic = kafka_topic(&v->consumer, p->topic->target);
         bool is_taken = false;
         for (const struct query *q = v->queries; q < v->queries + v->count; q++)
-            is_taken |=
-                q->topic == topic && q->partition->doubt.target_index == p->doubt.target_index;
+            is_taken |= q->partition->topic == p->topic &&
+                        q->partition->doubt.target_index == p->doubt.target_index;
         if (is_taken)
             continue;
-        if (rd_kafka_consume_start(topic, p->doubt.target_index, p->doubt.target_offset) < 0)
-            return kafka_code(rd_kafka_last_error(), NULL);
-        v->queries[v->count++] = (struct query){p, topic};
+        v->queries[v->count].partition = p;
+        rc = start_query(link, &v->queries[v->count++], &v->committed);
     }
     return rc;
 }
@@ -117,27 +138,50 @@ is_own_record(const struct link *link, const struct partition *p, const rd_kafka
 }
 
 static void
+resolve_as_deleted(struct query *q)
+{
+    partition_record_incident(q->partition, INCIDENT_TRANSACTION_DELETED);
+    resolve(q, false);
+}
+
+/* A consumer of committed records passes both an aborted record and one that compaction took. */
+static void
+handle_passed_record(struct link *link, struct query *q)
+{
+    struct verifier *v = link->verifier;
+    end_query(q);
+    if (q->consumer == &v->uncommitted)
+        resolve_as_deleted(q);
+    else if (start_query(link, q, &v->uncommitted) < 0)
+        fail_query(q);
+}
+
+static void
 handle_message(struct link *link, struct query *q, const rd_kafka_message_t *m)
 {
     const struct partition *p = q->partition;
     int64_t start = -1, end = -1;
     switch (m->err) {
     case RD_KAFKA_RESP_ERR_NO_ERROR:
-        resolve(q, is_own_record(link, p, m));
+        if (m->offset > p->doubt.target_offset)
+            handle_passed_record(link, q);
+        else
+            resolve(q, q->consumer == &link->verifier->committed && is_own_record(link, p, m));
         break;
     case RD_KAFKA_RESP_ERR__PARTITION_EOF:
         /* Otherwise this is the last stable offset, and the transaction is still open. */
         rd_kafka_get_watermark_offsets(
-            link->verifier->consumer.client, p->topic->target, m->partition, &start, &end);
-        if (m->offset > p->doubt.target_offset || m->offset == end)
+            q->consumer->client, p->topic->target, m->partition, &start, &end);
+        if (m->offset > p->doubt.target_offset)
+            handle_passed_record(link, q);
+        else if (m->offset == end)
             resolve(q, false);
         break;
     case RD_KAFKA_RESP_ERR__AUTO_OFFSET_RESET:
     case RD_KAFKA_RESP_ERR__UNKNOWN_PARTITION:
     case RD_KAFKA_RESP_ERR__UNKNOWN_TOPIC:
     case RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART:
-        partition_record_incident(q->partition, INCIDENT_TRANSACTION_DELETED);
-        resolve(q, false);
+        resolve_as_deleted(q);
         break;
     default:
         kafka_code(m->err, rd_kafka_message_errstr(m));
@@ -151,8 +195,11 @@ verifier_serve(struct link *link)
     struct verifier *v = link->verifier;
     if (!v)
         return open_verifier(link);
-    remote_poll(link, &v->consumer);
-    int64_t now_ms = clock_mono_ms(), bytes = kafka_transfer_bytes(&v->consumer);
+    remote_poll(link, &v->committed);
+    if (v->uncommitted.client)
+        remote_poll(link, &v->uncommitted);
+    int64_t now_ms = clock_mono_ms();
+    int64_t bytes = kafka_transfer_bytes(&v->committed) + kafka_transfer_bytes(&v->uncommitted);
     if (bytes > v->bytes || *link->outage) {
         v->bytes = bytes;
         v->progress_ms = now_ms;

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Finds out whether a remote transaction has committed, after a failure during its commit. The
  * store has the offset that each partition's last record got at the target. A consumer of committed
- * records either receives that record, or passes it. The partition waits meanwhile.
+ * records either receives that record, or passes it. In that case, the transaction was aborted if
+ * the record is still in the log, and is otherwise reported. The partition waits meanwhile.
  */
 #ifndef FORWARD_VERIFIER_H
 #define FORWARD_VERIFIER_H

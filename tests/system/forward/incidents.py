@@ -6,11 +6,15 @@ import json
 import re
 import shutil
 import signal
+import sys
 
 import forwarding
 import harness
 import tap
 from forwarding import GROUP, ONCE, REFRESH, create, expect, noise, records, send, values
+
+sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
+from wire_client import connection, txn  # noqa: E402
 
 SKIPPED = "link_records_skipped"
 LOST = "t-0 may have lost unread records"
@@ -177,6 +181,42 @@ def shared_group():
         link.wait_health(SKIPPED, "new: t-0 may have repeated")
 
 
+def leave_in_doubt(link):
+    """Forwards one record, and restores the position that a crash during its commit would leave."""
+    send(link.edge, "t", "a", "--key", "k")
+    forwarder = link.forward("--to", ONCE, "t")
+    expect(link.center, "t", "a")
+    assert forwarder.stop() == 0
+    doubts = [row["value"] for row in records(link.edge, GROUP) if " -;" not in row["value"]]
+    send(link.edge, GROUP, [doubts[0]], "--key", "t-0")
+
+
+def compacted_doubt():
+    with forwarding.link() as link:
+        create(link.edge, "t", "-c", "cleanup.policy=compact")
+        leave_in_doubt(link)
+        send(link.center, "t", "b", "--key", "k")
+        link.center.busctl("topic", "compact", "t")
+        expect(link.center, "t", "b")
+        link.forward("--to", ONCE, "t")
+        expect(link.center, "t", "ba")
+        link.wait_health(SKIPPED, "t-0 may have repeated")
+
+
+def aborted_doubt():
+    with forwarding.link() as link, connection.Client(link.center.socket) as client:
+        create(link.edge, "t")
+        leave_in_doubt(link)
+        link.center.busctl("topic", "delete", "t")
+        create(link.center, "t")
+        producer = txn.start(client, "other", txn.V2)
+        producer.send("t", "a")
+        assert producer.abort() == 0
+        forwarder = link.forward("--to", ONCE, "t")
+        expect(link.center, "t", "a")
+        assert forwarder.stop() == 0 and "repeated" not in forwarder.err(), forwarder.tail()
+
+
 for way in forwarding.MODES:
     forwarding.run(f"{' '.join(way)}: a held log is recreated", recreated_while_held, "abc", *way)
 for way in "--to", "--from":
@@ -190,4 +230,6 @@ for way in "--to", "--from":
 forwarding.run("--to: a memory topic starts again at the position", memory_topic, "--to", "")
 forwarding.run("--from: the gateway is restored from its files", restored_gateway, "--from", True)
 forwarding.run("--from: the commit of another link stops nothing", shared_group)
+forwarding.run("--to: a transaction in doubt is reported if it was compacted", compacted_doubt)
+forwarding.run("--to: a transaction in doubt is not reported if it was aborted", aborted_doubt)
 tap.done()
