@@ -13,7 +13,6 @@
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
-#include <unistd.h>
 
 #define CHECK(condition)                                                                           \
     ((condition) ? (void)0 : errx(1, "line %d: %s (%s)", __LINE__, #condition, bus_error()))
@@ -342,12 +341,14 @@ bursts(void)
 }
 
 static bus_delivery_callback *report_delivery;
+static pthread_mutex_t report_lock = PTHREAD_RECURSIVE_MUTEX_INITIALIZER_NP;
 
-/* Acts like a sender thread that gets no CPU for a while. */
+/* Acts like a sender thread that gets no CPU while the test holds the lock. */
 static void
 report_delivery_late(void *context, void *opaque, const struct bus_delivery *delivery)
 {
-    usleep(700 * 1000);
+    pthread_mutex_lock(&report_lock);
+    pthread_mutex_unlock(&report_lock);
     report_delivery(context, opaque, delivery);
 }
 
@@ -362,11 +363,14 @@ late_acknowledgement(void)
     CHECK(bus_producer_topic(producer, service, &topic) == 0);
     report_delivery = requester->producer->delivered;
     bus_producer_on_delivery(requester->producer, report_delivery_late, requester);
+    producer->append_wait_ns = 0;
+    pthread_mutex_lock(&report_lock);
     CHECK(bus_request_start(requester, &hello, -1) > 0);
     CHECK(next_request().offset == 0);
     for (int i = 0; i < BURST; i++)
         CHECK(bus_send_async(topic, &large) == 0);
-    CHECK(bus_request_poll(requester, &result, 1000) == 0);
+    CHECK(bus_request_poll(requester, &result, 700) == 0);
+    pthread_mutex_unlock(&report_lock);
     CHECK(bus_seek(consumer, service, 0, 0) == 0);
     struct bus_record request = next_request();
     CHECK(request.offset == 0);
