@@ -4,6 +4,7 @@
 #include "consumer/rewind.h"
 
 #include "base/err.h"
+#include "base/math.h"
 #include "consumer/consumer.h"
 #include "reader/mapping_fault.h"
 #include "reader/partition_reader.h"
@@ -91,10 +92,17 @@ rewind_readers(struct bus_consumer *consumer)
     for (size_t i = 0; i < consumer->count; i++) {
         struct partition_reader *reader = consumer->readers[i];
         reader->has_lost_records = false;
-        if (reader->position == reader->rewind_offset)
+        int64_t end = reader->position;
+        if (end == reader->rewind_offset)
             continue;
         /* Unlike a seek, this keeps the leader epoch, so a truncation is still detected. */
         reader_set_position(reader, reader->rewind_offset);
+        /* The abort has discarded what was read as zeros. It is verified when it is read again. */
+        if (reader->fault_offset != INT64_MAX) {
+            reader->live_from = max_i64(reader->live_from, end);
+            reader->fault_offset = INT64_MAX;
+            reader->iter_state = ITER_BETWEEN_BATCHES;
+        }
         reader->jump.end = 0;
         consumer_unpark(consumer, reader);
     }
