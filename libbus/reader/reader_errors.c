@@ -80,6 +80,8 @@ try_next_generation(struct partition_reader *reader, const struct reader_context
 {
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
+    /* busd may have recovered the log while the connection was backing off. */
+    (void)conn_await_attempt(reader->attachment.bus->conn, reader_deadline_ns());
     if (reader_attach(reader, context) == ATTACH_CHANGED)
         return true;
     err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", text);
