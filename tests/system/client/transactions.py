@@ -273,9 +273,9 @@ def restart(bus):
 
 def lost_input(bus):
     """A power loss takes back a record that was read, and its producer sends it again."""
-    for polls in (False, True):
+    for polls, crcs in (False, "auto"), (True, "auto"), (False, "true"), (True, "true"):
         with Pipeline(bus, "a") as pipe:
-            client = pipe.client()
+            client = pipe.client(f"check.crcs={crcs}")
             client.run("subscribe", "copy a")
             pipe.feed("b", "-X", "acks=1")
             client.run("poll 1", "begin", "send b")
@@ -287,6 +287,8 @@ def lost_input(bus):
                 segment.write(bytes(lost["bytes"]))
             bus.start()
             pipe.feed("b")
+            if polls and crcs == "auto":  # the record has changed under the program
+                client.fails("poll 1", "CORRUPT_MESSAGE", "read as zeros")
             if polls:
                 assert client.run("poll 1") == ["b"]
             client.fails("commit", "TRANSACTION_ABORTABLE", "has lost")
