@@ -112,7 +112,7 @@ environment_check_kernel(void)
 /* ---- resource limits ------------------------------------------------------------------------- */
 
 static int
-raise_limit(unsigned resource, rlim_t min, const char *what, const char *remedy)
+raise_limit(unsigned resource, rlim_t min, const char *what, const char *hint)
 {
     struct rlimit limit;
     if (getrlimit(resource, &limit) < 0)
@@ -125,7 +125,7 @@ raise_limit(unsigned resource, rlim_t min, const char *what, const char *remedy)
     if (limit.rlim_cur >= min)
         return 0;
     return err_set(BUS_ERR_SYSTEM, "the %s limit is %ju, but busd needs at least %ju: raise %s",
-        what, (uintmax_t)limit.rlim_cur, (uintmax_t)min, remedy);
+        what, (uintmax_t)limit.rlim_cur, (uintmax_t)min, hint);
 }
 
 int
@@ -222,7 +222,7 @@ probe_file(int dir_fd, int fd, size_t segment_bytes)
 }
 
 static int
-probe_dir(const char *path, const char *name, size_t segment_bytes, const char *remedy)
+probe_dir(const char *path, const char *name, size_t segment_bytes, const char *hint)
 {
     int dir_fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (dir_fd < 0)
@@ -241,7 +241,7 @@ probe_dir(const char *path, const char *name, size_t segment_bytes, const char *
     }
     close(dir_fd);
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY)
-        rc = err_hint(err_prefix(rc, "cannot store logs in %s", name), "%s", remedy);
+        rc = err_hint(err_prefix(rc, "cannot store logs in %s", name), "%s", hint);
     return rc;
 }
 

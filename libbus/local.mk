@@ -8,6 +8,7 @@ businclude_HEADERS = \
 	libbus/bus/admin.h \
 	libbus/bus/bus.h \
 	libbus/bus/client.h \
+	libbus/bus/cluster.h \
 	libbus/bus/consumer.h \
 	libbus/bus/errors.def \
 	libbus/bus/errors.h \

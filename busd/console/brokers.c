@@ -94,8 +94,8 @@ view_broker(struct view *view)
         const struct health_problem *problem = &report.problems[i];
         view_append(view, problems,
             json_pack("{ss ss so so}", "severity", health_severity_name(problem->severity), "check",
-                problem->check, "message", view_text(problem->message), "remedy",
-                view_text(problem->remedy)));
+                problem->check, "message", view_text(problem->message), "hint",
+                view_text(problem->hint)));
     }
     return 0;
 }

@@ -198,7 +198,7 @@ void controller_set_boot(struct controller *controller, const struct uuid *boot)
 uint8_t controller_omitted_roles(const struct controller *controller);
 
 /**
- * Returns INVALID_CONFIG, with the reason and the remedy, if the image or another broker says that
+ * Returns INVALID_CONFIG, with the reason and the hint, if the image or another broker says that
  * this one is no longer a member, and otherwise 0.
  */
 int controller_check_revoked(const struct controller *controller);

@@ -25,7 +25,7 @@ http_healthz(struct http_request *r)
         const struct health_problem *details = health_find_problem(&visible, problem->check);
         buf_printf(&r->body, "%s %s", health_severity_name(problem->severity), problem->check);
         if (details)
-            buf_printf(&r->body, ": %s\n  remedy: %s", details->message, details->remedy);
+            buf_printf(&r->body, ": %s\n  hint: %s", details->message, details->hint);
         buf_printf(&r->body, "\n");
     }
     arena_fini(&arena);

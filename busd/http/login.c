@@ -246,21 +246,21 @@ login_as_local_user(struct http_connection *c)
 static int
 ask_for_login(const struct http_connection *c)
 {
-    static const char remedy[] =
+    static const char hint[] =
         "log in as a user from '" BUSCTL " user', or set http.anonymous.access";
     uid_t uid = c->client.uid;
     if (uid == (uid_t)-1)
-        err_set(BUS_ERR_PERMISSION, "a login is required: %s", remedy);
+        err_set(BUS_ERR_PERMISSION, "a login is required: %s", hint);
     else if (uid == 0)
         err_set(BUS_ERR_PERMISSION,
             "root needs a login, because port forwarders run as root: connect as a user that may "
             "run busctl, %s",
-            remedy);
+            hint);
     else if (c->server->options.is_system)
         err_set(BUS_ERR_PERMISSION, "uid %u may not use this busd: add it to the group shmbus, %s",
-            (unsigned)uid, remedy);
+            (unsigned)uid, hint);
     else
-        err_set(BUS_ERR_PERMISSION, "uid %u may not use this busd: %s", (unsigned)uid, remedy);
+        err_set(BUS_ERR_PERMISSION, "uid %u may not use this busd: %s", (unsigned)uid, hint);
     return HTTP_UNAUTHORIZED;
 }
 

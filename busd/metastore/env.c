@@ -55,7 +55,7 @@ env_error(const struct env *env, int rc, const char *what)
     case MDB_INVALID:
     case MDB_PAGE_NOTFOUND:
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "%s: %s/data.mdb is corrupt (%s); %s", what,
-            env->dir, mdb_strerror(rc), env->remedy);
+            env->dir, mdb_strerror(rc), env->hint);
     case MDB_PANIC:
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
             "%s: an earlier write to %s/data.mdb failed, and writes are disabled until the file "
@@ -486,7 +486,7 @@ env_decode_value(
         bytes_get_u32(at) == crc_of(entry->key, entry->key_bytes, entry->value, entry->value_bytes))
         return 0;
     return err_set(
-        BUS_ERR_CORRUPT_MESSAGE, "checksum mismatch in %s/data.mdb; %s", env->dir, env->remedy);
+        BUS_ERR_CORRUPT_MESSAGE, "checksum mismatch in %s/data.mdb; %s", env->dir, env->hint);
 }
 
 int

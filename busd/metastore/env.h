@@ -23,7 +23,7 @@ struct env {
     size_t map_bytes;
     const char *const *table_names;
     size_t table_count;
-    const char *remedy; /* for a corrupt file */
+    const char *hint; /* for a corrupt file */
 
     MDB_env *lmdb;
     MDB_dbi tables[ENV_TABLES_MAX];

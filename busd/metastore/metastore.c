@@ -219,7 +219,7 @@ metastore_open(const struct metastore_options *options, struct metastore **metas
     m->env.map_bytes = options->map_bytes;
     m->env.table_names = table_names;
     m->env.table_count = TABLES;
-    m->env.remedy =
+    m->env.hint =
         "stop busd, move the file away and restart to restore the metadata from its backup";
     pthread_mutex_init(&m->backup_mutex, NULL);
     int rc = open_all(m, options->node_id);

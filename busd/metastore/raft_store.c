@@ -19,8 +19,8 @@ enum { OWNER_BYTES = 16 + METASTORE_CLUSTER_ID_BYTES };
 
 static const char *const table_names[RAFT_TABLES] = {"owner", "log"};
 
-static const char remedy[] = "a single broker recreates it if you move it away and restart busd; "
-                             "a broker of a cluster cannot do without it";
+static const char hint[] = "a single broker recreates it if you move it away and restart busd; "
+                           "a broker of a cluster cannot do without it";
 
 struct raft_store {
     struct env env;
@@ -67,12 +67,12 @@ raft_store_open(const struct metastore *metastore, struct raft_store **store)
     s->env = (struct env){.map_bytes = metastore->env.map_bytes,
         .table_names = table_names,
         .table_count = RAFT_TABLES,
-        .remedy = remedy};
+        .hint = hint};
     snprintf(s->env.dir, sizeof s->env.dir, "%.*sraft", DIR_BYTES_MAX - 4, metastore->data_dir);
     MDB_txn *txn;
     int rc = env_open(&s->env, &txn);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
-        err_hint(rc, "%s", remedy);
+        err_hint(rc, "%s", hint);
     if (rc == 0)
         rc = env_end(&s->env, txn, check_owner(s, txn));
     if (rc < 0)

@@ -68,7 +68,7 @@ groups:
         for: 2m
         annotations:
           summary: "The health check {{ $labels.check }} fails on {{ $labels.instance }}."
-          description: "The broker's page /healthz has the details and the remedy."
+          description: "The broker's page /healthz has the details and a hint."
 
       - alert: ShmbusDiskFillingUp
         expr: >

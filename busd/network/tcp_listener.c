@@ -187,24 +187,22 @@ fill_listener_info(struct tcp_connection *tcp)
 static int
 check_own_user(const struct connection *c, int lookup, uid_t uid)
 {
-    static const char remedy[] = "the default listener admits only busd's own user; set "
-                                 "listeners=127.0.0.1:9092 to admit all local users";
+    static const char hint[] = "the default listener admits only busd's own user; set "
+                               "listeners=127.0.0.1:9092 to admit all local users";
     int waiting = 0;
     if (lookup == TCP_PEER_UID_KNOWN && uid == geteuid())
         return 0;
     if (lookup == TCP_PEER_UID_KNOWN)
-        return err_set(BUS_ERR_PERMISSION, "%s: %s", c->name, remedy);
+        return err_set(BUS_ERR_PERMISSION, "%s: %s", c->name, hint);
     if (lookup < 0)
-        return err_hint(
-            err_prefix(lookup, "cannot determine the user of %s", c->name), "%s", remedy);
+        return err_hint(err_prefix(lookup, "cannot determine the user of %s", c->name), "%s", hint);
     if (lookup == TCP_PEER_UID_REMOTE)
-        return err_set(BUS_ERR_PERMISSION, "cannot determine the user of %s: %s", c->name, remedy);
+        return err_set(BUS_ERR_PERMISSION, "cannot determine the user of %s: %s", c->name, hint);
     /* A port scan or a health check has sent nothing, and is closed without a log line. */
     if (ioctl(c->stream.fd, SIOCINQ, &waiting) == 0 && waiting == 0)
         return -BUS_ERR_NETWORK_EXCEPTION;
     return err_set(BUS_ERR_PERMISSION,
-        "%s sent requests and disconnected before its user could be determined: %s", c->name,
-        remedy);
+        "%s sent requests and disconnected before its user could be determined: %s", c->name, hint);
 }
 
 /**

@@ -22,7 +22,7 @@ main(void)
 {
     struct bus *bus;
     check(bus_open(NULL, &bus));
-    int rc = bus_topic_create(bus, "greetings", 1, NULL, 0);
+    int rc = bus_topic_create(bus, "greetings", &(struct bus_topic_options){.partitions = 1});
     if (rc != -BUS_ERR_TOPIC_ALREADY_EXISTS)
         check(rc);
 

@@ -17,7 +17,7 @@ stop(int number)
 {
     (void)number;
     is_stopping = 1;
-    bus_wakeup(consumer);
+    bus_consumer_wakeup(consumer);
 }
 
 static int
@@ -41,7 +41,7 @@ main(void)
 {
     struct bus *bus;
     check(bus_open(NULL, &bus));
-    int rc = bus_topic_create(bus, "orders", 1, NULL, 0);
+    int rc = bus_topic_create(bus, "orders", &(struct bus_topic_options){.partitions = 1});
     if (rc != -BUS_ERR_TOPIC_ALREADY_EXISTS)
         check(rc);
 

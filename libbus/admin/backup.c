@@ -22,7 +22,7 @@
 #include "record/batch.h"
 #include "record/crc32c.h"
 
-#include <bus/admin.h>
+#include <bus/cluster.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>

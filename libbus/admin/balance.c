@@ -5,7 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 
-#include <bus/admin.h>
+#include <bus/cluster.h>
 #include <stdlib.h>
 #include <string.h>
 

@@ -4,7 +4,7 @@
 #include "base/err.h"
 #include "client/bus.h"
 
-#include <bus/admin.h>
+#include <bus/cluster.h>
 #include <stdlib.h>
 
 enum { ROLE_REPLICA = 1, ROLE_VOTER = 2 }; /* the bits of OmittedRoles */

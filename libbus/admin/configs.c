@@ -222,7 +222,7 @@ copy_text(char *to, size_t bytes, const char *from)
 }
 
 int
-bus_status(struct bus *bus, struct bus_status *status)
+bus_status_fetch(struct bus *bus, struct bus_status *status)
 {
     struct daemon_status_request request = {0};
     struct conn_response *response;

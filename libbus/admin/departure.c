@@ -7,7 +7,7 @@
 #include "client/bus.h"
 #include "client/router.h"
 
-#include <bus/admin.h>
+#include <bus/cluster.h>
 #include <inttypes.h>
 #include <stdlib.h>
 

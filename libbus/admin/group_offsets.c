@@ -51,13 +51,13 @@ add_partition(struct bus_commits *commits, const char *group, const char *topic,
         .oldest_timestamp_ms = -1,
         .partition = from->partition_index,
         .leader_epoch = from->committed_leader_epoch,
-        .error = from->error_code};
+        .error = err_from_wire(from->error_code)};
     return add_item(commits, &item);
 }
 
 /* Adds the item for a group that cannot be read. An empty topic name marks it. */
 static int
-add_group_error(struct bus_commits *commits, const char *group, int16_t error)
+add_group_error(struct bus_commits *commits, const char *group, int error)
 {
     group = arena_string(&commits->arena, group, strlen(group));
     if (!group)
@@ -88,7 +88,7 @@ first_group_error(const struct bus_commits *commits)
 {
     for (size_t i = 0; i < commits->count; i++)
         if (is_group_error(&commits->items[i]))
-            return group_error(commits->items[i].group, (int16_t)commits->items[i].error);
+            return group_error(commits->items[i].group, err_to_wire(commits->items[i].error));
     return 0;
 }
 
@@ -104,7 +104,7 @@ add_group(struct bus_commits *commits, const struct offset_fetch_response_group 
 {
     int rc = 0;
     if (group->error_code)
-        return add_group_error(commits, group->group_id, group->error_code);
+        return add_group_error(commits, group->group_id, err_from_wire(group->error_code));
     for (int32_t i = 0; rc == 0 && i < group->topics_count; i++) {
         const struct offset_fetch_response_group_topic *topic = &group->topics[i];
         for (int32_t j = 0; rc == 0 && j < topic->partitions_count; j++)
@@ -132,8 +132,8 @@ add_share_group(
                 .lag = from->lag,
                 .partition = from->partition_index,
                 .leader_epoch = from->leader_epoch,
-                .error = from->error_code || from->lag >= 0 ? -err_from_wire(from->error_code)
-                                                            : BUS_ERR_LEADER_NOT_AVAILABLE,
+                .error = from->error_code || from->lag >= 0 ? err_from_wire(from->error_code)
+                                                            : -BUS_ERR_LEADER_NOT_AVAILABLE,
                 .acquired = (int32_t)from->acquired,
                 .delayed = (int32_t)from->delayed,
                 .dead = (int32_t)from->dead,
@@ -246,7 +246,7 @@ fetch_all(struct bus *bus, const char *const *names, size_t count, int64_t deadl
         else if (result->committed && err_from_wire(result->committed->error_code) == errors[i])
             rc = add_group(commits, result->committed);
         else
-            rc = add_group_error(commits, names[i], err_to_wire(errors[i]));
+            rc = add_group_error(commits, names[i], errors[i]);
         if (commits->count > first)
             qsort(commits->items + first, commits->count - first, sizeof *commits->items,
                 by_partition);

@@ -28,7 +28,7 @@ static int
 fail_all(const struct chunk *chunk, int16_t wire)
 {
     for (size_t i = 0; i < chunk->count; i++)
-        chunk->changes[i].error = -err_from_wire(wire);
+        chunk->changes[i].error = err_from_wire(wire);
     return 0;
 }
 
@@ -37,7 +37,7 @@ static bool
 record_result(const struct chunk *chunk, size_t index, int32_t partition, int16_t wire)
 {
     struct bus_commit_change *change = &chunk->changes[index];
-    change->error = -err_from_wire(wire);
+    change->error = err_from_wire(wire);
     return partition == change->partition;
 }
 
@@ -218,7 +218,7 @@ delete_shared_chunk(const struct chunk *chunk)
             &response);
         if (rc < 0)
             return rc;
-        change->error = -err_from_wire(delete_shared_error(response->message));
+        change->error = err_from_wire(delete_shared_error(response->message));
         conn_response_free(&response);
     }
     return 0;
@@ -240,14 +240,14 @@ first_error(const char *group, struct bus_commit_change *changes, size_t count)
     const struct bus_commit_change *first = NULL;
     for (size_t i = 0; i < count; i++) {
         /* A non-member's commit gets UNKNOWN_MEMBER_ID if the group has members. */
-        if (changes[i].error == BUS_ERR_UNKNOWN_MEMBER_ID)
-            changes[i].error = BUS_ERR_NON_EMPTY_GROUP;
+        if (changes[i].error == -BUS_ERR_UNKNOWN_MEMBER_ID)
+            changes[i].error = -BUS_ERR_NON_EMPTY_GROUP;
         if (!first && changes[i].error)
             first = &changes[i];
     }
     if (!first)
         return 0;
-    int16_t error = (int16_t)first->error;
+    int16_t error = err_to_wire(first->error);
     return is_about_group(error)
                ? group_error(group, error)
                : group_partition_error(group, first->topic, first->partition, error);
@@ -260,7 +260,7 @@ apply_all(struct bus *bus, const char *group, struct bus_commit_change *changes,
 {
     struct chunk chunk = {.bus = bus, .group = group, .deadline_ns = bus_request_deadline_ns(bus)};
     for (size_t i = 0; i < count; i++)
-        changes[i].error = BUS_ERR_OPERATION_NOT_ATTEMPTED;
+        changes[i].error = -BUS_ERR_OPERATION_NOT_ATTEMPTED;
     for (size_t i = 0; i < count; i++) {
         int rc = CHECK_RESERVED(&changes[i]);
         if (rc < 0)
@@ -272,7 +272,7 @@ apply_all(struct bus *bus, const char *group, struct bus_commit_change *changes,
         chunk.changes = changes + chunk.first;
         chunk.count = min_size(count - chunk.first, PARTITIONS_PER_REQUEST);
         int rc = send(&chunk);
-        if (rc == 0 && send_shared && chunk.changes[0].error == BUS_ERR_GROUP_ID_NOT_FOUND &&
+        if (rc == 0 && send_shared && chunk.changes[0].error == -BUS_ERR_GROUP_ID_NOT_FOUND &&
             (rc = send_shared(&chunk)) == -BUS_ERR_UNSUPPORTED_VERSION)
             rc = 0; /* an older broker has no share groups */
         if (rc < 0)

@@ -109,7 +109,7 @@ read_classic_group(struct arena *arena, const void *message, int32_t index, stru
         return group_missing_result(group->state.group);
     /* Before version 6, the state is all that shows a missing group. */
     bool is_dead = from->error_code == 0 && strcmp(from->group_state, "Dead") == 0;
-    group->state.error = is_dead ? BUS_ERR_GROUP_ID_NOT_FOUND : -err_from_wire(from->error_code);
+    group->state.error = is_dead ? -BUS_ERR_GROUP_ID_NOT_FOUND : err_from_wire(from->error_code);
     if (group->state.error)
         return 0;
     group->state = (struct bus_group_state){.group = from->group_id,
@@ -163,7 +163,7 @@ read_consumer_group(struct arena *arena, const void *message, int32_t index, str
         index < response->groups_count ? &response->groups[index] : NULL;
     if (!from || strcmp(from->group_id, group->state.group) != 0)
         return group_missing_result(group->state.group);
-    group->state.error = -err_from_wire(from->error_code);
+    group->state.error = err_from_wire(from->error_code);
     if (group->state.error)
         return 0;
     group->state = (struct bus_group_state){.group = from->group_id,
@@ -216,7 +216,7 @@ read_share_group(struct arena *arena, const void *message, int32_t index, struct
         index < response->groups_count ? &response->groups[index] : NULL;
     if (!from || strcmp(from->group_id, group->state.group) != 0)
         return group_missing_result(group->state.group);
-    group->state.error = -err_from_wire(from->error_code);
+    group->state.error = err_from_wire(from->error_code);
     if (group->state.error)
         return 0;
     group->state = (struct bus_group_state){.group = from->group_id,
@@ -283,7 +283,7 @@ describe_type(const struct describing *describing, const struct group_type *type
         missing[n] = &groups->items[items[i]];
         names[n] = missing[n]->state.group;
         /* Only a classic group can have the empty name; the other requests reject it. */
-        n += missing[n]->state.error == BUS_ERR_GROUP_ID_NOT_FOUND &&
+        n += missing[n]->state.error == -BUS_ERR_GROUP_ID_NOT_FOUND &&
              (names[n][0] || type->api_key == API_DESCRIBE_GROUPS);
     }
     if (n == 0)
@@ -310,12 +310,12 @@ describe_chunk(void *context, int32_t node, const size_t *items, size_t count, i
     const struct describing *describing = context;
     struct group *groups = describing->groups->items;
     for (size_t i = 0; i < count; i++)
-        groups[items[i]].state.error = BUS_ERR_GROUP_ID_NOT_FOUND;
+        groups[items[i]].state.error = -BUS_ERR_GROUP_ID_NOT_FOUND;
     int rc = 0;
     for (size_t i = 0; rc == 0 && i < sizeof group_types / sizeof *group_types; i++)
         rc = describe_type(describing, &group_types[i], node, items, count);
     for (size_t i = 0; rc == 0 && i < count; i++)
-        errors[items[i]] = -groups[items[i]].state.error;
+        errors[items[i]] = groups[items[i]].state.error;
     return rc;
 }
 
@@ -337,7 +337,7 @@ describe_all(struct bus *bus, struct bus_groups *groups, int64_t deadline_ns)
         if (errors[i] == 0)
             continue;
         groups->items[i] = undescribed_group(groups->items[i].state.group);
-        groups->items[i].state.error = -errors[i];
+        groups->items[i].state.error = errors[i];
     }
     free(errors);
     return rc;

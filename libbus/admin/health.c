@@ -88,7 +88,7 @@ bus_health_get(const struct bus_health *health, size_t index, struct bus_problem
     const struct describe_health_response_problem *found = &body_of(health)->problems[index];
     *problem = (struct bus_problem){.check = found->check,
         .message = found->message,
-        .remedy = found->remedy,
+        .hint = found->hint,
         .is_critical = found->severity >= 2};
     return 0;
 }

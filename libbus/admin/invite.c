@@ -5,7 +5,7 @@
 #include "base/err.h"
 #include "client/bus.h"
 
-#include <bus/admin.h>
+#include <bus/cluster.h>
 #include <stdio.h>
 
 int

@@ -162,7 +162,7 @@ list_offsets_many(
     }
     for (size_t i = 0; rc == 0 && i < count; i++) {
         struct bus_offset_query *query = lookups[i].query;
-        query->error = -errors[i];
+        query->error = errors[i];
         if (query->error)
             query->offset = query->found_ms = -1;
     }

@@ -35,6 +35,17 @@ copy_setting(const struct bus_settings *of_topic, const char *name, struct bus_s
     return to->value != NULL;
 }
 
+static int
+ensure_topic(struct bus *bus, const char *name, int32_t replication_factor,
+    const struct bus_setting *settings, size_t count)
+{
+    const struct bus_topic_options options = {.replication_factor = replication_factor,
+        .settings = settings,
+        .setting_count = count,
+        .if_not_exists = true};
+    return bus_topic_create(bus, name, &options);
+}
+
 /* A letter is a copy of a job and can become one again, so it needs the same rights and size. */
 int
 queue_ensure_dead_letter_topic(
@@ -55,9 +66,9 @@ queue_ensure_dead_letter_topic(
         return rc;
     dead_letter_topic_name(queue, name);
     count += copy_setting(of_jobs, "max.message.bytes", &settings[count]);
-    rc = bus_topic_ensure(bus, name, -1, replication_factor, settings, count);
+    rc = ensure_topic(bus, name, replication_factor, settings, count);
     if (rc == -BUS_ERR_TOPIC_ALREADY_EXISTS) /* an operator may have changed the others */
-        rc = bus_topic_ensure(bus, name, -1, 0, settings, REQUIRED);
+        rc = ensure_topic(bus, name, 0, settings, REQUIRED);
     /* The cluster has not been upgraded to a version with parents, or this busd is older. */
     bool lacks_parents = rc == -BUS_ERR_INVALID_REQUEST || rc == -BUS_ERR_INVALID_CONFIG;
     if (lacks_parents) {
@@ -66,7 +77,7 @@ queue_ensure_dead_letter_topic(
     }
     /* An existing topic gets no parent, or `queue retry` would trust the records that it has. */
     if (lacks_parents || rc == -BUS_ERR_TOPIC_ALREADY_EXISTS)
-        rc = bus_topic_ensure(bus, name, -1, replication_factor, settings + 1, count - 1);
+        rc = ensure_topic(bus, name, replication_factor, settings + 1, count - 1);
     bus_settings_free(&of_jobs);
     return rc;
 }
@@ -75,9 +86,7 @@ queue_ensure_dead_letter_topic(
 struct queue {
     struct bus *bus;
     const char *name, *topic;
-    int32_t partitions, replication_factor;
-    const struct bus_setting *settings;
-    size_t setting_count;
+    struct bus_topic_options options;
 };
 
 /** Copies the settings of the group, or those of the topic, to `out`. Returns their number. */
@@ -85,10 +94,10 @@ static size_t
 select_settings(const struct queue *q, bool of_group, struct bus_setting *out)
 {
     size_t count = 0;
-    for (size_t i = 0; i < q->setting_count; i++) {
-        const char *name = q->settings[i].name;
+    for (size_t i = 0; i < q->options.setting_count; i++) {
+        const char *name = q->options.settings[i].name;
         if ((strstr(name, "share.") == name || strstr(name, "errors.") == name) == of_group)
-            out[count++] = q->settings[i];
+            out[count++] = q->options.settings[i];
     }
     return count;
 }
@@ -117,7 +126,8 @@ configure_group(const struct queue *q, struct bus_setting *changes)
     char own[DEAD_LETTER_TOPIC_BYTES];
     dead_letter_topic_name(q->name, own);
     if (!target || strcmp(target, own) == 0)
-        rc = queue_ensure_dead_letter_topic(q->bus, q->name, q->topic, q->replication_factor);
+        rc = queue_ensure_dead_letter_topic(
+            q->bus, q->name, q->topic, q->options.replication_factor);
     if (rc >= 0 && count > 0)
         rc = bus_group_settings_alter(q->bus, q->name, changes, count);
     bus_settings_free(&current);
@@ -143,7 +153,7 @@ reset_to_beginning(const struct queue *q)
         changes[i] = (struct bus_commit_change){
             .topic = q->topic, .partition = (int32_t)i, .offset = starts[i].offset};
         if (starts[i].error)
-            rc = err_set((enum bus_err)starts[i].error, "%s-%zu: %s", q->topic, i,
+            rc = err_set((enum bus_err)(-starts[i].error), "%s-%zu: %s", q->topic, i,
                 bus_err_text(starts[i].error));
     }
     if (rc == 0)
@@ -250,14 +260,16 @@ static int
 ensure_job_topic(const struct queue *q, struct bus_setting *selected)
 {
     static const char policy[] = "cleanup.policy";
-    size_t count = select_settings(q, false, selected);
+    struct bus_topic_options options = q->options;
+    options.settings = selected;
+    options.setting_count = select_settings(q, false, selected);
+    options.if_not_exists = true;
     int rc = 0;
-    for (size_t i = 0; rc == 0 && i < count; i++)
+    for (size_t i = 0; rc == 0 && i < options.setting_count; i++)
         if (strcmp(selected[i].name, policy) == 0)
             rc = check_cleanup_policy(q, selected[i].value);
     if (rc == 0)
-        rc = bus_topic_ensure(
-            q->bus, q->topic, q->partitions, q->replication_factor, selected, count);
+        rc = bus_topic_create(q->bus, q->topic, &options);
     struct bus_settings *current;
     if (rc < 0 || (rc = bus_settings_fetch(q->bus, q->topic, &current)) < 0)
         return rc;
@@ -267,16 +279,17 @@ ensure_job_topic(const struct queue *q, struct bus_setting *selected)
 }
 
 int
-bus_queue_ensure(struct bus *bus, const char *queue, const char *topic, int32_t partitions,
-    int32_t replication_factor, const struct bus_setting *settings, size_t setting_count)
+bus_queue_ensure(
+    struct bus *bus, const char *queue, const char *topic, const struct bus_topic_options *options)
 {
-    const struct queue q = {
-        bus, queue, topic ? topic : queue, partitions, replication_factor, settings, setting_count};
+    struct queue q = {.bus = bus, .name = queue, .topic = topic ? topic : queue};
+    if (options)
+        q.options = *options;
     int rc = queue_check_name(queue);
     int created = rc < 0 ? rc : check_group(&q);
     if (created < 0)
         return created;
-    struct bus_setting *selected = calloc(setting_count + 1, sizeof *selected);
+    struct bus_setting *selected = calloc(q.options.setting_count + 1, sizeof *selected);
     if (!selected)
         return err_no_memory();
     rc = ensure_job_topic(&q, selected);

@@ -11,7 +11,7 @@ int queue_check_name(const char *queue);
 
 /**
  * Creates the topic QUEUE.dead for the jobs of `topic`, unless it exists. Returns like
- * bus_topic_ensure(). Thread: any. Blocks: like that function.
+ * bus_topic_create(). Thread: any. Blocks: like that function.
  */
 int queue_ensure_dead_letter_topic(
     struct bus *bus, const char *queue, const char *topic, int32_t replication_factor);

@@ -11,7 +11,7 @@
 #include "base/trusted_path.h"
 #include "record/crc32c.h"
 
-#include <bus/admin.h>
+#include <bus/cluster.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>

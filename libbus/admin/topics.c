@@ -4,13 +4,14 @@
 #include "base/err.h"
 #include "client/bus.h"
 #include "client/metadata.h"
+#include "client/reserved.h"
 #include "text/memory_topic.h"
 
 #include <bus/admin.h>
 #include <stdlib.h>
 #include <string.h>
 
-enum { REPLICATION_DEFAULT = -1 };
+enum { WIRE_DEFAULT = -1 };
 
 /* Makes busd give up shortly before the client does, because only busd knows the reason. */
 static int32_t
@@ -33,13 +34,6 @@ topic_error(const char *topic, int16_t wire, const char *text)
     if (wire == BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION && !(text && *text))
         return metadata_unknown_topic_error(topic);
     return err_prefix(conn_server_error(wire, text), "topic %.100s", topic);
-}
-
-int
-bus_topic_create(struct bus *bus, const char *topic, int32_t partitions,
-    const struct bus_setting *settings, size_t setting_count)
-{
-    return bus_topic_create_replicated(bus, topic, partitions, 0, settings, setting_count);
 }
 
 static bool
@@ -79,36 +73,56 @@ convert_settings(const struct bus_setting *settings, size_t count, struct memory
     return used;
 }
 
-/* Sets *is_as_requested if the topic already exists with these counts and settings. */
 static int
-create_topic(struct bus *bus, const char *topic, int32_t partitions, int32_t replication_factor,
-    const struct bus_setting *settings, size_t setting_count, bool *is_as_requested)
+check_options(const char *topic, const struct bus_topic_options *options)
 {
-    if (replication_factor < 0 || replication_factor > INT16_MAX)
+    if (options->partitions < 0)
+        return err_set(BUS_ERR_INVALID_PARTITIONS,
+            "topic %.100s: invalid number of partitions %d: use 1 to 10000, or 0 for the default",
+            topic, options->partitions);
+    if (options->replication_factor < 0 || options->replication_factor > INT16_MAX)
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
             "topic %.100s: invalid replication factor %d: use 1 to 7, or 0 for the default", topic,
-            replication_factor);
+            options->replication_factor);
+    return CHECK_RESERVED(options);
+}
+
+static int32_t
+count_to_wire(int32_t count)
+{
+    return count ? count : WIRE_DEFAULT;
+}
+
+int
+bus_topic_create(struct bus *bus, const char *topic, const struct bus_topic_options *options)
+{
+    static const struct bus_topic_options defaults;
+    if (!options)
+        options = &defaults;
+    int rc = check_options(topic, options);
+    if (rc < 0)
+        return rc;
     struct create_topics_request_topic_config *configs =
-        calloc(setting_count + MEMORY_TOPIC_SETTINGS, sizeof *configs);
+        calloc(options->setting_count + MEMORY_TOPIC_SETTINGS, sizeof *configs);
     if (!configs)
         return err_no_memory();
     struct memory_topic memory;
-    int config_count = convert_settings(settings, setting_count, &memory, configs);
+    int config_count =
+        convert_settings(options->settings, options->setting_count, &memory, configs);
     if (config_count < 0) {
         free(configs);
         return err_prefix(config_count, "topic %.100s", topic);
     }
     struct create_topics_request_topic requested = {.name = topic,
-        .num_partitions = partitions,
-        .replication_factor =
-            (int16_t)(replication_factor ? replication_factor : REPLICATION_DEFAULT),
+        .num_partitions = count_to_wire(options->partitions),
+        .replication_factor = (int16_t)count_to_wire(options->replication_factor),
         .configs = configs,
         .configs_count = config_count};
     struct create_topics_request request = {
         .topics = &requested, .topics_count = 1, .timeout_ms = timeout_of(bus)};
     struct conn_response *response;
-    int rc = conn_call(bus->conn, API_CREATE_TOPICS, &request,
-        CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, bus_request_deadline_ns(bus), &response);
+    rc = conn_call(bus->conn, API_CREATE_TOPICS, &request, CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT,
+        bus_request_deadline_ns(bus), &response);
     free(configs);
     if (rc < 0)
         return err_prefix(rc, "cannot create topic %s", topic);
@@ -116,28 +130,11 @@ create_topic(struct bus *bus, const char *topic, int32_t partitions, int32_t rep
     rc = body->topics_count == 1
              ? topic_error(topic, body->topics[0].error_code, body->topics[0].error_message)
              : missing_result(topic);
-    *is_as_requested = rc == -BUS_ERR_TOPIC_ALREADY_EXISTS && body->topics[0].is_as_requested;
+    bool is_as_requested = rc == -BUS_ERR_TOPIC_ALREADY_EXISTS && body->topics[0].is_as_requested;
     conn_response_free(&response);
-    return rc;
-}
-
-int
-bus_topic_create_replicated(struct bus *bus, const char *topic, int32_t partitions,
-    int32_t replication_factor, const struct bus_setting *settings, size_t setting_count)
-{
-    bool ignored;
-    return create_topic(
-        bus, topic, partitions, replication_factor, settings, setting_count, &ignored);
-}
-
-int
-bus_topic_ensure(struct bus *bus, const char *topic, int32_t partitions, int32_t replication_factor,
-    const struct bus_setting *settings, size_t setting_count)
-{
-    bool is_as_requested = false;
-    int rc = create_topic(
-        bus, topic, partitions, replication_factor, settings, setting_count, &is_as_requested);
-    return rc == 0 ? 1 : is_as_requested ? 0 : rc;
+    if (is_as_requested && options->if_not_exists)
+        return 0;
+    return rc < 0 ? rc : 1;
 }
 
 int

@@ -38,44 +38,42 @@ struct bus_setting {
  */
 #define BUS_SETTING_MEMORY "memory.bytes"
 
-/**
- * Creates a topic with the given settings. `partitions` is 1 to 10000, or -1 for busd's
- * num.partitions. Fails with TOPIC_ALREADY_EXISTS, INVALID_TOPIC_EXCEPTION, INVALID_PARTITIONS or
- * INVALID_CONFIG. The topic gets the default number of replicas.
- */
-int bus_topic_create(struct bus *bus, const char *topic, int32_t partitions,
-    const struct bus_setting *settings, size_t setting_count);
+/** The properties of a new topic. */
+struct bus_topic_options {
+    int32_t partitions; /* 1 to 10000; 0 for busd's num.partitions */
+    /* 1 to 7; 0 for busd's default.replication.factor, or for one replica of a memory topic. With
+     * one replica, all partitions are placed on the local broker. */
+    int32_t replication_factor;
+    const struct bus_setting *settings; /* borrowed for the call */
+    size_t setting_count;
+    /* Accepts an existing topic that has these properties. Defaults are not compared. */
+    bool if_not_exists;
+    uint64_t reserved[4];
+};
 
 /**
- * Like bus_topic_create(), with `replication_factor` replicas of each partition: 1 to 7, or 0 for
- * busd's default.replication.factor, or 1 for a memory topic. With 1, all partitions are placed on
- * the local broker. Fails with INVALID_REPLICATION_FACTOR if the cluster has too few brokers.
+ * Creates a topic. `options` may be NULL for the defaults. Returns 1 if the topic was created, and
+ * 0 if `if_not_exists` has accepted an existing one.
+ *
+ * Fails with TOPIC_ALREADY_EXISTS (the message names any difference), INVALID_TOPIC_EXCEPTION,
+ * INVALID_PARTITIONS, INVALID_CONFIG or INVALID_REPLICATION_FACTOR (also if the cluster has too few
+ * brokers).
  */
-int bus_topic_create_replicated(struct bus *bus, const char *topic, int32_t partitions,
-    int32_t replication_factor, const struct bus_setting *settings, size_t setting_count);
-
-/**
- * Like bus_topic_create_replicated(), but accepts an existing topic that has the given numbers of
- * partitions and replicas and the given settings. What the call leaves to busd's defaults is not
- * compared. Returns 1 if the topic was created, and 0 if it existed. Fails with
- * TOPIC_ALREADY_EXISTS if it differs; the message names the difference.
- */
-int bus_topic_ensure(struct bus *bus, const char *topic, int32_t partitions,
-    int32_t replication_factor, const struct bus_setting *settings, size_t setting_count);
+int bus_topic_create(struct bus *bus, const char *topic, const struct bus_topic_options *options);
 
 /**
  * Declares a job queue, so that its jobs are counted and kept before any worker has run. Creates
  * what is missing of `topic` (NULL: the queue's name), the dead-letter topic QUEUE.dead, and the
  * share group `queue`, which starts at the earliest record and gets the defaults of
- * bus_subscribe_shared(). The settings share.* and errors.* change the group. The other arguments
- * are as for bus_topic_ensure().
+ * bus_subscribe_shared(). The settings share.* and errors.* change the group. Otherwise, `options`
+ * is as for bus_topic_create(), and `if_not_exists` is implied.
  *
- * Returns 1 if the group was created, and 0 if it existed. Fails like bus_topic_ensure() and
+ * Returns 1 if the group was created, and 0 if it existed. Fails like bus_topic_create() and
  * bus_group_settings_alter(), or with GROUP_ID_NOT_FOUND if a consumer group has the name. It can
  * be repeated after any failure.
  */
-int bus_queue_ensure(struct bus *bus, const char *queue, const char *topic, int32_t partitions,
-    int32_t replication_factor, const struct bus_setting *settings, size_t setting_count);
+int bus_queue_ensure(
+    struct bus *bus, const char *queue, const char *topic, const struct bus_topic_options *options);
 
 /**
  * Deletes a topic and its records. Consumers that are reading it fail with
@@ -142,8 +140,8 @@ struct bus_partition_state {
     uint64_t reserved[8];
 };
 
-/** Fetches the state of one partition. In C++, write the type as `struct bus_partition_state`. */
-int bus_partition_state(
+/** Fetches the state of one partition. */
+int bus_partition_state_fetch(
     struct bus *bus, const char *topic, int32_t partition, struct bus_partition_state *state);
 
 /** A snapshot of the settings of a topic, a group or busd. */
@@ -335,8 +333,8 @@ struct bus_status {
     uint64_t reserved[16];
 };
 
-/** Fetches the status of busd. In C++, write the type as `struct bus_status`. */
-int bus_status(struct bus *bus, struct bus_status *status);
+/** Fetches the status of busd. */
+int bus_status_fetch(struct bus *bus, struct bus_status *status);
 
 /** A snapshot of the problems that one broker knows of. Thread: any. */
 struct bus_health;
@@ -366,7 +364,7 @@ bool bus_health_is_partial(const struct bus_health *health);
 struct bus_problem {
     const char *check;   /* a stable name, such as "disk_space" */
     const char *message; /* what is wrong */
-    const char *remedy;  /* what to do about it */
+    const char *hint;    /* what to do about it */
     bool is_critical;    /* some requests fail, or are about to; otherwise it is a warning */
     uint64_t reserved[4];
 };
@@ -423,273 +421,6 @@ struct bus_client_info {
 /** Reads client `index`, by broker and pid. Fails with INVALID_ARGUMENT if out of range. */
 int bus_clients_get(
     const struct bus_clients *clients, size_t index, struct bus_client_info *client);
-
-/** A snapshot of the brokers and the health of the cluster. A single busd is a cluster of one. */
-struct bus_cluster;
-
-/**
- * Fetches what the local broker knows about its cluster. Also works without a quorum, but the
- * partition counts and `is_fenced` may then be out of date. The caller frees the result.
- */
-int bus_cluster_fetch(struct bus *bus, struct bus_cluster **cluster);
-
-/** Frees a snapshot and its strings. Thread: owner. */
-void bus_cluster_free(struct bus_cluster **cluster);
-
-/** The state of a cluster as a whole. */
-struct bus_cluster_state {
-    const char *cluster_id; /* borrowed from the snapshot */
-    int32_t node_id;        /* of the local broker */
-    int32_t controller;     /* node id; -1 if there is none */
-    int32_t brokers;
-    int32_t partitions;
-    int32_t under_replicated_partitions; /* with a replica that is not in sync */
-    int32_t under_min_isr_partitions;    /* with a leader, but rejecting acks=all */
-    int32_t offline_partitions;          /* without a leader */
-    int32_t metadata_version;            /* in effect; see bus_cluster_upgrade() */
-    uint64_t reserved[8];
-};
-
-/** Reads the state of the cluster as a whole. */
-void bus_cluster_summary(const struct bus_cluster *cluster, struct bus_cluster_state *state);
-
-/** One broker of a cluster. */
-struct bus_broker_state {
-    int32_t id;
-    const char *host;             /* of its cluster.listener, or ""; borrowed from the snapshot */
-    int32_t port;                 /* 0 without a cluster.listener */
-    bool is_fenced;               /* the controller has given its partitions other leaders */
-    bool is_voter;                /* it takes part in electing the controller */
-    bool is_reachable;            /* the local broker receives its heartbeats */
-    int64_t silent_ms;            /* since its last heartbeat; -1 if unknown */
-    int32_t leaders;              /* partitions that it leads */
-    int32_t replicas;             /* partitions that it stores, including those that it leads */
-    bool has_replica_role;        /* its node.roles include replica */
-    bool has_voter_role;          /* its node.roles include voter */
-    bool is_draining;             /* it gets no replicas, and those that it has are being moved */
-    bool is_removing;             /* it leaves the cluster as soon as it has given up its vote */
-    bool is_lost;                 /* it was given up, and must be replaced or removed */
-    int32_t max_metadata_version; /* it supports those from 1 to this; -1 if it is unreachable */
-    uint64_t reserved[6];
-};
-
-/** Reads broker `index`, in the order of ids. Fails with INVALID_ARGUMENT if out of range. */
-int bus_cluster_get(
-    const struct bus_cluster *cluster, size_t index, struct bus_broker_state *state);
-
-/** An invitation to join the cluster. */
-struct bus_invitation {
-    char token[512];    /* one line for `busd --join`; its holder can become a broker */
-    int64_t expires_ms; /* since the Unix epoch */
-    uint64_t reserved[4];
-};
-
-/**
- * Creates a token with which `uses` brokers (1 to 63) may join through the local broker within an
- * hour. Fails with CLUSTER_AUTHORIZATION_FAILED unless the caller is a super user, and with
- * INVALID_CONFIG if busd has no cluster.listener.
- */
-int bus_cluster_invite(struct bus *bus, int32_t uses, struct bus_invitation *invitation);
-
-#define BUS_TOKENS_MAX 64   /* a cluster keeps this many; a further one replaces the oldest */
-#define BUS_ALL_TOKENS (-1) /* for bus_cluster_revoke_token() */
-
-/** Describes a token that can still be used. It does not contain the secret. */
-struct bus_token {
-    int32_t id; /* 0 or above */
-    int32_t uses_left;
-    int64_t expires_ms;    /* since the Unix epoch */
-    int32_t node;          /* the broker on which it was issued */
-    int32_t replaced_node; /* the broker that its holder replaces, or -1 */
-    char issuer[264];      /* the principal that requested it, such as "User:anna" */
-    uint64_t reserved[4];
-};
-
-/**
- * Stores up to `capacity` of the tokens that are not used up, expired or revoked, oldest first, and
- * returns the number stored. Fails with CLUSTER_AUTHORIZATION_FAILED unless the caller is a super
- * user.
- */
-int bus_cluster_list_tokens(struct bus *bus, struct bus_token *tokens, size_t capacity);
-
-/**
- * Revokes the token with this id, or all with BUS_ALL_TOKENS. Brokers that have joined with it
- * stay. Fails with RESOURCE_NOT_FOUND if it is unknown or used up, and with
- * CLUSTER_AUTHORIZATION_FAILED unless the caller is a super user.
- */
-int bus_cluster_revoke_token(struct bus *bus, int32_t id);
-
-/**
- * Raises metadata.version to the newest that the local broker supports, and returns that version.
- * This cannot be undone. Fails with INVALID_UPDATE_VERSION if a broker does not support it, or is
- * down and `force` is not set, and with CLUSTER_AUTHORIZATION_FAILED without Alter on the cluster.
- */
-int bus_cluster_upgrade(struct bus *bus, bool force);
-
-/* ---- backups --------------------------------------------------------------------------------- */
-
-/** Why a backup lacks something. */
-enum bus_backup_problem {
-    BUS_BACKUP_OMITTED = 0, /* records could not be read when the backup was made */
-    BUS_BACKUP_CORRUPT = 1, /* a file of the backup is missing, corrupt or unreadable */
-};
-
-/** Receives one line, borrowed for the call, that names the records or the file, and the cause. */
-typedef void bus_backup_callback(void *context, enum bus_backup_problem problem, const char *text);
-
-/**
- * Copies the topics, settings, ACLs, users and committed offsets of the whole bus into the
- * directory `dir`, which must be empty or missing. The copy has every record that was visible
- * before the call, except aborted ones and those that cannot be read. Each unreadable range is
- * passed to `callback`; if that is NULL, the call fails with CORRUPT_MESSAGE instead. Returns the
- * number of bytes written. Fails with CLUSTER_AUTHORIZATION_FAILED unless the caller is a super
- * user, and with PERMISSION if a user other than the caller or root could modify or replace `dir`.
- * After a failure, bus_restore() rejects the directory. Blocks: until the transactions that are
- * open in each partition have ended, and the copy is on stable storage.
- */
-int64_t bus_backup(struct bus *bus, const char *dir, bus_backup_callback *callback, void *context);
-
-/**
- * Verifies the backup in `dir` and, unless `data_dir` is NULL, makes that empty or missing
- * directory the data directory of a new bus with one broker. Needs no busd. Returns the size of the
- * backup in bytes. Passes what the backup lacks to `callback`, and restores all else. Fails with
- * CORRUPT_MESSAGE if that is NULL then, or if the backup has no intact manifest or metadata, and
- * with PERMISSION if a user other than the caller or root could modify either directory. Thread:
- * any. Blocks: for the disk.
- */
-int64_t bus_restore(
-    const char *dir, const char *data_dir, bus_backup_callback *callback, void *context);
-
-/* ---- moving partitions ----------------------------------------------------------------------- */
-
-/** A snapshot of reassignments, and of their effect on each broker. Thread: any. */
-struct bus_moves;
-
-/** What bus_cluster_rebalance() does, and which reassignments it returns. */
-enum bus_rebalance_action {
-    BUS_REBALANCE_STATUS = 0,    /* nothing; those in progress */
-    BUS_REBALANCE_PLAN = 1,      /* nothing; those in progress and those that START would add */
-    BUS_REBALANCE_START = 2,     /* starts the latter, and returns both */
-    BUS_REBALANCE_CANCEL = 3,    /* cancels and returns those that the cluster does not require */
-    BUS_REBALANCE_PLAN_ALL = 4,  /* like PLAN, but partitions with a single replica may move too */
-    BUS_REBALANCE_START_ALL = 5, /* like START, with the plan of PLAN_ALL */
-};
-
-/**
- * Lists, plans, starts or cancels reassignments. Without a `topic`, a plan evens out the replicas
- * and leaders of all brokers, as far as it can without moving a partition that has a single
- * replica. With one, only that topic is concerned, and a plan gives it `factor` replicas. The moves
- * continue after the call. Free `*moves` with bus_moves_free(). Fails with
- * INVALID_REPLICATION_FACTOR, or CLUSTER_AUTHORIZATION_FAILED unless the caller may alter the
- * cluster.
- */
-int bus_cluster_rebalance(struct bus *bus, enum bus_rebalance_action action, const char *topic,
-    int32_t factor, struct bus_moves **moves);
-
-/** Frees `*moves`, which may be NULL, and sets it to NULL. */
-void bus_moves_free(struct bus_moves **moves);
-
-/** The reassignment of one partition. The pointers are borrowed from the snapshot. */
-struct bus_move {
-    const char *topic;
-    int32_t partition;
-    int32_t old_count;
-    int32_t new_count;
-    const int32_t *old_replicas; /* node ids, preferred leader first */
-    const int32_t *new_replicas; /* likewise */
-    int64_t bytes;               /* to copy to all new replicas together; 0 if the leader is down */
-    int64_t copied_bytes;        /* at most `bytes` */
-    uint64_t reserved[4];
-};
-
-/** Reads move `index`, by topic and partition. Fails with INVALID_ARGUMENT past the end. */
-int bus_moves_get(const struct bus_moves *moves, size_t index, struct bus_move *move);
-
-/** The load of one broker before and after the moves of a snapshot. */
-struct bus_broker_load {
-    int32_t id;
-    const char *rack; /* its broker.rack, or ""; borrowed from the snapshot */
-    bool is_fenced;
-    int32_t old_replicas;
-    int32_t new_replicas;
-    int32_t old_leaders;
-    int32_t new_leaders;
-    uint64_t reserved[4];
-};
-
-/** Reads broker `index`, in the order of ids. Fails with INVALID_ARGUMENT past the end. */
-int bus_moves_get_broker(const struct bus_moves *moves, size_t index, struct bus_broker_load *load);
-
-/** Flags of bus_cluster_drain() and bus_cluster_replace(). */
-enum bus_departure_flag {
-    /* Gives up a broker that is down: revokes its key, and accepts the loss of the records that no
-     * other broker has. This cannot be undone. */
-    BUS_DEPARTURE_FORCE = 1,
-    /* Lowers the replication factor of the topics for which too few brokers remain. Only for
-     * bus_cluster_drain(). */
-    BUS_DEPARTURE_REDUCE_REPLICAS = 2,
-};
-
-/**
- * Like bus_cluster_invite(), for one broker that takes over the id and the replicas of `node`,
- * which must be down. Fails with ELIGIBLE_LEADERS_NOT_AVAILABLE if records would be lost.
- */
-int bus_cluster_replace(
-    struct bus *bus, int32_t node, uint32_t flags, struct bus_invitation *invitation);
-
-/**
- * Starts to move all replicas off a broker, which gets no new ones. The cluster continues by
- * itself; bus_cluster_fetch() shows the progress. Fails with INVALID_REPLICATION_FACTOR if too few
- * brokers remain, DISK_FULL if they lack the space, and ELIGIBLE_LEADERS_NOT_AVAILABLE if the
- * broker is down and records would be lost.
- */
-int bus_cluster_drain(struct bus *bus, int32_t node, uint32_t flags);
-
-/** Lets a broker take replicas again. Moves that have begun are completed. */
-int bus_cluster_cancel_drain(struct bus *bus, int32_t node);
-
-/**
- * Removes a broker without replicas and revokes its key, whereupon it stops. Waits until it has
- * left, unless it is the local broker. Fails with INVALID_REQUEST if it has replicas or its vote is
- * needed, and with BROKER_ID_NOT_REGISTERED.
- */
-int bus_cluster_remove(struct bus *bus, int32_t node);
-
-/** A plan to go on without the brokers that are down, after the loss of the quorum. */
-struct bus_recovery;
-
-/**
- * Fetches the plan, and changes nothing. The caller frees the result. Fails with INVALID_REQUEST if
- * there is a quorum, or if another broker must be asked, and with CLUSTER_AUTHORIZATION_FAILED
- * unless the caller is a super user.
- */
-int bus_recovery_fetch(struct bus *bus, struct bus_recovery **recovery);
-
-/** Frees a plan and its strings. Thread: owner. */
-void bus_recovery_free(struct bus_recovery **recovery);
-
-/** Returns the number of brokers that are given up, and their ids, borrowed from the plan. */
-size_t bus_recovery_lost_brokers(const struct bus_recovery *recovery, const int32_t **nodes);
-
-/**
- * Returns true if those brokers may have committed changes to the metadata that no survivor has.
- * Any partition with a replica on them may then lose its latest records.
- */
-bool bus_recovery_may_lose_metadata(const struct bus_recovery *recovery);
-
-/**
- * Reads partition `index` of those for which no survivor is known to have all committed records.
- * Returns 1 if a survivor has an incomplete replica, 0 if none has any, or INVALID_ARGUMENT if the
- * index is out of range. `*topic` is borrowed from the plan.
- */
-int bus_recovery_get(
-    const struct bus_recovery *recovery, size_t index, const char **topic, int32_t *partition);
-
-/**
- * Carries out a plan: makes the local broker the only voter, and gives up the lost brokers as
- * BUS_DEPARTURE_FORCE does. Fails like bus_recovery_fetch(), also if other brokers are down now.
- */
-int bus_cluster_recover(struct bus *bus, const struct bus_recovery *recovery);
 
 #ifdef __cplusplus
 }

@@ -14,7 +14,8 @@
  *
  * Conventions:
  * - Functions return 0 or a count on success and a negated `enum bus_err` on failure. "Fails with
- *   X" means that the function returns -BUS_ERR_X. bus_error() then describes the failure.
+ *   X" means that the function returns -BUS_ERR_X. bus_error() then describes the failure. A
+ *   field named `error` holds 0 or a negated code too.
  * - Sizes are in bytes and durations in milliseconds. Timestamps are milliseconds since the Unix
  *   epoch. A timeout of -1 waits indefinitely, and a timeout of 0 does not wait.
  * - String arguments are NUL-terminated and are borrowed for the duration of the call.

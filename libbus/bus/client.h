@@ -19,7 +19,11 @@ extern "C" {
 #define BUS_OFFSET_MAX_TIMESTAMP INT64_C(-3) /* the first record with the largest timestamp */
 #define BUS_OFFSET_LAST INT64_C(-4)          /* the newest record, or the end if there is none */
 
-/** Returns the library version as a static string, such as "0.1.0". Thread: any. Blocks: no. */
+/** The version of these headers, as text and as major * 10000 + minor * 100 + patch. */
+#define BUS_VERSION "0.1.0"
+#define BUS_VERSION_NUMBER 100
+
+/** Returns the version of the loaded library, as a static string. Thread: any. Blocks: no. */
 const char *bus_version(void);
 
 /** Client settings as name-value pairs, all optional. Kafka's names are used where they exist. */
@@ -39,8 +43,8 @@ void bus_config_free(struct bus_config **config);
 
 /**
  * Sets a value from text, such as "65536", "64k", "true" or "zstd". See libbus(3) or
- * bus_config_info() for the names. On failure, changes nothing and fails with INVALID_CONFIG; the
- * error message states the valid range. Thread: owner. Blocks: no.
+ * bus_config_info_get() for the names. On failure, changes nothing and fails with INVALID_CONFIG;
+ * the error message states the valid range. Thread: owner. Blocks: no.
  */
 int bus_config_set(struct bus_config *config, const char *name, const char *value);
 
@@ -50,10 +54,7 @@ int bus_config_set(struct bus_config *config, const char *name, const char *valu
  */
 const char *bus_config_get(const struct bus_config *config, const char *name);
 
-/**
- * The definition of a client setting. All strings are static. In C++, write the type as `struct
- * bus_config_info`, because a function has the same name.
- */
+/** The definition of a client setting. All strings are static. */
 struct bus_config_info {
     const char *name;
     const char *type; /* "int", "bool", "enum", "string" */
@@ -69,7 +70,7 @@ struct bus_config_info {
  * Reads the definition of setting `index`, counting from 0. Fails with INVALID_ARGUMENT if the
  * index is out of range. Thread: any. Blocks: no.
  */
-int bus_config_info(size_t index, struct bus_config_info *info);
+int bus_config_info_get(size_t index, struct bus_config_info *info);
 
 /**
  * A connection to busd, shared by producers and consumers. It runs one thread, with all signals

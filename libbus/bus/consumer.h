@@ -43,7 +43,7 @@ struct bus_record {
     const void *value;    /* NULL for a tombstone */
     uint32_t key_size;
     uint32_t value_size;
-    const void *headers; /* private: see bus_record_header() */
+    const void *headers; /* private: see bus_record_get_header() */
     uint32_t headers_size;
     uint32_t private_bits;
     uint64_t reserved[2];
@@ -62,7 +62,7 @@ struct bus_record_header {
  * Its time grows with the index; to read all headers, use bus_record_next_header().
  * Thread: any. Blocks: no.
  */
-int bus_record_header(
+int bus_record_get_header(
     const struct bus_record *record, int32_t index, struct bus_record_header *header);
 
 /**
@@ -166,7 +166,7 @@ int bus_assign(
  *
  * A failure in one partition does not affect the others:
  * - A position that is out of range is reset according to `auto.offset.reset`; see
- *   bus_on_reset(). With `none`, the call fails with OFFSET_OUT_OF_RANGE.
+ *   bus_consumer_on_reset(). With `none`, the call fails with OFFSET_OUT_OF_RANGE.
  * - If the log has lost records before the position, as after an unclean leader election, the
  *   position goes back to the first offset that differs (KIP-320). With auto.offset.reset=none, the
  *   call instead fails with OFFSET_OUT_OF_RANGE until a seek, and the message names that offset.
@@ -276,14 +276,14 @@ int bus_consumer_fd(struct bus_consumer *consumer);
  * Makes a blocked bus_poll() return 0 immediately. If none is blocked, applies to the next call
  * that would block. Thread: any; async-signal-safe. Blocks: no.
  */
-void bus_wakeup(struct bus_consumer *consumer);
+void bus_consumer_wakeup(struct bus_consumer *consumer);
 
 /**
  * Called from within bus_poll() when the consumer has moved a position by itself, from offset
  * `from` to offset `to`. If `to` is greater, the records in between were skipped, typically because
  * retention deleted them before they were read. If it is smaller, the position was beyond the end
  * of the log, or the log was truncated. The callback runs before any record at the new position is
- * returned, must not block, and may call no consumer function but bus_wakeup() and
+ * returned, must not block, and may call no consumer function but bus_consumer_wakeup() and
  * bus_consumer_get_counters(). `topic` is borrowed for the call.
  */
 typedef void bus_reset_callback(
@@ -293,7 +293,8 @@ typedef void bus_reset_callback(
  * Sets the reset callback; NULL removes it. Each reset is also logged as a warning and counted.
  * Thread: owner. Blocks: no.
  */
-void bus_on_reset(struct bus_consumer *consumer, bus_reset_callback *callback, void *context);
+void bus_consumer_on_reset(
+    struct bus_consumer *consumer, bus_reset_callback *callback, void *context);
 
 /**
  * Returns how an assigned partition is read at present: BUS_PATH_DIRECT (in place) or
@@ -341,7 +342,7 @@ typedef void bus_rebalance_callback(void *context, struct bus_consumer *consumer
     enum bus_rebalance event, const struct bus_assignment *assignments, size_t count);
 
 /** Sets the rebalance callback; NULL removes it. Thread: owner. Blocks: no. */
-void bus_on_rebalance(
+void bus_consumer_on_rebalance(
     struct bus_consumer *consumer, bus_rebalance_callback *callback, void *context);
 
 /**
@@ -444,7 +445,7 @@ int bus_committed(
  * member id into `member_id`, at most `size` bytes including the NUL. The id is "" without a
  * subscription. `member_id` may be NULL if `size` is 0. Thread: owner. Blocks: no.
  */
-int32_t bus_group_member(struct bus_consumer *consumer, char *member_id, size_t size);
+int32_t bus_consumer_member(struct bus_consumer *consumer, char *member_id, size_t size);
 
 /**
  * Makes the consumer a worker of the share group `group.id` (KIP-932). Any number of workers take

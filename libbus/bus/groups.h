@@ -40,7 +40,7 @@ struct bus_group_state {
     const char *protocol_type; /* "consumer", "share", or "" if it has only ever stored offsets */
     const char *protocol;      /* the assignor; "" for a classic group that is not Stable */
     int32_t members;           /* -1 if `error` is set */
-    int32_t error;             /* 0, or the `enum bus_err` that hides all but the name */
+    int32_t error;             /* 0, or the negated `enum bus_err` that hides all but the name */
     const char *type;          /* "consumer" (KIP-848), "share" (KIP-932) or "classic" */
     int32_t epoch;             /* rises with each rebalance; -1 for a classic group */
     uint64_t reserved[2];
@@ -146,7 +146,7 @@ struct bus_commit_state {
     int64_t lag;              /* end_offset - offset, at least 0; -1 if `error` is set */
     int32_t partition;
     int32_t leader_epoch; /* at the time of the commit; -1 if unknown */
-    int32_t error;        /* 0, or the `enum bus_err` that hides the log's offsets */
+    int32_t error;        /* 0, or the negated `enum bus_err` that hides the log's offsets */
     int32_t acquired;     /* records that workers hold */
     int32_t delayed;      /* records that wait for the time of their retry */
     int32_t dead;         /* records whose dead letters are not written yet */
@@ -165,7 +165,7 @@ struct bus_commit_change {
     const char *metadata; /* may be NULL; borrowed for the call */
     int64_t offset;       /* not negative */
     int32_t partition;
-    int32_t error; /* output: 0 on success, or an `enum bus_err` */
+    int32_t error; /* output: 0 on success, or a negated `enum bus_err` */
     uint64_t reserved[2];
 };
 
@@ -207,7 +207,7 @@ struct bus_offset_query {
     int64_t offset;       /* output: first record at or after the time; -1 if none */
     int64_t found_ms;     /* output: its timestamp; -1 if none or not queried by time */
     int32_t partition;
-    int32_t error; /* output: an `enum bus_err`, or 0 even if no record matches */
+    int32_t error; /* output: a negated `enum bus_err`, or 0 even if no record matches */
     uint64_t reserved[2];
 };
 

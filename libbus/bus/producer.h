@@ -215,10 +215,7 @@ void bus_producer_get_counters(
 /** The alignment of a loan's value, in bytes. */
 #define BUS_LOAN_ALIGNMENT 16
 
-/**
- * A loan: space in the log into which the application writes one value in place. In C++, write the
- * type as `struct bus_loan`, because a function has the same name.
- */
+/** A loan: space in the log into which the application writes one value in place. */
 struct bus_loan {
     void *value;       /* `value_size` writable bytes, uninitialized; see BUS_LOAN_ALIGNMENT */
     size_t value_size; /* may be lowered before the commit */
@@ -239,19 +236,20 @@ struct bus_loan {
  *
  * Fails like bus_send_async(). Thread: any; one loan per thread. Blocks: to acquire the lock.
  */
-int bus_loan(struct bus_topic *topic, const struct bus_message *message, struct bus_loan *loan);
+int bus_loan_begin(
+    struct bus_topic *topic, const struct bus_message *message, struct bus_loan *loan);
 
 /**
  * Publishes the loaned record with the first loan->value_size bytes as its value, and waits for its
  * acknowledgment according to `acks`. The loan ends in any case. Fails with INVALID_ARGUMENT if
  * value_size was raised, with EVICTED if the loan was revoked, in which case the record is not in
  * the log, or with REQUEST_TIMED_OUT if it may or may not be, as after the loss of the partition's
- * shared memory. Thread: the one that called bus_loan(). Blocks: with acks=all, until the record is
- * flushed and replicated.
+ * shared memory. Thread: the one that called bus_loan_begin(). Blocks: with acks=all, until the
+ * record is flushed and replicated.
  */
 int bus_loan_commit(struct bus_loan *loan, struct bus_delivery *delivery);
 
-/** Cancels a loan without publishing it. Thread: the one that called bus_loan(). Blocks: no. */
+/** Cancels a loan without publishing it. Thread: the one that began the loan. Blocks: no. */
 void bus_loan_abort(struct bus_loan *loan);
 
 /**

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * libbus: request/reply.
  *
- *     bus_requester_open(bus, NULL, "resize", &requester);
+ *     bus_requester_open(bus, "resize", NULL, &requester);
  *     bus_request(requester, &request, &reply, 1000);
  *
- *     bus_responder_open(bus, NULL, "resize", &responder);
+ *     bus_responder_open(bus, "resize", NULL, &responder);
  *     bus_subscribe_shared(consumer, (const char *[]){"resize"}, 1);
  *     while (bus_poll(consumer, &request, 1, -1) > 0)
  *         bus_reply(responder, &request, &reply);
@@ -38,7 +38,7 @@ struct bus_requester;
  * Fails with NO_RESPONDERS if the service does not exist, INVALID_ARGUMENT (its name),
  * INVALID_CONFIG, or as bus_producer_topic() and bus_assign() do. Thread: any. Blocks: like those.
  */
-int bus_requester_open(struct bus *bus, const struct bus_config *config, const char *service,
+int bus_requester_open(struct bus *bus, const char *service, const struct bus_config *config,
     struct bus_requester **requester);
 
 /** Closes a requester, and abandons its requests in flight. Thread: owner. Blocks: briefly. */
@@ -111,7 +111,7 @@ struct bus_responder;
  * Fails with INVALID_ARGUMENT (the name), or as bus_topic_create() and bus_producer_topic() do.
  * Thread: any. Blocks: like those.
  */
-int bus_responder_open(struct bus *bus, const struct bus_config *config, const char *service,
+int bus_responder_open(struct bus *bus, const char *service, const struct bus_config *config,
     struct bus_responder **responder);
 
 /**

@@ -94,13 +94,13 @@ int bus_open_transaction_abort(
     struct bus *bus, const char *topic, int32_t partition, const struct bus_open_transaction *open);
 
 /**
- * Commits, or if `commits` is 0 aborts, the records that a transaction has in one partition, when
- * its marker there is corrupt and busd does not know its status. The health report of the leader
- * gives `first_offset`. Fails with INVALID_TXN_STATE for any other offset, and with
+ * Commits, or if `commits` is false aborts, the records that a transaction has in one partition,
+ * when its marker there is corrupt and busd does not know its status. The health report of the
+ * leader gives `first_offset`. Fails with INVALID_TXN_STATE for any other offset, and with
  * CLUSTER_AUTHORIZATION_FAILED unless the caller may alter the cluster.
  */
 int bus_open_transaction_resolve(
-    struct bus *bus, const char *topic, int32_t partition, int64_t first_offset, int commits);
+    struct bus *bus, const char *topic, int32_t partition, int64_t first_offset, bool commits);
 
 #ifdef __cplusplus
 }

@@ -210,7 +210,7 @@ state_from_local_broker(struct bus *bus, const char *topic, int32_t partition, i
 }
 
 int
-bus_partition_state(
+bus_partition_state_fetch(
     struct bus *bus, const char *topic, int32_t partition, struct bus_partition_state *state)
 {
     int64_t deadline_ns = bus_request_deadline_ns(bus);

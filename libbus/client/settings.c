@@ -265,7 +265,7 @@ bus_config_get(const struct bus_config *config, const char *name)
 }
 
 int
-bus_config_info(size_t index, struct bus_config_info *info)
+bus_config_info_get(size_t index, struct bus_config_info *info)
 {
     static const char *const type_names[] = {"int", "bool", "enum", "string"};
     if (index >= SETTING_DEF_COUNT)

@@ -224,7 +224,8 @@ bus_record_next_header(struct bus_record *copy, struct bus_record_header *header
 }
 
 int
-bus_record_header(const struct bus_record *record, int32_t index, struct bus_record_header *header)
+bus_record_get_header(
+    const struct bus_record *record, int32_t index, struct bus_record_header *header)
 {
     if (index < 0 || index >= record->header_count)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
@@ -342,7 +343,7 @@ poll_with_group(struct bus_consumer *consumer, struct bus_record *records, int m
     }
 }
 
-/* A blocking poll that returns no records satisfies a pending bus_wakeup(). */
+/* A blocking poll that returns no records satisfies a pending bus_consumer_wakeup(). */
 static int
 consume_wakeup(struct bus_consumer *consumer, bool wait, int rc)
 {
@@ -474,7 +475,7 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_reco
 }
 
 void
-bus_wakeup(struct bus_consumer *consumer)
+bus_consumer_wakeup(struct bus_consumer *consumer)
 {
     int errnum = errno; /* we may be in a signal handler */
     wait_word_wake(&consumer->wake);

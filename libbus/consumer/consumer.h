@@ -48,7 +48,7 @@ struct bus_consumer {
     struct whole_topics whole_topics;
     struct consumer_wait wait;
     struct fd_watcher watcher;
-    _Atomic uint32_t wake; /* bumped by bus_wakeup() */
+    _Atomic uint32_t wake; /* bumped by bus_consumer_wakeup() */
     uint32_t wake_seen;
 
     /* The reader that the records of the last poll came from, or NULL. */
@@ -102,7 +102,8 @@ consumer_is_notified(const struct bus_consumer *consumer)
            consumer->group_seen;
 }
 
-/** Returns true if bus_wakeup() was called and no blocking poll has returned for it yet. */
+/** Returns true if bus_consumer_wakeup() was called and no blocking poll has returned for it yet.
+ */
 static inline bool
 consumer_is_woken(const struct bus_consumer *consumer)
 {

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Assigning and revoking partitions inside bus_poll(), with the bus_on_rebalance() callback.
+ * Assigning and revoking partitions inside bus_poll(), with the bus_consumer_on_rebalance()
+ * callback.
  */
 #include "consumer/rebalance.h"
 

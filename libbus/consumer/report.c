@@ -6,7 +6,7 @@
 #include "reader/reader_report.h"
 
 void
-bus_on_reset(struct bus_consumer *consumer, bus_reset_callback *callback, void *context)
+bus_consumer_on_reset(struct bus_consumer *consumer, bus_reset_callback *callback, void *context)
 {
     consumer->context.on_reset = callback;
     consumer->context.on_reset_context = context;

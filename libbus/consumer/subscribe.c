@@ -17,7 +17,8 @@
 enum { TOPICS_MAX = 1000 };
 
 void
-bus_on_rebalance(struct bus_consumer *consumer, bus_rebalance_callback *callback, void *context)
+bus_consumer_on_rebalance(
+    struct bus_consumer *consumer, bus_rebalance_callback *callback, void *context)
 {
     consumer->rebalanced = callback;
     consumer->rebalanced_context = context;
@@ -93,7 +94,7 @@ bus_unsubscribe(struct bus_consumer *consumer)
 }
 
 int32_t
-bus_group_member(struct bus_consumer *consumer, char *member_id, size_t size)
+bus_consumer_member(struct bus_consumer *consumer, char *member_id, size_t size)
 {
     const char *id = "";
     int32_t epoch = -1;

@@ -218,7 +218,7 @@ begin_loan(struct bus_topic *topic, int32_t partition, const struct builder_reco
 }
 
 int
-bus_loan(struct bus_topic *topic, const struct bus_message *message, struct bus_loan *loan)
+bus_loan_begin(struct bus_topic *topic, const struct bus_message *message, struct bus_loan *loan)
 {
     *loan = (struct bus_loan){0};
     int64_t now_ms = 0, timestamp_ms;

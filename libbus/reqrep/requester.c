@@ -119,7 +119,7 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
     } else if (pending) {
         err_hint(rc, "%s", is_rejection(rc) ? HAS_NOT_RUN : MAY_HAVE_RUN);
         in_flight_save_result(&self->table, pending, rc, NULL);
-        bus_wakeup(self->consumer);
+        bus_consumer_wakeup(self->consumer);
     }
     pthread_mutex_unlock(&self->lock);
 }
@@ -147,7 +147,7 @@ open_producer_and_consumer(struct bus_requester *self, struct bus_config *config
         return rc;
     self->producer->append_wait_ns = 0; /* a request has its own timeout */
     bus_producer_on_delivery(self->producer, on_delivery, self);
-    bus_on_reset(self->consumer, replies_on_reset, self);
+    bus_consumer_on_reset(self->consumer, replies_on_reset, self);
     self->partition_count = bus_topic_partitions(self->requests);
     self->partitions = calloc((size_t)self->partition_count, sizeof *self->partitions);
     if (!self->partitions)
@@ -171,7 +171,7 @@ init_locks(struct bus_requester *self)
 }
 
 int
-bus_requester_open(struct bus *bus, const struct bus_config *config, const char *service,
+bus_requester_open(struct bus *bus, const char *service, const struct bus_config *config,
     struct bus_requester **requester)
 {
     struct bus_requester *self = *requester = calloc(1, sizeof *self);
@@ -447,7 +447,7 @@ bus_requester_wakeup(struct bus_requester *requester)
 {
     /* Sequentially consistent: pairs with take_wakeup(). A poll that the next line ends sees it. */
     atomic_store_explicit(&requester->is_woken, true, memory_order_seq_cst);
-    bus_wakeup(requester->consumer);
+    bus_consumer_wakeup(requester->consumer);
 }
 
 int

@@ -42,13 +42,15 @@ create_if_missing(struct bus *bus, const char *topic, const char *retention)
     const struct bus_setting settings[] = {{BUS_SETTING_MEMORY, "4m"},
         {"segment.preallocate.bytes", "256k"}, {"segment.ms", REQUEST_RETENTION},
         {"retention.ms", retention}};
+    const struct bus_topic_options options = {
+        .partitions = 1, .settings = settings, .setting_count = sizeof settings / sizeof *settings};
     struct metadata_topic found;
     /* The user may lack the right to create a topic that exists. */
     int rc = metadata_find(bus, topic, false, bus_request_deadline_ns(bus), &found);
     /* An existing reply topic has the ACLs of its service only once that exists too. */
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION || rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
-        rc = bus_topic_create(bus, topic, 1, settings, sizeof settings / sizeof *settings);
-    return rc == -BUS_ERR_TOPIC_ALREADY_EXISTS ? 0 : rc;
+        rc = bus_topic_create(bus, topic, &options);
+    return rc >= 0 || rc == -BUS_ERR_TOPIC_ALREADY_EXISTS ? 0 : rc;
 }
 
 static int
@@ -68,7 +70,7 @@ open_producer(struct bus *bus, const struct bus_config *config, struct bus_produ
 }
 
 int
-bus_responder_open(struct bus *bus, const struct bus_config *config, const char *service,
+bus_responder_open(struct bus *bus, const char *service, const struct bus_config *config,
     struct bus_responder **responder)
 {
     struct bus_responder *self = *responder = calloc(1, sizeof *self);

@@ -13,7 +13,7 @@
 
 #include "worker/context.h"
 
-/** How long a poll reads the connection itself. It notices no bus_wakeup() meanwhile. */
+/** How long a poll reads the connection itself. It notices no bus_consumer_wakeup() meanwhile. */
 enum { SESSION_RECEIVE_MS = 1 };
 
 enum session_request {

@@ -135,7 +135,8 @@ run_librdkafka(const struct stream *stream)
 static double
 measure(const struct stream *stream, double (*run)(const struct stream *))
 {
-    check(bus_topic_create(bus, TOPIC, stream->partitions, NULL, 0));
+    check(bus_topic_create(
+        bus, TOPIC, &(struct bus_topic_options){.partitions = stream->partitions}));
     double seconds = run(stream);
     check(bus_topic_delete(bus, TOPIC));
     return stream->count / seconds / 1e6;

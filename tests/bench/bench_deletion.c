@@ -62,7 +62,7 @@ probe_write_to(struct probe *probe, const char *topic)
 {
     struct bus_config *config = bus_config_new();
     check(config ? bus_config_set(config, "acks", "1") : -1, topic);
-    check(bus_topic_create(probe->bus, topic, 1, NULL, 0), topic);
+    check(bus_topic_create(probe->bus, topic, &(struct bus_topic_options){.partitions = 1}), topic);
     check(bus_producer_open(probe->bus, config, &probe->producer), topic);
     check(bus_producer_topic(probe->producer, topic, &probe->topic), topic);
     bus_config_free(&config);

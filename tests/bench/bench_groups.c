@@ -47,7 +47,7 @@ on_term(int number)
 {
     (void)number;
     stopping = 1;
-    bus_wakeup(consumer);
+    bus_consumer_wakeup(consumer);
 }
 
 /* Each new owner reads the last record of its partition again. */
@@ -70,7 +70,7 @@ run_member(void)
     check(bus_open(config, &bus), "open");
     check(bus_consumer_open(bus, config, &consumer), "open");
     signal(SIGTERM, on_term);
-    bus_on_rebalance(consumer, on_rebalance, NULL);
+    bus_consumer_on_rebalance(consumer, on_rebalance, NULL);
     check(bus_subscribe(consumer, topics, 1), "subscribe");
     while (!stopping) {
         struct bus_record record;
@@ -152,7 +152,7 @@ create_topic(void)
     struct bus_producer *producer;
     struct bus_topic *handle;
     check(bus_open(config, &bus), "open");
-    int rc = bus_topic_create(bus, topic, PARTITIONS, NULL, 0);
+    int rc = bus_topic_create(bus, topic, &(struct bus_topic_options){.partitions = PARTITIONS});
     if (rc != -BUS_ERR_TOPIC_ALREADY_EXISTS) {
         check(rc, "create");
         check(bus_producer_open(bus, NULL, &producer), "open");

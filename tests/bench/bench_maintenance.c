@@ -491,7 +491,9 @@ create(struct bus *bus)
     const struct bus_setting small[] = {{"segment.bytes", "8388608"}};
     const char *const names[] = {stream, load_topics[0], load_topics[1]};
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
-        if (bus_topic_create(bus, names[i], 1, small, i == 0 ? 0 : 1) < 0)
+        if (bus_topic_create(bus, names[i],
+                &(struct bus_topic_options){
+                    .partitions = 1, .settings = small, .setting_count = i == 0 ? 0 : 1}) < 0)
             fail(names[i]);
 }
 

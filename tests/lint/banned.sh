@@ -36,14 +36,13 @@ report "append and wait for the commit with replication/commit_wait.h, which has
         grep '^busd/' | grep -vE '^busd/(storage/log/|replication/(commit_wait|replica)\.)' |
         grep -vE '/(state_log/failover|resolve_appends)\.c:.*replica_check_commit' || true)"
 
-# Words of an earlier private vocabulary, also as parts of identifiers. The exception is a JSON
-# key of `busctl status`.
+# Words of an earlier private vocabulary, also as parts of identifiers.
 retired='doors?|halls?|part(y|ies)|errands?|parcels?|lanes?|keepers?|clerks?|producings|upkeep'
-retired+='|strangers?|folders?|anew|somebody|whoever|mediated|misfits?|damaged?'
+retired+='|strangers?|folders?|anew|somebody|whoever|mediated|misfits?|damaged?|remed(y|ies)'
 mapfile -t prose < <(files '*' | grep -vE '^(LICENSE|tests/lint/banned\.sh|tests/fuzz/corpus/.*)$')
 report "a retired word: use the standard term" \
     "$(grep -IniE "(^|[^a-z])($retired)([^a-z]|$)" "${prose[@]}" |
-        sed -E 's/[Tt]hird.party|"data_folder"//g' | grep -iE "[^a-z]($retired)([^a-z]|$)" || true)"
+        sed -E 's/[Tt]hird.party//g' | grep -iE "[^a-z]($retired)([^a-z]|$)" || true)"
 
 # A test waits for an event, with a deadline. waiting.py and waiting.sh implement that by polling.
 # In faultshim.c, the delay is the injected fault. bench_cluster.py measures idle brokers, and

@@ -12,7 +12,7 @@ main()
     bus_config *config = bus_config_new();
     struct bus_config_info row; /* a function has the same name */
     bool good = config && bus_config_set(config, "acks", "1") == 0 &&
-                bus_config_info(0, &row) == 0 && std::strcmp(row.type, "string") == 0 &&
+                bus_config_info_get(0, &row) == 0 && std::strcmp(row.type, "string") == 0 &&
                 bus_config_set(config, "socket.path", "/nowhere/bus.sock") == 0;
     bus *handle = nullptr;
     good = good && bus_open(config, &handle) == -BUS_ERR_DAEMON_UNAVAILABLE && !handle &&

@@ -121,7 +121,7 @@ number_of(const struct bus_record *record)
 {
     struct bus_record_header header;
     char text[24] = "";
-    if (bus_record_header(record, 0, &header) < 0 || header.value_size >= sizeof text)
+    if (bus_record_get_header(record, 0, &header) < 0 || header.value_size >= sizeof text)
         return -1;
     memcpy(text, header.value, header.value_size);
     return strtoll(text, NULL, 10);

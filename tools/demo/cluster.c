@@ -10,6 +10,7 @@
 #include "demo/process.h"
 #include "demo/stream.h"
 
+#include <bus/cluster.h>
 #include <inttypes.h>
 #include <signal.h>
 #include <stdio.h>
@@ -172,8 +173,9 @@ form_cluster(struct run *run)
         printf("after %" PRId64 " ms; the controller is broker %d\n", clock_mono_ms() - start_ms,
             view.controller);
         demo_step("topic created");
-        if (bus_topic_create_replicated(bus, DEMO_TOPIC, DEMO_PARTITIONS, DEMO_BROKERS, NULL, 0) <
-            0)
+        const struct bus_topic_options topic = {
+            .partitions = DEMO_PARTITIONS, .replication_factor = DEMO_BROKERS};
+        if (bus_topic_create(bus, DEMO_TOPIC, &topic) < 0)
             good = report_failure(1);
     }
     bus_close(&bus);

@@ -31,11 +31,12 @@ create_topic(const struct demo_daemon *daemon)
     struct bus *bus = NULL;
     int rc = demo_connect(daemon->socket, &bus);
     if (rc == 0)
-        rc = bus_topic_create(bus, DEMO_TOPIC, DEMO_PARTITIONS, NULL, 0);
+        rc = bus_topic_create(
+            bus, DEMO_TOPIC, &(struct bus_topic_options){.partitions = DEMO_PARTITIONS});
     if (rc < 0)
         fprintf(stderr, "demo: %s\n", bus_error());
     bus_close(&bus);
-    return rc;
+    return rc < 0 ? rc : 0;
 }
 
 typedef int demo_client(const char *, const struct stanzas *, struct demo_journal *);

@@ -143,11 +143,17 @@ create_topics(const struct demo_daemon *daemon)
     static const struct bus_setting settings[] = {
         {"retention.bytes", "8388608"}, {"flush.on.ack", "false"}};
     size_t count = sizeof settings / sizeof settings[0];
+    const struct bus_topic_options orders = {.partitions = 6,
+        .replication_factor = DEMO_BROKERS,
+        .settings = settings,
+        .setting_count = count};
+    struct bus_topic_options sensors = orders;
+    sensors.partitions = 3;
     struct bus *bus = NULL;
     bool good = demo_connect(daemon->socket, &bus) == 0 &&
                 bus_topic_alter(bus, DEMO_TOPIC, settings, count) == 0 &&
-                bus_topic_create_replicated(bus, "orders", 6, DEMO_BROKERS, settings, count) == 0 &&
-                bus_topic_create_replicated(bus, "sensors", 3, DEMO_BROKERS, settings, count) == 0;
+                bus_topic_create(bus, "orders", &orders) == 1 &&
+                bus_topic_create(bus, "sensors", &sensors) == 1;
     if (!good)
         fprintf(stderr, "demo: %s\n", bus_error());
     bus_close(&bus);

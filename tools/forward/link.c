@@ -120,7 +120,7 @@ link_connect(struct link *link, const char *socket)
     while (rc == 0 && !link_is_stopping()) {
         rc = link->bus ? 0 : bus_open(config, &link->bus);
         if (rc == 0)
-            rc = bus_status(link->bus, &status);
+            rc = bus_status_fetch(link->bus, &status);
         if (rc != -BUS_ERR_DAEMON_UNAVAILABLE && !bus_err_retriable(rc))
             break;
         trace(TRACE_WARNING, "waiting for busd: %s", err_text());

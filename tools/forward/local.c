@@ -84,9 +84,11 @@ static int
 create_topics(struct link *link, const struct new_target *targets, size_t count)
 {
     for (const struct new_target *t = targets; t < targets + count; t++) {
-        int rc = bus_topic_create(
-            link->bus, t->topic->target, t->partitions, t->settings, t->setting_count);
-        if (rc == 0)
+        const struct bus_topic_options options = {.partitions = t->partitions,
+            .settings = t->settings,
+            .setting_count = t->setting_count};
+        int rc = bus_topic_create(link->bus, t->topic->target, &options);
+        if (rc >= 0)
             trace(TRACE_INFO, "created the local topic %s", t->topic->target);
         else if (err_prefix(rc, "cannot create the topic") != -BUS_ERR_TOPIC_ALREADY_EXISTS)
             topic_fail_write(t->topic);

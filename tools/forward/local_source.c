@@ -438,7 +438,7 @@ open_source(struct link *link)
     int rc = link_open_consumer(link, settings, &r->consumer);
     if (rc < 0)
         return rc;
-    bus_on_reset(r->consumer, on_reset, link);
+    bus_consumer_on_reset(r->consumer, on_reset, link);
     return link_open_consumer(link, settings, &r->trial);
 }
 

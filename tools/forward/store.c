@@ -42,17 +42,18 @@ ensure_topic(const struct link *link)
 {
     static const struct bus_setting settings[] = {{"cleanup.policy", "compact"},
         {"segment.bytes", "1048576"}, {"storage.type", "disk"}, {"flush.on.ack", "true"}};
+    const struct bus_topic_options options = {
+        .partitions = 1, .settings = settings, .setting_count = sizeof settings / sizeof *settings};
     struct bus_topics *topics = NULL;
     int rc = bus_topics_fetch(link->bus, link->name, &topics);
     bus_topics_free(&topics);
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-        rc = bus_topic_create(
-            link->bus, link->name, 1, settings, sizeof settings / sizeof *settings);
+        rc = bus_topic_create(link->bus, link->name, &options);
     if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
             "not authorized: run \"" BUSCTL
             " acl add USER -t 'shmbus-forward.*' -o create,write,read\" for this program's user");
-    return rc == -BUS_ERR_TOPIC_ALREADY_EXISTS ? 0 : rc;
+    return rc >= 0 || rc == -BUS_ERR_TOPIC_ALREADY_EXISTS ? 0 : rc;
 }
 
 int
@@ -64,7 +65,7 @@ store_open(struct link *link)
     int rc = link_open_consumer(link, settings, &s->member);
     if (rc < 0)
         return rc;
-    bus_on_rebalance(s->member, on_rebalance, s);
+    bus_consumer_on_rebalance(s->member, on_rebalance, s);
     /* Even without its topic, a member lets the health checks know of the link. */
     rc = bus_subscribe(s->member, (const char *[]){link->name}, 1);
     int64_t log_ms = clock_mono_ms() + STANDBY_LOG_MS;
@@ -223,7 +224,7 @@ store_load(struct link *link)
         bus_producer_close(&s->producer, 0);
     /* busd may have been restored from a backup while this process ran. */
     struct bus_status status;
-    int rc = bus_status(link->bus, &status);
+    int rc = bus_status_fetch(link->bus, &status);
     if (rc == 0) {
         snprintf(link->local_id, sizeof link->local_id, "%s", status.cluster_id);
         rc = link_open_producer(link, "", LOCAL_TIMEOUT_MS, &s->producer);

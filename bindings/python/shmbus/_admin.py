@@ -124,7 +124,7 @@ class AdminClient:
     def create_topic(
         self,
         topic: str,
-        partitions: int = -1,
+        partitions: int = 0,
         replication_factor: int = 0,
         config: Mapping[str, object] | None = None,
         *,
@@ -146,7 +146,7 @@ class AdminClient:
     def ensure_queue(
         self,
         queue: str,
-        partitions: int = -1,
+        partitions: int = 0,
         replication_factor: int = 0,
         config: Mapping[str, object] | None = None,
         *,

@@ -60,8 +60,12 @@ create_topic(PyObject *Py_UNUSED(module), PyObject *args)
             args, "O&siiOp", to_bus, &bus, &topic, &partitions, &replicas, &tuple, &may_exist) ||
         !(settings = settings_parse(tuple, &count)))
         return NULL;
-    WITHOUT_GIL(rc, (may_exist ? bus_topic_ensure : bus_topic_create_replicated)(
-                        bus, topic, partitions, replicas, settings, count));
+    const struct bus_topic_options options = {.partitions = partitions,
+        .replication_factor = replicas,
+        .settings = settings,
+        .setting_count = count,
+        .if_not_exists = may_exist};
+    WITHOUT_GIL(rc, bus_topic_create(bus, topic, &options));
     free(settings);
     return none_or_error(rc);
 }
@@ -79,7 +83,11 @@ ensure_queue(PyObject *Py_UNUSED(module), PyObject *args)
             args, "O&sziiO", to_bus, &bus, &queue, &topic, &partitions, &replicas, &tuple) ||
         !(settings = settings_parse(tuple, &count)))
         return NULL;
-    WITHOUT_GIL(rc, bus_queue_ensure(bus, queue, topic, partitions, replicas, settings, count));
+    const struct bus_topic_options options = {.partitions = partitions,
+        .replication_factor = replicas,
+        .settings = settings,
+        .setting_count = count};
+    WITHOUT_GIL(rc, bus_queue_ensure(bus, queue, topic, &options));
     free(settings);
     return none_or_error(rc);
 }

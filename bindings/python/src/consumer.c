@@ -59,7 +59,7 @@ await_turn(struct consumer *self)
         yield_briefly();
     while (self->state != IDLE && !is_owner(self)) {
         if (!self->is_closing)
-            bus_wakeup(self->handle);
+            bus_consumer_wakeup(self->handle);
         self->waiters++;
         yield_briefly();
         self->waiters--;
@@ -674,8 +674,8 @@ consumer_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
         Py_DECREF(&self->ob_base);
         return NULL;
     }
-    bus_on_rebalance(self->handle, on_rebalance, self);
-    bus_on_reset(self->handle, on_reset, self);
+    bus_consumer_on_rebalance(self->handle, on_rebalance, self);
+    bus_consumer_on_reset(self->handle, on_reset, self);
     return &self->ob_base;
 }
 

@@ -18,7 +18,7 @@
 /* What a loan shares with its thread. The semaphores pass the other fields back and forth. */
 struct task {
     _Atomic int references;
-    sem_t replied; /* posted after bus_loan(), and after the commit or the abort */
+    sem_t replied; /* posted after bus_loan_begin(), and after the commit or the abort */
     sem_t decided; /* publishes `commits` and `commit_size` */
     struct producer *producer;
     struct bus_topic *topic;
@@ -91,7 +91,7 @@ static void *
 task_main(void *argument)
 {
     struct task *task = argument;
-    int rc = bus_loan(task->topic, &task->message, &task->loan);
+    int rc = bus_loan_begin(task->topic, &task->message, &task->loan);
     if (rc == 0) {
         task_reply(task, 0);
         while (sem_wait(&task->decided) != 0)

@@ -31,8 +31,8 @@ endpoint_new(PyTypeObject *type, PyObject *args, bool is_requester)
     self->connection = new_reference(&connection->ob_base);
     struct bus *bus = connection->bus;
     PyThreadState *thread = PyEval_SaveThread();
-    int rc = is_requester ? bus_requester_open(bus, connection->config, service, &self->requester)
-                          : bus_responder_open(bus, connection->config, service, &self->responder);
+    int rc = is_requester ? bus_requester_open(bus, service, connection->config, &self->requester)
+                          : bus_responder_open(bus, service, connection->config, &self->responder);
     PyEval_RestoreThread(thread);
     if (rc == 0)
         return self;

@@ -10,7 +10,7 @@
 #include "metadata/reassignment.h"
 #include "protocol/wire.h"
 
-#include <bus/admin.h>
+#include <bus/cluster.h>
 #include <string.h>
 
 struct rebalance {

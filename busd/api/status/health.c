@@ -77,6 +77,6 @@ handle_describe_health(struct api_request *r)
             .severity = (int8_t)report.problems[i].severity,
             .check = report.problems[i].check,
             .message = report.problems[i].message,
-            .remedy = report.problems[i].remedy};
+            .hint = report.problems[i].hint};
     return HANDLED_DONE;
 }

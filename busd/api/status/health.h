@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The problems that this broker knows of, each with its remedy. `busctl health`, `busctl status`
+ * The problems that this broker knows of, each with a hint. `busctl health`, `busctl status`
  * and the HTTP server all show this list. No other broker is asked, so it needs no quorum.
  *
  * Thread: event loop.
@@ -25,7 +25,7 @@ struct health_problem {
     enum health_severity severity;
     const char *check;   /* a stable name, such as "disk_space" */
     const char *message; /* what is wrong, in one line without a final period */
-    const char *remedy;  /* what the operator should do, in the same form */
+    const char *hint;    /* what the operator should do, in the same form */
 };
 
 /** Each check reports at most one problem, for all its partitions or brokers. */

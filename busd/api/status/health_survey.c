@@ -59,15 +59,15 @@ survey_add_problem(struct survey *s, struct health_problem kind, const char *for
 }
 
 struct health_problem
-health_warning(const char *check, const char *remedy)
+health_warning(const char *check, const char *hint)
 {
-    return (struct health_problem){.severity = HEALTH_WARNING, .check = check, .remedy = remedy};
+    return (struct health_problem){.severity = HEALTH_WARNING, .check = check, .hint = hint};
 }
 
 struct health_problem
-health_critical(const char *check, const char *remedy)
+health_critical(const char *check, const char *hint)
 {
-    return (struct health_problem){.severity = HEALTH_CRITICAL, .check = check, .remedy = remedy};
+    return (struct health_problem){.severity = HEALTH_CRITICAL, .check = check, .hint = hint};
 }
 
 void

@@ -47,10 +47,10 @@ void subjects_add(struct subjects *subjects, const char *format, ...)
 const char *subjects_text(struct subjects *subjects);
 
 /** Returns a warning without its message. Both strings must outlive the report. */
-struct health_problem health_warning(const char *check, const char *remedy);
+struct health_problem health_warning(const char *check, const char *hint);
 
 /** Returns a critical problem without its message. Both strings must outlive the report. */
-struct health_problem health_critical(const char *check, const char *remedy);
+struct health_problem health_critical(const char *check, const char *hint);
 
 /** Inserts a problem after those that are at least as severe. `kind` lacks only the message. */
 void survey_add_problem(struct survey *s, struct health_problem kind, const char *format, ...)

@@ -55,7 +55,7 @@ txn_request_error_code(const struct api_request *r, int rc)
         return BUS_ERR_INVALID_PRODUCER_EPOCH;
     if (rc == -BUS_ERR_UNSUPPORTED_VERSION || rc == -BUS_ERR_POLICY_VIOLATION ||
         rc == -BUS_ERR_INVALID_TXN_STATE)
-        request_log_bad_data(r); /* Kafka's responses have no message that could name the remedy */
+        request_log_bad_data(r); /* Kafka's responses have no message that could carry the hint */
     return request_error_code(r, (int)coordinator_error(rc));
 }
 

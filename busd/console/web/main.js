@@ -42,10 +42,10 @@ function problems() {
       found.get(problem.message).nodes.push(broker.id);
     }
   }
-  return [...found.values()].map(({ severity, message, remedy, nodes }) => {
+  return [...found.values()].map(({ severity, message, hint, nodes }) => {
     const source = ` Reported by broker${nodes.length > 1 ? "s" : ""} ${nodes.join(", ")}.`;
     return notice(severity === "critical" ? "bad" : "warn", sentence(message),
-      [`Remedy: ${remedy}.`, model.brokers.length > 1 && muted(source)]);
+      [`Hint: ${hint}.`, model.brokers.length > 1 && muted(source)]);
   });
 }
 

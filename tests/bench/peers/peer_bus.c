@@ -37,7 +37,7 @@ link_open(const char *address, bool recreate)
     need(bus_open(config, &link->bus), address);
     if (recreate) {
         (void)bus_topic_delete(link->bus, name);
-        need(bus_topic_create(link->bus, name, 1, NULL, 0), name);
+        need(bus_topic_create(link->bus, name, &(struct bus_topic_options){.partitions = 1}), name);
     }
     struct bus_assignment from = {.topic = name, .offset = BUS_OFFSET_BEGINNING};
     need(bus_producer_open(link->bus, config, &link->producer), "producer");

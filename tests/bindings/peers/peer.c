@@ -49,7 +49,7 @@ write_records(struct bus *bus)
         check(bus_send(topic, &messages[i], &sent));
         printf("%lld\n", (long long)sent.offset);
     }
-    check(bus_loan(topic, &messages[3], &loan));
+    check(bus_loan_begin(topic, &messages[3], &loan));
     memcpy(loan.value, bytes, sizeof bytes);
     check(bus_loan_commit(&loan, &sent));
     printf("%lld\n", (long long)sent.offset);
@@ -79,7 +79,7 @@ read_records(struct bus *bus, long count)
         print(record.key, record.key_size);
         print(record.value, record.value_size);
         for (int i = 0; i < record.header_count; i++) {
-            check(bus_record_header(&record, i, &header));
+            check(bus_record_get_header(&record, i, &header));
             print(header.key, header.key_size);
             print(header.value, header.value_size);
         }

@@ -714,11 +714,11 @@ def config():
 
 def status():
     row = bus.json("status")[0]
-    keys = ["version", "data_folder", "cluster_id", "node_id", "uptime_ms"]
+    keys = ["version", "data_dir", "cluster_id", "node_id", "uptime_ms"]
     keys += ["partitions", "open_partitions", "connections", "listeners", "memory_bytes"]
     keys += ["problems"]
     assert (
-        list(row) == keys and row["data_folder"] == str(bus.data) and row["connections"] == 1
+        list(row) == keys and row["data_dir"] == str(bus.data) and row["connections"] == 1
     ), row
     assert 100_000 < row["memory_bytes"] < 1 << 32, row
     assert str(bus.data) in bus.busctl("status").stdout

@@ -81,7 +81,7 @@ def disk_fills(bus, disk):
     with open(disk.ballast, "wb") as ballast:
         status = os.statvfs(disk.path)
         os.posix_fallocate(ballast.fileno(), 0, status.f_bavail * status.f_frsize - 5 * MIB)
-    assert "remedy: lower retention" in expect(bus, WARNING, "little disk space", str(bus.data))
+    assert "hint: lower retention" in expect(bus, WARNING, "little disk space", str(bus.data))
     response = web.get(bus, "/healthz")
     assert response.status == 200 and response.text.startswith("warning\nwarning disk_space: ")
     disk.empty()
@@ -96,7 +96,7 @@ def memory_topic_fills_shared_memory(bus):
     writer = bus.worker("stream", "frames", 1, 0, "worker.size=500000")
     expect(bus, CRITICAL, "no shared memory", "/dev/shm", "cannot grow: frames-0")
     text = bus.busctl("status").stdout
-    assert "\ncritical: no shared memory" in text and "remedy: lower retention.bytes" in text, text
+    assert "\ncritical: no shared memory" in text and "hint: lower retention.bytes" in text, text
     assert [p["check"] for p in bus.json("status")[0]["problems"]] == ["shared_memory"]
     response = web.get(bus, "/healthz")
     assert response.status == 503 and "frames-0" in response.text, response

@@ -120,7 +120,7 @@ use_inherited_handles(struct bus_loan *loan)
     struct bus_loan copy = *loan, new_loan;
     int64_t offset;
     CHECK(!bus_connected(bus));
-    CHECK(is_rejected(bus_status(bus, &status)));
+    CHECK(is_rejected(bus_status_fetch(bus, &status)));
     CHECK(is_rejected(bus_topic_delete(bus, topic_name)));
     CHECK(is_rejected(bus_producer_open(bus, config, &new_producer)));
     CHECK(is_rejected(bus_consumer_open(bus, config, &new_consumer)));
@@ -129,8 +129,8 @@ use_inherited_handles(struct bus_loan *loan)
     CHECK(is_rejected(bus_send_async(topic, &message)));
     CHECK(is_rejected(bus_send_many(topic, &message, 1)));
     CHECK(is_rejected(bus_flush(producer, -1)));
-    CHECK(is_rejected(
-        bus_loan(topic, &(struct bus_message){.has_partition = true, .value_size = 1}, &new_loan)));
+    CHECK(is_rejected(bus_loan_begin(
+        topic, &(struct bus_message){.has_partition = true, .value_size = 1}, &new_loan)));
     CHECK(is_rejected(bus_loan_commit(loan, NULL)));
     bus_loan_abort(&copy);
     CHECK(is_rejected(bus_poll(consumer, &record, 1, -1)));
@@ -143,7 +143,7 @@ use_inherited_handles(struct bus_loan *loan)
     CHECK(is_rejected(bus_unsubscribe(consumer)));
     CHECK(is_rejected(bus_commit_sync(consumer)));
     CHECK(is_rejected(bus_committed(consumer, topic_name, 0, &offset)));
-    CHECK(bus_group_member(consumer, NULL, 0) == -1);
+    CHECK(bus_consumer_member(consumer, NULL, 0) == -1);
 }
 
 /* Forks in the middle of a loan, so the child inherits locks that are held. */
@@ -155,8 +155,8 @@ forked(void)
     open_producer();
     open_consumer();
     CHECK(bus_consumer_fd(consumer) >= 0);
-    CHECK(
-        bus_loan(topic, &(struct bus_message){.has_partition = true, .value_size = 1}, &loan) == 0);
+    CHECK(bus_loan_begin(
+              topic, &(struct bus_message){.has_partition = true, .value_size = 1}, &loan) == 0);
     pid_t child = fork();
     if (child == 0) {
         await_inspection();

@@ -66,7 +66,9 @@ create_topic(const char *topic, int32_t partitions)
     static const struct bus_setting memory = {BUS_SETTING_MEMORY, "4m"};
     static const struct bus_setting any = {"retention.ms", "3600000"};
     struct bus_topic *handle;
-    CHECK(bus_topic_create(writer, topic, partitions, &memory, 1) == 0);
+    const struct bus_topic_options options = {
+        .partitions = partitions, .settings = &memory, .setting_count = 1};
+    CHECK(bus_topic_create(writer, topic, &options) == 1);
     CHECK(bus_topic_alter(reader, topic, &any, 1) == 0);
     CHECK(bus_producer_topic(producer, topic, &handle) == 0);
     return handle;

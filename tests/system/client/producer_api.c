@@ -75,7 +75,7 @@ is_invalid(int rc, const char *word)
 static void
 message_defaults(void)
 {
-    CHECK(bus_topic_create(bus, "zeroed", 4, NULL, 0) == 0);
+    CHECK(bus_topic_create(bus, "zeroed", &(struct bus_topic_options){.partitions = 4}) == 1);
     struct bus_producer *producer = open_producer(SETTINGS("acks", "1"));
     struct bus_topic *topic = open_topic(producer, "zeroed");
     struct bus_delivery by_default, explicit;
@@ -103,6 +103,32 @@ message_defaults(void)
     CHECK(bus_producer_close(&producer, WAIT_MS) == 0);
 }
 
+static int
+create_with(struct bus_topic_options options)
+{
+    return bus_topic_create(bus, "options", &options);
+}
+
+static void
+topic_options(void)
+{
+    const struct bus_setting unnamed = {.value = "1"};
+    CHECK(create_with((struct bus_topic_options){.settings = &unnamed, .setting_count = 1}) < 0);
+    CHECK(create_with((struct bus_topic_options){.partitions = -1}) == -BUS_ERR_INVALID_PARTITIONS);
+    CHECK(create_with((struct bus_topic_options){.replication_factor = -1}) ==
+          -BUS_ERR_INVALID_REPLICATION_FACTOR);
+    CHECK(is_invalid(create_with((struct bus_topic_options){.reserved = {1}}), "reserved"));
+    CHECK(create_with((struct bus_topic_options){.if_not_exists = true}) == 1);
+    CHECK(create_with((struct bus_topic_options){.if_not_exists = true}) == 0);
+    CHECK(create_with((struct bus_topic_options){0}) == -BUS_ERR_TOPIC_ALREADY_EXISTS);
+    CHECK(create_with((struct bus_topic_options){.partitions = 2, .if_not_exists = true}) ==
+          -BUS_ERR_TOPIC_ALREADY_EXISTS);
+    CHECK(is_invalid(
+        bus_queue_ensure(bus, "options", NULL, &(struct bus_topic_options){.reserved = {1}}),
+        "reserved"));
+    CHECK(bus_queue_ensure(bus, "options", NULL, NULL) == 1);
+}
+
 static void
 other_defaults(void)
 {
@@ -115,7 +141,7 @@ other_defaults(void)
     CHECK(is_invalid(bus_offsets_find(bus, &(struct bus_offset_query){0}, 1), "no topic"));
     CHECK(is_invalid(bus_commits_set(bus, "g", &(struct bus_commit_change){0}, 1), "no topic"));
     CHECK(bus_user_set(bus, "anna", &(struct bus_password){0}, 1) < 0);
-    CHECK(bus_topic_create(bus, "unnamed", 1, &(struct bus_setting){.value = "1"}, 1) < 0);
+    topic_options();
     CHECK(bus_settings_alter(bus, &(struct bus_setting){0}, 1) < 0);
 
     struct bus_acl acl = {.resource = BUS_ACL_TOPIC,
@@ -144,7 +170,7 @@ struct sample {
 static void
 loans_in(const char *name, const char *direct)
 {
-    CHECK(bus_topic_create(bus, name, 1, NULL, 0) == 0);
+    CHECK(bus_topic_create(bus, name, NULL) == 1);
     struct bus_producer *producer = open_producer(SETTINGS("acks", "1", "direct", direct));
     struct bus_topic *topic = open_topic(producer, name);
     struct bus_consumer *consumer;
@@ -161,7 +187,7 @@ loans_in(const char *name, const char *direct)
         struct bus_record_header header;
         message.key_size = size % 19;
         message.timestamp_ms = 1700000000000 + (int64_t)size;
-        CHECK(bus_loan(topic, &message, &loan) == 0);
+        CHECK(bus_loan_begin(topic, &message, &loan) == 0);
         CHECK((uintptr_t)loan.value % BUS_LOAN_ALIGNMENT == 0);
         *(struct sample *)loan.value = sample;
         loan.value_size = size;
@@ -170,18 +196,19 @@ loans_in(const char *name, const char *direct)
         CHECK(record.value_size == size && memcmp(record.value, &sample, size) == 0);
         CHECK(record.key_size == size % 19 && memcmp(record.key, message.key, size % 19) == 0);
         CHECK(record.timestamp_ms == message.timestamp_ms);
-        CHECK(bus_record_header(&record, 0, &header) == 0 && *(const char *)header.value == 'm');
+        CHECK(
+            bus_record_get_header(&record, 0, &header) == 0 && *(const char *)header.value == 'm');
         CHECK(strcmp(direct, "never") == 0 || (uintptr_t)record.value % BUS_LOAN_ALIGNMENT == 0);
     }
-    CHECK(bus_loan(topic, &message, &loan) == 0);
+    CHECK(bus_loan_begin(topic, &message, &loan) == 0);
     loan.value_size++;
     CHECK(is_invalid(bus_loan_commit(&loan, NULL), "raised"));
-    CHECK(is_invalid(bus_loan(topic, &hello, &loan), "no value"));
+    CHECK(is_invalid(bus_loan_begin(topic, &hello, &loan), "no value"));
     CHECK(counters_of(producer).records == sizeof(struct sample) + 1);
 
     /* This leaves bytes after the end of the log, which must not look like corruption. */
     message.value_size = 100000;
-    CHECK(bus_loan(topic, &message, &loan) == 0);
+    CHECK(bus_loan_begin(topic, &message, &loan) == 0);
     memset(loan.value, 2, loan.value_size);
     loan.value_size = 1;
     CHECK(bus_loan_commit(&loan, NULL) == 0);
@@ -225,7 +252,7 @@ static void
 close_topics_with(const char *const *pairs, bool has_callback)
 {
     struct bus_partition_state before, after;
-    CHECK(bus_partition_state(bus, "replies", 0, &before) == 0);
+    CHECK(bus_partition_state_fetch(bus, "replies", 0, &before) == 0);
     int descriptors = count_descriptors();
     struct bus_producer *producer = open_producer(pairs);
     delivered = 0;
@@ -252,7 +279,7 @@ close_topics_with(const char *const *pairs, bool has_callback)
                      (has_callback && delivered < RECORDS - ROUNDS);
          ms++)
         CHECK(ms < WAIT_MS && poll(NULL, 0, 1) == 0);
-    CHECK(bus_partition_state(bus, "replies", 0, &after) == 0);
+    CHECK(bus_partition_state_fetch(bus, "replies", 0, &after) == 0);
     CHECK(after.end_offset == before.end_offset + RECORDS &&
           after.durable_offset == after.end_offset);
     CHECK(counters_of(producer).records == RECORDS && counters_of(producer).buffered_bytes == 0);
@@ -262,7 +289,7 @@ close_topics_with(const char *const *pairs, bool has_callback)
 static void
 close_topics(void)
 {
-    CHECK(bus_topic_create(bus, "replies", 1, NULL, 0) == 0);
+    CHECK(bus_topic_create(bus, "replies", NULL) == 1);
     for (int has_callback = 0; has_callback <= 1; has_callback++) {
         close_topics_with(SETTINGS("direct", "auto"), has_callback);
         close_topics_with(SETTINGS("linger.ms", "900000"), has_callback);
@@ -280,7 +307,7 @@ has_path(struct bus_topic *topic, int path, const char *word)
 static void
 paths(void)
 {
-    CHECK(bus_topic_create(bus, "path", 1, NULL, 0) == 0);
+    CHECK(bus_topic_create(bus, "path", NULL) == 1);
     struct bus_producer *any = open_producer(SETTINGS("direct", "auto"));
     struct bus_producer *strict = open_producer(SETTINGS("direct", "require"));
     struct bus_producer *never = open_producer(SETTINGS("direct", "never"));
@@ -301,7 +328,7 @@ paths(void)
     struct bus_loan loan;
     CHECK(bus_send(required, &hello, NULL) == -BUS_ERR_DIRECT_UNAVAILABLE);
     CHECK(bus_send_async(required, &hello) == -BUS_ERR_DIRECT_UNAVAILABLE);
-    CHECK(bus_loan(required, &(struct bus_message){0}, &loan) == -BUS_ERR_DIRECT_UNAVAILABLE);
+    CHECK(bus_loan_begin(required, &(struct bus_message){0}, &loan) == -BUS_ERR_DIRECT_UNAVAILABLE);
     CHECK(counters_of(strict).broker_records == 0 && counters_of(strict).failed_records == 1);
     bus_topic_close(&required);
     CHECK(bus_producer_close(&strict, WAIT_MS) == 0);
@@ -323,7 +350,7 @@ paths(void)
 static void
 restart(void)
 {
-    CHECK(bus_topic_create(bus, "restart", 1, NULL, 0) == 0);
+    CHECK(bus_topic_create(bus, "restart", NULL) == 1);
     struct bus_producer *producer = open_producer(SETTINGS("direct", "never"));
     struct bus_topic *topic = open_topic(producer, "restart");
     do {

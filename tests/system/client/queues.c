@@ -122,7 +122,7 @@ misuse(void)
     CHECK(bus_subscribe_shared(consumer, topics, 1) == -BUS_ERR_WRONG_STATE);
     CHECK(bus_ack(consumer, jobs, (enum bus_ack_type)0) == -BUS_ERR_INVALID_ARGUMENT);
     CHECK(bus_retry(consumer, jobs, -1) == -BUS_ERR_INVALID_ARGUMENT);
-    CHECK(bus_group_member(consumer, NULL, 0) > 0);
+    CHECK(bus_consumer_member(consumer, NULL, 0) > 0);
     CHECK(bus_unsubscribe(consumer) == 0);
     CHECK(bus_ack(consumer, jobs, BUS_ACCEPT) == -BUS_ERR_WRONG_STATE);
     CHECK(bus_subscribe_shared(consumer, (const char *[]){"^a"}, 1) == -BUS_ERR_INVALID_ARGUMENT);

@@ -94,7 +94,7 @@ many_in_flight(void)
     static struct bus_hold *holds[REQUESTERS * IN_FLIGHT];
     struct bus_requester *requesters[REQUESTERS];
     for (int64_t i = 0; i < REQUESTERS; i++)
-        CHECK(bus_requester_open(client, NULL, service, &requesters[i]) == 0);
+        CHECK(bus_requester_open(client, service, NULL, &requesters[i]) == 0);
     for (int64_t id = 1; id <= IN_FLIGHT; id++) {
         for (int64_t i = 0; i < REQUESTERS; i++) {
             const int64_t value[] = {i, id};
@@ -165,7 +165,7 @@ static void
 no_responders(void)
 {
     struct bus_requester *other;
-    CHECK(bus_requester_open(client, NULL, "absent", &other) == -BUS_ERR_NO_RESPONDERS && !other);
+    CHECK(bus_requester_open(client, "absent", NULL, &other) == -BUS_ERR_NO_RESPONDERS && !other);
     bus_consumer_close(&consumer);
     struct bus_record reply;
     CHECK(bus_request(requester, &hello, &reply, -1) == -BUS_ERR_NO_RESPONDERS);
@@ -314,7 +314,7 @@ bursts(void)
     struct bus_hold *hold;
     CHECK(bus_record_hold(consumer, &slow, &hold) == 0);
     for (int i = 0; i < REQUESTERS; i++)
-        CHECK(bus_requester_open(client, NULL, service, &requesters[i]) == 0);
+        CHECK(bus_requester_open(client, service, NULL, &requesters[i]) == 0);
     for (int i = 0; i < BURST; i++)
         CHECK(bus_request_start(requesters[i % REQUESTERS], i == 1 ? &largest : &large, -1) > 0);
     for (int i = 0; i < BURST; i++) {
@@ -384,7 +384,7 @@ full_buffer(void)
 {
     struct bus_config *config = config_new("buffer.memory", "4m");
     bus_requester_close(&requester);
-    CHECK(bus_requester_open(client, config, service, &requester) == 0);
+    CHECK(bus_requester_open(client, service, config, &requester) == 0);
     bus_config_free(&config);
     int64_t id, count = 0;
     while ((id = bus_request_start(requester, &large, -1)) > 0)
@@ -411,7 +411,7 @@ abandoned(void)
 {
     struct bus_requester *patient;
     struct bus_config *config = config_new("max.job.duration.ms", "1");
-    CHECK(bus_requester_open(client, config, service, &patient) == 0);
+    CHECK(bus_requester_open(client, service, config, &patient) == 0);
     bus_config_free(&config);
     CHECK(bus_request_start(patient, &hello, -1) > 0);
     next_request();
@@ -426,7 +426,7 @@ abandoned(void)
     bus_consumer_close(&consumer);
     CHECK(bus_topic_delete(server, service) == 0);
     CHECK(bus_responder_close(&responder, WAIT_MS) == 0);
-    CHECK(bus_responder_open(server, NULL, service, &responder) == 0);
+    CHECK(bus_responder_open(server, service, NULL, &responder) == 0);
     CHECK(next_result(patient).error == -BUS_ERR_TIMED_OUT);
     bus_requester_close(&patient);
 }
@@ -460,15 +460,15 @@ reply_topics(void)
     CHECK(bus_reply_to(responder, &(struct bus_request_copy){0}, &hello, NULL) ==
           -BUS_ERR_INVALID_RECORD);
     struct bus_responder *other;
-    CHECK(bus_responder_open(server, NULL, shared, &other) == -BUS_ERR_INVALID_ARGUMENT);
+    CHECK(bus_responder_open(server, shared, NULL, &other) == -BUS_ERR_INVALID_ARGUMENT);
 
     bus_requester_close(&requester);
     struct bus_config *config = config_new("reply.topic", similar);
-    CHECK(bus_requester_open(client, config, service, &requester) == -BUS_ERR_INVALID_CONFIG);
-    CHECK(bus_topic_create(server, own, 1, NULL, 0) == 0);
+    CHECK(bus_requester_open(client, service, config, &requester) == -BUS_ERR_INVALID_CONFIG);
+    CHECK(bus_topic_create(server, own, NULL) == 1);
     await_metadata();
     CHECK(bus_config_set(config, "reply.topic", own) == 0);
-    CHECK(bus_requester_open(client, config, service, &requester) == 0);
+    CHECK(bus_requester_open(client, service, config, &requester) == 0);
     bus_config_free(&config);
     /* The application cannot redirect a reply, as when it forwards the headers of a request. */
     const struct bus_header forwarded = {"kafka_replyTopic", shared, strlen(shared)};
@@ -482,7 +482,7 @@ reply_topics(void)
 
     CHECK(bus_topic_delete(server, own) == 0);
     CHECK(bus_request_poll(requester, &result, WAIT_MS) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
-    CHECK(bus_topic_create(server, own, 1, NULL, 0) == 0);
+    CHECK(bus_topic_create(server, own, NULL) == 1);
     await_metadata();
     CHECK(bus_request_start(requester, &hello, WAIT_MS) > 0);
     request = next_request();
@@ -518,10 +518,10 @@ main(int argc, char **argv)
     service = argv[2];
     server = open_bus(argv[3]);
     client = open_bus(argv[4]);
-    CHECK(bus_responder_open(server, NULL, service, &responder) == 0);
+    CHECK(bus_responder_open(server, service, NULL, &responder) == 0);
     start_reading();
     await_metadata();
-    CHECK(bus_requester_open(client, NULL, service, &requester) == 0);
+    CHECK(bus_requester_open(client, service, NULL, &requester) == 0);
     scenarios[i].run();
     bus_requester_close(&requester);
     bus_consumer_close(&consumer);

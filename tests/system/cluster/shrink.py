@@ -190,7 +190,7 @@ with cluster.Cluster(2, settings=SETTINGS) as brokers:
     tap.run("brokers get replicas and votes by their roles", roles)
     tap.run("with a witness, two brokers survive a crash", witness_keeps_quorum)
     tap.run("DescribeQuorum lists voters and observers", describe_quorum)
-    tap.run("what would lose replicas is rejected, with a remedy", rejections)
+    tap.run("what would lose replicas is rejected, with a hint", rejections)
     tap.run("so is a drain for which the others lack the space", no_space)
     tap.run("a draining broker gets no replicas, and a drain can be cancelled", cancel)
     tap.run("a drain continues after the controller has died", drain_survives_controller)

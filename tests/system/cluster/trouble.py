@@ -229,7 +229,7 @@ def too_few_replicas(brokers):
             assert done.returncode == 1, done
             return "min.insync.replicas" in done.stderr and "cluster status" in done.stderr
 
-        brokers.until(is_explained, f"an error from {broker} that names the remedy")
+        brokers.until(is_explained, f"an error from {broker} with a hint")
     c.start()
     brokers.wait_healthy()
     c.busctl("produce", "strict", stdin="after\n")

@@ -76,7 +76,7 @@ main(int argc, char **argv)
         return 2;
     must(bus_config_set(config, "socket.path", argv[1]), "socket.path");
     must(bus_open(config, &bus), "open");
-    must(bus_topic_create(bus, argv[2], 1, NULL, 0), "create");
+    must(bus_topic_create(bus, argv[2], NULL), "create");
     produce(bus, config, argv[2]);
     consume(bus, config, argv[2]);
     print_error(bus_topic_add_partitions(bus, argv[2], 1), "grow");

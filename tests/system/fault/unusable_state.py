@@ -120,7 +120,7 @@ def is_removed(target, brokers):
         ("unusable_transactions", "transaction abort", ["id"]),
         ("unusable_queues", "queue reset", ["queue", "--to", "beginning", "--execute"]),
     ):
-        assert command in found[check]["remedy"], found
+        assert command in found[check]["hint"], found
         broker.busctl(*command.split(), *arguments)
         broker.wait_problem(check, present=False)
     harness.until(lambda: open_count() == 1, "the abort of the removed id's transaction")

@@ -177,7 +177,7 @@ def automatic_commits():
 
 
 def wakeup():
-    """bus_wakeup() ends a poll even if the poll is about to commit automatically."""
+    """bus_consumer_wakeup() ends a poll even if the poll is about to commit automatically."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus)
@@ -339,7 +339,7 @@ tap.run("an automatic commit of a lower offset is stored", automatic_commit_of_l
 tap.run("poll blocks again after unsubscribe", polls_after_unsubscribe_wait)
 tap.run("close reports the commits in flight", close_completes_commits)
 tap.run("automatic commits happen between polls, during a poll and on close", automatic_commits)
-tap.run("bus_wakeup() always ends a member's poll", wakeup)
+tap.run("bus_consumer_wakeup() always ends a member's poll", wakeup)
 tap.run("commits with manual assignment", commits_without_a_subscription)
 tap.run("automatic commits with manual assignment", automatic_commits_without_a_subscription)
 tap.run("automatic commits include unchanged offsets", automatic_commits_of_unchanged_offsets)

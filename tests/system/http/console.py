@@ -303,7 +303,7 @@ def brokers_die(page, brokers):
     first, _, third = brokers
     go(page, "")
     third.kill()
-    page.wait_for_text("2 of 3", "Data of broker 3 is missing", "under-replicated", "Remedy")
+    page.wait_for_text("2 of 3", "Data of broker 3 is missing", "under-replicated", "Hint")
     page.until(lambda: len(page.texts("#map td:nth-child(4) .behind")) >= 3, "the lost replicas")
     go(page, "topic", name="t")
     page.until(lambda: "1,200" in page.texts(".tile .value"), "the offsets from the new leader")

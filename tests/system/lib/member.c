@@ -9,8 +9,8 @@
  *   subscribe TOPIC…           assign TOPIC PARTITION OFFSET     unsubscribe
  *   poll MS                    prints "read TOPIC PARTITION OFFSET" for each record
  *   wait MS                    polls the consumer's fd; prints "readable" or "silent"
- *   wake COUNT                 runs COUNT polls without a timeout, each ended by bus_wakeup()
- *   commit [TOPIC PARTITION OFFSET]      async [TOPIC PARTITION OFFSET]
+ *   wake COUNT                 runs COUNT polls without a timeout, each ended by
+ * bus_consumer_wakeup() commit [TOPIC PARTITION OFFSET]      async [TOPIC PARTITION OFFSET]
  *   faithful                   commits on every later revocation; prints "committed ERROR TEXT"
  *   hang                       makes the next callback print "hangs" and wait for an input line
  *   committed TOPIC PARTITION  position TOPIC PARTITION          end TOPIC PARTITION
@@ -100,7 +100,7 @@ on_log(void *context, enum bus_log_level level, const char *message)
 static int
 do_verbose(void)
 {
-    bus_on_reset(consumer, on_reset, NULL);
+    bus_consumer_on_reset(consumer, on_reset, NULL);
     bus_on_log(bus, on_log, NULL);
     return 0;
 }
@@ -167,7 +167,7 @@ wakeup_thread(void *arg)
     for (int i = 0; i < *count; i++) {
         while (atomic_load_explicit(&polls_returned, memory_order_relaxed) < i)
             ;
-        bus_wakeup(consumer);
+        bus_consumer_wakeup(consumer);
     }
     return NULL;
 }
@@ -192,7 +192,7 @@ static int
 do_member(void)
 {
     char id[600];
-    int32_t epoch = bus_group_member(consumer, id, sizeof id);
+    int32_t epoch = bus_consumer_member(consumer, id, sizeof id);
     printf("member %d %s\n", (int)epoch, id);
     return 0;
 }
@@ -319,7 +319,7 @@ main(int argc, char **argv)
     }
     if (bus_open(config, &bus) < 0 || bus_consumer_open(bus, config, &consumer) < 0)
         fail("open");
-    bus_on_rebalance(consumer, on_rebalance, NULL);
+    bus_consumer_on_rebalance(consumer, on_rebalance, NULL);
     while (getline(&line, &capacity, stdin) > 0)
         run_command(line);
     free(line);

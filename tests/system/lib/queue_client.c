@@ -110,7 +110,7 @@ static void
 serve(struct bus *bus, const char *topic)
 {
     struct bus_responder *responder;
-    CHECK(bus_responder_open(bus, NULL, topic, &responder) == 0);
+    CHECK(bus_responder_open(bus, topic, NULL, &responder) == 0);
     struct bus_consumer *consumer = subscribe(bus, topic);
     for (struct bus_record request;;) {
         CHECK(bus_poll(consumer, &request, 1, -1) == 1);
@@ -128,7 +128,7 @@ request(struct bus *bus, const char *topic)
 {
     struct bus_requester *requester;
     struct bus_request_result result;
-    CHECK(bus_requester_open(bus, NULL, topic, &requester) == 0);
+    CHECK(bus_requester_open(bus, topic, NULL, &requester) == 0);
     for (int in_flight = 0, number = 0;;) {
         for (; in_flight < REQUESTS_IN_FLIGHT; in_flight++) {
             char value[32];

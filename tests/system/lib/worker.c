@@ -313,7 +313,7 @@ send_as_loan(struct bus_topic *topic, const struct bus_message *message)
     struct bus_loan loan;
     frame.value = NULL;
     frame.value_size += (size_t)options.loan_spare;
-    if (bus_loan(topic, &frame, &loan) < 0)
+    if (bus_loan_begin(topic, &frame, &loan) < 0)
         die("take a loan");
     memset(loan.value, 0xff, loan.value_size);
     memcpy(loan.value, message->value, message->value_size);
@@ -385,7 +385,7 @@ run_loan(struct bus *bus)
     char line[16];
     if (bus_producer_open(bus, options.config, &producer) < 0 ||
         bus_producer_topic(producer, options.topic, &topic) < 0 ||
-        bus_loan(topic,
+        bus_loan_begin(topic,
             &(struct bus_message){.has_partition = true, .value_size = (size_t)options.size},
             &loan) < 0)
         die("take a loan");
@@ -472,7 +472,7 @@ static void
 print_epoch(struct bus_consumer *consumer)
 {
     static int32_t last_epoch = -1;
-    int32_t epoch = bus_group_member(consumer, NULL, 0);
+    int32_t epoch = bus_consumer_member(consumer, NULL, 0);
     if (epoch != last_epoch)
         printf("epoch %d\n", (int)epoch);
     last_epoch = epoch;
@@ -494,7 +494,7 @@ commit_if_due(struct bus_consumer *consumer, const struct bus_record *record)
 static int32_t
 subscribe(struct bus_consumer *consumer)
 {
-    bus_on_rebalance(consumer, print_rebalance, NULL);
+    bus_consumer_on_rebalance(consumer, print_rebalance, NULL);
     if (bus_subscribe(consumer, &options.topic, 1) < 0)
         die("subscribe");
     return 0;

@@ -64,7 +64,7 @@ write_record(size_t capacity, size_t size, size_t stride)
 {
     struct bus_loan loan;
     struct bus_delivery delivery;
-    check(bus_loan(topic, &(struct bus_message){.value_size = capacity}, &loan));
+    check(bus_loan_begin(topic, &(struct bus_message){.value_size = capacity}, &loan));
     for (size_t at = 0; at < size; at += stride)
         memcpy((char *)loan.value + at, &end_offset, sizeof end_offset);
     loan.value_size = size;

@@ -256,12 +256,12 @@ test_headers(void)
     CU_ASSERT_EQUAL_FATAL(bus_poll(consumer, records, 10, 10000), 2);
     struct bus_record_header header;
     CU_ASSERT_EQUAL(records[0].header_count, 1);
-    CU_ASSERT_EQUAL(bus_record_header(&records[0], 0, &header), 0);
+    CU_ASSERT_EQUAL(bus_record_get_header(&records[0], 0, &header), 0);
     CU_ASSERT_EQUAL(header.key_size, 1);
     CU_ASSERT_EQUAL(memcmp(header.key, "h", 1), 0);
     CU_ASSERT_EQUAL(memcmp(header.value, "0 and", 5), 0);
-    CU_ASSERT_EQUAL(bus_record_header(&records[0], 1, &header), -BUS_ERR_INVALID_ARGUMENT);
-    CU_ASSERT_EQUAL(bus_record_header(&records[1], 0, &header), -BUS_ERR_INVALID_ARGUMENT);
+    CU_ASSERT_EQUAL(bus_record_get_header(&records[0], 1, &header), -BUS_ERR_INVALID_ARGUMENT);
+    CU_ASSERT_EQUAL(bus_record_get_header(&records[1], 0, &header), -BUS_ERR_INVALID_ARGUMENT);
     tear_down();
 }
 
@@ -475,7 +475,7 @@ static void *
 wake_soon(void *arg)
 {
     struct bus_consumer *sleeper = arg;
-    bus_wakeup(sleeper);
+    bus_consumer_wakeup(sleeper);
     return NULL;
 }
 
@@ -484,7 +484,7 @@ test_wakeup(void)
 {
     set_up(NULL);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
-    bus_wakeup(consumer);
+    bus_consumer_wakeup(consumer);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, -1), 0);
     pthread_t thread;
     CU_ASSERT_EQUAL_FATAL(pthread_create(&thread, NULL, wake_soon, consumer), 0);
@@ -654,7 +654,7 @@ test_roll_while_busd_is_down(void)
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
     /* This response arrives after the spare's, so the next poll maps the spare. */
     struct bus_status status;
-    CU_ASSERT_EQUAL(bus_status(bus, &status), 0);
+    CU_ASSERT_EQUAL(bus_status_fetch(bus, &status), 0);
     CU_ASSERT_EQUAL(fake.requests - before, 2);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
     fake_busd_stop(&fake);
@@ -869,7 +869,7 @@ static const struct unit_case cases[] = {
     {"skips paused partitions", test_pause},
     {"waits for the flush with read_durable", test_durable},
     {"stays at a corrupt batch until a seek", test_corruption},
-    {"bus_wakeup() interrupts a poll", test_wakeup},
+    {"bus_consumer_wakeup() interrupts a poll", test_wakeup},
     {"default.api.timeout.ms overrides request.timeout.ms", test_own_timeout},
     {"closing waits for commits in flight", test_close_waits_for_commits},
     {"the fd signals new records", test_event_fd},

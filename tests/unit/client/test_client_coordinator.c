@@ -137,7 +137,7 @@ set_up(const char *session_ms)
     CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
     CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, config, &consumer), 0);
     bus_config_free(&config);
-    bus_on_rebalance(consumer, on_rebalance, NULL);
+    bus_consumer_on_rebalance(consumer, on_rebalance, NULL);
     CU_ASSERT_EQUAL_FATAL(bus_subscribe(consumer, topics, 1), 0);
     POLL_UNTIL(state.events[BUS_ASSIGNED] > 0);
 }

@@ -362,7 +362,7 @@ test_waits_for_replicas(void)
 
     struct bus_loan loan;
     struct bus_delivery delivery;
-    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, loan_message(NULL, 1), &loan), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_loan_begin(topic, loan_message(NULL, 1), &loan), 0);
     memset(loan.value, 'x', 1);
     CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), 0);
     CU_ASSERT_EQUAL(delivery.offset, 10);

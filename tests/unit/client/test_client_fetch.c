@@ -423,7 +423,7 @@ test_fd_with_local_and_remote(void)
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 1, 0), 0);
     append(1, CODEC_NONE);
     CU_ASSERT_EQUAL(read_with_fd(fd), 1);
-    bus_wakeup(consumer);
+    bus_consumer_wakeup(consumer);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 1, -1), 0);
     tear_down();
 }

@@ -481,12 +481,12 @@ expect_rejected(int16_t code, int expected, const char *text)
     CU_ASSERT_EQUAL(bus_commits_get(commits, 0, &state), 0);
     CU_ASSERT_STRING_EQUAL(state.group, "a");
     CU_ASSERT_STRING_EQUAL(state.topic, "");
-    CU_ASSERT_EQUAL(state.error, code);
+    CU_ASSERT_EQUAL(state.error, -expected);
     bus_commits_free(&commits);
     CU_ASSERT_EQUAL(bus_commits_set(bus, "a", &change, 1), -expected);
-    CU_ASSERT_EQUAL(change.error, expected);
+    CU_ASSERT_EQUAL(change.error, -expected);
     CU_ASSERT_EQUAL(bus_commits_delete(bus, "a", &change, 1), -expected);
-    CU_ASSERT_EQUAL(change.error, expected);
+    CU_ASSERT_EQUAL(change.error, -expected);
     CU_ASSERT_EQUAL(bus_group_delete(bus, "a"), -expected);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), text));
 }
@@ -510,11 +510,11 @@ test_rejected(void)
     struct bus_commit_change change = {.topic = "t"};
     fault_code = BUS_ERR_UNKNOWN_MEMBER_ID;
     CU_ASSERT_EQUAL(bus_commits_set(bus, "a", &change, 1), -BUS_ERR_NON_EMPTY_GROUP);
-    CU_ASSERT_EQUAL(change.error, BUS_ERR_NON_EMPTY_GROUP);
+    CU_ASSERT_EQUAL(change.error, -BUS_ERR_NON_EMPTY_GROUP);
     struct bus_offset_query query = {.topic = "t"};
     fault_code = BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
     CU_ASSERT_EQUAL(bus_offsets_find(bus, &query, 1), 0);
-    CU_ASSERT_EQUAL(query.error, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CU_ASSERT_EQUAL(query.error, -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(query.offset, -1);
     CU_ASSERT_EQUAL(bus_commits_set(bus, "a", &change, 1), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "topic t does not exist or has no partition 0"));

@@ -237,7 +237,7 @@ test_loans(void)
         struct bus_message message = small();
         struct bus_delivery delivery;
         struct bus_loan loan;
-        CU_ASSERT_EQUAL_FATAL(bus_loan(topic, loan_message("key", 1), &loan), 0);
+        CU_ASSERT_EQUAL_FATAL(bus_loan_begin(topic, loan_message("key", 1), &loan), 0);
         memcpy(loan.value, "v", 1);
         CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), 0);
         CU_ASSERT_EQUAL(delivery.offset, 2 * i);

@@ -138,14 +138,14 @@ test_recreated_for_loans(void)
     struct bus_loan loan;
     struct bus_delivery delivery;
     set_up((const char *const[]){"acks", "1", NULL});
-    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, loan_message(NULL, 10), &loan), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_loan_begin(topic, loan_message(NULL, 10), &loan), 0);
     CU_ASSERT_EQUAL(bus_loan_commit(&loan, NULL), 0);
     recreate_topic();
-    int rc = bus_loan(topic, loan_message(NULL, 10), &loan);
+    int rc = bus_loan_begin(topic, loan_message(NULL, 10), &loan);
     CU_ASSERT(rc == 0 || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     if (rc == 0)
         bus_loan_abort(&loan);
-    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, loan_message(NULL, 10), &loan), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_loan_begin(topic, loan_message(NULL, 10), &loan), 0);
     memset(loan.value, 'x', 10);
     CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), 0);
     CU_ASSERT_EQUAL(delivery.offset, 0);
@@ -162,7 +162,7 @@ static int
 loan_without_key(void)
 {
     struct bus_loan loan;
-    int rc = bus_loan(topic, loan_message(NULL, 0), &loan);
+    int rc = bus_loan_begin(topic, loan_message(NULL, 0), &loan);
     return rc < 0 ? rc : bus_loan_commit(&loan, NULL);
 }
 
@@ -171,7 +171,7 @@ await_busd(void)
 {
     struct bus_status status;
     int64_t until_ns = test_deadline();
-    while (bus_status(bus, &status) < 0)
+    while (bus_status_fetch(bus, &status) < 0)
         CU_ASSERT_FATAL(clock_mono_ns() < until_ns);
 }
 
@@ -209,7 +209,7 @@ check_new_partition(const char *direct)
     int64_t deadline_ns = test_deadline();
     while (bus_topic_partitions(topic) == 1 && clock_mono_ns() < deadline_ns) {
         CU_ASSERT_EQUAL_FATAL(send_to(0, NULL), 0);
-        CU_ASSERT_EQUAL(bus_status(bus, &status), 0); /* lets the refresh complete */
+        CU_ASSERT_EQUAL(bus_status_fetch(bus, &status), 0); /* lets the refresh complete */
     }
     CU_ASSERT_EQUAL(bus_topic_partitions(topic), 2);
     CU_ASSERT_EQUAL(send_to(1, NULL), 0);
@@ -492,7 +492,7 @@ test_loan_of_deleted(void)
     set_up((const char *const[]){"max.block.ms", "900000", NULL});
     shm_fence(&fake.mapping, SHM_STATE_DELETED);
     CU_ASSERT_EQUAL(
-        bus_loan(topic, loan_message(NULL, 10), &loan), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+        bus_loan_begin(topic, loan_message(NULL, 10), &loan), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "t-0"));
     tear_down();
 }
@@ -505,7 +505,7 @@ test_loan_of_fenced(void)
     set_up((const char *const[]){"max.block.ms", "100", NULL});
     shm_fence(&fake.mapping, SHM_STATE_FENCED);
     int before = fake.requests;
-    CU_ASSERT_EQUAL(bus_loan(topic, loan_message(NULL, 10), &loan), -BUS_ERR_QUEUE_FULL);
+    CU_ASSERT_EQUAL(bus_loan_begin(topic, loan_message(NULL, 10), &loan), -BUS_ERR_QUEUE_FULL);
     CU_ASSERT(fake.requests - before < 100);
     tear_down();
 }
@@ -706,7 +706,7 @@ test_fetches_limit_on_fallback(void)
     fake.via_broker = true;
     fake.hook = enforce_limits;
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
-    CU_ASSERT_EQUAL(bus_status(bus, &status), 0); /* waits for the reconnect */
+    CU_ASSERT_EQUAL(bus_status_fetch(bus, &status), 0); /* waits for the reconnect */
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_MESSAGE_TOO_LARGE);
     CU_ASSERT_EQUAL(send_batched(30000), 0);
     CU_ASSERT_EQUAL(closed, 0);
@@ -804,7 +804,7 @@ test_flushes_after_fallback(void)
     attached = 0;
     fake.hook = deny_first_attach;
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
-    CU_ASSERT_EQUAL(bus_status(bus, &status), 0); /* waits for the reconnect */
+    CU_ASSERT_EQUAL(bus_status_fetch(bus, &status), 0); /* waits for the reconnect */
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
     CU_ASSERT_EQUAL(attached, 1);
     int64_t until_ns = test_deadline();

@@ -548,14 +548,14 @@ check_loans(bool via_broker)
     set_up(via_broker, (const char *const[]){"acks", "1", NULL});
     struct bus_loan loan;
     struct bus_delivery delivery;
-    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, loan_message("key", 100), &loan), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_loan_begin(topic, loan_message("key", 100), &loan), 0);
     CU_ASSERT_EQUAL(loan.value_size, 100);
     memset(loan.value, 'v', 100);
     CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), 0);
     CU_ASSERT_EQUAL(delivery.offset, 0);
     CU_ASSERT_PTR_NULL(loan.value);
     CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), -BUS_ERR_WRONG_STATE);
-    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, loan_message(NULL, 10), &loan), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_loan_begin(topic, loan_message(NULL, 10), &loan), 0);
     bus_loan_abort(&loan);
     bus_loan_abort(&loan);
     send_one("after", 1);

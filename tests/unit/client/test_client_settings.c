@@ -108,14 +108,14 @@ test_definitions(void)
     struct bus_config *config = bus_config_new();
     struct bus_config_info def;
     size_t count = 0;
-    for (; bus_config_info(count, &def) == 0; count++) {
+    for (; bus_config_info_get(count, &def) == 0; count++) {
         CU_ASSERT(strlen(def.description) > 10);
         CU_ASSERT_STRING_EQUAL(bus_config_get(config, def.name), def.default_value);
         CU_ASSERT_EQUAL(bus_config_set(config, def.name, def.default_value), 0);
         CU_ASSERT(strcmp(def.type, "string") == 0 || *def.range);
     }
     CU_ASSERT(count > 20);
-    CU_ASSERT_EQUAL(bus_config_info(count, &def), -BUS_ERR_INVALID_ARGUMENT);
+    CU_ASSERT_EQUAL(bus_config_info_get(count, &def), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_PTR_NULL(bus_config_get(config, "no.such.thing"));
     bus_config_free(&config);
     bus_config_free(&config);

@@ -10,6 +10,7 @@
 #include "busctl/output/progress.h"
 #include "text/dead_letter_topic.h"
 
+#include <bus/cluster.h>
 #include <sched.h>
 #include <stdlib.h>
 #include <string.h>
@@ -208,12 +209,15 @@ create_topic(const struct bench *bench, const char *name, const struct opt_setti
     int code = ctl_connect(bench->ctl, &bus);
     if (code != CTL_OK)
         return code;
-    int32_t replicas = bench->replication_factor > 0 ? (int32_t)bench->replication_factor : 1;
+    const struct bus_topic_options options = {.partitions = (int32_t)bench->partitions,
+        .replication_factor =
+            bench->replication_factor > 0 ? (int32_t)bench->replication_factor : 1,
+        .settings = settings->items,
+        .setting_count = settings->count};
     /* busd refuses the name while it deletes the files of the previous run. Waiting for that keeps
      * the deletion out of the measurement, and the space in use to that of one run. */
     int rc;
-    while ((rc = bus_topic_create_replicated(bus, name, (int32_t)bench->partitions, replicas,
-                settings->items, settings->count)) == -BUS_ERR_REQUEST_TIMED_OUT &&
+    while ((rc = bus_topic_create(bus, name, &options)) == -BUS_ERR_REQUEST_TIMED_OUT &&
            repetition.done > 0 && may_continue())
         nanosleep(&(struct timespec){.tv_nsec = RETRY_NS}, NULL);
     progress_clear(&repetition.progress);
@@ -371,7 +375,7 @@ bench_find_directory(const struct bench *bench, char *directory, size_t size)
     int code = ctl_connect(bench->ctl, &bus);
     if (code != CTL_OK)
         return code;
-    int rc = bus_status(bus, &status);
+    int rc = bus_status_fetch(bus, &status);
     if (rc < 0)
         code = ctl_fail_bus(bench->ctl, rc, NULL);
     else

@@ -69,7 +69,7 @@ run_server(
     const struct request_bench *self = worker->context;
     const struct bus_assignment first = {.topic = self->requests.name, .offset = BUS_OFFSET_END};
     struct bus_responder *responder;
-    int rc = bus_responder_open(client->bus, config, self->requests.name, &responder);
+    int rc = bus_responder_open(client->bus, self->requests.name, config, &responder);
     if (rc == 0)
         rc = bus_consumer_open(client->bus, config, &client->consumer);
     if (rc == 0)
@@ -116,7 +116,7 @@ run_client(
     const struct request_bench *self = worker->context;
     struct bus_requester *requester = NULL;
     char *value = calloc(1, (size_t)self->bench.size);
-    int rc = value ? bus_requester_open(client->bus, config, self->requests.name, &requester) : -1;
+    int rc = value ? bus_requester_open(client->bus, self->requests.name, config, &requester) : -1;
     if (rc == 0 && worker_wait_for_start(worker))
         rc = send_requests(worker, requester, value);
     if (rc < 0)
@@ -189,7 +189,7 @@ create_service(struct request_bench *self)
     int code = ctl_connect(self->bench.ctl, &bus);
     if (code != CTL_OK)
         return code;
-    int rc = bus_responder_open(bus, NULL, self->requests.name, &responder);
+    int rc = bus_responder_open(bus, self->requests.name, NULL, &responder);
     if (rc < 0)
         code = ctl_fail_bus(self->bench.ctl, rc, self->requests.name);
     self->requests.is_temporary = self->replies.is_temporary = rc == 0;

@@ -105,7 +105,7 @@ send_loan(struct bus_topic *topic, const struct bus_message *message)
     int rc;
     request.value = NULL;
     do {
-        if ((rc = bus_loan(topic, &request, &loan)) < 0)
+        if ((rc = bus_loan_begin(topic, &request, &loan)) < 0)
             return rc;
         memset(loan.value, 1, loan.value_size);
     } while ((rc = bus_loan_commit(&loan, NULL)) == -BUS_ERR_EVICTED);

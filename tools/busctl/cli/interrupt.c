@@ -18,7 +18,7 @@ on_signal(int signal_number)
     signal_received = 1;
     struct bus_consumer *consumer = polling_consumer;
     if (consumer)
-        bus_wakeup(consumer);
+        bus_consumer_wakeup(consumer);
     errno = saved;
 }
 

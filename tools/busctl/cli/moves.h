@@ -6,6 +6,8 @@
 
 #include "busctl/cli/context.h"
 
+#include <bus/cluster.h>
+
 /** Returns the number of moves in a snapshot. */
 size_t moves_count(const struct bus_moves *moves);
 

@@ -236,7 +236,7 @@ unknown_setting(const struct opts *opts, const char *name)
     struct bus_config_info def;
     struct suggest suggest;
     suggest_init(&suggest, name);
-    for (size_t i = 0; bus_config_info(i, &def) == 0; i++)
+    for (size_t i = 0; bus_config_info_get(i, &def) == 0; i++)
         suggest_try(&suggest, def.name);
     if (suggest.best)
         ctl_fail(opts->ctl, "unknown setting '%s': did you mean '%s'?", name, suggest.best);
@@ -251,7 +251,7 @@ opts_config(const struct opts *opts, struct bus_config *config, const char *name
     struct bus_config_info def;
     if (bus_config_set(config, name, value) == 0)
         return CTL_OK;
-    for (size_t i = 0; bus_config_info(i, &def) == 0; i++)
+    for (size_t i = 0; bus_config_info_get(i, &def) == 0; i++)
         if (strcmp(def.name, name) == 0)
             return ctl_usage(opts->ctl, "%s", bus_error());
     return unknown_setting(opts, name);

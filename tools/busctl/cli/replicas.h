@@ -4,7 +4,7 @@
 #ifndef BUSCTL_CLI_REPLICAS_H
 #define BUSCTL_CLI_REPLICAS_H
 
-#include <bus/admin.h>
+#include <bus/cluster.h>
 
 enum { REPLICA_SUMMARY_LEADERS_MAX = 64 }; /* as many as a cluster has brokers */
 

@@ -3,6 +3,8 @@
  */
 #include "busctl/cli/command.h"
 
+#include <bus/cluster.h>
+
 enum { EXIT_INCOMPLETE = 3 }; /* the result is usable, but lacks what stderr names */
 
 struct problems {

@@ -4,6 +4,8 @@
 #include "busctl/cli/command.h"
 #include "busctl/cli/moves.h"
 
+#include <bus/cluster.h>
+
 enum { OPT_STATUS = OPT_LONG, OPT_CANCEL, OPT_NO_WAIT };
 
 static const struct opt_def options[] = {

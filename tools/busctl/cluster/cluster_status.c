@@ -7,6 +7,7 @@
 #include "busctl/cluster/health_queries.h"
 #include "busctl/output/text.h"
 
+#include <bus/cluster.h>
 #include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
@@ -164,7 +165,7 @@ check_brokers(struct report *report, const struct bus_cluster *cluster)
                 "drain "
                 "and remove it.",
                 broker.id, report->ctl->program, broker.id);
-        else if (!broker.is_reachable) /* the health checks know the cause and the remedy */
+        else if (!broker.is_reachable) /* the health checks know the cause and the hint */
             add_problem(report, true, "broker %d %s on %.255s.", broker.id,
                 broker.is_fenced ? "is fenced and does not respond" : "does not respond",
                 broker.host);
@@ -246,14 +247,14 @@ add_health_problem(struct report *report, const struct health_queries *queries,
         source.nodes[source.count++] = other->broker.id;
     }
     if (source.count > 1)
-        snprintf(text, sizeof text, "brokers %s report: %s. Remedy: %s.", ids, problem->message,
-            problem->remedy);
+        snprintf(text, sizeof text, "brokers %s report: %s. Hint: %s.", ids, problem->message,
+            problem->hint);
     else if (query->broker.port > 0)
-        snprintf(text, sizeof text, "broker %s (%s) reports: %s. Remedy: %s.", ids,
-            query->broker.host, problem->message, problem->remedy);
+        snprintf(text, sizeof text, "broker %s (%s) reports: %s. Hint: %s.", ids,
+            query->broker.host, problem->message, problem->hint);
     else
-        snprintf(text, sizeof text, "broker %s reports: %s. Remedy: %s.", ids, problem->message,
-            problem->remedy);
+        snprintf(text, sizeof text, "broker %s reports: %s. Hint: %s.", ids, problem->message,
+            problem->hint);
     put_problem(report, true, text, &source);
 }
 

@@ -4,6 +4,7 @@
 #include "busctl/cli/command.h"
 #include "busctl/cli/number.h"
 
+#include <bus/cluster.h>
 #include <time.h>
 #include <unistd.h>
 

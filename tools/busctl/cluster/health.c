@@ -54,7 +54,7 @@ put_problem(struct out *out, const struct bus_problem *problem)
     out_text(out, "severity", names[state_of(problem)]);
     out_text(out, "check", problem->check);
     out_text(out, "message", problem->message);
-    out_text(out, "remedy", problem->remedy);
+    out_text(out, "hint", problem->hint);
     out_end(out);
 }
 
@@ -74,7 +74,7 @@ health_print_problems(const struct bus_health *health)
     struct bus_problem problem;
     for (size_t i = 0; health && bus_health_get(health, i, &problem) == 0; i++) {
         print_line("\n", names[state_of(&problem)], problem.message);
-        print_line("  ", "remedy", problem.remedy);
+        print_line("  ", "hint", problem.hint);
     }
 }
 

@@ -20,7 +20,7 @@ const char *health_hint(int rc);
 /** Adds the list "problems" to the open JSON object. `health` may be NULL. */
 void health_put_problems(struct out *out, const struct bus_health *health);
 
-/** Prints each problem and its remedy as text, after an empty line. `health` may be NULL. */
+/** Prints each problem and its hint as text, after an empty line. `health` may be NULL. */
 void health_print_problems(const struct bus_health *health);
 
 #endif

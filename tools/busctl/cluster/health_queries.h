@@ -4,7 +4,7 @@
 #ifndef BUSCTL_CLUSTER_HEALTH_QUERIES_H
 #define BUSCTL_CLUSTER_HEALTH_QUERIES_H
 
-#include <bus/admin.h>
+#include <bus/cluster.h>
 #include <pthread.h>
 
 /** The query of one broker. */

@@ -3,6 +3,7 @@
  */
 #include "busctl/cli/command.h"
 
+#include <bus/cluster.h>
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>

@@ -4,6 +4,8 @@
  */
 #include "busctl/cli/command.h"
 
+#include <bus/cluster.h>
+
 enum { OPT_FORCE = OPT_LONG };
 
 static const struct opt_def options[] = {

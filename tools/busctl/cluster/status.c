@@ -16,7 +16,7 @@ print(const struct ctl *ctl, const struct bus_status *status, const struct bus_h
     struct out *out = ctl->out;
     out_object(out, NULL);
     out_text(out, "version", status->version);
-    out_text(out, "data_folder", status->data_dir);
+    out_text(out, "data_dir", status->data_dir);
     out_text(out, "cluster_id", status->cluster_id);
     out_integer(out, "node_id", status->node_id);
     out_integer(out, "uptime_ms", status->uptime_ms);
@@ -45,7 +45,7 @@ run(struct ctl *ctl, struct opts *opts)
         code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
-    int rc = bus_status(bus, &status);
+    int rc = bus_status_fetch(bus, &status);
     if (rc == 0)
         rc = bus_health_fetch(bus, &health);
     /* An older busd, which still runs after an upgrade, has no health checks. */

@@ -3,6 +3,8 @@
  */
 #include "busctl/cli/command.h"
 
+#include <bus/cluster.h>
+
 static const struct opt_def options[] = {
     {OPT_LONG, "force", NULL, "disregard the brokers that are down", OPT_NOTHING},
     {0},

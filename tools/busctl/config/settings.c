@@ -138,7 +138,7 @@ settings_at(size_t index, struct setting *setting)
         setting->remark = DYNAMIC;
         return true;
     }
-    if (bus_config_info(index - DEFAULT_DEF_COUNT, &def) < 0)
+    if (bus_config_info_get(index - DEFAULT_DEF_COUNT, &def) < 0)
         return false;
     *setting = (struct setting){.name = def.name,
         .scope = def.scope,

@@ -89,8 +89,11 @@ create(struct ctl *ctl, struct bus *bus, const struct create_args *args)
             settings[count++] = defaults[i];
     for (size_t i = 0; i < args->settings.count; i++)
         settings[count++] = args->settings.items[i];
-    int rc = bus_queue_ensure(bus, args->name, args->topic, (int32_t)args->partitions,
-        (int32_t)args->replication_factor, settings, count);
+    const struct bus_topic_options requested = {.partitions = (int32_t)args->partitions,
+        .replication_factor = (int32_t)args->replication_factor,
+        .settings = settings,
+        .setting_count = count};
+    int rc = bus_queue_ensure(bus, args->name, args->topic, &requested);
     free(settings);
     if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND)
         return ctl_fail(ctl, "%s with --topic", bus_error());
@@ -107,7 +110,7 @@ create(struct ctl *ctl, struct bus *bus, const struct create_args *args)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct create_args args = {.partitions = -1};
+    struct create_args args = {0};
     struct bus *bus = NULL;
     int code = parse(opts, &args);
     if (code == CTL_OK)

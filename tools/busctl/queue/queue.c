@@ -94,7 +94,7 @@ queue_find_offsets(
     rc = bus_offsets_find(bus, queries, (size_t)count);
     for (int32_t i = 0; rc == 0 && i < count; i++)
         if (queries[i].error)
-            rc = err_set((enum bus_err)queries[i].error, "%s-%d: %s", topic, i,
+            rc = err_set((enum bus_err)(-queries[i].error), "%s-%d: %s", topic, i,
                 bus_err_text(queries[i].error));
     return rc < 0 ? rc : count;
 }

@@ -72,7 +72,7 @@ read_header(const struct bus_record *record, int32_t index, const char *name, ch
 {
     struct bus_record_header h;
     text[0] = '\0';
-    if (bus_record_header(record, index, &h) < 0 || !h.value || h.value_size >= TEXT_BYTES ||
+    if (bus_record_get_header(record, index, &h) < 0 || !h.value || h.value_size >= TEXT_BYTES ||
         h.key_size != strlen(name) || memcmp(h.key, name, h.key_size) != 0)
         return false;
     snprintf(text, TEXT_BYTES, "%.*s", (int)h.value_size, (const char *)h.value);

@@ -306,7 +306,7 @@ run_standalone(struct ctl *ctl, struct opts *opts, struct consume *consume, stru
     int rc = bus_consumer_open(bus, consume->config, &consume->consumer);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
-    bus_on_reset(consume->consumer, consume_report_reset, ctl);
+    bus_consumer_on_reset(consume->consumer, consume_report_reset, ctl);
     code = consume_topics_assign(
         ctl, bus, consume->consumer, &consume->topics, consume->partitions, &consume->spec);
     if (code == CTL_OK && consume->topics.count == 0)

@@ -75,7 +75,7 @@ report_rebalance(const struct group_consumer *g, enum bus_rebalance event,
         used += (size_t)snprintf(line + used, sizeof line - used, " %s-%d@%lld", list[i].topic,
             (int)list[i].partition, (long long)list[i].offset);
     ctl_note(g->ctl, "group %s, epoch %d: %s%s%s", g->request->group,
-        (int)bus_group_member(g->consumer, NULL, 0), words[event], line,
+        (int)bus_consumer_member(g->consumer, NULL, 0), words[event], line,
         used < sizeof line ? "" : "...");
 }
 
@@ -274,7 +274,7 @@ on_rebalance(void *context, struct bus_consumer *consumer, enum bus_rebalance ev
 static bool
 has_no_assignment(struct group_consumer *g)
 {
-    int32_t epoch = g->assigned_count > 0 ? -1 : bus_group_member(g->consumer, NULL, 0);
+    int32_t epoch = g->assigned_count > 0 ? -1 : bus_consumer_member(g->consumer, NULL, 0);
     if (epoch != g->empty_epoch) {
         g->empty_epoch = epoch;
         g->empty_ms = clock_mono_ms();
@@ -418,8 +418,8 @@ check_topics(struct ctl *ctl, struct bus *bus, const struct consume_group *reque
 static int
 run(struct group_consumer *g)
 {
-    bus_on_rebalance(g->consumer, on_rebalance, g);
-    bus_on_reset(g->consumer, consume_report_reset, g->ctl);
+    bus_consumer_on_rebalance(g->consumer, on_rebalance, g);
+    bus_consumer_on_reset(g->consumer, consume_report_reset, g->ctl);
     int rc = bus_subscribe(
         g->consumer, (const char *const *)g->request->topics, g->request->topic_count);
     if (rc < 0)

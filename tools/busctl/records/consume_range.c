@@ -121,7 +121,7 @@ static int
 fit_range(struct bus *bus, const char *topic, struct consume_range *range)
 {
     struct bus_partition_state state;
-    int rc = bus_partition_state(bus, topic, range->partition, &state);
+    int rc = bus_partition_state_fetch(bus, topic, range->partition, &state);
     if (rc < 0)
         return rc;
     if (range->offset < state.log_start_offset && range->stop > state.log_start_offset)
@@ -141,7 +141,7 @@ find_range(
         range->offset = BUS_OFFSET_LAST;
         return 0;
     }
-    int rc = bus_partition_state(bus, topic, range->partition, &before);
+    int rc = bus_partition_state_fetch(bus, topic, range->partition, &before);
     if (rc == 0)
         rc = find_offset(bus, at, spec->isolation_level, &spec->from, &before, &range->offset);
     /* No record is that recent. Start at the earlier log end, to include any appended since. */

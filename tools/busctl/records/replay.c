@@ -218,7 +218,9 @@ create_target(struct ctl *ctl, struct bus *bus, const struct replay *replay, int
     for (size_t i = 0; items && bus_settings_get(settings, i, &state) == 0; i++)
         if (!state.is_default)
             items[count++] = (struct bus_setting){.name = state.name, .value = state.value};
-    rc = items ? bus_topic_create(bus, replay->into, partitions, items, count) : 0;
+    const struct bus_topic_options copy = {
+        .partitions = partitions, .settings = items, .setting_count = count};
+    rc = items ? bus_topic_create(bus, replay->into, &copy) : 0;
     int code = items ? CTL_OK : ctl_no_memory(ctl);
     /* It is fine if another client has just created it. */
     if (rc < 0 && rc != -BUS_ERR_TOPIC_ALREADY_EXISTS)

@@ -106,7 +106,7 @@ send_all(struct ctl *ctl, struct request *request, char **arguments)
     int code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
-    int rc = bus_requester_open(bus, request->config, arguments[0], &request->requester);
+    int rc = bus_requester_open(bus, arguments[0], request->config, &request->requester);
     if (rc < 0)
         code = ctl_fail_bus(ctl, rc, arguments[0]);
     else if (!arguments[1])

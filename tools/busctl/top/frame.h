@@ -6,7 +6,7 @@
 
 #include "busctl/top/rates.h"
 
-#include <bus/admin.h>
+#include <bus/cluster.h>
 
 enum top_style {
     TOP_PLAIN,

@@ -175,7 +175,7 @@ has_silent_broker(const struct bus_cluster *cluster)
 static int
 fill_sample(struct bus *bus, struct top_sample *sample)
 {
-    int rc = bus_status(bus, &sample->status);
+    int rc = bus_status_fetch(bus, &sample->status);
     /* Optional: the ACLs may deny it. */
     if (rc == 0 && bus_cluster_fetch(bus, &sample->cluster) == 0)
         bus_cluster_summary(sample->cluster, &sample->cluster_state);

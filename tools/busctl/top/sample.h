@@ -7,6 +7,7 @@
 #include "busctl/top/rates.h"
 
 #include <bus/bus.h>
+#include <bus/cluster.h>
 
 struct top_sample {
     struct top_snapshot snapshot;

@@ -4,6 +4,7 @@
 #include "busctl/cli/command.h"
 #include "busctl/cli/moves.h"
 
+#include <bus/cluster.h>
 #include <stdlib.h>
 #include <string.h>
 

@@ -78,7 +78,7 @@ resubmit_after_restart(struct ctl *ctl, struct compact_job *job, int *code)
 {
     struct bus_status status;
     int64_t now_ms = clock_mono_ms();
-    int rc = bus_status(job->bus, &status);
+    int rc = bus_status_fetch(job->bus, &status);
     if (rc == 0 && now_ms - job->requested_ms <= status.uptime_ms)
         return false;
     job->requested_ms = now_ms;

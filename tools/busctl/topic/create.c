@@ -83,11 +83,14 @@ create(struct ctl *ctl, struct opts *opts, const struct create_args *args)
     int code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
+    const struct bus_topic_options requested = {.partitions = (int32_t)args->partitions,
+        .replication_factor = (int32_t)args->replication_factor,
+        .settings = args->settings.items,
+        .setting_count = args->settings.count,
+        .if_not_exists = args->if_not_exists};
     for (char **topic = opts_arguments(opts); *topic; topic++) {
-        int rc = (args->if_not_exists ? bus_topic_ensure : bus_topic_create_replicated)(bus, *topic,
-            (int32_t)args->partitions, (int32_t)args->replication_factor, args->settings.items,
-            args->settings.count);
-        const char *result = rc == 0 && args->if_not_exists ? "already exists" : "created";
+        int rc = bus_topic_create(bus, *topic, &requested);
+        const char *result = rc == 0 ? "already exists" : "created";
         int one =
             rc < 0 ? ctl_fail_bus(ctl, rc, *topic) : ctl_done(ctl, "topic", *topic, "%s", result);
         code = one == CTL_OK ? code : one;
@@ -99,7 +102,7 @@ create(struct ctl *ctl, struct opts *opts, const struct create_args *args)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct create_args args = {.partitions = -1};
+    struct create_args args = {0};
     int code = parse(opts, &args);
     if (code == CTL_OK)
         code = create(ctl, opts, &args);

@@ -5,6 +5,8 @@
 #include "busctl/cli/command.h"
 #include "busctl/cli/replicas.h"
 
+#include <bus/cluster.h>
+
 static const struct opt_def options[] = {
     {'a', "all", NULL, "include the settings that have default values", OPT_NOTHING},
     {0},
@@ -31,7 +33,7 @@ put_partitions(struct ctl *ctl, struct bus *bus, const char *topic, const struct
             .leader = -1,
             .leader_epoch = -1};
         int rc = replicas_leader_is_up(cluster, &partition)
-                     ? bus_partition_state(bus, topic, i, &state)
+                     ? bus_partition_state_fetch(bus, topic, i, &state)
                      : 0;
         /* If the leader has just changed, the offsets are unknown, as they are without one. */
         if (rc < 0 && rc != -BUS_ERR_NOT_LEADER_OR_FOLLOWER &&

@@ -11,7 +11,7 @@ namespace shmbus {
 
 /** The optional properties of a new topic. */
 struct TopicOptions {
-    std::int32_t partitions = -1;        ///< 1 to 10000, or -1 for busd's default.
+    std::int32_t partitions = 0;         ///< 1 to 10000, or 0 for busd's default.
     std::int32_t replication_factor = 0; ///< 1 to 7, or 0 for busd's default.
     std::uint64_t memory_bytes = 0;      ///< Unless 0, a memory topic; see BUS_SETTING_MEMORY.
     Config settings{};                   ///< Such as `{{"cleanup.policy", "compact"}}`.
@@ -87,7 +87,7 @@ public:
     /** Creates a topic. Throws BUS_ERR_TOPIC_ALREADY_EXISTS if it exists. */
     void create_topic(const std::string &topic, const TopicOptions &options = {}) const
     {
-        create_with(bus_topic_create_replicated, topic, options);
+        create_with(bus_topic_create, topic, options, false);
     }
 
     /**
@@ -96,7 +96,7 @@ public:
      */
     bool ensure_topic(const std::string &topic, const TopicOptions &options = {}) const
     {
-        return create_with(bus_topic_ensure, topic, options) == 1;
+        return create_with(bus_topic_create, topic, options, true) == 1;
     }
 
     /**
@@ -109,7 +109,7 @@ public:
         auto create = [&](::bus *bus, auto... rest) {
             return bus_queue_ensure(bus, detail::c_str(queue), rest...);
         };
-        return create_with(create, topic.empty() ? queue : topic, options) == 1;
+        return create_with(create, topic.empty() ? queue : topic, options, true) == 1;
     }
 
     /** Deletes a topic and its records. */
@@ -179,8 +179,8 @@ public:
     PartitionOffsets offsets(const std::string &topic, std::int32_t partition) const
     {
         detail::Call call;
-        struct bus_partition_state state;
-        detail::check(bus_partition_state(raw(), detail::c_str(topic), partition, &state));
+        bus_partition_state state;
+        detail::check(bus_partition_state_fetch(raw(), detail::c_str(topic), partition, &state));
         return {state.log_start_offset, state.end_offset, state.durable_offset};
     }
 
@@ -292,7 +292,8 @@ private:
     }
 
     template <class Create>
-    int create_with(Create create, const std::string &topic, const TopicOptions &options) const
+    int create_with(Create create, const std::string &topic, const TopicOptions &options,
+        bool if_not_exists) const
     {
         detail::Call call;
         std::vector<bus_setting> settings;
@@ -301,8 +302,13 @@ private:
             settings.push_back({BUS_SETTING_MEMORY, memory.c_str()});
         for (const auto &[name, value] : options.settings.entries())
             settings.push_back({detail::c_str(name), detail::c_str(value)});
-        return detail::check(create(raw(), detail::c_str(topic), options.partitions,
-            options.replication_factor, settings.data(), settings.size()));
+        bus_topic_options converted{};
+        converted.partitions = options.partitions;
+        converted.replication_factor = options.replication_factor;
+        converted.settings = settings.data();
+        converted.setting_count = settings.size();
+        converted.if_not_exists = if_not_exists;
+        return detail::check(create(raw(), detail::c_str(topic), &converted));
     }
 
     ::bus *raw() const
@@ -353,7 +359,7 @@ private:
         bus_group_state group;
         for (std::size_t i = 0; bus_groups_get(groups.raw, i, &group) == 0; i++)
             result.push_back({group.group, group.type, group.state, group.epoch, group.protocol,
-                members(groups.raw, i), static_cast<bus_err>(group.error)});
+                members(groups.raw, i), static_cast<bus_err>(-group.error)});
         return result;
     }
 

@@ -69,8 +69,8 @@ unless_negative(std::int64_t offset)
     return offset < 0 ? std::nullopt : std::optional(offset);
 }
 
-// Lets bus_wakeup() race with the close, without a lock. All operations are seq_cst: either wake()
-// sees the null pointer, or disconnect() sees the caller and waits for it.
+// Lets bus_consumer_wakeup() race with the close, without a lock. All operations are seq_cst:
+// either wake() sees the null pointer, or disconnect() sees the caller and waits for it.
 struct WakeState {
     std::atomic<bus_consumer *> raw = nullptr;
     std::atomic<int> callers = 0;
@@ -79,7 +79,7 @@ struct WakeState {
     {
         callers.fetch_add(1, std::memory_order_seq_cst);
         if (bus_consumer *consumer = raw.load(std::memory_order_seq_cst))
-            bus_wakeup(consumer);
+            bus_consumer_wakeup(consumer);
         callers.fetch_sub(1, std::memory_order_seq_cst);
     }
 
@@ -508,7 +508,7 @@ public:
     {
         detail::ConsumerCall self(state_);
         self->on_rebalance = std::move(callback);
-        bus_on_rebalance(self->raw, self->on_rebalance ? rebalanced : nullptr, self.get());
+        bus_consumer_on_rebalance(self->raw, self->on_rebalance ? rebalanced : nullptr, self.get());
     }
 
     /** Sets the callback for resets of a position, as when retention has deleted unread records. */
@@ -516,7 +516,7 @@ public:
     {
         detail::ConsumerCall self(state_);
         self->on_reset = std::move(callback);
-        bus_on_reset(self->raw, self->on_reset ? reset : nullptr, self.get());
+        bus_consumer_on_reset(self->raw, self->on_reset ? reset : nullptr, self.get());
     }
 
     /**

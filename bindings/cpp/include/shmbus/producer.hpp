@@ -256,7 +256,7 @@ public:
     {
         check_usable();
         bus_delivery delivery;
-        end([&](struct bus_loan *raw) { detail::check(bus_loan_commit(raw, &delivery)); });
+        end([&](bus_loan *raw) { detail::check(bus_loan_commit(raw, &delivery)); });
         return detail::from_c(delivery);
     }
 
@@ -277,7 +277,7 @@ protected:
         bus_message raw = detail::to_c(message);
         raw.value_size = size;
         detail::with_headers(message.headers, raw,
-            [&](const bus_message *full) { return bus_loan(topic->raw, full, &raw_); });
+            [&](const bus_message *full) { return bus_loan_begin(topic->raw, full, &raw_); });
         topic_ = std::move(topic);
         detail::current.loan = this;
         detail::current.context = detail::Context::loan;
@@ -305,11 +305,11 @@ private:
         detail::current.context = detail::Context::ready;
         detail::Call call;
         auto topic = std::move(topic_);
-        struct bus_loan raw = raw_; // a delivery callback may destroy this object
+        bus_loan raw = raw_; // a delivery callback may destroy this object
         end_loan(&raw);
     }
 
-    struct bus_loan raw_ {};
+    bus_loan raw_{};
     std::shared_ptr<detail::TopicState> topic_; // set while the loan is open
 };
 

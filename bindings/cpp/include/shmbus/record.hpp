@@ -212,7 +212,7 @@ private:
 
     static Header next_header(bus_record &copy)
     {
-        struct bus_record_header header;
+        bus_record_header header;
         detail::check(bus_record_next_header(&copy, &header));
         return {{header.key, header.key_size}, {header.value, header.value_size}};
     }

@@ -123,7 +123,7 @@ public:
         state_ = detail::make_resource<detail::RequesterState>();
         state_->bus = bus.state();
         detail::check(bus_requester_open(
-            state_->bus->raw, detail::to_c(config).raw, detail::c_str(service), &state_->raw));
+            state_->bus->raw, detail::c_str(service), detail::to_c(config).raw, &state_->raw));
     }
 
     Requester(Requester &&) noexcept = default;            ///< Takes over a requester.
@@ -194,7 +194,7 @@ public:
         state_ = detail::make_resource<detail::ResponderState>();
         state_->bus = bus.state();
         detail::check(bus_responder_open(
-            state_->bus->raw, detail::to_c(config).raw, detail::c_str(service), &state_->raw));
+            state_->bus->raw, detail::c_str(service), detail::to_c(config).raw, &state_->raw));
     }
 
     Responder(Responder &&) noexcept = default;            ///< Takes over a responder.

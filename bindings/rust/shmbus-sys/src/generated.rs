@@ -2,8 +2,6 @@
 // Generated from the headers of libbus by generate.py. Do not edit.
 
 pub const BUS_SETTING_MEMORY: &[u8] = b"memory.bytes\0";
-pub const BUS_TOKENS_MAX: c_int = 64;
-pub const BUS_ALL_TOKENS: c_int = -1;
 pub const BUS_SETTING_DEFAULT: bus_setting_source = 0;
 pub const BUS_SETTING_STATIC: bus_setting_source = 1;
 pub const BUS_SETTING_DYNAMIC: bus_setting_source = 2;
@@ -15,22 +13,14 @@ pub const BUS_COMPACTION_IDLE: bus_compaction_phase = 0;
 pub const BUS_COMPACTION_REQUESTED: bus_compaction_phase = 1;
 pub const BUS_COMPACTION_READING: bus_compaction_phase = 2;
 pub const BUS_COMPACTION_REWRITING: bus_compaction_phase = 3;
-pub const BUS_BACKUP_OMITTED: bus_backup_problem = 0;
-pub const BUS_BACKUP_CORRUPT: bus_backup_problem = 1;
-pub const BUS_REBALANCE_STATUS: bus_rebalance_action = 0;
-pub const BUS_REBALANCE_PLAN: bus_rebalance_action = 1;
-pub const BUS_REBALANCE_START: bus_rebalance_action = 2;
-pub const BUS_REBALANCE_CANCEL: bus_rebalance_action = 3;
-pub const BUS_REBALANCE_PLAN_ALL: bus_rebalance_action = 4;
-pub const BUS_REBALANCE_START_ALL: bus_rebalance_action = 5;
-pub const BUS_DEPARTURE_FORCE: bus_departure_flag = 1;
-pub const BUS_DEPARTURE_REDUCE_REPLICAS: bus_departure_flag = 2;
 pub const BUS_PARTITION_ANY: c_int = -1;
 pub const BUS_TIME_NOW: i64 = -1;
 pub const BUS_OFFSET_BEGINNING: i64 = -2;
 pub const BUS_OFFSET_END: i64 = -1;
 pub const BUS_OFFSET_MAX_TIMESTAMP: i64 = -3;
 pub const BUS_OFFSET_LAST: i64 = -4;
+pub const BUS_VERSION: &[u8] = b"0.1.0\0";
+pub const BUS_VERSION_NUMBER: c_int = 100;
 pub const BUS_PATH_UNKNOWN: bus_path = 0;
 pub const BUS_PATH_DIRECT: bus_path = 1;
 pub const BUS_PATH_BROKER: bus_path = 2;
@@ -220,10 +210,6 @@ pub const BUS_ERR_UNUSABLE_STATE: bus_err = 1021;
 
 pub type bus_setting_source = c_int;
 pub type bus_compaction_phase = c_int;
-pub type bus_backup_problem = c_int;
-pub type bus_backup_callback = Option<unsafe extern "C" fn(context: *mut c_void, problem: bus_backup_problem, text: *const c_char)>;
-pub type bus_rebalance_action = c_int;
-pub type bus_departure_flag = c_int;
 pub type bus_path = c_int;
 pub type bus_log_level = c_int;
 pub type bus_log_callback = Option<unsafe extern "C" fn(context: *mut c_void, level: bus_log_level, message: *const c_char)>;
@@ -248,6 +234,18 @@ pub struct bus_setting {
     pub value: *const c_char,
 }
 zero_default!(bus_setting);
+
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct bus_topic_options {
+    pub partitions: i32,
+    pub replication_factor: i32,
+    pub settings: *const bus_setting,
+    pub setting_count: usize,
+    pub if_not_exists: bool,
+    pub reserved: [u64; 4],
+}
+zero_default!(bus_topic_options);
 
 opaque!(bus_topics);
 
@@ -347,7 +345,7 @@ opaque!(bus_health);
 pub struct bus_problem {
     pub check: *const c_char,
     pub message: *const c_char,
-    pub remedy: *const c_char,
+    pub hint: *const c_char,
     pub is_critical: bool,
     pub reserved: [u64; 4],
 }
@@ -385,101 +383,6 @@ pub struct bus_client_info {
     pub reserved: [u64; 8],
 }
 zero_default!(bus_client_info);
-
-opaque!(bus_cluster);
-
-#[repr(C)]
-#[derive(Clone, Copy, Debug)]
-pub struct bus_cluster_state {
-    pub cluster_id: *const c_char,
-    pub node_id: i32,
-    pub controller: i32,
-    pub brokers: i32,
-    pub partitions: i32,
-    pub under_replicated_partitions: i32,
-    pub under_min_isr_partitions: i32,
-    pub offline_partitions: i32,
-    pub metadata_version: i32,
-    pub reserved: [u64; 8],
-}
-zero_default!(bus_cluster_state);
-
-#[repr(C)]
-#[derive(Clone, Copy, Debug)]
-pub struct bus_broker_state {
-    pub id: i32,
-    pub host: *const c_char,
-    pub port: i32,
-    pub is_fenced: bool,
-    pub is_voter: bool,
-    pub is_reachable: bool,
-    pub silent_ms: i64,
-    pub leaders: i32,
-    pub replicas: i32,
-    pub has_replica_role: bool,
-    pub has_voter_role: bool,
-    pub is_draining: bool,
-    pub is_removing: bool,
-    pub is_lost: bool,
-    pub max_metadata_version: i32,
-    pub reserved: [u64; 6],
-}
-zero_default!(bus_broker_state);
-
-#[repr(C)]
-#[derive(Clone, Copy, Debug)]
-pub struct bus_invitation {
-    pub token: [c_char; 512],
-    pub expires_ms: i64,
-    pub reserved: [u64; 4],
-}
-zero_default!(bus_invitation);
-
-#[repr(C)]
-#[derive(Clone, Copy, Debug)]
-pub struct bus_token {
-    pub id: i32,
-    pub uses_left: i32,
-    pub expires_ms: i64,
-    pub node: i32,
-    pub replaced_node: i32,
-    pub issuer: [c_char; 264],
-    pub reserved: [u64; 4],
-}
-zero_default!(bus_token);
-
-opaque!(bus_moves);
-
-#[repr(C)]
-#[derive(Clone, Copy, Debug)]
-pub struct bus_move {
-    pub topic: *const c_char,
-    pub partition: i32,
-    pub old_count: i32,
-    pub new_count: i32,
-    pub old_replicas: *const i32,
-    pub new_replicas: *const i32,
-    pub bytes: i64,
-    pub copied_bytes: i64,
-    pub reserved: [u64; 4],
-}
-zero_default!(bus_move);
-
-#[repr(C)]
-#[derive(Clone, Copy, Debug)]
-pub struct bus_broker_load {
-    pub id: i32,
-    pub rack: *const c_char,
-    pub is_fenced: bool,
-    pub old_replicas: i32,
-    pub new_replicas: i32,
-    pub old_leaders: i32,
-    pub new_leaders: i32,
-    pub reserved: [u64; 4],
-}
-zero_default!(bus_broker_load);
-
-opaque!(bus_recovery);
 
 opaque!(bus_config);
 
@@ -808,10 +711,8 @@ pub struct bus_open_transaction {
 zero_default!(bus_open_transaction);
 
 extern "C" {
-    pub fn bus_topic_create(bus: *mut bus, topic: *const c_char, partitions: i32, settings: *const bus_setting, setting_count: usize) -> c_int;
-    pub fn bus_topic_create_replicated(bus: *mut bus, topic: *const c_char, partitions: i32, replication_factor: i32, settings: *const bus_setting, setting_count: usize) -> c_int;
-    pub fn bus_topic_ensure(bus: *mut bus, topic: *const c_char, partitions: i32, replication_factor: i32, settings: *const bus_setting, setting_count: usize) -> c_int;
-    pub fn bus_queue_ensure(bus: *mut bus, queue: *const c_char, topic: *const c_char, partitions: i32, replication_factor: i32, settings: *const bus_setting, setting_count: usize) -> c_int;
+    pub fn bus_topic_create(bus: *mut bus, topic: *const c_char, options: *const bus_topic_options) -> c_int;
+    pub fn bus_queue_ensure(bus: *mut bus, queue: *const c_char, topic: *const c_char, options: *const bus_topic_options) -> c_int;
     pub fn bus_topic_delete(bus: *mut bus, topic: *const c_char) -> c_int;
     pub fn bus_topic_alter(bus: *mut bus, topic: *const c_char, settings: *const bus_setting, setting_count: usize) -> c_int;
     pub fn bus_topic_add_partitions(bus: *mut bus, topic: *const c_char, partitions: i32) -> c_int;
@@ -822,7 +723,7 @@ extern "C" {
     pub fn bus_topics_id(topics: *const bus_topics, index: usize) -> *const u8;
     pub fn bus_topics_partitions(topics: *const bus_topics, index: usize) -> i32;
     pub fn bus_topics_replicas(topics: *const bus_topics, index: usize, partition: i32, replicas: *mut bus_partition_replicas) -> c_int;
-    pub fn bus_partition_state(bus: *mut bus, topic: *const c_char, partition: i32, state: *mut bus_partition_state) -> c_int;
+    pub fn bus_partition_state_fetch(bus: *mut bus, topic: *const c_char, partition: i32, state: *mut bus_partition_state) -> c_int;
     pub fn bus_settings_fetch(bus: *mut bus, topic: *const c_char, settings: *mut *mut bus_settings) -> c_int;
     pub fn bus_group_settings_fetch(bus: *mut bus, group: *const c_char, settings: *mut *mut bus_settings) -> c_int;
     pub fn bus_broker_settings_fetch(bus: *mut bus, node: i32, settings: *mut *mut bus_settings) -> c_int;
@@ -841,7 +742,7 @@ extern "C" {
     pub fn bus_sizes_free(sizes: *mut *mut bus_sizes);
     pub fn bus_sizes_get(sizes: *const bus_sizes, index: usize, size: *mut bus_size) -> c_int;
     pub fn bus_sizes_disk(sizes: *const bus_sizes, total_bytes: *mut i64, usable_bytes: *mut i64);
-    pub fn bus_status(bus: *mut bus, status: *mut bus_status) -> c_int;
+    pub fn bus_status_fetch(bus: *mut bus, status: *mut bus_status) -> c_int;
     pub fn bus_health_fetch(bus: *mut bus, health: *mut *mut bus_health) -> c_int;
     pub fn bus_health_fetch_broker(bus: *mut bus, node: i32, health: *mut *mut bus_health) -> c_int;
     pub fn bus_health_free(health: *mut *mut bus_health);
@@ -852,41 +753,17 @@ extern "C" {
     pub fn bus_clients_free(clients: *mut *mut bus_clients);
     pub fn bus_clients_count(clients: *const bus_clients) -> usize;
     pub fn bus_clients_get(clients: *const bus_clients, index: usize, client: *mut bus_client_info) -> c_int;
-    pub fn bus_cluster_fetch(bus: *mut bus, cluster: *mut *mut bus_cluster) -> c_int;
-    pub fn bus_cluster_free(cluster: *mut *mut bus_cluster);
-    pub fn bus_cluster_summary(cluster: *const bus_cluster, state: *mut bus_cluster_state);
-    pub fn bus_cluster_get(cluster: *const bus_cluster, index: usize, state: *mut bus_broker_state) -> c_int;
-    pub fn bus_cluster_invite(bus: *mut bus, uses: i32, invitation: *mut bus_invitation) -> c_int;
-    pub fn bus_cluster_list_tokens(bus: *mut bus, tokens: *mut bus_token, capacity: usize) -> c_int;
-    pub fn bus_cluster_revoke_token(bus: *mut bus, id: i32) -> c_int;
-    pub fn bus_cluster_upgrade(bus: *mut bus, force: bool) -> c_int;
-    pub fn bus_backup(bus: *mut bus, dir: *const c_char, callback: bus_backup_callback, context: *mut c_void) -> i64;
-    pub fn bus_restore(dir: *const c_char, data_dir: *const c_char, callback: bus_backup_callback, context: *mut c_void) -> i64;
-    pub fn bus_cluster_rebalance(bus: *mut bus, action: bus_rebalance_action, topic: *const c_char, factor: i32, moves: *mut *mut bus_moves) -> c_int;
-    pub fn bus_moves_free(moves: *mut *mut bus_moves);
-    pub fn bus_moves_get(moves: *const bus_moves, index: usize, r#move: *mut bus_move) -> c_int;
-    pub fn bus_moves_get_broker(moves: *const bus_moves, index: usize, load: *mut bus_broker_load) -> c_int;
-    pub fn bus_cluster_replace(bus: *mut bus, node: i32, flags: u32, invitation: *mut bus_invitation) -> c_int;
-    pub fn bus_cluster_drain(bus: *mut bus, node: i32, flags: u32) -> c_int;
-    pub fn bus_cluster_cancel_drain(bus: *mut bus, node: i32) -> c_int;
-    pub fn bus_cluster_remove(bus: *mut bus, node: i32) -> c_int;
-    pub fn bus_recovery_fetch(bus: *mut bus, recovery: *mut *mut bus_recovery) -> c_int;
-    pub fn bus_recovery_free(recovery: *mut *mut bus_recovery);
-    pub fn bus_recovery_lost_brokers(recovery: *const bus_recovery, nodes: *mut *const i32) -> usize;
-    pub fn bus_recovery_may_lose_metadata(recovery: *const bus_recovery) -> bool;
-    pub fn bus_recovery_get(recovery: *const bus_recovery, index: usize, topic: *mut *const c_char, partition: *mut i32) -> c_int;
-    pub fn bus_cluster_recover(bus: *mut bus, recovery: *const bus_recovery) -> c_int;
     pub fn bus_version() -> *const c_char;
     pub fn bus_config_new() -> *mut bus_config;
     pub fn bus_config_free(config: *mut *mut bus_config);
     pub fn bus_config_set(config: *mut bus_config, name: *const c_char, value: *const c_char) -> c_int;
     pub fn bus_config_get(config: *const bus_config, name: *const c_char) -> *const c_char;
-    pub fn bus_config_info(index: usize, info: *mut bus_config_info) -> c_int;
+    pub fn bus_config_info_get(index: usize, info: *mut bus_config_info) -> c_int;
     pub fn bus_open(config: *const bus_config, bus: *mut *mut bus) -> c_int;
     pub fn bus_close(bus: *mut *mut bus);
     pub fn bus_connected(bus: *const bus) -> bool;
     pub fn bus_on_log(bus: *mut bus, callback: bus_log_callback, context: *mut c_void);
-    pub fn bus_record_header(record: *const bus_record, index: i32, header: *mut bus_record_header) -> c_int;
+    pub fn bus_record_get_header(record: *const bus_record, index: i32, header: *mut bus_record_header) -> c_int;
     pub fn bus_record_next_header(copy: *mut bus_record, header: *mut bus_record_header) -> c_int;
     pub fn bus_record_hold(consumer: *mut bus_consumer, record: *const bus_record, hold: *mut *mut bus_hold) -> c_int;
     pub fn bus_hold_release(hold: *mut *mut bus_hold);
@@ -904,18 +781,18 @@ extern "C" {
     pub fn bus_pause(consumer: *mut bus_consumer, topic: *const c_char, partition: i32) -> c_int;
     pub fn bus_resume(consumer: *mut bus_consumer, topic: *const c_char, partition: i32) -> c_int;
     pub fn bus_consumer_fd(consumer: *mut bus_consumer) -> c_int;
-    pub fn bus_wakeup(consumer: *mut bus_consumer);
-    pub fn bus_on_reset(consumer: *mut bus_consumer, callback: bus_reset_callback, context: *mut c_void);
+    pub fn bus_consumer_wakeup(consumer: *mut bus_consumer);
+    pub fn bus_consumer_on_reset(consumer: *mut bus_consumer, callback: bus_reset_callback, context: *mut c_void);
     pub fn bus_consumer_path(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, reason: *mut *const c_char) -> c_int;
     pub fn bus_consumer_get_counters(consumer: *mut bus_consumer, counters: *mut bus_consumer_counters);
-    pub fn bus_on_rebalance(consumer: *mut bus_consumer, callback: bus_rebalance_callback, context: *mut c_void);
+    pub fn bus_consumer_on_rebalance(consumer: *mut bus_consumer, callback: bus_rebalance_callback, context: *mut c_void);
     pub fn bus_subscribe(consumer: *mut bus_consumer, topics: *const *const c_char, count: usize) -> c_int;
     pub fn bus_unsubscribe(consumer: *mut bus_consumer) -> c_int;
     pub fn bus_commit_sync(consumer: *mut bus_consumer) -> c_int;
     pub fn bus_commit_offsets(consumer: *mut bus_consumer, offsets: *const bus_assignment, count: usize) -> c_int;
     pub fn bus_commit_async(consumer: *mut bus_consumer, offsets: *const bus_assignment, count: usize, callback: bus_commit_callback, context: *mut c_void) -> c_int;
     pub fn bus_committed(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, offset: *mut i64) -> c_int;
-    pub fn bus_group_member(consumer: *mut bus_consumer, member_id: *mut c_char, size: usize) -> i32;
+    pub fn bus_consumer_member(consumer: *mut bus_consumer, member_id: *mut c_char, size: usize) -> i32;
     pub fn bus_subscribe_shared(consumer: *mut bus_consumer, topics: *const *const c_char, count: usize) -> c_int;
     pub fn bus_ack(consumer: *mut bus_consumer, record: *const bus_record, r#type: bus_ack_type) -> c_int;
     pub fn bus_retry(consumer: *mut bus_consumer, record: *const bus_record, delay_ms: c_int) -> c_int;
@@ -955,7 +832,7 @@ extern "C" {
     pub fn bus_send(topic: *mut bus_topic, message: *const bus_message, delivery: *mut bus_delivery) -> c_int;
     pub fn bus_flush(producer: *mut bus_producer, timeout_ms: c_int) -> c_int;
     pub fn bus_producer_get_counters(producer: *mut bus_producer, counters: *mut bus_producer_counters);
-    pub fn bus_loan(topic: *mut bus_topic, message: *const bus_message, loan: *mut bus_loan) -> c_int;
+    pub fn bus_loan_begin(topic: *mut bus_topic, message: *const bus_message, loan: *mut bus_loan) -> c_int;
     pub fn bus_loan_commit(loan: *mut bus_loan, delivery: *mut bus_delivery) -> c_int;
     pub fn bus_loan_abort(loan: *mut bus_loan);
     pub fn bus_loan_guard(loan: *mut bus_loan, pages: *mut c_void, size: usize) -> c_int;
@@ -964,14 +841,14 @@ extern "C" {
     pub fn bus_transaction_commit(producer: *mut bus_producer, consumer: *mut bus_consumer, timeout_ms: c_int) -> c_int;
     pub fn bus_transaction_commit_offsets(producer: *mut bus_producer, consumer: *mut bus_consumer, offsets: *const bus_assignment, count: usize, timeout_ms: c_int) -> c_int;
     pub fn bus_transaction_abort(producer: *mut bus_producer, consumer: *mut bus_consumer, timeout_ms: c_int) -> c_int;
-    pub fn bus_requester_open(bus: *mut bus, config: *const bus_config, service: *const c_char, requester: *mut *mut bus_requester) -> c_int;
+    pub fn bus_requester_open(bus: *mut bus, service: *const c_char, config: *const bus_config, requester: *mut *mut bus_requester) -> c_int;
     pub fn bus_requester_close(requester: *mut *mut bus_requester);
     pub fn bus_request(requester: *mut bus_requester, request: *const bus_message, reply: *mut bus_record, timeout_ms: c_int) -> c_int;
     pub fn bus_request_start(requester: *mut bus_requester, request: *const bus_message, timeout_ms: c_int) -> i64;
     pub fn bus_request_poll(requester: *mut bus_requester, result: *mut bus_request_result, timeout_ms: c_int) -> c_int;
     pub fn bus_requester_wakeup(requester: *mut bus_requester);
     pub fn bus_request_cancel(requester: *mut bus_requester, id: i64);
-    pub fn bus_responder_open(bus: *mut bus, config: *const bus_config, service: *const c_char, responder: *mut *mut bus_responder) -> c_int;
+    pub fn bus_responder_open(bus: *mut bus, service: *const c_char, config: *const bus_config, responder: *mut *mut bus_responder) -> c_int;
     pub fn bus_responder_close(responder: *mut *mut bus_responder, timeout_ms: c_int) -> c_int;
     pub fn bus_reply(responder: *mut bus_responder, request: *const bus_record, reply: *const bus_message) -> c_int;
     pub fn bus_reply_error(responder: *mut bus_responder, request: *const bus_record, text: *const c_char) -> c_int;
@@ -994,5 +871,5 @@ extern "C" {
     pub fn bus_transactional_id_fence(bus: *mut bus, transactional_id: *const c_char) -> c_int;
     pub fn bus_open_transactions_find(bus: *mut bus, topic: *const c_char, partition: i32, open: *mut bus_open_transaction, capacity: usize) -> c_int;
     pub fn bus_open_transaction_abort(bus: *mut bus, topic: *const c_char, partition: i32, open: *const bus_open_transaction) -> c_int;
-    pub fn bus_open_transaction_resolve(bus: *mut bus, topic: *const c_char, partition: i32, first_offset: i64, commits: c_int) -> c_int;
+    pub fn bus_open_transaction_resolve(bus: *mut bus, topic: *const c_char, partition: i32, first_offset: i64, commits: bool) -> c_int;
 }

@@ -182,20 +182,19 @@ impl Admin {
             settings.push(sys::bus_setting { name, value: strings.add(&bytes.to_string())? });
         }
         let (bus, topic) = (self.raw()?, strings.add(topic)?);
-        let partitions = options.partitions.unwrap_or(-1);
-        let factor = options.replication_factor.unwrap_or(0);
-        let (items, count) = (settings.as_ptr(), settings.len());
+        let options = sys::bus_topic_options {
+            partitions: options.partitions.unwrap_or(0),
+            replication_factor: options.replication_factor.unwrap_or(0),
+            settings: settings.as_ptr(),
+            setting_count: settings.len(),
+            if_not_exists: !matches!(what, Create::NewTopic),
+            ..Default::default()
+        };
         let rc = unsafe {
             match what {
-                Create::NewTopic => {
-                    sys::bus_topic_create_replicated(bus, topic, partitions, factor, items, count)
-                }
-                Create::Topic => {
-                    sys::bus_topic_ensure(bus, topic, partitions, factor, items, count)
-                }
+                Create::NewTopic | Create::Topic => sys::bus_topic_create(bus, topic, &options),
                 Create::Queue(name) => {
-                    let name = strings.add(name)?;
-                    sys::bus_queue_ensure(bus, name, topic, partitions, factor, items, count)
+                    sys::bus_queue_ensure(bus, strings.add(name)?, topic, &options)
                 }
             }
         };
@@ -341,7 +340,9 @@ impl Admin {
     pub fn offsets(&self, topic: &str, partition: i32) -> Result<PartitionOffsets> {
         let (raw, topic) = (self.raw()?, c_string(topic)?);
         let mut state = sys::bus_partition_state::default();
-        check(unsafe { sys::bus_partition_state(raw, topic.as_ptr(), partition, &mut state) })?;
+        check(unsafe {
+            sys::bus_partition_state_fetch(raw, topic.as_ptr(), partition, &mut state)
+        })?;
         let (start, end) = (state.log_start_offset, state.end_offset);
         Ok(PartitionOffsets { start, end, durable: state.durable_offset })
     }
@@ -397,7 +398,7 @@ impl Admin {
                 protocol: to_string(found.protocol),
                 members: match found.error {
                     0 => Ok(Self::members(&groups, index)),
-                    code => Err(ErrorCode(code)),
+                    code => Err(ErrorCode(-code)),
                 },
             };
             let all = entries(|index, out| sys::bus_groups_get(groups.raw, index, out));

@@ -165,7 +165,7 @@ impl Rebalance {
     }
 }
 
-/// Lets `bus_wakeup` race with the close, without a lock. All operations are `SeqCst`: either
+/// Lets a wake-up race with the close, without a lock. All operations are `SeqCst`: either
 /// `wake` sees the null pointer, or `disconnect` sees the caller and waits for it.
 struct WakeState {
     raw: AtomicPtr<sys::bus_consumer>,
@@ -184,7 +184,7 @@ impl Waker {
         let raw = self.0.raw.load(SeqCst);
         if !raw.is_null() {
             // SAFETY: The close waits for this call, which any thread may make at any time.
-            unsafe { sys::bus_wakeup(raw) };
+            unsafe { sys::bus_consumer_wakeup(raw) };
         }
         self.0.callers.fetch_sub(1, SeqCst);
     }
@@ -356,8 +356,8 @@ impl Consumer {
         let context = Rc::as_ptr(&callbacks) as *mut c_void;
         // SAFETY: `State` drops `callbacks` after the consumer is closed.
         unsafe {
-            sys::bus_on_rebalance(raw, Some(rebalanced), context);
-            sys::bus_on_reset(raw, Some(reset), context);
+            sys::bus_consumer_on_rebalance(raw, Some(rebalanced), context);
+            sys::bus_consumer_on_reset(raw, Some(reset), context);
         }
         let records = Vec::with_capacity(RECORDS_MAX);
         Ok(Self(Resource::new(State { raw: Raw(raw), callbacks, records, _bus: bus.clone() })))

@@ -30,7 +30,7 @@ impl Scope {
         let message = sys::bus_message { value_size: capacity, ..message.0 };
         let mut raw = sys::bus_loan::default();
         // SAFETY: Guaranteed by the caller.
-        check(unsafe { sys::bus_loan(topic, &message, &mut raw) })?;
+        check(unsafe { sys::bus_loan_begin(topic, &message, &mut raw) })?;
         let scope = Self(Cell::new(raw));
         Context::Loan.enter();
         write(Loan { scope: &scope, data: raw.value.cast(), capacity, len: 0 })

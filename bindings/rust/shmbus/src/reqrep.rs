@@ -40,7 +40,7 @@ impl Requester {
         let mut handle = Owned { raw: null_mut(), free: sys::bus_requester_close };
         // SAFETY: The state keeps the connection open. The other arguments are copied.
         check(unsafe {
-            sys::bus_requester_open(bus.as_raw(), config.raw, service.as_ptr(), &mut handle.raw)
+            sys::bus_requester_open(bus.as_raw(), service.as_ptr(), config.raw, &mut handle.raw)
         })?;
         let reply = Record(Default::default());
         Ok(Self(Resource::new(RequesterState { handle, reply, _bus: bus.clone() })))
@@ -128,7 +128,7 @@ impl Responder {
         let (service, config, mut raw) = (c_string(service)?, config.to_c()?, null_mut());
         // SAFETY: The state keeps the connection open. The other arguments are copied.
         check(unsafe {
-            sys::bus_responder_open(bus.as_raw(), config.raw, service.as_ptr(), &mut raw)
+            sys::bus_responder_open(bus.as_raw(), service.as_ptr(), config.raw, &mut raw)
         })?;
         Ok(Self(Resource::new(ResponderState { raw, _bus: bus.clone() })))
     }
