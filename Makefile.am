@@ -166,6 +166,7 @@ check-slow:
 SANITIZED_CLIENT_TESTS = \
 	tests/system/client/queues.py \
 	tests/system/client/transactions.py \
+	tests/system/client/handles.py \
 	tests/system/client/reqrep.py \
 	tests/system/client/isolation.py \
 	tests/system/client/latest.py
@@ -198,6 +199,7 @@ TSAN_TESTS = \
 SANITIZER_NEEDS = \
 	tests/system/client/latest \
 	tests/system/client/queues \
+	tests/system/client/handles \
 	tests/system/client/reqrep \
 	tests/system/client/transactions \
 	tests/system/lib/member \

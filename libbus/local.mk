@@ -360,7 +360,8 @@ libclient_la_SOURCES += \
 	libbus/consumer/saved_position.c \
 	libbus/consumer/shared.c \
 	libbus/consumer/shared.h \
-	libbus/consumer/subscribe.c
+	libbus/consumer/subscribe.c \
+	libbus/consumer/subscribe.h
 
 libclient_la_SOURCES += \
 	libbus/admin/acls.c \

@@ -261,7 +261,8 @@ put_group(void)
 static void
 put_client(void)
 {
-#define SCOPE_CLIENT "Applies to connections."
+#define SCOPE_CONNECTION "Applies to connections."
+#define SCOPE_CLIENT "Applies to producers and consumers."
 #define SCOPE_PRODUCER "Applies to producers."
 #define SCOPE_CONSUMER "Applies to consumers."
 #define X(name, field, type, standard, min, max, unit, scope, choices, text)                       \

@@ -25,6 +25,7 @@ EXTRA_DIST += \
 	bindings/python/tests/support.py \
 	bindings/python/tests/test_admin.py \
 	bindings/python/tests/test_asyncio.py \
+	bindings/python/tests/test_close.py \
 	bindings/python/tests/test_consumer.py \
 	bindings/python/tests/test_exit.py \
 	bindings/python/tests/test_memory.py \

@@ -48,6 +48,6 @@ main(void)
             last = records[i].offset;
         }
     }
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_close(&bus);
 }

@@ -63,6 +63,6 @@ main(void)
         fflush(stdout);
     }
     handle_signals(SIG_DFL);
-    bus_consumer_close(&consumer); /* commits the position */
+    check(bus_consumer_close(&consumer, 5000)); /* commits the position */
     bus_close(&bus);
 }

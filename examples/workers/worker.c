@@ -47,7 +47,7 @@ main(void)
     struct bus_consumer *consumer;
     struct bus_config *config = bus_config_new();
     if (!config || bus_config_set(config, "group.id", "jobs") < 0 || bus_open(config, &bus) < 0 ||
-        bus_consumer_open(bus, config, &consumer) < 0 ||
+        bus_consumer_open(bus, NULL, &consumer) < 0 ||
         bus_subscribe_shared(consumer, (const char *[]){"jobs"}, 1) < 0)
         errx(1, "%s", bus_error());
     bus_config_free(&config);

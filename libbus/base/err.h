@@ -51,4 +51,30 @@ int16_t err_to_wire(int rc);
 /** Converts an error code from the wire to a negative code, or to 0 for success. */
 int err_from_wire(int16_t wire);
 
+/** An error that waits to be returned to the application. */
+struct saved_error {
+    int rc; /* 0: none */
+    char text[ERR_TEXT_BYTES_MAX];
+};
+
+/** Saves a negative `rc` with its text, unless an earlier error is there. Returns `rc`. */
+static inline int
+saved_error_set(struct saved_error *error, int rc)
+{
+    if (rc < 0 && error->rc == 0) {
+        error->rc = rc;
+        err_save(error->text, sizeof error->text);
+    }
+    return rc;
+}
+
+/** Returns and clears the saved error, or returns 0. */
+static inline int
+saved_error_take(struct saved_error *error)
+{
+    int rc = error->rc;
+    error->rc = 0;
+    return rc < 0 ? err_set((enum bus_err) - rc, "%s", error->text) : 0;
+}
+
 #endif

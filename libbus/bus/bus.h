@@ -17,14 +17,17 @@
  *   X" means that the function returns -BUS_ERR_X. bus_error() then describes the failure. A
  *   field named `error` holds 0 or a negated code too.
  * - Sizes are in bytes and durations in milliseconds. Timestamps are milliseconds since the Unix
- *   epoch. A timeout of -1 waits indefinitely, and a timeout of 0 does not wait.
+ *   epoch. A timeout of -1 waits indefinitely, and a timeout of 0 does not wait. The timeouts
+ *   in the settings still apply with -1. A call that cannot finish within its `timeout_ms`
+ *   fails with TIMED_OUT; a poll returns 0.
  * - String arguments are NUL-terminated and are borrowed for the duration of the call.
  * - Zero a struct before filling it in, as an initializer does. Zero is the default of every
  *   optional field. Later versions take new fields from `reserved`, so the size of a struct never
  *   changes. A nonzero `reserved` fails with INVALID_ARGUMENT, and the library zeroes it in
  *   results. The few structs without it will never get another field.
  * - The `close` and `free` functions take the address of a handle and set the handle to NULL. They
- *   do nothing if it is already NULL.
+ *   do nothing if it is already NULL. A connection and the handles that were opened on it may be
+ *   closed in any order. Topics and loans are part of their producer, and end with it.
  * - "Thread: any" functions may be called concurrently on the same handle. "Thread: owner" calls on
  *   one handle must not overlap. Different handles are independent.
  * - A handle belongs to the process that opened it. In a forked child, calls on it fail with

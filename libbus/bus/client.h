@@ -26,7 +26,13 @@ extern "C" {
 /** Returns the version of the loaded library, as a static string. Thread: any. Blocks: no. */
 const char *bus_version(void);
 
-/** Client settings as name-value pairs, all optional. Kafka's names are used where they exist. */
+/**
+ * Client settings as name-value pairs, all optional. Kafka's names are used where they exist.
+ *
+ * A producer, consumer, requester or responder has the settings of its connection, except those
+ * that were set in its own configuration. If that gives another value to a setting with the scope
+ * "connection", such as `request.timeout.ms`, opening the handle fails with INVALID_CONFIG.
+ */
 struct bus_config;
 
 /**
@@ -61,7 +67,7 @@ struct bus_config_info {
     const char *default_value;
     const char *range; /* "0..900000", "none|zstd|…", or "" */
     const char *unit;  /* "bytes", "ms", or "" */
-    const char *scope; /* "client", "producer", "consumer" */
+    const char *scope; /* "connection", "client", "producer", "consumer" */
     const char *description;
     uint64_t reserved[4];
 };
@@ -94,7 +100,8 @@ struct bus;
 int bus_open(const struct bus_config *config, struct bus **bus);
 
 /**
- * Closes the connection. Its producers and consumers must be closed first. Thread: owner. Blocks:
+ * Releases the connection and removes its log callback. Its producers, consumers, requesters and
+ * responders stay usable, and the last one to be closed disconnects. Thread: owner. Blocks:
  * briefly, until the connection's thread has exited.
  */
 void bus_close(struct bus **bus);

@@ -109,18 +109,26 @@ struct bus_assignment {
 };
 
 /**
- * Opens a consumer with no partitions assigned. `config` may be NULL and is copied. Thread: any.
- * Blocks: no.
+ * Opens a consumer with no partitions assigned. `config` may be NULL and is copied. Fails with
+ * INVALID_CONFIG; see struct bus_config. Thread: any. Blocks: no.
  */
 int bus_consumer_open(
     struct bus *bus, const struct bus_config *config, struct bus_consumer **consumer);
 
 /**
  * Closes a consumer. With a `group.id` and `enable.auto.commit`, its positions are committed first.
- * A group member leaves its group as in bus_unsubscribe(). Thread: owner. Blocks: only to commit
- * and to leave the group, up to `request.timeout.ms`.
+ * A group member leaves its group as in bus_unsubscribe(). The consumer is closed even if the call
+ * fails.
+ *
+ * Fails like bus_commit_sync() if records may be delivered again: if that commit fails, or a last
+ * bus_commit_async() that is in flight and has no callback, or a worker's last acknowledgements.
+ * Failures after which a worker has polled its leaders again are reported only by
+ * bus_commit_sync().
+ *
+ * Thread: owner. Blocks: like bus_commit_sync(), plus for a heartbeat or an attempt to connect that
+ * is in progress.
  */
-void bus_consumer_close(struct bus_consumer **consumer);
+int bus_consumer_close(struct bus_consumer **consumer, int timeout_ms);
 
 /**
  * Replaces the consumer's assignment. A `count` of 0 clears it.
@@ -129,11 +137,12 @@ void bus_consumer_close(struct bus_consumer **consumer);
  * an entry of their own. Partitions that are added to the topic later are assigned by bus_poll()
  * within about a second, and are read from their beginning.
  *
- * A name that starts with ^ is a pattern: a POSIX extended regular expression, which must match the
- * start of a topic's name. It stands for the topics that the client may read, except internal ones
- * and the partitions that another entry names. Topics that are created later are assigned like new
- * partitions. Neither a pattern that matches nothing nor the deletion of a match is an error. With
- * `allow.missing.topics`, each name behaves like a pattern that matches only that name.
+ * A name that starts with ^ is a pattern: a regular expression (see "Topic patterns" in libbus(3)),
+ * which must match the start of a topic's name. It stands for the topics that the client may read,
+ * except internal ones and the partitions that another entry names. Topics that are created later
+ * are assigned like new partitions. Neither a pattern that matches nothing nor the deletion of a
+ * match is an error. With `allow.missing.topics`, each name behaves like a pattern that matches
+ * only that name.
  *
  * Fails with UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED, LIMIT_REACHED (file
  * descriptors), LAYOUT_VERSION (busd and the library are incompatible) or DAEMON_UNAVAILABLE, and
@@ -273,8 +282,9 @@ int bus_resume(struct bus_consumer *consumer, const char *topic, int32_t partiti
 int bus_consumer_fd(struct bus_consumer *consumer);
 
 /**
- * Makes a blocked bus_poll() return 0 immediately. If none is blocked, applies to the next call
- * that would block. Thread: any; async-signal-safe. Blocks: no.
+ * Makes a blocked bus_poll() return 0 immediately. If none is blocked, the next one does, even if
+ * records are available. Polls with a timeout of 0 are not affected. Thread: any;
+ * async-signal-safe. Blocks: no.
  */
 void bus_consumer_wakeup(struct bus_consumer *consumer);
 
@@ -349,8 +359,7 @@ void bus_consumer_on_rebalance(
  * Subscribes to `topics` as a member of the group `group.id`, or changes the subscription. The
  * group distributes the partitions among its members.
  *
- * A name that starts with ^ is a pattern: a regular expression in the syntax of RE2, which must
- * match the start of a topic's name; end it with $ to match the whole name. It stands for the
+ * A name that starts with ^ is a pattern, as for bus_assign(). It stands for the
  * topics that the client may read, except internal ones. Neither a pattern that matches nothing nor
  * the deletion of a topic that matched is an error.
  *
@@ -370,16 +379,17 @@ void bus_consumer_on_rebalance(
  * If the process ends without closing the consumer, its partitions are reassigned at once, unless
  * it is a static member (`group.instance.id`).
  *
- * Fails with INVALID_GROUP_ID (no group.id), INVALID_ARGUMENT (not 1 to 1000 topics), WRONG_STATE
- * (after bus_assign()), or any error of bus_open(). Thread: owner. Blocks: to connect, up to
- * `socket.connection.setup.timeout.ms`.
+ * Fails with INVALID_GROUP_ID (no group.id), INVALID_ARGUMENT (not 1 to 1000 topics, or an invalid
+ * pattern), WRONG_STATE (after bus_assign()), or any error of bus_open(). Thread: owner. Blocks: to
+ * connect, up to `socket.connection.setup.timeout.ms`.
  */
 int bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t count);
 
 /**
  * Revokes all partitions and leaves the group. With `enable.auto.commit`, positions are committed
  * first. A static member (`group.instance.id`) stays in the group until its session times out.
- * Returns 0, even if there was no subscription. Thread: owner. Blocks: up to `request.timeout.ms`.
+ * Does nothing without a subscription. Fails like bus_consumer_close(); except after NO_MEMORY, the
+ * subscription has ended even then. Thread: owner. Blocks: up to `request.timeout.ms`.
  */
 int bus_unsubscribe(struct bus_consumer *consumer);
 
@@ -389,16 +399,16 @@ int bus_unsubscribe(struct bus_consumer *consumer);
  * has no members.
  *
  * Fails with REBALANCE_IN_PROGRESS (the member's epoch was stale: poll, then commit again); with
- * UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID (the partitions are lost); or with another error from
- * busd.
+ * UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID (the partitions are lost); with TIMED_OUT (the commit may
+ * still take effect); with DAEMON_UNAVAILABLE; or with another error from busd.
  *
  * For a worker, it instead waits until all acknowledgements are on stable storage, so that accepted
  * records are never delivered again. It fails if any since the last call has failed or may be lost:
  * with INVALID_RECORD_STATE if a lock had ended, or with the error that ended the session.
  *
- * Thread: owner. Blocks: up to `request.timeout.ms`.
+ * Thread: owner. Blocks: up to `timeout_ms` or, if that is -1, `request.timeout.ms`.
  */
-int bus_commit_sync(struct bus_consumer *consumer);
+int bus_commit_sync(struct bus_consumer *consumer, int timeout_ms);
 
 /**
  * Commits the given offsets, like bus_commit_sync(). Each offset is that of the next record to
@@ -406,10 +416,10 @@ int bus_commit_sync(struct bus_consumer *consumer);
  *
  * Partitions that were passed to the rebalance callback with offset -1 are skipped. So are
  * partitions of deleted topics, in which case the call commits the others and then fails with
- * UNKNOWN_TOPIC_OR_PARTITION. Thread: owner. Blocks: up to `request.timeout.ms`.
+ * UNKNOWN_TOPIC_OR_PARTITION. Thread: owner. Blocks: like bus_commit_sync().
  */
-int bus_commit_offsets(
-    struct bus_consumer *consumer, const struct bus_assignment *offsets, size_t count);
+int bus_commit_offsets(struct bus_consumer *consumer, const struct bus_assignment *offsets,
+    size_t count, int timeout_ms);
 
 /**
  * Called when a bus_commit_async() completes. `rc` is 0 or a negated error code, which bus_error()

@@ -265,7 +265,7 @@ int bus_loan_guard(struct bus_loan *loan, void *pages, size_t size);
 /*
  * A producer with a `transactional.id` sends only within a transaction; other sends fail with
  * INVALID_TXN_STATE. See "Transactions" in libbus(3). After a failure of the following functions:
- * - REQUEST_TIMED_OUT: repeat the same call, which continues where this one has stopped.
+ * - TIMED_OUT: repeat the same call, which continues where this one has stopped.
  * - TRANSACTION_ABORTABLE: abort the transaction, and repeat it.
  * - Any other error would recur. Its text says whether to abort or to close the producer, as after
  *   PRODUCER_FENCED. Closing is always valid, but the consumer must then be closed too.
@@ -298,7 +298,7 @@ int bus_transaction_begin(struct bus_producer *producer);
  * has read are on stable storage.
  *
  * The commit fails if an accepted record has failed, if `transaction.timeout.ms` has passed, or if
- * the consumer has lost a partition with uncommitted records. After REQUEST_TIMED_OUT, it may or
+ * the consumer has lost a partition with uncommitted records. After TIMED_OUT, it may or
  * may not take effect. Thread: see above. Blocks: up to the timeout.
  */
 int bus_transaction_commit(

@@ -48,9 +48,9 @@ void bus_requester_close(struct bus_requester **requester);
  * Sends a request and waits for its reply, which is valid until the next call on the requester.
  *
  * Fails with one of the errors of struct bus_request_result, with WRONG_STATE while requests of
- * bus_request_start() are in flight, or as bus_request_start() and bus_poll() do. `reply` is also
- * set for REMOTE_ERROR. Thread: owner. Blocks: up to `timeout_ms`, plus as bus_request_start() and
- * bus_request_poll() may.
+ * bus_request_start() are in flight, with INTERRUPTED after bus_requester_wakeup(), or as
+ * bus_request_start() and bus_poll() do. `reply` is also set for REMOTE_ERROR. Thread: owner.
+ * Blocks: up to `timeout_ms`, plus as bus_request_start() and bus_request_poll() may.
  */
 int bus_request(struct bus_requester *requester, const struct bus_message *request,
     struct bus_record *reply, int timeout_ms);
@@ -87,8 +87,17 @@ int bus_request_poll(
     struct bus_requester *requester, struct bus_request_result *result, int timeout_ms);
 
 /**
- * Makes the current bus_request_poll(), or else the next one, return without waiting. Does not
- * interrupt bus_request(). Thread: any, also a signal handler. Blocks: no.
+ * Returns a file descriptor for a level-triggered event loop. It is readable while a result may be
+ * available, including a timeout. Then call bus_request_poll() with a timeout of 0 until it returns
+ * 0. The requester owns the descriptor. Fails like bus_consumer_fd(). Thread: owner. Blocks:
+ * briefly.
+ */
+int bus_requester_fd(struct bus_requester *requester);
+
+/**
+ * Ends the current wait, or else the next one: bus_request_poll() returns 0, and bus_request()
+ * abandons its request and fails with INTERRUPTED. Polls with a timeout of 0 are not affected.
+ * Thread: any, also a signal handler. Blocks: no.
  */
 void bus_requester_wakeup(struct bus_requester *requester);
 

@@ -9,6 +9,7 @@
 #include "base/err.h"
 #include "client/router.h"
 #include "config.h"
+#include "process/checkers.h"
 #include "process/fd.h"
 #include "process/fork.h"
 #include "shm/broker_page.h"
@@ -177,12 +178,15 @@ bus_open(const struct bus_config *config, struct bus **bus)
     created->fork_depth = fork_depth;
     created->start_dir = -1;
     settings_from_config(config, &created->settings);
-    int rc = router_new(&created->router);
+    atomic_init(&created->references, 1);
+    created->config = settings_copy_config(config);
+    int rc = created->config ? router_new(&created->router) : -BUS_ERR_NO_MEMORY;
     if (rc == 0)
         rc = connect_to_daemon(created);
     if (rc < 0) {
         router_free(&created->router);
         fd_close(created->start_dir);
+        bus_config_free(&created->config);
         free(created);
         return rc;
     }
@@ -195,13 +199,9 @@ bus_open(const struct bus_config *config, struct bus **bus)
     return 0;
 }
 
-void
-bus_close(struct bus **bus)
+static void
+free_connection(struct bus *old)
 {
-    struct bus *old = *bus;
-    *bus = NULL;
-    if (!old || fork_is_inherited(old->fork_depth))
-        return;
     router_free(&old->router);
     conn_close(&old->conn);
     fd_close(old->start_dir);
@@ -215,7 +215,46 @@ bus_close(struct bus **bus)
     shm_broker_page_unmap(atomic_load_explicit(&old->broker_page, memory_order_relaxed));
     pthread_mutex_destroy(&old->broker_page_lock);
     pthread_mutex_destroy(&old->log_lock);
+    bus_config_free(&old->config);
     free(old);
+}
+
+struct bus *
+client_ref(struct bus *bus)
+{
+    /* Relaxed: the caller has a reference already. */
+    atomic_fetch_add_explicit(&bus->references, 1, memory_order_relaxed);
+    return bus;
+}
+
+void
+client_unref(struct bus *bus)
+{
+    tsan_release(&bus->references);
+    /* Acq_rel: pairs with itself, so that every use precedes the free. */
+    if (atomic_fetch_sub_explicit(&bus->references, 1, memory_order_acq_rel) > 1)
+        return;
+    tsan_acquire(&bus->references);
+    free_connection(bus);
+}
+
+void
+bus_close(struct bus **bus)
+{
+    struct bus *old = *bus;
+    *bus = NULL;
+    if (!old || fork_is_inherited(old->fork_depth))
+        return;
+    bus_on_log(old, NULL, NULL); /* the application has no other way left to remove it */
+    client_unref(old);
+}
+
+int
+client_get_settings(
+    const struct bus *bus, const struct bus_config *config, struct settings *settings)
+{
+    *settings = bus->settings;
+    return settings_override(settings, bus->config, config);
 }
 
 void

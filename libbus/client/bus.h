@@ -25,7 +25,9 @@ struct attachment_ref {
 struct shm_broker_page;
 
 struct bus {
-    unsigned fork_depth; /* of the process that opened the handle */
+    unsigned fork_depth;         /* of the process that opened the handle */
+    _Atomic unsigned references; /* the application's, and one for each producer and consumer */
+    struct bus_config *config;   /* owned; as it was passed to bus_open() */
     struct settings settings;
     int start_dir;         /* descriptor that settings.socket_path refers to, or -1 */
     struct conn *conn;     /* to the local broker */
@@ -48,6 +50,16 @@ struct bus {
     bus_log_callback *log;
     void *log_context;
 };
+
+/** Keeps the connection open until client_unref(), and returns it. Thread: any. Blocks: no. */
+struct bus *client_ref(struct bus *bus);
+
+/** Drops a reference. The last one closes the connection. Thread: any but the connection's. */
+void client_unref(struct bus *bus);
+
+/** Gets the settings of a new handle. Fails like settings_override(). Thread: any. Blocks: no. */
+int client_get_settings(
+    const struct bus *bus, const struct bus_config *config, struct settings *settings);
 
 /**
  * Passes a message to the application's log callback, if any. Preserves this thread's error text,

@@ -28,6 +28,7 @@ struct setting_def {
     enum setting_type type;
 };
 
+#define SCOPE_CONNECTION "connection"
 #define SCOPE_CLIENT "client"
 #define SCOPE_PRODUCER "producer"
 #define SCOPE_CONSUMER "consumer"
@@ -59,6 +60,7 @@ enum { SETTING_DEF_COUNT = sizeof setting_defs / sizeof setting_defs[0] };
 struct bus_config {
     struct settings settings;
     char texts[SETTING_DEF_COUNT][SETTINGS_STRING_BYTES_MAX]; /* the effective values as text */
+    bool is_set[SETTING_DEF_COUNT];                           /* a handle inherits the others */
 };
 
 static const struct setting_def *
@@ -210,6 +212,28 @@ settings_from_config(const struct bus_config *config, struct settings *settings)
         set_defaults(settings);
 }
 
+int
+settings_override(
+    struct settings *settings, const struct bus_config *connection, const struct bus_config *config)
+{
+    for (size_t i = 0; config && i < SETTING_DEF_COUNT; i++) {
+        const struct setting_def *def = &setting_defs[i];
+        const char *text = config->texts[i];
+        if (!config->is_set[i] || strcmp(text, connection->texts[i]) == 0)
+            continue;
+        /* The connection may have found this socket by itself. */
+        if (def->type == SETTING_TYPE_STRING && strcmp(text, setting_field(settings, def)) == 0)
+            continue;
+        if (strcmp(def->scope, SCOPE_CONNECTION) == 0)
+            return err_set(BUS_ERR_INVALID_CONFIG,
+                "cannot set %s=%s for one handle: it is a setting of the connection, which has "
+                "\"%s\": set it when opening the connection",
+                def->name, text, connection->texts[i]);
+        MUST(parse(def, text, settings) == 0);
+    }
+    return 0;
+}
+
 struct bus_config *
 bus_config_new(void)
 {
@@ -253,6 +277,7 @@ bus_config_set(struct bus_config *config, const char *name, const char *value)
     if (rc < 0)
         return rc;
     config->settings = changed;
+    config->is_set[def - setting_defs] = true;
     format_value(config, def);
     return 0;
 }

@@ -40,6 +40,14 @@ struct settings {
 /** Copies the settings of `config`, or the defaults if it is NULL. Thread: any. Blocks: no. */
 void settings_from_config(const struct bus_config *config, struct settings *settings);
 
+/**
+ * Applies the values that were set in `config`, which may be NULL, to the settings of a connection
+ * that was opened with `connection`. Fails with INVALID_CONFIG if that would change a connection
+ * setting.
+ */
+int settings_override(struct settings *settings, const struct bus_config *connection,
+    const struct bus_config *config);
+
 /** Like bus_config_new(), but starts with the values of `config` unless that is NULL. */
 struct bus_config *settings_copy_config(const struct bus_config *config);
 

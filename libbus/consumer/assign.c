@@ -334,7 +334,8 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
         assignment_free(opened.readers, opened.count, opened.whole_topics);
         return rc;
     }
-    autocommit_final(consumer, consumer->readers, consumer->count, consumer_deadline_ns(consumer));
+    (void)autocommit_final(
+        consumer, consumer->readers, consumer->count, consumer_deadline_ns(consumer));
     rewind_drop_readers(consumer, consumer->readers, consumer->count);
     autocommit_start(consumer);
     fd_watcher_lock(&consumer->watcher);

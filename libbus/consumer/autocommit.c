@@ -59,19 +59,19 @@ is_transient(int rc)
            rc == -BUS_ERR_COORDINATOR_NOT_AVAILABLE || rc == -BUS_ERR_NOT_COORDINATOR;
 }
 
-void
+int
 autocommit_final(struct bus_consumer *consumer, struct partition_reader *const *readers,
     size_t count, int64_t deadline_ns)
 {
     const struct timespec pause = {.tv_nsec = RETRY_MS * NS_PER_MS};
     enum commit_scope scope = autocommit_scope(consumer);
     if (!consumer->autocommit.is_enabled)
-        return;
+        return 0;
     for (;;) {
         int rc = commit_positions(consumer, readers, count, scope, CONN_WAIT_RESTART, deadline_ns);
         if (!is_transient(rc) || clock_mono_ns() >= deadline_ns) {
             commit_log_failure(consumer, rc);
-            return;
+            return rc;
         }
         nanosleep(&pause, NULL);
     }

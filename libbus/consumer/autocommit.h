@@ -26,10 +26,10 @@ void autocommit_start(struct bus_consumer *consumer);
 void autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns);
 
 /**
- * Commits the readers' positions before they are released. Errors are ignored, since they are no
- * reason to keep the partitions. Blocks: until `deadline_ns`.
+ * Commits the readers' positions before they are released. Returns 0, or logs and returns an error
+ * of bus_commit_sync(). Blocks: until `deadline_ns`.
  */
-void autocommit_final(struct bus_consumer *consumer, struct partition_reader *const *readers,
+int autocommit_final(struct bus_consumer *consumer, struct partition_reader *const *readers,
     size_t count, int64_t deadline_ns);
 
 #endif

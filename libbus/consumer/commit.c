@@ -283,6 +283,8 @@ commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t c
     if (rc == 0)
         rc = check_response(
             consumer, commit_req.request.generation_id_or_member_epoch, response->message);
+    if (reader_is_transient(rc) && clock_mono_ns() >= deadline_ns)
+        rc = err_hint(-BUS_ERR_TIMED_OUT, "the commit has timed out, but may take effect");
     record_result(consumer, seq, rc);
     conn_response_free(&response);
     commit_request_fini(&commit_req);
@@ -329,26 +331,27 @@ commit_positions(struct bus_consumer *consumer, struct partition_reader *const *
 }
 
 int
-bus_commit_sync(struct bus_consumer *consumer)
+bus_commit_sync(struct bus_consumer *consumer, int timeout_ms)
 {
+    int64_t deadline_ns = consumer_deadline_after(consumer, timeout_ms);
     if (consumer->worker)
-        return shared_commit(consumer);
+        return shared_commit(consumer, deadline_ns);
     int rc = commit_check_group(consumer);
     if (rc == 0)
         rc = commit_positions(consumer, consumer->readers, consumer->count, COMMIT_ALL,
-            CONN_WAIT_RESTART, consumer_deadline_ns(consumer));
+            CONN_WAIT_RESTART, deadline_ns);
     return rc;
 }
 
 int
-bus_commit_offsets(
-    struct bus_consumer *consumer, const struct bus_assignment *offsets, size_t count)
+bus_commit_offsets(struct bus_consumer *consumer, const struct bus_assignment *offsets,
+    size_t count, int timeout_ms)
 {
     struct filtered_offsets filtered;
     int rc = commit_check_group(consumer);
     if (rc < 0)
         return rc;
-    int64_t deadline_ns = consumer_deadline_ns(consumer);
+    int64_t deadline_ns = consumer_deadline_after(consumer, timeout_ms);
     reader_detect_deletions(consumer->readers, consumer->count, deadline_ns);
     rc = commit_filter(consumer, offsets, count, &filtered);
     if (rc < 0)
@@ -542,8 +545,7 @@ await_queue(struct bus_consumer *consumer, int64_t deadline_ns)
         end_call(commit);
         if (!has_response(commit))
             on_response(commit,
-                err_set(BUS_ERR_REQUEST_TIMED_OUT,
-                    "timed out waiting for busd to acknowledge the commit"),
+                err_set(BUS_ERR_TIMED_OUT, "timed out waiting for busd to acknowledge the commit"),
                 NULL);
         commit->is_final = true;
     }
@@ -642,7 +644,7 @@ bus_commit_async(struct bus_consumer *consumer, const struct bus_assignment *off
 static void
 delay_autocommit(struct bus_consumer *consumer)
 {
-    int64_t until_ms = clock_mono_ms() + consumer->bus->settings.retry_backoff_ms + 1;
+    int64_t until_ms = clock_mono_ms() + consumer->settings.retry_backoff_ms + 1;
     if (consumer->autocommit.next_ms < until_ms)
         consumer->autocommit.next_ms = until_ms;
 }
@@ -679,6 +681,8 @@ complete_first(struct bus_consumer *consumer)
         record_result(consumer, commit->seq, rc);
     if (rc == 0 && commit->filter_error < 0)
         rc = err_set((enum bus_err) - commit->filter_error, "%s", commit->filter_text);
+    if (!commit->done && commit->seq == commits->last_seq)
+        saved_error_set(&commits->last_error, rc);
     if (commit->done)
         run_callback(commit, rc);
     else
@@ -696,11 +700,13 @@ commit_queue_dispatch(struct bus_consumer *consumer)
     return any;
 }
 
-void
+int
 commit_queue_drain(struct bus_consumer *consumer, int64_t deadline_ns)
 {
+    consumer->commits.last_error.rc = 0;
     while (consumer->commits.first) {
         await_queue(consumer, deadline_ns);
         commit_queue_dispatch(consumer);
     }
+    return saved_error_take(&consumer->commits.last_error);
 }

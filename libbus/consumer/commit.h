@@ -58,8 +58,9 @@ bool commit_queue_dispatch(struct bus_consumer *consumer);
 
 /**
  * Waits for all commits and runs their callbacks. Commits still in flight at the deadline fail.
+ * Returns the error of the consumer's last commit if that is one of them and has no callback.
  * Thread: owner. Blocks: until `deadline_ns`.
  */
-void commit_queue_drain(struct bus_consumer *consumer, int64_t deadline_ns);
+int commit_queue_drain(struct bus_consumer *consumer, int64_t deadline_ns);
 
 #endif

@@ -4,6 +4,8 @@
 #ifndef CONSUMER_COMMIT_QUEUE_H
 #define CONSUMER_COMMIT_QUEUE_H
 
+#include "base/err.h"
+
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -18,6 +20,7 @@ struct commit_queue {
     struct conn *conn;   /* in a cluster: to the coordinator; borrowed; NULL: must be looked up */
     int64_t retry_ns;    /* when to try the unsent commits; 0: there are none */
     bool logged_failure; /* since the last successful commit */
+    struct saved_error last_error; /* see commit_queue_drain() */
 };
 
 /** Lowers `until_ns` to when a poll must send the commits that wait for a coordinator. */

@@ -20,6 +20,7 @@
 #include "consumer/membership_poll.h"
 #include "consumer/reader_array.h"
 #include "consumer/shared.h"
+#include "consumer/subscribe.h"
 #include "process/checkers.h"
 #include "process/fork.h"
 #include "reader/decode.h"
@@ -44,9 +45,13 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
     struct bus_consumer *new_consumer = calloc(1, sizeof *new_consumer);
     if (!new_consumer)
         return err_no_memory();
-    settings_from_config(config, &new_consumer->settings);
+    int rc = client_get_settings(bus, config, &new_consumer->settings);
+    if (rc < 0) {
+        free(new_consumer);
+        return rc;
+    }
     new_consumer->fork_depth = fork_depth;
-    new_consumer->bus = bus;
+    new_consumer->bus = client_ref(bus);
     new_consumer->context.bus = bus;
     new_consumer->context.settings = &new_consumer->settings;
     new_consumer->context.isolation = new_consumer->settings.isolation_level == SETTING_READ_DURABLE
@@ -68,6 +73,7 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
     new_consumer->autocommit.is_enabled =
         new_consumer->settings.enable_auto_commit && *new_consumer->settings.group_id;
     new_consumer->watcher.event_fd = -1;
+    atomic_init(&new_consumer->watcher.result_ns, INT64_MAX);
     pthread_mutex_init(&new_consumer->watcher.lock, NULL);
     pthread_cond_init(&new_consumer->watcher.changed, NULL);
     if (*new_consumer->settings.group_id) {
@@ -80,21 +86,23 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
     return 0;
 }
 
-void
-bus_consumer_close(struct bus_consumer **consumer)
+int
+bus_consumer_close(struct bus_consumer **consumer, int timeout_ms)
 {
     struct bus_consumer *old = *consumer;
     if (!old || fork_is_inherited(old->fork_depth)) {
         *consumer = NULL;
-        return;
+        return 0;
     }
-    int64_t deadline_ns = consumer_deadline_ns(old);
+    int64_t deadline_ns = consumer_deadline_after(old, timeout_ms);
+    struct saved_error error = {0};
     /* Clear *consumer only afterwards, since callbacks may use the caller's pointer. */
-    if (!old->membership && !old->worker)
-        autocommit_final(old, old->readers, old->count, deadline_ns);
-    else if (bus_unsubscribe(old) < 0)
-        membership_stop(&old->membership);
-    commit_queue_drain(old, deadline_ns);
+    if (old->membership || old->worker)
+        saved_error_set(&error, subscription_end(old, deadline_ns));
+    else
+        saved_error_set(&error, autocommit_final(old, old->readers, old->count, deadline_ns));
+    membership_stop(&old->membership, deadline_ns);
+    saved_error_set(&error, commit_queue_drain(old, deadline_ns));
     *consumer = NULL;
     positions_remove_name(&old->bus->positions, &old->group_name);
     fd_watcher_stop(&old->watcher);
@@ -107,7 +115,9 @@ bus_consumer_close(struct bus_consumer **consumer)
     wait_pool_free(&old->wait.pool);
     pthread_cond_destroy(&old->watcher.changed);
     pthread_mutex_destroy(&old->watcher.lock);
+    client_unref(old->bus);
     free(old);
+    return saved_error_take(&error);
 }
 
 int
@@ -245,11 +255,11 @@ poll_readers(struct bus_consumer *consumer, struct bus_record *records, int max,
     consumer->last_read = NULL;
     if (__builtin_expect(++consumer->polls % POLLS_PER_RELEASE == 0, 0))
         consumer_check_readers(consumer);
-    int rc = consumer_read_next(consumer, records, max);
-    if (rc == 0 && wait)
-        rc = consumer_wait(consumer, records, max, deadline_ns);
-    else if (rc == 0)
-        rc = consumer_read_parked(consumer, records, max);
+    bool is_woken = wait && consumer_is_woken(consumer);
+    int rc = is_woken ? 0 : consumer_read_next(consumer, records, max);
+    if (rc == 0 && !is_woken)
+        rc = wait ? consumer_wait(consumer, records, max, deadline_ns)
+                  : consumer_read_parked(consumer, records, max);
     if (rc == 0 && __builtin_expect(consumer->watcher.is_started, 0))
         fd_watcher_arm(consumer);
     fd_watcher_unlock(&consumer->watcher);
@@ -453,16 +463,27 @@ poll_in_full(
     return poll_assigned(consumer, records, max_records, timeout_ms);
 }
 
+/*
+ * A consumer of one partition tries the short path first, except when periodic work is due. With
+ * more partitions, the cache misses cost more than the general path.
+ */
+static inline __attribute__((always_inline)) bool
+may_take_short_path(const struct bus_consumer *consumer, int max_records, int timeout_ms)
+{
+    if (fork_is_inherited(consumer->fork_depth) || consumer->count != 1 ||
+        (unsigned)max_records - 1 >= consumer->short_path_records_max)
+        return false;
+    if (timeout_ms != 0 && consumer_is_woken(consumer))
+        return false;
+    return has_no_group_work(consumer) && !consumer->watcher.is_started &&
+           !consumer->context.fetcher.is_active && !consumer->readers[0]->paused &&
+           (consumer->polls + 1) % POLLS_PER_RELEASE != 0;
+}
+
 int
 bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
 {
-    /* A consumer of one partition tries the short path first, except when periodic work is due.
-     * With more partitions, the cache misses cost more than the general path. */
-    if (!fork_is_inherited(consumer->fork_depth) && consumer->count == 1 &&
-        (unsigned)max_records - 1 < consumer->short_path_records_max &&
-        has_no_group_work(consumer) && !consumer->watcher.is_started &&
-        !consumer->context.fetcher.is_active && !consumer->readers[0]->paused &&
-        (consumer->polls + 1) % POLLS_PER_RELEASE != 0) {
+    if (may_take_short_path(consumer, max_records, timeout_ms)) {
         int count =
             reader_read_simple(consumer->readers[0], &consumer->context, records, max_records);
         if (count > 0) {

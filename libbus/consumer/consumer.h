@@ -127,6 +127,13 @@ consumer_deadline_ns(const struct bus_consumer *consumer)
     return reader_api_deadline_ns(&consumer->context);
 }
 
+/** Returns the deadline of a commit or a close. With a negative timeout, the settings apply. */
+static inline int64_t
+consumer_deadline_after(const struct bus_consumer *consumer, int timeout_ms)
+{
+    return timeout_ms < 0 ? consumer_deadline_ns(consumer) : poll_deadline_ns(timeout_ms);
+}
+
 /** Acknowledges the notification in group_word, before handling it. Thread: owner. */
 static inline void
 consumer_ack_notification(struct bus_consumer *consumer)

@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "consumer/assign.h"
 #include "consumer/commit_queue.h"
 #include "consumer/consumer.h"
@@ -26,6 +27,14 @@ fd_watcher_unlock_and_wake(struct fd_watcher *watcher)
         return;
     pthread_mutex_unlock(&watcher->lock);
     wait_word_wake(&watcher->word);
+}
+
+void
+fd_watcher_expect_result(struct fd_watcher *watcher, int64_t due_ns)
+{
+    /* Relaxed: the word orders it before the load in watcher_main(). */
+    if (due_ns < atomic_exchange_explicit(&watcher->result_ns, due_ns, memory_order_relaxed))
+        wait_word_wake(&watcher->word);
 }
 
 /* Sets the timer for commits. The automatic ones of a member are left to its thread. */
@@ -73,15 +82,15 @@ watcher_main(void *arg)
         consumer_prefetch(consumer);
         consumer_check_readers(consumer);
         consumer_wait_begin(consumer, &watcher->word, &set);
-        if (now_ns >= watcher->alarm_ns || assignment_needs_check(consumer, now_ns) ||
+        int64_t alarm_ns = min_i64(
+            watcher->alarm_ns, atomic_load_explicit(&watcher->result_ns, memory_order_relaxed));
+        if (now_ns >= alarm_ns || assignment_needs_check(consumer, now_ns) ||
             consumer_ready(consumer, now_ns, &until_ns)) {
             raise_event(watcher);
             continue;
         }
-        if (watcher->alarm_ns < until_ns)
-            until_ns = watcher->alarm_ns;
         pthread_mutex_unlock(&watcher->lock);
-        wait_sleep(&set, until_ns);
+        wait_sleep(&set, min_i64(until_ns, alarm_ns));
         pthread_mutex_lock(&watcher->lock);
     }
     pthread_mutex_unlock(&watcher->lock);

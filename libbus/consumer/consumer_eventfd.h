@@ -27,8 +27,9 @@ struct fd_watcher {
     pthread_t thread;
     int event_fd;
     enum watcher_state state;
-    int64_t alarm_ns;      /* when to make the fd readable even without records */
-    _Atomic uint32_t word; /* wakes a watcher that is armed */
+    int64_t alarm_ns;          /* when to make the fd readable even without records */
+    _Atomic int64_t result_ns; /* see fd_watcher_expect_result() */
+    _Atomic uint32_t word;     /* wakes a watcher that is armed */
 };
 
 /** Locks out the watcher thread, if there is one. */
@@ -49,6 +50,12 @@ fd_watcher_unlock(struct fd_watcher *watcher)
 
 /** Releases the lock and wakes the watcher, because the readers or their positions changed. */
 void fd_watcher_unlock_and_wake(struct fd_watcher *watcher);
+
+/**
+ * Keeps the fd readable from `due_ns` on, for a requester's results that are not records. INT64_MAX
+ * ends that. Thread: any. Blocks: no.
+ */
+void fd_watcher_expect_result(struct fd_watcher *watcher, int64_t due_ns);
 
 /** Stops the watcher thread, if there is one. */
 void fd_watcher_stop(struct fd_watcher *watcher);

@@ -375,23 +375,16 @@ init_member(struct membership *membership)
     return 0;
 }
 
-/* Uses the consumer's settings, except for the socket and connection timeouts of the bus. */
 static int
 membership_init(struct membership *membership, struct bus_consumer *consumer)
 {
     pthread_condattr_t monotonic;
     membership->consumer = consumer;
     membership->settings = consumer->settings;
-    const struct settings *bus = &consumer->bus->settings;
-    memcpy(membership->settings.socket_path, bus->socket_path, sizeof bus->socket_path);
-    memcpy(membership->settings.client_id, bus->client_id, sizeof bus->client_id);
-    membership->settings.request_timeout_ms = bus->request_timeout_ms;
-    membership->settings.connection_setup_timeout_ms = bus->connection_setup_timeout_ms;
-    membership->settings.reconnect_backoff_ms = bus->reconnect_backoff_ms;
     /* The lease is extended only while we keep observing that busd is down, so retry often. */
     int64_t quarter_session_ms = membership->settings.session_timeout_ms / 4;
     membership->settings.reconnect_backoff_max_ms =
-        min_i64(bus->reconnect_backoff_max_ms, quarter_session_ms);
+        min_i64(consumer->settings.reconnect_backoff_max_ms, quarter_session_ms);
     membership->applied_epoch = -1;
     atomic_init(&membership->retry_ms, INT64_MAX);
     atomic_init(&membership->polled_ms, clock_mono_ms());
@@ -435,7 +428,7 @@ leave_error(const void *response)
 }
 
 static void
-send_final_leave(struct membership *membership)
+send_final_leave(struct membership *membership, int64_t deadline_ns)
 {
     struct consumer_group_heartbeat_request request;
     struct conn_response *response;
@@ -446,13 +439,12 @@ send_final_leave(struct membership *membership)
     bool follows = router_is_cluster(bus) && conn_is_connected(bus->conn);
     struct routed_call call = {
         API_CONSUMER_GROUP_HEARTBEAT, &request, follows ? CONN_WAIT | CONN_RETRY : 0, leave_error};
-    if (router_call_coordinator(bus, request.group_id, &call,
-            clock_mono_ns() + LEAVE_TIMEOUT_MS * NS_PER_MS, &response) == 0)
+    if (router_call_coordinator(bus, request.group_id, &call, deadline_ns, &response) == 0)
         conn_response_free(&response);
 }
 
 void
-membership_stop(struct membership **membership)
+membership_stop(struct membership **membership, int64_t deadline_ns)
 {
     struct membership *old = *membership;
     *membership = NULL;
@@ -463,6 +455,6 @@ membership_stop(struct membership **membership)
     pthread_cond_signal(&old->changed);
     pthread_mutex_unlock(&old->lock);
     pthread_join(old->thread, NULL);
-    send_final_leave(old);
+    send_final_leave(old, min_i64(deadline_ns, clock_mono_ns() + LEAVE_TIMEOUT_MS * NS_PER_MS));
     membership_free(old);
 }

@@ -17,7 +17,7 @@ enum { MEMBER_ID_BYTES = 33 }; /* 128 random bits in hexadecimal, and the NUL */
 
 struct membership {
     struct bus_consumer *consumer;
-    struct settings settings; /* the consumer's, plus the bus's connection settings */
+    struct settings settings; /* the consumer's, with a shorter reconnect.backoff.max.ms */
     char id[MEMBER_ID_BYTES]; /* constant */
     pthread_mutex_t lock;
     pthread_cond_t changed; /* wakes the membership thread */
@@ -80,9 +80,9 @@ membership_retry_at(struct membership *membership, int64_t at_ms)
 
 /**
  * Stops the thread, leaves the group and frees the membership. Thread: owner. Blocks: briefly, for
- * the coordinator's response.
+ * the coordinator's response, but not beyond `deadline_ns`.
  */
-void membership_stop(struct membership **membership);
+void membership_stop(struct membership **membership, int64_t deadline_ns);
 
 /** Returns true if the member's partitions may have been reassigned. Thread: any. */
 bool membership_is_lost(struct membership *membership);

@@ -102,7 +102,7 @@ run_pending_action(struct membership *membership, int64_t now_ms)
     pthread_cond_signal(&membership->changed);
     pthread_mutex_unlock(&membership->lock);
     if (action == MEMBER_ACTION_LOST)
-        return membership_revoke_all(membership, BUS_LOST);
+        return membership_revoke_all(membership, BUS_LOST, 0, &(struct saved_error){0});
     if (action == MEMBER_ACTION_NONE)
         return 0;
     counter_add(&membership->consumer->counters.rebalances, 1);

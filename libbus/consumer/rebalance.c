@@ -123,18 +123,32 @@ install_readers(
  * partitions have a new owner.
  */
 static void
-revoke_readers(struct membership *membership, const struct reader_list *list)
+revoke_readers(struct bus_consumer *consumer, const struct reader_list *list, int64_t deadline_ns,
+    struct saved_error *error)
 {
     if (list->count == 0)
         return;
-    int64_t deadline_ns = consumer_deadline_ns(membership->consumer);
-    autocommit_final(membership->consumer, list->items, list->count, deadline_ns);
-    run_callback(membership->consumer, BUS_REVOKED, list);
-    commit_queue_drain(membership->consumer, deadline_ns);
+    saved_error_set(error, autocommit_final(consumer, list->items, list->count, deadline_ns));
+    run_callback(consumer, BUS_REVOKED, list);
+    saved_error_set(error, commit_queue_drain(consumer, deadline_ns));
+}
+
+static void
+lose_readers(
+    struct bus_consumer *consumer, const struct reader_list *list, struct saved_error *error)
+{
+    if (consumer->autocommit.is_enabled &&
+        commit_list_positions(list->items, list->count, COMMIT_MOVED, list->callback_args) > 0)
+        saved_error_set(error, err_set(BUS_ERR_UNKNOWN_MEMBER_ID,
+                                   "group %s: cannot commit, because the membership has ended; "
+                                   "records after the last commit will be read again",
+                                   consumer->settings.group_id));
+    run_callback(consumer, BUS_LOST, list);
 }
 
 int
-membership_revoke_all(struct membership *membership, enum bus_rebalance what)
+membership_revoke_all(struct membership *membership, enum bus_rebalance what, int64_t deadline_ns,
+    struct saved_error *commit_error)
 {
     struct bus_consumer *consumer = membership->consumer;
     struct reader_list all, none;
@@ -145,9 +159,9 @@ membership_revoke_all(struct membership *membership, enum bus_rebalance what)
         reader_list_add(&all, consumer->readers[i]);
     if (rc == 0) {
         if (what == BUS_REVOKED)
-            revoke_readers(membership, &all);
+            revoke_readers(consumer, &all, deadline_ns, commit_error);
         else
-            run_callback(consumer, what, &all);
+            lose_readers(consumer, &all, commit_error);
         install_readers(consumer, &none, &all);
         membership_retry_at(membership, INT64_MAX);
         membership->applied_epoch = -1;
@@ -357,7 +371,9 @@ apply_change(struct membership *membership, struct assignment_change *change, in
     compare_readers(consumer, change);
     if (change->revoked.count > 0) {
         report_deletion(membership, change);
-        revoke_readers(membership, &change->revoked);
+        /* A failed commit is logged, and is no reason to keep the partitions. */
+        revoke_readers(
+            consumer, &change->revoked, consumer_deadline_ns(consumer), &(struct saved_error){0});
         install_readers(consumer, &change->kept, &change->revoked);
     }
     pthread_mutex_lock(&membership->lock);

@@ -8,9 +8,12 @@
 
 /**
  * Releases all partitions. `what` is BUS_REVOKED (with enable.auto.commit, positions are committed
- * first) or BUS_LOST. Returns 0, or NO_MEMORY without having changed anything. Thread: owner.
+ * first) or BUS_LOST. Saves in `commit_error` why the last commit has failed. Returns 0, or
+ * NO_MEMORY without having changed anything. Thread: owner. Blocks: for BUS_REVOKED, until
+ * `deadline_ns`.
  */
-int membership_revoke_all(struct membership *membership, enum bus_rebalance what);
+int membership_revoke_all(struct membership *membership, enum bus_rebalance what,
+    int64_t deadline_ns, struct saved_error *commit_error);
 
 /**
  * Closes and opens readers to match the member's assignment. Partitions that cannot be opened are

@@ -71,15 +71,16 @@ shared_poll(
         worker_accept_all(consumer->worker);
     for (;;) {
         wait_begin(&set);
+        if (timeout_ms != 0 && consumer_is_woken(consumer)) {
+            consumer->wake_seen = atomic_load_explicit(&consumer->wake, memory_order_relaxed);
+            poll.due_ns = 0; /* records may be available */
+            break;
+        }
         int rc = worker_poll_step(consumer->worker, &poll);
         consumer->last_read = poll.reader;
         if (rc != 0)
             return rc;
         int64_t end_ns = max_i64(poll.deadline_ns, poll.response_ns);
-        if (timeout_ms != 0 && consumer_is_woken(consumer)) {
-            consumer->wake_seen = atomic_load_explicit(&consumer->wake, memory_order_relaxed);
-            break;
-        }
         if (clock_mono_ns() >= end_ns)
             break;
         wait_sleep(&set, min_i64(end_ns, poll.due_ns));
@@ -89,13 +90,13 @@ shared_poll(
 }
 
 int
-shared_commit(struct bus_consumer *consumer)
+shared_commit(struct bus_consumer *consumer, int64_t deadline_ns)
 {
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
     if (consumer->settings.enable_auto_commit)
         worker_accept_all(consumer->worker);
-    int rc = worker_commit(consumer->worker, consumer_deadline_ns(consumer));
+    int rc = worker_commit(consumer->worker, deadline_ns);
     counter_add(rc == 0 ? &consumer->counters.commits : &consumer->counters.failed_commits, 1);
     return rc;
 }

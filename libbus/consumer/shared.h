@@ -17,6 +17,6 @@ int shared_poll(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms);
 
 /** Implements bus_commit_sync() for a worker. */
-int shared_commit(struct bus_consumer *consumer);
+int shared_commit(struct bus_consumer *consumer, int64_t deadline_ns);
 
 #endif

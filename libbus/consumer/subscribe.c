@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The public calls for subscribing to topics as a member of a consumer group or of a share group.
  */
+#include "consumer/subscribe.h"
+
 #include "base/err.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
@@ -10,6 +12,7 @@
 #include "consumer/shared.h"
 #include "process/checkers.h"
 #include "process/fork.h"
+#include "text/topic_pattern.h"
 #include "worker/worker.h"
 
 #include <stdio.h>
@@ -22,6 +25,18 @@ bus_consumer_on_rebalance(
 {
     consumer->rebalanced = callback;
     consumer->rebalanced_context = context;
+}
+
+static int
+prepare_topic(struct bus_consumer *consumer, const char *topic)
+{
+    if (!topic_is_pattern(topic))
+        return consumer_detect_service(consumer, topic);
+    regex_t pattern; /* the coordinator would accept more than bus_assign() does */
+    int rc = topic_pattern_compile(&pattern, topic);
+    if (rc == 0)
+        regfree(&pattern);
+    return rc;
 }
 
 static int
@@ -40,7 +55,7 @@ prepare_subscription(struct bus_consumer *consumer, const char *const *topics, s
             "the consumer is subscribed to a share group: call bus_unsubscribe() first");
     int rc = 0;
     for (size_t i = 0; i < count && rc == 0; i++)
-        rc = topics[i] ? consumer_detect_service(consumer, topics[i]) : 0;
+        rc = topics[i] ? prepare_topic(consumer, topics[i]) : 0;
     return rc;
 }
 
@@ -72,25 +87,32 @@ bus_subscribe_shared(struct bus_consumer *consumer, const char *const *topics, s
 }
 
 int
+subscription_end(struct bus_consumer *consumer, int64_t deadline_ns)
+{
+    if (consumer->worker) {
+        consumer->general_path_records_max =
+            consumer->filters || is_under_tsan ? 0 : CONSUMER_RECORDS_MAX;
+        consumer->last_read = NULL;
+        return worker_close(&consumer->worker, deadline_ns);
+    }
+    if (!consumer->membership)
+        return 0;
+    struct saved_error error = {0};
+    enum bus_rebalance event = membership_is_lost(consumer->membership) ? BUS_LOST : BUS_REVOKED;
+    int rc = membership_revoke_all(consumer->membership, event, deadline_ns, &error);
+    if (rc < 0)
+        return rc;
+    saved_error_set(&error, commit_queue_drain(consumer, deadline_ns));
+    membership_stop(&consumer->membership, deadline_ns);
+    return saved_error_take(&error);
+}
+
+int
 bus_unsubscribe(struct bus_consumer *consumer)
 {
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
-    if (consumer->worker) {
-        worker_close(&consumer->worker, consumer_deadline_ns(consumer));
-        consumer->general_path_records_max =
-            consumer->filters || is_under_tsan ? 0 : CONSUMER_RECORDS_MAX;
-        consumer->last_read = NULL;
-    }
-    if (!consumer->membership)
-        return 0;
-    int rc = membership_revoke_all(
-        consumer->membership, membership_is_lost(consumer->membership) ? BUS_LOST : BUS_REVOKED);
-    if (rc < 0)
-        return rc;
-    commit_queue_drain(consumer, consumer_deadline_ns(consumer));
-    membership_stop(&consumer->membership);
-    return 0;
+    return subscription_end(consumer, consumer_deadline_ns(consumer));
 }
 
 int32_t

@@ -105,14 +105,14 @@ bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_p
     struct bus_producer *new_producer = calloc(1, sizeof *new_producer);
     if (!new_producer)
         return err_no_memory();
-    settings_from_config(config, &new_producer->settings);
-    int rc = codec_level_check(
-        new_producer->settings.compression_type, (int)new_producer->settings.compression_level);
-    if (rc < 0) {
-        free(new_producer);
-        return err_prefix(rc, "compression.level");
-    }
-    rc = producer_txn_init(new_producer);
+    struct settings *settings = &new_producer->settings;
+    int rc = client_get_settings(bus, config, settings);
+    if (rc == 0)
+        rc = err_prefix(
+            codec_level_check(settings->compression_type, (int)settings->compression_level),
+            "compression.level");
+    if (rc == 0)
+        rc = producer_txn_init(new_producer);
     if (rc == 0)
         rc = idempotence_init(new_producer);
     if (rc < 0) {
@@ -120,7 +120,7 @@ bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_p
         return rc;
     }
     new_producer->fork_depth = fork_depth;
-    new_producer->bus = bus;
+    new_producer->bus = client_ref(bus);
     new_producer->linger_ns = max_i64(new_producer->settings.linger_ms, 0) * NS_PER_MS;
     new_producer->append_wait_ns =
         min_i64(new_producer->settings.max_block_ms, APPEND_WAIT_MS) * NS_PER_MS;
@@ -303,6 +303,7 @@ producer_free(struct bus_producer *producer)
     pthread_cond_destroy(&producer->flush_pool.changed);
     pthread_cond_destroy(&producer->progress);
     pthread_mutex_destroy(&producer->lock);
+    client_unref(producer->bus);
     free(producer);
 }
 

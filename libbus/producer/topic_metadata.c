@@ -14,9 +14,7 @@ enum { LOOKUP_INTERVAL_MS = 1000 }; /* between lookups of a missing partition */
 int64_t
 topic_next_refresh_ns(const struct bus_producer *producer, int64_t now_ns)
 {
-    int64_t own_ms = producer->settings.metadata_max_age_ms;
-    int64_t bus_ms = producer->bus->settings.metadata_max_age_ms;
-    return now_ns + min_i64(own_ms, bus_ms) * NS_PER_MS;
+    return now_ns + producer->settings.metadata_max_age_ms * NS_PER_MS;
 }
 
 int32_t

@@ -67,7 +67,7 @@ limit_deleted_requests(struct bus_requester *self, int32_t index, int64_t start_
         each->timeout_ms = (int)min_i64(self->producer->settings.max_job_duration_ms, INT32_MAX);
         heap_set(&self->table.deadlines, &each->deadline,
             clock_mono_ns() + each->timeout_ms * NS_PER_MS);
-        bus_consumer_wakeup(self->consumer);
+        requester_notify(self);
     }
 }
 
@@ -128,7 +128,7 @@ renew_requests(struct bus_requester *self, int32_t index)
     if (offset >= 0 && offset < min_i64(before.start_offset, status.start_offset)) {
         in_flight_fail_range(&self->table, index, partition->answered_offset, before.start_offset,
             "a range of requests");
-        bus_consumer_wakeup(self->consumer);
+        requester_notify(self);
     }
     pthread_mutex_unlock(&self->lock);
     return status.start_offset != before.start_offset;

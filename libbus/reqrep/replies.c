@@ -101,11 +101,12 @@ replies_hold_lent(struct bus_requester *self)
 void
 replies_drain(struct bus_requester *self)
 {
-    int rc = self->poll_error == 0 && replies_hold_lent(self);
+    int rc = self->poll_error.rc == 0 && replies_hold_lent(self);
     for (int i = 0; i < DRAIN_RECORDS_MAX && rc > 0; i++)
         rc = replies_read(self, NULL, 0);
-    if (rc < 0) {
-        self->poll_error = rc;
-        err_save(self->poll_error_text, sizeof self->poll_error_text);
-    }
+    saved_error_set(&self->poll_error, rc);
+    pthread_mutex_lock(&self->lock);
+    if (rc < 0 || self->table.results)
+        requester_signal_at(self, 0);
+    pthread_mutex_unlock(&self->lock);
 }

@@ -84,7 +84,7 @@ assign_replies(struct bus_requester *self)
     const struct bus_assignment replies = {
         .topic = self->reply_topic, .partition = self->reply_partition, .offset = BUS_OFFSET_END};
     if (rc == 0 && (rc = bus_assign(self->consumer, &replies, 1)) == 0) {
-        self->poll_error = 0;
+        self->poll_error.rc = 0;
         pthread_mutex_lock(&self->lock);
         self->is_reply_topic_deleted = self->has_leases = false;
         pthread_mutex_unlock(&self->lock);
@@ -119,7 +119,7 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
     } else if (pending) {
         err_hint(rc, "%s", is_rejection(rc) ? HAS_NOT_RUN : MAY_HAVE_RUN);
         in_flight_save_result(&self->table, pending, rc, NULL);
-        bus_consumer_wakeup(self->consumer);
+        requester_notify(self);
     }
     pthread_mutex_unlock(&self->lock);
 }
@@ -127,10 +127,11 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
 static int
 open_producer_and_consumer(struct bus_requester *self, struct bus_config *config)
 {
-    /* The consumer must return every reply, and must leave the application's group alone. */
-    static const char *const fixed[][2] = {{"group.id", ""}, {"consume.mode", "all"},
-        {"auto.offset.reset", "earliest"}, {"allow.missing.topics", "false"},
-        {"allow.auto.create.topics", "false"}, {"max.held.segments", "1000000"}};
+    /* Every reply must be returned. The application's group and transactions do not apply. */
+    static const char *const fixed[][2] = {{"group.id", ""}, {"transactional.id", ""},
+        {"consume.mode", "all"}, {"auto.offset.reset", "earliest"},
+        {"allow.missing.topics", "false"}, {"allow.auto.create.topics", "false"},
+        {"max.held.segments", "1000000"}};
     int rc = 0;
     for (size_t i = 0; i < sizeof fixed / sizeof *fixed && rc == 0; i++)
         rc = bus_config_set(config, fixed[i][0], fixed[i][1]);
@@ -181,8 +182,10 @@ bus_requester_open(struct bus *bus, const char *service, const struct bus_config
     self->bus = bus;
     init_locks(self);
     struct bus_config *own = settings_copy_config(config);
-    int rc = own ? choose_reply_topic(self, service, bus_config_get(own, "reply.topic"))
-                 : -BUS_ERR_NO_MEMORY;
+    struct settings settings;
+    int rc = own ? client_get_settings(bus, own, &settings) : -BUS_ERR_NO_MEMORY;
+    if (rc == 0)
+        rc = choose_reply_topic(self, service, settings.reply_topic);
     if (rc == 0 && (getrandom(self->table.secret, sizeof self->table.secret, 0) < 0 ||
                        getrandom(&self->lease_id, sizeof self->lease_id, 0) < 0))
         rc = err_sys(errno, "getrandom");
@@ -208,7 +211,7 @@ bus_requester_close(struct bus_requester **requester)
     leases_stop(old);
     (void)bus_producer_close(&old->producer, 0);
     bus_hold_release(&old->hold);
-    bus_consumer_close(&old->consumer);
+    (void)bus_consumer_close(&old->consumer, 0);
     in_flight_fini(&old->table);
     pthread_cond_destroy(&old->changed);
     pthread_mutex_destroy(&old->lock);
@@ -305,6 +308,7 @@ send_request(struct bus_requester *self, const struct bus_message *request, int 
     int64_t number = pending->id;
     pending->timeout_ms = timeout_ms;
     pending->bytes = request->value_size;
+    requester_signal_at(self, deadline_ns);
     self->used_ns = max_i64(self->used_ns, now_ns);
     uint8_t id[CORRELATION_ID_BYTES], partition[sizeof(int32_t)], deadline[sizeof(int64_t)];
     memcpy(id, pending->tag, TAG_BYTES);
@@ -403,17 +407,16 @@ await_result(struct bus_requester *self, struct bus_request_result *result, int 
 {
     int64_t now_ns = clock_mono_ns(), until_ns = deadline_after(now_ns, timeout_ms);
     for (bool checks_timers = false;; now_ns = clock_mono_ns()) {
-        if (take_wakeup(self))
-            until_ns = now_ns;
+        if (timeout_ms != 0 && take_wakeup(self))
+            return 0;
         int64_t due_ns = until_ns;
         if (take_result(self, checks_timers ? now_ns : 0, result, &due_ns))
             return 1;
         if (checks_timers && now_ns >= until_ns)
             return 0;
-        int rc = self->poll_error;
-        self->poll_error = 0;
+        int rc = saved_error_take(&self->poll_error);
         if (rc < 0)
-            return err_set((enum bus_err)(-rc), "%s", self->poll_error_text);
+            return rc;
         /* Replies come first, but a stream of them must not defer the timeouts for ever. */
         if (++self->reads % READS_PER_TIMER_CHECK == 0 &&
             take_result(self, now_ns, result, &due_ns))
@@ -427,6 +430,33 @@ await_result(struct bus_requester *self, struct bus_request_result *result, int 
     }
 }
 
+/* Sets when the descriptor becomes readable without a further reply. `poll_lock` held. */
+static void
+reset_fd(struct bus_requester *self)
+{
+    pthread_mutex_lock(&self->lock);
+    const struct heap_node *first = heap_first(&self->table.deadlines);
+    self->has_fd = true;
+    self->result_ns = first ? first->key : INT64_MAX;
+    if (self->table.results || self->poll_error.rc < 0)
+        self->result_ns = 0;
+    fd_watcher_expect_result(&self->consumer->watcher, self->result_ns);
+    pthread_mutex_unlock(&self->lock);
+}
+
+int
+bus_requester_fd(struct bus_requester *requester)
+{
+    if (fork_is_inherited(requester->fork_depth))
+        return fork_error();
+    pthread_mutex_lock(&requester->poll_lock);
+    int fd = bus_consumer_fd(requester->consumer);
+    if (fd >= 0)
+        reset_fd(requester);
+    pthread_mutex_unlock(&requester->poll_lock);
+    return fd;
+}
+
 int
 bus_request_poll(struct bus_requester *requester, struct bus_request_result *result, int timeout_ms)
 {
@@ -438,6 +468,8 @@ bus_request_poll(struct bus_requester *requester, struct bus_request_result *res
     requester->lent.topic = NULL;
     bus_hold_release(&requester->hold);
     int rc = await_result(requester, result, timeout_ms);
+    if (requester->has_fd)
+        reset_fd(requester);
     pthread_mutex_unlock(&requester->poll_lock);
     return rc < 0 ? err_hint(rc, "the requests in flight may or may not have run") : rc;
 }
@@ -450,17 +482,26 @@ bus_requester_wakeup(struct bus_requester *requester)
     bus_consumer_wakeup(requester->consumer);
 }
 
+static int
+interrupted_error(const struct bus_requester *self, const char *hint)
+{
+    return err_set(BUS_ERR_INTERRUPTED, "a wake-up has ended the request to service %s: %s",
+        self->service, hint);
+}
+
 int
 bus_request(struct bus_requester *requester, const struct bus_message *request,
     struct bus_record *reply, int timeout_ms)
 {
+    if (take_wakeup(requester))
+        return interrupted_error(requester, HAS_NOT_RUN);
     int64_t id = send_request(requester, request, timeout_ms, ALONE);
     if (id < 0)
         return err_hint((int)id, HAS_NOT_RUN);
     struct bus_request_result result = {0};
-    int rc;
-    while ((rc = bus_request_poll(requester, &result, -1)) == 0)
-        continue;
+    int rc = bus_request_poll(requester, &result, -1);
+    if (rc == 0)
+        rc = interrupted_error(requester, MAY_HAVE_RUN);
     if (rc < 0)
         bus_request_cancel(requester, id);
     *reply = result.reply;

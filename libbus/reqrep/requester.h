@@ -7,6 +7,7 @@
 
 #include "base/err.h"
 #include "client/bus.h"
+#include "consumer/consumer.h"
 #include "reqrep/in_flight.h"
 #include "service/leader.h"
 
@@ -48,6 +49,7 @@ struct bus_requester {
     int64_t served_until_ns;       /* requests need no check for servers before this time */
     int64_t missed_ns;             /* when the last check found no server, or 0 */
     unsigned reads;
+    bool has_fd;
     _Atomic bool is_woken;
 
     pthread_mutex_t lease_lock; /* held during the calls to the leaders */
@@ -58,8 +60,7 @@ struct bus_requester {
     struct bus_consumer *consumer;
     struct bus_record lent; /* the application's reply, if the next poll would invalidate it */
     struct bus_hold *hold;  /* owned: keeps that reply valid instead */
-    int poll_error;         /* of the thread's poll, for the application */
-    char poll_error_text[ERR_TEXT_BYTES_MAX];
+    struct saved_error poll_error; /* of the thread's poll, for the application */
 
     pthread_mutex_t lock;
     pthread_cond_t changed; /* wakes the thread */
@@ -69,6 +70,7 @@ struct bus_requester {
     int64_t clock_offset_ms;              /* from the monotonic clock to the leader's wall clock */
     int64_t used_ns;                      /* when a request was last known to be in flight */
     size_t finished_bytes;                /* of requests and replies, since the last renewal */
+    int64_t result_ns; /* when the descriptor becomes readable at the latest; 0 without one */
     bool has_leases, is_stopping;
     bool has_skipped_replies;    /* since the last receipt */
     bool is_reply_topic_deleted; /* the next request assigns it again */
@@ -76,5 +78,23 @@ struct bus_requester {
 
 /** The leases advance after this many finished bytes, which is the size of a default segment. */
 enum { LEASE_ADVANCE_BYTES = 1 << 20 };
+
+/** Makes the descriptor, if there is one, readable by `due_ns`. `lock` held. */
+static inline void
+requester_signal_at(struct bus_requester *self, int64_t due_ns)
+{
+    if (due_ns >= self->result_ns)
+        return;
+    self->result_ns = due_ns;
+    fd_watcher_expect_result(&self->consumer->watcher, due_ns);
+}
+
+/** Wakes the application for a saved result or a new deadline. `lock` held. */
+static inline void
+requester_notify(struct bus_requester *self)
+{
+    requester_signal_at(self, 0);
+    bus_consumer_wakeup(self->consumer);
+}
 
 #endif

@@ -61,6 +61,8 @@ open_producer(struct bus *bus, const struct bus_config *config, struct bus_produ
         return -BUS_ERR_NO_MEMORY;
     /* A requester must not be able to create topics with the server's rights. */
     int rc = bus_config_set(own, "allow.auto.create.topics", "false");
+    if (rc == 0) /* replies are not part of the application's transactions */
+        rc = bus_config_set(own, "transactional.id", "");
     if (rc == 0)
         rc = bus_producer_open(bus, own, producer);
     if (rc == 0) /* one slow requester must not delay the replies to others */

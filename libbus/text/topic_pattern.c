@@ -1,28 +1,138 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Compiles topic patterns.
+ * Translates topic patterns to POSIX extended regular expressions. The coordinator of a group reads
+ * the same text as RE2, so whatever the two would read differently is rejected.
  */
 #include "text/topic_pattern.h"
 
 #include "base/err.h"
 
+#include <stdlib.h>
 #include <string.h>
+
+#define WORD_CHARACTERS "[:alpha:]_[:digit:]" /* neither end can be part of a range */
+
+struct translation {
+    const char *in;
+    char *out;
+    int depth;       /* of open groups */
+    bool may_repeat; /* the last element */
+};
+
+/* Replaces `count` characters of the input with `text`. */
+static void
+replace(struct translation *t, size_t count, const char *text)
+{
+    t->out = mempcpy(t->out, text, strlen(text));
+    t->in += count;
+}
+
+static void
+copy(struct translation *t, size_t count)
+{
+    t->out = mempcpy(t->out, t->in, count);
+    t->in += count;
+}
+
+static bool
+is_one_of(char c, const char *characters)
+{
+    return c != '\0' && strchr(characters, c);
+}
+
+/* Like the following functions, returns NULL or the reason for a rejection. */
+static const char *
+translate_escape(struct translation *t)
+{
+    char c = t->in[1];
+    if (is_one_of(c, "dD"))
+        replace(t, 2, c == 'd' ? "[[:digit:]]" : "[^[:digit:]]");
+    else if (is_one_of(c, "wW"))
+        replace(t, 2, c == 'w' ? "[" WORD_CHARACTERS "]" : "[^" WORD_CHARACTERS "]");
+    else if (is_one_of(c, ".[\\()*+?{|^$"))
+        copy(t, 2);
+    else if (is_one_of(c, "-_]}!\"#%&',/:;<=>@`~"))
+        replace(t, 2, (char[]){c, '\0'});
+    else
+        return "a backslash must precede d, D, w, W or punctuation";
+    return NULL;
+}
+
+static const char *
+translate_set(struct translation *t)
+{
+    if (t->in[1] == ':')
+        return "a class must be inside a set, as in [[:digit:]]";
+    copy(t, t->in[1] == '^' ? 2 : 1);
+    do {
+        if (*t->in == '\0')
+            return "a [ has no ]";
+        const char *class_end = strncmp(t->in, "[:", 2) == 0 ? strstr(t->in, ":]") : NULL;
+        if (class_end)
+            copy(t, (size_t)(class_end - t->in) + 2);
+        else if (*t->in == '\\' && is_one_of(t->in[1], "dw"))
+            replace(t, 2, t->in[1] == 'd' ? "[:digit:]" : WORD_CHARACTERS);
+        else if (is_one_of(*t->in, "\\["))
+            return "a set may contain \\d, \\w and classes, but no other backslash or [";
+        else
+            copy(t, 1);
+    } while (*t->in != ']');
+    copy(t, 1);
+    return NULL;
+}
+
+static const char *
+translate_repetition(struct translation *t)
+{
+    size_t last = *t->in == '{' ? 1 + strspn(t->in + 1, "0123456789,") : 0;
+    if (last > 0 && (t->in[1] == ',' || t->in[last] != '}'))
+        return "expected {n}, {n,} or {n,m}";
+    if (!t->may_repeat)
+        return "*, +, ? and { must follow a character, a set or a group";
+    t->may_repeat = false;
+    copy(t, last + 1);
+    return NULL;
+}
+
+static const char *
+translate_element(struct translation *t)
+{
+    char c = *t->in;
+    if (is_one_of(c, "*+?{"))
+        return translate_repetition(t);
+    t->may_repeat = !is_one_of(c, "^$(|");
+    if (c == '\\')
+        return translate_escape(t);
+    if (c == '[')
+        return translate_set(t);
+    if (strncmp(t->in, "(?:", 3) == 0)
+        replace(t, 3, "(");
+    else
+        copy(t, 1);
+    t->depth += (c == '(') - (c == ')');
+    return t->depth < 0 ? "a ) has no (" : NULL;
+}
 
 int
 topic_pattern_compile(regex_t *pattern, const char *text)
 {
-    /* Kafka's clients know \d. The C library would silently take it for the letter. */
-    if (strstr(text, "\\d") || strstr(text, "\\D"))
-        return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "invalid topic pattern %s: POSIX regular expressions have no \\d or \\D: use [0-9] or "
-            "[^0-9]",
-            text);
-    int code = regcomp(pattern, text, REG_EXTENDED | REG_NOSUB);
+    enum { GROWTH_MAX = 10 }; /* bytes of output for each one of input */
+    char *posix = calloc(strlen(text) + 1, GROWTH_MAX), reason[100];
+    if (!posix)
+        return err_no_memory();
+    struct translation t = {.in = text, .out = posix};
+    const char *why = NULL;
+    replace(&t, 0, "^("); /* anchors every alternative */
+    while (*t.in && !why)
+        why = translate_element(&t);
+    replace(&t, 0, ")");
+    int code = why ? REG_BADPAT : regcomp(pattern, posix, REG_EXTENDED | REG_NOSUB);
+    free(posix);
     if (code == 0)
         return 0;
     if (code == REG_ESPACE)
         return err_no_memory();
-    char why[100];
-    regerror(code, pattern, why, sizeof why);
-    return err_set(BUS_ERR_INVALID_ARGUMENT,
-        "invalid topic pattern %s: %s: use a POSIX extended regular expression", text, why);
+    if (!why)
+        regerror(code, pattern, reason, sizeof reason);
+    return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid topic pattern %s: %s; see libbus(3)", text,
+        why ? why : reason);
 }

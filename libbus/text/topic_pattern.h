@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Topic patterns: POSIX extended regular expressions, which start with ^ as in librdkafka.
+ * Topic patterns: regular expressions that start with ^, as in librdkafka; see libbus(3).
  */
 #ifndef TEXT_TOPIC_PATTERN_H
 #define TEXT_TOPIC_PATTERN_H

@@ -71,8 +71,8 @@ fail_call(struct bus_producer *producer, int rc)
         [TXN_PHASE_ABORTING] = "retry the abort, or close the producer",
     };
     if (rc == -BUS_ERR_TIMED_OUT)
-        return err_set(BUS_ERR_REQUEST_TIMED_OUT, "transactional id %.100s: %.320s: %s",
-            producer->txn.id, err_text(), hints[producer->txn.phase]);
+        return err_set(BUS_ERR_TIMED_OUT, "transactional id %.100s: %.320s: %s", producer->txn.id,
+            err_text(), hints[producer->txn.phase]);
     set_state(producer, TXN_PHASE_FATAL, rc);
     return reject_call(producer);
 }

@@ -15,12 +15,6 @@
  */
 enum { WORKER_LINGER_MS = 5 };
 
-/** An error that waits to be returned to the application. */
-struct saved_error {
-    int rc; /* 0: none */
-    char text[ERR_TEXT_BYTES_MAX];
-};
-
 struct worker_partition;
 
 struct worker_context {
@@ -37,29 +31,18 @@ struct worker_context {
     int64_t lock_ns;                 /* the duration of a lock, from the last response */
     struct saved_error poll_error;   /* for the next poll */
     struct saved_error commit_error; /* for the next commit */
+    struct saved_error close_error;  /* for the close, unless the worker recovers first */
 
     _Atomic uint32_t thread_word; /* wakes the worker's thread */
     _Atomic bool is_thread_woken; /* it will run without a further wake-up */
 };
 
-/** Saves `rc` and this thread's error text, unless an earlier error is there. Returns `rc`. */
-static inline int
-saved_error_set(struct saved_error *error, int rc)
+/** Saves the failure of an acknowledgement that no call has returned. */
+static inline void
+worker_save_failure(struct worker_context *context, int rc)
 {
-    if (error->rc == 0) {
-        error->rc = rc;
-        err_save(error->text, sizeof error->text);
-    }
-    return rc;
-}
-
-/** Returns and clears the saved error, or returns 0. */
-static inline int
-saved_error_take(struct saved_error *error)
-{
-    int rc = error->rc;
-    error->rc = 0;
-    return rc < 0 ? err_set((enum bus_err) - rc, "%s", error->text) : 0;
+    saved_error_set(&context->commit_error, rc);
+    saved_error_set(&context->close_error, rc);
 }
 
 /** Makes the worker's thread run within WORKER_LINGER_MS. Thread: any. Blocks: no. */

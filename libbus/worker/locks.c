@@ -28,7 +28,7 @@ remove_lost(struct worker_context *context, struct worker_partition *partition, 
             "%s-%d: the worker has lost the lock on offset %lld, which may be delivered again: %s",
             partition->topic, partition->index, (long long)job->first, reason);
         if (!job_is_running(job) || context->readers->settings->enable_auto_commit)
-            saved_error_set(&context->commit_error, rc);
+            worker_save_failure(context, rc);
         /* What was sent has almost always been stored, so only a commit needs to know. */
         if (!is_logged && !job->was_answered)
             client_log(context->readers->bus, BUS_LOG_WARNING, "%s", err_text());

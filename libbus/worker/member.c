@@ -97,7 +97,7 @@ connect_to_coordinator(struct share_member *member)
 
 /* Returns the time until the next heartbeat in ms, or an error. */
 static int
-call_coordinator(struct share_member *member, int32_t epoch)
+call_coordinator(struct share_member *member, int32_t epoch, int64_t deadline_ns)
 {
     bool joins = epoch == SHARE_EPOCH_OPEN;
     struct share_group_heartbeat_request request = {.group_id = member->settings->group_id,
@@ -108,8 +108,8 @@ call_coordinator(struct share_member *member, int32_t epoch)
         .leave_on_disconnect = true,
         .purpose = (int8_t)member->purpose};
     struct conn_response *response;
-    int rc = conn_call(
-        member->conn, API_SHARE_GROUP_HEARTBEAT, &request, 0, call_deadline_ns(), &response);
+    int rc =
+        conn_call(member->conn, API_SHARE_GROUP_HEARTBEAT, &request, 0, deadline_ns, &response);
     if (rc < 0)
         return rc;
     const struct share_group_heartbeat_response *body = response->message;
@@ -142,7 +142,7 @@ send_heartbeat(struct share_member *member)
     int32_t epoch = share_member_epoch(member);
     int rc = epoch == SHARE_EPOCH_OPEN ? connect_to_coordinator(member) : 0;
     if (rc == 0)
-        rc = call_coordinator(member, epoch);
+        rc = call_coordinator(member, epoch, call_deadline_ns());
     if (rc > 0) {
         member->has_joined = true;
         member->backoff_ms = 0;
@@ -262,7 +262,7 @@ share_member_start(struct share_member *member, struct share_member_ops ops)
 }
 
 void
-share_member_stop(struct share_member *member)
+share_member_stop(struct share_member *member, int64_t deadline_ns)
 {
     if (!member->is_running)
         return;
@@ -273,7 +273,7 @@ share_member_stop(struct share_member *member)
         positions_remove(&member->bus->positions, &member->positions[i]);
     /* Closing the connection has the same effect, but the caller could not rely on it at once. */
     if (share_member_epoch(member) > 0)
-        (void)call_coordinator(member, SHARE_EPOCH_CLOSE);
+        (void)call_coordinator(member, SHARE_EPOCH_CLOSE, min_i64(deadline_ns, call_deadline_ns()));
     conn_close(&member->conn);
 }
 

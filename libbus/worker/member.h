@@ -36,7 +36,7 @@ int share_member_new(struct bus *bus, const struct settings *settings, const cha
 int share_member_start(struct share_member *member, struct share_member_ops ops);
 
 /** Stops the thread, if it runs, and leaves the group. Blocks: briefly, for the coordinator. */
-void share_member_stop(struct share_member *member);
+void share_member_stop(struct share_member *member, int64_t deadline_ns);
 
 /** Frees a member that is not running. Accepts NULL. */
 void share_member_free(struct share_member *member);

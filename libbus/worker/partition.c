@@ -123,9 +123,9 @@ worker_partition_save_ack_error(
 {
     char reason[ERR_TEXT_BYTES_MAX];
     err_save(reason, sizeof reason);
-    saved_error_set(
-        &context->commit_error, err_prefix(rc, "%s-%d: acknowledged records may be delivered again",
-                                    partition->topic, partition->index));
+    worker_save_failure(
+        context, err_prefix(rc, "%s-%d: acknowledged records may be delivered again",
+                     partition->topic, partition->index));
     err_set((enum bus_err) - rc, "%s", reason);
 }
 

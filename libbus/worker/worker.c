@@ -285,6 +285,19 @@ receive_from_backlog(struct worker *worker)
     free_unused_sessions(worker);
 }
 
+/*
+ * A worker that polls all its leaders again gets the affected jobs like any others. Its close,
+ * perhaps weeks later, must not fail because of them.
+ */
+static void
+clear_close_error(struct worker_context *context)
+{
+    for (size_t i = 0; i < context->count; i++)
+        if (context->partitions[i]->must_claim)
+            return;
+    context->close_error.rc = 0;
+}
+
 int
 worker_poll_step(struct worker *worker, struct worker_poll *poll)
 {
@@ -295,6 +308,8 @@ worker_poll_step(struct worker *worker, struct worker_poll *poll)
     pthread_mutex_lock(&worker->lock);
     int64_t now_ns = clock_mono_ns();
     receive_responses(worker, now_ns);
+    if (context->close_error.rc < 0)
+        clear_close_error(context);
     if (now_ns >= worker->release_deleted_ns) {
         worker->release_deleted_ns = now_ns + RELEASE_DELETED_MS * NS_PER_MS;
         for (size_t i = 0; i < context->count; i++)
@@ -465,7 +480,7 @@ run_until_done(struct worker *worker, bool (*step)(struct worker *, int64_t), in
         if (step(worker, now_ns))
             return 0;
         if (now_ns >= deadline_ns)
-            return err_set(BUS_ERR_REQUEST_TIMED_OUT,
+            return err_set(BUS_ERR_TIMED_OUT,
                 "busd did not confirm the acknowledgements in time; the records may be delivered "
                 "again");
         pthread_mutex_unlock(&worker->lock);
@@ -492,8 +507,10 @@ worker_commit(struct worker *worker, int64_t deadline_ns)
 {
     pthread_mutex_lock(&worker->lock);
     int rc = confirm_acks(worker, deadline_ns);
-    if (rc == 0)
+    if (rc == 0) {
         rc = saved_error_take(&worker->context.commit_error);
+        worker->context.close_error.rc = 0;
+    }
     pthread_mutex_unlock(&worker->lock);
     return rc;
 }
@@ -624,21 +641,25 @@ worker_open(struct reader_context *readers, _Atomic uint32_t *poll_word, const c
     return rc;
 }
 
-void
+int
 worker_close(struct worker **worker, int64_t deadline_ns)
 {
     struct worker *old = *worker;
+    struct bus *bus = old->context.readers->bus;
     *worker = NULL;
     stop_thread(old);
     pthread_mutex_lock(&old->lock);
     int rc = run_until_done(old, step_drain, deadline_ns);
     if (rc == 0)
         rc = confirm_acks(old, deadline_ns);
-    if (rc < 0)
-        client_log(old->context.readers->bus, BUS_LOG_WARNING, "%s", err_text());
+    struct saved_error error = old->context.close_error;
+    saved_error_set(&error, rc);
     pthread_mutex_unlock(&old->lock);
-    share_member_stop(old->member);
+    share_member_stop(old->member, deadline_ns);
     worker_free(old);
+    if (error.rc < 0) /* a destructor cannot return it */
+        client_log(bus, BUS_LOG_WARNING, "%s", error.text);
+    return saved_error_take(&error);
 }
 
 int32_t

@@ -25,10 +25,10 @@ int worker_open(struct reader_context *readers, _Atomic uint32_t *poll_word,
 
 /**
  * Confirms the acknowledgements, releases all other records, leaves the group, and frees the
- * worker. Logs a failure. Thread: owner. Blocks: until `deadline_ns`, and briefly for the
- * coordinator.
+ * worker. Returns and logs a failure; see bus_consumer_close(). Thread: owner. Blocks: until
+ * `deadline_ns`, and for a heartbeat in flight.
  */
-void worker_close(struct worker **worker, int64_t deadline_ns);
+int worker_close(struct worker **worker, int64_t deadline_ns);
 
 /** One bus_poll(), which may take several steps. */
 struct worker_poll {
@@ -65,7 +65,7 @@ void worker_accept_all(struct worker *worker);
 
 /**
  * Waits until the acknowledgements so far are stored. Returns the first failure of any since the
- * last call, or REQUEST_TIMED_OUT. Thread: owner. Blocks: until `deadline_ns`.
+ * last call, or TIMED_OUT. Thread: owner. Blocks: until `deadline_ns`.
  */
 int worker_commit(struct worker *worker, int64_t deadline_ns);
 

@@ -57,7 +57,7 @@ on_rebalance(void *context, struct bus_consumer *from, enum bus_rebalance what,
 {
     (void)context;
     if (what == BUS_REVOKED)
-        check(bus_commit_offsets(from, list, count), "commit");
+        check(bus_commit_offsets(from, list, count, -1), "commit");
     for (size_t i = 0; what == BUS_ASSIGNED && i < count; i++)
         check(bus_seek(from, topic, list[i].partition, list[i].offset - 1), "seek");
 }
@@ -80,7 +80,7 @@ run_member(void)
         if (count > 0)
             check((int)write(reads[1], &at_us, sizeof at_us), "write");
     }
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_close(&bus);
     exit(0);
 }

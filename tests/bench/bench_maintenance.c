@@ -201,7 +201,7 @@ consume(struct shared *shared, const char *socket)
             atomic_store(&shared->count, at + 1);
         }
     }
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_close(&bus);
 }
 

@@ -115,7 +115,7 @@ bus_wait(struct shared *shared, const char *socket)
             fail("poll");
         shared->took_ns[i] = now_ns() - atomic_load(&shared->sent_ns);
     }
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_close(&bus);
 }
 

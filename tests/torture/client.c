@@ -113,7 +113,7 @@ run_client(struct fixture *fixture)
         rc = flushed;
     if (rc == 0)
         rc = read_all(fixture, RECORDS + 1);
-    bus_consumer_close(&fixture->consumer);
+    bus_consumer_close(&fixture->consumer, -1);
     int closed = bus_producer_close(&fixture->producer, WAIT_MS);
     if (rc == 0)
         rc = closed;

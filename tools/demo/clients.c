@@ -195,7 +195,7 @@ demo_consume(const char *socket, const struct stanzas *stanzas, struct demo_jour
             journal->ended_ns = clock_mono_ns();
         atomic_store(&journal->read, seen);
     }
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_close(&bus);
     return atomic_load(&journal->failed);
 }
@@ -255,7 +255,7 @@ demo_check_lookups(const char *socket, const struct stanzas *stanzas, struct dem
     }
     if (rc == -1)
         demo_report_failure(&journal->failed, "lookup");
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_close(&bus);
     return rc < 0 ? rc : done;
 }

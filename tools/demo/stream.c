@@ -84,7 +84,7 @@ demo_stream_consume(const char *socket, const struct stanzas *stanzas, struct de
         if (got > 0)
             advance(&stream->read, got, &last_ns);
     }
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_close(&bus);
     return 0;
 }

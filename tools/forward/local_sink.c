@@ -68,8 +68,8 @@ open_sink(struct link *link, enum channel_kind kind, void **sink)
 {
     struct sink *s = link_alloc(1, sizeof *s);
     s->link = link;
-    int rc = -BUS_ERR_REQUEST_TIMED_OUT;
-    for (int i = 0; i < IDS_PER_CHANNEL && rc == -BUS_ERR_REQUEST_TIMED_OUT; i++) {
+    int rc = -BUS_ERR_TIMED_OUT;
+    for (int i = 0; i < IDS_PER_CHANNEL && rc == -BUS_ERR_TIMED_OUT; i++) {
         char suffix[16];
         snprintf(suffix, sizeof suffix, ":%d", (int)kind + i * CHANNELS);
         rc = link_open_producer(link, suffix, ID_WAIT_MS, &s->producer);

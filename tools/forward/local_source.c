@@ -449,8 +449,8 @@ close_source(struct link *link)
     /* If the topic of positions was deleted, the next session has only the group. */
     if (bus_connected(link->bus))
         publish(link);
-    bus_consumer_close(&r->trial);
-    bus_consumer_close(&r->consumer);
+    bus_consumer_close(&r->trial, -1);
+    bus_consumer_close(&r->consumer, -1);
     free(r);
 }
 

@@ -89,7 +89,7 @@ store_close(struct link *link)
 {
     if (link->store->producer)
         bus_producer_close(&link->store->producer, 0);
-    bus_consumer_close(&link->store->member);
+    bus_consumer_close(&link->store->member, -1);
     free(link->store);
     link->store = NULL;
 }
@@ -212,7 +212,7 @@ read_topic(struct link *link)
         else if (rc == 0 && clock_mono_ms() > deadline_ms)
             rc = err_set(BUS_ERR_TIMED_OUT, "cannot read topic %s to its end", topic);
     }
-    bus_consumer_close(&reader);
+    bus_consumer_close(&reader, -1);
     return rc;
 }
 

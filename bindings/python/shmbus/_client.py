@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import _thread
+import contextlib
 import dataclasses
 import enum
 import logging
@@ -13,7 +14,7 @@ import re
 import sys
 import threading
 import time
-from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Callable, Iterable, Iterator, Mapping, NamedTuple, TypeVar
 
 from . import _native
 
@@ -128,6 +129,24 @@ def closed_error(what: str) -> _native.Error:
 def deadline_of(timeout: float | None) -> float:
     """Converts a timeout in seconds to a time of time.monotonic()."""
     return math.inf if timeout is None or timeout < 0 else time.monotonic() + timeout
+
+
+def to_timeout_ms(timeout: float | None) -> int:
+    """Converts a timeout in seconds for libbus. More than 24 days is like None."""
+    if timeout is None or not 0 <= timeout * 1000 < 2**31 - 1:
+        return -1
+    return math.ceil(timeout * 1000)
+
+
+@contextlib.contextmanager
+def keeping_exception(kind: type[BaseException] | None) -> Iterator[None]:
+    """Logs an Error instead of raising it, if that would replace an exception of type `kind`."""
+    try:
+        yield
+    except _native.Error as error:
+        if kind is None:
+            raise
+        logger.error("cannot close cleanly after %s: %s", kind.__name__, error)
 
 
 def slice_ms(deadline: float) -> int:

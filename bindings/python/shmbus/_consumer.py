@@ -26,9 +26,11 @@ from ._client import (
     deadline_of,
     forward_logs,
     interruptible,
+    keeping_exception,
     slice_ms,
     to_partition,
     to_path,
+    to_timeout_ms,
     to_tuples,
 )
 from ._native import Error, Message
@@ -93,7 +95,8 @@ class Consumer:
         """Closes the consumer. After an exception, does not commit the last poll's messages."""
         if kind is not None:
             self._native.rewind()
-        self.close()
+        with keeping_exception(kind):
+            self.close()
 
     async def __aenter__(self) -> Consumer:
         return self
@@ -106,14 +109,15 @@ class Consumer:
         """Whether close() was called."""
         return self._native.is_closed()
 
-    def close(self) -> None:
+    def close(self, timeout: float | None = None) -> None:
         """Commits if `enable.auto.commit` is set, leaves the group, and closes the consumer.
 
         Ends iterations on other threads and tasks; their other calls raise WRONG_STATE. Does
-        nothing if the consumer is closed. Blocks for up to `request.timeout.ms`.
+        nothing if the consumer is closed. Raises like commit() if the last commit has failed; the
+        consumer is closed even then. A `with` statement that an exception ends logs that instead.
         """
         try:
-            self._native.close(self._on_event)
+            self._native.close(self._on_event, to_timeout_ms(timeout))
         finally:
             if self.closed:
                 connection, self._connection = self._connection, None
@@ -121,9 +125,9 @@ class Consumer:
                     wake()
                 forward_logs(connection)
 
-    async def close_async(self) -> None:
+    async def close_async(self, timeout: float | None = None) -> None:
         """Like close(), but on another thread, which also runs the callbacks."""
-        await self.__aexit__(None)
+        await result_of(self._worker.submit(self.close, timeout), "closing a consumer")
 
     # ---- reading --------------------------------------------------------------------------------
 
@@ -240,7 +244,7 @@ class Consumer:
     ) -> None:
         """Joins the group `group.id`, which distributes the partitions of `topics` to its members.
 
-        A name that starts with ^ is an RE2 regular expression. A callback is called with the
+        A name that starts with ^ is a regular expression. A callback is called with the
         consumer and a list of the TopicPartitions that move, not with the whole assignment.
         `on_lost` reports partitions that may already have a new owner, and defaults to `on_revoke`.
         Callbacks may commit and ask for offsets, and `on_assign` may also seek.
@@ -257,7 +261,7 @@ class Consumer:
         self._request(self._native.subscribe, tuple(topics))
 
     def unsubscribe(self) -> None:
-        """Revokes the partitions and leaves the group. Blocks for up to `request.timeout.ms`."""
+        """Revokes the partitions and leaves the group. Blocks and raises like close()."""
         self._native.unsubscribe(self._on_event)
 
     def assign(self, partitions: Iterable[TopicPartition]) -> None:
@@ -267,7 +271,7 @@ class Consumer:
         offset, a partition starts at the committed offset of `group.id` if there is one, and
         otherwise according to `auto.offset.reset`.
 
-        A name that starts with ^ is a POSIX extended regular expression, which also stands for
+        A name that starts with ^ is a regular expression (see libbus(3)), which also stands for
         topics that are created later. With a `group.id`, it needs an offset.
 
         Within `on_assign`, this seeks to those partitions that have an offset.
@@ -333,12 +337,14 @@ class Consumer:
         message: Message | None = None,
         offsets: Iterable[TopicPartition] | None = None,
         asynchronous: bool = False,
+        timeout: float | None = None,
     ) -> None:
         """Commits the offset after `message`, the given offsets, or else all positions.
 
         Returns when they are on stable storage, or with `asynchronous` at once; a later poll then
         calls `on_commit`. Within a callback, every commit is synchronous. Raises
         REBALANCE_IN_PROGRESS (poll, then commit again) and the other errors of bus_commit_sync(3).
+        Raises TIMED_OUT after the timeout or, without one, after `request.timeout.ms`.
         """
         wanted = None if offsets is None else to_tuples(offsets)
         if message is not None:
@@ -349,10 +355,11 @@ class Consumer:
             wanted = ((message.topic(), message.partition(), message.offset() + 1),)
         elif wanted is not None:
             wanted = tuple(each for each in wanted if each[2] != OFFSET_INVALID)
+        arguments = wanted, asynchronous, self._on_commit is not None, to_timeout_ms(timeout)
         if asynchronous:
-            self._native.commit(wanted, True)
+            self._native.commit(*arguments)
         else:
-            self._request(self._native.commit, wanted, False)
+            self._request(self._native.commit, *arguments)
 
     async def commit_async(
         self, message: Message | None = None, offsets: Iterable[TopicPartition] | None = None

@@ -74,7 +74,7 @@ def _repeat(timeout: float | None, function: Callable[..., None], *arguments: An
         try:
             return function(*arguments, wait_ms)
         except Error as error:
-            if error.code != ErrorCode.REQUEST_TIMED_OUT or wait_ms == 0:
+            if error.code != ErrorCode.TIMED_OUT or wait_ms == 0:
                 raise
 
 
@@ -390,7 +390,7 @@ class Producer:
         also one of the commit, it aborts, rewinds the consumer, and lets the exception propagate.
         If that is TRANSACTION_ABORTABLE, continue to consume. `timeout` limits the commit.
 
-        REQUEST_TIMED_OUT rewinds nothing: repeat the statement if its block has not run, and
+        TIMED_OUT rewinds nothing: repeat the statement if its block has not run, and
         otherwise the commit or abort. If the producer must be closed, close the consumer too.
         """
         return Transaction(self, consumer, timeout)
@@ -433,7 +433,7 @@ class Producer:
     def commit_transaction(self, timeout: float | None = None) -> None:
         """Flushes and commits the transaction, and runs the callbacks of its records.
 
-        After REQUEST_TIMED_OUT or KeyboardInterrupt, it may or may not take effect: repeat the
+        After TIMED_OUT or KeyboardInterrupt, it may or may not take effect: repeat the
         call. After TRANSACTION_ABORTABLE, call abort_transaction(). The text of any other error,
         such as PRODUCER_FENCED, says whether to abort or to close the producer.
         """
@@ -444,7 +444,7 @@ class Producer:
     def abort_transaction(self, timeout: float | None = None) -> None:
         """Aborts the open transaction, if any, and rewinds its consumer to the last commit.
 
-        The callbacks of undelivered records get TRANSACTION_ABORTABLE. After REQUEST_TIMED_OUT,
+        The callbacks of undelivered records get TRANSACTION_ABORTABLE. After TIMED_OUT,
         repeat the call. After any other error, close the producer.
         """
         self._worker.join(deadline_of(None))
@@ -562,7 +562,7 @@ class Transaction:
             try:
                 end(True, self._timeout)
             except Error as error:
-                if error.code != ErrorCode.REQUEST_TIMED_OUT:
+                if error.code != ErrorCode.TIMED_OUT:
                     end(False, self._timeout)
                 raise
         elif issubclass(kind, Exception):

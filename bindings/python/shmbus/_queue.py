@@ -7,7 +7,7 @@ import math
 from typing import Any, AsyncIterator, Iterable, Iterator, Mapping
 
 from . import _native
-from ._client import logger
+from ._client import keeping_exception, logger
 from ._consumer import Consumer
 from ._native import Error, Message
 
@@ -124,14 +124,16 @@ class Queue:
     def __enter__(self) -> Queue:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.close()
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        with keeping_exception(kind):
+            self.close()
 
     async def __aenter__(self) -> Queue:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.close_async()
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        with keeping_exception(kind):
+            await self.close_async()
 
     def __iter__(self) -> Iterator[Job]:
         return (Job(self._native, message) for message in self._consumer)
@@ -145,13 +147,16 @@ class Queue:
         """Whether close() was called."""
         return self._consumer.closed
 
-    def close(self) -> None:
-        """Waits like commit(), releases the jobs that are still running, and leaves the group."""
-        self._consumer.close()
+    def close(self, timeout: float | None = None) -> None:
+        """Waits like commit(), releases the jobs that are still running, and leaves the group.
 
-    async def close_async(self) -> None:
+        Raises if the last answers may be lost; the queue is closed even then.
+        """
+        self._consumer.close(timeout)
+
+    async def close_async(self, timeout: float | None = None) -> None:
         """Like close(), but waits in the asyncio event loop."""
-        await self._consumer.close_async()
+        await self._consumer.close_async(timeout)
 
     def poll(self, timeout: float | None = None) -> Job | None:
         """Returns a job, or None after the timeout. Raises the errors of bus_poll(3)."""
@@ -167,9 +172,9 @@ class Queue:
         message = await self._consumer.poll_async(timeout)
         return Job(self._native, message) if message else None
 
-    def commit(self) -> None:
+    def commit(self, timeout: float | None = None) -> None:
         """Waits until the answers so far are on stable storage. Raises if one may be lost."""
-        self._consumer.commit()
+        self._consumer.commit(timeout=timeout)
 
     async def commit_async(self) -> None:
         """Like commit(), but waits in the asyncio event loop."""

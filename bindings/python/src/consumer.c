@@ -192,8 +192,7 @@ run_call(struct consumer *self, const struct call *call)
         return bus_unsubscribe(self->handle);
     /* Callbacks still use self->handle, and other threads read it under the GIL. */
     struct bus_consumer *handle = self->handle;
-    bus_consumer_close(&handle);
-    return 0;
+    return bus_consumer_close(&handle, call->timeout_ms);
 }
 
 /* Runs a call without the GIL. Sets `*count` to the records polled, even if a callback failed. */
@@ -438,12 +437,11 @@ consumer_unsubscribe(struct consumer *self, PyObject *listener)
 }
 
 static int
-commit(struct consumer *self, const struct bus_assignment *offsets, size_t count, bool is_async)
+commit_sync(
+    struct consumer *self, const struct bus_assignment *offsets, size_t count, int timeout_ms)
 {
-    if (is_async)
-        return bus_commit_async(self->handle, offsets, count, on_commit, self);
-    return offsets ? bus_commit_offsets(self->handle, offsets, count)
-                   : bus_commit_sync(self->handle);
+    return offsets ? bus_commit_offsets(self->handle, offsets, count, timeout_ms)
+                   : bus_commit_sync(self->handle, timeout_ms);
 }
 
 /* Keeps a rewind from going back before a commit, which may cover only part of the last poll. */
@@ -458,15 +456,15 @@ note_commit(struct consumer *self, const struct bus_assignment *offsets, size_t 
             self->records->offset = offsets[i].offset;
 }
 
-/* commit(offsets or None, asynchronous) */
+/* commit(offsets or None, asynchronous, has_callback, timeout_ms) */
 static PyObject *
 consumer_commit(struct consumer *self, PyObject *args)
 {
     PyObject *tuple, *result = NULL;
-    int is_async;
+    int is_async, has_callback, timeout_ms;
     size_t count = 0;
     struct bus_assignment *offsets = NULL;
-    if (!PyArg_ParseTuple(args, "Op", &tuple, &is_async) ||
+    if (!PyArg_ParseTuple(args, "Oppi", &tuple, &is_async, &has_callback, &timeout_ms) ||
         (tuple != Py_None && !(offsets = offsets_parse(tuple, &count))))
         return NULL;
     enum state outer;
@@ -474,7 +472,9 @@ consumer_commit(struct consumer *self, PyObject *args)
         /* libbus allows no asynchronous commit from a callback. */
         is_async = is_async && outer == IDLE;
         PyThreadState *thread = PyEval_SaveThread();
-        int rc = commit(self, offsets, count, is_async);
+        bus_commit_callback *callback = has_callback ? on_commit : NULL;
+        int rc = is_async ? bus_commit_async(self->handle, offsets, count, callback, self)
+                          : commit_sync(self, offsets, count, timeout_ms);
         PyEval_RestoreThread(thread);
         if (rc == 0)
             note_commit(self, offsets, count);
@@ -633,11 +633,16 @@ consumer_is_closed(struct consumer *self, PyObject *Py_UNUSED(args))
     return PyBool_FromLong(self->is_closing);
 }
 
+/* close(listener, timeout_ms) */
 static PyObject *
-consumer_close(struct consumer *self, PyObject *listener)
+consumer_close(struct consumer *self, PyObject *args)
 {
+    PyObject *listener;
+    struct call call = {.function = CLOSE};
     enum state outer;
     int count;
+    if (!PyArg_ParseTuple(args, "Oi", &listener, &call.timeout_ms))
+        return NULL;
     if (self->forks != fork_count)
         return new_reference(Py_None);
     if (!await_turn(self))
@@ -647,7 +652,7 @@ consumer_close(struct consumer *self, PyObject *listener)
     if (!take_turn(self, IDLE, &outer))
         return NULL;
     self->is_closing = true;
-    bool done = dispatch_call(self, listener, &(struct call){.function = CLOSE}, &count);
+    bool done = dispatch_call(self, listener, &call, &count);
     self->handle = NULL;
     leave(self, outer);
     Py_CLEAR(self->connection);
@@ -685,7 +690,7 @@ consumer_dealloc(struct consumer *self)
     if (self->handle && self->forks == fork_count) {
         rewind_last_poll(self); /* the program may be ending with an exception */
         PyThreadState *thread = PyEval_SaveThread();
-        bus_consumer_close(&self->handle);
+        (void)bus_consumer_close(&self->handle, -1);
         PyEval_RestoreThread(thread);
     }
     Py_XDECREF(self->connection);
@@ -714,7 +719,7 @@ static PyMethodDef methods[] = {
     METHOD("counters", consumer_counters, METH_NOARGS, NULL),
     METHOD("in_callback", consumer_in_callback, METH_NOARGS, NULL),
     METHOD("is_closed", consumer_is_closed, METH_NOARGS, NULL),
-    METHOD("close", consumer_close, METH_O, NULL),
+    METHOD("close", consumer_close, METH_VARARGS, NULL),
     {0},
 };
 

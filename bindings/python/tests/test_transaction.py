@@ -94,7 +94,7 @@ class TransactionTest(BusTest):
         writer.begin_transaction()
         writer.send(self.out, "a")
         writer.send_offsets_to_transaction([self.at(1)], group)
-        with self.bus.paused(), self.raises("REQUEST_TIMED_OUT", "retry"):
+        with self.bus.paused(), self.raises("TIMED_OUT", "retry"):
             writer.commit_transaction(0.01)
         writer.commit_transaction()
         writer.begin_transaction()

@@ -92,15 +92,15 @@ link_work(void *context, int count)
     }
     for (int got; count > 0; count -= got)
         need(got = bus_poll(link->worker, &job, 1, TIMEOUT_MS), "poll");
-    need(bus_commit_sync(link->worker), "commit");
+    need(bus_commit_sync(link->worker, -1), "commit");
 }
 
 static void
 link_close(void *context)
 {
     struct link *link = context;
-    bus_consumer_close(&link->consumer);
-    bus_consumer_close(&link->worker);
+    bus_consumer_close(&link->consumer, -1);
+    bus_consumer_close(&link->worker, -1);
     bus_producer_close(&link->producer, TIMEOUT_MS);
     bus_close(&link->bus);
     free(link);

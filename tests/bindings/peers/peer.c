@@ -85,7 +85,7 @@ read_records(struct bus *bus, long count)
         }
         printf("\n");
     }
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
 }
 
 static void

@@ -46,7 +46,7 @@ end_transaction(const char *txn, bool commits)
     do
         rc = commits ? bus_transaction_commit(producer, consumer, TIMEOUT_MS)
                      : bus_transaction_abort(producer, consumer, TIMEOUT_MS);
-    while (rc == -BUS_ERR_REQUEST_TIMED_OUT);
+    while (rc == -BUS_ERR_TIMED_OUT);
     if (rc == 0)
         printf("{\"event\": \"%s\", \"txn\": \"%s\"}\n", commits ? "committed" : "aborted", txn);
     return rc;

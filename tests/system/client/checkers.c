@@ -121,7 +121,7 @@ main(int argc, char **argv)
         errx(1, "%d deliveries", deliveries);
     if (strcmp(argv[1], "exit") == 0)
         return 0;
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     check(bus_producer_close(&producer, -1));
     bus_close(&bus);
     return 0;

@@ -56,7 +56,7 @@ open_consumer(void)
 static void
 close_all(void)
 {
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     CHECK(bus_producer_close(&producer, -1) == 0);
     bus_close(&bus);
     CHECK(!consumer && !producer && !bus);
@@ -141,7 +141,7 @@ use_inherited_handles(struct bus_loan *loan)
     CHECK(is_rejected(bus_consumer_fd(consumer)));
     CHECK(is_rejected(bus_subscribe(consumer, &topic_name, 1)));
     CHECK(is_rejected(bus_unsubscribe(consumer)));
-    CHECK(is_rejected(bus_commit_sync(consumer)));
+    CHECK(is_rejected(bus_commit_sync(consumer, -1)));
     CHECK(is_rejected(bus_committed(consumer, topic_name, 0, &offset)));
     CHECK(bus_consumer_member(consumer, NULL, 0) == -1);
 }
@@ -209,7 +209,7 @@ interrupted(void)
     CHECK(bus_subscribe(consumer, &topic_name, 1) == 0 && bus_consumer_fd(consumer) >= 0);
     for (int64_t offset = 0; offset < 20; offset++) {
         CHECK(bus_poll(consumer, &record, 1, -1) == 1 && record.offset == offset);
-        CHECK(bus_commit_sync(consumer) == 0);
+        CHECK(bus_commit_sync(consumer, -1) == 0);
         CHECK(bus_send(topic, &message, NULL) == 0);
     }
     CHECK(setitimer(ITIMER_REAL, &(struct itimerval){0}, NULL) == 0);

@@ -47,7 +47,7 @@ static void
 open_consumer(const char *const *pairs)
 {
     struct bus_config *config = config_new(pairs);
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     CHECK(bus_consumer_open(reader, config, &consumer) == 0);
     bus_config_free(&config);
 }
@@ -265,7 +265,7 @@ main(int argc, char **argv)
     is_local = strcmp(argv[3], argv[4]) == 0;
     CHECK(bus_producer_open(writer, NULL, &producer) == 0);
     scenarios[i].run();
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     CHECK(bus_producer_close(&producer, WAIT_MS) == 0);
     bus_close(&reader);
     bus_close(&writer);

@@ -4,6 +4,7 @@
 CLIENT_TESTS = \
 	tests/system/client/checkers.py \
 	tests/system/client/embedding.py \
+	tests/system/client/handles.py \
 	tests/system/client/isolation.py \
 	tests/system/client/latest.py \
 	tests/system/client/many_partitions.py \
@@ -16,6 +17,10 @@ CLIENT_TESTS = \
 	tests/system/client/transactions.py
 TESTS += $(CLIENT_TESTS)
 EXTRA_DIST += $(CLIENT_TESTS) tests/system/client/checkers.c tests/system/client/realtime.c
+
+check_PROGRAMS += tests/system/client/handles
+tests_system_client_handles_LDADD = libbus.la
+tests_system_client_handles_SOURCES = tests/system/client/handles.c
 
 check_PROGRAMS += tests/system/client/host
 tests_system_client_host_LDADD = libbus.la

@@ -127,7 +127,7 @@ main(int argc, char **argv)
         check_calls();
     else
         follow_input();
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     CHECK(bus_producer_close(&producer, WAIT_MS) == 0);
     bus_close(&bus);
     return 0;

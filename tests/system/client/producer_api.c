@@ -137,7 +137,7 @@ other_defaults(void)
     CHECK(is_invalid(bus_assign(consumer, &(struct bus_assignment){0}, 1), "no topic"));
     CHECK(
         is_invalid(bus_assign(consumer, &(struct bus_assignment){.reserved = {1}}, 1), "reserved"));
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     CHECK(is_invalid(bus_offsets_find(bus, &(struct bus_offset_query){0}, 1), "no topic"));
     CHECK(is_invalid(bus_commits_set(bus, "g", &(struct bus_commit_change){0}, 1), "no topic"));
     CHECK(bus_user_set(bus, "anna", &(struct bus_password){0}, 1) < 0);
@@ -212,7 +212,7 @@ loans_in(const char *name, const char *direct)
     memset(loan.value, 2, loan.value_size);
     loan.value_size = 1;
     CHECK(bus_loan_commit(&loan, NULL) == 0);
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     CHECK(bus_producer_close(&producer, WAIT_MS) == 0);
 }
 

@@ -116,7 +116,7 @@ misuse(void)
     CHECK(bus_seek(consumer, topics[0], 0, 0) == -BUS_ERR_WRONG_STATE);
     CHECK(bus_pause(consumer, topics[0], 0) == -BUS_ERR_WRONG_STATE);
     CHECK(bus_assign(consumer, &first, 1) == -BUS_ERR_WRONG_STATE);
-    CHECK(bus_commit_offsets(consumer, &first, 1) == -BUS_ERR_WRONG_STATE);
+    CHECK(bus_commit_offsets(consumer, &first, 1, -1) == -BUS_ERR_WRONG_STATE);
     CHECK(bus_committed(consumer, topics[0], 0, &offset) == -BUS_ERR_WRONG_STATE);
     CHECK(bus_subscribe(consumer, topics, 1) == -BUS_ERR_WRONG_STATE);
     CHECK(bus_subscribe_shared(consumer, topics, 1) == -BUS_ERR_WRONG_STATE);
@@ -152,7 +152,7 @@ run_command(const char *name, int first, int second)
         print_value(&jobs[first]);
         printf("\n");
     } else if (strcmp(name, "commit") == 0) {
-        print_status(bus_commit_sync(consumer));
+        print_status(bus_commit_sync(consumer, -1));
     } else if (strcmp(name, "counters") == 0) {
         bus_consumer_get_counters(consumer, &counters);
         printf("[%llu,%llu]\n", (unsigned long long)counters.direct_records,
@@ -162,8 +162,7 @@ run_command(const char *name, int first, int second)
     } else {
         CHECK(strcmp(name, "close") == 0);
         join_thread();
-        bus_consumer_close(&consumer);
-        print_status(0);
+        print_status(bus_consumer_close(&consumer, -1));
     }
 }
 
@@ -190,7 +189,7 @@ main(int argc, char **argv)
         run_command(name, first, (int)strtol(rest, NULL, 10));
     }
     join_thread();
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     for (int i = 0; i < job_count; i++)
         bus_hold_release(&holds[i]);
     bus_close(&bus);

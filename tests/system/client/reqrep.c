@@ -166,7 +166,7 @@ no_responders(void)
 {
     struct bus_requester *other;
     CHECK(bus_requester_open(client, "absent", NULL, &other) == -BUS_ERR_NO_RESPONDERS && !other);
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     struct bus_record reply;
     CHECK(bus_request(requester, &hello, &reply, -1) == -BUS_ERR_NO_RESPONDERS);
     CHECK(strstr(bus_error(), "has not run"));
@@ -192,7 +192,7 @@ restart_server(enum server_kind kind, const char *group)
     struct bus_config *config = config_new("group.id", name);
     const struct bus_assignment all = {.topic = service, .offset = BUS_OFFSET_BEGINNING};
     CHECK(bus_config_set(config, "enable.auto.commit", "false") == 0);
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     CHECK(bus_consumer_open(server, config, &consumer) == 0);
     bus_config_free(&config);
     if (kind == ASSIGNED)
@@ -247,12 +247,12 @@ new_epoch(void)
     restart_server(WORKER, "workers");
     CHECK(bus_request_start(requester, &hello, -1) > 0);
     struct bus_record request = serve_in_order(&hello);
-    CHECK(bus_ack(consumer, &request, BUS_ACCEPT) == 0 && bus_commit_sync(consumer) == 0);
+    CHECK(bus_ack(consumer, &request, BUS_ACCEPT) == 0 && bus_commit_sync(consumer, -1) == 0);
     CHECK(bus_request_start(requester, &hello, -1) > 0);
     CHECK(bus_poll(other, &request, 1, WAIT_MS) == 1 && request.offset == 1);
     echo(&request);
     CHECK(next_result(requester).error == 0);
-    bus_consumer_close(&other);
+    bus_consumer_close(&other, -1);
     raise(SIGSTOP);
     CHECK(bus_request_start(requester, &hello, -1) > 0);
     CHECK(next_request().offset == 2);
@@ -273,7 +273,7 @@ late_reply(void)
     serve_in_order(&hello);
     echo(&request);
     CHECK(next_result(requester).error == 0 && next_request().offset == 2);
-    bus_consumer_close(&former);
+    bus_consumer_close(&former, -1);
 }
 
 /* A request reaches the worker over a second late. The second time, receipts are overwritten. */
@@ -300,7 +300,7 @@ late_delivery(void)
         CHECK(own.offset == request.offset + 1);
         CHECK(bus_seek(other, service, 0, own.offset + 1) == 0);
     }
-    bus_consumer_close(&other);
+    bus_consumer_close(&other, -1);
 }
 
 /* No server reads before all requests are sent, and no requester before all replies are. */
@@ -423,7 +423,7 @@ abandoned(void)
     CHECK(next_result(patient).error == -BUS_ERR_TIMED_OUT);
     CHECK(bus_request_start(patient, &hello, -1) > 0);
     next_request();
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     CHECK(bus_topic_delete(server, service) == 0);
     CHECK(bus_responder_close(&responder, WAIT_MS) == 0);
     CHECK(bus_responder_open(server, service, NULL, &responder) == 0);
@@ -524,7 +524,7 @@ main(int argc, char **argv)
     CHECK(bus_requester_open(client, service, NULL, &requester) == 0);
     scenarios[i].run();
     bus_requester_close(&requester);
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     CHECK(bus_responder_close(&responder, WAIT_MS) == 0);
     bus_close(&client);
     bus_close(&server);

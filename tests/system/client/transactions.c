@@ -67,7 +67,7 @@ copy_until(const char *last)
         CHECK(send_value(record.value, record.value_size, false) == 0);
         do /* with a short timeout, so that it resumes in each of its steps */
             rc = bus_transaction_commit(producer, consumer, 2);
-        while (rc == -BUS_ERR_REQUEST_TIMED_OUT);
+        while (rc == -BUS_ERR_TIMED_OUT);
         if (rc == -BUS_ERR_TRANSACTION_ABORTABLE)
             CHECK(bus_transaction_abort(producer, consumer, -1) == 0);
         else if (rc < 0 || (record.value_size == strlen(last) &&
@@ -186,7 +186,7 @@ main(int argc, char **argv)
             printf("OK%s\n", values);
     }
     bus_producer_close(&producer, 0);
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_close(&bus);
     return 0;
 }

@@ -229,11 +229,11 @@ def unflushed_input(bus):
         try:
             pipe.feed("b", "-X", "acks=1")
             client.run("poll 1", "begin", "send b")
-            client.fails("commit 100", "REQUEST_TIMED_OUT", "retry the commit, or abort")
+            client.fails("commit 100", "TIMED_OUT", "retry the commit, or abort")
             is_pending = lambda: other.start("committed") or other.results() != ["OK 1"]
             harness.until(is_pending, "the pending offset")
             assert not other.results()[0].startswith("OK")
-            client.fails("commit 100", "REQUEST_TIMED_OUT", "retry the commit, or abort")
+            client.fails("commit 100", "TIMED_OUT", "retry the commit, or abort")
         finally:
             HOLD.unlink()
         assert client.run("commit", "committed") == ["2"]
@@ -245,14 +245,14 @@ def unknown_result(bus):
         client = pipe.client()
         client.run("begin", "send A")
         with bus.paused():
-            client.fails("commit 10", "REQUEST_TIMED_OUT", "may have taken effect", "retry")
+            client.fails("commit 10", "TIMED_OUT", "may have taken effect", "retry")
             for command in ("abort", "begin", "send x"):
                 client.fails(command, "INVALID_TXN_STATE", "retry it, or close the producer")
         client.run("commit", "begin", "send x")
         with bus.paused():
             client.run("queue x")
-            client.fails("commit 10", "REQUEST_TIMED_OUT", "retry the commit, or abort")
-            client.fails("abort 10", "REQUEST_TIMED_OUT", "retry the abort")
+            client.fails("commit 10", "TIMED_OUT", "retry the commit, or abort")
+            client.fails("abort 10", "TIMED_OUT", "retry the abort")
         client.run("abort", "begin", "queue B", "commit")
         pipe.expect("AB")
 

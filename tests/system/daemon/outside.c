@@ -64,7 +64,7 @@ consume(struct bus *bus, struct bus_config *config, const char *name)
     must(bus_assign(consumer, &from, 1), "assign");
     must(bus_poll(consumer, &record, 1, WAIT_MS) - 1, "poll");
     printf("read %.*s\n", (int)record.value_size, (const char *)record.value);
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
 }
 
 int

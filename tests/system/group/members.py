@@ -219,7 +219,7 @@ def lost_is_reported(command):
         poll_until(lambda: successor.owned, successor)
         one.send(command)
         one.process.signal(signal.SIGCONT)
-        one.receive()
+        assert one.receive()[-1].startswith("= UNKNOWN_MEMBER_ID"), one.process.tail()
         assert one.events[-1] == "lost t 0 5", one.events
 
 

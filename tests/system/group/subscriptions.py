@@ -2,6 +2,7 @@
 """Tests subscriptions by pattern, the assignment of whole topics, and what a consumer reports:
 offset resets, log messages and counters."""
 
+import re
 import signal
 
 import harness
@@ -49,10 +50,30 @@ def names_and_patterns(bus):
     one.do("subscribe ^both\\w")
     poll_until(lambda: topics_of(one) == ["bother"], one)
     assert sum(event.startswith("assigned") for event in one.events) == 3, one.events
-    one.do("subscribe ^a(")
-    poll_until_error(one, "INVALID_REGULAR_EXPRESSION", "group mixed", "^a(")
+    one.expect_error("subscribe ^a(", "INVALID_ARGUMENT", "^a(")
+    one.do("subscribe ^" + "(" * 300 + "a" + ")" * 300)  # too deep for the coordinator
+    poll_until_error(one, "INVALID_REGULAR_EXPRESSION", "group mixed")
     one.do("subscribe named")
     poll_until(lambda: topics_of(one) == ["named"], one)
+    one.end()
+
+
+def one_syntax(bus):
+    names = ["s1", "s22", "sd", "s-1", "s.1", "s_A", "xs1"]
+    for topic in names:
+        create_topic(bus, topic, records=1)
+    valid = r"^s\d ^s\D\d ^s\w+$ ^s\W ^sd|s1 ^(?:x|y)s ^s[\d.-]{2}$ ^s[^\w] ^s\-\d{1,} ^s\.1?"
+    for i, pattern in enumerate(valid.split()):
+        expected = sorted(name for name in names if re.match(pattern, name))
+        for group in ([], ["-G", f"syntax{i}"]):
+            printed = bus.busctl("consume", *group, "-e", "-f", "%t\\n", pattern).stdout
+            assert sorted(printed.split()) == expected, (pattern, group, printed)
+    one = subscribed(bus, "group.id=syntax", topics="s1")
+    one.do("unsubscribe")
+    invalid = r"^(s)\1 ^s\b ^s+? ^s++ ^s{,2} ^s{x} ^(?i)s ^s)|(x ^[\.] ^[\w-z] ^[[.s.]] ^[s ^* ^s\ "
+    for pattern in invalid.split():
+        for command in (f"subscribe {pattern}", f"assign {pattern} 0 0"):
+            one.expect_error(command, "INVALID_ARGUMENT", "invalid topic pattern")
     one.end()
 
 
@@ -146,6 +167,7 @@ with harness.Bus() as shared:
     for each in ("uniform", "range"):
         tap.run(f"{each}: a pattern follows new and deleted topics", follows_topics, shared, each)
     tap.run("a subscription mixes names and patterns", names_and_patterns, shared)
+    tap.run("assignments and subscriptions read a pattern alike", one_syntax, shared)
     tap.run("busctl consume -G takes patterns", busctl_takes_patterns, shared)
     tap.run("a whole topic is assigned, with its later partitions", whole_topic, shared)
     tap.run("a reset reaches the callback, the log and the counters", reports_resets, shared)

@@ -66,7 +66,7 @@ on_rebalance(void *context, struct bus_consumer *from, enum bus_rebalance what,
             (int)assignments[i].partition, assignments[i].offset);
     maybe_hang();
     if (commit_on_revoke && what == BUS_REVOKED) {
-        int rc = bus_commit_offsets(from, assignments, count);
+        int rc = bus_commit_offsets(from, assignments, count, -1);
         printf("committed %s %s\n", rc < 0 ? bus_err_name(rc) : "NONE", rc < 0 ? bus_error() : "");
     }
 }
@@ -227,8 +227,8 @@ do_partition_command(
     if (strcmp(verb, "resume") == 0)
         return bus_resume(consumer, topic, partition);
     if (strcmp(verb, "commit") == 0)
-        return has_partition ? bus_commit_offsets(consumer, &assignment, 1)
-                             : bus_commit_sync(consumer);
+        return has_partition ? bus_commit_offsets(consumer, &assignment, 1, -1)
+                             : bus_commit_sync(consumer, -1);
     if (strcmp(verb, "async") == 0)
         return bus_commit_async(consumer, has_partition ? &assignment : NULL, 1, on_commit, NULL);
     if (strcmp(verb, "committed") == 0 || strcmp(verb, "position") == 0 || strcmp(verb, "end") == 0)
@@ -263,10 +263,8 @@ dispatch_command(const char *const *words, int count)
         hang_next_callback = true;
         return 0;
     }
-    if (strcmp(verb, "close") == 0) {
-        bus_consumer_close(&consumer);
-        return 0;
-    }
+    if (strcmp(verb, "close") == 0)
+        return bus_consumer_close(&consumer, -1);
     long number = count > 1 ? strtol(words[1], NULL, 10) : 0;
     if (strcmp(verb, "poll") == 0)
         return do_poll((int)number);
@@ -323,7 +321,7 @@ main(int argc, char **argv)
     while (getline(&line, &capacity, stdin) > 0)
         run_command(line);
     free(line);
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_close(&bus);
     bus_config_free(&config);
     return 0;

@@ -101,7 +101,8 @@ work(struct bus *bus, const char *topic)
         double answered_s = now_s();
         for (int i = 0; i < count; i++)
             succeeds(bus_ack(consumer, &jobs[i], answer(&jobs[i]))); /* the commit fails too */
-        printf("%s %f\n", succeeds(bus_commit_sync(consumer)) ? "confirmed" : "failed", answered_s);
+        printf("%s %f\n", succeeds(bus_commit_sync(consumer, -1)) ? "confirmed" : "failed",
+            answered_s);
     }
 }
 

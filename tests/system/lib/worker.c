@@ -486,7 +486,7 @@ commit_if_due(struct bus_consumer *consumer, const struct bus_record *record)
         .topic = options.topic, .partition = record->partition, .offset = record->offset + 1};
     if (options.commit_ms == 0 || now_ms() < due_ms)
         return;
-    if (bus_commit_offsets(consumer, &next, 1) == 0)
+    if (bus_commit_offsets(consumer, &next, 1, -1) == 0)
         printf("commit %d %" PRId64 "\n", (int)next.partition, next.offset);
     due_ms = now_ms() + options.commit_ms;
 }
@@ -533,7 +533,7 @@ consume(struct bus *bus, bool in_group)
         if (bus_position(consumer, options.topic, i, &position) == 0)
             printf("end %d %" PRId64 "\n", (int)i, position);
     }
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
 }
 
 static void

@@ -147,8 +147,8 @@ run_laps(long count)
     }
     atomic_store(&is_done, true);
     pthread_join(thread, NULL);
-    bus_consumer_close(&chaser);
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&chaser, -1);
+    bus_consumer_close(&consumer, -1);
 }
 
 static void *
@@ -187,7 +187,7 @@ run_hold(void)
     close(go[1]);
     if (waitpid(child, &status, 0) != child || status != 0)
         errx(1, "a record changed in a child after the parent had released it");
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
 }
 
 static long
@@ -213,7 +213,7 @@ run_faults(size_t bytes)
         long faults = count_faults() - before;
         printf("%ld\n", faults);
     }
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
 }
 
 int

@@ -54,7 +54,7 @@ set_up(const char *const *pairs)
 static void
 tear_down(void)
 {
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_close(&bus);
     fake_busd_fini(&fake);
 }
@@ -551,7 +551,7 @@ test_own_timeout(void)
     set_up((const char *const[]){
         "group.id", "g", "request.timeout.ms", "1", "default.api.timeout.ms", "600000", NULL});
     fake.hook = respond_after_20_ms;
-    CU_ASSERT_EQUAL(bus_commit_offsets(consumer, &three, 1), 0);
+    CU_ASSERT_EQUAL(bus_commit_offsets(consumer, &three, 1, -1), 0);
     tear_down();
 }
 
@@ -575,7 +575,7 @@ test_close_waits_for_commits(void)
     closing = gettid();
     fake.hook = respond_late;
     CU_ASSERT_EQUAL(bus_commit_async(consumer, &three, 1, count_stored, &stored), 0);
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     CU_ASSERT_EQUAL(stored, 1);
     tear_down();
 }

@@ -145,7 +145,7 @@ set_up(const char *session_ms)
 static void
 tear_down(void)
 {
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_close(&bus);
     fake_busd_fini(&fake);
 }
@@ -198,7 +198,7 @@ test_commits_keep_their_order(void)
         struct bus_assignment last = {.topic = "t", .partition = 0, .offset = base + 4};
         state.failing_offset = base + 3;
         commit_async(base + 3, base + 3);
-        CU_ASSERT_EQUAL(bus_commit_offsets(consumer, &last, 1), 0);
+        CU_ASSERT_EQUAL(bus_commit_offsets(consumer, &last, 1, -1), 0);
         CU_ASSERT_EQUAL(state.acknowledged, base + 2); /* callbacks run only in a poll */
         POLL_UNTIL(state.acknowledged == base + 3);
         CU_ASSERT_EQUAL(state.committed, base + 4);

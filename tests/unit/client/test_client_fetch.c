@@ -272,7 +272,7 @@ set_up(const char *const *pairs, int batches, bool is_local_in_sync)
 static void
 tear_down(void)
 {
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_close(&bus);
     fake_busd_fini(&fake);
     shm_broker_page_unmap(page);
@@ -547,13 +547,13 @@ test_truncation_rewinds(void)
     expect(0, 1, 0, 10);
     await_long_poll(1);
     elect_uncleanly(false);
-    CU_ASSERT_EQUAL(bus_commit_sync(consumer), 0);
+    CU_ASSERT_EQUAL(bus_commit_sync(consumer, -1), 0);
     CU_ASSERT_EQUAL(state.committed_epoch, 1);
     expect(0, 2, 5, 15);
-    CU_ASSERT_EQUAL(bus_commit_sync(consumer), 0);
+    CU_ASSERT_EQUAL(bus_commit_sync(consumer, -1), 0);
     CU_ASSERT_EQUAL(state.committed_epoch, 2);
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 3), 0);
-    CU_ASSERT_EQUAL(bus_commit_sync(consumer), 0);
+    CU_ASSERT_EQUAL(bus_commit_sync(consumer, -1), 0);
     CU_ASSERT_EQUAL(state.committed_epoch, -1);
     tear_down();
 }

@@ -321,7 +321,7 @@ set_up(int new_mode)
 static void
 tear_down(void)
 {
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_close(&bus);
     fake_busd_fini(&fake);
     shm_broker_page_unmap(page);

@@ -148,7 +148,7 @@ leave_rejected(int16_t error, int count)
     set_up();
     rejection = error;
     rejections = count;
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     tear_down();
 }
 
@@ -164,7 +164,7 @@ test_reads_on(void)
     write_records();
     read_records();
     is_loading = false;
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     tear_down();
 }
 
@@ -202,7 +202,7 @@ set_up_each_poll(void)
 {
     struct bus_assignment all = {.topic = "t", .partition = 0, .offset = RECORDS};
     set_up();
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     left = false;
     commits = 0;
     committed = -1;
@@ -223,7 +223,7 @@ test_rejected_with_each_poll(void)
     rejection = BUS_ERR_UNKNOWN_MEMBER_ID;
     rejections = INT32_MAX;
     CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 200), 0);
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     CU_ASSERT(commits >= 2 && commits <= 200 / 50 + 2); /* per retry.backoff.ms, plus the last */
     tear_down();
 }
@@ -243,7 +243,7 @@ test_in_flight_with_each_poll(void)
     commit_queue_drain(consumer, INT64_MAX);
     CU_ASSERT_EQUAL(commits, 1);
     CU_ASSERT_EQUAL(committed, RECORDS);
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     tear_down();
 }
 

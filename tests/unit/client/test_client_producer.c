@@ -409,7 +409,7 @@ read_all_writings(void)
     CU_ASSERT_EQUAL(read, WRITERS * WRITES);
     CU_ASSERT_EQUAL(wrong, 0);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 100, 0), 0);
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
 }
 
 static void

@@ -249,7 +249,7 @@ test_threads(void)
     }
     CU_ASSERT_EQUAL(tail().end_offset, (THREADS + 1) * RECORDS);
     CU_ASSERT(fake.mapping.control->bias_count > 0 || !bias_is_supported());
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_producer_close(&exclusive.producer, 0);
     bus_producer_close(&shared.producer, 0);
     tear_down();
@@ -381,7 +381,7 @@ test_similar(void)
         }
     }
     CU_ASSERT(reported.next_offset == tail().end_offset && reported.faults == 0);
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_producer_close(&client.producer, 0);
     tear_down();
 }

@@ -70,7 +70,7 @@ bench_client_close(struct bench_client *client)
 {
     client->report->is_direct =
         client->topic && bus_topic_path(client->topic, 0, NULL) == BUS_PATH_DIRECT;
-    bus_consumer_close(&client->consumer);
+    bus_consumer_close(&client->consumer, -1);
     bus_producer_close(&client->producer, 0);
     bus_close(&client->bus);
 }

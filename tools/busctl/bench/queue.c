@@ -135,7 +135,7 @@ measure_rate(struct queue_client *c, int64_t count, int batch)
     if (rc == 0)
         rc = take_jobs(c, count, batch);
     if (rc == 0)
-        rc = bus_commit_sync(c->client.consumer);
+        rc = bus_commit_sync(c->client.consumer, -1);
     report->end_ns = clock_mono_ns();
     return rc;
 }
@@ -172,7 +172,7 @@ measure_kill(struct queue_client *c)
         rc = take_jobs(c, 1, 1);
     worker_add_sample(c->worker, clock_mono_ns() - start_ns);
     waitpid(pid, NULL, 0);
-    return rc < 0 ? rc : bus_commit_sync(c->client.consumer);
+    return rc < 0 ? rc : bus_commit_sync(c->client.consumer, -1);
 }
 
 static int
@@ -210,7 +210,7 @@ run_worker(struct bench_worker *worker)
     if (rc == 0 && worker_wait_for_start(worker))
         rc = run_phase(&c);
     if (rc == 0 && !only_sends)
-        rc = bus_commit_sync(c.client.consumer);
+        rc = bus_commit_sync(c.client.consumer, -1);
     if (rc < 0)
         worker_fail(worker, c.self->topic.name);
     bench_client_close(&c.client);

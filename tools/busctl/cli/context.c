@@ -186,7 +186,8 @@ int
 ctl_open_bus(const struct ctl *ctl, struct bus_config *config, struct bus **bus)
 {
     /* The client id appears in group descriptions. */
-    int rc = bus_config_set(config, "client.id", ctl->program);
+    bool has_id = strcmp(bus_config_get(config, "client.id"), "libbus") != 0;
+    int rc = has_id ? 0 : bus_config_set(config, "client.id", ctl->program);
     if (rc == 0 && ctl->socket)
         rc = bus_config_set(config, "socket.path", ctl->socket);
     /* Wait briefly, so that "busd & busctl …" works in a script. */
@@ -206,8 +207,12 @@ struct bus_config *
 ctl_consumer_config_new(void)
 {
     struct bus_config *config = bus_config_new();
-    if (config && bus_config_set(config, "check.crcs", "true") < 0)
-        bus_config_free(&config);
+    /* The last two keep a command's auxiliary consumers from inheriting them from -X. */
+    static const char *const settings[][2] = {
+        {"check.crcs", "true"}, {"group.id", ""}, {"consume.mode", "all"}};
+    for (size_t i = 0; config && i < sizeof settings / sizeof *settings; i++)
+        if (bus_config_set(config, settings[i][0], settings[i][1]) < 0)
+            bus_config_free(&config);
     return config;
 }
 

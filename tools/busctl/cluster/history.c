@@ -96,7 +96,7 @@ run(struct ctl *ctl, struct opts *opts)
         interrupt_catch(consumer);
         code = print_all(ctl, consumer, follows);
         interrupt_release();
-        bus_consumer_close(&consumer);
+        bus_consumer_close(&consumer, -1);
     }
     bus_close(&bus);
     return code;

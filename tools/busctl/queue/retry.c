@@ -356,8 +356,8 @@ static void
 retry_fini(struct retry *r)
 {
     bool has_joined = r->letters != NULL;
-    bus_consumer_close(&r->letters);
-    bus_consumer_close(&r->originals);
+    bus_consumer_close(&r->letters, -1);
+    bus_consumer_close(&r->originals, -1);
     bus_producer_close(&r->producer, 0);
     if (has_joined)
         (void)bus_group_delete(r->bus, r->group); /* fails while another run uses it */

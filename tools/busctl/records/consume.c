@@ -317,7 +317,7 @@ run_standalone(struct ctl *ctl, struct opts *opts, struct consume *consume, stru
         code = consume_loop(ctl, consume);
         interrupt_release();
     }
-    bus_consumer_close(&consume->consumer);
+    bus_consumer_close(&consume->consumer, -1);
     /* A reader that closes the pipe early is not an error. */
     return code == CTL_FAILED && stdout_error() ? ctl_flush(ctl) : code;
 }
@@ -353,7 +353,7 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = ctl_out(ctl);
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect_with(ctl, consume.config, &bus);
     if (code == CTL_OK) {
         consume.bus = bus;
         code = consume.group ? run_group(ctl, opts, &consume, bus)

@@ -12,6 +12,7 @@
 #include "busctl/cli/interrupt.h"
 #include "busctl/output/stdout.h"
 
+#include <poll.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -178,7 +179,7 @@ commit_before_pending(struct group_consumer *g)
     for (size_t i = 0; i < g->assigned_count; i++)
         if (offsets[i].offset >= 0)
             offsets[count++] = offsets[i];
-    int rc = count > 0 ? bus_commit_offsets(g->consumer, offsets, count) : 0;
+    int rc = count > 0 ? bus_commit_offsets(g->consumer, offsets, count, -1) : 0;
     free(offsets);
     return rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION ? 0 : rc; /* the others are committed */
 }
@@ -187,17 +188,24 @@ commit_before_pending(struct group_consumer *g)
 static int
 commit(struct group_consumer *g, bool last)
 {
+    enum { NEW_EPOCH_MS = 5000, RETRY_MS = 20 };
     g->delivered = stdout_delivered();
     drop_delivered(g, g->delivered);
     int rc = 0;
-    if (g->request->commits)
-        rc = g->pending_count > 0 ? commit_before_pending(g) : bus_commit_sync(g->consumer);
+    /* The member's thread learns a new epoch without a poll. */
+    for (int64_t until_ms = clock_mono_ms() + NEW_EPOCH_MS; g->request->commits;
+         poll(NULL, 0, RETRY_MS)) {
+        rc = g->pending_count > 0 ? commit_before_pending(g) : bus_commit_sync(g->consumer, -1);
+        if (!last || rc != -BUS_ERR_REBALANCE_IN_PROGRESS || clock_mono_ms() >= until_ms)
+            break;
+    }
     g->commit_ms = clock_mono_ms() + COMMIT_MS;
     g->needs_commit = rc < 0 && g->needs_commit;
     /* During a rebalance or while busd is unavailable, the next commit retries. A member that has
      * lost its partitions has nothing to commit. */
-    if (rc == 0 || (bus_err_retriable(rc) && !last) || rc == -BUS_ERR_REBALANCE_IN_PROGRESS ||
-        rc == -BUS_ERR_UNKNOWN_MEMBER_ID)
+    bool may_continue = bus_err_retriable(rc) || rc == -BUS_ERR_REBALANCE_IN_PROGRESS ||
+                        rc == -BUS_ERR_UNKNOWN_MEMBER_ID;
+    if (rc == 0 || (may_continue && !last))
         return CTL_OK;
     return ctl_fail_bus(g->ctl, rc, NULL);
 }
@@ -456,7 +464,7 @@ consume_group(struct ctl *ctl, struct bus *bus, struct bus_config *config,
     code = run(&g);
     /* After a failure, keep the final rebalance callback from committing again. */
     g.code = code;
-    bus_consumer_close(&g.consumer);
+    bus_consumer_close(&g.consumer, -1);
     while (g.assigned_count > 0)
         free((char *)g.assigned[--g.assigned_count].topic);
     free(g.assigned);

@@ -67,7 +67,7 @@ find_tail(struct bus *bus, const char *isolation_level, struct bus_assignment *a
     int64_t count)
 {
     struct bus_consumer *consumer = NULL;
-    struct bus_config *config = bus_config_new();
+    struct bus_config *config = ctl_consumer_config_new();
     int rc = config ? bus_config_set(config, "isolation.level", isolation_level) : err_no_memory();
     at->offset = BUS_OFFSET_END;
     if (rc == 0 && (rc = bus_config_set(config, "auto.offset.reset", "earliest")) == 0)
@@ -76,7 +76,7 @@ find_tail(struct bus *bus, const char *isolation_level, struct bus_assignment *a
         rc = bus_position(consumer, at->topic, at->partition, &at->offset);
     if (rc == 0)
         rc = move_back(consumer, at, start, count);
-    bus_consumer_close(&consumer);
+    bus_consumer_close(&consumer, -1);
     bus_config_free(&config);
     return rc;
 }

@@ -240,7 +240,7 @@ run_producer(struct ctl *ctl, struct produce *produce, char **arguments)
 {
     struct bus *bus;
     struct bus_producer *producer = NULL;
-    int code = ctl_connect(ctl, &bus);
+    int code = ctl_connect_with(ctl, produce->config, &bus);
     if (code != CTL_OK)
         return code;
     int rc = bus_producer_open(bus, produce->config, &producer);

@@ -386,7 +386,7 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = ctl_out(ctl);
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect_with(ctl, replay.config, &bus);
     if (code == CTL_OK) {
         code = run_connected(ctl, &replay, bus);
         replay_sources_close(&replay.sources);

@@ -75,7 +75,7 @@ void
 replay_sources_close(struct replay_sources *sources)
 {
     for (size_t i = 0; sources->items && i < sources->ranges.count; i++) {
-        bus_consumer_close(&sources->items[i].consumer);
+        bus_consumer_close(&sources->items[i].consumer, -1);
         free(sources->items[i].records);
     }
     free(sources->items);

@@ -132,7 +132,7 @@ static int
 open_and_serve(struct ctl *ctl, struct server *server)
 {
     struct bus *bus;
-    int code = ctl_connect(ctl, &bus);
+    int code = ctl_connect_with(ctl, server->config, &bus);
     if (code != CTL_OK)
         return code;
     bus_on_log(bus, handler_print_warning, ctl);
@@ -148,7 +148,8 @@ open_and_serve(struct ctl *ctl, struct server *server)
     rc = bus_responder_close(&server->responder, CLOSE_MS);
     if (rc < 0 && code == CTL_OK)
         code = ctl_fail_bus(ctl, rc, server->service);
-    bus_consumer_close(&server->consumer);
+    /* A failure is only a warning, because an answered request does not run again. */
+    (void)bus_consumer_close(&server->consumer, -1);
     bus_close(&bus);
     return code;
 }

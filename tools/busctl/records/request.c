@@ -103,7 +103,7 @@ static int
 send_all(struct ctl *ctl, struct request *request, char **arguments)
 {
     struct bus *bus;
-    int code = ctl_connect(ctl, &bus);
+    int code = ctl_connect_with(ctl, request->config, &bus);
     if (code != CTL_OK)
         return code;
     int rc = bus_requester_open(bus, arguments[0], request->config, &request->requester);

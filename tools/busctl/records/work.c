@@ -109,7 +109,7 @@ static int
 open_and_work(struct ctl *ctl, struct work *work)
 {
     struct bus *bus;
-    int code = ctl_connect(ctl, &bus);
+    int code = ctl_connect_with(ctl, work->config, &bus);
     if (code != CTL_OK)
         return code;
     bus_on_log(bus, handler_print_warning, ctl);
@@ -120,7 +120,10 @@ open_and_work(struct ctl *ctl, struct work *work)
         rc = run_jobs(ctl, work);
     if (rc < 0 && stdout_error() != ECANCELED)
         code = ctl_fail_bus(ctl, rc, work->queue);
-    bus_consumer_close(&work->consumer);
+    bus_on_log(bus, NULL, NULL); /* it would repeat the error */
+    rc = bus_consumer_close(&work->consumer, -1);
+    if (rc < 0)
+        code = ctl_fail_bus(ctl, rc, work->queue);
     bus_close(&bus);
     return code;
 }

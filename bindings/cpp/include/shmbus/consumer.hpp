@@ -48,10 +48,11 @@ from_c(const bus_assignment *partitions, std::size_t count)
 }
 
 inline void
-commit(bus_consumer *raw, const std::vector<TopicPartition> &offsets)
+commit(bus_consumer *raw, const std::vector<TopicPartition> &offsets, Timeout timeout)
 {
     if (!offsets.empty())
-        check(bus_commit_offsets(raw, to_c(offsets).data(), offsets.size()));
+        check(
+            bus_commit_offsets(raw, to_c(offsets).data(), offsets.size(), timeout.milliseconds()));
 }
 
 inline std::int64_t
@@ -111,7 +112,7 @@ struct ConsumerState : Resource {
         Call call;
         if (std::uncaught_exceptions() > outer_exceptions)
             rewind();
-        close();
+        close(forever);
     }
 
     void invalidate() noexcept
@@ -128,11 +129,11 @@ struct ConsumerState : Resource {
         invalidate();
     }
 
-    void close() noexcept
+    int close(Timeout timeout) noexcept
     {
         invalidate();
         waker->disconnect();
-        bus_consumer_close(&raw);
+        return bus_consumer_close(&raw, timeout.milliseconds());
     }
 
     // Runs an application's callback. An exception must not unwind through libbus.
@@ -227,17 +228,17 @@ public:
     }
 
     /** Commits the positions of all partitions, like Consumer::commit(). */
-    void commit()
+    void commit(Timeout timeout = forever)
     {
         detail::Call call;
-        detail::check(bus_commit_sync(raw_));
+        detail::check(bus_commit_sync(raw_, timeout.milliseconds()));
     }
 
     /** Commits the given offsets, like Consumer::commit(). */
-    void commit(const std::vector<TopicPartition> &offsets)
+    void commit(const std::vector<TopicPartition> &offsets, Timeout timeout = forever)
     {
         detail::Call call;
-        detail::commit(raw_, offsets);
+        detail::commit(raw_, offsets, timeout);
     }
 
     /** Fetches the group's committed offset, like Consumer::committed(). */
@@ -286,8 +287,8 @@ private:
 class Waker {
 public:
     /**
-     * Makes a blocked Consumer::poll(), or else the next one that would block, return no records.
-     * Does nothing if the consumer is closed. Thread-safe and async-signal-safe.
+     * Makes a blocked Consumer::poll(), or else the next one with a nonzero timeout, return no
+     * records. Does nothing if the consumer is closed. Thread-safe and async-signal-safe.
      */
     void wake() const noexcept
     {
@@ -308,8 +309,8 @@ private:
  * throw in a callback; use the Rebalance argument instead. An exception of a callback is rethrown
  * by the enclosing call, and no record is lost.
  *
- * The destructor is like close(), but ignores exceptions of callbacks. If it runs because of an
- * exception, the records of the last poll are not committed automatically.
+ * The destructor is like close(), but only logs errors, and ignores exceptions of callbacks. If it
+ * runs because of an exception, the records of the last poll are not committed automatically.
  */
 class Consumer {
 public:
@@ -334,7 +335,7 @@ public:
 
     /**
      * Replaces the assignment. `{{"orders"}}` assigns all partitions of a topic from the beginning,
-     * including those that are added later. A name that starts with ^ is a POSIX extended regular
+     * including those that are added later. A name that starts with ^ is a regular
      * expression, which also stands for topics that are created later. Invalidates all records.
      */
     void assign(const std::vector<TopicPartition> &partitions)
@@ -346,7 +347,7 @@ public:
     }
 
     /**
-     * Joins the group `group.id`, or changes the subscription. A name that starts with ^ is an RE2
+     * Joins the group `group.id`, or changes the subscription. A name that starts with ^ is a
      * regular expression. Partitions are assigned within poll().
      */
     void subscribe(const std::vector<std::string> &topics)
@@ -470,16 +471,19 @@ public:
         detail::check(bus_resume(call()->raw, detail::c_str(topic), partition));
     }
 
-    /** Commits the positions of all partitions, and waits until they are on stable storage. */
-    void commit()
+    /**
+     * Commits the positions of all partitions, and waits until they are on stable storage. Throws
+     * BUS_ERR_TIMED_OUT after the timeout or, without one, after `request.timeout.ms`.
+     */
+    void commit(Timeout timeout = forever)
     {
-        detail::check(bus_commit_sync(call()->raw));
+        detail::check(bus_commit_sync(call()->raw, timeout.milliseconds()));
     }
 
     /** Commits the given offsets, each of which is that of the next record to read, and waits. */
-    void commit(const std::vector<TopicPartition> &offsets)
+    void commit(const std::vector<TopicPartition> &offsets, Timeout timeout = forever)
     {
-        detail::commit(call()->raw, offsets);
+        detail::commit(call()->raw, offsets, timeout);
     }
 
     /** Commits the positions of all partitions without waiting. */
@@ -555,16 +559,18 @@ public:
 
     /**
      * Leaves the group and closes the consumer. With `enable.auto.commit`, commits the positions
-     * first. Invalidates all records. Does nothing if the consumer is closed.
+     * first. Invalidates all records. Does nothing if the consumer is closed. Throws like commit()
+     * if the last commit or acknowledgement has failed; the consumer is closed even then.
      */
-    void close()
+    void close(Timeout timeout = forever)
     {
         if (!state_)
             return;
         detail::ConsumerCall self(state_);
         state_.reset();
-        self->close();
+        int rc = self->close(timeout);
         self->rethrow();
+        detail::check(rc);
     }
 
 private:

@@ -92,8 +92,8 @@ public:
 
     /**
      * Calls `handler(job)` for each Job, and accepts it unless the handler has retried or rejected
-     * it. If the handler throws, this releases the job and rethrows. Returns after Waker::wake(),
-     * once there is no job. Throws the errors of a poll.
+     * it. If the handler throws, this releases the job and rethrows. Returns after Waker::wake().
+     * Throws the errors of a poll.
      */
     template <class Handler>
     void run(Handler &&handler)
@@ -110,6 +110,12 @@ public:
                 job.finish(BUS_ACCEPT);
             }
         }
+    }
+
+    /** Waits until the answers are stored, and leaves the group. Throws like Consumer::close(). */
+    void close(Timeout timeout = forever)
+    {
+        consumer_.close(timeout);
     }
 
     /** Returns the consumer, for example for its waker() or to commit(). */

@@ -169,6 +169,15 @@ public:
         return RequestResult(self->result, self->reply());
     }
 
+    /**
+     * Returns a descriptor for an event loop, which the requester owns. When it is readable, poll
+     * with a timeout of 0 until there is no result.
+     */
+    int fd()
+    {
+        return detail::check(bus_requester_fd(detail::RequesterCall(state_)->raw));
+    }
+
     /** Abandons a request, so that it has no result. A server may still process it. */
     void cancel(std::int64_t id)
     {

@@ -65,7 +65,7 @@ public:
     }
 
     /**
-     * Flushes and commits. After BUS_ERR_REQUEST_TIMED_OUT, that may or may not take effect: call
+     * Flushes and commits. After BUS_ERR_TIMED_OUT, that may or may not take effect: call
      * it again. After BUS_ERR_TRANSACTION_ABORTABLE, abort and repeat the transaction. The text of
      * any other error, such as BUS_ERR_PRODUCER_FENCED, says whether to abort or to close the
      * producer.
@@ -75,7 +75,7 @@ public:
         end(true, timeout);
     }
 
-    /** Aborts, and rewinds the consumer. After BUS_ERR_REQUEST_TIMED_OUT, call it again. */
+    /** Aborts, and rewinds the consumer. After BUS_ERR_TIMED_OUT, call it again. */
     void abort(Timeout timeout = forever)
     {
         end(false, timeout);

@@ -207,6 +207,7 @@ pub const BUS_ERR_DIRECT_UNAVAILABLE: bus_err = 1018;
 pub const BUS_ERR_NO_RESPONDERS: bus_err = 1019;
 pub const BUS_ERR_REMOTE_ERROR: bus_err = 1020;
 pub const BUS_ERR_UNUSABLE_STATE: bus_err = 1021;
+pub const BUS_ERR_INTERRUPTED: bus_err = 1022;
 
 pub type bus_setting_source = c_int;
 pub type bus_compaction_phase = c_int;
@@ -768,7 +769,7 @@ extern "C" {
     pub fn bus_record_hold(consumer: *mut bus_consumer, record: *const bus_record, hold: *mut *mut bus_hold) -> c_int;
     pub fn bus_hold_release(hold: *mut *mut bus_hold);
     pub fn bus_consumer_open(bus: *mut bus, config: *const bus_config, consumer: *mut *mut bus_consumer) -> c_int;
-    pub fn bus_consumer_close(consumer: *mut *mut bus_consumer);
+    pub fn bus_consumer_close(consumer: *mut *mut bus_consumer, timeout_ms: c_int) -> c_int;
     pub fn bus_assign(consumer: *mut bus_consumer, assignments: *const bus_assignment, count: usize) -> c_int;
     pub fn bus_poll(consumer: *mut bus_consumer, records: *mut bus_record, max_records: c_int, timeout_ms: c_int) -> c_int;
     pub fn bus_seek(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, offset: i64) -> c_int;
@@ -788,8 +789,8 @@ extern "C" {
     pub fn bus_consumer_on_rebalance(consumer: *mut bus_consumer, callback: bus_rebalance_callback, context: *mut c_void);
     pub fn bus_subscribe(consumer: *mut bus_consumer, topics: *const *const c_char, count: usize) -> c_int;
     pub fn bus_unsubscribe(consumer: *mut bus_consumer) -> c_int;
-    pub fn bus_commit_sync(consumer: *mut bus_consumer) -> c_int;
-    pub fn bus_commit_offsets(consumer: *mut bus_consumer, offsets: *const bus_assignment, count: usize) -> c_int;
+    pub fn bus_commit_sync(consumer: *mut bus_consumer, timeout_ms: c_int) -> c_int;
+    pub fn bus_commit_offsets(consumer: *mut bus_consumer, offsets: *const bus_assignment, count: usize, timeout_ms: c_int) -> c_int;
     pub fn bus_commit_async(consumer: *mut bus_consumer, offsets: *const bus_assignment, count: usize, callback: bus_commit_callback, context: *mut c_void) -> c_int;
     pub fn bus_committed(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, offset: *mut i64) -> c_int;
     pub fn bus_consumer_member(consumer: *mut bus_consumer, member_id: *mut c_char, size: usize) -> i32;
@@ -846,6 +847,7 @@ extern "C" {
     pub fn bus_request(requester: *mut bus_requester, request: *const bus_message, reply: *mut bus_record, timeout_ms: c_int) -> c_int;
     pub fn bus_request_start(requester: *mut bus_requester, request: *const bus_message, timeout_ms: c_int) -> i64;
     pub fn bus_request_poll(requester: *mut bus_requester, result: *mut bus_request_result, timeout_ms: c_int) -> c_int;
+    pub fn bus_requester_fd(requester: *mut bus_requester) -> c_int;
     pub fn bus_requester_wakeup(requester: *mut bus_requester);
     pub fn bus_request_cancel(requester: *mut bus_requester, id: i64);
     pub fn bus_responder_open(bus: *mut bus, service: *const c_char, config: *const bus_config, responder: *mut *mut bus_responder) -> c_int;

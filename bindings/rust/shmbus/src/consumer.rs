@@ -72,16 +72,21 @@ impl Raw {
         check_unit(unsafe { seek(self.get()?, c_string(topic)?.as_ptr(), partition, to) })
     }
 
-    fn commit(self) -> Result<()> {
+    fn commit(self, timeout: Option<Duration>) -> Result<()> {
         // SAFETY: The invariant of this type.
-        check_unit(unsafe { sys::bus_commit_sync(self.get()?) })
+        check_unit(unsafe { sys::bus_commit_sync(self.get()?, timeout_ms(timeout)) })
     }
 
-    fn commit_offsets(self, offsets: &[TopicPartition]) -> Result<()> {
+    fn commit_offsets(self, offsets: &[TopicPartition], timeout: Option<Duration>) -> Result<()> {
         let offsets = Assignments::new(offsets)?;
         // SAFETY: The invariant of this type.
         check_unit(unsafe {
-            sys::bus_commit_offsets(self.get()?, offsets.0.as_ptr(), offsets.0.len())
+            sys::bus_commit_offsets(
+                self.get()?,
+                offsets.0.as_ptr(),
+                offsets.0.len(),
+                timeout_ms(timeout),
+            )
         })
     }
 
@@ -133,13 +138,17 @@ impl Rebalance {
     }
 
     /// Commits the positions of all partitions, like [`Consumer::commit`].
-    pub fn commit(&self) -> Result<()> {
-        self.raw.commit()
+    pub fn commit(&self, timeout: impl Into<Option<Duration>>) -> Result<()> {
+        self.raw.commit(timeout.into())
     }
 
     /// Commits the given offsets, like [`Consumer::commit_offsets`].
-    pub fn commit_offsets(&self, offsets: &[TopicPartition]) -> Result<()> {
-        self.raw.commit_offsets(offsets)
+    pub fn commit_offsets(
+        &self,
+        offsets: &[TopicPartition],
+        timeout: impl Into<Option<Duration>>,
+    ) -> Result<()> {
+        self.raw.commit_offsets(offsets, timeout.into())
     }
 
     /// Fetches the group's committed offset, like [`Consumer::committed`].
@@ -177,7 +186,7 @@ struct WakeState {
 pub struct Waker(Arc<WakeState>);
 
 impl Waker {
-    /// Makes a blocked [`Consumer::poll`], or else the next one that would block, return no
+    /// Makes a blocked [`Consumer::poll`], or else the next one with a nonzero timeout, return no
     /// records. Does nothing if the consumer is closed. Async-signal-safe.
     pub fn wake(&self) {
         self.0.callers.fetch_add(1, SeqCst);
@@ -298,18 +307,18 @@ impl State {
         }
     }
 
-    fn close(&mut self) {
+    fn close(&mut self, timeout: Option<Duration>) -> Result<()> {
         self.records.clear();
         self.callbacks.waker.disconnect();
         let mut raw = std::mem::replace(&mut self.raw.0, null_mut());
         // SAFETY: No record is borrowed and no waker is running. A null pointer is ignored.
-        unsafe { sys::bus_consumer_close(&mut raw) };
+        check_unit(unsafe { sys::bus_consumer_close(&mut raw, timeout_ms(timeout)) })
     }
 }
 
 impl Drop for State {
     fn drop(&mut self) {
-        self.close();
+        drop(self.close(None));
     }
 }
 
@@ -317,7 +326,7 @@ impl Drop for State {
 ///
 /// ```compile_fail,E0277
 /// # fn f(consumer: shmbus::Consumer) {
-/// std::thread::scope(|scope| drop(scope.spawn(|| consumer.commit())));
+/// std::thread::scope(|scope| drop(scope.spawn(|| consumer.commit(None))));
 /// # }
 /// ```
 ///
@@ -325,8 +334,8 @@ impl Drop for State {
 /// [`poll`](Self::poll), [`unsubscribe`](Self::unsubscribe) and the close. If a callback panics,
 /// the enclosing call resumes the panic, and no record is lost.
 ///
-/// Dropping it is like [`close`](Self::close), but ignores panics of callbacks. If it is dropped
-/// because of a panic, the records of the last poll are not committed automatically.
+/// Dropping it is like [`close`](Self::close), but only logs errors, and ignores panics of
+/// callbacks. During a panic, the records of the last poll are not committed automatically.
 pub struct Consumer(Resource<State>);
 
 debug_as_name!(Consumer, Rebalance, Waker);
@@ -377,7 +386,7 @@ impl Consumer {
     }
 
     /// Replaces the assignment. [`TopicPartition::all`] includes partitions added later. A name
-    /// that starts with `^` is a POSIX extended regular expression, which also stands for topics
+    /// that starts with `^` is a regular expression, which also stands for topics
     /// that are created later.
     pub fn assign(&mut self, partitions: &[TopicPartition]) -> Result<()> {
         let partitions = Assignments::new(partitions)?;
@@ -386,8 +395,8 @@ impl Consumer {
         check_unit(unsafe { sys::bus_assign(raw, partitions.0.as_ptr(), partitions.0.len()) })
     }
 
-    /// Joins the group `group.id`, or changes the subscription. A name that starts with `^` is an
-    /// RE2 regular expression. Partitions are assigned within [`poll`](Self::poll).
+    /// Joins the group `group.id`, or changes the subscription. A name that starts with `^` is a
+    /// regular expression. Partitions are assigned within [`poll`](Self::poll).
     pub fn subscribe(&mut self, topics: &[&str]) -> Result<()> {
         self.subscribe_with(sys::bus_subscribe, topics)
     }
@@ -486,13 +495,18 @@ impl Consumer {
     }
 
     /// Commits the positions of all partitions, and waits until they are on stable storage.
-    pub fn commit(&self) -> Result<()> {
-        self.0.raw.commit()
+    /// Fails with `TIMED_OUT` after the timeout or, with `None`, after `request.timeout.ms`.
+    pub fn commit(&self, timeout: impl Into<Option<Duration>>) -> Result<()> {
+        self.0.raw.commit(timeout.into())
     }
 
     /// Commits the given offsets, each of which is that of the next record to read, and waits.
-    pub fn commit_offsets(&self, offsets: &[TopicPartition]) -> Result<()> {
-        self.0.raw.commit_offsets(offsets)
+    pub fn commit_offsets(
+        &self,
+        offsets: &[TopicPartition],
+        timeout: impl Into<Option<Duration>>,
+    ) -> Result<()> {
+        self.0.raw.commit_offsets(offsets, timeout.into())
     }
 
     /// Commits the given offsets, or the positions of all partitions for `None`, without waiting.
@@ -565,11 +579,11 @@ impl Consumer {
     }
 
     /// Leaves the group and closes the consumer. With `enable.auto.commit`, commits the positions
-    /// first.
-    pub fn close(mut self) {
-        if permit_call().is_ok() {
-            self.0.close();
-            self.0.resume_panic();
-        }
+    /// first. Fails like [`commit`](Self::commit) if the last commit or acknowledgement has failed.
+    pub fn close(mut self, timeout: impl Into<Option<Duration>>) -> Result<()> {
+        permit_call()?;
+        let result = self.0.close(timeout.into());
+        self.0.resume_panic();
+        result
     }
 }

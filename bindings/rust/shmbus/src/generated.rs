@@ -286,4 +286,6 @@ impl ErrorCode {
     pub const REMOTE_ERROR: Self = Self(sys::BUS_ERR_REMOTE_ERROR);
     /// `the stored state cannot be loaded: see busd's health`
     pub const UNUSABLE_STATE: Self = Self(sys::BUS_ERR_UNUSABLE_STATE);
+    /// `a wake-up has ended the call`
+    pub const INTERRUPTED: Self = Self(sys::BUS_ERR_INTERRUPTED);
 }

@@ -32,8 +32,13 @@ impl Queue {
     }
 
     /// Waits until the answers so far are on stable storage. Fails if one may be lost.
-    pub fn commit(&self) -> Result<()> {
-        self.0.commit()
+    pub fn commit(&self, timeout: impl Into<Option<Duration>>) -> Result<()> {
+        self.0.commit(timeout)
+    }
+
+    /// Waits until the answers are stored, and leaves the group. Fails like [`Consumer::close`].
+    pub fn close(self, timeout: impl Into<Option<Duration>>) -> Result<()> {
+        self.0.close(timeout)
     }
 
     /// Returns a handle with which another thread or a signal handler can interrupt a poll.

@@ -7,6 +7,7 @@ use crate::error::{c_string, check, check_unit};
 use crate::{sys, Bus, Config, Consumer, Message, Record, Result};
 use std::fmt::Display;
 use std::os::raw::c_int;
+use std::os::unix::io::BorrowedFd;
 use std::ptr::null_mut;
 use std::time::Duration;
 
@@ -90,6 +91,13 @@ impl Requester {
         }
         self.0.reply = Record(result.reply);
         Ok(Some((result.id, check(result.error).map(|_| &self.0.reply))))
+    }
+
+    /// Returns a descriptor for an event loop. When it is readable, poll with a timeout of zero
+    /// until there is no result. It stays the same and open as long as the requester.
+    pub fn fd(&mut self) -> Result<BorrowedFd<'_>> {
+        // SAFETY: See `request`. The requester owns the descriptor.
+        unsafe { Ok(BorrowedFd::borrow_raw(check(sys::bus_requester_fd(self.raw()?))?)) }
     }
 
     /// Abandons a request, so that it has no result. A server may still process it.

@@ -58,7 +58,7 @@ impl Producer {
     }
 
     /// Flushes and commits the transaction, with the positions of `consumer`. After
-    /// `REQUEST_TIMED_OUT`, that may or may not take effect: call it again. After
+    /// `TIMED_OUT`, that may or may not take effect: call it again. After
     /// `TRANSACTION_ABORTABLE`, abort and repeat the transaction. The text of any other error, such
     /// as `PRODUCER_FENCED`, says whether to abort or to close the producer.
     pub fn commit_transaction(
@@ -73,7 +73,7 @@ impl Producer {
     }
 
     /// Aborts the open transaction, if any, and rewinds `consumer` to its last commit. After
-    /// `REQUEST_TIMED_OUT`, call it again.
+    /// `TIMED_OUT`, call it again.
     pub fn abort_transaction(
         &self,
         consumer: Option<&mut Consumer>,

@@ -147,7 +147,7 @@ fn handles_may_be_dropped_in_any_order_or_forgotten() -> Result<()> {
     refused(topic.send(&Message::new()));
     assert_eq!(first(&mut consumer)?, "queued");
     let waker = consumer.waker();
-    consumer.close();
+    consumer.close(PATIENCE)?;
     waker.wake();
     Ok(())
 }
@@ -311,7 +311,7 @@ fn groups_rebalance_and_commit() -> Result<()> {
             change.seek_time(name, 0, 2000).unwrap();
         } else {
             refused(change.seek(name, 0, 0));
-            change.commit().unwrap();
+            change.commit(None).unwrap();
         }
     });
     consumer.subscribe(&[name])?;
@@ -321,14 +321,14 @@ fn groups_rebalance_and_commit() -> Result<()> {
     assert!(group.group_type == "consumer" && group.epoch > 0);
     assert_eq!((&members[0].member_type, members[0].epoch), (&group.group_type, group.epoch));
     assert_eq!(members[0].assignment, [(name.to_owned(), 0)]);
-    consumer.commit_offsets(&[TopicPartition::new(name, 0, 1)])?;
+    consumer.commit_offsets(&[TopicPartition::new(name, 0, 1)], PATIENCE)?;
     assert_eq!(consumer.committed(name, 0)?, Some(1));
     consumer.commit_async(Some(&[TopicPartition::new(name, 0, 2)]), |outcome, offsets| {
         assert_eq!((outcome, offsets[0].offset), (Ok(()), 2));
         panic!("ours");
     })?;
     panics(|| first(&mut consumer));
-    consumer.close();
+    consumer.close(PATIENCE)?;
     assert!(events.iter().eq([RebalanceEvent::Assigned, RebalanceEvent::Revoked]));
     assert_eq!(bus.admin().group_offsets(name)?[0].position.offset, 3);
     Ok(())
@@ -464,7 +464,7 @@ fn jobs() -> Result<()> {
     job.accept()?;
     queue.poll(PATIENCE)?.unwrap().retry(Duration::from_secs(3600))?;
     queue.poll(PATIENCE)?.unwrap().reject()?;
-    queue.commit()?;
+    queue.commit(PATIENCE)?;
     drop(queue);
     fixture.topic.send(&Message::new())?;
     let mut worker = Consumer::new(&fixture.bus, &Config::new().set("group.id", fixture.name))?;

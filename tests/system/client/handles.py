@@ -1,0 +1,76 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The rules that all handles share: settings, wake-ups, and the order and the result of closing.
+The program is handles.c."""
+
+import select
+import signal
+import subprocess
+
+import harness
+import tap
+
+PROGRAM = harness.BUILD / "tests/system/client/handles"
+BUSCTL = harness.BUILD / "tools/busctl/busctl"
+
+
+def environment(bus):
+    return {**bus.environment(), "BUS_SOCKET": str(bus.socket), "MALLOC_PERTURB_": "165"}
+
+
+def run(scenario):
+    with harness.Bus() as bus:
+        bus.start()
+        done = bus.run(PROGRAM, scenario, "t", env=environment(bus), seconds=5 * harness.TIMEOUT_S)
+        assert done.returncode == 0 and not done.stderr, done
+
+
+def failed_commits(kills):
+    with harness.Bus() as bus:
+        bus.start()
+        command = [PROGRAM, "failed_commits", "t"]
+        client = bus.spawn(command, "client", env=environment(bus), stdin=subprocess.PIPE)
+        client.wait_for_line("^ready")
+        with bus.paused():
+            if kills:
+                bus.busd.signal(signal.SIGKILL)
+            client.popen.stdin.close()
+            assert client.wait() == 0, client.tail()
+
+
+def busctl_fails(*arguments):
+    """busctl waits until its record is read from the pipe, which happens after busd has stopped."""
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        bus.busctl("produce", "t", stdin="record\n")
+        command = [BUSCTL, *arguments, "-c", "1", "-X", "default.api.timeout.ms=200", "t"]
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
+        with subprocess.Popen(command, env=environment(bus), **pipes) as tool:
+            assert select.select([tool.stdout], [], [], harness.TIMEOUT_S)[0]
+            with bus.paused():
+                out, errors = tool.communicate(timeout=harness.TIMEOUT_S)
+        assert out == "record\n" and tool.returncode > 0 and "in time" in errors, errors
+
+
+def busctl_sets_connection():
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        env = {**environment(bus), "BUS_SOCKET": "/nonexistent"}
+        settings = ["-X", f"socket.path={bus.socket}", "-X", "client.id=own"]
+        for command in ("produce t", "consume -e t", "work -c 0 t", "reply -c 0 s"):
+            done = bus.run(BUSCTL, *command.split(), *settings, env=env, stdin="")
+            assert done.returncode == 0, done
+
+
+tap.run("handles may be closed in any order", run, "orders")
+tap.run("handles inherit settings, and reject those of the connection", run, "settings")
+tap.run("a wake-up ends the next poll of a busy consumer", run, "wakeups")
+tap.run("a wake-up ends a request", run, "interruption")
+tap.run("a requester's descriptor reports replies and timeouts", run, "descriptor")
+tap.run("commits, unsubscribing and closing time out while busd hangs", failed_commits, False)
+tap.run("commits, unsubscribing and closing time out while busd is down", failed_commits, True)
+tap.run("busctl consume reports a failed last commit", busctl_fails, "consume", "-G", "g")
+tap.run("busctl work reports a failed last acknowledgement", busctl_fails, "work")
+tap.run("busctl -X takes the settings of the connection", busctl_sets_connection)
+tap.done()
