@@ -210,6 +210,12 @@ tools_busctl_busctl_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tools
 tools_busctl_busctl_LDADD = libbusctl.la $(LIBBUS_LAYERS)
 tools_busctl_busctl_SOURCES = tools/busctl/main.c
 
+# The documents use the installed name.
+tools/busctl/shmbusctl:
+	$(AM_V_GEN)$(MKDIR_P) tools/busctl && ln -sf busctl $@
+noinst_DATA += tools/busctl/shmbusctl
+CLEANFILES += tools/busctl/shmbusctl
+
 COMPLETIONS = tools/busctl/completion.bash tools/busctl/completion.fish tools/busctl/completion.zsh
 COMPLETION_INPUTS = $(COMPLETIONS:=.in)
 $(COMPLETIONS): $(COMPLETION_INPUTS) Makefile

@@ -27,6 +27,9 @@ report "unfinished work: finish it, or file an issue" \
     "$(grep -nE '\b(TO[D]O|FIX[M]E|XX[X]|HAC[K])\b' "${text[@]}" || true)"
 report "the tool may be installed under another name: use BUSCTL from base/programs.h" \
     "$(grep -nE '"[^"]*\bbusctl [a-z]' "${code[@]}" | grep -E '^(busd|libbus)/' || true)"
+mapfile -t guides < <(files '*.md' | grep -vE '^(docs/design/|ARCHITECTURE|CONTRIBUTING)')
+report "with the packages, this command would run systemd's tool: write shmbusctl" \
+    "$(grep -nE '(^|[^a-z/])busctl( [a-z-]|$)' "${guides[@]}" || true)"
 report "a missing right must be logged: use deny_operation() or deny_request()" \
     "$(grep -nE 'err_set\(BUS_ERR_\w+_AUTHORIZATION_FAILED' "${code[@]}" |
         grep -E '^busd/(api|console|http)/' || true)"

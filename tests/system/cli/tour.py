@@ -111,12 +111,12 @@ def promised_output(has_kcat):
     records = len(user_names()) + 1
     from_kcat = ["from kcat"] if has_kcat else []
     return {
-        "busctl replay": [rf"records: +{records}"],
-        "busctl top ": [rf"{topic} +4 +{records} .*" for topic in ("users", "u2")],
-        "busctl group reset": [r"busctl: group reset: dry run.*--execute.*"],
-        "busctl consume -e -f '%k costs": ["cake costs 4\ntea costs 3"],
-        "busctl bench latency": [r".*p50.*"],
-        "busctl consume -e -f '%k %s": ["first frame", *from_kcat],
+        "shmbusctl replay": [rf"records: +{records}"],
+        "shmbusctl top ": [rf"{topic} +4 +{records} .*" for topic in ("users", "u2")],
+        "shmbusctl group reset": [r"busctl: group reset: dry run.*--execute.*"],
+        "shmbusctl consume -e -f '%k costs": ["cake costs 4\ntea costs 3"],
+        "shmbusctl bench latency": [r".*p50.*"],
+        "shmbusctl consume -e -f '%k %s": ["first frame", *from_kcat],
         "kcat -b localhost -C": ["cake is 4\ntea is 3"],
     }
 
@@ -125,9 +125,9 @@ def type_command(shell, line):
     """Types a command of the tour, adapted to the test. Returns its output."""
     seconds = harness.TIMEOUT_S
     if "kcat -b localhost" in line:
-        listener = re.search(r'"listeners":"(.*?)"', shell.type("busctl --json status"))[1]
+        listener = re.search(r'"listeners":"(.*?)"', shell.type("shmbusctl --json status"))[1]
         line = line.replace("-b localhost", f"-b {listener}")
-    if line.startswith("busctl bench latency"):
+    if line.startswith("shmbusctl bench latency"):
         # Shorten the benchmark: its two spinning processes need two CPUs, which may be busy.
         line = line.replace("latency", "latency --runs 1 --count 1000", 1)
         seconds = BENCH_TIMEOUT_S
@@ -135,9 +135,9 @@ def type_command(shell, line):
     expect_no_error(output)
     assert "status=0" in shell.type("echo status=$?"), output
     # Unlike a person, the test could outrun the background consumer, so wait for it.
-    if line.startswith("busctl consume -o end"):
+    if line.startswith("shmbusctl consume -o end"):
         while b"early -> bird" not in shell.shown:
-            shell.type("echo early:bird | busctl produce -k : users")
+            shell.type("echo early:bird | shmbusctl produce -k : users")
     if line.startswith("echo still:here"):
         shell.until(b"still -> here")
     return output
@@ -167,7 +167,7 @@ def tour(bus):
     # Port 9092 may be in use, so let the kernel choose a free one.
     (home / "config/shmbus/busd.conf").write_text("listeners = 127.0.0.1:0\n")
     programs = bus.program("busd").parent
-    bus.program("busctl")
+    (programs / "shmbusctl").symlink_to(bus.program("busctl"))
     bus.data = home / ".local/state/shmbus"
     extra = {
         "HOME": str(home),
