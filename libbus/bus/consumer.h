@@ -145,9 +145,9 @@ int bus_consumer_close(struct bus_consumer **consumer, int timeout_ms);
  * only that name.
  *
  * Fails with UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED, LIMIT_REACHED (file
- * descriptors), LAYOUT_VERSION (busd and the library are incompatible) or DAEMON_UNAVAILABLE, and
- * then leaves the assignment unchanged. With auto.offset.reset=none, an offset outside the log
- * fails with OFFSET_OUT_OF_RANGE; otherwise the first poll resets it.
+ * descriptors) or DAEMON_UNAVAILABLE, and then leaves the assignment unchanged. With
+ * auto.offset.reset=none, an offset outside the log fails with OFFSET_OUT_OF_RANGE; otherwise the
+ * first poll resets it.
  *
  * With a `group.id` and `enable.auto.commit`, positions are committed as they are for a group
  * member, provided that the group has no members: in bus_poll(), before the next assignment, and on

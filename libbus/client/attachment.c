@@ -576,12 +576,34 @@ update_mapping(struct attachment *attachment, struct conn_response *response)
     return first ? ATTACH_DONE : ATTACH_CHANGED;
 }
 
+bool
+attachment_layout_differs(const struct bus *bus)
+{
+    /* Relaxed: an old value costs one more request. */
+    uint32_t epoch = atomic_load_explicit(&bus->other_layout_epoch, memory_order_relaxed);
+    return epoch != 0 && epoch == conn_epoch(bus->conn);
+}
+
+static void
+record_other_layout(struct attachment *attachment, const struct uuid *topic_id, uint32_t epoch)
+{
+    struct bus *bus = attachment->bus;
+    if (!attachment->registered)
+        attachment->topic_id = *topic_id;
+    /* Relaxed: see attachment_layout_differs(). */
+    if (atomic_exchange_explicit(&bus->other_layout_epoch, epoch, memory_order_relaxed) != epoch)
+        client_log(
+            bus, BUS_LOG_WARNING, "reading through busd, which is slower: " OTHER_LAYOUT_TEXT);
+}
+
 static int
 apply_attach_response(struct attachment *attachment, struct conn_response *response, uint32_t epoch)
 {
     const struct attach_partition_response *body = response->message;
     int rc = conn_partition_error(
         body->error_code, body->error_message, attachment->topic, attachment->partition);
+    if (rc == -BUS_ERR_LAYOUT_VERSION)
+        record_other_layout(attachment, &body->topic_id, epoch);
     if (rc < 0)
         return rc;
     attachment->via_broker_reason = body->via_broker_reason;

@@ -73,6 +73,15 @@ void attachment_init(struct attachment *attachment, struct bus *bus, const char 
  */
 int attachment_attach(struct attachment *attachment, unsigned flags, int64_t deadline_ns);
 
+#define OTHER_LAYOUT_TEXT                                                                          \
+    "libbus and busd have different shared memory layouts; upgrade the older of the two"
+
+/**
+ * Returns true if an attach on the current connection has failed with LAYOUT_VERSION, so that
+ * records must be read through the socket. Such an attach still sets `topic_id`. Thread: any.
+ */
+bool attachment_layout_differs(const struct bus *bus);
+
 /** Returns true if a reattach is due, because busd has been reconnected since the last attach. */
 static inline bool
 attachment_is_stale(const struct attachment *attachment)

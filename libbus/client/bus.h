@@ -40,6 +40,8 @@ struct bus {
     int kick_users;
     uint32_t kick_epoch; /* the connection epoch that it is from */
 
+    _Atomic uint32_t other_layout_epoch; /* see attachment_layout_differs(); 0: none */
+
     /* See local_broker.h. The lock is taken only to change the fields. */
     pthread_mutex_t broker_page_lock;
     _Atomic(const struct shm_broker_page *) broker_page; /* NULL until it is needed */

@@ -202,6 +202,8 @@ state_from_local_broker(struct bus *bus, const char *topic, int32_t partition, i
     attachment_fini(&attachment);
     if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         rc = state_from_list_offsets(bus, topic, partition, deadline_ns, state);
+    else if (rc == -BUS_ERR_LAYOUT_VERSION)
+        rc = state_from_cluster(bus, topic, partition, deadline_ns, state);
     else if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         rc = partition_error(topic, partition, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     if (rc == 0)

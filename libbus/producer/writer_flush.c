@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "client/list_offsets.h"
 #include "client/router.h"
 #include "process/checkers.h"
 #include "producer/partition_writer.h"
@@ -118,6 +119,21 @@ check_durable(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
     int rc = state == SHM_STATE_OPEN ? 0 : attach_for_flush(writer, CONN_WAIT, deadline_ns);
     return rc < 0 ? rc
                   : err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "busd has not flushed the records yet");
+}
+
+/* Like check_durable(), after busd was replaced by one whose control pages cannot be mapped. */
+static int
+query_durable(const struct partition_writer *writer, int64_t end, int64_t deadline_ns)
+{
+    const struct offset_query query = {.topic = writer->topic->name,
+        .partition = writer->partition,
+        .timestamp_ms = BUS_OFFSET_END,
+        .isolation = ISOLATION_LEVEL_DURABLE};
+    struct offset_result durable;
+    int rc = list_offsets(writer->topic->producer->bus, &query, deadline_ns, &durable);
+    if (rc == 0 && durable.offset < end)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "busd has not flushed the records yet");
+    return rc;
 }
 
 /* Returns true if both attachments map the same control page, so segment numbers agree. */
@@ -251,6 +267,8 @@ flush_with_retry(struct partition_writer *writer, int64_t end, int64_t deadline_
 {
     for (;;) {
         int rc = flush_once(writer, end, deadline_ns);
+        if (rc == -BUS_ERR_LAYOUT_VERSION)
+            rc = query_durable(writer, end, deadline_ns);
         if (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER &&
             router_is_cluster(writer->topic->producer->bus))
             rc = flush_on_leader(writer, end, deadline_ns);
@@ -348,7 +366,7 @@ writer_flush_replicated(struct partition_writer *writer, int64_t end, int64_t de
                  ? flush_mapped(writer, end, deadline_ns)
                  : FLUSH_FENCED;
     pthread_mutex_unlock(&writer->flush.lock);
-    if (rc == FLUSH_FENCED)
+    if (rc == FLUSH_FENCED || rc == -BUS_ERR_LAYOUT_VERSION)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the shm generation has ended");
     return rc;
 }

@@ -29,6 +29,7 @@ static const char *const path_reasons[] = {
     [PATH_VIA_BROKER + VIA_BROKER_FLUSH_MESSAGES] =
         "the topic sets flush.messages, which only busd can enforce",
     [PATH_VIA_BROKER + VIA_BROKER_DISK_FULL] = "busd's disk is full",
+    [PATH_VIA_BROKER + VIA_BROKER_LAYOUT] = OTHER_LAYOUT_TEXT,
 };
 
 const char *

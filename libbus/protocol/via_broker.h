@@ -12,6 +12,7 @@ enum via_broker_reason {
     VIA_BROKER_TIMESTAMP_BOUNDS = 3,
     VIA_BROKER_FLUSH_MESSAGES = 4,
     VIA_BROKER_DISK_FULL = 6,
+    VIA_BROKER_LAYOUT = 7,
 };
 
 #endif

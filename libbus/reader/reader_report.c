@@ -38,6 +38,8 @@ reader_path_reason(const struct partition_reader *reader)
         return "the local broker's mirror of the partition is mapped";
     if (reader->source != SOURCE_LEADER)
         return "the log of the local broker is mapped";
+    if (attachment_layout_differs(reader->attachment.bus))
+        return OTHER_LAYOUT_TEXT;
     if (reader->route.is_local_in_sync)
         return "the local replica cannot serve the position at present";
     return "the local broker has no in-sync replica of the partition";

@@ -209,7 +209,10 @@ attach(struct partition_reader *reader, bool may_rewind, unsigned flags, int64_t
     attachment->query_epoch = reader->epoch;
     wait_item_remove(&reader->wait);
     int rc = attachment_attach(attachment, flags, deadline_ns);
-    if (should_fetch(reader, rc)) {
+    bool has_other_layout = rc == -BUS_ERR_LAYOUT_VERSION;
+    if (has_other_layout && (rc = check_topic_id(reader, &attachment->topic_id)) < 0)
+        return rc;
+    if (has_other_layout || should_fetch(reader, rc)) {
         reader_start_fetching(reader);
         return ATTACH_CHANGED;
     }
@@ -477,9 +480,10 @@ static int
 reset_position(struct partition_reader *reader, const struct reader_context *context)
 {
     /* The leader also says so if it does not know our epoch. A commit can be ahead of this broker's
-     * metadata for a moment; if that lasts, the epoch comes from another log. */
+     * metadata for a moment; if that lasts, the epoch comes from another log. The route on a single
+     * broker has no epoch. */
     if (reader->epoch > reader->route.leader_epoch) {
-        if (!reader_has_waited(reader))
+        if (reader->route.leader_epoch >= 0 && !reader_has_waited(reader))
             return reader_back_off(reader);
         reader->epoch = -1;
         reader->waiting_since_ns = 0;
@@ -539,6 +543,8 @@ try_mirror(struct partition_reader *reader, const struct reader_context *context
     if (reader->route.is_local_in_sync || context->isolation == CURSOR_DURABLE ||
         reader->position < reader->known_end || now_ns < reader->next_mirror_ns)
         return;
+    if (attachment_layout_differs(context->bus))
+        return;
     if (now_ns - reader->next_mirror_ns > MIRROR_RETRY_MS_MAX * NS_PER_MS)
         reader->mirror_retry_ms = 0;
     reader->mirror_retry_ms =
@@ -553,7 +559,8 @@ try_mirror(struct partition_reader *reader, const struct reader_context *context
 static bool
 is_attach_due(const struct partition_reader *reader, int64_t now_ns)
 {
-    return now_ns >= reader->next_attach_ns && reader->jump.end == 0;
+    return now_ns >= reader->next_attach_ns && reader->jump.end == 0 &&
+           !attachment_layout_differs(reader->attachment.bus);
 }
 
 int

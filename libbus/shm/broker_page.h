@@ -11,6 +11,7 @@
 
 #define SHM_BROKER_MAGIC UINT64_C(0x6b72622d73756273) /* "sbus-brk" in memory */
 
+/* Clients that cannot map the logs need this page too. So add fields at its end, and keep this. */
 enum { SHM_BROKER_LAYOUT_VERSION = 1 };
 
 /** busd stores each word with release order; clients load them with acquire order. */

@@ -189,7 +189,7 @@ start_request(struct session *session, enum session_request kind, int max_record
         .no_wait = kind != SESSION_CONFIRM,
         .start_at = settings->auto_offset_reset == SETTING_RESET_EARLIEST ? SHARE_START_EARLIEST
                                                                           : SHARE_START_LATEST,
-        .in_place = true,
+        .in_place = !attachment_layout_differs(session->context->readers->bus),
         .may_claim = true};
     struct arena arena;
     arena_init(&arena, REQUEST_BYTES_MAX);

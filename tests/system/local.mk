@@ -130,6 +130,9 @@ SYSTEM_TESTS = \
 	tests/system/storage/parallel_flush.py \
 	tests/system/storage/recycle.py \
 	tests/system/storage/space.py
+SYSTEM_TESTS += tests/system/versions/data_directory.py tests/system/versions/layout.py
+EXTRA_DIST += tests/system/versions/data
+
 TESTS += $(SYSTEM_TESTS)
 EXTRA_DIST += $(SYSTEM_TESTS) tests/system/http/rules_test.yml
 
@@ -177,6 +180,17 @@ tests_system_lib_queue_client_SOURCES = tests/system/lib/queue_client.c
 check_PROGRAMS += tests/system/storage/recycler
 tests_system_storage_recycler_LDADD = libbus.la
 tests_system_storage_recycler_SOURCES = tests/system/storage/recycler.c
+
+# The files that use SHM_LAYOUT_VERSION take the place of those in the libraries.
+check_PROGRAMS += tests/system/versions/busd_other_layout
+tests_system_versions_busd_other_layout_CFLAGS = $(busd_busd_CFLAGS) \
+	-include $(srcdir)/tests/system/versions/other_layout.h
+tests_system_versions_busd_other_layout_LDADD = $(BUSD_LAYERS)
+tests_system_versions_busd_other_layout_SOURCES = \
+	busd/api/data/shm_attach.c \
+	busd/main.c \
+	libbus/shm/control.c \
+	tests/system/versions/other_layout.h
 
 check_PROGRAMS += tests/system/fault/single_step
 TESTS += tests/system/fault/single_step

@@ -83,6 +83,8 @@ grant_access(const struct api_request *r, const struct topic_image *topic)
     struct attach_partition_response *out = r->response;
     struct topic_access access = request_access(r, topic);
     enum via_broker_reason reason = attach_via_broker_reason(r->api, r->session, topic);
+    if (reason == VIA_BROKER_NONE && request->layout_version != SHM_LAYOUT_VERSION)
+        reason = VIA_BROKER_LAYOUT;
     bool direct = reason == VIA_BROKER_NONE;
     out->via_broker = access.via_broker && !direct;
     if (out->via_broker && request->access == ATTACH_WRITE)
@@ -201,11 +203,13 @@ map_mirror(struct api_request *r, const struct topic_image *topic)
     struct mirror_position position = {request->mirror_offset, request->leader_epoch};
     const struct mirror_log *log;
     struct log_attachment attachment;
-    int rc = mirrors_attach(replication, topic, request->partition, position, r->session, &log);
+    out->topic_id = topic->id;
+    int rc = check_layout(request->layout_version);
+    if (rc == 0)
+        rc = mirrors_attach(replication, topic, request->partition, position, r->session, &log);
     if (rc < 0)
         return rc;
     struct log_epoch_end end = mirror_log_epoch_end(log, request->leader_epoch);
-    out->topic_id = topic->id;
     out->access = ATTACH_READ;
     out->leader_epoch = end.leader_epoch;
     out->epoch_end_offset = end.end_offset;
@@ -224,9 +228,7 @@ attach(struct api_request *r)
 {
     const struct attach_partition_request *request = r->message;
     struct attach_partition_response *out = r->response;
-    int rc = check_layout(request->layout_version);
-    if (rc < 0)
-        return rc;
+    int rc;
     if (request->access == ATTACH_READ && metadata_topic_matches(request->topic_name, NULL)) {
         struct history *history;
         rc = metadata_topic_open(r, request->partition, &history);
@@ -251,6 +253,10 @@ attach(struct api_request *r)
     out->access = (int8_t)granted;
     if (granted == ATTACH_NONE)
         return 0;
+    /* This comes last, because the reader then fetches, and needs the topic's id for that. */
+    rc = check_layout(request->layout_version);
+    if (rc < 0)
+        return rc;
     bool is_new = !attach_find(r->session, topic->id.b, request->partition);
     rc = attach_add(r->api, r->session, log, granted == ATTACH_WRITE);
     if (rc < 0)

@@ -294,6 +294,8 @@ class Notify:
 
 
 class Bus:
+    daemon = BUILD / "busd/busd"
+
     def __init__(self, directory=None, **settings):
         self.directory = pathlib.Path(directory or tempfile.mkdtemp(prefix="shmbus-system-"))
         self.data = self.directory / "data"
@@ -370,7 +372,7 @@ class Bus:
     def command(self, *arguments):
         """Returns busd's command line. A setting whose value is None keeps its default. Unless
         a test says otherwise, all users may connect to the socket."""
-        command = [BUILD / "busd/busd", "--data", self.data, "--socket", self.socket]
+        command = [self.daemon, "--data", self.data, "--socket", self.socket]
         for name, value in {"listeners": "", "socket.mode": "0666", **self.settings}.items():
             command += ["--set", f"{name}={value}"] if value is not None else []
         return command + list(arguments)

@@ -772,28 +772,6 @@ test_page_replaced(void)
     tear_down();
 }
 
-static bool
-reject_layout(struct fake_busd *busd, const struct fake_request *request)
-{
-    struct attach_partition_response response = {
-        .error_code = BUS_ERR_LAYOUT_VERSION, .error_message = "run the same version on both"};
-    (void)busd;
-    if (request->api->key != API_ATTACH_PARTITION)
-        return false;
-    fake_respond(request, &response, NULL, 0);
-    return true;
-}
-
-static void
-test_other_layout(void)
-{
-    set_up(NULL);
-    fake.hook = reject_layout;
-    CU_ASSERT_EQUAL(assign_at(0), -BUS_ERR_LAYOUT_VERSION);
-    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "the same version"));
-    tear_down();
-}
-
 static void
 test_deleted(void)
 {
@@ -880,7 +858,6 @@ static const struct unit_case cases[] = {
     {"reads across a roll", test_roll},
     {"survives an invalid active segment number", test_invalid_active_seq},
     {"waits until a corrupt control page is replaced", test_page_replaced},
-    {"reports a layout version mismatch", test_other_layout},
     {"reports a deleted topic", test_deleted},
     {NULL, NULL},
 };

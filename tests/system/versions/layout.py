@@ -1,0 +1,126 @@
+# SPDX-License-Identifier: Apache-2.0
+"""libbus uses the socket while busd has another shared memory layout."""
+
+import pathlib
+import signal
+
+import cluster
+import harness
+import history
+import tap
+
+OTHER_BUSD = harness.BUILD / "tests/system/versions/busd_other_layout"
+WARNING = "different shared memory layouts"
+
+
+def spawn(bus, *arguments):
+    return bus.spawn([bus.program("busctl"), "--socket", bus.socket, *arguments], arguments[0])
+
+
+def restart(bus, program):
+    assert bus.stop() == 0, bus.busd.tail()
+    bus.daemon = program
+    bus.start()
+
+
+def maps_log(process):
+    return "/topics/" in pathlib.Path(f"/proc/{process.pid}/maps").read_text()
+
+
+def streams(bus):
+    bus.busctl("topic", "create", "t")
+    bus.busctl("produce", "t", stdin="a\nb\nc\n")
+    assert bus.busctl("consume", "-e", "t").stdout == "a\nb\nc\n"
+    assert bus.busctl("consume", "-e", "-l", "t").stdout == "c\n"
+    assert bus.busctl("consume", "-G", "g", "-c", 1, "t").stdout == "a\n"
+    bus.busctl("topic", "delete-records", "-y", "t", "--before", "offset", 2)
+    assert bus.busctl("consume", "-G", "g", "-e", "t").stdout == "c\n"
+    (state,) = bus.partitions("t")
+    assert (state["start_offset"], state["durable_offset"], state["end_offset"]) == (2, 3, 3), state
+    done = bus.busctl("produce", "-X", "direct=require", "t", stdin="d\n", check=False)
+    harness.expect_failure(done, 1, WARNING)
+
+
+def deleted_topic(bus):
+    bus.busctl("topic", "create", "doomed")
+    bus.busctl("produce", "doomed", stdin="a\n")
+    consumer = spawn(bus, "consume", "doomed")
+    consumer.wait_for_line("^a$")
+    bus.busctl("topic", "delete", "doomed")
+    assert consumer.wait() == 1 and "deleted" in consumer.err(), consumer.tail()
+
+
+def queue(bus):
+    """With a limit of one delivery, the attempt to read a job in place must not count."""
+    bus.busctl("queue", "create", "jobs", "-c", "share.delivery.count.limit=1")
+    bus.busctl("produce", "jobs", stdin="a\nb\nc\n")
+    done = bus.busctl("work", "-c", 3, "jobs", "--", "cat")
+    assert sorted(done.stdout) == ["a", "b", "c"] and done.stderr.count(WARNING) == 1, done
+
+
+def service(bus):
+    server = spawn(bus, "reply", "shout", "--", "tr", "a-z", "A-Z")
+    server.wait_for_line("serving")
+    done = bus.busctl("request", "-t", f"{harness.TIMEOUT_S:.0f}s", "shout", "a", "b")
+    assert done.stdout == "A\nB\n" and server.stop() == 0, (done, server.tail())
+
+
+def upgrade(bus):
+    bus.busctl("topic", "create", "load", "-p", 3)
+    kinds = ("produce", "acks=all"), ("stream", "acks=all"), ("produce", "acks=all", "linger.ms=1")
+    producers = [
+        bus.worker(kind, "load", number, 0, "worker.pause_us=1000", *settings)
+        for number, (kind, *settings) in enumerate(kinds, 1)
+    ]
+    reader = bus.worker("consume", "load", 9, 0)
+
+    def expect_progress(in_place):
+        reader.until(lambda _: maps_log(reader) == in_place, f"in_place={in_place}")
+        for producer in producers:
+            producer.wait_for_lines("ack", 40)
+        reader.wait_for_lines("read", 40)
+
+    expect_progress(in_place=True)
+    restart(bus, OTHER_BUSD)
+    expect_progress(in_place=False)
+    restart(bus, harness.Bus.daemon)
+    expect_progress(in_place=True)
+    for producer in producers:
+        assert producer.stop() == 0 and producer.count("fail") == 0, producer.tail()
+    late = bus.read_all("load")
+    total = sum(line.startswith("read") for line in late)
+    reader.until(lambda _: reader.count("read") >= total, "all records")
+    assert reader.stop() == 0, reader.tail()
+    history.expect_valid(producers, late, [reader], 360)
+
+
+def upgrade_during_flush(bus):
+    """The record is in the log, but its producer can no longer see or make the flush."""
+    bus.busctl("topic", "create", "flushed")
+    env = bus.environment(fault="before:fdatasync:3:stop;before:msync:3:stop")
+    producer = bus.worker("stream", "flushed", 1, 0, "worker.pause_us=1000", env=env)
+    producer.wait_stopped()
+    restart(bus, OTHER_BUSD)
+    producer.signal(signal.SIGCONT)
+    sent = producer.count("send")
+    producer.until(lambda _: producer.count("ack") > sent, "the acknowledgements")
+    assert producer.stop() == 0 and producer.count("fail") == 0, producer.tail()
+    history.expect_valid([producer], bus.read_all("flushed"), [], 3)
+
+
+def upgrade_in_cluster():
+    with cluster.Cluster(3) as brokers:
+        upgrade(next(iter(brokers)))
+
+
+with harness.Bus() as one_bus:
+    one_bus.start()
+    tap.run("running clients follow an upgrade and a downgrade", upgrade, one_bus)
+    tap.run("a flush outlasts an upgrade", upgrade_during_flush, one_bus)
+    restart(one_bus, OTHER_BUSD)
+    tap.run("producers, consumers and groups", streams, one_bus)
+    tap.run("a consumer reports a deleted topic", deleted_topic, one_bus)
+    tap.run("workers", queue, one_bus)
+    tap.run("request/reply", service, one_bus)
+tap.run("running clients of a replicated topic", upgrade_in_cluster)
+tap.done()
