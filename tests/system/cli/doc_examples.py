@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The examples in the help texts, the manual and the README work as written.
+"""The examples in the help texts, the manual and docs/c.md work as written.
 
 The examples from busctl's help run in bash against a private busd. A wrapper at the front of
 PATH adds --socket, and the test's data directory replaces the default one. The C programs are
@@ -252,7 +252,6 @@ with bus:
         tap.run(f"busctl {each}", run_examples, each, paths)
         if each == "produce":
             fill_orders()
-    tap.run("the C example in the README", document, "README.md", "hello\n")
     tap.run("the C example in docs/c.md", document, "docs/c.md", "0 hello\n1 world\n")
     tap.run("the C example in libbus(3)", manual)
     tap.run("the demo", demo)

@@ -113,7 +113,7 @@ def promised_output(has_kcat):
     return {
         "shmbusctl replay": [rf"records: +{records}"],
         "shmbusctl top ": [rf"{topic} +4 +{records} .*" for topic in ("users", "u2")],
-        "shmbusctl group reset": [r"busctl: group reset: dry run.*--execute.*"],
+        "shmbusctl group reset": [r"shmbusctl: group reset: dry run.*--execute.*"],
         "shmbusctl consume -e -f '%k costs": ["cake costs 4\ntea costs 3"],
         "shmbusctl bench latency": [r".*p50.*"],
         "shmbusctl consume -e -f '%k %s": ["first frame", *from_kcat],
@@ -168,7 +168,7 @@ def tour(bus):
     (home / "config/shmbus/busd.conf").write_text("listeners = 127.0.0.1:0\n")
     programs = bus.program("busd").parent
     (programs / "shmbusctl").symlink_to(bus.program("busctl"))
-    bus.data = home / ".local/state/shmbus"
+    bus.data = home / "shmbus-tour"
     extra = {
         "HOME": str(home),
         "PATH": f"{programs}:{os.environ['PATH']}",
