@@ -13,6 +13,7 @@ bundle=$(realpath -m "${1:?usage: bundle.sh DIRECTORY}")
 # Not lib itself, where these libraries would replace those of the system for other programs.
 private=$bundle/lib/shmbus
 licenses=$bundle/share/doc/shmbus/licenses
+programs=("$bundle/sbin/busd" "$bundle/bin/shmbusctl" "$private/bin/shmbus-forward")
 
 fail() {
     echo "bundle.sh: $*" >&2
@@ -22,18 +23,20 @@ fail() {
 install_files() {
     local stage=$bundle.stage
     rm -rf "$stage"
-    MAKEFLAGS='' make -s install-strip DESTDIR="$stage" >"$stage.log" 2>&1 ||
+    # libtool would link a module again in the build directory, where a test may be loading it.
+    MAKEFLAGS='' make -s install-strip pymodule_LTLIBRARIES= DESTDIR="$stage" >"$stage.log" 2>&1 ||
         fail "make install failed: $(<"$stage.log")"
     mv -T "$stage/usr/local" "$bundle"
     rm -r "$stage" "$stage.log"
-    mkdir -p "$private/python" "$licenses"
+    mkdir -p "$private"/{bin,python,sasl2} "$licenses"
     # The module has the stable ABI, so its directory should name no version of Python.
     find "$bundle/lib" -path '*-packages/shmbus' -prune -exec mv {} "$private/python" \;
     rm -rf "$bundle"/lib/python3*
+    install -s bindings/python/.libs/_native.abi3.so "$private/python/shmbus"
     # The static library would need the development packages of this system.
     find "$bundle" \( -name '*.la' -o -name '*.a' \) -delete
-    # librdkafka would bring Cyrus SASL, which loads the plug-ins of this system.
-    find "$bundle" -name 'shmbus-forward*' -delete
+    mv "$bundle/bin/shmbus-forward" "$private/bin"
+    install "$top/packaging/shmbus-forward.sh" "$bundle/bin/shmbus-forward"
     # shellcheck disable=SC2016 # pkg-config expands it
     sed -i -e 's,^prefix=.*,prefix=${pcfiledir}/../..,' -e '/\.private:/d' \
         "$bundle/lib/pkgconfig/libbus.pc"
@@ -41,7 +44,8 @@ install_files() {
 }
 
 elf_files() {
-    find "$bundle" -type f \( -path "$bundle/bin/*" -o -path "$bundle/sbin/*" -o -name '*.so*' \)
+    printf '%s\n' "${programs[@]}"
+    find "$bundle" -type f -name '*.so*'
 }
 
 # package_of FILE: prints the Debian package of a file, which dpkg may list with or without /usr.
@@ -73,7 +77,7 @@ link_snappy() {
 
 add_libraries() {
     local libraries name path package
-    libraries=$(ldd "$bundle/sbin/busd" "$bundle/bin/shmbusctl" | awk '/=>/ { print $1, $3 }' | sort -u)
+    libraries=$(ldd "${programs[@]}" | awk '/=>/ { print $1, $3 }' | sort -u)
     while read -r name path; do
         package=$(package_of "$path")
         case $name:$package in

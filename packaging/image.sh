@@ -16,8 +16,8 @@ mkdir -p bin dev proc usr etc/shmbus run/shmbus var/lib/shmbus
 mkdir -m 1777 tmp
 cp -a "$bundle" usr/local
 cp /bin/sh bin
-ldd /bin/sh "$bundle/sbin/busd" "$bundle/bin/shmbusctl" | grep -oE '\s/(usr/)?lib[^ ]*' | sort -u |
-    xargs cp --parents -t .
+ldd /bin/sh "$bundle/sbin/busd" "$bundle/bin/shmbusctl" "$bundle"/lib/shmbus/bin/* |
+    grep -oE '\s/(usr/)?lib[^ ]*' | sort -u | xargs cp --parents -t .
 cp --parents -t . /usr/share/doc/{libc6,dash}/copyright /lib/terminfo/x/xterm
 printf '%s\n' root:x:0:0::/:/bin/sh "shmbus:x:$uid:$uid::/var/lib/shmbus:/bin/sh" >etc/passwd
 printf '%s\n' root:x:0: "shmbus:x:$uid:" >etc/group

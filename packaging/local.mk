@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-# The bundle and the container image.
+# The bundle, the wheel and the container image.
 
 EXTRA_DIST += .dockerignore Containerfile compose.yaml packaging/bundle.sh packaging/image.sh
+EXTRA_DIST += packaging/shmbus-forward.sh packaging/wheel.sh
 
 # For ./quickstart bundle.
 print-bundle-name:

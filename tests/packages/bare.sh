@@ -1,11 +1,12 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # Bootstraps a minimal Debian from this machine's mirror, boots it in a container, and runs
-# lifecycle.sh there on a copy of the last commit. Needs root, 3 GB in /var/tmp, and the packages
+# from_source.sh there on a copy of the last commit. Needs root, 3 GB in /var/tmp, and the packages
 # debootstrap and systemd-container. `make soak` runs it.
 #
-#     tests/packages/bare.sh [CODENAME...]    the default is bookworm and trixie (Debian 12 and 13)
+#     tests/packages/bare.sh [--release] [CODENAME...]    by default, bookworm and trixie
 #
+# With --release, it runs from_release.sh on the files that `./quickstart check files` has built.
 # SHMBUS_JOBS and DEB_BUILD_OPTIONS are passed on. A system that fails is kept.
 set -euo pipefail
 top=$(cd "$(dirname "$0")/../.." && pwd)
@@ -68,6 +69,8 @@ prove() {
     apt-config dump | sed -nE '/^Acquire::(Check-|https?::Proxy)/p' >"$root/etc/apt/apt.conf.d/50host"
     mkdir "$root/root/shmbus"
     sources | tar -x -C "$root/root/shmbus"
+    [ "$script" != from_release.sh ] ||
+        (cd "$top" && cp -r --parents build/release build/newer/*.deb "$root/root/shmbus")
 
     trap shut_down EXIT
     root=$root unshare --mount bash -euc "$(declare -f boot); boot" >>"$root.log" 2>&1 </dev/null &
@@ -76,7 +79,7 @@ prove() {
     for name in SHMBUS_JOBS DEB_BUILD_OPTIONS; do
         [ -z "${!name-}" ] || settings+=("$name=${!name}")
     done
-    inside "${settings[@]}" /root/shmbus/tests/packages/lifecycle.sh || fail "$1 failed in $root"
+    inside "${settings[@]}" "/root/shmbus/tests/packages/$script" || fail "$1 failed in $root"
     shut_down
     rm -rf --one-file-system "$root" "$root.log"
     echo "== $1 passed"
@@ -89,6 +92,8 @@ type debootstrap systemd-nspawn pgrep >/dev/null ||
 # shellcheck disable=SC2016 # apt-get expands it
 mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' 'Label: Debian' | sed -n 1p)
 [ -n "$mirror" ] || fail "apt knows no Debian mirror; run apt-get update"
+script=from_source.sh
+[ "${1-}" != --release ] || { script=from_release.sh && shift; }
 [ $# -gt 0 ] || set -- bookworm trixie
 for codename in "$@"; do
     prove "$codename"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Makes the bundle and the image's file system of this build, and runs compose.yaml in them.
+"""Makes the bundle, the wheel and the image's file system of this build, and runs them.
 
 Namespaces and chroot() stand in for a container engine, and DNAT for its published ports."""
 
@@ -8,14 +8,17 @@ import json
 import os
 import pathlib
 import re
+import shlex
 import subprocess
 import sys
 
 import cluster
+import forwarding
 import harness
 import tap
 
 SYSTEM_PYTHON = "/usr/bin/python3"  # the interpreter that python3-yaml is installed for
+GLIBC = {"libc.so.6", "libm.so.6", "libpthread.so.0"}
 CONTAINERFILE = (harness.SOURCE / "Containerfile").read_text()
 IMAGE_ENVIRONMENT = dict(re.findall(r"(?m)^ENV (\w+)=(.*)", CONTAINERFILE))
 IMAGE_USER = re.search(r"(?m)^USER (.*)", CONTAINERFILE)[1]
@@ -49,6 +52,15 @@ def relocated_bundle(bus):
     return bundle
 
 
+def image_root(bus):
+    if os.geteuid() != 0:
+        raise tap.Skip("switching users requires root")
+    root = bus.directory / "root"
+    if not root.exists():
+        run(harness.SOURCE / "packaging/image.sh", relocated_bundle(bus), root)
+    return root
+
+
 def self_contained(bus):
     bundle = relocated_bundle(bus)
     program = bus.directory / "hello"
@@ -56,10 +68,60 @@ def self_contained(bus):
     source = harness.SOURCE / "examples/hello/hello.c"
     run("cc", source, "-o", program, *flags, f"-Wl,-rpath,{bundle}/lib")
     files = program, bundle / "sbin/busd", bundle / "bin/shmbusctl", *bundle.rglob("*.so")
+    files += (bundle / "lib/shmbus/bin/shmbus-forward",)
     outside = set(re.findall(rf"(\S+) => (?!{re.escape(str(bundle))})", run("ldd", *files)))
-    assert outside <= {"libc.so.6", "libm.so.6", "libpthread.so.0"}, outside
+    assert outside <= GLIBC, outside
     licenses = {path.name for path in (bundle / "share/doc/shmbus/licenses").iterdir()}
     assert {"libraft0", "LGPL-3", "libssl3", "libjs-chart.js", "SOURCES"} <= licenses, licenses
+
+
+def wheel(bus):
+    run(harness.SOURCE / "packaging/wheel.sh", relocated_bundle(bus), bus.directory)
+    (path,) = bus.directory.glob("shmbus-*-cp39-abi3-manylinux_2_35_*.whl")
+    site = bus.directory / "site"
+    run(SYSTEM_PYTHON, "-m", "pip", "install", "--no-index", "--target", site, path)
+    libraries = dict(re.findall(r"(\S+) => (\S+)", run("ldd", site / "shmbus/_native.abi3.so")))
+    (sources,) = site.glob("*.dist-info/licenses/SOURCES")
+    licensed = "libbus libz" + sources.read_text()
+    for name in libraries.keys() - GLIBC:
+        assert libraries[name].startswith(str(site)) and "-shmbus.so" in name, libraries
+        assert name.split("-")[0] in licensed, f"the wheel lacks the license of {name}"
+    example = re.search(r"(?s)```python\n(.*?)```", (harness.SOURCE / "README.md").read_text())[1]
+    bus.start()
+    env = bus.environment(extra={"PYTHONPATH": str(site), "BUS_SOCKET": str(bus.socket)})
+    done = bus.run(SYSTEM_PYTHON, "-c", example, env=env)
+    assert done.stdout == "b'welcome anna'\n" and done.returncode == bus.stop() == 0, done
+
+
+def no_sasl_plugins(bus):
+    link = bus.directory / "link"
+    link.symlink_to(relocated_bundle(bus) / "bin/shmbus-forward")
+    with forwarding.link() as ends:
+        ends.program = link
+        forwarding.create(ends.edge, "t")
+        forwarding.send(ends.edge, "t", ["a"])
+        process = ends.forward("--to", "t")
+        forwarding.expect(ends.center, "t", ["a"])
+        maps = pathlib.Path(f"/proc/{process.pid}/maps").read_text()
+    assert "shmbus/libsasl2" in maps and "/sasl2/" not in maps, maps
+
+
+def forwarder_in_image(bus):
+    root = image_root(bus)
+    with forwarding.link() as ends:
+        mounts = []
+        for directory in ends.directory, ends.edge.directory:
+            pathlib.Path(f"{root}{directory}").mkdir(parents=True)
+            mounts += directory, directory
+        command = ["unshare", "--mount", "sh", "-ec", ENTER, "sh", root, *mounts, "--", "env", "-i"]
+        command += [f"PATH={IMAGE_ENVIRONMENT['PATH']}", "/usr/sbin/chroot", root, "shmbus-forward"]
+        ends.program = bus.directory / "enter"
+        ends.program.write_text(f'#!/bin/sh\nexec {shlex.join(map(str, command))} "$@"\n')
+        ends.program.chmod(0o755)
+        forwarding.create(ends.edge, "t")
+        forwarding.send(ends.edge, "t", ["a"])
+        ends.forward("--to", "t", properties={"sasl.mechanism": "SCRAM-SHA-256"})
+        forwarding.expect(ends.center, "t", ["a"])
 
 
 def newer_glibc(bus):
@@ -79,10 +141,9 @@ class Compose:
         convert = "import json, sys, yaml; print(json.dumps(yaml.safe_load(sys.stdin)))"
         text = (harness.SOURCE / "compose.yaml").read_text()
         self.services = json.loads(run(SYSTEM_PYTHON, "-c", convert, input=text))["services"]
-        self.bus, self.root = bus, bus.directory / "root"
+        self.bus, self.root = bus, image_root(bus)
         self.host, self.networks, self.processes = cluster.Network(), {}, {}
         cleanup.callback(self.host.close)
-        run(harness.SOURCE / "packaging/image.sh", relocated_bundle(bus), self.root)
         self.host.ip("link add switch up type bridge", "address add 10.0.0.1/24 dev switch")
         hosts, rules = "", ""
         for number, (name, service) in enumerate(self.services.items(), 2):
@@ -187,6 +248,9 @@ if "VERSION_CODENAME=bookworm" not in pathlib.Path("/etc/os-release").read_text(
 with harness.Bus() as one_bus:
     for case, function, programs in (
         ("the bundle needs only glibc, in any directory", self_contained, []),
+        ("the wheel needs only glibc, and runs the README's example", wheel, []),
+        ("the bundle's forwarder loads no plug-in of the host", no_sasl_plugins, ["openssl"]),
+        ("the image forwards over TLS and SCRAM", forwarder_in_image, ["openssl"]),
         ("a bundle that needs a newer glibc is rejected", newer_glibc, []),
         ("compose.yaml forms a cluster, and restarts it", three_brokers, ["ip", "kcat", "nft"]),
     ):

@@ -1,27 +1,15 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Follows the README on a new Debian system, and then upgrades, removes and purges the packages.
-# bare.sh runs it in a container; it changes the whole system.
-set -Eeuo pipefail
-cd "$(dirname "$0")/../.."
-. tests/lib/waiting.sh
-export DEBIAN_FRONTEND=noninteractive
-trap 'echo "lifecycle.sh: line $LINENO failed: $BASH_COMMAND" >&2' ERR
-[ -e /run/systemd/container ] || { echo "run bare.sh instead" >&2 && exit 1; }
-packages=(shmbus shmbus-forward libbus0 libbus-dev python3-shmbus)
+# Installs, uses, upgrades, removes and purges the packages, in the container of bare.sh.
+#
+#     lifecycle.sh OLD NEW    the directories of the packages, and of those that newer.sh has built
+. "$(dirname "$0")/container.sh"
+old=$1 new=$2
+mapfile -t packages < <(sed -n 's/^Package: //p' debian/control)
 
 # install_from DIRECTORY: installs the packages in that directory.
 install_from() {
-    local package files=()
-    for package in "${packages[@]}"; do
-        files+=("$1/$package"_*.deb)
-    done
-    apt-get -qy install "${files[@]}"
-}
-
-# systemd_is_intact: its files, which include /usr/bin/busctl, have their checksums.
-systemd_is_intact() {
-    [ -z "$(dpkg --verify systemd)" ]
+    apt-get -qy install "$1"/*.deb
 }
 
 # has_replaced PID: the service runs again, in another process.
@@ -33,23 +21,8 @@ as_anna() {
     runuser -u anna -- "$@"
 }
 
-echo "== the demonstrations"
-./quickstart
-./quickstart cluster
-
-echo "== make install, and uninstall"
-make -s -C build install
-[[ $(/usr/local/bin/busctl --version) == *shmbus* ]]
-make -s -C build uninstall
-systemd_is_intact
-
-echo "== build"
-./quickstart deb
-apt-get -qy --no-install-recommends install autopkgtest cmake lintian
-tests/packages/check.sh
-
 echo "== install"
-install_from ./build/deb
+install_from "$old"
 systemctl is-active shmbus
 
 echo "== the service is restarted more often than systemd's default limit allows"
@@ -79,8 +52,6 @@ find /var/lib/shmbus -mindepth 1 -delete
 systemctl start shmbus
 
 echo "== use"
-# The null runner cannot know that this is a container.
-autopkgtest --no-built-binaries --ignore-restrictions=isolation-container "$PWD/" -- null
 useradd anna
 usermod -aG shmbus anna
 shmbusctl topic create kept
@@ -99,13 +70,11 @@ kill "$center"
 wait "$center"
 old_forwarder=$(systemctl show -P MainPID shmbus-forward@up)
 
-echo "== upgrade, with a producer and a consumer running"
-mkdir /tmp/newer
-for package in "${packages[@]}"; do
-    dpkg-deb --raw-extract "build/deb/$package"_*.deb "/tmp/newer/$package"
-    sed -i -E 's/^Version: .*/&+1/; s/((libbus0|shmbus) \(= [^)]*)/\1+1/' "/tmp/newer/$package/DEBIAN/control"
-    dpkg-deb --build "/tmp/newer/$package" /tmp/newer
-done
+echo "== upgrade, with producers, consumers and a worker running"
+exec 4> >(timeout 900 python3 tests/packages/clients.py >/tmp/clients)
+clients=$!
+wait_until grep -qs running /tmp/clients
+old_version=$(busd --version)
 echo 'num.partitions = 7' >>/etc/shmbus/busd.conf
 as_anna shmbusctl consume -c 3 kept >/tmp/consumed &
 consumer=$!
@@ -114,7 +83,8 @@ producer=$!
 echo before >&3
 wait_until grep -q before /tmp/consumed
 old_daemon=$(systemctl show -P MainPID shmbus)
-install_from /tmp/newer
+install_from "$new"
+[ "$(busd --version)" != "$old_version" ]
 systemctl is-active shmbus
 [ "$(systemctl show -P MainPID shmbus)" != "$old_daemon" ]
 systemctl is-active shmbus-forward@up
@@ -125,6 +95,9 @@ wait "$producer"
 wait_until grep -q after /tmp/consumed
 wait "$consumer"
 [ "$(</tmp/consumed)" = $'first\nbefore\nafter' ]
+exec 4>&-
+wait "$clients"
+cat /tmp/clients
 shmbusctl topic create seven
 [[ $(shmbusctl topic describe seven) =~ partition\ count:\ +7 ]]
 
@@ -135,7 +108,7 @@ apt-get -qy remove "${packages[@]}"
 rm -r /etc/shmbus/forward
 [ ! -e /usr/bin/shmbusctl ]
 [ -e /etc/shmbus/busd.conf ]
-install_from /tmp/newer
+install_from "$new"
 [ "$(as_anna shmbusctl consume -e kept)" = "$(</tmp/consumed)" ]
 
 echo "== purge"

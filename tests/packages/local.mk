@@ -25,6 +25,11 @@ EXTRA_DIST += \
 	tests/packages/bare.sh \
 	tests/packages/check.sh \
 	tests/packages/client_only.sh \
+	tests/packages/clients.py \
+	tests/packages/container.sh \
+	tests/packages/from_release.sh \
+	tests/packages/from_source.sh \
 	tests/packages/image.py \
-	tests/packages/lifecycle.sh
+	tests/packages/lifecycle.sh \
+	tests/packages/newer.sh
 TESTS += tests/packages/image.py
