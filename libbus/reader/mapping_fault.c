@@ -10,27 +10,7 @@
 
 #include <errno.h>
 #include <stdlib.h>
-#include <string.h>
 #include <unistd.h>
-
-/* Returns the first offset from `offset` on that is not in an intact batch before byte `end`. */
-static int64_t
-intact_end(const struct shm_segment *segment, int64_t offset, size_t end)
-{
-    struct batch_header header;
-    char text[ERR_TEXT_BYTES_MAX];
-    memcpy(text, err_text(), sizeof text);
-    for (size_t at = 0; batch_header_read(segment->bytes + at, end - at, &header) == BATCH_OK;
-         at += batch_bytes(&header)) {
-        if (batch_next_offset(&header) <= offset)
-            continue;
-        if (!batch_crc_ok(segment->bytes + at, batch_bytes(&header)))
-            break;
-        offset = batch_next_offset(&header);
-    }
-    err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", text); /* the caller may be reporting an error */
-    return offset;
-}
 
 /* ---- held records ---------------------------------------------------------------------------- */
 
@@ -56,7 +36,7 @@ check_span(struct held_span *span)
         return;
     if (once_u8(span->segment->bytes + span->sample_position) != span->sample ||
         shm_segment_fault_start(span->segment) <= span->sample_position)
-        span->fault_offset = intact_end(span->segment, span->first_offset, span->end);
+        span->fault_offset = cursor_intact_end(span->segment, span->first_offset, span->end);
 }
 
 /* Unlocks the span, and frees it if it has no user. */
@@ -167,7 +147,8 @@ reader_verify_zeros(struct partition_reader *reader)
     const uint8_t *batch = cursor->segment->bytes + cursor->position - cursor->last_bytes;
     if (!batch_crc_ok(batch, cursor->last_bytes))
         return false;
-    reader->min_last_byte = 0;
+    if (cursor->stops_after_zeros)
+        reader->min_last_byte = 0;
     return true;
 }
 
@@ -184,12 +165,15 @@ has_returned_zeros(const struct partition_reader *reader, enum records_use use)
     if (is_in_batch && at < cursor->position) {
         if (use == RECORDS_FINISHED && shm_segment_probe(cursor->segment, at) == EFAULT)
             return guard_fault_position(cursor->segment->bytes) < at;
-        return once_u8(reader->iter.at) == 0 && cursor_batch_is_truncated(cursor);
-    }
-    if (use == RECORDS_FINISHED)
+        if (once_u8(reader->iter.at) == 0 && cursor_batch_is_truncated(cursor))
+            return true;
+    } else if (use == RECORDS_FINISHED) {
         return cursor_has_shown_zeros(cursor);
-    return cursor_batch_is_truncated(cursor) ||
-           shm_segment_fault_start(cursor->segment) < cursor->position;
+    } else if (cursor_batch_is_truncated(cursor) ||
+               shm_segment_fault_start(cursor->segment) < cursor->position) {
+        return true;
+    }
+    return cursor->stops_after_zeros && cursor_has_passed_truncation(cursor);
 }
 
 bool
@@ -202,7 +186,7 @@ reader_find_fault(struct partition_reader *reader, enum records_use use)
     reader->held_fault_offset = INT64_MAX;
     pthread_mutex_unlock(&reader->spans_lock);
     if (has_returned_zeros(reader, use)) {
-        int64_t offset = intact_end(cursor->segment, cursor->seek_offset, cursor->position);
+        int64_t offset = cursor_intact_end(cursor->segment, cursor->seek_offset, cursor->position);
         if (offset < reader->position)
             reader->fault_offset = min_i64(reader->fault_offset, offset);
     }

@@ -32,8 +32,9 @@ reader_has_fault(const struct partition_reader *reader)
 }
 
 /**
- * Verifies the cursor's last batch, whose data ends in 0. After a success, the reader takes that
- * for a property of the stream: a CRC for each such batch would slow down every poll.
+ * Verifies the cursor's last batch, whose data ends in 0. After a success, a consumer takes that
+ * for a property of the stream: a CRC for each such batch would slow down every poll. A worker does
+ * not, because an acknowledgement would then need the system call that a commit makes.
  */
 bool reader_verify_zeros(struct partition_reader *reader);
 

@@ -12,6 +12,7 @@
 #include "reader/context.h"
 #include "reader/fetcher.h"
 #include "reader/latest.h"
+#include "reader/mapping_fault.h"
 #include "reader/partition_reader.h"
 
 enum {
@@ -208,6 +209,9 @@ attach(struct partition_reader *reader, bool may_rewind, unsigned flags, int64_t
     bool was_mapped = attachment->mapped;
     attachment->query_epoch = reader->epoch;
     wait_item_remove(&reader->wait);
+    /* Only the old control page shows that its segment was truncated. */
+    if (reader_is_fenced(reader) && reader_find_fault(reader, RECORDS_FINISHED))
+        reader->iter_state = ITER_CORRUPT;
     int rc = attachment_attach(attachment, flags, deadline_ns);
     bool has_other_layout = rc == -BUS_ERR_LAYOUT_VERSION;
     if (has_other_layout && (rc = check_topic_id(reader, &attachment->topic_id)) < 0)

@@ -142,6 +142,51 @@ cursor_batch_is_truncated(const struct cursor *cursor)
     return !batch_crc_ok(batch, cursor->last_bytes);
 }
 
+int64_t
+cursor_intact_end(const struct shm_segment *segment, int64_t offset, size_t end)
+{
+    struct batch_header header;
+    char text[ERR_TEXT_BYTES_MAX];
+    memcpy(text, err_text(), sizeof text);
+    for (size_t at = 0; batch_header_read(segment->bytes + at, end - at, &header) == BATCH_OK;
+         at += batch_bytes(&header)) {
+        if (batch_next_offset(&header) <= offset)
+            continue;
+        if (!batch_crc_ok(segment->bytes + at, batch_bytes(&header)))
+            break;
+        offset = batch_next_offset(&header);
+    }
+    err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", text); /* the caller may be reporting an error */
+    return offset;
+}
+
+/* Returns true if the file lacks preallocated bytes, or busd has invalidated the control page. */
+static bool
+may_be_truncated(const struct cursor *cursor)
+{
+    const struct shm_segment *segment = cursor->segment;
+    const struct shm_control *control = cursor->mapping->control;
+    struct shm_tail slot;
+    if (!control || segment->next_offset >= 0)
+        return false;
+    /* Relaxed: pairs with no store, since an invalidated page reads as zeros. */
+    if (atomic_load_explicit(&control->state, memory_order_relaxed) == 0)
+        return true;
+    if (!shm_slot_read(control, segment->seq, &slot) || slot.sealed)
+        return false;
+    return shm_segment_probe(segment, min_size(slot.limit, segment->capacity) - 1) == EFAULT;
+}
+
+bool
+cursor_has_passed_truncation(const struct cursor *cursor)
+{
+    if (!cursor->segment || cursor->offset == cursor->seek_offset || !may_be_truncated(cursor))
+        return false;
+    size_t last = cursor->position - cursor->last_bytes;
+    return cursor_intact_end(cursor->segment, cursor->seek_offset, last) <
+           bytes_get_i64(cursor->segment->bytes + last + BATCH_AT_BASE_OFFSET);
+}
+
 bool
 cursor_has_shown_zeros(const struct cursor *cursor)
 {
@@ -151,7 +196,7 @@ cursor_has_shown_zeros(const struct cursor *cursor)
     if (shm_segment_fault_start(segment) < cursor->position)
         return guard_fault_position(segment->bytes) < cursor->position;
     return shm_segment_probe(segment, cursor->position - 1) != EFAULT &&
-           cursor_batch_is_truncated(cursor);
+           (cursor_batch_is_truncated(cursor) || cursor_has_passed_truncation(cursor));
 }
 
 /* Returns AGAIN, or CORRUPT_MESSAGE if the caller still needs the segment as evidence. */

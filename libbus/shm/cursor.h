@@ -105,6 +105,15 @@ bool cursor_ready(const struct cursor *cursor);
  */
 bool cursor_batch_is_truncated(const struct cursor *cursor);
 
+/** Returns the first offset from `offset` on that is not in an intact batch before byte `end`. */
+int64_t cursor_intact_end(const struct shm_segment *segment, int64_t offset, size_t end);
+
+/**
+ * Returns true if an earlier batch has lost its end: an append after a truncation makes the last
+ * batch intact again. Makes a system call.
+ */
+bool cursor_has_passed_truncation(const struct cursor *cursor);
+
 /**
  * Returns true if a caller that has finished with the batches of this segment may have read zeros
  * in their place. A page that was lost after its last use does not count. Makes a system call.

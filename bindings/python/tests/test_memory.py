@@ -451,6 +451,26 @@ class MissingFileTest(BusTest):
             self.fill(b"next")
             self.assertEqual(bytes((message or consumer.poll(TIMEOUT)).value()), b"next")
 
+    def test_an_append_does_not_hide_a_truncation(self):
+        for call in ("commit", "poll"):
+            self.topic = self.create_topic()
+            settings = {"group.id": self.topic, "enable.auto.commit": False}
+            producer, consumer = self.producer({"acks": 1}), self.reader(settings, zero_copy=True)
+            self.assertIsNone(consumer.poll(0))
+            producer.send(self.topic, bytes(9))
+            self.read(consumer, 1)
+            with self.bus.paused():  # or busd might notice before the append
+                producer.send(self.topic, b"b" * 100)
+                self.cut_in(b"b" * 100)
+                producer.send(self.topic, b"next")
+                self.read(consumer, 2)
+                if call == "commit":
+                    with self.raises("CORRUPT_MESSAGE", "offset 1 on"):
+                        consumer.commit(asynchronous=False)
+            self.wait_for_recovery()
+            with self.raises("CORRUPT_MESSAGE", "offset 1 on"):
+                consumer.poll(TIMEOUT)
+
     def test_verified_records_outlast_their_file(self):
         for size, count in (100, 3), (200000, 1):
             self.topic = self.create_topic()

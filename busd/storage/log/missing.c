@@ -84,8 +84,12 @@ log_poll_files(struct log *log)
     if (log->spare)
         (void)segment_check_file(log, log->spare);
     size_t closed = log->count - 1;
-    for (size_t i = 0; i < closed && i < POLLED_SEGMENTS; i++)
-        (void)segment_check_file(log, log->segments[log->missing.next_segment++ % closed]);
+    for (size_t i = 0; i < closed && i < POLLED_SEGMENTS; i++) {
+        struct segment *segment = log->segments[log->missing.next_segment++ % closed];
+        bool has_hole = segment->lost_end_offset > 0 && segment_may_have_hole(log, segment);
+        if (segment_check_file(log, segment) && has_hole)
+            segment_request_check(log, segment);
+    }
 }
 
 bool

@@ -136,13 +136,15 @@ check_invalid_batch(struct scan *scan, struct batch_reader *reader)
 
 /* Continues after a corrupt range that ends at reader->batch. Returns READER_BATCH. */
 static int
-resume_scan(struct scan *scan, const struct segment *segment, struct batch_reader *reader)
+resume_scan(struct scan *scan, struct segment *segment, struct batch_reader *reader)
 {
     trace(TRACE_ERROR,
         "%s: offsets %" PRId64 " to %" PRId64 " are corrupt (segment %020" PRId64
         ".log); keeping the records after them",
         scan->log->name, scan->offset, reader->batch.base_offset - 1, segment->base_offset);
-    scan->offset = reader->batch.base_offset;
+    if (segment->lost_end_offset != scan->offset)
+        segment->lost_offset = scan->offset;
+    segment->lost_end_offset = scan->offset = reader->batch.base_offset;
     scan->is_truncated = false;
     batch_reader_seek(reader, scan->position, scan->offset);
     return READER_BATCH;
@@ -155,7 +157,7 @@ resume_scan(struct scan *scan, const struct segment *segment, struct batch_reade
  * continues, READER_END or an error.
  */
 static int
-skip_invalid_batch(struct scan *scan, const struct segment *segment, struct batch_reader *reader)
+skip_invalid_batch(struct scan *scan, struct segment *segment, struct batch_reader *reader)
 {
     if (scan->log->flush_failed || log_is_replicated(scan->log))
         return READER_END;
@@ -222,9 +224,7 @@ skip_corrupt_range(struct scan *scan, struct segment *segment, const struct inva
         next = (struct batch_boundary){scan->position, segment->next_offset};
     else if (rc != TORN_WRITE_CORRUPT_RANGE)
         return rc < 0 ? rc : READER_END;
-    if (segment->lost_end_offset != scan->offset)
-        segment->lost_offset = scan->offset;
-    segment->lost_end_offset = batch->reader->batch.base_offset = next.offset;
+    batch->reader->batch.base_offset = next.offset;
     scan->position = next.position;
     return resume_scan(scan, segment, batch->reader);
 }
