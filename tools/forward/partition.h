@@ -94,6 +94,7 @@ struct partition {
         int32_t target_index;
         struct position after;
     } doubt;
+    int64_t target_end; /* follows our last record in the target partition of this index; or -1 */
     enum incident incident; /* the last one */
     int64_t incident_ms;    /* on the wall clock; or 0 */
     uint32_t remote_hash;   /* of the remote cluster's id; or 0 */
@@ -119,6 +120,10 @@ struct partition {
     bool needs_lookup;   /* of its target, before the next batch */
     int suspect_records; /* this many must arrive before it may use the main channel again */
     int64_t limit_bytes, limit_until_ms; /* for its batches, after a larger one has failed */
+
+    /* The search for our own records in the target partition of this index; see verifier.h. */
+    int64_t witnessed_end; /* the last `target_end` that this process has caused; or -1 */
+    int64_t search_offset, search_end;
 };
 
 struct topic {

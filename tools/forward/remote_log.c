@@ -245,6 +245,36 @@ is_already_read(const struct position *at, int64_t offset)
     return offset >= 0 && offset <= (at->last_offset >= 0 ? at->last_offset : at->offset - 1);
 }
 
+/* Removes the unchecked records. The checksum of the last checked one then decides. */
+static void
+reject_unchecked(struct partition *p)
+{
+    struct remote_cursor *c = p->cursor;
+    partition_truncate(p, c->checked_last, c->checked);
+    c->state = LOG_CLOSED;
+    c->is_unchecked = false;
+}
+
+/* A log with older timestamps lacks the newest record that was read. */
+static void
+check_newest_record(struct link *link)
+{
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct remote_cursor *c = remote_cursor(p);
+        c->query = c->checked.newest_ms;
+        c->is_queried = c->is_unchecked && c->checked.last_offset >= 0 && c->query > 0 &&
+                        c->query != c->missing_ms;
+    }
+    remote_log_query(link, remote_response_ms(link));
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct remote_cursor *c = p->cursor;
+        if (c->is_queried && !is_already_read(&c->checked, c->query)) {
+            c->missing_ms = c->checked.newest_ms;
+            reject_unchecked(p);
+        }
+    }
+}
+
 void
 remote_log_check(struct link *link)
 {
@@ -261,12 +291,15 @@ remote_log_check(struct link *link)
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
         if (c->is_unchecked && (!c->is_queried || is_already_read(&c->checked, c->query))) {
-            partition_truncate(p, c->checked_last, c->checked);
-            c->state = LOG_CLOSED;
+            reject_unchecked(p);
             c->has_unordered_time = true;
-        } else if (c->is_unchecked) {
-            c->checked_end = p->end_offset;
         }
+    }
+    check_newest_record(link);
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        struct remote_cursor *c = p->cursor;
+        if (c->is_unchecked)
+            c->checked_end = p->end_offset;
         c->is_unchecked = false;
     }
 }

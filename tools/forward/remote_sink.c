@@ -4,6 +4,7 @@
  */
 #include "forward/remote.h"
 #include "forward/store.h"
+#include "forward/verifier.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -247,7 +248,7 @@ commit(void *sink, const struct channel *channel)
         rc = kafka_error(rd_kafka_begin_transaction(s->producer->client));
     for (struct partition *p = link->partitions; p && rc == 0; p = p->next)
         if (p->batch.channel == channel)
-            p->doubt.target_offset = -1;
+            verifier_confirm(link, p);
     return rc;
 }
 

@@ -134,8 +134,9 @@ parse_value(const char *text, struct partition *p)
         sscanf(text, "%18" SCNd64 " %18" SCNd64 " %18" SCNd64 " %9" SCNd32 "%n", &p->dead_letters,
             &p->loss_ms, &p->doubt.target_offset, &p->doubt.target_index, &length) != 4)
         return false;
+    bool is_valid_index = p->doubt.target_index >= 0 && p->doubt.target_index <= p->index;
     return p->doubt.target_offset < 0 ||
-           (p->doubt.target_index >= 0 && parse_position(text + length, &p->doubt.after));
+           (is_valid_index && parse_position(text + length, &p->doubt.after));
 }
 
 /* Parses the text from the semicolon on, which earlier versions did not store. */
@@ -146,11 +147,11 @@ parse_history(struct link *link, const char *text, struct partition *p)
     unsigned incident, is_deleted;
     if (!text)
         return true;
-    int count =
-        sscanf(text, "; %8" SCNx32 " %8" SCNx32 " %18" SCNd64 " %10" SCNd32 " %1u %1u %18" SCNd64,
-            &identity, &p->remote_hash, &p->position.records, &p->checked_epoch, &is_deleted,
-            &incident, &p->incident_ms);
-    if (count != 7 || incident >= INCIDENTS)
+    int count = sscanf(text,
+        "; %8" SCNx32 " %8" SCNx32 " %18" SCNd64 " %10" SCNd32 " %1u %1u %18" SCNd64 " %18" SCNd64,
+        &identity, &p->remote_hash, &p->position.records, &p->checked_epoch, &is_deleted, &incident,
+        &p->incident_ms, &p->target_end);
+    if (count < 7 || incident >= INCIDENTS)
         return false;
     p->incident = (enum incident)incident;
     p->is_deleted = is_deleted;
@@ -182,6 +183,9 @@ load_record(struct link *link, const struct bus_record *record)
             link->name);
         return;
     }
+    p->target_end = -1;
+    if (!known)
+        p->witnessed_end = -1;
     if (!parse_value(value, p) || !parse_history(link, strchr(value, ';'), p)) {
         p->position = (struct position){.offset = -1, .topic_id = "-"};
         p->doubt.target_offset = -1;
@@ -264,12 +268,13 @@ store_put(const struct link *link, struct bus_topic *topic, const struct partiti
     snprintf(key, sizeof key, "%s-%d", p->topic->name, p->index);
     snprintf(value, sizeof value,
         "%s %" PRId64 " %" PRId64 " %" PRId64 " %d %s; %" PRIx32 " %" PRIx32 " %" PRId64
-        " %d %d %d %" PRId64,
+        " %d %d %d %" PRId64 " %" PRId64,
         format_position(position, certain), p->dead_letters, p->loss_ms, p->doubt.target_offset,
         p->doubt.target_index,
         p->doubt.target_offset < 0 ? "-" : format_position(&p->doubt.after, doubtful),
         p->is_outdated ? 0 : link_identity(link), p->remote_hash, position->records,
-        p->checked_epoch, p->is_deleted, (int)p->incident, p->incident_ms);
+        p->checked_epoch, p->is_deleted, (int)p->incident, p->incident_ms,
+        link->is_exactly_once ? p->target_end : -1);
     const struct bus_message message = {.has_partition = true,
         .key = key,
         .key_size = strlen(key),

@@ -20,9 +20,9 @@ SKIPPED = "link_records_skipped"
 LOST = "t-0 may have lost unread records"
 
 
-def forward_all(link, direction, expected, **options):
+def forward_all(link, direction, expected, *mode, **options):
     """Runs a forwarder until the target has these values and the source's group shows that."""
-    forwarder = link.forward(direction, "^t", **options)
+    forwarder = link.forward(direction, *mode, "^t", **options)
     expect(link.ends(direction)[1], "t", expected)
     if direction == "--to":
         harness.until(lambda: link.lag().get("t") == 0, "a commit")
@@ -139,14 +139,14 @@ def deleted_positions(direction, is_running):
         expect(target, "t", "abc")
 
 
-def restored_gateway(direction, is_file_copy):
+def restored_gateway(direction, is_file_copy, *mode):
     """A backup gets a new cluster id. A copy of the files keeps the old one."""
     with forwarding.link() as link:
         source, target = link.ends(direction)
         edge, backup = link.edge, link.directory / "backup"
         create(source, "t", "t.idle")
         send(source, "t", "a")
-        assert forward_all(link, direction, "a").stop() == 0
+        assert forward_all(link, direction, "a", *mode).stop() == 0
         send(source, "t", "b")
         if is_file_copy:
             edge.stop()
@@ -154,7 +154,7 @@ def restored_gateway(direction, is_file_copy):
             edge.start()
         else:
             edge.busctl("backup", backup)
-        assert forward_all(link, direction, "ab").stop() == 0
+        assert forward_all(link, direction, "ab", *mode).stop() == 0
         edge.stop()
         edge.remove_shared_memory()
         shutil.rmtree(edge.data)
@@ -164,11 +164,44 @@ def restored_gateway(direction, is_file_copy):
             edge.busctl("restore", backup, edge.data)
         edge.start()
         send(source, "t", "c")
-        forwarder = link.forward(direction, "^t", properties=REFRESH)
+        forwarder = link.forward(direction, *mode, "^t", properties=REFRESH)
         # Even now, the remote cluster cannot move the position back.
         continue_at(link, direction, forwarder, 0)
         expect(target, "t", "abc", repeats=direction == "--to")
         edge.wait_problem("link_stuck", present=False)
+
+
+def shared_target():
+    """The records of another producer, or of another partition, are no sign of a restore."""
+    with forwarding.link() as link:
+        create(link.edge, "t", "-p", 2)
+        create(link.center, "t")
+        expected = ""
+        for partition, value in (0, "a"), (1, "b"), (0, "c"):
+            send(link.center, "t", "X")
+            send(link.edge, "t", value, "-p", partition)
+            expected += "X" + value
+            forwarder = link.forward("--to", ONCE, "t")
+            expect(link.center, "t", expected)
+            if value != "a":
+                forwarder.until(lambda _: "checked t-0" in forwarder.err(), "a search")
+            assert forwarder.stop() == 0 and "may have" not in forwarder.err(), forwarder.tail()
+
+
+def recreated_with_old_times(direction):
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        send(source, "t", "ab")
+        forwarder = forward_all(link, direction, "ab")
+        old_ms = records(source, "t")[0]["timestamp"] - 60000
+        forwarder.signal(signal.SIGSTOP)
+        source.busctl("topic", "delete", "t")
+        create(source, "t")
+        send(source, "t", [json.dumps({"value": v, "timestamp": old_ms}) for v in "cde"], "-J")
+        forwarder.signal(signal.SIGCONT)
+        expect(target, "t", "abcde" if direction == "--to" else "abe")
+        link.wait_health(SKIPPED, LOST if direction == "--to" else "t-0 has 2 skipped")
 
 
 def shared_group():
@@ -221,6 +254,7 @@ for way in forwarding.MODES:
     forwarding.run(f"{' '.join(way)}: a held log is recreated", recreated_while_held, "abc", *way)
 for way in "--to", "--from":
     forwarding.run(f"{way}: a held log is recreated empty", recreated_while_held, "", way)
+    forwarding.run(f"{way}: a new log has older timestamps", recreated_with_old_times, way)
     forwarding.run(f"{way}: a topic is deleted unseen", deleted_while_stopped, way)
     forwarding.run(f"{way}: a reboot empties a memory topic", memory_topic, way, "a")
     forwarding.run(f"{way}: no record loops through a new cluster", replaced_cluster, way)
@@ -229,6 +263,8 @@ for way in "--to", "--from":
     forwarding.run(f"{way}: the gateway is restored from a backup", restored_gateway, way, False)
 forwarding.run("--to: a memory topic starts again at the position", memory_topic, "--to", "")
 forwarding.run("--from: the gateway is restored from its files", restored_gateway, "--from", True)
+forwarding.run("--to: the gateway is restored from its files", restored_gateway, "--to", True, ONCE)
+forwarding.run("--to: other records in the target are no repeats", shared_target)
 forwarding.run("--from: the commit of another link stops nothing", shared_group)
 forwarding.run("--to: a transaction in doubt is reported if it was compacted", compacted_doubt)
 forwarding.run("--to: a transaction in doubt is not reported if it was aborted", aborted_doubt)
