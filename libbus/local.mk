@@ -35,6 +35,7 @@ libbase_la_SOURCES = \
 	libbus/base/cpu.h \
 	libbus/base/err.c \
 	libbus/base/err.h \
+	libbus/base/err_class.h \
 	libbus/base/file.c \
 	libbus/base/file.h \
 	libbus/base/hash.c \

@@ -13,6 +13,7 @@
 #include "admin/backup_filter.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/file.h"
 #include "base/math.h"
 #include "base/programs.h"
@@ -214,12 +215,6 @@ store_fetched(struct copy *copy, struct fetch_response_topic_partition *fetched)
     return rc;
 }
 
-static bool
-is_unknown_topic(int rc)
-{
-    return rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
-}
-
 static int16_t
 fetch_error(const void *response)
 {
@@ -344,8 +339,8 @@ continue_patiently(struct copy *copy)
         /* A leader with replicas soon verifies that batch again, and then repairs it. */
         if (rc == -BUS_ERR_INVALID_RECORD && router_pause(start_ns + SHORT_PATIENCE_MS * NS_PER_MS))
             continue;
-        if (!bus_err_retriable(rc) || rc == -BUS_ERR_CORRUPT_MESSAGE || is_unknown_topic(rc) ||
-            copy->has_write_error)
+        if (!bus_err_retriable(rc) || rc == -BUS_ERR_CORRUPT_MESSAGE ||
+            err_is_in(rc, ERRS_UNKNOWN_TOPIC) || copy->has_write_error)
             return rc;
         if (!router_pause(start_ns + backup->patience_ms * NS_PER_MS)) {
             backup->patience_ms = SHORT_PATIENCE_MS; /* many partitions may have the same fault */
@@ -382,8 +377,8 @@ is_unreadable(const struct copy *copy, int rc)
 {
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
         return !copy->may_restart;
-    return rc < 0 && rc != -BUS_ERR_NO_MEMORY && !is_unknown_topic(rc) && !copy->has_write_error &&
-           conn_is_connected(copy->backup->bus->conn);
+    return rc < 0 && rc != -BUS_ERR_NO_MEMORY && !err_is_in(rc, ERRS_UNKNOWN_TOPIC) &&
+           !copy->has_write_error && conn_is_connected(copy->backup->bus->conn);
 }
 
 static int
@@ -460,7 +455,7 @@ copy_topic(struct backup *backup, const struct export_metadata_response_topic *t
     int rc = 0;
     for (int32_t i = 0; rc == 0 && !topic->is_in_memory && i < topic->partitions; i++)
         rc = copy_partition(backup, topic, i);
-    if (is_unknown_topic(rc)) {
+    if (err_is_in(rc, ERRS_UNKNOWN_TOPIC)) {
         discard_files(backup, listed);
         return ignore_if_deleted(backup->bus, &topic->topic_id, rc);
     }

@@ -4,6 +4,7 @@
 #include "admin/fan_out.h"
 #include "admin/group_request.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/programs.h"
 #include "client/metadata.h"
 
@@ -102,7 +103,7 @@ ask_other_leaders(struct elsewhere *elsewhere)
     int *errors = calloc((size_t)merged->partitions_count + 1, sizeof *errors);
     int rc = elsewhere->entries && errors ? 0 : err_no_memory();
     for (int32_t i = 0; rc == 0 && i < merged->partitions_count; i++)
-        if (router_is_retriable(err_from_wire(merged->partitions[i].error_code)))
+        if (err_is_in(err_from_wire(merged->partitions[i].error_code), ERRS_ROUTE))
             elsewhere->entries[fan_out.count++] = &merged->partitions[i];
     if (rc == 0)
         rc = fan_out_run(&fan_out, errors);

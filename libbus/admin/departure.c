@@ -4,6 +4,7 @@
  */
 #include "admin/group_request.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "client/bus.h"
 #include "client/router.h"
 
@@ -34,7 +35,7 @@ measure_disk(struct bus *bus, const struct bus_broker_state *broker, struct disk
     do
         rc = response_list_call(
             &responses, bus, broker->id, API_DESCRIBE_LOG_DIRS, &request, deadline_ns, &message);
-    while (router_is_retriable(rc) && router_pause(retry_until_ns));
+    while (err_is_in(rc, ERRS_ROUTE) && router_pause(retry_until_ns));
     const struct describe_log_dirs_response *response = message;
     bool is_known = rc == 0 && response->results_count == 1 && response->results->usable_bytes >= 0;
     if (is_known) {

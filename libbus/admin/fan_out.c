@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "client/router.h"
 
 #include <stdlib.h>
@@ -27,7 +28,7 @@ struct progress {
 static bool
 is_unreachable(int rc)
 {
-    return rc == -BUS_ERR_DAEMON_UNAVAILABLE || rc == -BUS_ERR_NETWORK_EXCEPTION;
+    return err_is_in(rc, ERRS_NOT_SENT | ERRS_DISCONNECTED);
 }
 
 /* Finds the broker of each item that waits for this pass. */
@@ -53,7 +54,7 @@ locate(struct progress *progress, bool refresh)
         progress->errors[i] = rc == 0 && route.leader < 0 ? -BUS_ERR_LEADER_NOT_AVAILABLE : rc;
         if (progress->errors[i] == 0)
             progress->nodes[i] = route.leader;
-        else if (!router_is_retriable(rc))
+        else if (!err_is_in(rc, ERRS_ROUTE))
             progress->nodes[i] = NODE_DONE;
     }
     return 0;
@@ -78,7 +79,7 @@ send_chunk(struct progress *progress, size_t first)
         if (rc < 0)
             *error =
                 f->by_group ? -BUS_ERR_COORDINATOR_NOT_AVAILABLE : -BUS_ERR_LEADER_NOT_AVAILABLE;
-        bool retry = is_cluster ? router_is_retriable(*error)
+        bool retry = is_cluster ? err_is_in(*error, ERRS_ROUTE)
                                 : *error == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
         progress->nodes[progress->chunk[i]] = retry ? NODE_UNKNOWN : NODE_DONE;
     }
@@ -156,8 +157,8 @@ fan_out_brokers(struct bus *bus, fan_out_query *query, void *context, int64_t de
         if (rc == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
             retry = router_pause(loading_until_ns);
         else
-            retry = (router_is_retriable(rc) || rc == -BUS_ERR_NETWORK_EXCEPTION) &&
-                    router_is_cluster(bus) && router_pause(retry_until_ns);
+            retry = err_is_in(rc, ERRS_ROUTE | ERRS_DISCONNECTED) && router_is_cluster(bus) &&
+                    router_pause(retry_until_ns);
     } while (retry);
     return rc;
 }

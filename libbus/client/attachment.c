@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "process/checkers.h"
 #include "process/fd.h"
 #include "shm/guard.h"
@@ -248,14 +249,6 @@ request_segment(struct attachment *attachment, int64_t seq, int64_t offset,
     return rc;
 }
 
-/* Returns true if the error means that busd is currently unreachable. */
-static bool
-is_unreachable(int rc)
-{
-    return rc == -BUS_ERR_DAEMON_UNAVAILABLE || rc == -BUS_ERR_NETWORK_EXCEPTION ||
-           rc == -BUS_ERR_REQUEST_TIMED_OUT;
-}
-
 /*
  * Looks for the offset in the mapped segments, so that a seek works without busd. There is no
  * index, so the cursor will scan the segment. If found, returns true and a new reference.
@@ -281,7 +274,7 @@ open_segment_at_offset(
     struct attachment *attachment, int64_t offset, struct shm_segment **segment, uint32_t *position)
 {
     int rc = request_segment(attachment, -1, offset, segment, position);
-    return is_unreachable(rc) && find_mapped(attachment, offset, segment) ? 0 : rc;
+    return err_is_in(rc, ERRS_CONNECTION) && find_mapped(attachment, offset, segment) ? 0 : rc;
 }
 
 /* Keeps a prefetched segment that arrived after the log had already rolled to or past it. */

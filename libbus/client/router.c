@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/programs.h"
 #include "client/local_broker.h"
 #include "client/metadata.h"
@@ -280,25 +281,6 @@ router_list_nodes(struct bus *bus, int64_t deadline_ns, int32_t nodes[ROUTER_NOD
 /* ---- calls ----------------------------------------------------------------------------------- */
 
 bool
-router_is_retriable(int rc)
-{
-    switch (-rc) {
-    case BUS_ERR_DAEMON_UNAVAILABLE:
-    case BUS_ERR_LEADER_NOT_AVAILABLE:
-    case BUS_ERR_NOT_LEADER_OR_FOLLOWER:
-    case BUS_ERR_FENCED_LEADER_EPOCH:
-    case BUS_ERR_UNKNOWN_LEADER_EPOCH:
-    case BUS_ERR_OFFSET_NOT_AVAILABLE:
-    case BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS:
-    case BUS_ERR_COORDINATOR_NOT_AVAILABLE:
-    case BUS_ERR_NOT_COORDINATOR:
-        return true;
-    default:
-        return false;
-    }
-}
-
-bool
 router_pause(int64_t deadline_ns)
 {
     struct timespec pause = {.tv_nsec = ROUTER_RETRY_MS * NS_PER_MS};
@@ -373,7 +355,7 @@ call_target(struct bus *bus, const struct target *target, const struct routed_ca
             rc = router_call_node(bus, node, call, deadline_ns, response);
         int error = rc < 0 ? rc : err_from_wire(call->error_of((*response)->message));
         bool retry =
-            router_is_retriable(error) || (rc == -BUS_ERR_NETWORK_EXCEPTION && is_repeatable);
+            err_is_in(error, ERRS_ROUTE) || (rc == -BUS_ERR_NETWORK_EXCEPTION && is_repeatable);
         /* A single broker too is offline for a moment while it replaces a corrupt control page. */
         if (error != -BUS_ERR_PARTITION_OFFLINE && !(retry && router_is_cluster(bus)))
             return rc;

@@ -82,13 +82,6 @@ int router_find_coordinator_of(struct bus *bus, enum coordinator_type type, cons
 int router_list_nodes(struct bus *bus, int64_t deadline_ns, int32_t nodes[ROUTER_NODES_MAX]);
 
 /**
- * Returns true if a negative error, from a response or from a call, may go away once the client has
- * looked up the leader or coordinator again: for example NOT_LEADER_OR_FOLLOWER, NOT_COORDINATOR or
- * DAEMON_UNAVAILABLE. NETWORK_EXCEPTION is not among them, since the request may have taken effect.
- */
-bool router_is_retriable(int rc);
-
-/**
  * Pauses for ROUTER_RETRY_MS. Returns false, without pausing, if that would pass `deadline_ns`.
  */
 bool router_pause(int64_t deadline_ns);

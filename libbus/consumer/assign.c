@@ -8,6 +8,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "client/local_broker.h"
 #include "client/metadata.h"
 #include "client/reserved.h"
@@ -458,7 +459,7 @@ check_topics(struct bus_consumer *consumer)
         consumer->whole_topics.version = version;
     consumer->whole_topics.next_check_ns = clock_mono_ns() + METADATA_CHECK_MS * NS_PER_MS;
     fd_watcher_unlock(&consumer->watcher);
-    return rc < 0 && !reader_is_transient(rc) ? rc : 0;
+    return rc < 0 && !err_is_in(rc, ERRS_TRANSIENT) ? rc : 0;
 }
 
 int

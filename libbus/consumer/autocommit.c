@@ -4,6 +4,7 @@
 #include "consumer/autocommit.h"
 
 #include "base/clock.h"
+#include "base/err_class.h"
 #include "client/conn.h"
 #include "consumer/commit.h"
 #include "consumer/consumer.h"
@@ -47,18 +48,6 @@ autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns
         *until_ns = consumer_commit_ns(consumer);
 }
 
-/*
- * Returns true for errors that clear by themselves: busd rejects commits whose epoch has just been
- * replaced, while the coordinator moves or loads offsets, and when the disk exceeds
- * offsets.commit.timeout.ms.
- */
-static bool
-is_transient(int rc)
-{
-    return rc == -BUS_ERR_REBALANCE_IN_PROGRESS || rc == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS ||
-           rc == -BUS_ERR_COORDINATOR_NOT_AVAILABLE || rc == -BUS_ERR_NOT_COORDINATOR;
-}
-
 int
 autocommit_final(struct bus_consumer *consumer, struct partition_reader *const *readers,
     size_t count, int64_t deadline_ns)
@@ -69,7 +58,8 @@ autocommit_final(struct bus_consumer *consumer, struct partition_reader *const *
         return 0;
     for (;;) {
         int rc = commit_positions(consumer, readers, count, scope, CONN_WAIT_RESTART, deadline_ns);
-        if (!is_transient(rc) || clock_mono_ns() >= deadline_ns) {
+        bool may_retry = err_is_in(rc, ERRS_COORDINATOR) || rc == -BUS_ERR_REBALANCE_IN_PROGRESS;
+        if (!may_retry || clock_mono_ns() >= deadline_ns) {
             commit_log_failure(consumer, rc);
             return rc;
         }

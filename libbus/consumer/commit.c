@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/list.h"
 #include "client/bus.h"
 #include "client/router.h"
@@ -283,7 +284,7 @@ commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t c
     if (rc == 0)
         rc = check_response(
             consumer, commit_req.request.generation_id_or_member_epoch, response->message);
-    if (reader_is_transient(rc) && clock_mono_ns() >= deadline_ns)
+    if (err_is_in(rc, ERRS_TRANSIENT) && clock_mono_ns() >= deadline_ns)
         rc = err_hint(-BUS_ERR_TIMED_OUT, "the commit has timed out, but may take effect");
     record_result(consumer, seq, rc);
     conn_response_free(&response);
@@ -449,10 +450,8 @@ static bool
 will_retry(const struct commit *commit, int rc)
 {
     const struct bus *bus = commit->consumer->bus;
-    return (router_is_retriable(rc) || rc == -BUS_ERR_NETWORK_EXCEPTION ||
-               rc == -BUS_ERR_REQUEST_TIMED_OUT) &&
-           router_is_cluster(bus) && conn_is_connected(bus->conn) &&
-           clock_mono_ns() < commit->deadline_ns;
+    return err_is_in(rc, ERRS_ROUTE | ERRS_CONNECTION) && router_is_cluster(bus) &&
+           conn_is_connected(bus->conn) && clock_mono_ns() < commit->deadline_ns;
 }
 
 /*

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/math.h"
 #include "client/bus.h"
 #include "client/router.h"
@@ -95,7 +96,7 @@ connect_to_coordinator(struct membership *membership)
     int rc =
         router_find_coordinator(bus, membership->settings.group_id, reader_deadline_ns(), &node);
     /* The lookup shares the application's connection, where it may wait for a slow request. */
-    if (reader_is_transient(rc))
+    if (err_is_in(rc, ERRS_TRANSIENT))
         return membership->conn ? 0 : rc;
     if (rc < 0) /* any broker rejects the request itself for the same reason, such as the ACLs */
         node = router_local_node(bus);

@@ -6,6 +6,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "client/bus.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
@@ -217,8 +218,7 @@ static void
 record_missing(struct assignment_change *change, int rc)
 {
     change->missing = true;
-    if (!reader_is_transient(rc) && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION &&
-        rc != -BUS_ERR_UNKNOWN_TOPIC_ID && rc != -BUS_ERR_STALE_MEMBER_EPOCH &&
+    if (!err_is_in(rc, ERRS_TRANSIENT | ERRS_UNKNOWN_TOPIC) && rc != -BUS_ERR_STALE_MEMBER_EPOCH &&
         rc != -BUS_ERR_UNKNOWN_MEMBER_ID)
         record_failure(change, rc);
 }

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/math.h"
 
 #include <stdlib.h>
@@ -377,13 +378,6 @@ is_removed(const struct member *member, int16_t error)
            (error == BUS_ERR_GROUP_ID_NOT_FOUND && member->epoch > 0);
 }
 
-static bool
-is_retriable(int16_t error)
-{
-    return error == BUS_ERR_NOT_COORDINATOR || error == BUS_ERR_COORDINATOR_NOT_AVAILABLE ||
-           error == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
-}
-
 void
 member_on_response(
     struct member *member, int64_t now_ms, const struct consumer_group_heartbeat_response *response)
@@ -409,7 +403,7 @@ member_on_response(
     }
     if (is_removed(member, error))
         lose_partitions(member);
-    else if (error != BUS_ERR_NONE && !is_retriable(error))
+    else if (error != BUS_ERR_NONE && !err_is_in(err_from_wire(error), ERRS_COORDINATOR))
         fail(member, error);
     member_on_disconnect(member, now_ms);
 }

@@ -14,6 +14,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/programs.h"
 #include "client/local_broker.h"
 #include "producer/append_outcome.h"
@@ -295,7 +296,7 @@ static void
 handle_error(struct partition_writer *writer, int rc, int64_t now_ns)
 {
     struct replicated_ack *ack = &writer->ack;
-    if (rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) {
+    if (err_is_in(rc, ERRS_UNKNOWN_TOPIC)) {
         rc = err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
     } else if (rc != -BUS_ERR_TOPIC_AUTHORIZATION_FAILED) {
         ack->retry_ns = now_ns + route_failed(writer, rc, now_ns) * NS_PER_MS;

@@ -9,6 +9,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/math.h"
 #include "base/programs.h"
 #include "client/local_broker.h"
@@ -147,7 +148,7 @@ route_next_poll_ns(const struct partition_writer *writer, int64_t now_ns)
 int
 route_explain(int rc)
 {
-    bool concerns_cluster = router_is_retriable(rc) || rc == -BUS_ERR_NOT_ENOUGH_REPLICAS ||
+    bool concerns_cluster = err_is_in(rc, ERRS_ROUTE) || rc == -BUS_ERR_NOT_ENOUGH_REPLICAS ||
                             rc == -BUS_ERR_NOT_ENOUGH_REPLICAS_AFTER_APPEND;
     if (!concerns_cluster || strstr(err_text(), " cluster status"))
         return rc;

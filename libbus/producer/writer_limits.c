@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/math.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
@@ -113,7 +114,7 @@ fetch_limits(struct partition_writer *writer, unsigned flags, int64_t deadline_n
 {
     struct bus_topic *topic = writer->topic;
     int rc = request_limits(topic->producer->bus, topic->name, flags, deadline_ns, limits);
-    bool unavailable = rc == -BUS_ERR_DAEMON_UNAVAILABLE || rc == -BUS_ERR_NETWORK_EXCEPTION;
+    bool unavailable = err_is_in(rc, ERRS_NOT_SENT | ERRS_DISCONNECTED);
     if (limits->max_request > 0)
         writer->limits.max_request = limits->max_request;
     writer->limits.is_max_request_stale = unavailable;

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/math.h"
 #include "client/router.h"
 #include "reader/fetcher.h"
@@ -224,13 +225,6 @@ reader_back_off(struct partition_reader *reader)
     return 0;
 }
 
-bool
-reader_is_transient(int rc)
-{
-    return router_is_retriable(rc) || rc == -BUS_ERR_NETWORK_EXCEPTION ||
-           rc == -BUS_ERR_REQUEST_TIMED_OUT || rc == -BUS_ERR_RESOURCE_NOT_FOUND;
-}
-
 int
 reader_return_error(struct partition_reader *reader, int rc)
 {
@@ -241,7 +235,8 @@ reader_return_error(struct partition_reader *reader, int rc)
 int
 reader_fail(struct partition_reader *reader, int rc)
 {
-    return reader_is_transient(rc) ? reader_back_off(reader) : reader_return_error(reader, rc);
+    return err_is_in(rc, ERRS_TRANSIENT) ? reader_back_off(reader)
+                                         : reader_return_error(reader, rc);
 }
 
 bool

@@ -180,9 +180,6 @@ int reader_page_end(
 /** Returns the leader epoch in the control page, or -1. The reader must not be fetching. */
 int32_t reader_page_epoch(const struct partition_reader *reader);
 
-/** Returns true if the error may clear by itself, so that a poll need not report it. */
-bool reader_is_transient(int rc);
-
 /** Makes the reader back off briefly. Returns 0. */
 int reader_back_off(struct partition_reader *reader);
 

@@ -6,6 +6,7 @@
 #include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "client/router.h"
 #include "reader/reader_source.h"
 
@@ -91,7 +92,7 @@ read_records_await(struct bus *bus, struct read_records records, int64_t deadlin
     for (int64_t pause_us = 0; needs_leader(records);) {
         int rc = err_prefix(query_leader(bus, records), "the records that were read from %s-%d",
             records.reader->topic, records.reader->partition);
-        if (rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+        if (err_is_in(rc, ERRS_UNKNOWN_TOPIC))
             return 0; /* no consumer can read them again */
         if (!bus_err_retriable(rc))
             return rc;

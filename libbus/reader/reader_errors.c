@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/math.h"
 #include "reader/context.h"
 #include "reader/mapping_fault.h"
@@ -28,7 +29,7 @@ reader_reattach(struct partition_reader *reader, const struct reader_context *co
     if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && !fenced))
         return 1;
     reader_back_off(reader);
-    return rc < 0 && !reader_is_transient(rc) ? rc : 0;
+    return rc < 0 && !err_is_in(rc, ERRS_TRANSIENT) ? rc : 0;
 }
 
 int

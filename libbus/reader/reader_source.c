@@ -6,6 +6,7 @@
 #include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "client/list_offsets.h"
 #include "client/local_broker.h"
 #include "client/router.h"
@@ -412,7 +413,7 @@ reader_find_epoch_end(struct bus *bus, const char *topic, int32_t partition, int
     if (rc == 0 && body->topics_count == 1 && body->topics[0].partitions_count == 1)
         *end = body->topics[0].partitions[0].end_offset;
     conn_response_free(&response);
-    bool is_undecided = router_is_retriable(rc) || rc == -BUS_ERR_PARTITION_OFFLINE;
+    bool is_undecided = err_is_in(rc, ERRS_ROUTE | ERRS_OFFLINE);
     return is_undecided ? err_prefix(rc, "%s-%d", topic, partition) : 0;
 }
 
@@ -431,7 +432,7 @@ connect_reader(struct partition_reader *reader, int64_t deadline_ns)
         if (rc < 0 || reader->source != SOURCE_LEADER)
             return rc < 0 ? rc : 0;
         rc = reader_update_route(reader, deadline_ns);
-        if (!reader_is_transient(rc) || !router_pause(deadline_ns))
+        if (!err_is_in(rc, ERRS_TRANSIENT) || !router_pause(deadline_ns))
             return rc;
     }
 }

@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/math.h"
 #include "reader/partition_reader.h"
 #include "service/answered.h"
@@ -101,7 +102,7 @@ load_receipts(struct request_filter *filter, enum receipts_state state)
         struct answered_partition *p = &filter->answered.partitions[i];
         p->lost_end = state == RECEIPTS_BEFORE_DELIVERY ? p->newest : p->oldest;
     }
-    bool must_wait = reader_is_transient(rc) || rc == -BUS_ERR_NO_MEMORY;
+    bool must_wait = err_is_in(rc, ERRS_TRANSIENT) || rc == -BUS_ERR_NO_MEMORY;
     filter->state = must_wait ? RECEIPTS_UNKNOWN : state;
     if (rc < 0 && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION &&
         restart_if_due(&filter->warned_ms, clock_wall_coarse_ms(), WARNING_INTERVAL_MS))

@@ -4,6 +4,7 @@
 #include "transaction/link.h"
 
 #include "base/clock.h"
+#include "base/err_class.h"
 #include "base/math.h"
 #include "process/checkers.h"
 #include "shm/wait.h"
@@ -108,8 +109,7 @@ await_response(struct coordinator_link *link, const char *key, int64_t deadline_
 static bool
 is_transient(int rc)
 {
-    return bus_err_retriable(rc) && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION &&
-           rc != -BUS_ERR_UNKNOWN_TOPIC_ID;
+    return bus_err_retriable(rc) && !err_is_in(rc, ERRS_UNKNOWN_TOPIC);
 }
 
 int

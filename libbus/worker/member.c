@@ -6,6 +6,7 @@
 #include "admin/queues.h"
 #include "base/backoff.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/programs.h"
 #include "client/local_broker.h"
 #include "client/metadata.h"
@@ -149,7 +150,7 @@ send_heartbeat(struct share_member *member)
         return rc;
     }
     atomic_store_explicit(&member->epoch, SHARE_EPOCH_OPEN, memory_order_relaxed);
-    if (epoch == SHARE_EPOCH_OPEN && !reader_is_transient(rc))
+    if (epoch == SHARE_EPOCH_OPEN && !err_is_in(rc, ERRS_TRANSIENT))
         report_rejection(member, rc);
     return member->backoff_ms = backoff_next(member->backoff_ms, BACKOFF_MS_MIN, BACKOFF_MS_MAX);
 }
@@ -169,7 +170,7 @@ pass_topic(struct share_member *member, int32_t i, const struct metadata_respons
     member->is_missing[i] = is_missing;
     if (rc == 0 || is_missing)
         return member->ops.on_topic(member->ops.context, topic, is_missing ? NULL : found);
-    if (reader_is_transient(rc))
+    if (err_is_in(rc, ERRS_TRANSIENT))
         return rc;
     member->ops.on_error(member->ops.context, err_prefix(rc, "topic %s", topic));
     return 0;

@@ -6,6 +6,7 @@
 #include "base/array.h"
 #include "base/backoff.h"
 #include "base/check.h"
+#include "base/err_class.h"
 #include "process/checkers.h"
 #include "reader/partition_reader.h"
 #include "worker/locks.h"
@@ -52,9 +53,8 @@ session_get_needs(const struct session *session)
 static bool
 is_transient(int rc)
 {
-    return reader_is_transient(rc) || rc == -BUS_ERR_SHARE_SESSION_NOT_FOUND ||
-           rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION ||
-           rc == -BUS_ERR_PARTITION_OFFLINE;
+    return err_is_in(rc, ERRS_TRANSIENT | ERRS_UNKNOWN_TOPIC | ERRS_OFFLINE) ||
+           rc == -BUS_ERR_SHARE_SESSION_NOT_FOUND;
 }
 
 static void

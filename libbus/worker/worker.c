@@ -3,6 +3,7 @@
  */
 #include "worker/worker.h"
 
+#include "base/err_class.h"
 #include "base/list.h"
 #include "base/math.h"
 #include "process/thread.h"
@@ -200,8 +201,7 @@ read_unread(struct worker *worker, struct worker_poll *poll, int64_t now_ns)
             session_back_off(session, now_ns);
         else
             session->backoff_ms = 0;
-        if (reader_is_transient(rc) || rc == -BUS_ERR_PARTITION_OFFLINE ||
-            rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION || rc == -BUS_ERR_UNKNOWN_TOPIC_ID)
+        if (err_is_in(rc, ERRS_TRANSIENT | ERRS_UNKNOWN_TOPIC | ERRS_OFFLINE))
             rc = 0;
         worker_wake_thread(context);
     }
