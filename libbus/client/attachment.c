@@ -3,6 +3,7 @@
  */
 #include "client/attachment.h"
 
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/err_class.h"
@@ -650,12 +651,9 @@ attachment_attach(struct attachment *attachment, unsigned flags, int64_t deadlin
     int64_t until_ns = clock_mono_ns() + REPLACE_WAIT_MS * NS_PER_MS;
     for (;;) {
         int rc = attach_once(attachment, flags, deadline_ns);
-        int64_t now_ns = clock_mono_ns();
-        if (rc != -BUS_ERR_PARTITION_OFFLINE || !(flags & CONN_WAIT) || now_ns >= until_ns ||
-            now_ns >= deadline_ns)
+        if (rc != -BUS_ERR_PARTITION_OFFLINE || !(flags & CONN_WAIT) ||
+            !backoff_sleep(REPLACE_RETRY_MS * NS_PER_MS, min_i64(until_ns, deadline_ns)))
             return rc;
-        struct timespec pause = {.tv_nsec = REPLACE_RETRY_MS * NS_PER_MS};
-        nanosleep(&pause, NULL);
     }
 }
 

@@ -15,7 +15,6 @@
 #include "shm/broker_page.h"
 
 #include <fcntl.h>
-#include <poll.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -135,7 +134,7 @@ connect_to_daemon(struct bus *bus)
     int64_t deadline_ns = settings->daemon_wait_ms < 0
                               ? INT64_MAX
                               : clock_mono_ns() + settings->daemon_wait_ms * NS_PER_MS;
-    for (int64_t pause_ms = 0;;) {
+    for (struct backoff backoff = {0};;) {
         if (!has_path)
             *settings->socket_path = '\0';
         find_socket(settings->socket_path);
@@ -150,10 +149,8 @@ connect_to_daemon(struct bus *bus)
         if ((rc != -BUS_ERR_DAEMON_UNAVAILABLE && rc != -BUS_ERR_TIMED_OUT) ||
             clock_mono_ns() >= deadline_ns)
             return rc;
-        pause_ms =
-            backoff_next(pause_ms, DAEMON_BACKOFF_MS_MIN, settings->reconnect_backoff_max_ms);
-        int64_t left_ms = (deadline_ns - clock_mono_ns()) / NS_PER_MS + 1;
-        poll(NULL, 0, (int)min_i64(pause_ms, max_i64(left_ms, 0)));
+        backoff_wait(&backoff, DAEMON_BACKOFF_MS_MIN * NS_PER_MS,
+            settings->reconnect_backoff_max_ms * NS_PER_MS, deadline_ns);
     }
 }
 

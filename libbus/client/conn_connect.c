@@ -94,15 +94,14 @@ connect_error(const char *path, int errnum)
 static int
 connect_until(int fd, const struct sockaddr_un *address, int64_t deadline_ns)
 {
-    int64_t pause_ms = 0;
+    struct backoff backoff = {0};
     while (connect(fd, (const struct sockaddr *)address, sizeof *address) < 0) {
         if (errno != EAGAIN && errno != EINTR)
             return errno;
         if (clock_mono_ns() >= deadline_ns)
             return EAGAIN;
-        pause_ms = backoff_next(pause_ms, BACKLOG_RETRY_MS_MIN, BACKLOG_RETRY_MS_MAX);
-        struct timespec pause = {.tv_nsec = pause_ms * NS_PER_MS};
-        nanosleep(&pause, NULL);
+        backoff_wait(&backoff, BACKLOG_RETRY_MS_MIN * NS_PER_MS, BACKLOG_RETRY_MS_MAX * NS_PER_MS,
+            deadline_ns);
     }
     return 0;
 }
@@ -306,7 +305,7 @@ negotiate_versions(int fd, struct handshake *handshake, struct api_versions_resp
     struct arena *arena)
 {
     struct api_versions_request request = {
-        .client_software_name = "libbus", .client_software_version = bus_version()};
+        .client_software_name = "libbus", .client_software_version = BUS_VERSION};
     int rc = exchange(fd, handshake, API_API_VERSIONS, &request, response, arena);
     if (rc < 0)
         return rc;

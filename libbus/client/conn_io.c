@@ -2,6 +2,7 @@
  * The connection's thread: sends queued requests, dispatches responses and their file descriptors,
  * and reconnects. A caller of conn_receive() sends and dispatches in its place.
  */
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/list.h"
 #include "base/math.h"
@@ -375,9 +376,8 @@ static void
 wait_backoff(struct conn *conn)
 {
     const struct settings *settings = &conn->settings;
-    int64_t longer = conn->backoff_ms ? conn->backoff_ms * 2 : settings->reconnect_backoff_ms;
-    conn->backoff_ms =
-        longer < settings->reconnect_backoff_max_ms ? longer : settings->reconnect_backoff_max_ms;
+    conn->backoff_ms = backoff_next(
+        conn->backoff_ms, settings->reconnect_backoff_ms, settings->reconnect_backoff_max_ms);
     int64_t start_ns = clock_mono_ns();
     int64_t shortest_ns = start_ns + jitter_ms(conn, settings->reconnect_backoff_ms) * NS_PER_MS;
     int64_t until_ns = start_ns + jitter_ms(conn, conn->backoff_ms) * NS_PER_MS;

@@ -3,6 +3,7 @@
  */
 #include "client/metadata.h"
 
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/programs.h"
@@ -71,9 +72,8 @@ metadata_find(struct bus *bus, const char *name, bool create, int64_t deadline_n
         int rc = request_metadata(bus, name, create, deadline_ns, topic);
         if (rc == 0 && topic->partitions < 1)
             rc = err_set(BUS_ERR_LEADER_NOT_AVAILABLE, "topic %s has no partitions yet", name);
-        if (rc != -BUS_ERR_LEADER_NOT_AVAILABLE || clock_mono_ns() >= deadline_ns)
+        if (rc != -BUS_ERR_LEADER_NOT_AVAILABLE ||
+            !backoff_sleep(CREATION_POLL_MS * NS_PER_MS, deadline_ns))
             return rc;
-        struct timespec pause = {.tv_nsec = CREATION_POLL_MS * NS_PER_MS};
-        nanosleep(&pause, NULL);
     }
 }

@@ -3,6 +3,7 @@
  */
 #include "client/router.h"
 
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/err_class.h"
@@ -283,11 +284,7 @@ router_list_nodes(struct bus *bus, int64_t deadline_ns, int32_t nodes[ROUTER_NOD
 bool
 router_pause(int64_t deadline_ns)
 {
-    struct timespec pause = {.tv_nsec = ROUTER_RETRY_MS * NS_PER_MS};
-    if (clock_mono_ns() + pause.tv_nsec >= deadline_ns)
-        return false;
-    nanosleep(&pause, NULL);
-    return true;
+    return backoff_sleep(ROUTER_RETRY_MS * NS_PER_MS, deadline_ns);
 }
 
 int64_t

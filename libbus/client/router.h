@@ -81,9 +81,7 @@ int router_find_coordinator_of(struct bus *bus, enum coordinator_type type, cons
  */
 int router_list_nodes(struct bus *bus, int64_t deadline_ns, int32_t nodes[ROUTER_NODES_MAX]);
 
-/**
- * Pauses for ROUTER_RETRY_MS. Returns false, without pausing, if that would pass `deadline_ns`.
- */
+/** Like backoff_sleep(), for ROUTER_RETRY_MS. */
 bool router_pause(int64_t deadline_ns);
 
 /**

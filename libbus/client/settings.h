@@ -4,6 +4,8 @@
 #ifndef CLIENT_SETTINGS_H
 #define CLIENT_SETTINGS_H
 
+#include "base/backoff.h"
+
 #include <bus/client.h>
 #include <stdbool.h>
 #include <stddef.h>
@@ -36,6 +38,25 @@ struct settings {
 #include "client/client.def"
 #undef X
 };
+
+/** Returns retry.backoff.ms for a consumer, which must not retry in a busy loop. */
+static inline int64_t
+settings_retry_ns(const struct settings *settings)
+{
+    return max_i64(settings->retry_backoff_ms, 1) * NS_PER_MS;
+}
+
+/**
+ * Like backoff_fail(), for a failure that may last. The delay grows from half of retry.backoff.ms
+ * to that setting or to `max_ms`, whichever is longer.
+ */
+static inline int64_t
+settings_back_off(
+    const struct settings *settings, struct backoff *backoff, int64_t now_ns, int64_t max_ms)
+{
+    int64_t retry_ns = settings_retry_ns(settings);
+    return backoff_fail(backoff, now_ns, retry_ns / 2, max_i64(retry_ns, max_ms * NS_PER_MS));
+}
 
 /** Copies the settings of `config`, or the defaults if it is NULL. Thread: any. Blocks: no. */
 void settings_from_config(const struct bus_config *config, struct settings *settings);

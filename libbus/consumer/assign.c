@@ -166,7 +166,7 @@ open_reader(const struct bus_consumer *consumer, const char *topic, int32_t part
     int64_t offset, int64_t deadline_ns, struct partition_reader **reader)
 {
     bool strict = consumer->settings.auto_offset_reset == SETTING_RESET_NONE;
-    *reader = reader_new(consumer->bus, topic, partition);
+    *reader = reader_new(&consumer->context, topic, partition);
     if (!*reader)
         return -BUS_ERR_NO_MEMORY;
     int rc = reader_open(*reader, &consumer->context, offset, -1, strict, deadline_ns);

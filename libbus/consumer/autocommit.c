@@ -3,6 +3,7 @@
  */
 #include "consumer/autocommit.h"
 
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err_class.h"
 #include "client/conn.h"
@@ -10,10 +11,6 @@
 #include "consumer/consumer.h"
 #include "reader/context.h"
 #include "reader/reader_source.h"
-
-#include <time.h>
-
-enum { RETRY_MS = 20 }; /* between attempts while the group cannot accept commits */
 
 /*
  * In a group without members each offset expires individually, even while a consumer is running, so
@@ -52,7 +49,6 @@ int
 autocommit_final(struct bus_consumer *consumer, struct partition_reader *const *readers,
     size_t count, int64_t deadline_ns)
 {
-    const struct timespec pause = {.tv_nsec = RETRY_MS * NS_PER_MS};
     enum commit_scope scope = autocommit_scope(consumer);
     if (!consumer->autocommit.is_enabled)
         return 0;
@@ -63,6 +59,7 @@ autocommit_final(struct bus_consumer *consumer, struct partition_reader *const *
             commit_log_failure(consumer, rc);
             return rc;
         }
-        nanosleep(&pause, NULL);
+        /* At the deadline, the next attempt fails with TIMED_OUT. */
+        backoff_sleep(settings_retry_ns(&consumer->settings), deadline_ns);
     }
 }

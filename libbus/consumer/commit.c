@@ -25,10 +25,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum {
-    COMMIT_BYTES_MAX = 64 << 20,
-    RESEND_MS = 20, /* between attempts to reach the coordinator */
-};
+enum { COMMIT_BYTES_MAX = 64 << 20 };
 
 /* An OffsetCommit request and the memory that it points to. */
 struct commit_request {
@@ -480,7 +477,7 @@ check_results(struct commit_queue *commits)
         atomic_store_explicit(&commit->has_response, false, memory_order_relaxed);
     }
     commits->conn = NULL;
-    commits->retry_ns = clock_mono_ns() + RESEND_MS * NS_PER_MS;
+    commits->retry_ns = clock_mono_ns() + settings_retry_ns(&first->consumer->settings);
     return first;
 }
 
@@ -504,7 +501,7 @@ send_unsent(struct bus_consumer *consumer)
         if (rc == 0)
             rc = send_commit(commit, commits->conn);
         if (rc < 0 && will_retry(commit, rc))
-            commits->retry_ns = clock_mono_ns() + RESEND_MS * NS_PER_MS;
+            commits->retry_ns = clock_mono_ns() + settings_retry_ns(&consumer->settings);
         else if (rc < 0)
             on_response(commit, rc, NULL);
     }

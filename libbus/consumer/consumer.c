@@ -3,6 +3,7 @@
  */
 #include "consumer/consumer.h"
 
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/math.h"
@@ -31,7 +32,6 @@
 
 #include <errno.h>
 #include <stdlib.h>
-#include <time.h>
 #include <unistd.h>
 
 enum { POLLS_PER_RELEASE = 32 }; /* a consumer that is never idle reads the clock this rarely */
@@ -307,17 +307,6 @@ handle_deleted_topic(struct bus_consumer *consumer, int rc)
     return membership_names_topic(consumer->membership, consumer->last_failed->topic) ? rc : 0;
 }
 
-/*
- * Pauses while the membership thread finds out whether we still own the partitions. Nothing may be
- * read until then.
- */
-static void
-pause_briefly(void)
-{
-    struct timespec pause = {.tv_nsec = 1000000};
-    nanosleep(&pause, NULL);
-}
-
 /* Arms the watcher, as an empty poll does. */
 static void
 arm_fd(struct bus_consumer *consumer)
@@ -338,7 +327,8 @@ poll_with_group(struct bus_consumer *consumer, struct bus_record *records, int m
         if (rc < 0)
             return rc;
         if (rc > 0) {
-            pause_briefly();
+            /* The membership thread is finding out whether we still own the partitions. */
+            backoff_sleep(NS_PER_MS, INT64_MAX);
             if (wait && !consumer_is_woken(consumer) && clock_mono_ns() < deadline_ns)
                 continue;
             arm_fd(consumer);

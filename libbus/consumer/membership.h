@@ -41,9 +41,9 @@ struct membership {
 
     /* Owned by the application's thread. */
     pthread_t thread;
-    int failure;           /* member.failure at the last notification */
-    int32_t applied_epoch; /* epoch of the open partitions; -1: none */
-    int64_t backoff_ms;    /* before the next attempt to open the missing partitions */
+    int failure;            /* member.failure at the last notification */
+    int32_t applied_epoch;  /* epoch of the open partitions; -1: none */
+    struct backoff backoff; /* before the next attempt to open the missing partitions */
 };
 
 /**

@@ -17,7 +17,7 @@
 
 /* Between attempts to open a partition. The first ones are early, because the local broker may
  * learn of a new topic just after the coordinator. */
-enum { BACKOFF_MS_MIN = 10, BACKOFF_MS_MAX = 1000 };
+enum { BACKOFF_MS_MAX = 1000 };
 
 /* Formats the subscribed topics, truncating the list to `size` bytes. */
 static const char *
@@ -69,12 +69,12 @@ rejection_error(struct membership *membership, int rc)
 }
 
 static int
-apply_assignment(struct membership *membership, int64_t backoff_ms)
+apply_assignment(struct membership *membership)
 {
     bool missing;
     int rc = membership_apply_assignment(membership, &missing);
-    membership->backoff_ms = backoff_ms;
-    membership_retry_at(membership, missing ? clock_mono_ms() + backoff_ms : INT64_MAX);
+    settings_back_off(&membership->settings, &membership->backoff, clock_mono_ns(), BACKOFF_MS_MAX);
+    membership_retry_at(membership, missing ? membership->backoff.due_ns / NS_PER_MS : INT64_MAX);
     if (missing) { /* the membership thread reminds the application */
         pthread_mutex_lock(&membership->lock);
         membership_unlock_changed(membership);
@@ -87,7 +87,7 @@ static void
 retry_missing(struct membership *membership, int64_t now_ms)
 {
     if (now_ms >= membership_retry_ms(membership))
-        apply_assignment(membership, min_i64(2 * membership->backoff_ms, BACKOFF_MS_MAX));
+        apply_assignment(membership);
 }
 
 static int
@@ -106,7 +106,8 @@ run_pending_action(struct membership *membership, int64_t now_ms)
     if (action == MEMBER_ACTION_NONE)
         return 0;
     counter_add(&membership->consumer->counters.rebalances, 1);
-    return apply_assignment(membership, BACKOFF_MS_MIN);
+    membership->backoff = (struct backoff){0};
+    return apply_assignment(membership);
 }
 
 static void

@@ -184,7 +184,7 @@ open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry,
     int64_t offset = entry->offset >= 0                ? entry->offset
                      : reset == SETTING_RESET_EARLIEST ? BUS_OFFSET_BEGINNING
                                                        : BUS_OFFSET_END;
-    *reader = reader_new(consumer->bus, entry->topic, entry->partition);
+    *reader = reader_new(&consumer->context, entry->topic, entry->partition);
     if (!*reader)
         return -BUS_ERR_NO_MEMORY;
     int rc = reader_open(*reader, &consumer->context, offset, epoch, false, reader_deadline_ns());

@@ -4,6 +4,7 @@
 #include "producer/accumulator.h"
 
 #include "base/array.h"
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/math.h"
@@ -399,8 +400,7 @@ append_with_retry(
     int64_t wait_ms = writer_settings(writer)->max_block_ms;
     int64_t until_ns = clock_mono_ns() + min_i64(wait_ms, SPACE_WAIT_MS) * NS_PER_MS;
     while (rc == APPEND_NO_SPACE && clock_mono_ns() < until_ns) {
-        struct timespec pause = {.tv_nsec = SPACE_POLL_US * 1000};
-        nanosleep(&pause, NULL);
+        backoff_sleep(SPACE_POLL_US * 1000, until_ns);
         rc = writer_append(writer, batch, writer->has_null_key, result);
     }
     return rc;

@@ -72,15 +72,6 @@ check_message(const struct bus_message *message)
     return 0;
 }
 
-/* Sleeps for *pause_us, and doubles it for the next time. */
-static void
-sleep_before_retry(int64_t *pause_us)
-{
-    struct timespec pause = {.tv_nsec = *pause_us * 1000};
-    nanosleep(&pause, NULL);
-    *pause_us = backoff_next(*pause_us, PAUSE_US_MIN, PAUSE_US_MAX);
-}
-
 static bool
 lends_in_place(const struct partition_writer *writer)
 {
@@ -132,11 +123,11 @@ try_reserve(struct loan *loan)
 static int
 await_queue(struct partition_writer *writer, int64_t deadline_ns)
 {
-    for (int64_t pause_us = PAUSE_US_MIN; writer->unsent > 0;) {
+    for (struct backoff backoff = {0}; writer->unsent > 0;) {
         if (clock_mono_ns() >= deadline_ns)
             return err_set(BUS_ERR_QUEUE_FULL, "earlier records are still waiting to be appended");
         writer_unlock(writer);
-        sleep_before_retry(&pause_us);
+        backoff_wait(&backoff, PAUSE_US_MIN * 1000, PAUSE_US_MAX * 1000, deadline_ns);
         writer_lock(writer);
     }
     return 0;
@@ -150,7 +141,7 @@ reserve_in_log(struct loan *loan)
     int64_t deadline_ns =
         clock_mono_ns() + writer->topic->producer->settings.max_block_ms * NS_PER_MS;
     int rc;
-    for (int64_t pause_us = PAUSE_US_MIN;;) {
+    for (struct backoff backoff = {0};;) {
         rc = await_queue(writer, deadline_ns);
         if (rc < 0)
             return rc;
@@ -159,7 +150,7 @@ reserve_in_log(struct loan *loan)
         if (rc != RESERVE_RETRY || clock_mono_ns() >= deadline_ns)
             break;
         writer_unlock(writer);
-        sleep_before_retry(&pause_us);
+        backoff_wait(&backoff, PAUSE_US_MIN * 1000, PAUSE_US_MAX * 1000, deadline_ns);
         writer_lock(writer);
     }
     if (rc == RESERVE_RETRY)

@@ -4,6 +4,7 @@
  */
 #include "producer/send_general.h"
 
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "client/reserved.h"
@@ -89,9 +90,8 @@ open_writer(struct partition_writer *writer)
         if (rc != -BUS_ERR_LEADER_NOT_AVAILABLE ||
             clock_mono_ns() + 2 * LEADER_POLL_MS * NS_PER_MS >= deadline_ns)
             return rc;
-        struct timespec pause = {.tv_nsec = LEADER_POLL_MS * NS_PER_MS};
         writer_unlock(writer); /* the sender may need it */
-        nanosleep(&pause, NULL);
+        backoff_sleep(LEADER_POLL_MS * NS_PER_MS, deadline_ns);
         writer_lock(writer);
         if (writer->mode != WRITE_CLOSED && writer->has_builder)
             return 0;
@@ -178,7 +178,7 @@ await_append(struct partition_writer *writer)
         return;
     do {
         writer_unlock(writer);
-        nanosleep(&(struct timespec){.tv_nsec = APPEND_POLL_US * 1000}, NULL);
+        backoff_sleep(APPEND_POLL_US * 1000, INT64_MAX);
         writer_lock(writer);
     } while (expects_append(writer) && !is_append_overdue(writer));
     /* A full disk or a busd that hangs would make the caller wait for each partition in turn. */

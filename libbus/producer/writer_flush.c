@@ -3,6 +3,7 @@
  */
 #include "producer/writer_flush.h"
 
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "client/list_offsets.h"
@@ -275,8 +276,7 @@ flush_with_retry(struct partition_writer *writer, int64_t end, int64_t deadline_
         if (!should_retry_flush(rc) || clock_mono_ns() >= deadline_ns)
             return err_prefix(should_retry_flush(rc) ? -BUS_ERR_TIMED_OUT : rc, "%s-%d",
                 writer->topic->name, writer->partition);
-        struct timespec pause = {.tv_nsec = PAUSE_MS * NS_PER_MS};
-        nanosleep(&pause, NULL);
+        backoff_sleep(PAUSE_MS * NS_PER_MS, deadline_ns);
     }
 }
 

@@ -28,7 +28,6 @@
 enum {
     SHORT_WAIT_MS = 20,
     LONG_WAIT_MS = 5000,
-    BACKOFF_MS_MAX = 20, /* between attempts to send; the first is 1 ms */
     REQUEST_BYTES_MAX = 64 << 20,
 };
 
@@ -40,8 +39,7 @@ struct leader_conn {
     bool is_used;       /* a reader has this leader */
     bool is_quiet;      /* the last response had neither records nor errors */
     size_t first_index; /* the reader with which the next request starts */
-    int64_t backoff_ms;
-    int64_t retry_ns; /* send nothing before this time */
+    struct backoff backoff;
 
     /* The request in flight. */
     uint64_t request_id; /* 0: none */
@@ -113,10 +111,9 @@ lower_due(struct fetcher *fetcher, int64_t due_ns)
 }
 
 static void
-back_off(struct leader_conn *leader, int64_t now_ns)
+back_off(const struct fetcher_run *run, struct leader_conn *leader, int64_t now_ns)
 {
-    leader->backoff_ms = backoff_next(leader->backoff_ms, 1, BACKOFF_MS_MAX);
-    leader->retry_ns = now_ns + leader->backoff_ms * NS_PER_MS;
+    backoff_fail(&leader->backoff, now_ns, NS_PER_MS, settings_retry_ns(run->context->settings));
 }
 
 /* ---- responses ------------------------------------------------------------------------------- */
@@ -311,9 +308,9 @@ finish_request(const struct fetcher_run *run, struct leader_conn *leader, int64_
         conn_close(&leader->conn);
         leader->is_quiet = false;
     } else if (!leader->response) {
-        back_off(leader, now_ns);
+        back_off(run, leader, now_ns);
     } else if (distribute(run, leader)) {
-        leader->backoff_ms = 0;
+        leader->backoff.delay_ns = 0;
     } else {
         return; /* the last reader to free its buffer wakes the fetcher */
     }
@@ -408,12 +405,12 @@ start_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t
     int rc = 0;
     if (!leader->conn) {
         rc = conn_open_routed(&run->context->bus->settings, leader->node, &leader->conn);
-        back_off(leader, now_ns); /* it connects in the background */
-    } else if (now_ns >= leader->retry_ns && (rc = send_request(run, leader, now_ns)) < 0) {
-        back_off(leader, now_ns);
+        back_off(run, leader, now_ns); /* it connects in the background */
+    } else if (now_ns >= leader->backoff.due_ns && (rc = send_request(run, leader, now_ns)) < 0) {
+        back_off(run, leader, now_ns);
     }
-    lower_due(
-        &run->context->fetcher, leader->request_id != 0 ? leader->deadline_ns : leader->retry_ns);
+    lower_due(&run->context->fetcher,
+        leader->request_id != 0 ? leader->deadline_ns : leader->backoff.due_ns);
     if (rc == 0 || rc == -BUS_ERR_DAEMON_UNAVAILABLE)
         return false;
     for (size_t i = 0; i < run->count; i++)

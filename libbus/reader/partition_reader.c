@@ -17,10 +17,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { RETRY_MS = 20 }; /* backoff for a reader that needs busd */
-
 struct partition_reader *
-reader_new(struct bus *bus, const char *topic, int32_t partition)
+reader_new(const struct reader_context *context, const char *topic, int32_t partition)
 {
     struct partition_reader *reader = calloc(1, sizeof *reader);
     char *name = strdup(topic);
@@ -31,6 +29,7 @@ reader_new(struct bus *bus, const char *topic, int32_t partition)
         return NULL;
     }
     reader->topic = name;
+    reader->retry_delay_ns = settings_retry_ns(context->settings);
     reader->partition = partition;
     reader->committed = reader->sent = reader->truncated_at = reader->known_end = -1;
     reader->reset_from = -1;
@@ -38,8 +37,8 @@ reader_new(struct bus *bus, const char *topic, int32_t partition)
     reader->fault_offset = reader->held_fault_offset = INT64_MAX;
     pthread_mutex_init(&reader->spans_lock, NULL);
     reader->epoch = reader->route.leader = -1;
-    attachment_init(&reader->attachment, bus, name, partition, ATTACH_READ);
-    positions_add(&bus->positions, &reader->reported, name, partition);
+    attachment_init(&reader->attachment, context->bus, name, partition, ATTACH_READ);
+    positions_add(&context->bus->positions, &reader->reported, name, partition);
     buf_init(&reader->compressed);
     buf_init(&reader->decompressed);
     buf_init(&reader->aligned);
@@ -221,7 +220,7 @@ reader_seek(struct partition_reader *reader, const struct reader_context *contex
 int
 reader_back_off(struct partition_reader *reader)
 {
-    reader->retry_ns = clock_mono_ns() + RETRY_MS * NS_PER_MS;
+    reader->retry_ns = clock_mono_ns() + reader->retry_delay_ns;
     return 0;
 }
 

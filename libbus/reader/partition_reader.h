@@ -77,9 +77,9 @@ struct partition_reader {
     uint32_t route_conn_epoch; /* the connection's epoch at that time; 0: never looked up */
     int64_t next_attach_ns;    /* while fetching: when to try the local replica again */
     uint64_t reported_end;     /* 1 + the last offset that it has reported as corrupt, or 0 */
-    int64_t next_mirror_ns;    /* while fetching: when to request a mirror again */
-    int64_t mirror_retry_ms;   /* the last such delay */
-    int64_t known_end;         /* the end that the leader reported last, or -1 */
+    struct backoff mirror_backoff; /* while fetching: when to request a mirror again */
+    int64_t retry_delay_ns;        /* retry.backoff.ms */
+    int64_t known_end;             /* the end that the leader reported last, or -1 */
     struct jump jump;
     struct fetch_state fetch;
     struct position_entry reported; /* a copy of `position` for the connection's thread */
@@ -146,7 +146,8 @@ reader_decide(struct partition_reader *reader, const struct reader_context *cont
 }
 
 /** Returns a new, unattached reader, or NULL if out of memory. */
-struct partition_reader *reader_new(struct bus *bus, const char *topic, int32_t partition);
+struct partition_reader *reader_new(
+    const struct reader_context *context, const char *topic, int32_t partition);
 
 /** Closes and frees the reader, and sets the pointer to NULL. */
 void reader_free(struct partition_reader **reader);
@@ -180,7 +181,7 @@ int reader_page_end(
 /** Returns the leader epoch in the control page, or -1. The reader must not be fetching. */
 int32_t reader_page_epoch(const struct partition_reader *reader);
 
-/** Makes the reader back off briefly. Returns 0. */
+/** Makes the reader back off for retry.backoff.ms. Returns 0. */
 int reader_back_off(struct partition_reader *reader);
 
 /** Returns `rc` for the application, and backs off so that other readers are not starved. */

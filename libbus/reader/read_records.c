@@ -89,17 +89,15 @@ query_leader(struct bus *bus, struct read_records records)
 int
 read_records_await(struct bus *bus, struct read_records records, int64_t deadline_ns)
 {
-    for (int64_t pause_us = 0; needs_leader(records);) {
+    for (struct backoff backoff = {0}; needs_leader(records);) {
         int rc = err_prefix(query_leader(bus, records), "the records that were read from %s-%d",
             records.reader->topic, records.reader->partition);
         if (err_is_in(rc, ERRS_UNKNOWN_TOPIC))
             return 0; /* no consumer can read them again */
         if (!bus_err_retriable(rc))
             return rc;
-        if (clock_mono_ns() >= deadline_ns)
+        if (!backoff_wait(&backoff, PAUSE_US_MIN * 1000, PAUSE_US_MAX * 1000, deadline_ns))
             return -BUS_ERR_TIMED_OUT;
-        pause_us = backoff_next(pause_us, PAUSE_US_MIN, PAUSE_US_MAX);
-        nanosleep(&(struct timespec){.tv_nsec = pause_us * 1000}, NULL);
     }
     return 0;
 }

@@ -546,15 +546,14 @@ try_mirror(struct partition_reader *reader, const struct reader_context *context
     int64_t now_ns = clock_mono_ns();
     /* A mirror does not know how far the leader has flushed. */
     if (reader->route.is_local_in_sync || context->isolation == CURSOR_DURABLE ||
-        reader->position < reader->known_end || now_ns < reader->next_mirror_ns)
+        reader->position < reader->known_end || now_ns < reader->mirror_backoff.due_ns)
         return;
     if (attachment_layout_differs(context->bus))
         return;
-    if (now_ns - reader->next_mirror_ns > MIRROR_RETRY_MS_MAX * NS_PER_MS)
-        reader->mirror_retry_ms = 0;
-    reader->mirror_retry_ms =
-        backoff_next(reader->mirror_retry_ms, MIRROR_RETRY_MS_MIN, MIRROR_RETRY_MS_MAX);
-    reader->next_mirror_ns = now_ns + reader->mirror_retry_ms * NS_PER_MS;
+    if (now_ns - reader->mirror_backoff.due_ns > MIRROR_RETRY_MS_MAX * NS_PER_MS)
+        reader->mirror_backoff.delay_ns = 0;
+    backoff_fail(&reader->mirror_backoff, now_ns, MIRROR_RETRY_MS_MIN * NS_PER_MS,
+        MIRROR_RETRY_MS_MAX * NS_PER_MS);
     reader->attachment.mirror_offset = reader->position;
     (void)reader_attach(reader, context); /* otherwise the reader goes on fetching */
     reader->attachment.mirror_offset = 0;

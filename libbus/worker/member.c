@@ -27,7 +27,6 @@
 enum {
     CALL_TIMEOUT_MS = 2000,
     METADATA_CHECK_MS = 100, /* a change of the metadata wakes no futex */
-    BACKOFF_MS_MIN = 10,
     BACKOFF_MS_MAX = 500,
     SUBSCRIPTION_BYTES_MAX = 16 << 20,
 };
@@ -57,7 +56,7 @@ struct share_member {
     bool has_joined; /* once, so the group exists */
     bool lacks_dead_letter_topic;
     bool logged_dead_letter_topic;
-    int64_t backoff_ms;
+    struct backoff heartbeat;        /* when the next one is due */
     struct metadata_version version; /* that on_topic() has been given */
 };
 
@@ -136,8 +135,8 @@ report_rejection(struct share_member *member, int rc)
         err_prefix(rc, "cannot join share group %s", member->settings->group_id));
 }
 
-/* Sends a heartbeat. After any failure the member joins again. Returns the pause in ms. */
-static int64_t
+/* Sends a heartbeat. After any failure the member joins again. */
+static void
 send_heartbeat(struct share_member *member)
 {
     int32_t epoch = share_member_epoch(member);
@@ -146,13 +145,13 @@ send_heartbeat(struct share_member *member)
         rc = call_coordinator(member, epoch, call_deadline_ns());
     if (rc > 0) {
         member->has_joined = true;
-        member->backoff_ms = 0;
-        return rc;
+        member->heartbeat = (struct backoff){.due_ns = clock_mono_ns() + rc * NS_PER_MS};
+        return;
     }
     atomic_store_explicit(&member->epoch, SHARE_EPOCH_OPEN, memory_order_relaxed);
     if (epoch == SHARE_EPOCH_OPEN && !err_is_in(rc, ERRS_TRANSIENT))
         report_rejection(member, rc);
-    return member->backoff_ms = backoff_next(member->backoff_ms, BACKOFF_MS_MIN, BACKOFF_MS_MAX);
+    settings_back_off(member->settings, &member->heartbeat, clock_mono_ns(), BACKOFF_MS_MAX);
 }
 
 /* ---- metadata -------------------------------------------------------------------------------- */
@@ -230,19 +229,16 @@ run_thread(void *arg)
 {
     struct share_member *member = arg;
     struct wait_set set;
-    int64_t heartbeat_ns = 0;
     wait_init(&set);
     wait_add_seen(&set, &member->stop_word, 0);
     set.max_sleep_ms = METADATA_CHECK_MS;
     /* Relaxed: the word publishes no other data. */
     while (atomic_load_explicit(&member->stop_word, memory_order_relaxed) == 0) {
-        if (clock_mono_ns() >= heartbeat_ns) {
-            int64_t pause_ms = send_heartbeat(member);
-            heartbeat_ns = clock_mono_ns() + pause_ms * NS_PER_MS;
-        }
+        if (clock_mono_ns() >= member->heartbeat.due_ns)
+            send_heartbeat(member);
         if (member->has_joined && !local_broker_has_version(member->bus, member->version))
             update_metadata(member);
-        wait_sleep(&set, heartbeat_ns);
+        wait_sleep(&set, member->heartbeat.due_ns);
     }
     return NULL;
 }

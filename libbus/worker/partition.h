@@ -45,8 +45,7 @@ struct worker_partition {
     bool must_claim;     /* nothing else is sent before that has succeeded */
     enum { NOT_LISTED, LISTED, LISTED_AND_SENT } request; /* its part in the session's request */
     enum { COMMIT_DONE, COMMIT_REQUESTED, COMMIT_SENT } commit;
-    int64_t backoff_ms;
-    int64_t retry_ns; /* it is not listed again before this time */
+    struct backoff backoff; /* delays its next listing */
 
     struct unread unread;
     struct worker_partition *prev, *next; /* in the context's queue, if it has unread records */

@@ -16,7 +16,6 @@
 enum {
     LONG_WAIT_MS = 5000,
     SESSION_BACKOFF_MS_MAX = 100, /* the first is 1 ms, in which a new connection is established */
-    PARTITION_BACKOFF_MS_MIN = 10,
     PARTITION_BACKOFF_MS_MAX = 1000,
     REQUEST_BYTES_MAX = 256 << 20,
 };
@@ -33,8 +32,8 @@ session_get_needs(const struct session *session)
             continue;
         needs.has_partitions = true;
         if (partition->must_claim) {
-            needs.claim_ns =
-                min_i64(needs.claim_ns, max_i64(partition->retry_ns, session->retry_ns));
+            needs.claim_ns = min_i64(
+                needs.claim_ns, max_i64(partition->backoff.due_ns, session->backoff.due_ns));
             continue;
         }
         needs.has_renewal |= jobs->ack_count > 0 && jobs->may_have_renewal;
@@ -42,7 +41,7 @@ session_get_needs(const struct session *session)
         if (jobs->ack_count > 0)
             needs.ack_ns = min_i64(needs.ack_ns, jobs->first_ack_ns);
         if (!partition->is_listed)
-            needs.list_ns = min_i64(needs.list_ns, partition->retry_ns);
+            needs.list_ns = min_i64(needs.list_ns, partition->backoff.due_ns);
     }
     return needs;
 }
@@ -67,8 +66,9 @@ report_error(const struct session *session, int rc)
 void
 session_back_off(struct session *session, int64_t now_ns)
 {
-    session->backoff_ms = backoff_next(session->backoff_ms, 1, SESSION_BACKOFF_MS_MAX);
-    session->retry_ns = now_ns + session->backoff_ms * NS_PER_MS;
+    int64_t retry_ns = settings_retry_ns(session->context->readers->settings);
+    backoff_fail(&session->backoff, now_ns, NS_PER_MS,
+        max_i64(retry_ns, SESSION_BACKOFF_MS_MAX * NS_PER_MS));
 }
 
 /* Ends the session, because a request has failed with `rc`. */
@@ -115,10 +115,11 @@ static bool
 must_list(const struct worker_partition *partition, enum session_request kind, int64_t now_ns)
 {
     if (kind == SESSION_CLAIM || partition->must_claim)
-        return kind == SESSION_CLAIM && partition->must_claim && now_ns >= partition->retry_ns;
+        return kind == SESSION_CLAIM && partition->must_claim &&
+               now_ns >= partition->backoff.due_ns;
     return partition->jobs.ack_count > 0 ||
            (kind == SESSION_CONFIRM && partition->commit == COMMIT_REQUESTED) ||
-           (is_fetch(kind) && !partition->is_listed && now_ns >= partition->retry_ns);
+           (is_fetch(kind) && !partition->is_listed && now_ns >= partition->backoff.due_ns);
 }
 
 static int
@@ -263,9 +264,7 @@ fail_partition(struct session *session, struct worker_partition *partition,
         int64_t max_ms = partition->must_claim && partition->jobs.count > 0
                              ? SESSION_BACKOFF_MS_MAX
                              : PARTITION_BACKOFF_MS_MAX;
-        partition->backoff_ms =
-            backoff_next(partition->backoff_ms, PARTITION_BACKOFF_MS_MIN, max_ms);
-        partition->retry_ns = now_ns + partition->backoff_ms * NS_PER_MS;
+        settings_back_off(session->context->readers->settings, &partition->backoff, now_ns, max_ms);
     }
     return 0;
 }
@@ -321,7 +320,7 @@ receive_partition(struct session *session, const struct uuid *topic_id,
     if (entry->acquired_records_count <= 0 || session->request == SESSION_CLAIM)
         return 0;
     session->has_records = true;
-    partition->backoff_ms = 0;
+    partition->backoff.delay_ns = 0;
     return worker_partition_add_unread(context, partition, entry, now_ns);
 }
 
@@ -357,7 +356,7 @@ session_receive(struct session *session, int64_t now_ns)
     if (rc < 0)
         fail_session(session, rc, now_ns);
     else if (is_fetch(session->request) && !session->has_records)
-        session->backoff_ms = 0;
+        session->backoff.delay_ns = 0;
     session->has_backlog = is_fetch(session->request) && session->has_records &&
                            now_ns - session->sent_ns < SESSION_RECEIVE_MS * NS_PER_MS;
     conn_response_free(&session->response);

@@ -34,12 +34,11 @@ struct session {
     struct session *next;
     struct worker_context *context;
     int32_t node;
-    struct conn *conn; /* owned; NULL: must be opened */
-    int32_t epoch;     /* of the next request */
-    int64_t backoff_ms;
-    int64_t retry_ns;   /* no fetch is sent before this time */
-    int64_t fetched_ns; /* when the last one was sent */
-    bool has_records;   /* the last fetch brought records, so the leader probably has more */
+    struct conn *conn;      /* owned; NULL: must be opened */
+    int32_t epoch;          /* of the next request */
+    struct backoff backoff; /* delays the next fetch */
+    int64_t fetched_ns;     /* when the last one was sent */
+    bool has_records;       /* the last fetch brought records, so the leader probably has more */
     /* The last request brought records within SESSION_RECEIVE_MS. The thread that sends the next
      * fetch must call conn_receive(). */
     bool has_backlog;

@@ -60,7 +60,7 @@ begin_unread(struct worker_context *context, struct worker_partition *partition)
     if (reader && !suits_unread(reader, partition))
         reader_free(&partition->reader);
     if (!partition->reader)
-        partition->reader = reader_new(context->readers->bus, partition->topic, partition->index);
+        partition->reader = reader_new(context->readers, partition->topic, partition->index);
     if (!(reader = partition->reader))
         return -BUS_ERR_NO_MEMORY;
     unread->is_begun = true;

@@ -66,7 +66,7 @@ send_claims(struct session *session, int64_t now_ns)
     if (due_ns > now_ns)
         return due_ns;
     send_or_end_wait(session, SESSION_CLAIM, now_ns);
-    return session->request == SESSION_IDLE ? session->retry_ns : INT64_MAX;
+    return session->request == SESSION_IDLE ? session->backoff.due_ns : INT64_MAX;
 }
 
 /* ---- the member's callbacks ------------------------------------------------------------------ */
@@ -120,7 +120,7 @@ update_partition(struct worker_context *context, struct worker_partition *partit
     if (!is_same)
         locks_lose_all(context, partition, "the topic was deleted");
     partition->leader = now ? now->leader_id : -1;
-    partition->backoff_ms = partition->retry_ns = 0;
+    partition->backoff = (struct backoff){0};
     if (now && !is_same) {
         partition->topic_id = found->topic_id;
         partition->leader_epoch = now->leader_epoch;
@@ -200,7 +200,7 @@ read_unread(struct worker *worker, struct worker_poll *poll, int64_t now_ns)
         if (rc < 0)
             session_back_off(session, now_ns);
         else
-            session->backoff_ms = 0;
+            session->backoff.delay_ns = 0;
         if (err_is_in(rc, ERRS_TRANSIENT | ERRS_UNKNOWN_TOPIC | ERRS_OFFLINE))
             rc = 0;
         worker_wake_thread(context);
@@ -223,7 +223,7 @@ prepare_session(struct session *session, struct worker_poll *poll, int64_t now_n
         session_send(session, SESSION_ACKNOWLEDGE, 0, now_ns);
     if (needs.list_ns > now_ns)
         poll->due_ns = min_i64(poll->due_ns, needs.list_ns);
-    return session->request == SESSION_IDLE && now_ns >= session->retry_ns;
+    return session->request == SESSION_IDLE && now_ns >= session->backoff.due_ns;
 }
 
 static bool
@@ -263,8 +263,8 @@ request_records(struct worker *worker, struct worker_poll *poll, int64_t now_ns)
         if (is_about_to_respond(session, now_ns)) {
             poll->response_ns = session->sent_ns + response_wait_ns;
             poll->due_ns = min_i64(poll->due_ns, poll->response_ns);
-        } else if (session->request == SESSION_IDLE && now_ns < session->retry_ns) {
-            poll->due_ns = min_i64(poll->due_ns, session->retry_ns);
+        } else if (session->request == SESSION_IDLE && now_ns < session->backoff.due_ns) {
+            poll->due_ns = min_i64(poll->due_ns, session->backoff.due_ns);
         }
     }
 }

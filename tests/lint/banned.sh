@@ -21,6 +21,9 @@ report "a banned call (use snprintf, memcpy, strtol, strsep or malloc instead)" 
     "$(grep -nE "\b($calls)[[:space:]]*\(" "${code[@]}" || true)"
 report "faccessat() fails with EPERM in older containers (use access or fstatat instead)" \
     "$(grep -nE '\bfaccessat[[:space:]]*\(' "${code[@]}" || true)"
+report "libbus pauses with base/backoff.h, which observes the deadline" \
+    "$(grep -nE '\b((clock_)?nanosleep\(|u?sleep\(|poll\(NULL)' "${code[@]}" | grep '^libbus/' |
+        grep -vE '^libbus/(base|process|shm)/' || true)"
 report "a typedef of a struct, union or enum" \
     "$(grep -nE '^[[:space:]]*typedef[[:space:]]+(struct|union|enum)\b' "${code[@]}" || true)"
 report "unfinished work: finish it, or file an issue" \

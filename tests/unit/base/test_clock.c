@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Tests of the clock functions.
  */
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "unit/unit.h"
 
@@ -38,10 +39,25 @@ test_wall_is_time(void)
     CU_ASSERT(before <= coarse && coarse <= clock_wall_ms());
 }
 
+static void
+test_backoff(void)
+{
+    static const int64_t due[] = {103, 106, 110, 110};
+    struct backoff backoff = {0};
+    for (size_t i = 0; i < sizeof due / sizeof *due; i++) {
+        backoff_fail(&backoff, 100, 3, 10);
+        CU_ASSERT_EQUAL(backoff.due_ns, due[i]);
+    }
+    CU_ASSERT_TRUE(backoff_wait(&backoff, 3, 10, INT64_MAX));
+    CU_ASSERT_FALSE(backoff_sleep(INT64_MAX, clock_mono_ns() + NS_PER_MS));
+    CU_ASSERT_FALSE(backoff_sleep(INT64_MAX, 0));
+}
+
 static const struct unit_case cases[] = {
     {"the monotonic clock never goes back", test_mono_never_goes_back},
     {"the millisecond and nanosecond clocks agree", test_units_agree},
     {"the wall clock agrees with time()", test_wall_is_time},
+    {"a backoff doubles, and ends at the deadline", test_backoff},
     {NULL, NULL},
 };
 

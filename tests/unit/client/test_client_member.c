@@ -209,6 +209,7 @@ set_up_each_poll(void)
     struct bus_config *config = bus_config_new();
     bus_config_set(config, "group.id", "g");
     bus_config_set(config, "auto.commit.interval.ms", "0");
+    bus_config_set(config, "retry.backoff.ms", "50");
     CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, config, &consumer), 0);
     bus_config_free(&config);
     CU_ASSERT_EQUAL_FATAL(bus_assign(consumer, &all, 1), 0);
