@@ -27,10 +27,15 @@ enum {
 
 /* ---- parking --------------------------------------------------------------------------------- */
 
+static bool
+is_parked(const struct partition_reader *reader)
+{
+    return !reader->next;
+}
+
 void
 consumer_add_awake(struct bus_consumer *consumer, struct partition_reader *reader)
 {
-    reader->is_parked = false;
     reader->wait.context = reader;
     CDL_APPEND(consumer->wait.awake, reader);
     consumer->wait.awake_count++;
@@ -39,15 +44,15 @@ consumer_add_awake(struct bus_consumer *consumer, struct partition_reader *reade
 void
 consumer_unpark(struct bus_consumer *consumer, struct partition_reader *reader)
 {
-    if (reader->is_parked)
+    if (is_parked(reader))
         consumer_add_awake(consumer, reader);
 }
 
 static void
 park(struct bus_consumer *consumer, struct partition_reader *reader)
 {
-    reader->is_parked = true;
     CDL_DELETE(consumer->wait.awake, reader);
+    reader->next = NULL;
     consumer->wait.awake_count--;
 }
 
@@ -83,7 +88,7 @@ consumer_unpark_reported(struct bus_consumer *consumer)
 static bool
 is_suspended(const struct partition_reader *reader)
 {
-    return reader->paused || reader->deletion_reported;
+    return reader->paused || reader->deletion == DELETION_REPORTED;
 }
 
 /* Returns true if the reader waits for the futex of its control page. */
@@ -169,7 +174,7 @@ read_round(struct bus_consumer *consumer, struct bus_record *records, int max)
         } else if (rc < 0) {
             consumer->last_failed = reader;
             if (consumer->membership && rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-                reader->deletion_reported = true;
+                reader->deletion = DELETION_REPORTED;
             reader_release_deleted(reader, false); /* the application may not poll again */
         }
         if (rc != 0)
@@ -217,7 +222,7 @@ consumer_check_readers(struct bus_consumer *consumer)
         struct partition_reader *reader = consumer->readers[i];
         reader->checked_position = reader->position;
         reader_release_deleted(reader, reader == consumer->last_read);
-        if (!reader->is_parked)
+        if (!is_parked(reader))
             continue;
         prefetch_reader(reader);
         if (waits_for_page(reader))
@@ -252,7 +257,7 @@ consumer_read_parked(struct bus_consumer *consumer, struct bus_record *records, 
     size_t awake_count = consumer->wait.awake_count;
     bool is_needed = awake_count < consumer->count && !consumer->watcher.is_started;
     for (size_t i = 0; is_needed && i < consumer->count; i++)
-        if (consumer->readers[i]->is_parked && reader_ready(consumer->readers[i], 0))
+        if (is_parked(consumer->readers[i]) && reader_ready(consumer->readers[i], 0))
             consumer_unpark(consumer, consumer->readers[i]);
     if (consumer->wait.awake_count > awake_count)
         return consumer_read_next(consumer, records, max);

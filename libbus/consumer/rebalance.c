@@ -251,7 +251,7 @@ report_deletion(const struct membership *membership, struct assignment_change *c
     reader_detect_deletions(change->revoked.items, change->revoked.count, reader_deadline_ns());
     for (size_t i = 0; i < change->revoked.count; i++) {
         const struct partition_reader *reader = change->revoked.items[i];
-        if (reader_is_deleted(reader) && !reader->deletion_reported &&
+        if (reader_is_deleted(reader) && reader->deletion != DELETION_REPORTED &&
             membership_names_topic(membership, reader->topic))
             record_failure(
                 change, err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "%s-%d: the topic was deleted",

@@ -435,8 +435,8 @@ static inline bool
 is_between_batches(const struct partition_reader *reader)
 {
     return reader->iter_state == ITER_BETWEEN_BATCHES &&
-           !(reader->deleted | reader->deletion_reported | reader->lacks_position) &&
-           reader->retry_ns == 0 && (reader->reset_from & reader->truncated_at) < 0;
+           !(reader->deletion | reader->lacks_position) && reader->retry_ns == 0 &&
+           (reader->reset_from & reader->truncated_at) < 0;
 }
 
 /* Returns true if the reader is between two batches of a mapped log that it can rely on. */
@@ -590,7 +590,7 @@ static int
 read_one_batch(struct partition_reader *reader, struct reader_context *context,
     struct bus_record *records, int max)
 {
-    if (__builtin_expect(reader->deletion_reported, 0))
+    if (__builtin_expect(reader->deletion == DELETION_REPORTED, 0))
         return 0;
     for (;;) {
         if (reader->iter_state == ITER_CORRUPT && reader->fault_offset != INT64_MAX)
@@ -601,7 +601,7 @@ read_one_batch(struct partition_reader *reader, struct reader_context *context,
         if (reader->iter_state != ITER_IN_BATCH) {
             int rc = advance(reader, context);
             if (rc != 0)
-                reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+                reader_update_deletion(reader, rc);
             if (rc <= 0)
                 return rc;
             if (reader->iter_state != ITER_IN_BATCH)
@@ -644,7 +644,7 @@ skip_in_place(struct partition_reader *reader, struct reader_context *context, i
     rc = handle_failure(reader, context, rc);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         rc = reader_handle_corruption(reader, context);
-    reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    reader_update_deletion(reader, rc);
     return rc < 0 ? rc : 0;
 }
 
@@ -673,7 +673,7 @@ reader_read_latest(struct partition_reader *reader, struct reader_context *conte
     struct bus_record *records, int max)
 {
     (void)max;
-    if (reader->deletion_reported)
+    if (reader->deletion == DELETION_REPORTED)
         return 0;
     if (reader->iter_state == ITER_CORRUPT && reader->fault_offset != INT64_MAX)
         return reader_handle_fault(reader);
@@ -682,7 +682,7 @@ reader_read_latest(struct partition_reader *reader, struct reader_context *conte
            (reader->iter_state == ITER_BETWEEN_BATCHES || reader->iter_state == ITER_UNDECIDED)) {
         rc = advance(reader, context);
         if (rc != 0)
-            reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+            reader_update_deletion(reader, rc);
     }
     /* The batch may have arrived since, or may be from another control page than the end was. */
     if (rc > 0)
@@ -701,7 +701,7 @@ is_ready_in_place(const struct partition_reader *reader, const struct cursor *cu
 bool
 reader_ready(const struct partition_reader *reader, int64_t now_ns)
 {
-    if (reader->paused || reader->deletion_reported)
+    if (reader->paused || reader->deletion == DELETION_REPORTED)
         return false;
     if (reader->retry_ns != 0)
         return reader->retry_ns <= now_ns;

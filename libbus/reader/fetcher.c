@@ -397,7 +397,7 @@ start_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t
         const struct partition_reader *reader = run->readers[i];
         any_active |= is_requested(reader, leader);
         any_backing_off |= is_led_by(reader, leader) && reader->fetch.status != FETCH_ACTIVE &&
-                           !reader->paused && !reader->deletion_reported;
+                           !reader->paused && reader->deletion != DELETION_REPORTED;
     }
     if (!any_active)
         return false;

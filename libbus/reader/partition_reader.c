@@ -88,7 +88,6 @@ reader_check_invariants(const struct partition_reader *reader)
     MUST(!fetch->held || fetch->batches);
     MUST(!reader->held_decompressed || reader->decompressed.data);
     MUST(!reader->held_aligned || reader->aligned.data);
-    MUST(!reader->deletion_reported || reader->deleted);
     /* Relaxed, both: only this thread stores them. */
     const struct position_entry *reported = &reader->reported;
     MUST(atomic_load_explicit(&reported->position, memory_order_relaxed) == reader->position);
@@ -132,8 +131,9 @@ reader_is_deleted(const struct partition_reader *reader)
 {
     const struct shm_control *control = control_of(reader);
     /* Acquire: pairs with shm_fence(). */
-    return reader->deleted || (control && atomic_load_explicit(&control->state,
-                                              memory_order_acquire) == SHM_STATE_DELETED);
+    return reader->deletion != DELETION_NONE ||
+           (control &&
+               atomic_load_explicit(&control->state, memory_order_acquire) == SHM_STATE_DELETED);
 }
 
 bool

@@ -33,6 +33,12 @@ enum iter_state {
     ITER_CORRUPT,   /* `iter` found corruption after the returned records, or see `fault_offset` */
 };
 
+enum topic_deletion {
+    DELETION_NONE,
+    DELETION_DETECTED, /* busd has reported it; the next read checks again */
+    DELETION_REPORTED, /* members only: a poll has returned it */
+};
+
 /** A fetching reader's search for the newest record in [start, end); see latest.c. */
 struct jump {
     int64_t start;
@@ -46,9 +52,8 @@ struct partition_reader {
     struct batch_iter iter;
     enum reader_source source; /* set by reader_set_source() */
     enum iter_state iter_state;
+    enum topic_deletion deletion;
     bool paused;
-    bool deleted;           /* reported by busd; cleared by the next read */
-    bool deletion_reported; /* members only: a poll returned the deletion */
     bool lacks_position;    /* members only: no committed offset, and auto.offset.reset=none */
     bool reported_fetching; /* the source that was logged last is SOURCE_LEADER */
     char *topic;            /* owned */
@@ -99,11 +104,10 @@ struct partition_reader {
     bool has_lost_records; /* the log has lost records that were read from `rewind_offset` on */
 
     /* The consumer's state of the partition, which the reader only initializes. */
-    struct partition_reader *prev, *next; /* in consumer->wait.awake, unless it is parked */
+    struct partition_reader *prev, *next; /* in consumer->wait.awake; `next` is NULL if parked */
     int64_t committed;                    /* the group's committed offset; -1: unknown */
     int64_t sent;                         /* offset in the latest commit while in flight, or -1 */
     uint64_t commit_seq;                  /* sequence number of that commit */
-    bool is_parked;
     bool is_match;            /* it is assigned only while its topic exists; see assign.c */
     int64_t checked_position; /* at the last consumer_check_readers() */
 };
@@ -114,6 +118,14 @@ reader_move(struct partition_reader *reader, int64_t position)
 {
     reader->position = position;
     position_publish(&reader->reported, position);
+}
+
+/** Records whether `rc`, the result of a read or a lookup, shows that the topic was deleted. */
+static inline void
+reader_update_deletion(struct partition_reader *reader, int rc)
+{
+    reader->deletion =
+        rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION ? DELETION_DETECTED : DELETION_NONE;
 }
 
 /** Sets the reader's source, and nothing else of its state. Thread: owner. */

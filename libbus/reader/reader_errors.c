@@ -211,14 +211,14 @@ reader_refresh(struct partition_reader *reader, const struct reader_context *con
 {
     if (reader->fault_offset != INT64_MAX)
         return reader_handle_fault(reader);
-    if (!is_stale(reader) || reader->deleted || reader->lacks_position ||
+    if (!is_stale(reader) || reader->deletion != DELETION_NONE || reader->lacks_position ||
         clock_mono_ns() < reader->next_refresh_ns)
         return 0;
     int rc = reader->source == SOURCE_LEADER
                  ? reader_update_route(reader, reader_deadline_ns())
                  : reader_reattach(reader, context, reader_is_fenced(reader));
     bool is_done = reader->source == SOURCE_LEADER ? rc >= 0 : rc > 0;
-    reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    reader_update_deletion(reader, rc);
     reader->next_refresh_ns = is_done ? 0 : clock_mono_ns() + PAUSED_RETRY_MS * NS_PER_MS;
     return 0;
 }

@@ -102,7 +102,7 @@ reader_detect_deletions(struct partition_reader *const *readers, size_t count, i
     for (size_t i = 0; i < count; i++) {
         struct partition_reader *reader = readers[i];
         bool has_page = reader->source != SOURCE_LEADER && !reader_is_fenced(reader);
-        if (reader->source == SOURCE_LOCAL || has_page || reader->deleted ||
+        if (reader->source == SOURCE_LOCAL || has_page || reader->deletion != DELETION_NONE ||
             !reader_route_is_stale(reader))
             continue;
         struct partition_route route;
@@ -110,7 +110,7 @@ reader_detect_deletions(struct partition_reader *const *readers, size_t count, i
             reader->attachment.bus, reader->topic, reader->partition, false, deadline_ns, &route);
         if (rc == 0 && router_is_routed(reader->attachment.bus, reader->topic))
             rc = check_topic_id(reader, &route.topic_id);
-        reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+        reader_update_deletion(reader, rc);
     }
 }
 
