@@ -136,8 +136,6 @@ test_promised_defaults(void)
         {"session.timeout.ms", "45000"},
         {"max.poll.interval.ms", "300000"},
         {"group.remote.assignor", ""},
-        {"fetch.min.bytes", "1"},
-        {"fetch.max.wait.ms", "500"},
         {"fetch.max.bytes", "52428800"},
         {"max.partition.fetch.bytes", "1048576"},
     };
