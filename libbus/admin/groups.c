@@ -135,110 +135,64 @@ read_classic_group(struct arena *arena, const void *message, int32_t index, stru
     return rc;
 }
 
-/* ---- consumer groups ------------------------------------------------------------------------ */
+/* ---- consumer groups and share groups ------------------------------------------------------- */
 
-static int
-read_consumer_assignment(struct arena *arena, struct member *member,
-    const struct consumer_group_describe_response_group_member_assignment *from)
-{
-    struct consumer_protocol_assignment topics = {
-        .assigned_partitions = arena_array(
-            arena, (size_t)from->topic_partitions_count, sizeof *topics.assigned_partitions),
-        .assigned_partitions_count = from->topic_partitions_count};
-    if (!topics.assigned_partitions)
-        return -BUS_ERR_NO_MEMORY;
-    for (int32_t i = 0; i < from->topic_partitions_count; i++)
-        topics.assigned_partitions[i] = (struct consumer_protocol_assignment_assigned_partition){
-            .topic = from->topic_partitions[i].topic_name,
-            .partitions = from->topic_partitions[i].partitions,
-            .partitions_count = from->topic_partitions[i].partitions_count};
-    return set_assignment(arena, member, &topics);
-}
-
-static int
-read_consumer_group(struct arena *arena, const void *message, int32_t index, struct group *group)
-{
-    const struct consumer_group_describe_response *response = message;
-    const struct consumer_group_describe_response_group *from =
-        index < response->groups_count ? &response->groups[index] : NULL;
-    if (!from || strcmp(from->group_id, group->state.group) != 0)
-        return group_missing_result(group->state.group);
-    group->state.error = err_from_wire(from->error_code);
-    if (group->state.error)
-        return 0;
-    group->state = (struct bus_group_state){.group = from->group_id,
-        .type = "consumer",
-        .state = from->group_state,
-        .protocol_type = "consumer",
-        .protocol = from->assignor_name,
-        .members = from->members_count,
-        .epoch = from->group_epoch};
-    group->members = arena_array(arena, (size_t)from->members_count, sizeof *group->members);
-    int rc = group->members ? 0 : -BUS_ERR_NO_MEMORY;
-    for (int32_t i = 0; rc == 0 && i < from->members_count; i++) {
-        const struct consumer_group_describe_response_group_member *member = &from->members[i];
-        group->members[i].state = (struct bus_member_state){.member_id = member->member_id,
-            .instance_id = member->instance_id,
-            .client_id = member->client_id,
-            .host = member->client_host,
-            .epoch = member->member_epoch,
-            .type = member->member_type == MEMBER_TYPE_CLASSIC ? "classic" : "consumer"};
-        rc = read_consumer_assignment(arena, &group->members[i], member->assignment);
+/*
+ * Defines read_KIND_group(). The responses for both kinds have the same fields, but their generated
+ * types differ. The other arguments initialize the remaining fields of the state of `member`.
+ */
+#define DEFINE_GROUP_READER(kind, ...)                                                             \
+    static int read_##kind##_member(struct arena *arena,                                           \
+        const struct kind##_group_describe_response_group_member *member, struct member *to)       \
+    {                                                                                              \
+        to->state = (struct bus_member_state){.member_id = member->member_id,                      \
+            .client_id = member->client_id,                                                        \
+            .host = member->client_host,                                                           \
+            .epoch = member->member_epoch,                                                         \
+            __VA_ARGS__};                                                                          \
+        const struct kind##_group_describe_response_group_member_assignment_topic *from =          \
+            member->assignment->topic_partitions;                                                  \
+        int32_t count = member->assignment->topic_partitions_count;                                \
+        struct consumer_protocol_assignment_assigned_partition *topics =                           \
+            arena_array(arena, (size_t)count, sizeof *topics);                                     \
+        for (int32_t i = 0; topics && i < count; i++) {                                            \
+            topics[i].topic = from[i].topic_name;                                                  \
+            topics[i].partitions = from[i].partitions;                                             \
+            topics[i].partitions_count = from[i].partitions_count;                                 \
+        }                                                                                          \
+        const struct consumer_protocol_assignment all = {                                          \
+            .assigned_partitions = topics, .assigned_partitions_count = count};                    \
+        return topics ? set_assignment(arena, to, &all) : -BUS_ERR_NO_MEMORY;                      \
+    }                                                                                              \
+                                                                                                   \
+    static int read_##kind##_group(                                                                \
+        struct arena *arena, const void *message, int32_t index, struct group *group)              \
+    {                                                                                              \
+        const struct kind##_group_describe_response *response = message;                           \
+        const struct kind##_group_describe_response_group *from =                                  \
+            index < response->groups_count ? &response->groups[index] : NULL;                      \
+        if (!from || strcmp(from->group_id, group->state.group) != 0)                              \
+            return group_missing_result(group->state.group);                                       \
+        group->state.error = err_from_wire(from->error_code);                                      \
+        if (group->state.error)                                                                    \
+            return 0;                                                                              \
+        group->state = (struct bus_group_state){.group = from->group_id,                           \
+            .type = #kind,                                                                         \
+            .state = from->group_state,                                                            \
+            .protocol_type = #kind,                                                                \
+            .protocol = from->assignor_name,                                                       \
+            .members = from->members_count,                                                        \
+            .epoch = from->group_epoch};                                                           \
+        group->members = arena_array(arena, (size_t)from->members_count, sizeof *group->members);  \
+        int rc = group->members ? 0 : -BUS_ERR_NO_MEMORY;                                          \
+        for (int32_t i = 0; rc == 0 && i < from->members_count; i++)                               \
+            rc = read_##kind##_member(arena, &from->members[i], &group->members[i]);               \
+        return rc;                                                                                 \
     }
-    return rc;
-}
 
-/* ---- share groups --------------------------------------------------------------------------- */
-
-static int
-read_share_assignment(struct arena *arena, struct member *member,
-    const struct share_group_describe_response_group_member_assignment *from)
-{
-    struct consumer_protocol_assignment topics = {
-        .assigned_partitions = arena_array(
-            arena, (size_t)from->topic_partitions_count, sizeof *topics.assigned_partitions),
-        .assigned_partitions_count = from->topic_partitions_count};
-    if (!topics.assigned_partitions)
-        return -BUS_ERR_NO_MEMORY;
-    for (int32_t i = 0; i < from->topic_partitions_count; i++)
-        topics.assigned_partitions[i] = (struct consumer_protocol_assignment_assigned_partition){
-            .topic = from->topic_partitions[i].topic_name,
-            .partitions = from->topic_partitions[i].partitions,
-            .partitions_count = from->topic_partitions[i].partitions_count};
-    return set_assignment(arena, member, &topics);
-}
-
-static int
-read_share_group(struct arena *arena, const void *message, int32_t index, struct group *group)
-{
-    const struct share_group_describe_response *response = message;
-    const struct share_group_describe_response_group *from =
-        index < response->groups_count ? &response->groups[index] : NULL;
-    if (!from || strcmp(from->group_id, group->state.group) != 0)
-        return group_missing_result(group->state.group);
-    group->state.error = err_from_wire(from->error_code);
-    if (group->state.error)
-        return 0;
-    group->state = (struct bus_group_state){.group = from->group_id,
-        .type = "share",
-        .state = from->group_state,
-        .protocol_type = "share",
-        .protocol = from->assignor_name,
-        .members = from->members_count,
-        .epoch = from->group_epoch};
-    group->members = arena_array(arena, (size_t)from->members_count, sizeof *group->members);
-    int rc = group->members ? 0 : -BUS_ERR_NO_MEMORY;
-    for (int32_t i = 0; rc == 0 && i < from->members_count; i++) {
-        const struct share_group_describe_response_group_member *member = &from->members[i];
-        group->members[i].state = (struct bus_member_state){.member_id = member->member_id,
-            .client_id = member->client_id,
-            .host = member->client_host,
-            .epoch = member->member_epoch,
-            .type = "share"};
-        rc = read_share_assignment(arena, &group->members[i], member->assignment);
-    }
-    return rc;
-}
+DEFINE_GROUP_READER(consumer, .instance_id = member->instance_id,
+    .type = member->member_type == MEMBER_TYPE_CLASSIC ? "classic" : "consumer")
+DEFINE_GROUP_READER(share, .type = "share")
 
 /* ---- describing ----------------------------------------------------------------------------- */
 

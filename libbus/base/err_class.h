@@ -14,7 +14,7 @@ enum err_class {
     ERRS_NOT_SENT = 1 << 2,      /* there is no connection */
     ERRS_DISCONNECTED = 1 << 3,  /* the request may have taken effect */
     ERRS_NO_RESPONSE = 1 << 4,   /* the request may have taken effect, or may yet do so */
-    ERRS_STALE_HANDLE = 1 << 5,  /* busd no longer has the segment or the attachment */
+    ERRS_NO_SEGMENT = 1 << 5,    /* the segment was deleted, or does not exist yet */
     ERRS_UNKNOWN_TOPIC = 1 << 6, /* it was deleted, or the broker has yet to learn of it */
     ERRS_OFFLINE = 1 << 7,       /* briefly for a new control page, or else for long */
 
@@ -22,7 +22,7 @@ enum err_class {
     ERRS_ROUTE = ERRS_LEADER | ERRS_COORDINATOR | ERRS_NOT_SENT,
     ERRS_CONNECTION = ERRS_NOT_SENT | ERRS_DISCONNECTED | ERRS_NO_RESPONSE,
     /* These end with the restart or the fail-over that causes them, so polls do not report them. */
-    ERRS_TRANSIENT = ERRS_ROUTE | ERRS_CONNECTION | ERRS_STALE_HANDLE,
+    ERRS_TRANSIENT = ERRS_ROUTE | ERRS_CONNECTION | ERRS_NO_SEGMENT,
 };
 
 /** Returns true if `rc` is a negated error code in one of `classes`, a mask of enum err_class. */
@@ -47,7 +47,7 @@ err_is_in(int rc, unsigned classes)
     case BUS_ERR_REQUEST_TIMED_OUT:
         return classes & ERRS_NO_RESPONSE;
     case BUS_ERR_RESOURCE_NOT_FOUND:
-        return classes & ERRS_STALE_HANDLE;
+        return classes & ERRS_NO_SEGMENT;
     case BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION:
     case BUS_ERR_UNKNOWN_TOPIC_ID:
         return classes & ERRS_UNKNOWN_TOPIC;
