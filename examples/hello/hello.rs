@@ -5,7 +5,7 @@ use shmbus::{Bus, Config, Consumer, Message, Producer, TopicOptions, TopicPartit
 
 fn main() -> shmbus::Result<()> {
     let bus = Bus::open(&Config::new())?;
-    let options = TopicOptions { partitions: Some(1), ..Default::default() };
+    let options = TopicOptions::new().partitions(1);
     bus.admin().ensure_topic("greetings", &options)?;
 
     let producer = Producer::new(&bus, &Config::new())?;

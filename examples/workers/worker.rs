@@ -27,7 +27,7 @@ fn run_job(job: Job<'_>) -> shmbus::Result<()> {
 
 fn main() -> shmbus::Result<()> {
     let bus = Bus::open(&Config::new())?;
-    let mut queue = Queue::new(&bus, "jobs", &Config::new())?;
+    let mut queue = Queue::new(&bus, &["jobs"], &Config::new())?;
     while let Some(job) = queue.poll(None)? {
         if let Err(error) = run_job(job) {
             eprintln!("the job may run again: {error}");

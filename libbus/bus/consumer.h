@@ -345,8 +345,9 @@ enum bus_rebalance {
 /**
  * Called on a rebalance, from within bus_poll() or bus_unsubscribe(), with only the partitions that
  * the member gains or loses. The only consumer functions that it may call are bus_commit_sync(),
- * bus_commit_offsets(), bus_committed(), bus_position() and, for BUS_ASSIGNED, the seek functions.
- * It may also commit or abort a transaction. `assignments` is borrowed for the call.
+ * bus_commit_offsets(), bus_committed(), bus_position(), bus_position_save(), bus_position_flush()
+ * and, for BUS_ASSIGNED, bus_position_restore() and the seek functions. It may also commit or abort
+ * a transaction. `assignments` is borrowed for the call.
  */
 typedef void bus_rebalance_callback(void *context, struct bus_consumer *consumer,
     enum bus_rebalance event, const struct bus_assignment *assignments, size_t count);

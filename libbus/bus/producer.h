@@ -70,8 +70,9 @@ typedef void bus_delivery_callback(
     void *context, void *opaque, const struct bus_delivery *delivery);
 
 /**
- * Returns a partition in [0, partitions) for a message that specifies none. Runs on the sending
- * thread.
+ * Returns a partition in [0, partitions) for a message that specifies none. Any other result
+ * makes the send fail with INVALID_ARGUMENT. Runs on the sending thread, and must not call libbus,
+ * which may hold a lock.
  */
 typedef int32_t bus_partitioner(
     void *context, const char *topic, int32_t partitions, const void *key, size_t key_size);

@@ -76,7 +76,8 @@ def layouts_and_symbols(tools):
     different = [row for row in zip(pairs, in_c, in_rust) if row[1] != row[2]]
     assert not different, different
     symbols = tools.run("nm", "-D", "--defined-only", toolchain.LIBRARY / "libbus.so").splitlines()
-    exported = {line.split()[2].split("@")[0] for line in symbols if line.split()[1] != "A"}
+    stable = [line.split() for line in symbols if "LIBBUS_UNSTABLE" not in line]
+    exported = {name.split("@")[0] for _, kind, name in stable if kind != "A"}
     assert exported == set(INTERFACE.functions), exported ^ set(INTERFACE.functions)
 
 

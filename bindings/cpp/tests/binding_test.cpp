@@ -547,6 +547,92 @@ TEST_F(Binding, RequestAndReply)
     thread.join();
     FAILS(TIMED_OUT, requester.request({}, 1ms));
     CHECK(!requester.poll(0s));
+    Waker interrupter = requester.waker();
+    interrupter.wake();
+    FAILS(INTERRUPTED, requester.request({}, patience));
+    requester = Requester(bus, name);
+    interrupter.wake(); // its requester is closed
+    server.close(patience);
+    server.close();
+    FAILS(WRONG_STATE, server.consumer().fd());
+}
+
+TEST_F(Binding, ClosingAResponderDeliversItsReplies)
+{
+    Responder responder(bus, name, {{"linger.ms", "100000"}});
+    Consumer consumer = reader();
+    Requester requester(bus, name);
+    requester.start({}, patience);
+    Record request = consumer.poll(patience)[0];
+    responder.reply(request, {.value = "last"});
+    responder.close(patience);
+    FAILS(WRONG_STATE, responder.reply(request, {}));
+    CHECK(requester.poll().value().reply().value().text() == "last");
+}
+
+TEST_F(Binding, QueueOfSeveralTopics)
+{
+    FAILS(INVALID_ARGUMENT, Queue(bus, std::vector<std::string>()));
+    admin.create_topic("idle");
+    topic.send({});
+    Queue queue(bus, {"idle", name.c_str()});
+    CHECK(first(queue.consumer()).topic == name && admin.describe_group("idle").type == "share");
+}
+
+TEST_F(Binding, CustomPartitioner)
+{
+    admin.add_partitions(name, 3);
+    Producer custom(bus, {}, {}, [&](std::string_view of, Bytes key, int partitions) {
+        CHECK(of == name && partitions == 3);
+        FAILS(WRONG_STATE, topic.send_async({}));
+        return key.is_null() ? 1 : std::stoi(*key.copy());
+    });
+    Topic out = custom.topic(name);
+    CHECK(out.send({}).partition == 1 && out.send({.key = "2"}).partition == 2);
+    CHECK(out.send({.key = "2", .partition = 0}).partition == 0);
+    FAILS(INVALID_ARGUMENT, out.send({.key = "3"}));
+    FAILS(INVALID_ARGUMENT, out.send({.key = "no number"}));
+}
+
+TEST_F(Binding, SavedPositions)
+{
+    send_three();
+    Consumer consumer = reader({{"max.poll.records", "1"}});
+    Record record = consumer.poll(patience)[0];
+    consumer.flush_position(name, 0);
+    std::string saved = consumer.save_position(name, 0);
+    FAILS(INVALID_ARGUMENT, consumer.restore_position(name, 0, "1"));
+    FAILS(WRONG_STATE, record.value());
+    Consumer member(bus, {{"group.id", name}});
+    member.on_rebalance([&](Rebalance &change) {
+        if (change.event() == BUS_ASSIGNED)
+            return change.restore_position(name, 0, saved);
+        change.flush_position(name, 0);
+        saved = change.save_position(name, 0);
+        FAILS(WRONG_STATE, change.restore_position(name, 0, saved));
+    });
+    member.subscribe({name});
+    CHECK(first(member).value == "b");
+    member.close();
+    consumer.restore_position(name, 0, saved);
+    CHECK(consumer.position(name, 0) == 3);
+}
+
+TEST_F(Binding, TransactionsFenceAndCommitOffsets)
+{
+    send_three();
+    Config config{{"transactional.id", name}, {"group.id", name},
+        {"isolation.level", "read_committed"}, {"enable.auto.commit", "false"}};
+    Producer earlier(bus, config), writer(bus, config);
+    Transaction fenced(earlier);
+    earlier.topic(name).send({});
+    writer.init_transactions(patience);
+    FAILS(PRODUCER_FENCED, fenced.commit());
+    Consumer consumer = reader(config);
+    first(consumer);
+    Transaction(writer, consumer).commit({{name, 0, 1}});
+    Transaction(writer, consumer).commit(std::vector<TopicPartition>());
+    CHECK(consumer.committed(name, 0) == 1);
 }
 
 TEST_F(Binding, TransactionsCommitOrRewind)

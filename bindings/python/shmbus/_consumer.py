@@ -332,6 +332,27 @@ class Consumer:
             for topic, partition, _ in to_tuples(partitions)
         ]
 
+    def save_position(self, partition: TopicPartition) -> str:
+        """Returns a position as text, for an application that stores it with its results.
+
+        Unlike an offset, it stays correct after a power loss; see restore_position().
+        """
+        return self._native.save_position(*to_tuples([partition])[0][:2])
+
+    def flush_position(self, partition: TopicPartition) -> None:
+        """Waits until the records before a partition's position are as safe as with acks=all.
+
+        Call it before storing their results. Raises the errors of bus_position_flush(3).
+        """
+        self._request(self._native.flush_position, *to_tuples([partition])[0][:2])
+
+    def restore_position(self, partition: TopicPartition, text: str) -> None:
+        """Seeks to a position from save_position(), or to the first record that was lost since.
+
+        Raises OFFSET_OUT_OF_RANGE if it is from another log, such as a deleted topic's.
+        """
+        self._request(self._native.restore_position, *to_tuples([partition])[0][:2], text)
+
     def commit(
         self,
         message: Message | None = None,

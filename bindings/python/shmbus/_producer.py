@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     Data = Union[ReadableBuffer, str, None]
     Headers = Union[Mapping[str, Data], Iterable[tuple[str, Data]], None]
     DeliveryCallback = Callable[[Optional[Error], Message], object]
+    Partitioner = Callable[[str, Optional[bytes], int], int]
 
 NO_REPORT, AWAIT_REPORT = -1, 0  # tokens of the native produce()
 
@@ -89,6 +90,9 @@ class Producer:
     `config` holds the settings of libbus(3), such as `acks`, `linger.ms` and `compression.type`,
     and optionally `on_delivery`, the default callback of produce().
 
+    `partitioner(topic, key, partitions)` replaces Kafka's choice of a partition for records that
+    name none. The key is bytes or None. Its exceptions propagate from the sending call.
+
     A key, a value or the value of a header is None, a str (sent as UTF-8), or a contiguous
     bytes-like object such as a numpy array. It is copied during the call.
 
@@ -97,7 +101,10 @@ class Producer:
     its records, runs no callbacks, and reports a failure on standard error.
     """
 
-    def __init__(self, config: Mapping[str, Any] | None = None) -> None:
+    def __init__(
+        self, config: Mapping[str, Any] | None = None, *, partitioner: Partitioner | None = None
+    ) -> None:
+        self._partitioner = check_callback("partitioner", partitioner)
         settings = dict(config or {})
         self._on_delivery = check_callback("on_delivery", settings.pop("on_delivery", None))
         connection = connect(settings)
@@ -171,6 +178,8 @@ class Producer:
         """
         if topic not in self._topics:
             self.partitions(topic)
+        if self._partitioner and partition == PARTITION_ANY:
+            partition = self._choose_partition(topic, key)
         pairs = None if headers is None else header_pairs(headers)
         callback = on_delivery or callback or self._on_delivery
         if callback is None:
@@ -207,7 +216,16 @@ class Producer:
         except Error as error:
             error.accepted = 0
             raise
-        self._native.produce_many(topic, values, keys, partition)
+        if not self._partitioner or partition != PARTITION_ANY:
+            self._native.produce_many(topic, values, keys, partition)
+            return
+        for index, (value, key) in enumerate(zip(values, keys or itertools.repeat(None))):
+            try:
+                partition = self._choose_partition(topic, key)
+                self._native.produce(topic, value, key, partition, None, None, NO_REPORT)
+            except BaseException as error:
+                setattr(error, "accepted", index)
+                raise
 
     def send(
         self,
@@ -225,6 +243,8 @@ class Producer:
         """
         if topic not in self._topics:
             self.partitions(topic)
+        if self._partitioner and partition == PARTITION_ANY:
+            partition = self._choose_partition(topic, key)
         report = self._native.produce(
             topic, value, key, partition, timestamp, header_pairs(headers), AWAIT_REPORT
         )
@@ -252,6 +272,8 @@ class Producer:
         """
         if topic not in self._topics:
             self.partitions(topic)
+        if self._partitioner and partition == PARTITION_ANY:
+            partition = self._choose_partition(topic, key)
         native = self._native.loan(topic, size, key, partition, timestamp, header_pairs(headers))
         return Loan(native, size)
 
@@ -472,6 +494,19 @@ class Producer:
     def counters(self) -> dict[str, int]:
         """Returns the fields of libbus's struct bus_producer_counters."""
         return self._native.counters()
+
+    def _choose_partition(self, topic: str, key: Data) -> int:
+        # libbus would call the partitioner with a lock for which the holder of the GIL may wait.
+        assert self._partitioner
+        if key is not None:
+            key = key.encode() if isinstance(key, str) else memoryview(key).tobytes()
+        count = self._native.partitions(topic)
+        chosen: int = self._partitioner(topic, key, count)
+        if not 0 <= chosen < count:
+            raise ValueError(
+                f"the partitioner returned {chosen}, but {topic} has partitions 0 to {count - 1}"
+            )
+        return chosen
 
     def _end_transaction(self, commits: bool, timeout: float | None) -> None:
         consumer, offsets = None, None

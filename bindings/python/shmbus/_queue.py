@@ -106,9 +106,9 @@ class Queue:
     def __init__(
         self,
         topics: str | Iterable[str],
-        group: str | None = None,
         config: Mapping[str, Any] | None = None,
         *,
+        group: str | None = None,
         zero_copy: bool = False,
     ) -> None:
         names = (topics,) if isinstance(topics, str) else tuple(topics)

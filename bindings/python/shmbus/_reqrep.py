@@ -3,13 +3,20 @@
 
 from __future__ import annotations
 
-import math
 import threading
 from typing import TYPE_CHECKING, Any, Callable, Mapping
 
 from . import _native
 from ._asyncio import Worker, new_future
-from ._client import WAIT_SLICE_MS, connect, forward_logs, interruptible, logger
+from ._client import (
+    WAIT_SLICE_MS,
+    connect,
+    forward_logs,
+    interruptible,
+    keeping_exception,
+    logger,
+    to_timeout_ms,
+)
 from ._native import Error, Message
 from ._producer import header_pairs
 from ._queue import Queue
@@ -19,7 +26,7 @@ if TYPE_CHECKING:
 
     from ._producer import Data, Headers
 
-TIMEOUT_MS_MAX = 2**31 - 1
+CLOSE_TIMEOUT = 10  # seconds for which a responder waits for its queued replies
 
 
 class Requester:
@@ -111,10 +118,7 @@ class Requester:
         return await asyncio.wrap_future(self.submit(value, key, headers=headers, timeout=timeout))
 
     def _start(self, value: Data, key: Data, headers: Headers, timeout: float | None) -> int:
-        timeout_ms = -1
-        if timeout is not None and 0 <= timeout * 1000 < TIMEOUT_MS_MAX:
-            timeout_ms = math.ceil(timeout * 1000)
-        return self._native.start(value, key, header_pairs(headers), timeout_ms)
+        return self._native.start(value, key, header_pairs(headers), to_timeout_ms(timeout))
 
     def _poll_until(self, is_done: Callable[[], object]) -> None:
         while True:
@@ -179,14 +183,18 @@ class Responder:
     def __enter__(self) -> Responder:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.close()
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        with keeping_exception(kind):
+            self.close()
 
-    def close(self) -> None:
-        """Waits up to 10 seconds for the queued replies, and raises if one was not delivered."""
+    def close(self, timeout: float | None = CLOSE_TIMEOUT) -> None:
+        """Delivers the queued replies, and closes the responder.
+
+        Raises TIMED_OUT or the first delivery error; the responder is closed even then.
+        """
         connection, self._connection = self._connection, None
         try:
-            self._native.close()
+            interruptible(self._native.close, to_timeout_ms(timeout))
         finally:
             forward_logs(connection)
 
@@ -217,9 +225,10 @@ class Server:
 
     def __init__(self, service: str, config: Mapping[str, Any] | None = None) -> None:
         self._responder = Responder(service, config)
-        self._queue = Queue(service, config=config)
+        self._queue = Queue(service, config)
         self._is_stopping = False
         self._is_running = False
+        self._close_timeout: float | None = CLOSE_TIMEOUT
 
     def run(self, handler: Callable[[Message], Data]) -> None:
         """Replies to each request with handler(request), and closes the server when it returns.
@@ -233,12 +242,22 @@ class Server:
                 for job in self._queue.consume(1, WAIT_SLICE_MS / 1000):
                     with job:
                         self._serve(job.message, handler)
+            self._close()
 
-    def close(self) -> None:
-        """Ends run() after the request that it is serving. Without that, leaves the group."""
-        self._is_stopping = True
+    def close(self, timeout: float | None = CLOSE_TIMEOUT) -> None:
+        """Closes the responder and then the worker, each within `timeout`. Raises if either fails.
+
+        During run(), returns at once: run() does that after the request that it is serving.
+        """
+        self._close_timeout, self._is_stopping = timeout, True
         if not self._is_running:
-            self._queue.close()
+            self._close()
+
+    def _close(self) -> None:
+        try:
+            self._responder.close(self._close_timeout)
+        finally:
+            self._queue.close(self._close_timeout)
 
     def _serve(self, request: Message, handler: Callable[[Message], Data]) -> None:
         try:

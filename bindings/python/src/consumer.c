@@ -570,6 +570,53 @@ consumer_position(struct consumer *self, PyObject *args)
 }
 
 static PyObject *
+consumer_save_position(struct consumer *self, PyObject *args)
+{
+    const char *topic;
+    char text[BUS_POSITION_BYTES];
+    int partition;
+    enum state outer;
+    if (!PyArg_ParseTuple(args, "si", &topic, &partition) || !enter(self, IN_CALLBACK, &outer))
+        return NULL;
+    int rc = bus_position_save(self->handle, topic, partition, text);
+    leave(self, outer);
+    return rc < 0 ? none_or_error(rc) : PyUnicode_FromString(text);
+}
+
+static PyObject *
+consumer_flush_position(struct consumer *self, PyObject *args)
+{
+    const char *topic;
+    int partition;
+    enum state outer;
+    if (!PyArg_ParseTuple(args, "si", &topic, &partition) || !enter(self, IN_CALLBACK, &outer))
+        return NULL;
+    PyThreadState *thread = PyEval_SaveThread();
+    int rc = bus_position_flush(self->handle, topic, partition);
+    PyEval_RestoreThread(thread);
+    leave(self, outer);
+    return none_or_error(rc);
+}
+
+static PyObject *
+consumer_restore_position(struct consumer *self, PyObject *args)
+{
+    const char *topic, *text;
+    int partition;
+    enum state outer;
+    if (!PyArg_ParseTuple(args, "sis", &topic, &partition, &text) ||
+        !enter(self, IN_ASSIGN_CALLBACK, &outer))
+        return NULL;
+    PyThreadState *thread = PyEval_SaveThread();
+    int rc = bus_position_restore(self->handle, topic, partition, text);
+    PyEval_RestoreThread(thread);
+    if (rc == 0 && can_rewind_partition(self, topic, partition))
+        self->can_rewind = false;
+    leave(self, outer);
+    return none_or_error(rc);
+}
+
+static PyObject *
 consumer_committed(struct consumer *self, PyObject *args)
 {
     return get_offset(self, args, bus_committed);
@@ -713,6 +760,9 @@ static PyMethodDef methods[] = {
     METHOD("seek", consumer_seek, METH_VARARGS, NULL),
     METHOD("seek_time", consumer_seek_time, METH_VARARGS, NULL),
     METHOD("position", consumer_position, METH_VARARGS, NULL),
+    METHOD("save_position", consumer_save_position, METH_VARARGS, NULL),
+    METHOD("flush_position", consumer_flush_position, METH_VARARGS, NULL),
+    METHOD("restore_position", consumer_restore_position, METH_VARARGS, NULL),
     METHOD("committed", consumer_committed, METH_VARARGS, NULL),
     METHOD("set_paused", consumer_set_paused, METH_VARARGS, NULL),
     METHOD("path", consumer_path, METH_VARARGS, NULL),

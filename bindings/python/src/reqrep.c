@@ -238,22 +238,25 @@ responder_reply(struct endpoint *self, PyObject *args)
 }
 
 static int
-close_responder(struct endpoint *self)
+close_responder(struct endpoint *self, int timeout_ms)
 {
     struct bus_responder *handle = self->responder;
     self->responder = NULL;
     while (self->forks == fork_count && self->users > 0)
         yield_briefly();
     PyThreadState *thread = PyEval_SaveThread();
-    int rc = bus_responder_close(&handle, UNCLOSED_TIMEOUT_MS);
+    int rc = bus_responder_close(&handle, timeout_ms);
     PyEval_RestoreThread(thread);
     return rc;
 }
 
 static PyObject *
-responder_close(struct endpoint *self, PyObject *Py_UNUSED(args))
+responder_close(struct endpoint *self, PyObject *args)
 {
-    return none_or_error(close_responder(self));
+    int timeout_ms;
+    if (!PyArg_ParseTuple(args, "i", &timeout_ms))
+        return NULL;
+    return none_or_error(close_responder(self, timeout_ms));
 }
 
 static PyObject *
@@ -265,14 +268,14 @@ responder_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
 static void
 responder_dealloc(struct endpoint *self)
 {
-    close_responder(self);
+    close_responder(self, UNCLOSED_TIMEOUT_MS);
     Py_DECREF(self->connection);
     object_free(self);
 }
 
 static PyMethodDef responder_methods[] = {
     METHOD("reply", responder_reply, METH_VARARGS, NULL),
-    METHOD("close", responder_close, METH_NOARGS, NULL),
+    METHOD("close", responder_close, METH_VARARGS, NULL),
     {0},
 };
 

@@ -21,6 +21,18 @@ class ConsumerTest(BusTest):
         with self.assertRaisesRegex(ValueError, "with an offset"):
             self.consumer({"group.id": self.topic}).assign([shmbus.TopicPartition("^t")])
 
+    def test_saved_positions(self):
+        self.fill(b"a", b"b")
+        reader = self.reader()
+        self.read(reader, 1)
+        reader.flush_position(self.at())
+        saved = reader.save_position(self.at())
+        member = self.member(on_assign=lambda own, added: own.restore_position(added[0], saved))
+        self.assertEqual(self.read(member, 1)[0].value(), b"b")
+        self.topic = self.create_topic()
+        with self.raises("OFFSET_OUT_OF_RANGE", "another log"):
+            self.reader().restore_position(self.at(), saved)
+
     def test_a_missing_topic_is_awaited(self):
         self.fill(b"a", b"b")
         consumer = self.consumer({"allow.missing.topics": True, "group.id": self.topic})

@@ -490,7 +490,7 @@ class MissingFileTest(BusTest):
     def test_a_record_in_the_last_page_is_not_committed(self):
         settings = {"group.id": self.topic, "enable.auto.commit": False}
         consumer = self.reader(settings, zero_copy=True)
-        queue = shmbus.Queue(self.topic, f"{self.topic}.q", self.config(), zero_copy=True)
+        queue = shmbus.Queue(self.topic, self.config(), group=f"{self.topic}.q", zero_copy=True)
         self.addCleanup(queue.close)
         self.fill(b"x" * 100)
         self.read(consumer, 1)

@@ -35,6 +35,24 @@ class ProducerTest(BusTest):
         self.assertEqual(producer.flush(), 0)
         self.assertEqual(self.values(), [None, b"", b"", b"", b"", b"bc"])
 
+    def test_a_partitioner_decides_for_every_way_to_send(self):
+        def choose(topic, key, partitions):
+            self.assertEqual((topic, partitions), (self.topic, 3))
+            return 1 if key is None else int(key.decode())
+
+        self.topic = self.create_topic(3)
+        with shmbus.Producer(self.config(), partitioner=choose) as producer:
+            self.assertEqual(producer.send(self.topic).partition, 1)
+            self.assertEqual(producer.send(self.topic, key="2", partition=0).partition, 0)
+            self.assertEqual(producer.loan(self.topic, 1, "2").commit().partition, 2)
+            producer.produce(self.topic, key=bytearray(b"2"))
+            producer.produce_many(self.topic, ["a"])
+            for bad in "-1", "3", "no number":
+                with self.assertRaises(ValueError) as caught:
+                    producer.produce_many(self.topic, ["a", "b", "c"], ["2", bad, "2"])
+                self.assertEqual(caught.exception.accepted, 1)
+        self.assertEqual([self.admin.watermarks(self.topic, p)[1] for p in range(3)], [1, 2, 5])
+
     def test_keys_select_the_partitions_of_kafka(self):
         self.topic = self.create_topic(12)
         # The murmur2 hashes of these keys are in Kafka's UtilsTest.

@@ -8,7 +8,7 @@ from support import TIMEOUT, BusTest, in_thread, shmbus
 
 class QueueTest(BusTest):
     def queue(self, **options):
-        queue = shmbus.Queue(self.topic, config=self.config(), **options)
+        queue = shmbus.Queue(self.topic, self.config(), **options)
         self.addCleanup(queue.close)
         return queue
 
@@ -58,7 +58,7 @@ class QueueTest(BusTest):
             admin.ensure_queue("mail", topic=self.topic, config={"share.delivery.count.limit": 1})
         self.fill(b"bad")
         self.queue(group="mail").poll(TIMEOUT).retry()
-        with shmbus.Queue("mail.dead", config=self.config()) as letters:
+        with shmbus.Queue("mail.dead", self.config()) as letters:
             self.assertEqual(letters.poll(TIMEOUT).value(), b"bad")
 
     def test_asyncio(self):

@@ -79,6 +79,20 @@ class RequestTest(BusTest):
             with self.raises("WRONG_STATE", "closed"):
                 call()
 
+    def test_closing_a_responder_reports_undelivered_replies(self):
+        responder = shmbus.Responder(self.topic, self.config({"direct": "never"}))
+        reader, requester = self.reader(), self.requester()
+        answered = requester.submit(timeout=None)
+        responder.reply(reader.poll(TIMEOUT))  # the first reply waits for a producer id
+        answered.result(TIMEOUT)
+        requester.submit(timeout=None)
+        request = reader.poll(TIMEOUT)
+        with self.bus.paused():
+            responder.reply(request)
+            with self.raises("TIMED_OUT"):
+                responder.close(0.01)
+        responder.close()
+
     def test_a_forked_child_cannot_use_them(self):
         self.run_program(
             *self.script(

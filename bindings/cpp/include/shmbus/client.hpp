@@ -80,7 +80,7 @@ struct BusState : Resource {
 
     static void log(void *self, bus_log_level level, const char *message) noexcept
     {
-        Callback scope(Context::log);
+        Callback scope(Context::locked);
         try {
             static_cast<BusState *>(self)->on_log(level, message);
         } catch (...) { // there is no caller to report it to

@@ -64,23 +64,39 @@ get_offset(
     return offset;
 }
 
+inline std::string
+save_position(bus_consumer *raw, const std::string &topic, std::int32_t partition)
+{
+    char text[BUS_POSITION_BYTES];
+    check(bus_position_save(raw, c_str(topic), partition, text));
+    return text;
+}
+
 inline std::optional<std::int64_t>
 unless_negative(std::int64_t offset)
 {
     return offset < 0 ? std::nullopt : std::optional(offset);
 }
 
-// Lets bus_consumer_wakeup() race with the close, without a lock. All operations are seq_cst:
-// either wake() sees the null pointer, or disconnect() sees the caller and waits for it.
+// Lets a wake-up race with the close, without a lock. All operations are seq_cst: either wake()
+// sees the null pointer, or disconnect() sees the caller and waits for it.
 struct WakeState {
-    std::atomic<bus_consumer *> raw = nullptr;
+    std::atomic<void *> raw = nullptr;
     std::atomic<int> callers = 0;
+    void (*wakeup)(void *raw) = nullptr;
+
+    template <auto Wakeup, class Handle>
+    void connect(Handle *handle) noexcept
+    {
+        wakeup = [](void *erased) { Wakeup(static_cast<Handle *>(erased)); };
+        raw.store(handle, std::memory_order_seq_cst);
+    }
 
     void wake() noexcept
     {
         callers.fetch_add(1, std::memory_order_seq_cst);
-        if (bus_consumer *consumer = raw.load(std::memory_order_seq_cst))
-            bus_consumer_wakeup(consumer);
+        if (void *handle = raw.load(std::memory_order_seq_cst))
+            wakeup(handle);
         callers.fetch_sub(1, std::memory_order_seq_cst);
     }
 
@@ -263,6 +279,28 @@ public:
             bus_seek_time(seekable(), detail::c_str(topic), partition, detail::to_ms(time)));
     }
 
+    /** Returns a position as text, like Consumer::save_position(). */
+    std::string save_position(const std::string &topic, std::int32_t partition)
+    {
+        detail::Call call;
+        return detail::save_position(raw_, topic, partition);
+    }
+
+    /** Waits for the records before a position, like Consumer::flush_position(). */
+    void flush_position(const std::string &topic, std::int32_t partition)
+    {
+        detail::Call call;
+        detail::check(bus_position_flush(raw_, detail::c_str(topic), partition));
+    }
+
+    /** Like Consumer::restore_position(). Throws unless the event is BUS_ASSIGNED. */
+    void restore_position(const std::string &topic, std::int32_t partition, const std::string &text)
+    {
+        detail::Call call;
+        detail::check(
+            bus_position_restore(seekable(), detail::c_str(topic), partition, detail::c_str(text)));
+    }
+
 private:
     friend class Consumer;
 
@@ -283,12 +321,12 @@ private:
     std::vector<TopicPartition> partitions_;
 };
 
-/** Interrupts a consumer's poll from another thread. It may be copied and outlive the consumer. */
+/** Interrupts a consumer or a requester from another thread. It may be copied and outlive them. */
 class Waker {
 public:
     /**
-     * Makes a blocked Consumer::poll(), or else the next one with a nonzero timeout, return no
-     * records. Does nothing if the consumer is closed. Thread-safe and async-signal-safe.
+     * Makes a blocked poll(), or else the next one with a nonzero timeout, return no
+     * records. Does nothing if the handle is closed. Thread-safe and async-signal-safe.
      */
     void wake() const noexcept
     {
@@ -298,6 +336,7 @@ public:
 
 private:
     friend class Consumer;
+    friend class Requester;
 
     std::shared_ptr<detail::WakeState> state_;
 };
@@ -321,7 +360,7 @@ public:
         state_ = detail::make_resource<detail::ConsumerState>();
         state_->bus = bus.state();
         detail::check(bus_consumer_open(state_->bus->raw, detail::to_c(config).raw, &state_->raw));
-        state_->waker->raw.store(state_->raw, std::memory_order_seq_cst);
+        state_->waker->connect<bus_consumer_wakeup>(state_->raw);
     }
 
     Consumer(Consumer &&) noexcept = default;            ///< Takes over a consumer.
@@ -451,6 +490,36 @@ public:
     std::int64_t position(const std::string &topic, std::int32_t partition)
     {
         return detail::get_offset(bus_position, call()->raw, topic, partition);
+    }
+
+    /**
+     * Returns a partition's position as text, for an application that stores it with its results.
+     * Unlike an offset, it stays correct after a power loss; see restore_position().
+     */
+    std::string save_position(const std::string &topic, std::int32_t partition)
+    {
+        return detail::save_position(call()->raw, topic, partition);
+    }
+
+    /**
+     * Waits until the records before a partition's position are as safe as with acks=all. Call it
+     * before storing their results. Throws the errors of bus_position_flush().
+     */
+    void flush_position(const std::string &topic, std::int32_t partition)
+    {
+        detail::check(bus_position_flush(call()->raw, detail::c_str(topic), partition));
+    }
+
+    /**
+     * Seeks to a position from save_position(), or to the first record that the log has lost since.
+     * Throws BUS_ERR_OFFSET_OUT_OF_RANGE if it is from another log. Invalidates all records.
+     */
+    void restore_position(const std::string &topic, std::int32_t partition, const std::string &text)
+    {
+        detail::ConsumerCall self(state_);
+        self->invalidate();
+        detail::check(
+            bus_position_restore(self->raw, detail::c_str(topic), partition, detail::c_str(text)));
     }
 
     /** Returns the end offset of an assigned partition at the consumer's `isolation.level`. */

@@ -89,7 +89,7 @@ enum class Context : unsigned char {
     ready,    // any call
     delivery, // in a delivery callback: of the producer's calls, only send_async()
     loan,     // none of the producer's calls
-    log,      // in a log callback: no call
+    locked,   // in a log callback or a partitioner: no call
 };
 
 // An object whose destructor calls libbus.
@@ -170,14 +170,15 @@ private:
         if (current.context <= strictest)
             return;
         fail(BUS_ERR_WRONG_STATE,
-            current.context == Context::log ? "a log callback must not use the bus"
+            current.context == Context::locked
+                ? "a log callback or a partitioner must not use the bus"
             : current.context == Context::loan
                 ? "this thread has an open loan: commit or abort it before using a producer"
                 : "a delivery callback may use a producer only for send_async()");
     }
 };
 
-// The scope of a delivery or log callback.
+// The scope of a delivery callback, a log callback or a partitioner.
 class Callback {
 public:
     explicit Callback(Context context) noexcept : outer_(std::exchange(current.context, context))

@@ -47,6 +47,14 @@ struct DeliveryReport : Delivery {
  */
 using DeliveryCallback = std::function<void(const DeliveryReport &)>;
 
+/**
+ * Returns a partition in [0, partitions) for a message that names none. It runs on the sending
+ * threads, also concurrently, and calls on handles throw in it. After any other result or an
+ * exception, the send throws BUS_ERR_INVALID_ARGUMENT.
+ */
+using Partitioner =
+    std::function<std::int32_t(std::string_view topic, Bytes key, std::int32_t partitions)>;
+
 /// @cond
 namespace detail {
 
@@ -146,6 +154,19 @@ struct ProducerState : Resource {
     std::shared_ptr<Reports> reports = std::make_shared<Reports>();
     bus_producer *raw = nullptr;
     std::atomic<bool> closed = false; // relaxed: `raw` stays valid either way
+    Partitioner partitioner;
+
+    static std::int32_t choose_partition(void *context, const char *topic, std::int32_t partitions,
+        const void *key, std::size_t key_size) noexcept
+    {
+        auto &self = *static_cast<ProducerState *>(context);
+        Callback scope(Context::locked);
+        try {
+            return self.partitioner(topic, {key, key_size}, partitions);
+        } catch (...) {
+            return -1;
+        }
+    }
 
     ~ProducerState() override
     {
@@ -458,7 +479,8 @@ private:
 class Producer {
 public:
     /** Opens a producer. Does not block. */
-    explicit Producer(const Bus &bus, const Config &config = {}, DeliveryCallback on_delivery = {})
+    explicit Producer(const Bus &bus, const Config &config = {}, DeliveryCallback on_delivery = {},
+        Partitioner partitioner = {})
     {
         detail::Call call(detail::Context::ready);
         owner_.reset(new detail::ProducerOwner);
@@ -468,6 +490,20 @@ public:
         state.reports->callback = std::move(on_delivery);
         if (state.reports->callback)
             bus_producer_on_delivery(state.raw, detail::Reports::deliver, state.reports.get());
+        state.partitioner = std::move(partitioner);
+        if (state.partitioner)
+            bus_producer_set_partitioner(state.raw, state.choose_partition, &state);
+    }
+
+    /**
+     * Fences earlier producers with this `transactional.id`, as the first Transaction would. Call
+     * it before Consumer::committed() finds the offsets for Consumer::assign(), which those
+     * producers could otherwise still change. After BUS_ERR_TIMED_OUT, call it again.
+     */
+    void init_transactions(Timeout timeout = forever) const
+    {
+        detail::Call call(detail::Context::ready);
+        detail::check(bus_transaction_init(owner().state->raw, timeout.milliseconds()));
     }
 
     /** Looks up a topic. Throws BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION if it does not exist. */

@@ -83,11 +83,26 @@ private:
  */
 class Queue {
 public:
-    /** Joins the group. `group.id` defaults to the topic's name, and `max.poll.records` to 1. */
-    Queue(const Bus &bus, const std::string &topic, const Config &config = {})
-        : consumer_(bus, with_defaults(topic, config))
+    /**
+     * Joins the group. Unless `config` sets them, `group.id` is the name of the first topic, and
+     * `max.poll.records` is 1.
+     */
+    Queue(const Bus &bus, const std::vector<std::string> &topics, const Config &config = {})
+        : consumer_(bus, with_defaults(topics, config))
     {
-        consumer_.subscribe_shared({topic});
+        consumer_.subscribe_shared(topics);
+    }
+
+    /** Takes the jobs of a list such as `{"mail", "sms"}`. */
+    Queue(const Bus &bus, std::initializer_list<std::string> topics, const Config &config = {})
+        : Queue(bus, std::vector<std::string>(topics), config)
+    {
+    }
+
+    /** Takes the jobs of one topic. */
+    Queue(const Bus &bus, const std::string &topic, const Config &config = {})
+        : Queue(bus, std::vector<std::string>{topic}, config)
+    {
     }
 
     /**
@@ -125,10 +140,12 @@ public:
     }
 
 private:
-    static Config with_defaults(const std::string &topic, const Config &config)
+    static Config with_defaults(const std::vector<std::string> &topics, const Config &config)
     {
+        if (topics.empty())
+            detail::fail(BUS_ERR_INVALID_ARGUMENT, "a queue needs a topic");
         Config result{
-            {"group.id", topic}, {"max.poll.records", "1"}, {"enable.auto.commit", "false"}};
+            {"group.id", topics[0]}, {"max.poll.records", "1"}, {"enable.auto.commit", "false"}};
         for (const auto &[name, value] : config.entries())
             result.set(name, value);
         return result;

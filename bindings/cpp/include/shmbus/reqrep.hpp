@@ -9,12 +9,16 @@
 
 namespace shmbus {
 
+/** How long a Responder waits for its queued replies by default, when it is closed or destroyed. */
+inline constexpr Timeout responder_close_timeout = std::chrono::seconds(10);
+
 /// @cond
 namespace detail {
 
 struct RequesterState : Resource {
     std::shared_ptr<BusState> bus;
     bus_requester *raw = nullptr;
+    std::shared_ptr<WakeState> waker = std::make_shared<WakeState>();
     std::atomic<bool> busy = false; // see RequesterCall
     Generation generation;
     bus_request_result result{};
@@ -22,6 +26,7 @@ struct RequesterState : Resource {
     ~RequesterState() override
     {
         Call call;
+        waker->disconnect();
         bus_requester_close(&raw);
     }
 
@@ -64,7 +69,7 @@ struct ResponderState : Resource {
     ~ResponderState() override
     {
         Call call;
-        bus_responder_close(&raw, -1);
+        bus_responder_close(&raw, responder_close_timeout.milliseconds());
     }
 };
 
@@ -124,6 +129,7 @@ public:
         state_->bus = bus.state();
         detail::check(bus_requester_open(
             state_->bus->raw, detail::c_str(service), detail::to_c(config).raw, &state_->raw));
+        state_->waker->connect<bus_requester_wakeup>(state_->raw);
     }
 
     Requester(Requester &&) noexcept = default;            ///< Takes over a requester.
@@ -178,6 +184,17 @@ public:
         return detail::check(bus_requester_fd(detail::RequesterCall(state_)->raw));
     }
 
+    /**
+     * Returns a handle with which another thread or a signal handler can end a wait. poll() then
+     * returns nothing, and request() abandons its request and throws BUS_ERR_INTERRUPTED.
+     */
+    [[nodiscard]] Waker waker()
+    {
+        Waker waker;
+        waker.state_ = detail::RequesterCall(state_)->waker;
+        return waker;
+    }
+
     /** Abandons a request, so that it has no result. A server may still process it. */
     void cancel(std::int64_t id)
     {
@@ -191,8 +208,8 @@ private:
 };
 
 /**
- * Replies to the requests that any Consumer of a service has polled or holds. Thread-safe. The
- * destructor waits until the replies are delivered.
+ * Replies to the requests that any Consumer of a service has polled or holds. Its const functions
+ * are thread-safe. The destructor is like close(), but ignores errors.
  */
 class Responder {
 public:
@@ -226,11 +243,22 @@ public:
         detail::check(bus_reply_error(raw(), request.record_.operator->(), text.c_str()));
     }
 
+    /**
+     * Delivers the queued replies and closes the responder. Throws BUS_ERR_TIMED_OUT or the first
+     * delivery error; the responder is closed even then. Does nothing if it is closed.
+     */
+    void close(Timeout timeout = responder_close_timeout)
+    {
+        detail::Call call(detail::Context::ready);
+        if (auto self = std::move(state_))
+            detail::check(bus_responder_close(&self->raw, timeout.milliseconds()));
+    }
+
 private:
     bus_responder *raw() const
     {
         if (!state_)
-            detail::fail(BUS_ERR_WRONG_STATE, "the responder was moved from");
+            detail::fail(BUS_ERR_WRONG_STATE, "the responder was closed or moved from");
         return state_->raw;
     }
 
@@ -255,6 +283,18 @@ public:
     void run(Handler &&handler)
     {
         queue_.run([&](const Job &request) { serve(*request, handler); });
+    }
+
+    /** Closes the responder and then the worker, each within `timeout`. Throws if either fails. */
+    void close(Timeout timeout = responder_close_timeout)
+    {
+        try {
+            responder_.close(timeout);
+        } catch (const Error &) {
+            queue_.close(timeout);
+            throw;
+        }
+        queue_.close(timeout);
     }
 
     /** Returns the consumer, for example for its waker(). */

@@ -15,7 +15,7 @@ struct TransactionState : Resource {
     std::shared_ptr<ProducerState> producer; // set while the transaction is open
     std::shared_ptr<ConsumerState> consumer; // may be null
 
-    void end(bool commits, Timeout timeout)
+    void end(bool commits, Timeout timeout, std::span<const bus_assignment> offsets = {})
     {
         Call call(Context::ready);
         std::optional<ConsumerCall> turn;
@@ -25,8 +25,14 @@ struct TransactionState : Resource {
         if (commits && (producer->closed.load(std::memory_order_relaxed) || (consumer && !input)))
             fail(BUS_ERR_WRONG_STATE,
                 "the producer or the consumer is closed: abort the transaction");
-        auto function = commits ? bus_transaction_commit : bus_transaction_abort;
-        check(function(producer->raw, input, timeout.milliseconds()));
+        int ms = timeout.milliseconds();
+        if (!commits)
+            check(bus_transaction_abort(producer->raw, input, ms));
+        else if (!offsets.data())
+            check(bus_transaction_commit(producer->raw, input, ms));
+        else
+            check(bus_transaction_commit_offsets(
+                producer->raw, input, offsets.data(), offsets.size(), ms));
         producer.reset();
     }
 
@@ -75,6 +81,14 @@ public:
         end(true, timeout);
     }
 
+    /** Like commit(), but commits these offsets of the consumer instead of its positions. */
+    void commit(const std::vector<TopicPartition> &offsets, Timeout timeout = forever)
+    {
+        auto converted = detail::to_c(offsets);
+        converted.reserve(1); // a null pointer would commit the positions
+        end(true, timeout, {converted.data(), converted.size()});
+    }
+
     /** Aborts, and rewinds the consumer. After BUS_ERR_TIMED_OUT, call it again. */
     void abort(Timeout timeout = forever)
     {
@@ -97,11 +111,11 @@ private:
         return consumer.state_;
     }
 
-    void end(bool commits, Timeout timeout)
+    void end(bool commits, Timeout timeout, std::span<const bus_assignment> offsets = {})
     {
         if (!state_)
             detail::fail(BUS_ERR_WRONG_STATE, "the transaction has ended or was moved from");
-        state_->end(commits, timeout);
+        state_->end(commits, timeout, offsets);
         state_.reset();
     }
 

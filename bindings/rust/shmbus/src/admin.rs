@@ -10,18 +10,42 @@ use std::ffi::CString;
 use std::os::raw::{c_char, c_int};
 use std::ptr::{null, null_mut};
 
-/// The optional properties of a new topic.
+/// The optional properties of a new topic, such as `TopicOptions::new().partitions(6)`.
 #[derive(Clone, Debug, Default)]
+#[must_use]
 pub struct TopicOptions {
-    /// 1 to 10000, or `None` for busd's default.
-    pub partitions: Option<i32>,
-    /// 1 to 7, or `None` for busd's default.
-    pub replication_factor: Option<i32>,
+    partitions: i32,
+    replication_factor: i32,
+    memory_bytes: Option<u64>,
+    settings: Config,
+}
+
+impl TopicOptions {
+    /// Leaves everything to busd's defaults.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets the number of partitions: 1 to 10000, or 0 for busd's default.
+    pub fn partitions(self, partitions: i32) -> Self {
+        Self { partitions, ..self }
+    }
+
+    /// Sets the number of replicas of each partition: 1 to 7, or 0 for busd's default.
+    pub fn replication_factor(self, replication_factor: i32) -> Self {
+        Self { replication_factor, ..self }
+    }
+
     /// Makes a memory topic, like busctl's `--memory`: each partition keeps its newest records in
     /// at most this much memory, at least 4 MiB. A record may have almost a quarter of that size.
-    pub memory_bytes: Option<u64>,
-    /// Topic settings, such as `cleanup.policy`.
-    pub settings: Config,
+    pub fn memory_bytes(self, bytes: u64) -> Self {
+        Self { memory_bytes: Some(bytes), ..self }
+    }
+
+    /// Adds a topic setting, such as `cleanup.policy`.
+    pub fn set(self, name: &str, value: impl ToString) -> Self {
+        Self { settings: self.settings.set(name, value), ..self }
+    }
 }
 
 /// The brokers that store a partition, as node ids.
@@ -183,8 +207,8 @@ impl Admin {
         }
         let (bus, topic) = (self.raw()?, strings.add(topic)?);
         let options = sys::bus_topic_options {
-            partitions: options.partitions.unwrap_or(0),
-            replication_factor: options.replication_factor.unwrap_or(0),
+            partitions: options.partitions,
+            replication_factor: options.replication_factor,
             settings: settings.as_ptr(),
             setting_count: settings.len(),
             if_not_exists: !matches!(what, Create::NewTopic),

@@ -82,6 +82,7 @@ pub(crate) fn timeout_ms(timeout: Option<Duration>) -> c_int {
 
 /// A partition and a position in it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub struct TopicPartition {
     /// The name of the topic.
     pub topic: String,
@@ -106,6 +107,7 @@ impl TopicPartition {
 
 /// How records travel between this process and a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Path {
     /// The partition is not attached.
     Unknown,
@@ -130,6 +132,7 @@ impl Path {
 
 /// The severity of a log message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
 pub enum LogLevel {
     /// An operation has failed.
     Error,
@@ -169,7 +172,7 @@ unsafe extern "C" fn log(context: *mut c_void, level: sys::bus_log_level, messag
         sys::BUS_LOG_INFO => LogLevel::Info,
         _ => LogLevel::Debug,
     };
-    let outer = Context::Log.enter();
+    let outer = Context::Locked.enter();
     CaughtPanic::default().run(|| callback(level, &message));
     outer.enter();
 }

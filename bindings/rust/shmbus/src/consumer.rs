@@ -4,25 +4,26 @@
 use crate::client::timeout_ms;
 use crate::context::{debug_as_name, permit_call, CaughtPanic, Resource};
 use crate::error::{c_string, check, check_unit, to_slice, to_string};
-use crate::{sys, Bus, Config, Error, ErrorCode, Path, Record, Records, Result, TopicPartition};
+use crate::{
+    sys, Bus, Config, ConsumerCounters, Error, ErrorCode, Path, Record, Records, Result,
+    TopicPartition, Waker,
+};
 use std::cell::RefCell;
 use std::ffi::CString;
 use std::os::raw::{c_char, c_int, c_void};
 use std::os::unix::io::BorrowedFd;
 use std::ptr::{null, null_mut};
 use std::rc::Rc;
-use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering::SeqCst};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Kafka's default for `max.poll.records`.
 const RECORDS_MAX: usize = 500;
 
 /// Partitions as libbus needs them, and the names that they point to.
-struct Assignments(Vec<sys::bus_assignment>, #[allow(dead_code)] Vec<CString>);
+pub(crate) struct Assignments(pub Vec<sys::bus_assignment>, #[allow(dead_code)] Vec<CString>);
 
 impl Assignments {
-    fn new(partitions: &[TopicPartition]) -> Result<Self> {
+    pub fn new(partitions: &[TopicPartition]) -> Result<Self> {
         let names = partitions.iter().map(|p| c_string(&p.topic)).collect::<Result<Vec<_>>>()?;
         let raw = partitions.iter().zip(&names).map(|(partition, name)| sys::bus_assignment {
             topic: name.as_ptr(),
@@ -90,6 +91,31 @@ impl Raw {
         })
     }
 
+    fn save_position(self, topic: &str, partition: i32) -> Result<String> {
+        let (raw, topic) = (self.get()?, c_string(topic)?);
+        let mut text = [0; sys::BUS_POSITION_BYTES as usize];
+        // SAFETY: The invariant of this type. libbus writes a string that fits the buffer.
+        unsafe {
+            check(sys::bus_position_save(raw, topic.as_ptr(), partition, text.as_mut_ptr()))?;
+            Ok(to_string(text.as_ptr()))
+        }
+    }
+
+    fn flush_position(self, topic: &str, partition: i32) -> Result<()> {
+        let (raw, topic) = (self.get()?, c_string(topic)?);
+        // SAFETY: The invariant of this type.
+        check_unit(unsafe { sys::bus_position_flush(raw, topic.as_ptr(), partition) })
+    }
+
+    /// The caller must ensure that no record is borrowed.
+    fn restore_position(self, topic: &str, partition: i32, text: &str) -> Result<()> {
+        let (raw, topic, text) = (self.get()?, c_string(topic)?, c_string(text)?);
+        // SAFETY: The invariant of this type.
+        check_unit(unsafe {
+            sys::bus_position_restore(raw, topic.as_ptr(), partition, text.as_ptr())
+        })
+    }
+
     fn committed(self, topic: &str, partition: i32) -> Result<Option<i64>> {
         Ok(Some(self.offset(sys::bus_committed, topic, partition)?).filter(|&offset| offset >= 0))
     }
@@ -97,6 +123,7 @@ impl Raw {
 
 /// What a worker has done with a record; see [`Consumer::ack`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Ack {
     /// It is finished.
     Accept,
@@ -110,6 +137,7 @@ pub enum Ack {
 
 /// The kind of change to a group member's assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum RebalanceEvent {
     /// The partitions now belong to this member.
     Assigned,
@@ -166,43 +194,26 @@ impl Rebalance {
         self.seekable()?.seek(sys::bus_seek_time, topic, partition, timestamp_ms)
     }
 
+    /// Returns a position as text, like [`Consumer::save_position`].
+    pub fn save_position(&self, topic: &str, partition: i32) -> Result<String> {
+        self.raw.save_position(topic, partition)
+    }
+
+    /// Waits for the records before a position, like [`Consumer::flush_position`].
+    pub fn flush_position(&self, topic: &str, partition: i32) -> Result<()> {
+        self.raw.flush_position(topic, partition)
+    }
+
+    /// Like [`Consumer::restore_position`]. Fails unless the event is `Assigned`.
+    pub fn restore_position(&self, topic: &str, partition: i32, text: &str) -> Result<()> {
+        self.seekable()?.restore_position(topic, partition, text)
+    }
+
     fn seekable(&self) -> Result<Raw> {
         if self.event == RebalanceEvent::Assigned {
             return Ok(self.raw);
         }
         Err(Error::new(ErrorCode::WRONG_STATE, "cannot seek while partitions are revoked or lost"))
-    }
-}
-
-/// Lets a wake-up race with the close, without a lock. All operations are `SeqCst`: either
-/// `wake` sees the null pointer, or `disconnect` sees the caller and waits for it.
-struct WakeState {
-    raw: AtomicPtr<sys::bus_consumer>,
-    callers: AtomicUsize,
-}
-
-/// Interrupts a consumer's poll from another thread. It may outlive the consumer.
-#[derive(Clone)]
-pub struct Waker(Arc<WakeState>);
-
-impl Waker {
-    /// Makes a blocked [`Consumer::poll`], or else the next one with a nonzero timeout, return no
-    /// records. Does nothing if the consumer is closed. Async-signal-safe.
-    pub fn wake(&self) {
-        self.0.callers.fetch_add(1, SeqCst);
-        let raw = self.0.raw.load(SeqCst);
-        if !raw.is_null() {
-            // SAFETY: The close waits for this call, which any thread may make at any time.
-            unsafe { sys::bus_consumer_wakeup(raw) };
-        }
-        self.0.callers.fetch_sub(1, SeqCst);
-    }
-
-    fn disconnect(&self) {
-        self.0.raw.store(null_mut(), SeqCst);
-        while self.0.callers.load(SeqCst) > 0 {
-            std::thread::yield_now();
-        }
     }
 }
 
@@ -338,7 +349,7 @@ impl Drop for State {
 /// callbacks. During a panic, the records of the last poll are not committed automatically.
 pub struct Consumer(Resource<State>);
 
-debug_as_name!(Consumer, Rebalance, Waker);
+debug_as_name!(Consumer, Rebalance);
 
 impl Drop for Consumer {
     fn drop(&mut self) {
@@ -355,12 +366,11 @@ impl Consumer {
         let mut raw = null_mut();
         // SAFETY: `State` keeps the connection open. The configuration is copied.
         check(unsafe { sys::bus_consumer_open(bus.as_raw(), config.to_c()?.raw, &mut raw) })?;
-        let waker = WakeState { raw: AtomicPtr::new(raw), callers: AtomicUsize::new(0) };
         let callbacks = Rc::new(Callbacks {
             on_rebalance: RefCell::default(),
             on_reset: RefCell::default(),
             panic: RefCell::default(),
-            waker: Waker(Arc::new(waker)),
+            waker: Waker::of_consumer(raw),
         });
         let context = Rc::as_ptr(&callbacks) as *mut c_void;
         // SAFETY: `State` drops `callbacks` after the consumer is closed.
@@ -475,6 +485,25 @@ impl Consumer {
         self.0.raw.offset(sys::bus_position, topic, partition)
     }
 
+    /// Returns a partition's position as text, for an application that stores it with its results.
+    /// Unlike an offset, it stays correct after a power loss.
+    pub fn save_position(&self, topic: &str, partition: i32) -> Result<String> {
+        self.0.raw.save_position(topic, partition)
+    }
+
+    /// Waits until the records before a partition's position are as safe as with `acks=all`. Call
+    /// it before storing their results. Fails with `OFFSET_OUT_OF_RANGE` if the log has lost some,
+    /// and with `TIMED_OUT` after `request.timeout.ms`.
+    pub fn flush_position(&self, topic: &str, partition: i32) -> Result<()> {
+        self.0.raw.flush_position(topic, partition)
+    }
+
+    /// Seeks to a position from [`save_position`](Self::save_position), or to the first record that
+    /// the log has lost since. Fails with `OFFSET_OUT_OF_RANGE` if it is from another log.
+    pub fn restore_position(&mut self, topic: &str, partition: i32, text: &str) -> Result<()> {
+        Raw(self.invalidate()?).restore_position(topic, partition, text)
+    }
+
     /// Returns the end offset of an assigned partition at the consumer's `isolation.level`.
     pub fn end_offset(&self, topic: &str, partition: i32) -> Result<i64> {
         self.0.raw.offset(sys::bus_end_offset, topic, partition)
@@ -571,11 +600,11 @@ impl Consumer {
     }
 
     /// Returns what the consumer has done since it was opened.
-    pub fn counters(&self) -> Result<sys::bus_consumer_counters> {
+    pub fn counters(&self) -> Result<ConsumerCounters> {
         let mut counters = Default::default();
         // SAFETY: As in `pause`.
         unsafe { sys::bus_consumer_get_counters(self.0.raw.get()?, &mut counters) };
-        Ok(counters)
+        Ok(ConsumerCounters::from_c(counters))
     }
 
     /// Leaves the group and closes the consumer. With `enable.auto.commit`, commits the positions

@@ -16,7 +16,7 @@ pub(crate) enum Context {
     Ready,
     Delivery,
     Loan,
-    Log,
+    Locked, // in a log callback or a partitioner
 }
 
 thread_local!(static CURRENT: Cell<Context> = const { Cell::new(Context::Ready) });
@@ -34,7 +34,7 @@ impl Context {
     #[cold]
     fn violation(self) -> Error {
         let message = match self {
-            Self::Log => "a log callback must not use the bus",
+            Self::Locked => "a log callback or a partitioner must not use the bus",
             Self::Loan => "this thread has an open loan: commit or drop it before using a producer",
             _ => "a delivery callback may use a producer only for send_async()",
         };
@@ -48,7 +48,7 @@ impl Context {
     }
 }
 
-/// Fails in a log callback. Every call to libbus without a stricter rule starts with this.
+/// Fails in the context `Locked`. Every call to libbus without a stricter rule starts with this.
 #[inline]
 pub(crate) fn permit_call() -> Result<()> {
     Context::Loan.permit()

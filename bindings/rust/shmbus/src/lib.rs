@@ -6,6 +6,7 @@ mod admin;
 mod client;
 mod consumer;
 mod context;
+mod counters;
 mod error;
 mod loan;
 mod message;
@@ -14,6 +15,7 @@ mod queue;
 mod record;
 mod reqrep;
 mod transaction;
+mod waker;
 
 pub use admin::{
     Admin, CommittedOffset, GroupInfo, MemberInfo, PartitionInfo, PartitionOffsets, TopicInfo,
@@ -23,7 +25,8 @@ pub use client::{
     Bus, Config, LogLevel, Path, TopicPartition, ALL_PARTITIONS, OFFSET_BEGINNING, OFFSET_END,
     OFFSET_LAST,
 };
-pub use consumer::{Ack, Consumer, Rebalance, RebalanceEvent, Waker};
+pub use consumer::{Ack, Consumer, Rebalance, RebalanceEvent};
+pub use counters::{ConsumerCounters, ProducerCounters};
 pub use error::{Error, ErrorCode, Result};
 pub use loan::Loan;
 pub use message::{Delivery, Headers, Message};
@@ -31,6 +34,7 @@ pub use producer::{Producer, Topic};
 pub use queue::{Job, Queue};
 pub use record::{Header, HeldRecord, OwnedRecord, Record, Records};
 pub use reqrep::{Requester, Responder, Server};
+pub use waker::Waker;
 
 /// The C interface, for the functions that this crate omits; see [`Bus::as_raw`].
 pub use shmbus_sys as sys;

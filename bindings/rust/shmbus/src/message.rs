@@ -129,6 +129,7 @@ impl Headers {
 
 /// Where a record was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Delivery {
     /// The record's partition.
     pub partition: i32,

@@ -3,16 +3,20 @@
 
 use crate::client::timeout_ms;
 use crate::context::{debug_as_name, CaughtPanic, Context, Resource};
-use crate::error::{c_string, check, check_unit};
-use crate::{loan, sys, Bus, Config, Delivery, Error, ErrorCode, Loan, Message, Path, Result};
+use crate::error::{c_string, check, check_unit, to_slice, to_str};
+use crate::{
+    loan, sys, Bus, Config, Delivery, Error, ErrorCode, Loan, Message, Path, ProducerCounters,
+    Result,
+};
 use std::mem;
-use std::os::raw::{c_int, c_void};
+use std::os::raw::{c_char, c_int, c_void};
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 type DeliveryCallback = Box<dyn FnMut(usize, Result<Delivery>) + Send>;
+type Partitioner = Box<dyn Fn(&str, Option<&[u8]>, i32) -> i32 + Send + Sync>;
 
 #[derive(Default)]
 struct Reports {
@@ -39,11 +43,29 @@ unsafe extern "C" fn deliver(
     outer.enter();
 }
 
+unsafe extern "C" fn choose_partition(
+    context: *mut c_void,
+    topic: *const c_char,
+    partitions: i32,
+    key: *const c_void,
+    key_size: usize,
+) -> i32 {
+    // SAFETY: `context` is `Shared::partitioner`, and the others are valid during this call.
+    let (partitioner, topic, key) =
+        unsafe { (&*context.cast::<Partitioner>(), to_str(topic), to_slice(key.cast(), key_size)) };
+    let mut chosen = -1;
+    let outer = Context::Locked.enter();
+    CaughtPanic::default().run(|| chosen = partitioner(topic, key, partitions));
+    outer.enter();
+    chosen
+}
+
 /// The C producer. Topics share it, so that a send needs no lock against a concurrent close.
 struct Shared {
     raw: *mut sys::bus_producer,
     is_closed: AtomicBool, // relaxed: `raw` stays valid either way
     reports: Arc<Mutex<Reports>>,
+    partitioner: Option<Arc<Partitioner>>, // an Arc, because libbus holds a pointer to it
     _bus: Bus,
 }
 
@@ -129,8 +151,37 @@ impl Producer {
             // SAFETY: `Shared` drops `reports` after the producer is closed.
             unsafe { sys::bus_producer_on_delivery(raw, Some(deliver), context) };
         }
-        let shared = Shared { raw, is_closed: AtomicBool::new(false), reports, _bus: bus.clone() };
+        let shared = Shared {
+            raw,
+            is_closed: AtomicBool::new(false),
+            reports,
+            partitioner: None,
+            _bus: bus.clone(),
+        };
         Ok(Self(Resource::new(Owner(Some(Arc::new(Resource::new(shared)))))))
+    }
+
+    /// Replaces Kafka's choice of a partition for messages that name none. Fails with
+    /// `WRONG_STATE` while the producer has a [`Topic`].
+    ///
+    /// `partitioner` receives the topic, the key and the number of partitions. It runs on the
+    /// sending threads, and calls on handles fail in it. If it panics or returns a partition that
+    /// does not exist, the send fails with `INVALID_ARGUMENT`.
+    pub fn set_partitioner(
+        &mut self,
+        partitioner: impl Fn(&str, Option<&[u8]>, i32) -> i32 + Send + Sync + 'static,
+    ) -> Result<()> {
+        Context::Ready.permit()?;
+        let Owner(shared) = &mut *self.0;
+        let shared = shared.as_mut().and_then(Arc::get_mut).ok_or_else(|| {
+            Error::new(ErrorCode::WRONG_STATE, "set the partitioner before opening a topic")
+        })?;
+        let partitioner: Arc<Partitioner> = Arc::new(Box::new(partitioner));
+        let context = Arc::as_ptr(&partitioner) as *mut c_void;
+        // SAFETY: Without a topic, no thread is sending. `Shared` keeps the context alive.
+        unsafe { sys::bus_producer_set_partitioner(shared.raw, Some(choose_partition), context) };
+        shared.partitioner = Some(partitioner);
+        Ok(())
     }
 
     fn shared(&self) -> Result<&Arc<Resource<Shared>>> {
@@ -177,11 +228,11 @@ impl Producer {
     }
 
     /// Returns what the producer has done since it was opened.
-    pub fn counters(&self) -> Result<sys::bus_producer_counters> {
+    pub fn counters(&self) -> Result<ProducerCounters> {
         let mut counters = Default::default();
         // SAFETY: The producer is open.
         unsafe { sys::bus_producer_get_counters(self.shared()?.raw, &mut counters) };
-        Ok(counters)
+        Ok(ProducerCounters::from_c(counters))
     }
 }
 

@@ -2,7 +2,7 @@
 //! Job queues.
 
 use crate::context::debug_as_name;
-use crate::{Ack, Bus, Config, Consumer, Record, Result, Waker};
+use crate::{Ack, Bus, Config, Consumer, Error, ErrorCode, Record, Result, Waker};
 use std::time::Duration;
 use std::{mem, ops};
 
@@ -14,13 +14,15 @@ pub struct Queue(Consumer);
 debug_as_name!(Queue);
 
 impl Queue {
-    /// Joins the group `group.id`, which defaults to the name of the topic. Does not block.
-    pub fn new(bus: &Bus, topic: &str, config: &Config) -> Result<Self> {
-        let mut settings = Config::new().set("group.id", topic);
+    /// Joins the group that `group.id` names in `config`, or else the one with the name of the
+    /// first topic. Does not block.
+    pub fn new(bus: &Bus, topics: &[&str], config: &Config) -> Result<Self> {
+        let no_topic = || Error::new(ErrorCode::INVALID_ARGUMENT, "a queue needs a topic");
+        let mut settings = Config::new().set("group.id", topics.first().ok_or_else(no_topic)?);
         settings.0.extend_from_slice(&config.0);
         let settings = settings.set("max.poll.records", 1).set("enable.auto.commit", false);
         let mut consumer = Consumer::new(bus, &settings)?;
-        consumer.subscribe_shared(&[topic])?;
+        consumer.subscribe_shared(topics)?;
         Ok(Self(consumer))
     }
 

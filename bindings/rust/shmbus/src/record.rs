@@ -133,6 +133,7 @@ pub struct Header<'a> {
 
 /// A copy of a record, which owns its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct OwnedRecord {
     /// The name of the topic.
     pub topic: String,

@@ -4,21 +4,31 @@
 use crate::client::{timeout_ms, Owned};
 use crate::context::{debug_as_name, Context, Resource};
 use crate::error::{c_string, check, check_unit};
-use crate::{sys, Bus, Config, Consumer, Message, Record, Result};
+use crate::{sys, Bus, Config, Consumer, Message, Record, Result, Waker};
 use std::fmt::Display;
 use std::os::raw::c_int;
 use std::os::unix::io::BorrowedFd;
 use std::ptr::null_mut;
 use std::time::Duration;
 
+/// How long a responder that is dropped waits for its queued replies.
+const DROP_TIMEOUT_MS: c_int = 10_000;
+
 struct RequesterState {
     handle: Owned<sys::bus_requester>,
     reply: Record,
+    waker: Waker,
     _bus: Bus, // dropped after the handle
 }
 
 // SAFETY: Any thread may use a requester, one at a time.
 unsafe impl Send for RequesterState {}
+
+impl Drop for RequesterState {
+    fn drop(&mut self) {
+        self.waker.disconnect();
+    }
+}
 
 /// The client of one service. Dropping it abandons the requests in flight.
 ///
@@ -43,8 +53,8 @@ impl Requester {
         check(unsafe {
             sys::bus_requester_open(bus.as_raw(), service.as_ptr(), config.raw, &mut handle.raw)
         })?;
-        let reply = Record(Default::default());
-        Ok(Self(Resource::new(RequesterState { handle, reply, _bus: bus.clone() })))
+        let (reply, waker) = (Record(Default::default()), Waker::of_requester(handle.raw));
+        Ok(Self(Resource::new(RequesterState { handle, reply, waker, _bus: bus.clone() })))
     }
 
     fn raw(&mut self) -> Result<*mut sys::bus_requester> {
@@ -100,6 +110,12 @@ impl Requester {
         unsafe { Ok(BorrowedFd::borrow_raw(check(sys::bus_requester_fd(self.raw()?))?)) }
     }
 
+    /// Returns a handle with which another thread or a signal handler can end a wait. A poll then
+    /// returns `None`, and [`request`](Self::request) fails with `INTERRUPTED`.
+    pub fn waker(&self) -> Waker {
+        self.0.waker.clone()
+    }
+
     /// Abandons a request, so that it has no result. A server may still process it.
     pub fn cancel(&mut self, id: i64) -> Result<()> {
         // SAFETY: See `request`.
@@ -121,12 +137,12 @@ unsafe impl Sync for ResponderState {}
 impl Drop for ResponderState {
     fn drop(&mut self) {
         // SAFETY: `Resource` runs this outside of callbacks and loans.
-        unsafe { sys::bus_responder_close(&mut self.raw, -1) };
+        unsafe { sys::bus_responder_close(&mut self.raw, DROP_TIMEOUT_MS) };
     }
 }
 
 /// Replies to the requests that any [`Consumer`] of a service has polled or holds. Threads may
-/// share it. Dropping it waits until the replies are delivered.
+/// share it. Dropping it is like [`close`](Self::close) with 10 seconds, but ignores errors.
 pub struct Responder(Resource<ResponderState>);
 
 impl Responder {
@@ -155,6 +171,15 @@ impl Responder {
         // SAFETY: See `reply`.
         check_unit(unsafe { sys::bus_reply_error(self.0.raw, &request.0, text.as_ptr()) })
     }
+
+    /// Delivers the queued replies and closes the responder. `None` is no time limit. Fails with
+    /// `TIMED_OUT` or the first delivery error.
+    pub fn close(mut self, timeout: impl Into<Option<Duration>>) -> Result<()> {
+        let timeout = timeout_ms(timeout.into());
+        Context::Ready.permit()?;
+        // SAFETY: This is the only reference. The call leaves a null pointer, which `drop` ignores.
+        check_unit(unsafe { sys::bus_responder_close(&mut self.0.raw, timeout) })
+    }
 }
 
 /// A [`Responder`] and a worker of the share group that shares the requests of a service.
@@ -177,7 +202,7 @@ impl Server {
     }
 
     /// Replies to each request with the value or the error that `handler` returns. Skips expired
-    /// requests. Returns after [`Waker::wake`](crate::Waker::wake), or when a poll fails.
+    /// requests. Returns after [`Waker::wake`], or when a poll fails.
     pub fn run<T: AsRef<[u8]>>(
         &mut self,
         mut handler: impl FnMut(&Record) -> Result<T, Box<dyn std::error::Error>>,
@@ -195,6 +220,12 @@ impl Server {
                 }
             }
         }
+    }
+
+    /// Closes the responder and then the worker, each within `timeout`. Fails if either does.
+    pub fn close(self, timeout: impl Into<Option<Duration>>) -> Result<()> {
+        let timeout = timeout.into();
+        self.responder.close(timeout).and(self.consumer.close(timeout))
     }
 
     /// Returns the consumer, for example for its [`waker`](Consumer::waker).

@@ -2,8 +2,9 @@
 //! Transactions, for exactly-once processing.
 
 use crate::client::timeout_ms;
+use crate::consumer::Assignments;
 use crate::error::check_unit;
-use crate::{sys, Consumer, Error, Producer, Result};
+use crate::{sys, Consumer, Error, Producer, Result, TopicPartition};
 use std::panic::{catch_unwind, resume_unwind, AssertUnwindSafe};
 use std::ptr::null_mut;
 use std::thread;
@@ -51,6 +52,15 @@ impl Producer {
         result
     }
 
+    /// Fences earlier producers with this `transactional.id`, as the first transaction would. Call
+    /// it before [`Consumer::committed`] finds the offsets for [`Consumer::assign`], which those
+    /// producers could otherwise still change. After `TIMED_OUT`, call it again.
+    pub fn init_transactions(&self, timeout: impl Into<Option<Duration>>) -> Result<()> {
+        let timeout = timeout_ms(timeout.into());
+        // SAFETY: As in `begin_transaction`.
+        check_unit(unsafe { sys::bus_transaction_init(self.raw()?, timeout) })
+    }
+
     /// Begins a transaction. The first one fences earlier producers, within `max.block.ms`.
     pub fn begin_transaction(&self) -> Result<()> {
         // SAFETY: The producer is open, and libbus rejects calls that overlap.
@@ -70,6 +80,23 @@ impl Producer {
         let consumer = consumer.map_or(Ok(null_mut()), Consumer::invalidate)?;
         // SAFETY: As in `begin_transaction`. The consumer is open, and no record is borrowed.
         check_unit(unsafe { sys::bus_transaction_commit(self.raw()?, consumer, timeout) })
+    }
+
+    /// Like [`commit_transaction`](Self::commit_transaction), but commits these offsets of the
+    /// consumer instead of its positions.
+    pub fn commit_transaction_offsets(
+        &self,
+        consumer: &mut Consumer,
+        offsets: &[TopicPartition],
+        timeout: impl Into<Option<Duration>>,
+    ) -> Result<()> {
+        let (offsets, timeout) = (Assignments::new(offsets)?, timeout_ms(timeout.into()));
+        let (list, count) = (offsets.0.as_ptr(), offsets.0.len());
+        let consumer = consumer.invalidate()?;
+        // SAFETY: As in `commit_transaction`.
+        check_unit(unsafe {
+            sys::bus_transaction_commit_offsets(self.raw()?, consumer, list, count, timeout)
+        })
     }
 
     /// Aborts the open transaction, if any, and rewinds `consumer` to its last commit. After

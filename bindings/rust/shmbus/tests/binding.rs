@@ -20,8 +20,7 @@ struct Fixture {
 impl Fixture {
     fn new(name: &'static str) -> Result<Self> {
         let bus = Bus::open(&Config::new())?;
-        bus.admin()
-            .create_topic(name, &TopicOptions { partitions: Some(1), ..Default::default() })?;
+        bus.admin().create_topic(name, &TopicOptions::new().partitions(1))?;
         let producer = Producer::new(&bus, &Config::new().set("acks", 1))?;
         Ok(Self { name, bus, topic: producer.topic(name)?, producer })
     }
@@ -84,7 +83,7 @@ fn records_keep_their_parts() -> Result<()> {
     let headers = Headers::new().with("a", "1")?.with("a", "")?.with_null("null")?;
     let sent =
         f.topic.send(&Message::new().key("k").value("").headers(&headers).timestamp_ms(0))?;
-    assert_eq!(sent, Delivery { partition: 0, offset: 0, timestamp_ms: 0 });
+    assert_eq!((sent.partition, sent.offset, sent.timestamp_ms), (0, 0, 0));
     f.topic.send_async(&Message::new())?;
     let mut consumer = f.reader()?;
     let records = consumer.poll(PATIENCE)?;
@@ -375,8 +374,7 @@ fn reset_and_log_callbacks() -> Result<()> {
 fn held_records_outlive_recycling_and_their_consumer() -> Result<()> {
     let f = Fixture { name: "held.memory", ..Fixture::new("held")? };
     let admin = f.bus.admin();
-    let options =
-        TopicOptions { partitions: Some(1), memory_bytes: Some(4 << 20), ..Default::default() };
+    let options = TopicOptions::new().partitions(1).memory_bytes(4 << 20);
     admin.create_topic(f.name, &options)?;
     assert_eq!(admin.topic_settings(f.name)?["storage.type"], "memory");
     let topic = f.producer.topic(f.name)?;
@@ -403,7 +401,7 @@ fn administration() -> Result<()> {
     let Fixture { name, bus, .. } = Fixture::with_three("admin")?;
     let admin = bus.admin();
     assert!(!admin.ensure_topic(name, &TopicOptions::default())?);
-    let other = TopicOptions { partitions: Some(2), ..Default::default() };
+    let other = TopicOptions::new().partitions(2);
     assert!(admin.ensure_topic(name, &other).is_err());
     assert!(admin.topics()?.iter().any(|topic| topic.name == name));
     admin.add_partitions(name, 2)?;
@@ -452,10 +450,9 @@ fn latest_value() -> Result<()> {
 #[test]
 fn jobs() -> Result<()> {
     let fixture = Fixture::with_three("jobs")?;
-    let settings = Config::new().set("share.retry.backoff.ms", 0);
-    let options = TopicOptions { settings, ..Default::default() };
+    let options = TopicOptions::new().set("share.retry.backoff.ms", 0);
     assert!(fixture.bus.admin().ensure_queue(fixture.name, &options)?);
-    let mut queue = Queue::new(&fixture.bus, fixture.name, &Config::new())?;
+    let mut queue = Queue::new(&fixture.bus, &[fixture.name], &Config::new())?;
     drop(queue.poll(PATIENCE)?);
     let job = queue.poll(PATIENCE)?.unwrap();
     assert_eq!((job.value(), job.deliveries()), (Some(&b"a"[..]), 2));
@@ -501,10 +498,16 @@ fn request_and_reply() -> Result<()> {
     let (id, result) = requester.poll(None)?.unwrap();
     assert_eq!((id, result?.value()), (good, Some(&b"bb"[..])));
     waker.wake();
-    let _server = thread.join().unwrap()?;
+    let server = thread.join().unwrap()?;
     let late = requester.request(&Message::new(), Duration::from_millis(1));
     assert_eq!(late.unwrap_err().code(), ErrorCode::TIMED_OUT);
     assert!(requester.poll(Duration::ZERO)?.is_none());
+    let waker = requester.waker();
+    waker.wake();
+    fails(ErrorCode::INTERRUPTED, requester.request(&Message::new(), PATIENCE));
+    drop(requester);
+    waker.wake();
+    server.close(PATIENCE)?;
     Ok(())
 }
 
@@ -534,5 +537,84 @@ fn transactions_commit_or_rewind() -> Result<()> {
     assert_eq!(consumer.committed(input.name, 0)?, Some(3));
     consumer.assign(&[TopicPartition::all(output.name)])?;
     assert_eq!(first(&mut consumer)?, "A");
+    Ok(())
+}
+
+#[test]
+fn transactions_fence_and_commit_offsets() -> Result<()> {
+    let f = Fixture::with_three("txn-offsets")?;
+    let config = Config::new()
+        .set("transactional.id", f.name)
+        .set("group.id", f.name)
+        .set("isolation.level", "read_committed")
+        .set("enable.auto.commit", false);
+    let (earlier, producer) = (Producer::new(&f.bus, &config)?, Producer::new(&f.bus, &config)?);
+    earlier.begin_transaction()?;
+    earlier.topic(f.name)?.send(&Message::new())?;
+    producer.init_transactions(PATIENCE)?;
+    fails(ErrorCode::PRODUCER_FENCED, earlier.commit_transaction(None, PATIENCE));
+    let mut consumer = Consumer::new(&f.bus, &config)?;
+    consumer.assign(&[TopicPartition::all(f.name)])?;
+    first(&mut consumer)?;
+    for offsets in [vec![TopicPartition::new(f.name, 0, 1)], vec![]] {
+        producer.begin_transaction()?;
+        producer.commit_transaction_offsets(&mut consumer, &offsets, PATIENCE)?;
+        assert_eq!(consumer.committed(f.name, 0)?, Some(1));
+    }
+    Ok(())
+}
+
+#[test]
+fn queue_of_several_topics() -> Result<()> {
+    let (idle, f) = (Fixture::new("queue-idle")?, Fixture::with_three("queue-busy")?);
+    fails(ErrorCode::INVALID_ARGUMENT, Queue::new(&f.bus, &[], &Config::new()));
+    let mut queue = Queue::new(&f.bus, &[idle.name, f.name], &Config::new())?;
+    assert_eq!(queue.poll(PATIENCE)?.unwrap().topic(), f.name);
+    assert_eq!(f.bus.admin().describe_group(idle.name)?.group_type, "share");
+    Ok(())
+}
+
+#[test]
+fn custom_partitioner() -> Result<()> {
+    let Fixture { name, bus, topic: other, producer: _producer } = Fixture::new("partitioner")?;
+    bus.admin().add_partitions(name, 3)?;
+    let mut producer = Producer::new(&bus, &Config::new())?;
+    producer.set_partitioner(move |topic, key, partitions| {
+        assert_eq!((topic, partitions), (name, 3));
+        refused(other.send_async(&Message::new()));
+        key.map_or(1, |key| key[0].into())
+    })?;
+    let topic = producer.topic(name)?;
+    refused(producer.set_partitioner(|_, _, _| 0));
+    assert_eq!(topic.send(&Message::new())?.partition, 1);
+    assert_eq!(topic.send(&Message::new().key(&[2]))?.partition, 2);
+    fails(ErrorCode::INVALID_ARGUMENT, topic.send(&Message::new().key(&[3])));
+    fails(ErrorCode::INVALID_ARGUMENT, topic.send(&Message::new().key(""))); // it panics
+    Ok(())
+}
+
+#[test]
+fn saved_positions() -> Result<()> {
+    let f = Fixture::with_three("saved")?;
+    let (name, mut consumer) = (f.name, f.reader()?);
+    consumer.seek(name, 0, 1)?;
+    consumer.flush_position(name, 0)?;
+    let saved = consumer.save_position(name, 0)?;
+    fails(ErrorCode::INVALID_ARGUMENT, consumer.restore_position(name, 0, "1"));
+    let (store, stored) = mpsc::channel();
+    let mut member = Consumer::new(&f.bus, &Config::new().set("group.id", name))?;
+    member.on_rebalance(move |change| {
+        if change.event() == RebalanceEvent::Assigned {
+            return change.restore_position(name, 0, &saved).unwrap();
+        }
+        refused(change.restore_position(name, 0, &saved));
+        change.flush_position(name, 0).unwrap();
+        store.send(change.save_position(name, 0)).unwrap();
+    });
+    member.subscribe(&[name])?;
+    assert_eq!(first(&mut member)?, "b");
+    member.close(PATIENCE)?;
+    consumer.restore_position(name, 0, &stored.recv().unwrap()?)?;
+    assert_eq!(consumer.position(name, 0)?, 3);
     Ok(())
 }
