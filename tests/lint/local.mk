@@ -3,6 +3,7 @@
 
 LINTS = \
 	tests/lint/banned.sh \
+	tests/lint/bindings.sh \
 	tests/lint/debian.sh \
 	tests/lint/dist.sh \
 	tests/lint/docs.sh \

@@ -1,0 +1,41 @@
+#!/bin/bash
+# SPDX-License-Identifier: Apache-2.0
+# Checks that each binding uses each function of producer.h, consumer.h and reqrep.h, unless it is
+# listed here with a reason. An entry that is no longer needed fails too.
+. "$(dirname "$0")/files.sh"
+
+exceptions='
+bus_consumer_member           cpp,python,rust  for diagnostics; describe_group() lists the members
+bus_end_offset                python           has get_watermark_offsets(), like confluent-kafka
+bus_loan_guard                cpp,rust         do not map the pages of a loan a second time
+bus_producer_set_partitioner  python           calls the partitioner itself, because of the GIL
+bus_record_get_header         cpp,python,rust  iterate with bus_record_next_header()
+bus_reply                     python           uses bus_reply_to(): a Message outlives its poll
+bus_reply_error               python           uses bus_reply_to()
+bus_reply_to                  cpp,rust         reply to a valid or held record
+bus_request                   python           starts and polls, so that threads share a requester
+bus_requester_fd              python           returns futures, which a thread completes
+bus_send                      python           waits in slices, so that Ctrl-C interrupts it
+'
+declare -A sources=(
+    [cpp]='bindings/cpp/include/*.hpp'
+    [python]='bindings/python/src/*.c'
+    [rust]='bindings/rust/shmbus/src/*.rs'
+)
+
+# names_in FILE…: prints the sorted names of libbus that occur outside comments.
+names_in() {
+    sed -E 's,/[/*].*,,; /^ *\* /d' "$@" | grep -oE '\bbus_[a-z0-9_]+' | sort -u
+}
+
+bad=0
+functions=$(comm -12 <(public_functions) <(names_in libbus/bus/{producer,consumer,reqrep}.h))
+for binding in "${!sources[@]}"; do
+    mapfile -t paths < <(files "${sources[$binding]}")
+    unused=$(comm -23 - <(names_in "${paths[@]}") <<<"$functions")
+    listed=$(awk -v name="$binding" '$2 ~ name && NF > 2 { print $1 }' <<<"$exceptions" | sort)
+    differ=$(diff <(echo "$unused") - <<<"$listed" |
+        sed -n 's/^< /  use, or list with a reason: /p; s/^> /  remove from the list: /p')
+    [ -z "$differ" ] || { printf 'the %s binding:\n%s\n' "$binding" "$differ" && bad=1; }
+done
+exit "$bad"
