@@ -31,6 +31,9 @@ mkdir "$work/test"
     PKG_CONFIG_PATH=$libraries/pkgconfig CMAKE_PREFIX_PATH=$root/usr \
     PYTHONPATH=$root/usr/lib/python3/dist-packages debian/tests/clients)
 
+echo "== the ABI"
+"$source/tests/packages/abi.sh" "$libraries/libbus.so.0" "$root/usr/include"
+
 echo "== make install, uninstall, dist and distclean"
 cd "$source/obj"
 # A rule that ignores DESTDIR must fail, as it does for any user but root.

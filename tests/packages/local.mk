@@ -22,6 +22,7 @@ EXTRA_DIST += \
 	debian/tests
 
 EXTRA_DIST += \
+	tests/packages/abi.sh \
 	tests/packages/bare.sh \
 	tests/packages/check.sh \
 	tests/packages/client_only.sh \
@@ -30,6 +31,7 @@ EXTRA_DIST += \
 	tests/packages/from_release.sh \
 	tests/packages/from_source.sh \
 	tests/packages/image.py \
+	tests/packages/libbus.abi \
 	tests/packages/lifecycle.sh \
 	tests/packages/newer.sh
 TESTS += tests/packages/image.py
