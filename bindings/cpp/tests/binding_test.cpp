@@ -149,7 +149,9 @@ TEST_F(Binding, ErrorsHaveCodeAndText)
     FAILS(UNKNOWN_TOPIC_OR_PARTITION, topic.send({.partition = 1}));
     FAILS(INVALID_ARGUMENT, producer.topic(name + '\0'));
     FAILS(INVALID_TIMESTAMP, topic.send({.timestamp = at(-1)}));
-    pretended_version = "0.10.0";
+    pretended_version = "0.99.0";
+    Bus later;
+    pretended_version = "0.0.9";
     FAILS(UNSUPPORTED_VERSION, Bus());
     pretended_version = nullptr;
 }

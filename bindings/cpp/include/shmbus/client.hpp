@@ -5,6 +5,7 @@
 
 #include <shmbus/detail.hpp>
 
+#include <cstdio>
 #include <functional>
 #include <initializer_list>
 
@@ -53,8 +54,17 @@ using LogCallback = std::function<void(bus_log_level level, std::string_view mes
 /// @cond
 namespace detail {
 
-// Before version 1, each minor release may change the interface.
-inline constexpr std::string_view libbus_series = "0.1.";
+// A later libbus keeps the ABI, but one of an earlier minor release may lack what is used here.
+inline void
+check_library_version()
+{
+    int major = 0, minor = 0;
+    std::sscanf(bus_version(), "%d.%d", &major, &minor);
+    if (major * 100 + minor < BUS_VERSION_NUMBER / 100)
+        fail(BUS_ERR_UNSUPPORTED_VERSION, "this program was built for libbus " BUS_VERSION
+                                          ", but has loaded " +
+                                              to_string(bus_version()) + ": upgrade libbus");
+}
 
 inline Owned<bus_config, bus_config_free>
 to_c(const Config &config)
@@ -100,15 +110,12 @@ public:
     /**
      * Connects to busd at `socket.path`, at $BUS_SOCKET, or at the default socket. Throws
      * BUS_ERR_DAEMON_UNAVAILABLE if busd is not running, and BUS_ERR_UNSUPPORTED_VERSION if the
-     * loaded libbus does not match these headers. `on_log` runs until the connection is closed.
+     * loaded libbus is older than these headers. `on_log` runs until the connection is closed.
      */
     explicit Bus(const Config &config = {}, LogCallback on_log = {})
     {
         detail::Call call;
-        if (std::string loaded = bus_version(); !loaded.starts_with(detail::libbus_series))
-            detail::fail(BUS_ERR_UNSUPPORTED_VERSION,
-                "this program needs libbus " + std::string(detail::libbus_series) +
-                    "x, but has loaded " + loaded + ": rebuild it, or install that version");
+        detail::check_library_version();
         state_ = detail::make_resource<detail::BusState>();
         detail::check(bus_open(detail::to_c(config).raw, &state_->raw));
         state_->on_log = std::move(on_log);

@@ -18,9 +18,13 @@ pub const OFFSET_LAST: i64 = sys::BUS_OFFSET_LAST;
 /// As the partition in [`Consumer::assign`](crate::Consumer::assign): every partition of the topic.
 pub const ALL_PARTITIONS: i32 = sys::BUS_PARTITION_ALL;
 
-/// Before version 1, each minor release of libbus may change the interface.
-const LIBBUS_SERIES: &str =
-    concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"), ".");
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// A later libbus keeps the ABI, but one of an earlier minor release may lack what is used here.
+fn is_supported(libbus: &'static str) -> bool {
+    let minor_release = |text: &'static str| text.split('.').take(2).map(|n| n.parse::<u32>().ok());
+    minor_release(libbus).ge(minor_release(VERSION))
+}
 
 /// Settings by Kafka's names, such as `Config::new().set("acks", 1)`; see `libbus(3)`. The call
 /// that uses them checks them, and fails with [`ErrorCode::INVALID_CONFIG`] for a wrong one.
@@ -188,7 +192,7 @@ impl Bus {
     /// Connects to busd at `socket.path`, at `$BUS_SOCKET`, or at the default socket.
     ///
     /// Fails with [`ErrorCode::DAEMON_UNAVAILABLE`] if busd is not running, and with
-    /// [`ErrorCode::UNSUPPORTED_VERSION`] if the loaded libbus does not match this crate.
+    /// [`ErrorCode::UNSUPPORTED_VERSION`] if the loaded libbus is older than this crate.
     pub fn open(config: &Config) -> Result<Self> {
         Self::connect(config, None)
     }
@@ -206,10 +210,9 @@ impl Bus {
         permit_call()?;
         // SAFETY: The version is a static string.
         let loaded = unsafe { to_str(sys::bus_version()) };
-        if !loaded.starts_with(LIBBUS_SERIES) {
+        if !is_supported(loaded) {
             let message = format!(
-                "this program needs libbus {LIBBUS_SERIES}x, but has loaded {loaded}: rebuild it, \
-                 or install that version"
+                "this program needs libbus {VERSION}, but has loaded {loaded}: upgrade libbus"
             );
             return Err(Error::new(ErrorCode::UNSUPPORTED_VERSION, &message));
         }

@@ -126,11 +126,15 @@ extern "C" fn bus_version() -> *const u8 {
 }
 
 #[test]
-fn another_version_is_refused() {
-    let real = VERSION.with(|version| version.replace("0.10.0\0"));
-    let result = Bus::open(&Config::new());
-    VERSION.with(|version| version.set(real));
-    fails(ErrorCode::UNSUPPORTED_VERSION, result);
+fn only_an_earlier_libbus_is_rejected() {
+    let open_with = |pretended| {
+        let real = VERSION.with(|version| version.replace(pretended));
+        let result = Bus::open(&Config::new());
+        VERSION.with(|version| version.set(real));
+        result
+    };
+    fails(ErrorCode::UNSUPPORTED_VERSION, open_with("0.0.9\0"));
+    open_with("0.99.0\0").unwrap();
 }
 
 #[test]
