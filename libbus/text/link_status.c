@@ -10,7 +10,8 @@
 bool
 link_is_name(const char *name)
 {
-    return strncmp(name, LINK_NAME_PREFIX, strlen(LINK_NAME_PREFIX)) == 0;
+    return strncmp(name, LINK_NAME_PREFIX, strlen(LINK_NAME_PREFIX)) == 0 ||
+           strncmp(name, LINK_MOSQUITTO_PREFIX, strlen(LINK_MOSQUITTO_PREFIX)) == 0;
 }
 
 static void

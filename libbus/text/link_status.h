@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The status that shmbus-forward reports to busd. A link has a group and a topic of the same name.
- * Its status is the metadata of that group's offset in partition 0 of that topic.
+ * The status that shmbus-forward and the plug-in for Mosquitto report to busd. A link has a group
+ * and a topic of the same name. Its status is the metadata of that group's offset in partition 0 of
+ * that topic.
  *
  * Thread: any.
  */
@@ -11,6 +12,7 @@
 #include <stdint.h>
 
 #define LINK_NAME_PREFIX "shmbus-forward."
+#define LINK_MOSQUITTO_PREFIX "shmbus-mosquitto."
 
 enum { LINK_PROBLEM_BYTES = 512, LINK_STATUS_BYTES = 2048 };
 

@@ -30,7 +30,7 @@ links_find(const struct viewer *viewer, const char *group, struct link_view *lin
     /* A problem names topics and hosts. */
     for (int i = 0; i < LINK_PROBLEMS; i++)
         if (*status->problems[i] && !viewer_sees_group(viewer, group, false))
-            snprintf(status->problems[i], LINK_PROBLEM_BYTES, "see the forwarder's log");
+            snprintf(status->problems[i], LINK_PROBLEM_BYTES, "see the log of its program");
     link->is_running = has_members(api, group);
     status->is_connected &= link->is_running;
     link->state = status->is_connected ? "connected"
@@ -62,8 +62,8 @@ check_link(void *context, const char *id, const struct group *group)
         return 0;
     if (!links_find(&s->viewer, id, &link)) {
         if (has_members(s->api, id) && !image_find_topic(s->image, id))
-            subjects_add(
-                &found->problems[LINK_STUCK], "%.100s: it has no topic for its positions", name);
+            subjects_add(&found->problems[LINK_STUCK],
+                "%.100s: it has no topic for its positions and status: see its log", name);
         return 0;
     }
     if (!link.is_running)
@@ -81,17 +81,17 @@ health_check_links(struct survey *s)
     if (coordinator_each_group(s->api->deps.coordinator, check_link, &found) < 0)
         s->is_out_of_memory = true;
     /* Never critical, since a client causes each. */
-    survey_add_subjects(s, &found.stopped, "links whose forwarder is not running",
-        health_warning("link_stopped", "start shmbus-forward, or retire the link by deleting the "
-                                       "topic and the group of that name"));
+    survey_add_subjects(s, &found.stopped, "links whose program is not running",
+        health_warning("link_stopped", "start shmbus-forward or Mosquitto, or retire the link by "
+                                       "deleting the topic and the group of that name"));
     survey_add_subjects(s, &found.problems[LINK_DOWN], "links that cannot connect",
         health_warning("link_down", "check the network, the remote cluster and the credentials"));
     survey_add_subjects(s, &found.problems[LINK_STUCK],
         "links on which records wait after a failure",
-        health_warning("link_stuck",
-            "fix the cause, or give up a rejected record as shmbus-forward(1) describes"));
+        health_warning("link_stuck", "fix the cause; shmbus-forward(1) and shmbus-mosquitto(8) "
+                                     "also describe how to give up a record"));
     survey_add_subjects(s, &found.problems[LINK_SKIPPED],
         "links that may have lost or repeated records within the last day",
         health_warning(
-            "link_records_skipped", "find the offsets and the cause in the forwarder's log"));
+            "link_records_skipped", "find the details in the log of shmbus-forward or Mosquitto"));
 }
