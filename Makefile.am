@@ -49,6 +49,7 @@ include busd/local.mk
 include tools/local.mk
 endif
 include tools/forward/local.mk
+include tools/mosquitto/local.mk
 include man/local.mk
 include bindings/local.mk
 include examples/local.mk

@@ -262,6 +262,23 @@ PKG_CHECK_MODULES([RDKAFKA], [rdkafka >= 2.0], [have_rdkafka=yes],
      AC_MSG_NOTICE([librdkafka 2 is missing, so shmbus-forward is not built: apt-get install librdkafka-dev])])
 AM_CONDITIONAL([HAVE_RDKAFKA], [test "x$have_rdkafka" = xyes])
 
+AC_ARG_ENABLE([mosquitto], [AS_HELP_STRING([--disable-mosquitto], [omit the plug-in for Mosquitto])])
+AC_ARG_VAR([MOSQUITTO_CPPFLAGS], [preprocessor flags that find mosquitto_broker.h])
+have_mosquitto=no
+AS_IF([test "x$enable_mosquitto" != xno], [
+    PKG_CHECK_MODULES([LIBMOSQUITTO], [libmosquitto >= 2.0], [
+        saved_CPPFLAGS=$CPPFLAGS
+        CPPFLAGS="$CPPFLAGS $MOSQUITTO_CPPFLAGS $LIBMOSQUITTO_CFLAGS"
+        AC_CHECK_HEADER([mosquitto_broker.h], [have_mosquitto=yes])
+        CPPFLAGS=$saved_CPPFLAGS
+    ], [:])
+    hint="apt-get install libmosquitto-dev mosquitto-dev"
+    AS_CASE([$have_mosquitto:$enable_mosquitto],
+        [no:yes], [AC_MSG_ERROR([the plug-in needs the headers of Mosquitto 2: $hint])],
+        [no:*], [AC_MSG_NOTICE([Mosquitto 2 is missing, so its plug-in is not built: $hint])])
+])
+AM_CONDITIONAL([WITH_MOSQUITTO], [test $have_mosquitto = yes])
+
 # ---- bindings --------------------------------------------------------------------------------
 
 # SHMBUS_BINDING(OPTION, LANGUAGE, TEST, WHAT, PACKAGES): sets have_OPTION to whether the shell

@@ -9,7 +9,7 @@ DAEMON_PAGES = \
 	man/shmbus-format.7 \
 	man/shmbus-kafka.7 \
 	man/shmbus-metrics.7
-MAN_PAGES = $(DAEMON_PAGES) man/shmbus-forward.1
+MAN_PAGES = $(DAEMON_PAGES) man/shmbus-forward.1 man/shmbus-mosquitto.8
 if WITH_DAEMON
 man_MANS = $(DAEMON_PAGES)
 doc_DATA = man/busd.conf
@@ -18,6 +18,9 @@ man_MANS = man/libbus.3
 endif
 if HAVE_RDKAFKA
 man_MANS += man/shmbus-forward.1
+endif
+if WITH_MOSQUITTO
+man_MANS += man/shmbus-mosquitto.8
 endif
 MAN_INPUTS = $(MAN_PAGES:=.in) man/busd.conf.in
 

@@ -33,6 +33,8 @@ install_files() {
     find "$bundle/lib" -path '*-packages/shmbus' -prune -exec mv {} "$private/python" \;
     rm -rf "$bundle"/lib/python3*
     install -s bindings/python/.libs/_native.abi3.so "$private/python/shmbus"
+    # The plug-in must use the libraries of the Mosquitto that loads it.
+    find "$bundle" -name 'shmbus[-_]mosquitto.*' -delete
     # The static library would need the development packages of this system.
     find "$bundle" \( -name '*.la' -o -name '*.a' \) -delete
     mv "$bundle/bin/shmbus-forward" "$private/bin"

@@ -16,7 +16,8 @@ expect() {
 }
 
 built=(busd/busd tools/busctl/busctl .libs/libbus.so)
-for optional in tools/forward/shmbus-forward bindings/python/.libs/_native.abi3.so; do
+for optional in tools/forward/shmbus-forward bindings/python/.libs/_native.abi3.so \
+    tools/mosquitto/.libs/shmbus_mosquitto.so; do
     [ ! -e "$optional" ] || built+=("$optional")
 done
 for file in "${built[@]}"; do

@@ -55,7 +55,7 @@ awk '
             "tools/busctl/log tools/busctl/security tools/busctl/config tools/busctl/cluster " \
             "tools/busctl/bench")
         layer_of(28, "tools/busctl/top tools/busctl/queue tools/busctl/transaction")
-        layer_of(29, "tools/busctl tools/demo tools/forward")
+        layer_of(29, "tools/busctl tools/demo tools/forward tools/mosquitto")
 
         # A part and its component may include each other, but two parts may not.
         part_of["busd/replication/mirror"] = part_of["busd/replication/scrub"] = "busd/replication"
@@ -72,6 +72,7 @@ awk '
         allowed["pcre2.h"] = "^busd/api/group/pattern\\.c"
         allowed["ncurses.h"] = "^tools/busctl/top/(screen|terminfo)\\.c"
         allowed["librdkafka/rdkafka.h"] = "^tools/forward/kafka\\.h"
+        allowed["mosquitto.h"] = allowed["mosquitto_broker.h"] = "^tools/mosquitto/api\\.h"
         allowed["uthash.h"] = "^libbus/base/hash\\.h"
         allowed["utlist.h"] = "^libbus/base/list\\.h"
         allowed["CUnit/CUnit.h"] = "^tests/"

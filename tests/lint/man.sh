@@ -7,7 +7,7 @@
 
 [ -n "${MAN_PAGES:-}" ] || { echo "no man pages" && exit 77; }
 bad=0
-code=$(find "$top_srcdir"/{busd,libbus,tools/forward} -name "*.c" -exec cat {} + | tr -d "\n" | sed 's/" *"//g')
+code=$(find "$top_srcdir"/{busd,libbus,tools/forward,tools/mosquitto} -name "*.c" -exec cat {} + | tr -d "\n" | sed 's/" *"//g')
 for page in $MAN_PAGES; do
     grep -nE '@[A-Za-z_]+( [a-z]+)?@' "$top_builddir/$page" && bad=1
     grep -nE '^\.(Nm|Xr) (busd|busctl)( |$)' "$top_srcdir/$page.in" && bad=1

@@ -70,6 +70,19 @@ kill "$center"
 wait "$center"
 old_forwarder=$(systemctl show -P MainPID shmbus-forward@up)
 
+echo "== store a message with Mosquitto's service"
+apt-get -qy install mosquitto-clients
+shmbusctl topic create sensors -c access.direct=self,user:mosquitto
+shmbusctl acl add mosquitto -t 'shmbus-mosquitto.*' -o create,read
+printf '%s\n' "plugin $(echo /usr/lib/*/shmbus_mosquitto.so)" 'plugin_opt_store sensors/# sensors' \
+    'listener 0 /run/mosquitto/socket' 'allow_anonymous true' >/etc/mosquitto/conf.d/shmbus.conf
+systemctl restart mosquitto
+wait_until mosquitto_pub --unix /run/mosquitto/socket -q 1 -t sensors/boiler -m 61.5
+[ "$(shmbusctl consume -e -c 1 sensors)" = 61.5 ]
+wait_until grep -q 'storing in topic sensors in place' /var/log/mosquitto/mosquitto.log
+wait_until grep -q 'reporting the status' /var/log/mosquitto/mosquitto.log
+rm /etc/mosquitto/conf.d/shmbus.conf
+
 echo "== upgrade, with producers, consumers and a worker running"
 exec 4> >(timeout 900 python3 tests/packages/clients.py >/tmp/clients)
 clients=$!

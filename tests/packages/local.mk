@@ -14,6 +14,9 @@ EXTRA_DIST += \
 	debian/shmbus-forward.install \
 	debian/shmbus-forward.postinst \
 	debian/shmbus-forward.prerm \
+	debian/shmbus-mosquitto.install \
+	debian/shmbus-mosquitto.lintian-overrides \
+	debian/shmbus-mosquitto.sysusers \
 	debian/shmbus.docs \
 	debian/shmbus.install \
 	debian/shmbus.lintian-overrides \

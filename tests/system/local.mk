@@ -108,6 +108,10 @@ SYSTEM_TESTS = \
 	tests/system/http/console_api.py \
 	tests/system/http/metrics.py \
 	tests/system/http/server.py \
+	tests/system/mqtt/faults.py \
+	tests/system/mqtt/guide.py \
+	tests/system/mqtt/publish.py \
+	tests/system/mqtt/store.py \
 	tests/system/network/costs.py \
 	tests/system/network/default_rights.py \
 	tests/system/network/fairness.py \
@@ -163,7 +167,8 @@ EXTRA_DIST += \
 	tests/system/lib/txn_checker.py \
 	tests/system/lib/web.py \
 	tests/system/lib/wire_member.py \
-	tests/system/lib/workload.py
+	tests/system/lib/workload.py \
+	tests/system/mqtt/mqtt.py
 
 check_PROGRAMS += tests/system/fault/hostile
 tests_system_fault_hostile_LDADD = libprotocol.la librecord.la libbase.la

@@ -1,0 +1,134 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Every message that Mosquitto has acknowledged is in the log, whatever fails."""
+
+import collections
+import itertools
+import os
+import re
+import subprocess
+
+import harness
+import mqtt
+import small_disk
+import tap
+from mqtt import Mosquitto, started_bus, values, wait_health
+
+ROUNDS = int(os.environ.get("SHMBUS_ROUNDS", 1))
+# If each of these retries waited for the timeout, they would exceed the deadline of the test.
+RETRIES, TIMEOUT = 100, "plugin_opt_timeout_ms 1000"
+
+
+class Sensor:
+    """A mosquitto_pub that sends numbers, and repeats them until they are acknowledged."""
+
+    def __init__(self, broker, topic, version):
+        command = ["stdbuf", "-oL", "mosquitto_pub", *broker.options, "-V", version, "-t", topic]
+        command += ["-q", 1, "-d", "-l"]
+        self.process = broker.bus.spawn(command, "sensor", stdin=subprocess.PIPE)
+        self.topic, self.sent = topic, []
+
+    def send(self, count):
+        numbers = [str(len(self.sent) + i) for i in range(count)]
+        self.sent += numbers
+        os.write(self.process.popen.stdin.fileno(), "".join(f"{n}\n" for n in numbers).encode())
+
+    def wait_acknowledged(self, count):
+        pattern = re.compile(r"received PUBACK \(Mid: (\d+), RC:(?:0|16)\)")
+        self.process.until(lambda p: len(set(pattern.findall(p.out()))) >= count, "PUBACK")
+
+
+def kills(direct):
+    rules = "plugin_opt_store 311 311", "plugin_opt_store 5 5"
+    with started_bus("311", "5", direct=direct) as bus, Mosquitto(bus, *rules) as broker:
+        broker.wait_log("storing in topic 5 " + ("in place" if direct else "through busd"))
+        sensors = [Sensor(broker, version, version) for version in ("311", "5")]
+        for victim in ("mosquitto", "busd") * min(ROUNDS, 25):  # message ids have 16 bits
+            for sensor in sensors:
+                sensor.send(1000)
+            for sensor in sensors:
+                sensor.wait_acknowledged(len(sensor.sent) - 999)
+            (bus.busd if victim == "busd" else broker.process).kill()
+            for sensor in sensors:
+                sensor.send(100)
+            if victim == "busd" and not direct:
+                broker.wait_log("did not acknowledge a message on 5")
+            (bus if victim == "busd" else broker).start()
+        for sensor in sensors:
+            sensor.wait_acknowledged(len(sensor.sent))
+            assert set(values(bus, sensor.topic)) == set(sensor.sent)
+
+
+def send_until_rejected(broker, payloads):
+    """Sends to "t" until a payload is rejected RETRIES times, while another client's messages pass.
+    Returns the payloads, of which all but the last were acknowledged."""
+    sent, rejections, other = [next(payloads)], collections.Counter(), mqtt.Client(broker)
+
+    def send():
+        while broker.publish("t", sent[-1]) == 0:
+            sent.append(next(payloads))
+        assert other.publish("unstored", "v") == 0
+        rejections[len(sent)] += 1
+        return rejections[len(sent)] == RETRIES
+
+    harness.until(send, f"{RETRIES} rejections")
+    return sent
+
+
+def hung_busd():
+    rules = TIMEOUT, "plugin_opt_store t t", "plugin_opt_store mapped mapped"
+    with started_bus("t", direct=False) as bus:
+        mqtt.create(bus, "mapped")
+        with Mosquitto(bus, *rules) as broker:
+            for topic in "t", "mapped":
+                broker.deliver(topic, "before")
+            with bus.paused():
+                send_until_rejected(broker, iter(["during"]))
+                broker.deliver("mapped", "during")
+            broker.deliver("t", "after")
+            assert values(bus, "t").count("during") <= 2 and "after" in values(bus, "t")
+            assert "during" in values(bus, "mapped")
+            wait_health(bus)
+
+
+def start_and_stop():
+    with started_bus("t", "c") as bus:
+        broker = Mosquitto(bus, TIMEOUT, "plugin_opt_store t t", "plugin_opt_publish c d/")
+        with bus.paused(), broker:
+            assert broker.publish("t", "hung") is None
+        broker.wait_log("stopping without a response from busd")
+        bus.stop()
+        with broker:
+            broker.wait_log("cannot store in topic t: ")
+            assert broker.publish("t", "lost", 0) == 0
+            bus.start()
+            broker.deliver("t", "stored")
+            assert set(values(bus, "t")) == {"stored"}
+            wait_health(bus, link_records_skipped="lost a QoS 0 message")
+
+
+def full_disk(direct):
+    if reason := small_disk.skip_reason("tmpfs"):
+        raise tap.Skip(reason)
+    with small_disk.bus_on_disk("tmpfs", 64 << 20, harness.SMALL_SEGMENTS) as (bus, disk):
+        mqtt.prepare(bus, "t", direct=direct)
+        mqtt.create(bus, "memory", "--memory", "4m", direct=direct)
+        rules = TIMEOUT, "plugin_opt_store t t", "plugin_opt_store memory memory"
+        with Mosquitto(bus, *rules) as broker:
+            broker.wait_log("reporting the status")
+            broker.deliver("t", "first")
+            disk.fill()
+            sent = send_until_rejected(broker, (f"{i:50000}" for i in itertools.count()))
+            broker.deliver("memory", "v")
+            wait_health(bus, link_stuck="cannot store in topic t")
+            disk.empty()
+            broker.deliver("t", sent[-1])
+            assert list(dict.fromkeys(values(bus, "t"))) == ["first", *sent]
+            wait_health(bus)
+
+
+for path, is_direct in ("in place", True), ("through busd", False):
+    mqtt.run(f"kills of Mosquitto and busd, {path}", kills, is_direct)
+    mqtt.run(f"a full disk, {path}", full_disk, is_direct)
+mqtt.run("a hung busd delays the other clients once", hung_busd)
+mqtt.run("Mosquitto starts and stops without busd", start_and_stop)
+tap.done()

@@ -1,0 +1,79 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs the commands and the files of docs/mqtt.md."""
+
+import os
+import pathlib
+import re
+import shlex
+import textwrap
+
+import forwarding
+import harness
+import mqtt
+import tap
+
+GUIDE = (harness.SOURCE / "docs/mqtt.md").read_text()
+PASSWORD = "a long secret"
+READING = '{"celsius":61.5}'
+
+
+def start_units(link, broker, command):
+    if command == "systemctl restart mosquitto":
+        lines = (link.directory / "shmbus.conf").read_text().splitlines() + [mqtt.PATIENT]
+        broker.lines = [line for line in broker.lines if not line.startswith("plugin")] + lines
+        broker.start(BUS_SOCKET=str(link.edge.socket)).wait_log("storing in topic sensors in place")
+        broker.wait_log("reporting the status")
+    for name in re.findall(r"@(\w+)", command):
+        words = re.sub(r"(?m)^\w+=", "", (link.directory / f"{name}.conf").read_text()).split()
+        arguments = link.program, "--socket", link.edge.socket, "--name", name, *words
+        link.edge.spawn(arguments, "forward", preexec=link.preexec)
+
+
+def run_command(link, broker, host, line, command):
+    """Returns the command's output."""
+    program, *arguments = shlex.split(command)
+    if program == "systemctl":
+        return start_units(link, broker, command)
+    if program == "install":
+        return None
+    if program == "shmbusctl":
+        bus = link.center if host == "center" else link.edge
+        done = bus.busctl(*arguments, stdin=f"{line or PASSWORD}\n", check=False)
+    else:
+        done = link.edge.run(program, *broker.options, *arguments)
+    # The machine may cause warnings of its own, such as one about its disk.
+    is_unrelated = arguments == ["health"] and done.stdout and "mosquitto" not in done.stdout
+    assert done.returncode == 0 or is_unrelated, done
+    return done.stdout
+
+
+def gateway():
+    with forwarding.link(start=False, unprivileged=True) as link:
+        link.edge.start()
+        link.center.start()
+        os.chdir(link.directory)
+        # Mosquitto 2.0.11 leaks a subscription that is repeated.
+        broker, text = mqtt.Mosquitto(link.edge, leaks=True), GUIDE
+        for old, new in (
+            ("PASSWORD", PASSWORD),
+            ("/etc/shmbus/forward|/etc/mosquitto/conf.d", link.directory),
+            ("/usr/lib/x86_64-linux-gnu/shmbus_mosquitto.so", broker.plugin),
+            ("kafka.example.com:9093", link.address),
+            ("(?<=user:| add )shmbus-forward", forwarding.UID),
+            ("(?<=user:| add )mosquitto", mqtt.USER),
+        ):
+            text = re.sub(old, str(new), text)
+        for path, lines in re.findall(r"(?m)^`(\S+)`:\n\n((?:    .*\n)+)", text):
+            pathlib.Path(path).write_text(textwrap.dedent(lines))
+            os.chmod(path, 0o644)
+        commands = re.findall(r"(?m)^    (\w+)# (?:echo (\S+) \| )?(.*)", text)
+        outputs = [run_command(link, broker, *command) for command in commands]
+        assert "close\n" in outputs, outputs
+        forwarding.expect(link.center, "site7.sensors", [READING], repeats=True)
+        assert forwarding.records(link.center, "site7.sensors")[0]["key"] == "sensors/boiler"
+        mqtt.wait_health(link.edge)
+        broker.stop()
+
+
+mqtt.run("a reading reaches the center, and a command the device", gateway, runner=forwarding.run)
+tap.done()

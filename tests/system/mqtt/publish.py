@@ -1,0 +1,143 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests the commands that the plug-in publishes."""
+
+import json
+import os
+import time
+
+import harness
+import mqtt
+import tap
+from mqtt import PATIENT, Mosquitto, started_bus, values, wait_health
+
+PUBLISH = PATIENT, "plugin_opt_name gw", "plugin_opt_publish c d/"
+GROUP = "mosquitto.gw.c"
+READY = f"publishing topic c as group {GROUP}"
+
+
+def send(bus, *payloads, topic="c", **fields):
+    rows = [json.dumps({"key": "k", "value": value, **fields}) + "\n" for value in payloads]
+    bus.busctl("produce", "-J", topic, stdin="".join(rows))
+
+
+def wait_committed(bus, *offsets):
+    def committed():
+        rows = bus.json("group", "describe", GROUP)[0]["partitions"]
+        return tuple(row["committed"] for row in rows)
+
+    harness.until(lambda: committed() == offsets, f"the offsets {offsets}", detail=committed)
+
+
+def restart_and_subscribe(broker):
+    """The subscriber is there before the first command."""
+    broker.lines.append("plugin_opt_timeout_ms 500")
+    with broker.bus.paused():
+        return broker.start().subscribe("d/#")
+
+
+def positions():
+    with started_bus() as bus:
+        mqtt.create(bus, "c", "-p", 3)
+        send(bus, "old", partition=0)
+        send(bus, "old, by a later clock", partition=1, timestamp=int(time.time() + 1800) * 1000)
+        broker = Mosquitto(bus, *PUBLISH)
+        device = restart_and_subscribe(broker)
+        broker.wait_log(f"group {GROUP} has no offsets")
+        wait_committed(bus, 1, 1, 0)
+        send(bus, "new", partition=0)
+        assert device.receive() == ("d/k", "new")
+        wait_committed(bus, 2, 1, 0)
+
+        broker.process.kill()
+        bus.busctl("topic", "alter", "c", "-p", 4)
+        send(bus, "deleted", "deleted", "waiting", partition=2)
+        bus.busctl("topic", "delete-records", "c:2", "--before", "offset", 2, "--yes")
+        send(bus, "added", partition=3)
+        device = restart_and_subscribe(broker)
+        assert {device.receive()[1], device.receive()[1]} == {"waiting", "added"}
+        wait_health(bus, link_records_skipped="c-2: offsets 0 to 1 were deleted")
+        wait_committed(bus, 2, 1, 3, 1)
+
+        bus.kill()
+        bus.start()
+        send(bus, "last", partition=0)
+        assert device.receive() == ("d/k", "last")
+        wait_committed(bus, 3, 1, 3, 1)
+        broker.stop()
+
+
+def backlog():
+    commands = [str(i) for i in range(1500)]
+    with started_bus("c") as bus, Mosquitto(bus, *PUBLISH, "set_tcp_nodelay true") as broker:
+        broker.wait_log(READY)
+        device = broker.subscribe("d/#")
+        send(bus, *commands)
+        assert [device.receive()[1] for _ in commands] == commands
+
+
+def keys_and_acls():
+    invalid = None, "", "a/+", "#", "valve\0x", "x" * 70000, {"base64": "/w=="}
+    with started_bus("c", "t") as bus:
+        (bus.directory / "acl").write_text("topic #\nuser pump\ntopic read d/pump\n")
+        (bus.directory / "acl").chmod(0o644)
+        more = "plugin_opt_publish c e/", "plugin_opt_store # t", f"acl_file {bus.directory}/acl"
+        with Mosquitto(bus, *PUBLISH, *more) as broker:
+            broker.wait_log(READY)
+            everything, pump = broker.subscribe("#"), broker.subscribe("#", user="pump")
+            for key in *invalid, "valve":
+                send(bus, "on", key=key)
+            send(bus, None, key="pump")
+            for expected in ("d/valve", "on"), ("e/valve", "on"), ("d/pump", ""), ("e/pump", ""):
+                assert everything.receive() == expected
+            assert pump.receive() == ("d/pump", "")
+            wait_health(bus, link_records_skipped="c-0: skipped the record at offset")
+            assert values(bus, "t") == []
+        broker.wait_log(rf"c-0: skipped the record at offset 6: .*\({2 * len(invalid)} so far")
+
+
+def stuck():
+    if os.geteuid() != 0:
+        raise tap.Skip("switching users requires root")
+    with started_bus("other") as bus:
+        bus.busctl("acl", "add", "root", "-g", GROUP, "-o", "read")
+        with Mosquitto(bus, *PUBLISH, "plugin_opt_publish other d/") as broker:
+            device = broker.subscribe("d/#")
+            wait_health(bus, link_stuck="cannot publish topic c")
+            mqtt.create(bus, "c")
+            send(bus, "waiting")
+            broker.wait_log(f"cannot publish topic c: .*{GROUP}")
+            send(bus, "other", topic="other")
+            assert device.receive() == ("d/k", "other")
+            bus.busctl("acl", "add", mqtt.USER, "-g", GROUP, "-o", "read")
+            assert device.receive() == ("d/k", "waiting")
+            wait_health(bus)
+            wait_committed(bus, 1)
+            bus.busctl("topic", "delete", "c", "--yes")
+            mqtt.create(bus, "c")
+            send(bus, "recreated")
+            assert device.receive() == ("d/k", "recreated")
+
+
+def per_listener():
+    lines = *PUBLISH, "plugin_opt_store s t"
+    with started_bus("c", "t") as bus:
+        with Mosquitto(bus, *lines, first=["per_listener_settings true"], leaks=True) as broker:
+            device = broker.subscribe("d/#")
+            assert broker.publish("s", "v") == 0 and values(bus, "t") == ["v"]
+            send(bus, "on")
+            if "version 2.0.11 " in broker.process.err():  # it never ticks
+                wait_health(bus, link_stuck="per_listener_settings")
+                assert broker.publish("s", "v") == 0
+                broker.wait_log("cannot publish: .*per_listener_settings")
+                broker.stop()
+                broker.lines.pop(0)
+                device = restart_and_subscribe(broker)
+            assert device.receive() == ("d/k", "on")
+
+
+mqtt.run("a new group skips old commands, and a known one continues", positions)
+mqtt.run("a connected device gets a whole backlog", backlog)
+mqtt.run("invalid keys are skipped, ACLs apply, and nothing loops", keys_and_acls)
+mqtt.run("stuck commands are reported, and resume", stuck)
+mqtt.run("per_listener_settings loses no command", per_listener)
+tap.done()

@@ -1,0 +1,283 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Reading and committing the commands of one topic; see source.h.
+ */
+#include "mosquitto/source.h"
+
+#include "base/backoff.h"
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/list.h"
+#include "base/math.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    BATCH_COMMANDS = 100, /* a crash repeats at most these */
+    BATCH_BYTES = 1 << 20,
+    COMMIT_TIMEOUT_MS = 5000,
+    UNASSIGNED_MAX_MS = 15000, /* longer than a session */
+    REJOIN_MAX_MS = 30000,     /* each join writes to the disk, so the backoff grows */
+    CLOCK_SKEW_MAX_MS = 60000,
+};
+
+static void
+report_problem(struct source *s)
+{
+    report_set(&s->task.all->report, &s->notice, NOTICE_PROBLEM, "cannot publish topic %s: %s",
+        s->topic, bus_error());
+}
+
+/* ---- positions ------------------------------------------------------------------------------- */
+
+/* Moves to the first record since Mosquitto's start, and returns that position in `*start`. */
+static int
+skip_old_commands(struct source *s, int32_t partition, struct bus_assignment *start)
+{
+    /* The wall clock may have been set since the start. */
+    int64_t now_ms = clock_wall_ms(), uptime_ms = clock_mono_ms() - s->task.all->started_ms;
+    /* The end comes first, so that a record that arrives between the queries is not skipped. */
+    struct bus_offset_query queries[] = {
+        {.topic = s->topic, .partition = partition, .timestamp_ms = BUS_OFFSET_END},
+        {.topic = s->topic, .partition = partition, .timestamp_ms = max_i64(now_ms - uptime_ms, 0)},
+    };
+    const struct bus_offset_query *end = &queries[0], *first = &queries[1];
+    int rc = bus_offsets_find(s->task.bus, queries, 2);
+    if (rc < 0)
+        return rc;
+    rc = end->error ? end->error : first->error;
+    if (rc != 0)
+        return err_set((enum bus_err) - rc, "partition %d: %s", partition, bus_err_text(rc));
+    /* To a clock that has not been set yet, all old commands seem to be in the future. */
+    bool is_new = first->offset >= 0 && first->found_ms <= now_ms + CLOCK_SKEW_MAX_MS;
+    *start = (struct bus_assignment){
+        .topic = s->topic, .partition = partition, .offset = is_new ? first->offset : end->offset};
+    return bus_seek(s->consumer, s->topic, partition, start->offset);
+}
+
+/* If only some partitions lack an offset, they were added later, and all their records are new. */
+static int
+start_if_new(struct source *s, const struct bus_assignment *list, size_t count)
+{
+    int rc = 0;
+    for (size_t i = 0; i < count; i++) {
+        int64_t offset;
+        rc = bus_committed(s->consumer, s->topic, list[i].partition, &offset);
+        if (rc < 0 || offset >= 0)
+            return rc;
+    }
+    struct bus_assignment *starts = calloc(count, sizeof *starts);
+    if (!starts)
+        return err_no_memory();
+    for (size_t i = 0; i < count && rc == 0; i++)
+        rc = skip_old_commands(s, list[i].partition, &starts[i]);
+    /* Otherwise the next start of Mosquitto would skip what this one has not published. */
+    if (rc == 0)
+        rc = bus_commit_offsets(s->consumer, starts, count, COMMIT_TIMEOUT_MS);
+    free(starts);
+    if (rc < 0)
+        return rc;
+    report_set(&s->task.all->report, &s->started, NOTICE_OK,
+        "group %s has no offsets: skipping the records from before Mosquitto's start", s->group);
+    return 0;
+}
+
+static void
+on_rebalance(void *context, struct bus_consumer *consumer, enum bus_rebalance event,
+    const struct bus_assignment *list, size_t count)
+{
+    (void)consumer;
+    struct source *s = context;
+    if (count == 0)
+        return;
+    s->assigned_ms = clock_mono_ms();
+    s->partitions = event == BUS_ASSIGNED ? s->partitions + count : s->partitions - count;
+    if (event == BUS_ASSIGNED && start_if_new(s, list, count) < 0) {
+        report_problem(s);
+        s->lacks_start = true;
+    }
+}
+
+static void
+on_reset(void *context, const char *topic, int32_t partition, int64_t from, int64_t to)
+{
+    struct source *s = context;
+    s->needs_commit = true;
+    if (to <= from)
+        return;
+    report_add_losses(&s->task.all->report, &s->skipped, to - from - 1);
+    report_set(&s->task.all->report, &s->skipped, NOTICE_LOSS,
+        "%s-%d: offsets %" PRId64 " to %" PRId64 " were deleted before they were published", topic,
+        partition, from, to - 1);
+}
+
+/* ---- batches --------------------------------------------------------------------------------- */
+
+static bool
+add_command(struct command **batch, const struct bus_record *record)
+{
+    struct command *command = malloc(sizeof *command + record->key_size + record->value_size);
+    if (!command)
+        return false;
+    *command = (struct command){.offset = record->offset,
+        .partition = record->partition,
+        .key_size = record->key_size,
+        .value_size = record->value_size};
+    if (record->key)
+        memcpy(command->bytes, record->key, record->key_size);
+    if (record->value)
+        memcpy(command->bytes + record->key_size, record->value, record->value_size);
+    DL_APPEND(*batch, command);
+    return true;
+}
+
+enum read_result {
+    READ_DONE,
+    READ_FAILED,  /* the batch ends at the failure, and can be published and committed */
+    READ_INVALID, /* the consumer's positions must not be committed */
+};
+
+/* Reports its failures. */
+static enum read_result
+read_batch(struct source *s, struct command **batch)
+{
+    for (size_t count = 0, bytes = 0; count < BATCH_COMMANDS && bytes < BATCH_BYTES; count++) {
+        struct bus_record record;
+        int rc = bus_poll(s->consumer, &record, 1, count == 0 ? TASK_POLL_MS : 0);
+        if (s->lacks_start)
+            return READ_INVALID;
+        if (rc == 0)
+            break;
+        if (rc < 0) {
+            report_problem(s);
+            return READ_FAILED;
+        }
+        if (!add_command(batch, &record)) {
+            (void)err_no_memory();
+            report_problem(s);
+            return READ_INVALID;
+        }
+        bytes += (size_t)record.key_size + record.value_size;
+    }
+    return READ_DONE;
+}
+
+/* Returns false if Mosquitto stops before it has finished the batch. */
+static bool
+offer_batch(struct source *s, const struct command *batch)
+{
+    struct tasks *all = s->task.all;
+    pthread_mutex_lock(&all->lock);
+    s->offered = batch;
+    while (s->offered && !all->is_stopping)
+        pthread_cond_wait(&all->changed, &all->lock);
+    bool is_finished = !s->offered;
+    s->offered = NULL;
+    pthread_mutex_unlock(&all->lock);
+    return is_finished;
+}
+
+/* Publishes and commits one batch, which may be empty. Returns false if the consumer must close. */
+static bool
+run_round(struct source *s)
+{
+    struct command *batch = NULL;
+    enum read_result result = read_batch(s, &batch);
+    bool is_published = result != READ_INVALID && offer_batch(s, batch);
+    s->needs_commit |= batch != NULL;
+    for (struct command *command; (command = batch); free(command))
+        batch = command->next;
+    if (!is_published)
+        return false;
+    /* After a failure, the next round commits. A new consumer would repeat the commands. */
+    if (s->needs_commit && s->partitions > 0) {
+        s->needs_commit = bus_commit_sync(s->consumer, COMMIT_TIMEOUT_MS) < 0;
+        if (s->needs_commit && result == READ_DONE)
+            report_set(&s->task.all->report, &s->notice, NOTICE_PROBLEM,
+                "cannot commit for group %s, so commands may be repeated: %s", s->group,
+                bus_error());
+    }
+    if (result == READ_DONE && s->partitions == 0 &&
+        clock_mono_ms() - s->assigned_ms > UNASSIGNED_MAX_MS) {
+        err_set(BUS_ERR_TIMED_OUT, "group %s assigns no partition to this Mosquitto", s->group);
+        report_problem(s);
+    }
+    return result == READ_DONE;
+}
+
+/* ---- the task -------------------------------------------------------------------------------- */
+
+static int
+join_group(struct source *s)
+{
+    char name[OPTIONS_NAME_MAX + 1];
+    int rc = task_find_topic(&s->task, s->topic);
+    if (rc == 0)
+        rc = task_get_name(&s->task, name);
+    if (rc < 0)
+        return rc;
+    snprintf(s->group, sizeof s->group, "mosquitto.%s.%s", name, s->topic);
+    s->partitions = 0;
+    s->assigned_ms = clock_mono_ms();
+    s->lacks_start = s->needs_commit = false;
+    rc = task_subscribe(&s->task, s->group, s->topic, &s->consumer);
+    if (rc < 0)
+        return rc;
+    bus_consumer_on_rebalance(s->consumer, on_rebalance, s);
+    bus_consumer_on_reset(s->consumer, on_reset, s);
+    return 0;
+}
+
+/* A member that its group has rejected does not join again, so each failure replaces the consumer.
+ */
+static void
+run_source(void *context)
+{
+    struct source *s = context;
+    struct tasks *all = s->task.all;
+    int64_t backoff_ms = TASK_RETRY_MS;
+    while (!tasks_are_stopping(all)) {
+        int64_t joined_ms = clock_mono_ms();
+        bool is_subscribed = join_group(s) == 0;
+        if (!is_subscribed)
+            report_problem(s);
+        while (is_subscribed && !tasks_are_stopping(all) && run_round(s))
+            if (s->partitions > 0 && !s->needs_commit)
+                report_set(&all->report, &s->notice, NOTICE_OK, "publishing topic %s as group %s",
+                    s->topic, s->group);
+        (void)bus_consumer_close(&s->consumer, TASK_RETRY_MS);
+        if (!is_subscribed || clock_mono_ms() - joined_ms > REJOIN_MAX_MS)
+            backoff_ms = TASK_RETRY_MS;
+        tasks_pause(all, backoff_ms);
+        backoff_ms = backoff_next(backoff_ms, TASK_RETRY_MS, REJOIN_MAX_MS);
+    }
+}
+
+/* ---- Mosquitto's thread ---------------------------------------------------------------------- */
+
+int
+source_start(struct source *s, struct tasks *tasks, const char *topic)
+{
+    s->topic = topic;
+    return tasks_start(tasks, &s->task, run_source, s);
+}
+
+const struct command *
+source_get_batch(struct source *s)
+{
+    pthread_mutex_lock(&s->task.all->lock);
+    const struct command *batch = s->offered;
+    pthread_mutex_unlock(&s->task.all->lock);
+    return batch;
+}
+
+void
+source_finish_batch(struct source *s)
+{
+    pthread_mutex_lock(&s->task.all->lock);
+    s->offered = NULL;
+    pthread_cond_broadcast(&s->task.all->changed);
+    pthread_mutex_unlock(&s->task.all->lock);
+}

@@ -1,0 +1,123 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Storing a message in all its targets; see store.h.
+ */
+#include "mosquitto/store.h"
+
+#include "base/err.h"
+#include "base/list.h"
+#include "mosquitto/api.h"
+#include "mosquitto/message.h"
+#include "mosquitto/target.h"
+
+#include <stdlib.h>
+
+struct route {
+    struct route *next;
+    struct route *next_match; /* for the current message */
+    const struct rule *rule;
+    struct target target;
+    struct notice deferred, lost, rejected, dropped;
+};
+
+int
+store_start(struct store *store, struct tasks *tasks)
+{
+    store->report = &tasks->report;
+    for (const struct rule *rule = tasks->options.stores; rule; rule = rule->next) {
+        struct route *route = calloc(1, sizeof *route);
+        if (!route)
+            return err_no_memory();
+        route->rule = rule;
+        LL_APPEND(store->routes, route);
+        int rc = target_start(&route->target, tasks, rule->topic);
+        if (rc < 0)
+            return rc;
+    }
+    /* Otherwise each start would lose the first messages with QoS 0. */
+    for (struct route *route = store->routes; route; route = route->next)
+        target_await_start(&route->target, tasks->started_ms + tasks->options.timeout_ms);
+    return 0;
+}
+
+void
+store_fini(struct store *store)
+{
+    for (struct route *route; (route = store->routes); free(route))
+        store->routes = route->next;
+}
+
+static bool
+rule_matches(const struct rule *rule, const char *topic)
+{
+    bool matches = false;
+    for (const struct pattern *filter = rule->patterns; filter && !matches; filter = filter->next)
+        mosquitto_topic_matches_sub(filter->text, topic, &matches);
+    return matches;
+}
+
+/* Failing targets come first, so that a sender's retries add no copies to the others. */
+static struct route *
+find_matches(struct store *store, const char *topic)
+{
+    struct route *matches = NULL;
+    for (struct route *route = store->routes; route; route = route->next) {
+        if (!rule_matches(route->rule, topic))
+            continue;
+        if (matches && target_is_ready(&route->target))
+            LL_APPEND2(matches, route, next_match);
+        else
+            LL_PREPEND2(matches, route, next_match);
+    }
+    return matches;
+}
+
+/*
+ * Only a closed connection makes every client send the message again. With QoS 0, any error would
+ * also withhold the message from the subscribers.
+ */
+static int
+handle_unavailable(struct store *store, struct route *route, const struct mosquitto_evt_message *e)
+{
+    if (e->qos == 0) {
+        report_set(store->report, &route->lost, NOTICE_LOSS,
+            "lost a QoS 0 message on %.150s: topic %s is unavailable", e->topic,
+            route->rule->topic);
+        return MOSQ_ERR_SUCCESS;
+    }
+    report_set(store->report, &route->deferred, NOTICE_EVENT,
+        "did not acknowledge a message on %.150s: topic %s is unavailable", e->topic,
+        route->rule->topic);
+    return MOSQ_ERR_CONN_LOST;
+}
+
+/* Before MQTT 5, an acknowledgement has no result, and a sender without one would never give up. */
+static int
+handle_rejected(struct store *store, struct route *route, const struct mosquitto_evt_message *e)
+{
+    bool has_result = e->qos > 0 && mosquitto_client_protocol_version(e->client) >= 5;
+    report_set(store->report, has_result ? &route->rejected : &route->dropped, NOTICE_LOSS,
+        "%s a message on %.150s for topic %s: %s", has_result ? "rejected" : "dropped", e->topic,
+        route->rule->topic, bus_error());
+    return has_result ? MOSQ_ERR_ACL_DENIED : MOSQ_ERR_SUCCESS;
+}
+
+int
+store_message(struct store *store, const struct mosquitto_evt_message *event)
+{
+    struct route *route = find_matches(store, event->topic);
+    if (!route)
+        return MOSQ_ERR_SUCCESS;
+    struct message message;
+    bool is_built = message_init(&message, event) == 0;
+    int rc = MOSQ_ERR_SUCCESS;
+    for (; route && rc != MOSQ_ERR_CONN_LOST; route = route->next_match) {
+        enum target_result result =
+            is_built ? target_send(&route->target, &message.record) : TARGET_UNAVAILABLE;
+        if (result == TARGET_UNAVAILABLE)
+            rc = handle_unavailable(store, route, event);
+        else if (result == TARGET_REJECTED)
+            rc = handle_rejected(store, route, event);
+    }
+    message_fini(&message);
+    return rc;
+}

@@ -1,0 +1,161 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Appending to one topic, and recovering from its failures; see target.h.
+ *
+ * A record that times out stays in the producer, and the task continues to wait for it. So that
+ * record finds the end of an outage, and Mosquitto's thread is delayed only once.
+ */
+#include "mosquitto/target.h"
+
+#include "base/clock.h"
+#include "base/math.h"
+
+static enum target_state
+get_state(struct target *t)
+{
+    pthread_mutex_lock(&t->task.all->lock);
+    enum target_state state = t->state;
+    pthread_mutex_unlock(&t->task.all->lock);
+    return state;
+}
+
+/* With a NULL `problem`, the notice keeps its line. */
+static void
+set_state(struct target *t, enum target_state state, const char *problem)
+{
+    struct tasks *all = t->task.all;
+    pthread_mutex_lock(&all->lock);
+    t->state = state;
+    if (problem)
+        report_set(&all->report, &t->notice, NOTICE_PROBLEM, "cannot store in topic %s: %s",
+            t->name, problem);
+    pthread_cond_broadcast(&all->changed);
+    pthread_mutex_unlock(&all->lock);
+}
+
+static bool
+is_fault_of_record(int rc)
+{
+    return rc == -BUS_ERR_MESSAGE_TOO_LARGE || rc == -BUS_ERR_RECORD_LIST_TOO_LARGE ||
+           rc == -BUS_ERR_INVALID_RECORD;
+}
+
+/* ---- the task -------------------------------------------------------------------------------- */
+
+static void
+recover(struct target *t, enum target_state next)
+{
+    int rc = t->producer ? bus_flush(t->producer, TASK_POLL_MS) : 0;
+    if (rc == -BUS_ERR_TIMED_OUT)
+        return;
+    if (rc < 0 && !is_fault_of_record(rc)) {
+        set_state(t, TARGET_FAILED, bus_error());
+        return;
+    }
+    rc = task_find_topic(&t->task, t->name);
+    if (rc == 0 && !t->producer)
+        rc = task_open_producer(&t->task, &t->producer);
+    if (rc == 0 && !t->topic)
+        rc = bus_producer_topic(t->producer, t->name, &t->topic);
+    if (rc == 0) {
+        set_state(t, next, NULL);
+    } else {
+        set_state(t, TARGET_WAITING, bus_error());
+        tasks_pause(t->task.all, TASK_RETRY_MS);
+    }
+}
+
+/* Reports the path of a ready target, which can change, and waits for a while for another state. */
+static void
+watch(struct target *t, enum target_state state)
+{
+    struct tasks *all = t->task.all;
+    const char *reason = "";
+    int path = BUS_PATH_UNKNOWN;
+    for (int32_t i = 0; i < bus_topic_partitions(t->topic) && path == BUS_PATH_UNKNOWN; i++)
+        path = bus_topic_path(t->topic, i, &reason);
+    int64_t deadline_ms = clock_mono_ms() + TASK_RETRY_MS;
+
+    pthread_mutex_lock(&all->lock);
+    if (t->state == TARGET_READY && path == BUS_PATH_BROKER)
+        report_set(&all->report, &t->notice, NOTICE_OK, "storing in topic %s through busd: %s",
+            t->name, reason);
+    else if (t->state == TARGET_READY)
+        report_set(&all->report, &t->notice, NOTICE_OK, "storing in topic %s%s", t->name,
+            path == BUS_PATH_DIRECT ? " in place" : "");
+    while (t->state == state && tasks_wait(all, deadline_ms))
+        continue;
+    pthread_mutex_unlock(&all->lock);
+}
+
+static void
+run_target(void *context)
+{
+    struct target *t = context;
+    while (!tasks_are_stopping(t->task.all)) {
+        enum target_state state = get_state(t);
+        switch (state) {
+        case TARGET_STARTING:
+        case TARGET_WAITING:
+            recover(t, TARGET_READY);
+            break;
+        case TARGET_FAILED:
+            tasks_pause(t->task.all, TASK_RETRY_MS);
+            recover(t, TARGET_RETRYING);
+            break;
+        case TARGET_READY:
+        case TARGET_RETRYING:
+            watch(t, state);
+            break;
+        }
+    }
+    (void)bus_producer_close(&t->producer, 0); /* no record that remains was acknowledged */
+}
+
+/* ---- Mosquitto's thread ---------------------------------------------------------------------- */
+
+int
+target_start(struct target *t, struct tasks *tasks, const char *name)
+{
+    t->name = name;
+    return tasks_start(tasks, &t->task, run_target, t);
+}
+
+void
+target_await_start(struct target *t, int64_t deadline_ms)
+{
+    pthread_mutex_lock(&t->task.all->lock);
+    while (t->state == TARGET_STARTING && tasks_wait(t->task.all, deadline_ms))
+        continue;
+    pthread_mutex_unlock(&t->task.all->lock);
+}
+
+bool
+target_is_ready(struct target *t)
+{
+    return get_state(t) == TARGET_READY;
+}
+
+enum target_result
+target_send(struct target *t, const struct bus_message *record)
+{
+    enum target_state state = get_state(t);
+    if (state != TARGET_READY && state != TARGET_RETRYING)
+        return TARGET_UNAVAILABLE;
+    int64_t deadline_ms = clock_mono_ms() + t->task.all->options.timeout_ms;
+    int rc = bus_send_async(t->topic, record);
+    int64_t remaining_ms = deadline_ms - clock_mono_ms();
+    if (rc == 0)
+        rc = bus_flush(t->producer, (int)max_i64(remaining_ms, 0));
+    enum target_result result = rc == 0                  ? TARGET_STORED
+                                : is_fault_of_record(rc) ? TARGET_REJECTED
+                                                         : TARGET_UNAVAILABLE;
+    if (result == TARGET_UNAVAILABLE && rc != -BUS_ERR_TIMED_OUT)
+        set_state(t, TARGET_FAILED, bus_error());
+    /* A send can also wait for a hung busd and then continue with the metadata that it has. */
+    else if (result == TARGET_UNAVAILABLE || remaining_ms <= 0)
+        set_state(t, TARGET_WAITING,
+            "an append took longer than plugin_opt_timeout_ms: check busd and its disk");
+    else if (result == TARGET_STORED && state == TARGET_RETRYING)
+        set_state(t, TARGET_READY, NULL);
+    return result;
+}
