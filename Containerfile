@@ -9,7 +9,7 @@ COPY . /src
 RUN /src/quickstart bundle && /src/packaging/image.sh /src/build/shmbus-*-linux-*/ /image
 
 FROM scratch AS bundle
-COPY --from=build /src/build/shmbus-*.tar.xz /
+COPY --from=build /src/build/shmbus-*.tar.gz /
 
 FROM scratch
 COPY --from=build /image /
