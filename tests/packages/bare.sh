@@ -67,6 +67,7 @@ prove() {
         fail "debootstrap failed; see $root.log"
     # The mirror may be behind a proxy, or be a snapshot.
     apt-config dump | sed -nE '/^Acquire::(Check-|https?::Proxy)/p' >"$root/etc/apt/apt.conf.d/50host"
+    echo "127.0.0.1 localhost" >"$root/etc/hosts" # as the installer of Debian would
     mkdir "$root/root/shmbus"
     sources | tar -x -C "$root/root/shmbus"
     [ "$script" != from_release.sh ] ||
