@@ -457,6 +457,7 @@ libbusd_la_SOURCES += \
 	busd/coordinator/state_log/object.c \
 	busd/coordinator/state_log/object.h \
 	busd/coordinator/state_log/object_internal.h \
+	busd/coordinator/state_log/partitioner.c \
 	busd/coordinator/state_log/replay.c \
 	busd/coordinator/state_log/replay.h \
 	busd/coordinator/state_log/snapshot.c \
@@ -508,7 +509,7 @@ libbusd_la_SOURCES += \
 	busd/coordinator/group/protocol_vote.c \
 	busd/coordinator/group/rebalance.c \
 	busd/coordinator/group/reconcile.c \
-	busd/coordinator/group/restore.c \
+	busd/coordinator/group/stored_group.c \
 	busd/coordinator/group/session_timer.h \
 	busd/coordinator/group/subscription.c \
 	busd/coordinator/group/subscription.h \

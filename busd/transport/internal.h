@@ -267,12 +267,4 @@ void hello_send(struct peer_connection *connection, const char *refusal);
 /** Establishes or refuses a connection in CONNECTION_GREETED. The caller holds no lock. */
 void hello_receive(struct peer_connection *connection);
 
-/* ---- peer_thread.c --------------------------------------------------------------------------- */
-
-/** Accepts, dials, admits, probes and frees connections: the tick of the peer thread. */
-void peer_thread_run(void *context);
-
-/** Closes the listener and all connections. The peer thread must have ended. */
-void peer_thread_fini(struct transport *transport);
-
 #endif

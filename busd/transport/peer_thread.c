@@ -1,22 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The peer thread: it accepts and dials connections, keeps them alive, and frees them. No message
- * except Hello passes through it.
+ * except Hello passes through it. The transport starts and ends with it.
  */
 #include "config.h"
 
+#include "base/check.h"
 #include "base/clock.h"
+#include "base/list.h"
 #include "base/math.h"
 #include "base/trace.h"
 #include "protocol/messages.h"
 #include "runtime/worker.h"
 #include "transport/dialer.h"
 #include "transport/internal.h"
+#include "transport/key.h"
 #include "transport/listener.h"
 
 #include <arpa/inet.h>
+#include <errno.h>
+#include <openssl/ssl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/random.h>
 
 enum {
     CONNECT_TIMEOUT_MS = 2000,   /* of TCP; the next address may work */
@@ -208,7 +214,8 @@ check_alive(
     }
 }
 
-void
+/** Accepts, dials, admits, probes and frees connections: the tick of the peer thread. */
+static void
 peer_thread_run(void *context)
 {
     struct transport *transport = context;
@@ -248,13 +255,101 @@ peer_thread_run(void *context)
     worker_wake_in(thread, min_i64(next_ms - now_ms, interval_ms));
 }
 
-void
-peer_thread_fini(struct transport *transport)
+/* ---- start and end --------------------------------------------------------------------------- */
+
+int
+transport_new(const struct transport_options *options, struct transport **result)
 {
+    struct public_key key;
+    struct uuid incarnation;
+    MUST(strlen(options->host) <= PEER_HOST_BYTES_MAX);
+    MUST(strlen(options->cluster_id) <= PEER_CLUSTER_ID_BYTES_MAX);
+    if (getentropy(&incarnation, sizeof incarnation) < 0)
+        return err_sys(errno, "generate an id");
+    int rc = key_derive(options->seed, &key);
+    if (rc < 0)
+        return rc;
+    struct transport *transport = calloc(1, sizeof *transport);
+    if (!transport)
+        return err_no_memory();
+    memcpy(transport->seed, options->seed, PEER_SEED_BYTES);
+    snprintf(transport->cluster_id, sizeof transport->cluster_id, "%s", options->cluster_id);
+    snprintf(transport->host, sizeof transport->host, "%s", options->host);
+    transport->self = (struct transport_peer){
+        .node = options->node, .host = transport->host, .port = options->port};
+    memcpy(transport->self.key, key.hash, PEER_KEY_BYTES);
+    transport->incarnation = incarnation;
+    transport->silence_ms = options->silence_ms;
+    transport->members.index = -1;
+    pthread_rwlock_init(&transport->table_lock, NULL);
+    pthread_mutex_init(&transport->lock, NULL);
+    rc = dialer_new(transport, options);
+    if (rc == 0 && options->node >= 0)
+        rc = peer_listener_new(transport, &options->listener);
+    if (rc < 0)
+        transport_free(&transport);
+    *result = transport;
+    return rc;
+}
+
+/** Keeps nng's pools of threads small, in versions that allow it. They grow with the CPUs. */
+static void
+limit_nng_threads(void)
+{
+#if NNG_MINOR_VERSION >= 8
+    nng_init_set_parameter(NNG_INIT_MAX_TASK_THREADS, 4);
+    nng_init_set_parameter(NNG_INIT_MAX_EXPIRE_THREADS, 1);
+    nng_init_set_parameter(NNG_INIT_MAX_POLLER_THREADS, 2);
+#endif
+}
+
+int
+transport_start(struct transport *transport)
+{
+    struct worker_options options = {
+        .name = "busd-peers", .tick = peer_thread_run, .context = transport, .jobs_max = 1};
+    struct worker *thread;
+    limit_nng_threads();
+    int rc = peer_tls_init(transport);
+    if (rc == 0 && transport->listener)
+        peer_listener_open(transport->listener);
+    if (rc == 0)
+        rc = worker_start(&options, &thread);
+    if (rc < 0)
+        return rc;
+    pthread_mutex_lock(&transport->lock);
+    transport->thread = thread;
+    pthread_mutex_unlock(&transport->lock);
+    worker_wake(thread);
+    return 0;
+}
+
+void
+transport_free(struct transport **pointer)
+{
+    struct transport *transport = *pointer;
+    if (!transport)
+        return;
+    for (enum peer_channel channel = 0; channel < PEER_CHANNELS; channel++)
+        transport_subscribe(transport, channel, NULL, NULL);
+    /* nng's callbacks wake the thread until the last connection is freed. */
+    if (transport->thread)
+        worker_join(transport->thread);
     peer_listener_free(transport->listener);
     dialer_free(transport->dialer);
     while (transport->connections) {
         close_connection(transport->connections, "busd is stopping");
         peer_connection_free(transport->connections);
     }
+    worker_stop(&transport->thread);
+    for (enum peer_channel channel = 0; channel < PEER_CHANNELS; channel++) {
+        struct peer_frame *frame, *next;
+        DL_FOREACH_SAFE(transport->queues[channel].first, frame, next)
+        free(frame);
+    }
+    SSL_CTX_free(transport->tls);
+    pthread_rwlock_destroy(&transport->table_lock);
+    pthread_mutex_destroy(&transport->lock);
+    free(transport);
+    *pointer = NULL;
 }

@@ -9,111 +9,11 @@
 #include "base/list.h"
 #include "base/trace.h"
 #include "runtime/worker.h"
-#include "transport/dialer.h"
 #include "transport/internal.h"
-#include "transport/key.h"
-#include "transport/listener.h"
 
-#include <errno.h>
-#include <openssl/ssl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/random.h>
-
-/* ---- start and end --------------------------------------------------------------------------- */
-
-int
-transport_new(const struct transport_options *options, struct transport **result)
-{
-    struct public_key key;
-    struct uuid incarnation;
-    MUST(strlen(options->host) <= PEER_HOST_BYTES_MAX);
-    MUST(strlen(options->cluster_id) <= PEER_CLUSTER_ID_BYTES_MAX);
-    if (getentropy(&incarnation, sizeof incarnation) < 0)
-        return err_sys(errno, "generate an id");
-    int rc = key_derive(options->seed, &key);
-    if (rc < 0)
-        return rc;
-    struct transport *transport = calloc(1, sizeof *transport);
-    if (!transport)
-        return err_no_memory();
-    memcpy(transport->seed, options->seed, PEER_SEED_BYTES);
-    snprintf(transport->cluster_id, sizeof transport->cluster_id, "%s", options->cluster_id);
-    snprintf(transport->host, sizeof transport->host, "%s", options->host);
-    transport->self = (struct transport_peer){
-        .node = options->node, .host = transport->host, .port = options->port};
-    memcpy(transport->self.key, key.hash, PEER_KEY_BYTES);
-    transport->incarnation = incarnation;
-    transport->silence_ms = options->silence_ms;
-    transport->members.index = -1;
-    pthread_rwlock_init(&transport->table_lock, NULL);
-    pthread_mutex_init(&transport->lock, NULL);
-    rc = dialer_new(transport, options);
-    if (rc == 0 && options->node >= 0)
-        rc = peer_listener_new(transport, &options->listener);
-    if (rc < 0)
-        transport_free(&transport);
-    *result = transport;
-    return rc;
-}
-
-/** Keeps nng's pools of threads small, in versions that allow it. They grow with the CPUs. */
-static void
-limit_nng_threads(void)
-{
-#if NNG_MINOR_VERSION >= 8
-    nng_init_set_parameter(NNG_INIT_MAX_TASK_THREADS, 4);
-    nng_init_set_parameter(NNG_INIT_MAX_EXPIRE_THREADS, 1);
-    nng_init_set_parameter(NNG_INIT_MAX_POLLER_THREADS, 2);
-#endif
-}
-
-int
-transport_start(struct transport *transport)
-{
-    struct worker_options options = {
-        .name = "busd-peers", .tick = peer_thread_run, .context = transport, .jobs_max = 1};
-    struct worker *thread;
-    limit_nng_threads();
-    int rc = peer_tls_init(transport);
-    if (rc == 0 && transport->listener)
-        peer_listener_open(transport->listener);
-    if (rc == 0)
-        rc = worker_start(&options, &thread);
-    if (rc < 0)
-        return rc;
-    pthread_mutex_lock(&transport->lock);
-    transport->thread = thread;
-    pthread_mutex_unlock(&transport->lock);
-    worker_wake(thread);
-    return 0;
-}
-
-void
-transport_free(struct transport **pointer)
-{
-    struct transport *transport = *pointer;
-    if (!transport)
-        return;
-    for (enum peer_channel channel = 0; channel < PEER_CHANNELS; channel++)
-        transport_subscribe(transport, channel, NULL, NULL);
-    /* nng's callbacks wake the thread until the last connection is freed. */
-    if (transport->thread)
-        worker_join(transport->thread);
-    peer_thread_fini(transport);
-    worker_stop(&transport->thread);
-    for (enum peer_channel channel = 0; channel < PEER_CHANNELS; channel++) {
-        struct peer_frame *frame, *next;
-        DL_FOREACH_SAFE(transport->queues[channel].first, frame, next)
-        free(frame);
-    }
-    SSL_CTX_free(transport->tls);
-    pthread_rwlock_destroy(&transport->table_lock);
-    pthread_mutex_destroy(&transport->lock);
-    free(transport);
-    *pointer = NULL;
-}
 
 void
 transport_wake_thread(struct transport *transport)

@@ -85,7 +85,7 @@ awk '
             "busd/raft/(decisions|diagnosis|heartbeat|metadata_log|proposals|quorum|raft_node|rollback)|" \
             "busd/storage/cleaner/(compaction_policy|retention_policy|arrivals)|busd/raft/wall_clocks|" \
             "busd/coordinator/group/(assignor|classic_member|consumer|reconcile|session_timer|" \
-            "group|restore|member_index|join|rebalance|sync|protocol_vote))"
+            "group|stored_group|member_index|join|rebalance|sync|protocol_vote))"
         io = "^(unistd\\.h|fcntl\\.h|pthread\\.h|sys/socket\\.h|base/clock\\.h|runtime/|" \
             "metastore/|shm/|storage/(segment|log|recovery|manager)/)"
     }

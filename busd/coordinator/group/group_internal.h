@@ -116,6 +116,10 @@ bool group_index_add(struct groups *groups, struct group *group, struct group_me
 /** Removes a member from the hash tables that contain it, if any. Call it before changing an id. */
 void group_index_drop(struct groups *groups, struct group *group, struct group_member *member);
 
+/** Returns the member that is rejoining or being replaced, or NULL for a new member. */
+const struct group_member *group_existing_member(
+    const struct group *group, const struct group_join *join);
+
 /* ---- protocol_vote.c ------------------------------------------------------------------------- */
 
 /**
@@ -186,9 +190,5 @@ enum bus_err group_issue_id(
 
 /** Returns GROUP_MAX_SIZE_REACHED, and sets err_text() to name the exceeded setting. */
 enum bus_err group_limit_error(const char *setting);
-
-/** Returns the member that is rejoining or being replaced, or NULL for a new member. */
-const struct group_member *group_existing_member(
-    const struct group *group, const struct group_join *join);
 
 #endif

@@ -41,15 +41,6 @@ send_current_generation(
 
 /* ---- limits --------------------------------------------------------------------------------- */
 
-const struct group_member *
-group_existing_member(const struct group *group, const struct group_join *join)
-{
-    const struct group_member *member = group_member_find(group, join->member_id);
-    if (!member && join->instance_id)
-        member = group_instance_find(group, join->instance_id);
-    return member;
-}
-
 /** Checks group.max.size. During a rebalance, only members that have already joined count. */
 static bool
 fits_group_size(const struct join_context *j)

@@ -63,3 +63,12 @@ group_instance_find(const struct group *group, const char *instance_id)
     HASH_FIND(instance_hh, group->by_instance, instance_id, strlen(instance_id), member);
     return member;
 }
+
+const struct group_member *
+group_existing_member(const struct group *group, const struct group_join *join)
+{
+    const struct group_member *member = group_member_find(group, join->member_id);
+    if (!member && join->instance_id)
+        member = group_instance_find(group, join->instance_id);
+    return member;
+}

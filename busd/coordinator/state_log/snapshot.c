@@ -42,6 +42,12 @@ enum {
 
 /* ---- encoding -------------------------------------------------------------------------------- */
 
+int64_t
+state_log_uptime_ms(const struct state_log *log)
+{
+    return log->uptime_base_ms + clock_source_mono_ms(log->options.clock) - log->opened_ms;
+}
+
 size_t
 snapshot_stored_bytes(size_t text_bytes)
 {

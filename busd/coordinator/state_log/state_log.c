@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The topic of the state log, the mapping of names to its partitions, and its life cycle.
+ * The topic of the state log, the readiness of its partitions, and its life cycle.
  */
 #include "coordinator/state_log/state_log.h"
 
@@ -19,21 +19,12 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum {
-    PREALLOCATE_BYTES = 1 << 20,    /* small: the topic grows slowly and has many partitions */
-    REPLACEMENT_CHARACTER = 0xfffd, /* Java's substitute for invalid UTF-8 */
-};
+enum { PREALLOCATE_BYTES = 1 << 20 }; /* small: the topic grows slowly and has many partitions */
 
 const struct state_log_options *
 state_log_options(const struct state_log *log)
 {
     return &log->options;
-}
-
-int64_t
-state_log_uptime_ms(const struct state_log *log)
-{
-    return log->uptime_base_ms + clock_source_mono_ms(log->options.clock) - log->opened_ms;
 }
 
 void
@@ -46,12 +37,6 @@ state_log_renew_node(
         task_wake(&log->task);
     }
     *used_ms = now_ms;
-}
-
-int64_t
-state_log_setting(const struct state_log *log, enum broker_setting id)
-{
-    return settings_int(&log->options.controller->image.settings, id);
 }
 
 bool
@@ -67,48 +52,7 @@ find_offsets_topic(const struct state_log *log)
     return image_find_topic(&log->options.controller->image, OFFSETS_TOPIC);
 }
 
-/* ---- mapping names to partitions ------------------------------------------------------------ */
-
-/** Decodes the UTF-8 code point at `*at` and advances past it. */
-static uint32_t
-next_code_point(const char **at)
-{
-    const uint8_t *p = (const uint8_t *)*at;
-    int trailing = p[0] < 0x80 ? 0 : (p[0] & 0xe0) == 0xc0 ? 1 : (p[0] & 0xf0) == 0xe0 ? 2 : 3;
-    bool valid = p[0] < 0x80 || (p[0] >= 0xc2 && p[0] <= 0xf4);
-    uint32_t code = trailing == 0 ? p[0] : p[0] & (0x3fu >> trailing);
-    int n = 1;
-    while (valid && n <= trailing && (p[n] & 0xc0) == 0x80)
-        code = code << 6 | (p[n++] & 0x3f);
-    *at += n;
-    return valid && n == trailing + 1 ? code : REPLACEMENT_CHARACTER;
-}
-
-/** Computes Java's String.hashCode(), which is defined over UTF-16 code units. */
-static int32_t
-java_hash(const char *text)
-{
-    uint32_t hash = 0;
-    while (*text) {
-        uint32_t code = next_code_point(&text);
-        if (code > 0xffff) {
-            code -= 0x10000;
-            hash = hash * 31 + (0xd800 | code >> 10);
-            code = 0xdc00 | (code & 0x3ff);
-        }
-        hash = hash * 31 + code;
-    }
-    return (int32_t)hash;
-}
-
-int32_t
-state_log_partition_for(const struct state_log *log, const char *name)
-{
-    int32_t hash = java_hash(name);
-    if (log->partition_count == 0 || hash == INT32_MIN)
-        return 0;
-    return (hash < 0 ? -hash : hash) % log->partition_count;
-}
+/* ---- readiness ------------------------------------------------------------------------------- */
 
 int
 state_log_ready(const struct state_log *log, const char *name)

@@ -109,14 +109,18 @@ struct state_log {
     bool started;           /* from a successful state_log_start() until state_log_stop() */
 };
 
-/** Returns the effective value of an integer broker setting. */
-int64_t state_log_setting(const struct state_log *log, enum broker_setting id);
-
 /** Adds a record that is already encoded to a job. Returns 0 or NO_MEMORY. */
 int state_log_job_add_record(struct state_log_job *job, const struct state_log_record *record);
 
 /** Reads the job's record at position `*at` and advances past it. Returns false at the end. */
 bool state_log_job_next_record(
     const struct state_log_job *job, size_t *at, struct state_log_record *record);
+
+/** Returns the effective value of an integer broker setting. */
+static inline int64_t
+state_log_setting(const struct state_log *log, enum broker_setting id)
+{
+    return settings_int(&log->options.controller->image.settings, id);
+}
 
 #endif

@@ -13,6 +13,7 @@
 #include "storage/log/generation.h"
 #include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/preallocate.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/log/transactions_internal.h"
@@ -118,7 +119,7 @@ static int
 create_next_segment(struct log *log)
 {
     struct segment *segment;
-    int rc = segment_create_active(log, log->end_offset, &segment);
+    int rc = segment_create_active(log, log->end_offset, prealloc_initial_bytes(log), &segment);
     if (rc == 0)
         rc = segments_push(log, segment);
     if (rc == 0)

@@ -25,12 +25,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum {
-    APPEND_LOCK_TIMEOUT_MS = 5,
-    SEGMENTS_PER_RETENTION = 4,    /* retention.bytes spans at least this many segments */
-    SEGMENTS_PER_FILE_SYSTEM = 16, /* and the file system this many */
-    ROLL_BYTES_MIN = 1024 * 1024,  /* the minimum of segment.bytes */
-};
+enum { APPEND_LOCK_TIMEOUT_MS = 5 };
 
 char *
 log_dir(const struct log_manager *manager, const struct log_options *options)
@@ -39,21 +34,6 @@ log_dir(const struct log_manager *manager, const struct log_options *options)
     char *path;
     int n = asprintf(&path, "%s/%s-%" PRId32, parent, options->topic, options->partition);
     return n < 0 ? NULL : path;
-}
-
-void
-log_check_invariants(const struct log *log)
-{
-    uint32_t flags = log->options.flags;
-    MUST(log_is_replicated(log) == ((flags & SHM_FLAG_REPLICATED) != 0));
-    MUST((log->options.role == LOG_ROLE_FOLLOWER) == ((flags & SHM_FLAG_FOLLOWER) != 0));
-    MUST(log->in_memory == ((flags & SHM_FLAG_MEMORY) != 0));
-    MUST(log->count <= log->capacity);
-    MUST(!log->spare || log->spare != segments_active(log));
-    size_t n = log->epoch_count;
-    MUST(n <= log->epoch_capacity);
-    MUST(n == 0 || log->epochs[n - 1].epoch >= 0);
-    MUST(n < 2 || log->epochs[n - 2].epoch < log->epochs[n - 1].epoch);
 }
 
 /*
@@ -249,39 +229,6 @@ log_maintenance_trylock(struct log *log)
     bool taken = pthread_mutex_trylock(&log->maintenance_lock) == 0;
     atomic_store_explicit(&log->maintenance_contended, !taken, memory_order_relaxed);
     return taken;
-}
-
-static bool
-has_size_limit(const struct log *log)
-{
-    return log->options.cleanup.delete_enabled && log->options.cleanup.retention_bytes >= 0;
-}
-
-int64_t
-log_roll_bytes(const struct log *log)
-{
-    const struct log_options *options = &log->options;
-    int64_t bytes = options->segment_bytes;
-    /* The output of the cleaner must fit into half of the reserve. */
-    int64_t segments = SEGMENTS_PER_FILE_SYSTEM * (options->cleanup.compact ? 2 : 1);
-    if (log->capacity_bytes > 0 && log->capacity_bytes / segments < bytes)
-        bytes = log->capacity_bytes / segments;
-    if (has_size_limit(log) && options->cleanup.retention_bytes / SEGMENTS_PER_RETENTION < bytes)
-        bytes = options->cleanup.retention_bytes / SEGMENTS_PER_RETENTION;
-    if (bytes < ROLL_BYTES_MIN)
-        bytes = ROLL_BYTES_MIN;
-    if (bytes < options->max_message_bytes)
-        bytes = options->max_message_bytes;
-    return bytes < options->segment_bytes ? bytes : options->segment_bytes;
-}
-
-void
-log_request_size_check(struct log *log)
-{
-    if (!has_size_limit(log))
-        return;
-    log->size_check_due = true;
-    log_wake_maintenance(log);
 }
 
 int64_t

@@ -337,15 +337,6 @@ log_location(const struct log *log)
 int64_t log_segment_ms(const struct log_options *options, int64_t base_offset);
 
 /**
- * Returns the size at which a segment is rolled. Space is freed in whole segments, so this is less
- * than segment.bytes if retention.bytes or the file system is small. Requires log->mutex.
- */
-int64_t log_roll_bytes(const struct log *log);
-
-/** Schedules a check of retention.bytes, if the log has that limit. Requires log->mutex. */
-void log_request_size_check(struct log *log);
-
-/**
  * Tries to take log->maintenance_lock. On failure, asks the holder to yield and returns false;
  * retry after LOG_RETRY_MS. This is for the event loop, which must not wait for maintenance I/O.
  */
@@ -365,12 +356,6 @@ log_maintenance_should_yield(struct log *log)
 
 /** Moves the watermarks into the range of the log, after it was truncated. Requires log->mutex. */
 void log_clamp_watermarks(struct log *log);
-
-/**
- * Aborts if the private state of the log is inconsistent. It does not check offsets and positions,
- * which come from files and shared memory. Requires log->mutex.
- */
-void log_check_invariants(const struct log *log);
 
 /** Writes the settings to the control page. Requires log->mutex. */
 void log_publish_settings(struct log *log);
@@ -395,6 +380,13 @@ log_flags(const struct log *log)
     bool allows_bias = log->manager->has_barrier && !(log->options.flags & SHM_FLAG_REPLICATED);
     return log->options.flags | (log_has_gaps(log) ? SHM_FLAG_OFFSET_GAPS : 0) |
            (allows_bias ? SHM_FLAG_BIAS : 0) | (log->txns ? 0 : SHM_FLAG_NO_TXNS);
+}
+
+/** Returns true if retention.bytes applies to the log. Requires log->mutex. */
+static inline bool
+log_has_size_limit(const struct log *log)
+{
+    return log->options.cleanup.delete_enabled && log->options.cleanup.retention_bytes >= 0;
 }
 
 #endif

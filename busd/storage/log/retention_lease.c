@@ -10,6 +10,7 @@
 #include "protocol/retain.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/segments.h"
+#include "storage/log/tail.h"
 
 enum { LEASES_MAX = 4096 };
 

@@ -11,7 +11,6 @@
 #include "base/trace.h"
 #include "shm/pin.h"
 #include "storage/log/log_internal.h"
-#include "storage/log/preallocate.h"
 #include "storage/segment/batch_reader.h"
 
 #include <errno.h>
@@ -21,6 +20,12 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
+
+enum {
+    SEGMENTS_PER_RETENTION = 4,    /* retention.bytes spans at least this many segments */
+    SEGMENTS_PER_FILE_SYSTEM = 16, /* and the file system this many */
+    ROLL_BYTES_MIN = 1024 * 1024,  /* the minimum of segment.bytes */
+};
 
 struct segment *
 segments_active(const struct log *log)
@@ -393,11 +398,11 @@ segment_create(struct log *log, const struct segment_spec *spec, struct segment 
 }
 
 int
-segment_create_active(struct log *log, int64_t base_offset, struct segment **segment)
+segment_create_active(struct log *log, int64_t base_offset, int64_t bytes, struct segment **segment)
 {
     struct segment_spec spec = {.base_offset = base_offset,
         .spare_number = -1,
-        .bytes = prealloc_initial_bytes(log),
+        .bytes = bytes,
         .capacity = log->options.segment_bytes};
     if (spec.capacity < log->replica_batch_bytes)
         spec.capacity = log->replica_batch_bytes;
@@ -528,4 +533,23 @@ segments_over_bound(const struct log *log)
             return closed;
     }
     return 0;
+}
+
+int64_t
+log_roll_bytes(const struct log *log)
+{
+    const struct log_options *options = &log->options;
+    int64_t bytes = options->segment_bytes;
+    /* The output of the cleaner must fit into half of the reserve. */
+    int64_t segments = SEGMENTS_PER_FILE_SYSTEM * (options->cleanup.compact ? 2 : 1);
+    if (log->capacity_bytes > 0 && log->capacity_bytes / segments < bytes)
+        bytes = log->capacity_bytes / segments;
+    if (log_has_size_limit(log) &&
+        options->cleanup.retention_bytes / SEGMENTS_PER_RETENTION < bytes)
+        bytes = options->cleanup.retention_bytes / SEGMENTS_PER_RETENTION;
+    if (bytes < ROLL_BYTES_MIN)
+        bytes = ROLL_BYTES_MIN;
+    if (bytes < options->max_message_bytes)
+        bytes = options->max_message_bytes;
+    return bytes < options->segment_bytes ? bytes : options->segment_bytes;
 }

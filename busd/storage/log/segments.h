@@ -89,9 +89,11 @@ struct segment_spec {
 int segment_create(struct log *log, const struct segment_spec *spec, struct segment **segment);
 
 /**
- * Works like segment_create() for an empty active segment. Atomically replaces a file of that name.
+ * Works like segment_create() for an empty active segment with `bytes` preallocated. Atomically
+ * replaces a file of that name.
  */
-int segment_create_active(struct log *log, int64_t base_offset, struct segment **segment);
+int segment_create_active(
+    struct log *log, int64_t base_offset, int64_t bytes, struct segment **segment);
 
 /*
  * A file is recyclable if this busd has created it in the current shm generation, while the log was
@@ -136,5 +138,11 @@ size_t segments_over_bound(const struct log *log);
 
 /** Clears the cached positions. Call it whenever segments are removed. */
 void log_hints_clear(struct log *log);
+
+/**
+ * Returns the size at which a segment is rolled. Space is freed in whole segments, so this is less
+ * than segment.bytes if retention.bytes or the file system is small. Requires log->mutex.
+ */
+int64_t log_roll_bytes(const struct log *log);
 
 #endif

@@ -274,3 +274,27 @@ log_source_unlocked(struct log *log)
     return (struct shm_source){
         .open = open_unlocked, .open_fd = open_fd_unlocked, .kick = source_kick, .context = log};
 }
+
+void
+log_request_size_check(struct log *log)
+{
+    if (!log_has_size_limit(log))
+        return;
+    log->size_check_due = true;
+    log_wake_maintenance(log);
+}
+
+void
+log_check_invariants(const struct log *log)
+{
+    uint32_t flags = log->options.flags;
+    MUST(log_is_replicated(log) == ((flags & SHM_FLAG_REPLICATED) != 0));
+    MUST((log->options.role == LOG_ROLE_FOLLOWER) == ((flags & SHM_FLAG_FOLLOWER) != 0));
+    MUST(log->in_memory == ((flags & SHM_FLAG_MEMORY) != 0));
+    MUST(log->count <= log->capacity);
+    MUST(!log->spare || log->spare != segments_active(log));
+    size_t n = log->epoch_count;
+    MUST(n <= log->epoch_capacity);
+    MUST(n == 0 || log->epochs[n - 1].epoch >= 0);
+    MUST(n < 2 || log->epochs[n - 2].epoch < log->epochs[n - 1].epoch);
+}

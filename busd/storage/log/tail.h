@@ -32,4 +32,13 @@ struct shm_source log_source_locked(struct log *log);
 /** Returns the segment source of the flush mapping. Its callbacks take log->mutex themselves. */
 struct shm_source log_source_unlocked(struct log *log);
 
+/** Schedules a check of retention.bytes, if the log has that limit. Requires log->mutex. */
+void log_request_size_check(struct log *log);
+
+/**
+ * Aborts if the private state of the log is inconsistent. It does not check offsets and positions,
+ * which come from files and shared memory. Requires log->mutex.
+ */
+void log_check_invariants(const struct log *log);
+
 #endif

@@ -168,8 +168,9 @@ log_truncate_files(struct log *log, struct segment **active)
     epochs_truncate(log, offset - 1);
     /* Without the earlier records, as in a memory topic after a reboot, the log is empty. */
     if (rc == 0)
-        rc = restarts || has_remainder ? segment_create_active(log, offset, active)
-                                       : files_remove_segment(log->dir, offset);
+        rc = restarts || has_remainder
+                 ? segment_create_active(log, offset, prealloc_initial_bytes(log), active)
+                 : files_remove_segment(log->dir, offset);
     return rc;
 }
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Restores a saved group. Its members continue in the saved generation.
+ * Stored classic groups: restoring one, and continuing after it has been saved.
  */
 #include "base/check.h"
 #include "base/err.h"
@@ -85,4 +85,50 @@ groups_restore(struct groups *groups, int64_t now_ms, const struct group_image *
     group_mark_saved(groups, group);
     groups_arm(groups, group);
     return 0;
+}
+
+/* ---- saves ---------------------------------------------------------------------------------- */
+
+/**
+ * Maps a save error to a response code. The client retries, unless the group is too large for a
+ * batch, which a retry cannot fix.
+ */
+static enum bus_err
+save_error(int rc)
+{
+    if (rc >= 0)
+        return BUS_ERR_NONE;
+    if (rc == -BUS_ERR_NOT_COORDINATOR)
+        return BUS_ERR_NOT_COORDINATOR;
+    return rc == -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE ? BUS_ERR_UNKNOWN_SERVER_ERROR
+                                                     : BUS_ERR_COORDINATOR_NOT_AVAILABLE;
+}
+
+static void
+complete_save(struct groups *groups, struct group *group, int64_t time_ms, uint64_t save, int rc)
+{
+    if (group->assignment_save == save) {
+        group_assignment_saved(groups, group, time_ms, save_error(rc));
+        return;
+    }
+    if (group->empty_save == save) {
+        group_empty_saved(group, time_ms, rc);
+        return;
+    }
+    for (struct group_member *m = group->first; m; m = m->next)
+        if (m->save == save) {
+            group_replacement_saved(groups, m, time_ms, save_error(rc));
+            return;
+        }
+}
+
+void
+groups_saved(struct groups *groups, int64_t now_ms, const char *group_id, uint64_t save, int rc)
+{
+    int64_t time_ms = groups_time(groups, now_ms);
+    struct group *group = groups_find(groups, group_id);
+    if (!group || save == 0)
+        return;
+    complete_save(groups, group, time_ms, save, rc);
+    group_try_complete_join(groups, group, time_ms);
 }
