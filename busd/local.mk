@@ -732,8 +732,6 @@ libbusd_la_SOURCES += \
 	busd/network/connection.h \
 	busd/network/fd_passing.c \
 	busd/network/fd_passing.h \
-	busd/network/in_flight.c \
-	busd/network/in_flight.h \
 	busd/network/remote_client.c \
 	busd/network/remote_client.h \
 	busd/network/send_queue.c \

@@ -262,15 +262,17 @@ get_settings(struct unpack *in, struct metadata_record *record, struct arena *ar
     struct setting_change *settings = arena_array(arena, (size_t)count, sizeof *settings);
     in->bad = !settings;
     for (int32_t i = 0; !in->bad && i < count; i++) {
-        settings[i].op = (enum setting_op)unpack_u8(in);
-        settings[i].name = unpack_string(in, arena);
-        settings[i].value = unpack_string(in, arena);
-        if (!settings[i].name || settings[i].op > SETTING_OP_SET_IMPLICIT ||
-            (!settings[i].value && settings[i].op != SETTING_OP_DELETE))
+        struct setting_change *change = &settings[record->setting_count];
+        change->op = (enum setting_op)unpack_u8(in);
+        change->name = unpack_string(in, arena);
+        change->value = unpack_string(in, arena);
+        if (!change->name || change->op > SETTING_OP_SET_IMPLICIT ||
+            (!change->value && change->op != SETTING_OP_DELETE))
             in->bad = true;
+        else if (!setting_is_removed(change->name))
+            record->setting_count++;
     }
     record->settings = settings;
-    record->setting_count = (size_t)count;
 }
 
 static void

@@ -12,7 +12,6 @@
 #include "base/list.h"
 #include "metrics/metrics.h"
 #include "network/fd_passing.h"
-#include "network/in_flight.h"
 #include "network/time_slice.h"
 #include "network/tunnel.h"
 #include "runtime/loop.h"
@@ -108,13 +107,10 @@ void
 connection_respond(struct session *session, struct encoded_response *response)
 {
     struct connection *c = connection_of(session);
-    if (c->pipelined > 0) {
-        in_flight_release_pipelined(c);
-    } else {
+    if (c->pipelined > 0)
+        c->pipelined--;
+    else
         c->parked = false;
-        if (!c->busy)
-            in_flight_release(c);
-    }
     c->active_ms = clock_mono_ms();
     if (connection_complete_login(c) < 0)
         connection_fail(c, err_text());
@@ -139,7 +135,7 @@ void
 connection_pipeline(struct session *session)
 {
     struct connection *c = connection_of(session);
-    in_flight_pipeline(c);
+    c->pipelined++;
     c->parked = false;
     if (!c->busy)
         connection_resume_later(c);
@@ -196,15 +192,6 @@ connection_end_tunnel(struct connection *c)
 
 /* ---- receiving ------------------------------------------------------------------------------ */
 
-/**
- * Returns true if a quota or the in-flight limit is delaying requests; the client is then not idle.
- */
-static bool
-is_throttled(const struct connection *c)
-{
-    return c->muted || c->blocked;
-}
-
 static bool
 awaits_response(const struct connection *c)
 {
@@ -223,7 +210,7 @@ must_await_pipeline(const struct connection *c)
 static bool
 may_handle(const struct connection *c)
 {
-    return !c->broken && !c->closing && !c->parked && !is_throttled(c) && !c->server->quiesced &&
+    return !c->broken && !c->closing && !c->parked && !c->muted && !c->server->quiesced &&
            !must_await_pipeline(c) && c->output_bytes <= OUTPUT_BYTES_HIGH &&
            (c->routed_to < 0 || c->stream.handshaking);
 }
@@ -349,7 +336,7 @@ handle_frames(struct connection *c)
     const uint8_t *frame;
     size_t n;
     c->busy = true;
-    while (may_handle(c) && has_capacity(c) && in_flight_acquire(c) && next_frame(c, &frame, &n)) {
+    while (may_handle(c) && has_capacity(c) && next_frame(c, &frame, &n)) {
         handle_frame(c, frame, n);
         took_ms = clock_mono_ms() - began_ms;
         if (took_ms >= left_ms) {
@@ -359,8 +346,6 @@ handle_frames(struct connection *c)
     }
     time_slice_charge(c, took_ms);
     c->busy = false;
-    if (!c->parked)
-        in_flight_release(c);
     send_queue_flush(c);
     trim_read_buffer(c, c->reader.retain_bytes);
 }
@@ -420,7 +405,7 @@ on_hang_up(struct connection *c)
 {
     c->hung_up = true;
     c->events = EVENTS_UNKNOWN;
-    if (is_throttled(c) || !is_disconnected(c))
+    if (c->muted || !is_disconnected(c))
         return;
     send_queue_flush(c); /* discards the responses */
     if (may_handle(c) && c->fd_wait_since_ms < 0)
@@ -482,7 +467,7 @@ is_finished(struct connection *c)
     if (c->first || awaits_response(c))
         return false;
     return (c->closing && output_is_delivered(c)) ||
-           (c->half_closed && !c->resuming && !is_throttled(c) &&
+           (c->half_closed && !c->resuming && !c->muted &&
                (c->fd_wait_since_ms < 0 || is_disconnected(c)));
 }
 
@@ -564,7 +549,7 @@ on_ready(void *context, unsigned what)
 static bool
 auth_timed_out(const struct connection *c, int64_t now_ms, int64_t silence_ms, int64_t idle_ms)
 {
-    bool awaits_client = !c->parked && !is_throttled(c) && !connection_has_request(c);
+    bool awaits_client = !c->parked && !c->muted && !connection_has_request(c);
     return is_unauthenticated(c) && awaits_client &&
            (now_ms - c->active_ms >= silence_ms || now_ms - c->opened_ms >= idle_ms);
 }
@@ -596,8 +581,7 @@ timeout_reason(const struct connection *c, int64_t now_ms)
     bool waits = may_handle(c) && !connection_has_request(c);
     if (c->frame_since_ms >= 0 && waits && now_ms - c->frame_since_ms >= arrival_ms)
         return "timed out waiting for the rest of a request (request.arrival.timeout.ms)";
-    if (!c->kind->may_idle && !awaits_response(c) && !is_throttled(c) &&
-        now_ms - c->active_ms >= idle_ms)
+    if (!c->kind->may_idle && !awaits_response(c) && !c->muted && now_ms - c->active_ms >= idle_ms)
         return "idle for too long (connections.max.idle.ms)";
     return NULL;
 }
@@ -826,7 +810,6 @@ connection_free(struct connection *c)
     if (c->tunnel)
         tunnel_detach(c->tunnel);
     api_session_closed(c->server->options.api, &c->session);
-    in_flight_release_all(c);
     time_slice_clear_deferred(c);
     unlink_connection(c);
     while (c->first)

@@ -23,8 +23,6 @@ enum {
     PRE_AUTH_BUDGET_MS = 5,      /* time for all unauthenticated clients per loop iteration */
     LINGER_MS = 2000,            /* time allowed to deliver the last responses before closing */
     ENTITY_KEY_BYTES = 16,
-    ENTITY_VALIDATIONS_MAX = 2, /* Batches in the validator per entity: one running and one queued.
-                                   This bounds how long one entity can delay the others. */
 };
 
 struct connection;
@@ -44,8 +42,6 @@ struct connection_kind {
      * Returns 0 or a negative error.
      */
     int (*identify)(struct connection *connection, uint8_t key[ENTITY_KEY_BYTES]);
-    /** Applies the settings to the limits of a quota entity. */
-    void (*set_limits)(const struct settings *settings, struct quota_entity *entity);
     /** Applies the settings to the connection limits specific to this kind; may be NULL. */
     void (*configure)(struct connection *connection);
     /** Returns true if the limits of this kind allow another request; NULL: always. */
@@ -64,10 +60,9 @@ struct quota_entity {
     bool is_admin;                  /* its parent is server.admin_limits */
     char name[API_PRINCIPAL_BYTES]; /* the account of its first connection */
     UT_hash_handle hh;
-    struct connection *blocked; /* FIFO of connections waiting for an in-flight slot */
-    int64_t iteration_ms;       /* loop iteration that time_used_ms refers to */
-    int64_t time_used_ms;       /* handler time used in that iteration */
-    int deferred_count;         /* connections deferred because the time budget ran out */
+    int64_t iteration_ms; /* loop iteration that time_used_ms refers to */
+    int64_t time_used_ms; /* handler time used in that iteration */
+    int deferred_count;   /* connections deferred because the time budget ran out */
 };
 
 /** A response in the send queue. */
@@ -86,8 +81,7 @@ struct connection {
     struct server *server;
     struct quota_entity *entity;
     struct connection *previous, *next;
-    struct connection *resume_prev, *resume_next;   /* link in server.resume */
-    struct connection *blocked_prev, *blocked_next; /* link in quota_entity.blocked */
+    struct connection *resume_prev, *resume_next; /* link in server.resume */
     struct loop_fd *watch;
     struct loop_timer *unmute; /* NULL until first muted */
     struct socket_stream stream;
@@ -112,10 +106,8 @@ struct connection {
     bool is_admin;            /* an administrator on the Unix socket */
     bool logged_in;           /* connection_complete_login() has taken effect */
     bool muted;               /* throttled: no request is handled until `unmute` fires */
-    bool blocked;             /* waiting for an in-flight slot in quota_entity.blocked */
-    bool has_slot;            /* holds an in-flight slot for its current or next request */
     int pre_auth_requests;    /* requests received before authentication */
-    int pipelined;            /* pipelined requests awaiting a response; one slot each */
+    int pipelined;            /* pipelined requests awaiting a response */
     bool parked;              /* the last request must complete before the next starts */
     bool busy;                /* inside handle_frames(), which sends responses at its end */
     bool closing;             /* close once all responses are sent */
@@ -255,14 +247,6 @@ void connection_configure(struct connection *connection);
 
 /** Logs `why` and marks the connection to be closed by the next connection_update(). */
 void connection_fail(struct connection *connection, const char *why);
-
-/* ---- unix_listener.c, tcp_listener.c --------------------------------------------------------- */
-
-/** Implements connection_kind.set_limits for a user of libbus. */
-void unix_listener_set_limits(const struct settings *settings, struct quota_entity *user);
-
-/** Implements connection_kind.set_limits for the address of Kafka clients. */
-void tcp_listener_set_limits(const struct settings *settings, struct quota_entity *host);
 
 /* ---- send_queue.c ---------------------------------------------------------------------------- */
 

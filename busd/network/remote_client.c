@@ -115,7 +115,6 @@ static const struct connection_kind libbus_kind = {
     .may_idle = true,
     .is_remote = true,
     .identify = identify_client,
-    .set_limits = unix_listener_set_limits,
     .fini = fini_connection,
     .ops = {.respond = connection_respond, .pipeline = connection_pipeline},
 };
@@ -126,7 +125,6 @@ static const struct connection_kind kafka_kind = {
     .entity_name = "the address",
     .is_remote = true,
     .identify = identify_client,
-    .set_limits = tcp_listener_set_limits,
     .fini = fini_connection,
     .ops = {.respond = connection_respond,
         .pipeline = connection_pipeline,

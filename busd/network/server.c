@@ -10,7 +10,6 @@
 #include "controller/controller.h"
 #include "network/connection.h"
 #include "network/fd_passing.h"
-#include "network/in_flight.h"
 #include "network/time_slice.h"
 #include "network/tunnel.h"
 #include "network/watchdog.h"
@@ -29,9 +28,13 @@
 
 enum {
     IDLE_FREED_BYTES_MAX = 1 << 20, /* see idle_freed_bytes */
+    USER_FDS_FACTOR = 4,            /* each user gets this multiple of client.max.fds */
     SERVER_FDS_FACTOR = 16,         /* pipelined_fds_max is this multiple of client.max.fds */
     LOCAL_RESERVE_DIVISOR = 8,      /* 1/8 of each limit is reserved for local clients */
     FDS_PER_CONNECTION = 3,         /* its socket, its kick eventfd, and one left for the logs */
+    /* Batches in the validator per entity: one running and one queued. This bounds how long one
+     * entity can delay the others. */
+    ENTITY_VALIDATIONS_MAX = 2,
 };
 
 /* ---- logging --------------------------------------------------------------------------------- */
@@ -84,6 +87,25 @@ server_may_serve_unauthenticated(struct server *server)
 
 /* ---- quota entities -------------------------------------------------------------------------- */
 
+static void
+set_entity_limits(const struct settings *settings, struct quota_entity *entity)
+{
+    struct resource_limit *limits = &entity->limits;
+    bool is_user = entity->kind->listener_kind == API_LISTENER_UNIX;
+    enum broker_setting connections =
+        is_user ? BROKER_MAX_CONNECTIONS_PER_USER : BROKER_MAX_CONNECTIONS_PER_IP;
+    resource_limit_set(limits, RESOURCE_CONNECTIONS,
+        entity->is_admin ? INT64_MAX : settings_int(settings, connections), connections);
+    if (is_user)
+        resource_limit_set(limits, RESOURCE_FDS, USER_FDS_FACTOR * fd_passing_limit(settings),
+            BROKER_CLIENT_MAX_FDS);
+    /* One entity must not be able to starve all others. Administrators are exempt. */
+    int64_t bytes = settings_int(settings, BROKER_CLIENTS_MAX_BYTES);
+    resource_limit_set(
+        limits, RESOURCE_BYTES, entity->is_admin ? bytes : bytes / 2, BROKER_CLIENTS_MAX_BYTES);
+    limits->limit[RESOURCE_VALIDATIONS] = ENTITY_VALIDATIONS_MAX; /* no setting determines it */
+}
+
 struct quota_entity *
 server_get_entity(const struct connection *c, const uint8_t key[ENTITY_KEY_BYTES])
 {
@@ -108,7 +130,7 @@ server_get_entity(const struct connection *c, const uint8_t key[ENTITY_KEY_BYTES
     struct resource_limit *shared = kind->is_remote ? &server->remote_limits : &server->limits;
     resource_limit_init(
         &entity->limits, kind->entity_name, c->is_admin ? &server->admin_limits : shared);
-    kind->set_limits(server->options.settings, entity);
+    set_entity_limits(server->options.settings, entity);
     HASH_ADD(hh, server->entities, kind, KEY_BYTES, entity);
     if (!hash_added(&entity->hh)) {
         free(entity);
@@ -240,10 +262,8 @@ server_configure(struct server *server)
     set_total_limit(server, RESOURCE_CONNECTIONS, connections, BROKER_MAX_CONNECTIONS);
     set_total_limit(server, RESOURCE_BYTES, bytes, BROKER_CLIENTS_MAX_BYTES);
     resource_limit_set(&server->admin_limits, RESOURCE_BYTES, bytes, BROKER_CLIENTS_MAX_BYTES);
-    for (struct quota_entity *entity = server->entities; entity; entity = entity->hh.next) {
-        entity->kind->set_limits(settings, entity);
-        in_flight_limit_changed(entity);
-    }
+    for (struct quota_entity *entity = server->entities; entity; entity = entity->hh.next)
+        set_entity_limits(settings, entity);
     for (struct connection *c = server->connections; c; c = c->next)
         connection_configure(c);
 }
@@ -351,13 +371,8 @@ server_report_limits(struct server *server, const struct limit_visitor *visitor)
 {
     for (struct connection *c = server->connections; c; c = c->next)
         fd_passing_release_received(c);
-    for (const struct quota_entity *e = server->entities; e; e = e->hh.next) {
+    for (const struct quota_entity *e = server->entities; e; e = e->hh.next)
         resource_limit_report(&e->limits, e->name, visitor);
-        if (e->blocked)
-            visitor->visit(visitor->context,
-                &(struct limit_usage){BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER, "requests", e->name,
-                    e->limits.used[RESOURCE_REQUESTS], e->limits.limit[RESOURCE_REQUESTS]});
-    }
     for (const struct connection *c = server->connections; c; c = c->next)
         resource_limit_report(&c->limits, c->name, visitor);
     resource_limit_report(&server->limits, NULL, visitor);

@@ -265,21 +265,6 @@ identify_client(struct connection *c, uint8_t key[ENTITY_KEY_BYTES])
     return identify_local_user(c, tcp->endpoint->listener, &client);
 }
 
-void
-tcp_listener_set_limits(const struct settings *settings, struct quota_entity *host)
-{
-    resource_limit_set(&host->limits, RESOURCE_REQUESTS,
-        settings_int(settings, BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER),
-        BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER);
-    resource_limit_set(&host->limits, RESOURCE_CONNECTIONS,
-        settings_int(settings, BROKER_MAX_CONNECTIONS_PER_IP), BROKER_MAX_CONNECTIONS_PER_IP);
-    resource_limit_set(&host->limits, RESOURCE_VALIDATIONS, ENTITY_VALIDATIONS_MAX,
-        BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER);
-    /* One host must not be able to starve all others. */
-    resource_limit_set(&host->limits, RESOURCE_BYTES,
-        settings_int(settings, BROKER_CLIENTS_MAX_BYTES) / 2, BROKER_CLIENTS_MAX_BYTES);
-}
-
 static int get_tunnel_port(struct session *session, int32_t node);
 
 static const struct connection_kind kind = {
@@ -289,7 +274,6 @@ static const struct connection_kind kind = {
     .lingers = true,
     .is_remote = true,
     .identify = identify_client,
-    .set_limits = tcp_listener_set_limits,
     .fini = end_tls,
     .ops = {.respond = connection_respond,
         .pipeline = connection_pipeline,

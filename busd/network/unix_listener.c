@@ -23,7 +23,6 @@
 
 enum {
     BACKLOG = 128,
-    USER_FDS_FACTOR = 4, /* each user gets this multiple of client.max.fds */
 };
 
 struct unix_listener {
@@ -202,25 +201,6 @@ identify_client(struct connection *c, uint8_t key[ENTITY_KEY_BYTES])
     return options->is_system ? api_check_service_member(options->api, &c->session) : 0;
 }
 
-void
-unix_listener_set_limits(const struct settings *settings, struct quota_entity *user)
-{
-    resource_limit_set(&user->limits, RESOURCE_REQUESTS,
-        settings_int(settings, BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER),
-        BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER);
-    resource_limit_set(&user->limits, RESOURCE_VALIDATIONS, ENTITY_VALIDATIONS_MAX,
-        BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER);
-    resource_limit_set(&user->limits, RESOURCE_CONNECTIONS,
-        user->is_admin ? INT64_MAX : settings_int(settings, BROKER_MAX_CONNECTIONS_PER_USER),
-        BROKER_MAX_CONNECTIONS_PER_USER);
-    resource_limit_set(&user->limits, RESOURCE_FDS, USER_FDS_FACTOR * fd_passing_limit(settings),
-        BROKER_CLIENT_MAX_FDS);
-    /* One user must not be able to starve all others. Administrators are exempt. */
-    int64_t bytes = settings_int(settings, BROKER_CLIENTS_MAX_BYTES);
-    resource_limit_set(&user->limits, RESOURCE_BYTES, user->is_admin ? bytes : bytes / 2,
-        BROKER_CLIENTS_MAX_BYTES);
-}
-
 static void
 configure_connection(struct connection *c)
 {
@@ -246,7 +226,6 @@ static const struct connection_kind kind = {
     .entity_name = "the user",
     .may_idle = true,
     .identify = identify_client,
-    .set_limits = unix_listener_set_limits,
     .configure = configure_connection,
     .has_capacity = fd_passing_has_capacity,
     .fini = fini_connection,

@@ -21,9 +21,10 @@
 #include <string.h>
 
 enum {
-    IDLE_MS = 600000,         /* then an unused tracker is evicted from memory */
-    CATCH_UP_BYTES = 4 << 20, /* read per loop iteration */
-    CORRUPT_SKIP_MAX = 1000,  /* corrupt offsets skipped per attempt */
+    IDLE_MS = 600000,             /* then an unused tracker is evicted from memory */
+    EXPIRATION_CHECK_MS = 600000, /* between two searches for expired producers */
+    CATCH_UP_BYTES = 4 << 20,     /* read per loop iteration */
+    CORRUPT_SKIP_MAX = 1000,      /* corrupt offsets skipped per attempt */
 };
 
 static void
@@ -39,9 +40,6 @@ trackers_configure(struct producer_trackers *trackers)
     const struct settings *settings = &trackers->options.controller->image.settings;
     pthread_mutex_lock(&trackers->lock);
     trackers->expiration_ms = settings_int(settings, BROKER_PRODUCER_ID_EXPIRATION_MS);
-    /* It may be unlimited, and is added to times. */
-    int64_t check_ms = settings_int(settings, BROKER_PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS);
-    trackers->expiration_check_ms = check_ms < INT64_MAX / 2 ? check_ms : INT64_MAX / 2;
     trackers->checkpoint_interval_ms = settings_int(settings, BROKER_CHECKPOINT_INTERVAL_MS);
     trackers->max_bytes = settings_int(settings, BROKER_METADATA_MAP_BYTES) / TRACKER_MAP_DIVISOR;
     pthread_mutex_unlock(&trackers->lock);
@@ -213,7 +211,7 @@ get_tracker(
     if (shrinks)
         tracker_mark_dirty(trackers, tracker);
     if (trackers_load_time(&trackers->check_ms) < 0) {
-        set_time(&trackers->check_ms, trackers_now_ms(trackers) + trackers->expiration_check_ms);
+        set_time(&trackers->check_ms, trackers_now_ms(trackers) + EXPIRATION_CHECK_MS);
         task_wake(&trackers->task);
     }
     return 0;
@@ -664,7 +662,7 @@ expire_idle(struct producer_trackers *trackers)
         else
             any = true;
     }
-    set_time(&trackers->check_ms, any ? now + trackers->expiration_check_ms : INT64_C(-1));
+    set_time(&trackers->check_ms, any ? now + EXPIRATION_CHECK_MS : INT64_C(-1));
 }
 
 /** Saves all changes. A failed save is logged, and retried later. */

@@ -59,9 +59,9 @@ struct producer_trackers {
     pthread_mutex_t save_lock;      /* serializes saves, so that none overwrites a newer one */
     pthread_mutex_t lock;           /* protects the fields below */
     struct producer_tracker *table; /* owned; hash table by key */
-    int64_t expiration_ms, expiration_check_ms; /* producer.id.expiration[.check.interval].ms */
-    int64_t max_bytes;                          /* of all snapshots in LMDB, and of all states */
-    size_t producer_bound; /* at least the number of producers in all trackers */
+    int64_t expiration_ms;          /* producer.id.expiration.ms */
+    int64_t max_bytes;              /* of all snapshots in LMDB, and of all states */
+    size_t producer_bound;          /* at least the number of producers in all trackers */
     int64_t checkpoint_interval_ms;
     int64_t created_ms;
 

@@ -13,7 +13,6 @@ static const char *const kind_names[RESOURCE_KINDS] = {
     [RESOURCE_FDS] = "file descriptors in flight",
     [RESOURCE_ATTACHMENTS] = "attached partitions",
     [RESOURCE_CONNECTIONS] = "connections",
-    [RESOURCE_REQUESTS] = "requests in flight",
     [RESOURCE_VALIDATIONS] = "batches awaiting validation",
 };
 
@@ -89,7 +88,7 @@ resource_limit_report(
     const struct resource_limit *limits, const char *owner, const struct limit_visitor *visitor)
 {
     for (int i = 0; i < RESOURCE_KINDS; i++)
-        if (limits->limit[i] < INT64_MAX && i != RESOURCE_REQUESTS && i != RESOURCE_VALIDATIONS)
+        if (limits->limit[i] < INT64_MAX && i != RESOURCE_VALIDATIONS)
             visitor->visit(
                 visitor->context, &(struct limit_usage){limits->setting[i], kind_names[i], owner,
                                       limits->used[i], limits->limit[i]});

@@ -19,7 +19,6 @@ enum resource_kind {
     RESOURCE_FDS,         /* file descriptors sent but not yet received by the client */
     RESOURCE_ATTACHMENTS, /* attached partitions */
     RESOURCE_CONNECTIONS, /* per user, or in total */
-    RESOURCE_REQUESTS,    /* requests started whose response has not been sent */
     RESOURCE_VALIDATIONS, /* jobs that run on the validator thread, or are queued for it */
     RESOURCE_KINDS
 };
@@ -59,7 +58,7 @@ void resource_limit_release_all(struct resource_limit *limits);
 
 /**
  * Reports the usage of the limits that are set, as that of `owner`, which may be NULL. Omits
- * requests and validations, which only wait for their turn.
+ * validations, which only wait for their turn.
  */
 void resource_limit_report(
     const struct resource_limit *limits, const char *owner, const struct limit_visitor *visitor);

@@ -27,14 +27,13 @@ static int
 start_job(struct api_request *r, struct request_job *job)
 {
     struct resource_limit *limits = r->session->limits;
-    if (limits && resource_limit_charge(limits, RESOURCE_VALIDATIONS, 1) < 0)
+    if (limits && !resource_limit_allows(limits, RESOURCE_VALIDATIONS, 1))
         return -BUS_ERR_QUEUE_FULL;
     int rc = async_job_start(&job->job, &r->task, r->api->deps.validator);
-    if (rc == 0)
-        job->request = r;
-    else if (limits)
-        resource_limit_release(limits, RESOURCE_VALIDATIONS, 1);
-    return rc;
+    if (rc != 0)
+        return rc;
+    job->request = r;
+    return limits ? resource_limit_charge(limits, RESOURCE_VALIDATIONS, 1) : 0;
 }
 
 int

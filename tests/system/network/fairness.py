@@ -170,8 +170,7 @@ def local_connections_reserved():
 
 
 def parked_requests_unlimited():
-    """Kafka's queued.max.requests limits unprocessed requests, so it does not limit parked ones."""
-    with running_bus(**{"queued.max.requests": 1}) as bus, contextlib.ExitStack() as stack:
+    with running_bus() as bus, contextlib.ExitStack() as stack:
         bus.busctl("topic", "create", "t")
         waiting = [stack.enter_context(wire.Client(bus.kafka()[0])) for _ in range(5)]
         waiting[0].fetch("t", 0)
@@ -186,43 +185,6 @@ def parked_requests_unlimited():
         with wire.Client(bus.kafka()[0]) as other:
             other.produce("t", wire.batch([b"news"]))
         assert all(b"news" in client.receive().raw for client in waiting)
-
-
-def in_flight_limit():
-    """In-flight requests are limited per user. Waiting connections are served in arrival order,
-    even if an earlier one disconnects, and other users are not affected."""
-    limit = {"max.in.flight.requests.per.user": 2}
-    with running_bus(**limit) as bus, contextlib.ExitStack() as stack:
-        bus.busctl("topic", "create", "t")
-        clients = [stack.enter_context(wire.Client(bus.kafka()[0])) for _ in range(6)]
-        for client in clients[:2]:
-            client.send(wire.FETCH, 4, wire.fetch("t", 0, 60000))
-            wait_until_idle(bus)
-        for client in clients[2:]:
-            client.send(wire.API_VERSIONS, 0, b"")
-            wait_until_idle(bus)
-        assert not select.select([client.socket for client in clients], [], [], 0)[0]
-        warnings = [
-            line
-            for line in bus.busd.err().splitlines()
-            if "max.in.flight.requests.per.user" in line
-        ]
-        assert len(warnings) == 4 and clients[2].name() in warnings[0], warnings
-        clients.pop(2).close()
-        with wire.Client(bus.kafka()[0], source=("127.0.0.2", 0)) as other:
-            other.api_versions()
-        bus.busctl("produce", "t", stdin="news\n")
-        responses = [client.receive().raw for client in clients]
-        assert all(b"news" in raw for raw in responses[:2])
-        ages = [arrived_ms_ago(client) for client in clients[2:]]
-        assert ages == sorted(ages, reverse=True), ages
-        clients[0].send(wire.FETCH, 4, wire.fetch("t", 1, 60000))
-        clients[1].send(wire.FETCH, 4, wire.fetch("t", 1, 60000))
-        clients[2].send(wire.API_VERSIONS, 0, b"")
-        wait_until_idle(bus)
-        assert not select.select([clients[2].socket], [], [], 0)[0]
-        clients[0].close()  # its slot goes to the next connection without a response
-        assert clients[2].receive().raw
 
 
 class ManualTls:
@@ -317,7 +279,6 @@ tap.run("no connection is starved", no_starvation)
 tap.run("large batches from one address do not delay those from another", validation_is_fair)
 tap.run("automatic topic creation does not block other clients", auto_creation_is_fair)
 tap.run("any number of requests may wait for records", parked_requests_unlimited)
-tap.run("in-flight requests are limited per user", in_flight_limit)
 tap.run("Kafka clients cannot use up the connections of local programs", local_connections_reserved)
 tap.run("a partial TLS handshake does not make busd spin", partial_handshake, needs=["openssl"])
 tap.run("a partial TLS record does not make busd spin", partial_tls_record, needs=["openssl"])

@@ -100,20 +100,9 @@ def responds_after_half_close():
         assert client.closed()
 
 
-def each_counts_as_in_flight():
-    """Each pipelined request takes an in-flight slot. Requests beyond the limit wait for a
-    response."""
-    with bus_with_held_flush(**{"max.in.flight.requests.per.user": 2}) as (bus, client, switch):
-        send(client, 4)
-        bus.busd.wait_for_line("max.in.flight.requests.per.user")
-        until_written(bus, 2)
-        switch.unlink()
-        expect_responses(client, 4)
-
-
-def disconnect_frees_slots():
-    """After a disconnect, the appended batches are kept and the in-flight slots are released."""
-    with bus_with_held_flush(**{"max.in.flight.requests.per.user": 2}) as (bus, client, switch):
+def disconnect_keeps_batches():
+    """After a disconnect, the appended batches are kept, and other clients continue."""
+    with bus_with_held_flush() as (bus, client, switch):
         send(client, 2)
         until_written(bus, 2)
         client.reset()
@@ -128,6 +117,5 @@ tap.run("a batch is appended while earlier ones wait for their flush", writes_du
 tap.run("other requests wait for earlier batches", other_requests_wait)
 tap.run("busd responds to every appended batch before it shuts down", responds_before_shutdown)
 tap.run("a half-closed connection gets all its responses", responds_after_half_close)
-tap.run("each pipelined request counts as in flight", each_counts_as_in_flight)
-tap.run("a disconnect releases the in-flight slots", disconnect_frees_slots)
+tap.run("a disconnect keeps the appended batches", disconnect_keeps_batches)
 tap.done()
