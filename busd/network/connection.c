@@ -60,18 +60,25 @@ trace_close_reason(struct connection *c, const char *why)
 void
 connection_fail(struct connection *c, const char *why)
 {
-    if (!c->broken)
+    if (c->state != CONNECTION_BROKEN)
         trace_close_reason(c, why);
-    c->broken = true;
+    c->state = CONNECTION_BROKEN;
+}
+
+void
+connection_begin_close(struct connection *c)
+{
+    if (c->state == CONNECTION_OPEN)
+        c->state = CONNECTION_CLOSING;
 }
 
 /** Stops reading after invalid input. Responses that are already queued are still sent. */
 static void
 reject_input(struct connection *c, const char *why)
 {
-    if (!c->closing && !c->broken)
+    if (c->state == CONNECTION_OPEN)
         trace_close_reason(c, why);
-    c->closing = true;
+    connection_begin_close(c);
 }
 
 void
@@ -119,7 +126,8 @@ connection_respond(struct session *session, struct encoded_response *response)
     if (response->close)
         trace_close_reason(c, err_text());
     if (response->frame.length == 0) {
-        c->closing = c->closing || response->close;
+        if (response->close)
+            connection_begin_close(c);
         encoded_response_fini(response);
     } else if (send_queue_push(c, response) < 0) {
         encoded_response_fini(response);
@@ -172,19 +180,21 @@ static void
 start_tunnel_if_ready(struct connection *c)
 {
     if (c->routed_to < 0 || c->tunnel || c->stream.handshaking || c->first || c->parked ||
-        c->closing || c->broken)
+        c->state != CONNECTION_OPEN)
         return;
     int rc = tunnel_start(c, c->routed_to);
     /* Clients poll a broker that is down, which is not worth a log line each time. */
     if (rc < 0 && rc != -BUS_ERR_BROKER_NOT_AVAILABLE)
         connection_fail(c, err_text());
-    c->broken = rc < 0;
+    if (rc < 0)
+        c->state = CONNECTION_BROKEN;
 }
 
 void
 connection_end_tunnel(struct connection *c)
 {
-    c->closing = c->logged_close = true;
+    connection_begin_close(c);
+    c->logged_close = true;
     c->active_ms = clock_mono_ms();
     c->events = EVENTS_UNKNOWN;
     connection_update(c);
@@ -210,7 +220,7 @@ must_await_pipeline(const struct connection *c)
 static bool
 may_handle(const struct connection *c)
 {
-    return !c->broken && !c->closing && !c->parked && !c->muted && !c->server->quiesced &&
+    return c->state == CONNECTION_OPEN && !c->parked && !c->muted && !c->server->quiesced &&
            !must_await_pipeline(c) && c->output_bytes <= OUTPUT_BYTES_HIGH &&
            (c->routed_to < 0 || c->stream.handshaking);
 }
@@ -254,7 +264,7 @@ handle_frame(struct connection *c, const uint8_t *frame, size_t n)
 {
     c->frame_since_ms = -1;
     /* Thousands of these may be buffered, and handling them would keep the connection for long. */
-    if (c->discards_responses && c->session.authenticated && n >= 2 &&
+    if (c->end.discards_responses && c->session.authenticated && n >= 2 &&
         api_is_query(bytes_get_i16(frame)))
         return;
     if (!c->session.authenticated && ++c->pre_auth_requests > PRE_AUTH_REQUESTS_MAX) {
@@ -365,7 +375,7 @@ is_disconnected(const struct connection *c)
 static void
 cancel_abandoned_poll(struct connection *c)
 {
-    if (c->hung_up && c->parked && is_disconnected(c) &&
+    if (c->end.hung_up && c->parked && is_disconnected(c) &&
         api_cancel_long_poll(c->server->options.api, &c->session))
         connection_respond(&c->session, &(struct encoded_response){0});
 }
@@ -373,7 +383,7 @@ cancel_abandoned_poll(struct connection *c)
 static bool
 awaits_input(const struct connection *c)
 {
-    return !c->broken && api_awaits_input(&c->session);
+    return c->state != CONNECTION_BROKEN && api_awaits_input(&c->session);
 }
 
 static void
@@ -390,9 +400,9 @@ receive(struct connection *c)
         frame_reader_filled(&c->reader, (size_t)n);
         c->active_ms = clock_mono_ms();
     } else if (n == 0 || errno == ECONNRESET) {
-        c->half_closed = true; /* buffered requests are still handled */
+        c->end.half_closed = true; /* buffered requests are still handled */
     } else if (errno != EAGAIN && errno != EWOULDBLOCK && errno != EINTR) {
-        c->broken = true;
+        c->state = CONNECTION_BROKEN;
     }
 }
 
@@ -403,7 +413,7 @@ receive(struct connection *c)
 static void
 on_hang_up(struct connection *c)
 {
-    c->hung_up = true;
+    c->end.hung_up = true;
     c->events = EVENTS_UNKNOWN;
     if (c->muted || !is_disconnected(c))
         return;
@@ -411,27 +421,27 @@ on_hang_up(struct connection *c)
     if (may_handle(c) && c->fd_wait_since_ms < 0)
         receive(c);
     else if (!awaits_response(c))
-        c->broken = true;
+        c->state = CONNECTION_BROKEN;
 }
 
 static bool
 may_receive(const struct connection *c)
 {
-    return (may_handle(c) || awaits_input(c)) && !c->half_closed && c->fd_wait_since_ms < 0;
+    return (may_handle(c) || awaits_input(c)) && !c->end.half_closed && c->fd_wait_since_ms < 0;
 }
 
 /** Returns true if the stream has buffered input that polling the socket will not report. */
 static bool
 has_pending(const struct connection *c)
 {
-    return !c->broken && may_receive(c) && c->stream.ops->pending(&c->stream);
+    return c->state != CONNECTION_BROKEN && may_receive(c) && c->stream.ops->pending(&c->stream);
 }
 
 static unsigned
 poll_events(const struct connection *c)
 {
     unsigned what = 0;
-    if (!c->hung_up)
+    if (!c->end.hung_up)
         what |= LOOP_BROKEN; /* detect a disconnect even while not reading */
     if (c->first)
         what |= LOOP_WRITABLE;
@@ -462,12 +472,12 @@ output_is_delivered(struct connection *c)
 static bool
 is_finished(struct connection *c)
 {
-    if (c->broken)
+    if (c->state == CONNECTION_BROKEN)
         return true;
     if (c->first || awaits_response(c))
         return false;
-    return (c->closing && output_is_delivered(c)) ||
-           (c->half_closed && !c->resuming && !c->muted &&
+    return (c->state == CONNECTION_CLOSING && output_is_delivered(c)) ||
+           (c->end.half_closed && !c->resuming && !c->muted &&
                (c->fd_wait_since_ms < 0 || is_disconnected(c)));
 }
 
@@ -484,15 +494,15 @@ trace_truncated_request(struct connection *c)
 static bool
 is_closed_by_client(const struct connection *c)
 {
-    return c->half_closed && !c->broken && !c->closing && frame_reader_buffered(&c->reader) == 0 &&
-           (!c->session.remote || c->origin_read_eof);
+    return c->end.half_closed && c->state == CONNECTION_OPEN &&
+           frame_reader_buffered(&c->reader) == 0 && (!c->session.remote || c->end.origin_read_eof);
 }
 
 void
 connection_update(struct connection *c)
 {
     start_tunnel_if_ready(c);
-    if (is_tunneling(c) && !c->broken)
+    if (is_tunneling(c) && c->state != CONNECTION_BROKEN)
         return;
     if (is_finished(c)) {
         trace_truncated_request(c);
@@ -512,7 +522,7 @@ connection_resume(struct connection *c)
     if (has_pending(c))
         receive(c);
     handle_frames(c);
-    if (awaits_input(c) && (frame_reader_ready(&c->reader) || c->half_closed))
+    if (awaits_input(c) && (frame_reader_ready(&c->reader) || c->end.half_closed))
         api_end_wait(&c->session);
     cancel_abandoned_poll(c);
     if (has_pending(c))

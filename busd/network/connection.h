@@ -75,6 +75,21 @@ struct send_entry {
     struct send_entry *prev, *next;
 };
 
+/** The state of a connection only advances in this order. */
+enum connection_state {
+    CONNECTION_OPEN,
+    CONNECTION_CLOSING, /* close once all responses are sent */
+    CONNECTION_BROKEN,  /* close at the next connection_update() */
+};
+
+/** The signs that the client has ended its side. They can appear in any order. */
+struct client_end {
+    bool half_closed;        /* read end of file; close after the last response */
+    bool origin_read_eof;    /* through a tunnel: that end of file comes from the client */
+    bool hung_up;            /* the client shut down its side or disconnected */
+    bool discards_responses; /* a send has failed because the client has disconnected */
+};
+
 struct connection {
     struct session session; /* must be first: API callbacks cast it back */
     const struct connection_kind *kind;
@@ -103,22 +118,18 @@ struct connection {
     int64_t frame_since_ms;   /* arrival of an incomplete frame; -1: none */
     int64_t closing_since_ms; /* when the last response was sent; -1: not yet */
     unsigned events;          /* events being polled; enum loop_ready */
-    bool is_admin;            /* an administrator on the Unix socket */
-    bool logged_in;           /* connection_complete_login() has taken effect */
-    bool muted;               /* throttled: no request is handled until `unmute` fires */
-    int pre_auth_requests;    /* requests received before authentication */
-    int pipelined;            /* pipelined requests awaiting a response */
-    bool parked;              /* the last request must complete before the next starts */
-    bool busy;                /* inside handle_frames(), which sends responses at its end */
-    bool closing;             /* close once all responses are sent */
-    bool half_closed;         /* read end of file; close after the last response */
-    bool origin_read_eof;     /* through a tunnel: that end of file comes from the client */
-    bool hung_up;             /* the client shut down its side or disconnected */
-    bool discards_responses;  /* a send has failed because the client has disconnected */
-    bool broken;              /* close at the next connection_update() */
-    bool logged_close;        /* the reason for closing was logged */
-    bool resuming;            /* queued in server.resume */
-    bool deferred;            /* counted in quota_entity.deferred_count */
+    enum connection_state state;
+    struct client_end end;
+    bool is_admin;         /* an administrator on the Unix socket */
+    bool logged_in;        /* connection_complete_login() has taken effect */
+    bool muted;            /* throttled: no request is handled until `unmute` fires */
+    int pre_auth_requests; /* requests received before authentication */
+    int pipelined;         /* pipelined requests awaiting a response */
+    bool parked;           /* the last request must complete before the next starts */
+    bool busy;             /* inside handle_frames(), which sends responses at its end */
+    bool logged_close;     /* the reason for closing was logged */
+    bool resuming;         /* queued in server.resume */
+    bool deferred;         /* counted in quota_entity.deferred_count */
     char name[80];
 };
 
@@ -244,6 +255,9 @@ void connection_end_tunnel(struct connection *connection);
 
 /** Applies the current settings to the connection's limits. */
 void connection_configure(struct connection *connection);
+
+/** Handles no more requests, and marks the connection to be closed after its responses. */
+void connection_begin_close(struct connection *connection);
 
 /** Logs `why` and marks the connection to be closed by the next connection_update(). */
 void connection_fail(struct connection *connection, const char *why);

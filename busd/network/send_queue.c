@@ -108,7 +108,8 @@ static void
 finish_response(struct connection *c)
 {
     const struct send_entry *entry = c->first;
-    c->closing = c->closing || entry->response.close;
+    if (entry->response.close)
+        connection_begin_close(c);
     fd_passing_count_sent(c, entry->response.fd_count);
     send_queue_pop(c);
 }
@@ -205,7 +206,7 @@ send_region(struct connection *c)
 static void
 discard_responses(struct connection *c)
 {
-    c->discards_responses = true;
+    c->end.discards_responses = true;
     while (c->first)
         finish_response(c);
 }
@@ -232,7 +233,8 @@ void
 send_queue_flush(struct connection *c)
 {
     ssize_t n = 0;
-    for (ssize_t sent = 0; c->first && !c->broken && sent < SEND_CHUNK_BYTES; sent += n) {
+    for (ssize_t sent = 0; c->first && c->state != CONNECTION_BROKEN && sent < SEND_CHUNK_BYTES;
+         sent += n) {
         n = region_is_next(c->first) ? send_region(c) : send_frames(c);
         if (!check_send_result(c, n))
             break;

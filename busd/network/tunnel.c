@@ -294,7 +294,7 @@ write_chunks(struct tunnel *t)
         shutdown(t->stream->fd, SHUT_WR);
         t->shuts_down = false;
         if (!t->output_ended)
-            t->connection->origin_read_eof = true;
+            t->connection->end.origin_read_eof = true;
     }
 }
 

@@ -21,9 +21,7 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-enum {
-    BACKLOG = 128,
-};
+enum { BACKLOG = 128 };
 
 struct unix_listener {
     struct server *server;

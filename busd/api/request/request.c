@@ -129,19 +129,19 @@ request_new(struct api *api, struct session *session)
 static void
 enqueue_request(struct api_request *r)
 {
-    MUST(!r->session->requests || r->session->requests->prev->pipelined);
+    MUST(!r->session->requests || r->session->requests->prev->position == REQUEST_PIPELINED);
     DL_APPEND2(r->session->requests, r, prev, queue_next);
-    r->queued = true;
+    r->position = REQUEST_QUEUED;
     r->session->request_count++;
 }
 
 static void
 dequeue_request(struct api_request *r)
 {
-    if (!r->queued)
+    if (r->position == REQUEST_UNQUEUED)
         return;
     DL_DELETE2(r->session->requests, r, prev, queue_next);
-    r->queued = false;
+    r->position = REQUEST_UNQUEUED;
     r->session->request_count--;
 }
 
@@ -181,9 +181,9 @@ park(struct api_request *r)
     int rc = charge_memory(r);
     /* Ignore the memory limit for a pipelined request. It holds at most 64 KiB, and failing it
      * would leave a gap before the responses that are queued after it. */
-    if (rc < 0 && !r->pipelined)
+    if (rc < 0 && r->position != REQUEST_PIPELINED)
         return rc;
-    if (!r->queued)
+    if (r->position == REQUEST_UNQUEUED)
         enqueue_request(r);
     r->parked = true;
     return 0;
@@ -236,10 +236,11 @@ static void
 try_pipeline(struct session *session)
 {
     struct api_request *last = session->requests ? session->requests->prev : NULL;
-    if (!last || !last->can_pipeline || last->pipelined || !session->ops->pipeline ||
-        session->request_count > API_PIPELINED_MAX || last->arena.used > PIPELINED_BYTES_MAX)
+    if (!last || !last->can_pipeline || last->position == REQUEST_PIPELINED ||
+        !session->ops->pipeline || session->request_count > API_PIPELINED_MAX ||
+        last->arena.used > PIPELINED_BYTES_MAX)
         return;
-    last->pipelined = true;
+    last->position = REQUEST_PIPELINED;
     session->ops->pipeline(session);
 }
 
@@ -270,11 +271,11 @@ hold_response(struct api_request *r)
     if (r->encoded.close)
         r->close_reason = request_error_text(r);
     int rc = charge_memory(r);
-    if (rc < 0 && !r->queued) {
+    if (rc < 0 && r->position == REQUEST_UNQUEUED) {
         request_free(r);
         return rc;
     }
-    if (!r->queued)
+    if (r->position == REQUEST_UNQUEUED)
         enqueue_request(r);
     try_pipeline(r->session);
     return API_PARKED;
@@ -321,7 +322,7 @@ request_handle_result(struct api_request *r, int rc)
     bool last = rc == HANDLED_LAST;
     if ((rc == HANDLED_DONE || last) && !r->raw)
         rc = response_encode(r->info, &r->header, r->response, &r->encoded);
-    if (rc < 0 && !r->queued) {
+    if (rc < 0 && r->position == REQUEST_UNQUEUED) {
         request_free(r);
         return rc;
     }

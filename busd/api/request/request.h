@@ -60,6 +60,13 @@ enum handled {
     HANDLED_CLOSE = 3,  /* close without a response; err_text() has the reason */
 };
 
+/** Where a request is with respect to its session's queue. */
+enum request_position {
+    REQUEST_UNQUEUED,
+    REQUEST_QUEUED,    /* the last one in the queue; later requests wait for it */
+    REQUEST_PIPELINED, /* in the queue, and ops->pipeline was called for it */
+};
+
 /** A request, from its dispatch until its response is handed over or its session closes. */
 struct api_request {
     struct api *api;
@@ -95,12 +102,11 @@ struct api_request {
     struct waiter waiter; /* for request_wait() */
 
     /* Position in the session's queue; responses are sent in request order. */
-    bool can_pipeline;        /* set by the handler: later requests may start while it waits */
-    bool pipelined;           /* ops->pipeline was called for it */
-    bool queued;              /* in the session's queue */
-    bool completed;           /* `encoded` is ready and waits for earlier responses */
-    bool discarded;           /* an earlier response closes the connection; do not send */
-    const char *close_reason; /* set if this response closes the connection */
+    bool can_pipeline; /* set by the handler: later requests may start while it waits */
+    enum request_position position;
+    bool completed;                 /* `encoded` is ready and waits for earlier responses */
+    bool discarded;                 /* an earlier response closes the connection; do not send */
+    const char *close_reason;       /* set if this response closes the connection */
     struct api_request *queue_next; /* next in the session's queue */
     struct api_request *prev;       /* see base/list.h */
 };

@@ -137,7 +137,7 @@ log_revoke(struct log *log)
     if (!log_maintenance_trylock(log))
         return LOG_REVOKE_BUSY;
     pthread_mutex_lock(&log->mutex);
-    log->active_exposed = true; /* if this fails, a rebuild must not keep the segment */
+    log->access.active_exposed = true; /* if this fails, a rebuild must not keep the segment */
     int rc = log_evict(log);
     /* A former writer could lock the old file, or set its word, and so stop all later writers. */
     if (rc == 0 && unlink(log->writers_lock_path) < 0 && errno != ENOENT)
@@ -215,7 +215,7 @@ append_once(struct log *log, const struct append_batch *batch, int64_t deadline_
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     *generation = log->generation_number;
-    log->writers_seen = true;
+    log->prealloc.writers_seen = true;
     if (rc == 0)
         rc = log_check_writable(log);
     if (rc == 0) {

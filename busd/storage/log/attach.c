@@ -113,7 +113,7 @@ open_segment(
         .capacity = segment->capacity > 0 ? segment->capacity : 1,
         .writable = access == LOG_ACCESS_WRITE && segment->seq >= 0 &&
                     log->options.role != LOG_ROLE_FOLLOWER};
-    log->has_direct_writer |= out->writable;
+    log->access.has_direct_writer |= out->writable;
     int rc = 0;
     if (segment->next_offset >= 0)
         rc = segment_end(log, segment, &out->end);
@@ -162,7 +162,7 @@ attach_locked(struct log *log, enum log_access access, struct log_attachment *at
         return rc;
     if (writes)
         prealloc_add_writer(log);
-    log->has_direct_writer |= writes;
+    log->access.has_direct_writer |= writes;
     attachment->generation = log->generation_number;
     rc = open_control(log, writes, &attachment->control);
     if (rc == 0 && (attachment->doorbell = generation_open_doorbell(log->generation)) < 0)
@@ -276,7 +276,7 @@ log_add_grant(struct log *log, const struct grant *grant)
     /* Recreating the file would hide the loss of the earlier grants. */
     int rc = generation_is_lost(log) ? log_mark_corrupt(log, "a shared-memory object was deleted")
                                      : grants_add(&log->manager->shm, log_grants_key(log), grant);
-    log->has_grants |= rc == 0;
+    log->access.has_grants |= rc == 0;
     pthread_mutex_unlock(&log->mutex);
     return err_prefix(rc, "%s", log->name);
 }

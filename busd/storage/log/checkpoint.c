@@ -94,7 +94,7 @@ log_load_checkpoint(struct log *log)
     log->generation_number = log->checkpoint.generation;
     log->arrivals = log_saved_arrivals(log->manager, &log->checkpoint);
     log->loss = loss_of(&log->checkpoint);
-    log->has_lost_start = log->checkpoint.flags & CHECKPOINT_LOST_START;
+    log->recovery.has_lost_start = log->checkpoint.flags & CHECKPOINT_LOST_START;
     /* All records of a log that was unreplicated are visible. Recovery clamps the value. */
     if (log->checkpoint.flags & CHECKPOINT_REPLICATED)
         log->high_watermark = log->checkpoint.high_watermark;
@@ -104,7 +104,7 @@ log_load_checkpoint(struct log *log)
         log_stamp_checkpoint(log, &log->checkpoint);
         log_mark_directory_new(log); /* the busd that created it may not have flushed it */
     }
-    log->epochs_dirty = log_is_replicated(log); /* until epochs_load() */
+    log->epochs.dirty = log_is_replicated(log); /* until epochs_load() */
     return 0;
 }
 
@@ -113,7 +113,7 @@ log_stamp_checkpoint(const struct log *log, struct log_checkpoint *checkpoint)
 {
     checkpoint->flags &= ~(uint32_t)(CHECKPOINT_REPLICATED | CHECKPOINT_LOSS |
                                      CHECKPOINT_EVIDENT_LOSS | CHECKPOINT_LOST_START);
-    if (log->has_lost_start && !(checkpoint->flags & CHECKPOINT_RESTARTING))
+    if (log->recovery.has_lost_start && !(checkpoint->flags & CHECKPOINT_RESTARTING))
         checkpoint->flags |= CHECKPOINT_LOST_START;
     if (log_is_replicated(log))
         checkpoint->flags |= CHECKPOINT_REPLICATED;
@@ -244,7 +244,7 @@ bool
 log_has_lost_start(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    bool has_lost_start = log->has_lost_start;
+    bool has_lost_start = log->recovery.has_lost_start;
     pthread_mutex_unlock(&log->mutex);
     return has_lost_start;
 }
@@ -253,7 +253,7 @@ void
 log_accept_start(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    log->has_lost_start = false;
+    log->recovery.has_lost_start = false;
     pthread_mutex_unlock(&log->mutex);
 }
 
@@ -261,9 +261,9 @@ void
 log_expect_existing(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    if (log->is_new && log->loss == LOG_LOSS_NONE)
+    if (log->recovery.is_new && log->loss == LOG_LOSS_NONE)
         log->loss = LOG_LOSS_POSSIBLE;
-    log->is_new = false;
+    log->recovery.is_new = false;
     pthread_mutex_unlock(&log->mutex);
 }
 

@@ -20,7 +20,7 @@ run_work(struct log *log, log_work *run, int64_t argument)
     if (!log_maintenance_trylock(log)) {
         pthread_mutex_lock(&log->maintenance_lock);
         /* Relaxed: see log_maintenance_trylock(). */
-        atomic_store_explicit(&log->maintenance_contended, false, memory_order_relaxed);
+        atomic_store_explicit(&log->maintenance.contended, false, memory_order_relaxed);
     }
     int rc = run(log, argument);
     pthread_mutex_unlock(&log->maintenance_lock);

@@ -15,7 +15,7 @@ log_mark_directory_new(struct log *log)
     if (log->in_memory)
         return;
     pthread_mutex_lock(&log->manager->mutex);
-    log->new_dir_number = ++log->manager->last_dir_number;
+    log->new_dir.number = ++log->manager->last_dir_number;
     pthread_mutex_unlock(&log->manager->mutex);
 }
 
@@ -23,7 +23,7 @@ bool
 log_has_new_directory(struct log *log)
 {
     pthread_mutex_lock(&log->manager->mutex);
-    bool is_new = log->new_dir_number > 0;
+    bool is_new = log->new_dir.number > 0;
     pthread_mutex_unlock(&log->manager->mutex);
     return is_new;
 }
@@ -43,7 +43,7 @@ flush_entries(struct log *log, const char *dir)
 {
     int rc = file_sync_dir(dir);
     pthread_mutex_lock(&log->manager->mutex);
-    bool has_failed = log->dir_flush_failed |= rc == -BUS_ERR_KAFKA_STORAGE_ERROR;
+    bool has_failed = log->new_dir.flush_failed |= rc == -BUS_ERR_KAFKA_STORAGE_ERROR;
     pthread_mutex_unlock(&log->manager->mutex);
     if (rc == 0 && has_failed)
         return err_set(
@@ -62,14 +62,14 @@ log_flush_directory(struct log *log)
         return rc;
     pthread_mutex_lock(&manager->mutex);
     int64_t last_number = manager->last_dir_number;
-    bool needs_parent = log->new_dir_number > manager->durable_dir_number;
+    bool needs_parent = log->new_dir.number > manager->durable_dir_number;
     pthread_mutex_unlock(&manager->mutex);
     if (needs_parent && (rc = flush_entries(log, manager->topics_dir)) < 0)
         return rc;
     pthread_mutex_lock(&manager->mutex);
     if (needs_parent && last_number > manager->durable_dir_number)
         manager->durable_dir_number = last_number;
-    log->new_dir_number = 0;
+    log->new_dir.number = 0;
     pthread_mutex_unlock(&manager->mutex);
     return 0;
 }

@@ -338,7 +338,8 @@ generation_is_lost(const struct log *log)
     char control[GENERATION_NAME_BYTES];
     generation_name(log, log->generation_number, control);
     bool lost = is_missing(control) || generation_lacks_segment(log);
-    return lost || (log->has_grants && !grants_exist(&log->manager->shm, log_grants_key(log)));
+    return lost ||
+           (log->access.has_grants && !grants_exist(&log->manager->shm, log_grants_key(log)));
 }
 
 int

@@ -221,7 +221,7 @@ start_generation(struct log *log, int64_t durable_offset)
         if (generation_unlink(log, old) < 0)
             trace(TRACE_WARNING, "%s: %s", log->name, err_text());
     log->generation_number = options.number;
-    log->has_direct_writer = false;
+    log->access.has_direct_writer = false;
     return 0;
 }
 
@@ -231,7 +231,7 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
     MUST(!reuse || log->count > 0);
     int rc = 0;
     /* A direct writer can forge batches that span more offsets than a slot can count. */
-    reuse = reuse && !log->active_exposed &&
+    reuse = reuse && !log->access.active_exposed &&
             log->end_offset - segments_active(log)->base_offset <= INT32_MAX;
     segment_free(&log->spare);
     segments_forget_file_ids(log);
@@ -254,7 +254,7 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
         rc = start_generation(log, durable_offset);
     if (rc == 0 && !reuse) {
         grants_clear(&log->manager->shm, log_grants_key(log));
-        log->active_exposed = log->has_grants = false;
+        log->access.active_exposed = log->access.has_grants = false;
         segment_assign_file_id(log, segments_active(log));
     }
     log_check_invariants(log);

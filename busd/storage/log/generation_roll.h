@@ -11,8 +11,8 @@
 
 /**
  * Starts a new shm generation at log->end_offset. With `reuse` the last segment stays active,
- * unless log->active_exposed is set or it has too many offsets; otherwise it is closed and a new
- * one is created. All records below `durable_offset` must be on stable storage. Returns 0 or an
+ * unless log->access.active_exposed is set or it has too many offsets; otherwise it is closed and a
+ * new one is created. All records below `durable_offset` must be on stable storage. Returns 0 or an
  * error.
  */
 int generation_roll(struct log *log, bool reuse, int64_t durable_offset);

@@ -44,26 +44,27 @@ epochs_assign(struct log *log, int32_t epoch, int64_t offset)
      * memory. A replica does not index epochs, and its log may be ahead of its metadata. */
     if (epoch < 0 || (epoch > log->options.leader_epoch && !log_is_replicated(log)))
         return 0;
-    size_t n = log->epoch_count;
-    if (n > 0 && log->epochs[n - 1].epoch >= epoch)
+    size_t n = log->epochs.count;
+    if (n > 0 && log->epochs.entries[n - 1].epoch >= epoch)
         return 0;
     /* Replace the previous epoch if it has no records. */
-    if (n > 0 && log->epochs[n - 1].start_offset >= offset)
+    if (n > 0 && log->epochs.entries[n - 1].start_offset >= offset)
         n--;
-    if (!ARRAY_RESERVE(log->epochs, log->epoch_capacity, n + 1))
+    if (!ARRAY_RESERVE(log->epochs.entries, log->epochs.capacity, n + 1))
         return err_no_memory();
-    log->epochs[n] = (struct epoch_entry){.epoch = epoch, .start_offset = offset};
-    log->epoch_count = n + 1;
-    log->epochs_dirty = true;
+    log->epochs.entries[n] = (struct epoch_entry){.epoch = epoch, .start_offset = offset};
+    log->epochs.count = n + 1;
+    log->epochs.dirty = true;
     return 0;
 }
 
 void
 epochs_truncate(struct log *log, int64_t end_offset)
 {
-    while (log->epoch_count > 0 && log->epochs[log->epoch_count - 1].start_offset > end_offset) {
-        log->epoch_count--;
-        log->epochs_dirty = true;
+    while (log->epochs.count > 0 &&
+           log->epochs.entries[log->epochs.count - 1].start_offset > end_offset) {
+        log->epochs.count--;
+        log->epochs.dirty = true;
     }
 }
 
@@ -86,8 +87,8 @@ remove_file(const struct log *log)
 int
 epochs_discard(struct log *log)
 {
-    log->epoch_count = 0;
-    log->epochs_dirty = true;
+    log->epochs.count = 0;
+    log->epochs.dirty = true;
     return remove_file(log);
 }
 
@@ -97,10 +98,10 @@ log_last_epoch(struct log *log)
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
     (void)log_tail(log, &tail);
-    size_t n = log->epoch_count;
-    while (n > 0 && log->epochs[n - 1].start_offset >= log->end_offset)
+    size_t n = log->epochs.count;
+    while (n > 0 && log->epochs.entries[n - 1].start_offset >= log->end_offset)
         n--;
-    int32_t epoch = n > 0 ? log->epochs[n - 1].epoch : -1;
+    int32_t epoch = n > 0 ? log->epochs.entries[n - 1].epoch : -1;
     pthread_mutex_unlock(&log->mutex);
     return epoch;
 }
@@ -109,11 +110,11 @@ int32_t
 log_epoch_of(struct log *log, int64_t offset, int64_t *end_offset)
 {
     pthread_mutex_lock(&log->mutex);
-    size_t n = log->epoch_count;
-    while (n > 0 && log->epochs[n - 1].start_offset > offset)
+    size_t n = log->epochs.count;
+    while (n > 0 && log->epochs.entries[n - 1].start_offset > offset)
         n--;
-    int32_t epoch = n > 0 ? log->epochs[n - 1].epoch : -1;
-    *end_offset = n < log->epoch_count ? log->epochs[n].start_offset : INT64_MAX;
+    int32_t epoch = n > 0 ? log->epochs.entries[n - 1].epoch : -1;
+    *end_offset = n < log->epochs.count ? log->epochs.entries[n].start_offset : INT64_MAX;
     pthread_mutex_unlock(&log->mutex);
     return epoch;
 }
@@ -142,14 +143,14 @@ parse_file(struct log *log, FILE *file)
     for (int i = 0; i < count; i++) {
         int32_t epoch;
         int64_t start;
-        size_t before = log->epoch_count;
+        size_t before = log->epochs.count;
         if (fscanf(file, "%" SCNd32 " %" SCNd64, &epoch, &start) != 2 || start < 0 ||
-            epochs_assign(log, epoch, start) < 0 || log->epoch_count != before + 1)
+            epochs_assign(log, epoch, start) < 0 || log->epochs.count != before + 1)
             return false;
     }
     uint32_t crc;
     int found = fscanf(file, " crc32c %" SCNx32, &crc);
-    return found == EOF || (found == 1 && crc == checksum(log->epochs, log->epoch_count));
+    return found == EOF || (found == 1 && crc == checksum(log->epochs.entries, log->epochs.count));
 }
 
 /* Returns 1 if the file was loaded, 0 if it is missing or corrupt, or an error. */
@@ -159,20 +160,21 @@ load_file(struct log *log)
     char *path = files_path(log->dir, file_name);
     if (!path)
         return err_no_memory();
-    log->epoch_count = 0;
+    log->epochs.count = 0;
     FILE *file = fopen(path, "re");
     int rc = file ? parse_file(log, file) : 0;
     if (file)
         fclose(file);
     free(path);
     if (rc == 0)
-        log->epoch_count = 0;
+        log->epochs.count = 0;
     /* The last busd may have replaced the file and failed to flush its name. Only the checkpoint
      * shows which entries are durable, so it must not pass the others before they are saved again.
      */
-    log->epochs_dirty = log->epoch_count > 0 && log->epochs[log->epoch_count - 1].start_offset >=
-                                                    log_get_checkpoint(log).durable_offset;
-    log->has_epochs_file = rc > 0;
+    log->epochs.dirty =
+        log->epochs.count > 0 && log->epochs.entries[log->epochs.count - 1].start_offset >=
+                                     log_get_checkpoint(log).durable_offset;
+    log->epochs.has_file = rc > 0;
     return rc;
 }
 
@@ -289,8 +291,8 @@ scan_after_checkpoint(struct log *log)
 static bool
 may_lack_epochs(const struct log *log)
 {
-    return log->epoch_count == 0 ||
-           log->epochs[log->epoch_count - 1].epoch < log->options.leader_epoch;
+    return log->epochs.count == 0 ||
+           log->epochs.entries[log->epochs.count - 1].epoch < log->options.leader_epoch;
 }
 
 int
@@ -329,13 +331,13 @@ replace_file(struct log *log, const struct epoch_entry *epochs, size_t count)
 int
 epochs_save_unreplicated(struct log *log)
 {
-    int rc = log->epoch_count == 0 ? load_file(log) : 0;
+    int rc = log->epochs.count == 0 ? load_file(log) : 0;
     if (rc > 0 && may_lack_epochs(log)) {
         rc = scan_after_checkpoint(log);
         log_file_unref(&segments_active(log)->file); /* a new one has yet to get its file id */
     }
-    if (rc >= 0 && log->epochs_dirty && !log->epochs_saving && log->has_epochs_file)
-        rc = replace_file(log, log->epochs, log->epoch_count);
+    if (rc >= 0 && log->epochs.dirty && !log->epochs.saving && log->epochs.has_file)
+        rc = replace_file(log, log->epochs.entries, log->epochs.count);
     if (rc >= 0)
         return 0;
     trace(TRACE_WARNING, "%s: cannot save the leader epochs: %s", log->name, err_text());
@@ -347,18 +349,18 @@ int
 epochs_save(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    size_t count = log->epoch_count;
+    size_t count = log->epochs.count;
     struct epoch_entry *copy = NULL;
     /* The first epoch need not be saved until it has records. A later one is saved at once; its
      * start offset would be lost if busd were killed between its first record and the next save. */
-    bool dirty = log->epochs_dirty && count > 0 &&
-                 (count > 1 || log->epochs[0].start_offset < log->end_offset);
+    bool dirty = log->epochs.dirty && count > 0 &&
+                 (count > 1 || log->epochs.entries[0].start_offset < log->end_offset);
     if (dirty)
         copy = malloc(count * sizeof *copy);
     if (copy) {
-        memcpy(copy, log->epochs, count * sizeof *copy);
-        log->epochs_dirty = false;
-        log->epochs_saving = log->has_epochs_file = true;
+        memcpy(copy, log->epochs.entries, count * sizeof *copy);
+        log->epochs.dirty = false;
+        log->epochs.saving = log->epochs.has_file = true;
     }
     pthread_mutex_unlock(&log->mutex);
     if (!dirty)
@@ -368,8 +370,15 @@ epochs_save(struct log *log)
     int rc = replace_file(log, copy, count);
     free(copy);
     pthread_mutex_lock(&log->mutex);
-    log->epochs_dirty |= rc < 0;
-    log->epochs_saving = false;
+    log->epochs.dirty |= rc < 0;
+    log->epochs.saving = false;
     pthread_mutex_unlock(&log->mutex);
     return rc;
+}
+
+bool
+epochs_allow_checkpoint(const struct log *log)
+{
+    return !(log->epochs.dirty || log->epochs.saving) ||
+           (!log_is_replicated(log) && !log->epochs.has_file);
 }

@@ -5,7 +5,26 @@
 #ifndef STORAGE_LOG_LEADER_EPOCHS_H
 #define STORAGE_LOG_LEADER_EPOCHS_H
 
-#include "storage/log/log_internal.h"
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct log;
+
+/** The start offset of a leader epoch. */
+struct epoch_entry {
+    int32_t epoch;
+    int64_t start_offset;
+};
+
+/** The leader epochs of a log, in ascending order. Guarded by log->mutex. */
+struct epoch_table {
+    struct epoch_entry *entries;
+    size_t count, capacity;
+    bool dirty;
+    bool has_file; /* otherwise the epochs would be rebuilt from the whole log */
+    bool saving;   /* epochs_save() is writing the file */
+};
 
 /**
  * Loads the leader epochs, rebuilding them from the segments if the file is missing or corrupt, and
@@ -27,12 +46,7 @@ int epochs_discard(struct log *log);
  * Returns false if the checkpoint must not advance: a log finds the epochs that its file lacks by
  * reading the batches after the checkpoint. Requires log->mutex.
  */
-static inline bool
-epochs_allow_checkpoint(const struct log *log)
-{
-    return !(log->epochs_dirty || log->epochs_saving) ||
-           (!log_is_replicated(log) && !log->has_epochs_file);
-}
+bool epochs_allow_checkpoint(const struct log *log);
 
 /**
  * Saves the epochs of an unreplicated log, even before epochs_load(), so that a new shm generation

@@ -131,7 +131,7 @@ static int64_t
 epoch_start_offset(const struct log *log)
 {
     const struct epoch_entry *last =
-        log->epoch_count > 0 ? &log->epochs[log->epoch_count - 1] : NULL;
+        log->epochs.count > 0 ? &log->epochs.entries[log->epochs.count - 1] : NULL;
     bool is_own =
         last && last->epoch == log->options.leader_epoch && log->options.role != LOG_ROLE_FOLLOWER;
     return is_own ? last->start_offset : log->end_offset;
@@ -227,7 +227,7 @@ log_maintenance_trylock(struct log *log)
 {
     /* Relaxed: a hint to the lock holder; correctness does not depend on when it is seen. */
     bool taken = pthread_mutex_trylock(&log->maintenance_lock) == 0;
-    atomic_store_explicit(&log->maintenance_contended, !taken, memory_order_relaxed);
+    atomic_store_explicit(&log->maintenance.contended, !taken, memory_order_relaxed);
     return taken;
 }
 

@@ -17,8 +17,10 @@
 #include "storage/cleaner/throttler.h"
 #include "storage/log/data_dir.h"
 #include "storage/log/deferred.h"
+#include "storage/log/leader_epochs.h"
 #include "storage/log/log.h"
 #include "storage/log/missing.h"
+#include "storage/log/preallocate.h"
 #include "storage/log/producer_scan.h"
 #include "storage/segment/file_pool.h"
 #include "storage/segment/files.h"
@@ -150,12 +152,6 @@ struct segment {
     bool is_loss; /* the file has only a loss batch */
 };
 
-/** The start offset of a leader epoch. */
-struct epoch_entry {
-    int32_t epoch;
-    int64_t start_offset;
-};
-
 /** Size of the cache of recent read positions, which sequential readers resume from. */
 enum { POSITION_HINTS = 4 };
 struct position_hint {
@@ -179,8 +175,10 @@ struct log {
     char *name;                 /* "<topic>-<partition>", for messages */
     char *dir;
     char *writers_lock_path; /* the file that writers flock() */
-    int64_t new_dir_number;  /* see directory.c; 0 if `dir` is durable; guarded by manager->mutex */
-    bool dir_flush_failed;   /* guarded by manager->mutex */
+    struct new_dir_state {   /* see directory.c; guarded by manager->mutex */
+        int64_t number;      /* 0 if `dir` is durable */
+        bool flush_failed;
+    } new_dir;
     struct deferred_work deferred; /* guarded by manager->mutex */
 
     pthread_mutex_t maintenance_lock;
@@ -193,15 +191,18 @@ struct log {
     bool has_moved;                /* only this replica is deleted, and not the topic */
     bool flush_failed;             /* the next shm generation starts OFFLINE */
     bool corrupt;                  /* the control page is invalid; maintenance replaces it */
-    bool has_grants;               /* a grant was added since they were last cleared */
-    bool active_exposed;           /* a client without a grant may have the active segment open */
-    bool has_direct_writer;        /* a client may have this shm generation mapped for writing */
+    struct access_state {          /* what clients may have open */
+        bool has_grants;           /* a grant was added since they were last cleared */
+        bool has_direct_writer;    /* a client may have this shm generation mapped for writing */
+        bool active_exposed;       /* a client without a grant may have the active segment open */
+    } access;
     enum log_loss loss;
-    bool has_lost_start;  /* see log_has_lost_start() */
-    bool is_new;          /* it had neither files nor a checkpoint when it was opened */
-    bool logged_offline;  /* the OFFLINE state has been logged */
-    bool rebuild_failed;  /* logged; only the periodic maintenance pass tries again */
-    int invalid_rebuilds; /* consecutive rebuilds whose result log_tail() rejected */
+    struct recovery_state {   /* the results of opening and rebuilding */
+        bool has_lost_start;  /* see log_has_lost_start() */
+        bool rebuild_failed;  /* logged; only the periodic maintenance pass tries again */
+        int invalid_rebuilds; /* consecutive rebuilds whose result log_tail() rejected */
+        bool is_new;          /* it had neither files nor a checkpoint when it was opened */
+    } recovery;
 
     struct segment **segments; /* ordered by base offset; the last one is active */
     size_t count, capacity;
@@ -222,11 +223,7 @@ struct log {
     int64_t idle_offset;         /* end offset at the last maintenance pass */
     struct arrivals arrivals;    /* see storage/log/age.h */
 
-    struct epoch_entry *epochs;
-    size_t epoch_count, epoch_capacity;
-    bool epochs_dirty;
-    bool has_epochs_file; /* otherwise the epochs would be rebuilt from the whole log */
-    bool epochs_saving;   /* epochs_save() is writing the file */
+    struct epoch_table epochs;
 
     struct retention_lease *leases; /* owned; see retention_lease.h */
     size_t lease_count, lease_capacity;
@@ -238,14 +235,10 @@ struct log {
     bool is_checkpoint_in_memory; /* see log_write_memory_checkpoint(); guarded like `checkpoint` */
     struct background_flush background;
 
-    struct space *space;      /* NULL in memory and on another file system; immutable */
-    int64_t capacity_bytes;   /* of `space`, or else of the file system; 0 if unknown */
-    int64_t share_bytes;      /* see prealloc_update_share() */
-    bool has_writer;          /* a client has attached for writing, or busd has appended */
-    bool writers_seen;        /* written to since it was opened, so worth a spare */
-    int64_t prealloc_step;    /* bytes to keep preallocated ahead of the tail */
-    int64_t prealloc_step_ns; /* when prealloc_step was last adjusted */
-    struct zero_fill_state {  /* the last sample taken by zero_fill.c */
+    struct space *space;    /* NULL in memory and on another file system; immutable */
+    int64_t capacity_bytes; /* of `space`, or else of the file system; 0 if unknown */
+    struct prealloc_state prealloc;
+    struct zero_fill_state { /* the last sample taken by zero_fill.c */
         int64_t seq;
         int64_t position;       /* of the tail */
         int64_t until;          /* the file holds zeros or records up to here */
@@ -254,14 +247,17 @@ struct log {
         int64_t appended_bytes; /* appended since the last count */
         bool frequent_flushes;  /* the last count found many small flushes */
     } zero_fill;
-    bool disk_full;                    /* the last preallocation failed */
-    bool logged_full;                  /* and no space could be freed, which has been logged */
-    int64_t full_since_ms, full_ms;    /* the first and the last of these failures, monotonic */
-    int64_t awaited_pass;              /* the reclaim pass that follows the first; 0 if none will */
-    atomic_bool maintenance_failed;    /* the last pass failed; has been logged */
-    int64_t pruned_ms;                 /* last quarantine pruning, monotonic; 0 if never */
-    atomic_bool maintenance_contended; /* another thread failed to take maintenance_lock */
-    atomic_bool maintenance_pending;   /* the last pass left work to do */
+    struct maintenance_state {        /* of the passes in storage/manager */
+        atomic_bool failed;           /* the last pass failed; has been logged */
+        atomic_bool contended;        /* another thread failed to take maintenance_lock */
+        atomic_bool pending;          /* the last pass left work to do */
+        bool logged_offline;          /* the OFFLINE state has been logged */
+        bool active_index_failed;     /* the last attempt to index the active segment failed */
+        bool size_check_due;          /* enforce retention.bytes before the log takes more space */
+        int64_t size_checked_offset;  /* end_offset at the last such check */
+        int64_t retention_checked_ms; /* last retention check, monotonic; -1 if one is due */
+        int64_t pruned_ms;            /* last quarantine pruning, monotonic; 0 if never */
+    } maintenance;
 
     uint32_t stall_owner; /* last sample of the append lock; 0 if none */
     uint64_t stall_published;
@@ -274,16 +270,14 @@ struct log {
         int64_t failed_offset;   /* reading failed here; it is retried once */
         int64_t retry_ns;        /* earliest time of that retry */
     } producer_scan;
-    bool active_index_failed; /* the last attempt to index the active segment failed */
     struct expiry_permission expiry;
     int64_t unfinished_at_offset; /* base of the active segment when queues last freed nothing */
-    bool size_check_due;          /* enforce retention.bytes before the log takes more space */
-    int64_t size_checked_offset;  /* end_offset at the last such check */
-    int64_t retention_checked_ms; /* last retention check, monotonic; -1 if one is due */
 
     struct missing_state missing;
-    uint64_t last_scrub_id;
-    bool has_suspect; /* a segment may have a suspect_end_offset */
+    struct scrub_state { /* see struct scrub_cursor */
+        uint64_t last_id;
+        bool has_suspect; /* a segment may have a suspect_end_offset */
+    } scrub;
 
     int64_t evictions, rebuilds;
     int64_t appended_records, appended_bytes; /* since the last log_take_stats() */
@@ -309,7 +303,7 @@ static inline bool
 log_is_unrecoverable(const struct log *log)
 {
     enum { INVALID_REBUILDS_MAX = 3 };
-    return log->invalid_rebuilds >= INVALID_REBUILDS_MAX;
+    return log->recovery.invalid_rebuilds >= INVALID_REBUILDS_MAX;
 }
 
 /** Sets the role, its flags and the epoch in log->options. Requires log->mutex. */
@@ -350,7 +344,7 @@ static inline bool
 log_maintenance_should_yield(struct log *log)
 {
     /* Relaxed: see log_maintenance_trylock() and log_manager_request_prealloc(). */
-    return atomic_load_explicit(&log->maintenance_contended, memory_order_relaxed) ||
+    return atomic_load_explicit(&log->maintenance.contended, memory_order_relaxed) ||
            atomic_load_explicit(&log->manager->prealloc_urgent, memory_order_relaxed);
 }
 

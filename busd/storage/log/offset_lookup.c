@@ -92,7 +92,7 @@ log_report_corruption(struct log *log, struct segment *segment, int64_t offset)
         end_offset = offset + 1;
     if (segment->suspect_end_offset < end_offset)
         segment->suspect_end_offset = end_offset;
-    log->has_suspect = true;
+    log->scrub.has_suspect = true;
 }
 
 int
@@ -132,10 +132,10 @@ log_build_marker(
     const struct log *log, const struct txn_marker *marker, int64_t offset, uint8_t *batch)
 {
     batch_write_marker(batch, marker, -1);
-    size_t n = log->epoch_count;
-    while (n > 0 && log->epochs[n - 1].start_offset > offset)
+    size_t n = log->epochs.count;
+    while (n > 0 && log->epochs.entries[n - 1].start_offset > offset)
         n--;
-    batch_patch(batch, offset, n > 0 ? log->epochs[n - 1].epoch : 0);
+    batch_patch(batch, offset, n > 0 ? log->epochs.entries[n - 1].epoch : 0);
 }
 
 bool

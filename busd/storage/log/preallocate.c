@@ -77,13 +77,14 @@ prealloc_update_share(struct log *log)
     /* The capacity varies with every file on the disk, but the size of segments should not. */
     if (capacity < log->capacity_bytes || capacity - log->capacity_bytes > capacity / 8)
         log->capacity_bytes = capacity - capacity / 64;
-    log->share_bytes = max_i64(max_i64(log->capacity_bytes / logs, closed) / 4, SHARE_BYTES_MIN);
+    log->prealloc.share_bytes =
+        max_i64(max_i64(log->capacity_bytes / logs, closed) / 4, SHARE_BYTES_MIN);
 }
 
 int64_t
 prealloc_max_step(const struct log *log)
 {
-    return min_i64(log_roll_bytes(log), log->share_bytes / 2 & -FILES_BLOCK_BYTES);
+    return min_i64(log_roll_bytes(log), log->prealloc.share_bytes / 2 & -FILES_BLOCK_BYTES);
 }
 
 /* Returns the smallest extension that is worth a system call. */
@@ -129,7 +130,7 @@ prealloc_min_step(const struct log *log)
 int64_t
 prealloc_initial_bytes(const struct log *log)
 {
-    return log->has_writer ? prealloc_min_step(log) : 0;
+    return log->prealloc.has_writer ? prealloc_min_step(log) : 0;
 }
 
 void
@@ -137,7 +138,7 @@ prealloc_resume(struct log *log)
 {
     MUST(log->count > 0);
     int64_t left = segments_active(log)->allocated - log->end_position;
-    log->prealloc_step =
+    log->prealloc.step =
         max_i64(min_i64(left, log->options.preallocate_bytes), prealloc_min_step(log));
 }
 
@@ -145,11 +146,11 @@ void
 prealloc_adjust_step(struct log *log)
 {
     int64_t now_ns = clock_mono_ns();
-    int64_t lasted_ms = (now_ns - log->prealloc_step_ns) / NS_PER_MS;
-    log->prealloc_step = prealloc_next_step(
-        log->prealloc_step, lasted_ms, prealloc_min_step(log), log->options.preallocate_bytes);
-    log->prealloc_step = min_i64(log->prealloc_step, prealloc_max_step(log));
-    log->prealloc_step_ns = now_ns;
+    int64_t lasted_ms = (now_ns - log->prealloc.step_ns) / NS_PER_MS;
+    log->prealloc.step = prealloc_next_step(
+        log->prealloc.step, lasted_ms, prealloc_min_step(log), log->options.preallocate_bytes);
+    log->prealloc.step = min_i64(log->prealloc.step, prealloc_max_step(log));
+    log->prealloc.step_ns = now_ns;
 }
 
 static bool
@@ -191,8 +192,9 @@ prealloc_roll_position(const struct log *log)
 static bool
 is_being_written(const struct log *log)
 {
-    return log->has_writer ||
-           (segments_active(log)->allocated > 0 && (log->writers_seen || requested_bytes(log) > 0));
+    return log->prealloc.has_writer ||
+           (segments_active(log)->allocated > 0 &&
+               (log->prealloc.writers_seen || requested_bytes(log) > 0));
 }
 
 /*
@@ -205,7 +207,7 @@ needs_extension(const struct log *log, int64_t min)
     const struct segment *active = segments_active(log);
     int64_t left = active->allocated - log->end_position;
     return is_being_written(log) && active->allocated < prealloc_roll_position(log) &&
-           (left < log->prealloc_step / 2 || left < min);
+           (left < log->prealloc.step / 2 || left < min);
 }
 
 bool
@@ -223,7 +225,7 @@ prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes)
 bool
 prealloc_prefers_spare(const struct log *log)
 {
-    return log->disk_full && log->spare && log->end_position > 0 &&
+    return log->prealloc.disk_full && log->spare && log->end_position > 0 &&
            log->spare->allocated > segments_active(log)->allocated - log->end_position;
 }
 
@@ -236,13 +238,13 @@ spare_threshold(const struct log *log)
     if (log_is_recycling(log) && log->count > 1)
         return -1;
     return min_i64(
-        bytes / 2, bytes - max_i64(log->prealloc_step, expected_batch_bytes(&log->options)));
+        bytes / 2, bytes - max_i64(log->prealloc.step, expected_batch_bytes(&log->options)));
 }
 
 static bool
 needs_spare(const struct log *log, const struct shm_tail *tail)
 {
-    if (log->spare || !(log->writers_seen || requested_bytes(log) > 0))
+    if (log->spare || !(log->prealloc.writers_seen || requested_bytes(log) > 0))
         return false;
     /* Small records can exhaust a segment's offset range first; see must_roll() in shm/append.c. */
     return tail->position > spare_threshold(log) || tail->sealed ||
@@ -264,9 +266,9 @@ prealloc_publish_threshold(struct log *log)
     const struct segment *active = segments_active(log);
     int64_t at = active->capacity;
     /* On a full disk, writers need not ask until they have run out of space. */
-    if (active->allocated < prealloc_roll_position(log) && !log->disk_full)
-        at = active->allocated - log->prealloc_step / 2;
-    if (!log->spare && !log->disk_full)
+    if (active->allocated < prealloc_roll_position(log) && !log->prealloc.disk_full)
+        at = active->allocated - log->prealloc.step / 2;
+    if (!log->spare && !log->prealloc.disk_full)
         at = min_i64(at, spare_threshold(log));
     atomic_store_explicit(&log->generation->mapping.control->prealloc_trigger,
         (uint32_t)max_i64(at, 0), memory_order_relaxed);
@@ -294,7 +296,7 @@ bool
 log_lacks_space(const struct log *log)
 {
     /* Only a successful preallocation clears disk_full, and without writers there may be none. */
-    return log->disk_full && rejects_writers(log);
+    return log->prealloc.disk_full && rejects_writers(log);
 }
 
 void
@@ -320,11 +322,11 @@ prealloc_awaits_space(const struct log *log)
     const struct log_manager *manager = log->manager;
     /* Compare with the last failure: if it preceded the end of the wait, another attempt is due. */
     bool is_freeing =
-        log->full_ms <
+        log->prealloc.full_ms <
         atomic_load_explicit(&manager->freeing_until_ms[log->in_memory], memory_order_relaxed);
-    bool expects_space =
-        clock_mono_ms() - log->full_since_ms < WAIT_MS_MAX && (is_freeing || log->awaited_pass > 0);
-    return log->disk_full && (expects_space || is_deleting_early(log));
+    bool expects_space = clock_mono_ms() - log->prealloc.full_since_ms < WAIT_MS_MAX &&
+                         (is_freeing || log->prealloc.awaited_pass > 0);
+    return log->prealloc.disk_full && (expects_space || is_deleting_early(log));
 }
 
 int
@@ -351,13 +353,13 @@ begin_shortage(struct log *log)
 {
     struct reclaim_state *reclaim = &log->manager->reclaim;
     int64_t started = atomic_load_explicit(&reclaim->started, memory_order_relaxed);
-    log->disk_full = true;
-    log->full_since_ms = clock_mono_ms();
+    log->prealloc.disk_full = true;
+    log->prealloc.full_since_ms = clock_mono_ms();
     log_request_size_check(log);
     if (!log->space || started == 0)
         return;
-    log->awaited_pass = started + 1;
-    atomic_store_explicit(&reclaim->awaited, log->awaited_pass, memory_order_relaxed);
+    log->prealloc.awaited_pass = started + 1;
+    atomic_store_explicit(&reclaim->awaited, log->prealloc.awaited_pass, memory_order_relaxed);
     log_wake_maintenance(log);
 }
 
@@ -374,22 +376,22 @@ set_disk_full(struct log *log, int64_t bytes, int64_t pass)
         bytes > atomic_load_explicit(&manager->reclaim.needed_bytes, memory_order_relaxed))
         atomic_store_explicit(&manager->reclaim.needed_bytes, bytes, memory_order_relaxed);
     pthread_mutex_lock(&log->mutex);
-    if (!log->disk_full || now_ms - log->full_ms > SHORTAGE_MS)
+    if (!log->prealloc.disk_full || now_ms - log->prealloc.full_ms > SHORTAGE_MS)
         begin_shortage(log);
-    else if (pass >= log->awaited_pass)
-        log->awaited_pass = 0;
-    log->full_ms = now_ms;
-    bool is_final = log->logged_full || !prealloc_awaits_space(log);
+    else if (pass >= log->prealloc.awaited_pass)
+        log->prealloc.awaited_pass = 0;
+    log->prealloc.full_ms = now_ms;
+    bool is_final = log->prealloc.logged_full || !prealloc_awaits_space(log);
     pthread_mutex_unlock(&log->mutex);
     if (!is_final)
         return;
     atomic_store_explicit(
         &manager->full_until_ms[log->in_memory], now_ms + SHORTAGE_MS, memory_order_relaxed);
-    if (!log->logged_full) {
+    if (!log->prealloc.logged_full) {
         (void)prealloc_full_error(log);
         trace(TRACE_ERROR, "%s; writes fail until then", err_text());
     }
-    log->logged_full = true;
+    log->prealloc.logged_full = true;
 }
 
 /* Requires log->maintenance_lock, but not log->mutex. */
@@ -397,11 +399,11 @@ static void
 clear_disk_full(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    log->disk_full = false;
+    log->prealloc.disk_full = false;
     pthread_mutex_unlock(&log->mutex);
-    if (log->logged_full)
+    if (log->prealloc.logged_full)
         trace_failure("", "%s: disk space is available again", log->name);
-    log->logged_full = false;
+    log->prealloc.logged_full = false;
 }
 
 /* ---- extending segments ---------------------------------------------------------------------- */
@@ -435,8 +437,8 @@ void
 prealloc_add_writer(struct log *log)
 {
     struct segment *active = segments_active(log);
-    bool first = !log->has_writer, full;
-    log->has_writer = true;
+    bool first = !log->prealloc.has_writer, full;
+    log->prealloc.has_writer = true;
     char *path = first && active->allocated == 0 ? segment_path(log, active) : NULL;
     if (!path)
         return;
@@ -445,7 +447,7 @@ prealloc_add_writer(struct log *log)
     int64_t allocated = 0;
     (void)extend_file(log, SPACE_RECORDS, path, &request, &allocated, &full);
     free(path);
-    log->prealloc_step_ns = clock_mono_ns();
+    log->prealloc.step_ns = clock_mono_ns();
     prealloc_set_limit(log, active, allocated);
     prealloc_publish_threshold(log);
 }
@@ -475,8 +477,8 @@ extend_segment(struct log *log, struct segment *segment, const struct prealloc_r
     if (full && segment == segments_active(log))
         /* Shrink the step, so that writers ask again at half of what is left, not on every append.
          */
-        log->prealloc_step =
-            max_i64(min_i64(log->prealloc_step, allocated - log->end_position), min_extension(log));
+        log->prealloc.step =
+            max_i64(min_i64(log->prealloc.step, allocated - log->end_position), min_extension(log));
     pthread_mutex_unlock(&log->mutex);
     if (rc == 0 && full && allocated < request->min)
         set_disk_full(log, request->min - allocated, pass);
@@ -505,7 +507,7 @@ log_use_reserve(struct log *log, const void *batch, size_t bytes)
     if (!log_maintenance_trylock(log))
         return LOG_RESERVE_BUSY;
     pthread_mutex_lock(&log->mutex);
-    if (log->disk_full && log_tail(log, &tail) == 0 && is_open(&tail) && !tail.sealed) {
+    if (log->prealloc.disk_full && log_tail(log, &tail) == 0 && is_open(&tail) && !tail.sealed) {
         struct segment *active = segments_active(log);
         /* Not a byte more, or producers would take it. */
         int64_t end = log->end_position + (int64_t)batch_bytes(&header), allocated = 0;
@@ -529,7 +531,7 @@ static struct prealloc_request
 active_request(const struct log *log, int64_t min)
 {
     const struct segment *active = segments_active(log);
-    int64_t target = log->end_position + max_i64(log->prealloc_step, min);
+    int64_t target = log->end_position + max_i64(log->prealloc.step, min);
     min = log->end_position + max_i64(min, min_extension(log));
     return (struct prealloc_request){.current = active->allocated,
         .target = min_i64(files_round_up(target), prealloc_roll_position(log)),
@@ -542,10 +544,10 @@ spare_request(const struct log *log)
 {
     const struct segment *spare = log->spare;
     struct prealloc_request request = {0};
-    if (spare && spare->allocated > 0 && spare->allocated < log->prealloc_step)
+    if (spare && spare->allocated > 0 && spare->allocated < log->prealloc.step)
         request = (struct prealloc_request){.current = spare->allocated,
             .min = spare->allocated,
-            .target = min_i64(files_round_up(log->prealloc_step), spare->capacity)};
+            .target = min_i64(files_round_up(log->prealloc.step), spare->capacity)};
     return request;
 }
 
@@ -564,7 +566,7 @@ prealloc_extend(struct log *log, int64_t min)
         prealloc_adjust_step(log);
         /* A writer has run out of space. It should not wait again at each size of a small step. */
         if (requested_bytes(log) > 0)
-            log->prealloc_step = max_i64(log->prealloc_step, base_step(log));
+            log->prealloc.step = max_i64(log->prealloc.step, base_step(log));
         request = active_request(log, min);
         spare_req = spare_request(log);
     }
@@ -692,15 +694,15 @@ prealloc_ensure_spare(struct log *log, enum spare_urgency urgency)
     int rc = log_tail(log, &tail);
     /* The log rolls before it is full, so it no longer needs the memory of its last burst. */
     if (urgency != SPARE_IF_NEEDED && log->in_memory)
-        log->prealloc_step = min_i64(log->prealloc_step, log->options.preallocate_bytes);
+        log->prealloc.step = min_i64(log->prealloc.step, log->options.preallocate_bytes);
     bool needed = rc == 0 && is_open(&tail) && !log->spare &&
                   (urgency != SPARE_IF_NEEDED || needs_spare(log, &tail)) &&
                   !prealloc_awaits_retention(log);
     if (needed) {
         spec.spare_number = tail.seq + 1;
         spec.capacity = log->options.segment_bytes;
-        if (log->has_writer || log->writers_seen || urgency == SPARE_IF_NEEDED)
-            spec.bytes = min_i64(log->prealloc_step, prealloc_max_step(log));
+        if (log->prealloc.has_writer || log->prealloc.writers_seen || urgency == SPARE_IF_NEEDED)
+            spec.bytes = min_i64(log->prealloc.step, prealloc_max_step(log));
     }
     pthread_mutex_unlock(&log->mutex);
     if (needed)
@@ -732,11 +734,12 @@ check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
         return LOG_PREALLOC_BUSY;
     }
     /* The records appended since the last check may have made the oldest segment deletable. */
-    if (log->disk_full && log->size_checked_offset != log->end_offset)
+    if (log->prealloc.disk_full && log->maintenance.size_checked_offset != log->end_offset)
         log_request_size_check(log);
-    if (log->size_check_due || prealloc_awaits_retention(log) || prealloc_awaits_space(log))
+    if (log->maintenance.size_check_due || prealloc_awaits_retention(log) ||
+        prealloc_awaits_space(log))
         return LOG_PREALLOC_BUSY;
-    return prealloc_rc == 0 && log->disk_full ? prealloc_full_error(log) : prealloc_rc;
+    return prealloc_rc == 0 && log->prealloc.disk_full ? prealloc_full_error(log) : prealloc_rc;
 }
 
 int
@@ -753,7 +756,7 @@ add_space(struct log *log, int64_t bytes)
     int rc = prealloc_extend(log, bytes);
     /* Withholding the next segment keeps writers from outrunning retention.bytes. */
     pthread_mutex_lock(&log->mutex);
-    bool withhold = log->size_check_due;
+    bool withhold = log->maintenance.size_check_due;
     pthread_mutex_unlock(&log->mutex);
     if (rc == 0 && !withhold)
         rc = prealloc_ensure_spare(log, SPARE_IF_NEEDED);
@@ -786,7 +789,8 @@ log_preallocate(struct log *log)
     /* A batch that may never come must not enlarge a small log, take from the reserve, or count as
      * a failure. */
     bool is_small = prealloc_min_step(log) < base_step(log);
-    int64_t bytes = is_small || (log_space_is_short(log) && log->space) ? 0 : log->share_bytes / 4;
+    int64_t bytes =
+        is_small || (log_space_is_short(log) && log->space) ? 0 : log->prealloc.share_bytes / 4;
     bytes = max_i64(min_i64(bytes, expected_batch_bytes(&log->options)), requested_bytes(log));
     pthread_mutex_unlock(&log->mutex);
     int rc = log_run_now(log, add_space, bytes);

@@ -5,7 +5,27 @@
 #ifndef STORAGE_LOG_PREALLOCATE_H
 #define STORAGE_LOG_PREALLOCATE_H
 
-#include "storage/log/log_internal.h"
+#include "storage/log/deferred.h"
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct log;
+struct segment;
+struct shm_tail;
+
+/** How much space a log gets, and whether it lacks some. Guarded by log->mutex. */
+struct prealloc_state {
+    int64_t share_bytes;            /* see prealloc_update_share() */
+    bool has_writer;                /* a client has attached for writing, or busd has appended */
+    bool writers_seen;              /* written to since it was opened, so worth a spare */
+    int64_t step;                   /* bytes to keep preallocated ahead of the tail */
+    int64_t step_ns;                /* when `step` was last adjusted */
+    bool disk_full;                 /* the last preallocation failed */
+    bool logged_full;               /* and no space could be freed, which has been logged */
+    int64_t full_since_ms, full_ms; /* the first and the last of these failures, monotonic */
+    int64_t awaited_pass;           /* the reclaim pass that follows the first; 0 if none will */
+};
 
 /**
  * Returns true if space is short, or writers have just been rejected, where this log is stored: on

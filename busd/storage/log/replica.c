@@ -70,7 +70,7 @@ log_set_role(struct log *log, enum log_role role, int32_t leader_epoch)
     bool changes = role != log->options.role || leader_epoch != log->options.leader_epoch;
     /* SHM_FLAG_REPLICATED is fixed for a control page. */
     bool ends_generation =
-        log->has_direct_writer || log_is_replicated(log) != (role != LOG_ROLE_UNREPLICATED);
+        log->access.has_direct_writer || log_is_replicated(log) != (role != LOG_ROLE_UNREPLICATED);
     if (changes && !ends_generation)
         rc = change_role(log, role, leader_epoch, false);
     pthread_mutex_unlock(&log->mutex);
@@ -91,7 +91,7 @@ log_fence_writers(struct log *log)
     if (!log_maintenance_trylock(log))
         return LOG_REPLICA_BUSY;
     pthread_mutex_lock(&log->mutex);
-    int rc = log->has_direct_writer ? log_evict(log) : 0;
+    int rc = log->access.has_direct_writer ? log_evict(log) : 0;
     pthread_mutex_unlock(&log->mutex);
     pthread_mutex_unlock(&log->maintenance_lock);
     return rc;
@@ -103,7 +103,7 @@ log_fence_writers(struct log *log)
 static void
 wake_writers(struct log *log)
 {
-    if (log->has_direct_writer && log->generation)
+    if (log->access.has_direct_writer && log->generation)
         wait_word_wake(&log->generation->mapping.control->replicated_seq);
 }
 
@@ -324,7 +324,7 @@ choose_step(struct log *log, const struct follower_append *append)
     /* A rebuild can truncate the log at any time, and the batches would then follow a false gap. */
     if (log->loss != LOG_LOSS_NONE)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "%s has lost records", log->name);
-    log->writers_seen = true;
+    log->prealloc.writers_seen = true;
     prealloc_add_writer(log);
     const struct segment *active = segments_active(log);
     struct batch_header first = header_at(append, 0);
@@ -479,7 +479,7 @@ add_spare(struct log *log, int64_t unused)
     (void)unused;
     int rc = prealloc_ensure_spare(log, SPARE_NOW);
     pthread_mutex_lock(&log->mutex);
-    if (rc == 0 && !log->spare && log->disk_full && !prealloc_awaits_retention(log))
+    if (rc == 0 && !log->spare && log->prealloc.disk_full && !prealloc_awaits_retention(log))
         rc = prealloc_full_error(log);
     pthread_mutex_unlock(&log->mutex);
     return rc;

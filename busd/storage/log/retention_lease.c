@@ -19,7 +19,7 @@ log_leased_offset(const struct log *log)
 {
     int64_t offset = INT64_MAX, now_ms = clock_mono_ms();
     /* The leases from before a restart are unknown until they are renewed, or would have ended. */
-    if (log->options.cleanup.expects_leases && !log->is_new &&
+    if (log->options.cleanup.expects_leases && !log->recovery.is_new &&
         now_ms - log->manager->opened_ms < RETAIN_LEASE_MS)
         return 0;
     for (size_t i = 0; i < log->lease_count; i++)

@@ -132,7 +132,7 @@ log_tail(struct log *log, struct shm_tail *tail)
     rc = check_tail(log, tail);
     if (rc < 0)
         return rc;
-    log->writers_seen |= tail->end_offset > log->end_offset;
+    log->prealloc.writers_seen |= tail->end_offset > log->end_offset;
     advance_end(log, tail);
     return 0;
 }
@@ -280,7 +280,7 @@ log_request_size_check(struct log *log)
 {
     if (!log_has_size_limit(log))
         return;
-    log->size_check_due = true;
+    log->maintenance.size_check_due = true;
     log_wake_maintenance(log);
 }
 
@@ -293,8 +293,8 @@ log_check_invariants(const struct log *log)
     MUST(log->in_memory == ((flags & SHM_FLAG_MEMORY) != 0));
     MUST(log->count <= log->capacity);
     MUST(!log->spare || log->spare != segments_active(log));
-    size_t n = log->epoch_count;
-    MUST(n <= log->epoch_capacity);
-    MUST(n == 0 || log->epochs[n - 1].epoch >= 0);
-    MUST(n < 2 || log->epochs[n - 2].epoch < log->epochs[n - 1].epoch);
+    size_t n = log->epochs.count;
+    MUST(n <= log->epochs.capacity);
+    MUST(n == 0 || log->epochs.entries[n - 1].epoch >= 0);
+    MUST(n < 2 || log->epochs.entries[n - 2].epoch < log->epochs.entries[n - 1].epoch);
 }

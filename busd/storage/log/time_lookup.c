@@ -411,18 +411,19 @@ find_epoch_end(const struct log *log, int32_t leader_epoch, struct log_epoch_end
     *end = (struct log_epoch_end){.leader_epoch = -1, .end_offset = -1};
     int32_t last = log->options.leader_epoch;
     if (log->options.role == LOG_ROLE_FOLLOWER)
-        last = log->epoch_count > 0 ? log->epochs[log->epoch_count - 1].epoch : -1;
+        last = log->epochs.count > 0 ? log->epochs.entries[log->epochs.count - 1].epoch : -1;
     if (leader_epoch < 0 || leader_epoch > last)
         return;
-    if (leader_epoch == last || log->epoch_count == 0) {
+    if (leader_epoch == last || log->epochs.count == 0) {
         *end = (struct log_epoch_end){.leader_epoch = leader_epoch, .end_offset = log->end_offset};
         return;
     }
     size_t next = 0;
-    while (next < log->epoch_count && log->epochs[next].epoch <= leader_epoch)
+    while (next < log->epochs.count && log->epochs.entries[next].epoch <= leader_epoch)
         next++;
-    end->leader_epoch = next > 0 ? log->epochs[next - 1].epoch : leader_epoch;
-    end->end_offset = next < log->epoch_count ? log->epochs[next].start_offset : log->end_offset;
+    end->leader_epoch = next > 0 ? log->epochs.entries[next - 1].epoch : leader_epoch;
+    end->end_offset =
+        next < log->epochs.count ? log->epochs.entries[next].start_offset : log->end_offset;
 }
 
 int

@@ -216,7 +216,7 @@ truncate_table(struct log *log, const struct truncation *truncation)
     }
     if (truncation->restarts) {
         log->start_offset = log->replicated_offset = truncation->offset;
-        log->has_lost_start = false;
+        log->recovery.has_lost_start = false;
     }
     log->end_offset = truncation->offset;
     log->end_position = 0;

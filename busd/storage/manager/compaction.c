@@ -327,7 +327,7 @@ check_can_compact(struct log *log)
             "the partition is offline after a failed flush; see the busd log");
     /* The active segment cannot be rolled without a spare. */
     bool closed = segments_active(log)->base_offset >= log->cleaner.requested_offset;
-    if (!closed && log->disk_full && !log->spare)
+    if (!closed && log->prealloc.disk_full && !log->spare)
         return prealloc_full_error(log);
     return 0;
 }

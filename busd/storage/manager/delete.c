@@ -184,7 +184,7 @@ delete_records(struct log *log, int64_t offset)
     if (rc != 0)
         return rc;
     /* Maintenance deletes the files. Relaxed: as in log_maintain(). */
-    atomic_store_explicit(&log->maintenance_pending, true, memory_order_relaxed);
+    atomic_store_explicit(&log->maintenance.pending, true, memory_order_relaxed);
     log_wake_maintenance(log);
     return 0;
 }

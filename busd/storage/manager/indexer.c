@@ -79,7 +79,7 @@ choose_segment(const struct log *log)
             break;
     }
     bool active_lags = !active->index.loaded || active->index.position < log->end_position;
-    if (active_lags && !log->active_index_failed)
+    if (active_lags && !log->maintenance.active_index_failed)
         return active;
     for (size_t i = 0; i + 1 < log->count; i++)
         if (needs_indexing(log->segments[i], now_ns))
@@ -256,7 +256,7 @@ publish_index(struct indexer *indexer)
     bool same = segment->index.loaded && segment->index.position <= index->position &&
                 segment->index.entries == index->entries;
     if (!indexer->closed)
-        indexer->log->active_index_failed = false;
+        indexer->log->maintenance.active_index_failed = false;
     if (!same)
         return;
     if (!segment->preexisting && index->position > segment->index.position)
@@ -331,7 +331,7 @@ defer_segment(struct indexer *indexer)
     if (indexer->segment != segments_active(indexer->log))
         indexer->segment->retry_ns = clock_mono_ns() + RETRY_S * INT64_C(1000000000);
     else
-        indexer->log->active_index_failed = true;
+        indexer->log->maintenance.active_index_failed = true;
 }
 
 int

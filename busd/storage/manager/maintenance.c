@@ -42,14 +42,15 @@ static int
 rebuild_generation(struct log *log, struct shm_tail *tail)
 {
     int rc = log_rebuild(log);
-    if (rc < 0 && !log->rebuild_failed)
+    if (rc < 0 && !log->recovery.rebuild_failed)
         trace(TRACE_ERROR, "%s: cannot rebuild shared memory; the partition stays offline: %s",
             log->name, err_text());
-    log->rebuild_failed = rc < 0;
+    log->recovery.rebuild_failed = rc < 0;
     if (rc < 0)
         return rc;
     rc = log_tail(log, tail);
-    log->invalid_rebuilds = rc < 0 && log->corrupt ? log->invalid_rebuilds + 1 : 0;
+    log->recovery.invalid_rebuilds =
+        rc < 0 && log->corrupt ? log->recovery.invalid_rebuilds + 1 : 0;
     if (log_is_unrecoverable(log))
         trace(TRACE_ERROR,
             "%s: partition is offline because recovery keeps producing an invalid log, which ends "
@@ -79,7 +80,7 @@ should_roll(struct log *log, const struct shm_tail *tail)
     if (log->cleaner.requested && base_offset < log->cleaner.requested_offset)
         return true;
     return active_is_deleted(log, tail) || prealloc_prefers_spare(log) ||
-           tail->position > log->share_bytes ||
+           tail->position > log->prealloc.share_bytes ||
            (segment_ms > 0 && arrivals_time_ms(&log->arrivals, base_offset) <
                                   age_cutoff(&log->manager->options.clock, segment_ms));
 }
@@ -145,12 +146,12 @@ static void
 report_offline(struct log *log, const struct shm_tail *tail)
 {
     bool offline = tail->state == SHM_STATE_OFFLINE;
-    if (offline && !log->logged_offline)
+    if (offline && !log->maintenance.logged_offline)
         trace(TRACE_ERROR,
             "%s: partition is offline because a flush or write in %s failed; it is "
             "read-only until busd restarts; check the disk before restarting",
             log->name, log->dir);
-    log->logged_offline = offline;
+    log->maintenance.logged_offline = offline;
 }
 
 /*
@@ -288,9 +289,10 @@ static void
 prune_quarantine(struct log *log)
 {
     int64_t now_ms = clock_mono_ms();
-    if (log->pruned_ms > 0 && now_ms - log->pruned_ms < PRUNE_INTERVAL_S * 1000)
+    if (log->maintenance.pruned_ms > 0 &&
+        now_ms - log->maintenance.pruned_ms < PRUNE_INTERVAL_S * 1000)
         return;
-    log->pruned_ms = now_ms;
+    log->maintenance.pruned_ms = now_ms;
     if (quarantine_prune(log->dir, &log->manager->options.clock) < 0)
         trace(TRACE_WARNING, "%s: %s", log->name, err_text());
 }
@@ -305,13 +307,13 @@ log_maintain(struct log *log, bool *more)
     prune_quarantine(log);
     bool failed = log_is_maintenance_error(rc) && rc != -BUS_ERR_PARTITION_OFFLINE;
     /* Relaxed: it publishes no other data. Pairs with log_faults(). */
-    if (!atomic_exchange_explicit(&log->maintenance_failed, failed, memory_order_relaxed) && failed)
+    if (!atomic_exchange_explicit(&log->maintenance.failed, failed, memory_order_relaxed) && failed)
         trace(TRACE_ERROR, "%s: %s", log->name, err_text());
     /* Relaxed: hints for the next pass, which finds the work under the locks. A waiting thread
      * either finds the lock free now, or does not retry because this pass preallocated its space.
      */
-    atomic_store_explicit(&log->maintenance_pending, *more, memory_order_relaxed);
-    atomic_store_explicit(&log->maintenance_contended, false, memory_order_relaxed);
+    atomic_store_explicit(&log->maintenance.pending, *more, memory_order_relaxed);
+    atomic_store_explicit(&log->maintenance.contended, false, memory_order_relaxed);
     pthread_mutex_unlock(&log->maintenance_lock);
     return rc;
 }
@@ -321,13 +323,13 @@ log_needs_maintenance(struct log *log)
 {
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
-    if (log->rebuild_failed || log_is_unrecoverable(log)) {
+    if (log->recovery.rebuild_failed || log_is_unrecoverable(log)) {
         pthread_mutex_unlock(&log->mutex);
         return false;
     }
     bool needed = log_tail(log, &tail) < 0 || segments_active(log)->spare_number >= 0 ||
                   prealloc_is_needed(log, &tail);
-    needed = needed || log->cleaner.requested || log->size_check_due ||
+    needed = needed || log->cleaner.requested || log->maintenance.size_check_due ||
              log_has_unrecorded_loss(log) || log->leader_start_offset > log->start_offset ||
              (log->txns && log->txns->needs_rebuild);
     pthread_mutex_unlock(&log->mutex);
@@ -360,9 +362,10 @@ log_faults(struct log *log, struct log_faults *faults)
     faults->is_offline = log_bounds(log, &bounds) < 0 || bounds.state == SHM_STATE_OFFLINE;
     /* Relaxed: pairs with log_maintain(). */
     faults->maintenance_fails =
-        atomic_load_explicit(&log->maintenance_failed, memory_order_relaxed);
+        atomic_load_explicit(&log->maintenance.failed, memory_order_relaxed);
     pthread_mutex_lock(&log->mutex);
-    faults->stays_offline = log->flush_failed || log->rebuild_failed || log_is_unrecoverable(log);
+    faults->stays_offline =
+        log->flush_failed || log->recovery.rebuild_failed || log_is_unrecoverable(log);
     faults->lacks_space = log_lacks_space(log);
     find_missing_offsets(log, faults);
     faults->maintenance_fails |= log->missing.retry_ms != 0 && !log_is_replicated(log);

@@ -34,7 +34,7 @@ log_free(struct log *log)
     pthread_mutex_destroy(&log->mutex);
     free(log->deferred.error_text);
     txns_free(log);
-    free(log->epochs);
+    free(log->epochs.entries);
     free(log->leases);
     free(log->topic);
     free(log->name);
@@ -70,10 +70,10 @@ log_new(struct log_manager *manager, const struct log_options *options)
     log->in_memory = options->flags & SHM_FLAG_MEMORY;
     copy_settings(&log->options, options);
     log_assign_role(log, options->role, options->leader_epoch);
-    log->share_bytes = INT64_MAX;
-    log->prealloc_step = prealloc_min_step(log);
-    log->prealloc_step_ns = clock_mono_ns();
-    log->retention_checked_ms = -1;
+    log->prealloc.share_bytes = INT64_MAX;
+    log->prealloc.step = prealloc_min_step(log);
+    log->prealloc.step_ns = clock_mono_ns();
+    log->maintenance.retention_checked_ms = -1;
     log->cleaner.swap.base_offset = log->cleaner.skipped_offset = -1;
     pthread_mutex_init(&log->maintenance_lock, NULL);
     pthread_mutex_init(&log->mutex, NULL);
@@ -125,7 +125,7 @@ join_space(struct log *log)
     else if (statvfs(log->dir, &disk) == 0)
         log->capacity_bytes = (int64_t)disk.f_blocks * (int64_t)disk.f_frsize;
     prealloc_update_share(log);
-    log->prealloc_step = prealloc_min_step(log);
+    log->prealloc.step = prealloc_min_step(log);
 }
 
 static void
@@ -156,7 +156,7 @@ log_open(struct log_manager *manager, const struct log_options *options, struct 
         rc = finish_open(new_log);
     /* An empty log needs no retention check before the next interval. */
     if (rc == 0 && new_log->end_offset == new_log->start_offset)
-        new_log->retention_checked_ms = clock_mono_ms();
+        new_log->maintenance.retention_checked_ms = clock_mono_ms();
     pthread_mutex_unlock(&new_log->mutex);
     pthread_mutex_unlock(&new_log->maintenance_lock);
     if (rc == -BUS_ERR_DISK_FULL && !new_log->in_memory)

@@ -48,8 +48,8 @@ lower_limits(struct log *log, struct excess_range excess[2])
         return;
     if (log_tail(log, &tail) == 0 && tail.state == SHM_STATE_OPEN && !tail.sealed) {
         struct segment *active = segments_active(log);
-        excess[0] = lower_limit(log, active, log->end_position + log->prealloc_step);
-        excess[1] = lower_limit(log, log->spare, log->prealloc_step);
+        excess[0] = lower_limit(log, active, log->end_position + log->prealloc.step);
+        excess[1] = lower_limit(log, log->spare, log->prealloc.step);
         if (log->zero_fill.until > active->allocated)
             log->zero_fill.until = active->allocated;
     }
@@ -80,7 +80,8 @@ release_unwritten(struct log *log)
 {
     struct shm_tail tail;
     bool alive;
-    if (log_tail(log, &tail) < 0 || log->writers_seen || tail.position > 0 || tail.limit == 0)
+    if (log_tail(log, &tail) < 0 || log->prealloc.writers_seen || tail.position > 0 ||
+        tail.limit == 0)
         return 0;
     int rc = log_writers_alive(log, &alive);
     if (rc < 0 || alive)
@@ -92,7 +93,7 @@ release_unwritten(struct log *log)
     struct excess_range excess = {0};
     if (log_tail(log, &tail) == 0 && tail.position == 0) {
         excess = lower_limit(log, segments_active(log), 0);
-        log->has_writer = false;
+        log->prealloc.has_writer = false;
     }
     shm_unlock(&control->append_lock);
     return excess.to > 0 ? segment_punch_hole(log, excess.segment, 0, excess.to) : 0;
@@ -103,19 +104,19 @@ prealloc_trim_idle(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
     int rc = release_unwritten(log);
-    int64_t idle_ms = (clock_mono_ns() - log->prealloc_step_ns) / NS_PER_MS;
-    int64_t step = log->prealloc_step, min = prealloc_min_step(log);
+    int64_t idle_ms = (clock_mono_ns() - log->prealloc.step_ns) / NS_PER_MS;
+    int64_t step = log->prealloc.step, min = prealloc_min_step(log);
     if (idle_ms > PREALLOC_IDLE_MS)
         prealloc_adjust_step(log);
-    if (idle_ms > SHORTAGE_IDLE_MS && log->prealloc_step > min && log_space_is_short(log))
-        log->prealloc_step = min;
+    if (idle_ms > SHORTAGE_IDLE_MS && log->prealloc.step > min && log_space_is_short(log))
+        log->prealloc.step = min;
     /* retention.bytes or the share was lowered. A small change is not worth a hole. */
-    if (log->prealloc_step - (log->space ? log->prealloc_step / 8 : 0) > prealloc_max_step(log))
-        log->prealloc_step = prealloc_max_step(log);
+    if (log->prealloc.step - (log->space ? log->prealloc.step / 8 : 0) > prealloc_max_step(log))
+        log->prealloc.step = prealloc_max_step(log);
     /* A log that has wrapped keeps the pages that its clients have mapped. */
     const struct segment *newest = log->spare ? log->spare : segments_active(log);
     bool has_wrapped = newest->file_id > 0 && newest->file_id <= newest->seq;
-    bool release = !has_wrapped && (idle_ms > PREALLOC_IDLE_MS || log->prealloc_step < step);
+    bool release = !has_wrapped && (idle_ms > PREALLOC_IDLE_MS || log->prealloc.step < step);
     pthread_mutex_unlock(&log->mutex);
     return rc == 0 && release ? release_excess(log) : rc;
 }
@@ -124,7 +125,7 @@ int
 prealloc_trim_to_minimum(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    log->prealloc_step = min_i64(log->prealloc_step, PREALLOC_STEP_BYTES_FULL);
+    log->prealloc.step = min_i64(log->prealloc.step, PREALLOC_STEP_BYTES_FULL);
     pthread_mutex_unlock(&log->mutex);
     return release_excess(log);
 }
@@ -134,7 +135,7 @@ prealloc_trim_on_close(struct log *log)
 {
     const struct segment *active = segments_active(log);
     bool alive;
-    log->prealloc_step = prealloc_min_step(log);
+    log->prealloc.step = prealloc_min_step(log);
     if (log->deleted || !active)
         return;
     pthread_mutex_lock(&log->mutex);
@@ -145,7 +146,7 @@ prealloc_trim_on_close(struct log *log)
     int64_t ahead =
         active->allocated - log->end_position + (log->spare ? log->spare->allocated : 0);
     /* One step ahead of the tail and one in the spare are kept in any case. */
-    if (ahead < 3 * log->prealloc_step)
+    if (ahead < 3 * log->prealloc.step)
         return;
     int rc = log_writers_alive(log, &alive);
     if (rc == 0 && !alive)

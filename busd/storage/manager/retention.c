@@ -208,7 +208,7 @@ delete_old_segments(struct log *log, bool *more)
     size_t count = detach_old_segments(log, detached);
     *more |= is_below_start(log, 0);
     /* A deleted file occupies the disk until busd and the clients have unmapped it. */
-    if (count > 0 && (log->disk_full || log_space_is_short(log)) && log->generation) {
+    if (count > 0 && (log->prealloc.disk_full || log_space_is_short(log)) && log->generation) {
         generation_unmap_segments(log->generation);
         prealloc_expect_space(log);
     }
@@ -260,9 +260,10 @@ retention_check_is_due(struct log *log)
         interval_ms = SHORTAGE_CHECK_MS;
     bool early = now_ms - manager->opened_ms < (delay_ms < interval_ms ? delay_ms : interval_ms);
     if (interval_ms <= 0 || early ||
-        (log->retention_checked_ms >= 0 && now_ms - log->retention_checked_ms < interval_ms))
+        (log->maintenance.retention_checked_ms >= 0 &&
+            now_ms - log->maintenance.retention_checked_ms < interval_ms))
         return false;
-    log->retention_checked_ms = now_ms;
+    log->maintenance.retention_checked_ms = now_ms;
     return true;
 }
 
@@ -422,19 +423,20 @@ log_apply_retention(struct log *log, bool *more)
 {
     bool by_age = retention_check_is_due(log), unfinished = false;
     pthread_mutex_lock(&log->mutex);
-    bool is_recycling = log_is_recycling(log), by_size = log->size_check_due && !is_recycling;
-    if (log->size_check_due)
-        log->size_checked_offset = log->end_offset;
-    log->size_check_due = false;
+    bool is_recycling = log_is_recycling(log),
+         by_size = log->maintenance.size_check_due && !is_recycling;
+    if (log->maintenance.size_check_due)
+        log->maintenance.size_checked_offset = log->end_offset;
+    log->maintenance.size_check_due = false;
     pthread_mutex_unlock(&log->mutex);
     int rc = by_age || by_size ? enforce_retention(log, by_age, NULL, &unfinished) : 0;
     if (unfinished && by_age)
-        log->retention_checked_ms = -1;
+        log->maintenance.retention_checked_ms = -1;
     *more = unfinished && by_size;
     int next = is_recycling ? enforce_memory_bound(log, more) : 0;
     rc = rc < 0 ? rc : next;
     pthread_mutex_lock(&log->mutex);
-    log->size_check_due |= *more;
+    log->maintenance.size_check_due |= *more;
     const struct segment *active = segments_active(log);
     bool awaits_rename = active->spare_number >= 0 && active->base_offset <= log->start_offset;
     pthread_mutex_unlock(&log->mutex);

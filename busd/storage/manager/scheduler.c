@@ -91,7 +91,7 @@ log_manager_maintain(struct log_manager *manager, bool all)
     log_manager_serve_writers(manager);
     for (struct log *log = next_log(manager, NULL); log; log = next_log(manager, log)) {
         bool more = false;
-        bool pending = atomic_load_explicit(&log->maintenance_pending, memory_order_relaxed);
+        bool pending = atomic_load_explicit(&log->maintenance.pending, memory_order_relaxed);
         if (all)
             detect_lost_objects(log, shm_dir_changed);
         if (all || pending || log_needs_maintenance(log))
@@ -129,5 +129,5 @@ bool
 log_is_waiting_for_maintenance(const struct log *log)
 {
     /* Relaxed: pairs with the stores in log_maintenance_trylock() and log_maintain(). */
-    return atomic_load_explicit(&log->maintenance_contended, memory_order_relaxed);
+    return atomic_load_explicit(&log->maintenance.contended, memory_order_relaxed);
 }

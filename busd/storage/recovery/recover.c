@@ -89,7 +89,7 @@ keep_end_offset(struct log *log, int64_t base_offset, int64_t end_offset)
         return;
     log->missing.truncated_offset = base_offset;
     log->lost_end_offset = end_offset;
-    log->active_exposed = true;
+    log->access.active_exposed = true;
 }
 
 /* The active segment may still have its spare name. */
@@ -268,7 +268,7 @@ check_first_segment(struct log *log)
         log->name, log->start_offset, base_offset - 1);
     log->start_offset = base_offset;
     /* Without a checkpoint, the start was unknown. */
-    log->has_lost_start |= log_get_checkpoint(log).generation > 0;
+    log->recovery.has_lost_start |= log_get_checkpoint(log).generation > 0;
     return log_note_loss(log, LOG_LOSS_EVIDENT);
 }
 
@@ -285,7 +285,7 @@ verify_and_roll(struct log *log, bool alive, bool rewrite)
         return rc;
     /* The grants may have been deleted with the control page. */
     if (!log->generation)
-        log->active_exposed |= log_active_segment_in_use(log);
+        log->access.active_exposed |= log_active_segment_in_use(log);
     /* Verification flushed everything, but that proves nothing after a failed flush. */
     int64_t durable_offset =
         log->flush_failed ? log_get_checkpoint(log).durable_offset : end.offset;
@@ -339,16 +339,17 @@ adopt_role(struct log *log, bool *must_end)
     int rc = check_first_segment(log);
     log_clamp_watermarks(log);
     if (rc == 0)
-        rc = log_writers_alive(log, &log->has_direct_writer);
+        rc = log_writers_alive(log, &log->access.has_direct_writer);
     bool continues =
         epoch == log->options.leader_epoch && !((flags ^ log->options.flags) & SHM_FLAG_FOLLOWER);
     if (continues)
         log->options.flags |= flags & SHM_FLAG_BELOW_MIN_ISR;
     if (flags & SHM_FLAG_FOLLOWER) {
-        log->has_direct_writer = false; /* the lock is held by writers of earlier generations */
+        log->access.has_direct_writer =
+            false; /* the lock is held by writers of earlier generations */
         *must_end = has_unpublished_batches(log);
     } else {
-        *must_end = log->has_direct_writer && !continues;
+        *must_end = log->access.has_direct_writer && !continues;
     }
     return rc;
 }
@@ -493,8 +494,8 @@ log_recover(struct log *log)
         rc = files_list_read(log->dir, &list);
         if (rc < 0)
             return rc;
-        log->is_new = list.count == 0;
-        if (log->is_new)
+        log->recovery.is_new = list.count == 0;
+        if (log->recovery.is_new)
             log->generation_number = 0;
         files_list_fini(&list);
     }
@@ -540,7 +541,7 @@ log_rebuild(struct log *log)
     generation_invalidate(log, log->generation_number);
     int rc = shm_dir_ensure(&log->manager->shm);
     /* The grants may have been deleted too. */
-    log->active_exposed |= generation_is_lost(log);
+    log->access.active_exposed |= generation_is_lost(log);
     if (rc == 0)
         rc = restore_dir(log, has_tail ? tail.end_offset : 0);
     if (rc == 0)
@@ -550,7 +551,7 @@ log_rebuild(struct log *log)
     log->rebuilds++;
     metrics_add(METRIC_SHM_REBUILDS, 1);
     if (log_is_replicated(log))
-        log->epochs_dirty = true; /* holds the checkpoint back until they are loaded again */
+        log->epochs.dirty = true; /* holds the checkpoint back until they are loaded again */
     rc = verify_and_roll(log, alive, false);
     if (rc == 0 && log_is_replicated(log))
         rc = epochs_load(log);

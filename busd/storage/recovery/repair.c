@@ -28,11 +28,11 @@ log_take_suspect_offset(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
     int64_t offset = -1;
-    for (size_t i = 0; log->has_suspect && offset < 0 && i < log->count; i++) {
+    for (size_t i = 0; log->scrub.has_suspect && offset < 0 && i < log->count; i++) {
         offset = log->segments[i]->suspect_end_offset - 1;
         log->segments[i]->suspect_end_offset = 0;
     }
-    log->has_suspect = offset >= 0;
+    log->scrub.has_suspect = offset >= 0;
     pthread_mutex_unlock(&log->mutex);
     return offset;
 }
@@ -76,7 +76,7 @@ begin_locked(struct log *log, int64_t end_offset, struct scrub_step *step)
         return SCRUB_FINISHED;
     struct segment *segment = log->segments[segments_find(log, offset)];
     if (segment->scrub_id == 0)
-        segment->scrub_id = ++log->last_scrub_id;
+        segment->scrub_id = ++log->scrub.last_id;
     if (step->cursor.segment_id != segment->scrub_id)
         step->cursor = (struct scrub_cursor){segment->base_offset, segment->scrub_id, 0};
     step->end_offset = segment_end_offset(log, segment);

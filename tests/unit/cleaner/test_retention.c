@@ -38,7 +38,7 @@ configure(struct cleaner_fixture *fixture)
     fixture->storage.options.cleanup = fixture->cleanup;
     log_configure(fixture->storage.log, &fixture->storage.options);
     /* Make the next retention check due. */
-    fixture->storage.log->retention_checked_ms = -1;
+    fixture->storage.log->maintenance.retention_checked_ms = -1;
 }
 
 static int64_t

@@ -161,7 +161,7 @@ test_retention(void)
     fixture.cleanup.retention_bytes = 0;
     fixture.storage.options.cleanup = fixture.cleanup;
     log_configure(fixture.storage.log, &fixture.storage.options);
-    fixture.storage.log->retention_checked_ms = -1;
+    fixture.storage.log->maintenance.retention_checked_ms = -1;
     cleaner_fixture_maintain(&fixture);
     int64_t start = fixture_bounds(&fixture.storage).start_offset;
     CU_ASSERT(start > 0);
@@ -182,7 +182,7 @@ test_failed_save(void)
     fixture.cleanup.retention_bytes = 0;
     fixture.storage.options.cleanup = fixture.cleanup;
     log_configure(fixture.storage.log, &fixture.storage.options);
-    fixture.storage.log->retention_checked_ms = -1;
+    fixture.storage.log->maintenance.retention_checked_ms = -1;
     (void)log_manager_maintain(fixture.storage.manager, true);
     CU_ASSERT_EQUAL(
         log_delete_records(fixture.storage.log, -1, &start), -BUS_ERR_KAFKA_STORAGE_ERROR);

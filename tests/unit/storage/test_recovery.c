@@ -530,7 +530,7 @@ test_failed_flush_and_corruption(void)
     CU_ASSERT_EQUAL(log_flush(fixture.log, 1, INT64_MAX), LOG_FLUSH_TIMED_OUT);
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture.log->rebuilds, 1);
-    CU_ASSERT(fixture.log->logged_offline);
+    CU_ASSERT(fixture.log->maintenance.logged_offline);
     check_offline(&fixture);
     shm_partition_fini(&mapping);
     close(writers);

@@ -81,7 +81,7 @@ expire_all(struct trash_fixture *test)
     struct storage_fixture *fixture = &test->fixture.storage;
     fixture->options.cleanup.retention_bytes = 0;
     log_configure(fixture->log, &fixture->options);
-    fixture->log->retention_checked_ms = -1;
+    fixture->log->maintenance.retention_checked_ms = -1;
     cleaner_fixture_maintain(&test->fixture);
     CU_ASSERT_EQUAL(fixture_size(fixture, first), -1);
 }

@@ -244,7 +244,7 @@ test_reader_keeps_its_pointers(void)
     follower_fixture_set_role(f, LOG_ROLE_LEADER, 2);
     log_set_watermarks(f->storage.log, 20, 20);
     storage_client_open(&f->storage, &mapping, NULL);
-    f->storage.log->has_direct_writer = false; /* the mapping only reads */
+    f->storage.log->access.has_direct_writer = false; /* the mapping only reads */
     cursor_init(&cursor, &mapping, 0, CURSOR_UNCOMMITTED);
     for (int i = 0; i < 10; i++)
         CU_ASSERT_EQUAL_FATAL(cursor_next(&cursor, &batches[i], &header), CURSOR_BATCH);
