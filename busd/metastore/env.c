@@ -473,7 +473,8 @@ env_clear(struct env *env, MDB_txn *txn, unsigned table)
     return rc == 0 ? 0 : env_error(env, rc, "cannot clear a table");
 }
 
-int
+/** Verifies the CRC of a stored pair and fills `entry` without it. Returns 0 or CORRUPT_MESSAGE. */
+static int
 env_decode_value(
     const struct env *env, const MDB_val *key, const MDB_val *value, struct metastore_entry *entry)
 {

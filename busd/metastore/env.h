@@ -108,10 +108,6 @@ enum env_status { ENV_FOUND = 0, ENV_NONE = 1 };
  */
 int env_get(struct env *env, MDB_txn *txn, unsigned table, struct metastore_entry *entry);
 
-/** Verifies the CRC of a stored pair and fills `entry` without it. Returns 0 or CORRUPT_MESSAGE. */
-int env_decode_value(
-    const struct env *env, const MDB_val *key, const MDB_val *value, struct metastore_entry *entry);
-
 /**
  * Calls `each` for every entry of a table in key order, on a copy and without a lock. The entry is
  * valid only during the call. Stops at the first error and returns it.

@@ -98,7 +98,6 @@ attach_add(struct api *api, struct session *session, struct cached_log *log, boo
         return rc < 0 ? rc : err_no_memory();
     }
     link_session(api, session);
-    session->attachment_count++;
     log_cache_pin(log);
     return 0;
 }
@@ -107,7 +106,6 @@ void
 attach_end(struct session *session, struct api_attachment *attachment)
 {
     HASH_DEL(session->attachments, attachment);
-    session->attachment_count--;
     if (session->limits)
         resource_limit_release(session->limits, RESOURCE_ATTACHMENTS, 1);
     partition_limits_release_pin(session->attached_to, session);

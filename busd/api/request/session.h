@@ -198,9 +198,8 @@ struct session {
     struct api_request *requests;       /* FIFO of requests that have no response yet */
     int request_count;                  /* length of that queue */
     struct api_attachment *attachments; /* hash table by partition key */
-    int attachment_count;
-    struct share_charge pins; /* see api/request/partition_limits.h */
-    struct api *attached_to;  /* set while in api.attached */
+    struct share_charge pins;           /* see api/request/partition_limits.h */
+    struct api *attached_to;            /* set while in api.attached */
     struct session *attached_next, *attached_previous;
     struct activity *activity;                 /* owned; see api/status/activity.h; may be NULL */
     struct api_sasl *sasl;                     /* owned; NULL until the first handshake */

@@ -207,7 +207,8 @@ offsets_topics_refresh(struct offsets *o)
     }
 }
 
-void
+/** Frees a topic if it has no entries. */
+static void
 offsets_topic_drop(struct offsets *o, struct offsets_topic *topic)
 {
     if (topic->entry_count > 0)
@@ -230,7 +231,8 @@ entry_hash_key(const struct offsets_entry *entry)
     return (const char *)entry + offsetof(struct offsets_entry, group);
 }
 
-struct offsets_entry *
+/** Returns the entry of a group for a partition, or NULL. */
+static struct offsets_entry *
 offsets_entry_find(const struct offsets *o, const struct offsets_group *group,
     const struct offsets_topic *topic, int32_t partition)
 {

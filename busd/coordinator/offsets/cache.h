@@ -60,13 +60,6 @@ void offsets_drop_superseded(struct offsets *offsets, struct offsets_group *grou
 struct offsets_topic *offsets_topic_add(
     struct offsets *offsets, const char *name, const struct uuid *id, uint32_t number);
 
-/** Frees a topic if it has no entries. */
-void offsets_topic_drop(struct offsets *offsets, struct offsets_topic *topic);
-
-/** Returns the entry of a group for a partition, or NULL. */
-struct offsets_entry *offsets_entry_find(const struct offsets *offsets,
-    const struct offsets_group *group, const struct offsets_topic *topic, int32_t partition);
-
 /** Returns the entry, creating it if necessary, or NULL if out of memory. */
 struct offsets_entry *offsets_entry_get(struct offsets *offsets, struct offsets_group *group,
     struct offsets_topic *topic, int32_t partition);

@@ -31,7 +31,8 @@
  */
 enum { CARRIED_MAX = SHM_SLOTS - 3 };
 
-int
+/** Deletes all spare files except log->spare and activated spares. Returns 0 or an error. */
+static int
 log_delete_unused_spares(struct log *log)
 {
     struct files_list list;

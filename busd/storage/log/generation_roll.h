@@ -32,7 +32,4 @@ int log_evict(struct log *log);
 /** Deletes the segments that lie entirely below the log start offset. Returns 0 or an error. */
 int log_delete_old_segments(struct log *log);
 
-/** Deletes all spare files except log->spare and activated spares. Returns 0 or an error. */
-int log_delete_unused_spares(struct log *log);
-
 #endif

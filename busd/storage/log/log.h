@@ -227,12 +227,6 @@ void time_lookup_scan(struct time_lookup *lookup);
 void time_lookup_free(struct time_lookup **lookup);
 
 /**
- * Returns the largest timestamp in the headers of the visible batches, or -1 if there is none or
- * the log cannot be read. Blocks: to read the indexes, and the headers that are not indexed yet.
- */
-int64_t log_max_timestamp(struct log *log);
-
-/**
  * Finds the leader epoch of the batch at `offset`, or the current epoch if `offset` is the end of
  * the log. Returns 0 or an error.
  */

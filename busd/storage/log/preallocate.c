@@ -210,7 +210,8 @@ needs_extension(const struct log *log, int64_t min)
            (left < log->prealloc.step / 2 || left < min);
 }
 
-bool
+/** Returns true if a batch of `bytes` fits in the preallocated space. Requires log->mutex. */
+static bool
 prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes)
 {
     int64_t end = log->end_position + bytes;

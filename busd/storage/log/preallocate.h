@@ -150,9 +150,6 @@ bool prealloc_prefers_spare(const struct log *log);
 /** Returns the size at which the active segment is rolled. Requires log->mutex. */
 int64_t prealloc_roll_position(const struct log *log);
 
-/** Returns true if a batch of `bytes` fits in the preallocated space. Requires log->mutex. */
-bool prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes);
-
 /** Returns true if prealloc_extend() or prealloc_ensure_spare() has work. Requires log->mutex. */
 bool prealloc_is_needed(struct log *log, const struct shm_tail *tail);
 

@@ -23,7 +23,6 @@ enum {
 enum lookup_goal {
     FIND_RECORD,
     FIND_MAX_TIMESTAMP, /* and then the first record that has it */
-    FIND_MAX_HEADER,    /* the largest timestamp in a batch header */
 };
 
 struct time_lookup {
@@ -124,8 +123,7 @@ search_batch(struct time_lookup *lookup, struct budget *budget)
     if (batch->count == 0 || batch->max_timestamp < lookup->timestamp)
         return 0;
     /* If the log starts inside the batch, the header's timestamp may belong to a deleted record. */
-    if (lookup->goal == FIND_RECORD ||
-        (lookup->goal == FIND_MAX_TIMESTAMP && batch->base_offset < lookup->start_offset))
+    if (lookup->goal == FIND_RECORD || batch->base_offset < lookup->start_offset)
         return read_batch(lookup, budget);
     lookup->timestamp = batch->max_timestamp;
     return 0;
@@ -364,23 +362,6 @@ time_lookup_free(struct time_lookup **lookup)
         close_segment(*lookup);
     free(*lookup);
     *lookup = NULL;
-}
-
-int64_t
-log_max_timestamp(struct log *log)
-{
-    struct timestamp_offset unused;
-    struct time_lookup *lookup = time_lookup_new(TIME_LOOKUP_MAX);
-    if (!lookup)
-        return -1;
-    lookup->goal = FIND_MAX_HEADER;
-    int rc;
-    while ((rc = time_lookup_step(lookup, log, &unused)) > 0)
-        if (rc == TIME_LOOKUP_NEEDS_SCAN)
-            time_lookup_scan(lookup);
-    int64_t timestamp = rc < 0 ? -1 : lookup->timestamp;
-    time_lookup_free(&lookup);
-    return timestamp;
 }
 
 /* ---- leader epochs --------------------------------------------------------------------------- */

@@ -216,7 +216,12 @@ adopt_files(struct log *log, struct generation *generation, const struct files_l
     return adopt_spare(log, list, control, &tail);
 }
 
-int
+/**
+ * Resumes a shm generation from this boot, taking over the caller's reference. Returns 0,
+ * CORRUPT_MESSAGE if the page is inconsistent with the files, or another error. On error the caller
+ * keeps the reference.
+ */
+static int
 log_adopt(struct log *log, struct generation *generation)
 {
     MUST(!log->generation);

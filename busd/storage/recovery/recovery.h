@@ -81,13 +81,6 @@ int64_t segment_usable_bytes(const struct files_entry *entry);
 int log_load_segments(struct log *log, const struct files_list *list);
 
 /**
- * Resumes a shm generation from this boot, taking over the caller's reference. Returns 0,
- * CORRUPT_MESSAGE if the page is inconsistent with the files, or another error. On error the caller
- * keeps the reference.
- */
-int log_adopt(struct log *log, struct generation *generation);
-
-/**
  * Replaces a corrupt shm generation: fences it, verifies the log and starts a new one. Returns 0 or
  * an error.
  */

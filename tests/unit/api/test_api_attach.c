@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * AttachPartition, OpenSegment, DetachPartition, ReportStall, and the end of attachments.
  */
+#include "api/request/attachments.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "shm/append.h"
@@ -78,7 +79,7 @@ test_writes(void)
     CU_ASSERT(is_writable(fd_of(0, 4)));
     CU_ASSERT_EQUAL(response->segments[0].base_offset, 0);
     CU_ASSERT(response->segments[0].reserved_bytes > 0);
-    CU_ASSERT_EQUAL(f.clients[0].session.attachment_count, 1);
+    CU_ASSERT_EQUAL(HASH_COUNT(f.clients[0].session.attachments), 1);
     CU_ASSERT_EQUAL(f.clients[0].limits.used[RESOURCE_ATTACHMENTS], 1);
     tear_down();
 }
@@ -125,7 +126,7 @@ test_via_broker(void)
     CU_ASSERT_EQUAL(response->access, NONE);
     CU_ASSERT_TRUE(response->via_broker);
     CU_ASSERT_EQUAL(f.clients[1].response.fd_count, 0);
-    CU_ASSERT_EQUAL(f.clients[1].session.attachment_count, 0);
+    CU_ASSERT_EQUAL(HASH_COUNT(f.clients[1].session.attachments), 0);
     f.clients[1].session.groups[1] = API_FIXTURE_GID_DIRECT;
     f.clients[1].session.group_count = 2;
     CU_ASSERT_EQUAL(attach_to(1, "t", 0, WRITE)->access, WRITE);
@@ -186,7 +187,7 @@ test_detaches(void)
     CU_ASSERT_EQUAL(detach(0, 0), BUS_ERR_RESOURCE_NOT_FOUND);
     attach_to(0, "t", 0, WRITE);
     attach_to(0, "t", 0, READ);
-    CU_ASSERT_EQUAL(f.clients[0].session.attachment_count, 1);
+    CU_ASSERT_EQUAL(HASH_COUNT(f.clients[0].session.attachments), 1);
     CU_ASSERT_EQUAL(detach(0, 1), BUS_ERR_RESOURCE_NOT_FOUND);
     CU_ASSERT_EQUAL(detach(0, 0), 0);
     CU_ASSERT_EQUAL(detach(0, 0), BUS_ERR_RESOURCE_NOT_FOUND);
@@ -278,7 +279,7 @@ test_deletion_ends_writers(void)
     CU_ASSERT_EQUAL(append_direct(&mapping, &result), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     api_kicked(f.api, &f.clients[0].session);
     api_session_closed(f.api, &f.clients[0].session);
-    CU_ASSERT_EQUAL(f.clients[0].session.attachment_count, 0);
+    CU_ASSERT_EQUAL(HASH_COUNT(f.clients[0].session.attachments), 0);
     shm_partition_fini(&mapping);
     tear_down();
 }
@@ -300,7 +301,7 @@ test_deleted_do_not_count(void)
     CU_ASSERT_EQUAL(attach_to(0, "t", 0, READ)->error_code, 0);
     CU_ASSERT_EQUAL(attach_to(0, "t", 1, READ)->error_code, 0);
     CU_ASSERT_EQUAL(attach_to(0, "t", 2, READ)->error_code, BUS_ERR_LIMIT_REACHED);
-    CU_ASSERT_EQUAL(f.clients[0].session.attachment_count, 2);
+    CU_ASSERT_EQUAL(HASH_COUNT(f.clients[0].session.attachments), 2);
     tear_down();
 }
 

@@ -134,7 +134,8 @@ top_update(struct top *top)
     top->now = sample;
 }
 
-void
+/** Frees the samples. */
+static void
 top_fini(struct top *top)
 {
     top_sample_free(&top->now);

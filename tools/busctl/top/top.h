@@ -29,9 +29,6 @@ struct top {
 /** Takes a new sample. Blocks: up to the request timeout. */
 void top_update(struct top *top);
 
-/** Frees the samples. */
-void top_fini(struct top *top);
-
 /**
  * Prints frames until the count is reached, a signal arrives or stdout is closed. Reports errors
  * and returns an exit code.
