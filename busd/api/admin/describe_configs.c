@@ -263,28 +263,20 @@ fill_resource(struct api_request *r, const struct describe_configs_request_resou
     return rc;
 }
 
-/** Describes resources in time slices. */
 static int
-continue_describe(struct api_request *r)
+describe_resource(struct api_request *r, int32_t index)
 {
     const struct describe_configs_request *request = r->message;
     struct describe_configs_response *out = r->response;
-    int64_t since_ms = request_now_ms(r);
-    while (out->results_count < request->resources_count) {
-        const struct describe_configs_request_resource *requested =
-            &request->resources[out->results_count];
-        struct describe_configs_response_result *result = &out->results[out->results_count++];
-        result->resource_type = requested->resource_type;
-        result->resource_name = requested->resource_name;
-        int rc = fill_resource(r, requested, result);
-        if (rc == -BUS_ERR_NO_MEMORY)
-            return rc;
-        result->error_code = request_error_code(r, rc);
-        result->error_message = rc < 0 ? request_error_text(r) : NULL;
-        if (out->results_count < request->resources_count && request_yields(r, since_ms))
-            return HANDLED_PARKED;
-    }
-    return request_job_respond(r);
+    struct describe_configs_response_result *result = &out->results[out->results_count++];
+    result->resource_type = request->resources[index].resource_type;
+    result->resource_name = request->resources[index].resource_name;
+    int rc = fill_resource(r, &request->resources[index], result);
+    if (rc == -BUS_ERR_NO_MEMORY)
+        return rc;
+    result->error_code = request_error_code(r, rc);
+    result->error_message = rc < 0 ? request_error_text(r) : NULL;
+    return 0;
 }
 
 int
@@ -310,6 +302,5 @@ handle_describe_configs(struct api_request *r)
         &describe_configs_response_result_schema, &r->arena, (size_t)request->resources_count);
     if (!out->results)
         return -BUS_ERR_NO_MEMORY;
-    r->wake = continue_describe;
-    return continue_describe(r);
+    return request_job_respond_each(r, request->resources_count, describe_resource);
 }

@@ -267,9 +267,12 @@ describe_simple(struct api_request *r, const char *id, struct describe_groups_re
 }
 
 static int
-describe_group(struct api_request *r, const char *id, struct describe_groups_response_group *out)
+describe_group(struct api_request *r, int32_t index)
 {
     const struct describe_groups_request *request = r->message;
+    struct describe_groups_response *response = r->response;
+    struct describe_groups_response_group *out = &response->groups[response->groups_count++];
+    const char *id = request->groups[index];
     enum bus_err error = check_describe(r, id);
     out->group_id = id;
     out->group_state = "";
@@ -293,25 +296,6 @@ describe_group(struct api_request *r, const char *id, struct describe_groups_res
     return 0;
 }
 
-/** Describes groups in time slices, because each may have long subscriptions to authorize. */
-static int
-continue_describe(struct api_request *r)
-{
-    const struct describe_groups_request *request = r->message;
-    struct describe_groups_response *out = r->response;
-    int64_t since_ms = request_now_ms(r);
-    r->wake = continue_describe;
-    while (out->groups_count < request->groups_count) {
-        int32_t i = out->groups_count++;
-        int rc = describe_group(r, request->groups[i], &out->groups[i]);
-        if (rc < 0)
-            return rc;
-        if (out->groups_count < request->groups_count && request_yields(r, since_ms))
-            return HANDLED_PARKED;
-    }
-    return request_job_respond(r);
-}
-
 int
 handle_describe_groups(struct api_request *r)
 {
@@ -319,7 +303,8 @@ handle_describe_groups(struct api_request *r)
     struct describe_groups_response *out = r->response;
     out->groups = wire_array(
         &describe_groups_response_group_schema, &r->arena, (size_t)request->groups_count);
-    return out->groups ? continue_describe(r) : -BUS_ERR_NO_MEMORY;
+    return out->groups ? request_job_respond_each(r, request->groups_count, describe_group)
+                       : -BUS_ERR_NO_MEMORY;
 }
 
 /* ---- ConsumerGroupDescribe ------------------------------------------------------------------- */
@@ -400,10 +385,13 @@ describe_consumers(struct api_request *r, const struct consumer_group *group,
 }
 
 static int
-describe_consumer_group(
-    struct api_request *r, const char *id, struct consumer_group_describe_response_group *out)
+describe_consumer_group(struct api_request *r, int32_t index)
 {
     const struct consumer_group_describe_request *request = r->message;
+    struct consumer_group_describe_response *response = r->response;
+    struct consumer_group_describe_response_group *out =
+        &response->groups[response->groups_count++];
+    const char *id = request->group_ids[index];
     enum bus_err error = id[0] ? check_describe(r, id) : BUS_ERR_INVALID_GROUP_ID;
     const struct group *group = error ? NULL : coordinator_find(r, id);
     out->group_id = id;
@@ -420,24 +408,6 @@ describe_consumer_group(
     return describe_consumers(r, group->consumer, out);
 }
 
-static int
-continue_consumer_describe(struct api_request *r)
-{
-    const struct consumer_group_describe_request *request = r->message;
-    struct consumer_group_describe_response *out = r->response;
-    int64_t since_ms = request_now_ms(r);
-    r->wake = continue_consumer_describe;
-    while (out->groups_count < request->group_ids_count) {
-        int32_t i = out->groups_count++;
-        int rc = describe_consumer_group(r, request->group_ids[i], &out->groups[i]);
-        if (rc < 0)
-            return rc;
-        if (out->groups_count < request->group_ids_count && request_yields(r, since_ms))
-            return HANDLED_PARKED;
-    }
-    return request_job_respond(r);
-}
-
 int
 handle_consumer_group_describe(struct api_request *r)
 {
@@ -445,7 +415,9 @@ handle_consumer_group_describe(struct api_request *r)
     struct consumer_group_describe_response *out = r->response;
     out->groups = wire_array(&consumer_group_describe_response_group_schema, &r->arena,
         (size_t)request->group_ids_count);
-    return out->groups ? continue_consumer_describe(r) : -BUS_ERR_NO_MEMORY;
+    return out->groups
+               ? request_job_respond_each(r, request->group_ids_count, describe_consumer_group)
+               : -BUS_ERR_NO_MEMORY;
 }
 
 /* ---- DeleteGroups --------------------------------------------------------------------------- */

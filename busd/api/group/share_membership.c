@@ -242,10 +242,12 @@ describe_members(struct api_request *r, const struct share_group *group,
 }
 
 static int
-describe_group(
-    struct api_request *r, const char *id, struct share_group_describe_response_group *out)
+describe_group(struct api_request *r, int32_t index)
 {
     const struct share_group_describe_request *request = r->message;
+    struct share_group_describe_response *response = r->response;
+    struct share_group_describe_response_group *out = &response->groups[response->groups_count++];
+    const char *id = request->group_ids[index];
     const struct share_group *group = coordinator_find_share(r, id);
     enum bus_err error = id[0] ? coordinator_check_any_group(r, id) : BUS_ERR_INVALID_GROUP_ID;
     if (!error)
@@ -267,24 +269,6 @@ describe_group(
     return describe_members(r, group, out);
 }
 
-static int
-continue_describe(struct api_request *r)
-{
-    const struct share_group_describe_request *request = r->message;
-    struct share_group_describe_response *out = r->response;
-    int64_t since_ms = request_now_ms(r);
-    r->wake = continue_describe;
-    while (out->groups_count < request->group_ids_count) {
-        int32_t i = out->groups_count++;
-        int rc = describe_group(r, request->group_ids[i], &out->groups[i]);
-        if (rc < 0)
-            return rc;
-        if (out->groups_count < request->group_ids_count && request_yields(r, since_ms))
-            return HANDLED_PARKED;
-    }
-    return request_job_respond(r);
-}
-
 int
 handle_share_group_describe(struct api_request *r)
 {
@@ -292,5 +276,6 @@ handle_share_group_describe(struct api_request *r)
     struct share_group_describe_response *out = r->response;
     out->groups = wire_array(
         &share_group_describe_response_group_schema, &r->arena, (size_t)request->group_ids_count);
-    return out->groups ? continue_describe(r) : -BUS_ERR_NO_MEMORY;
+    return out->groups ? request_job_respond_each(r, request->group_ids_count, describe_group)
+                       : -BUS_ERR_NO_MEMORY;
 }

@@ -137,3 +137,34 @@ request_job_respond(struct api_request *r)
     r->end = end_encoding;
     return poll_encoding(r);
 }
+
+struct item_iter {
+    request_item_handler *handler;
+    int32_t index, count;
+};
+
+static int
+continue_items(struct api_request *r)
+{
+    struct item_iter *iter = r->state;
+    int64_t since_ms = request_now_ms(r);
+    while (iter->index < iter->count) {
+        int rc = iter->handler(r, iter->index++);
+        if (rc < 0)
+            return rc;
+        if (iter->index < iter->count && request_yields(r, since_ms))
+            return HANDLED_PARKED;
+    }
+    return request_job_respond(r);
+}
+
+int
+request_job_respond_each(struct api_request *r, int32_t count, request_item_handler *handler)
+{
+    struct item_iter *iter = r->state = arena_alloc(&r->arena, sizeof *iter);
+    if (!iter)
+        return -BUS_ERR_NO_MEMORY;
+    *iter = (struct item_iter){.handler = handler, .count = count};
+    r->wake = continue_items;
+    return continue_items(r);
+}

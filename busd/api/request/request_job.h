@@ -9,6 +9,8 @@
 
 #include "runtime/async_job.h"
 
+#include <stdint.h>
+
 struct api_request;
 
 /** The first member of a job's state. The caller sets the callbacks of `job`, and zeroes the rest.
@@ -39,5 +41,14 @@ void request_job_release(struct request_job *job);
  * a handler.
  */
 int request_job_respond(struct api_request *r);
+
+/** Fills in the result for item `index` of a request. Returns 0, or an error that fails it. */
+typedef int request_item_handler(struct api_request *r, int32_t index);
+
+/**
+ * Calls `handler` for `count` items, in time slices (see request_yields()), and then
+ * request_job_respond(). Takes over r->state. Returns like a handler.
+ */
+int request_job_respond_each(struct api_request *r, int32_t count, request_item_handler *handler);
 
 #endif
