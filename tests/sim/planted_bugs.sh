@@ -373,7 +373,7 @@ plant "transactions: C1: admit before the partition is stored" $txn/coordinator.
     'txn_find(&e->txn, op->partitions)->version;' '0;' \
     'T2: ' lost-registration
 plant "transactions: C1: send markers before the decision is stored" $txn/coordinator.c \
-    'e->stored_version >= e->txn.decision_version &&' '' \
+    'state_log_stored_version(e->object) >= e->txn.decision_version &&' '' \
     'T2: ' lost-decision
 plant "transactions: C2: go on before a marker is committed" $txn/participant.c \
     'w->commit.log ? check_marker(w, flushes) :' 'w->commit.log ? 0 :' \

@@ -147,12 +147,6 @@ is_assignment_complete(void *context, const struct group *group)
 
 /* ---- the entries of consumer groups ---------------------------------------------------------- */
 
-struct group_entry {
-    struct consumer_group *group;
-    struct state_log_object *object;
-    uint64_t encoded_version; /* of the group, in the last write */
-};
-
 static bool
 find_topic(void *context, const char *name, struct group_topic *out)
 {
@@ -174,35 +168,32 @@ open_entry(void *context, struct consumer_group *group)
 {
     const struct coordinator *c = context;
     const struct state_log_key key = {.type = STATE_LOG_GROUP, .name = group->base->id};
-    struct group_entry *entry = calloc(1, sizeof *entry);
-    if (!entry)
-        return err_no_memory();
-    entry->group = group;
-    int rc = state_log_open(c->options.state_log, &key, entry, &entry->object);
+    struct state_log_object *object;
+    int rc = state_log_open(c->options.state_log, &key, group, &object);
     if (rc < 0)
-        free(entry);
-    else
-        group->entry = entry;
-    return rc;
+        return rc;
+    state_log_track_version(object, &group->version);
+    group->entry = object;
+    return 0;
 }
 
 static void
 touch_entry(void *entry)
 {
-    state_log_touch(((struct group_entry *)entry)->object);
+    state_log_touch(entry);
 }
 
 static void
 close_entry(void *entry)
 {
-    state_log_close(&((struct group_entry *)entry)->object);
-    free(entry);
+    struct state_log_object *object = entry;
+    state_log_close(&object);
 }
 
 static int
 reserve_entry(void *entry, const char *user, size_t bytes)
 {
-    return state_log_reserve(((struct group_entry *)entry)->object, user, bytes);
+    return state_log_reserve(entry, user, bytes);
 }
 
 /**
@@ -213,15 +204,13 @@ static int
 encode_entry(void *context, void *state, struct buf *out, struct state_log_job *job)
 {
     const struct coordinator *c = context;
-    struct group_entry *entry = state;
-    struct consumer_group *group = entry->group;
+    struct consumer_group *group = state;
     const struct group_metadata_value empty = {
         .protocol_type = SUBSCRIPTION_CONSUMER,
         .generation = group->epoch,
         .current_state_timestamp = -1,
         .is_consumer_group = true,
     };
-    entry->encoded_version = group->version;
     int rc =
         offsets_put_group(c->options.offsets, job, group->base->id, group->first ? NULL : &empty);
     if (rc < 0 || !group->first)
@@ -238,8 +227,8 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
 static void
 on_entry_stored(void *context, void *state)
 {
-    const struct group_entry *entry = state;
-    consumer_stored(entry->group, now_ms(context), entry->encoded_version);
+    struct consumer_group *group = state;
+    consumer_stored(group, now_ms(context), state_log_stored_version(group->entry));
     coordinator_schedule(context);
 }
 

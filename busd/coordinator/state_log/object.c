@@ -33,10 +33,12 @@ struct state_log_object {
     const struct state_log_owner *owner; /* NULL after state_log_delete() */
     void *state;
     struct buf key;
-    bool has_changed;          /* since the last write was encoded */
-    struct state_log_job *job; /* the write in flight, or NULL */
-    int64_t backoff_ms;        /* 0 unless the last write has failed */
-    int64_t retry_ms;          /* no write starts before this time */
+    bool has_changed;                         /* since the last write was encoded */
+    struct state_log_job *job;                /* the write in flight, or NULL */
+    const uint64_t *version;                  /* see state_log_track_version(); may be NULL */
+    uint64_t encoded_version, stored_version; /* in the last write, and in the last committed one */
+    int64_t backoff_ms;                       /* 0 unless the last write has failed */
+    int64_t retry_ms;                         /* no write starts before this time */
     struct share_charge space; /* the growth that is admitted but not stored, and its user */
 };
 
@@ -217,6 +219,7 @@ state_log_delete(struct state_log_object **object)
 {
     (*object)->owner = NULL;
     (*object)->state = NULL;
+    (*object)->version = NULL;
     state_log_touch(*object);
     *object = NULL;
 }
@@ -311,6 +314,18 @@ state_log_is_stored(const struct state_log_object *object)
     return !object->has_changed && !object->job;
 }
 
+void
+state_log_track_version(struct state_log_object *object, const uint64_t *version)
+{
+    object->version = version;
+}
+
+uint64_t
+state_log_stored_version(const struct state_log_object *object)
+{
+    return object->stored_version;
+}
+
 int
 state_log_get(const struct state_log *log, const struct state_log_key *key, struct bytes *value)
 {
@@ -371,6 +386,7 @@ on_write_done(void *context, int rc)
         return;
     }
     object->backoff_ms = 0;
+    object->stored_version = object->encoded_version;
     if (!has_changed)
         fair_share_release(&object->partition->state_log->space, &object->space);
     if (object->owner)
@@ -412,6 +428,7 @@ start_write(struct state_log_object *object)
     }
     DL_DELETE(partition->touched, object);
     object->has_changed = false;
+    object->encoded_version = object->version ? *object->version : 0;
     object->job = job;
     state_log_job_queue(job, &(struct state_log_callback){on_write_done, object});
     return 0;

@@ -139,6 +139,15 @@ void state_log_touch(struct state_log_object *object);
 bool state_log_is_stored(const struct state_log_object *object);
 
 /**
+ * Names the counter, a part of the object's state, with which the owner numbers its changes. A
+ * response can then wait for one change, although later ones keep state_log_is_stored() false.
+ */
+void state_log_track_version(struct state_log_object *object, const uint64_t *version);
+
+/** Returns that counter as of the last committed write since the object was opened, or 0. */
+uint64_t state_log_stored_version(const struct state_log_object *object);
+
+/**
  * Returns the milliseconds for which busd has run since the object's entry was last used, also
  * before a restart or as a follower. No wall clock takes part.
  */

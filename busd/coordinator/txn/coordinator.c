@@ -97,7 +97,7 @@ record_changes(struct txn_entry *e)
 static bool
 is_abandoning(const struct txn_entry *e)
 {
-    return e->stored_version < e->abandon_version;
+    return state_log_stored_version(e->object) < e->abandon_version;
 }
 
 /* ---- operations ------------------------------------------------------------------------------ */
@@ -236,7 +236,7 @@ advance_op(struct txn_entry *e, struct txn_op *op)
     }
     if (rc < 0)
         finish_op(op, rc);
-    else if (op->rc != TXN_WAIT && e->stored_version >= op->version)
+    else if (op->rc != TXN_WAIT && state_log_stored_version(e->object) >= op->version)
         finish_op(op, op->rc < 0 ? err_set((enum bus_err) - op->rc, "%s", op->error) : 0);
     else if (txn_now_ms(deps) < op->expires_ms)
         return;
@@ -328,7 +328,8 @@ run_entry(void *context)
     struct txn_entry *e = context;
     int64_t now_ms = txn_now_ms(e->coordinator->deps), deadline_ms = INT64_MAX;
     /* These tasks run before the response to EndTxn, so the client finds the local markers. */
-    if (e->stored_version >= e->txn.decision_version && marker_senders_start(&e->markers) < 0)
+    if (state_log_stored_version(e->object) >= e->txn.decision_version &&
+        marker_senders_start(&e->markers) < 0)
         deadline_ms = now_ms + PEER_CALL_POLL_MS;
     for (struct txn_op *op = e->ops, *next; op; op = next) {
         next = op->next;
@@ -374,6 +375,7 @@ add_entry(struct txn_coordinator *c, const char *id, int *rc)
         free_entry(e);
         return NULL;
     }
+    state_log_track_version(e->object, &e->txn.version);
     e->txn.id_step = state_log_partition_count(c->deps->state_log);
     task_wake(&e->task);
     return e;
@@ -573,7 +575,6 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
     const struct txn *txn = &e->txn;
     (void)context;
     (void)job;
-    e->encoded_version = txn->version;
     if (txn->state == TXN_DEAD)
         return STATE_LOG_TOMBSTONE;
     struct transaction_value value = {.state = (int8_t)txn->state,
@@ -604,10 +605,8 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
 static void
 on_stored(void *context, void *state)
 {
-    struct txn_entry *e = state;
     (void)context;
-    e->stored_version = e->encoded_version;
-    run_entry(e);
+    run_entry(state);
 }
 
 /** Returns true if leaders would send their calls about this producer to the id's coordinator. */

@@ -23,7 +23,7 @@ struct txn_entry {
     uint64_t connection;   /* the latest one that has changed the id (C4), or 0 */
     bool has_disconnected; /* the producer has closed that connection */
     struct uuid boot;      /* as in the last txn_op of that connection */
-    uint64_t touched_version, encoded_version, stored_version;
+    uint64_t touched_version;
     uint64_t abandon_version;    /* of the last txn_abandon() */
     uint64_t offsets_admissions; /* how often a group's coordinator has requested one */
     struct txn_coordinator *coordinator;
