@@ -504,6 +504,7 @@ libbusd_la_SOURCES += \
 	busd/coordinator/group/group.h \
 	busd/coordinator/group/group_internal.h \
 	busd/coordinator/group/group_table.c \
+	busd/coordinator/group/identity.h \
 	busd/coordinator/group/join.c \
 	busd/coordinator/group/member_index.c \
 	busd/coordinator/group/protocol_vote.c \

@@ -27,7 +27,7 @@ struct listing {
 
 /** Appends a member without its assignment, and returns it. */
 static json_t *
-add_member(struct view *view, json_t *members, const struct consumer_identity *identity)
+add_member(struct view *view, json_t *members, const struct member_identity *identity)
 {
     return view_append(view, members,
         json_pack("{so so so so ss}", "member_id", view_text(identity->id), "instance_id",
@@ -85,7 +85,7 @@ describe_classic_members(struct view *view, json_t *members, const struct group 
         if (!view_next_item(view))
             continue;
         json_t *member = add_member(view, members,
-            &(struct consumer_identity){.id = m->id,
+            &(struct member_identity){.id = m->id,
                 .instance_id = m->instance_id,
                 .client_id = m->client_id,
                 .client_host = m->client_host,
@@ -182,15 +182,12 @@ describe_share_members(struct listing *l, const struct share_group *group)
     for (const struct share_member *m = group->members; m && !view->is_full; m = m->hh.next) {
         if (!view_next_item(view))
             continue;
-        json_t *member = add_member(view, l->members,
-            &(struct consumer_identity){.id = m->identity.id,
-                .client_id = m->identity.client_id,
-                .client_host = m->identity.client_host});
+        json_t *member = add_member(view, l->members, &m->identity);
         view_set(view, member, "type", json_string("share"));
         view_set(view, member, "epoch", json_integer(m->epoch));
         json_t *topics = view_set(view, member, "assignment", json_array());
-        for (int32_t i = 0; shows_topics && i < m->identity.topic_count; i++)
-            add_topic(view, topics, m->identity.topics[i], NULL, 0);
+        for (int32_t i = 0; shows_topics && i < m->topics.count; i++)
+            add_topic(view, topics, m->topics.items[i], NULL, 0);
     }
 }
 

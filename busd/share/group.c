@@ -62,58 +62,36 @@ bool
 share_group_subscribes(const struct share_group *group, const char *topic)
 {
     for (const struct share_member *m = group->members; m; m = m->hh.next)
-        if (bsearch(topic, m->identity.topics, (size_t)m->identity.topic_count, sizeof topic,
-                compare_name))
+        if (bsearch(topic, m->topics.items, (size_t)m->topics.count, sizeof topic, compare_name))
             return true;
     return false;
 }
 
-static size_t
-text_bytes(const char *text)
-{
-    return text ? strlen(text) + 1 : 0;
-}
-
 /** Returns the size of a member in memory, which exceeds that in the entry. */
 static size_t
-member_bytes(const struct share_identity *identity)
+member_bytes(const struct member_identity *identity, struct consumer_names topics)
 {
-    size_t bytes = sizeof(struct share_member) + text_bytes(identity->id) +
-                   text_bytes(identity->rack_id) + text_bytes(identity->client_id) +
-                   text_bytes(identity->client_host) + text_bytes(identity->principal);
-    for (int32_t i = 0; i < identity->topic_count; i++)
-        bytes += sizeof(char *) + text_bytes(identity->topics[i]);
+    size_t bytes = sizeof(struct share_member) + member_identity_bytes(identity);
+    for (int32_t i = 0; i < topics.count; i++)
+        bytes += sizeof(char *) + packed_text_bytes(topics.items[i]);
     return bytes;
-}
-
-static const char *
-copy_text(char **at, const char *text)
-{
-    const char *copy = text ? memcpy(*at, text, text_bytes(text)) : NULL;
-    *at += text_bytes(text);
-    return copy;
 }
 
 /** Adds a member without an epoch or a session. Returns NULL if out of memory. */
 static struct share_member *
-add_member(struct share_group *group, const struct share_identity *from, const char *user)
+add_member(struct share_group *group, const struct member_identity *identity,
+    struct consumer_names topics, const char *user)
 {
-    size_t bytes = member_bytes(from);
+    size_t bytes = member_bytes(identity, topics);
     struct share_member *member = calloc(1, bytes);
     if (!member)
         return NULL;
-    struct share_identity *to = &member->identity;
-    to->topics = (const char **)(void *)(member + 1);
-    char *at = (char *)(to->topics + from->topic_count);
-    for (; to->topic_count < from->topic_count; to->topic_count++)
-        to->topics[to->topic_count] = copy_text(&at, from->topics[to->topic_count]);
-    to->id = copy_text(&at, from->id);
-    to->rack_id = copy_text(&at, from->rack_id);
-    to->client_id = copy_text(&at, from->client_id);
-    to->client_host = copy_text(&at, from->client_host);
-    to->boot = from->boot;
-    to->principal = copy_text(&at, from->principal);
-    HASH_ADD_KEYPTR(hh, group->members, to->id, strlen(to->id), member);
+    member->topics = (struct consumer_names){(const char **)(void *)(member + 1), topics.count};
+    char *at = (char *)(member->topics.items + topics.count);
+    for (int32_t i = 0; i < topics.count; i++)
+        member->topics.items[i] = packed_text_copy(&at, topics.items[i]);
+    member_identity_copy(&member->identity, identity, &at);
+    HASH_ADD_KEYPTR(hh, group->members, member->identity.id, strlen(identity->id), member);
     if (!hash_added(&member->hh)) {
         free(member);
         return NULL;
@@ -198,12 +176,12 @@ reserve_entry(struct share_group *group, const char *user, int64_t growth)
 
 /** Replaces `*member`, which may be NULL, with one that has a new identity. */
 static int
-replace_member(struct share_group *group, const struct share_identity *identity, const char *user,
-    struct share_member **member)
+replace_member(struct share_group *group, const struct member_identity *identity,
+    struct consumer_names topics, const char *user, struct share_member **member)
 {
     const struct groups *limits = limits_of(group);
     struct share_member *old = *member;
-    int64_t growth = (int64_t)member_bytes(identity) - (old ? old->memory.amount : 0);
+    int64_t growth = (int64_t)member_bytes(identity, topics) - (old ? old->memory.amount : 0);
     if (!old && HASH_COUNT(group->members) >= limits->config.size_max)
         return fail_limit("group.max.size");
     if (growth > 0 && !fair_share_allows(&limits->memory, user, growth, limits->config.bytes_max))
@@ -211,7 +189,7 @@ replace_member(struct share_group *group, const struct share_identity *identity,
     int rc = growth > 0 ? reserve_entry(group, user, growth) : 0;
     if (rc < 0)
         return rc;
-    if (!(*member = add_member(group, identity, user)))
+    if (!(*member = add_member(group, identity, topics, user)))
         return err_no_memory();
     if (old)
         free_member(group, old);
@@ -219,12 +197,12 @@ replace_member(struct share_group *group, const struct share_identity *identity,
 }
 
 static bool
-has_same_topics(const struct share_identity *a, const struct share_identity *b)
+has_same_topics(const struct consumer_names *a, const struct consumer_names *b)
 {
-    for (int32_t i = 0; i < a->topic_count && i < b->topic_count; i++)
-        if (strcmp(a->topics[i], b->topics[i]) != 0)
+    for (int32_t i = 0; i < a->count && i < b->count; i++)
+        if (strcmp(a->items[i], b->items[i]) != 0)
             return false;
-    return a->topic_count == b->topic_count;
+    return a->count == b->count;
 }
 
 /** Returns a hash, which is not 0, of the ids and partition counts of the member's topics. */
@@ -232,8 +210,8 @@ static uint64_t
 hash_assignment(const struct share_group *group, const struct share_member *member)
 {
     uint64_t sum = 0;
-    for (int32_t i = 0; i < member->identity.topic_count; i++) {
-        const struct topic_image *t = image_find_topic(image_of(group), member->identity.topics[i]);
+    for (int32_t i = 0; i < member->topics.count; i++) {
+        const struct topic_image *t = image_find_topic(image_of(group), member->topics.items[i]);
         sum += t ? (hash_bytes(&t->id, sizeof t->id) | 1) * (uint64_t)t->partition_count : 0;
     }
     return sum ? sum : 1;
@@ -251,7 +229,7 @@ share_group_heartbeat(struct share_group *group, const struct share_heartbeat *r
     const struct share_member **out)
 {
     struct share_member *member = share_group_find_member(group, request->identity.id);
-    struct share_identity identity = request->identity;
+    struct member_identity identity = request->identity;
     bool joins = request->epoch == 0;
     if (!joins && !member)
         return fail_unknown_member(group, identity.id);
@@ -261,8 +239,9 @@ share_group_heartbeat(struct share_group *group, const struct share_heartbeat *r
             identity.id, member->epoch, request->epoch);
     if (!joins && !identity.rack_id)
         identity.rack_id = member->identity.rack_id;
-    if (joins || (identity.topic_count >= 0 && !has_same_topics(&identity, &member->identity))) {
-        int rc = replace_member(group, &identity, request->user, &member);
+    if (joins ||
+        (request->topics.count >= 0 && !has_same_topics(&request->topics, &member->topics))) {
+        int rc = replace_member(group, &identity, request->topics, request->user, &member);
         if (rc < 0)
             return rc;
     }
@@ -448,8 +427,8 @@ encode_group(void *context, void *state, struct buf *out, struct state_log_job *
             .client_id = m->identity.client_id,
             .client_host = m->identity.client_host,
             .principal = m->identity.principal,
-            .topics = m->identity.topics,
-            .topics_count = m->identity.topic_count,
+            .topics = m->topics.items,
+            .topics_count = m->topics.count,
             .epoch = m->epoch,
             .previous_epoch = m->previous_epoch,
             .boot = m->identity.boot,
@@ -476,11 +455,16 @@ restore_members(struct share_group *group, const struct share_group_value *value
     group->epoch = value->epoch > 0 ? value->epoch : 0;
     for (int32_t i = 0; i < value->members_count; i++) {
         const struct share_group_value_member *from = &value->members[i];
-        const struct share_identity identity = {from->member_id, from->rack_id, from->client_id,
-            from->client_host, from->principal, from->topics, from->topics_count, from->boot};
+        const struct member_identity identity = {.id = from->member_id,
+            .rack_id = from->rack_id,
+            .client_id = from->client_id,
+            .client_host = from->client_host,
+            .principal = from->principal,
+            .boot = from->boot};
+        const struct consumer_names topics = {from->topics, from->topics_count};
         if (share_group_find_member(group, identity.id))
             continue;
-        struct share_member *member = add_member(group, &identity, NULL);
+        struct share_member *member = add_member(group, &identity, topics, NULL);
         if (!member)
             return err_no_memory();
         member->epoch = from->epoch;

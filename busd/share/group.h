@@ -12,6 +12,7 @@
 #define SHARE_GROUP_H
 
 #include "base/hash.h"
+#include "coordinator/group/consumer.h"
 #include "coordinator/group/summary.h"
 #include "coordinator/state_log/object.h"
 #include "quota/fair_share.h"
@@ -21,21 +22,11 @@ struct share_deps;
 struct share_monitors;
 struct share_topic;
 
-/** What a member says about itself. */
-struct share_identity {
-    const char *id;
-    const char *rack_id; /* may be NULL; only shown */
-    const char *client_id, *client_host;
-    const char *principal; /* that has joined; no other may send heartbeats in its name */
-    const char **topics;   /* sorted, without duplicates; they need not exist */
-    int32_t topic_count;
-    struct uuid boot; /* see metadata/boot.h */
-};
-
 /** A member and its identity, in a single allocation. */
 struct share_member {
-    UT_hash_handle hh; /* in share_group.members */
-    struct share_identity identity;
+    UT_hash_handle hh;               /* in share_group.members */
+    struct member_identity identity; /* only its principal may send heartbeats in its name */
+    struct consumer_names topics;
     int32_t epoch;          /* of the group when its assignment last changed */
     int32_t previous_epoch; /* the one that it still has if it has missed the last response */
     uint64_t assignment_hash;
@@ -104,7 +95,8 @@ bool share_group_subscribes(const struct share_group *group, const char *topic);
 
 /** A valid ShareGroupHeartbeat that does not leave. */
 struct share_heartbeat {
-    struct share_identity identity; /* a negative topic_count means unchanged */
+    struct member_identity identity;
+    struct consumer_names topics; /* a negative count means unchanged */
     int32_t epoch;
     const char *user; /* charged for the memory */
 };

@@ -69,8 +69,8 @@ may_read_group(struct api_request *r, const char *id)
         if (is_unreadable(r, image_find_topic_by_id(request_cluster(r), &t->id)))
             return false;
     for (const struct share_member *m = shared ? shared->members : NULL; m; m = m->hh.next)
-        for (int32_t i = 0; i < m->identity.topic_count; i++)
-            if (is_unreadable(r, request_find_topic(r, m->identity.topics[i])))
+        for (int32_t i = 0; i < m->topics.count; i++)
+            if (is_unreadable(r, request_find_topic(r, m->topics.items[i])))
                 return false;
     const struct group *group = groups_find(coordinator_groups(r->api->deps.coordinator), id);
     return (!group || subscription_each_topic(group, names_unreadable, r) != SUBSCRIPTION_FOUND) &&

@@ -286,8 +286,8 @@ coordinator_allows_share_topics(
     if (request_is_admin(r))
         return true;
     for (const struct share_member *m = group->members; m; m = m->hh.next)
-        for (int32_t i = 0; i < m->identity.topic_count; i++)
-            if (is_forbidden(&check, m->identity.topics[i], strlen(m->identity.topics[i])))
+        for (int32_t i = 0; i < m->topics.count; i++)
+            if (is_forbidden(&check, m->topics.items[i], strlen(m->topics.items[i])))
                 return false;
     return true;
 }

@@ -354,7 +354,7 @@ static int
 respond_to_classic_join(struct api_request *r, const struct consumer_result *result)
 {
     const struct member_wait *wait = r->state;
-    const struct consumer_identity *identity = &wait->waiter.request.identity;
+    const struct member_identity *identity = &wait->waiter.request.identity;
     struct join_group_response *out = r->response;
     set_join_status(r, result->error, identity->id);
     if (!result->error) {

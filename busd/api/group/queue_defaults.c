@@ -19,14 +19,12 @@
 
 #include <string.h>
 
-static const struct share_identity *
+static const struct share_member *
 find_member(const struct api_request *r)
 {
     const struct share_group_heartbeat_request *request = r->message;
     const struct share_group *group = coordinator_find_share(r, request->group_id);
-    const struct share_member *member =
-        group ? share_group_find_member(group, request->member_id) : NULL;
-    return member ? &member->identity : NULL;
+    return group ? share_group_find_member(group, request->member_id) : NULL;
 }
 
 struct defaults {
@@ -114,11 +112,11 @@ prepare_topic(
 static int
 prepare_item(struct api_request *r, int32_t index, struct metadata_record *record)
 {
-    const struct share_identity *member = find_member(r);
+    const struct share_member *member = find_member(r);
     if (index == 0)
         return prepare_group(r, record);
-    return member && index <= member->topic_count
-               ? prepare_topic(r, request_find_topic(r, member->topics[index - 1]), record)
+    return member && index <= member->topics.count
+               ? prepare_topic(r, request_find_topic(r, member->topics.items[index - 1]), record)
                : PROPOSAL_NONE;
 }
 
@@ -156,13 +154,13 @@ queue_defaults_apply(struct api_request *r)
 {
     static const struct proposal_iter_ops ops = {prepare_item, finish_item, end_heartbeat};
     const struct share_group_heartbeat_request *request = r->message;
-    const struct share_identity *member = find_member(r);
+    const struct share_member *member = find_member(r);
     bool is_queue = request->purpose == SHARE_PURPOSE_QUEUE;
     if (!member || r->session->listener_kind != API_LISTENER_UNIX ||
         (!is_queue && request->purpose != SHARE_PURPOSE_SERVICE))
         return HANDLED_DONE;
     const struct proposal_iter iter = {
-        .ops = &ops, .count = 1 + (is_queue ? member->topic_count : 0), .are_independent = true};
+        .ops = &ops, .count = 1 + (is_queue ? member->topics.count : 0), .are_independent = true};
     /* The iteration waits for the controller, which an ordinary heartbeat must not. */
     for (int32_t i = 0; i < iter.count; i++)
         if (prepare_item(r, i, &(struct metadata_record){0}) != PROPOSAL_NONE)

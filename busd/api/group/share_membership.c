@@ -33,15 +33,16 @@ all_partitions(void)
 /* ---- ShareGroupHeartbeat --------------------------------------------------------------------- */
 
 static int
-list_assignment(struct api_request *r, const struct share_identity *member)
+list_assignment(struct api_request *r, const struct share_member *member)
 {
     struct share_group_heartbeat_response *out = r->response;
     struct share_group_heartbeat_response_assignment *a = arena_alloc(&r->arena, sizeof *a);
     if (!a || !(a->topic_partitions = arena_array(
-                    &r->arena, (size_t)member->topic_count, sizeof *a->topic_partitions)))
+                    &r->arena, (size_t)member->topics.count, sizeof *a->topic_partitions)))
         return -BUS_ERR_NO_MEMORY;
-    for (int32_t i = 0; i < member->topic_count; i++) {
-        const struct topic_image *topic = image_find_topic(request_cluster(r), member->topics[i]);
+    for (int32_t i = 0; i < member->topics.count; i++) {
+        const struct topic_image *topic =
+            image_find_topic(request_cluster(r), member->topics.items[i]);
         if (topic)
             a->topic_partitions[a->topic_partitions_count++] =
                 (struct share_group_heartbeat_response_assignment_topic){
@@ -93,8 +94,7 @@ check_heartbeat(struct api_request *r, const struct consumer_names *topics)
         return deny_request(
             r, BUS_ERR_GROUP_AUTHORIZATION_FAILED, "the member id belongs to another principal");
     if (member && topics->count < 0 && request->member_epoch != SHARE_EPOCH_CLOSE)
-        return coordinator_check_topics(
-            r, id, &(struct consumer_names){member->identity.topics, member->identity.topic_count});
+        return coordinator_check_topics(r, id, &member->topics);
     int rc = coordinator_check_topics(r, id, topics);
     for (int32_t i = 0; i < topics->count && rc == 0; i++)
         rc = coordinator_check_share_topic(r, id, topics->items[i]);
@@ -113,9 +113,8 @@ continue_membership(struct api_request *r, struct share_group *group, struct con
             .client_id = r->header.client_id ? r->header.client_id : "",
             .client_host = membership_client_host(r, host),
             .boot = request_client_boot(r),
-            .principal = authorize_principal(r->api, r->session),
-            .topics = topics.items,
-            .topic_count = topics.count},
+            .principal = authorize_principal(r->api, r->session)},
+        .topics = topics,
         .epoch = request->member_epoch,
         .user = r->session->account,
     };
@@ -131,9 +130,8 @@ continue_membership(struct api_request *r, struct share_group *group, struct con
         (int32_t)min_i64(image_group_setting(image, group->id, GROUP_SHARE_HEARTBEAT_INTERVAL_MS),
             image_group_setting(image, group->id, GROUP_SHARE_SESSION_TIMEOUT_MS) /
                 HEARTBEATS_PER_SESSION);
-    return member->epoch != request->member_epoch || topics.count >= 0
-               ? list_assignment(r, &member->identity)
-               : 0;
+    return member->epoch != request->member_epoch || topics.count >= 0 ? list_assignment(r, member)
+                                                                       : 0;
 }
 
 static int
@@ -193,10 +191,10 @@ copy_text(struct arena *arena, const char *text, const char **copy)
 }
 
 static bool
-describe_topics(struct api_request *r, const struct share_identity *member,
+describe_topics(struct api_request *r, const struct share_member *member,
     struct share_group_describe_response_group_member *out)
 {
-    size_t count = (size_t)member->topic_count;
+    size_t count = (size_t)member->topics.count;
     struct share_group_describe_response_group_member_assignment *a =
         arena_alloc(&r->arena, sizeof *a);
     const char **names = arena_array(&r->arena, count, sizeof *names);
@@ -204,8 +202,9 @@ describe_topics(struct api_request *r, const struct share_identity *member,
         !(a->topic_partitions = arena_array(&r->arena, count, sizeof *a->topic_partitions)))
         return false;
     for (size_t i = 0; i < count; i++) {
-        const struct topic_image *topic = image_find_topic(request_cluster(r), member->topics[i]);
-        if (!copy_text(&r->arena, member->topics[i], &names[i]))
+        const struct topic_image *topic =
+            image_find_topic(request_cluster(r), member->topics.items[i]);
+        if (!copy_text(&r->arena, member->topics.items[i], &names[i]))
             return false;
         if (topic)
             a->topic_partitions[a->topic_partitions_count++] =
@@ -213,7 +212,7 @@ describe_topics(struct api_request *r, const struct share_identity *member,
                     topic->id, names[i], all_partitions(), topic->partition_count};
     }
     out->subscribed_topic_names = names;
-    out->subscribed_topic_names_count = member->topic_count;
+    out->subscribed_topic_names_count = member->topics.count;
     out->assignment = a;
     return true;
 }
@@ -235,7 +234,7 @@ describe_members(struct api_request *r, const struct share_group *group,
             !copy_text(arena, m->identity.rack_id, &item->rack_id) ||
             !copy_text(arena, m->identity.client_id, &item->client_id) ||
             !copy_text(arena, m->identity.client_host, &item->client_host) ||
-            (shows_topics && !describe_topics(r, &m->identity, item)))
+            (shows_topics && !describe_topics(r, m, item)))
             return -BUS_ERR_NO_MEMORY;
     }
     return 0;

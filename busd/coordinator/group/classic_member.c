@@ -99,7 +99,7 @@ static int
 convert_member(struct consumer_group *group, const struct group_member *from, struct arena *arena,
     struct consumer_report *owned)
 {
-    const struct consumer_identity identity = {.id = from->id,
+    const struct member_identity identity = {.id = from->id,
         .instance_id = from->instance_id,
         .client_id = from->client_id,
         .client_host = from->client_host,

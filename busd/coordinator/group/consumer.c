@@ -77,7 +77,7 @@ static int
 find_predecessor(const struct consumer_group *group, const struct consumer_heartbeat *request,
     struct consumer_member **out)
 {
-    const struct consumer_identity *identity = &request->identity;
+    const struct member_identity *identity = &request->identity;
     struct consumer_member *same = consumer_find(group, identity->id);
     struct consumer_member *old =
         identity->instance_id ? consumer_find_instance(group, identity->instance_id) : same;

@@ -17,6 +17,7 @@
 #define COORDINATOR_GROUP_CONSUMER_H
 
 #include "coordinator/group/group.h"
+#include "coordinator/group/identity.h"
 #include "coordinator/state_log/format.h"
 
 struct arena;
@@ -90,23 +91,12 @@ struct consumer_subscription {
     struct share_charge memory;
 };
 
-/** What a member says about itself when it joins. */
-struct consumer_identity {
-    const char *id;
-    const char *instance_id; /* NULL for a dynamic member */
-    const char *rack_id;     /* may be NULL; only shown */
-    const char *client_id, *client_host;
-    const char *classic_protocol; /* of a member that sends JoinGroup; otherwise NULL */
-    const char *principal;        /* of the client of any other member; otherwise NULL */
-    struct uuid boot;             /* see metadata/boot.h */
-};
-
 /** A member and the strings of its identity, in a single allocation. */
 struct consumer_member {
     struct consumer_group *group;
     struct consumer_member *prev, *next; /* in join order */
     UT_hash_handle id_hh, instance_hh;   /* in the group's by_id and by_instance */
-    struct consumer_identity identity;
+    struct member_identity identity;
     struct consumer_subscription *subscription;
     enum consumer_assignor assignor;
     int32_t epoch;
@@ -177,7 +167,7 @@ void consumer_sort_report(struct consumer_report *report);
 /** A valid ConsumerGroupHeartbeat. At CONSUMER_EPOCH_JOIN, no field may be "unchanged". */
 struct consumer_heartbeat {
     const char *group_id;
-    struct consumer_identity identity;
+    struct member_identity identity;
     int32_t epoch;
     const struct consumer_interest *interest; /* NULL: unchanged */
     const struct consumer_report *owned;      /* NULL: unchanged */

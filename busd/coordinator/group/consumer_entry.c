@@ -295,7 +295,7 @@ restore_member(struct consumer_group *group, const struct consumer_group_value *
     const struct consumer_group_value_subscription *s = &value->subscriptions[from->subscription];
     const struct consumer_interest interest = {
         {s->topics, s->topics_count}, s->pattern, {s->matched_topics, s->matched_topics_count}};
-    const struct consumer_identity identity = {from->member_id, from->instance_id, from->rack_id,
+    const struct member_identity identity = {from->member_id, from->instance_id, from->rack_id,
         from->client_id, from->client_host, from->classic_protocol, from->principal, from->boot};
     struct consumer_member *member = *out = consumer_add(group, &identity, &interest, NULL);
     if (!member)

@@ -23,14 +23,14 @@ int consumer_attach(struct groups *groups, struct group *base);
 void consumer_detach(struct consumer_group *group);
 
 /** Returns the memory that is charged for a member. */
-size_t consumer_member_bytes(const struct consumer_identity *identity);
+size_t consumer_member_bytes(const struct member_identity *identity);
 
 /**
  * Appends a member that has no epoch, session or partitions yet, and charges it to `user`. Returns
  * NULL if out of memory.
  */
 struct consumer_member *consumer_add(struct consumer_group *group,
-    const struct consumer_identity *identity, const struct consumer_interest *interest,
+    const struct member_identity *identity, const struct consumer_interest *interest,
     const char *user);
 
 /** Frees a member, which leaves its partitions without an owner. Its heartbeat fails with `error`.

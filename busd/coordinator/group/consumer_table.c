@@ -11,21 +11,6 @@
 
 enum { TABLES_BYTES = 2048 }; /* what uthash allocates for three small tables */
 
-static size_t
-text_bytes(const char *text)
-{
-    return text ? strlen(text) + 1 : 0;
-}
-
-/** Copies a string, which may be NULL, to `*at`, and advances that. Returns the copy. */
-static const char *
-put_text(char **at, const char *text)
-{
-    char *copy = text ? memcpy(*at, text, text_bytes(text)) : NULL;
-    *at += text_bytes(text);
-    return copy;
-}
-
 /* ---- subscriptions --------------------------------------------------------------------------- */
 
 static int
@@ -75,9 +60,9 @@ consumer_interest_has(const struct consumer_interest *interest, const char *topi
 size_t
 consumer_subscription_bytes(const struct consumer_interest *interest)
 {
-    size_t bytes = sizeof(struct consumer_subscription) + text_bytes(interest->pattern);
+    size_t bytes = sizeof(struct consumer_subscription) + packed_text_bytes(interest->pattern);
     for (int32_t i = 0; i < consumer_interest_count(interest); i++)
-        bytes += sizeof(char *) + text_bytes(consumer_interest_name(interest, i));
+        bytes += sizeof(char *) + packed_text_bytes(consumer_interest_name(interest, i));
     return bytes;
 }
 
@@ -115,10 +100,10 @@ add_subscription(
     const char **names = (const char **)(s + 1);
     char *at = (char *)(names + count);
     for (int32_t i = 0; i < count; i++)
-        names[i] = put_text(&at, consumer_interest_name(interest, i));
+        names[i] = packed_text_copy(&at, consumer_interest_name(interest, i));
     s->interest = (struct consumer_interest){
         .named = {names, interest->named.count},
-        .pattern = put_text(&at, interest->pattern),
+        .pattern = packed_text_copy(&at, interest->pattern),
         .matched = {names + interest->named.count, interest->matched.count},
     };
     DL_APPEND(group->subscriptions, s);
@@ -163,12 +148,12 @@ consumer_find_topic(const struct consumer_group *group, const struct uuid *id)
 static struct consumer_topic *
 new_topic(struct consumer_group *group, const char *name, const struct uuid *id, const char *user)
 {
-    size_t bytes = sizeof(struct consumer_topic) + text_bytes(name);
+    size_t bytes = sizeof(struct consumer_topic) + packed_text_bytes(name);
     struct consumer_topic *topic = calloc(1, bytes);
     if (!topic)
         return NULL;
     topic->id = *id;
-    memcpy(topic->name, name, text_bytes(name));
+    memcpy(topic->name, name, packed_text_bytes(name));
     HASH_ADD(hh, group->topics, id, sizeof topic->id, topic);
     if (!hash_added(&topic->hh)) {
         free(topic);
@@ -243,12 +228,9 @@ consumer_find_instance(const struct consumer_group *group, const char *id)
 }
 
 size_t
-consumer_member_bytes(const struct consumer_identity *identity)
+consumer_member_bytes(const struct member_identity *identity)
 {
-    return sizeof(struct consumer_member) + text_bytes(identity->id) +
-           text_bytes(identity->instance_id) + text_bytes(identity->rack_id) +
-           text_bytes(identity->client_id) + text_bytes(identity->client_host) +
-           text_bytes(identity->classic_protocol) + text_bytes(identity->principal);
+    return sizeof(struct consumer_member) + member_identity_bytes(identity);
 }
 
 static bool
@@ -263,7 +245,7 @@ index_member(struct consumer_group *group, struct consumer_member *member)
 }
 
 struct consumer_member *
-consumer_add(struct consumer_group *group, const struct consumer_identity *identity,
+consumer_add(struct consumer_group *group, const struct member_identity *identity,
     const struct consumer_interest *interest, const char *user)
 {
     size_t bytes = consumer_member_bytes(identity);
@@ -271,14 +253,7 @@ consumer_add(struct consumer_group *group, const struct consumer_identity *ident
     if (!member)
         return NULL;
     char *at = (char *)(member + 1);
-    member->identity.id = put_text(&at, identity->id);
-    member->identity.instance_id = put_text(&at, identity->instance_id);
-    member->identity.rack_id = put_text(&at, identity->rack_id);
-    member->identity.client_id = put_text(&at, identity->client_id);
-    member->identity.client_host = put_text(&at, identity->client_host);
-    member->identity.classic_protocol = put_text(&at, identity->classic_protocol);
-    member->identity.principal = put_text(&at, identity->principal);
-    member->identity.boot = identity->boot;
+    member_identity_copy(&member->identity, identity, &at);
     member->group = group;
     member->session.deadline_ms = member->revoke_by_ms = INT64_MAX;
     DL_APPEND(group->first, member);

@@ -44,16 +44,11 @@ own_bytes(const struct group *group)
     return (int64_t)(sizeof *group + strlen(group->id) + 1);
 }
 
-static int64_t
-text_bytes(const char *text)
-{
-    return text ? (int64_t)strlen(text) + 1 : 0;
-}
-
 void
 groups_set_string(struct groups *groups, struct group *group, char **text, char *value)
 {
-    fair_share_adjust(&groups->memory, &group->memory, text_bytes(value) - text_bytes(*text));
+    fair_share_adjust(&groups->memory, &group->memory,
+        (int64_t)packed_text_bytes(value) - (int64_t)packed_text_bytes(*text));
     free(*text);
     *text = value;
 }

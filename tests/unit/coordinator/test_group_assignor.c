@@ -80,7 +80,7 @@ add_member(unsigned topics, enum consumer_assignor assignor)
             items[interest.named.count++] = names[i];
     snprintf(id, sizeof id, "%d", ++last_id);
     struct consumer_member *member =
-        consumer_add(group, &(struct consumer_identity){.id = id}, &interest, NULL);
+        consumer_add(group, &(struct member_identity){.id = id}, &interest, NULL);
     CU_ASSERT_PTR_NOT_NULL_FATAL(member);
     member->assignor = assignor;
 }
