@@ -27,10 +27,7 @@ enum {
     GROUP_PROTOCOLS_MAX = 16,  /* per member; each join compares all pairs, for all members */
     GROUP_PENDING_IDS_MAX = 8, /* member ids issued to a connection but not yet used to join */
     GROUP_NEW_MEMBER_TIMEOUT_MS = 300000, /* how long a new member's join may stay parked */
-    GROUP_STALL_MS = 100, /* a tick this late means that busd stalled; the delay is not counted */
-    GROUP_LONG_STALL_MS = 1000,  /* after a stall this long, clients have to reconnect */
-    GROUP_GRACE_MS = 1000,       /* extra time for clients after a long stall */
-    GROUP_SAVE_RETRY_MS = 60000, /* between attempts to save that a group is empty */
+    GROUP_SAVE_RETRY_MS = 60000,          /* between attempts to save that a group is empty */
     GROUP_REBALANCE_RETRY_MS_MIN =
         1000, /* minimum extension of a rebalance that no member has joined */
 };
@@ -223,9 +220,8 @@ struct groups {
     struct group_config config;
     struct group *by_id; /* hash table; owns the groups */
     size_t count;
-    struct heap timers;       /* has capacity for all groups, so that setting a timer cannot fail */
-    int64_t stalled_ms;       /* total stall time of busd, which does not count against clients */
-    bool was_late;            /* the last tick was late; sockets have been read since */
+    struct heap timers; /* has capacity for all groups, so that setting a timer cannot fail */
+    struct group_clock clock;
     struct fair_share memory; /* bytes of groups and members, by user */
     struct fair_share slots;  /* number of groups, by user */
     uint64_t last_save;

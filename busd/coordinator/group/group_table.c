@@ -172,39 +172,21 @@ groups_arm(struct groups *groups, struct group *group)
 int64_t
 groups_time(const struct groups *groups, int64_t now_ms)
 {
-    return now_ms - groups->stalled_ms;
+    return now_ms - groups->clock.stalled_ms;
 }
 
 int64_t
 groups_deadline_ms(const struct groups *groups)
 {
     const struct heap_node *timer = heap_first(&groups->timers);
-    return timer ? timer->key + groups->stalled_ms : INT64_MAX;
-}
-
-/**
- * Stops the group clock for the duration of a stall. If busd was paused or the machine suspended,
- * heartbeats are waiting in the sockets, and no member may expire before they are read. After a
- * long stall, clients also need time to reconnect. Consecutive short delays are not compensated,
- * because a busd that is merely slow reads its sockets between ticks.
- */
-static void
-compensate_stall(struct groups *groups, int64_t now_ms)
-{
-    int64_t deadline_ms = groups_deadline_ms(groups);
-    int64_t stall_ms = deadline_ms == INT64_MAX ? 0 : now_ms - deadline_ms;
-    bool is_long = stall_ms >= GROUP_LONG_STALL_MS;
-    if (is_long || (stall_ms > GROUP_STALL_MS && !groups->was_late))
-        groups->stalled_ms += stall_ms + (is_long ? GROUP_GRACE_MS : GROUP_READ_MS);
-    groups->was_late = stall_ms > GROUP_STALL_MS;
+    return timer ? timer->key + groups->clock.stalled_ms : INT64_MAX;
 }
 
 void
 groups_tick(struct groups *groups, int64_t now_ms)
 {
-    compensate_stall(groups, now_ms);
-    int64_t time_ms = groups_time(groups, now_ms);
-    struct heap_node *timer;
+    struct heap_node *timer = heap_first(&groups->timers);
+    int64_t time_ms = group_clock_tick(&groups->clock, now_ms, timer ? timer->key : INT64_MAX);
     while ((timer = heap_first(&groups->timers)) && timer->key <= time_ms)
         group_expire(groups, HEAP_OWNER(timer, struct group, timer), time_ms);
 }
