@@ -118,29 +118,34 @@ raise_epoch(struct share_group *group)
 }
 
 static void
-check_by(struct share_group *group, int64_t ms)
+schedule_check(struct share_group *group, const struct share_member *member)
 {
-    if (ms < group->check_ms)
-        task_set_deadline(&group->task, group->check_ms = ms);
+    int64_t ms = session_timer_next_ms(&member->session);
+    if (ms >= group->check_ms)
+        return;
+    group->check_ms = ms;
+    task_set_deadline(&group->task, ms + group->clock.stalled_ms);
 }
 
 static void
 start_session(struct share_group *group, struct share_member *member)
 {
-    member->expires_ms = now_ms(group) + image_group_setting(image_of(group), group->id,
-                                             GROUP_SHARE_SESSION_TIMEOUT_MS);
-    check_by(group, member->expires_ms);
+    session_timer_start(&member->session, now_ms(group) - group->clock.stalled_ms,
+        image_group_setting(image_of(group), group->id, GROUP_SHARE_SESSION_TIMEOUT_MS));
+    schedule_check(group, member);
 }
 
 static void
 expire_members(void *context)
 {
     struct share_group *group = context;
+    int64_t time_ms = group_clock_tick(&group->clock, now_ms(group), group->check_ms);
     group->check_ms = INT64_MAX;
     for (struct share_member *m = group->members, *next; m; m = next) {
         next = m->hh.next;
-        if (m->expires_ms > now_ms(group) && !boot_has_ended(image_of(group), &m->identity.boot)) {
-            check_by(group, m->expires_ms);
+        if (!session_timer_check(&m->session, time_ms) &&
+            !boot_has_ended(image_of(group), &m->identity.boot)) {
+            schedule_check(group, m);
             continue;
         }
         free_member(group, m);

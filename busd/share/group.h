@@ -30,7 +30,7 @@ struct share_member {
     int32_t epoch;          /* of the group when its assignment last changed */
     int32_t previous_epoch; /* the one that it still has if it has missed the last response */
     uint64_t assignment_hash;
-    int64_t expires_ms;
+    struct session_timer session;
     struct share_charge memory;
 };
 
@@ -43,8 +43,9 @@ struct share_group {
     int64_t member_bytes;
     struct share_topic *topics; /* see entry.h */
     struct task task;           /* expires the members */
-    int64_t check_ms;           /* its deadline, or INT64_MAX */
-    bool is_deleted;            /* it remains only until that is stored */
+    struct group_clock clock;
+    int64_t check_ms; /* the task's deadline on that clock, or INT64_MAX */
+    bool is_deleted;  /* it remains only until that is stored */
     /* The entries, including its own, with an administrator's change that is not stored yet. */
     int32_t awaited_count;
     bool is_awaited;

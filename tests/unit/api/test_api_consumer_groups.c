@@ -735,6 +735,29 @@ test_conversion(void)
     api_fixture_fini(&f);
 }
 
+static void
+test_share_member_after_stall(void)
+{
+    set_up();
+    struct share_group_heartbeat_request request = {.group_id = "queue",
+        .member_id = "worker",
+        .subscribed_topic_names = topic_t,
+        .subscribed_topic_names_count = 1};
+    const struct share_group_heartbeat_response *response =
+        call(0, API_SHARE_GROUP_HEARTBEAT, 1, &request);
+    CU_ASSERT_EQUAL_FATAL(response->error_code, 0);
+    request.member_epoch = response->member_epoch;
+    advance(0);
+    api_fixture_advance(&f, 2 * SESSION_MS);
+    advance(100);
+    response = call(0, API_SHARE_GROUP_HEARTBEAT, 1, &request);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+    advance(SESSION_MS);
+    response = call(0, API_SHARE_GROUP_HEARTBEAT, 1, &request);
+    CU_ASSERT_EQUAL(response->error_code, BUS_ERR_UNKNOWN_MEMBER_ID);
+    api_fixture_fini(&f);
+}
+
 static const struct unit_case cases[] = {
     {"a partition moves only after its owner has revoked it", test_revokes_first},
     {"repeats an assignment until the member reports it", test_lost_responses},
@@ -757,6 +780,7 @@ static const struct unit_case cases[] = {
     {"offsets expire only after the last member has left", test_expiration},
     {"deletes an empty group", test_delete},
     {"converts a stable classic group with a stock assignor", test_conversion},
+    {"a stall of busd does not expire a member of a share group", test_share_member_after_stall},
     {NULL, NULL},
 };
 
