@@ -16,9 +16,9 @@ HELD = "before:fdatasync@t-0:1:hold"
 
 
 @contextlib.contextmanager
-def bus_with_held_flush(**settings):
+def bus_with_held_flush():
     """Yields a bus, a client and a file. The next flush of t blocks until the file is removed."""
-    with harness.Bus(settings={**SETTINGS, **settings}) as bus:
+    with harness.Bus(settings=SETTINGS) as bus:
         switch = bus.directory / "held"
         bus.start(env=bus.environment(fault=HELD, when=switch))
         bus.busctl("topic", "create", "t")
