@@ -54,11 +54,9 @@ run_command(struct ctl *ctl, const struct command *command, int argc, char **arg
     ctl->command = command;
     struct opts opts;
     opts_init(&opts, ctl, command->options, argc, argv, false);
-    int code = command->run(ctl, &opts);
-    if (!out_close(&ctl->out) && code == CTL_OK)
-        code = ctl_no_memory(ctl);
-    int flushed = ctl_flush(ctl);
-    return code == CTL_OK ? flushed : code;
+    if (!command->options)
+        (void)opts_next(&opts); /* the global ones */
+    return command->run(ctl, &opts);
 }
 
 static bool
@@ -97,7 +95,7 @@ run_help(struct ctl *ctl, int argc, char **argv)
         help_program(ctl, argc < 2 ? NULL : argv[1], false);
     else
         return unknown_command(ctl, argc > 2 ? argv[1] : NULL, argv[argc > 2 ? 2 : 1]);
-    return ctl_flush(ctl);
+    return CTL_OK;
 }
 
 static int
@@ -130,8 +128,7 @@ run(struct ctl *ctl, int argc, char **argv)
         return complete_words(ctl, argc - 2, argv + 2);
     struct opts opts;
     opts_init(&opts, ctl, NULL, argc, argv, true);
-    if (opts_next(&opts) == OPTS_EXIT)
-        return opts.exit_code;
+    (void)opts_next(&opts);
     char **words = opts_arguments(&opts);
     if (!words[0]) {
         help_program(ctl, NULL, true);
@@ -152,7 +149,6 @@ main(int argc, char **argv)
         ctl.program = strrchr(argv[0], '/') ? strrchr(argv[0], '/') + 1 : argv[0];
     if (!stdout_init(interrupted))
         return ctl_no_memory(&ctl);
-    int code = run(&ctl, argc, argv);
-    stdout_flush();
-    return code == CTL_OK ? ctl_flush(&ctl) : code;
+    int code = ctl_set_format(&ctl, false);
+    return ctl_finish(&ctl, code == CTL_OK ? run(&ctl, argc, argv) : code);
 }

@@ -121,8 +121,6 @@ bench_parse(struct bench *bench, struct opts *opts)
     bool has_seconds = false, has_length = false;
     find_cpus(bench);
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
         has_seconds |= key == 't';
         has_length |= key == 't' || key == 'n' || key == BENCH_RUNS;
         code = parse_option(bench, opts, key);
@@ -144,8 +142,6 @@ bench_parse(struct bench *bench, struct opts *opts)
         code = ctl_usage(bench->ctl, "--partitions and --topic are mutually exclusive");
     if (code == CTL_OK && bench->uses_loans && bench->batch > 1)
         code = ctl_usage(bench->ctl, "--loan and --batch are mutually exclusive");
-    if (code == CTL_OK)
-        code = ctl_out(bench->ctl);
     /* Catch signals so that temporary topics are deleted after the workers have been stopped. */
     if (code == CTL_OK)
         interrupt_catch(NULL);
@@ -206,7 +202,7 @@ static int
 create_topic(const struct bench *bench, const char *name, const struct opt_settings *settings)
 {
     struct bus *bus;
-    int code = ctl_connect(bench->ctl, &bus);
+    int code = ctl_connect_new(bench->ctl, &bus);
     if (code != CTL_OK)
         return code;
     const struct bus_topic_options options = {.partitions = (int32_t)bench->partitions,
@@ -285,7 +281,7 @@ bench_locate(struct bench *bench, const struct bench_topic *topic)
 {
     struct bus *bus;
     MUST(bench->placement.runs < BENCH_RUNS_MAX);
-    int code = ctl_connect(bench->ctl, &bus);
+    int code = ctl_connect_new(bench->ctl, &bus);
     if (code != CTL_OK)
         return code;
     int rc = fetch_placement(bus, topic->name, &bench->placement);
@@ -323,7 +319,7 @@ void
 bench_topic_close(struct bench *bench, struct bench_topic *topic)
 {
     struct bus *bus;
-    if (!topic->is_temporary || ctl_connect(bench->ctl, &bus) != CTL_OK)
+    if (!topic->is_temporary || ctl_connect_new(bench->ctl, &bus) != CTL_OK)
         return;
     int rc = bus_topic_delete(bus, topic->name);
     if (rc < 0)
@@ -353,7 +349,7 @@ void
 bench_delete_group(const struct bench *bench, const struct bench_topic *topic)
 {
     struct bus *bus;
-    if (!topic->is_temporary || ctl_connect(bench->ctl, &bus) != CTL_OK)
+    if (!topic->is_temporary || ctl_connect_new(bench->ctl, &bus) != CTL_OK)
         return;
     int rc = bus_group_delete(bus, topic->name);
     if (rc == 0)
@@ -372,7 +368,7 @@ bench_find_directory(const struct bench *bench, char *directory, size_t size)
         snprintf(directory, size, "%s", bench->directory);
         return CTL_OK;
     }
-    int code = ctl_connect(bench->ctl, &bus);
+    int code = ctl_connect_new(bench->ctl, &bus);
     if (code != CTL_OK)
         return code;
     int rc = bus_status_fetch(bus, &status);

@@ -82,10 +82,7 @@ struct bench {
     int cpus_allowed;
 };
 
-/**
- * Parses the options into `bench`, which holds the defaults on entry. Returns an exit code, or -1
- * if the command must exit with opts->exit_code.
- */
+/** Parses the options into `bench`, which holds the defaults on entry. Returns an exit code. */
 int bench_parse(struct bench *bench, struct opts *opts);
 
 /** Frees the parsed options and restores the default signal handling. */

@@ -208,8 +208,6 @@ run(struct ctl *ctl, struct opts *opts)
         .partitions = 1,
         .runs = 5};
     int code = bench_parse(&durable.bench, opts);
-    if (code < 0)
-        return opts->exit_code;
     if (code == CTL_OK)
         code = bench_find_directory(&durable.bench, durable.directory, sizeof durable.directory);
     if (code == CTL_OK)

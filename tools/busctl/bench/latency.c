@@ -263,8 +263,6 @@ run(struct ctl *ctl, struct opts *opts)
         .bench = {.ctl = ctl, .size = 32, .batch = 1, .seconds = 2, .partitions = 1, .runs = 5}};
     struct bench *bench = &latency.bench;
     int code = bench_parse(bench, opts);
-    if (code < 0)
-        return opts->exit_code;
     if (code == CTL_OK)
         code = bench_repeat(bench, run_once, &bench->runs);
     if (code == CTL_OK)

@@ -269,8 +269,6 @@ run(struct ctl *ctl, struct opts *opts)
     struct queue_bench self = {.bench = {.ctl = ctl, .size = 32, .partitions = 1, .runs = 5}};
     struct bench *bench = &self.bench;
     int code = bench_parse(bench, opts);
-    if (code < 0)
-        return opts->exit_code;
     if (bench->count == 0)
         bench->count = JOBS;
     if (code == CTL_OK && bench->count > INT32_MAX)

@@ -186,7 +186,7 @@ create_service(struct request_bench *self)
     snprintf(self->requests.name, sizeof self->requests.name, "busctl-bench-service-%ld", pid);
     snprintf(
         self->replies.name, sizeof self->replies.name, "busctl-bench-service-%ld.replies", pid);
-    int code = ctl_connect(self->bench.ctl, &bus);
+    int code = ctl_connect_new(self->bench.ctl, &bus);
     if (code != CTL_OK)
         return code;
     int rc = bus_responder_open(bus, self->requests.name, NULL, &responder);
@@ -221,8 +221,6 @@ run(struct ctl *ctl, struct opts *opts)
     struct request_bench self = {.bench = {.ctl = ctl, .size = 32, .seconds = 2, .runs = 5}};
     struct bench *bench = &self.bench;
     int code = bench_parse(bench, opts);
-    if (code < 0)
-        return opts->exit_code;
     if (bench->count == 0 || bench->count == BENCH_ANY_COUNT)
         bench->count = bench->count == 0 ? ROUNDS : ROUNDS_MAX;
     if (code == CTL_OK)

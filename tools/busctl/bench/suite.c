@@ -104,7 +104,7 @@ fetch_disk_bytes(const struct ctl *ctl, int64_t *usable_bytes)
     struct bus *bus;
     struct bus_sizes *sizes;
     int64_t total_bytes;
-    int code = ctl_connect(ctl, &bus);
+    int code = ctl_connect_new(ctl, &bus);
     if (code != CTL_OK)
         return code;
     *usable_bytes = -1;
@@ -254,8 +254,6 @@ run(struct ctl *ctl, struct opts *opts)
         .runs = 3,
         .acks = "1"};
     int code = bench_parse(bench, opts);
-    if (code < 0)
-        return opts->exit_code;
     int64_t steps = bench->runs * CASES;
     if (code == CTL_OK)
         code = plan(&suite);

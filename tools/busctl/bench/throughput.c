@@ -465,8 +465,6 @@ run(struct ctl *ctl, struct opts *opts)
                                         .acks = "1"}};
     struct bench *bench = &throughput.bench;
     int code = bench_parse(bench, opts);
-    if (code < 0)
-        return opts->exit_code;
     if (code == CTL_OK) {
         prepare(&throughput);
         code = bench_repeat(bench, run_once, &bench->runs);

@@ -247,8 +247,6 @@ run(struct ctl *ctl, struct opts *opts)
         .bench = {.ctl = ctl, .size = 100, .seconds = 1, .partitions = 1, .runs = 5}};
     struct bench *bench = &self.bench;
     int code = bench_parse(bench, opts);
-    if (code < 0)
-        return opts->exit_code;
     if (bench->count == 0)
         bench->count = BENCH_ANY_COUNT;
     if (code == CTL_OK)

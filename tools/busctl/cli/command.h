@@ -17,7 +17,7 @@ struct command {
     const char *const *examples; /* NULL-terminated; $0 stands for the program */
     enum opt_complete first;     /* completion of the first argument */
     enum opt_complete others;    /* completion of the other arguments */
-    /** Runs the command. `opts` is positioned at its first word. Returns an exit code. */
+    /** Runs the command, which parses its `options`, if it has any. Returns an exit code. */
     int (*run)(struct ctl *ctl, struct opts *opts);
 };
 

@@ -126,8 +126,10 @@ ctl_no_memory(const struct ctl *ctl)
 }
 
 int
-ctl_out(struct ctl *ctl)
+ctl_set_format(struct ctl *ctl, bool json)
 {
+    out_close(&ctl->out);
+    ctl->json = json;
     ctl->out = ctl->json ? out_json_open(stdout) : out_text_open(stdout);
     return ctl->out ? CTL_OK : ctl_no_memory(ctl);
 }
@@ -217,7 +219,13 @@ ctl_consumer_config_new(void)
 }
 
 int
-ctl_connect(const struct ctl *ctl, struct bus **bus)
+ctl_connect(struct ctl *ctl)
+{
+    return ctl_connect_new(ctl, &ctl->bus);
+}
+
+int
+ctl_connect_new(const struct ctl *ctl, struct bus **bus)
 {
     struct bus_config *config = bus_config_new();
     if (!config)
@@ -256,4 +264,14 @@ ctl_flush(const struct ctl *ctl)
     if (stdout_flush() || stdout_error() == EPIPE || stdout_error() == ECANCELED)
         return CTL_OK;
     return ctl_fail(ctl, "cannot write to standard output: %s", strerror(stdout_error()));
+}
+
+int
+ctl_finish(struct ctl *ctl, int code)
+{
+    bus_close(&ctl->bus);
+    if (!out_close(&ctl->out) && code == CTL_OK)
+        code = ctl_no_memory(ctl);
+    int flushed = ctl_flush(ctl);
+    return code == CTL_OK ? flushed : code;
 }

@@ -23,6 +23,7 @@ struct ctl {
     bool json;                     /* --json */
     const struct command *command; /* the running command; NULL until it is known */
     struct out *out;               /* the formatter for data output */
+    struct bus *bus;               /* NULL until ctl_connect() */
     /** Prints the help for `command`, or for the program if that is NULL, to stdout. */
     void (*help)(const struct ctl *ctl);
 };
@@ -48,8 +49,8 @@ int ctl_fail_bus(const struct ctl *ctl, int rc, const char *subject);
 /** Reports that memory ran out. Returns CTL_FAILED. */
 int ctl_no_memory(const struct ctl *ctl);
 
-/** Opens ctl->out on stdout, as text or JSON; main() closes it. Returns an exit code. */
-int ctl_out(struct ctl *ctl);
+/** Opens ctl->out on stdout, as text or JSON, before any output. Returns an exit code. */
+int ctl_set_format(struct ctl *ctl, bool json);
 
 /** Returns the value of a setting as it is printed: INT64_MAX is "unlimited", except in JSON. */
 const char *ctl_setting_value(const struct ctl *ctl, const char *value);
@@ -74,8 +75,11 @@ int ctl_done_settings(const struct ctl *ctl, const char *kind, const char *owner
  */
 struct bus_config *ctl_consumer_config_new(void);
 
-/** Connects to busd. Reports errors and returns an exit code. */
-int ctl_connect(const struct ctl *ctl, struct bus **bus);
+/** Connects ctl->bus to busd. Call it once. Reports errors and returns an exit code. */
+int ctl_connect(struct ctl *ctl);
+
+/** Like ctl_connect(), for a connection that the caller closes. */
+int ctl_connect_new(const struct ctl *ctl, struct bus **bus);
 
 /** Returns true if stdin and stderr are terminals, so that the user can be prompted. */
 bool ctl_is_interactive(void);
@@ -89,7 +93,7 @@ bool ctl_confirm(void);
 /** Prints `prompt` and the NULL-terminated `names` to stderr. Returns true if the user confirms. */
 bool ctl_confirm_names(const char *prompt, char **names);
 
-/** Like ctl_connect(), but uses `config`, to which it adds --socket and the client id. */
+/** Like ctl_connect_new(), but uses `config`, to which it adds --socket and the client id. */
 int ctl_connect_with(const struct ctl *ctl, struct bus_config *config, struct bus **bus);
 
 /** Like ctl_connect_with(), but reports nothing, and returns what bus_open() returns. */
@@ -97,5 +101,8 @@ int ctl_open_bus(const struct ctl *ctl, struct bus_config *config, struct bus **
 
 /** Flushes stdout. A closed pipe is not an error. Returns an exit code. */
 int ctl_flush(const struct ctl *ctl);
+
+/** Closes ctl->bus and ctl->out, and flushes stdout. Returns the exit code of the process. */
+int ctl_finish(struct ctl *ctl, int code);
 
 #endif

@@ -36,9 +36,6 @@ moves_count(const struct bus_moves *moves)
 int
 moves_print(struct ctl *ctl, const struct bus_moves *moves)
 {
-    int code = ctl_out(ctl);
-    if (code != CTL_OK)
-        return code;
     struct out *out = ctl->out;
     struct totals totals = add_up(moves);
     struct bus_move move;

@@ -62,11 +62,12 @@ opts_init(struct opts *opts, struct ctl *ctl, const struct opt_def *defs, int ar
     optind = 0; /* makes glibc reinitialize */
 }
 
-static int
-request_exit(struct opts *opts, int exit_code)
+static _Noreturn void
+exit_with(struct opts *opts, int code)
 {
-    opts->exit_code = exit_code;
-    return OPTS_EXIT;
+    if (code == CTL_USAGE && opts->on_invalid)
+        code = opts->on_invalid(opts->ctl);
+    exit(ctl_finish(opts->ctl, code));
 }
 
 /** Reports an invalid long option. */
@@ -118,11 +119,10 @@ report_error(struct opts *opts, int error)
     bool is_long = is_long_option_error(opts, word);
     char letter[3] = {'-', (char)optopt, '\0'};
     if (error == ':')
-        return request_exit(
-            opts, ctl_usage(opts->ctl, "option %s requires a value", is_long ? word : letter));
+        return ctl_usage(opts->ctl, "option %s requires a value", is_long ? word : letter);
     if (is_long)
-        return request_exit(opts, report_long_option(opts, word));
-    return request_exit(opts, ctl_usage(opts->ctl, "unknown option %s", letter));
+        return report_long_option(opts, word);
+    return ctl_usage(opts->ctl, "unknown option %s", letter);
 }
 
 static void
@@ -144,23 +144,23 @@ opts_next(struct opts *opts)
             return OPTS_END;
         case OPT_SOCKET:
             if (!*optarg)
-                return request_exit(
-                    opts, ctl_usage(opts->ctl, "--socket requires a non-empty path"));
+                exit_with(opts, ctl_usage(opts->ctl, "--socket requires a non-empty path"));
             opts->ctl->socket = optarg;
             continue;
         case OPT_JSON:
         case OPT_JSON_LONG:
-            opts->ctl->json = true;
+            if (ctl_set_format(opts->ctl, true) != CTL_OK)
+                exit_with(opts, CTL_FAILED);
             continue;
         case OPT_HELP:
             opts->ctl->help(opts->ctl);
-            return request_exit(opts, CTL_OK);
+            exit_with(opts, CTL_OK);
         case OPT_VERSION:
             show_version(opts->ctl);
-            return request_exit(opts, CTL_OK);
+            exit_with(opts, CTL_OK);
         case '?':
         case ':':
-            return report_error(opts, key);
+            exit_with(opts, report_error(opts, key));
         default:
             return key;
         }

@@ -47,19 +47,17 @@ enum {
     OPT_JSON_LONG, /* --json in a command that has its own -J */
 };
 
-/** The values that opts_next() returns other than option keys. */
-enum {
-    OPTS_END = -1,  /* no more options; the arguments follow */
-    OPTS_EXIT = -2, /* the command must exit with opts.exit_code */
-};
+/** What opts_next() returns after the last option; the arguments follow. */
+enum { OPTS_END = -1 };
 
 struct opts {
     struct ctl *ctl;
     int argc;
     char **argv; /* permuted by getopt */
     const char *value;
-    int exit_code;
-    bool has_own_j; /* the command defines -J */
+    int (*on_invalid)(
+        struct ctl *ctl); /* optional; returns the exit code after an invalid option */
+    bool has_own_j;       /* the command defines -J */
     struct option longs[OPT_DEFS_MAX + 1];
     char shorts[2 * OPT_DEFS_MAX + 3];
 };
@@ -73,8 +71,8 @@ void opts_init(struct opts *opts, struct ctl *ctl, const struct opt_def *defs, i
 
 /**
  * Returns the key of the next option and stores its value in opts->value. Returns OPTS_END after
- * the last option, or OPTS_EXIT after printing the help, the version or an error. Global options
- * are handled internally.
+ * the last option. Global options are handled internally. Exits the process after printing the
+ * help, the version or an error.
  */
 int opts_next(struct opts *opts);
 

@@ -27,9 +27,6 @@ print(const struct problems *found, const char *key, const char *dir, int64_t by
     struct ctl *ctl = found->ctl;
     if (bytes < 0)
         return ctl_fail_bus(ctl, (int)bytes, NULL);
-    int code = ctl_out(ctl);
-    if (code != CTL_OK)
-        return code;
     out_object(ctl->out, NULL);
     out_text(ctl->out, key, dir);
     out_integer(ctl->out, "bytes", bytes);
@@ -41,18 +38,14 @@ print(const struct problems *found, const char *key, const char *dir, int64_t by
 static int
 run_backup(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
     int code = opts_expect(opts, 1, 1, "a directory for the backup");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
     const char *dir = opts_arguments(opts)[0];
     struct problems found = {.ctl = ctl};
-    code = print(&found, "backup", dir, bus_backup(bus, dir, on_problem, &found));
-    bus_close(&bus);
+    code = print(&found, "backup", dir, bus_backup(ctl->bus, dir, on_problem, &found));
     if (code != CTL_OK || found.omitted_ranges == 0)
         return code;
     ctl_note(ctl, "all other records can be restored; keep an earlier backup, and see '%s health'",
@@ -75,9 +68,8 @@ static int
 run_restore(struct ctl *ctl, struct opts *opts)
 {
     bool verifies = false;
-    for (int key; (key = opts_next(opts)) != OPTS_END; verifies = true)
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
+    while (opts_next(opts) != OPTS_END)
+        verifies = true;
     int count = verifies ? 1 : 2;
     int code = opts_expect(
         opts, count, count, verifies ? "a backup" : "a backup and a new data directory");

@@ -60,8 +60,6 @@ run(struct ctl *ctl, struct opts *opts)
     int given = 0;
     bool all = false;
     for (int key; (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
         if (key == 'a') {
             all = true;
             continue;
@@ -76,17 +74,12 @@ run(struct ctl *ctl, struct opts *opts)
         action = BUS_REBALANCE_PLAN_ALL;
     else if (all && action == BUS_REBALANCE_START)
         action = BUS_REBALANCE_START_ALL;
-    struct bus *bus;
     int code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK && given > 1)
         code = ctl_usage(ctl, "specify only one of --dry-run, --no-wait, --status and --cancel");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
-    if (code != CTL_OK)
-        return code;
-    code = rebalance(ctl, bus, action, given == 0);
-    bus_close(&bus);
-    return code;
+        code = ctl_connect(ctl);
+    return code == CTL_OK ? rebalance(ctl, ctl->bus, action, given == 0) : code;
 }
 
 const struct command command_cluster_rebalance = {

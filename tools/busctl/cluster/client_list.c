@@ -71,27 +71,22 @@ put_rows(struct out *out, const struct bus_client_info *client)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
     struct bus_clients *clients;
     struct bus_client_info client;
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
     int code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
-    int rc = bus_clients_fetch(bus, &clients);
-    code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : ctl_out(ctl);
-    if (code == CTL_OK) {
-        out_list(ctl->out, NULL);
-        for (size_t i = 0; bus_clients_get(clients, i, &client) == 0; i++)
-            (ctl->json ? put_object : put_rows)(ctl->out, &client);
-        out_end(ctl->out);
-    }
+    int rc = bus_clients_fetch(ctl->bus, &clients);
+    if (rc < 0)
+        return ctl_fail_bus(ctl, rc, NULL);
+    out_list(ctl->out, NULL);
+    for (size_t i = 0; bus_clients_get(clients, i, &client) == 0; i++)
+        (ctl->json ? put_object : put_rows)(ctl->out, &client);
+    out_end(ctl->out);
     bus_clients_free(&clients);
-    bus_close(&bus);
-    return code;
+    return CTL_OK;
 }
 
 const struct command command_client_list = {

@@ -322,7 +322,7 @@ show_status(struct ctl *ctl, int64_t timeout_s, bool is_local)
         code = ctl_fail_bus(ctl, rc, bus ? NULL : ctl->socket);
     else if (!health_queries_run(&queries, bus, cluster, is_local))
         code = ctl_no_memory(ctl);
-    else if ((code = ctl_out(ctl)) == CTL_OK)
+    else
         code = print(ctl, cluster, &queries);
     health_queries_fini(&queries);
     bus_cluster_free(&cluster);
@@ -337,8 +337,6 @@ run(struct ctl *ctl, struct opts *opts)
     bool is_local = false;
     int key, code = CTL_OK;
     while (code == CTL_OK && (key = opts_next(opts)) != OPTS_END) {
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
         if (key == 'l')
             is_local = true;
         else

@@ -12,7 +12,7 @@ enum { POLL_NS = 100 * 1000 * 1000 };
 
 /** Parses the broker's id, which is the only argument, and connects. Returns an exit code. */
 static int
-connect_for_broker(struct ctl *ctl, struct opts *opts, int32_t *node, struct bus **bus)
+connect_for_broker(struct ctl *ctl, struct opts *opts, int32_t *node)
 {
     int64_t number;
     int code = opts_expect(opts, 1, 1, "ID");
@@ -22,7 +22,7 @@ connect_for_broker(struct ctl *ctl, struct opts *opts, int32_t *node, struct bus
         return ctl_usage(ctl, "\"%s\" is not the id of a broker; '%s cluster status' lists them",
             opts_arguments(opts)[0], ctl->program);
     *node = (int32_t)number;
-    return ctl_connect(ctl, bus);
+    return ctl_connect(ctl);
 }
 
 /** Reports the new state of a broker: as JSON, or in a line that ends with `advice`. */
@@ -33,9 +33,6 @@ print_state(struct ctl *ctl, int32_t node, const char *state, const char *advice
         printf("broker %d: %s%s\n", node, state, advice);
         return CTL_OK;
     }
-    int code = ctl_out(ctl);
-    if (code != CTL_OK)
-        return code;
     out_object(ctl->out, NULL);
     out_integer(ctl->out, "id", node);
     out_text(ctl->out, "state", state);
@@ -122,8 +119,6 @@ run_drain(struct ctl *ctl, struct opts *opts)
     bool cancels = false, waits = true;
     uint32_t flags = 0;
     for (int key; (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
         cancels |= key == OPT_CANCEL;
         waits &= key != OPT_NO_WAIT;
         flags |= key == OPT_REDUCE ? BUS_DEPARTURE_REDUCE_REPLICAS : 0U;
@@ -131,20 +126,19 @@ run_drain(struct ctl *ctl, struct opts *opts)
     }
     if (cancels && flags != 0)
         return ctl_usage(ctl, "--cancel cannot be combined with --reduce-replicas or --force");
-    struct bus *bus = NULL;
     int32_t node = -1;
-    int code = connect_for_broker(ctl, opts, &node, &bus);
+    int code = connect_for_broker(ctl, opts, &node);
     if (code != CTL_OK)
         return code;
-    int rc = cancels ? bus_cluster_cancel_drain(bus, node) : bus_cluster_drain(bus, node, flags);
+    int rc = cancels ? bus_cluster_cancel_drain(ctl->bus, node)
+                     : bus_cluster_drain(ctl->bus, node, flags);
     if (rc < 0)
         code = ctl_fail_bus(ctl, rc, NULL);
     else if (cancels)
         code = print_state(
             ctl, node, "not draining", "; replicas that have moved stay where they are");
     else
-        code = waits ? await_drain(ctl, bus, node) : print_state(ctl, node, "draining", "");
-    bus_close(&bus);
+        code = waits ? await_drain(ctl, ctl->bus, node) : print_state(ctl, node, "draining", "");
     return code;
 }
 
@@ -168,18 +162,14 @@ static const char *const remove_examples[] = {
 static int
 run_remove(struct ctl *ctl, struct opts *opts)
 {
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
-    struct bus *bus = NULL;
     int32_t node = -1;
-    int code = connect_for_broker(ctl, opts, &node, &bus);
+    int code = connect_for_broker(ctl, opts, &node);
     if (code != CTL_OK)
         return code;
-    int rc = bus_cluster_remove(bus, node);
+    int rc = bus_cluster_remove(ctl->bus, node);
     code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL)
                   : print_state(ctl, node, "removed",
                         "; its busd stops, and its data directory can be deleted");
-    bus_close(&bus);
     return code;
 }
 

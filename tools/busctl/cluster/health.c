@@ -85,7 +85,7 @@ conclude(struct ctl *ctl, enum state state, const char *summary, const struct bu
     if (!ctl->json) {
         print_line("SHMBUS ", titles[state], summary);
         health_print_problems(health);
-    } else if (ctl_out(ctl) == CTL_OK) {
+    } else {
         out_object(ctl->out, NULL);
         out_text(ctl->out, "status", names[state]);
         out_text(ctl->out, "summary", summary);
@@ -165,24 +165,24 @@ check(struct ctl *ctl, int64_t timeout_s)
     return code;
 }
 
+/* A monitor would take CTL_USAGE for a critical problem. */
+static int
+conclude_invalid(struct ctl *ctl)
+{
+    return conclude(ctl, STATE_UNKNOWN, "invalid command line", NULL);
+}
+
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
     int64_t timeout_s = HEALTH_TIMEOUT_S;
-    int key, code = CTL_OK;
-    while (code == CTL_OK && (key = opts_next(opts)) != OPTS_END) {
-        if (key == OPTS_EXIT && opts->exit_code == CTL_OK)
-            return CTL_OK;
-        code = key == OPTS_EXIT
-                   ? opts->exit_code
-                   : opts_quantity(opts, "timeout", "s", 1, HEALTH_TIMEOUT_S_MAX, &timeout_s);
-    }
+    int code = CTL_OK;
+    opts->on_invalid = conclude_invalid;
+    while (code == CTL_OK && opts_next(opts) != OPTS_END)
+        code = opts_quantity(opts, "timeout", "s", 1, HEALTH_TIMEOUT_S_MAX, &timeout_s);
     if (code == CTL_OK)
         code = opts_expect(opts, 0, 0, "");
-    /* A monitor would take CTL_USAGE for a critical problem. */
-    if (code != CTL_OK)
-        return conclude(ctl, STATE_UNKNOWN, "invalid command line", NULL);
-    return check(ctl, timeout_s);
+    return code == CTL_OK ? check(ctl, timeout_s) : conclude_invalid(ctl);
 }
 
 const struct command command_health = {

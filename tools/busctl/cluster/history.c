@@ -76,20 +76,16 @@ print_all(struct ctl *ctl, struct bus_consumer *consumer, bool follows)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
     struct bus_consumer *consumer;
     bool follows = false;
-    for (int key; (key = opts_next(opts)) != OPTS_END; follows = true)
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
+    while (opts_next(opts) != OPTS_END)
+        follows = true;
     int code = opts_expect(opts, 0, 0, "");
-    if (code == CTL_OK && ctl->json)
-        code = ctl_out(ctl);
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
-    int rc = bus_consumer_open(bus, NULL, &consumer);
+    int rc = bus_consumer_open(ctl->bus, NULL, &consumer);
     if (rc < 0) {
         code = ctl_fail_bus(ctl, rc, NULL);
     } else {
@@ -98,7 +94,6 @@ run(struct ctl *ctl, struct opts *opts)
         interrupt_release();
         bus_consumer_close(&consumer, -1);
     }
-    bus_close(&bus);
     return code;
 }
 

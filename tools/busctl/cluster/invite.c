@@ -58,9 +58,6 @@ print(struct ctl *ctl, const struct bus_invitation *invitation, int64_t uses)
             (int)uses, uses == 1 ? "" : "s", uses == 1 ? "the new host" : "each new host");
         return ctl_flush(ctl);
     }
-    int code = ctl_out(ctl);
-    if (code != CTL_OK)
-        return code;
     out_object(ctl->out, NULL);
     out_text(ctl->out, "token", invitation->token);
     out_integer(ctl->out, "uses", uses);
@@ -72,14 +69,11 @@ print(struct ctl *ctl, const struct bus_invitation *invitation, int64_t uses)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
     struct bus_invitation invitation;
     int64_t uses = 1, replaced = -1;
     uint32_t flags = 0;
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
         if (key == OPT_USES)
             code = opts_number(opts, "--uses", 1, USES_MAX, &uses);
         else if (key == OPT_REPLACE)
@@ -96,14 +90,12 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = protect_output(ctl);
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
-    int rc = replaced < 0 ? bus_cluster_invite(bus, (int32_t)uses, &invitation)
-                          : bus_cluster_replace(bus, (int32_t)replaced, flags, &invitation);
-    code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : print(ctl, &invitation, uses);
-    bus_close(&bus);
-    return code;
+    int rc = replaced < 0 ? bus_cluster_invite(ctl->bus, (int32_t)uses, &invitation)
+                          : bus_cluster_replace(ctl->bus, (int32_t)replaced, flags, &invitation);
+    return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : print(ctl, &invitation, uses);
 }
 
 const struct command command_cluster_invite = {
@@ -147,21 +139,17 @@ print_tokens(struct out *out, const struct bus_token *tokens, int count)
 static int
 run_tokens(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
     struct bus_token tokens[BUS_TOKENS_MAX];
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
     int code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
-    int count = bus_cluster_list_tokens(bus, tokens, BUS_TOKENS_MAX);
-    code = count < 0 ? ctl_fail_bus(ctl, count, NULL) : ctl_out(ctl);
-    if (code == CTL_OK)
-        print_tokens(ctl->out, tokens, count);
-    bus_close(&bus);
-    return code;
+    int count = bus_cluster_list_tokens(ctl->bus, tokens, BUS_TOKENS_MAX);
+    if (count < 0)
+        return ctl_fail_bus(ctl, count, NULL);
+    print_tokens(ctl->out, tokens, count);
+    return CTL_OK;
 }
 
 const struct command command_cluster_tokens = {
@@ -184,9 +172,6 @@ static const char *const revoke_examples[] = {
 static int
 run_revoke(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
     int code = opts_expect(opts, 1, 1, "token id");
     if (code != CTL_OK)
         return code;
@@ -196,11 +181,10 @@ run_revoke(struct ctl *ctl, struct opts *opts)
     if (!is_all && (strlen(text) != ID_DIGITS || strspn(text, "0123456789abcdef") != ID_DIGITS ||
                        text[0] > '7'))
         return ctl_usage(ctl, "invalid token id: expected an id from 'cluster tokens', or all");
-    if ((code = ctl_connect(ctl, &bus)) != CTL_OK)
+    if ((code = ctl_connect(ctl)) != CTL_OK)
         return code;
-    int rc =
-        bus_cluster_revoke_token(bus, is_all ? BUS_ALL_TOKENS : (int32_t)strtol(text, NULL, 16));
-    bus_close(&bus);
+    int rc = bus_cluster_revoke_token(
+        ctl->bus, is_all ? BUS_ALL_TOKENS : (int32_t)strtol(text, NULL, 16));
     return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : ctl_done(ctl, "token", text, "revoked");
 }
 

@@ -73,13 +73,11 @@ print_text(const struct bus_recovery *recovery)
 static int
 recover(struct ctl *ctl, struct bus *bus, const struct bus_recovery *recovery, bool is_forced)
 {
-    int code = ctl->json ? ctl_out(ctl) : CTL_OK;
-    if (code == CTL_OK && ctl->json)
+    if (ctl->json)
         print_json(ctl->out, recovery);
-    else if (code == CTL_OK)
+    else
         print_text(recovery);
-    if (code == CTL_OK)
-        code = ctl_flush(ctl);
+    int code = ctl_flush(ctl);
     if (code != CTL_OK)
         return code;
     if (!is_forced)
@@ -102,21 +100,18 @@ recover(struct ctl *ctl, struct bus *bus, const struct bus_recovery *recovery, b
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
     struct bus_recovery *recovery;
     bool is_forced = false;
-    for (int key; (key = opts_next(opts)) != OPTS_END; is_forced = true)
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
+    while (opts_next(opts) != OPTS_END)
+        is_forced = true;
     int code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
-    int rc = bus_recovery_fetch(bus, &recovery);
-    code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : recover(ctl, bus, recovery, is_forced);
+    int rc = bus_recovery_fetch(ctl->bus, &recovery);
+    code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : recover(ctl, ctl->bus, recovery, is_forced);
     bus_recovery_free(&recovery);
-    bus_close(&bus);
     return code;
 }
 

@@ -35,26 +35,22 @@ print(const struct ctl *ctl, const struct bus_status *status, const struct bus_h
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
     struct bus_status status;
     struct bus_health *health = NULL;
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
     int code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
-    int rc = bus_status_fetch(bus, &status);
+    int rc = bus_status_fetch(ctl->bus, &status);
     if (rc == 0)
-        rc = bus_health_fetch(bus, &health);
+        rc = bus_health_fetch(ctl->bus, &health);
     /* An older busd, which still runs after an upgrade, has no health checks. */
     if (rc < 0 && rc != -BUS_ERR_UNSUPPORTED_VERSION)
         code = ctl_fail_bus(ctl, rc, NULL);
-    else if ((code = ctl_out(ctl)) == CTL_OK)
+    else
         print(ctl, &status, health);
     bus_health_free(&health);
-    bus_close(&bus);
     return code;
 }
 

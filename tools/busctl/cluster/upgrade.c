@@ -15,25 +15,21 @@ static const char *const examples[] = {"$0 cluster upgrade", NULL};
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
     bool force = false;
-    for (int key; (key = opts_next(opts)) != OPTS_END; force = true)
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
+    while (opts_next(opts) != OPTS_END)
+        force = true;
     int code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
-    int version = bus_cluster_upgrade(bus, force);
-    code = version < 0 ? ctl_fail_bus(ctl, version, NULL) : ctl_out(ctl);
-    if (code == CTL_OK) {
-        out_object(ctl->out, NULL);
-        out_integer(ctl->out, "metadata_version", version);
-        out_end(ctl->out);
-    }
-    bus_close(&bus);
-    return code;
+    int version = bus_cluster_upgrade(ctl->bus, force);
+    if (version < 0)
+        return ctl_fail_bus(ctl, version, NULL);
+    out_object(ctl->out, NULL);
+    out_integer(ctl->out, "metadata_version", version);
+    out_end(ctl->out);
+    return CTL_OK;
 }
 
 const struct command command_cluster_upgrade = {

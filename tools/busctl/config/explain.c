@@ -63,11 +63,7 @@ explain(struct ctl *ctl, const char *name, bool *first)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
-    int code = ctl_out(ctl);
-    if (code != CTL_OK)
-        return code;
+    int code = CTL_OK;
     bool first = true;
     char **names = opts_arguments(opts);
     if (!names[0])

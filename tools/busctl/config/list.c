@@ -81,17 +81,15 @@ print_values(const struct ctl *ctl, const struct bus_settings *settings)
 static int
 list_values(struct ctl *ctl, const struct resource *resource)
 {
-    struct bus *bus;
     struct bus_settings *settings;
-    int code = ctl_connect(ctl, &bus);
+    int code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
-    code = resource_fetch(ctl, bus, resource, &settings);
+    code = resource_fetch(ctl, ctl->bus, resource, &settings);
     if (code == CTL_OK) {
         print_values(ctl, settings);
         bus_settings_free(&settings);
     }
-    bus_close(&bus);
     return code;
 }
 
@@ -109,8 +107,6 @@ static int
 parse(struct opts *opts, struct list_args *args)
 {
     for (int key; (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
         if (key == 's')
             args->scope = opts->value;
         else if (key == 'b')
@@ -132,10 +128,6 @@ run(struct ctl *ctl, struct opts *opts)
 {
     struct list_args args = {0};
     int code = parse(opts, &args);
-    if (code < 0)
-        return opts->exit_code;
-    if (code == CTL_OK)
-        code = ctl_out(ctl);
     if (code != CTL_OK)
         return code;
     if (args.resource.name || args.busd)

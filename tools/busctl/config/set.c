@@ -30,13 +30,8 @@ static const char *const unset_examples[] = {
 static int
 alter(struct ctl *ctl, const struct resource *resource, const struct opt_settings *settings)
 {
-    struct bus *bus;
-    int code = ctl_connect(ctl, &bus);
-    if (code != CTL_OK)
-        return code;
-    code = resource_alter(ctl, bus, resource, settings);
-    bus_close(&bus);
-    return code;
+    int code = ctl_connect(ctl);
+    return code == CTL_OK ? resource_alter(ctl, ctl->bus, resource, settings) : code;
 }
 
 static int
@@ -45,8 +40,6 @@ run(struct ctl *ctl, struct opts *opts, bool is_unset)
     struct opt_settings settings = {0};
     struct resource resource = {0};
     for (int key; (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
         if (resource_parse(opts, key, &resource) != CTL_OK)
             return CTL_USAGE;
     }

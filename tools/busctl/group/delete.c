@@ -18,17 +18,15 @@ static const char *const examples[] = {
 static int
 delete_all(struct ctl *ctl, char **groups)
 {
-    struct bus *bus;
-    int code = ctl_connect(ctl, &bus);
+    int code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
     for (; *groups; groups++) {
-        int rc = bus_group_delete(bus, *groups);
-        int one = rc < 0 ? group_fail(ctl, bus, rc, *groups, "delete the group")
+        int rc = bus_group_delete(ctl->bus, *groups);
+        int one = rc < 0 ? group_fail(ctl, ctl->bus, rc, *groups, "delete the group")
                          : ctl_done(ctl, "group", *groups, "deleted");
         code = one == CTL_OK ? code : one;
     }
-    bus_close(&bus);
     return code;
 }
 
@@ -36,9 +34,8 @@ static int
 run(struct ctl *ctl, struct opts *opts)
 {
     bool yes = false;
-    for (int key; (key = opts_next(opts)) != OPTS_END; yes = true)
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
+    while (opts_next(opts) != OPTS_END)
+        yes = true;
     int code = opts_expect(opts, 1, -1, "group name");
     if (code != CTL_OK)
         return code;

@@ -95,18 +95,14 @@ static int
 run(struct ctl *ctl, struct opts *opts)
 {
     bool yes = false;
-    struct bus *bus;
-    for (int key; (key = opts_next(opts)) != OPTS_END; yes = true)
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
+    while (opts_next(opts) != OPTS_END)
+        yes = true;
     int code = opts_expect(opts, 2, -1, "group or topic name");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
-    if (code != CTL_OK)
-        return code;
-    code = delete_offsets(ctl, bus, opts_arguments(opts), !yes && ctl_is_interactive());
-    bus_close(&bus);
-    return code;
+        code = ctl_connect(ctl);
+    return code == CTL_OK
+               ? delete_offsets(ctl, ctl->bus, opts_arguments(opts), !yes && ctl_is_interactive())
+               : code;
 }
 
 const struct command command_group_delete_offsets = {

@@ -149,20 +149,12 @@ static int
 run(struct ctl *ctl, struct opts *opts)
 {
     bool members = false;
-    struct bus *bus;
-    for (int key; (key = opts_next(opts)) != OPTS_END; members = true)
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
+    while (opts_next(opts) != OPTS_END)
+        members = true;
     int code = opts_expect(opts, 1, -1, "group name");
     if (code == CTL_OK)
-        code = ctl_out(ctl);
-    if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
-    if (code != CTL_OK)
-        return code;
-    code = describe_all(ctl, bus, opts_arguments(opts), members);
-    bus_close(&bus);
-    return code;
+        code = ctl_connect(ctl);
+    return code == CTL_OK ? describe_all(ctl, ctl->bus, opts_arguments(opts), members) : code;
 }
 
 const struct command command_group_describe = {

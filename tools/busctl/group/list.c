@@ -144,7 +144,7 @@ list(struct ctl *ctl, struct bus *bus)
 {
     struct listing listing = {0};
     int rc = fetch(bus, &listing);
-    int code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : ctl_out(ctl);
+    int code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : CTL_OK;
     if (code == CTL_OK) {
         out_list(ctl->out, NULL);
         for (size_t i = 0; code == CTL_OK && i < bus_groups_count(listing.groups); i++)
@@ -160,17 +160,10 @@ list(struct ctl *ctl, struct bus *bus)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
     int code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
-    if (code != CTL_OK)
-        return code;
-    code = list(ctl, bus);
-    bus_close(&bus);
-    return code;
+        code = ctl_connect(ctl);
+    return code == CTL_OK ? list(ctl, ctl->bus) : code;
 }
 
 const struct command command_group_list = {

@@ -25,18 +25,13 @@ remove_all(struct ctl *ctl, struct bus *bus, const char *group, char **members)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
     int code = opts_expect(opts, 2, -1, "group or member name");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
     char **arguments = opts_arguments(opts);
-    code = remove_all(ctl, bus, arguments[0], arguments + 1);
-    bus_close(&bus);
-    return code;
+    return remove_all(ctl, ctl->bus, arguments[0], arguments + 1);
 }
 
 const struct command command_group_remove_member = {

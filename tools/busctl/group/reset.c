@@ -24,7 +24,6 @@ struct reset {
     bool has_spec, dry_run, execute;
     int64_t now_ms;
     struct offset_spec spec;
-    struct bus *bus;
     struct bus_commits *commits; /* owned */
     struct partition_list partitions;
     struct partition_offsets *offsets; /* owned; one per partition */
@@ -63,7 +62,7 @@ check_group(struct ctl *ctl, const struct reset *reset, bool topics_named)
 {
     struct bus_groups *groups;
     struct bus_group_state state;
-    int rc = bus_groups_fetch(reset->bus, reset->group, &groups);
+    int rc = bus_groups_fetch(ctl->bus, reset->group, &groups);
     if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND && reset->spec.kind == OFFSET_SPEC_SHIFT)
         return ctl_fail(
             ctl, "group %s does not exist, so it has no offsets to shift", reset->group);
@@ -89,13 +88,13 @@ select_partitions(struct ctl *ctl, struct reset *reset, char **topics)
     struct bus_commit_state committed;
     int code = CTL_OK;
     for (; code == CTL_OK && *topics; topics++)
-        code = partition_list_add(ctl, reset->bus, &reset->partitions, *topics);
+        code = partition_list_add(ctl, ctl->bus, &reset->partitions, *topics);
     if (reset->partitions.count > 0 || code != CTL_OK)
         return code;
     const char *last = NULL;
     for (size_t i = 0; code == CTL_OK && bus_commits_get(reset->commits, i, &committed) == 0; i++) {
         if (!last || strcmp(last, committed.topic) != 0)
-            code = partition_list_add(ctl, reset->bus, &reset->partitions, committed.topic);
+            code = partition_list_add(ctl, ctl->bus, &reset->partitions, committed.topic);
         last = committed.topic;
     }
     if (code == CTL_OK && reset->partitions.count == 0)
@@ -158,8 +157,8 @@ commit(struct ctl *ctl, struct reset *reset)
             changes[count++] = (struct bus_commit_change){.topic = reset->partitions.items[i].topic,
                 .partition = reset->partitions.items[i].partition,
                 .offset = reset->moves[i].offset};
-    int rc = count > 0 ? bus_commits_set(reset->bus, reset->group, changes, count) : 0;
-    int code = rc < 0 ? group_fail(ctl, reset->bus, rc, reset->group, "reset the group") : CTL_OK;
+    int rc = count > 0 ? bus_commits_set(ctl->bus, reset->group, changes, count) : 0;
+    int code = rc < 0 ? group_fail(ctl, ctl->bus, rc, reset->group, "reset the group") : CTL_OK;
     for (size_t i = reset->partitions.count; i-- > 0;)
         if (reset->moves[i].offset >= 0)
             reset->moves[i].error = changes[--count].error;
@@ -205,20 +204,20 @@ reset_offsets(struct ctl *ctl, struct reset *reset, char **topics)
 {
     struct bus_groups *queue = NULL;
     int code = strcmp(ctl->command->group, "queue") == 0
-                   ? group_fetch_queue(ctl, reset->bus, reset->group, &queue)
+                   ? group_fetch_queue(ctl, ctl->bus, reset->group, &queue)
                    : CTL_OK;
     bus_groups_free(&queue);
     if (code == CTL_OK)
         code = check_group(ctl, reset, *topics != NULL);
     if (code != CTL_OK)
         return code;
-    int rc = bus_commits_fetch(reset->bus, &reset->group, 1, &reset->commits);
+    int rc = bus_commits_fetch(ctl->bus, &reset->group, 1, &reset->commits);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, reset->group);
     code = select_partitions(ctl, reset, topics);
     if (code == CTL_OK)
         code = partition_list_fetch_offsets(
-            ctl, reset->bus, &reset->partitions, &reset->spec, &reset->offsets);
+            ctl, ctl->bus, &reset->partitions, &reset->spec, &reset->offsets);
     if (code != CTL_OK)
         return code;
     reset->moves = calloc(reset->partitions.count, sizeof *reset->moves);
@@ -258,8 +257,6 @@ parse(struct opts *opts, struct reset *reset)
 {
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
         if (key == OPT_TO)
             code = parse_spec(opts, reset);
         else if (key == OPT_EXECUTE)
@@ -284,9 +281,7 @@ run(struct ctl *ctl, struct opts *opts)
     struct reset reset = {.now_ms = clock_wall_ms()};
     int code = parse(opts, &reset);
     if (code == CTL_OK)
-        code = ctl_out(ctl);
-    if (code == CTL_OK)
-        code = ctl_connect(ctl, &reset.bus);
+        code = ctl_connect(ctl);
     if (code == CTL_OK) {
         char **arguments = opts_arguments(opts);
         reset.group = arguments[0];
@@ -295,9 +290,8 @@ run(struct ctl *ctl, struct opts *opts)
         partition_list_fini(&reset.partitions);
         free(reset.offsets);
         free(reset.moves);
-        bus_close(&reset.bus);
     }
-    return code < 0 ? opts->exit_code : code;
+    return code;
 }
 
 const struct command command_group_reset = {

@@ -273,8 +273,6 @@ run(struct ctl *ctl, struct opts *opts)
     struct dump dump = {.count = -1};
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
         if (key == 'r')
             dump.records = true;
         else if (key == 'o')
@@ -284,8 +282,6 @@ run(struct ctl *ctl, struct opts *opts)
     }
     if (code == CTL_OK)
         code = opts_expect(opts, 1, -1, "segment file or directory");
-    if (code == CTL_OK)
-        code = ctl_out(ctl);
     if (code != CTL_OK)
         return code;
     for (char **path = opts_arguments(opts); *path && code == CTL_OK; path++)

@@ -104,12 +104,9 @@ static int
 run(struct ctl *ctl, struct opts *opts)
 {
     struct verify verify = {.ctl = ctl};
-    for (int key; (key = opts_next(opts)) != OPTS_END; verify.compacted = true)
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
+    while (opts_next(opts) != OPTS_END)
+        verify.compacted = true;
     int code = opts_expect(opts, 1, -1, "segment file or directory");
-    if (code == CTL_OK)
-        code = ctl_out(ctl);
     if (code != CTL_OK)
         return code;
     progress_init(&verify.progress, "verified", 0);

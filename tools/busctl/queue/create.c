@@ -43,8 +43,6 @@ parse(struct opts *opts, struct create_args *args)
 {
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
         if (key == 't')
             args->topic = opts->value;
         else if (key == 'p')
@@ -111,15 +109,13 @@ static int
 run(struct ctl *ctl, struct opts *opts)
 {
     struct create_args args = {0};
-    struct bus *bus = NULL;
     int code = parse(opts, &args);
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code == CTL_OK)
-        code = create(ctl, bus, &args);
-    bus_close(&bus);
+        code = create(ctl, ctl->bus, &args);
     opts_settings_fini(&args.settings);
-    return code < 0 ? opts->exit_code : code;
+    return code;
 }
 
 const struct command command_queue_create = {

@@ -85,21 +85,18 @@ static int
 run(struct ctl *ctl, struct opts *opts)
 {
     bool yes = false;
-    struct bus *bus;
-    for (int key; (key = opts_next(opts)) != OPTS_END; yes = true)
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
+    while (opts_next(opts) != OPTS_END)
+        yes = true;
     int code = opts_expect(opts, 1, -1, "queue name");
-    if (code != CTL_OK || (code = ctl_connect(ctl, &bus)) != CTL_OK)
+    if (code != CTL_OK || (code = ctl_connect(ctl)) != CTL_OK)
         return code;
     for (char **name = opts_arguments(opts); *name; name++) {
         struct queue queue;
-        if (queue_init(ctl, bus, *name, &queue) != CTL_OK ||
-            delete_queue(ctl, bus, &queue, !yes && ctl_is_interactive()) != CTL_OK)
+        if (queue_init(ctl, ctl->bus, *name, &queue) != CTL_OK ||
+            delete_queue(ctl, ctl->bus, &queue, !yes && ctl_is_interactive()) != CTL_OK)
             code = CTL_FAILED;
         queue_fini(&queue);
     }
-    bus_close(&bus);
     return code;
 }
 

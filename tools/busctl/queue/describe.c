@@ -197,17 +197,11 @@ describe(struct ctl *ctl, struct bus *bus, char **names)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
     bool has_names = ctl->command->first == OPT_QUEUE;
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
     int code = has_names ? opts_expect(opts, 1, -1, "queue name") : opts_expect(opts, 0, 0, "");
-    if (code != CTL_OK || (code = ctl_out(ctl)) != CTL_OK ||
-        (code = ctl_connect(ctl, &bus)) != CTL_OK)
+    if (code != CTL_OK || (code = ctl_connect(ctl)) != CTL_OK)
         return code;
-    code = has_names ? describe(ctl, bus, opts_arguments(opts)) : list(ctl, bus);
-    bus_close(&bus);
-    return code;
+    return has_names ? describe(ctl, ctl->bus, opts_arguments(opts)) : list(ctl, ctl->bus);
 }
 
 const struct command command_queue_list = {

@@ -46,7 +46,6 @@ struct sent_job {
 
 struct retry {
     struct ctl *ctl;
-    struct bus *bus;
     struct queue queue;
     char group[TEXT_BYTES];
     char parent[TEXT_BYTES]; /* of the dead-letter topic, whose writers may all write to this one */
@@ -104,7 +103,7 @@ is_same_topic(const struct retry *r, const struct letter *letter)
     char id[TOPIC_ID_BYTES];
     if (!letter->topic_id[0])
         return err_set(BUS_ERR_INVALID_RECORD, "it has neither a copy of its job nor a topic id");
-    int rc = bus_topics_fetch(r->bus, letter->headers[TOPIC], &topics);
+    int rc = bus_topics_fetch(r->ctl->bus, letter->headers[TOPIC], &topics);
     if (rc < 0)
         return rc;
     rc = strcmp(topic_id_text(bus_topics_id(topics, 0), id), letter->topic_id) == 0;
@@ -135,7 +134,7 @@ update_retry_header(struct retry *r, const char *topic)
         return;
     snprintf(r->last_topic, sizeof r->last_topic, "%s", topic);
     r->retry_header[0] = '\0';
-    if (queue_may_share_topic(r->bus, &r->queue, topic))
+    if (queue_may_share_topic(r->ctl->bus, &r->queue, topic))
         snprintf(r->retry_header, sizeof r->retry_header, "%s %s", topic, r->queue.name);
 }
 
@@ -258,7 +257,8 @@ retry_letters(struct retry *r, const struct bus_record *records, int count)
     if (records[0].offset >= end)
         return CTL_OK;
     /* Deletes no letter, but checks the right to, and finds those that another run has sent. */
-    int code = CTL_OK, rc = bus_records_delete(r->bus, topic, partition, records[0].offset, &start);
+    int code = CTL_OK,
+        rc = bus_records_delete(r->ctl->bus, topic, partition, records[0].offset, &start);
     if (rc < 0)
         return ctl_fail_bus(r->ctl, rc, topic);
     for (int i = 0; i < count && records[i].offset < end && code == CTL_OK && !interrupted(); i++) {
@@ -272,7 +272,7 @@ retry_letters(struct retry *r, const struct bus_record *records, int count)
                 "delete-records')",
                 records[i].offset, topic, partition, bus_error());
     }
-    if (bus_records_delete(r->bus, topic, partition, start, NULL) < 0)
+    if (bus_records_delete(r->ctl->bus, topic, partition, start, NULL) < 0)
         return ctl_fail(r->ctl,
             "the letters before offset %" PRId64 " of %s-%d were sent, but not deleted: %s: use "
             "'topic delete-records', or the next run sends them again",
@@ -285,7 +285,8 @@ static int
 has_letters(const struct retry *r)
 {
     struct bus_offset_query *starts;
-    int rc = queue_find_offsets(r->bus, r->queue.dead_letter_topic, BUS_OFFSET_BEGINNING, &starts);
+    int rc =
+        queue_find_offsets(r->ctl->bus, r->queue.dead_letter_topic, BUS_OFFSET_BEGINNING, &starts);
     bool found = false;
     for (int i = 0; i < rc && i < r->end_count; i++)
         found = found || starts[i].offset < r->ends[i].offset;
@@ -298,7 +299,7 @@ fetch_parent(struct retry *r)
 {
     struct bus_settings *settings;
     struct bus_setting_state setting;
-    int rc = bus_settings_fetch(r->bus, r->queue.dead_letter_topic, &settings);
+    int rc = bus_settings_fetch(r->ctl->bus, r->queue.dead_letter_topic, &settings);
     if (rc < 0) /* without the right to see the parent, all letters are verified */
         return rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED ? 0 : rc;
     for (size_t i = 0; bus_settings_get(settings, i, &setting) == 0; i++)
@@ -315,13 +316,13 @@ open_clients(struct retry *r)
     int rc = config ? 0 : err_no_memory();
     snprintf(r->group, sizeof r->group, "%s.retry", r->queue.dead_letter_topic);
     if (rc == 0 && (rc = bus_config_set(config, "acks", "all")) == 0 &&
-        (rc = bus_producer_open(r->bus, config, &r->producer)) == 0 &&
+        (rc = bus_producer_open(r->ctl->bus, config, &r->producer)) == 0 &&
         (rc = bus_config_set(config, "auto.offset.reset", "none")) == 0 &&
-        (rc = bus_consumer_open(r->bus, config, &r->originals)) == 0 &&
+        (rc = bus_consumer_open(r->ctl->bus, config, &r->originals)) == 0 &&
         (rc = bus_config_set(config, "auto.offset.reset", "earliest")) == 0 &&
         (rc = bus_config_set(config, "enable.auto.commit", "false")) == 0 &&
         (rc = bus_config_set(config, "group.id", r->group)) == 0 &&
-        (rc = bus_consumer_open(r->bus, config, &r->letters)) == 0)
+        (rc = bus_consumer_open(r->ctl->bus, config, &r->letters)) == 0)
         rc = bus_subscribe(r->letters, &r->queue.dead_letter_topic, 1);
     bus_config_free(&config);
     return rc;
@@ -332,7 +333,7 @@ retry_all(struct retry *r)
 {
     struct bus_record records[RECORDS_MAX];
     int code = CTL_OK, rc = r->end_count = queue_find_offsets(
-                           r->bus, r->queue.dead_letter_topic, BUS_OFFSET_END, &r->ends);
+                           r->ctl->bus, r->queue.dead_letter_topic, BUS_OFFSET_END, &r->ends);
     if (rc >= 0 && (rc = fetch_parent(r)) == 0)
         rc = open_clients(r);
     if (rc < 0)
@@ -360,23 +361,20 @@ retry_fini(struct retry *r)
     bus_consumer_close(&r->originals, -1);
     bus_producer_close(&r->producer, 0);
     if (has_joined)
-        (void)bus_group_delete(r->bus, r->group); /* fails while another run uses it */
+        (void)bus_group_delete(r->ctl->bus, r->group); /* fails while another run uses it */
     for (struct sent_job *sent; (sent = r->sent); free(sent))
         HASH_DEL(r->sent, sent);
     free(r->ends);
     queue_fini(&r->queue);
-    bus_close(&r->bus);
 }
 
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
     struct retry r = {.ctl = ctl};
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
     int code = opts_expect(opts, 1, 1, "queue name");
-    if (code == CTL_OK && (code = ctl_connect(ctl, &r.bus)) == CTL_OK &&
-        (code = queue_init(ctl, r.bus, opts_arguments(opts)[0], &r.queue)) == CTL_OK)
+    if (code == CTL_OK && (code = ctl_connect(ctl)) == CTL_OK &&
+        (code = queue_init(ctl, ctl->bus, opts_arguments(opts)[0], &r.queue)) == CTL_OK)
         code = r.queue.dead_letter_topic
                    ? retry_all(&r)
                    : ctl_fail(ctl, "queue %s has no dead-letter topic: 'queue create' adds one",

@@ -169,11 +169,8 @@ parse(struct opts *opts, struct consume *consume)
     /* A slow reader can take hours to empty a pipe. A member that left its group meanwhile could
      * not commit, and would print the same records again. */
     int code = opts_config(opts, consume->config, "max.poll.interval.ms", "2147483647");
-    for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
+    for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;)
         code = parse_option(opts, consume, key);
-    }
     if (code == CTL_OK)
         code = parse_topics(opts, consume);
     if (code != CTL_OK)
@@ -351,8 +348,6 @@ run(struct ctl *ctl, struct opts *opts)
         return ctl_no_memory(ctl);
     int code = parse(opts, &consume);
     if (code == CTL_OK)
-        code = ctl_out(ctl);
-    if (code == CTL_OK)
         code = ctl_connect_with(ctl, consume.config, &bus);
     if (code == CTL_OK) {
         consume.bus = bus;
@@ -363,7 +358,7 @@ run(struct ctl *ctl, struct opts *opts)
     consume_topics_fini(&consume.topics);
     format_fini(&consume.format);
     bus_config_free(&consume.config);
-    return code < 0 ? opts->exit_code : code;
+    return code;
 }
 
 const struct command command_consume = {

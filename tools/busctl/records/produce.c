@@ -138,11 +138,8 @@ static int
 parse(struct opts *opts, struct produce *produce)
 {
     int code = CTL_OK;
-    for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
+    for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;)
         code = parse_option(opts, produce, key);
-    }
     if (code != CTL_OK)
         return code;
     bool splits = produce->key_delimiter || produce->has_separator;
@@ -273,7 +270,7 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = run_producer(ctl, &produce, opts_arguments(opts));
     release(&produce);
-    return code < 0 ? opts->exit_code : code;
+    return code;
 }
 
 const struct command command_produce = {

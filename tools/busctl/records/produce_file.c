@@ -215,7 +215,7 @@ produce_finish(struct ctl *ctl, struct produce *produce, int code)
     }
     if (code == CTL_OK)
         report_without_key(ctl, produce);
-    if (!ctl->json || ctl_out(ctl) != CTL_OK)
+    if (!ctl->json)
         return code;
     out_object(ctl->out, NULL);
     out_integer(ctl->out, "records", delivered);

@@ -180,11 +180,8 @@ static int
 parse(struct opts *opts, struct replay *replay)
 {
     int code = CTL_OK;
-    for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
+    for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;)
         code = parse_option(opts, replay, key);
-    }
     if (code == CTL_OK)
         code = opts_expect(opts, 1, 1, "topic name");
     if (code != CTL_OK)
@@ -384,8 +381,6 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = parse(opts, &replay);
     if (code == CTL_OK)
-        code = ctl_out(ctl);
-    if (code == CTL_OK)
         code = ctl_connect_with(ctl, replay.config, &bus);
     if (code == CTL_OK) {
         code = run_connected(ctl, &replay, bus);
@@ -393,7 +388,7 @@ run(struct ctl *ctl, struct opts *opts)
         bus_close(&bus);
     }
     bus_config_free(&replay.config);
-    return code < 0 ? opts->exit_code : code;
+    return code;
 }
 
 const struct command command_replay = {

@@ -41,8 +41,6 @@ parse(struct opts *opts, struct server *server)
 {
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
         if (key == 'G')
             code = opts_config(opts, server->config, "group.id", opts->value);
         else if (key == 'c')
@@ -164,7 +162,7 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = open_and_serve(ctl, &server);
     bus_config_free(&server.config);
-    return code < 0 ? opts->exit_code : code;
+    return code;
 }
 
 const struct command command_reply = {

@@ -41,8 +41,6 @@ parse(struct opts *opts, struct request *request)
 {
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
         if (key == 't')
             code = opts_quantity(opts, "-t", "ms", 1, INT32_MAX, &request->timeout_ms);
         else if (key == 'k')
@@ -127,12 +125,10 @@ run(struct ctl *ctl, struct opts *opts)
         return ctl_no_memory(ctl);
     int code = parse(opts, &request);
     if (code == CTL_OK)
-        code = ctl_out(ctl);
-    if (code == CTL_OK)
         code = send_all(ctl, &request, opts_arguments(opts));
     format_fini(&request.format);
     bus_config_free(&request.config);
-    return code < 0 ? opts->exit_code : code;
+    return code;
 }
 
 const struct command command_request = {

@@ -36,8 +36,6 @@ parse(struct opts *opts, struct work *work)
 {
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
         if (key == 't')
             work->topic = opts->value;
         else if (key == 'c')
@@ -138,7 +136,7 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = open_and_work(ctl, &work);
     bus_config_free(&work.config);
-    return code < 0 ? opts->exit_code : code;
+    return code;
 }
 
 const struct command command_work = {

@@ -151,11 +151,8 @@ acl_parse(struct opts *opts, struct acl_args *plan)
 {
     int code = CTL_OK;
     *plan = (struct acl_args){.permission = BUS_ACL_ALLOW};
-    for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
+    for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;)
         code = parse_option(opts, plan, key);
-    }
     return code;
 }
 

@@ -29,10 +29,7 @@ struct acl_args {
 /** The options that select resources, operations, host and permission. */
 extern const struct opt_def acl_options[];
 
-/**
- * Parses the options. Reports errors and returns an exit code, or -1 if the command must exit with
- * opts->exit_code.
- */
+/** Parses the options. Reports errors and returns an exit code. */
 int acl_parse(struct opts *opts, struct acl_args *plan);
 
 /** Prints ACLs as a list. */

@@ -39,17 +39,15 @@ add_acls(struct ctl *ctl, struct bus *bus, const struct acl_args *plan, const ch
 static int
 add_all(struct ctl *ctl, const struct acl_args *plan, char **users)
 {
-    struct bus *bus;
-    int code = ctl_connect(ctl, &bus);
+    int code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
     for (; code == CTL_OK && *users; users++) {
         char principal[PRINCIPAL_BYTES];
         code = acl_principal(*users, principal, sizeof principal)
-                   ? add_acls(ctl, bus, plan, principal)
+                   ? add_acls(ctl, ctl->bus, plan, principal)
                    : ctl_usage(ctl, "principal %.40s… is too long", *users);
     }
-    bus_close(&bus);
     return code;
 }
 
@@ -58,8 +56,6 @@ run(struct ctl *ctl, struct opts *opts)
 {
     struct acl_args plan;
     int code = acl_parse(opts, &plan);
-    if (code < 0)
-        return opts->exit_code;
     if (code == CTL_OK)
         code = opts_expect(opts, 1, -1, "principal, such as anna or User:*");
     if (code == CTL_OK && plan.resource_count == 0)

@@ -73,11 +73,9 @@ parse(struct opts *opts, bool removes, struct acl_args *plan, char buffer[PRINCI
 static int
 print(struct ctl *ctl, struct bus_acls **acls)
 {
-    int code = ctl_out(ctl);
-    if (code == CTL_OK)
-        acl_print(ctl->out, *acls);
+    acl_print(ctl->out, *acls);
     bus_acls_free(acls);
-    return code;
+    return CTL_OK;
 }
 
 static int
@@ -86,22 +84,17 @@ run_list(struct ctl *ctl, struct opts *opts)
     struct acl_args plan;
     struct bus_acl filter;
     struct bus_acls *acls;
-    struct bus *bus;
     char buffer[PRINCIPAL_BYTES];
     int code = parse(opts, false, &plan, buffer, &filter);
-    if (code < 0)
-        return opts->exit_code;
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
     /* For a literal name, also list the prefix and wildcard ACLs that apply to it. */
     if (filter.name && filter.pattern == BUS_ACL_LITERAL)
         filter.pattern = BUS_ACL_MATCH;
-    int rc = bus_acls_fetch(bus, &filter, &acls);
-    code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : print(ctl, &acls);
-    bus_close(&bus);
-    return code;
+    int rc = bus_acls_fetch(ctl->bus, &filter, &acls);
+    return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : print(ctl, &acls);
 }
 
 const struct command command_acl_list = {
@@ -127,23 +120,18 @@ run_remove(struct ctl *ctl, struct opts *opts)
     struct acl_args plan;
     struct bus_acl filter;
     struct bus_acls *acls;
-    struct bus *bus;
     char buffer[PRINCIPAL_BYTES];
     int code = parse(opts, true, &plan, buffer, &filter);
-    if (code < 0)
-        return opts->exit_code;
     if (code == CTL_OK && !filter.principal && !filter.name && !plan.yes && !ctl_is_interactive())
         code = ctl_usage(ctl, "specify a principal or a resource, or use --yes to remove all ACLs");
     if (code == CTL_OK && !plan.yes && ctl_is_interactive() && !confirmed())
         return ctl_fail(ctl, "cancelled; nothing was removed (confirm with y, or use --yes)");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
-    int rc = bus_acl_remove(bus, &filter, &acls);
-    code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : print(ctl, &acls);
-    bus_close(&bus);
-    return code;
+    int rc = bus_acl_remove(ctl->bus, &filter, &acls);
+    return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : print(ctl, &acls);
 }
 
 const struct command command_acl_remove = {

@@ -33,23 +33,18 @@ print(struct out *out, const struct bus_users *users)
 static int
 run_list(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
     struct bus_users *users;
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
     int code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
-    int rc = bus_users_fetch(bus, NULL, &users);
-    code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : ctl_out(ctl);
-    if (code == CTL_OK)
-        print(ctl->out, users);
-    if (rc == 0)
-        bus_users_free(&users);
-    bus_close(&bus);
-    return code;
+    int rc = bus_users_fetch(ctl->bus, NULL, &users);
+    if (rc < 0)
+        return ctl_fail_bus(ctl, rc, NULL);
+    print(ctl->out, users);
+    bus_users_free(&users);
+    return CTL_OK;
 }
 
 const struct command command_user_list = {
@@ -85,18 +80,14 @@ delete_user(struct ctl *ctl, struct bus *bus, const char *name)
 static int
 run_delete(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
     int code = opts_expect(opts, 1, -1, "user name");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
     for (char **name = opts_arguments(opts); *name; name++)
-        if (delete_user(ctl, bus, *name) != CTL_OK)
+        if (delete_user(ctl, ctl->bus, *name) != CTL_OK)
             code = CTL_FAILED;
-    bus_close(&bus);
     return code;
 }
 

@@ -64,8 +64,6 @@ parse(struct opts *opts, struct user_args *args)
         .mechanisms = {BUS_SCRAM_SHA_256, BUS_SCRAM_SHA_512},
         .count = MECHANISMS};
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
         if (key == 'f')
             args->file = opts->value;
         else if (key == 'm')
@@ -113,17 +111,14 @@ static int
 set_user(struct ctl *ctl, struct opts *opts, bool is_new)
 {
     struct user_args args;
-    struct bus *bus;
     bool exists = false;
     int code = parse(opts, &args);
-    if (code < 0)
-        return opts->exit_code;
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
     const char *user = opts_arguments(opts)[0];
-    code = check_user_exists(ctl, bus, user, &exists);
+    code = check_user_exists(ctl, ctl->bus, user, &exists);
     if (code == CTL_OK && exists && is_new)
         code = ctl_fail(ctl, "user %s already exists: use '%s user passwd' to change the password",
             user, ctl->program);
@@ -131,7 +126,7 @@ set_user(struct ctl *ctl, struct opts *opts, bool is_new)
         code = ctl_fail(
             ctl, "user %s does not exist: use '%s user add' to create it", user, ctl->program);
     if (code == CTL_OK)
-        code = set_password(ctl, bus, user, &args);
+        code = set_password(ctl, ctl->bus, user, &args);
     if (code == CTL_OK)
         code = ctl_done(ctl, "user", user, is_new ? "added" : "password changed");
     if (code == CTL_OK && is_new && !ctl->json)
@@ -139,7 +134,6 @@ set_user(struct ctl *ctl, struct opts *opts, bool is_new)
             "by default, a user has only the rights of its ACLs: grant them with "
             "'%s acl add %s -t TOPIC -g GROUP -o read,write'",
             ctl->program, user);
-    bus_close(&bus);
     return code;
 }
 

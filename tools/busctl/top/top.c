@@ -97,11 +97,8 @@ static int
 parse(struct opts *opts, struct top *top)
 {
     int code = CTL_OK;
-    for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
+    for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;)
         code = parse_option(opts, top, key);
-    }
     if (code == CTL_OK)
         code = opts_expect(opts, 0, 0, "");
     if (code != CTL_OK || top->batch)
@@ -160,8 +157,6 @@ run(struct ctl *ctl, struct opts *opts)
 {
     struct top top = {.delay_s = 1, .count = -1};
     int code = parse(opts, &top);
-    if (code == CTL_OK && top.batch)
-        code = ctl_out(ctl);
     if (code == CTL_OK)
         code = connect_with_short_timeout(ctl, &top.bus);
     if (code == CTL_OK) {
@@ -171,7 +166,7 @@ run(struct ctl *ctl, struct opts *opts)
         top_fini(&top);
         bus_close(&top.bus);
     }
-    return code < 0 ? opts->exit_code : code;
+    return code;
 }
 
 const struct command command_top = {

@@ -78,25 +78,23 @@ change_factor(struct ctl *ctl, struct bus *bus, const char *topic, const struct 
 static int
 alter(struct ctl *ctl, const char *topic, const struct changes *changes)
 {
-    struct bus *bus;
-    int code = ctl_connect(ctl, &bus);
+    int code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
     const struct opt_settings *settings = &changes->settings;
     if (settings->count > 0) {
-        int rc = bus_topic_alter(bus, topic, settings->items, settings->count);
+        int rc = bus_topic_alter(ctl->bus, topic, settings->items, settings->count);
         code = rc < 0 ? ctl_fail_bus(ctl, rc, topic)
                       : ctl_done_settings(ctl, "topic", topic, settings->items, settings->count);
     }
     if (code == CTL_OK && changes->partitions > 0) {
         int partitions = (int)changes->partitions;
-        int rc = bus_topic_add_partitions(bus, topic, partitions);
+        int rc = bus_topic_add_partitions(ctl->bus, topic, partitions);
         code = rc < 0 ? ctl_fail_bus(ctl, rc, topic)
                       : ctl_done(ctl, "topic", topic, "partitions increased to %d", partitions);
     }
     if (code == CTL_OK && changes->factor > 0)
-        code = change_factor(ctl, bus, topic, changes);
-    bus_close(&bus);
+        code = change_factor(ctl, ctl->bus, topic, changes);
     return code;
 }
 
@@ -105,8 +103,6 @@ parse(struct opts *opts, struct changes *changes)
 {
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
         if (key == 'p')
             code = opts_number(opts, "-p", 1, PARTITIONS_MAX, &changes->partitions);
         else if (key == 'r')
@@ -131,7 +127,7 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = alter(ctl, opts_arguments(opts)[0], &changes);
     opts_settings_fini(&changes.settings);
-    return code < 0 ? opts->exit_code : code;
+    return code;
 }
 
 const struct command command_topic_alter = {

@@ -18,7 +18,6 @@ struct compact_job {
     const char *topic;
     int64_t partition; /* BUS_PARTITION_ANY: all */
     bool no_wait, status;
-    struct bus *bus;
     int64_t requested_ms; /* on the monotonic clock */
     struct bus_compactions *before;
     struct bus_compactions *now;
@@ -65,7 +64,7 @@ static int
 fetch_state(struct ctl *ctl, struct compact_job *job)
 {
     bus_compactions_free(&job->now);
-    int rc = bus_compactions_fetch(job->bus, job->topic, (int32_t)job->partition, &job->now);
+    int rc = bus_compactions_fetch(ctl->bus, job->topic, (int32_t)job->partition, &job->now);
     return rc < 0 ? ctl_fail_bus(ctl, rc, job->topic) : CTL_OK;
 }
 
@@ -78,16 +77,16 @@ resubmit_after_restart(struct ctl *ctl, struct compact_job *job, int *code)
 {
     struct bus_status status;
     int64_t now_ms = clock_mono_ms();
-    int rc = bus_status_fetch(job->bus, &status);
+    int rc = bus_status_fetch(ctl->bus, &status);
     if (rc == 0 && now_ms - job->requested_ms <= status.uptime_ms)
         return false;
     job->requested_ms = now_ms;
     if (rc == 0) { /* the run counters have restarted too */
         bus_compactions_free(&job->before);
-        rc = bus_compactions_fetch(job->bus, job->topic, (int32_t)job->partition, &job->before);
+        rc = bus_compactions_fetch(ctl->bus, job->topic, (int32_t)job->partition, &job->before);
     }
     if (rc == 0)
-        rc = bus_topic_compact(job->bus, job->topic, (int32_t)job->partition);
+        rc = bus_topic_compact(ctl->bus, job->topic, (int32_t)job->partition);
     if (rc < 0)
         *code = ctl_fail_bus(ctl, rc, job->topic);
     return rc == 0;
@@ -164,9 +163,9 @@ static int
 compact(struct ctl *ctl, struct compact_job *job)
 {
     int32_t partition = (int32_t)job->partition;
-    int rc = bus_compactions_fetch(job->bus, job->topic, partition, &job->before);
+    int rc = bus_compactions_fetch(ctl->bus, job->topic, partition, &job->before);
     if (rc == 0)
-        rc = bus_topic_compact(job->bus, job->topic, partition);
+        rc = bus_topic_compact(ctl->bus, job->topic, partition);
     if (rc == -BUS_ERR_POLICY_VIOLATION)
         return ctl_fail(ctl,
             "%s: enable compaction with 'topic alter -c cleanup.policy=compact %s'; records "
@@ -230,7 +229,7 @@ put_compacted(struct ctl *ctl, struct compact_job *job, const char *topic)
     struct bus_settings *settings;
     struct bus_setting_state setting;
     bool compacted = false;
-    int rc = bus_settings_fetch(job->bus, topic, &settings);
+    int rc = bus_settings_fetch(ctl->bus, topic, &settings);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, topic);
     for (size_t i = 0; bus_settings_get(settings, i, &setting) == 0; i++)
@@ -244,7 +243,7 @@ static int
 put_all(struct ctl *ctl, struct compact_job *job)
 {
     struct bus_topics *topics;
-    int code = CTL_OK, rc = bus_topics_fetch(job->bus, NULL, &topics);
+    int code = CTL_OK, rc = bus_topics_fetch(ctl->bus, NULL, &topics);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
     for (size_t i = 0; i < bus_topics_count(topics); i++)
@@ -274,8 +273,6 @@ parse(struct opts *opts, struct compact_job *job)
 {
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
         if (key == 'p')
             code = opts_number(opts, "-p", 0, INT32_MAX, &job->partition);
         job->no_wait |= key == OPT_NO_WAIT;
@@ -292,18 +289,15 @@ run(struct ctl *ctl, struct opts *opts)
     struct compact_job job = {.partition = BUS_PARTITION_ANY};
     int code = parse(opts, &job);
     if (code == CTL_OK)
-        code = ctl_out(ctl);
-    if (code == CTL_OK)
-        code = ctl_connect(ctl, &job.bus);
+        code = ctl_connect(ctl);
     if (code == CTL_OK) {
         char **topics = opts_arguments(opts);
         job.topic = topics[0];
         code = job.status ? status(ctl, &job, topics) : compact(ctl, &job);
         bus_compactions_free(&job.before);
         bus_compactions_free(&job.now);
-        bus_close(&job.bus);
     }
-    return code < 0 ? opts->exit_code : code;
+    return code;
 }
 
 const struct command command_topic_compact = {

@@ -60,8 +60,6 @@ parse(struct opts *opts, struct create_args *args)
 {
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
         if (key == 'p')
             code = opts_number(opts, "-p", 1, PARTITIONS_MAX, &args->partitions);
         else if (key == 'r')
@@ -79,8 +77,7 @@ parse(struct opts *opts, struct create_args *args)
 static int
 create(struct ctl *ctl, struct opts *opts, const struct create_args *args)
 {
-    struct bus *bus;
-    int code = ctl_connect(ctl, &bus);
+    int code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
     const struct bus_topic_options requested = {.partitions = (int32_t)args->partitions,
@@ -89,13 +86,12 @@ create(struct ctl *ctl, struct opts *opts, const struct create_args *args)
         .setting_count = args->settings.count,
         .if_not_exists = args->if_not_exists};
     for (char **topic = opts_arguments(opts); *topic; topic++) {
-        int rc = bus_topic_create(bus, *topic, &requested);
+        int rc = bus_topic_create(ctl->bus, *topic, &requested);
         const char *result = rc == 0 ? "already exists" : "created";
         int one =
             rc < 0 ? ctl_fail_bus(ctl, rc, *topic) : ctl_done(ctl, "topic", *topic, "%s", result);
         code = one == CTL_OK ? code : one;
     }
-    bus_close(&bus);
     return code;
 }
 
@@ -107,7 +103,7 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = create(ctl, opts, &args);
     opts_settings_fini(&args.settings);
-    return code < 0 ? opts->exit_code : code;
+    return code;
 }
 
 const struct command command_topic_create = {

@@ -32,12 +32,11 @@ includes_offsets_topic(char **topics)
 static int
 delete_all(struct ctl *ctl, char **topics, bool if_exists)
 {
-    struct bus *bus;
-    int code = ctl_connect(ctl, &bus);
+    int code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
     for (; *topics; topics++) {
-        int rc = bus_topic_delete(bus, *topics);
+        int rc = bus_topic_delete(ctl->bus, *topics);
         int one;
         if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION && if_exists)
             one = ctl_done(ctl, "topic", *topics, "does not exist");
@@ -46,7 +45,6 @@ delete_all(struct ctl *ctl, char **topics, bool if_exists)
                          : ctl_done(ctl, "topic", *topics, "deleted");
         code = one == CTL_OK ? code : one;
     }
-    bus_close(&bus);
     return code;
 }
 
@@ -55,8 +53,6 @@ run(struct ctl *ctl, struct opts *opts)
 {
     bool yes = false, if_exists = false;
     for (int key; (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
         yes |= key == 'y';
         if_exists |= key == OPT_LONG;
     }

@@ -14,7 +14,6 @@ enum { OPT_BEFORE = OPT_LONG };
 struct deletion {
     bool has_spec, dry_run, yes;
     struct offset_spec spec;
-    struct bus *bus;
     struct partition_list partitions;
     struct partition_offsets *offsets; /* owned; one per partition */
 };
@@ -72,7 +71,7 @@ check_topics(struct ctl *ctl, const struct deletion *deletion)
     const struct bus_topic_partition *items = deletion->partitions.items;
     for (size_t i = 0; i < deletion->partitions.count; i++)
         if ((i == 0 || strcmp(items[i].topic, items[i - 1].topic) != 0) &&
-            bus_records_delete(deletion->bus, items[i].topic, items[i].partition, 0, NULL) < 0)
+            bus_records_delete(ctl->bus, items[i].topic, items[i].partition, 0, NULL) < 0)
             return ctl_fail(ctl, "nothing was deleted: %s", bus_error());
     return CTL_OK;
 }
@@ -103,7 +102,7 @@ delete_from_partition(struct ctl *ctl, const struct deletion *deletion, size_t i
     int64_t start = new_start(deletion, index);
     int rc = 0;
     if (!deletion->dry_run)
-        rc = bus_records_delete(deletion->bus, item->topic, item->partition, start, &start);
+        rc = bus_records_delete(ctl->bus, item->topic, item->partition, start, &start);
     out_object(ctl->out, NULL);
     out_text(ctl->out, "topic", item->topic);
     out_integer(ctl->out, "partition", item->partition);
@@ -120,10 +119,10 @@ delete_records(struct ctl *ctl, struct deletion *deletion, char **topics)
 {
     int code = CTL_OK;
     for (; code == CTL_OK && *topics; topics++)
-        code = partition_list_add(ctl, deletion->bus, &deletion->partitions, *topics);
+        code = partition_list_add(ctl, ctl->bus, &deletion->partitions, *topics);
     if (code == CTL_OK)
         code = partition_list_fetch_offsets(
-            ctl, deletion->bus, &deletion->partitions, &deletion->spec, &deletion->offsets);
+            ctl, ctl->bus, &deletion->partitions, &deletion->spec, &deletion->offsets);
     if (code == CTL_OK)
         code = check_ends(ctl, deletion);
     if (code == CTL_OK)
@@ -165,8 +164,6 @@ parse(struct opts *opts, struct deletion *deletion)
 {
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return -1;
         if (key == OPT_BEFORE)
             code = parse_spec(opts, deletion);
         deletion->dry_run |= key == 'n';
@@ -185,16 +182,13 @@ run(struct ctl *ctl, struct opts *opts)
     struct deletion deletion = {0};
     int code = parse(opts, &deletion);
     if (code == CTL_OK)
-        code = ctl_out(ctl);
-    if (code == CTL_OK)
-        code = ctl_connect(ctl, &deletion.bus);
+        code = ctl_connect(ctl);
     if (code == CTL_OK) {
         code = delete_records(ctl, &deletion, opts_arguments(opts));
         partition_list_fini(&deletion.partitions);
         free(deletion.offsets);
-        bus_close(&deletion.bus);
     }
-    return code < 0 ? opts->exit_code : code;
+    return code;
 }
 
 const struct command command_topic_delete_records = {

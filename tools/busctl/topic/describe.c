@@ -108,23 +108,18 @@ static int
 run(struct ctl *ctl, struct opts *opts)
 {
     bool all = false;
-    struct bus *bus;
-    for (int key; (key = opts_next(opts)) != OPTS_END; all = true)
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
+    while (opts_next(opts) != OPTS_END)
+        all = true;
     int code = opts_expect(opts, 1, -1, "topic name");
     if (code == CTL_OK)
-        code = ctl_out(ctl);
-    if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
     bool first = true;
     for (char **topic = opts_arguments(opts); *topic; topic++) {
-        int one = describe(ctl, bus, *topic, all, &first);
+        int one = describe(ctl, ctl->bus, *topic, all, &first);
         code = one == CTL_OK ? code : one;
     }
-    bus_close(&bus);
     return code;
 }
 

@@ -38,27 +38,18 @@ list(struct ctl *ctl, struct bus *bus)
     int rc = bus_topics_fetch(bus, NULL, &topics);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
-    int code = ctl_out(ctl);
-    if (code == CTL_OK)
-        print(ctl->out, topics);
+    print(ctl->out, topics);
     bus_topics_free(&topics);
-    return code;
+    return CTL_OK;
 }
 
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
     int code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
-    if (code != CTL_OK)
-        return code;
-    code = list(ctl, bus);
-    bus_close(&bus);
-    return code;
+        code = ctl_connect(ctl);
+    return code == CTL_OK ? list(ctl, ctl->bus) : code;
 }
 
 const struct command command_topic_list = {

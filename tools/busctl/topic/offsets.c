@@ -104,9 +104,8 @@ show(struct ctl *ctl, struct bus *bus, struct offset_lookup *lookup, char **topi
 static int
 parse(struct opts *opts, struct offset_lookup *lookup)
 {
-    for (int key; (key = opts_next(opts)) != OPTS_END; lookup->has_time = true) {
-        if (key == OPTS_EXIT)
-            return -1;
+    while (opts_next(opts) != OPTS_END) {
+        lookup->has_time = true;
         const char *text = opts->value + (opts->value[0] == '@');
         if (time_parse(text, clock_wall_ms(), &lookup->time_ms) < 0)
             return ctl_usage(opts->ctl, "--at: %s", bus_error());
@@ -120,19 +119,15 @@ static int
 run(struct ctl *ctl, struct opts *opts)
 {
     struct offset_lookup lookup = {0};
-    struct bus *bus;
     int code = parse(opts, &lookup);
     if (code == CTL_OK)
-        code = ctl_out(ctl);
-    if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code == CTL_OK) {
-        code = show(ctl, bus, &lookup, opts_arguments(opts));
+        code = show(ctl, ctl->bus, &lookup, opts_arguments(opts));
         partition_list_fini(&lookup.partitions);
         free(lookup.queries);
-        bus_close(&bus);
     }
-    return code < 0 ? opts->exit_code : code;
+    return code;
 }
 
 const struct command command_topic_offsets = {

@@ -85,10 +85,7 @@ run(struct ctl *ctl, struct opts *opts)
     const char *topic = NULL;
     int64_t producer_id = -1;
     bool is_forced = false;
-    struct bus *bus;
     for (int key; (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
         if (key == 't')
             topic = opts->value;
         else if (key == OPT_LONG)
@@ -103,13 +100,11 @@ run(struct ctl *ctl, struct opts *opts)
     int id_count = topic ? 0 : 1;
     int code = opts_expect(opts, id_count, id_count, "transactional id");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+        code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
-    code = topic ? abort_by_producer(ctl, bus, topic, producer_id, is_forced)
-                 : abort_by_id(ctl, bus, opts_arguments(opts)[0]);
-    bus_close(&bus);
-    return code;
+    return topic ? abort_by_producer(ctl, ctl->bus, topic, producer_id, is_forced)
+                 : abort_by_id(ctl, ctl->bus, opts_arguments(opts)[0]);
 }
 
 const struct command command_transaction_abort = {

@@ -41,19 +41,10 @@ describe(struct ctl *ctl, struct bus *bus, const char *id)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
     int code = opts_expect(opts, 1, 1, "transactional id");
     if (code == CTL_OK)
-        code = ctl_out(ctl);
-    if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
-    if (code != CTL_OK)
-        return code;
-    code = describe(ctl, bus, opts_arguments(opts)[0]);
-    bus_close(&bus);
-    return code;
+        code = ctl_connect(ctl);
+    return code == CTL_OK ? describe(ctl, ctl->bus, opts_arguments(opts)[0]) : code;
 }
 
 const struct command command_transaction_describe = {

@@ -82,22 +82,16 @@ list_open(struct ctl *ctl, struct bus *bus, const struct partition_list *partiti
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct bus *bus;
     struct partition_list partitions = {0};
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
-    int code = ctl_out(ctl);
-    if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
+    int code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
     char **topics = opts_arguments(opts);
     for (size_t i = 0; code == CTL_OK && topics[i]; i++)
-        code = partition_list_add(ctl, bus, &partitions, topics[i]);
+        code = partition_list_add(ctl, ctl->bus, &partitions, topics[i]);
     if (code == CTL_OK)
-        code = *topics ? list_open(ctl, bus, &partitions) : list_ids(ctl, bus);
+        code = *topics ? list_open(ctl, ctl->bus, &partitions) : list_ids(ctl, ctl->bus);
     partition_list_fini(&partitions);
-    bus_close(&bus);
     return code;
 }
 

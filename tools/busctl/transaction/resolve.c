@@ -43,10 +43,7 @@ run(struct ctl *ctl, struct opts *opts)
 {
     int64_t offset = -1;
     bool commits = false, aborts = false;
-    struct bus *bus;
     for (int key; (key = opts_next(opts)) != OPTS_END;) {
-        if (key == OPTS_EXIT)
-            return opts->exit_code;
         if (key == KEY_COMMIT)
             commits = true;
         else if (key == KEY_ABORT)
@@ -58,12 +55,8 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK && (offset < 0 || commits == aborts))
         code = ctl_usage(ctl, "give --offset, and either --commit or --abort");
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
-    if (code != CTL_OK)
-        return code;
-    code = resolve(ctl, bus, opts_arguments(opts)[0], offset, commits);
-    bus_close(&bus);
-    return code;
+        code = ctl_connect(ctl);
+    return code == CTL_OK ? resolve(ctl, ctl->bus, opts_arguments(opts)[0], offset, commits) : code;
 }
 
 const struct command command_transaction_resolve = {
