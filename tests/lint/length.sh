@@ -1,11 +1,13 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Limits the length of functions and files.
+# Limits the lines of functions and files, the booleans of structs, and the conditions of statements.
 . "$(dirname "$0")/files.sh"
 
 function_lines_max=70
 file_lines_max=1000
 private_header_lines_max=400 # a longer one serves several modules
+booleans_max=8
+conditions_max=4
 bad=0
 
 while IFS= read -r file; do
@@ -20,6 +22,27 @@ while IFS= read -r file; do
         bad=1
     fi
 done < <(files '*.[ch]' '*.[ch]pp' '*.rs' '*.py' '*.sh' '*.def' quickstart)
+
+# The head of an `if` or a loop counts as a statement, and so does each line of an initializer.
+mapfile -t product < <(files 'libbus/*.[ch]' 'busd/*.[ch]' 'tools/*.[ch]' 'bindings/python/*.[ch]')
+awk -v limit="$conditions_max" '
+    in_comment && !sub(/.*\*\//, "") { next }
+    {
+        gsub(/"([^"\\]|\\.)*"|\047([^\047\\]|\\.)\047|\/\*([^*]|\*+[^*\/])*\*+\//, "")
+        in_comment = sub(/\/\*.*/, "")
+        # A line that begins with an operator continues the statement.
+        if (has_ended && !/^ *[?:]/)
+            count = 0
+        if (match($0, /^[a-z_0-9]+\(/))
+            name = substr($0, 1, RLENGTH - 1)
+        before = count
+        count += gsub(/&&|\|\||\?/, "&")
+        if (before <= limit && count > limit)
+            print FILENAME, name
+        depth += gsub(/\(/, "&") - gsub(/\)/, "&")
+        has_ended = depth == 0 && /[;{}),][ \\]*$/
+    }' "${product[@]}" |
+    check_exceptions conditions "a statement has more than $conditions_max of &&, || and ?" || bad=1
 
 if ! ctags --version 2>/dev/null | grep -q Universal; then
     echo "universal-ctags is missing, so functions were not measured"
@@ -50,4 +73,9 @@ ctags --languages=C,C++ --langmap=C:.c.h --kinds-C=f --kinds-C++=f --fields=ne -
             }
             exit bad
         }' || bad=1
+
+ctags --language-force=C --kinds-C=m --fields=st -o - "${product[@]}" |
+    awk -F '\t' -v limit="$booleans_max" '
+        $NF ~ /[: _]bool$/ && ++count[$2, $(NF - 1)] == limit + 1 { print $2, $(NF - 1) }' |
+    check_exceptions booleans "more than $booleans_max booleans" || bad=1
 exit "$bad"

@@ -27,4 +27,4 @@ check-style:
 	$(MAKE) $(AM_MAKEFLAGS) check TESTS='$(STYLE_LINTS)' check_PROGRAMS= check_LTLIBRARIES=
 PHONY += check-style
 
-EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/files.sh
+EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/exceptions tests/lint/files.sh

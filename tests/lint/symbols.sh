@@ -26,12 +26,30 @@ if [ -n "$differ" ]; then
     bad=1
 fi
 
-# No more than six files of a directory may call each other in a cycle. Not checked yet, because
-# their cycles are larger: busd/network, busd/coordinator/offsets, libbus/client.
-for directory in libbus/reader libbus/worker libbus/consumer libbus/producer busd/replication; do
-    [[ $directory == busd/* ]] && prefix=libbusd_la- || prefix=
-    mapfile -t objects < <(files "$directory/*.c" | sed -E "s|([^/]*)\.c\$|.libs/$prefix\1.o|")
+# objects_in DIRECTORY: prints the objects of its sources, relative to the build directory.
+objects_in() {
+    local name object
+    for name in "$1"/*.c; do
+        name=${name##*/}
+        for object in "$top_builddir/$1"/{.libs/,}{,*-}"${name%.c}.o"; do
+            [ -f "$object" ] && echo "${object#"$top_builddir"/}" && break
+        done
+    done
+}
+
+# No more than six files of a directory may call each other in a cycle. Only replication/ appends
+# to a log, because commit_wait.h has the checks that must precede an acknowledgement.
+for directory in $(files 'libbus/*.c' 'busd/*.c' 'tools/*.c' | sed 's|/[^/]*$||' | sort -u); do
+    mapfile -t objects < <(objects_in "$directory" || true)
+    if [ "${#objects[@]}" -eq 0 ]; then
+        # configure omits the tools whose libraries are missing.
+        [[ $directory == tools/* ]] || { echo "$directory has no objects" && bad=1; }
+        continue
+    fi
     symbols=$(cd "$top_builddir" && nm -A -g "${objects[@]}")
+    if [ "$directory" != busd/replication ] && grep ' U log_append$' <<<"$symbols"; then
+        echo "use commit_wait_append() instead" && bad=1
+    fi
     awk -v max=6 '
         { sub(/:.*/, "", $1); objects[$1] }
         $(NF - 1) == "U" { users[$NF] = users[$NF] " " $1; next }
