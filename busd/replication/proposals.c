@@ -135,6 +135,14 @@ proposals_is_current(const struct replica *replica)
            image_leader_epoch(replica->owner->image, p) == p->leader_epoch;
 }
 
+static bool
+may_report(const struct replica *replica)
+{
+    const struct metadata_image *image = replica->owner->image;
+    return proposals_is_current(replica) && !image_find_node(image, image->local_node)->is_fenced &&
+           replica->role == REPLICA_IDLE && replica->truncation == TRUNCATION_NONE;
+}
+
 /* Returns true, and fills in `report`, if the comparison needs one now. */
 static bool
 build_report(const struct replica *replica, struct replica_report *report)
@@ -144,12 +152,12 @@ build_report(const struct replica *replica, struct replica_report *report)
     enum comparison_need need = comparison_need(p, r->image->local_node);
     bool has_waited = need == COMPARISON_NEEDS_TIMEOUT && replica->reported_ms >= 0 &&
                       replication_now_ms(r) - replica->reported_ms >= COMPARISON_WAIT_MS;
+    if ((need != COMPARISON_NEEDS_REPORT && !has_waited) || !may_report(replica))
+        return false;
     struct log_bounds bounds;
-    if ((need != COMPARISON_NEEDS_REPORT && !has_waited) || !proposals_is_current(replica) ||
-        image_find_node(r->image, r->image->local_node)->is_fenced ||
-        replica->role != REPLICA_IDLE || replica->truncation != TRUNCATION_NONE ||
-        log_bounds(replica->log->log, &bounds) < 0 || bounds.role != LOG_ROLE_FOLLOWER ||
-        log_has_loss(replica->log->log))
+    if (log_bounds(replica->log->log, &bounds) < 0)
+        return false;
+    if (bounds.role != LOG_ROLE_FOLLOWER || log_has_loss(replica->log->log))
         return false;
     *report = (struct replica_report){.topic_id = replica->topic->id,
         .partition = replica->index,
