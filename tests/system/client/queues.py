@@ -343,7 +343,9 @@ def restart(bus, stop):
         worker, other = queue.worker(), queue.worker()
         worker.finish(worker.take())
         b, c = worker.take(2)
-        assert other.call("counters") == [0, 0]  # it has connected
+        queue.send("x")
+        other.finish(other.take())  # now the stored state counts both workers
+        assert other.call("commit") == "OK"
         other.start("watch", 10)
         stop()
         worker.ack([b])
