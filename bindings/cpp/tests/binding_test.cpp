@@ -519,10 +519,26 @@ TEST_F(Binding, Jobs)
     FAILS(INVALID_RECORD_STATE, worker.retry(jobs[0], 1s));
 }
 
+TEST_F(Binding, SettingsAndClosing)
+{
+    send_three();
+    FAILS(INVALID_CONFIG, Consumer(bus, {{"client.id", "other"}}));
+    Bus grouped({{"group.id", "inherited"}});
+    Queue queue(grouped, name);
+    first(queue.consumer());
+    Consumer intruder(grouped);
+    intruder.assign({{name}});
+    first(intruder);
+    FAILS(GROUP_ID_NOT_FOUND, intruder.close(patience)); // it is the queue's share group
+    intruder.close();
+    queue.close(patience);
+}
+
 TEST_F(Binding, RequestAndReply)
 {
     FAILS(NO_RESPONDERS, Requester(bus, "absent"));
     Server server(bus, name);
+    CHECK(Requester(bus, name).fd() > 2);
     Waker waker = server.consumer().waker();
     std::thread thread([&] {
         server.run([](const Record &request) {

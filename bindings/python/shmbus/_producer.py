@@ -22,6 +22,7 @@ from ._client import (
     deadline_of,
     forward_logs,
     interruptible,
+    keeping_exception,
     logger,
     slice_ms,
     to_path,
@@ -126,7 +127,8 @@ class Producer:
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Closes the producer. After Ctrl-C, waits only a second for its records."""
         if kind is None or not issubclass(kind, KeyboardInterrupt):
-            self.close()
+            with keeping_exception(kind):
+                self.close()
             return
         try:
             self.close(1.0)
@@ -136,8 +138,9 @@ class Producer:
     async def __aenter__(self) -> Producer:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.close_async()
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        with keeping_exception(kind):
+            await self.close_async()
 
     def __len__(self) -> int:
         """Returns the number of records whose outcome is not known yet."""

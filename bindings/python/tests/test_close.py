@@ -32,6 +32,13 @@ class CloseTest(BusTest):
             with member:
                 raise KeyError
 
+    def test_a_producer_keeps_the_exception_in_flight(self):
+        producer = self.producer({"linger.ms": "10m"})
+        producer.produce(self.topic, b"a")
+        self.admin.delete_topic(self.topic)
+        with self.assertLogs("shmbus", "ERROR"), self.assertRaises(KeyError), producer:
+            raise KeyError
+
     def test_a_queue_keeps_the_exception_in_flight(self):
         self.fill(b"a")
         queue = shmbus.Queue(self.topic, config=self.config(SETTINGS))

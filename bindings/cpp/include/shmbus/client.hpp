@@ -14,6 +14,7 @@ namespace shmbus {
 /**
  * Client settings by Kafka's names, such as `{{"acks", "1"}, {"linger.ms", "5"}}`; see libbus(3).
  * Opening a handle checks and copies them, and throws BUS_ERR_INVALID_CONFIG for a wrong one.
+ * A handle inherits the settings of its Bus, and cannot change those that apply to connections.
  */
 class Config {
 public:
@@ -80,6 +81,7 @@ to_c(const Config &config)
 
 struct BusState : Resource {
     ::bus *raw = nullptr;
+    Config config;
     LogCallback on_log;
 
     ~BusState() override
@@ -118,6 +120,7 @@ public:
         detail::check_library_version();
         state_ = detail::make_resource<detail::BusState>();
         detail::check(bus_open(detail::to_c(config).raw, &state_->raw));
+        state_->config = config;
         state_->on_log = std::move(on_log);
         if (state_->on_log)
             bus_on_log(state_->raw, detail::BusState::log, state_.get());
@@ -143,6 +146,7 @@ private:
     friend class Admin;
     friend class Consumer;
     friend class Producer;
+    friend class Queue;
     friend class Requester;
     friend class Responder;
 

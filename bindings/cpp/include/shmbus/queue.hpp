@@ -88,7 +88,7 @@ public:
      * `max.poll.records` is 1.
      */
     Queue(const Bus &bus, const std::vector<std::string> &topics, const Config &config = {})
-        : consumer_(bus, with_defaults(topics, config))
+        : consumer_(bus, with_defaults(bus, topics, config))
     {
         consumer_.subscribe_shared(topics);
     }
@@ -140,12 +140,15 @@ public:
     }
 
 private:
-    static Config with_defaults(const std::vector<std::string> &topics, const Config &config)
+    static Config with_defaults(
+        const Bus &bus, const std::vector<std::string> &topics, const Config &config)
     {
         if (topics.empty())
             detail::fail(BUS_ERR_INVALID_ARGUMENT, "a queue needs a topic");
         Config result{
             {"group.id", topics[0]}, {"max.poll.records", "1"}, {"enable.auto.commit", "false"}};
+        for (const auto &[name, value] : bus.state()->config.entries())
+            result.set(name, value);
         for (const auto &[name, value] : config.entries())
             result.set(name, value);
         return result;

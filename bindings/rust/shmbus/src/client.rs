@@ -152,6 +152,7 @@ type LogCallback = Box<dyn Fn(LogLevel, &str) + Send + Sync>;
 
 struct Connection {
     raw: *mut sys::bus,
+    config: Config,
     on_log: Option<Arc<LogCallback>>, // an Arc, because libbus holds a pointer to it
 }
 
@@ -182,7 +183,8 @@ unsafe extern "C" fn log(context: *mut c_void, level: sys::bus_log_level, messag
 }
 
 /// A connection to busd, which reconnects automatically. Clones share it. It stays open until they
-/// and the producers, topics and consumers that use it are dropped.
+/// and the producers, topics and consumers that use it are dropped. Those inherit its settings,
+/// and cannot change the ones that apply to connections.
 #[derive(Clone)]
 pub struct Bus(Arc<Resource<Connection>>);
 
@@ -219,12 +221,19 @@ impl Bus {
         let mut raw = null_mut();
         // SAFETY: The configuration is copied during the call.
         check(unsafe { sys::bus_open(config.to_c()?.raw, &mut raw) })?;
-        let connection = Connection { raw, on_log };
+        let connection = Connection { raw, config: config.clone(), on_log };
         if let Some(callback) = &connection.on_log {
             // SAFETY: The callback is dropped after the connection is closed.
             unsafe { sys::bus_on_log(raw, Some(log), Arc::as_ptr(callback) as *mut c_void) };
         }
         Ok(Self(Arc::new(Resource::new(connection))))
+    }
+
+    /// Returns `defaults`, overridden by the settings of the connection and then by `config`.
+    pub(crate) fn settings(&self, mut defaults: Config, config: &Config) -> Config {
+        defaults.0.extend_from_slice(&self.0.config.0);
+        defaults.0.extend_from_slice(&config.0);
+        defaults
     }
 
     /// Returns true if the handle is currently connected to busd.

@@ -18,8 +18,8 @@ impl Queue {
     /// first topic. Does not block.
     pub fn new(bus: &Bus, topics: &[&str], config: &Config) -> Result<Self> {
         let no_topic = || Error::new(ErrorCode::INVALID_ARGUMENT, "a queue needs a topic");
-        let mut settings = Config::new().set("group.id", topics.first().ok_or_else(no_topic)?);
-        settings.0.extend_from_slice(&config.0);
+        let defaults = Config::new().set("group.id", topics.first().ok_or_else(no_topic)?);
+        let settings = bus.settings(defaults, config);
         let settings = settings.set("max.poll.records", 1).set("enable.auto.commit", false);
         let mut consumer = Consumer::new(bus, &settings)?;
         consumer.subscribe_shared(topics)?;

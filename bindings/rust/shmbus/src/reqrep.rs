@@ -194,8 +194,8 @@ impl Server {
     /// Opens both. `group.id` defaults to the name of the service, and `max.poll.records` to 1.
     pub fn new(bus: &Bus, service: &str, config: &Config) -> Result<Self> {
         let responder = Responder::new(bus, service, config)?;
-        let mut settings = Config::new().set("group.id", service).set("max.poll.records", 1);
-        settings.0.extend_from_slice(&config.0);
+        let defaults = Config::new().set("group.id", service).set("max.poll.records", 1);
+        let settings = bus.settings(defaults, config);
         let mut consumer = Consumer::new(bus, &settings)?;
         consumer.subscribe_shared(&[service])?;
         Ok(Self { responder, consumer })

@@ -452,6 +452,23 @@ fn latest_value() -> Result<()> {
 }
 
 #[test]
+fn settings_and_closing() -> Result<()> {
+    let f = Fixture::with_three("closing")?;
+    fails(
+        ErrorCode::INVALID_CONFIG,
+        Consumer::new(&f.bus, &Config::new().set("client.id", "other")),
+    );
+    let grouped = Bus::open(&Config::new().set("group.id", "inherited"))?;
+    let mut queue = Queue::new(&grouped, &[f.name], &Config::new())?;
+    queue.poll(PATIENCE)?.unwrap().accept()?;
+    let mut intruder = Consumer::new(&grouped, &Config::new())?;
+    intruder.assign(&[TopicPartition::all(f.name)])?;
+    first(&mut intruder)?;
+    fails(ErrorCode::GROUP_ID_NOT_FOUND, intruder.close(PATIENCE)); // it is the queue's share group
+    queue.close(PATIENCE)
+}
+
+#[test]
 fn jobs() -> Result<()> {
     let fixture = Fixture::with_three("jobs")?;
     let options = TopicOptions::new().set("share.retry.backoff.ms", 0);
