@@ -140,8 +140,7 @@ shm_control_check(const struct shm_control *control, const uint8_t *topic_id, in
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page has a bad magic number");
     if (control->layout != SHM_LAYOUT_VERSION)
         return err_set(BUS_ERR_LAYOUT_VERSION,
-            "busd uses shared memory layout version %u, but this library uses version %d: upgrade "
-            "the older of the two",
+            "the control page has layout version %u, but this version of shmbus uses %d",
             control->layout, SHM_LAYOUT_VERSION);
     if (topic_id && memcmp(control->topic_id, topic_id, SHM_ID_BYTES) != 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page belongs to another topic");

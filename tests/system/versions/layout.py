@@ -2,7 +2,6 @@
 """libbus uses the socket while busd has another shared memory layout."""
 
 import pathlib
-import signal
 
 import cluster
 import harness
@@ -95,13 +94,19 @@ def upgrade(bus):
 
 
 def upgrade_during_flush(bus):
-    """The record is in the log, but its producer can no longer see or make the flush."""
+    """Records are in the log, but their producer can no longer see or make the flush."""
     bus.busctl("topic", "create", "flushed")
-    env = bus.environment(fault="before:fdatasync:3:stop;before:msync:3:stop")
+    held = bus.directory / "held"
+    env = bus.environment(fault="before:fdatasync:1+:hold;before:msync:1+:hold", when=held)
     producer = bus.worker("stream", "flushed", 1, 0, "worker.pause_us=1000", env=env)
-    producer.wait_stopped()
-    restart(bus, OTHER_BUSD)
-    producer.signal(signal.SIGCONT)
+    producer.wait_for_lines("ack", 3)
+    bus.kill()  # a shutdown would flush the log
+    held.touch()
+    producer.until(lambda _: producer.count("send") > producer.count("ack") + 50, "a backlog")
+    bus.daemon = OTHER_BUSD
+    bus.start()
+    bus.partitions("flushed")  # busd opens the log, which ends the shm generation
+    held.unlink()
     sent = producer.count("send")
     producer.until(lambda _: producer.count("ack") > sent, "the acknowledgements")
     assert producer.stop() == 0 and producer.count("fail") == 0, producer.tail()
