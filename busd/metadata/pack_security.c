@@ -51,14 +51,6 @@ pack_credential(struct buf *out, const struct scram_credential *credential)
     buf_put(out, credential->server_key, n);
 }
 
-static void
-unpack_into(struct unpack *in, uint8_t *to, size_t n)
-{
-    const uint8_t *bytes = unpack_bytes(in, n);
-    if (bytes)
-        memcpy(to, bytes, n);
-}
-
 void
 unpack_credential(struct unpack *in, struct scram_credential *credential)
 {
@@ -71,7 +63,7 @@ unpack_credential(struct unpack *in, struct scram_credential *credential)
         return;
     }
     size_t n = crypto_bytes(scram_hash(credential->mechanism));
-    unpack_into(in, credential->salt, credential->salt_bytes);
-    unpack_into(in, credential->stored_key, n);
-    unpack_into(in, credential->server_key, n);
+    unpack_copy(in, credential->salt, credential->salt_bytes);
+    unpack_copy(in, credential->stored_key, n);
+    unpack_copy(in, credential->server_key, n);
 }

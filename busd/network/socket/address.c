@@ -17,15 +17,6 @@
 
 enum { BACKLOG = 128 };
 
-static void
-set_port(struct address *address, uint16_t port)
-{
-    if (address->any.sa_family == AF_INET6)
-        address->v6.sin6_port = htons(port);
-    else
-        address->v4.sin_port = htons(port);
-}
-
 bool
 address_is_all(const struct endpoint *spec)
 {
@@ -41,7 +32,7 @@ address_resolve(const struct endpoint *spec, struct address *address)
     if (address_is_all(spec)) {
         address->v6 = (struct sockaddr_in6){.sin6_family = AF_INET6};
         address->bytes = sizeof address->v6;
-        set_port(address, spec->port);
+        address_set_port(address, spec->port);
         return 0;
     }
     const char *host = strcasecmp(spec->host, "localhost") == 0 ? "127.0.0.1" : spec->host;
@@ -53,7 +44,7 @@ address_resolve(const struct endpoint *spec, struct address *address)
         address->bytes = found->ai_addrlen;
     }
     freeaddrinfo(found);
-    set_port(address, spec->port);
+    address_set_port(address, spec->port);
     return 0;
 }
 
