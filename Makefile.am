@@ -176,6 +176,7 @@ ASAN_TESTS = \
 	tests/system/fault/hostile_fields.py \
 	tests/system/fault/hostile.py \
 	tests/system/cluster/replication.py \
+	tests/system/cli/export.py \
 	tests/system/forward/errors.py \
 	tests/system/forward/records.py \
 	$(SANITIZED_CLIENT_TESTS) \

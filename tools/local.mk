@@ -6,8 +6,8 @@
 # Everything except main.c, so that the unit tests can link it.
 noinst_LTLIBRARIES += libbusctl.la
 libbusctl_la_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tools
-libbusctl_la_CFLAGS = $(AM_CFLAGS) $(CRYPTO_CFLAGS) $(JANSSON_CFLAGS) $(NCURSES_CFLAGS)
-libbusctl_la_LIBADD = $(CRYPTO_LIBS) $(JANSSON_LIBS) $(NCURSES_LIBS)
+libbusctl_la_CFLAGS = $(AM_CFLAGS) $(CRYPTO_CFLAGS) $(ISAL_CFLAGS) $(JANSSON_CFLAGS) $(NCURSES_CFLAGS)
+libbusctl_la_LIBADD = $(CRYPTO_LIBS) $(ISAL_LIBS) $(JANSSON_LIBS) $(NCURSES_LIBS)
 libbusctl_la_SOURCES =
 
 libbusctl_la_SOURCES += \
@@ -100,19 +100,47 @@ libbusctl_la_SOURCES += \
 	tools/busctl/records/produce.h \
 	tools/busctl/records/produce_file.c \
 	tools/busctl/records/produce_json.c \
-	tools/busctl/records/replay.c \
-	tools/busctl/records/replay.h \
-	tools/busctl/records/replay_merge.c \
-	tools/busctl/records/replay_merge.h \
-	tools/busctl/records/replay_pace.c \
-	tools/busctl/records/replay_pace.h \
-	tools/busctl/records/replay_read.c \
-	tools/busctl/records/replay_run.c \
 	tools/busctl/records/reply.c \
 	tools/busctl/records/request.c \
 	tools/busctl/records/supervisor.c \
 	tools/busctl/records/supervisor.h \
 	tools/busctl/records/work.c
+
+libbusctl_la_SOURCES += \
+	tools/busctl/mcap/format.c \
+	tools/busctl/mcap/format.h \
+	tools/busctl/mcap/input.c \
+	tools/busctl/mcap/input.h \
+	tools/busctl/mcap/json_schema.c \
+	tools/busctl/mcap/json_schema.h \
+	tools/busctl/mcap/reader.c \
+	tools/busctl/mcap/reader.h \
+	tools/busctl/mcap/writer.c \
+	tools/busctl/mcap/writer.h
+
+libbusctl_la_SOURCES += \
+	tools/busctl/recording/bus_source.c \
+	tools/busctl/recording/bus_source.h \
+	tools/busctl/recording/channels.c \
+	tools/busctl/recording/channels.h \
+	tools/busctl/recording/definitions.c \
+	tools/busctl/recording/definitions.h \
+	tools/busctl/recording/export.c \
+	tools/busctl/recording/extras.c \
+	tools/busctl/recording/extras.h \
+	tools/busctl/recording/file_source.c \
+	tools/busctl/recording/file_source.h \
+	tools/busctl/recording/readahead.c \
+	tools/busctl/recording/readahead.h \
+	tools/busctl/recording/replay.c \
+	tools/busctl/recording/replay_pace.c \
+	tools/busctl/recording/replay_pace.h \
+	tools/busctl/recording/selection.c \
+	tools/busctl/recording/selection.h \
+	tools/busctl/recording/source.c \
+	tools/busctl/recording/source.h \
+	tools/busctl/recording/targets.c \
+	tools/busctl/recording/targets.h
 
 libbusctl_la_SOURCES += \
 	tools/busctl/log/cleaner_checkpoint.c \

@@ -49,12 +49,13 @@ awk '
         layer_of(22, "busd/http")
         layer_of(23, "busd/console")
         layer_of(24, "busd")
-        layer_of(25, "tools/busctl/output")
+        layer_of(25, "tools/busctl/output tools/busctl/mcap")
         layer_of(26, "tools/busctl/cli")
         layer_of(27, "tools/busctl/topic tools/busctl/group tools/busctl/records " \
             "tools/busctl/log tools/busctl/security tools/busctl/config tools/busctl/cluster " \
             "tools/busctl/bench")
-        layer_of(28, "tools/busctl/top tools/busctl/queue tools/busctl/transaction")
+        layer_of(28, "tools/busctl/top tools/busctl/queue tools/busctl/transaction " \
+            "tools/busctl/recording")
         layer_of(29, "tools/busctl tools/demo tools/forward tools/mosquitto")
 
         # A part and its component may include each other, but two parts may not.
@@ -66,7 +67,7 @@ awk '
         allowed["raft.h"] = "^busd/raft/"
         allowed["zstd.h"] = allowed["lz4.h"] = allowed["lz4frame.h"] = allowed["zlib.h"] = \
             allowed["snappy-c.h"] = "^libbus/record/codec"
-        allowed["isa-l.h"] = allowed["isa-l/crc.h"] = "^libbus/record/crc32c\\.c"
+        allowed["isa-l.h"] = allowed["isa-l/crc.h"] = "^libbus/record/crc32c\\.c|/mcap/format\\.c"
         allowed["ini.h"] = "^busd/config/config_file\\.c"
         allowed["jansson.h"] = "^busd/console/|^tools/busctl/(output/out_json|records/produce_json)\\.c"
         allowed["pcre2.h"] = "^busd/api/group/pattern\\.c"

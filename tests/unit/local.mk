@@ -57,7 +57,6 @@ tests_unit_unit_SOURCES += \
 	tests/unit/busctl/test_format.c \
 	tests/unit/busctl/test_offset_spec.c \
 	tests/unit/busctl/test_out.c \
-	tests/unit/busctl/test_replay_merge.c \
 	tests/unit/busctl/test_replay_pace.c \
 	tests/unit/busctl/test_timeparse.c \
 	tests/unit/busctl/test_top_frame.c \

@@ -759,6 +759,7 @@ COMMANDS = [
     ["topic", "delete"],
     ["produce"],
     ["consume"],
+    ["export"],
     ["replay"],
     ["request"],
     ["reply"],

@@ -21,6 +21,7 @@ COMMANDS = (
     "topic list",
     "produce",
     "consume",
+    "export",
     "replay",
     "topic describe",
     "log dump",
@@ -78,6 +79,7 @@ def localize(line):
     line = line.replace("/var/lib/shmbus", str(bus.data)).replace(
         "/run/shmbus/bus.sock", str(bus.socket)
     )
+    line = re.sub(r"\w+\.mcap", rf"{bus.directory}/\g<0>", line)
     status = "/var/lib/dpkg/status"
     return line if os.path.exists(status) else line.replace(status, "/etc/passwd")
 

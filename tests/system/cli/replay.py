@@ -73,9 +73,8 @@ def copies():
     settings."""
     create_source("src")
     summary = replay("src", "--into", "copy", "--create", "--speed", "max", "--keep-timestamps")
-    assert (
-        summary["records"] == 60 and summary["done"] is True and summary["into"] == "copy"
-    ), summary
+    assert summary["records"] == 60 and summary["done"] is True, summary
+    assert summary["topics"] == [{"topic": "src", "into": "copy", "records": 60}], summary
     assert (summary["first"], summary["last"]) == (OLD_MS, OLD_MS + 59 * 100_000), summary
     assert summary["span_ms"] == 59 * 100_000 and summary["bytes"] > 60 * 10, summary
     fields = ("offset", "key", "value", "headers", "timestamp")
@@ -244,7 +243,7 @@ def interrupted():
     bus.busctl("topic", "create", "slow", "-p", "3")
     late = [f"{OLD_MS + 365 * 86_400_000} - {hexed('x')}"]
     # A record that is not due yet blocks only its own partition.
-    script("slow", [f"{OLD_MS} - -"] + late + [f"{OLD_MS + 1} - -"], "worker.partition=0")
+    script("slow", [f"{OLD_MS} - -"] + late + late, "worker.partition=0")
     script("slow", [f"{OLD_MS + i} - -" for i in (2, 3)] + late, "worker.partition=1")
     script("slow", [f"{OLD_MS + i} - -" for i in (1, 4)], "worker.partition=2")
     bus.busctl("topic", "create", "slow2", "-p", "3")
@@ -258,11 +257,11 @@ def interrupted():
         assert process.alive(), process.tail()
         process.signal(number)
         assert process.wait() == 1, process.tail()
-        assert "interrupted after 5 records of slow" in process.err(), process.tail()
+        assert "interrupted after 5 records" in process.err(), process.tail()
         summary = json.loads(process.out())
         assert summary["records"] == 5 and not summary["done"], summary
         assert summary["goes_on"] == [
-            {"partition": p, "offset": o} for p, o in enumerate((1, 2, 2))
+            {"topic": "slow", "partition": p, "offset": o} for p, o in enumerate((1, 2, 2))
         ], summary
 
 

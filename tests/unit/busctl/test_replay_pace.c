@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Tests the timing arithmetic of `replay`.
  */
-#include "busctl/records/replay_pace.h"
+#include "busctl/recording/replay_pace.h"
 
 #include "base/err.h"
 #include "unit/unit.h"

@@ -48,6 +48,30 @@ struct range_spec {
     const char *isolation_level; /* at which START_TAIL counts; borrowed; set after parsing */
 };
 
+/** Returns the smallest timestamp in a range, or INT64_MIN if it does not start at a time. */
+static inline int64_t
+range_first_ms(const struct range_spec *spec)
+{
+    return spec->from.kind == START_TIME ? spec->from.value : INT64_MIN;
+}
+
+/** Returns the largest timestamp in a range, or INT64_MAX if it does not end at a time. */
+static inline int64_t
+range_last_ms(const struct range_spec *spec)
+{
+    return spec->has_end && spec->to.kind == START_TIME ? spec->to.value - 1 : INT64_MAX;
+}
+
+/**
+ * Returns true if a timestamp is in a range. Every command selects each record by its own
+ * timestamp, so that a wrong one hides no other record.
+ */
+static inline bool
+range_has_time(const struct range_spec *spec, int64_t timestamp_ms)
+{
+    return timestamp_ms >= range_first_ms(spec) && timestamp_ms <= range_last_ms(spec);
+}
+
 /**
  * Parses a start position, or two of them as FROM:TO; a time as TO is written ":@TIME". Returns 0
  * or -BUS_ERR_INVALID_FORMAT, which includes a TO that precedes FROM if the text alone shows that.

@@ -205,6 +205,8 @@ print_records(struct ctl *ctl, struct consume *consume, const struct bus_record 
         /* Ignore records that were appended after the command started. */
         if (range && records[i].offset >= range->end && !consume->is_latest)
             break;
+        if (consume->spec.has_end && !range_has_time(&consume->spec, records[i].timestamp_ms))
+            continue;
         if (consume_print(ctl, &consume->format, &records[i], NULL) != CTL_OK ||
             !stdout_wait(STDOUT_HAS_ROOM, -1))
             return CTL_FAILED;

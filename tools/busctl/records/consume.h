@@ -27,12 +27,33 @@ struct consume_ranges {
     struct consume_range *items; /* owned; sorted by partition */
     size_t count;
     size_t done;
-    uint8_t id[16]; /* of the topic */
+    uint8_t id[16];     /* of the topic */
+    int32_t partitions; /* of the topic, as of consume_ranges_init() */
 };
+
+/** Opens a consumer for consume_scan(), with `reset` as auto.offset.reset. Returns 0 or an error.
+ */
+int consume_open(struct bus *bus, const char *isolation_level, const char *reset,
+    struct bus_consumer **consumer);
+
+/** Receives a record of a scan. Returns 0 to continue, 1 to stop after it, or an error. */
+typedef int consume_visitor(void *context, const struct bus_record *record);
+
+/**
+ * Visits the records from `at->offset` to `end` in the consumer's only partition, and moves that
+ * offset past them. Returns 0 or an error. Blocks: for at most 30 s without progress.
+ */
+int consume_scan(struct bus_consumer *consumer, struct bus_assignment *at, int64_t end,
+    consume_visitor *visit, void *context);
+
+/** Like consume_scan(), with a consumer of its own, up to the current end of the partition. */
+int consume_scan_to_end(struct bus *bus, const char *isolation_level, struct bus_assignment *at,
+    consume_visitor *visit, void *context);
 
 /**
  * Resolves `spec` to offsets for the partitions in `list` ("0,2-5"; NULL: all partitions of the
  * topic). Reports errors and returns an exit code. Call consume_ranges_fini() even on failure.
+ * The offsets of a range of time may enclose other records too; see range_has_time().
  */
 int consume_ranges_init(struct ctl *ctl, struct bus *bus, struct consume_ranges *ranges,
     const char *list, const struct range_spec *spec);
@@ -78,11 +99,17 @@ struct consume_topics {
  */
 int consume_topics_init(struct consume_topics *topics, char **arguments, bool has_only_patterns);
 
+/** Returns true if `name` is among the arguments, or matches one of them. */
+bool consume_topics_selects(const struct consume_topics *topics, const char *name);
+
 /**
- * Expands the patterns, resolves `list` and `spec` in each topic like
- * consume_ranges_init(), and assigns the partitions to `consumer`. Reports errors and returns an
- * exit code.
+ * Expands the patterns, and resolves `list` and `spec` in each topic like consume_ranges_init().
+ * Reports errors and returns an exit code.
  */
+int consume_topics_resolve(struct ctl *ctl, struct bus *bus, struct consume_topics *topics,
+    const char *list, const struct range_spec *spec);
+
+/** Like consume_topics_resolve(), and assigns the partitions to `consumer`. */
 int consume_topics_assign(struct ctl *ctl, struct bus *bus, struct bus_consumer *consumer,
     struct consume_topics *topics, const char *list, const struct range_spec *spec);
 

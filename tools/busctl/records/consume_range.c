@@ -12,32 +12,82 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { POLL_RECORDS_MAX = 256, COUNT_TIMEOUT_MS = 30000 };
+enum { POLL_RECORDS_MAX = 256, SCAN_TIMEOUT_MS = 30000 };
 
-/**
- * Reads up to `max` records from `at->offset` to `end`, and moves that offset past them. Returns
- * their number or an error.
- */
+int
+consume_open(
+    struct bus *bus, const char *isolation_level, const char *reset, struct bus_consumer **consumer)
+{
+    struct bus_config *config = ctl_consumer_config_new();
+    int rc = config ? bus_config_set(config, "isolation.level", isolation_level) : err_no_memory();
+    if (rc == 0)
+        rc = bus_config_set(config, "auto.offset.reset", reset);
+    if (rc == 0)
+        rc = bus_consumer_open(bus, config, consumer);
+    bus_config_free(&config);
+    return rc;
+}
+
+int
+consume_scan(struct bus_consumer *consumer, struct bus_assignment *at, int64_t end,
+    consume_visitor *visit, void *context)
+{
+    struct bus_record records[POLL_RECORDS_MAX];
+    int64_t moved_ms = clock_mono_ms();
+    int rc = bus_seek(consumer, at->topic, at->partition, at->offset);
+    for (int wait_ms = 0; rc == 0 && at->offset < end;) {
+        int count = bus_poll(consumer, records, POLL_RECORDS_MAX, wait_ms);
+        for (int i = 0; i < count && records[i].offset < end; i++) {
+            rc = visit(context, &records[i]);
+            if (rc != 0) {
+                at->offset = records[i].offset + (rc > 0);
+                return rc < 0 ? rc : 0;
+            }
+        }
+        int64_t position = at->offset;
+        rc = count < 0 ? count : bus_position(consumer, at->topic, at->partition, &position);
+        if (position > at->offset)
+            moved_ms = clock_mono_ms();
+        else if (clock_mono_ms() - moved_ms > SCAN_TIMEOUT_MS)
+            rc = err_set(BUS_ERR_TIMED_OUT, "timed out reading %s-%d", at->topic, at->partition);
+        at->offset = min_i64(position, end);
+        wait_ms = count > 0 ? 0 : CONSUME_END_WAIT_MS;
+    }
+    return rc;
+}
+
+int
+consume_scan_to_end(struct bus *bus, const char *isolation_level, struct bus_assignment *at,
+    consume_visitor *visit, void *context)
+{
+    struct bus_consumer *consumer = NULL;
+    int64_t end = 0;
+    int rc = consume_open(bus, isolation_level, "earliest", &consumer);
+    if (rc == 0)
+        rc = bus_assign(consumer, at, 1);
+    if (rc == 0)
+        rc = bus_end_offset(consumer, at->topic, at->partition, &end);
+    if (rc == 0)
+        rc = consume_scan(consumer, at, end, visit, context);
+    bus_consumer_close(&consumer, -1);
+    return rc;
+}
+
+static int
+count_down(void *context, const struct bus_record *record)
+{
+    int64_t *remaining = context;
+    (void)record;
+    return --*remaining == 0;
+}
+
+/** Like consume_scan(), for up to `max` records. Returns their number or an error. */
 static int64_t
 count_records(struct bus_consumer *consumer, struct bus_assignment *at, int64_t end, int64_t max)
 {
-    struct bus_record records[POLL_RECORDS_MAX];
-    int64_t count = 0, moved_ms = clock_mono_ms();
-    int rc = bus_seek(consumer, at->topic, at->partition, at->offset);
-    for (int wait_ms = 0; rc >= 0 && count < max && at->offset < end;) {
-        int64_t from = at->offset;
-        rc = bus_poll(consumer, records, (int)min_i64(max - count, POLL_RECORDS_MAX), wait_ms);
-        for (int i = 0; i < rc; i++)
-            count += records[i].offset < end;
-        wait_ms = rc > 0 ? 0 : CONSUME_END_WAIT_MS;
-        if (rc >= 0)
-            rc = bus_position(consumer, at->topic, at->partition, &at->offset);
-        if (at->offset > from)
-            moved_ms = clock_mono_ms();
-        else if (clock_mono_ms() - moved_ms > COUNT_TIMEOUT_MS)
-            rc = err_set(BUS_ERR_TIMED_OUT, "timed out reading %s-%d", at->topic, at->partition);
-    }
-    return rc < 0 ? rc : count;
+    int64_t remaining = max;
+    int rc = consume_scan(consumer, at, end, count_down, &remaining);
+    return rc < 0 ? rc : max - remaining;
 }
 
 /**
@@ -67,17 +117,13 @@ find_tail(struct bus *bus, const char *isolation_level, struct bus_assignment *a
     int64_t count)
 {
     struct bus_consumer *consumer = NULL;
-    struct bus_config *config = ctl_consumer_config_new();
-    int rc = config ? bus_config_set(config, "isolation.level", isolation_level) : err_no_memory();
+    int rc = consume_open(bus, isolation_level, "earliest", &consumer);
     at->offset = BUS_OFFSET_END;
-    if (rc == 0 && (rc = bus_config_set(config, "auto.offset.reset", "earliest")) == 0)
-        rc = bus_consumer_open(bus, config, &consumer);
     if (rc == 0 && (rc = bus_assign(consumer, at, 1)) == 0)
         rc = bus_position(consumer, at->topic, at->partition, &at->offset);
     if (rc == 0)
         rc = move_back(consumer, at, start, count);
     bus_consumer_close(&consumer, -1);
-    bus_config_free(&config);
     return rc;
 }
 
@@ -130,12 +176,40 @@ fit_range(struct bus *bus, const char *topic, struct consume_range *range)
     return 0;
 }
 
+struct stop_search {
+    const struct range_spec *spec;
+    int64_t stop;
+};
+
+static int
+extend_stop(void *context, const struct bus_record *record)
+{
+    struct stop_search *search = context;
+    if (range_has_time(search->spec, record->timestamp_ms))
+        search->stop = record->offset + 1;
+    return 0;
+}
+
+/**
+ * Returns the offset after the last record in a range of time. The index finds only the first
+ * record beyond the range, `at`, whose timestamp may be wrong, so the remainder of the log must be
+ * read.
+ */
+static int64_t
+find_time_stop(struct bus *bus, const struct range_spec *spec, struct bus_assignment at)
+{
+    struct stop_search search = {spec, at.offset};
+    /* After an error, the command reads as far as it can, and then reports the error itself. */
+    int rc = consume_scan_to_end(bus, spec->isolation_level, &at, extend_stop, &search);
+    return rc < 0 ? INT64_MAX : search.stop;
+}
+
 static int
 find_range(
     struct bus *bus, const char *topic, const struct range_spec *spec, struct consume_range *range)
 {
     struct bus_partition_state before = {0};
-    const struct bus_assignment at = {.topic = topic, .partition = range->partition};
+    struct bus_assignment at = {.topic = topic, .partition = range->partition};
     range->stop = INT64_MAX;
     if (spec->from.kind == START_TAIL && spec->from.value == 1 && !spec->has_end) {
         range->offset = BUS_OFFSET_LAST;
@@ -150,6 +224,10 @@ find_range(
         range->offset = before.end_offset;
     if (rc == 0 && spec->has_end)
         rc = find_offset(bus, at, spec->isolation_level, &spec->to, &before, &range->stop);
+    if (rc == 0 && range_last_ms(spec) < INT64_MAX && range->stop >= 0) {
+        at.offset = range->stop;
+        range->stop = find_time_stop(bus, spec, at);
+    }
     if (range->stop == BUS_OFFSET_END)
         range->stop = INT64_MAX;
     if (spec->has_end && range->offset == BUS_OFFSET_END)
@@ -221,7 +299,7 @@ consume_ranges_init(struct ctl *ctl, struct bus *bus, struct consume_ranges *ran
     int rc = bus_topics_fetch(bus, ranges->topic, &topics);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, ranges->topic);
-    int32_t partitions = bus_topics_partitions(topics, 0);
+    int32_t partitions = ranges->partitions = bus_topics_partitions(topics, 0);
     memcpy(ranges->id, bus_topics_id(topics, 0), sizeof ranges->id);
     bus_topics_free(&topics);
     bool *selected = calloc((size_t)partitions, sizeof *selected);

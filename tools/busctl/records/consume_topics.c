@@ -117,6 +117,15 @@ matches(const struct consume_topics *topics, const char *name)
     return false;
 }
 
+bool
+consume_topics_selects(const struct consume_topics *topics, const char *name)
+{
+    for (char **argument = topics->arguments; *argument; argument++)
+        if (strcmp(*argument, name) == 0)
+            return true;
+    return matches(topics, name);
+}
+
 /** Orders by name, and puts a named topic before the same one as a match. */
 static int
 compare_choices(const void *a, const void *b)
@@ -161,8 +170,8 @@ expansion_fini(struct expansion *expansion)
 }
 
 int
-consume_topics_assign(struct ctl *ctl, struct bus *bus, struct bus_consumer *consumer,
-    struct consume_topics *topics, const char *list, const struct range_spec *spec)
+consume_topics_resolve(struct ctl *ctl, struct bus *bus, struct consume_topics *topics,
+    const char *list, const struct range_spec *spec)
 {
     struct expansion found;
     int rc = expand(bus, topics, &found);
@@ -177,9 +186,17 @@ consume_topics_assign(struct ctl *ctl, struct bus *bus, struct bus_consumer *con
             ranges->topic ? consume_ranges_init(ctl, bus, ranges, list, spec) : ctl_no_memory(ctl);
     }
     expansion_fini(&found);
+    return code;
+}
+
+int
+consume_topics_assign(struct ctl *ctl, struct bus *bus, struct bus_consumer *consumer,
+    struct consume_topics *topics, const char *list, const struct range_spec *spec)
+{
+    int code = consume_topics_resolve(ctl, bus, topics, list, spec);
     if (code != CTL_OK)
         return code;
-    rc = consume_ranges_assign(consumer, topics->items, topics->count);
+    int rc = consume_ranges_assign(consumer, topics->items, topics->count);
     for (size_t i = 0; i < topics->count && rc == 0; i++)
         rc = consume_ranges_find_ends(consumer, &topics->items[i]);
     return rc < 0 ? ctl_fail_bus(ctl, rc, topics->count == 1 ? topics->items[0].topic : NULL)

@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The timing arithmetic of a replay.
  */
-#include "busctl/records/replay_pace.h"
+#include "busctl/recording/replay_pace.h"
 
 #include "base/clock.h"
 #include "base/err.h"
 #include "busctl/cli/number.h"
 
+#include <stdlib.h>
 #include <string.h>
 
 enum { SPEED_TEXT_MAX = 32 }; /* longer texts are rejected */
@@ -44,7 +45,7 @@ void
 pace_begin(struct pace *pace, int64_t timestamp_ms, int64_t now_ns, int64_t wall_ms)
 {
     pace->begun = true;
-    pace->first_ms = timestamp_ms;
+    pace->current = pace->previous = (struct pace_series){timestamp_ms, timestamp_ms};
     pace->at_ns = now_ns;
     pace->wall_ms = wall_ms;
 }
@@ -53,7 +54,7 @@ pace_begin(struct pace *pace, int64_t timestamp_ms, int64_t now_ns, int64_t wall
 static double
 scaled_delay_ms(const struct pace *pace, int64_t timestamp_ms)
 {
-    double span = (double)timestamp_ms - (double)pace->first_ms;
+    double span = (double)timestamp_ms - (double)pace->current.first_ms;
     double delay_ms = span / pace->speed;
     if (delay_ms > (double)DELAY_MAX_MS)
         return (double)DELAY_MAX_MS;
@@ -64,6 +65,31 @@ static bool
 is_paced(const struct pace *pace, int64_t timestamp_ms)
 {
     return pace->begun && pace->speed > 0 && timestamp_ms >= 0;
+}
+
+static bool
+continues(const struct pace_series *series, int64_t timestamp_ms)
+{
+    return llabs(timestamp_ms - series->latest_ms) <= PACE_GAP_MAX_MS;
+}
+
+bool
+pace_skip_gap(struct pace *pace, int64_t timestamp_ms)
+{
+    if (!is_paced(pace, timestamp_ms))
+        return false;
+    const struct pace_series old = pace->current;
+    bool has_jumped = !continues(&old, timestamp_ms);
+    if (has_jumped) {
+        int64_t elapsed_ms = old.latest_ms - old.first_ms;
+        pace->current = pace->previous;
+        pace->previous = old;
+        if (!continues(&pace->current, timestamp_ms))
+            pace->current = (struct pace_series){timestamp_ms - elapsed_ms, timestamp_ms};
+    }
+    if (timestamp_ms > pace->current.latest_ms)
+        pace->current.latest_ms = timestamp_ms;
+    return has_jumped;
 }
 
 int64_t

@@ -1,0 +1,263 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests `export`, `replay` of files and of several topics, and wrong timestamps in a range.
+tests/interop/mcap has the tests with another implementation of MCAP."""
+
+import itertools
+import json
+import os
+import pathlib
+import random
+import re
+import resource
+import signal
+
+import harness
+import tap
+from harness import expect_failure
+
+BUSCTL = harness.BUILD / "tools/busctl/busctl"
+OLD_MS = 1_700_000_000_000
+DAY_MS = 86_400_000
+CHUNK, ATTACHMENT = 6, 9
+
+bus = harness.Bus(settings=harness.SMALL_SEGMENTS)
+paths = (bus.directory / f"{i}.mcap" for i in itertools.count())
+
+
+def produce(topic, rows, *arguments):
+    bus.busctl("produce", "-J", *arguments, topic, stdin="\n".join(map(json.dumps, rows)))
+
+
+def create(topic, rows, partitions=1):
+    bus.busctl("topic", "create", topic, "-p", partitions)
+    produce(topic, rows)
+
+
+def timed(stamps):
+    return [{"timestamp": stamp, "value": str(i)} for i, stamp in enumerate(stamps)]
+
+
+def contents(topic):
+    rows = [{**row, "topic": None} for row in bus.json("consume", "-e", topic)]
+    return sorted(rows, key=lambda row: row["partition"])
+
+
+def values(topic):
+    return [row["value"] for row in contents(topic)]
+
+
+def export(*arguments):
+    path = next(paths)
+    return path, bus.busctl("export", "-O", path, *arguments).stderr
+
+
+def copy(prefix, *arguments, check=True):
+    options = ["--prefix", prefix, "--create", "-s", "max", "--keep-timestamps"]
+    return bus.busctl("-J", "replay", *options, *arguments, check=check)
+
+
+def count(path):
+    done = copy("unused.", "--file", path, "-n", check=False)
+    return json.loads(done.stdout)["records"] if done.stdout else 0
+
+
+def start(*arguments):
+    def allow_hangup():
+        signal.signal(signal.SIGHUP, signal.SIG_DFL)
+
+    command = [BUSCTL, "--socket", bus.socket, *arguments]
+    return bus.spawn(command, arguments[0], env=bus.environment(), preexec=allow_hangup)
+
+
+def follow(topic, records):
+    """Starts a recording, and waits until its file has the records that exist."""
+    path = next(paths)
+    process = start("export", "--follow", "-O", path, topic)
+    process.until(lambda _: count(path) == records, "the first records")
+    return path, process
+
+
+def find_records(data, opcode):
+    at = 8
+    while at < len(data) - 8:
+        end = at + 9 + int.from_bytes(data[at + 1 : at + 9], "little")
+        if data[at] == opcode:
+            yield at, end
+        at = end
+
+
+def round_trip():
+    fields = [None, "", "text", "{}", {"base64": "/wA="}]
+    headers = [[], [{"key": k, "value": v} for k, v in (("a", "1"), ("a", None), ("", ""))]]
+    rows = [
+        {"key": key, "value": value, "headers": pairs, "timestamp": OLD_MS + i * 7 % 20}
+        for i, (key, value, pairs) in enumerate(itertools.product(fields, fields, headers))
+    ]
+    topics = {"r.all": rows, "r.none": [], "r.tombstone": [{"key": "k", "value": None}]}
+    for topic, records in topics.items():
+        create(topic, records, 3)
+    path, notes = export("^r\\.")
+    assert re.findall(r"(\S+) has no records", notes) == ["r.none"], notes
+    assert path.stat().st_mode & 0o777 == 0o600
+    copy("file.", "--file", path)
+    copy("bus.", "^r\\.")
+    for prefix, topic in itertools.product(("file.", "bus."), topics):
+        assert contents(prefix + topic) == contents(topic), (prefix, topic)
+        assert len(bus.partitions(prefix + topic)) == 3
+    assert count(export("r.tombstone")[0]) == 1
+
+    before = path.read_bytes()
+    for code, words, command in (
+        (1, "already exists", f"export -O {path} r.all"),
+        (1, "no topic matches", f"export -O {path} ^nothing"),
+        (2, "missing -O", "export r.all"),
+        (2, "--follow cannot", f"export -O {path} -f --to now r.all"),
+        (2, "missing --into or --prefix", f"replay --file {path}"),
+        (2, "into itself", "replay r.all --prefix="),
+        (2, "cannot be used with --file", f"replay --file {path} --prefix x -p 0"),
+        (1, "use --prefix", f"replay --file {path} --into x --create"),
+        (1, "has no topic typo", f"replay --file {path} --into x --create typo"),
+        (1, "not an MCAP file", f"replay --file {__file__} --into x"),
+    ):
+        expect_failure(bus.busctl(*command.split(), check=False), code, words)
+    assert path.read_bytes() == before
+
+
+def one_clock():
+    for i in range(2):
+        create(f"clock{i}", timed(range(OLD_MS + i * 1000, OLD_MS + 10_000, 2000)))
+    for prefix, source in (("b.", ["clock0", "clock1"]), ("f.", ["--file", export("^clock")[0]])):
+        bus.busctl("replay", *source, "--prefix", prefix, "--create", "-s", "1000")
+        stamps = [row["timestamp"] for i in range(2) for row in contents(f"{prefix}clock{i}")]
+        assert [stamp - stamps[0] for stamp in stamps] == [0, 2, 4, 6, 8, 1, 3, 5, 7, 9], stamps
+
+
+def ranges():
+    late = OLD_MS + 400 * DAY_MS
+    stamps = [late, OLD_MS - 1, OLD_MS, 5, late, late, OLD_MS + 9, OLD_MS + 10, OLD_MS + 1, late]
+    create("wrong", timed(stamps))
+    times = ["--from", OLD_MS, "--to", OLD_MS + 10]
+    assert bus.busctl("consume", "-o", f"@{OLD_MS}:@{OLD_MS + 10}", "wrong").stdout == "2\n6\n8\n"
+    whole, notes = export("wrong")
+    assert "too long for some viewers" in notes, notes
+    copy("1.", "wrong", *times)
+    copy("2.", "--file", whole, *times)
+    copy("3.", "--file", export("wrong", *times)[0])
+    assert [values(f"{i}.wrong") for i in (1, 2, 3)] == [["2", "6", "8"]] * 3
+
+
+def pacing():
+    day, years = OLD_MS + DAY_MS, OLD_MS + 800 * DAY_MS
+    for topic, stamps, warns in (
+        ("single", [day, OLD_MS, OLD_MS + 1, day, OLD_MS + 20], False),
+        ("booted", [5, 10, OLD_MS, OLD_MS + 15], True),
+        ("series", [OLD_MS, years, years, years, OLD_MS + 1, 7, OLD_MS + 20], True),
+    ):
+        create(topic, timed(stamps))
+        for source in ([topic], ["--file", export(topic)[0]]):
+            done = bus.busctl("replay", *source, "--prefix", "paced.", "--create")
+            assert ("jumps by over a year" in done.stderr) == warns, done
+            rows = contents("paced." + topic)[-len(stamps) :]
+            assert rows[-1]["timestamp"] - min(row["timestamp"] for row in rows) == 20, rows
+    create("stalls", timed([OLD_MS, day, day, OLD_MS + 1]))
+    process = start("replay", "stalls", "--prefix", "paced.", "--create")
+    process.until(lambda _: "for the next record, of stalls" in process.err(), "a notice")
+    assert process.stop() == 1
+
+
+def bad_files():
+    texts = [random.Random(i).randbytes(250_000).hex() for i in range(3)]
+    create("big", [{"key": "k", "value": text} for text in texts])
+    path, _ = export("big")
+    data = path.read_bytes()
+    _, (chunk, end), _ = find_records(data, CHUNK)
+    _, (attachment, _), _ = find_records(data, ATTACHMENT)
+
+    def flipped(at, bits=0x40):
+        return data[:at] + bytes([data[at] ^ bits]) + data[at + 1 :]
+
+    cases = (
+        (data[: end - 1], 1, "truncated"),
+        (data[:end], 2, "truncated"),
+        (data[:-1], 3, "truncated"),
+        (data[:attachment] + bytes(4096), 1, "opcode 0"),
+        (flipped(chunk), 1, "expected a chunk"),
+        (flipped(chunk + 8), 1, "truncated"),
+        (flipped(chunk + 32), 1, "the limit is 256 MiB"),
+        (flipped(chunk + 33), 1, "CRC mismatch in a chunk"),
+        (flipped(end - 1000), 1, f"corrupt record at byte {chunk}"),
+        (flipped(chunk - 6), 1, "CRC mismatch in an attachment"),
+        (flipped(attachment), 1, "lacks the attachment"),
+        (flipped(len(data) - 40), 3, "summary section is corrupt"),
+    )
+    for i, (bad, records, words) in enumerate(cases):
+        path.write_bytes(bad)
+        done = copy(f"bad{i}.", "--file", path, check=False)
+        assert done.returncode == 1 and words in done.stderr, (i, done)
+        assert values(f"bad{i}.big") == texts[:records], i
+
+    def limit_file():
+        resource.setrlimit(resource.RLIMIT_FSIZE, (end - 1, end - 1))
+
+    path = next(paths)
+    done = bus.busctl("export", "-O", path, "big", check=False, preexec=limit_file)
+    expect_failure(done, 1, "cannot write", "unfinished")
+    assert count(path) == 1
+
+
+def following():
+    create("live.a", [{"value": "old"}], 2)
+    path, process = follow("^live", 1)
+    bus.kill()
+    bus.start()
+    create("live.b", timed([5]))
+    bus.busctl("topic", "alter", "live.a", "-p", "3")
+    produce("live.a", [{"value": "new"}], "-p", "2")
+    process.until(lambda _: count(path) == 3, "the new records")
+    bus.busctl("topic", "delete", "-y", "live.b")
+    create("live.b", [{"value": "last"}])
+    process.signal(signal.SIGHUP)
+    assert process.wait() == 0, process.tail()
+    copy("copy.", "--file", path)
+    assert contents("copy.live.a") == contents("live.a")
+    assert values("copy.live.b") == ["0", "last"]
+
+
+def retention():
+    create("short", [{"value": "first"}])
+    path, process = follow("short", 1)
+    process.signal(signal.SIGSTOP)
+    process.wait_stopped()
+    produce("short", [{"value": value} for value in ("lost", "lost", "kept")])
+    bus.busctl("topic", "delete-records", "-y", "short", "--before", "3")
+    process.signal(signal.SIGCONT)
+    assert process.stop() == 1 and "skipped offsets 1 to 2" in process.err(), process.tail()
+    copy("copy.", "--file", path)
+    assert values("copy.short") == ["first", "kept"]
+
+
+def many_partitions():
+    """A batch or a record for each partition would need about 50 MB."""
+    bus.busctl("topic", "create", "wide", "-p", "200")
+    rows = [{"key": str(i), "value": "x" * (300_000 if i < 400 else 9000)} for i in range(2000)]
+    produce("wide", rows, "--compression", "zstd", "--acks", "1")
+    _, process = follow("wide", len(rows))
+    status = pathlib.Path(f"/proc/{process.pid}/status").read_text()
+    assert len(os.listdir(f"/proc/{process.pid}/fd")) < 50
+    assert process.stop() == 0, process.tail()
+    if os.environ.get("SANITIZED", "no") == "no":
+        assert int(re.search(r"VmHWM:\s*(\d+)", status)[1]) < 32 << 10, status
+
+
+with bus:
+    bus.start()
+    tap.run("keys, headers, partitions and tombstones survive a round trip", round_trip)
+    tap.run("several topics are replayed on one clock", one_clock)
+    tap.run("wrong timestamps hide no record of a range", ranges)
+    tap.run("wrong timestamps do not stall a replay in silence", pacing)
+    tap.run("truncated and corrupt files, and a write error", bad_files)
+    tap.run("--follow records new topics and partitions, across a restart", following)
+    tap.run("records that are lost to retention fail the export", retention)
+    tap.run("memory does not grow with the partitions", many_partitions)
+    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
+tap.done()

@@ -1,0 +1,515 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Merges partitions with a heap. A round reads each of them up to a fixed end, so none is waited
+ * for. Following repeats that for the partitions that have grown.
+ */
+#include "busctl/recording/bus_source.h"
+
+#include "base/array.h"
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/hash.h"
+#include "base/heap.h"
+#include "base/math.h"
+#include "busctl/cli/interrupt.h"
+#include "busctl/recording/definitions.h"
+#include "busctl/recording/readahead.h"
+
+#include <poll.h>
+#include <stdlib.h>
+
+enum {
+    READAHEAD_BYTES_TOTAL = 8 << 20,
+    READAHEAD_BYTES_MAX = 2 << 20,
+    ROUND_INTERVAL_MS = 100,
+    TOPICS_INTERVAL_MS = 1000,
+    RETRY_TIMEOUT_MS = 60000,
+};
+
+enum round { FIRST_ROUND, LATER_ROUND, LAST_ROUND };
+
+enum partition_state {
+    PARTITION_READABLE,
+    PARTITION_UNAVAILABLE, /* reported, and tried again */
+    PARTITION_ABANDONED,
+};
+
+struct topic {
+    UT_hash_handle hh; /* by name */
+    struct source_topic *base;
+    uint8_t id[TOPIC_UUID_BYTES];
+    bool has_records;
+};
+
+struct partition {
+    struct heap_node node; /* by readahead_due() */
+    struct topic *topic;
+    struct readahead ahead;
+    enum partition_state state;
+    int64_t unavailable_since_ms;
+};
+
+struct bus_source {
+    struct source base;
+    struct bus *bus;
+    const struct selection *selection;
+    enum bus_source_mode mode;
+    struct bus_consumer *consumer;
+
+    struct topic *topics;
+    struct definitions definitions;
+    bool logged_definitions;
+    struct partition **partitions;
+    size_t count, capacity;
+    struct heap heap;
+    struct partition *current; /* of the record that was returned last */
+
+    enum round round;
+    int64_t next_round_ms, next_topics_ms;
+    bool is_disconnected; /* the last round could not begin */
+};
+
+static void
+schedule(struct bus_source *source, struct partition *partition)
+{
+    int64_t due_ms;
+    if (readahead_due(&partition->ahead, &due_ms))
+        heap_set(&source->heap, &partition->node, due_ms);
+    else
+        heap_remove(&source->heap, &partition->node);
+}
+
+static int
+add_partition(struct bus_source *source, struct topic *topic, const struct consume_range *range)
+{
+    if (!ARRAY_RESERVE(source->partitions, source->capacity, source->count + 1) ||
+        !heap_reserve(&source->heap, source->count + 1))
+        return err_no_memory();
+    struct partition *partition = malloc(sizeof *partition);
+    if (!partition)
+        return err_no_memory();
+    *partition = (struct partition){.node.order = source->count, .topic = topic};
+    partition->ahead = (struct readahead){.next = {.topic = topic->base->name,
+                                              .partition = range->partition,
+                                              .offset = range->offset},
+        .stop = range->stop,
+        .end = READAHEAD_END_UNKNOWN,
+        .start = source->round == FIRST_ROUND ? -1 : 0};
+    source->partitions[source->count++] = partition;
+    topic->base->needed_partitions = range->partition + 1;
+    schedule(source, partition);
+    return 0;
+}
+
+static struct topic *
+add_topic(struct bus_source *source, const char *name, const uint8_t *id)
+{
+    struct source_topic *base = source_add_topic(&source->base, slice_of_text(name));
+    struct topic *topic = base ? calloc(1, sizeof *topic) : NULL;
+    if (!topic)
+        return NULL;
+    topic->base = base;
+    memcpy(topic->id, id, sizeof topic->id);
+    HASH_ADD_KEYPTR(hh, source->topics, base->name, strlen(base->name), topic);
+    if (hash_added(&topic->hh))
+        return topic;
+    free(topic);
+    return NULL;
+}
+
+/* The definitions would be a channel that ROS 2 cannot read, so no pattern matches them. */
+static bool
+is_selected(const struct bus_source *source, const char *name)
+{
+    const struct consume_topics *topics = &source->selection->topics;
+    return consume_topics_selects(topics, name) &&
+           (topics->pattern_count == 0 || strcmp(name, DEFINITIONS_TOPIC) != 0);
+}
+
+static void
+update_definitions(struct bus_source *source)
+{
+    if (definitions_update(&source->definitions, source->bus) == 0 || source->logged_definitions)
+        return;
+    source->logged_definitions = true;
+    source_note(&source->base,
+        "topics that came from other programs' files, if any, lose their schemas: %s", bus_error());
+}
+
+static void
+define_topic(struct bus_source *source, struct topic *topic)
+{
+    struct slice found = definitions_find(&source->definitions, topic->base->name, topic->id);
+    if (source_define_topic(topic->base, found) < 0)
+        source_note(&source->base, "%s: continuing without its schema", bus_error());
+}
+
+/* ---- reading ---- */
+
+/* Moves past the records that retention has deleted. Returns false if there are none. */
+static bool
+skip_deleted(struct bus_source *source, struct readahead *ahead)
+{
+    const struct bus_assignment *next = &ahead->next;
+    int64_t start;
+    if (bus_offset_find(
+            source->bus, next->topic, next->partition, BUS_OFFSET_BEGINNING, &start, NULL) < 0 ||
+        start <= next->offset)
+        return false;
+    progress_clear(&source->base.progress);
+    consume_report_reset(
+        (void *)source->base.ctl, next->topic, next->partition, next->offset, start);
+    source->base.is_incomplete = true;
+    readahead_reset(ahead, start);
+    return true;
+}
+
+/* Returns true if the partition should be tried again after the error `rc`. */
+static bool
+may_retry(struct bus_source *source, struct partition *partition, int rc)
+{
+    if (!bus_err_retriable(rc) || rc == -BUS_ERR_CORRUPT_MESSAGE ||
+        rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+        return false;
+    if (partition->state != PARTITION_UNAVAILABLE) {
+        source_note(&source->base, "%s: trying again", bus_error());
+        partition->state = PARTITION_UNAVAILABLE;
+        partition->unavailable_since_ms = clock_mono_ms();
+    }
+    return source->mode == READ_AND_FOLLOW ||
+           clock_mono_ms() - partition->unavailable_since_ms < RETRY_TIMEOUT_MS;
+}
+
+static bool
+was_recreated(struct bus *bus, const struct topic *topic)
+{
+    struct bus_topics *found = NULL;
+    bool differs = bus_topics_fetch(bus, topic->base->name, &found) == 0 &&
+                   memcmp(bus_topics_id(found, 0), topic->id, sizeof topic->id) != 0;
+    bus_topics_free(&found);
+    return differs;
+}
+
+/* Returns 0 if the source continues after the error `rc` in a partition, and otherwise `rc`. */
+static int
+handle_error(struct bus_source *source, struct partition *partition, int rc)
+{
+    struct readahead *ahead = &partition->ahead;
+    if (may_retry(source, partition, rc)) {
+        if (source->mode == READ_AND_FOLLOW)
+            heap_remove(&source->heap, &partition->node); /* until the next round */
+        else
+            poll(NULL, 0, ROUND_INTERVAL_MS);
+        return 0;
+    }
+    bool is_users_offset = ahead->start < 0 && source->selection->range.from.kind == START_OFFSET;
+    if (source->mode == READ_ALL_OR_FAIL || is_users_offset)
+        return rc;
+    bool was_at_end = source->round == LATER_ROUND && ahead->end == READAHEAD_END_UNKNOWN;
+    if (was_at_end && was_recreated(source->bus, partition->topic)) {
+        heap_remove(&source->heap, &partition->node);
+        source->next_topics_ms = 0; /* the next round restarts the topic */
+        return 0;
+    }
+    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE && skip_deleted(source, ahead)) {
+        schedule(source, partition);
+        return 0;
+    }
+    source_note(&source->base, "skipping the remainder of %s-%d: %s", ahead->next.topic,
+        ahead->next.partition, bus_error());
+    source->base.is_incomplete = true;
+    partition->state = PARTITION_ABANDONED;
+    heap_remove(&source->heap, &partition->node);
+    return 0;
+}
+
+/* Returns a partition's share of the memory. It is a power of two, like the size of a buffer. */
+static size_t
+readahead_bytes(const struct bus_source *source)
+{
+    size_t bytes = READAHEAD_BYTES_MAX;
+    while (bytes * source->heap.count > READAHEAD_BYTES_TOTAL)
+        bytes /= 2;
+    return bytes;
+}
+
+static int
+fill_partition(struct bus_source *source, struct partition *partition)
+{
+    int rc = readahead_fill(
+        &partition->ahead, source->consumer, &source->selection->range, readahead_bytes(source));
+    if (rc < 0)
+        return handle_error(source, partition, rc);
+    partition->state = PARTITION_READABLE;
+    schedule(source, partition);
+    return 0;
+}
+
+/* Fills partitions until the first one has a record. Returns like source.read, for one round. */
+static int
+peek_record(struct bus_source *source, struct source_record *record)
+{
+    for (struct heap_node *node; (node = heap_first(&source->heap));) {
+        struct partition *partition = HEAP_OWNER(node, struct partition, node);
+        if (source->round == FIRST_ROUND && interrupted())
+            return SOURCE_INTERRUPTED;
+        if (readahead_first(&partition->ahead, record)) {
+            record->topic = partition->topic->base;
+            record->due_ms = node->key;
+            return SOURCE_RECORD;
+        }
+        int rc = fill_partition(source, partition);
+        if (rc < 0)
+            return rc;
+    }
+    return SOURCE_END;
+}
+
+/* ---- following ---- */
+
+/* Starts again with a topic that was deleted and created. */
+static void
+restart_topic(struct bus_source *source, struct topic *topic, const uint8_t *id)
+{
+    source_note(&source->base, "topic %s was deleted and created again", topic->base->name);
+    memcpy(topic->id, id, sizeof topic->id);
+    topic->has_records = false;
+    for (size_t i = 0; i < source->count; i++) {
+        struct partition *partition = source->partitions[i];
+        if (partition->topic != topic)
+            continue;
+        readahead_reset(&partition->ahead, 0);
+        partition->ahead.start = partition->ahead.first_end = 0;
+        partition->state = PARTITION_READABLE;
+    }
+}
+
+static int
+update_topic(struct bus_source *source, const struct bus_topics *all, size_t index)
+{
+    const char *name = bus_topics_name(all, index);
+    const uint8_t *id = bus_topics_id(all, index);
+    struct topic *topic;
+    HASH_FIND(hh, source->topics, name, strlen(name), topic);
+    if (!topic)
+        topic = add_topic(source, name, id);
+    if (!topic)
+        return err_no_memory();
+    if (memcmp(topic->id, id, sizeof topic->id) != 0)
+        restart_topic(source, topic, id);
+    int rc = 0;
+    while (rc == 0 && topic->base->partitions < bus_topics_partitions(all, index)) {
+        const struct consume_range whole = {
+            .partition = topic->base->partitions++, .stop = INT64_MAX};
+        topic->base->version++;
+        if (!source->selection->partitions)
+            rc = add_partition(source, topic, &whole);
+    }
+    return rc;
+}
+
+static int
+update_topics(struct bus_source *source)
+{
+    struct bus_topics *all = NULL;
+    int rc = bus_topics_fetch(source->bus, NULL, &all);
+    for (size_t i = 0; rc == 0 && i < bus_topics_count(all); i++)
+        if (is_selected(source, bus_topics_name(all, i)))
+            rc = update_topic(source, all, i);
+    bus_topics_free(&all);
+    source->next_topics_ms = clock_mono_ms() + TOPICS_INTERVAL_MS;
+    return rc;
+}
+
+static int
+schedule_grown_partitions(struct bus_source *source)
+{
+    struct bus_offset_query *ends = calloc(source->count + 1, sizeof *ends);
+    if (!ends)
+        return err_no_memory();
+    for (size_t i = 0; i < source->count; i++) {
+        const struct bus_assignment *next = &source->partitions[i]->ahead.next;
+        ends[i] = (struct bus_offset_query){
+            .topic = next->topic, .partition = next->partition, .timestamp_ms = BUS_OFFSET_END};
+    }
+    int rc = bus_offsets_find(source->bus, ends, source->count);
+    for (size_t i = 0; i < source->count && rc == 0; i++) {
+        struct partition *partition = source->partitions[i];
+        const struct bus_offset_query *end = &ends[i];
+        if (partition->state == PARTITION_ABANDONED ||
+            end->error == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+            continue;
+        if (end->error < 0) {
+            err_set((enum bus_err)abs(end->error), "%s-%d: %s", end->topic, end->partition,
+                bus_err_text(end->error));
+            rc = handle_error(source, partition, end->error);
+        } else if (end->offset != partition->ahead.next.offset) {
+            partition->ahead.end = READAHEAD_END_UNKNOWN; /* it depends on the isolation level */
+            schedule(source, partition);
+        } else {
+            partition->state = PARTITION_READABLE;
+        }
+    }
+    free(ends);
+    return rc;
+}
+
+static int
+begin_round(struct bus_source *source)
+{
+    poll(NULL, 0, (int)max_i64(source->next_round_ms - clock_mono_ms(), 0));
+    source->next_round_ms = clock_mono_ms() + ROUND_INTERVAL_MS;
+    source->round = interrupted() ? LAST_ROUND : LATER_ROUND;
+
+    /* A request would wait for busd, and keep the caller from writing what it has. */
+    int rc = 0;
+    if (source->round != LAST_ROUND && !bus_connected(source->bus))
+        rc = err_set(BUS_ERR_DAEMON_UNAVAILABLE, "busd cannot be reached");
+    else if (source->round == LAST_ROUND || clock_mono_ms() >= source->next_topics_ms)
+        rc = update_topics(source);
+    if (rc == 0)
+        rc = schedule_grown_partitions(source);
+    if (rc < 0 && (source->round == LAST_ROUND || !bus_err_retriable(rc)))
+        return rc;
+    if (rc < 0 && !source->is_disconnected)
+        source_note(&source->base, "%s: trying again", bus_error());
+    source->is_disconnected = rc < 0;
+    return SOURCE_IDLE;
+}
+
+/* ---- the source ---- */
+
+static int
+read_record(struct source *base, struct source_record *record)
+{
+    struct bus_source *source = (struct bus_source *)base;
+    if (source->current) {
+        readahead_advance(&source->current->ahead, source->current->node.key);
+        schedule(source, source->current);
+        source->current = NULL;
+    }
+    int rc = peek_record(source, record);
+    if (rc == SOURCE_END && source->mode == READ_AND_FOLLOW && source->round != LAST_ROUND)
+        return begin_round(source);
+    for (size_t i = 0; rc == SOURCE_END && i < source->count; i++)
+        base->is_incomplete |= source->partitions[i]->state == PARTITION_UNAVAILABLE;
+    if (rc != SOURCE_RECORD)
+        return rc;
+
+    source->current = HEAP_OWNER(heap_first(&source->heap), struct partition, node);
+    struct topic *topic = source->current->topic;
+    if (!topic->has_records && source->round != FIRST_ROUND) {
+        /* A replay stores the definition after it creates the topic, but before the first record.
+         */
+        update_definitions(source);
+        define_topic(source, topic);
+    }
+    topic->has_records = true;
+    return rc;
+}
+
+static int64_t
+position_of(const struct readahead *ahead)
+{
+    struct source_record record;
+    return readahead_first(ahead, &record) ? record.offset : ahead->next.offset;
+}
+
+static int
+get_percent(const struct source *base)
+{
+    const struct bus_source *source = (const struct bus_source *)base;
+    double passed = 0, total = 0;
+    for (size_t i = 0; i < source->count; i++) {
+        const struct readahead *ahead = &source->partitions[i]->ahead;
+        if (ahead->start < 0 || ahead->end <= ahead->start)
+            continue;
+        passed += (double)(min_i64(position_of(ahead), ahead->end) - ahead->start);
+        total += (double)(ahead->end - ahead->start);
+    }
+    return total > 0 ? (int)(100 * passed / total) : 100;
+}
+
+void
+bus_source_put_positions(const struct source *base, struct out *out)
+{
+    const struct bus_source *source = (const struct bus_source *)base;
+    out_list(out, "goes_on");
+    for (size_t i = 0; i < source->count; i++) {
+        const struct readahead *ahead = &source->partitions[i]->ahead;
+        out_object(out, NULL);
+        out_text(out, "topic", ahead->next.topic);
+        out_integer(out, "partition", ahead->next.partition);
+        out_offset(out, "offset", position_of(ahead));
+        out_end(out);
+    }
+    out_end(out);
+}
+
+static void
+fini(struct source *base)
+{
+    struct bus_source *source = (struct bus_source *)base;
+    bus_consumer_close(&source->consumer, -1);
+    for (size_t i = 0; i < source->count; i++) {
+        readahead_reset(&source->partitions[i]->ahead, 0);
+        free(source->partitions[i]);
+    }
+    free(source->partitions);
+    heap_fini(&source->heap);
+    definitions_fini(&source->definitions);
+    struct topic *topic = source->topics, *next;
+    HASH_CLEAR(hh, source->topics);
+    for (; topic; topic = next) {
+        next = topic->hh.next;
+        free(topic);
+    }
+}
+
+static int
+add_ranges(struct bus_source *source, const struct consume_ranges *ranges)
+{
+    struct topic *topic = add_topic(source, ranges->topic, ranges->id);
+    if (!topic)
+        return err_no_memory();
+    topic->base->partitions = ranges->partitions;
+    define_topic(source, topic);
+    int rc = 0;
+    for (size_t i = 0; i < ranges->count && rc == 0; i++)
+        rc = add_partition(source, topic, &ranges->items[i]);
+    return rc;
+}
+
+int
+bus_source_open(struct ctl *ctl, struct bus *bus, struct selection *selection,
+    enum bus_source_mode mode, struct source **result)
+{
+    struct bus_source *source = malloc(sizeof *source);
+    *result = (struct source *)source;
+    if (!source)
+        return ctl_no_memory(ctl);
+    *source = (struct bus_source){
+        .base = {.read = read_record, .percent = get_percent, .fini = fini, .ctl = ctl},
+        .bus = bus,
+        .selection = selection,
+        .mode = mode};
+    struct consume_topics *topics = &selection->topics;
+    int code = consume_topics_resolve(ctl, bus, topics, selection->partitions, &selection->range);
+    if (code != CTL_OK)
+        return code;
+
+    update_definitions(source);
+    int rc = consume_open(bus, selection->range.isolation_level, "none", &source->consumer);
+    for (size_t i = 0; i < topics->count && rc == 0; i++)
+        if (is_selected(source, topics->items[i].topic))
+            rc = add_ranges(source, &topics->items[i]);
+    /* This fixes the ends, and finds an invalid range before the command creates anything. */
+    if (rc == 0)
+        rc = peek_record(source, &(struct source_record){0});
+    if (rc < 0)
+        return ctl_fail_bus(ctl, rc, NULL);
+    if (source->count == 0 && mode != READ_AND_FOLLOW)
+        return ctl_fail(ctl, "no topic matches: see 'topic list'");
+    if (source->count == 0)
+        ctl_note(ctl, "no topic matches; waiting for one to be created");
+    return CTL_OK;
+}

@@ -1,0 +1,50 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A copy of the next records of one partition, up to a given size.
+ *
+ * A consumer keeps a batch, a mapping and descriptors for each assigned partition. To merge any
+ * number of partitions in bounded memory, one consumer therefore fills their read-aheads in turn.
+ */
+#ifndef BUSCTL_RECORDING_READAHEAD_H
+#define BUSCTL_RECORDING_READAHEAD_H
+
+#include "busctl/cli/timeparse.h"
+#include "busctl/recording/source.h"
+
+enum { READAHEAD_END_UNKNOWN = -1 };
+
+struct readahead {
+    struct bus_assignment next; /* the first record that has not been copied */
+    int64_t stop;               /* the requested end, or INT64_MAX */
+    int64_t end;                /* or READAHEAD_END_UNKNOWN, for the next fill to find */
+    int64_t start;              /* where the first fill began; negative until then */
+    int64_t first_end;          /* where the partition ended then */
+
+    /* Private; initially zero. */
+    char position[BUS_POSITION_BYTES]; /* identifies the log that was read */
+    struct buf entries;
+    size_t at; /* of the first entry */
+    int64_t previous_due_ms;
+};
+
+/**
+ * Replaces the contents with at most `max_bytes` of records, of which those before `first_end` must
+ * be in `range`. A larger record is copied only by a second call. Returns 0 or, if no record could
+ * be read, an error. Blocks: on busd.
+ */
+int readahead_fill(struct readahead *ahead, struct bus_consumer *consumer,
+    const struct range_spec *range, size_t max_bytes);
+
+/** Gets the first record, without its topic and `due_ms`. Returns false if that needs a fill. */
+bool readahead_first(const struct readahead *ahead, struct source_record *record);
+
+/** Gets when the first record is due, or INT64_MIN if that needs a fill. Returns false at the end.
+ */
+bool readahead_due(const struct readahead *ahead, int64_t *due_ms);
+
+/** Removes the first record, which was due at `due_ms`. */
+void readahead_advance(struct readahead *ahead, int64_t due_ms);
+
+/** Frees the contents, and continues at `offset`. */
+void readahead_reset(struct readahead *ahead, int64_t offset);
+
+#endif
