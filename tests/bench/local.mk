@@ -100,6 +100,7 @@ tests_bench_bench_kafka_SOURCES = \
 EXTRA_DIST += \
 	tests/bench/README.md \
 	tests/bench/bench_cluster.py \
+	tests/bench/bench_export.py \
 	tests/bench/bench_mqtt.py \
 	tests/bench/bench_partitions.py \
 	tests/bench/bench_start.py \

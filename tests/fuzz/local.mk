@@ -9,6 +9,7 @@ FUZZERS = \
 	tests/fuzz/fuzz_control \
 	tests/fuzz/fuzz_http \
 	tests/fuzz/fuzz_index \
+	tests/fuzz/fuzz_mcap \
 	tests/fuzz/fuzz_meta \
 	tests/fuzz/fuzz_peer \
 	tests/fuzz/fuzz_protocol \
@@ -30,6 +31,7 @@ EXTRA_DIST += \
 	tests/fuzz/corpus/control \
 	tests/fuzz/corpus/http \
 	tests/fuzz/corpus/index \
+	tests/fuzz/corpus/mcap \
 	tests/fuzz/corpus/meta \
 	tests/fuzz/corpus/peer \
 	tests/fuzz/corpus/protocol \
@@ -53,6 +55,11 @@ tests_fuzz_fuzz_config_CPPFLAGS = $(FUZZ_CPPFLAGS)
 tests_fuzz_fuzz_config_LDFLAGS = $(FUZZ_LINK_FLAGS)
 tests_fuzz_fuzz_config_LDADD = $(BUSD_LAYERS)
 tests_fuzz_fuzz_config_SOURCES = tests/fuzz/fuzz_config.c $(FUZZ_DRIVER)
+
+tests_fuzz_fuzz_mcap_CPPFLAGS = $(FUZZ_CPPFLAGS) -I$(srcdir)/tools
+tests_fuzz_fuzz_mcap_LDFLAGS = $(FUZZ_LINK_FLAGS)
+tests_fuzz_fuzz_mcap_LDADD = libbusctl.la $(LIBBUS_LAYERS)
+tests_fuzz_fuzz_mcap_SOURCES = tests/fuzz/fuzz_mcap.c $(FUZZ_DRIVER)
 
 tests_fuzz_fuzz_meta_CPPFLAGS = $(FUZZ_CPPFLAGS)
 tests_fuzz_fuzz_meta_LDFLAGS = $(FUZZ_LINK_FLAGS)

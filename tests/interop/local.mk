@@ -8,6 +8,7 @@ INTEROP_TESTS = \
 	tests/interop/follower_fetch.py \
 	tests/interop/kafka_clients.py \
 	tests/interop/kcat.py \
+	tests/interop/mcap/library.py \
 	tests/interop/meta_read.py \
 	tests/interop/mixed_groups.py \
 	tests/interop/path_equality.py \
@@ -50,6 +51,7 @@ EXTRA_DIST += \
 	tests/interop/clients/rdkafka.js \
 	tests/interop/jobs.py \
 	tests/interop/kafka_bus.py \
+	tests/interop/mcap/library.js \
 	tests/interop/meta_reader.py \
 	tests/interop/reader.py \
 	tests/interop/wire_client
