@@ -69,6 +69,7 @@ def gateway():
         commands = re.findall(r"(?m)^    (\w+)# (?:echo (\S+) \| )?(.*)", text)
         outputs = [run_command(link, broker, *command) for command in commands]
         assert "close\n" in outputs, outputs
+        assert b"sensors/boiler" in (link.directory / "sensors.mcap").read_bytes()
         forwarding.expect(link.center, "site7.sensors", [READING], repeats=True)
         assert forwarding.records(link.center, "site7.sensors")[0]["key"] == "sensors/boiler"
         mqtt.wait_health(link.edge)
