@@ -131,6 +131,11 @@ open_segment(
     }
     if (rc == 0)
         segment_pin(segment, out->fd);
+    if (rc == 0 && out->writable) {
+        segment_check_writeback(log, segment);
+        if (!log->in_memory && files_may_keep(out->fd))
+            segment_watch_writeback(log, segment);
+    }
     out->is_recyclable = segment->file_id > 0;
     free(path);
     if (rc < 0)

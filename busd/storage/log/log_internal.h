@@ -138,6 +138,7 @@ struct segment {
     bool preexisting;           /* already closed when the log was opened */
     bool trimmed;               /* the space after `end` has been deallocated */
     bool recently_used;         /* the file was used since the last maintenance pass */
+    bool watches_writeback;     /* see segment_watch_writeback() */
     bool may_start_with_gap;    /* its name is durable; see allow_gap() in replica.c */
     int64_t retry_ns;           /* indexing failed; do not retry before this time */
     bool has_gaps;              /* there may be offset gaps between batches */

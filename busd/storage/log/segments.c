@@ -9,6 +9,7 @@
 #include "base/err.h"
 #include "base/file.h"
 #include "base/trace.h"
+#include "shm/append.h"
 #include "shm/pin.h"
 #include "storage/log/log_internal.h"
 #include "storage/segment/batch_reader.h"
@@ -18,6 +19,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -167,8 +169,30 @@ segment_file(struct log *log, struct segment *segment, struct log_file **file)
 void
 segment_close_file(const struct log *log, struct segment *segment)
 {
-    if (segment != segments_active(log))
+    if (segment != segments_active(log) && !segment->watches_writeback)
         log_file_unref(&segment->file);
+}
+
+void
+segment_watch_writeback(struct log *log, struct segment *segment)
+{
+    struct log_file *file;
+    segment->watches_writeback = segment_file(log, segment, &file) == 0 && files_may_keep(file->fd);
+}
+
+void
+segment_check_writeback(struct log *log, const struct segment *segment)
+{
+    /* No segment has this range, so the call only returns the error. A sandbox may forbid it. */
+    if (!segment->watches_writeback || !segment->file ||
+        sync_file_range(segment->file->fd, INT64_C(1) << 32, 1, SYNC_FILE_RANGE_WAIT_BEFORE) == 0 ||
+        errno == ENOSYS || errno == EPERM)
+        return;
+    trace(TRACE_ERROR, "%s: taking the partition offline, because a write to the disk failed: %s",
+        log->name, strerror(errno));
+    log->flush_failed = true;
+    if (log->generation)
+        shm_go_offline(&log->generation->mapping);
 }
 
 struct index_files

@@ -49,7 +49,22 @@ char *segment_path(const struct log *log, const struct segment *segment);
  */
 int segment_file(struct log *log, struct segment *segment, struct log_file **file);
 
-/** Closes a segment's file unless it is active. Scans use this to limit open descriptors. */
+/**
+ * Keeps the file open until the segment is closed and durable, unless descriptors are scarce. Call
+ * it before a client can flush the segment. The kernel reports a writeback error that the client
+ * has seen only to descriptions that were open by then, and the client may die before it records
+ * it.
+ */
+void segment_watch_writeback(struct log *log, struct segment *segment);
+
+/**
+ * Takes the log offline if a watched segment has had a writeback error. Call it after opening a
+ * description that may be flushed. Does not wait for the disk.
+ */
+void segment_check_writeback(struct log *log, const struct segment *segment);
+
+/** Closes a segment's file unless it is active or watched. Scans use this to limit open
+ * descriptors. */
 void segment_close_file(const struct log *log, struct segment *segment);
 
 /** Calls segment_close_file(), unless files_may_keep() the file for the next read. */

@@ -188,6 +188,7 @@ open_by_seq(struct log *log, int64_t seq)
         return err_no_memory();
     int fd = open(path, O_RDWR | O_CLOEXEC);
     int rc = fd < 0 ? err_sys(errno, "cannot open %s", path) : fd;
+    segment_check_writeback(log, segment);
     free(path);
     return rc;
 }

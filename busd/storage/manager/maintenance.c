@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "shm/append.h"
+#include "shm/flush.h"
 #include "storage/log/age.h"
 #include "storage/log/append.h"
 #include "storage/log/flush.h"
@@ -129,7 +130,10 @@ close_idle_files(struct log *log)
     pthread_mutex_lock(&log->mutex);
     for (size_t i = 0; i < log->count; i++) {
         struct segment *segment = log->segments[i];
-        if (!segment->recently_used)
+        if (log->generation && segment->next_offset >= 0 &&
+            segment->next_offset <= shm_durable_offset(&log->generation->mapping))
+            segment->watches_writeback = false;
+        if (!segment->recently_used && !segment->watches_writeback)
             log_file_unref(&segment->file);
         segment->recently_used = false;
         if (log_is_replicated(log) || log->txns)

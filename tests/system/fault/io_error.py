@@ -5,11 +5,13 @@ A failed flush never results in an acknowledgement, however often it is retried.
 offline for producers until busd restarts, consumers can still read it, and other partitions are
 unaffected."""
 
+import contextlib
 import os
 import re
 
 import harness
 import history
+import small_disk
 import tap
 
 SETTINGS = {**harness.SMALL_SEGMENTS, **harness.EAGER_CHECKPOINTS, "flush.interval.ms": 50}
@@ -131,6 +133,32 @@ def failed_flush_in_old_generation():
         assert late.count("ack") == 0 and "offline" in late.out(), late.tail()
 
 
+def unrecorded_failure(*settings):
+    """The test acts as a direct producer that is killed right after its flush has failed. The error
+    is the kernel's own: the file system is in a sparse image that cannot grow."""
+    with harness.Bus(settings={"flush.interval.ms": "1h"}) as bus, contextlib.ExitStack() as stack:
+        host = small_disk.Disk(bus.directory, "tmpfs")
+        stack.callback(host.close)
+        disk = small_disk.Disk(host.path, "ext4", 64 << 20, ("-O", "^has_journal"))
+        stack.callback(disk.close)
+        bus.data = disk.path / "data"
+        bus.start()
+        stack.callback(bus.remove_shared_memory)
+        stack.callback(bus.busd.kill)
+        bus.busctl("topic", "create", "bad", "-p", "1")
+        assert bus.worker("produce", "bad", 1, 1).wait() == 0
+        assert bus.worker("produce", "bad", 2, 1, "acks=1", "worker.size=100000").wait() == 0
+        host.fill()
+        with open(bus.data / f"topics/bad-0/{0:020}.log", "rb") as file:
+            with contextlib.suppress(OSError):
+                os.fdatasync(file)
+                raise AssertionError("the flush has succeeded")
+        host.empty()
+        late = bus.worker("produce", "bad", 3, 1, *SHORT_TIMEOUTS, *settings)
+        assert late.wait() in (0, 1) and late.count("ack") == 0, late.tail()
+        bus.wait_problem("storage_error")
+
+
 def failed_flush_at_start():
     """If recovery cannot flush the log, the partition is offline until a later recovery can."""
     with harness.Bus(settings=SETTINGS) as bus:
@@ -232,6 +260,8 @@ tap.run(
     lambda: failed_flush("after:fdatasync@bad-0:1:EIO", producer_too=True, crash=True),
 )
 tap.run("a flush fails after its shm generation was replaced", failed_flush_in_old_generation)
+for direct in ("direct=auto", "direct=never"):
+    small_disk.run_on("ext4", f"an unrecorded flush error, {direct}", unrecorded_failure, direct)
 tap.run("recovery cannot flush", failed_flush_at_start)
 tap.run("a segment cannot be read", unreadable)
 tap.run("recovery cannot read", unreadable_at_start)

@@ -22,7 +22,7 @@ FORMATS = {"ext4": (0, "-F", "-m", "0"), "xfs": (300 << 20, "-f"), "btrfs": (200
 class Disk:
     """A small file system, mounted for the test."""
 
-    def __init__(self, directory, kind, size=DISK_BYTES):
+    def __init__(self, directory, kind, size=DISK_BYTES, mkfs_options=()):
         self.path = directory / kind
         self.path.mkdir()
         if kind == "tmpfs":
@@ -32,7 +32,7 @@ class Disk:
             min_size, *options = FORMATS[kind]
             with open(image, "wb") as file:
                 file.truncate(max(size, min_size))
-            self._run(f"mkfs.{kind}", "-q", *options, image)
+            self._run(f"mkfs.{kind}", "-q", *options, *mkfs_options, image)
             self._run("mount", "-o", "loop", image, self.path)
         self.ballast = self.path / "ballast"
 
