@@ -164,7 +164,8 @@ get_producer(struct producer_state *p, int64_t id, int16_t epoch)
 static const struct recent_batch *
 find_duplicate(const struct producer *producer, const struct batch_metadata *batch)
 {
-    for (int i = 0; i < producer->count; i++) {
+    /* Newest first: a direct producer that was resumed from a snapshot uses numbers twice. */
+    for (int i = producer->count - 1; i >= 0; i--) {
         const struct recent_batch *recent = &producer->window[i];
         if (producer->epoch == batch->epoch && recent->first_sequence == batch->first_sequence &&
             recent->last_delta == batch->last_delta)

@@ -14,8 +14,10 @@ classify_handshake(const struct api_request *r)
 {
     const struct api_versions_request *request = r->message;
     const char *name = request->client_software_name;
-    if (r->header.api_version < NAME_FROM_VERSION || strcmp(name, "libbus") == 0)
+    if (r->header.api_version < NAME_FROM_VERSION)
         return CLIENT_OTHER;
+    if (strcmp(name, "libbus") == 0)
+        return CLIENT_LIBBUS;
     if (strstr(name, "rdkafka") || strstr(name, "confluent-kafka"))
         return CLIENT_LIBRDKAFKA;
     return r->header.api_version == NAME_FROM_VERSION ? CLIENT_MAYBE_LIBRDKAFKA : CLIENT_OTHER;

@@ -11,6 +11,7 @@ struct api_request;
 
 enum client_library {
     CLIENT_OTHER,
+    CLIENT_LIBBUS,
     CLIENT_MAYBE_LIBRDKAFKA, /* enough for a measure that does not harm other clients */
     CLIENT_LIBRDKAFKA,
 };

@@ -53,14 +53,15 @@ def varint(n):
     return bytes(raw) + bytes([n])
 
 
-def batch(values):
-    """Returns a record batch with these values and no keys."""
+def batch(values, producer=(-1, -1, -1)):
+    """Returns a record batch with these values and no keys. `producer` is its id, epoch and
+    sequence number."""
     records = b""
     for i, value in enumerate(values):
         record = b"\0\0" + varint(i) + varint(-1) + varint(len(value)) + value + varint(0)
         records += varint(len(record)) + record
     n = len(values)
-    tail = struct.pack(">hiqqqhii", 0, n - 1, 1000, 1000, -1, -1, -1, n) + records
+    tail = struct.pack(">hiqqqhii", 0, n - 1, 1000, 1000, *producer, n) + records
     return struct.pack(">qiibI", 0, 9 + len(tail), -1, 2, crc32c(tail)) + tail
 
 

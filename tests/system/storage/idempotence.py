@@ -8,9 +8,12 @@ has no preallocated space."""
 
 import os
 import random
+import struct
+import subprocess
 
 import harness
 import history
+import kafka_wire
 import tap
 
 ROUNDS = int(os.environ.get("SHMBUS_ROUNDS", 3))
@@ -94,8 +97,28 @@ def direct_writes_toggled():
         finish(bus, producers)
 
 
+def resumed_from_snapshot():
+    """The test writes the batch that the producer had sent after the snapshot of its host."""
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t", "-p", 1)
+        command = [bus.program("busctl"), "--socket", bus.socket, "produce", "t"]
+        producer = bus.spawn([*command, "-X", "direct=never"], "producer", stdin=subprocess.PIPE)
+        with producer.popen.stdin as lines, kafka_wire.Client(bus.socket) as connection:
+            os.write(lines.fileno(), b"before\n")
+            harness.until(lambda: bus.busctl("consume", "-e", "t").stdout, "the first record")
+            segment = (bus.data / f"topics/t-0/{0:020}.log").read_bytes()
+            producer_id, epoch = struct.unpack_from(">qh", segment, 43)
+            connection.produce("t", kafka_wire.batch([b"forgotten"], (producer_id, epoch, 1)))
+            lines.write(b"resumed\n")
+        assert producer.wait() == 0, producer.tail()
+        values = bus.busctl("consume", "-e", "t").stdout.split()
+        assert values == ["before", "forgotten", "resumed"], values
+
+
 tap.run("killed at random times, seed 1", killed_at_random, 1, {})
 tap.run("killed at random times, small segments", killed_at_random, 2, harness.SMALL_SEGMENTS)
 tap.run("killed between append and response", killed_between_append_and_response, 3)
 tap.run("producers switch between direct writes and the broker", direct_writes_toggled)
+tap.run("a producer is resumed from a snapshot", resumed_from_snapshot)
 tap.done()

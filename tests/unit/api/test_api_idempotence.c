@@ -590,6 +590,29 @@ test_log_append_time(void)
     tear_down();
 }
 
+static void
+test_reused_sequence(void)
+{
+    static const char *const log_append[] = {"message.timestamp.type=LogAppendTime", NULL};
+    for (int i = 0; i < 2; i++) {
+        int64_t offset;
+        set_up(i ? log_append : NULL);
+        struct bytes batch = make_batch(5, 0, 0, 3);
+        uint8_t changed[256];
+        const struct bytes other = {memcpy(changed, batch.data, (size_t)batch.len), batch.len};
+        changed[batch.len - 2]++; /* in the last value */
+        batch_seal(changed, (size_t)batch.len);
+        CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", other, NULL), 0);
+        CU_ASSERT(produce(5, 0, 0, 3, &offset) == 0 && offset == 0); /* as in Kafka */
+        f.clients[0].session.library = CLIENT_LIBBUS;
+        CU_ASSERT(api_fixture_produce(&f, 0, "t", other, &offset) == 0 && offset == 0);
+        CU_ASSERT_EQUAL(produce(5, 0, 0, 3, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+        append(5, 0, 3);
+        CU_ASSERT(produce(5, 0, 0, 3, &offset) == 0 && offset == 3);
+        tear_down();
+    }
+}
+
 /** Appends one record to a follower, as if its leader had sent it. */
 static void
 replicate(struct cached_log *log, int64_t id, int32_t sequence, int64_t offset)
@@ -729,6 +752,7 @@ static const struct unit_case cases[] = {
     {"producers with unflushed records expire", test_expiry_unflushed},
     {"a recreated topic has no producer state", test_topic_recreated},
     {"duplicates are detected with LogAppendTime", test_log_append_time},
+    {"other records of libbus with a used sequence number are rejected", test_reused_sequence},
     {NULL, NULL},
 };
 
