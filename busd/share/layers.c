@@ -109,6 +109,7 @@ share_layers_encode(
         p->origin_ms = now.mono_ms;
     layer.time_ms = now.mono_ms - p->origin_ms;
     layer.workers = (int16_t)min_i32(p->workers, INT16_MAX);
+    layer.worker_sum = (int32_t)p->worker_sum;
     layer.boot = p->workers > 0 ? now.boot : 0;
     if (p->counts[SHARE_DELAYED] > 0 || p->workers > 0) {
         layer.clock_id = now.age.clock_id;
@@ -216,6 +217,7 @@ share_layers_decode(struct share_partition *p, struct share_time now,
     /* During a reboot, the local workers have ended, and the others have given up their jobs. */
     bool has_rebooted = layer.clock_id == now.age.clock_id && layer.boot != now.boot;
     p->workers = has_rebooted ? 0 : layer.workers;
+    p->worker_sum = has_rebooted ? 0 : (uint32_t)layer.worker_sum;
     p->origin_ms = now.mono_ms - elapsed_ms(&layer, now) - layer.time_ms;
     share_partition_shift_delays(p, p->origin_ms, now.mono_ms);
     if (now.age.may_leap && layer.clock_id == now.age.clock_id && layer.age_ms != INT64_MAX)

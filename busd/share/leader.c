@@ -17,6 +17,7 @@
 #include "partition/log_cache.h"
 #include "partition/topic_stats.h"
 #include "record/batch_header.h"
+#include "record/crc32c.h"
 #include "replication/read_wait.h"
 #include "replication/replica.h"
 #include "runtime/clock_source.h"
@@ -237,6 +238,7 @@ complete_load(struct share_leader *l)
         report_expiry(l, bounds.start_offset);
     l->state.has_changed |= l->is_for_letters; /* S2 may have removed the dead records */
     l->awaited_workers = l->state.workers;
+    l->awaited_sum = l->state.worker_sum;
     l->grace_end_ms = l->awaited_workers > 0 ? now_ms(l) + SHARE_GRACE_MS : 0;
     l->token = l->call.response.token;
     l->progress_ms = now_ms(l);
@@ -445,24 +447,33 @@ wake_next_request(struct share_leader *l, const struct share_config *config)
     wait_list_add(&log->append_waiters, &l->append_waiter, &l->task);
 }
 
-/** S6: updates the number of workers that the next load awaits, and ends the wait of this one. */
+/** S6: updates the workers that the next load awaits, and ends the wait of this one. */
 static void
 count_workers(struct share_leader *l)
 {
-    int32_t present = 0, missing = l->awaited_workers;
+    int32_t workers = 0, missing = l->awaited_workers;
+    uint32_t sum = 0, missing_sum = l->awaited_sum;
     for (const struct share_handle *h = l->handles; h; h = h->next) {
-        present += h->may_claim;
+        workers += h->may_claim;
+        sum += h->may_claim ? h->member_crc : 0;
         missing -= h->has_returned;
+        missing_sum -= h->has_returned ? h->member_crc : 0;
     }
-    if (l->grace_end_ms != 0 && (missing <= 0 || now_ms(l) >= l->grace_end_ms)) {
+    bool have_all_returned = missing == 0 && missing_sum == 0;
+    if (l->grace_end_ms != 0 && (have_all_returned || now_ms(l) >= l->grace_end_ms)) {
         l->grace_end_ms = 0;
         wait_list_wake(&l->store_waiters);
     }
-    int32_t workers = l->grace_end_ms != 0 ? present + missing : present;
-    if (l->is_leaving) /* an idle worker drops the partition now, but returns to the successor */
-        workers = (int32_t)max_i64(workers, l->state.workers);
-    l->state.has_changed |= workers != l->state.workers;
+    if (l->grace_end_ms != 0) {
+        workers += (int32_t)max_i64(missing, 1);
+        sum += missing_sum;
+    }
+    /* An idle worker drops the partition now, but returns to the successor. */
+    if (l->is_leaving && workers < l->state.workers)
+        return;
+    l->state.has_changed |= workers != l->state.workers || sum != l->state.worker_sum;
     l->state.workers = workers;
+    l->state.worker_sum = sum;
 }
 
 /** Runs a loaded share-partition. Returns when to continue, or INT64_MAX. */
@@ -713,6 +724,7 @@ share_handle_close(struct share_handle *handle)
     share_release(handle);
     if (handle->leader) {
         handle->leader->awaited_workers -= handle->has_returned;
+        handle->leader->awaited_sum -= handle->has_returned ? handle->member_crc : 0;
         DL_DELETE(handle->leader->handles, handle);
     }
     *handle = (struct share_handle){0};
@@ -743,8 +755,10 @@ share_prepare(
     handle->may_claim = origin->may_claim;
     l->is_leaving &= l->table->is_stopping; /* any handover has ended */
     /* S3 and S4: only a Store shows that the group has not been reset since the load. */
-    if (handle->first_serial == 0)
+    if (handle->first_serial == 0) {
         handle->first_serial = l->sent_serial + 1;
+        handle->member_crc = crc32c_extend(0, origin->member_id, strlen(origin->member_id));
+    }
     return check_stored(l, handle->first_serial);
 }
 

@@ -38,6 +38,7 @@ struct share_handle {
     int64_t ack_serial;   /* of the Store that includes its acknowledgements */
     uint64_t losses, reported_losses; /* times that an unload has dropped some of those */
     struct share_holder worker;
+    uint32_t member_crc;
     bool may_claim;    /* see struct share_origin */
     bool has_returned; /* it is a worker of the previous load, and has no further claims */
 };
@@ -99,6 +100,7 @@ struct share_origin {
     enum share_start start; /* unless share.auto.offset.reset is set */
     const char *user;       /* charged for the stored state; see quota/fair_share.h */
     bool may_claim;         /* the next load is to wait for this worker; S6 */
+    const char *member_id;
 };
 
 /**

@@ -39,6 +39,7 @@ struct share_leader {
     bool awaits_age_clock; /* it could still leap when last read */
     int64_t report_expiry_until_ms, report_drop_until_ms;
     int32_t awaited_workers; /* of the previous load, until grace_end_ms; S6 */
+    uint32_t awaited_sum;    /* of their member_crc */
     int64_t grace_end_ms;    /* 0 once it has ended */
     struct dead_letters dead_letters;
     int64_t dead_serial; /* of the Store that shows the selected records as dead */

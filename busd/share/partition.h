@@ -68,8 +68,9 @@ struct share_partition {
     int64_t counts[SHARE_STATES]; /* of records */
     /* See layers.h. */
     int32_t layer_count;
-    int32_t workers;   /* that may claim records after a load; the caller maintains it */
-    int64_t origin_ms; /* when the first layer was encoded */
+    int32_t workers;     /* that may claim records after a load; the caller maintains it */
+    uint32_t worker_sum; /* of their member_crc, which identifies them as a set */
+    int64_t origin_ms;   /* when the first layer was encoded */
     int64_t restored_age_offset_ms; /* the age clock minus ours, if it may still leap; or 0 */
     /* The caller resets these when it has acted on them. */
     bool has_changed; /* in a way that should be stored */

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests share groups on one broker, in every version that busd advertises."""
 
+import time
+
 import harness
 import tap
 
@@ -330,6 +332,22 @@ def crash(bus, client):
         expect_equal(ben.take(), [(0, b"a", 1), (2, b"c", 2), (5, b"f", 1)])
 
 
+@with_bus()
+def uncounted_worker(bus, client):
+    """Only the workers that the state counts can end the wait for claims (S6)."""
+    queue = Queue(bus, client, "t")
+    queue.send(b"a")
+    with queue.worker() as anna:
+        assert len(anna.take(MayClaim=True)) == 1
+        fixture.restart(bus, client)
+    wait_end = time.monotonic() + 2.9  # at the earliest, since the next fetch loads the state
+    with queue.worker() as ben:
+        topics = [{"TopicId": queue.id, "Partitions": [{"PartitionIndex": 0, "IsReturning": True}]}]
+        share.rows(ben.fetch(Topics=topics, MayClaim=True))
+        expect_equal(ben.take(MayClaim=True), [(0, b"a", 1)])
+        assert time.monotonic() >= wait_end, "the leader has not waited for the job's holder"
+
+
 @with_bus(**{"flush.interval.ms": 3600000})
 def power_loss(bus, client):
     """The log loses records that the group has finished, and new ones get their offsets."""
@@ -558,6 +576,7 @@ fixture.run("a group starts at the end, but at the start of an added partition",
 fixture.run("offsets are described, reset and deleted", offset_requests)
 tap.run("libbus's tags", private_tags, "unix")
 tap.run("confirmed acknowledgements and delays survive a crash", crash, "unix")
+tap.run("no other worker ends the wait for a claim", uncounted_worker, "unix")
 tap.run("new records at the offsets of lost ones are delivered", power_loss, "unix")
 tap.run("a backup has the state of a queue", backup, "unix")
 tap.run("share groups need metadata.version 4", old_version, "unix")

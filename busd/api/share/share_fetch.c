@@ -148,8 +148,8 @@ fetch_partition(struct api_request *r, struct share_item *item, struct fetch_ite
     const struct share_key key = {f->request.session->group, p->key.topic_id, p->key.index};
     bool is_earliest =
         r->session->listener_kind == API_LISTENER_UNIX && request->start_at == SHARE_START_EARLIEST;
-    const struct share_origin origin = {
-        is_earliest ? SHARE_START_EARLIEST : SHARE_START_LATEST, r->session->account, may_claim(r)};
+    const struct share_origin origin = {is_earliest ? SHARE_START_EARLIEST : SHARE_START_LATEST,
+        r->session->account, may_claim(r), request->member_id};
     const struct topic_image *topic;
     struct cached_log *log;
     found->awaits_records = false;

@@ -343,9 +343,7 @@ def restart(bus, stop):
         worker, other = queue.worker(), queue.worker()
         worker.finish(worker.take())
         b, c = worker.take(2)
-        queue.send("x")
-        other.finish(other.take())  # now the stored state counts both workers
-        assert other.call("commit") == "OK"
+        assert other.call("counters") == [0, 0]  # it has connected
         other.start("watch", 10)
         stop()
         worker.ack([b])
