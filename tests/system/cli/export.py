@@ -9,6 +9,7 @@ import pathlib
 import random
 import re
 import resource
+import shutil
 import signal
 
 import harness
@@ -236,6 +237,36 @@ def retention():
     assert values("copy.short") == ["first", "kept"]
 
 
+def truncation():
+    """The new end of one log is before the recording's position, and that of the other after it."""
+    added = {"cut.a": ["new"], "cut.b": ["new"] * 3}
+    for topic in added:
+        create(topic, [{"value": "kept"}])
+    assert bus.stop() == 0
+    backup = bus.directory / "backup"
+    assert bus.run("cp", "-a", bus.data, backup).returncode == 0
+    bus.start()
+    for topic in added:
+        produce(topic, [{"value": "lost"}] * 2)
+    path, process = follow("^cut", 6)
+    process.signal(signal.SIGSTOP)
+    process.wait_stopped()
+    assert bus.stop() == 0
+    shutil.rmtree(bus.data)
+    backup.rename(bus.data)
+    bus.remove_shared_memory()
+    bus.start()
+    for topic, texts in added.items():
+        produce(topic, [{"value": text} for text in texts])
+    process.signal(signal.SIGCONT)
+    for topic in added:
+        process.wait_for_line(f"{topic}-0 was truncated to offset 1: continuing")
+    assert process.stop() == 1, process.tail()
+    copy("copy.", "--file", path)
+    for topic, texts in added.items():
+        assert values("copy." + topic) == ["kept", "lost", "lost", *texts]
+
+
 def many_partitions():
     """A batch or a record for each partition would need about 50 MB."""
     bus.busctl("topic", "create", "wide", "-p", "200")
@@ -258,6 +289,7 @@ with bus:
     tap.run("truncated and corrupt files, and a write error", bad_files)
     tap.run("--follow records new topics and partitions, across a restart", following)
     tap.run("records that are lost to retention fail the export", retention)
+    tap.run("--follow continues in a truncated log", truncation)
     tap.run("memory does not grow with the partitions", many_partitions)
     tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

@@ -163,6 +163,19 @@ skip_deleted(struct bus_source *source, struct readahead *ahead)
     return true;
 }
 
+/* Follows a log that has lost its end, as after an unclean election. Returns false if it has not.
+ */
+static bool
+follow_truncation(struct bus_source *source, struct readahead *ahead)
+{
+    if (source->mode != READ_AND_FOLLOW || readahead_rewind(ahead, source->consumer) <= 0)
+        return false;
+    source_note(&source->base, "%s-%d was truncated to offset %lld: continuing there",
+        ahead->next.topic, ahead->next.partition, (long long)ahead->next.offset);
+    source->base.is_incomplete = true; /* it may have lost unread records too */
+    return true;
+}
+
 /* Returns true if the partition should be tried again after the error `rc`. */
 static bool
 may_retry(struct bus_source *source, struct partition *partition, int rc)
@@ -210,7 +223,8 @@ handle_error(struct bus_source *source, struct partition *partition, int rc)
         source->next_topics_ms = 0; /* the next round restarts the topic */
         return 0;
     }
-    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE && skip_deleted(source, ahead)) {
+    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE &&
+        (skip_deleted(source, ahead) || follow_truncation(source, ahead))) {
         schedule(source, partition);
         return 0;
     }

@@ -213,6 +213,26 @@ readahead_advance(struct readahead *ahead, int64_t due_ms)
     ahead->at = 0;
 }
 
+int
+readahead_rewind(struct readahead *ahead, struct bus_consumer *consumer)
+{
+    if (!*ahead->position)
+        return 0;
+    struct bus_assignment at = ahead->next;
+    at.offset = BUS_OFFSET_BEGINNING;
+    int rc = bus_assign(consumer, &at, 1);
+    if (rc == 0)
+        rc = bus_position_restore(consumer, at.topic, at.partition, ahead->position);
+    if (rc == 0)
+        rc = bus_position(consumer, at.topic, at.partition, &at.offset);
+    if (rc < 0 || at.offset >= ahead->next.offset)
+        return rc;
+    readahead_reset(ahead, at.offset);
+    ahead->end = READAHEAD_END_UNKNOWN;
+    ahead->first_end = min_i64(ahead->first_end, at.offset);
+    return 1;
+}
+
 void
 readahead_reset(struct readahead *ahead, int64_t offset)
 {

@@ -44,6 +44,12 @@ bool readahead_due(const struct readahead *ahead, int64_t *due_ms);
 /** Removes the first record, which was due at `due_ms`. */
 void readahead_advance(struct readahead *ahead, int64_t due_ms);
 
+/**
+ * If the log has lost records that were already read, continues at the first offset that differs,
+ * and returns 1. Otherwise returns 0 or an error. Blocks: on busd.
+ */
+int readahead_rewind(struct readahead *ahead, struct bus_consumer *consumer);
+
 /** Frees the contents, and continues at `offset`. */
 void readahead_reset(struct readahead *ahead, int64_t offset);
 
