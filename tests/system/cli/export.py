@@ -19,7 +19,7 @@ from harness import expect_failure
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
 OLD_MS = 1_700_000_000_000
 DAY_MS = 86_400_000
-CHUNK, ATTACHMENT = 6, 9
+CHUNK, MESSAGE_INDEX, ATTACHMENT = 6, 7, 9
 
 bus = harness.Bus(settings=harness.SMALL_SEGMENTS)
 paths = (bus.directory / f"{i}.mcap" for i in itertools.count())
@@ -267,6 +267,23 @@ def truncation():
         assert values("copy." + topic) == ["kept", "lost", "lost", *texts]
 
 
+def hung_busd():
+    """The first record has a chunk of its own. busd hangs before the next chunk is due."""
+    create("hung", timed([1, 2]))
+    path = next(paths)
+    process = start("export", "--follow", "-O", path, "hung")
+
+    def has_messages(number):
+        data = path.read_bytes() if path.exists() else b""
+        return sum((end - at) // 16 for at, end in find_records(data, MESSAGE_INDEX)) >= number
+
+    process.until(lambda _: has_messages(1), "the first record")
+    with bus.paused():
+        process.until(lambda _: has_messages(2), "the second record")
+        assert "did not respond" not in process.err(), process.tail()
+    assert process.stop() == 0 and count(path) == 2, process.tail()
+
+
 def many_partitions():
     """A batch or a record for each partition would need about 50 MB."""
     bus.busctl("topic", "create", "wide", "-p", "200")
@@ -290,6 +307,7 @@ with bus:
     tap.run("--follow records new topics and partitions, across a restart", following)
     tap.run("records that are lost to retention fail the export", retention)
     tap.run("--follow continues in a truncated log", truncation)
+    tap.run("--follow writes what it has while busd hangs", hung_busd)
     tap.run("memory does not grow with the partitions", many_partitions)
     tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

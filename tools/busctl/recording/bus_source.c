@@ -374,7 +374,7 @@ begin_round(struct bus_source *source)
     source->next_round_ms = clock_mono_ms() + ROUND_INTERVAL_MS;
     source->round = interrupted() ? LAST_ROUND : LATER_ROUND;
 
-    /* A request would wait for busd, and keep the caller from writing what it has. */
+    /* A request would wait for busd, and delay the notice. */
     int rc = 0;
     if (source->round != LAST_ROUND && !bus_connected(source->bus))
         rc = err_set(BUS_ERR_DAEMON_UNAVAILABLE, "busd cannot be reached");

@@ -11,6 +11,7 @@
 #include "busctl/recording/bus_source.h"
 #include "busctl/recording/channels.h"
 #include "busctl/recording/extras.h"
+#include "process/thread.h"
 
 #include <signal.h>
 #include <stdlib.h>
@@ -18,6 +19,7 @@
 enum {
     CHUNK_BYTES = 768 << 10, /* with its extras; a larger record has a chunk of its own */
     CHUNK_INTERVAL_MS = 1000,
+    CHUNK_OVERDUE_MS = 250,
     /* This leaves space for data that grows when it is compressed. */
     RECORD_BYTES_MAX = MCAP_RECORD_BYTES_MAX - (6 << 20),
 };
@@ -45,6 +47,11 @@ struct exporter {
     size_t topic_count, topic_capacity;
     int64_t next_chunk_ms;
     struct totals totals;
+
+    /* With --follow, the main thread holds the lock except while it reads the source. */
+    pthread_mutex_t lock; /* for writer, extras, next_chunk_ms and is_finished */
+    pthread_cond_t finished;
+    bool is_finished;
 };
 
 static const struct opt_def options[] = {
@@ -139,7 +146,7 @@ declare_topics(struct exporter *exporter)
 }
 
 static int
-end_chunk(struct exporter *exporter)
+write_chunk(struct exporter *exporter)
 {
     struct buf *extras = &exporter->extras.bytes;
     if (buf_failed(extras))
@@ -148,8 +155,14 @@ end_chunk(struct exporter *exporter)
     buf_clear(extras);
     exporter->extras.timestamp_ms = 0;
     exporter->next_chunk_ms = clock_mono_ms() + CHUNK_INTERVAL_MS;
-    totals_show(&exporter->totals, exporter->source, 0);
     return rc;
+}
+
+static int
+end_chunk(struct exporter *exporter)
+{
+    totals_show(&exporter->totals, exporter->source, 0);
+    return write_chunk(exporter);
 }
 
 /* MCAP has no missing time, and some of its readers use signed nanoseconds. */
@@ -193,6 +206,17 @@ write_record(struct exporter *exporter, const struct source_record *record)
     return 0;
 }
 
+static int
+read_record(struct exporter *exporter, struct source_record *record)
+{
+    if (exporter->follows)
+        pthread_mutex_unlock(&exporter->lock);
+    int status = exporter->source->read(exporter->source, record);
+    if (exporter->follows)
+        pthread_mutex_lock(&exporter->lock);
+    return status;
+}
+
 /* Returns 0 if the file is finished, though perhaps incomplete, or an error of writing it. */
 static int
 write_file(struct exporter *exporter)
@@ -201,7 +225,7 @@ write_file(struct exporter *exporter)
     int rc = declare_topics(exporter), status = SOURCE_IDLE;
     while (rc == 0 && (status == SOURCE_RECORD || status == SOURCE_IDLE)) {
         struct source_record record;
-        status = source->read(source, &record);
+        status = read_record(exporter, &record);
         if (status == SOURCE_RECORD) {
             rc = write_record(exporter, &record);
         } else if (status < 0 || status == SOURCE_INTERRUPTED) {
@@ -218,6 +242,48 @@ write_file(struct exporter *exporter)
         rc = end_chunk(exporter);
     progress_clear(&source->progress);
     return rc < 0 ? rc : mcap_writer_finish(exporter->writer);
+}
+
+/* A read waits long for a broker that hangs. Meanwhile, this thread saves the last records. */
+static void *
+write_overdue_chunks(void *context)
+{
+    struct exporter *exporter = context;
+    pthread_mutex_lock(&exporter->lock);
+    for (int rc = 0; rc == 0 && !exporter->is_finished;) {
+        int64_t due_ms = clock_mono_ms() + CHUNK_OVERDUE_MS;
+        const struct timespec due = {due_ms / 1000, due_ms % 1000 * NS_PER_MS};
+        pthread_cond_timedwait(&exporter->finished, &exporter->lock, &due);
+        if (!exporter->is_finished && clock_mono_ms() >= exporter->next_chunk_ms + CHUNK_OVERDUE_MS)
+            rc = write_chunk(exporter); /* the main thread's next write reports a failure */
+    }
+    pthread_mutex_unlock(&exporter->lock);
+    return NULL;
+}
+
+/* Works like write_file(), for --follow. */
+static int
+write_file_live(struct exporter *exporter)
+{
+    pthread_condattr_t attributes;
+    pthread_condattr_init(&attributes);
+    pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
+    pthread_cond_init(&exporter->finished, &attributes);
+    pthread_condattr_destroy(&attributes);
+    pthread_mutex_init(&exporter->lock, NULL);
+
+    pthread_t thread;
+    pthread_mutex_lock(&exporter->lock);
+    int error = thread_start(&thread, THREAD_STACK_DEFAULT, write_overdue_chunks, exporter);
+    int rc = error ? err_sys(error, "cannot start a thread") : write_file(exporter);
+    exporter->is_finished = true;
+    pthread_cond_signal(&exporter->finished);
+    pthread_mutex_unlock(&exporter->lock);
+    if (!error)
+        pthread_join(thread, NULL);
+    pthread_mutex_destroy(&exporter->lock);
+    pthread_cond_destroy(&exporter->finished);
+    return rc;
 }
 
 static void
@@ -246,7 +312,8 @@ export_source(struct ctl *ctl, struct exporter *exporter)
         return ctl_fail(ctl, "%s", bus_error());
     exporter->channels.writer = exporter->writer;
     exporter->channels.source = source;
-    if (write_file(exporter) < 0)
+    int rc = exporter->follows ? write_file_live(exporter) : write_file(exporter);
+    if (rc < 0)
         return ctl_fail(
             ctl, "%s: the file is unfinished, but 'replay' reads its whole chunks", bus_error());
 
