@@ -173,6 +173,9 @@ def ros_bag():
     bus.busctl("topic", "delete", "-y", "bag.silent")
     produce("bag.silent", [(None, "new")])
     assert by_channel(export("bag.silent")) == {("bag.silent", "raw"): ["new"]}
+    done = replay(write(BAG), "bag.", "/silent")
+    assert "bag.silent already has other records" in done.stderr, done
+    assert by_channel(export("bag.silent")) == {("bag.silent", "raw"): ["new"]}
 
 
 def large():

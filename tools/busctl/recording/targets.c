@@ -212,6 +212,38 @@ check_target(struct targets *targets, struct target *target)
     return check_definition(targets, target);
 }
 
+/* Returns 1 if the target has records, 0 if not, or an error. */
+static int
+has_records(struct bus *bus, const struct target *target)
+{
+    int rc = 0;
+    for (int32_t i = 0; i < target->partitions && rc == 0; i++) {
+        struct bus_partition_state state;
+        rc = bus_partition_state_fetch(bus, target->name, i, &state);
+        if (rc == 0)
+            rc = state.end_offset > state.log_start_offset;
+    }
+    return rc;
+}
+
+/* A definition applies to all records of a topic, so one that is already in use gets none. */
+static int
+keep_definition(struct targets *targets, const struct target *target)
+{
+    struct slice definition = slice_of_buf(&target->topic->definition);
+    struct slice stored = definitions_find(&targets->definitions, target->name, target->id);
+    if (definition.size == 0 || slice_equals(definition, stored))
+        return 0;
+    int rc = target->was_created || stored.size > 0 ? 0 : has_records(targets->bus, target);
+    if (rc == 0)
+        rc = definitions_store(targets->bus, target->name, target->id, definition);
+    else if (rc > 0)
+        source_note(targets->source,
+            "topic %s already has other records, so it does not keep the schema of %s",
+            target->name, target->topic->name);
+    return rc < 0 ? err_prefix(rc, "cannot keep the schema of %s", target->topic->name) : 0;
+}
+
 static int
 open_target(struct targets *targets, struct target *target)
 {
@@ -227,11 +259,8 @@ open_target(struct targets *targets, struct target *target)
         /* The source gained partitions while it was being recorded. */
         rc = bus_topic_add_partitions(targets->bus, target->name, topic->needed_partitions);
     }
-    struct slice definition = slice_of_buf(&topic->definition);
-    struct slice stored = definitions_find(&targets->definitions, target->name, target->id);
-    if (rc == 0 && definition.size > 0 && !slice_equals(definition, stored))
-        rc = err_prefix(definitions_store(targets->bus, target->name, target->id, definition),
-            "cannot keep the schema of %s", topic->name);
+    if (rc == 0)
+        rc = keep_definition(targets, target);
     if (rc == 0 && !target->handle)
         rc = bus_producer_topic(targets->producer, target->name, &target->handle);
     return rc;
