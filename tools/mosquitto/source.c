@@ -32,16 +32,16 @@ report_problem(struct source *s)
 
 /* ---- positions ------------------------------------------------------------------------------- */
 
-/* Moves to the first record since Mosquitto's start, and returns that position in `*start`. */
+/* Moves to the first record since `new_since_ms`, and returns that position in `*start`. */
 static int
 skip_old_commands(struct source *s, int32_t partition, struct bus_assignment *start)
 {
-    /* The wall clock may have been set since the start. */
-    int64_t now_ms = clock_wall_ms(), uptime_ms = clock_mono_ms() - s->task.all->started_ms;
+    /* The wall clock may have been set since then. */
+    int64_t now_ms = clock_wall_ms(), age_ms = clock_mono_ms() - s->new_since_ms;
     /* The end comes first, so that a record that arrives between the queries is not skipped. */
     struct bus_offset_query queries[] = {
         {.topic = s->topic, .partition = partition, .timestamp_ms = BUS_OFFSET_END},
-        {.topic = s->topic, .partition = partition, .timestamp_ms = max_i64(now_ms - uptime_ms, 0)},
+        {.topic = s->topic, .partition = partition, .timestamp_ms = max_i64(now_ms - age_ms, 0)},
     };
     const struct bus_offset_query *end = &queries[0], *first = &queries[1];
     int rc = bus_offsets_find(s->task.bus, queries, 2);
@@ -80,7 +80,8 @@ start_if_new(struct source *s, const struct bus_assignment *list, size_t count)
     if (rc < 0)
         return rc;
     report_set(&s->task.all->report, &s->started, NOTICE_OK,
-        "group %s has no offsets: skipping the records from before Mosquitto's start", s->group);
+        "group %s has no offsets: skipping the records from before %s", s->group,
+        s->new_since_ms == s->task.all->started_ms ? "Mosquitto's start" : "the last publication");
     return 0;
 }
 
@@ -185,6 +186,8 @@ run_round(struct source *s)
 {
     struct command *batch = NULL;
     enum read_result result = read_batch(s, &batch);
+    if (batch && result != READ_INVALID)
+        s->new_since_ms = clock_mono_ms();
     bool is_published = result != READ_INVALID && offer_batch(s, batch);
     s->needs_commit |= batch != NULL;
     for (struct command *command; (command = batch); free(command))
@@ -261,6 +264,7 @@ int
 source_start(struct source *s, struct tasks *tasks, const char *topic)
 {
     s->topic = topic;
+    s->new_since_ms = tasks->started_ms;
     return tasks_start(tasks, &s->task, run_source, s);
 }
 

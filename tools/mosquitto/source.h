@@ -24,9 +24,10 @@ struct source {
     const char *topic;
     char group[TASK_GROUP_BYTES];
     struct bus_consumer *consumer;
-    size_t partitions;   /* those that are assigned */
-    int64_t assigned_ms; /* when that number last changed */
-    bool lacks_start;    /* a partition may be positioned at old commands */
+    size_t partitions;    /* those that are assigned */
+    int64_t assigned_ms;  /* when that number last changed */
+    int64_t new_since_ms; /* monotonic: Mosquitto's start, or when the last batch was read */
+    bool lacks_start;     /* a partition may be positioned at old commands */
     bool needs_commit;
     const struct command *offered; /* under the tasks' lock */
     struct notice notice, started, skipped;

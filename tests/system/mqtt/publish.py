@@ -3,6 +3,7 @@
 
 import json
 import os
+import signal
 import time
 
 import harness
@@ -64,6 +65,24 @@ def positions():
         assert device.receive() == ("d/k", "last")
         wait_committed(bus, 3, 1, 3, 1)
         broker.stop()
+
+
+def lost_group():
+    with started_bus("c") as bus, Mosquitto(bus, *PUBLISH) as broker:
+        broker.wait_log(READY)
+        device = broker.subscribe("d/#")
+        send(bus, "done", timestamp=int(time.time() * 1000) - 2)
+        assert device.receive() == ("d/k", "done")
+        wait_committed(bus, 1)
+        broker.process.signal(signal.SIGSTOP)
+        harness.until(
+            lambda: bus.busctl("group", "delete", "-y", GROUP, check=False).returncode == 0,
+            "the end of the session",
+        )
+        broker.process.signal(signal.SIGCONT)
+        broker.wait_log(f"group {GROUP} has no offsets: .* the last publication")
+        send(bus, "new")
+        assert device.receive() == ("d/k", "new")
 
 
 def backlog():
@@ -136,6 +155,7 @@ def per_listener():
 
 
 mqtt.run("a new group skips old commands, and a known one continues", positions)
+mqtt.run("the loss of its group repeats no command of a running Mosquitto", lost_group)
 mqtt.run("a connected device gets a whole backlog", backlog)
 mqtt.run("invalid keys are skipped, ACLs apply, and nothing loops", keys_and_acls)
 mqtt.run("stuck commands are reported, and resume", stuck)
