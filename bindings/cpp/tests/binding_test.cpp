@@ -534,6 +534,30 @@ TEST_F(Binding, SettingsAndClosing)
     queue.close(patience);
 }
 
+TEST_F(Binding, ExceptionKeepsOtherJobs)
+{
+    send_three();
+    Config batches{{"enable.auto.commit", "true"}, {"max.poll.records", "10"}};
+    Bus streaming(batches);
+    Queue single(streaming, name, {{"group.id", "single"}});
+    CHECK(single.consumer().poll(patience).size() == 1);
+    Queue queue(streaming, name, batches);
+    FAILS(INVALID_FORMAT, queue.run([](Job &job) {
+        job.reject();
+        throw_ours();
+    }));
+    CHECK(!queue.consumer().poll(patience).empty());
+}
+
+TEST_F(Binding, ServerKeepsItsGroup)
+{
+    send_three();
+    Bus grouped({{"group.id", "application"}});
+    Server server(grouped, name);
+    first(server.consumer());
+    CHECK(admin.describe_group(name).members.size() == 1);
+}
+
 TEST_F(Binding, RequestAndReply)
 {
     FAILS(NO_RESPONDERS, Requester(bus, "absent"));

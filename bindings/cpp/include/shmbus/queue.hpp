@@ -84,8 +84,8 @@ private:
 class Queue {
 public:
     /**
-     * Joins the group. Unless `config` sets them, `group.id` is the name of the first topic, and
-     * `max.poll.records` is 1.
+     * Joins the group that `group.id` names in `config` or `bus`, or else the one with the name of
+     * the first topic. Unless `config` sets it, `max.poll.records` is 1.
      */
     Queue(const Bus &bus, const std::vector<std::string> &topics, const Config &config = {})
         : consumer_(bus, with_defaults(bus, topics, config))
@@ -107,19 +107,22 @@ public:
 
     /**
      * Calls `handler(job)` for each Job, and accepts it unless the handler has retried or rejected
-     * it. If the handler throws, this releases the job and rethrows. Returns after Waker::wake().
-     * Throws the errors of a poll.
+     * it. If the handler throws, this releases the unfinished jobs of the poll and rethrows.
+     * Returns after Waker::wake(). Throws the errors of a poll.
      */
     template <class Handler>
     void run(Handler &&handler)
     {
         for (Records records; !(records = consumer_.poll()).empty();) {
-            for (const Record &record : records) {
+            for (std::size_t i = 0; i < records.size(); i++) {
+                const Record &record = records[i];
                 Job job(consumer_, record);
                 try {
                     handler(job);
                 } catch (...) {
                     job.finish(BUS_RELEASE);
+                    while (++i < records.size())
+                        Job(consumer_, records[i]).finish(BUS_RELEASE);
                     throw;
                 }
                 job.finish(BUS_ACCEPT);
@@ -148,7 +151,8 @@ private:
         Config result{
             {"group.id", topics[0]}, {"max.poll.records", "1"}, {"enable.auto.commit", "false"}};
         for (const auto &[name, value] : bus.state()->config.entries())
-            result.set(name, value);
+            if (name == "group.id")
+                result.set(name, value);
         for (const auto &[name, value] : config.entries())
             result.set(name, value);
         return result;

@@ -268,9 +268,12 @@ private:
 /** A Responder and a worker of the share group that shares the requests of a service. */
 class Server {
 public:
-    /** Opens both. `group.id` defaults to the name of the service, and `max.poll.records` to 1. */
+    /**
+     * Opens both. Unless `config` sets them, `group.id` is the name of the service, and
+     * `max.poll.records` is 1. Neither is inherited from `bus`.
+     */
     Server(const Bus &bus, const std::string &service, const Config &config = {})
-        : responder_(bus, service, config), queue_(bus, service, config)
+        : responder_(bus, service, config), queue_(bus, service, with_group(service, config))
     {
     }
 
@@ -304,6 +307,15 @@ public:
     }
 
 private:
+    // Servers in different groups would each run every request.
+    static Config with_group(const std::string &service, const Config &config)
+    {
+        Config result{{"group.id", service}};
+        for (const auto &[name, value] : config.entries())
+            result.set(name, value);
+        return result;
+    }
+
     template <class Handler>
     void serve(const Record &request, Handler &handler)
     {

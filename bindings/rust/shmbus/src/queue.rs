@@ -14,8 +14,8 @@ pub struct Queue(Consumer);
 debug_as_name!(Queue);
 
 impl Queue {
-    /// Joins the group that `group.id` names in `config`, or else the one with the name of the
-    /// first topic. Does not block.
+    /// Joins the group that `group.id` names in `config` or `bus`, or else the one with the name
+    /// of the first topic. Does not block.
     pub fn new(bus: &Bus, topics: &[&str], config: &Config) -> Result<Self> {
         let no_topic = || Error::new(ErrorCode::INVALID_ARGUMENT, "a queue needs a topic");
         let defaults = Config::new().set("group.id", topics.first().ok_or_else(no_topic)?);

@@ -191,11 +191,13 @@ pub struct Server {
 debug_as_name!(Requester, Responder, Server);
 
 impl Server {
-    /// Opens both. `group.id` defaults to the name of the service, and `max.poll.records` to 1.
+    /// Opens both. Unless `config` sets them, `group.id` is the name of the service, and
+    /// `max.poll.records` is 1. Neither is inherited from `bus`.
     pub fn new(bus: &Bus, service: &str, config: &Config) -> Result<Self> {
         let responder = Responder::new(bus, service, config)?;
-        let defaults = Config::new().set("group.id", service).set("max.poll.records", 1);
-        let settings = bus.settings(defaults, config);
+        let mut settings = Config::new().set("group.id", service).set("max.poll.records", 1);
+        settings.0.extend_from_slice(&config.0);
+        let settings = settings.set("enable.auto.commit", true); // `run` relies on it
         let mut consumer = Consumer::new(bus, &settings)?;
         consumer.subscribe_shared(&[service])?;
         Ok(Self { responder, consumer })

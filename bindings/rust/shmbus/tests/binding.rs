@@ -496,6 +496,22 @@ fn jobs() -> Result<()> {
 }
 
 #[test]
+fn server_ignores_settings_for_streams() -> Result<()> {
+    let fixture = Fixture::with_three("server_ignores_settings_for_streams")?;
+    let manual = Config::new().set("enable.auto.commit", false);
+    let bus = Bus::open(&manual.clone().set("group.id", "application"))?;
+    let mut server = Server::new(&bus, fixture.name, &manual)?;
+    let waker = server.consumer().waker();
+    server.run(|_| {
+        waker.wake();
+        Ok("")
+    })?;
+    server.close(PATIENCE)?;
+    assert_eq!(bus.admin().group_offsets(fixture.name)?[0].position.offset, 1);
+    Ok(())
+}
+
+#[test]
 fn request_and_reply() -> Result<()> {
     let Fixture { name, bus, topic, producer: _producer } = Fixture::new("request_and_reply")?;
     let absent = Requester::new(&bus, "absent", &Config::new());
