@@ -60,9 +60,10 @@ translate_escape(struct translation *t)
 static const char *
 translate_set(struct translation *t)
 {
-    if (t->in[1] == ':')
+    const char *first = t->in + 1;
+    if (*first == ':')
         return "a class must be inside a set, as in [[:digit:]]";
-    copy(t, t->in[1] == '^' ? 2 : 1);
+    copy(t, *first == '^' ? 2 : 1);
     do {
         if (*t->in == '\0')
             return "a [ has no ]";
@@ -76,6 +77,8 @@ translate_set(struct translation *t)
         else
             copy(t, 1);
     } while (*t->in != ']');
+    if (is_one_of(*first, ".=") && t->in - first > 1 && t->in[-1] == *first)
+        return "a set must not start and end with the same . or =";
     copy(t, 1);
     return NULL;
 }

@@ -63,7 +63,7 @@ def one_syntax(bus):
     for topic in names:
         create_topic(bus, topic, records=1)
     valid = r"^s\d ^s\D\d ^s\w+$ ^s\W ^sd|s1 ^(?:x|y)s ^s[\d.-]{2}$ ^s[^\w] ^s\-\d{1,} ^s\.1?"
-    for i, pattern in enumerate(valid.split()):
+    for i, pattern in enumerate([*valid.split(), "^s[.]"]):
         expected = sorted(name for name in names if re.match(pattern, name))
         for group in ([], ["-G", f"syntax{i}"]):
             printed = bus.busctl("consume", *group, "-e", "-f", "%t\\n", pattern).stdout
@@ -71,7 +71,7 @@ def one_syntax(bus):
     one = subscribed(bus, "group.id=syntax", topics="s1")
     one.do("unsubscribe")
     invalid = r"^(s)\1 ^s\b ^s+? ^s++ ^s{,2} ^s{x} ^(?i)s ^s)|(x ^[\.] ^[\w-z] ^[[.s.]] ^[s ^* ^s\ "
-    for pattern in invalid.split():
+    for pattern in [*invalid.split(), "^s[.-.]", "^[=s=]"]:
         for command in (f"subscribe {pattern}", f"assign {pattern} 0 0"):
             one.expect_error(command, "INVALID_ARGUMENT", "invalid topic pattern")
     one.end()
