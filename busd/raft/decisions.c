@@ -410,11 +410,36 @@ decisions_make(struct quorum *q)
 
 /* ---- the loss of the quorum ------------------------------------------------------------------ */
 
+/*
+ * A change of the voters may have reached only standbys, which cannot be elected. The voters then
+ * still need a majority of the previous membership, so a majority of the new one proves nothing.
+ */
+bool
+decisions_has_quorum(const struct quorum *q)
+{
+    if (!heartbeat_has_majority(q, &q->raft.membership))
+        return false;
+    const struct raft_member *self = membership_find(&q->raft.membership, q->options.node);
+    if ((self && self->is_voter) || q->raft.membership_index <= q->raft.commit_index)
+        return true;
+    return heartbeat_has_leader(q) || q->leaderless_real_ms < 0 ||
+           q->real_ms - q->leaderless_real_ms < q->view.session_timeout_ms;
+}
+
+bool
+decisions_may_be_removed(const struct quorum *q)
+{
+    const struct raft_member *self = membership_find(&q->raft.membership, q->options.node);
+    const struct quorum_node *node = self ? find_node(q, self) : NULL;
+    return node && node->is_removing && !self->is_voter &&
+           q->raft.log.state.last_index > q->view.applied_index;
+}
+
 static bool
 may_recover(const struct quorum *q, const int32_t *lost, size_t count)
 {
     bool may = q->raft.membership.count > 0 && count <= QUORUM_NODES_MAX &&
-               !heartbeat_has_majority(q, &q->raft.membership);
+               !decisions_has_quorum(q) && !decisions_may_be_removed(q);
     for (size_t i = 0; may && i < count; i++)
         may = !heartbeat_is_present(q, lost[i]);
     /* That broker could have applied entries that this one is about to overwrite. */

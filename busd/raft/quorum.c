@@ -324,6 +324,8 @@ quorum_get_status(const struct quorum *q, struct quorum_status *status)
     status->lease_ms = lease_end_ms(q);
     status->answered_ms = q->answered.ms;
     status->has_left = q->view.is_leaving && (is_alone(q) || decisions_has_left(q));
+    status->has_quorum = decisions_has_quorum(q);
+    status->may_be_removed = decisions_may_be_removed(q);
     status->slow = q->slow;
     status->rollback = q->reported_rollback;
     status->member_count = q->view.node_count;

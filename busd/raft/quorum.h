@@ -146,6 +146,8 @@ struct quorum_status {
     int64_t lease_regained_ms; /* when it was last renewed too late, or 0; set by consensus.c */
     int64_t answered_ms; /* when the last heartbeat that the controller answered was sent, or 0 */
     bool has_left;       /* is_leaving has taken effect, or cannot for lack of a quorum */
+    bool has_quorum;     /* the brokers that are present can elect a controller */
+    bool may_be_removed; /* committing its log could remove this broker */
     struct slow_node slow;
     enum wall_source wall_source;
     struct wall_offset wall; /* valid with WALL_MEDIAN */
@@ -194,8 +196,9 @@ void quorum_save_snapshot(struct quorum *q, int64_t now_ms, int64_t index, struc
 /**
  * After the permanent loss of a majority, makes this broker the only voter, and commits its log and
  * a DECISION_LOST for each of the `count` nodes in `lost`, all in one write. Entries that only they
- * had are lost, even if they were committed. Does nothing if a majority or one of those nodes is
- * present, or if a broker that is present has a newer log.
+ * had are lost, even if they were committed. Does nothing if the status says `has_quorum` or
+ * `may_be_removed`, if one of those nodes is present, or if a broker that is present has a newer
+ * log.
  */
 void quorum_recover(struct quorum *q, int64_t now_ms, const int32_t *lost, size_t count);
 

@@ -253,6 +253,12 @@ void proposals_fail(struct quorum *q, int rc, bool all);
  */
 int decisions_make(struct quorum *q);
 
+/** Returns true if the brokers that are present have a leader, or can be expected to elect one. */
+bool decisions_has_quorum(const struct quorum *q);
+
+/** Returns true if this broker's removal may be among the entries that it has not applied. */
+bool decisions_may_be_removed(const struct quorum *q);
+
 /** Does the work of quorum_recover(). Fails like raft_node.h. */
 int decisions_recover(struct quorum *q, const int32_t *lost, size_t count);
 

@@ -48,10 +48,14 @@ find_lost(struct api_request *r, struct recover_cluster_response *out)
     if (status.member_count == 0)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "this broker has not received the metadata yet: run the command on another");
-    if (status.controller >= 0 || out->lost_count == 0 || 2 * lost_voters < voters)
+    if (status.controller >= 0 || out->lost_count == 0 || status.has_quorum)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "the cluster has its quorum: give up a broker that is down with `" BUSCTL
             " cluster drain` and `remove`, or with `" BUSCTL " cluster invite --replace`");
+    if (status.may_be_removed)
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "this broker is being removed from the cluster, so it cannot become the only voter: "
+            "stop it, and run the command on another");
     /* Otherwise each majority includes a survivor, so a survivor has each committed entry. */
     out->may_lose_metadata = 2 * lost_voters > voters;
     int rc = 0;

@@ -646,6 +646,32 @@ test_recover(void)
     end();
 }
 
+static void
+test_recover_during_promotion(void)
+{
+    struct broker *leader = w.brokers, *voter = &w.brokers[2], *standby = &w.brokers[4];
+    begin(5, 1);
+    CU_ASSERT_FATAL(controller_of(leader) == leader && voters_of(leader) == 7);
+    crash(&w.brokers[1]);
+    /* Broker 3 replaces broker 1 as a voter, but only broker 4 learns of the promotion. */
+    for (int64_t end_ms = w.now_ms + 70000; voters_of(leader) != 13; run(STEP_MS))
+        CU_ASSERT_FATAL(w.now_ms < end_ms);
+    voter->is_paused = w.brokers[3].is_paused = true;
+    run(10 * STEP_MS);
+    crash(leader);
+    voter->is_paused = w.brokers[3].is_paused = false;
+    CU_ASSERT_FATAL(voters_of(voter) == 5 && voters_of(standby) == 13);
+    run(SESSION_MS / 2);
+    CU_ASSERT(status_of(standby).has_quorum); /* an election could still be in progress */
+    run(SESSION_MS);
+    recover(voter);
+    CU_ASSERT(status_of(voter).controller == -1 && !status_of(standby).has_quorum);
+    recover(standby);
+    run(2000);
+    CU_ASSERT(status_of(voter).controller == 4 && voters_of(voter) == 28);
+    end();
+}
+
 /* ---- rollbacks ------------------------------------------------------------------------------- */
 
 static struct broker copy;
@@ -852,6 +878,7 @@ static const struct unit_case cases[] = {
     {"a crash during the second voter's promotion is survived", test_crash_during_promotion},
     {"a standby replaces a voter that has been fenced for a minute", test_voter_is_replaced},
     {"only the survivor with the newest log recovers a lost quorum", test_recover},
+    {"a standby recovers if no voter has the last change of voters", test_recover_during_promotion},
     {"a broker whose disk was rolled back stops", test_rolled_back_disk},
     {"a rollback while all brokers are down", test_rollback_with_all_down},
     {"a broker whose memory was rolled back stops", test_rolled_back_memory},

@@ -127,6 +127,11 @@ recover_quorum(int32_t via)
     }
     if (count == 0 || !has_lost_disk) /* nothing else may cost the quorum */
         return;
+    if (status.may_be_removed && !status.has_quorum) { /* as the error of the command advises */
+        SIM_TRACE("node %d is being removed, and is stopped permanently", via);
+        sim_broker_wipe(via);
+        return;
+    }
     SIM_TRACE("node %d recovers the quorum without node %d", via, lost[0]);
     controller_recover(sim_broker_enter(via)->controller, lost, count);
     sim_broker_leave();
