@@ -6,6 +6,7 @@
 #include "sim/cluster/bad_host/fault.h"
 #include "sim/cluster/bad_host/promise.h"
 #include "sim/cluster/busd.h"
+#include "sim/cluster/checks/history.h"
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/clients/client.h"
 #include "sim/cluster/operator/proposal.h"
@@ -58,6 +59,21 @@ check_wait(const char *topic, struct sim_wait wait)
             p->isr[i]);
 }
 
+/** A commit waits for the records that it confirms (read_wait.h), and only then is it appended. */
+static void
+check_commit_wait(int topic)
+{
+    static int64_t idle_ms; /* when all appended offsets were last committed */
+    struct sim_wait wait = sim_commit_wait(topic);
+    int64_t end = sim_history_end_offset(TOPIC_OFFSETS);
+    if (end <= 0 || sim_history_is_committed(TOPIC_OFFSETS, end - 1)) {
+        idle_ms = sim_now();
+        check_wait(sim_topic_name(topic), wait);
+    } else if (sim_now() - idle_ms >= REPORTED_AFTER_MS) {
+        check_wait(OFFSETS_TOPIC, wait);
+    }
+}
+
 static void
 check_reports(int32_t node)
 {
@@ -65,7 +81,7 @@ check_reports(int32_t node)
     /* A message names only the first three partitions, and that of the offsets is the first. */
     for (int topic = 0; topic < 2; topic++) {
         check_wait(sim_topic_name(topic), sim_producer_wait(topic));
-        check_wait(OFFSETS_TOPIC, sim_commit_wait(topic));
+        check_commit_wait(topic);
     }
 }
 

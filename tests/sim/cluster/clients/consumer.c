@@ -33,8 +33,11 @@ read_records(struct consumer *c, int topic, const struct fetch_response_topic_pa
     for (int32_t at = 0; at < result->records.len; at += (int32_t)batch_bytes(&header)) {
         const uint8_t *batch = result->records.data + at;
         MUST(batch_header_read(batch, (size_t)(result->records.len - at), &header) == BATCH_OK);
+        /* A loss batch spans many offsets, so it may begin before the position. */
+        bool skips = header.base_offset > c->position ||
+                     (batch_is_loss(&header) && batch_next_offset(&header) > c->position);
         SIM_MUST(sim_history_is_excused(topic, c->position, header.base_offset) ||
-                     (header.base_offset > c->position && sim_history_may_lose(topic)),
+                     (skips && sim_history_may_lose(topic)),
             "%s: node %d returns offset %" PRId64 " for offset %" PRId64, sim_topic_name(topic),
             node, header.base_offset, c->position);
         SIM_MUST(header.base_offset < result->high_watermark,

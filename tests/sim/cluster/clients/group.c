@@ -10,6 +10,7 @@
 #include "base/array.h"
 #include "base/check.h"
 #include "coordinator/offsets/offsets.h"
+#include "replication/read_wait.h"
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/clients/client.h"
 #include "sim/cluster/clients/connection.h"
@@ -28,6 +29,7 @@ struct commit {
      * the current one. Otherwise it may take a lost position for one in the new log. */
     bool is_epoch_known;
     bool was_coordinator_current; /* its metadata had reached that epoch */
+    bool is_acknowledged;
 };
 
 static struct member {
@@ -69,7 +71,8 @@ send_commit(struct member *m, int topic)
     snprintf(number, sizeof number, "%" PRId64, ++m->sent);
     MUST(ARRAY_RESERVE(m->commits, m->commit_capacity, (size_t)m->sent + 1));
     struct commit *commit = &m->commits[m->sent];
-    *commit = (struct commit){sim_consumer_position(topic), random_chance(30), false};
+    *commit = (struct commit){
+        .position = sim_consumer_position(topic), .is_epoch_known = random_chance(30)};
     if (random_chance(10))
         m->pause_until_ms = sim_now() + random_between(1, 8000);
     struct offset_commit_request_topic_partition partition = {
@@ -191,6 +194,7 @@ step_member(int topic)
         struct commit *commit = &m->commits[m->sent];
         commit->is_epoch_known |=
             known_epoch(&m->connection, topic) == commit->position.leader_epoch;
+        commit->is_acknowledged = true;
         m->acknowledged = m->sent;
         m->has_recovered = m->began_when_calm;
     }
@@ -209,6 +213,37 @@ const struct sim_client sim_group_member = {
 
 /* ---- readers --------------------------------------------------------------------------------- */
 
+/** Returns true if the coordinator may have given a commit the epoch of the previous one. */
+static bool
+may_inherit_epoch(int topic, const struct commit *commit)
+{
+    struct sim_position read = commit->position;
+    return !commit->is_epoch_known &&
+           read_wait_applies(image_find_topic(sim_metadata(), sim_topic_name(topic))) &&
+           sim_history_epoch_at(topic, read.offset - 1) != read.leader_epoch;
+}
+
+/**
+ * Returns the lowest epoch that may be stored with a commit, or -1 if unknown. If a member commits
+ * a lost position without its epoch, any truncation since the previous commit may have removed it.
+ */
+static int32_t
+lowest_stored_epoch(int topic, const struct commit *commit)
+{
+    int32_t epoch = commit->position.leader_epoch;
+    for (const struct commit *c = commit; c > members[topic].commits; c--) {
+        if (!c->was_coordinator_current)
+            return -1;
+        if (c->position.leader_epoch < epoch)
+            epoch = c->position.leader_epoch;
+        bool was_stored =
+            c == commit || (c->is_acknowledged && !sim_history_may_lose(TOPIC_OFFSETS));
+        if (was_stored && !may_inherit_epoch(topic, c))
+            break;
+    }
+    return epoch;
+}
+
 /** Checks where the group resumes after a commit. Epochs rise along a log, so two records tell. */
 static void
 check_resumption(const struct reader *r, int topic, const struct commit *commit, int64_t offset)
@@ -226,8 +261,8 @@ check_resumption(const struct reader *r, int topic, const struct commit *commit,
         "%s: the group skips offset %" PRId64 ", which was reused after it had read it in epoch %d",
         sim_topic_name(topic), last, read.leader_epoch);
     int32_t next_epoch = sim_history_epoch_at(topic, offset);
-    SIM_MUST(offset == read.offset || !commit->was_coordinator_current || next_epoch < 0 ||
-                 next_epoch > read.leader_epoch,
+    SIM_MUST(
+        offset == read.offset || next_epoch < 0 || next_epoch > lowest_stored_epoch(topic, commit),
         "%s: the group reads offset %" PRId64 " again, although it has committed offset %" PRId64,
         sim_topic_name(topic), offset, read.offset);
 }
