@@ -236,7 +236,7 @@ bool controller_wall_time(
 
 /**
  * Counts a recovery that may have truncated an unreplicated log, which raises image_leader_epoch().
- * Returns 0 once the count is durable, or a negative error. Blocks on disk I/O.
+ * Returns 0 once the count is durable, or a negative error without counting. Blocks on disk I/O.
  */
 int controller_count_restart(struct controller *controller);
 

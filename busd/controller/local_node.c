@@ -42,14 +42,24 @@ adopt_registered_boots(struct controller *controller)
         controller->image.local_boots = node->boots;
 }
 
-int
-controller_count_restart(struct controller *controller)
+static int
+count_boot(struct controller *controller)
 {
     adopt_registered_boots(controller);
     if (controller->image.local_boots < CLUSTER_BOOTS_MAX)
         controller->image.local_boots++;
     controller_wake(controller); /* to register the new count */
     return controller_save(controller);
+}
+
+int
+controller_count_restart(struct controller *controller)
+{
+    int32_t boots = controller->image.local_boots;
+    int rc = count_boot(controller);
+    if (rc < 0) /* otherwise each attempt would be registered, and would raise the epochs */
+        controller->image.local_boots = boots;
+    return rc;
 }
 
 void
@@ -61,7 +71,7 @@ controller_set_boot(struct controller *controller, const struct uuid *boot)
     if (uuid_equal(&last, &unknown))
         controller_save(controller);
     else if (!uuid_equal(&last, boot))
-        controller_count_restart(controller);
+        count_boot(controller);
 }
 
 static bool

@@ -405,22 +405,21 @@ log_cache_configure(struct log_cache *cache, const struct topic_image *topic)
     }
 }
 
-void
+int
 log_cache_count_loss(struct cached_log *log)
 {
     struct log_cache *cache = log->cache;
     if (!log_has_loss(log->log))
-        return;
-    if (controller_count_restart(cache->deletions.controller) < 0) {
-        trace(TRACE_WARNING,
-            "topic %s partition %d has lost records, but clients may not see a new leader epoch: "
-            "%s",
-            log_options(log->log)->topic, log->partition, err_text());
-    } else {
-        log_cache_configure(cache, NULL);
-        cache->is_epoch_new = true;
-    }
+        return 0;
+    int rc = controller_count_restart(cache->deletions.controller);
+    if (rc < 0)
+        return err_prefix(rc,
+            "topic %s partition %d may have lost records, and cannot start a new leader epoch",
+            log_options(log->log)->topic, log->partition);
+    log_cache_configure(cache, NULL);
+    cache->is_epoch_new = true;
     (void)log_clear_loss(log->log); /* otherwise the loss is counted again, which does no harm */
+    return 0;
 }
 
 bool

@@ -147,9 +147,10 @@ void log_cache_configure(struct log_cache *cache, const struct topic_image *topi
 
 /**
  * Starts a new leader epoch if an unreplicated log may have lost records, whose offsets it would
- * reuse. Call it before the log serves a client. Blocks: for disk I/O in that case.
+ * reuse. Returns 0 or an error of the metadata store. The log must not serve a client until this
+ * has succeeded. Blocks: for disk I/O after a loss.
  */
-void log_cache_count_loss(struct cached_log *log);
+int log_cache_count_loss(struct cached_log *log);
 
 /** Returns true if the log is usable, that is, neither its topic nor this replica is deleted. */
 bool log_cache_is_live(const struct cached_log *log);

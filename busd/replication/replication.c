@@ -195,7 +195,7 @@ replication_get_leader_log(struct replication *r, const struct topic_image *topi
         role_reconcile(replica);
     int rc = log_cache_get(r->options.cache, topic, partition, log);
     if (rc == 0 && p->replica_count == 1 && !(*log)->replica)
-        log_cache_count_loss(*log);
+        rc = log_cache_count_loss(*log);
     return rc < 0 ? rc : replica_check_leader(*log);
 }
 

@@ -216,10 +216,10 @@ load_partition(struct state_log_partition *partition, const struct topic_image *
         retry_in(partition, LOG_RETRY_MS);
         return -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
     }
-    if (rc == 0) {
-        log_cache_count_loss(partition->handle);
+    if (rc == 0)
+        rc = log_cache_count_loss(partition->handle);
+    if (rc == 0)
         rc = replay_log(partition);
-    }
     if (rc == 0)
         rc = state_log_partition_load(partition, -1);
     if ((partition->load_error = rc) < 0) {

@@ -5,7 +5,14 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "partition/log_cache.h"
+#include "replication/replication.h"
+#include "storage/log/checkpoint.h"
+#include "storage/log/log_internal.h"
 #include "unit/fixture/api.h"
+
+#include <signal.h>
+#include <string.h>
+#include <sys/resource.h>
 
 static struct api_fixture f;
 static struct batch_builder builder;
@@ -192,7 +199,35 @@ test_waits_for_deletion(void)
     tear_down();
 }
 
+/* In the old epoch, consumers could not tell the new records from the lost ones. */
+static void
+test_loss_needs_epoch(void)
+{
+    set_up();
+    const struct topic_image *topic = image_find_topic(f.broker.cache.image, "t");
+    struct cached_log *log;
+    CU_ASSERT_EQUAL_FATAL(replication_get_leader_log(f.broker.replication, topic, 0, &log), 0);
+    int32_t epoch = log_options(log->log)->leader_epoch;
+    pthread_mutex_lock(&log->log->mutex);
+    CU_ASSERT_EQUAL(log_note_loss(log->log, LOG_LOSS_POSSIBLE), 0);
+    pthread_mutex_unlock(&log->log->mutex);
+
+    struct rlimit old;
+    CU_ASSERT_EQUAL_FATAL(getrlimit(RLIMIT_FSIZE, &old), 0);
+    void (*handler)(int) = signal(SIGXFSZ, SIG_IGN);
+    CU_ASSERT_EQUAL(setrlimit(RLIMIT_FSIZE, &(struct rlimit){0, old.rlim_max}), 0);
+    int rc = replication_get_leader_log(f.broker.replication, topic, 0, &log);
+    CU_ASSERT_EQUAL(setrlimit(RLIMIT_FSIZE, &old), 0);
+    signal(SIGXFSZ, handler);
+    CU_ASSERT(rc < 0 && strstr(err_text(), "cannot start a new leader epoch"));
+
+    CU_ASSERT_EQUAL(produce_to(0)->error_code, 0);
+    CU_ASSERT_EQUAL(log_options(log->log)->leader_epoch, epoch + 1);
+    tear_down();
+}
+
 static const struct unit_case cases[] = {
+    {"serves no log that has lost records until a new epoch is saved", test_loss_needs_epoch},
     {"opens no log while a previous topic's files are being deleted", test_waits_for_deletion},
     {"evicts the least recently used log", test_closes_the_oldest},
     {"never evicts an attached log", test_keeps_what_is_used},
