@@ -6,8 +6,10 @@
 #include "api/status/health.h"
 #include "base/check.h"
 #include "base/math.h"
+#include "coordinator/offsets/offsets.h"
 #include "protocol/arena.h"
 #include "sim/cluster/busd.h"
+#include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/clients/client.h"
 
 #include <inttypes.h>
@@ -23,6 +25,7 @@ enum {
 static int64_t start_ms, extension_ms;
 static int64_t producer_excused_ms[TOPICS];
 static int64_t down_ms[NODES]; /* when each broker was last down */
+static int64_t resumed_ms;     /* when the partitions first had their ISRs again after that */
 
 /** Returns the report of a broker, which is valid until the next call, or NULL if it is silent. */
 static const struct health_report *
@@ -73,16 +76,41 @@ check_wait(const char *what, int topic, struct sim_wait wait, int64_t excused_ms
         "%s: %s on a healthy host has waited for more than 15 s", sim_topic_name(topic), what);
     /* The faulty host may start last, and cannot know of the wait before then. */
     bool must_report = waited_ms > UNREPORTED_MS_MAX && wait.node > 0 &&
-                       sim_now() - down_ms[wait.node] > UNREPORTED_MS_MAX;
+                       sim_now() - max_i64(down_ms[wait.node], resumed_ms) > UNREPORTED_MS_MAX;
     const struct health_report *report = must_report ? query_health(wait.node) : NULL;
     SIM_MUST(!report || report->severity != HEALTH_OK,
         "%s: the health of node %d is OK, although %s has waited for %" PRId64 " ms",
         sim_topic_name(topic), wait.node, what, waited_ms);
 }
 
+static bool
+is_writable(const char *name)
+{
+    const struct topic_image *topic = image_find_topic(sim_metadata(), name);
+    const struct partition_info *p = topic ? topic->partitions : NULL;
+    return p && p->leader > 0 && image_has_min_isr(topic, p);
+}
+
+/** After a restart of healthy brokers, health first reports the small ISRs. A stall begins later.
+ */
+static void
+follow_restart(void)
+{
+    static bool was_unwritable;
+    bool has_restarted = false, is_all_writable = is_writable(OFFSETS_TOPIC);
+    for (int32_t node = 1; node <= cluster.size; node++)
+        has_restarted |= node != cluster.bad_host && down_ms[node] > resumed_ms;
+    for (int topic = 0; topic < TOPICS; topic++)
+        is_all_writable &= is_writable(sim_topic_name(topic));
+    if (has_restarted && was_unwritable && is_all_writable)
+        resumed_ms = sim_now();
+    was_unwritable = !is_all_writable;
+}
+
 void
 promise_step(void)
 {
+    follow_restart();
     for (int32_t node = 1; node <= cluster.size; node++) {
         if (sim_broker(node))
             continue;
