@@ -157,7 +157,11 @@ leader_start(struct replica *replica, const struct log_bounds *bounds)
     replica->overtaken_count = 0;
     replica->sent_offset = bounds->end_offset;
     struct isr_input input = input_of(replica, bounds);
-    isr_init(&replica->isr, &input, bounds->visible_offset, bounds->replicated_offset,
+    /* A log that does not know its replicated offset reports its start offset. That proves nothing,
+     * since retention does not wait for the followers to flush. */
+    int64_t replicated =
+        bounds->replicated_offset > bounds->start_offset ? bounds->replicated_offset : 0;
+    isr_init(&replica->isr, &input, bounds->visible_offset, replicated,
         replica->led_epoch == replica->leader_epoch);
     replica->led_epoch = replica->leader_epoch;
     replica->commit_timer = (struct commit_timer){0};
