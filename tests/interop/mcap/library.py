@@ -3,6 +3,7 @@
 
 import json
 import os
+import re
 import zlib
 
 import harness
@@ -167,6 +168,9 @@ def ros_bag():
     expect_bag("^bag|^__")
     replay(bus.directory / "own.mcap", "again.")
     expect_bag("^again")
+    settings = bus.busctl("topic", "describe", "__mcap_channels").stdout
+    assert re.search(r"access\.read\W+self", settings), settings
+    assert re.search(r"access\.write\W+self", settings), settings
 
     other = {"profile": "", "channels": [ros_channel("/imu.data")], "messages": []}
     harness.expect_failure(replay(write(other), "bag.", check=False), 1, "name or schema differs")

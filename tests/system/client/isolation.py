@@ -141,7 +141,8 @@ def commands():
         for options, values in ([], "abc"), (["-l"], "c"), (["-o", -2], "bc"), (["-o", -5], "abc"):
             assert consume(broker, *options, "cli") == values, options
     for into, options, values in ("copy", [], "abc"), ("raw", ["--uncommitted"], "abxyczd"):
-        first.busctl("replay", "cli", "--into", into, "--create", "-s", "max", *options)
+        done = first.busctl("replay", "cli", "--into", into, "--create", "-s", "max", *options)
+        assert done.stderr.count("hides the records from offset 9") == (not options), done
         assert consume(first, into) == values
     page = web.get(first, "/api/records?topic=cli&offset=0").json()
     shown = {record["offset"]: record.get("transaction") for record in page["records"]}

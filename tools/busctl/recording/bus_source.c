@@ -334,18 +334,47 @@ update_topics(struct bus_source *source)
     return rc;
 }
 
+/* Finds the high watermark of each partition. The caller frees `*ends`, also after an error. */
 static int
-schedule_grown_partitions(struct bus_source *source)
+find_ends(struct bus_source *source, struct bus_offset_query **ends)
 {
-    struct bus_offset_query *ends = calloc(source->count + 1, sizeof *ends);
-    if (!ends)
+    if (!(*ends = calloc(source->count + 1, sizeof **ends)))
         return err_no_memory();
     for (size_t i = 0; i < source->count; i++) {
         const struct bus_assignment *next = &source->partitions[i]->ahead.next;
-        ends[i] = (struct bus_offset_query){
+        (*ends)[i] = (struct bus_offset_query){
             .topic = next->topic, .partition = next->partition, .timestamp_ms = BUS_OFFSET_END};
     }
-    int rc = bus_offsets_find(source->bus, ends, source->count);
+    return bus_offsets_find(source->bus, *ends, source->count);
+}
+
+/* Names the partitions that ended early. A failure here does not affect what was read. */
+static void
+report_open_transactions(struct bus_source *source)
+{
+    struct bus_offset_query *ends;
+    int rc = find_ends(source, &ends);
+    for (size_t i = 0; i < source->count && rc == 0; i++) {
+        const struct readahead *ahead = &source->partitions[i]->ahead;
+        const struct bus_assignment *at = &ahead->next;
+        int64_t stable, end = max_i64(ahead->first_end, at->offset);
+        if (ends[i].error < 0 || ends[i].offset <= end || bus_assign(source->consumer, at, 1) < 0)
+            continue;
+        if (bus_end_offset(source->consumer, at->topic, at->partition, &stable) == 0 &&
+            stable == end)
+            source_note(&source->base,
+                "%s-%d: an open transaction hides the records from offset %lld on: try again "
+                "later, or use --uncommitted",
+                at->topic, at->partition, (long long)stable);
+    }
+    free(ends);
+}
+
+static int
+schedule_grown_partitions(struct bus_source *source)
+{
+    struct bus_offset_query *ends;
+    int rc = find_ends(source, &ends);
     for (size_t i = 0; i < source->count && rc == 0; i++) {
         struct partition *partition = source->partitions[i];
         const struct bus_offset_query *end = &ends[i];
@@ -404,6 +433,8 @@ read_record(struct source *base, struct source_record *record)
     int rc = peek_record(source, record);
     if (rc == SOURCE_END && source->mode == READ_AND_FOLLOW && source->round != LAST_ROUND)
         return begin_round(source);
+    if (rc == SOURCE_END && !source->selection->is_uncommitted && bus_connected(source->bus))
+        report_open_transactions(source);
     for (size_t i = 0; rc == SOURCE_END && i < source->count; i++)
         base->is_incomplete |= source->partitions[i]->state == PARTITION_UNAVAILABLE;
     if (rc != SOURCE_RECORD)

@@ -70,9 +70,11 @@ definitions_find(const struct definitions *definitions, const char *topic, const
 static int
 ensure_topic(struct bus *bus)
 {
-    static const struct bus_setting compact = {"cleanup.policy", "compact"};
+    /* It describes topics that not all users may read. */
+    static const struct bus_setting settings[] = {
+        {"cleanup.policy", "compact"}, {"access.read", "self"}, {"access.write", "self"}};
     const struct bus_topic_options options = {
-        .partitions = 1, .settings = &compact, .setting_count = 1, .if_not_exists = true};
+        .partitions = 1, .settings = settings, .setting_count = 3, .if_not_exists = true};
     struct bus_topics *found = NULL;
     int rc = bus_topics_fetch(bus, DEFINITIONS_TOPIC, &found);
     bus_topics_free(&found);
