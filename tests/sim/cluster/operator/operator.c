@@ -9,6 +9,8 @@
 #include "sim/cluster/operator/proposal.h"
 #include "sim/cluster/operator/topics.h"
 
+enum { OVERDUE_AFTER_MS = 8000 }; /* without faults */
+
 static void
 choose_timeouts(struct sim_settings *s)
 {
@@ -51,18 +53,29 @@ sim_operator_init(void)
     sim_members_init();
 }
 
+/** With few brokers left, random turns may be too rare to finish a change before the run ends. */
+static bool
+are_members_overdue(void)
+{
+    static int64_t faults_ms;
+    if (!cluster.is_calm || faults_ms == 0)
+        faults_ms = sim_now();
+    return sim_now() - faults_ms >= OVERDUE_AFTER_MS && sim_members_problem();
+}
+
 void
 sim_operator_step(void)
 {
     int32_t via = random_node();
     bool grows_first = cluster.has_one_bad_host || cluster.is_mixed;
     sim_members_step();
-    if (!random_chance(40) || !sim_broker_is_serving(via) ||
+    uint32_t percent = !grows_first && are_members_overdue() ? 90 : 40;
+    if (!random_chance(percent) || !sim_broker_is_serving(via) ||
         !controller_is_registered(sim_broker(via)->controller))
         return;
     if (!settings_is_set(&sim_metadata()->cluster_settings, BROKER_CLUSTER_VOTERS))
         configure(via);
-    else if (random_chance(40) || (grows_first && !sim_members_have_joined()))
+    else if (random_chance(percent) || (grows_first && !sim_members_have_joined()))
         sim_members_operate(via);
     else
         sim_topics_operate(via);
