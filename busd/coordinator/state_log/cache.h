@@ -75,7 +75,7 @@ struct state_log_cache_ops {
     int (*unpack)(void *context, const struct metastore_entry *stored);
     /** Called when a partition has become ready. */
     void (*on_ready)(void *context);
-    /** Called, in a cluster, when the result of state_log_ready() has changed for some names. */
+    /** Called when the result of state_log_ready() has changed for some names. */
     void (*on_names_moved)(void *context);
     /** Called for each change of the metadata, before the state log follows it. */
     void (*on_metadata_changed)(void *context, const struct metadata_delta *delta);

@@ -539,7 +539,9 @@ run_unreplicated(struct state_log_partition *partition)
     if (!partition->ready && !partition->pending && (partition->retry_ms < 0 || due) &&
         load_partition(partition, topic) == 0) {
         log->cache->on_ready(log->cache_context);
-        if (!state_log_is_single_broker(log))
+        /* A single broker has served its names before it created the topic. But a log with records
+         * may have come from the last other broker, which has been removed since. */
+        if (!state_log_is_single_broker(log) || partition->applied > 0)
             log->cache->on_names_moved(log->cache_context);
     }
     if (partition->ready) {
