@@ -508,7 +508,10 @@ transport_send(
         DL_APPEND(other->in_flight, frame);
         other->in_flight_bytes += frame->bytes.length;
     }
-    sim_digest(cluster.sim, crc32c(frame->bytes.data, frame->bytes.length));
+    /* An error message may name the directory of the run, which differs when a seed is repeated. */
+    const struct buf *sent = &frame->bytes;
+    bool has_path = memmem(sent->data, sent->length, cluster.dir, strlen(cluster.dir));
+    sim_digest(cluster.sim, has_path ? sent->length : crc32c(sent->data, sent->length));
 }
 
 bool
