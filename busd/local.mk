@@ -527,6 +527,8 @@ libbusd_la_SOURCES += \
 	busd/share/deps.h \
 	busd/share/entry.c \
 	busd/share/entry.h \
+	busd/share/epochs.c \
+	busd/share/epochs.h \
 	busd/share/group.c \
 	busd/share/group.h \
 	busd/share/holder.c \

@@ -35,6 +35,9 @@ check_layer(const void *content)
     int64_t offset = 0;
     if (layer->next_offset < 0 || layer->time_ms < 0 || layer->time_ms > TIME_MS_MAX)
         return fail_invalid();
+    for (int32_t i = 0; i < layer->epochs_count; i++)
+        if (layer->epochs[i].start_offset < 0)
+            return fail_invalid();
     for (int32_t i = 0; i < layer->ranges_count; i++) {
         const struct share_partition_state_range *range = &layer->ranges[i];
         if (range->first_offset < offset || range->count <= 0 ||
@@ -98,7 +101,13 @@ share_layers_encode(
     size_t listed;
     int32_t kept = choose_kept_layers(p, &listed);
     size_t spans_max = listed + 1 + 2 * (size_t)((p->next - share_partition_start(p)) / INT32_MAX);
+    struct share_partition_state_epoch epochs[SHARE_EPOCHS_MAX];
+    for (int32_t i = 0; i < p->epoch_count; i++)
+        epochs[i] =
+            (struct share_partition_state_epoch){p->epochs[i].epoch, p->epochs[i].start_offset};
     struct share_partition_state layer = {.leader_epoch = leader_epoch,
+        .epochs = epochs,
+        .epochs_count = p->epoch_count,
         .timestamp = now.wall.latest_ms,
         .next_offset = p->next,
         .clock_id = -1,
@@ -195,6 +204,14 @@ elapsed_ms(const struct share_partition_state *layer, struct share_time now)
     return now_ms - min_i64(max_i64(then_ms, now_ms - INT32_MAX), now_ms);
 }
 
+static void
+restore_epochs(struct share_partition *p, const struct share_partition_state *layer)
+{
+    p->epoch_count = min_i32(layer->epochs_count, SHARE_EPOCHS_MAX);
+    for (int32_t i = 0; i < p->epoch_count; i++)
+        p->epochs[i] = (struct share_epoch){layer->epochs[i].epoch, layer->epochs[i].start_offset};
+}
+
 int
 share_layers_decode(struct share_partition *p, struct share_time now,
     const struct share_layers *layers, int32_t *leader_epoch)
@@ -207,6 +224,8 @@ share_layers_decode(struct share_partition *p, struct share_time now,
         rc = state_log_decode(&layer_format, layers->items[i], &layer, &arena);
         if (rc == 0)
             rc = apply_layer(p, &layer);
+        if (rc == 0)
+            restore_epochs(p, &layer);
         arena_fini(&arena);
     }
     if (rc < 0) {

@@ -22,6 +22,7 @@
 #include "replication/replica.h"
 #include "runtime/clock_source.h"
 #include "share/dead_letter.h"
+#include "share/epochs.h"
 #include "share/layers.h"
 #include "share/leader_state.h"
 #include "share/reader.h"
@@ -201,17 +202,13 @@ static int
 restore(struct share_leader *l, struct log *log, const struct log_bounds *bounds)
 {
     struct share_layers layers;
-    struct log_epoch_end end;
     int32_t epoch;
     int rc = share_layers_unpack(l->call.response.data, &layers);
     if (rc == 0)
         rc = share_layers_decode(&l->state, share_now(l->table->deps), &layers, &epoch);
     if (rc == 0)
-        rc = log_find_epoch_end(log, epoch, &end);
-    if (rc == 0)
-        share_partition_truncate(
-            &l->state, end.end_offset >= 0 ? end.end_offset : bounds->start_offset);
-    else
+        rc = share_epochs_truncate(&l->state, epoch, log, bounds->start_offset);
+    if (rc < 0)
         share_partition_fini(&l->state);
     return rc;
 }
@@ -251,6 +248,10 @@ encode_state(struct share_leader *l, struct buf *out)
 {
     if (image_of(l)->version < METADATA_VERSION_DELTAS)
         l->state.layer_count = 0;
+    /* Only another replica can have records that this log has dropped. */
+    const struct cached_log *log =
+        log_cache_find(l->table->deps->cache, l->key.topic_id.b, l->key.partition);
+    share_epochs_update(&l->state, log && log->replica ? log->log : NULL);
     return share_layers_encode(&l->state, share_now(l->table->deps), l->leader_epoch, out);
 }
 

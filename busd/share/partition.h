@@ -59,6 +59,14 @@ struct share_config {
     bool keeps_dead;        /* there is a dead-letter topic; otherwise dead records are dropped */
 };
 
+enum { SHARE_EPOCHS_MAX = 4 };
+
+/** Where the records of a leader epoch start. */
+struct share_epoch {
+    int32_t epoch;
+    int64_t start_offset;
+};
+
 /** A zeroed share-partition starts at offset 0. Callers may read all members. */
 struct share_partition {
     int64_t next;
@@ -66,6 +74,9 @@ struct share_partition {
     size_t range_count, range_capacity;
     size_t first_available;       /* the index of the first available range, if there is one */
     int64_t counts[SHARE_STATES]; /* of records */
+    /* The last epochs with records below `next`, newest first; see epochs.h. */
+    struct share_epoch epochs[SHARE_EPOCHS_MAX];
+    int32_t epoch_count;
     /* See layers.h. */
     int32_t layer_count;
     int32_t workers;     /* that may claim records after a load; the caller maintains it */

@@ -334,7 +334,7 @@ plant "queues: accept a Store with an old serial number" busd/share/entry.c \
     'request->serial <= entry->serial' 'false' \
     'Q2: '
 plant "queues: keep the state of offsets that the log has lost" busd/share/leader.c \
-    'rc = log_find_epoch_end(log, epoch, &end);' 'end.end_offset = bounds->end_offset;' \
+    '(&l->state, epoch, log,' '(&l->state, bounds->leader_epoch, log,' \
     'Q1: '
 plant "queues: serve a new session without a Store" busd/share/leader.c \
     'if (handle->first_serial == 0)

@@ -4,7 +4,9 @@
 #include "share/partition.h"
 
 #include "base/buf.h"
+#include "share/epochs.h"
 #include "share/layers.h"
+#include "unit/fixture/follower.h"
 #include "unit/unit.h"
 
 #include <bus/errors.h>
@@ -323,6 +325,47 @@ test_layers(void)
     share_partition_fini(&loaded);
 }
 
+/** Opens a leader's log with one record for each digit, which is the epoch of that record. */
+static void
+open_log(struct follower_fixture *f, const char *epochs)
+{
+    follower_fixture_init(f);
+    for (; *epochs; epochs++) {
+        follower_fixture_set_role(f, LOG_ROLE_FOLLOWER, *epochs - '0');
+        follower_fixture_add(f, 0, 1, 10);
+        CU_ASSERT_EQUAL(follower_fixture_send(f), 0);
+    }
+    follower_fixture_set_role(f, LOG_ROLE_LEADER, 9);
+}
+
+static int64_t
+next_after_election(const char *epochs)
+{
+    struct follower_fixture f;
+    open_log(&f, epochs);
+    CU_ASSERT_EQUAL(load(&p, (struct share_time){0}), 0);
+    CU_ASSERT_EQUAL(share_epochs_truncate(&p, 7, f.storage.log, 0), 0);
+    follower_fixture_fini(&f);
+    return p.next;
+}
+
+static void
+test_diverged_log(void)
+{
+    struct follower_fixture f;
+    reset();
+    open_log(&f, "113355");
+    p.next = 6;
+    share_epochs_update(&p, f.storage.log);
+    follower_fixture_fini(&f);
+    store((struct share_time){0});
+    CU_ASSERT_EQUAL(next_after_election("1133558"), 6);
+    CU_ASSERT_EQUAL(next_after_election("1133588"), 5);
+    CU_ASSERT_EQUAL(next_after_election("1133338"), 4);
+    CU_ASSERT_EQUAL(next_after_election("1111118"), 2);
+    CU_ASSERT_EQUAL(next_after_election("1888888"), 1);
+}
+
 static const struct unit_case cases[] = {
     {"batch_optimized ends at a batch, but not beyond the limit", test_modes},
     {"released ranges are acquired in order, across batches", test_fragments},
@@ -336,6 +379,7 @@ static const struct unit_case cases[] = {
     {"retention finishes all but dead records, and counts them", test_retention},
     {"the stored state has no locks, and no wall clock changes its delays", test_stored_state},
     {"layers restore the state, and their size follows the changes", test_layers},
+    {"forgets the epochs that a new leader lacks", test_diverged_log},
     {NULL, NULL},
 };
 

@@ -1,0 +1,40 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Finds where a log diverges from the one that a share-partition was stored for.
+ */
+#include "share/epochs.h"
+
+#include "base/math.h"
+#include "share/partition.h"
+#include "storage/log/log.h"
+#include "storage/log/replica.h"
+
+void
+share_epochs_update(struct share_partition *p, struct log *log)
+{
+    struct log_epoch_end previous = {.end_offset = p->next};
+    for (p->epoch_count = 0; log && p->epoch_count < SHARE_EPOCHS_MAX; p->epoch_count++) {
+        int64_t end_offset;
+        int32_t epoch = log_epoch_of(log, previous.end_offset - 1, &end_offset);
+        if (epoch <= 0 || log_find_epoch_end(log, epoch - 1, &previous) < 0 ||
+            previous.end_offset < 0)
+            return;
+        p->epochs[p->epoch_count] = (struct share_epoch){epoch, previous.end_offset};
+    }
+}
+
+int
+share_epochs_truncate(
+    struct share_partition *p, int32_t epoch, struct log *log, int64_t start_offset)
+{
+    struct log_epoch_end end;
+    int rc = log_find_epoch_end(log, epoch, &end);
+    if (rc < 0)
+        return rc;
+    int64_t offset = end.end_offset;
+    /* In place of the epochs that it lacks, the log may have more records of an earlier one. */
+    for (int32_t i = 0; i < p->epoch_count; i++)
+        if (p->epochs[i].epoch > end.leader_epoch)
+            offset = min_i64(offset, p->epochs[i].start_offset);
+    share_partition_truncate(p, offset >= 0 ? offset : start_offset);
+    return 0;
+}

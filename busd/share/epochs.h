@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Rule S2 of docs/design/queues.md: compares the leader epochs of a stored share-partition with
+ * those of the log, which may since have got other records at the same offsets.
+ *
+ * Thread: the event loop. Blocks: briefly.
+ */
+#ifndef SHARE_EPOCHS_H
+#define SHARE_EPOCHS_H
+
+#include <stdint.h>
+
+struct log;
+struct share_partition;
+
+/** Sets p->epochs from the leader's log, or empties it if `log` is NULL. */
+void share_epochs_update(struct share_partition *p, struct log *log);
+
+/**
+ * Forgets the offsets at which `log` may have other records than when `p` was stored in `epoch`,
+ * or all from `start_offset` on if the log has not reached that epoch. Returns 0 or a log's error.
+ */
+int share_epochs_truncate(
+    struct share_partition *p, int32_t epoch, struct log *log, int64_t start_offset);
+
+#endif
