@@ -74,7 +74,7 @@ def follow(topic, records):
     """Starts a recording, and waits until its file has the records that exist."""
     path = next(paths)
     process = start("export", "--follow", "-O", path, topic)
-    process.until(lambda _: count(path) == records, "the first records")
+    process.until(lambda _: count(path) == records, "the first records", 300)
     return path, process
 
 
