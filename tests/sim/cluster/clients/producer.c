@@ -19,6 +19,7 @@ struct producer {
     bool has_id;
     int64_t id;
     int32_t sequence;
+    int64_t last_offset; /* of the last acknowledged batch, if `sequence` is positive */
     int64_t waiting_since_ms;
     bool began_when_calm, has_recovered;
 };
@@ -87,11 +88,14 @@ on_idempotent_response(struct producer *p, int topic, const struct produce_respo
         sim_history_add_ack(topic, result->base_offset, &p->batch);
         p->has_recovered = p->began_when_calm;
         p->sequence++;
+        p->last_offset = result->base_offset;
         p->waiting_since_ms = 0;
         buf_clear(&p->batch);
     } else if (result->error_code == BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER ||
                result->error_code == BUS_ERR_UNKNOWN_PRODUCER_ID) {
-        SIM_MUST(sim_history_may_lose(topic) || cluster.has_retention,
+        bool is_last_destroyed =
+            p->sequence > 0 && sim_history_is_excused(topic, p->last_offset, p->last_offset + 1);
+        SIM_MUST(sim_history_may_lose(topic) || cluster.has_retention || is_last_destroyed,
             "%s: node %d has forgotten a producer: %s", sim_topic_name(topic), p->connection.node,
             result->error_message);
         p->has_id = false;
