@@ -132,8 +132,10 @@ static int
 sync_segment(struct log *log, const struct segment *segment)
 {
     char *path = segment_path(log, segment);
-    int fd = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
-    int rc = fd < 0 ? path ? err_sys(errno, "cannot open %s", path) : err_no_memory() : 0;
+    if (!path)
+        return err_no_memory();
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    int rc = fd < 0 ? err_sys(errno, "cannot open %s", path) : 0;
     segment_check_writeback(log, segment);
     if (rc == 0 && fdatasync(fd) < 0) {
         rc = err_sys(errno, "cannot sync %s", path);
