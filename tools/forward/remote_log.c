@@ -255,6 +255,19 @@ reject_unchecked(struct partition *p)
     c->is_unchecked = false;
 }
 
+/*
+ * Markers can be newer than the records after them, and each alarm costs a fetch. After one alarm,
+ * the result therefore counts only if it has decreased, which it cannot do within one log.
+ */
+static bool
+has_failed_check(const struct remote_cursor *c)
+{
+    if (!c->is_queried)
+        return !c->has_unordered_time;
+    return is_already_read(&c->checked, c->query) &&
+           (!c->has_unordered_time || c->query < c->newer_offset);
+}
+
 /* A log with older timestamps lacks the newest record that was read. */
 static void
 check_newest_record(struct link *link)
@@ -283,17 +296,22 @@ remote_log_check(struct link *link)
         struct remote_cursor *c = remote_cursor(p);
         if (c->is_unchecked && c->checked.offset == 0)
             c->checked_end = p->end_offset;
-        c->is_unchecked &= c->checked.offset > 0 && !c->has_unordered_time;
+        c->is_unchecked &= c->checked.offset > 0;
         c->is_queried = c->is_unchecked;
         c->query = position_next_time(&c->checked);
     }
     remote_log_query(link, remote_response_ms(link));
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
-        if (c->is_unchecked && (!c->is_queried || is_already_read(&c->checked, c->query))) {
+        if (!c->is_unchecked)
+            continue;
+        if (has_failed_check(c)) {
             reject_unchecked(p);
             c->has_unordered_time = true;
         }
+        if (c->is_queried)
+            c->newer_offset =
+                c->query >= 0 ? min_i64(c->query, c->checked.offset) : c->checked.offset;
     }
     check_newest_record(link);
     for (struct partition *p = link->partitions; p; p = p->next) {

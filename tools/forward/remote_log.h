@@ -24,8 +24,10 @@ struct remote_cursor {
     int64_t checked_end;     /* the end offset when the log last passed a check; or 0 */
     bool is_different;       /* the log is known not to be the one that was forwarded */
     bool has_unordered_time; /* remote_log_check() has raised an alarm since the last refresh */
-    int64_t missing_ms;      /* the largest timestamp that was read, once the log lacks it; or 0 */
-    int64_t alarm_end; /* follows the offset of the last alarm of remote_log_check_idle(); or 0 */
+    int64_t
+        newer_offset;   /* the last check found no record before it that is newer than those read */
+    int64_t missing_ms; /* the largest timestamp that was read, once the log lacks it; or 0 */
+    int64_t alarm_end;  /* follows the offset of the last alarm of remote_log_check_idle(); or 0 */
 
     /* The records that remote_log_check() has yet to confirm follow these. */
     bool is_unchecked;

@@ -204,6 +204,26 @@ def recreated_with_old_times(direction):
         link.wait_health(SKIPPED, LOST if direction == "--to" else "t-0 has 2 skipped")
 
 
+def recreated_after_markers(direction):
+    """Markers that are newer than all records cause false alarms, which must not hide a true one."""
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        forwarder = link.forward(direction, "t")
+        with connection.Client(source.socket) as client:
+            producer = txn.start(client, "old", txn.V2)  # its timestamps are an hour old
+            for sent in "a", "ab", "abc":
+                producer.send("t", sent[-1])
+                assert producer.commit() == 0
+                expect(target, "t", sent)
+        forwarder.signal(signal.SIGSTOP)
+        source.busctl("topic", "delete", "t")
+        create(source, "t")
+        send(source, "t", "defghijk")
+        forwarder.signal(signal.SIGCONT)
+        expect(target, "t", "abcdefghijk")
+
+
 def shared_group():
     with forwarding.link() as link:
         create(link.center, "t")
@@ -255,6 +275,7 @@ for way in forwarding.MODES:
 for way in "--to", "--from":
     forwarding.run(f"{way}: a held log is recreated empty", recreated_while_held, "", way)
     forwarding.run(f"{way}: a new log has older timestamps", recreated_with_old_times, way)
+    forwarding.run(f"{way}: a log with markers is recreated", recreated_after_markers, way)
     forwarding.run(f"{way}: a topic is deleted unseen", deleted_while_stopped, way)
     forwarding.run(f"{way}: a reboot empties a memory topic", memory_topic, way, "a")
     forwarding.run(f"{way}: no record loops through a new cluster", replaced_cluster, way)
