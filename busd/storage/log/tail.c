@@ -59,9 +59,8 @@ advance_end(struct log *log, const struct shm_tail *tail)
     log->end_position = tail->position;
 }
 
-/* Applies a roll found in the control page: closes the active segment and activates the spare. */
-static int
-apply_roll(struct log *log, const struct shm_tail *tail)
+int
+log_apply_roll(struct log *log, const struct shm_tail *tail)
 {
     struct segment *active = segments_active(log);
     struct segment *spare = log->spare;
@@ -99,7 +98,7 @@ check_tail(struct log *log, const struct shm_tail *tail)
     if ((tail->state == SHM_STATE_FENCED && !log->fencing) || tail->state == SHM_STATE_DELETED)
         return log_mark_corrupt(log, "unexpected partition state");
     if (tail->seq != active->seq) {
-        int rc = apply_roll(log, tail);
+        int rc = log_apply_roll(log, tail);
         if (rc < 0)
             return rc;
         active = segments_active(log);

@@ -14,6 +14,12 @@
  */
 int log_tail(struct log *log, struct shm_tail *tail);
 
+/**
+ * Applies a roll found in the control page: closes the active segment and activates the spare.
+ * Fails like log_tail(). Requires log->mutex.
+ */
+int log_apply_roll(struct log *log, const struct shm_tail *tail);
+
 /** Returns true if `rc` is an error other than a concurrent deletion of the topic. */
 bool log_is_maintenance_error(int rc);
 

@@ -17,6 +17,7 @@
 #include "storage/log/preallocate.h"
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
+#include "storage/log/tail.h"
 #include "storage/log/transactions_internal.h"
 #include "storage/recovery/recovery.h"
 #include "storage/segment/batch_reader.h"
@@ -532,6 +533,22 @@ restore_dir(struct log *log, int64_t published_end)
     return 0;
 }
 
+/*
+ * Names the segments that writers have activated. The scan accepts a spare only after an intact
+ * segment, and an unreplicated log has the only copy of its records. `tail` may be NULL.
+ */
+static void
+name_activated_spares(struct log *log, const struct shm_tail *tail)
+{
+    if (tail && log->spare && log->spare->seq == tail->seq)
+        (void)log_apply_roll(log, tail);
+    for (size_t i = 1; i < log->count; i++) {
+        struct segment *segment = log->segments[i];
+        if (segment->spare_number >= 0 && segment_rename(log, segment) < 0)
+            keep_end_offset(log, segment->base_offset, log->end_offset);
+    }
+}
+
 int
 log_rebuild(struct log *log)
 {
@@ -543,6 +560,8 @@ log_rebuild(struct log *log)
     /* The end is final after the fence, and cannot be read from an invalidated page. */
     struct shm_tail tail;
     bool has_tail = log->generation && shm_partition_tail(&log->generation->mapping, &tail) == 0;
+    if (!log_is_replicated(log))
+        name_activated_spares(log, has_tail ? &tail : NULL);
     generation_invalidate(log, log->generation_number);
     int rc = shm_dir_ensure(&log->manager->shm);
     /* The grants may have been deleted too. */

@@ -9,6 +9,7 @@
 #include "shm/flush.h"
 #include "shm/partition.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/preallocate.h"
 #include "storage/log/replica.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/follower.h"
@@ -267,6 +268,38 @@ test_number_saved_only(void)
     fixture_fini(&fixture);
 }
 
+/* The new active segment still has its spare name, and busd may not even have seen the roll. */
+static void
+test_truncation_after_roll(void)
+{
+    for (int has_seen_roll = 0; has_seen_roll < 2; has_seen_roll++) {
+        struct storage_fixture fixture;
+        struct shm_partition mapping;
+        int writers;
+        storage_client_start(&fixture, &mapping, &writers);
+        for (int n = 0; n < 3; n++)
+            CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+        CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, SPARE_NOW), 0);
+        struct shm_segment *spare; /* a later request for it would show the roll to busd */
+        CU_ASSERT_EQUAL(shm_partition_segment(&mapping, 1, &spare), 0);
+        CU_ASSERT_EQUAL_FATAL(shm_roll(&mapping, INT64_MAX), APPEND_DONE);
+        CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+        CU_ASSERT_EQUAL(fixture.log->count, 1);
+        if (has_seen_roll)
+            CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 4);
+        CU_ASSERT_EQUAL(truncate(fixture_path(&fixture, first_log), 10), 0);
+        fixture.log->corrupt = true;
+        for (int round = 0; round < 3; round++)
+            fixture_maintain(&fixture);
+        CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 4);
+        CU_ASSERT(fixture_size(&fixture, second_log) > BATCH_HEADER_BYTES);
+        CU_ASSERT_EQUAL(fixture_read_all(&fixture, 3), 5);
+        shm_partition_fini(&mapping);
+        close(writers);
+        fixture_fini(&fixture);
+    }
+}
+
 /* A writer can extend the file to any size. */
 static void
 test_extended_file(void)
@@ -493,6 +526,7 @@ static const struct unit_case cases[] = {
     {"recovery completes after a crash during an eviction", test_crash_during_eviction},
     {"recovery completes if only the generation number was saved", test_number_saved_only},
     {"a file extended by a writer does not enlarge the preallocation", test_extended_file},
+    {"a truncation just after a roll costs no later segment", test_truncation_after_roll},
     {"a failed rebuild is retried", test_failed_rebuild},
     {"only the periodic pass retries a failed rebuild", test_failed_rebuild_waits},
     {"batches that span 2^31 offsets each are recovered once", test_huge_offset_spans},
