@@ -103,13 +103,15 @@ def no_starvation():
             client = stack.enter_context(wire.Client(bus.kafka()[0]))
             clients[client.socket] = client
             client.send(wire.PRODUCE, 3, body)
-        done = dict.fromkeys(clients, 0)
-        while sum(done.values()) < 10 * BACKLOG:
-            for ready in select.select(list(clients), [], [])[0]:
-                clients[ready].receive()
-                clients[ready].send(wire.PRODUCE, 3, body)
-                done[ready] += 1
-        assert min(done.values()) >= 5, done.values()
+        # busd accepts them one after another, so the shares count only once all have been served.
+        for least in 1, 5:
+            done = dict.fromkeys(clients, 0)
+            while sum(done.values()) < 10 * BACKLOG:
+                for ready in select.select(list(clients), [], [])[0]:
+                    clients[ready].receive()
+                    clients[ready].send(wire.PRODUCE, 3, body)
+                    done[ready] += 1
+            assert min(done.values()) >= least, done.values()
 
 
 def validation_is_fair():
