@@ -30,7 +30,8 @@ enum {
     LAG_SEGMENTS = 4, /* with more unindexed closed segments, do not yield the lock */
 };
 
-enum { RETRY_S = 60 }; /* delay before an unreadable closed segment is retried */
+/* Delays before a closed segment is indexed again. A bad sector makes each attempt slow. */
+enum { RETRY_S = 60, DISK_FULL_RETRY_S = 5 };
 
 /* State for indexing one chunk of a segment. */
 struct indexer {
@@ -326,10 +327,11 @@ trim_segment(struct log *log, struct segment *segment, int fd)
  * An unreadable segment must not block the indexing of newer segments, which checkpoints depend on.
  */
 static void
-defer_segment(struct indexer *indexer)
+defer_segment(struct indexer *indexer, int rc)
 {
+    int64_t delay_s = rc == -BUS_ERR_DISK_FULL ? DISK_FULL_RETRY_S : RETRY_S;
     if (indexer->segment != segments_active(indexer->log))
-        indexer->segment->retry_ns = clock_mono_ns() + RETRY_S * INT64_C(1000000000);
+        indexer->segment->retry_ns = clock_mono_ns() + delay_s * INT64_C(1000000000);
     else
         indexer->log->maintenance.active_index_failed = true;
 }
@@ -343,7 +345,7 @@ log_index_tail(struct log *log, bool *more)
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     if (rc == 0 && (indexer.segment = choose_segment(log)) && (rc = prepare_indexer(&indexer)) < 0)
-        defer_segment(&indexer);
+        defer_segment(&indexer, rc);
     pthread_mutex_unlock(&log->mutex);
     if (rc == 0 && !indexer.segment)
         *more = producer_scan_catch_up(log);
@@ -355,7 +357,7 @@ log_index_tail(struct log *log, bool *more)
     if (rc == 0)
         publish_index(&indexer);
     else
-        defer_segment(&indexer);
+        defer_segment(&indexer, rc);
     bool ends_early = indexer.index.complete && indexer.index.offset < indexer.end_offset;
     if (ends_early || (indexer.has_skipped && !log_is_replicated(log)))
         segment_request_check(log, indexer.segment);
