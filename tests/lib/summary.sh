@@ -31,13 +31,16 @@ for log in "$@"; do
         tail -n 80 "$log" | sed 's/^/  | /'
     fi
 done
-# Repeat the failures briefly, since often only the end of a long output is visible. The comments
-# that follow a failed case, such as a traceback, say why it failed.
+# Repeat the failures in a few lines, since often only the end of a long output is visible. The
+# comments that follow a failed case say why it failed; of a traceback, the line numbers suffice.
 for log in "${bad[@]}"; do
     {
         sed -n 's/^:test-result: FAIL //p' "${log%.log}.trs" | head -n 10
-        LC_ALL=C awk '!/^#/ { after_failure = /^not ok/; next } after_failure || /^# failed in /' "$log" |
-            head -n 30
+        LC_ALL=C awk '!/^#/ { after_failure = /^not ok/; next }
+            !after_failure && !/^# failed in / || /^# Traceback/ { next }
+            /^#   File "/ { gsub(/.*\/|",/, "", $3); frames = frames $3 ":" $5 " "; next }
+            frames && /^#    / { next }
+            { print frames $0; frames = "" }' "$log" | head -n 5
     } | sed "s|^|failed in ${log%.log}: |" | cut -c 1-400
 done
 [ "${#skips[@]}" -eq 0 ] || printf '%s\n' "${skips[@]}" | sort | uniq -c | sed 's/^ *\([0-9]*\)/skipped \1 in/'

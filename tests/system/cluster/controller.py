@@ -28,6 +28,7 @@ def rows(broker):
 
 def wait_equal(brokers):
     first, *others = brokers
+    brokers.until(lambda: all((b.data / "meta/backup").exists() for b in brokers), "the backups")
     brokers.until(lambda: all(rows(b) == rows(first) for b in others), "equal metadata")
 
 

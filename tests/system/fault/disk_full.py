@@ -62,6 +62,20 @@ def stop_cleanly(*workers):
         assert worker.stop() == 0, worker.tail()
 
 
+def stop_when_recovered(*workers):
+    """Stops each producer after 50 more acknowledgements, so that it cannot refill the disk while
+    another one waits to retry."""
+    targets = {worker: worker.count("ack") + 50 for worker in workers}
+    while targets:
+        recovered = harness.until(
+            lambda: next((w for w in targets if w.count("ack") >= targets[w]), None),
+            "50 more acknowledgements",
+            detail=lambda: "".join(w.tail() for w in targets),
+        )
+        stop_cleanly(recovered)
+        del targets[recovered]
+
+
 def produce_without_errors(bus, topic, number, *settings, count=50):
     """Runs a producer that must not get any error."""
     worker = bus.worker("produce", topic, number, count, *settings)
@@ -87,7 +101,7 @@ def fill_and_free(bus, disk):
         bus.busctl("topic", "create", topic, "-p", "1")
     bus.busctl("topic", "create", "memory", "-p", "1", "-c", "storage.type=memory")
     before = produce_without_errors(bus, "other", 9)
-    # Throttled, so that one producer cannot refill the disk before the other has recovered.
+    # Throttled, so that the producers do not fill the disk themselves.
     direct = bus.worker("produce", "direct", 1, 0, *SHORT_TIMEOUTS, "worker.pause_us=1000")
     via_broker = bus.worker("produce", "via-broker", 2, 0, *VIA_BROKER, "worker.pause_us=1000")
     direct.wait_for_lines("ack", 50)
@@ -109,9 +123,7 @@ def fill_and_free(bus, disk):
     else:
         assert HINT.search(created.stderr), created
     disk.empty()
-    for worker in (direct, via_broker):
-        worker.wait_for_lines("ack", 50)
-    stop_cleanly(direct, via_broker)
+    stop_when_recovered(direct, via_broker)
     for topic, workers in (
         ("direct", [direct]),
         ("via-broker", [via_broker]),
@@ -216,7 +228,8 @@ def preallocation(rules, early, *settings):
             fault.on()
         worker = bus.worker("produce", "full", 1, 0, *settings)
         other = bus.worker("produce", "other", 2, 0, *settings)
-        worker.wait_for_lines("ack", 20)
+        # In total: after an early fault, the producer may already have filled its only segment.
+        worker.until(lambda w: w.count("ack") >= 20, "20 acknowledgements")
         other.wait_for_lines("ack", 20)
         if not early:
             fault.on()
@@ -310,7 +323,7 @@ def metadata(*writes):
         fault = Fault(bus, ";".join(f"before:{write}:1+:ENOSPC" for write in writes))
         bus.busctl("topic", "create", "t", "-p", "1")
         worker = bus.worker("produce", "t", 1, 0, "worker.size=1000")
-        worker.wait_for_lines("ack", 20)
+        bus.wait_first_checkpoint("t")
         expect_metadata_rejected(bus, fault, worker)
         bus.busctl("topic", "create", "late")
         # A fault that starts in the middle of a commit hits the meta page, whatever the rule.

@@ -231,6 +231,7 @@ def metadata(call):
         long_timeouts = ("delivery.timeout.ms=120000", "max.block.ms=60000")  # busd is restarted
         fixture = Fixture(bus, f"before:{call}@data.mdb:1+:EIO", *long_timeouts)
         bus.busctl("topic", "create", "before")
+        bus.wait_first_checkpoint("bad")
         fixture.on()
         for _ in range(3):
             rejected = bus.busctl("topic", "create", "late", check=False)

@@ -497,6 +497,11 @@ class Bus:
         moves = re.compile("read|write|send|recv")
         return result, [(name, int(n)) for name, n in calls_made if moves.search(name)]
 
+    def wait_first_checkpoint(self, topic):
+        """Waits until partition 0, which is being written, can roll without a change of the
+        metadata. busd saves a checkpoint before it creates the second segment file."""
+        until(lambda: len(list(self.partition_dir(topic).glob("*.log"))) > 1, "a second segment")
+
     def wait_problem(self, check, present=True):
         """Waits until a health check fails or, unless `present`, passes."""
 
