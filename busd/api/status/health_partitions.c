@@ -18,6 +18,7 @@ struct findings {
     struct subjects offline, below_min_isr, under_replicated;
     struct subjects undecided;
     struct subjects unresolved;
+    struct subjects quarantined;
     struct subjects failed, corrupt, missing, unmaintained, uncompacted;
 };
 
@@ -47,6 +48,9 @@ survey_log(struct survey *s, struct findings *found, const struct topic_image *t
         subjects_add(&found->missing, "%s-%d on broker %d (offsets %" PRId64 " to %" PRId64 "%s)",
             topic->name, log->partition, s->image->local_node, faults.missing_offset,
             faults.missing_end_offset - 1, faults.missing_ranges > 1 ? ", and earlier ones" : "");
+    if (faults.has_quarantined_records)
+        subjects_add(&found->quarantined, "%s-%d on broker %d", topic->name, log->partition,
+            s->image->local_node);
     bool in_memory = settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY;
     struct subjects *subjects = faults.is_offline          ? &found->failed
                                 : faults.lacks_space       ? &s->blocked[in_memory]
@@ -133,6 +137,13 @@ health_check_partitions(struct survey *s)
             "consumers skip these offsets. Stop the program that changes the data directory, and "
             "use retention to free space. The warning ends when retention or '" BUSCTL
             " topic delete-records' has passed the range"));
+    survey_add_subjects(s, &found.quarantined,
+        "partitions from which recovery has removed intact records, because earlier ones were lost",
+        health_warning("quarantined_records",
+            "after a power loss, these records had not been flushed; otherwise check the disk. "
+            "They are in the "
+            "*.cut files of the partition's directory. The warning ends after a day, or when you "
+            "remove those files"));
     survey_add_subjects(s, &found.unresolved,
         "transactions whose marker may be corrupt and whose status is unknown, so that "
         "read_committed consumers and new replicas stop",

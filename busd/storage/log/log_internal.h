@@ -257,7 +257,8 @@ struct log {
         bool size_check_due;          /* enforce retention.bytes before the log takes more space */
         int64_t size_checked_offset;  /* end_offset at the last such check */
         int64_t retention_checked_ms; /* last retention check, monotonic; -1 if one is due */
-        int64_t pruned_ms;            /* last quarantine pruning, monotonic; 0 if never */
+        int64_t prune_due_ms;         /* next pruning of quarantined files, monotonic */
+        atomic_int quarantined_files; /* the recent ones, at the last pruning */
     } maintenance;
 
     uint32_t stall_owner; /* last sample of the append lock; 0 if none */

@@ -30,6 +30,7 @@ enum {
     INDEX_CHUNKS_MIN = 2,
     INDEX_BUDGET_MS = 20,       /* per log and pass */
     PRUNE_INTERVAL_S = 3600,    /* for quarantined files */
+    RECOUNT_INTERVAL_S = 5,     /* while health reports such files */
     APPEND_LOCK_TIMEOUT_MS = 5, /* on timeout, a later pass retries the roll */
 };
 
@@ -293,12 +294,15 @@ static void
 prune_quarantine(struct log *log)
 {
     int64_t now_ms = clock_mono_ms();
-    if (log->maintenance.pruned_ms > 0 &&
-        now_ms - log->maintenance.pruned_ms < PRUNE_INTERVAL_S * 1000)
+    if (now_ms < log->maintenance.prune_due_ms)
         return;
-    log->maintenance.pruned_ms = now_ms;
-    if (quarantine_prune(log->dir, &log->manager->options.clock) < 0)
+    int recent = quarantine_prune(log->dir, &log->manager->options.clock);
+    if (recent < 0)
         trace(TRACE_WARNING, "%s: %s", log->name, err_text());
+    else /* Relaxed: it publishes no other data. Pairs with log_faults(). */
+        atomic_store_explicit(&log->maintenance.quarantined_files, recent, memory_order_relaxed);
+    log->maintenance.prune_due_ms =
+        now_ms + (recent > 0 ? RECOUNT_INTERVAL_S : PRUNE_INTERVAL_S) * 1000;
 }
 
 int
@@ -372,6 +376,10 @@ log_faults(struct log *log, struct log_faults *faults)
         log->flush_failed || log->recovery.rebuild_failed || log_is_unrecoverable(log);
     faults->lacks_space = log_lacks_space(log);
     find_missing_offsets(log, faults);
+    /* Relaxed: pairs with prune_quarantine(). A replica fetches the records again. */
+    faults->has_quarantined_records =
+        !log_is_replicated(log) &&
+        atomic_load_explicit(&log->maintenance.quarantined_files, memory_order_relaxed) > 0;
     faults->maintenance_fails |= log->missing.retry_ms != 0 && !log_is_replicated(log);
     faults->lost_offset = faults->lost_end_offset = 0;
     for (size_t i = 0; i < log->count && !log_is_replicated(log); i++) {

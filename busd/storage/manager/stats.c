@@ -7,6 +7,7 @@
 #include "record/batch.h"
 #include "storage/log/checkpoint.h"
 #include "storage/manager/manager_internal.h"
+#include "storage/recovery/recovery.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -121,6 +122,7 @@ log_peek_missing(struct log_manager *manager, const struct log_options *options)
             lacks_start &= list.entries[i].number > saved.log_start_offset;
         }
         files_list_fini(&list);
+        has_loss |= quarantine_has_files(dir);
     }
     free(dir);
     return has_loss || lacks_start;

@@ -42,8 +42,8 @@ bool log_peek_stats(
     struct log_manager *manager, const struct log_options *options, struct partition_stats *stats);
 
 /**
- * Returns true if the directory of a log that is not open may have a loss segment, or lacks its
- * first segment. Blocks: on disk I/O.
+ * Returns true if the directory of a log that is not open may have a loss segment or a
+ * quarantined file, or lacks its first segment. Blocks: on disk I/O.
  */
 bool log_peek_missing(struct log_manager *manager, const struct log_options *options);
 

@@ -135,6 +135,15 @@ collect_file(void *context, int dir_fd, const char *name)
     return 0;
 }
 
+bool
+quarantine_has_files(const char *dir)
+{
+    struct quarantined_files files = {0};
+    (void)files_for_each(dir, collect_file, &files);
+    free(files.items);
+    return files.count > 0;
+}
+
 static int
 newest_first(const void *a, const void *b)
 {
@@ -165,6 +174,7 @@ quarantine_prune(const char *dir, const struct age_clock *clock)
     if (files.count > 1)
         qsort(files.items, files.count, sizeof *files.items, newest_first);
     int64_t bytes = 0;
+    int recent = 0;
     for (size_t i = 0; rc == 0 && i < files.count; i++) {
         const struct quarantined_file *file = &files.items[i];
         if (should_delete(file, i, bytes, &cutoffs)) {
@@ -174,7 +184,8 @@ quarantine_prune(const char *dir, const struct age_clock *clock)
                     dir, file->name);
         }
         bytes += file->bytes;
+        recent += file->time_ms >= cutoffs.min_ms;
     }
     free(files.items);
-    return rc;
+    return rc < 0 ? rc : recent;
 }

@@ -102,9 +102,12 @@ int quarantine_set_time(const struct log *log, const char *path);
 
 /**
  * Deletes quarantined files that are too old by `clock`, and the oldest ones if they take too much
- * space; see shmbus-format(7).
+ * space; see shmbus-format(7). Returns the number that are less than a day old, or an error.
  */
 int quarantine_prune(const char *dir, const struct age_clock *clock);
+
+/** Returns true if the directory has a quarantined file. Blocks: on disk I/O. */
+bool quarantine_has_files(const char *dir);
 
 /** Copies bytes [from, to) of `fd` to a new file and syncs it. Returns 0 or an error. */
 int copy_file_part(int fd, int64_t from, int64_t to, const char *path);

@@ -2,6 +2,7 @@
  * Crash recovery: verifies the batches after the checkpoint and truncates the log at the first
  * invalid one that it can neither correct nor skip.
  */
+#include "base/bytes.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
@@ -229,6 +230,17 @@ skip_corrupt_range(struct scan *scan, struct segment *segment, const struct inva
     return resume_scan(scan, segment, batch->reader);
 }
 
+/* Returns true if a closed segment ends early, and a power loss does not explain that. */
+static bool
+has_lost_its_end(const struct scan *scan, const struct segment *segment)
+{
+    bool was_flushed = segment->base_offset < scan->checkpoint.segment_base;
+    /* A power loss leaves a size that the file has had, and files grow by whole blocks. */
+    bool is_file_truncated = segment->allocated - scan->position < BATCH_HEADER_BYTES &&
+                             segment->allocated % FILES_BLOCK_BYTES != 0;
+    return segment->next_offset >= 0 && (was_flushed || is_file_truncated);
+}
+
 /*
  * The checkpoint lags behind the flushes, so acknowledged records may follow an invalid batch, and
  * an unreplicated log has their only copy. Returns like skip_invalid_batch().
@@ -246,6 +258,8 @@ handle_invalid_batch(struct scan *scan, struct segment *segment, struct batch_re
     int rc = correct_batch(scan, segment, &batch);
     if (rc == READER_END && scan->is_truncated)
         rc = skip_corrupt_range(scan, segment, &batch);
+    if (rc == READER_END && has_lost_its_end(scan, segment))
+        rc = skip_invalid_batch(scan, segment, reader);
     if (rc == READER_END && scan->is_truncated)
         trace(TRACE_WARNING, "%s: removing the incomplete batch at offset %" PRId64, log->name,
             scan->offset);
@@ -342,11 +356,48 @@ verify_segments(struct scan *scan)
     }
 }
 
-/* Sets *continues if the spare starts with a valid batch at the end offset of the log. */
-static int
-spare_continues(struct scan *scan, const struct files_entry *entry, bool *continues)
+/* Returns the base offset in the batch header at `position`, without checking it; or -1. */
+static int64_t
+stored_base_offset(const struct batch_reader *reader, int64_t position)
 {
-    *continues = false;
+    uint8_t bytes[sizeof(int64_t)];
+    return pread_exact(reader->fd, bytes, sizeof bytes, position) == 0 ? bytes_get_i64(bytes) : -1;
+}
+
+/*
+ * Sets *base_offset to that of a spare that writers have activated, and otherwise leaves it. An
+ * unreplicated log has the only copy of the records in it, so neither a corrupt first batch nor a
+ * gap before it rules the spare out. The scan then judges it like any other segment.
+ */
+static int
+read_spare_base(const struct scan *scan, struct batch_reader *reader, int64_t *base_offset)
+{
+    int rc = batch_reader_next(reader);
+    if (rc == READER_BATCH)
+        rc = batch_reader_crc_ok(reader);
+    if (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE)
+        return rc;
+    bool is_valid = rc == 1;
+    bool is_only_copy = !scan->log->in_memory && !log_is_replicated(scan->log);
+    int64_t base = is_valid || is_only_copy ? stored_base_offset(reader, 0) : -1;
+    /* No CRC covers the base offset, but the second batch can show that it is corrupt. */
+    if (is_valid && is_only_copy &&
+        stored_base_offset(reader, reader->position) ==
+            scan->offset + reader->batch.last_offset_delta + 1)
+        base = scan->offset;
+    /* A segment spans no more offsets than this, so a larger gap is not the loss of one. */
+    int64_t known_end = max_i64(scan->offset, scan->checkpoint.durable_offset);
+    bool follows_gap = base > scan->offset && base - known_end <= INT32_MAX;
+    if (base == scan->offset ? scan->position > 0 : follows_gap && is_valid && is_only_copy)
+        *base_offset = base;
+    return 0;
+}
+
+/* Sets *base_offset to -1 if the spare is not part of the log. */
+static int
+find_spare_base(struct scan *scan, const struct files_entry *entry, int64_t *base_offset)
+{
+    *base_offset = -1;
     struct segment *probe = segment_new(scan->offset, entry->number);
     if (!probe)
         return err_no_memory();
@@ -356,20 +407,18 @@ spare_continues(struct scan *scan, const struct files_entry *entry, bool *contin
     if (rc == 0)
         rc = batch_reader_init(&reader, file->fd, 0, entry->bytes);
     if (rc == 0)
-        rc = batch_reader_next(&reader);
-    if (rc == READER_BATCH && reader.batch.base_offset == scan->offset)
-        *continues = batch_reader_crc_ok(&reader) == 1;
+        rc = read_spare_base(scan, &reader, base_offset);
     batch_reader_fini(&reader);
     segment_free(&probe);
-    return rc == -BUS_ERR_CORRUPT_MESSAGE || rc > 0 ? 0 : rc;
+    return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
 }
 
-/* Closes the last segment, renames the spare, and continues the scan in it. */
+/* Closes the last segment, renames the spare, and continues the scan. */
 static int
-activate_spare(struct scan *scan, const struct files_entry *entry)
+activate_spare(struct scan *scan, const struct files_entry *entry, int64_t base_offset)
 {
     struct log *log = scan->log;
-    struct segment *spare = segment_new(scan->offset, entry->number);
+    struct segment *spare = segment_new(base_offset, entry->number);
     if (!spare)
         return err_no_memory();
     spare->allocated = spare->capacity = segment_usable_bytes(entry);
@@ -378,33 +427,28 @@ activate_spare(struct scan *scan, const struct files_entry *entry)
         segment_free(&spare);
         return rc;
     }
-    struct segment *last = segments_active(log);
-    last->end = scan->position;
-    last->next_offset = scan->offset;
+    if (log->count > 0)
+        segments_active(log)->next_offset = base_offset;
+    else
+        scan->offset = base_offset;
     rc = segments_push(log, spare);
-    if (rc < 0)
-        return rc;
-    scan->at = log->count - 1;
-    scan->position = 0;
-    return verify_segments(scan);
+    return rc < 0 ? rc : verify_segments(scan);
 }
 
 /* A spare that writers activated while busd was down still has its spare name. */
 static int
 scan_spares(struct scan *scan)
 {
-    for (size_t i = 0; i < scan->list->count; i++) {
+    int rc = 0;
+    for (size_t i = 0; rc == 0 && i < scan->list->count; i++) {
         const struct files_entry *entry = &scan->list->entries[i];
-        bool continues = false;
-        if (!entry->spare || scan->position == 0)
-            continue;
-        int rc = spare_continues(scan, entry, &continues);
-        if (rc == 0 && continues)
-            rc = activate_spare(scan, entry);
-        if (rc < 0)
-            return rc;
+        int64_t base_offset = -1;
+        if (entry->spare)
+            rc = find_spare_base(scan, entry, &base_offset);
+        if (rc == 0 && base_offset >= 0)
+            rc = activate_spare(scan, entry, base_offset);
     }
-    return 0;
+    return rc;
 }
 
 /*
@@ -688,9 +732,9 @@ scan_all(struct scan *scan, struct recovery_result *end)
     if (log->count > 0) {
         find_checkpoint(scan);
         rc = verify_segments(scan);
-        if (rc == 0)
-            rc = scan_spares(scan);
     }
+    if (rc == 0)
+        rc = scan_spares(scan);
     if (rc == 0)
         rc = check_for_loss(scan);
     if (rc == 0 && log->count > 0)
@@ -727,6 +771,7 @@ log_verify_tail(
         return rc;
     rc = scan_all(&scan, end);
     files_list_fini(&list);
+    log->maintenance.prune_due_ms = 0; /* so that health learns of quarantined files */
     if (rc == 0 && log->count > 0)
         trace(TRACE_NOTICE,
             "%s: recovered to offset %" PRId64 ", %" PRId64 " bytes verified in %" PRId64 " ms",

@@ -238,6 +238,31 @@ def unused_log():
         assert "lost records" in bus.busctl("health", check=False).stdout
 
 
+def quarantined_records():
+    """A sector after the checkpoint is zeroed, which recovery cannot tell from a torn write."""
+    with harness.Bus(settings={"log.initial.task.delay.ms": 3600000}) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t", "-p", "1")
+        writer = bus.worker("produce", "t", 1, 0, "worker.size=2000", "worker.pause_us=20000")
+        writer.wait_for_lines("ack", 1)
+        bus.kill()
+        writer.wait_for_lines("ack", 8)
+        writer.kill()
+        bus.remove_shared_memory()
+        path = segments_of(bus, "t")[0]
+        with open(path, "r+b") as file:
+            file.seek(list(batches(path))[-5][0] + 100)
+            file.write(bytes(1024))
+        bus.start()
+        bus.partitions("t")
+        bus.wait_problem("quarantined_records")
+        assert bus.stop() == 0, bus.busd.tail()
+        bus.start()
+        bus.wait_problem("quarantined_records")
+        path.with_suffix(".log.cut").unlink()
+        harness.until(lambda: "t-0" not in bus.busctl("health", check=False).stdout, "health")
+
+
 def moved_back():
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
@@ -286,6 +311,7 @@ for busd_state in STATES:
 replicated_matrix()
 tap.run("health names a missing file until it is back", health_and_restore)
 tap.run("health names the loss of an unused log after a restart", unused_log)
+tap.run("health names the records that recovery has removed", quarantined_records)
 tap.run("a file is moved back under a running busd", moved_back)
 tap.run("with auto.offset.reset=none, a loss is an error", no_reset)
 tap.run("the active segment is emptied under a producer", writer_continues, 0)

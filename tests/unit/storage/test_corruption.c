@@ -300,6 +300,98 @@ test_truncation_after_roll(void)
     }
 }
 
+/* Writes offsets 0 to 2 to the first segment and 3 to 5 to the spare, and loses the control page.
+ */
+static void
+roll_without_busd(struct storage_fixture *fixture, bool is_new_boot)
+{
+    struct shm_partition mapping;
+    int writers;
+    storage_client_start(fixture, &mapping, &writers);
+    log_close(&fixture->log);
+    for (int n = 0; n < 6; n++) {
+        if (n == 3)
+            CU_ASSERT_EQUAL_FATAL(shm_roll(&mapping, INT64_MAX), APPEND_DONE);
+        CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+    }
+    shm_partition_fini(&mapping);
+    close(writers);
+    fixture_reboot(fixture);
+    fixture->checkpoints[0].boot_id[0] ^= is_new_boot;
+}
+
+/* Opens that log, and expects that it has kept its end, and the records from `offset` on. */
+static struct log_faults
+expect_spare_kept(struct storage_fixture *fixture, int64_t offset)
+{
+    struct log_faults faults;
+    CU_ASSERT_EQUAL_FATAL(fixture_open(fixture), 0);
+    for (int round = 0; round < 3; round++)
+        fixture_maintain(fixture);
+    CU_ASSERT_EQUAL(fixture_append(fixture, 1, 10, 1), 6);
+    CU_ASSERT_EQUAL(fixture_read_all(fixture, offset), 7);
+    log_faults(fixture->log, &faults);
+    fixture_fini(fixture);
+    return faults;
+}
+
+static void
+test_loss_before_spare(void)
+{
+    size_t batch_bytes;
+    free(fixture_batch(1, 10, 1, &batch_bytes));
+    const off_t one = (off_t)batch_bytes, sizes[] = {-1, 10, one, 2 * one - 1};
+    for (size_t i = 0; i < 2 * sizeof sizes / sizeof *sizes; i++) {
+        struct storage_fixture fixture;
+        off_t size = sizes[i / 2];
+        roll_without_busd(&fixture, i % 2);
+        const char *path = fixture_path(&fixture, first_log);
+        CU_ASSERT_EQUAL(size < 0 ? unlink(path) : truncate(path, size), 0);
+        struct log_faults faults = expect_spare_kept(&fixture, 3);
+        CU_ASSERT_EQUAL(faults.missing_offset, size / one);
+        CU_ASSERT_EQUAL(faults.missing_end_offset, 3);
+    }
+}
+
+/* A power loss explains zeros and an empty file, but so does a fault, so health must know. */
+static void
+test_torn_write_before_spare(void)
+{
+    for (int is_empty = 0; is_empty < 2; is_empty++) {
+        struct storage_fixture fixture;
+        struct log_faults faults;
+        roll_without_busd(&fixture, true);
+        fixture_tear(&fixture, first_log, 0);
+        if (is_empty)
+            CU_ASSERT_EQUAL(truncate(fixture_path(&fixture, first_log), 0), 0);
+        for (int start = 0; start < 3; start++) {
+            if (start == 2)
+                CU_ASSERT_EQUAL(unlink(fixture_path(&fixture, "00000000000000000003.log.cut")), 0);
+            CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+            CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 0);
+            fixture_maintain(&fixture);
+            log_faults(fixture.log, &faults);
+            CU_ASSERT_EQUAL(faults.has_quarantined_records, start < 2);
+            fixture_restart(&fixture);
+        }
+        fixture_fini(&fixture);
+    }
+}
+
+static void
+test_corrupt_start_of_spare(void)
+{
+    const int bytes[] = {0, BATCH_AT_LENGTH - 1, BATCH_AT_LENGTH, BATCH_AT_MAGIC, BATCH_AT_CRC};
+    for (size_t i = 0; i < sizeof bytes / sizeof *bytes; i++) {
+        struct storage_fixture fixture;
+        bool is_corrected = bytes[i] < BATCH_AT_CRC;
+        roll_without_busd(&fixture, true);
+        fixture_flip_bit(&fixture, "spare-1.log", bytes[i] * 8);
+        struct log_faults faults = expect_spare_kept(&fixture, is_corrected ? 0 : 4);
+        CU_ASSERT_EQUAL(faults.lost_end_offset, is_corrected ? 0 : 4);
+    }
+}
+
 /* A writer can extend the file to any size. */
 static void
 test_extended_file(void)
@@ -527,6 +619,9 @@ static const struct unit_case cases[] = {
     {"recovery completes if only the generation number was saved", test_number_saved_only},
     {"a file extended by a writer does not enlarge the preallocation", test_extended_file},
     {"a truncation just after a roll costs no later segment", test_truncation_after_roll},
+    {"a lost segment does not cost the spare after it", test_loss_before_spare},
+    {"a spare after a torn write is quarantined and reported", test_torn_write_before_spare},
+    {"a corrupt first batch does not cost the spare", test_corrupt_start_of_spare},
     {"a failed rebuild is retried", test_failed_rebuild},
     {"only the periodic pass retries a failed rebuild", test_failed_rebuild_waits},
     {"batches that span 2^31 offsets each are recovered once", test_huge_offset_spans},

@@ -213,7 +213,7 @@ test_quarantine_and_the_clock(void)
     create_quarantined(&fixture, 0, 20, 300 * 24);
     fixture.manager->options.clock.read = read_after_jump;
     for (int round = 0; round < 2; round++) {
-        fixture.log->maintenance.pruned_ms = 0; /* make pruning due */
+        fixture.log->maintenance.prune_due_ms = 0; /* make pruning due */
         fixture_maintain(&fixture);
         CU_ASSERT_EQUAL(fixture_count(&fixture, ".cut"), round == 0 ? 20 : 0);
         fixture.manager->options.clock.read = NULL;
