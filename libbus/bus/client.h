@@ -33,8 +33,8 @@ const char *bus_version(void);
  * that were set in its own configuration. If that gives another value to a setting with the scope
  * "connection", such as `request.timeout.ms`, opening the handle fails with INVALID_CONFIG.
  *
- * A consumer that inherits `group.id` commits for that group, also after bus_assign(), and
- * producers that inherit `transactional.id` fence each other. Set the id to "" to prevent that.
+ * An inherited `group.id` causes no automatic commits after bus_assign(); see that function.
+ * Producers that inherit `transactional.id` fence each other. Set the id to "" to prevent that.
  */
 struct bus_config;
 

@@ -116,7 +116,7 @@ int bus_consumer_open(
     struct bus *bus, const struct bus_config *config, struct bus_consumer **consumer);
 
 /**
- * Closes a consumer. With a `group.id` and `enable.auto.commit`, its positions are committed first.
+ * Closes a consumer. If it commits automatically, its positions are committed first.
  * A group member leaves its group as in bus_unsubscribe(). The consumer is closed even if the call
  * fails.
  *
@@ -151,7 +151,8 @@ int bus_consumer_close(struct bus_consumer **consumer, int timeout_ms);
  *
  * With a `group.id` and `enable.auto.commit`, positions are committed as they are for a group
  * member, provided that the group has no members: in bus_poll(), before the next assignment, and on
- * close.
+ * close. At least one of the two must be set in the consumer's own configuration, so that a reader
+ * does not move the offsets of its connection's group by accident.
  *
  * Thread: owner. Blocks: up to `request.timeout.ms` for each partition, and for that commit.
  */

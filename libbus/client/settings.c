@@ -234,6 +234,14 @@ settings_override(
     return 0;
 }
 
+bool
+settings_is_given(const struct bus_config *config, const char *name)
+{
+    const struct setting_def *def = find_setting(name);
+    MUST(def);
+    return config && config->is_set[def - setting_defs];
+}
+
 struct bus_config *
 bus_config_new(void)
 {

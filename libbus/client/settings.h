@@ -69,6 +69,9 @@ void settings_from_config(const struct bus_config *config, struct settings *sett
 int settings_override(struct settings *settings, const struct bus_config *connection,
     const struct bus_config *config);
 
+/** Returns true if `config`, which may be NULL, sets `name`, which must be a setting. */
+bool settings_is_given(const struct bus_config *config, const char *name);
+
 /** Like bus_config_new(), but starts with the values of `config` unless that is NULL. */
 struct bus_config *settings_copy_config(const struct bus_config *config);
 

@@ -23,6 +23,18 @@ autocommit_scope(const struct bus_consumer *consumer)
 }
 
 void
+autocommit_init(struct bus_consumer *consumer, const struct bus_config *config)
+{
+    if (!consumer->settings.enable_auto_commit || !*consumer->settings.group_id)
+        consumer->autocommit.mode = AUTOCOMMIT_OFF;
+    else if (settings_is_given(config, "group.id") ||
+             settings_is_given(config, "enable.auto.commit"))
+        consumer->autocommit.mode = AUTOCOMMIT_ON;
+    else /* another reader on the connection must not move the offsets of its group */
+        consumer->autocommit.mode = AUTOCOMMIT_AS_MEMBER;
+}
+
+void
 autocommit_start(struct bus_consumer *consumer)
 {
     consumer->autocommit.next_ms = clock_mono_ms() + consumer->settings.auto_commit_interval_ms;
@@ -31,7 +43,7 @@ autocommit_start(struct bus_consumer *consumer)
 void
 autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns)
 {
-    if (!consumer->autocommit.is_enabled)
+    if (!consumer_autocommits(consumer))
         return;
     if (now_ms >= consumer->autocommit.next_ms) {
         consumer->autocommit.next_ms = now_ms + consumer->settings.auto_commit_interval_ms;
@@ -50,7 +62,7 @@ autocommit_final(struct bus_consumer *consumer, struct partition_reader *const *
     size_t count, int64_t deadline_ns)
 {
     enum commit_scope scope = autocommit_scope(consumer);
-    if (!consumer->autocommit.is_enabled)
+    if (!consumer_autocommits(consumer))
         return 0;
     for (;;) {
         int rc = commit_positions(consumer, readers, count, scope, CONN_WAIT_RESTART, deadline_ns);

@@ -11,13 +11,23 @@
 #include <stddef.h>
 #include <stdint.h>
 
+struct bus_config;
 struct bus_consumer;
 struct partition_reader;
 
+enum autocommit_mode {
+    AUTOCOMMIT_OFF,
+    AUTOCOMMIT_AS_MEMBER, /* not after bus_assign() */
+    AUTOCOMMIT_ON,
+};
+
 struct autocommit {
-    bool is_enabled; /* enable.auto.commit, with a group.id */
+    enum autocommit_mode mode;
     int64_t next_ms; /* when the next commit is due */
 };
+
+/** Chooses the mode. `config` is the consumer's own configuration, or NULL. Blocks: no. */
+void autocommit_init(struct bus_consumer *consumer, const struct bus_config *config);
 
 /** Schedules the first commit for auto.commit.interval.ms from now. Blocks: no. */
 void autocommit_start(struct bus_consumer *consumer);

@@ -70,8 +70,7 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
     if (sysconf(_SC_NPROCESSORS_ONLN) < 2)
         new_consumer->settings.spin_us = 0;
     new_consumer->wait.spin_ns = new_consumer->settings.spin_us * 1000;
-    new_consumer->autocommit.is_enabled =
-        new_consumer->settings.enable_auto_commit && *new_consumer->settings.group_id;
+    autocommit_init(new_consumer, config);
     new_consumer->watcher.event_fd = -1;
     atomic_init(&new_consumer->watcher.result_ns, INT64_MAX);
     pthread_mutex_init(&new_consumer->watcher.lock, NULL);
@@ -356,7 +355,7 @@ consume_wakeup(struct bus_consumer *consumer, bool wait, int rc)
 static inline bool
 has_no_group_work(const struct bus_consumer *consumer)
 {
-    return !consumer->membership && !consumer->autocommit.is_enabled && !consumer->commits.first &&
+    return !consumer->membership && !consumer_autocommits(consumer) && !consumer->commits.first &&
            !consumer->whole_topics.first && !consumer_is_notified(consumer);
 }
 

@@ -111,12 +111,20 @@ consumer_is_woken(const struct bus_consumer *consumer)
     return atomic_load_explicit(&consumer->wake, memory_order_acquire) != consumer->wake_seen;
 }
 
+/** Returns true if the current positions are committed automatically. Thread: owner. */
+static inline bool
+consumer_autocommits(const struct bus_consumer *consumer)
+{
+    return consumer->autocommit.mode == AUTOCOMMIT_ON ||
+           (consumer->autocommit.mode == AUTOCOMMIT_AS_MEMBER && consumer->membership);
+}
+
 /** Returns when a poll is needed for an automatic commit, or INT64_MAX. Thread: owner. */
 static inline int64_t
 consumer_commit_ns(const struct bus_consumer *consumer)
 {
     /* With an interval of 0 every poll commits, so no timer is needed. */
-    bool timed = consumer->autocommit.is_enabled && consumer->settings.auto_commit_interval_ms > 0;
+    bool timed = consumer_autocommits(consumer) && consumer->settings.auto_commit_interval_ms > 0;
     return timed ? consumer->autocommit.next_ms * NS_PER_MS : INT64_MAX;
 }
 

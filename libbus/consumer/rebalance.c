@@ -138,7 +138,7 @@ static void
 lose_readers(
     struct bus_consumer *consumer, const struct reader_list *list, struct saved_error *error)
 {
-    if (consumer->autocommit.is_enabled &&
+    if (consumer_autocommits(consumer) &&
         commit_list_positions(list->items, list->count, COMMIT_MOVED, list->callback_args) > 0)
         saved_error_set(error, err_set(BUS_ERR_UNKNOWN_MEMBER_ID,
                                    "group %s: cannot commit, because the membership has ended; "

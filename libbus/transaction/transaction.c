@@ -203,7 +203,7 @@ check_consumer(const struct bus_producer *producer, struct bus_consumer *consume
     if (rc < 0)
         return rc;
     /* Otherwise closing a rejected consumer would commit records whose output is aborted. */
-    consumer->autocommit.is_enabled = false;
+    consumer->autocommit.mode = AUTOCOMMIT_OFF;
     if (consumer->settings.isolation_level != SETTING_READ_COMMITTED ||
         consumer->settings.enable_auto_commit)
         return err_set(BUS_ERR_INVALID_CONFIG,

@@ -127,6 +127,8 @@ orders(void)
     int before = 0;
     for (int order = 0; order < 5 * 4 * 3 * 2; order++) {
         open_all(CONFIG("group.id", groups[order % ROLES]));
+        close_handle(CONSUMER);
+        CHECK(open_handle(CONSUMER, config) == 0); /* so that it commits in every role */
         start_reading(order % ROLES);
         close_in_order(order);
         before = order == 0 ? count_descriptors() : before;
@@ -159,6 +161,40 @@ settings(void)
     CHECK(bus_request_start(requester, &hello, -1) > 0);
     CHECK(
         bus_poll(consumer, &record, 1, WAIT_MS) == 1 && bus_reply(responder, &record, &hello) == 0);
+}
+
+/* Reads two records and closes the consumer. Returns the offset of the connection's group. */
+static int64_t
+offset_after_reading(const char *group, int role, const char *setting, const char *value)
+{
+    int64_t offset;
+    open_all(CONFIG("group.id", group, "auto.commit.interval.ms", "0"));
+    close_handle(RESPONDER);
+    close_handle(CONSUMER);
+    CHECK(open_handle(CONSUMER, setting ? CONFIG(setting, value) : NULL) == 0);
+    CHECK(bus_send(topic, &hello, NULL) == 0 && bus_send(topic, &hello, NULL) == 0);
+    start_reading(role);
+    for (int i = 0; i < 2; i++)
+        CHECK(bus_poll(consumer, &record, 1, WAIT_MS) == 1);
+    if (role == MEMBER) { /* a former member does not commit either */
+        CHECK(bus_unsubscribe(consumer) == 0);
+        start_reading(STANDALONE);
+        CHECK(bus_poll(consumer, &record, 1, WAIT_MS) == 1);
+    }
+    close_handle(CONSUMER);
+    CHECK(open_handle(CONSUMER, NULL) == 0 && bus_committed(consumer, name, 0, &offset) == 0);
+    close_all();
+    return offset;
+}
+
+static void
+inherited_group(void)
+{
+    CHECK(offset_after_reading("a", STANDALONE, NULL, NULL) == -1);
+    CHECK(offset_after_reading("b", STANDALONE, "check.crcs", "true") == -1);
+    CHECK(offset_after_reading("c", STANDALONE, "group.id", "c") == 2);
+    CHECK(offset_after_reading("d", STANDALONE, "enable.auto.commit", "true") == 2);
+    CHECK(offset_after_reading("e", MEMBER, NULL, NULL) == 2);
 }
 
 static void
@@ -285,7 +321,7 @@ main(int argc, char **argv)
         void (*run)(void);
     } scenarios[] = {{"orders", orders}, {"settings", settings}, {"wakeups", wakeups},
         {"interruption", interruption}, {"descriptor", descriptor},
-        {"failed_commits", failed_commits}};
+        {"failed_commits", failed_commits}, {"inherited_group", inherited_group}};
     CHECK(argc == 3);
     name = argv[2];
     size_t i = 0;

@@ -15,6 +15,7 @@ namespace shmbus {
  * Client settings by Kafka's names, such as `{{"acks", "1"}, {"linger.ms", "5"}}`; see libbus(3).
  * Opening a handle checks and copies them, and throws BUS_ERR_INVALID_CONFIG for a wrong one.
  * A handle inherits the settings of its Bus, and cannot change those that apply to connections.
+ * An inherited `group.id` causes no automatic commits after Consumer::assign().
  */
 class Config {
 public:

@@ -184,7 +184,8 @@ unsafe extern "C" fn log(context: *mut c_void, level: sys::bus_log_level, messag
 
 /// A connection to busd, which reconnects automatically. Clones share it. It stays open until they
 /// and the producers, topics and consumers that use it are dropped. Those inherit its settings,
-/// and cannot change the ones that apply to connections.
+/// and cannot change the ones that apply to connections. An inherited `group.id` causes no
+/// automatic commits for partitions that a consumer assigns to itself.
 #[derive(Clone)]
 pub struct Bus(Arc<Resource<Connection>>);
 
