@@ -28,7 +28,6 @@ struct worker {
     struct session *sessions;  /* one for each broker that leads a partition */
     struct session *receiving; /* a poll is reading its connection without the lock; or NULL */
     int64_t release_deleted_ns;
-    int64_t commit_began_ns;
     pthread_t thread;
     bool is_stopping;
 };
@@ -439,16 +438,8 @@ step_commit(struct worker *worker, int64_t now_ns)
         if (session_get_needs(session).must_confirm)
             send_or_end_wait(session, SESSION_CONFIRM, now_ns);
     }
-    for (size_t i = 0; i < worker->context.count; i++) {
-        struct worker_partition *partition = worker->context.partitions[i];
-        if (partition->commit != COMMIT_DONE && partition->must_claim &&
-            now_ns >= worker->commit_began_ns + SHARE_CLAIM_MS * NS_PER_MS) {
-            partition->commit = COMMIT_DONE;
-            worker_partition_fail_acks(&worker->context, partition,
-                err_set(BUS_ERR_NETWORK_EXCEPTION, "the leader is not available"));
-        }
-        is_done &= partition->commit == COMMIT_DONE;
-    }
+    for (size_t i = 0; i < worker->context.count; i++)
+        is_done &= worker->context.partitions[i]->commit == COMMIT_DONE;
     return is_done;
 }
 
@@ -492,7 +483,6 @@ run_until_done(struct worker *worker, bool (*step)(struct worker *, int64_t), in
 static int
 confirm_acks(struct worker *worker, int64_t deadline_ns)
 {
-    worker->commit_began_ns = clock_mono_ns();
     for (size_t i = 0; i < worker->context.count; i++) {
         struct worker_partition *p = worker->context.partitions[i];
         if (p->is_unconfirmed || jobs_have_answer(&p->jobs) ||

@@ -10,7 +10,7 @@
  *   later JOB      accepts the job on another thread, and does not wait for that
  *   locked JOB     bus_record_lock_ms()
  *   held JOB       the job's value, which a hold has kept
- *   commit, counters, misuse, close
+ *   commit [MS], counters, misuse, close
  */
 #include <bus/bus.h>
 
@@ -152,7 +152,7 @@ run_command(const char *name, int first, int second)
         print_value(&jobs[first]);
         printf("\n");
     } else if (strcmp(name, "commit") == 0) {
-        print_status(bus_commit_sync(consumer, -1));
+        print_status(bus_commit_sync(consumer, first > 0 ? first : -1));
     } else if (strcmp(name, "counters") == 0) {
         bus_consumer_get_counters(consumer, &counters);
         printf("[%llu,%llu]\n", (unsigned long long)counters.direct_records,

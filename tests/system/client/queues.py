@@ -340,15 +340,20 @@ def mistakes(bus):
 def restart(bus, stop):
     with Queue(bus) as queue:
         queue.send("abc")
-        worker, other = queue.worker(), queue.worker()
+        worker, other, closing = queue.worker(), queue.worker(), queue.worker()
         worker.finish(worker.take())
         b, c = worker.take(2)
+        queue.send("x")
+        last = closing.take()
         assert other.call("counters") == [0, 0]  # it has connected
         other.start("watch", 10)
         stop()
+        closing.ack(last)
+        closing.start("close")
         worker.ack([b])
-        assert worker.call("commit") != "OK"
+        assert worker.call("commit", 2500) == "TIMED_OUT"  # longer than SHARE_CLAIM_MS
         bus.start()
+        assert closing.result() == "OK", closing.process.tail()
         queue.send("d")
         assert summary(jobs := other.result()) == [("d", 1)], jobs
         other.finish(jobs)
