@@ -27,7 +27,7 @@ EXTRA_DIST = .ci/run .clang-format .rustfmt.toml ARCHITECTURE.md CONTRIBUTING.md
 	README.md SECURITY.md docs libbus.map quickstart
 
 # The tool is built as busctl and installed as shmbusctl, because systemd owns /usr/bin/busctl. In
-# any other directory, busctl is a link to it, and is the name that messages and manuals use. Both
+# any other directory, busctl is a link to it, and is the name that the manuals use. Both
 # names are subject to --program-prefix and similar options.
 transform = s/^busctl$$/shmbusctl/;$(program_transform_name)
 TOOL_NAME = `echo busctl | $(SED) '$(transform)'`

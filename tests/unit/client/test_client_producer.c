@@ -288,7 +288,7 @@ test_partitions(void)
     CU_ASSERT_PTR_EQUAL(other, topic);
     CU_ASSERT_EQUAL(
         bus_producer_topic(producer, "nix", &other), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
-    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "busctl topic create nix"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "shmbusctl topic create nix"));
     tear_down();
 }
 
