@@ -61,6 +61,7 @@ libbase_la_SOURCES += \
 	libbus/text/dead_letter_topic.h \
 	libbus/text/link_status.c \
 	libbus/text/link_status.h \
+	libbus/text/other_layout.h \
 	libbus/text/retry_header.h \
 	libbus/text/memory_topic.c \
 	libbus/text/memory_topic.h \

@@ -11,6 +11,7 @@
 #include "process/fd.h"
 #include "shm/guard.h"
 #include "shm/pin.h"
+#include "text/other_layout.h"
 
 #include <errno.h>
 #include <fcntl.h>

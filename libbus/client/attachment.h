@@ -73,9 +73,6 @@ void attachment_init(struct attachment *attachment, struct bus *bus, const char 
  */
 int attachment_attach(struct attachment *attachment, unsigned flags, int64_t deadline_ns);
 
-#define OTHER_LAYOUT_TEXT                                                                          \
-    "libbus and busd have different shared memory layouts; upgrade the older of the two"
-
 /**
  * Returns true if an attach on the current connection has failed with LAYOUT_VERSION, so that
  * records must be read through the socket. Such an attach still sets `topic_id`. Thread: any.

@@ -8,6 +8,7 @@
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "protocol/via_broker.h"
+#include "text/other_layout.h"
 
 #include <stdio.h>
 #include <string.h>

@@ -4,6 +4,7 @@
 #include "reader/reader_report.h"
 
 #include "reader/partition_reader.h"
+#include "text/other_layout.h"
 
 #include <inttypes.h>
 

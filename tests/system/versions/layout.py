@@ -28,8 +28,9 @@ def maps_log(process):
 
 def streams(bus):
     bus.busctl("topic", "create", "t")
-    bus.busctl("produce", "t", stdin="a\nb\nc\n")
-    assert bus.busctl("consume", "-e", "t").stdout == "a\nb\nc\n"
+    assert bus.busctl("produce", "t", stdin="a\nb\nc\n").stderr.count(WARNING) == 1
+    done = bus.busctl("consume", "-e", "t")
+    assert done.stdout == "a\nb\nc\n" and done.stderr.count(WARNING) == 1, done
     assert bus.busctl("consume", "-e", "-l", "t").stdout == "c\n"
     assert bus.busctl("consume", "-G", "g", "-c", 1, "t").stdout == "a\n"
     bus.busctl("topic", "delete-records", "-y", "t", "--before", "offset", 2)

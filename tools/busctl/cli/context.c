@@ -5,10 +5,12 @@
 
 #include "busctl/cli/command.h"
 #include "busctl/output/stdout.h"
+#include "text/other_layout.h"
 #include "text/units.h"
 
 #include <errno.h>
 #include <stdarg.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -198,11 +200,26 @@ ctl_open_bus(const struct ctl *ctl, struct bus_config *config, struct bus **bus)
     return rc < 0 ? rc : bus_open(config, bus);
 }
 
+/* Commands report the other events in their own words. Thread: any, so stdout is not flushed. */
+static void
+warn_of_other_layout(void *context, enum bus_log_level level, const char *message)
+{
+    static atomic_flag has_warned = ATOMIC_FLAG_INIT;
+    (void)context;
+    /* Relaxed: the flag publishes nothing. */
+    if (level <= BUS_LOG_WARNING && strstr(message, OTHER_LAYOUT_TEXT) &&
+        !atomic_flag_test_and_set_explicit(&has_warned, memory_order_relaxed))
+        fprintf(stderr, "%s: %s\n", program_invocation_short_name, message);
+}
+
 int
 ctl_connect_with(const struct ctl *ctl, struct bus_config *config, struct bus **bus)
 {
     int rc = ctl_open_bus(ctl, config, bus);
-    return rc < 0 ? ctl_fail_bus(ctl, rc, ctl->socket) : CTL_OK;
+    if (rc < 0)
+        return ctl_fail_bus(ctl, rc, ctl->socket);
+    bus_on_log(*bus, warn_of_other_layout, NULL);
+    return CTL_OK;
 }
 
 struct bus_config *
