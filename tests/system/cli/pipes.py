@@ -54,6 +54,18 @@ def signals(topic, *numbers):
             assert output.endswith(b"\n") and TOPICS[topic].startswith(output), number
 
 
+def stalls_within_record():
+    def has_ended():
+        process.terminate()
+        return process.poll() is not None
+
+    with started("consume", "-G", "within", "large") as (process, _):
+        wait_until_full(process)
+        harness.until(has_ended, "a repeated signal to end busctl")
+        assert process.returncode == -signal.SIGTERM
+    assert bus.busctl("consume", "-e", "-G", "within", "large").stdout.encode() == TOPICS["large"]
+
+
 def non_blocking(*arguments):
     ends = os.pipe()
     os.set_blocking(ends[1], False)
@@ -149,6 +161,7 @@ with harness.Bus() as bus:
         bus.busctl("produce", name, stdin=lines.decode())
     tap.run("no signal splits a small record", signals, "small", signal.SIGTERM, signal.SIGKILL)
     tap.run("nor a large one", signals, "large", signal.SIGTERM, signal.SIGINT, signal.SIGUSR1)
+    tap.run("a repeated signal ends a stalled write, and commits nothing", stalls_within_record)
     tap.run("a non-blocking pipe gets all records", non_blocking, "consume", "-e", "small")
     dump = "log", "dump", "--records", bus.partition_dir("small")
     tap.run("and all lines of another command", non_blocking, *dump)

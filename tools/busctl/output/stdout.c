@@ -14,6 +14,7 @@
 #include <limits.h>
 #include <poll.h>
 #include <signal.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/ioctl.h>
@@ -44,6 +45,19 @@ static struct {
     size_t next; /* index of the first unwritten record */
 } output;
 
+static const int stop_signals[] = {SIGINT, SIGTERM};
+
+enum { STOP_SIGNAL_COUNT = sizeof stop_signals / sizeof *stop_signals };
+
+struct saved_signals {
+    sigset_t mask;
+    struct sigaction actions[STOP_SIGNAL_COUNT];
+};
+
+/* Shared with a signal handler on the writing thread, so relaxed accesses suffice. */
+static _Atomic int deferred_signal;
+static _Atomic int64_t force_ms; /* from when a further signal ends the process, or 0 */
+
 static void
 fail(int errnum)
 {
@@ -72,6 +86,59 @@ truncate_partial_record(uint64_t bytes)
     output.written -= bytes;
 }
 
+/**
+ * Records a request to stop. Returns true if the first one was at least STOP_WAIT_MS ago. A
+ * repetition before then does not count, because timeout(1) sends its signal twice.
+ */
+static bool
+record_stop_request(void)
+{
+    int64_t now_ms = clock_mono_ms();
+    if (atomic_load_explicit(&force_ms, memory_order_relaxed) == 0)
+        atomic_store_explicit(&force_ms, now_ms + STOP_WAIT_MS, memory_order_relaxed);
+    return now_ms >= atomic_load_explicit(&force_ms, memory_order_relaxed);
+}
+
+static void
+on_stop_signal(int number)
+{
+    atomic_store_explicit(&deferred_signal, number, memory_order_relaxed);
+    if (record_stop_request()) {
+        signal(number, SIG_DFL);
+        raise(number);
+    }
+}
+
+/** Makes signals wait for resume_signals(), except a repeated request to stop. */
+static void
+defer_signals(struct saved_signals *saved)
+{
+    if (output.is_stopping())
+        (void)record_stop_request();
+    sigset_t blocked;
+    sigfillset(&blocked);
+    sigdelset(&blocked, SIGTSTP);
+    sigdelset(&blocked, SIGTTOU);
+    const struct sigaction action = {.sa_handler = on_stop_signal};
+    for (int i = 0; output.can_block && i < STOP_SIGNAL_COUNT; i++) {
+        sigaction(stop_signals[i], &action, &saved->actions[i]);
+        if (saved->actions[i].sa_handler != SIG_IGN)
+            sigdelset(&blocked, stop_signals[i]);
+    }
+    pthread_sigmask(SIG_BLOCK, &blocked, &saved->mask);
+}
+
+static void
+resume_signals(const struct saved_signals *saved)
+{
+    for (int i = 0; output.can_block && i < STOP_SIGNAL_COUNT; i++)
+        sigaction(stop_signals[i], &saved->actions[i], NULL);
+    pthread_sigmask(SIG_SETMASK, &saved->mask, NULL);
+    int number = atomic_exchange_explicit(&deferred_signal, 0, memory_order_relaxed);
+    if (number != 0)
+        kill(getpid(), number);
+}
+
 /** Writes one record, or as many as fit in one write(). */
 static void
 write_records(void)
@@ -82,13 +149,9 @@ write_records(void)
         end = output.ends[i];
     /* Not even SIGKILL splits an atomic write. During any other, signals must wait. */
     bool is_atomic = S_ISFIFO(output.mode) && end - whole <= PIPE_BUF;
-    sigset_t blocked, old;
-    if (!is_atomic) {
-        sigfillset(&blocked);
-        sigdelset(&blocked, SIGTSTP);
-        sigdelset(&blocked, SIGTTOU);
-        pthread_sigmask(SIG_BLOCK, &blocked, &old);
-    }
+    struct saved_signals saved;
+    if (!is_atomic)
+        defer_signals(&saved);
     while (output.written < end && output.error == 0) {
         const uint8_t *bytes = output.buffer.data + (output.written - output.buffer_start);
         ssize_t n = write(STDOUT_FILENO, bytes, (size_t)(end - output.written));
@@ -103,7 +166,7 @@ write_records(void)
         whole = output.ends[output.next++];
     truncate_partial_record(output.written - whole);
     if (!is_atomic)
-        pthread_sigmask(SIG_SETMASK, &old, NULL);
+        resume_signals(&saved);
 }
 
 /** Empties the buffer once all records are written. It keeps an incomplete line. */

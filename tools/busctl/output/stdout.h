@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The standard output of all commands. It is written in whole records, whatever signal arrives, and
- * nothing is written after an error. A record is a line, or what is printed between
- * stdout_begin_record() and stdout_end_record().
+ * The standard output of all commands. It is written in whole records, unless the process is killed
+ * or a request to stop is repeated. Nothing is written after an error. A record is a line, or what
+ * is printed between stdout_begin_record() and stdout_end_record().
  *
  * Thread: main. Any thread may call fflush(stdout).
  */
