@@ -51,13 +51,9 @@ size_t wire_text_bytes(const char *text);
 int wire_decode(const struct schema *schema, int16_t version, const uint8_t *p, size_t n, void *out,
     struct arena *arena);
 
-/** Like wire_decode(), but ignores any bytes after the message. */
-int wire_decode_prefix(const struct schema *schema, int16_t version, const uint8_t *p, size_t n,
-    void *out, struct arena *arena);
-
 /**
- * Like wire_decode_prefix(), but returns -BUS_ERR_LIMIT_REACHED if the message has more than
- * `items_max` array elements and tagged fields in total.
+ * Like wire_decode(), but ignores any bytes after the message. Returns -BUS_ERR_LIMIT_REACHED if
+ * the message has more than `items_max` array elements and tagged fields in total.
  */
 int wire_decode_limited(const struct schema *schema, int16_t version, const uint8_t *p, size_t n,
     size_t items_max, void *out, struct arena *arena);

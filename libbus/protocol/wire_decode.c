@@ -354,14 +354,6 @@ wire_decode(const struct schema *schema, int16_t version, const uint8_t *p, size
 }
 
 int
-wire_decode_prefix(const struct schema *schema, int16_t version, const uint8_t *p, size_t n,
-    void *out, struct arena *arena)
-{
-    struct decoder d = make_decoder(version, p, n, arena);
-    return decode(schema, &d, false, out);
-}
-
-int
 wire_decode_limited(const struct schema *schema, int16_t version, const uint8_t *p, size_t n,
     size_t items_max, void *out, struct arena *arena)
 {
