@@ -526,7 +526,11 @@ TEST_F(Binding, SettingsAndClosing)
     Bus grouped({{"group.id", "inherited"}});
     Queue queue(grouped, name);
     first(queue.consumer());
-    Consumer intruder(grouped);
+    Consumer reader(grouped);
+    reader.assign({{name}});
+    first(reader);
+    reader.close(patience); // commits nothing for the inherited group
+    Consumer intruder(grouped, {{"enable.auto.commit", "true"}});
     intruder.assign({{name}});
     first(intruder);
     FAILS(GROUP_ID_NOT_FOUND, intruder.close(patience)); // it is the queue's share group

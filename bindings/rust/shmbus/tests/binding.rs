@@ -461,7 +461,11 @@ fn settings_and_closing() -> Result<()> {
     let grouped = Bus::open(&Config::new().set("group.id", "inherited"))?;
     let mut queue = Queue::new(&grouped, &[f.name], &Config::new())?;
     queue.poll(PATIENCE)?.unwrap().accept()?;
-    let mut intruder = Consumer::new(&grouped, &Config::new())?;
+    let mut reader = Consumer::new(&grouped, &Config::new())?;
+    reader.assign(&[TopicPartition::all(f.name)])?;
+    first(&mut reader)?;
+    reader.close(PATIENCE)?; // commits nothing for the inherited group
+    let mut intruder = Consumer::new(&grouped, &Config::new().set("enable.auto.commit", true))?;
     intruder.assign(&[TopicPartition::all(f.name)])?;
     first(&mut intruder)?;
     fails(ErrorCode::GROUP_ID_NOT_FOUND, intruder.close(PATIENCE)); // it is the queue's share group
