@@ -235,12 +235,18 @@ request_filter_check(
     if (partition) {
         partition->next_offset = record->offset + 1;
         partition->seen_ms = now_ms;
-        /* A group delivers a request again as soon as its server fails, so a receipt would be new.
-         */
-        bool may_have_lost_receipt = deliveries <= 1 && record->offset < partition->lost_end;
-        if (may_have_lost_receipt || answered_contains(partition, record->offset, &envelope))
+        if (answered_contains(partition, record->offset, &envelope))
             return REQUEST_SKIP;
     }
-    return has_expired(filter, record, &envelope.fields[ENVELOPE_DEADLINE], now_ms) ? REQUEST_SKIP
-                                                                                    : REQUEST_RUN;
+    /* A group delivers a request again as soon as its server fails, so a receipt would be new. */
+    bool may_have_lost_receipt = partition && record->offset < partition->lost_end;
+    if ((may_have_lost_receipt && deliveries <= 1) ||
+        has_expired(filter, record, &envelope.fields[ENVELOPE_DEADLINE], now_ms))
+        return REQUEST_SKIP;
+    if (may_have_lost_receipt)
+        client_log(filter->context->bus, BUS_LOG_WARNING,
+            "%s-%d: running the request at offset %lld again, because no server has accepted it; "
+            "it may have had a reply that later ones have overwritten",
+            record->topic, record->partition, (long long)record->offset);
+    return REQUEST_RUN;
 }

@@ -238,6 +238,35 @@ answered_once(void)
     serve_in_order(&hello);
 }
 
+static void
+count_repetitions(void *count, enum bus_log_level level, const char *message)
+{
+    if (level == BUS_LOG_WARNING && strstr(message, "request at offset 0 again"))
+        ++*(int *)count;
+}
+
+/* A server ends without accepting its request, after other replies have overwritten its own. */
+static void
+overwritten_reply(void)
+{
+    static int warnings;
+    struct bus_record request;
+    struct bus_consumer *other = consumer;
+    consumer = NULL;
+    bus_on_log(server, count_repetitions, &warnings);
+    restart_server(WORKER, "workers");
+    CHECK(bus_request_start(requester, &hello, -1) > 0);
+    serve_in_order(&hello);
+    for (int i = 1; i <= BURST; i++) {
+        CHECK(bus_request_start(requester, &hello, -1) > 0);
+        CHECK(bus_poll(other, &request, 1, WAIT_MS) == 1 && request.offset == i);
+        CHECK(bus_reply(responder, &request, &large) == 0 && next_result(requester).error == 0);
+    }
+    bus_consumer_close(&other, -1);
+    restart_server(WORKER, "workers");
+    CHECK(next_request().offset == 0 && warnings == 1);
+}
+
 /* The group lacks the acceptance of request 1. The test starts a leader epoch during the stop. */
 static void
 new_epoch(void)
@@ -501,6 +530,7 @@ main(int argc, char **argv)
         {"failures", failures},
         {"no_responders", no_responders},
         {"answered_once", answered_once},
+        {"overwritten_reply", overwritten_reply},
         {"new_epoch", new_epoch},
         {"late_reply", late_reply},
         {"late_delivery", late_delivery},

@@ -166,6 +166,7 @@ with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"}) as brokers
     tap.run("a deleted request ends even without a timeout", run, "abandoned", a, a)
     tap.run("a new leader epoch repeats no answered request", new_epoch, a)
     tap.run("nor does a late delivery", run, "late_delivery", a, a)
+    tap.run("a request that may have been answered is logged", run, "overwritten_reply", a, a)
     tap.run("deadlines follow the leader's clock", clocks, a, b)
     tap.run("a quiet service takes less than a megabyte", quiet_service, a)
     tap.run("only the topics of a service have leases", lease_needs_service, a)
