@@ -62,7 +62,7 @@ busd --data /root/center --socket /root/center.sock --config /dev/null --set lis
 center=$!
 install -d -m 750 -g shmbus-forward /etc/shmbus/forward
 printf '%s\n' 'OPTIONS=--to 127.0.0.1:9194 --prefix site7.' 'TOPICS=^ke[p]t' >/etc/shmbus/forward/up.conf
-shmbusctl acl add shmbus-forward -t 'shmbus-forward.*' -o create,write,read
+shmbusctl acl add shmbus-forward -t 'shmbus-forward.*' -o create,write,read,describe-configs
 systemctl start shmbus-forward@up
 wait_until shmbusctl --socket /root/center.sock topic describe site7.kept
 [ "$(timeout 60 shmbusctl --socket /root/center.sock consume -c 1 site7.kept)" = first ]

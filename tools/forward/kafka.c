@@ -100,15 +100,16 @@ on_error(rd_kafka_t *client, int code, const char *text, void *context)
 /* ---- sockets --------------------------------------------------------------------------------- */
 
 static struct {
-    pthread_mutex_t lock; /* also for closed_bytes of each client */
+    pthread_mutex_t lock; /* also for closed_bytes and is_closing of each client */
     struct open_socket {
         struct open_socket *next;
         struct kafka *owner;
         int fd;
+        bool is_to_leader;
         uint64_t acked, received; /* where kafka_transfer_bytes() continues */
     } * open;
     int64_t closed_bytes;
-    uint32_t changes;
+    uint32_t changes, lost_leaders;
 } sockets = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 static struct tcp_info
@@ -160,11 +161,46 @@ close_socket(int fd, void *context)
         s->owner->closed_bytes += socket_bytes(fd, 0);
         sockets.closed_bytes += socket_bytes(fd, PACKET_HEADER_BYTES);
         LL_DELETE(sockets.open, s);
+        sockets.lost_leaders += s->is_to_leader && !s->owner->is_closing;
         sockets.changes++;
     }
     pthread_mutex_unlock(&sockets.lock);
     free(s);
     return close(fd);
+}
+
+/* Other connections end routinely, such as the one to the bootstrap address. */
+static rd_kafka_resp_err_t
+on_request_sent(rd_kafka_t *client, int fd, const char *broker, int32_t broker_id, int16_t api_key,
+    int16_t version, int32_t correlation_id, size_t size, void *context)
+{
+    (void)client, (void)broker, (void)broker_id, (void)version;
+    (void)correlation_id, (void)size, (void)context;
+    enum { FETCH = 1, LIST_OFFSETS = 2 };
+    struct open_socket *s;
+    pthread_mutex_lock(&sockets.lock);
+    LL_SEARCH_SCALAR(sockets.open, s, fd, fd);
+    if (s && (api_key == FETCH || api_key == LIST_OFFSETS))
+        s->is_to_leader = true;
+    pthread_mutex_unlock(&sockets.lock);
+    return 0;
+}
+
+static rd_kafka_resp_err_t
+on_new_client(
+    rd_kafka_t *client, const rd_kafka_conf_t *conf, void *context, char *error, size_t size)
+{
+    (void)conf, (void)error, (void)size;
+    return rd_kafka_interceptor_add_on_request_sent(client, "sockets", on_request_sent, context);
+}
+
+uint32_t
+kafka_lost_leaders(void)
+{
+    pthread_mutex_lock(&sockets.lock);
+    uint32_t count = sockets.lost_leaders;
+    pthread_mutex_unlock(&sockets.lock);
+    return count;
 }
 
 uint32_t
@@ -368,6 +404,7 @@ kafka_open(struct kafka *k, const struct link *link, rd_kafka_type_t type, rd_ka
     rd_kafka_conf_set_error_cb(conf, on_error);
     rd_kafka_conf_set_socket_cb(conf, open_socket);
     rd_kafka_conf_set_closesocket_cb(conf, close_socket);
+    rd_kafka_conf_interceptor_add_on_new(conf, "sockets", on_new_client, NULL);
     k->client = rd_kafka_new(type, conf, text, sizeof text);
     if (!k->client) {
         rd_kafka_conf_destroy(conf);
@@ -382,6 +419,9 @@ kafka_open(struct kafka *k, const struct link *link, rd_kafka_type_t type, rd_ka
 void
 kafka_close(struct kafka *k)
 {
+    pthread_mutex_lock(&sockets.lock);
+    k->is_closing = true;
+    pthread_mutex_unlock(&sockets.lock);
     kafka_release_topics(k);
     if (k->client)
         rd_kafka_destroy_flags(k->client, RD_KAFKA_DESTROY_F_NO_CONSUMER_CLOSE);

@@ -23,6 +23,7 @@ struct kafka {
     int64_t transfer_bytes;         /* see kafka_transfer_bytes() */
     char error[ERR_TEXT_BYTES_MAX]; /* the last failure of a connection, or "" */
     bool is_rejected;               /* that was a failed login or a certificate that is not valid */
+    bool is_closing;
 };
 
 /**
@@ -74,6 +75,12 @@ int64_t kafka_transfer_bytes(struct kafka *k);
 
 /** Returns a number that changes whenever a client opens or closes a socket. */
 uint32_t kafka_socket_changes(void);
+
+/**
+ * Returns a number that changes whenever a client loses a connection on which it has requested
+ * records or offsets. kafka_close() does not count.
+ */
+uint32_t kafka_lost_leaders(void);
 
 /** Returns true, and copies the id of the cluster, once it has responded. */
 bool kafka_find_cluster(struct kafka *k, char *id, size_t size);

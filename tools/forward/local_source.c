@@ -405,7 +405,7 @@ refresh_cursor(struct link *link, struct partition *p)
     if (has_caught_up && *link->remote_id && p->read_hold.failures == 0)
         p->end_offset = p->read.offset;
     else if (bus_end_offset(r->consumer, p->topic->name, p->index, &offset) == 0)
-        p->end_offset = offset;
+        partition_set_end(p, offset);
     if (p->read.offset >= p->end_offset)
         p->read_hold = (struct hold){0};
     if (partition_is_held(p) &&

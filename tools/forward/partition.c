@@ -84,10 +84,11 @@ partition_get(struct link *link, struct topic *t, int32_t index)
     p->position =
         (struct position){.last_offset = -1, .mark = -1, .newest_ms = -1, .topic_id = "-"};
     p->read = p->position;
-    p->doubt.target_offset = p->published_offset = -1;
+    p->doubt.target_offset = p->published_offset = p->sample.offset = -1;
     p->leader_epoch = p->checked_epoch = -1;
     p->is_new = link->is_new;
     p->is_outdated = link->has_lost_positions;
+    p->is_unverified = link->is_unverified;
     p->is_dirty = true;
     DL_APPEND(link->partitions, p);
     return p;
@@ -451,6 +452,12 @@ incident_text(enum incident incident)
             "may have repeated or lost records: the remote cluster was replaced",
         [INCIDENT_TRANSACTION_DELETED] =
             "may have repeated records: the target has deleted a transaction that was in doubt",
+        [INCIDENT_POSITION_UNVERIFIED] =
+            "may have repeated records: busd has restarted, and its position cannot be confirmed",
+        [INCIDENT_TARGET_LOST] =
+            "may have lost forwarded records: its target was recreated or truncated",
+        [INCIDENT_LOG_UNVERIFIED] =
+            "may have lost unread records: cannot confirm that its log is still the same",
     };
     return texts[incident];
 }
@@ -476,7 +483,17 @@ partition_rewind(struct partition *p, int64_t offset, int64_t old_end)
     if (!p->first)
         p->write_hold = (struct hold){0};
     p->read.offset = offset;
-    p->published_offset = -1;
+    p->published_offset = p->sample.offset = -1;
+    p->listed_end = 0;
+}
+
+void
+partition_set_end(struct partition *p, int64_t offset)
+{
+    /* An end before `read` leads to partition_rewind(). */
+    if (offset < p->listed_end && offset >= p->read.offset)
+        partition_record_incident(p, INCIDENT_LOG_LOST);
+    p->end_offset = p->listed_end = offset;
 }
 
 void

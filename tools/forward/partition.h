@@ -32,12 +32,21 @@ struct position {
     int64_t records;      /* remote: all that were read; unlike the offset, it never decreases */
 };
 
+/** A record by which a remote log is recognized. */
+struct sample {
+    int64_t offset; /* -1 if there is none */
+    int64_t checksum;
+};
+
 /** An event that may have lost or repeated records, which cannot be counted. These are stored. */
 enum incident {
     INCIDENT_LOG_LOST,
     INCIDENT_POSITION_LOST,
     INCIDENT_CLUSTER_REPLACED,
     INCIDENT_TRANSACTION_DELETED,
+    INCIDENT_POSITION_UNVERIFIED,
+    INCIDENT_TARGET_LOST,
+    INCIDENT_LOG_UNVERIFIED,
     INCIDENTS,
 };
 
@@ -94,19 +103,23 @@ struct partition {
         int32_t target_index;
         struct position after;
     } doubt;
-    int64_t target_end; /* follows our last record in the target partition of this index; or -1 */
+    int64_t target_end;   /* follows our last record in the target partition of this index; or 0 */
+    struct sample sample; /* remote: for the next audit; see verifier.h */
     enum incident incident; /* the last one */
     int64_t incident_ms;    /* on the wall clock; or 0 */
     uint32_t remote_hash;   /* of the remote cluster's id; or 0 */
     int32_t checked_epoch;  /* local: the last leader epoch that was checked for a loss; or -1 */
     bool is_deleted;        /* at the source, and that was reported */
     bool is_outdated;       /* the link may have been past `position` before, so it does not read */
+    bool is_unverified;     /* stored before busd started, so it may be from a copy of the files */
+    bool has_commit; /* remote: no record identifies the log, but the group had an offset for it */
     bool is_dirty;
 
     /* Reading. */
     bool is_new; /* as old as the link, and unread: what is deleted by now is no loss */
     int32_t leader, leader_epoch; /* at the source, or -1 */
     int64_t end_offset;
+    int64_t listed_end;       /* see partition_set_end() */
     int64_t published_offset; /* in the group that shows the lag, or -1 */
     struct position read;     /* after the queue */
     struct hold read_hold;
@@ -120,10 +133,6 @@ struct partition {
     bool needs_lookup;   /* of its target, before the next batch */
     int suspect_records; /* this many must arrive before it may use the main channel again */
     int64_t limit_bytes, limit_until_ms; /* for its batches, after a larger one has failed */
-
-    /* The search for our own records in the target partition of this index; see verifier.h. */
-    int64_t witnessed_end; /* the last `target_end` that this process has caused; or -1 */
-    int64_t search_offset, search_end;
 };
 
 struct topic {
@@ -225,6 +234,9 @@ void partition_record_incident(struct partition *p, enum incident incident);
  * That log is known to have reached `old_end`.
  */
 void partition_rewind(struct partition *p, int64_t offset, int64_t old_end);
+
+/** Sets `end_offset` to the source's last stable offset, and reports a loss if that has fallen. */
+void partition_set_end(struct partition *p, int64_t offset);
 
 /** Advances `read` to the start of the source's log, and counts the loss. */
 void partition_skip_deleted(struct partition *p, int64_t start_offset);

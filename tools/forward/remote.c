@@ -340,8 +340,10 @@ compare_stored_id(struct link *link)
     for (struct partition *p = link->partitions; p; p = p->next) {
         if (p->remote_hash == hash || !partition_exists(p))
             continue;
-        if (p->remote_hash != 0)
+        if (p->remote_hash != 0) {
             partition_record_incident(p, INCIDENT_CLUSTER_REPLACED);
+            p->target_end = 0;
+        }
         p->remote_hash = hash;
         p->is_dirty = true;
     }

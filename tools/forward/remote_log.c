@@ -3,9 +3,13 @@
  */
 #include "forward/remote_log.h"
 
+#include "forward/topics.h"
 #include "record/crc32c.h"
 
 #include <stdlib.h>
+
+/* A link whose connections last for only one batch must still make progress. */
+enum { VERIFICATIONS_MAX = 5 };
 
 struct remote_cursor *
 remote_cursor(struct partition *p)
@@ -20,6 +24,7 @@ remote_log_open(struct partition *p)
 {
     struct remote_cursor *c = p->cursor;
     c->is_different = false;
+    c->lost_leaders = kafka_lost_leaders();
     c->fetch_offset = p->read.last_offset;
     c->state = p->read.last_offset >= 0 ? LOG_VERIFYING
                : p->read.offset > 0     ? LOG_LOCATING
@@ -74,15 +79,35 @@ begin_unchecked(struct partition *p)
     c->checked_last = p->last;
 }
 
+/* A log can lose its end only if its leader restarts or changes. */
+static bool
+must_verify(struct partition *p, int32_t broker)
+{
+    struct remote_cursor *c = p->cursor;
+    uint32_t lost_leaders = kafka_lost_leaders();
+    if (p->read.last_offset >= 0 && (broker != c->broker || lost_leaders != c->lost_leaders)) {
+        if (c->verifications++ < VERIFICATIONS_MAX)
+            return true;
+        partition_record_incident(p, INCIDENT_LOG_UNVERIFIED);
+    }
+    c->broker = broker;
+    c->lost_leaders = lost_leaders;
+    c->verifications = 0;
+    return false;
+}
+
 static void
-handle_record(struct link *link, struct partition *p, const struct bus_record *record,
-    const struct bus_record_header *headers)
+handle_record(struct link *link, struct partition *p, int32_t broker,
+    const struct bus_record *record, const struct bus_record_header *headers)
 {
     struct remote_cursor *c = p->cursor;
     if (c->state == LOG_VERIFYING) {
         bool is_present = record->offset == p->read.last_offset;
         c->is_different = is_present && checksum(record) != p->read.mark;
         c->state = is_present && !c->is_different ? LOG_READING : LOG_LOCATING;
+        c->broker = broker;
+        if (c->state == LOG_READING && p->sample.offset < 0)
+            p->sample = (struct sample){record->offset, p->read.mark};
         return;
     }
     if (c->state == LOG_SEARCHING) {
@@ -94,8 +119,14 @@ handle_record(struct link *link, struct partition *p, const struct bus_record *r
     /* Only markers were between the last record and the position, unless the log was truncated. */
     if (record->offset < (p->read.last_offset >= 0 ? p->read.last_offset + 1 : p->read.offset))
         return;
+    if (must_verify(p, broker)) {
+        c->state = LOG_CLOSED;
+        return;
+    }
     begin_unchecked(p);
     p->read.mark = checksum(record);
+    if (p->sample.offset < 0)
+        p->sample = (struct sample){record->offset, p->read.mark};
     p->read.records++;
     p->is_new = false;
     partition_append(link, p, record, headers);
@@ -133,12 +164,38 @@ remote_log_handle(struct link *link, struct partition *p, const rd_kafka_message
     else if (m->err) /* librdkafka would continue after a batch that it cannot decode */
         rc = kafka_code(m->err, rd_kafka_message_errstr(m));
     else if ((rc = kafka_parse(m, &record, &headers)) == 0)
-        handle_record(link, p, &record, headers);
+        handle_record(link, p, rd_kafka_message_broker_id(m), &record, headers);
     free(headers);
     if (rc < 0) {
         partition_fail_read(p);
         c->state = LOG_CLOSED;
     }
+}
+
+int
+remote_log_audit(
+    struct link *link, struct partition *p, const rd_kafka_message_t *m, struct sample next)
+{
+    bool is_deleted = m->err == RD_KAFKA_RESP_ERR__AUTO_OFFSET_RESET, is_different = false;
+    if (m->err && m->err != RD_KAFKA_RESP_ERR__PARTITION_EOF && !is_deleted)
+        return kafka_code(m->err, rd_kafka_message_errstr(m));
+    if (!m->err && m->offset == p->sample.offset) {
+        struct bus_record record;
+        struct bus_record_header *headers;
+        is_different =
+            kafka_parse(m, &record, &headers) < 0 || checksum(&record) != p->sample.checksum;
+        free(headers);
+    } else if (!is_deleted) {
+        is_different = !topics_is_compacted(link, p->topic);
+    }
+    if (is_different) {
+        partition_record_incident(p, INCIDENT_LOG_LOST);
+        remote_cursor(p)->state = LOG_CLOSED;
+        next.offset = -1;
+    }
+    p->is_dirty |= next.offset != p->sample.offset;
+    p->sample = next;
+    return 0;
 }
 
 /* ---- queries --------------------------------------------------------------------------------- */
@@ -230,6 +287,10 @@ remote_log_locate(struct link *link)
         c->search_end = min_i64(p->read.offset, p->end_offset);
         /* A record that an operator has skipped may be newer than all forwarded ones. */
         bool is_replaced = c->is_different || p->end_offset < p->read.offset;
+        /* Only compaction removes the last record from the middle of the same log. */
+        if (!is_replaced && p->read.last_offset >= c->start_offset &&
+            !topics_is_compacted(link, p->topic))
+            partition_record_incident(p, INCIDENT_LOG_LOST);
         bool is_recreated = is_replaced && c->query == c->start_offset;
         c->fetch_offset = is_recreated ? c->query : max_i64(c->query, p->read.reset_offset);
         c->state = LOG_SEARCHING;

@@ -29,6 +29,11 @@ struct remote_cursor {
     int64_t missing_ms; /* the largest timestamp that was read, once the log lacks it; or 0 */
     int64_t alarm_end;  /* follows the offset of the last alarm of remote_log_check_idle(); or 0 */
 
+    /* If one of the first two changes, the last record is verified before the next one counts. */
+    int32_t broker; /* that has returned the last record; -1 if it may have restarted unnoticed */
+    uint32_t lost_leaders; /* kafka_lost_leaders() before that */
+    int verifications;     /* for those reasons, since the last new record */
+
     /* The records that remote_log_check() has yet to confirm follow these. */
     bool is_unchecked;
     struct position checked;
@@ -58,6 +63,13 @@ int64_t remote_log_fetch_offset(struct partition *p);
 
 /** Handles a record, the end of the log or an error. Two fetchers may deliver the same ones. */
 void remote_log_handle(struct link *link, struct partition *p, const rd_kafka_message_t *m);
+
+/**
+ * Compares the result of a fetch at the partition's sample with that, reports a difference, and
+ * continues with `next`. Fails if the fetch has. Blocks: for a request, if the record is missing.
+ */
+int remote_log_audit(
+    struct link *link, struct partition *p, const rd_kafka_message_t *m, struct sample next);
 
 /**
  * Replaces the timestamp in `query` of each queried cursor with its offset, which is

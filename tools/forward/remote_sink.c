@@ -4,7 +4,6 @@
  */
 #include "forward/remote.h"
 #include "forward/store.h"
-#include "forward/verifier.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -248,7 +247,7 @@ commit(void *sink, const struct channel *channel)
         rc = kafka_error(rd_kafka_begin_transaction(s->producer->client));
     for (struct partition *p = link->partitions; p && rc == 0; p = p->next)
         if (p->batch.channel == channel)
-            verifier_confirm(link, p);
+            p->doubt.target_offset = -1;
     return rc;
 }
 

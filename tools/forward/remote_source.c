@@ -5,6 +5,8 @@
  */
 #include "forward/remote_log.h"
 
+#include "base/backoff.h"
+
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
@@ -21,6 +23,8 @@ enum {
     BUSY_BYTES_PER_S = 500,
     MEASURE_MS = 500,
     METADATA_BYTES = 64, /* of a commit */
+    RENEWAL_MS_MIN = 2000,
+    RENEWAL_MS_MAX = 3600000,
 };
 
 struct fetcher {
@@ -36,6 +40,8 @@ struct reader {
     int64_t measured_ms, measured_bytes; /* where its current measurement began; 0 if none has */
     int64_t checked_ms, checked_bytes;   /* the last check_progress() */
     int64_t arrival_ms;                  /* when a record last arrived, or the link was last idle */
+    int64_t renewal_ms, renewal_interval_ms; /* of the commits */
+    int64_t commits_retry_ms;                /* after check_commits() has failed */
     bool has_read_group;
 };
 
@@ -119,6 +125,15 @@ close_fetcher(struct link *link, enum fetcher_kind kind)
         r->measured_ms = 0;
 }
 
+static void
+close_broken_fetcher(struct link *link, enum fetcher_kind kind)
+{
+    for (struct partition *p = link->partitions; p; p = p->next)
+        if (remote_cursor(p)->is_fetched[kind])
+            remote_cursor(p)->broker = -1;
+    close_fetcher(link, kind);
+}
+
 /* librdkafka's settings are fixed, so another size needs another client. */
 static void
 adapt_fetch_size(struct link *link, int64_t now_ms)
@@ -173,6 +188,8 @@ update_cursors(struct link *link, int64_t now_ms)
         struct remote_cursor *c = remote_cursor(p);
         if (!partition_may_read(p, now_ms))
             c->state = LOG_CLOSED;
+        if (*link->outage && is_paused(p)) /* no fetcher would notice a lost connection */
+            c->broker = -1;
         if (remote_log_fetch_offset(p) >= 0)
             continue;
         for (enum fetcher_kind kind = 0; kind < FETCHERS; kind++)
@@ -266,7 +283,7 @@ drain_fetcher(struct link *link, enum fetcher_kind kind, int64_t room)
         is_behind |= remote_cursor(p)->is_behind && remote_cursor(p)->is_fetched[kind];
     int64_t wait_ms = fetch_wait_ms(link, kind);
     if (now_ms - f->progress_ms >= wait_ms + remote_silence_ms(link) / 2 + remote_response_ms(link))
-        close_fetcher(link, kind); /* its connections are broken */
+        close_broken_fetcher(link, kind);
     else if (kind == FETCHER_BACKLOG && !is_behind)
         r->measured_ms = 0;
     else if (kind == FETCHER_BACKLOG && taken > 0)
@@ -294,16 +311,66 @@ poll_source(struct link *link, int *fd)
 
 /* ---- the group ------------------------------------------------------------------------------- */
 
+/*
+ * A topic's offsets are deleted with it. If no record identifies a log, that is the only sign that
+ * it was recreated, so its commit is read before it is replaced. Returns false if that has failed.
+ */
+static bool
+check_commits(struct link *link)
+{
+    struct reader *r = link->reader;
+    if (link_is_stopping() || clock_mono_ms() < r->commits_retry_ms)
+        return false;
+    rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
+    for (const struct partition *p = link->partitions; p; p = p->next)
+        if (partition_needs_publishing(p) && (p->has_commit || p->read.last_offset < 0))
+            rd_kafka_topic_partition_list_add(list, p->topic->name, p->index);
+    rd_kafka_resp_err_t code =
+        list->cnt > 0 ? rd_kafka_committed(remote_client(link), list, remote_query_ms(link)) : 0;
+    for (int i = 0; !code && i < list->cnt; i++) {
+        const rd_kafka_topic_partition_t *e = &list->elems[i];
+        struct partition *p = partition_find(link, e->topic, e->partition);
+        if (!p)
+            continue;
+        bool is_present = !e->err && e->offset >= 0, had_commit = p->has_commit;
+        if (had_commit && !is_present)
+            partition_record_incident(p, INCIDENT_LOG_UNVERIFIED);
+        p->has_commit = is_present && p->read.last_offset < 0;
+        p->is_dirty |= p->has_commit != had_commit;
+    }
+    rd_kafka_topic_partition_list_destroy(list);
+    if (code)
+        r->commits_retry_ms = clock_mono_ms() + remote_refresh_ms(link);
+    return !code;
+}
+
+/* The commit of an idle partition would expire. That of one that waits may be an operator's. */
+static void
+renew_commits(struct link *link)
+{
+    struct reader *r = link->reader;
+    if (clock_mono_ms() < r->renewal_ms)
+        return;
+    for (struct partition *p = link->partitions; p; p = p->next)
+        if (!p->first && p->read_hold.failures == 0)
+            p->published_offset = -1;
+    /* The first intervals are short, so that check_commits() soon finds a new commit. */
+    r->renewal_interval_ms = backoff_next(r->renewal_interval_ms, RENEWAL_MS_MIN, RENEWAL_MS_MAX);
+    r->renewal_ms = clock_mono_ms() + r->renewal_interval_ms;
+}
+
 /* The group shows the lag to the remote cluster's operators, and outlasts a local restore. */
 static void
 publish(struct link *link)
 {
     if (!((struct reader *)link->reader)->has_read_group || *link->outage)
         return;
+    renew_commits(link);
+    bool is_checked = check_commits(link);
     rd_kafka_t *client = remote_client(link);
     rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
     for (struct partition *p = link->partitions; p; p = p->next) {
-        if (!partition_needs_publishing(p))
+        if (!partition_needs_publishing(p) || (p->has_commit && !is_checked))
             continue;
         rd_kafka_topic_partition_t *e =
             rd_kafka_topic_partition_list_add(list, p->topic->name, p->index);
@@ -323,6 +390,13 @@ publish(struct link *link)
     rd_kafka_topic_partition_list_destroy(list);
 }
 
+static void
+set_verified(struct partition *p)
+{
+    p->is_dirty |= p->is_unverified;
+    p->is_unverified = false;
+}
+
 /* Checks whether a forwarder's commit shows that the link has been past its position. */
 static void
 compare_commit(const struct link *link, struct partition *p, const rd_kafka_topic_partition_t *e)
@@ -334,6 +408,8 @@ compare_commit(const struct link *link, struct partition *p, const rd_kafka_topi
     bool is_own = sscanf(text, OWN_COMMIT " %8" SCNx32 " %18" SCNd64, &identity, &records) == 2 &&
                   identity == link_identity(link);
     p->published_offset = is_own ? e->offset : -1;
+    if (is_own && records >= p->position.records)
+        set_verified(p);
     if (is_own && records > p->position.records && p->position.offset >= 0 && !p->is_outdated)
         p->is_outdated = p->is_dirty = true;
     /* This gateway may replace that one, or only share its group, which must not stop it. */
@@ -381,6 +457,25 @@ hold_outdated(struct link *link)
     }
 }
 
+/* Waiting for a reset would stop each gateway that was switched off until its group expired. */
+static void
+report_unverified(struct link *link)
+{
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        remote_cursor(p)->is_queried = p->is_unverified && partition_exists(p);
+        remote_cursor(p)->query = RD_KAFKA_OFFSET_END;
+    }
+    remote_log_query(link, remote_query_ms(link));
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        const struct remote_cursor *c = p->cursor;
+        if (!p->is_unverified || !partition_exists(p))
+            continue;
+        if (!c->is_queried || c->query != p->position.offset)
+            partition_record_incident(p, INCIDENT_POSITION_UNVERIFIED);
+        set_verified(p);
+    }
+}
+
 /* An operator of the remote cluster may skip records, but cannot make old ones arrive again. */
 static void
 apply_resets(struct link *link)
@@ -411,6 +506,8 @@ apply_resets(struct link *link)
         p->published_offset = -1;
         if (p->is_outdated && e->offset >= 0)
             accept_position(p);
+        if (e->offset >= p->position.offset)
+            set_verified(p);
         if (e->offset > p->position.offset) {
             partition_reset(p, e->offset);
             remote_cursor(p)->state = LOG_CLOSED;
@@ -465,7 +562,7 @@ check_progress(struct link *link)
         struct remote_cursor *c = p->cursor;
         c->has_unordered_time = false;
         if (c->is_queried)
-            p->end_offset = c->query;
+            partition_set_end(p, c->query);
         if (c->is_queried && c->query == p->read.offset && c->is_heard)
             p->read_hold = (struct hold){0};
         bool is_silent = remote_log_fetch_offset(p) >= 0 && !is_blocked(p) &&
@@ -479,7 +576,7 @@ check_progress(struct link *link)
         p->read_hold.retry_ms = 0; /* a transfer may be under way */
         c->silent_refreshes = 0;
         for (enum fetcher_kind kind = 0; c->is_queried && kind < FETCHERS; kind++)
-            close_fetcher(link, kind);
+            close_broken_fetcher(link, kind);
     }
     remote_log_check_idle(link);
 }
@@ -491,7 +588,10 @@ refresh_source(struct link *link)
     hold_outdated(link);
     release_deleted(link);
     check_progress(link);
-    return ((struct reader *)link->reader)->has_read_group ? 0 : -BUS_ERR_NETWORK_EXCEPTION;
+    if (!((struct reader *)link->reader)->has_read_group)
+        return -BUS_ERR_NETWORK_EXCEPTION;
+    report_unverified(link);
+    return 0;
 }
 
 static int

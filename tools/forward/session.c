@@ -202,6 +202,7 @@ session_run_all(struct link *link)
 {
     char error[ERR_TEXT_BYTES_MAX] = "";
     int rc = 0;
+    link->audit_ms = clock_mono_ms();
     while (rc == 0 && !link_is_stopping()) {
         if (store_open(link) >= 0) {
             rc = run_owner(link, error);

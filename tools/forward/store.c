@@ -2,25 +2,30 @@
  * The positions of a link; see store.h. A record's key is "TOPIC-PARTITION". Its value has the
  * position, the number of dead letters, the time of the last loss, and any transaction in doubt.
  * After a semicolon follow the link's identity, or 0 for an outdated position, and the other stored
- * members of struct partition.
+ * members of struct partition. The boot, or 0 for an unverified position, and the monotonic time
+ * show whether busd has restarted since.
  */
 #include "forward/store.h"
 
 #include "base/programs.h"
 #include "forward/local.h"
+#include "record/crc32c.h"
+#include "shm/control.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-enum { POSITION_BYTES = 200, VALUE_BYTES = 640, STANDBY_LOG_MS = 2000 };
+enum { POSITION_BYTES = 200, VALUE_BYTES = 768, STANDBY_LOG_MS = 2000 };
 
 struct store {
     struct bus_consumer *member;
     enum { OWNER_NOT_YET, OWNER_NOW, OWNER_NO_LONGER } ownership;
     struct bus_producer *producer;
     struct bus_topic *topic;
+    uint32_t boot_hash;      /* never 0 */
+    int64_t daemon_start_ms; /* on the monotonic clock */
 };
 
 /* ---- ownership ------------------------------------------------------------------------------- */
@@ -52,7 +57,8 @@ ensure_topic(const struct link *link)
     if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
             "not authorized: run \"" BUSCTL
-            " acl add USER -t 'shmbus-forward.*' -o create,write,read\" for this program's user");
+            " acl add USER -t 'shmbus-forward.*' -o create,write,read,describe-configs\" for this "
+            "program's user");
     return rc >= 0 || rc == -BUS_ERR_TOPIC_ALREADY_EXISTS ? 0 : rc;
 }
 
@@ -143,20 +149,27 @@ parse_value(const char *text, struct partition *p)
 static bool
 parse_history(struct link *link, const char *text, struct partition *p)
 {
-    uint32_t identity;
-    unsigned incident, is_deleted;
+    uint32_t identity, boot_hash = 0;
+    unsigned incident, is_deleted, has_commit = 0;
+    int64_t stored_ms = 0;
     if (!text)
         return true;
     int count = sscanf(text,
-        "; %8" SCNx32 " %8" SCNx32 " %18" SCNd64 " %10" SCNd32 " %1u %1u %18" SCNd64 " %18" SCNd64,
+        "; %8" SCNx32 " %8" SCNx32 " %18" SCNd64 " %10" SCNd32 " %1u %1u %18" SCNd64 " %18" SCNd64
+        " %8" SCNx32 " %18" SCNd64 " %19" SCNd64 " %10" SCNd64 " %1u",
         &identity, &p->remote_hash, &p->position.records, &p->checked_epoch, &is_deleted, &incident,
-        &p->incident_ms, &p->target_end);
+        &p->incident_ms, &p->target_end, &boot_hash, &stored_ms, &p->sample.offset,
+        &p->sample.checksum, &has_commit);
     if (count < 7 || incident >= INCIDENTS)
         return false;
     p->incident = (enum incident)incident;
     p->is_deleted = is_deleted;
+    p->has_commit = has_commit;
     p->is_outdated = identity != link_identity(link);
     link->has_lost_positions = p->is_outdated && identity != 0; /* the last record decides */
+    bool has_restarted =
+        boot_hash != link->store->boot_hash || stored_ms < link->store->daemon_start_ms;
+    link->is_unverified = p->is_unverified = has_restarted && !p->is_outdated;
     return true;
 }
 
@@ -183,9 +196,6 @@ load_record(struct link *link, const struct bus_record *record)
             link->name);
         return;
     }
-    p->target_end = -1;
-    if (!known)
-        p->witnessed_end = -1;
     if (!parse_value(value, p) || !parse_history(link, strchr(value, ';'), p)) {
         p->position = (struct position){.offset = -1, .topic_id = "-"};
         p->doubt.target_offset = -1;
@@ -220,19 +230,31 @@ read_topic(struct link *link)
     return rc;
 }
 
+/* busd may have been restored while this process ran. */
+static int
+identify_daemon(struct link *link)
+{
+    struct bus_status status;
+    uint8_t boot_id[SHM_ID_BYTES];
+    int64_t now_ms = clock_mono_ms();
+    int rc = bus_status_fetch(link->bus, &status);
+    if (rc < 0 || (rc = shm_boot_id(boot_id)) < 0)
+        return rc;
+    snprintf(link->local_id, sizeof link->local_id, "%s", status.cluster_id);
+    link->store->boot_hash = crc32c_extend(0, boot_id, sizeof boot_id) | 1;
+    link->store->daemon_start_ms = now_ms - status.uptime_ms;
+    return 0;
+}
+
 int
 store_load(struct link *link)
 {
     struct store *s = link->store;
     if (s->producer)
         bus_producer_close(&s->producer, 0);
-    /* busd may have been restored from a backup while this process ran. */
-    struct bus_status status;
-    int rc = bus_status_fetch(link->bus, &status);
-    if (rc == 0) {
-        snprintf(link->local_id, sizeof link->local_id, "%s", status.cluster_id);
+    int rc = identify_daemon(link);
+    if (rc == 0)
         rc = link_open_producer(link, "", LOCAL_TIMEOUT_MS, &s->producer);
-    }
     if (rc == 0)
         rc = bus_producer_topic(s->producer, link->name, &s->topic);
     if (rc == 0)
@@ -268,13 +290,14 @@ store_put(const struct link *link, struct bus_topic *topic, const struct partiti
     snprintf(key, sizeof key, "%s-%d", p->topic->name, p->index);
     snprintf(value, sizeof value,
         "%s %" PRId64 " %" PRId64 " %" PRId64 " %d %s; %" PRIx32 " %" PRIx32 " %" PRId64
-        " %d %d %d %" PRId64 " %" PRId64,
+        " %d %d %d %" PRId64 " %" PRId64 " %" PRIx32 " %" PRId64 " %" PRId64 " %" PRId64 " %d",
         format_position(position, certain), p->dead_letters, p->loss_ms, p->doubt.target_offset,
         p->doubt.target_index,
         p->doubt.target_offset < 0 ? "-" : format_position(&p->doubt.after, doubtful),
         p->is_outdated ? 0 : link_identity(link), p->remote_hash, position->records,
-        p->checked_epoch, p->is_deleted, (int)p->incident, p->incident_ms,
-        link->is_exactly_once ? p->target_end : -1);
+        p->checked_epoch, p->is_deleted, (int)p->incident, p->incident_ms, p->target_end,
+        p->is_unverified ? 0 : link->store->boot_hash, clock_mono_ms(), p->sample.offset,
+        p->sample.checksum, p->has_commit);
     const struct bus_message message = {.has_partition = true,
         .key = key,
         .key_size = strlen(key),

@@ -131,11 +131,12 @@ update_partitions(struct link *link, struct topic *t, int32_t count, const struc
         struct partition *p = t->partitions[i];
         if (p && p->read.offset >= 0) {
             partition_count_loss(p, p->read.offset, p->end_offset, "were deleted with their topic");
-            p->end_offset = 0;
+            p->end_offset = p->listed_end = 0;
         }
         if (p && !p->is_deleted) {
             partition_record_incident(p, INCIDENT_LOG_LOST);
             p->is_deleted = true;
+            p->has_commit = false;
         }
     }
 }
@@ -190,7 +191,7 @@ topics_refresh(struct link *link)
     /* Only now is it known which partitions have lost their position altogether. */
     for (struct partition *p = link->partitions; p && link->has_lost_positions; p = p->next)
         p->is_dirty = true;
-    link->is_new = link->has_lost_positions = false;
+    link->is_new = link->has_lost_positions = link->is_unverified = false;
     return 0;
 }
 
@@ -210,6 +211,14 @@ visit_source_setting(struct link *link, const char *topic, const char *name, con
     for (int i = 0; t && value && i < INHERITED_SETTINGS; i++)
         if (strcmp(name, setting_names[i]) == 0)
             snprintf(t->settings[i], sizeof t->settings[i], "%s", value);
+}
+
+bool
+topics_is_compacted(struct link *link, struct topic *t)
+{
+    if (!strstr(t->settings[CLEANUP_POLICY], "compact"))
+        link->source_cluster->describe(link, (const char *[]){t->name}, 1, visit_source_setting);
+    return strstr(t->settings[CLEANUP_POLICY], "compact");
 }
 
 static int64_t

@@ -19,4 +19,7 @@ int topics_refresh(struct link *link);
  */
 void topics_prepare_targets(struct link *link);
 
+/** Returns true if a source is known to be compacted. Blocks: for one request, unless it was. */
+bool topics_is_compacted(struct link *link, struct topic *t);
+
 #endif

@@ -4,19 +4,16 @@
  * records either receives that record, or passes it. In that case, the transaction was aborted if
  * the record is still in the log, and is otherwise reported. The partition waits meanwhile.
  *
- * Also finds out whether the positions are from a restored copy of the local files, which has no
- * local trace. If the first batch of a process does not follow the last stored one at the target,
- * the verifier searches the offsets between them for a committed record of this cluster.
+ * Also audits the source of --from, since librdkafka hides that a topic was recreated between two
+ * fetches. An audit reads the sample of each partition again, which is the last record before the
+ * previous audit. If that is unchanged, all records since then were from the same topic.
  */
 #ifndef FORWARD_VERIFIER_H
 #define FORWARD_VERIFIER_H
 
 #include "forward/partition.h"
 
-/** Ends the doubt about p->batch, whose commit has succeeded. */
-void verifier_confirm(struct link *link, struct partition *p);
-
-/** Continues to resolve the partitions that are in doubt, and the searches, if there are any. */
+/** Continues to resolve the partitions that are in doubt, or an audit if one is due. */
 int verifier_serve(struct link *link);
 
 /** Frees link->verifier, which may be NULL. */

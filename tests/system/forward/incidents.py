@@ -7,17 +7,21 @@ import re
 import shutil
 import signal
 import sys
+import time
 
 import forwarding
 import harness
 import tap
+import web
 from forwarding import GROUP, ONCE, REFRESH, create, expect, noise, records, send, values
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 from wire_client import connection, txn  # noqa: E402
 
+START_MS = int(time.time() * 1000)
 SKIPPED = "link_records_skipped"
 LOST = "t-0 may have lost unread records"
+UNVERIFIED = "t-0 may have repeated records: busd has restarted"
 
 
 def forward_all(link, direction, expected, *mode, **options):
@@ -139,40 +143,62 @@ def deleted_positions(direction, is_running):
         expect(target, "t", "abc")
 
 
-def restored_gateway(direction, is_file_copy, *mode):
-    """A backup gets a new cluster id. A copy of the files keeps the old one."""
+def copy_files(bus, backup):
+    bus.stop()
+    shutil.copytree(bus.data, backup)
+    bus.start()
+
+
+def restore(bus, backup, is_file_copy=True):
+    bus.stop()
+    bus.remove_shared_memory()
+    shutil.rmtree(bus.data)
+    if is_file_copy:
+        shutil.move(backup, bus.data)
+    else:
+        bus.busctl("restore", backup, bus.data)
+    bus.start()
+
+
+def restore_old_position(link, direction, is_file_copy, *mode):
+    """Forwards "ab", restores the position between them, and adds "c". A backup gets a new cluster
+    id. A copy of the files keeps the old one."""
+    source, backup = link.ends(direction)[0], link.directory / "backup"
+    create(source, "t", "t.idle")
+    send(source, "t", "a")
+    assert forward_all(link, direction, "a", *mode).stop() == 0
+    send(source, "t", "b")
+    if is_file_copy:
+        copy_files(link.edge, backup)
+    else:
+        link.edge.busctl("backup", backup)
+    forwarder = forward_all(link, direction, "ab", *mode)
+    assert forwarder.stop() == 0 and "t-0 may have" not in forwarder.err(), forwarder.tail()
+    restore(link.edge, backup, is_file_copy)
+    send(source, "t", "c")
+
+
+def restored_gateway(direction, is_file_copy):
     with forwarding.link() as link:
-        source, target = link.ends(direction)
-        edge, backup = link.edge, link.directory / "backup"
-        create(source, "t", "t.idle")
-        send(source, "t", "a")
-        assert forward_all(link, direction, "a", *mode).stop() == 0
-        send(source, "t", "b")
-        if is_file_copy:
-            edge.stop()
-            shutil.copytree(edge.data, backup)
-            edge.start()
-        else:
-            edge.busctl("backup", backup)
-        assert forward_all(link, direction, "ab", *mode).stop() == 0
-        edge.stop()
-        edge.remove_shared_memory()
-        shutil.rmtree(edge.data)
-        if is_file_copy:
-            shutil.move(backup, edge.data)
-        else:
-            edge.busctl("restore", backup, edge.data)
-        edge.start()
-        send(source, "t", "c")
-        forwarder = link.forward(direction, *mode, "^t", properties=REFRESH)
+        restore_old_position(link, direction, is_file_copy)
+        forwarder = link.forward(direction, "^t", properties=REFRESH)
         # Even now, the remote cluster cannot move the position back.
         continue_at(link, direction, forwarder, 0)
-        expect(target, "t", "abc", repeats=direction == "--to")
-        edge.wait_problem("link_stuck", present=False)
+        expect(link.ends(direction)[1], "t", "abc", repeats=direction == "--to")
+        link.edge.wait_problem("link_stuck", present=False)
+
+
+def restored_without_group(direction, *mode):
+    with forwarding.link() as link:
+        restore_old_position(link, direction, True, *mode)
+        link.center.busctl("acl", "add", "site", "--deny", "-g", "*", "-o", "all")
+        link.forward(direction, *mode, "t")
+        expect(link.ends(direction)[1], "t", "abc", repeats=direction == "--to")
+        link.wait_health(SKIPPED, UNVERIFIED)
 
 
 def shared_target():
-    """The records of another producer, or of another partition, are no sign of a restore."""
+    """While busd runs, the records of another producer or partition are no sign of a restore."""
     with forwarding.link() as link:
         create(link.edge, "t", "-p", 2)
         create(link.center, "t")
@@ -183,9 +209,116 @@ def shared_target():
             expected += "X" + value
             forwarder = link.forward("--to", ONCE, "t")
             expect(link.center, "t", expected)
-            if value != "a":
-                forwarder.until(lambda _: "checked t-0" in forwarder.err(), "a search")
             assert forwarder.stop() == 0 and "may have" not in forwarder.err(), forwarder.tail()
+
+
+def recreate(bus):
+    bus.busctl("topic", "delete", "t")
+    create(bus, "t")
+
+
+def recreated_target():
+    with forwarding.link() as link:
+        create(link.edge, "t")
+        send(link.edge, "t", "a")
+        assert forward_all(link, "--to", "a").stop() == 0
+        recreate(link.center)
+        send(link.edge, "t", "b")
+        link.forward("--to", "t")
+        link.wait_health(SKIPPED, "t-0 may have lost forwarded records")
+
+
+def send_at_start_time(bus, sent):
+    send(bus, "t", [json.dumps({"value": value, "timestamp": START_MS}) for value in sent], "-J")
+
+
+def recreated_with_same_times(direction):
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t", "traffic")
+        send_at_start_time(source, "ab")
+        forwarder = forward_all(link, direction, "ab", properties=REFRESH)
+        forwarder.signal(signal.SIGSTOP)
+        recreate(source)
+        send_at_start_time(source, "cde")
+        forwarder.signal(signal.SIGCONT)
+
+        def is_reported(_):
+            """An audit needs other traffic."""
+            if len(values(target, "traffic")) == len(values(source, "traffic")):
+                send(source, "traffic", [noise(100000)])
+            return LOST in forwarder.err()
+
+        forwarder.until(is_reported, "a report")
+        link.wait_health(SKIPPED, LOST)
+        expect(target, "t", "abcde" if direction == "--to" else "abe")
+
+
+def truncated_with_same_times():
+    with forwarding.link() as link:
+        center, backup = link.center, link.directory / "backup"
+        create(center, "t")
+        send_at_start_time(center, "a")
+        copy_files(center, backup)
+        send_at_start_time(center, "b")
+        forwarder = forward_all(link, "--from", "ab")
+        forwarder.signal(signal.SIGSTOP)
+        restore(center, backup)
+        send_at_start_time(center, "Xc")
+        forwarder.signal(signal.SIGCONT)
+        expect(link.edge, "t", "abc")
+        link.wait_health(SKIPPED, LOST)
+
+
+def truncated_after_position():
+    with forwarding.link() as link:
+        center, backup = link.center, link.directory / "backup"
+        create(center, "t")
+        create(link.edge, "t", "-c", "max.message.bytes=1000")
+        send(center, "t", [noise(4000)])
+        copy_files(center, backup)
+        forwarder = link.forward("--from", "t", properties=REFRESH)
+        link.wait_health("link_stuck", "t-0 waits at offset 0")
+        send(center, "t", "X")
+        lag = f'shmbus_link_lag_records{{group="{GROUP}"}} 2'.encode()
+        harness.until(lambda: lag in web.get(link.edge, "/metrics").body, "the new end")
+        forwarder.signal(signal.SIGSTOP)
+        restore(center, backup)
+        forwarder.signal(signal.SIGCONT)
+        link.wait_health(SKIPPED, LOST)
+
+
+def recreated_with_marker_at_position(direction):
+    with forwarding.link() as link:
+        source = link.ends(direction)[0]
+        create(source, "t")
+        row = json.dumps({"value": "b", "timestamp": START_MS + 3000000})
+        send(source, "t", ['{"value": "a"}', row], "-J")
+        assert forward_all(link, direction, "ab").stop() == 0
+        recreate(source)
+        with connection.Client(source.socket) as client:
+            producer = txn.start(client, "new", txn.V2)
+            producer.send("t", "c")
+            assert producer.commit() == 0
+        link.forward(direction, "t")
+        link.wait_health(SKIPPED, LOST)
+
+
+def recreated_before_first_record(direction):
+    with forwarding.link() as link:
+        source = link.ends(direction)[0]
+        create(source, "t")
+        forwarder = link.forward(direction, "t", properties=REFRESH)
+        has_commit = " 1" if direction == "--from" else " 0"
+        harness.until(
+            lambda: any(value.endswith(has_commit) for value in values(link.edge, GROUP)),
+            "a position",
+        )
+        assert forwarder.stop() == 0 and LOST not in forwarder.err()
+        send(source, "t", "X")
+        recreate(source)
+        link.forward(direction, "t", properties=REFRESH)
+        link.wait_health(SKIPPED, LOST)
 
 
 def recreated_with_old_times(direction):
@@ -272,9 +405,13 @@ def aborted_doubt():
 
 for way in forwarding.MODES:
     forwarding.run(f"{' '.join(way)}: a held log is recreated", recreated_while_held, "abc", *way)
+    forwarding.run(f"{' '.join(way)}: a restore without a group", restored_without_group, *way)
 for way in "--to", "--from":
     forwarding.run(f"{way}: a held log is recreated empty", recreated_while_held, "", way)
     forwarding.run(f"{way}: a new log has older timestamps", recreated_with_old_times, way)
+    forwarding.run(f"{way}: a new log has the same timestamps", recreated_with_same_times, way)
+    forwarding.run(f"{way}: a new log ends with a marker", recreated_with_marker_at_position, way)
+    forwarding.run(f"{way}: an unread log is recreated", recreated_before_first_record, way)
     forwarding.run(f"{way}: a log with markers is recreated", recreated_after_markers, way)
     forwarding.run(f"{way}: a topic is deleted unseen", deleted_while_stopped, way)
     forwarding.run(f"{way}: a reboot empties a memory topic", memory_topic, way, "a")
@@ -284,7 +421,9 @@ for way in "--to", "--from":
     forwarding.run(f"{way}: the gateway is restored from a backup", restored_gateway, way, False)
 forwarding.run("--to: a memory topic starts again at the position", memory_topic, "--to", "")
 forwarding.run("--from: the gateway is restored from its files", restored_gateway, "--from", True)
-forwarding.run("--to: the gateway is restored from its files", restored_gateway, "--to", True, ONCE)
+forwarding.run("--from: a truncated log has the same timestamps", truncated_with_same_times)
+forwarding.run("--from: a log is truncated after the position", truncated_after_position)
+forwarding.run("--to: the target is recreated", recreated_target)
 forwarding.run("--to: other records in the target are no repeats", shared_target)
 forwarding.run("--from: the commit of another link stops nothing", shared_group)
 forwarding.run("--to: a transaction in doubt is reported if it was compacted", compacted_doubt)
