@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Producer state snapshots in LMDB. A value consists of three 64-bit numbers followed by the packed
  * state: the offset up to which the state is valid, the offset up to which the log was durable and
- * below the high watermark, and the time of the save.
+ * below the high watermark, and the time of the save. While busd runs, an unreplicated memory topic
+ * saves that value next to its segments instead.
  */
 #include "partition/producer_tracker_internal.h"
 
@@ -13,6 +14,7 @@
 #include "controller/controller.h"
 #include "metastore/metastore.h"
 #include "storage/log/data_dir.h"
+#include "storage/log/producer_scan.h"
 #include "storage/manager/manager.h"
 
 #include <stdlib.h>
@@ -51,13 +53,41 @@ saved_ms(const struct producer_trackers *trackers, const uint8_t *head)
     return trackers_now_ms(trackers) - (then_ms >= 0 && then_ms < now_ms ? now_ms - then_ms : 0);
 }
 
+/** Returns the offset up to which a snapshot is valid, or -1 if there is none. */
+static int64_t
+snapshot_offset(const struct buf *value)
+{
+    return value->length > HEADER_BYTES ? bytes_get_i64(value->data) : -1;
+}
+
+/** Replaces the value from LMDB if an unreplicated memory topic has a later one. */
+static int
+load_from_memory(struct log *log, struct buf *value)
+{
+    struct buf later = {0};
+    struct log_bounds bounds = {0};
+    int rc = log_read_producer_snapshot(log, &later);
+    if (rc == 0 && snapshot_offset(&later) > snapshot_offset(value))
+        rc = log_bounds(log, &bounds);
+    if (rc == 0 && bounds.is_volatile) {
+        buf_fini(value);
+        *value = later;
+    } else {
+        buf_fini(&later);
+    }
+    return rc;
+}
+
 int
-tracker_load(struct producer_trackers *trackers, struct producer_tracker *tracker)
+tracker_load(struct producer_trackers *trackers, struct producer_tracker *tracker, struct log *log)
 {
     struct buf value;
     struct metastore_entry entry = {.key = tracker->key, .key_bytes = TRACKER_KEY_BYTES};
     buf_init(&value);
     int rc = metastore_table_load(meta_of(trackers), METASTORE_PRODUCERS, &entry, &value);
+    tracker->stored_bytes = value.length;
+    if (rc == 0 || rc == METASTORE_TABLE_NONE)
+        rc = load_from_memory(log, &value);
     if (rc == 0 && value.length > HEADER_BYTES) {
         tracker->saved_ms = saved_ms(trackers, value.data);
         rc = producer_state_unpack(&tracker->state, value.data + HEADER_BYTES,
@@ -68,10 +98,9 @@ tracker_load(struct producer_trackers *trackers, struct producer_tracker *tracke
         tracker->saved_offset = bytes_get_i64(value.data);
         /* The log past the durable offset may have been lost and rewritten, so read it again. */
         tracker->next_offset = tracker->durable_offset = bytes_get_i64(value.data + 8);
-        tracker->stored_bytes = value.length;
     }
     buf_fini(&value);
-    return rc == METASTORE_TABLE_NONE || rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
+    return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
 }
 
 /* ---- saving --------------------------------------------------------------------------------- */
@@ -307,8 +336,8 @@ trackers_save(struct producer_trackers *trackers, bool last)
     return rc;
 }
 
-int
-tracker_save(struct producer_trackers *trackers, struct log *log, int64_t offset)
+static int
+save_to_disk(struct producer_trackers *trackers, struct log *log, int64_t offset)
 {
     struct save_set set;
     uint8_t key[TRACKER_KEY_BYTES];
@@ -330,6 +359,32 @@ tracker_save(struct producer_trackers *trackers, struct log *log, int64_t offset
     if (rc == 0 && set.skipped)
         rc = err_set(BUS_ERR_LIMIT_REACHED,
             "too many producers to fit in the metadata store (metadata.map.bytes)");
+    return rc;
+}
+
+int
+tracker_save(struct producer_trackers *trackers, struct log *log, int64_t offset)
+{
+    struct log_bounds bounds;
+    if (log_bounds(log, &bounds) < 0 || !bounds.is_volatile)
+        return save_to_disk(trackers, log, offset);
+    /* A roll waits for this, so it must not take `save_lock`, which is held during flushes. */
+    struct buf entry = {0};
+    uint8_t key[TRACKER_KEY_BYTES];
+    int rc = 0;
+    tracker_key(log, key);
+    pthread_mutex_lock(&trackers->lock);
+    struct producer_tracker *tracker = trackers_find(trackers, key);
+    if (tracker && tracker->memory_offset < offset) {
+        rc = pack_snapshot(trackers, tracker, &entry);
+        if (rc == 0)
+            rc = log_write_producer_snapshot(
+                log, entry.data + sizeof key, entry.length - sizeof key);
+        if (rc == 0)
+            tracker->memory_offset = tracker->next_offset;
+    }
+    pthread_mutex_unlock(&trackers->lock);
+    buf_fini(&entry);
     return rc;
 }
 

@@ -179,8 +179,7 @@ update_state(struct producer_trackers *trackers, struct producer_tracker *tracke
 }
 
 static int
-get_tracker(
-    struct producer_trackers *trackers, const struct log *log, struct producer_tracker **found)
+get_tracker(struct producer_trackers *trackers, struct log *log, struct producer_tracker **found)
 {
     *found = find_tracker(trackers, log);
     if (*found)
@@ -194,7 +193,7 @@ get_tracker(
     if (trackers_now_ms(trackers) - trackers->created_ms >= IDLE_MS)
         save_schedule_reset(&tracker->schedule);
     tracker->scheduled_bytes = INT64_MAX;
-    int rc = tracker_load(trackers, tracker);
+    int rc = tracker_load(trackers, tracker, log);
     if (rc == 0) {
         HASH_ADD(hh, trackers->table, key, TRACKER_KEY_BYTES, tracker);
         rc = hash_added(&tracker->hh) ? 0 : err_no_memory();
@@ -224,7 +223,7 @@ static void
 invalidate_snapshots(struct producer_tracker *tracker)
 {
     buf_clear(&tracker->pending);
-    tracker->stored_offset = 0;
+    tracker->stored_offset = tracker->memory_offset = 0;
     save_schedule_expedite(&tracker->schedule);
 }
 

@@ -38,7 +38,7 @@ struct producer_tracker {
     int64_t used_ms;
     struct save_schedule schedule;
     int64_t scheduled_bytes; /* the part of log_bounds.growth_bytes that `schedule` has counted */
-    bool is_volatile;        /* see struct log_bounds; it is saved only when busd stops */
+    bool is_volatile;        /* see struct log_bounds; it goes to LMDB only when busd stops */
     bool unflushed;          /* covers unflushed records, so it cannot be saved as is */
 
     /* A snapshot that becomes valid once the log is durable up to pending_offset; empty if none. */
@@ -47,6 +47,7 @@ struct producer_tracker {
     bool loaded;           /* loaded from LMDB and not yet checked against the log */
     size_t stored_bytes;   /* size of the snapshot in LMDB; 0: none */
     int64_t stored_offset; /* that snapshot needs no record below this; 0 if unknown */
+    int64_t memory_offset; /* the end of the last log_write_producer_snapshot(); 0 if unknown */
 
     /* The snapshot that was loaded; both are 0 if there was none. */
     int64_t saved_offset; /* it covers all batches below this */
@@ -110,10 +111,11 @@ struct producer_tracker *trackers_find(
 void tracker_mark_dirty(struct producer_trackers *trackers, struct producer_tracker *tracker);
 
 /**
- * Loads a new tracker from LMDB. Without a snapshot, the log will be read from its start. Returns 0
- * or a negative error.
+ * Loads a new tracker from its latest snapshot. Without a snapshot, the log will be read from its
+ * start. Returns 0 or a negative error.
  */
-int tracker_load(struct producer_trackers *trackers, struct producer_tracker *tracker);
+int tracker_load(
+    struct producer_trackers *trackers, struct producer_tracker *tracker, struct log *log);
 
 /**
  * Durably saves the trackers that are due, or with `last` all dirty ones. State that covers

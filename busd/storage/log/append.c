@@ -16,6 +16,7 @@
 #include "storage/log/generation_roll.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/preallocate.h"
+#include "storage/log/producer_scan_internal.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/log/transactions_internal.h"
@@ -220,13 +221,13 @@ append_once(struct log *log, const struct append_batch *batch, int64_t deadline_
         rc = log_check_writable(log);
     if (rc == 0) {
         prealloc_add_writer(log);
+        if (!log->expects_retries &&
+            bytes_get_i64((const uint8_t *)batch->bytes + BATCH_AT_PRODUCER_ID) >= 0)
+            producer_scan_expect_retries(log);
         rc = append_and_record(log, batch, deadline_ns, result);
     }
-    if (rc == APPEND_DONE) {
+    if (rc == APPEND_DONE)
         mark_verified(log, &tail, batch);
-        log->has_idempotent_batches |=
-            bytes_get_i64((const uint8_t *)batch->bytes + BATCH_AT_PRODUCER_ID) >= 0;
-    }
     if (rc == APPEND_FENCED || rc == APPEND_IN_DOUBT)
         rc = log_mark_corrupt(log, "unexpected partition state");
     else if (rc == -BUS_ERR_CORRUPT_MESSAGE)

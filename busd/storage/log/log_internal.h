@@ -207,10 +207,10 @@ struct log {
 
     struct segment **segments; /* ordered by base offset; the last one is active */
     size_t count, capacity;
-    struct segment *spare;       /* ready in the slot after the active segment, or NULL */
-    struct file_pool retired;    /* guarded by maintenance_lock */
-    int64_t rolled_ms;           /* when the last roll was seen, monotonic; 0 if never */
-    bool has_idempotent_batches; /* busd has appended one since the log was opened */
+    struct segment *spare;    /* ready in the slot after the active segment, or NULL */
+    struct file_pool retired; /* guarded by maintenance_lock */
+    int64_t rolled_ms;        /* when the last roll was seen, monotonic; 0 if never */
+    bool expects_retries;     /* see producer_scan_expect_retries() */
 
     int64_t start_offset;
     int64_t high_watermark;

@@ -3,9 +3,11 @@
  */
 #include "storage/log/producer_scan.h"
 
+#include "base/buf.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/file.h"
 #include "base/trace.h"
 #include "record/batch_header.h"
 #include "storage/log/log_internal.h"
@@ -15,7 +17,11 @@
 #include "storage/log/segments.h"
 #include "storage/segment/batch_reader.h"
 
+#include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
+#include <stdlib.h>
+#include <unistd.h>
 
 enum {
     CHUNK_BYTES = 64 * 1024 * 1024,       /* catch-up limit per call */
@@ -27,6 +33,75 @@ void
 log_manager_set_producer_ops(struct log_manager *manager, const struct producer_state_ops *ops)
 {
     manager->producer_ops = ops ? *ops : (struct producer_state_ops){0};
+}
+
+/* ---- the snapshot of a memory topic ---------------------------------------------------------- */
+
+static const char snapshot_name[] = "producer-snapshot";
+
+/* Returns a descriptor, or -1 with errno set. */
+static int
+open_snapshot(const struct log *log, int flags)
+{
+    char *path = files_path(log->dir, snapshot_name);
+    int fd = path ? open(path, flags | O_CLOEXEC, 0600) : -1, errnum = errno;
+    free(path);
+    errno = errnum;
+    return fd;
+}
+
+void
+producer_scan_expect_retries(struct log *log)
+{
+    log->expects_retries = true;
+    if (!log->in_memory)
+        return;
+    int fd = open_snapshot(log, O_WRONLY | O_CREAT);
+    if (fd >= 0) {
+        close(fd);
+        return;
+    }
+    (void)err_sys(errno, "cannot create %s", snapshot_name);
+    trace(TRACE_WARNING, "%s: after a restart, retries may not be recognized as duplicates: %s",
+        log->name, err_text());
+}
+
+void
+producer_scan_recover(struct log *log)
+{
+    if (!log->in_memory)
+        return;
+    int fd = open_snapshot(log, O_RDONLY);
+    log->expects_retries = fd >= 0 || errno != ENOENT;
+    if (fd >= 0)
+        close(fd);
+}
+
+int
+log_write_producer_snapshot(const struct log *log, const void *snapshot, size_t bytes)
+{
+    MUST(log->in_memory);
+    char *path = files_path(log->dir, snapshot_name);
+    int rc = path ? file_replace(path, snapshot, bytes, FILE_SYNC_NONE) : err_no_memory();
+    free(path);
+    return rc;
+}
+
+int
+log_read_producer_snapshot(const struct log *log, struct buf *out)
+{
+    if (!log->in_memory)
+        return 0;
+    int rc = 0, fd = open_snapshot(log, O_RDONLY);
+    if (fd < 0)
+        return errno == ENOENT ? 0 : err_sys(errno, "cannot open %s/%s", log->dir, snapshot_name);
+    off_t bytes = lseek(fd, 0, SEEK_END);
+    if (bytes > 0) {
+        uint8_t *to = buf_extend(out, (size_t)bytes);
+        rc = to ? pread_exact(fd, to, (size_t)bytes, 0) : err_no_memory();
+    }
+    close(fd);
+    return rc;
 }
 
 /* ---- reporting batches ----------------------------------------------------------------------- */
@@ -225,6 +300,16 @@ producer_scan_catch_up(struct log *log)
     return rc == 0 && scan.from > before && scan.from < end_offset;
 }
 
+/* Returns true if the producer state of deleted batches must survive a crash. */
+static bool
+needs_snapshot(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    bool is_needed = !log->in_memory || log_is_replicated(log) || log->expects_retries;
+    pthread_mutex_unlock(&log->mutex);
+    return is_needed;
+}
+
 int
 producer_scan_before_delete(struct log *log, int64_t offset)
 {
@@ -236,6 +321,8 @@ producer_scan_before_delete(struct log *log, int64_t offset)
     if (rc == 0 && scan.from < offset)
         return PRODUCER_SCAN_MORE;
     bool has_state = rc == 0;
+    if (has_state && !needs_snapshot(log))
+        return 0;
     if (has_state && (rc = ops->persist(ops->context, log, offset)) >= 0)
         return 0;
     if (has_state && rc != -BUS_ERR_DISK_FULL && !log_space_is_short(log))
@@ -268,12 +355,12 @@ producer_scan_before_compaction(struct log *log, int64_t offset)
 bool
 producer_scan_before_recycle(struct log *log, int64_t offset)
 {
-    struct producer_scan scan;
-    pthread_mutex_lock(&log->mutex);
-    bool is_needed = log->has_idempotent_batches;
-    pthread_mutex_unlock(&log->mutex);
-    return !is_needed || !init_scan(&scan, log) ||
-           catch_up(&scan, offset, DELETE_CHUNK_BYTES, true) < 0 || scan.from >= offset;
+    int rc = needs_snapshot(log) ? producer_scan_before_delete(log, offset) : 0;
+    /* Writers are waiting for the segment. */
+    if (rc < 0)
+        trace(TRACE_WARNING, "%s; after a crash, retries may not be recognized as duplicates",
+            err_text());
+    return rc != PRODUCER_SCAN_MORE;
 }
 
 int

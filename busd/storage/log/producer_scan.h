@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Feeds batch headers to the state of idempotent producers, which a higher layer maintains. Direct
  * producers bypass busd, so the maintenance thread reports their batches as it indexes them. No
- * batch is deleted before it has been reported, unless its segment is recycled.
+ * batch is deleted before it has been reported, unless it is recycled and cannot be retried.
  */
 #ifndef STORAGE_LOG_PRODUCER_SCAN_H
 #define STORAGE_LOG_PRODUCER_SCAN_H
 
+#include <stddef.h>
 #include <stdint.h>
 
 struct batch_header;
@@ -46,5 +47,15 @@ struct producer_state_ops {
  */
 void log_manager_set_producer_ops(
     struct log_manager *manager, const struct producer_state_ops *ops);
+
+/**
+ * Replaces the snapshot of the producer state that a memory topic keeps next to its segments, where
+ * it survives a crash of busd without a write to the disk. Returns 0 or an error. Thread: only
+ * within `persist`.
+ */
+int log_write_producer_snapshot(const struct log *log, const void *snapshot, size_t bytes);
+
+/** Appends that snapshot, if there is one, to `out`. Returns 0 or an error. Thread: any. */
+int log_read_producer_snapshot(const struct log *log, struct buf *out);
 
 #endif

@@ -9,6 +9,18 @@
 
 struct batch_reader;
 
+/* ---- functions that require log->mutex ------------------------------------------------------- */
+
+/**
+ * Records that a producer may send a batch of this log again. Only then does an unreplicated memory
+ * topic keep the producer state of deleted batches. The existence of its snapshot file records this
+ * for the next busd, so call it before the append. A failure is logged.
+ */
+void producer_scan_expect_retries(struct log *log);
+
+/** Restores what producer_scan_expect_retries() has recorded, when the log is opened. */
+void producer_scan_recover(struct log *log);
+
 /* ---- functions that require log->maintenance_lock, but not log->mutex ------------------------ */
 
 /** A scan that replays batch headers into the producer state. */
@@ -61,8 +73,8 @@ int producer_scan_before_compaction(struct log *log, int64_t offset);
 
 /**
  * Works like producer_scan_before_delete(), for each roll of an unreplicated log that is recycling.
- * Returns false if it must be called again. It saves nothing, and reads nothing unless busd has
- * appended for an idempotent producer.
+ * Returns false if it must be called again. It does nothing before
+ * producer_scan_expect_retries().
  */
 bool producer_scan_before_recycle(struct log *log, int64_t offset);
 

@@ -359,7 +359,7 @@ save_producers_and_advance(struct log *log, int64_t offset, bool *more)
 
 /*
  * Applies retention.bytes to a log that is recycling. That can happen a thousand times a second, so
- * it does not wait for the indexer. An unreplicated log also saves nothing: no crash
+ * it does not wait for the indexer. An unreplicated log also saves no checkpoint: no crash
  * brings a deleted file back to memory, so its first file tells where it starts. Sets *more if the
  * producer state must catch up first.
  */

@@ -15,6 +15,7 @@
 #include "storage/log/leader_epochs.h"
 #include "storage/log/missing.h"
 #include "storage/log/preallocate.h"
+#include "storage/log/producer_scan_internal.h"
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
@@ -289,6 +290,9 @@ verify_and_roll(struct log *log, bool alive, bool rewrite)
         rc = check_first_segment(log);
     if (rc < 0)
         return rc;
+    /* A direct writer sends a batch whose append is in doubt again, via the broker. */
+    if (alive || log->expects_retries)
+        producer_scan_expect_retries(log);
     /* The grants may have been deleted with the control page. */
     if (!log->generation)
         log->access.active_exposed |= log_active_segment_in_use(log);
@@ -460,6 +464,7 @@ check_was_ended(struct generation **previous)
 int
 log_recover(struct log *log)
 {
+    producer_scan_recover(log);
     int rc = log_load_checkpoint(log);
     if (rc == 0)
         rc = cleaner_state_load(log);

@@ -432,6 +432,69 @@ test_memory_topic(void)
     tear_down();
 }
 
+/** Recycles all records of the memory topic, with batches that have no producer id. */
+static void
+recycle_records(void)
+{
+    struct cached_log *log;
+    struct log_bounds before, now;
+    const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
+    CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
+    CU_ASSERT_EQUAL_FATAL(log_bounds(log->log, &before), 0);
+    do {
+        append(-1, -1, 3000);
+        (void)log_manager_maintain(f.manager, true);
+        CU_ASSERT_EQUAL_FATAL(log_bounds(log->log, &now), 0);
+        CU_ASSERT_FATAL(now.end_offset < before.end_offset + 3000000);
+    } while (now.start_offset <= before.end_offset);
+}
+
+/** Restarts busd without the snapshots that only a clean stop saves. */
+static void
+crash(void)
+{
+    trackers_free(&f.broker.trackers);
+    CU_ASSERT_EQUAL(metastore_table_clear(f.metastore, METASTORE_PRODUCERS), 0);
+    CU_ASSERT_EQUAL(recreate_trackers(), 0);
+    api_fixture_restart(&f);
+}
+
+/** Lets the tracker read the log, for which a request would be parked. */
+static void
+catch_up(void)
+{
+    struct cached_log *log;
+    struct batch_metadata batch = {.producer_id = 99}, original;
+    const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
+    CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
+    while (trackers_check_batch(f.broker.trackers, log, &batch, &original) == TRACKER_CATCHING_UP)
+        continue;
+}
+
+static void
+test_recycled_batch(void)
+{
+    static const char *const settings[] = {
+        "storage.type=memory", "segment.bytes=1048576", "retention.bytes=1048576", NULL};
+    enum { BEFORE_CRASH = 1, AFTER_CRASH = 2 };
+    for (int when = BEFORE_CRASH; when <= (BEFORE_CRASH | AFTER_CRASH); when++) {
+        int64_t offset;
+        set_up(settings);
+        CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+        if (when & BEFORE_CRASH)
+            recycle_records();
+        CU_ASSERT_EQUAL(saved_snapshots(), 0);
+        crash();
+        if (when & AFTER_CRASH)
+            recycle_records();
+        catch_up();
+        CU_ASSERT(produce(5, 0, 0, 1, &offset) == 0 && offset == 0);
+        CU_ASSERT_EQUAL(produce(5, 0, 1, 1, NULL), 0);
+        CU_ASSERT_EQUAL(produce(6, 0, 9, 1, NULL), 0); /* as if its state had expired */
+        tear_down();
+    }
+}
+
 static void
 test_release(void)
 {
@@ -743,7 +806,8 @@ static const struct unit_case cases[] = {
     {"a failed save is retried", test_saved_later},
     {"a snapshot is not saved before its records are flushed", test_saved_after_flush},
     {"a large state is saved rarely, but before its records go", test_large_state_saved_rarely},
-    {"the state of a memory topic is saved only at a stop", test_memory_topic},
+    {"the state of a memory topic goes to the disk only at a stop", test_memory_topic},
+    {"the retry of a recycled batch is a duplicate after a crash", test_recycled_batch},
     {"only the connection that got a producer id can release it", test_release},
     {"snapshots stay within their space limit", test_too_many_to_save},
     {"idle producers expire, regardless of the wall clock", test_expiry},
