@@ -60,6 +60,7 @@ control_init(struct shm_control *control, const struct shm_control_options *opti
     atomic_init(&control->active_seq, options->first_seq);
     atomic_init(&control->durable_offset, options->durable_offset);
     atomic_init(&control->new_directory, options->has_new_directory);
+    atomic_init(&control->unfinished_flushes, options->has_unfinished_flush);
     atomic_init(&control->log_start_offset, options->log_start_offset);
     for (int i = 0; i < SHM_SLOTS; i++)
         atomic_init(&control->slots[i].seq, -1);

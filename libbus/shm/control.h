@@ -118,7 +118,9 @@ struct shm_control {
     _Atomic int64_t flush_expected;
     /* Not 0 until the directory entries of a new log are on stable storage. Never set again. */
     _Atomic uint32_t new_directory;
-    uint8_t unused8[28];
+    /* Flushes that have not recorded their result yet, including those of dead processes. */
+    _Atomic uint32_t unfinished_flushes;
+    uint8_t unused8[24];
 
     /* Watermarks: written by busd. */
     _Atomic int64_t high_watermark;
@@ -197,6 +199,7 @@ struct shm_control_options {
     int64_t first_seq; /* sequence number of the first segment, normally 0 */
     bool offline;      /* a flush has failed: the page starts and stays OFFLINE */
     bool has_new_directory;
+    bool has_unfinished_flush; /* of an earlier shm generation */
 };
 
 /**

@@ -61,6 +61,13 @@ shm_set_directory_durable(struct shm_partition *mapping)
     wait_word_wake(&mapping->control->durable_seq);
 }
 
+bool
+shm_has_unfinished_flush(const struct shm_partition *mapping)
+{
+    /* Seq_cst: pairs with flush_now(). */
+    return atomic_load_explicit(&mapping->control->unfinished_flushes, memory_order_seq_cst) != 0;
+}
+
 static int
 check_state(const struct shm_control *control)
 {
@@ -211,7 +218,10 @@ flush_now(struct shm_partition *mapping, int64_t offset, struct shm_tail *tail)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
             "the log ends at offset %lld, so it cannot be flushed up to %lld",
             (long long)tail->end_offset, (long long)offset);
+    /* Seq_cst: a caller of shm_has_unfinished_flush() sees either the count or the result. */
+    atomic_fetch_add_explicit(&mapping->control->unfinished_flushes, 1, memory_order_seq_cst);
     rc = sync_segments(mapping, shm_durable_offset(mapping), tail);
+    atomic_fetch_sub_explicit(&mapping->control->unfinished_flushes, 1, memory_order_seq_cst);
     if (rc == 0)
         rc = check_state(mapping->control);
     if (rc == 0)

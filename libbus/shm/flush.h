@@ -49,6 +49,12 @@ bool shm_has_new_directory(const struct shm_partition *mapping);
 /** Records that the log's directory entries are on stable storage, and wakes the waiters. */
 void shm_set_directory_durable(struct shm_partition *mapping);
 
+/**
+ * Returns true if a flush is in progress, or its process has died. It may have consumed a writeback
+ * error, which the kernel does not report to a file description that is opened afterwards.
+ */
+bool shm_has_unfinished_flush(const struct shm_partition *mapping);
+
 /** Returns the current durable offset. */
 int64_t shm_durable_offset(const struct shm_partition *mapping);
 

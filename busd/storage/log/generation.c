@@ -8,6 +8,7 @@
 #include "base/hex.h"
 #include "base/trace.h"
 #include "shm/append.h"
+#include "shm/flush.h"
 #include "shm/guard.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/missing.h"
@@ -226,7 +227,9 @@ fill_options(
         .durable_offset = options->durable_offset,
         .first_seq = (int64_t)(log->count - 1 - options->first),
         .offline = log->flush_failed,
-        .has_new_directory = log_has_new_directory(log)};
+        .has_new_directory = log_has_new_directory(log),
+        .has_unfinished_flush = log->generation && options->durable_offset < log->end_offset &&
+                                shm_has_unfinished_flush(&log->generation->mapping)};
     memcpy(control->topic_id, log->options.topic_id, STORAGE_ID_BYTES);
     memcpy(control->boot_id, log->manager->boot_id, STORAGE_ID_BYTES);
 }

@@ -364,12 +364,49 @@ adopt_role(struct log *log, bool *must_end)
     return rc;
 }
 
+/* Watches the segment first, so that an error is either rewritten here or reported later. */
+static void
+adopt_unflushed_segment(struct log *log, struct segment *segment, bool writers_alive)
+{
+    const struct shm_partition *mapping = &log->generation->mapping;
+    struct shm_tail slot;
+    int64_t end;
+    if (segment->next_offset >= 0 && segment->next_offset <= shm_durable_offset(mapping))
+        return;
+    if (writers_alive)
+        segment_watch_writeback(log, segment);
+    if (!shm_has_unfinished_flush(mapping))
+        return;
+    if (segment->next_offset >= 0) {
+        if (segment_end(log, segment, &end) == 0)
+            segment_rewrite_unflushed(log, segment, end);
+    } else if (shm_slot_read(mapping->control, segment->seq, &slot) &&
+               slot.end_offset > shm_durable_offset(mapping)) {
+        segment_rewrite_unflushed(log, segment, slot.position);
+    }
+}
+
+/* No file description of this busd reports a writeback error that a flush has already consumed. */
+static int
+adopt_unflushed_segments(struct log *log)
+{
+    bool alive;
+    int rc = log_writers_alive(log, &alive);
+    for (size_t i = 0; rc == 0 && i < log->count; i++)
+        adopt_unflushed_segment(log, log->segments[i], alive);
+    if (rc == 0 && log->spare)
+        adopt_unflushed_segment(log, log->spare, alive);
+    return rc;
+}
+
 /* Continues or replaces an adopted shm generation, whose state is OPEN or FENCED. */
 static int
 resume_generation(struct log *log, uint32_t state)
 {
     bool must_end;
     int rc = adopt_role(log, &must_end);
+    if (rc == 0 && !log->in_memory)
+        rc = adopt_unflushed_segments(log);
     if (rc < 0 || (state == SHM_STATE_OPEN && !must_end))
         return rc;
     /* With FENCED, busd died while replacing this shm generation. */

@@ -471,6 +471,26 @@ rewrite_range(int fd, int64_t from, int64_t to)
     return rc;
 }
 
+void
+segment_rewrite_unflushed(struct log *log, const struct segment *segment, int64_t end)
+{
+    struct log_checkpoint checkpoint = log_get_checkpoint(log);
+    int64_t from = checkpoint.segment_base == segment->base_offset ? checkpoint.position : 0;
+    if (log->in_memory || from >= end)
+        return;
+    char *path = segment_path(log, segment);
+    int fd = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
+    int rc = fd < 0 ? err_sys(errno, "cannot open a segment") : rewrite_range(fd, from, end);
+    if (rc < 0)
+        trace(TRACE_WARNING,
+            "%s: cannot rewrite the records after the checkpoint; if their last flush has failed, "
+            "a power loss can destroy them: %s",
+            log->name, err_text());
+    if (fd >= 0)
+        close(fd);
+    free(path);
+}
+
 /*
  * Zeroes everything after the end, so that it is never mistaken for batches, and preallocates a
  * minimum step again. Writers control the file size, so the preallocation is capped at
@@ -590,8 +610,11 @@ sync_segment(struct scan *scan, size_t at)
     int64_t from = at == scan->first && scan->checkpoint.segment_base == segment->base_offset
                        ? scan->checkpoint.position
                        : 0;
+    int64_t to = last ? scan->position : segment->end;
     if (rc == 0 && scan->options->rewrite)
-        rc = rewrite_range(fd, from, last ? scan->position : segment->end);
+        rc = rewrite_range(fd, from, to);
+    else if (rc == 0 && !scan->rebooted) /* only a valid control page shows that no flush failed */
+        segment_rewrite_unflushed(log, segment, to);
     if (rc == 0 && last && !scan->options->writers_alive)
         rc = quarantine_remainder(scan, segment, fd);
     if (rc == 0 && last && !scan->options->writers_alive)

@@ -96,6 +96,52 @@ batch_size(size_t value_bytes)
     return bytes;
 }
 
+static struct shm_control *flushed_control;
+
+/* Keeps the count of the flush in progress for ever, as the death of its process would. */
+static void
+leave_flush_unfinished(void)
+{
+    flushed_control->unfinished_flushes += flushed_control->unfinished_flushes;
+}
+
+static void
+test_rewrites_after_unfinished_flush(void)
+{
+    enum { FINISHED, RESTART, EVICTION, REBUILD, VALUE_BYTES = 9000 };
+    for (int event = FINISHED; event <= REBUILD; event++) {
+        struct storage_fixture fixture;
+        struct shm_partition mapping;
+        int writers;
+        storage_client_start(&fixture, &mapping, &writers);
+        CU_ASSERT_EQUAL(storage_client_append(&mapping, VALUE_BYTES), APPEND_DONE);
+        flushed_control = mapping.control;
+        fixture_disk.on_flush = event == FINISHED ? NULL : leave_flush_unfinished;
+        CU_ASSERT_EQUAL(shm_flush_nowait(&mapping, 1), FLUSH_DONE);
+        mapping.control->durable_offset = 0;
+        if (event == EVICTION) {
+            pthread_mutex_lock(&fixture.log->mutex);
+            CU_ASSERT_EQUAL(log_evict(fixture.log), 0);
+            pthread_mutex_unlock(&fixture.log->mutex);
+        }
+        if (event == REBUILD)
+            memset(mapping.control, 0, sizeof *mapping.control);
+        else
+            fixture_restart(&fixture);
+        fixture_disk.written_max = 0;
+        if (event == REBUILD)
+            fixture_maintain(&fixture);
+        else
+            CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+        CU_ASSERT_EQUAL(fixture_disk.written_max == batch_size(VALUE_BYTES), event != FINISHED);
+        CU_ASSERT(event == REBUILD || fixture.log->segments[0]->watches_writeback);
+        CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 1);
+        shm_partition_fini(&mapping);
+        close(writers);
+        fixture_fini(&fixture);
+    }
+}
+
 static void
 test_truncates_torn_tail(void)
 {
@@ -936,6 +982,7 @@ static const struct unit_case cases[] = {
     {"many segments need few file descriptors", test_many_segments},
     {"timestamp lookups use the indexes after a restart", test_time_after_a_start},
     {"a forged leader epoch is ignored", test_forged_epochs},
+    {"records are rewritten after an unfinished flush", test_rewrites_after_unfinished_flush},
     {NULL, NULL},
 };
 
