@@ -21,6 +21,8 @@ check_produce(const struct batch_header *h)
             "batch: base offset is %lld, but a producer must send 0", (long long)h->base_offset);
     if (h->attributes & BATCH_ATTR_CONTROL)
         return err_set(BUS_ERR_INVALID_RECORD, "batch: a client may not write control batches");
+    if (h->attributes & BATCH_ATTR_OFFSET_CHECK)
+        return err_set(BUS_ERR_INVALID_RECORD, "batch: bits 9 to 15 of the attributes must be 0");
     if (h->count == 0 || h->count != (int64_t)h->last_offset_delta + 1)
         return err_set(BUS_ERR_INVALID_RECORD,
             "batch: record count %d does not match offset count %lld", h->count,

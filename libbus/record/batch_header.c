@@ -42,6 +42,10 @@ check_fields(const struct batch_header *h)
     if (h->base_offset < 0 || h->base_offset >= INT64_MAX - h->last_offset_delta)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: base offset %lld is out of range",
             (long long)h->base_offset);
+    if (!batch_offset_ok(h->base_offset, h->attributes))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE,
+            "batch: base offset %lld does not match bits 9 to 15 of the attributes",
+            (long long)h->base_offset);
     if (h->count < 0 || h->count > (int64_t)h->last_offset_delta + 1)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "batch: record count %d is invalid for %lld offsets", h->count,

@@ -21,6 +21,7 @@ enum {
     BATCH_ATTR_TRANSACTIONAL = 16,
     BATCH_ATTR_CONTROL = 32,
     BATCH_ATTR_DELETE_HORIZON = 64,
+    BATCH_ATTR_OFFSET_CHECK = 0xfe00, /* mask: batch_offset_check(), or 0; unused in Kafka */
 };
 
 /** Byte offsets of the header fields. */
@@ -72,9 +73,9 @@ enum {
  * - -BUS_ERR_CORRUPT_MESSAGE if the bytes cannot be a batch.
  *
  * In a validated header, magic is 2, base_offset >= 0, base_offset + last_offset_delta + 1 does not
- * overflow, 0 <= count <= last_offset_delta + 1, and the codec is known. The CRC is not checked.
- * Each field is read once, so `p` may point to memory that other processes write. Thread: any.
- * Blocks: no.
+ * overflow, 0 <= count <= last_offset_delta + 1, the codec is known, and batch_offset_ok(). The CRC
+ * is not checked. Each field is read once, so `p` may point to memory that other processes write.
+ * Thread: any. Blocks: no.
  */
 int batch_header_read(const void *p, size_t avail, struct batch_header *h);
 
@@ -90,6 +91,25 @@ static inline int64_t
 batch_next_offset(const struct batch_header *h)
 {
     return h->base_offset + h->last_offset_delta + 1;
+}
+
+/**
+ * Returns the BATCH_ATTR_OFFSET_CHECK bits for a base offset, which are never 0. The CRC does not
+ * cover that offset, and next to a gap the neighbors do not determine it, so compaction sets these
+ * bits. They change with any single bit of the offset, and with any difference below 127.
+ */
+static inline int
+batch_offset_check(int64_t base_offset)
+{
+    return (int)((uint64_t)base_offset % 127 + 1) << 9;
+}
+
+/** Returns false if `attributes` has the check bits of another base offset. */
+static inline bool
+batch_offset_ok(int64_t base_offset, int16_t attributes)
+{
+    int check = attributes & BATCH_ATTR_OFFSET_CHECK;
+    return check == 0 || check == batch_offset_check(base_offset);
 }
 
 /** Returns the enum codec with which the records are compressed. */

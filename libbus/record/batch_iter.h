@@ -95,7 +95,8 @@ batch_iter_init_plain(struct batch_iter *it, const uint8_t *batch, size_t avail)
     it->base_timestamp =
         once_i64(batch + (is_log_append ? BATCH_AT_MAX_TIMESTAMP : BATCH_AT_BASE_TIMESTAMP));
     return it->count > 0 && it->count - 1 <= it->last_delta &&
-           (uint64_t)it->base_offset < INT64_MAX - INT32_MAX;
+           (uint64_t)it->base_offset < INT64_MAX - INT32_MAX &&
+           batch_offset_ok(it->base_offset, attributes);
 }
 
 /** Ends the iteration and sets the error message for a malformed record or trailing bytes. */

@@ -115,7 +115,9 @@ class Batch:
         expect(self.crc_is_valid(), f"CRC at position {self.position}")
         expect(self.base_offset >= 0 and self.last_delta >= 0, "offsets")
         expect(self.codec is not None, "unknown compression type")
-        expect(self.attributes & ~0x7F == 0, "unused attribute bits are set")
+        expect(self.attributes & 0x180 == 0, "unused attribute bits are set")
+        check = self.attributes >> 9 & 0x7F
+        expect(check in (0, self.base_offset % 127 + 1), "the check bits are of another offset")
         expect(0 <= self.count <= self.last_delta + 1, "recordCount")
 
     def records(self):

@@ -3,9 +3,12 @@
  */
 #include "storage/cleaner/writer.h"
 
+#include "base/bytes.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "record/batch_header.h"
+#include "record/crc32c.h"
 #include "storage/cleaner/job.h"
 #include "storage/cleaner/reader.h"
 
@@ -121,6 +124,24 @@ put_bytes(struct cleaner_writer *writer, const uint8_t *bytes, size_t size)
     return rc;
 }
 
+/* Writes a batch whose CRC is valid, and adds the check bits of its base offset if it has none. */
+static int
+put_batch(struct cleaner_writer *writer, const struct batch_header *header, const uint8_t *bytes,
+    size_t size)
+{
+    if (header->attributes & BATCH_ATTR_OFFSET_CHECK)
+        return put_bytes(writer, bytes, size);
+    uint8_t head[BATCH_HEADER_BYTES];
+    const uint8_t *body = bytes + sizeof head;
+    memcpy(head, bytes, sizeof head);
+    bytes_put_u16(head + BATCH_AT_ATTRIBUTES,
+        (uint16_t)(header->attributes | batch_offset_check(header->base_offset)));
+    uint32_t crc = crc32c(head + BATCH_AT_ATTRIBUTES, sizeof head - BATCH_AT_ATTRIBUTES);
+    bytes_put_u32(head + BATCH_AT_CRC, crc32c_extend(crc, body, size - sizeof head));
+    int rc = put_bytes(writer, head, sizeof head);
+    return rc < 0 ? rc : put_bytes(writer, body, size - sizeof head);
+}
+
 /* ---- indexes --------------------------------------------------------------------------------- */
 
 static int
@@ -149,7 +170,7 @@ cleaner_writer_put(struct cleaner_writer *writer, const struct batch_header *hea
     MUST(!writer->index.complete);
     if (writer->position > INT32_MAX - (int64_t)size)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the compacted segment would exceed 2 GiB");
-    int rc = put_bytes(writer, bytes, size);
+    int rc = put_batch(writer, header, bytes, size);
     if (rc == 0)
         rc = index_batch(writer, header);
     writer->position += (int64_t)size;

@@ -32,8 +32,8 @@ int cleaner_writer_open(
     struct cleaner_writer *writer, struct cleaner_job *job, int64_t base_offset);
 
 /**
- * Appends a copy of a batch. Returns 0, DISK_FULL, SYSTEM, or CORRUPT_MESSAGE if the segment would
- * become too large.
+ * Appends a copy of a batch, with batch_offset_check(). Returns 0, DISK_FULL, SYSTEM, or
+ * CORRUPT_MESSAGE if the segment would become too large.
  */
 int cleaner_writer_put(struct cleaner_writer *writer, const struct batch_header *header,
     const uint8_t *bytes, size_t size);

@@ -292,8 +292,8 @@ resembles_marker(const uint8_t *batch)
 {
     uint8_t model[BATCH_MARKER_BYTES];
     batch_write_marker(model, &(struct txn_marker){0}, -1);
-    int count =
-        bytes_get_i16(batch + BATCH_AT_ATTRIBUTES) == bytes_get_i16(model + BATCH_AT_ATTRIBUTES);
+    int count = (bytes_get_u16(batch + BATCH_AT_ATTRIBUTES) & ~BATCH_ATTR_OFFSET_CHECK) ==
+                bytes_get_u16(model + BATCH_AT_ATTRIBUTES);
     count += bytes_get_i32(batch + BATCH_AT_BASE_SEQUENCE) == -1;
     count += !memcmp(batch + BATCH_HEADER_BYTES, model + BATCH_HEADER_BYTES, CONTROL_PREFIX_BYTES);
     return count >= 2;

@@ -4,6 +4,7 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
+#include "record/batch_iter.h"
 #include "record/codec.h"
 #include "storage/cleaner/job.h"
 #include "storage/log/log_internal.h"
@@ -46,6 +47,47 @@ test_last_value(void)
     /* Nothing is dirty, so there is no second run. */
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
+    cleaner_fixture_fini(&fixture);
+}
+
+/* Returns the base offset of the first batch that a read at `offset` finds, or an error. */
+static int64_t
+first_offset_from(struct log *log, int64_t offset)
+{
+    const struct log_read_options options = {
+        .offset = offset, .max_bytes = 1, .isolation = LOG_READ_END, .at_least_one = true};
+    struct log_slice slice;
+    int rc = log_read(log, &options, &slice);
+    int64_t first_offset = rc < 0 ? rc : slice.first_offset;
+    log_slice_release(&slice);
+    return first_offset;
+}
+
+static void
+test_offset_corrupt_within_gap(void)
+{
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 1);
+    cleaner_fixture_open(&fixture);
+    for (int i = 0; i <= 16; i++)
+        cleaner_fixture_append_key(&fixture, i == 5 ? 1 : 2, 10);
+    cleaner_fixture_roll(&fixture);
+    cleaner_fixture_run(&fixture);
+    int fd = open(fixture_path(&fixture.storage, first_log), O_RDONLY | O_CLOEXEC);
+    for (int bit = 56; bit < 60; bit++) { /* offset 5 becomes 4, 7, 1 and 13 */
+        for (int is_corrupt = 1; is_corrupt >= 0; is_corrupt--) {
+            uint8_t bytes[512];
+            struct batch_iter it;
+            fixture_flip_bit(&fixture.storage, first_log, bit);
+            int64_t expected = is_corrupt ? -BUS_ERR_CORRUPT_MESSAGE : 5;
+            CU_ASSERT_EQUAL(first_offset_from(fixture.storage.log, 5), expected);
+            CU_ASSERT_EQUAL(first_offset_from(fixture.storage.log, 16), 16);
+            ssize_t n = pread(fd, bytes, sizeof bytes, 0);
+            CU_ASSERT_FATAL(n > 0);
+            CU_ASSERT_EQUAL(batch_iter_init_plain(&it, bytes, (size_t)n), !is_corrupt);
+        }
+    }
+    close(fd);
     cleaner_fixture_fini(&fixture);
 }
 
@@ -714,6 +756,7 @@ register_cleaner(void)
         {"a failing log does not starve the others", test_one_cannot_be_compacted},
         {"readers keep their files", test_readers_keep_their_files},
         {"a log can be closed during a run", test_closed_while_it_runs},
+        {"a corrupt offset within a gap is detected", test_offset_corrupt_within_gap},
         {NULL, NULL},
     };
     unit_register("cleaner", cases);

@@ -10,6 +10,7 @@
 #include "coordinator/offsets/offsets.h"
 #include "metadata/comparison.h"
 #include "record/batch_header.h"
+#include "record/crc32c.h"
 #include "replication/replica.h"
 #include "sim/cluster/busd.h"
 #include "sim/cluster/checks/metadata.h"
@@ -121,12 +122,28 @@ may_be_compacted(const struct topic *t, bool is_transactional)
     return sim_is_compacted((int)(t - topics)) && (is_transactional || t == &topics[TOPIC_OFFSETS]);
 }
 
+/** Returns the CRC from before the cleaner set the check bits of the offset. A CRC is linear. */
+static uint32_t
+original_crc(const struct batch_header *h)
+{
+    if (!(h->attributes & BATCH_ATTR_OFFSET_CHECK))
+        return h->crc;
+    size_t n = batch_bytes(h) - BATCH_AT_ATTRIBUTES;
+    uint8_t *change = calloc(1, n);
+    SIM_MUST(change, "out of memory");
+    uint32_t crc = h->crc ^ crc32c(change, n);
+    change[0] = (uint8_t)((h->attributes & BATCH_ATTR_OFFSET_CHECK) >> 8);
+    crc ^= crc32c(change, n);
+    free(change);
+    return crc;
+}
+
 /** Returns the CRC, or if compaction may change that, a hash of the fields that it keeps. */
 static uint32_t
 identify_batch(const struct topic *t, const struct batch_header *h)
 {
     if (!may_be_compacted(t, h->attributes & BATCH_ATTR_TRANSACTIONAL))
-        return h->crc;
+        return original_crc(h);
     uint32_t producer = (uint32_t)h->producer_id * 65599 + (uint32_t)h->producer_epoch;
     return (producer * 65599 + (uint32_t)h->base_sequence) * 65599 + (uint32_t)h->last_offset_delta;
 }
