@@ -594,6 +594,8 @@ libbusd_la_SOURCES += \
 
 libbusd_la_SOURCES += \
 	busd/api/data/attach_broker.c \
+	busd/api/data/duplicate.c \
+	busd/api/data/duplicate.h \
 	busd/api/data/fetch.c \
 	busd/api/data/isolation.c \
 	busd/api/data/isolation.h \

@@ -5,6 +5,7 @@
  * committed. The request is parked while any partition waits for the append lock, its admission to
  * a transaction, or its commit.
  */
+#include "api/data/duplicate.h"
 #include "api/data/produce_validate.h"
 #include "api/data/rejected_batches.h"
 #include "api/request/checks.h"
@@ -12,7 +13,6 @@
 #include "api/request/metadata_topic.h"
 #include "api/request/placement.h"
 #include "api/request/throttle.h"
-#include "base/bytes.h"
 #include "base/err.h"
 #include "coordinator/txn/txns.h"
 #include "metadata/image.h"
@@ -398,46 +398,6 @@ check_txn_duplicate(struct log *log, const struct batch_metadata *original)
         "an earlier transaction has used this epoch and sequence number: abort the transaction");
 }
 
-static bool
-copy_header(void *copy, const struct batch_header *header)
-{
-    *(struct batch_header *)copy = *header;
-    return true;
-}
-
-/**
- * Returns PRODUCER_STATE_DUPLICATE, or an error if the original is still whole and has other
- * records, as after its producer was resumed from a snapshot. Only libbus is known to repeat a
- * batch byte for byte; other clients may give a retry new timestamps.
- */
-static int
-check_same_records(struct log *log, struct bytes batch, int64_t original_offset)
-{
-    struct batch_header stored = {.base_offset = -1};
-    const struct log_read_options options = {.offset = original_offset,
-        .max_bytes = 1,
-        .isolation = LOG_READ_END,
-        .at_least_one = true,
-        .on_batch = copy_header,
-        .context = &stored};
-    struct log_slice slice;
-    int rc = log_read(log, &options, &slice);
-    log_slice_release(&slice);
-    if (rc != 0 || stored.base_offset != original_offset ||
-        stored.count <= stored.last_offset_delta || (stored.attributes & BATCH_ATTR_DELETE_HORIZON))
-        return PRODUCER_STATE_DUPLICATE;
-    uint8_t head[BATCH_HEADER_BYTES];
-    memcpy(head, batch.data, sizeof head);
-    if (stored.attributes & BATCH_ATTR_LOG_APPEND)
-        batch_stamp_log_append_parts(
-            head, batch.data + sizeof head, (size_t)batch.len - sizeof head, stored.max_timestamp);
-    if (bytes_get_u32(head + BATCH_AT_CRC) == stored.crc)
-        return PRODUCER_STATE_DUPLICATE;
-    return err_set(BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER,
-        "the producer has used this sequence number for other records, at offset %lld",
-        (long long)original_offset);
-}
-
 /**
  * Appends a batch, unless it is a duplicate, in which case it reports the original's offset.
  * Returns like log_append(); LOG_APPEND_BUSY also means that the producer tracker is catching up,
@@ -462,8 +422,8 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
     rc = idempotent ? check_sequence(r, partition, log, &original) : PRODUCER_STATE_NEW;
     if (rc == PRODUCER_STATE_DUPLICATE && partition->admission)
         rc = check_txn_duplicate(log->log, &original);
-    if (rc == PRODUCER_STATE_DUPLICATE && r->session->library == CLIENT_LIBBUS)
-        rc = check_same_records(log->log, partition->records, original.base_offset);
+    if (rc == PRODUCER_STATE_DUPLICATE)
+        rc = duplicate_check(r, log->log, &partition->records, original.base_offset);
     if (rc == PRODUCER_STATE_DUPLICATE) {
         result->base_offset = original.base_offset;
         result->log_append_time_ms = original.append_time_ms;

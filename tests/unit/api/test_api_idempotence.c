@@ -5,9 +5,11 @@
 #include "base/bytes.h"
 #include "base/err.h"
 #include "metastore/metastore.h"
+#include "metrics/metrics.h"
 #include "partition/producer_state.h"
 #include "partition/producer_tracker.h"
 #include "record/batch_header.h"
+#include "record/codec.h"
 #include "shm/append.h"
 #include "storage/log/replica.h"
 #include "storage/manager/manager.h"
@@ -676,6 +678,56 @@ test_reused_sequence(void)
     }
 }
 
+/** A retry with other timestamps and compression is no false duplicate. */
+static void
+test_false_duplicate(void)
+{
+    int64_t offset, count = metrics_get(METRIC_FALSE_DUPLICATES);
+    set_up(NULL);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 100, NULL), 0);
+    for (int is_changed = 0; is_changed <= 1; is_changed++) {
+        struct bytes batch =
+            api_fixture_batch(&builder, 100, 7, is_changed ? CODEC_NONE : CODEC_ZSTD);
+        uint8_t copy[4096];
+        batch.data = memcpy(copy, batch.data, (size_t)batch.len);
+        bytes_put_i64(copy + BATCH_AT_PRODUCER_ID, 5);
+        bytes_put_i16(copy + BATCH_AT_PRODUCER_EPOCH, 0);
+        bytes_put_i32(copy + BATCH_AT_BASE_SEQUENCE, 0);
+        if (is_changed)
+            copy[batch.len - 2]++; /* in the last value */
+        batch_seal(copy, (size_t)batch.len);
+        CU_ASSERT(api_fixture_produce(&f, 0, "t", batch, &offset) == 0 && offset == 0);
+        CU_ASSERT_EQUAL(metrics_get(METRIC_FALSE_DUPLICATES), count + is_changed);
+    }
+    tear_down();
+}
+
+/** Only the cleaner may set the check bits of an offset, and they do not make a retry differ. */
+static void
+test_offset_check(void)
+{
+    struct cached_log *log;
+    struct append_result result;
+    int64_t offset;
+    uint8_t copy[256];
+    set_up(NULL);
+    struct bytes batch = make_batch(5, 0, 0, 1);
+    const struct append_batch cleaned = {
+        .bytes = copy, .size_bytes = (size_t)batch.len, .offset_count = 1};
+    batch.data = memcpy(copy, batch.data, cleaned.size_bytes);
+    for (int64_t base_offset = 1; base_offset >= 0; base_offset--) {
+        bytes_put_u16(copy + BATCH_AT_ATTRIBUTES, (uint16_t)batch_offset_check(base_offset));
+        batch_seal(copy, cleaned.size_bytes);
+        CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", batch, NULL), BUS_ERR_INVALID_RECORD);
+    }
+    const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
+    CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
+    CU_ASSERT_EQUAL(log_append(log->log, &cleaned, 1000, &result), LOG_APPENDED);
+    f.clients[0].session.library = CLIENT_LIBBUS;
+    CU_ASSERT(produce(5, 0, 0, 1, &offset) == 0 && offset == 0);
+    tear_down();
+}
+
 /** Appends one record to a follower, as if its leader had sent it. */
 static void
 replicate(struct cached_log *log, int64_t id, int32_t sequence, int64_t offset)
@@ -817,6 +869,8 @@ static const struct unit_case cases[] = {
     {"a recreated topic has no producer state", test_topic_recreated},
     {"duplicates are detected with LogAppendTime", test_log_append_time},
     {"other records of libbus with a used sequence number are rejected", test_reused_sequence},
+    {"other records of a Kafka client are counted", test_false_duplicate},
+    {"the check bits of an offset are not a producer's", test_offset_check},
     {NULL, NULL},
 };
 
