@@ -315,7 +315,7 @@ def anonymous_reader(_):
         link.close()
         with harness.as_user(harness.NOBODY):
             link.connect()
-        shown = {topic["name"] for topic in web.request(link, "/api/topics").json()["topics"]}
+        shown = set(web.topic_ids(lambda path: web.request(link, path)))
         assert shown == {"open", "writable"}, shown
         for topic, status in (("open", 200), ("writable", 403), ("closed", 403)):
             response = web.request(link, f"/api/records?topic={topic}")

@@ -259,8 +259,7 @@ def hides_closed_topics():
         consume = "consume", "-G", "secret-group", "secret-topic"
         bus.spawn([*busctl, *consume], "member", env=bus.environment())
         harness.until(lambda: "Stable" in bus.busctl("group", "list").stdout, "the member")
-        topics = web.get(bus, "/api/topics").json()["topics"]
-        (topic,) = [topic for topic in topics if topic["name"] == "secret-topic"]
+        topic_id = web.topic_ids(lambda path: web.get(bus, path))["secret-topic"]
 
         views = "cluster", "topics", "broker", "offsets", "groups", "clients"
         internal = "__consumer_offsets", "__cluster_metadata"
@@ -273,7 +272,7 @@ def hides_closed_topics():
         others += [f"consume -e {name}" for name in internal] + [f"backup {bus.directory}/copy"]
 
         def leaks(text):
-            return "secret" in text or topic["id"] in text
+            return "secret" in text or topic_id in text
 
         assert leaks(web.get(bus, "/metrics").text) and leaks(web.get(bus, "/healthz").text)
         with harness.as_user(harness.NOBODY):

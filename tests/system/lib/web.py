@@ -61,6 +61,16 @@ def request(connection, path, method="GET", login=None, headers=None):
     return Response(connection.getresponse())
 
 
+def topic_ids(fetch):
+    """Returns the ids by name from all pages of /api/topics, since a page is limited in time.
+    `fetch` returns the response for a path."""
+    pages = [fetch("/api/topics").json()]
+    while "next" in pages[-1]:
+        path = "/api/topics?entry={entry}&item={item}".format(**pages[-1]["next"])
+        pages.append(fetch(path).json())
+    return {topic["name"]: topic["id"] for page in pages for topic in page["topics"]}
+
+
 def get(bus, path, tls=None, **options):
     """Sends one request on a new connection. The options are those of request()."""
     connection = connect(bus, tls)
