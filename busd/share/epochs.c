@@ -15,8 +15,10 @@ share_epochs_update(struct share_partition *p, struct log *log)
     for (p->epoch_count = 0; log && p->epoch_count < SHARE_EPOCHS_MAX; p->epoch_count++) {
         int64_t end_offset;
         int32_t epoch = log_epoch_of(log, previous.end_offset - 1, &end_offset);
-        if (epoch <= 0 || log_find_epoch_end(log, epoch - 1, &previous) < 0 ||
-            previous.end_offset < 0)
+        if (epoch == 0)
+            previous.end_offset = 0;
+        else if (epoch < 0 || log_find_epoch_end(log, epoch - 1, &previous) < 0 ||
+                 previous.end_offset < 0)
             return;
         p->epochs[p->epoch_count] = (struct share_epoch){epoch, previous.end_offset};
     }
@@ -31,10 +33,16 @@ share_epochs_truncate(
     if (rc < 0)
         return rc;
     int64_t offset = end.end_offset;
-    /* In place of the epochs that it lacks, the log may have more records of an earlier one. */
-    for (int32_t i = 0; i < p->epoch_count; i++)
-        if (p->epochs[i].epoch > end.leader_epoch)
-            offset = min_i64(offset, p->epochs[i].start_offset);
+    /* The logs are equal until the last epoch that both have ends in either of them. */
+    for (int32_t i = 0; i < p->epoch_count; i++) {
+        rc = log_find_epoch_end(log, p->epochs[i].epoch, &end);
+        if (rc < 0)
+            return rc;
+        offset = min_i64(offset, end.end_offset);
+        if (end.leader_epoch == p->epochs[i].epoch)
+            break;
+        offset = min_i64(offset, p->epochs[i].start_offset);
+    }
     share_partition_truncate(p, offset >= 0 ? offset : start_offset);
     return 0;
 }

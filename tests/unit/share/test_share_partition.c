@@ -364,6 +364,15 @@ test_diverged_log(void)
     CU_ASSERT_EQUAL(next_after_election("1133338"), 4);
     CU_ASSERT_EQUAL(next_after_election("1111118"), 2);
     CU_ASSERT_EQUAL(next_after_election("1888888"), 1);
+    CU_ASSERT_EQUAL(next_after_election("1134448"), 3);
+    CU_ASSERT_EQUAL(next_after_election("1224668"), 1);
+
+    open_log(&f, "000022");
+    p.next = 6;
+    share_epochs_update(&p, f.storage.log);
+    follower_fixture_fini(&f);
+    store((struct share_time){0});
+    CU_ASSERT_EQUAL(next_after_election("0011118"), 2);
 }
 
 static const struct unit_case cases[] = {
