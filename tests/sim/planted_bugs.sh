@@ -337,10 +337,8 @@ plant "queues: keep the state of offsets that the log has lost" busd/share/leade
     '(&l->state, epoch, log,' '(&l->state, bounds->leader_epoch, log,' \
     'Q1: '
 plant "queues: serve a new session without a Store" busd/share/leader.c \
-    'if (handle->first_serial == 0)
-        handle->first_serial = l->sent_serial + 1;' \
-    'if (handle->first_serial == 0)
-        handle->first_serial = max_i64(l->stored_serial, 1);' \
+    'handle->first_serial = l->sent_serial + 1;' \
+    'handle->first_serial = max_i64(l->stored_serial, 1);' \
     'S3: |Q1: '
 plant "queues: keep the token in a reset" busd/share/entry.c \
     'entry->token = 0;' '' \
