@@ -58,6 +58,8 @@ save_in_background(struct controller *controller)
 {
     struct image_store *store = &controller->store;
     image_store_poll(store);
+    if (store->failure == 0)
+        controller->is_boot_unsaved = false;
     int64_t now_ms = controller_now_ms(controller);
     /* A deletion waits for an attempt, and may free the space that the next one needs. */
     bool is_awaited = store->deletion_count > 0 && store->tried_index < controller->applied_index;

@@ -46,6 +46,7 @@ struct controller {
     struct image_store store;
     struct worker *saver;  /* borrowed; saves the image; NULL: the event loop does */
     int64_t save_retry_ms; /* after a failure, no attempt starts before this time */
+    bool is_boot_unsaved;  /* no save has succeeded since controller_set_boot() needed one */
     struct raft_store *raft_store;
     struct consensus *consensus;
     const struct clock_source *clock; /* NULL while it is not started */
@@ -193,6 +194,12 @@ int32_t controller_node_id(const struct controller *controller);
  * If the count cannot be stored, that is logged and retried. Blocks on disk I/O.
  */
 void controller_set_boot(struct controller *controller, const struct uuid *boot);
+
+/**
+ * Returns 0 if this boot is stored, and otherwise KAFKA_STORAGE_ERROR. Until then, the next boot
+ * would get the same image_leader_epoch(), so no client may use that epoch. Blocks: no.
+ */
+int controller_check_boot_saved(const struct controller *controller);
 
 /** Returns the bits of enum node_role that this broker's node.roles lacks. */
 uint8_t controller_omitted_roles(const struct controller *controller);

@@ -69,9 +69,19 @@ controller_set_boot(struct controller *controller, const struct uuid *boot)
     struct uuid last = controller->image.local_boot;
     controller->image.local_boot = *boot;
     if (uuid_equal(&last, &unknown))
-        controller_save(controller);
+        controller->is_boot_unsaved = controller_save(controller) < 0;
     else if (!uuid_equal(&last, boot))
-        count_boot(controller);
+        controller->is_boot_unsaved = count_boot(controller) < 0;
+}
+
+int
+controller_check_boot_saved(const struct controller *controller)
+{
+    if (!controller->is_boot_unsaved || controller->store.failure == 0)
+        return 0;
+    return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
+        "cannot start a new leader epoch after the reboot, because the metadata cannot be saved: "
+        "check the disk and the busd log");
 }
 
 static bool

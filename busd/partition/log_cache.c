@@ -33,6 +33,19 @@ on_flushed(void *context)
     reap_flushes(context);
 }
 
+/** Starts a new leader epoch in all unreplicated partitions. Returns 0 or an error. */
+static int
+start_epoch(struct log_cache *cache)
+{
+    int rc = controller_count_restart(cache->deletions.controller);
+    if (rc < 0)
+        return rc;
+    log_cache_configure(cache, NULL);
+    cache->is_epoch_new = true;
+    cache->has_lost_shm = false;
+    return 0;
+}
+
 int
 log_cache_init(struct log_cache *cache)
 {
@@ -45,6 +58,10 @@ log_cache_init(struct log_cache *cache)
     }
     pthread_mutex_init(&cache->lock, NULL);
     cache->initialized = true;
+    cache->has_lost_shm = log_manager_has_lost_shm(cache->manager);
+    /* After a failure, log_cache_count_loss() tries again, and so does the next start. */
+    if (!cache->has_lost_shm || start_epoch(cache) == 0)
+        log_manager_record_shm(cache->manager);
     return 0;
 }
 
@@ -409,15 +426,13 @@ int
 log_cache_count_loss(struct cached_log *log)
 {
     struct log_cache *cache = log->cache;
-    if (!log_has_loss(log->log))
-        return 0;
-    int rc = controller_count_restart(cache->deletions.controller);
+    if (!cache->has_lost_shm && !log_has_loss(log->log))
+        return controller_check_boot_saved(cache->deletions.controller);
+    int rc = start_epoch(cache);
     if (rc < 0)
         return err_prefix(rc,
             "topic %s partition %d may have lost records, and cannot start a new leader epoch",
             log_options(log->log)->topic, log->partition);
-    log_cache_configure(cache, NULL);
-    cache->is_epoch_new = true;
     (void)log_clear_loss(log->log); /* otherwise the loss is counted again, which does no harm */
     return 0;
 }

@@ -93,6 +93,7 @@ struct log_cache {
     int count;
     int pinned_count;  /* of those logs */
     bool is_epoch_new; /* no log has been closed since the last loss was counted */
+    bool has_lost_shm; /* log_manager_has_lost_shm() at the start, until that loss is counted */
     struct open_failure open_failure;
     struct topic_stats *stats;  /* owned; hash table; see partition/topic_stats.h */
     pthread_mutex_t lock;       /* protects `flushed`, which the flusher adds to */

@@ -26,7 +26,10 @@
 #include <sys/vfs.h>
 #include <unistd.h>
 
-enum { FORMAT_TEXT_BYTES = 256 };
+enum {
+    FORMAT_TEXT_BYTES = 256,
+    LOCK_TEXT_BYTES = HEX_BYTES(STORAGE_ID_BYTES) + SHM_DIR_NAME_BYTES + 1,
+};
 
 /* ---- lock and format file -------------------------------------------------------------------- */
 
@@ -118,6 +121,51 @@ load_format(struct log_manager *manager)
         close(fd);
     free(path);
     return rc;
+}
+
+/* ---- the shm directory of the previous run --------------------------------------------------- */
+
+/** Formats "<boot id> <name of the shm directory>\n", and returns its length. */
+static size_t
+format_lock_text(struct log_manager *manager, char text[LOCK_TEXT_BYTES])
+{
+    char hex[HEX_BYTES(STORAGE_ID_BYTES)];
+    pthread_mutex_lock(&manager->shm.mutex);
+    const char *slash = strrchr(manager->shm.name, '/');
+    snprintf(text, LOCK_TEXT_BYTES, "%s %s\n", hex_format(hex, manager->boot_id, STORAGE_ID_BYTES),
+        slash ? slash + 1 : "");
+    pthread_mutex_unlock(&manager->shm.mutex);
+    return strlen(text);
+}
+
+bool
+log_manager_has_lost_shm(struct log_manager *manager)
+{
+    char saved[LOCK_TEXT_BYTES] = {0}, current[LOCK_TEXT_BYTES];
+    size_t length = format_lock_text(manager, current);
+    if (pread(manager->lock_fd, saved, sizeof saved, 0) < 0)
+        return true;
+    bool is_same_boot = memcmp(saved, current, 2 * STORAGE_ID_BYTES) == 0;
+    return is_same_boot && memcmp(saved, current, length) != 0;
+}
+
+void
+log_manager_record_shm(struct log_manager *manager)
+{
+    char text[LOCK_TEXT_BYTES];
+    size_t length = format_lock_text(manager, text);
+    if (pwrite(manager->lock_fd, text, length, 0) < 0 || fdatasync(manager->lock_fd) < 0)
+        trace(TRACE_WARNING, "cannot record the shm directory in %s/lock: %s", manager->data_dir,
+            strerror(errno));
+}
+
+/* A directory that busd removes itself is not lost, but an earlier loss must remain visible. */
+static void
+close_shm_dir(struct log_manager *manager)
+{
+    bool has_loss = log_manager_has_lost_shm(manager);
+    if (shm_dir_close(&manager->shm) && !has_loss && ftruncate(manager->lock_fd, 0) < 0)
+        trace(TRACE_WARNING, "cannot truncate %s/lock: %s", manager->data_dir, strerror(errno));
 }
 
 /* ---- subdirectories -------------------------------------------------------------------------- */
@@ -266,7 +314,7 @@ log_manager_close(struct log_manager **manager)
     if (!old)
         return;
     if (old->shm.fd >= 0)
-        shm_dir_close(&old->shm);
+        close_shm_dir(old);
     if (old->lock_fd >= 0)
         close(old->lock_fd);
     cleaner_job_free(&old->job);

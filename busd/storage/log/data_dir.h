@@ -132,6 +132,16 @@ const struct age_clock *log_manager_age_clock(const struct log_manager *manager)
 const char *log_manager_shm_path(const struct log_manager *manager);
 
 /**
+ * Returns true if the shm directory of the last log_manager_record_shm() has vanished within this
+ * boot. A log without a checkpoint may have vanished too, and left no evidence. Blocks: on disk
+ * I/O.
+ */
+bool log_manager_has_lost_shm(struct log_manager *manager);
+
+/** Durably records the current shm directory. Logs a failure. Blocks: on disk I/O. */
+void log_manager_record_shm(struct log_manager *manager);
+
+/**
  * Closes the data directory and sets *manager to NULL. All logs must be closed, and no background
  * pass may be running.
  */

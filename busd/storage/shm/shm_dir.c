@@ -194,13 +194,17 @@ shm_dir_open(struct shm_dir *dir, const char *topics_dir, const uint8_t instance
     return rc;
 }
 
-void
+bool
 shm_dir_close(struct shm_dir *dir)
 {
-    if (is_linked(dir->fd, dir->name))
+    bool is_removed = false;
+    if (is_linked(dir->fd, dir->name)) {
         shm_remove_unused(dir->fd, dir->name);
+        is_removed = !is_linked(dir->fd, dir->name);
+    }
     close(dir->fd);
     free(dir->origin);
     pthread_mutex_destroy(&dir->mutex);
     *dir = (struct shm_dir){.fd = -1};
+    return is_removed;
 }

@@ -42,8 +42,11 @@ struct shm_dir {
 int shm_dir_open(
     struct shm_dir *dir, const char *topics_dir, const uint8_t instance[SHM_DIR_ID_BYTES]);
 
-/** Removes the objects that no client uses, and the directory if it is then empty. Unlocks it. */
-void shm_dir_close(struct shm_dir *dir);
+/**
+ * Removes the objects that no client uses, and the directory if it is then empty. Unlocks it.
+ * Returns true if this call has removed the directory.
+ */
+bool shm_dir_close(struct shm_dir *dir);
 
 /**
  * Creates a new directory if the current one is no longer in /dev/shm. dir->path then refers to the

@@ -226,7 +226,52 @@ test_loss_needs_epoch(void)
     tear_down();
 }
 
+/* A second reboot would otherwise get the same epoch. */
+static void
+test_reboot_needs_epoch(void)
+{
+    set_up();
+    controller_set_boot(&f.controller, &(struct uuid){{1}});
+    struct rlimit old;
+    CU_ASSERT_EQUAL_FATAL(getrlimit(RLIMIT_FSIZE, &old), 0);
+    void (*handler)(int) = signal(SIGXFSZ, SIG_IGN);
+    CU_ASSERT_EQUAL(setrlimit(RLIMIT_FSIZE, &(struct rlimit){0, old.rlim_max}), 0);
+    controller_set_boot(&f.controller, &(struct uuid){{2}});
+    CU_ASSERT_EQUAL(setrlimit(RLIMIT_FSIZE, &old), 0);
+    signal(SIGXFSZ, handler);
+    CU_ASSERT_EQUAL(produce_to(0)->error_code, BUS_ERR_KAFKA_STORAGE_ERROR);
+
+    f.mono_ms += 10000;
+    task_queue_run(f.broker.tasks);
+    CU_ASSERT_EQUAL(produce_to(0)->error_code, 0);
+    tear_down();
+}
+
+static int32_t
+epoch_after_restart(int32_t partition)
+{
+    struct cached_log *log;
+    api_fixture_restart(&f);
+    const struct topic_image *topic = image_find_topic(f.broker.cache.image, "t");
+    CU_ASSERT_FATAL(replication_get_leader_log(f.broker.replication, topic, partition, &log) == 0);
+    return log_options(log->log)->leader_epoch;
+}
+
+/* A log that has vanished before its first checkpoint looks like one that was never used. */
+static void
+test_lost_shm_needs_epoch(void)
+{
+    set_up();
+    CU_ASSERT_EQUAL(epoch_after_restart(0), 0);
+    shm_remove_dir(f.manager->shm.fd, f.manager->shm.name);
+    CU_ASSERT_EQUAL(epoch_after_restart(1), 1);
+    CU_ASSERT_EQUAL(epoch_after_restart(2), 1);
+    tear_down();
+}
+
 static const struct unit_case cases[] = {
+    {"serves no log until a reboot is saved", test_reboot_needs_epoch},
+    {"starts a new epoch if the shm directory has vanished", test_lost_shm_needs_epoch},
     {"serves no log that has lost records until a new epoch is saved", test_loss_needs_epoch},
     {"opens no log while a previous topic's files are being deleted", test_waits_for_deletion},
     {"evicts the least recently used log", test_closes_the_oldest},

@@ -304,10 +304,10 @@ lose_unflushed(const struct power_loss *loss, const char *name, struct inode *in
 }
 
 void
-sim_disk_remove_shm(const struct sim_host *host)
+sim_disk_remove_shm(struct sim_host *host)
 {
     char path[PATH_BYTES];
-    snprintf(path, sizeof path, "%s/shm", host->dir);
+    snprintf(path, sizeof path, "%s/shm-%d", host->dir, host->shm_losses++);
     sim_remove_tree(path);
 }
 

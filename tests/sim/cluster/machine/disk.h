@@ -49,7 +49,7 @@ void sim_disk_restore(struct sim_host *host);
 void sim_disk_restore_after_power_loss(struct sim_host *host);
 
 /** Deletes the shared memory of a host on which busd is not running. */
-void sim_disk_remove_shm(const struct sim_host *host);
+void sim_disk_remove_shm(struct sim_host *host);
 
 /** Makes a change that a fault has made to a file or a directory survive a power loss. */
 void sim_disk_make_durable(const char *path);

@@ -188,7 +188,7 @@ __wrap_shm_dir_open(
     if (!current)
         return __real_shm_dir_open(dir, topics_dir, instance);
     *dir = (struct shm_dir){.mutex = PTHREAD_MUTEX_INITIALIZER};
-    snprintf(dir->name, sizeof dir->name, "%s/shm", current->dir);
+    snprintf(dir->name, sizeof dir->name, "%s/shm-%d", current->dir, current->shm_losses);
     MUST(mkdir(dir->name, 0700) == 0 || errno == EEXIST);
     MUST((dir->fd = open(dir->name, O_RDONLY | O_DIRECTORY | O_CLOEXEC)) >= 0);
     snprintf(dir->path, sizeof dir->path, "/proc/self/fd/%d", dir->fd);

@@ -11,7 +11,8 @@ enum { HOST_PATH_BYTES = 96 };
 
 struct sim_host {
     int32_t node;
-    char dir[HOST_PATH_BYTES]; /* contains the directories "data" and "shm" */
+    char dir[HOST_PATH_BYTES]; /* contains the directories "data" and "shm-<shm_losses>" */
+    int32_t shm_losses;
     bool is_powered;
     int32_t boots;           /* rises with each loss of power */
     int64_t booted_ms;       /* when CLOCK_BOOTTIME was 0 */
