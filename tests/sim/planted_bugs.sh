@@ -209,8 +209,8 @@ plant "expect no truncation after an election" busd/metadata/election.c \
 plant "read durable records before the followers flush" busd/storage/log/tail.c \
     'log_is_replicated(log) && log->replicated_offset < end' 'false' \
     'R2: '
-plant "keep the leader epoch after the loss of a control page" busd/storage/recovery/verify_tail.c \
-    '(!log->generation && log->generation_number > 0)' 'false' \
+plant "keep the leader epoch after the loss of a control page" busd/partition/log_cache.c \
+    'controller_count_restart(cache->deletions.controller)' '0' \
     'R1: '
 plant "wait 30 s for the reply to a lost snapshot" busd/raft/raft_node.c \
     'raft_set_install_snapshot_timeout(&n->raft, SNAPSHOT_RESEND_MS);' '' \

@@ -220,7 +220,7 @@ run_fault(enum restart_time restart)
         step();
     }
     if (!is_short && fault->health_words)
-        promise_check_report(fault->health_words);
+        promise_check_report(fault->health_words, step);
 }
 
 /* ---- after the fault ------------------------------------------------------------------------- */

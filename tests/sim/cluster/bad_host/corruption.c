@@ -25,7 +25,8 @@
 
 enum { REPAIR_MS_MAX = 15000, PROPOSAL_INTERVAL_MS = 500, SCRUB_INTERVAL_MS = 4000 };
 
-static int topic; /* that is corrupted */
+static int topic;             /* that is corrupted */
+static bool destroys_markers; /* so that only another replica can restore them */
 
 static const struct topic_image *
 topic_image(void)
@@ -84,6 +85,8 @@ sim_corrupt_batch(struct log *log, int topic_index, int64_t offset)
         /* busd corrects a marker that has only one wrong byte. */
         if (at != BATCH_AT_CRC && random_chance(50))
             sim_disk_flip_bit(slice.fd, slice.position + BATCH_AT_CRC, 0);
+        for (int i = 1; destroys_markers && i < 4; i++)
+            sim_disk_flip_bit(slice.fd, slice.position + BATCH_AT_CRC + i, 0);
         sim_history_add_corruption(topic_index, node);
     }
     log_slice_release(&slice);
@@ -261,6 +264,7 @@ static void
 step_last_copy(int32_t node)
 {
     sim_broker_crash(node, CRASH_KILL, WHOLE_FAULT_MS);
+    destroys_markers = true;
     if (stage == BEFORE_FLIP && (last_copy_offset = flip_everywhere(node)) >= 0) {
         end_flipping();
         sim_consumer_rewind(topic);

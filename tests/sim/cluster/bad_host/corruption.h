@@ -9,7 +9,7 @@
 struct log;
 
 /**
- * Flips one or two bits of the batch at `offset`, if that is readable, and reports this to
+ * Flips a few bits of the batch at `offset`, if that is readable, and reports this to
  * checks/history.h. `log` is the current host's replica of the topic, which may be TOPIC_OFFSETS.
  */
 void sim_corrupt_batch(struct log *log, int topic_index, int64_t offset);

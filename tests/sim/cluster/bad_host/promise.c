@@ -67,8 +67,11 @@ promise_elapsed_ms(void)
 }
 
 static void
-check_wait(const char *what, int topic, struct sim_wait wait, int64_t excused_ms)
+check_wait(int topic, bool is_commit)
 {
+    const char *what = is_commit ? "an offset commit" : "a producer";
+    struct sim_wait wait = is_commit ? sim_commit_wait(topic) : sim_producer_wait(topic);
+    int64_t excused_ms = is_commit ? 0 : producer_excused_ms[topic];
     if (wait.since_ms == 0)
         return;
     int64_t waited_ms = sim_now() - max_i64(wait.since_ms, max_i64(start_ms, excused_ms));
@@ -77,6 +80,10 @@ check_wait(const char *what, int topic, struct sim_wait wait, int64_t excused_ms
     /* The faulty host may start last, and cannot know of the wait before then. */
     bool must_report = waited_ms > UNREPORTED_MS_MAX && wait.node > 0 &&
                        sim_now() - max_i64(down_ms[wait.node], resumed_ms) > UNREPORTED_MS_MAX;
+    /* A coordinator also waits for the committed records, and their leader reports that stall. */
+    int32_t leader = must_report && is_commit ? sim_partition(sim_topic_name(topic))->leader : -1;
+    if (leader > 0 && promise_is_reported_by(leader, "could not commit"))
+        return;
     const struct health_report *report = must_report ? query_health(wait.node) : NULL;
     SIM_MUST(!report || report->severity != HEALTH_OK,
         "%s: the health of node %d is OK, although %s has waited for %" PRId64 " ms",
@@ -119,8 +126,8 @@ promise_step(void)
             promise_restart_clock();
     }
     for (int topic = 0; topic < TOPICS; topic++) {
-        check_wait("a producer", topic, sim_producer_wait(topic), producer_excused_ms[topic]);
-        check_wait("an offset commit", topic, sim_commit_wait(topic), 0);
+        check_wait(topic, false);
+        check_wait(topic, true);
     }
 }
 
@@ -145,17 +152,29 @@ promise_is_reported_by(int32_t node, const char *words)
     return false;
 }
 
-void
-promise_check_report(const char *words)
+static bool
+is_reported(const char *words)
 {
-    bool is_reported = false;
+    for (int32_t node = 1; node <= cluster.size; node++)
+        if (node != cluster.bad_host && promise_is_reported_by(node, words))
+            return true;
+    return false;
+}
+
+void
+promise_check_report(const char *words, void (*step)(void))
+{
+    /* A broker that has only just managed to start is no longer down, and not yet diagnosed. */
+    int64_t due_ms =
+        sim_broker(cluster.bad_host) ? down_ms[cluster.bad_host] + UNREPORTED_MS_MAX : 0;
+    while (sim_now() < due_ms && !is_reported(words) && !cluster.sim->failed)
+        step();
     for (int32_t node = 1; node <= cluster.size; node++) {
         const struct health_report *report = query_health(node);
         for (size_t i = 0; report && i < report->count; i++)
             SIM_TRACE("the health of node %d: %s", node, report->problems[i].message);
-        is_reported |= node != cluster.bad_host && promise_is_reported_by(node, words);
     }
-    SIM_MUST(is_reported, "the health of no other broker names node %d and says \"%s\"",
+    SIM_MUST(is_reported(words), "the health of no other broker names node %d and says \"%s\"",
         cluster.bad_host, words);
 }
 

@@ -22,8 +22,11 @@ int64_t promise_elapsed_ms(void);
 /** Checks after a step that no client has waited too long, and that health reports long waits. */
 void promise_step(void);
 
-/** Checks that some healthy broker reports a problem that has `words` and names the bad host. */
-void promise_check_report(const char *words);
+/**
+ * Checks that some healthy broker reports a problem that has `words` and names the bad host. If
+ * busd has just started there, calls `step` until the report is due.
+ */
+void promise_check_report(const char *words, void (*step)(void));
 
 /** Returns true if the health of `node` has a problem with `words` that names the bad host. */
 bool promise_is_reported_by(int32_t node, const char *words);

@@ -35,7 +35,8 @@ keep_pausing(int32_t node)
 {
     static int64_t pause_ms, run_ms;
     if (pause_ms == 0) {
-        pause_ms = random_between(600, 3000);
+        /* The steps make healthy brokers up to 200 ms late; see delay_stands_out(). */
+        pause_ms = random_between(900, 3000);
         run_ms = random_between(100, 1000);
     }
     if (sim_now() >= sim_host(node)->paused_until_ms + run_ms)

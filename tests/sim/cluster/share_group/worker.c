@@ -363,7 +363,7 @@ fetch(struct worker *w, bool is_faulty)
             choose_acks(w, t, is_faulty, request.is_renew_ack);
     }
     w->confirms = !request.no_wait;
-    w->awaits_record = request.max_records > 0 && !w->closes;
+    w->awaits_record = request.max_records > 0 && !w->closes && !is_handing_over(w);
     send_fetch(w, &request);
     const struct share_fetch_response *response = sim_receive(&w->leader);
     report_acks(w, response);
