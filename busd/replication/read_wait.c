@@ -60,7 +60,8 @@ read_wait_serve(
 
 /** Starts or checks the call to another broker. Returns like read_wait_check(). */
 static int
-call_leader(struct read_wait *wait, struct peer_calls *calls, const struct partition_info *p)
+call_leader(struct read_wait *wait, struct peer_calls *calls, const struct partition_info *p,
+    int64_t now_ms)
 {
     const struct metadata_image *image = &calls->controller->image;
     if (image->version < METADATA_VERSION_LOG_FLUSH)
@@ -73,10 +74,17 @@ call_leader(struct read_wait *wait, struct peer_calls *calls, const struct parti
         .partition = wait->partition,
         .leader_epoch = image_leader_epoch(image, p),
         .offset = wait->offset};
+    if (!wait->call.calls)
+        wait->overdue_ms =
+            now_ms + settings_int(&image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS);
     int rc =
         wait->call.calls ? 0 : peer_call_start(calls, &wait->call, leader, &request, wait->task);
-    if (rc == 0 && (rc = peer_call_check(&wait->call, leader)) == PEER_CALL_PENDING)
-        return REPLICA_PENDING;
+    if (rc == 0 && (rc = peer_call_check(&wait->call, leader)) == PEER_CALL_PENDING) {
+        if (now_ms < wait->overdue_ms)
+            return REPLICA_PENDING;
+        /* The leader responds at once, so the connection is stuck. The call may still complete. */
+        return err_set(BUS_ERR_BROKER_NOT_AVAILABLE, "broker %d does not respond", leader);
+    }
     if (rc == 0) {
         wait->offset = min_i64(wait->offset, wait->call.response.end_offset);
         rc = wait->call.response.is_durable ? 0 : REPLICA_PENDING;
@@ -109,7 +117,7 @@ read_wait_check(struct read_wait *wait, struct peer_calls *calls, int64_t now_ms
     else if (p->leader == image->local_node)
         rc = check_as_leader(wait, calls, topic);
     else if (wait->call.calls || now_ms >= wait->retry_ms)
-        rc = call_leader(wait, calls, p);
+        rc = call_leader(wait, calls, p, now_ms);
     else
         return REPLICA_PENDING;
     wait->is_finished = rc == 0;

@@ -23,6 +23,7 @@ struct read_wait {
     bool is_finished; /* every further check returns 0; the first such check sets it */
 
     int64_t retry_ms, backoff_ms; /* monotonic */
+    int64_t overdue_ms;           /* from then on, a pending call counts as an error */
     struct waiter waiter;
     struct peer_call call;
 };
