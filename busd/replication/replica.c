@@ -9,6 +9,7 @@
 #include "replication/replica_state.h"
 #include "replication/roles.h"
 #include "replication/scrub/scrub.h"
+#include "storage/log/replica.h"
 
 #include <string.h>
 
@@ -149,8 +150,10 @@ bool
 replica_expects_repair(const struct cached_log *log, int64_t offset)
 {
     const struct replica *replica = log->replica;
-    return replica && (!scrub_has_failed_at(replica, offset) || replica->health.has_mismatch ||
-                          replica->health.source_node >= 0);
+    if (!replica || log_has_lost_offset(log->log, offset))
+        return false;
+    return !scrub_has_failed_at(replica, offset) || replica->health.has_mismatch ||
+           replica->health.source_node >= 0;
 }
 
 bool

@@ -550,3 +550,12 @@ log_append_replica(struct log *log, const uint8_t *batches, size_t n)
         rc = log_restart_at(log, base_offset, NULL);
     return rc != 0 ? rc : append_batches(log, &append);
 }
+
+bool
+log_has_lost_offset(struct log *log, int64_t offset)
+{
+    pthread_mutex_lock(&log->mutex);
+    bool is_lost = log->count > 0 && log->segments[segments_find(log, offset)]->is_loss;
+    pthread_mutex_unlock(&log->mutex);
+    return is_lost;
+}

@@ -117,6 +117,12 @@ void log_expect_existing(struct log *log);
  */
 bool log_has_lost_start(struct log *log);
 
+/**
+ * Returns true if `offset` is in a loss segment. The log had no other replica when it lost those
+ * records, so no repair can restore them. Blocks: briefly.
+ */
+bool log_has_lost_offset(struct log *log, int64_t offset);
+
 /** Ends log_has_lost_start(), durably with the next checkpoint. Blocks: briefly. */
 void log_accept_start(struct log *log);
 

@@ -375,7 +375,9 @@ add_unknown_range(struct log *log, int64_t offset, int64_t end_offset, bool may_
     struct log_txns *txns = log->txns;
     int rc = may_end ? apply_resolutions(log, offset) : 0;
     const struct open_txn *oldest = may_end ? open_txns_first(&txns->recent.open) : NULL;
-    if (rc < 0 || (!oldest && !log_is_replicated(log)))
+    bool is_repairable =
+        log_is_replicated(log) && !log->segments[segments_find(log, offset)]->is_loss;
+    if (rc < 0 || (!oldest && !is_repairable))
         return rc; /* no repair can bring their records back */
     if (oldest && txns->unresolved.corrupt_offset == 0)
         txns->unresolved =

@@ -5,9 +5,11 @@
 #include "base/bytes.h"
 #include "record/batch.h"
 #include "storage/log/preallocate.h"
+#include "storage/log/replica.h"
 #include "storage/log/reserve.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
+#include "storage/log/transactions_internal.h"
 #include "storage/recovery/lost_markers.h"
 #include "storage/recovery/repair.h"
 #include "storage/txn/checkpoint.h"
@@ -319,6 +321,23 @@ test_corrupt_data_is_no_marker(void)
     }
 }
 
+/* A log can get replicas after a loss. Its markers and readers would then wait for ever. */
+static void
+test_loss_awaits_no_repair(void)
+{
+    f = txn_log_new(LOG_ROLE_LEADER, 0, 0);
+    txn_log_append(f, "bb");
+    struct log *log = f->storage->log;
+    CU_ASSERT_FALSE(log_has_lost_offset(log, 0));
+    pthread_mutex_lock(&log->mutex);
+    log->segments[0]->is_loss = true;
+    CU_ASSERT_EQUAL(txns_load(log), 0);
+    pthread_mutex_unlock(&log->mutex);
+    CU_ASSERT(log_has_lost_offset(log, 0));
+    CU_ASSERT_EQUAL(log_unknown_txn_offset(log), -1);
+    txn_log_free(f);
+}
+
 /* Returns the markers that replace a range, as a script. */
 static const char *
 rebuild_markers(int64_t offset, int64_t end_offset)
@@ -610,6 +629,7 @@ static const struct unit_case cases[] = {
     {"a crash or failure at any call leaves a correct index", test_fault_at_every_call},
     {"random histories match the model", test_random_histories},
     {"the end of a transaction may use the reserve", test_marker_uses_reserve},
+    {"a loss segment awaits no repair", test_loss_awaits_no_repair},
     {NULL, NULL},
 };
 
