@@ -12,6 +12,7 @@
 #include "sim/cluster/machine/disk.h"
 #include "sim/cluster/machine/network.h"
 #include "sim/cluster/operator/operator.h"
+#include "sim/cluster/operator/proposal.h"
 #include "sim/cluster/transaction/calls.h"
 #include "sim/cluster/transaction/logs.h"
 #include "sim/cluster/transaction/member.h"
@@ -142,6 +143,8 @@ depose(const char *name)
     sim_network_block_control(node, sim_now() + WAIT_MS_MAX);
     UNTIL(sim_partition(OFFSETS_TOPIC)[partition].leader != node)
     {
+        /* For silence alone, the controller would wait until the lease has ended. */
+        sim_propose(LEADER, &(struct metadata_record){.type = METADATA_NODE_FENCE, .node = node});
     }
 }
 
