@@ -158,10 +158,14 @@ replay_log(struct state_log_partition *partition)
         rc = state_log_partition_replay(partition, bounds.end_offset);
     if (rc == STATE_LOG_AWAITS_REPAIR) /* the log is about to become unreplicated */
         rc = -BUS_ERR_CORRUPT_MESSAGE;
+    if (rc != 0 || bounds.durable_offset >= bounds.end_offset)
+        return rc;
     /* A crash may have left unflushed records. They must not be visible before they are durable. */
-    if (rc == 0 && bounds.durable_offset < bounds.end_offset)
-        rc = log_flush(
-            partition->log, bounds.end_offset, clock_mono_ns() + FLUSH_TIMEOUT_MS * NS_PER_MS);
+    if (bounds.state == SHM_STATE_OFFLINE)
+        return err_set(
+            BUS_ERR_KAFKA_STORAGE_ERROR, "the partition is offline after a failed flush");
+    rc = log_flush(
+        partition->log, bounds.end_offset, clock_mono_ns() + FLUSH_TIMEOUT_MS * NS_PER_MS);
     return rc == LOG_FLUSH_TIMED_OUT ? err_set(BUS_ERR_REQUEST_TIMED_OUT, "the flush timed out")
                                      : rc;
 }
