@@ -114,10 +114,12 @@ batch_continues_log(
     const struct scan *scan, const struct segment *segment, const struct batch_header *batch)
 {
     const struct log *log = scan->log;
-    /* Only a follower appends batches with gaps. It records that before it does. */
-    bool gaps = segment->next_offset >= 0
-                    ? log_has_gaps(log)
-                    : log_is_replicated(log) && batch->base_offset <= log->cleaner.rewritten_offset;
+    /* Only a follower appends batches with gaps, and records that before it does. It may since have
+     * become the only replica. INT64_MAX means that the record is unreadable. */
+    int64_t last_gap = log->cleaner.rewritten_offset;
+    if (last_gap == INT64_MAX && !log_is_replicated(log))
+        last_gap = 0;
+    bool gaps = segment->next_offset >= 0 ? log_has_gaps(log) : batch->base_offset <= last_gap;
     if (segment->next_offset >= 0 && batch_next_offset(batch) > segment->next_offset)
         return false;
     return batch->base_offset == scan->offset || (gaps && batch->base_offset > scan->offset);
@@ -276,7 +278,9 @@ verify_segment(struct scan *scan, struct segment *segment)
     if (rc < 0)
         return rc;
     rc = batch_reader_init(&reader, file->fd, scan->position, segment->allocated);
-    reader.allow_gaps = log_is_replicated(scan->log); /* batch_continues_log() decides */
+    /* batch_continues_log() decides. */
+    reader.allow_gaps =
+        log_is_replicated(scan->log) || scan->offset < scan->log->cleaner.rewritten_offset;
     while (rc >= 0 && scan->offset != segment->next_offset) {
         rc = batch_reader_next(&reader);
         scan->is_truncated = rc != READER_END;

@@ -52,6 +52,22 @@ test_append(void)
 }
 
 static void
+test_gaps_of_former_follower(void)
+{
+    for (int outage = FOLLOWER_RESTART; outage <= FOLLOWER_REBOOT; outage++) {
+        follower_fixture_init(&f);
+        follower_fixture_settle(&f);
+        for (int i = 0; i < 60; i++)
+            follower_fixture_add(&f, i % 3, 2, 6000);
+        CU_ASSERT_EQUAL(follower_fixture_send(&f), 0);
+        follower_fixture_set_role(&f, LOG_ROLE_UNREPLICATED, 1);
+        follower_fixture_reopen(&f, (enum follower_outage)outage);
+        follower_fixture_check(&f);
+        follower_fixture_fini(&f);
+    }
+}
+
+static void
 test_extreme_batches(void)
 {
     follower_fixture_init(&f);
@@ -544,6 +560,8 @@ static const struct unit_case cases[] = {
     {"a reboot is a loss for a memory topic", test_reboot_of_a_memory_topic},
     {"an unreplicated log may lose records with its control page",
         test_loss_of_an_unreplicated_log},
+    {"recovery keeps the gaps of a follower that has become the only replica",
+        test_gaps_of_former_follower},
     {NULL, NULL},
 };
 
