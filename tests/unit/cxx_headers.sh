@@ -8,9 +8,8 @@ compiler=$(command -v "${CXX:-c++}" || command -v g++ || command -v clang++ || t
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 # If the library was built with a sanitizer, the program must use the same one.
-mapfile -t mode < <(grep -oE -- '-fsanitize=[a-z,]+' "$top_builddir/config.log" | sort -u |
-    grep -xE -- '-fsanitize=(address,undefined|thread)' | head -n 1)
-grep -qE '^(enable_asan|enable_tsan)=.?yes' "$top_builddir/config.log" || mode=()
+read -ra mode <<<"${MODE_CFLAGS-}"
+[[ ${#mode[@]} -eq 0 || ${CC-} != *clang* ]] || compiler=clang++
 "$compiler" -std=c++11 -Wall -Wextra -Werror -pedantic "${mode[@]}" -I"$top_srcdir/libbus" \
     "$top_srcdir/tests/unit/cxx_headers.cc" -o "$work/program" \
     -L"$top_builddir/.libs" -lbus -Wl,-rpath,"$top_builddir/.libs"

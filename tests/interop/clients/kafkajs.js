@@ -123,7 +123,7 @@ async function consume(work) {
   const kafka = open(work);
   const consumer = kafka.consumer({
     groupId: `interop-kafkajs-${process.pid}`,
-    sessionTimeout: 6000,
+    sessionTimeout: 60000, // it commits nothing, so it would read everything again after a timeout
     heartbeatInterval: 500,
     maxWaitTimeInMs: 500, // it sends no heartbeat while it waits for records
     maxBytes: 50000000,
