@@ -68,6 +68,15 @@ shm_has_unfinished_flush(const struct shm_partition *mapping)
     return atomic_load_explicit(&mapping->control->unfinished_flushes, memory_order_seq_cst) != 0;
 }
 
+bool
+shm_has_abandoned_flush(const struct shm_partition *mapping)
+{
+    /* Seq_cst: pairs with flush_now(). */
+    uint32_t count =
+        atomic_load_explicit(&mapping->control->unfinished_flushes, memory_order_seq_cst);
+    return count > (shm_lock_owner(&mapping->control->flush_lock) != 0);
+}
+
 static int
 check_state(const struct shm_control *control)
 {

@@ -55,6 +55,10 @@ void shm_set_directory_durable(struct shm_partition *mapping);
  */
 bool shm_has_unfinished_flush(const struct shm_partition *mapping);
 
+/** Works like shm_has_unfinished_flush(), but ignores the flush of the current holder of the lock.
+ */
+bool shm_has_abandoned_flush(const struct shm_partition *mapping);
+
 /** Returns the current durable offset. */
 int64_t shm_durable_offset(const struct shm_partition *mapping);
 

@@ -129,7 +129,7 @@ create_next_segment(struct log *log)
 }
 
 static int
-sync_segment(struct log *log, const struct segment *segment)
+sync_segment(struct log *log, struct segment *segment)
 {
     char *path = segment_path(log, segment);
     if (!path)

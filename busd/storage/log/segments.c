@@ -10,17 +10,21 @@
 #include "base/file.h"
 #include "base/trace.h"
 #include "shm/append.h"
+#include "shm/flush.h"
 #include "shm/pin.h"
+#include "storage/log/checkpoint.h"
 #include "storage/log/log_internal.h"
 #include "storage/segment/batch_reader.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <linux/magic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/vfs.h>
 #include <unistd.h>
 
 enum {
@@ -180,9 +184,72 @@ segment_watch_writeback(struct log *log, struct segment *segment)
     segment->watches_writeback = segment_file(log, segment, &file) == 0 && files_may_keep(file->fd);
 }
 
-void
-segment_check_writeback(struct log *log, const struct segment *segment)
+int
+segment_rewrite_range(int fd, int64_t from, int64_t to)
 {
+    uint8_t *bytes = malloc(READER_WINDOW_BYTES);
+    int rc = bytes ? 0 : err_no_memory();
+    while (rc == 0 && from < to) {
+        size_t n = to - from < READER_WINDOW_BYTES ? (size_t)(to - from) : READER_WINDOW_BYTES;
+        rc = pread_exact(fd, bytes, n, from);
+        if (rc == 0 && pwrite(fd, bytes, n, from) != (ssize_t)n)
+            rc = err_sys(errno, "cannot write at position %" PRId64, from);
+        from += (int64_t)n;
+    }
+    free(bytes);
+    return rc;
+}
+
+void
+segment_rewrite_unflushed(struct log *log, const struct segment *segment, int64_t end)
+{
+    struct log_checkpoint checkpoint = log_get_checkpoint(log);
+    int64_t from = checkpoint.segment_base == segment->base_offset ? checkpoint.position : 0;
+    if (log->in_memory || from >= end)
+        return;
+    char *path = segment_path(log, segment);
+    int fd = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
+    int rc =
+        fd < 0 ? err_sys(errno, "cannot open a segment") : segment_rewrite_range(fd, from, end);
+    if (rc < 0)
+        trace(TRACE_WARNING,
+            "%s: cannot rewrite the records after the checkpoint; if their last flush has failed, "
+            "a power loss can destroy them: %s",
+            log->name, err_text());
+    if (fd >= 0)
+        close(fd);
+    free(path);
+}
+
+void
+segment_rewrite_published(struct log *log, struct segment *segment)
+{
+    const struct shm_partition *mapping = &log->generation->mapping;
+    struct shm_tail slot;
+    int64_t end, durable = shm_durable_offset(mapping);
+    if (segment->next_offset >= 0) {
+        if (segment->next_offset > durable && segment_end(log, segment, &end) == 0)
+            segment_rewrite_unflushed(log, segment, end);
+    } else if (shm_slot_read(mapping->control, segment->seq, &slot) && slot.end_offset > durable) {
+        segment_rewrite_unflushed(log, segment, slot.position);
+    }
+}
+
+/* overlayfs does not pass sync_file_range() on to the file that has the data. */
+static bool
+reports_writeback(const struct segment *segment)
+{
+    struct statfs system;
+    return segment->watches_writeback && segment->file &&
+           fstatfs(segment->file->fd, &system) == 0 && system.f_type != OVERLAYFS_SUPER_MAGIC;
+}
+
+void
+segment_check_writeback(struct log *log, struct segment *segment)
+{
+    if (log->generation && shm_has_abandoned_flush(&log->generation->mapping) &&
+        !reports_writeback(segment))
+        segment_rewrite_published(log, segment);
     /* No segment has this range, so the call only returns the error. A sandbox may forbid it. */
     if (!segment->watches_writeback || !segment->file ||
         sync_file_range(segment->file->fd, INT64_C(1) << 32, 1, SYNC_FILE_RANGE_WAIT_BEFORE) == 0 ||

@@ -59,9 +59,26 @@ void segment_watch_writeback(struct log *log, struct segment *segment);
 
 /**
  * Takes the log offline if a watched segment has had a writeback error. Call it after opening a
- * description that may be flushed. Does not wait for the disk.
+ * description that may be flushed. If the segment cannot be watched, and a process has abandoned a
+ * flush, rewrites its records instead. Makes no flush.
  */
-void segment_check_writeback(struct log *log, const struct segment *segment);
+void segment_check_writeback(struct log *log, struct segment *segment);
+
+/**
+ * Rewrites bytes [from, to) in place, because after a failed flush the kernel may consider pages
+ * clean that never reached the disk. Returns 0 or an error.
+ */
+int segment_rewrite_range(int fd, int64_t from, int64_t to);
+
+/**
+ * Rewrites a segment from the checkpoint up to position `end`, after a flush whose result is
+ * unknown, so that the next flush writes those bytes. A failure is only logged, because recovery
+ * must succeed on a full disk.
+ */
+void segment_rewrite_unflushed(struct log *log, const struct segment *segment, int64_t end);
+
+/** Calls segment_rewrite_unflushed() if the control page shows unflushed records in the segment. */
+void segment_rewrite_published(struct log *log, struct segment *segment);
 
 /** Closes a segment's file unless it is active or watched. Scans use this to limit open
  * descriptors. */

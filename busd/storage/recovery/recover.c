@@ -369,21 +369,12 @@ static void
 adopt_unflushed_segment(struct log *log, struct segment *segment, bool writers_alive)
 {
     const struct shm_partition *mapping = &log->generation->mapping;
-    struct shm_tail slot;
-    int64_t end;
     if (segment->next_offset >= 0 && segment->next_offset <= shm_durable_offset(mapping))
         return;
     if (writers_alive)
         segment_watch_writeback(log, segment);
-    if (!shm_has_unfinished_flush(mapping))
-        return;
-    if (segment->next_offset >= 0) {
-        if (segment_end(log, segment, &end) == 0)
-            segment_rewrite_unflushed(log, segment, end);
-    } else if (shm_slot_read(mapping->control, segment->seq, &slot) &&
-               slot.end_offset > shm_durable_offset(mapping)) {
-        segment_rewrite_unflushed(log, segment, slot.position);
-    }
+    if (shm_has_unfinished_flush(mapping))
+        segment_rewrite_published(log, segment);
 }
 
 /* No file description of this busd reports a writeback error that a flush has already consumed. */

@@ -73,13 +73,6 @@ int log_verify_tail(
     struct log *log, const struct recovery_options *options, struct recovery_result *end);
 
 /**
- * Rewrites a segment from the checkpoint up to position `end`, after a flush whose result is
- * unknown, so that the next flush writes those bytes. A failure is only logged, because recovery
- * must succeed on a full disk.
- */
-void segment_rewrite_unflushed(struct log *log, const struct segment *segment, int64_t end);
-
-/**
  * Returns the file size, capped at the maximum segment size; a writer may have extended the file.
  */
 int64_t segment_usable_bytes(const struct files_entry *entry);

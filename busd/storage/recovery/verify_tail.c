@@ -456,46 +456,6 @@ scan_spares(struct scan *scan)
 }
 
 /*
- * Rewrites the verified bytes in place. After a failed flush, the kernel may consider pages clean
- * that never reached the disk.
- */
-static int
-rewrite_range(int fd, int64_t from, int64_t to)
-{
-    uint8_t *bytes = malloc(READER_WINDOW_BYTES);
-    int rc = bytes ? 0 : err_no_memory();
-    while (rc == 0 && from < to) {
-        size_t n = to - from < READER_WINDOW_BYTES ? (size_t)(to - from) : READER_WINDOW_BYTES;
-        rc = pread_exact(fd, bytes, n, from);
-        if (rc == 0 && pwrite(fd, bytes, n, from) != (ssize_t)n)
-            rc = err_sys(errno, "cannot write at position %" PRId64, from);
-        from += (int64_t)n;
-    }
-    free(bytes);
-    return rc;
-}
-
-void
-segment_rewrite_unflushed(struct log *log, const struct segment *segment, int64_t end)
-{
-    struct log_checkpoint checkpoint = log_get_checkpoint(log);
-    int64_t from = checkpoint.segment_base == segment->base_offset ? checkpoint.position : 0;
-    if (log->in_memory || from >= end)
-        return;
-    char *path = segment_path(log, segment);
-    int fd = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
-    int rc = fd < 0 ? err_sys(errno, "cannot open a segment") : rewrite_range(fd, from, end);
-    if (rc < 0)
-        trace(TRACE_WARNING,
-            "%s: cannot rewrite the records after the checkpoint; if their last flush has failed, "
-            "a power loss can destroy them: %s",
-            log->name, err_text());
-    if (fd >= 0)
-        close(fd);
-    free(path);
-}
-
-/*
  * Zeroes everything after the end, so that it is never mistaken for batches, and preallocates a
  * minimum step again. Writers control the file size, so the preallocation is capped at
  * segment.bytes.
@@ -616,7 +576,7 @@ sync_segment(struct scan *scan, size_t at)
                        : 0;
     int64_t to = last ? scan->position : segment->end;
     if (rc == 0 && scan->options->rewrite)
-        rc = rewrite_range(fd, from, to);
+        rc = segment_rewrite_range(fd, from, to);
     else if (rc == 0 && !scan->rebooted) /* only a valid control page shows that no flush failed */
         segment_rewrite_unflushed(log, segment, to);
     if (rc == 0 && last && !scan->options->writers_alive)
