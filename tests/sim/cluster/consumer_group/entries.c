@@ -27,7 +27,8 @@ static struct entry_record {
     uint8_t bytes[];
 } * records[GROUPS];
 
-static int64_t end_offset; /* of what has been read */
+static int64_t end_offset;             /* of what has been read */
+static int64_t unreadable_offset = -1; /* the last one that a broker has applied, but cannot read */
 
 /* ---- the log --------------------------------------------------------------------------------- */
 
@@ -54,7 +55,7 @@ add_record(int group, const struct record *record)
 
 /** Reads the batch at `end_offset`. Returns false if a fault prevents that. */
 static bool
-read_batch(struct log *log)
+read_batch(struct log *log, bool only_placeholder)
 {
     static struct buf batch;
     const struct log_read_options options = {
@@ -69,6 +70,8 @@ read_batch(struct log *log)
     int rc = log_slice_copy(&slice, &batch);
     log_slice_release(&slice);
     if (rc < 0 || batch_header_read(batch.data, batch.length, &header) != BATCH_OK)
+        return false;
+    if (only_placeholder && !batch_is_placeholder(&header))
         return false;
     MUST(batch_iter_init(&it, batch.data, batch.length, &header, NULL, INT32_MAX) == 0);
     while (batch_iter_next(&it, &record) > 0)
@@ -104,9 +107,14 @@ cached_value(int group, const struct state_log_partition *partition)
 static void
 check_replica(int32_t node, const struct state_log_partition *partition)
 {
+    /* The leader goes on after a lost batch before a follower has applied its placeholder. */
+    if (partition->log && end_offset == unreadable_offset)
+        (void)read_batch(partition->log, true);
     while (partition->log && end_offset < partition->applied)
-        if (!read_batch(partition->log))
+        if (!read_batch(partition->log, false)) {
+            unreadable_offset = end_offset;
             break;
+        }
     for (int group = 0; group < GROUPS && partition->applied <= end_offset; group++) {
         struct bytes cached = cached_value(group, partition);
         struct bytes replayed = replayed_value(group, partition->applied);
