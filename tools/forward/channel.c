@@ -4,6 +4,7 @@
 #include "forward/channel.h"
 
 #include "base/list.h"
+#include "forward/receipts.h"
 #include "forward/remote.h"
 #include "forward/store.h"
 
@@ -165,24 +166,6 @@ adapt_window(struct link *link, const struct sent_batch *b)
             min_i64(max_i64(*window, min_i64(possible, WINDOW_GROWTH * bytes)), WINDOW_BYTES_MAX);
 }
 
-/* If a batch directly follows the last stored one at the target, nothing was sent in between. */
-static void
-check_target_offset(struct link *link, const struct partition *p)
-{
-    const struct sent_batch *b = &p->batch;
-    if (b->target_offset < 0 || b->target_offset == INT64_MAX)
-        return;
-    struct partition *target = partition_get(link, p->topic, b->target_index);
-    int64_t start = b->target_offset + 1 - b->count, markers = link->is_exactly_once ? 1 : 0;
-    if (start < target->target_end)
-        partition_record_incident(target, INCIDENT_TARGET_LOST);
-    else if (target->is_unverified && start - markers > target->target_end)
-        partition_record_incident(target, INCIDENT_POSITION_UNVERIFIED);
-    target->target_end = b->target_offset + 1;
-    target->is_unverified = false;
-    target->is_dirty = true;
-}
-
 static int
 handle_answer(struct link *link, struct channel *c, struct partition *p)
 {
@@ -192,7 +175,7 @@ handle_answer(struct link *link, struct channel *c, struct partition *p)
         if (!link->is_inbound) {
             adapt_window(link, &p->batch);
             remote_record_contact(link);
-            check_target_offset(link, p);
+            receipts_check_batch(link, p);
         }
         if (!link->is_exactly_once)
             complete_batch(link, p);

@@ -20,6 +20,7 @@
 
 enum {
     PACKET_HEADER_BYTES = 52,
+    STOP_CALL_MS = 1000,
     TRANSFER_BYTES_MIN = 2048, /* less may be only a request for metadata, or its response */
     KEEPALIVE_S = 120,         /* shorter than most NATs remember a connection */
     PACING_RATE_MIN = 8192,    /* at which 1 MB arrives within librdkafka's longest timeout */
@@ -461,6 +462,26 @@ kafka_release_topics(struct kafka *k)
         HASH_DEL(k->topics, t);
         rd_kafka_topic_destroy(t->handle);
         free(t);
+    }
+}
+
+int
+kafka_read_commits(rd_kafka_t *client, rd_kafka_topic_partition_list_t *list, int timeout_ms)
+{
+    timeout_ms = link_is_stopping() ? STOP_CALL_MS : timeout_ms;
+    return list->cnt > 0 ? kafka_code(rd_kafka_committed(client, list, timeout_ms), NULL) : 0;
+}
+
+void
+kafka_commit(rd_kafka_t *client, const rd_kafka_topic_partition_list_t *list)
+{
+    if (list->cnt > 0 && link_is_stopping()) {
+        rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
+        rd_kafka_commit_queue(client, list, queue, NULL, NULL);
+        rd_kafka_event_destroy(rd_kafka_queue_poll(queue, STOP_CALL_MS));
+        rd_kafka_queue_destroy(queue);
+    } else if (list->cnt > 0) {
+        rd_kafka_commit(client, list, true);
     }
 }
 

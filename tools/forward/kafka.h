@@ -85,6 +85,12 @@ uint32_t kafka_lost_leaders(void);
 /** Returns true, and copies the id of the cluster, once it has responded. */
 bool kafka_find_cluster(struct kafka *k, char *id, size_t size);
 
+/** Fills `list` with the commits of the client's group. Blocks: at a stop, for at most a second. */
+int kafka_read_commits(rd_kafka_t *client, rd_kafka_topic_partition_list_t *list, int timeout_ms);
+
+/** Commits to the client's group. A failure is only logged. Blocks: at a stop, like the above. */
+void kafka_commit(rd_kafka_t *client, const rd_kafka_topic_partition_list_t *list);
+
 /** Converts a code, which may be 0, and adds a hint. `text` replaces its message unless NULL. */
 int kafka_code(rd_kafka_resp_err_t code, const char *text);
 

@@ -57,6 +57,7 @@ struct link {
     char client_id[32];               /* equal for forwarders that can replace each other */
     struct store *store;
     struct topic *topics;         /* by name */
+    struct topic *former_topics;  /* see partitions_retire() */
     struct partition *partitions; /* of all topics; the one that has sent last is last */
     bool is_new;                  /* it has no positions, and has not listed its topics yet */
     bool has_lost_positions; /* until it has listed its topics; see is_outdated in partition.h */
@@ -68,6 +69,7 @@ struct link {
     struct remote *remote;
     struct channels *channels;
     struct verifier *verifier;
+    struct receipts *receipts;
     void *reader; /* the state of `source` */
 
     struct hold hold;                  /* a failure of the whole link, other than an outage */

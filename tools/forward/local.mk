@@ -29,6 +29,8 @@ tools_forward_shmbus_forward_SOURCES = \
 	tools/forward/main.c \
 	tools/forward/partition.c \
 	tools/forward/partition.h \
+	tools/forward/receipts.c \
+	tools/forward/receipts.h \
 	tools/forward/remote.c \
 	tools/forward/remote.h \
 	tools/forward/remote_log.c \

@@ -401,7 +401,7 @@ refresh_cursor(struct link *link, struct partition *p)
     if (bus_position(r->consumer, p->topic->name, p->index, &offset) == 0 &&
         offset > p->read.offset)
         get_position(r->consumer, p, &p->read);
-    bool has_caught_up = !p->first && p->read.offset >= p->end_offset;
+    bool has_caught_up = !p->first && p->read.offset >= max_i64(p->end_offset, p->listed_end);
     if (has_caught_up && *link->remote_id && p->read_hold.failures == 0)
         p->end_offset = p->read.offset;
     else if (bus_end_offset(r->consumer, p->topic->name, p->index, &offset) == 0)

@@ -90,25 +90,48 @@ partition_get(struct link *link, struct topic *t, int32_t index)
     p->is_outdated = link->has_lost_positions;
     p->is_unverified = link->is_unverified;
     p->is_dirty = true;
+    const struct topic *former;
+    HASH_FIND(hh, link->former_topics, t->name, (unsigned)strlen(t->name), former);
+    if (former && index < former->capacity && former->partitions[index])
+        p->listed_end = former->partitions[index]->listed_end;
     DL_APPEND(link->partitions, p);
     return p;
+}
+
+static void
+free_topics(struct topic **topics)
+{
+    while (*topics) {
+        struct topic *t = *topics;
+        HASH_DEL(*topics, t);
+        for (int32_t i = 0; i < t->capacity; i++) {
+            struct partition *p = t->partitions[i];
+            if (p)
+                partition_truncate(p, NULL, p->position);
+            free(p);
+        }
+        free(t->partitions);
+        free(t);
+    }
+}
+
+void
+partitions_retire(struct link *link)
+{
+    if (!link->partitions)
+        return;
+    free_topics(&link->former_topics);
+    link->former_topics = link->topics;
+    link->topics = NULL;
+    link->partitions = NULL;
 }
 
 void
 partitions_free(struct link *link)
 {
-    while (link->partitions) {
-        struct partition *p = link->partitions;
-        link->partitions = p->next;
-        partition_truncate(p, NULL, p->position);
-        free(p);
-    }
-    while (link->topics) {
-        struct topic *t = link->topics;
-        HASH_DEL(link->topics, t);
-        free(t->partitions);
-        free(t);
-    }
+    free_topics(&link->former_topics);
+    free_topics(&link->topics);
+    link->partitions = NULL;
 }
 
 /* ---- failures -------------------------------------------------------------------------------- */

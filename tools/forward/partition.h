@@ -104,24 +104,28 @@ struct partition {
         struct position after;
     } doubt;
     int64_t target_end;   /* follows our last record in the target partition of this index; or 0 */
+    int64_t receipt;      /* the last `target_end` that may have been committed; see receipts.h */
     struct sample sample; /* remote: for the next audit; see verifier.h */
     enum incident incident; /* the last one */
     int64_t incident_ms;    /* on the wall clock; or 0 */
     uint32_t remote_hash;   /* of the remote cluster's id; or 0 */
+    uint32_t topic_hash;    /* of the remote topic's id; or 0 */
     int32_t checked_epoch;  /* local: the last leader epoch that was checked for a loss; or -1 */
     bool is_deleted;        /* at the source, and that was reported */
     bool is_outdated;       /* the link may have been past `position` before, so it does not read */
     bool is_unverified;     /* stored before busd started, so it may be from a copy of the files */
     bool has_commit; /* remote: no record identifies the log, but the group had an offset for it */
+    bool has_gaps;   /* between our batches in the target partition of this index */
     bool is_dirty;
 
     /* Reading. */
     bool is_new; /* as old as the link, and unread: what is deleted by now is no loss */
     int32_t leader, leader_epoch; /* at the source, or -1 */
     int64_t end_offset;
-    int64_t listed_end;       /* see partition_set_end() */
-    int64_t published_offset; /* in the group that shows the lag, or -1 */
-    struct position read;     /* after the queue */
+    int64_t listed_end;        /* see partition_set_end() */
+    int64_t published_offset;  /* in the group that shows the lag, or -1 */
+    int64_t published_records; /* remote: the most that a known commit in that group can have */
+    struct position read;      /* after the queue */
     struct hold read_hold;
     void *cursor; /* the state of the source; freed at the end of a session */
     struct queued_record *first, *last;
@@ -130,8 +134,9 @@ struct partition {
     /* Writing. */
     struct sent_batch batch;
     struct hold write_hold;
-    bool needs_lookup;   /* of its target, before the next batch */
-    int suspect_records; /* this many must arrive before it may use the main channel again */
+    uint32_t socket_changes; /* kafka_socket_changes() when `target_end` was set */
+    bool needs_lookup;       /* of its target, before the next batch */
+    int suspect_records;     /* this many must arrive before it may use the main channel again */
     int64_t limit_bytes, limit_until_ms; /* for its batches, after a larger one has failed */
 };
 
@@ -168,6 +173,9 @@ struct partition *partition_find(const struct link *link, const char *topic, int
 
 /** Finds a partition, or adds it at offset 0. Returns NULL if the index is out of range. */
 struct partition *partition_get(struct link *link, struct topic *t, int32_t index);
+
+/** Forgets all partitions, except for their `listed_end`, which the store does not keep. */
+void partitions_retire(struct link *link);
 
 /** Frees all topics and partitions. */
 void partitions_free(struct link *link);

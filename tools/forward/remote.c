@@ -501,6 +501,60 @@ describe_topics(struct link *link, const char **names, size_t count, setting_vis
     return err_prefix(rc, "cannot read the topic's settings");
 }
 
+#if RD_KAFKA_VERSION >= 0x020300ff
+static void
+compare_topic_id(struct link *link, const rd_kafka_TopicDescription_t *description)
+{
+    const struct topic *t = topic_find(link, rd_kafka_TopicDescription_name(description));
+    const rd_kafka_Uuid_t *id = rd_kafka_TopicDescription_topic_id(description);
+    int64_t bits = rd_kafka_Uuid_least_significant_bits(id); /* random; 0 before Kafka 2.8 */
+    if (!t || bits == 0 || rd_kafka_error_code(rd_kafka_TopicDescription_error(description)))
+        return;
+    uint32_t hash = (uint32_t)bits | 1;
+    for (int32_t i = 0; i < t->capacity; i++) {
+        struct partition *p = t->partitions[i];
+        if (!p || p->topic_hash == hash)
+            continue;
+        if (p->topic_hash != 0)
+            partition_record_incident(p, INCIDENT_LOG_LOST);
+        p->topic_hash = hash;
+        p->is_dirty = true;
+    }
+}
+
+void
+remote_compare_topic_ids(struct link *link)
+{
+    const char **names = link_alloc(HASH_COUNT(link->topics) + 1, sizeof *names);
+    size_t count = 0;
+    for (const struct topic *t = link->topics; t; t = t->hh.next)
+        if (t->source_partitions > 0)
+            names[count++] = t->name;
+    rd_kafka_TopicCollection_t *request = rd_kafka_TopicCollection_of_topic_names(names, count);
+    struct admin_call call = begin_call(link, 0);
+    rd_kafka_DescribeTopics(remote_client(link), request, call.options, call.queue);
+    rd_kafka_TopicCollection_destroy(request);
+    free(names);
+
+    rd_kafka_event_t *result;
+    const rd_kafka_TopicDescription_t **topics = NULL;
+    if (finish_call(call, &result) == 0)
+        topics = rd_kafka_DescribeTopics_result_topics(result, &count);
+    else
+        trace(TRACE_WARNING, "cannot check whether the topics were recreated: %s", err_text());
+    for (size_t i = 0; topics && i < count; i++)
+        if (topics[i])
+            compare_topic_id(link, topics[i]);
+    rd_kafka_event_destroy(result);
+}
+#else
+void
+remote_compare_topic_ids(struct link *link)
+{
+    (void)link;
+}
+#endif
+
 /* Returns 1 if it should be repeated without the optional settings. */
 static int
 request_topics(struct link *link, const struct new_target *targets, size_t count, size_t omitted)

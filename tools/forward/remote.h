@@ -11,6 +11,7 @@
 enum {
     REMOTE_RECONNECT = 1,
     TRANSFER_MS_MAX = 300000, /* librdkafka's longest timeout */
+    RENEWAL_MS_MAX = 3600000, /* between two attempts to commit */
 };
 
 /** Sets link->remote, and connects in the background. Call remote_close() also after an error. */
@@ -36,6 +37,9 @@ void remote_check_connections(struct link *link);
  * is still the cluster's id. Blocks: for a probe, if their route or a connection is new.
  */
 bool remote_confirm_id(struct link *link, const struct partition *p);
+
+/** Reports each source topic that has a new id, from librdkafka 2.3 on. Blocks: for a request. */
+void remote_compare_topic_ids(struct link *link);
 
 /** Records that the cluster has responded. */
 void remote_record_contact(struct link *link);

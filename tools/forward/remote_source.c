@@ -6,6 +6,7 @@
 #include "forward/remote_log.h"
 
 #include "base/backoff.h"
+#include "forward/store.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -24,7 +25,6 @@ enum {
     MEASURE_MS = 500,
     METADATA_BYTES = 64, /* of a commit */
     RENEWAL_MS_MIN = 2000,
-    RENEWAL_MS_MAX = 3600000,
 };
 
 struct fetcher {
@@ -40,8 +40,8 @@ struct reader {
     int64_t measured_ms, measured_bytes; /* where its current measurement began; 0 if none has */
     int64_t checked_ms, checked_bytes;   /* the last check_progress() */
     int64_t arrival_ms;                  /* when a record last arrived, or the link was last idle */
-    int64_t renewal_ms, renewal_interval_ms; /* of the commits */
-    int64_t commits_retry_ms;                /* after check_commits() has failed */
+    int64_t renewal_ms, renewal_interval_ms;      /* of the commits */
+    int64_t commits_retry_ms, commits_backoff_ms; /* after check_commits() has failed */
     bool has_read_group;
 };
 
@@ -311,23 +311,37 @@ poll_source(struct link *link, int *fd)
 
 /* ---- the group ------------------------------------------------------------------------------- */
 
+/* Returns the number of records in a commit of this link, or -1 for any other. */
+static int64_t
+parse_commit(const struct link *link, const rd_kafka_topic_partition_t *e)
+{
+    char text[METADATA_BYTES] = "";
+    if (!e->err && e->metadata_size > 0)
+        memcpy(text, e->metadata, min_size(e->metadata_size, sizeof text - 1));
+    uint32_t identity;
+    int64_t records;
+    bool is_own = sscanf(text, OWN_COMMIT " %8" SCNx32 " %18" SCNd64, &identity, &records) == 2 &&
+                  identity == link_identity(link);
+    return is_own ? records : -1;
+}
+
 /*
- * A topic's offsets are deleted with it. If no record identifies a log, that is the only sign that
- * it was recreated, so its commit is read before it is replaced. Returns false if that has failed.
+ * Reads the commits that are to be replaced, and returns true once the result is stored. A later
+ * one than we have sent shows that this process was resumed from a snapshot. A missing one shows
+ * that its topic was recreated, which matters if no record identifies the log.
  */
 static bool
 check_commits(struct link *link)
 {
     struct reader *r = link->reader;
-    if (link_is_stopping() || clock_mono_ms() < r->commits_retry_ms)
+    if (!link_is_stopping() && clock_mono_ms() < r->commits_retry_ms)
         return false;
     rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
     for (const struct partition *p = link->partitions; p; p = p->next)
-        if (partition_needs_publishing(p) && (p->has_commit || p->read.last_offset < 0))
+        if (partition_needs_publishing(p))
             rd_kafka_topic_partition_list_add(list, p->topic->name, p->index);
-    rd_kafka_resp_err_t code =
-        list->cnt > 0 ? rd_kafka_committed(remote_client(link), list, remote_query_ms(link)) : 0;
-    for (int i = 0; !code && i < list->cnt; i++) {
+    int rc = kafka_read_commits(remote_client(link), list, remote_query_ms(link));
+    for (int i = 0; rc == 0 && i < list->cnt; i++) {
         const rd_kafka_topic_partition_t *e = &list->elems[i];
         struct partition *p = partition_find(link, e->topic, e->partition);
         if (!p)
@@ -337,11 +351,17 @@ check_commits(struct link *link)
             partition_record_incident(p, INCIDENT_LOG_UNVERIFIED);
         p->has_commit = is_present && p->read.last_offset < 0;
         p->is_dirty |= p->has_commit != had_commit;
+        int64_t records = parse_commit(link, e);
+        if (records > p->published_records)
+            partition_record_incident(p, INCIDENT_POSITION_LOST);
+        p->published_records = max_i64(p->published_records, max_i64(records, p->position.records));
     }
     rd_kafka_topic_partition_list_destroy(list);
-    if (code)
-        r->commits_retry_ms = clock_mono_ms() + remote_refresh_ms(link);
-    return !code;
+    r->commits_backoff_ms =
+        rc < 0 ? backoff_next(r->commits_backoff_ms, RENEWAL_MS_MIN, RETRY_MS_MAX) : 0;
+    r->commits_retry_ms = clock_mono_ms() + r->commits_backoff_ms;
+    /* If the store fails, the session's next store_save() reports that. */
+    return rc == 0 && store_save(link) == 0;
 }
 
 /* The commit of an idle partition would expire. That of one that waits may be an operator's. */
@@ -366,11 +386,12 @@ publish(struct link *link)
     if (!((struct reader *)link->reader)->has_read_group || *link->outage)
         return;
     renew_commits(link);
-    bool is_checked = check_commits(link);
+    if (!check_commits(link))
+        return;
     rd_kafka_t *client = remote_client(link);
     rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
     for (struct partition *p = link->partitions; p; p = p->next) {
-        if (!partition_needs_publishing(p) || (p->has_commit && !is_checked))
+        if (!partition_needs_publishing(p))
             continue;
         rd_kafka_topic_partition_t *e =
             rd_kafka_topic_partition_list_add(list, p->topic->name, p->index);
@@ -379,14 +400,7 @@ publish(struct link *link)
         e->metadata_size = (size_t)snprintf(e->metadata, METADATA_BYTES,
             OWN_COMMIT " %" PRIx32 " %" PRId64, link_identity(link), p->position.records);
     }
-    if (list->cnt > 0 && link_is_stopping()) {
-        rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
-        rd_kafka_commit_queue(client, list, queue, NULL, NULL);
-        rd_kafka_event_destroy(rd_kafka_queue_poll(queue, 1000));
-        rd_kafka_queue_destroy(queue);
-    } else if (list->cnt > 0) {
-        rd_kafka_commit(client, list, true);
-    }
+    kafka_commit(client, list);
     rd_kafka_topic_partition_list_destroy(list);
 }
 
@@ -401,14 +415,10 @@ set_verified(struct partition *p)
 static void
 compare_commit(const struct link *link, struct partition *p, const rd_kafka_topic_partition_t *e)
 {
-    char text[METADATA_BYTES] = "";
-    memcpy(text, e->metadata, min_size(e->metadata_size, sizeof text - 1));
-    uint32_t identity;
-    int64_t records;
-    bool is_own = sscanf(text, OWN_COMMIT " %8" SCNx32 " %18" SCNd64, &identity, &records) == 2 &&
-                  identity == link_identity(link);
+    int64_t records = parse_commit(link, e);
+    bool is_own = records >= 0;
     p->published_offset = is_own ? e->offset : -1;
-    if (is_own && records >= p->position.records)
+    if (is_own) /* after a power loss, it may be behind the position */
         set_verified(p);
     if (is_own && records > p->position.records && p->position.offset >= 0 && !p->is_outdated)
         p->is_outdated = p->is_dirty = true;
@@ -591,6 +601,7 @@ refresh_source(struct link *link)
     if (!((struct reader *)link->reader)->has_read_group)
         return -BUS_ERR_NETWORK_EXCEPTION;
     report_unverified(link);
+    remote_compare_topic_ids(link);
     return 0;
 }
 
@@ -599,6 +610,9 @@ open_source(struct link *link)
 {
     struct reader *r = link->reader = link_alloc(1, sizeof *r);
     r->fetch_bytes = FETCH_BYTES_MIN;
+    for (struct partition *p = link->partitions; p; p = p->next)
+        if (p->published_records == 0)
+            p->published_records = p->position.records;
     /* It connects while the topics are being listed. */
     return *link->outage ? 0 : open_fetcher(link, FETCHER_BACKLOG);
 }

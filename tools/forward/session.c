@@ -5,6 +5,7 @@
 
 #include "base/backoff.h"
 #include "forward/channel.h"
+#include "forward/receipts.h"
 #include "forward/remote.h"
 #include "forward/status.h"
 #include "forward/store.h"
@@ -70,6 +71,8 @@ save_state(struct session *s)
     if (!bus_connected(link->bus))
         return 0;
     int rc = store_save(link);
+    if (rc == 0 && !link->is_inbound)
+        rc = receipts_exchange(link);
     if (rc < 0 && link->is_exactly_once)
         return rc;
     /* Forwarding continues, since it may be what saves the records of a full disk. */
@@ -149,6 +152,7 @@ close_session(struct link *link)
 {
     channels_close(link);
     verifier_close(link);
+    receipts_close(link);
     if (link->reader)
         link->source->close(link);
     link->reader = NULL;
@@ -211,7 +215,8 @@ session_run_all(struct link *link)
             link_wait(-1, SAVE_MS);
         }
         store_close(link);
-        partitions_free(link);
+        partitions_retire(link);
     }
+    partitions_free(link);
     return rc < 0 ? err_set(BUS_ERR_INVALID_ARGUMENT, "%s", error) : 0;
 }

@@ -150,21 +150,22 @@ static bool
 parse_history(struct link *link, const char *text, struct partition *p)
 {
     uint32_t identity, boot_hash = 0;
-    unsigned incident, is_deleted, has_commit = 0;
+    unsigned incident, is_deleted, has_commit = 0, has_gaps = 0;
     int64_t stored_ms = 0;
     if (!text)
         return true;
     int count = sscanf(text,
         "; %8" SCNx32 " %8" SCNx32 " %18" SCNd64 " %10" SCNd32 " %1u %1u %18" SCNd64 " %18" SCNd64
-        " %8" SCNx32 " %18" SCNd64 " %19" SCNd64 " %10" SCNd64 " %1u",
+        " %8" SCNx32 " %18" SCNd64 " %19" SCNd64 " %10" SCNd64 " %1u %1u %19" SCNd64 " %8" SCNx32,
         &identity, &p->remote_hash, &p->position.records, &p->checked_epoch, &is_deleted, &incident,
         &p->incident_ms, &p->target_end, &boot_hash, &stored_ms, &p->sample.offset,
-        &p->sample.checksum, &has_commit);
+        &p->sample.checksum, &has_commit, &has_gaps, &p->receipt, &p->topic_hash);
     if (count < 7 || incident >= INCIDENTS)
         return false;
     p->incident = (enum incident)incident;
     p->is_deleted = is_deleted;
     p->has_commit = has_commit;
+    p->has_gaps = has_gaps;
     p->is_outdated = identity != link_identity(link);
     link->has_lost_positions = p->is_outdated && identity != 0; /* the last record decides */
     bool has_restarted =
@@ -290,14 +291,15 @@ store_put(const struct link *link, struct bus_topic *topic, const struct partiti
     snprintf(key, sizeof key, "%s-%d", p->topic->name, p->index);
     snprintf(value, sizeof value,
         "%s %" PRId64 " %" PRId64 " %" PRId64 " %d %s; %" PRIx32 " %" PRIx32 " %" PRId64
-        " %d %d %d %" PRId64 " %" PRId64 " %" PRIx32 " %" PRId64 " %" PRId64 " %" PRId64 " %d",
+        " %d %d %d %" PRId64 " %" PRId64 " %" PRIx32 " %" PRId64 " %" PRId64 " %" PRId64
+        " %d %d %" PRId64 " %" PRIx32,
         format_position(position, certain), p->dead_letters, p->loss_ms, p->doubt.target_offset,
         p->doubt.target_index,
         p->doubt.target_offset < 0 ? "-" : format_position(&p->doubt.after, doubtful),
         p->is_outdated ? 0 : link_identity(link), p->remote_hash, position->records,
         p->checked_epoch, p->is_deleted, (int)p->incident, p->incident_ms, p->target_end,
         p->is_unverified ? 0 : link->store->boot_hash, clock_mono_ms(), p->sample.offset,
-        p->sample.checksum, p->has_commit);
+        p->sample.checksum, p->has_commit, p->has_gaps, p->receipt, p->topic_hash);
     const struct bus_message message = {.has_partition = true,
         .key = key,
         .key_size = strlen(key),

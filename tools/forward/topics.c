@@ -137,6 +137,7 @@ update_partitions(struct link *link, struct topic *t, int32_t count, const struc
             partition_record_incident(p, INCIDENT_LOG_LOST);
             p->is_deleted = true;
             p->has_commit = false;
+            p->topic_hash = 0;
         }
     }
 }

@@ -11,6 +11,7 @@ import tap
 from forwarding import UID, create, expect, send, values
 
 GUIDE = (harness.SOURCE / "docs/forwarding.md").read_text()
+READINGS = "site7.sensors.temperature"
 PASSWORD = "a long secret"
 
 
@@ -48,6 +49,32 @@ def run_sections(link, *numbers, site="site7"):
             assert program == "install" and arguments[-1] == str(link.directory), command
 
 
+def wait_receipt(link, value):
+    harness.until(lambda: values(link.center, READINGS)[-1] == value, "the reading")
+    end = forwarding.records(link.center, READINGS)[-1]["offset"] + 1
+    group = f"site7.receipts.shmbus-forward.up.{link.edge.json('status')[0]['cluster_id']}"
+
+    def is_committed():
+        found = link.center.json("group", "describe", group, check=False)
+        return found and [row["committed"] for row in found[0]["partitions"]] == [end]
+
+    harness.until(is_committed, "a receipt")
+
+
+def forwarders(link):
+    return [process for process in link.edge.processes if process.name.startswith("forward")][-2:]
+
+
+def reboot(link):
+    for forwarder in forwarders(link):
+        assert forwarder.stop() == 0
+    link.edge.stop()
+    link.edge.remove_shared_memory()
+    link.edge.start()
+    send(link.center, "commands.site7", ["missed"])
+    run_sections(link, 3)
+
+
 def fleet():
     with forwarding.link(start=False, unprivileged=True) as link:
         edge, center = link.edge, link.center
@@ -56,9 +83,22 @@ def fleet():
         run_sections(link, 1, site="site70")
         create(center, "site70.secret")
         run_sections(link, 1, 2, 3)
-        expect(center, "site7.sensors.temperature", ["21.5"])
+        expect(center, READINGS, ["21.5"])
         expect(edge, "commands.site7", ["calibrate"])
         link.wait_remote_offset(1)
+        run_sections(link, 4)
+
+        # Another producer makes the link commit receipts, for which the guide's rights suffice.
+        send(center, READINGS, "XX")
+        send(edge, "sensors.temperature", ["22"])
+        wait_receipt(link, "22")
+        send(center, READINGS, "XX")
+        reboot(link)
+        wait_receipt(link, "21.5")
+        harness.until(lambda: len(values(edge, "commands.site7")) == 3, "the commands")
+        expect(edge, "commands.site7", ["calibrate", "missed", "calibrate"])
+        for forwarder in forwarders(link):
+            assert "may have" not in forwarder.err(), forwarder.tail()
         run_sections(link, 4)
 
         foreign = "site70.secret", "commands.site70"

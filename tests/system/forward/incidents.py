@@ -2,6 +2,7 @@
 """shmbus-forward prevents or reports losses and repeats when a log, its positions or a whole
 cluster is replaced."""
 
+import copy
 import json
 import re
 import shutil
@@ -9,6 +10,7 @@ import signal
 import sys
 import time
 
+import cluster
 import forwarding
 import harness
 import tap
@@ -21,6 +23,7 @@ from wire_client import connection, txn  # noqa: E402
 START_MS = int(time.time() * 1000)
 SKIPPED = "link_records_skipped"
 LOST = "t-0 may have lost unread records"
+RESTORED = "may have repeated.*position was restored or deleted"
 UNVERIFIED = "t-0 may have repeated records: busd has restarted"
 
 
@@ -122,7 +125,7 @@ def continue_at(link, direction, forwarder, offset):
         assert "c" not in values(link.edge, "t")
         group = re.search(r"reset the remote group (\S+)", forwarder.err())[1]
         link.center.busctl("group", "reset", group, "t", "--to", "offset", offset, "--execute")
-    link.wait_health(SKIPPED, "may have repeated.*position was restored or deleted")
+    link.wait_health(SKIPPED, RESTORED)
 
 
 def deleted_positions(direction, is_running):
@@ -212,6 +215,101 @@ def shared_target():
             assert forwarder.stop() == 0 and "may have" not in forwarder.err(), forwarder.tail()
 
 
+def wait_receipt(link):
+    link.wait_remote_offset(records(link.center, "t")[-1]["offset"] + 1)
+
+
+def restarts_with_shared_target(has_group, *mode):
+    with forwarding.link() as link:
+        edge, center, backup = link.edge, link.center, link.directory / "backup"
+        for bus in edge, center:
+            create(bus, "t")
+        if not has_group:
+            center.busctl("acl", "add", "site", "--deny", "-g", "*", "-o", "all")
+
+        def forward(expected):
+            send(center, "t", "XX")
+            forwarder = link.forward("--to", *mode, "t", properties=REFRESH)
+            forwarder.wait_for_line("t-0 has unknown records")
+            link.wait_lag(t=0)
+            harness.until(lambda: values(center, "t") == list(expected), expected)
+            if has_group:
+                wait_receipt(link)
+            else:
+                forwarder.wait_for_line("health would not report a restore")
+            assert forwarder.stop() == 0
+            return forwarder.err()
+
+        send(edge, "t", "a")
+        assert "may have" not in forward("XXa")
+        send(edge, "t", "b")
+        copy_files(edge, backup)
+        assert "may have" not in forward("XXaXXb")
+        if has_group:
+            restore(edge, backup)
+            forward("XXaXXbXXb")
+            link.forward("--to", *mode, "t")
+            link.wait_health(SKIPPED, RESTORED)
+
+
+def resumed_snapshot(direction):
+    """A copy of the gateway continues, while the stopped forwarder keeps its old memory."""
+    with forwarding.link(relay={"rate": 1e9}) as link:
+        later = copy.copy(link)
+        later.edge = link.hosts.prepare(link.edge.settings)
+        source, target = link.ends(direction)
+        for bus in source, target:
+            create(bus, "t")
+        send(target, "t", "X")
+
+        def pass_record(via, expected):
+            send(via.ends(direction)[0], "t", expected[-1])
+            expect(via.ends(direction)[1], "t", expected, repeats=True)
+            wait_receipt(via)
+
+        forwarder = link.forward(direction, "t", properties=REFRESH)
+        pass_record(link, "Xa")
+        assert forwarder.stop() == 0
+        shutil.rmtree(later.edge.data, ignore_errors=True)
+        copy_files(link.edge, later.edge.data)
+        later.edge.start()
+        later.directory = later.edge.directory
+
+        forwarder = link.forward(direction, "t", properties=REFRESH)
+        pass_record(link, "Xab")
+        link.relay.disconnect()
+        pass_record(link, "Xabc")
+        forwarder.signal(signal.SIGSTOP)
+        assert "may have" not in forwarder.err(), forwarder.tail()
+        if direction == "--from":  # or the copy would wait for a reset
+            send(later.edge, GROUP, values(link.edge, GROUP)[-1:], "--key", "t-0")
+        other = later.forward(direction, "t", properties=REFRESH)
+        pass_record(later, "Xabcd" if direction == "--to" else "Xad")
+        assert other.stop() == 0
+        link.relay.disconnect()
+        forwarder.signal(signal.SIGCONT)
+        send(source, "t", "e")
+        # If --from starts a new session first, it even waits.
+        forwarder.wait_for_line("position was restored or deleted")
+
+
+def changed_leader():
+    common = {"listeners": "127.0.0.1:0", "offsets.topic.num.partitions": 1}
+    with cluster.Cluster(3, settings=common) as hub, harness.Bus(settings=common) as edge:
+        edge.start()
+        hub.node(1).busctl("topic", "create", "t", "-r", 3)
+        hub.wait_isr("t", hub)
+        leader = hub.leader("t")
+        command = forwarding.PROGRAM, "--from", f"127.0.0.1:{leader.kafka()[0][1]}"
+        forwarder = edge.spawn((*command, "--socket", edge.socket, "t"), "forward")
+        send(leader, "t", "ab")
+        expect(edge, "t", "ab")
+        leader.stop()
+        send(hub.leader("t", other_than=leader), "t", "cd")
+        expect(edge, "t", "abcd")
+        assert forwarder.stop() == 0 and "may have" not in forwarder.err(), forwarder.tail()
+
+
 def recreate(bus):
     bus.busctl("topic", "delete", "t")
     create(bus, "t")
@@ -270,20 +368,32 @@ def truncated_with_same_times():
         link.wait_health(SKIPPED, LOST)
 
 
-def truncated_after_position():
+def recreated_with_same_records():
     with forwarding.link() as link:
-        center, backup = link.center, link.directory / "backup"
-        create(center, "t")
-        create(link.edge, "t", "-c", "max.message.bytes=1000")
-        send(center, "t", [noise(4000)])
-        copy_files(center, backup)
-        forwarder = link.forward("--from", "t", properties=REFRESH)
+        create(link.center, "t")
+        send_at_start_time(link.center, "ab")
+        assert forward_all(link, "--from", "ab").stop() == 0
+        recreate(link.center)
+        send_at_start_time(link.center, "Xbc")
+        forwarder = forward_all(link, "--from", "abc")
+        has_ids = b"rd_kafka_DescribeTopics" in forwarding.PROGRAM.read_bytes()
+        assert (LOST in forwarder.err()) == has_ids, forwarder.tail()
+
+
+def truncated_after_position(direction):
+    with forwarding.link() as link:
+        (source, target), backup = link.ends(direction), link.directory / "backup"
+        create(source, "t")
+        create(target, "t", "-c", "max.message.bytes=1000")
+        send(source, "t", [noise(4000)])
+        copy_files(source, backup)
+        forwarder = link.forward(direction, "t", properties=REFRESH)
         link.wait_health("link_stuck", "t-0 waits at offset 0")
-        send(center, "t", "X")
+        send(source, "t", "X")
         lag = f'shmbus_link_lag_records{{group="{GROUP}"}} 2'.encode()
         harness.until(lambda: lag in web.get(link.edge, "/metrics").body, "the new end")
         forwarder.signal(signal.SIGSTOP)
-        restore(center, backup)
+        restore(source, backup)
         forwarder.signal(signal.SIGCONT)
         link.wait_health(SKIPPED, LOST)
 
@@ -309,9 +419,9 @@ def recreated_before_first_record(direction):
         source = link.ends(direction)[0]
         create(source, "t")
         forwarder = link.forward(direction, "t", properties=REFRESH)
-        has_commit = " 1" if direction == "--from" else " 0"
+        has_commit = "1" if direction == "--from" else "0"
         harness.until(
-            lambda: any(value.endswith(has_commit) for value in values(link.edge, GROUP)),
+            lambda: any(value.split()[-4] == has_commit for value in values(link.edge, GROUP)),
             "a position",
         )
         assert forwarder.stop() == 0 and LOST not in forwarder.err()
@@ -419,10 +529,15 @@ for way in "--to", "--from":
     forwarding.run(f"{way}: the positions are deleted", deleted_positions, way, False)
     forwarding.run(f"{way}: the positions are deleted in use", deleted_positions, way, True)
     forwarding.run(f"{way}: the gateway is restored from a backup", restored_gateway, way, False)
+    forwarding.run(f"{way}: a snapshot with memory is resumed", resumed_snapshot, way)
+    forwarding.run(f"{way}: a log is truncated after the position", truncated_after_position, way)
 forwarding.run("--to: a memory topic starts again at the position", memory_topic, "--to", "")
 forwarding.run("--from: the gateway is restored from its files", restored_gateway, "--from", True)
 forwarding.run("--from: a truncated log has the same timestamps", truncated_with_same_times)
-forwarding.run("--from: a log is truncated after the position", truncated_after_position)
+forwarding.run("--from: only the id of a new topic differs", recreated_with_same_records)
+forwarding.run("--from: a change of the leader is no incident", changed_leader)
+forwarding.run("--to: a restore with a shared target", restarts_with_shared_target, True, ONCE)
+forwarding.run("--to: a shared target needs no group", restarts_with_shared_target, False)
 forwarding.run("--to: the target is recreated", recreated_target)
 forwarding.run("--to: other records in the target are no repeats", shared_target)
 forwarding.run("--from: the commit of another link stops nothing", shared_group)

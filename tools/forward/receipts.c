@@ -1,0 +1,158 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Finds out whether the positions of --to were restored; see receipts.h.
+ */
+#include "forward/receipts.h"
+
+#include "base/backoff.h"
+#include "forward/remote.h"
+#include "forward/store.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+
+/* On a slow link, the connection to the coordinator takes longer than one query. */
+enum { QUERIES_MAX = 5 };
+
+struct receipts {
+    struct kafka consumer; /* closed after a failure, or it would keep asking for its coordinator */
+    int64_t next_ms, backoff_ms;
+    int failures; /* of its queries, in a row */
+};
+
+void
+receipts_check_batch(struct link *link, const struct partition *p)
+{
+    const struct sent_batch *b = &p->batch;
+    if (b->target_offset < 0 || b->target_offset == INT64_MAX)
+        return;
+    struct partition *target = partition_get(link, p->topic, b->target_index);
+    int64_t start = b->target_offset + 1 - b->count, markers = link->is_exactly_once ? 1 : 0;
+    bool is_gap = start - markers > target->target_end;
+    uint32_t socket_changes = kafka_socket_changes();
+    if (start < target->target_end)
+        partition_record_incident(target, INCIDENT_TARGET_LOST);
+    else if (is_gap && target->is_unverified && !target->has_gaps)
+        partition_record_incident(target, INCIDENT_POSITION_UNVERIFIED);
+    else if (is_gap && (target->is_unverified || socket_changes != target->socket_changes))
+        trace(TRACE_INFO,
+            "the target %s-%d has unknown records from offset %" PRId64
+            ": they are from another producer, a failed attempt, or before a restore of this host",
+            p->topic->target, b->target_index, target->target_end);
+    target->target_end = b->target_offset + 1;
+    target->socket_changes = socket_changes;
+    target->has_gaps |= is_gap;
+    target->is_unverified = false;
+    target->is_dirty = true;
+}
+
+static bool
+needs_receipt(const struct partition *p)
+{
+    return p->has_gaps && !p->is_new && p->target_end != p->receipt;
+}
+
+/*
+ * The group.id of the link's file may be that of --from, or of a whole fleet. And busd would warn
+ * of the lag if the name started like that of a link.
+ */
+static const char *
+format_group(const struct link *link, char *id)
+{
+    snprintf(id, NAME_BYTES, "%sreceipts.%s.%s", link->prefix, link->name, link->local_id);
+    return id;
+}
+
+static int
+open_consumer(struct link *link)
+{
+    char id[NAME_BYTES];
+    /* Closing the client waits for this timeout if a commit has no coordinator. */
+    const char *const fixed[] = {
+        "group.id", format_group(link, id), "session.timeout.ms", "1000", NULL};
+    rd_kafka_conf_t *conf;
+    int rc = kafka_configure(link, NULL, fixed, &conf);
+    return rc < 0 ? rc : kafka_open(&link->receipts->consumer, link, RD_KAFKA_CONSUMER, conf);
+}
+
+static void
+postpone(struct link *link)
+{
+    struct receipts *r = link->receipts;
+    char id[NAME_BYTES];
+    trace(TRACE_WARNING,
+        "cannot read the remote group %s, so health would not report a restore: %s: check that the "
+        "link has Read on it",
+        format_group(link, id), err_text());
+    kafka_close(&r->consumer);
+    r->failures = 0;
+    r->backoff_ms = backoff_next(
+        r->backoff_ms, min_i64(remote_refresh_ms(link), RENEWAL_MS_MAX), RENEWAL_MS_MAX);
+    r->next_ms = clock_mono_ms() + r->backoff_ms;
+}
+
+/* `list` has the commits of the partitions that need a receipt. */
+static int
+replace_commits(struct link *link, rd_kafka_topic_partition_list_t *list)
+{
+    struct receipts *r = link->receipts;
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        rd_kafka_topic_partition_t *e =
+            rd_kafka_topic_partition_list_find(list, p->topic->target, p->index);
+        if (!e)
+            continue;
+        if (!e->err && e->offset > p->receipt)
+            partition_record_incident(p, INCIDENT_POSITION_LOST);
+        e->offset = p->receipt = p->target_end;
+        p->is_dirty = true;
+    }
+    r->backoff_ms = r->failures = 0;
+    r->next_ms = clock_mono_ms() + remote_refresh_ms(link);
+    int rc = store_save(link);
+    if (rc == 0)
+        kafka_commit(r->consumer.client, list);
+    return rc;
+}
+
+int
+receipts_exchange(struct link *link)
+{
+    const struct partition *p = link->partitions;
+    while (p && !needs_receipt(p))
+        p = p->next;
+    if (!link->receipts)
+        link->receipts = link_alloc(1, sizeof *link->receipts);
+    struct receipts *r = link->receipts;
+    if (r->consumer.client)
+        rd_kafka_poll(r->consumer.client, 0);
+    bool is_due = link_is_stopping() || clock_mono_ms() >= r->next_ms;
+    if (!p || !is_due || !*link->remote_id || *link->outage)
+        return 0;
+    if (!r->consumer.client && open_consumer(link) < 0) {
+        postpone(link);
+        return 0;
+    }
+    /* No record waits while the client connects. */
+    char id[sizeof link->remote_id];
+    if (!link_is_stopping() && !kafka_find_cluster(&r->consumer, id, sizeof id))
+        return 0;
+    rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
+    for (; p; p = p->next)
+        if (needs_receipt(p))
+            rd_kafka_topic_partition_list_add(list, p->topic->target, p->index);
+    int rc = 0;
+    if (kafka_read_commits(r->consumer.client, list, remote_query_ms(link)) == 0)
+        rc = replace_commits(link, list);
+    else if (++r->failures == QUERIES_MAX)
+        postpone(link);
+    rd_kafka_topic_partition_list_destroy(list);
+    return rc;
+}
+
+void
+receipts_close(struct link *link)
+{
+    if (link->receipts)
+        kafka_close(&link->receipts->consumer);
+    free(link->receipts);
+    link->receipts = NULL;
+}
