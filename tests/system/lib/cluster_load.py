@@ -248,7 +248,11 @@ class Load:
 
     def _wait_each(self, clients, is_done, what):
         for client in clients:
-            self.until(lambda: is_done(client), f"{client} to {what}")
+            try:
+                self.until(lambda: is_done(client), f"{client} to {what}")
+            except TimeoutError as error:
+                group = client.broker.busctl("group", "describe", GROUP, check=False)
+                raise TimeoutError(f"{error}\n{client.process.tail()}{group.stdout}") from None
 
     def wait_acks(self, on=None):
         """Waits until the producers are acknowledged for records that they send from now on."""
