@@ -34,7 +34,8 @@ share_epochs_truncate(
         return rc;
     int64_t offset = end.end_offset;
     /* The logs are equal until the last epoch that both have ends in either of them. */
-    for (int32_t i = 0; i < p->epoch_count; i++) {
+    int32_t i = 0;
+    for (; i < p->epoch_count; i++) {
         rc = log_find_epoch_end(log, p->epochs[i].epoch, &end);
         if (rc < 0)
             return rc;
@@ -43,6 +44,8 @@ share_epochs_truncate(
             break;
         offset = min_i64(offset, p->epochs[i].start_offset);
     }
-    share_partition_truncate(p, offset >= 0 ? offset : start_offset);
-    return 0;
+    /* They may then differ in the epochs that were not stored too. */
+    bool is_unknown = i == SHARE_EPOCHS_MAX && offset > start_offset;
+    share_partition_truncate(p, offset < 0 || is_unknown ? start_offset : offset);
+    return is_unknown ? SHARE_EPOCHS_NONE_COMMON : 0;
 }

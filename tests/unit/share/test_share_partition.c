@@ -344,7 +344,8 @@ next_after_election(const char *epochs)
     struct follower_fixture f;
     open_log(&f, epochs);
     CU_ASSERT_EQUAL(load(&p, (struct share_time){0}), 0);
-    CU_ASSERT_EQUAL(share_epochs_truncate(&p, 7, f.storage.log, 0), 0);
+    int rc = share_epochs_truncate(&p, 7, f.storage.log, 0);
+    CU_ASSERT_EQUAL(rc, p.next == 0 ? SHARE_EPOCHS_NONE_COMMON : 0);
     follower_fixture_fini(&f);
     return p.next;
 }
@@ -373,6 +374,15 @@ test_diverged_log(void)
     follower_fixture_fini(&f);
     store((struct share_time){0});
     CU_ASSERT_EQUAL(next_after_election("0011118"), 2);
+
+    /* Epoch 2 is not stored, so nothing shows that the first log differs from offset 1 on. */
+    open_log(&f, "1224567");
+    p.next = 7;
+    share_epochs_update(&p, f.storage.log);
+    follower_fixture_fini(&f);
+    store((struct share_time){0});
+    CU_ASSERT_EQUAL(next_after_election("1111118"), 0);
+    CU_ASSERT_EQUAL(next_after_election("1224888"), 4);
 }
 
 static const struct unit_case cases[] = {
