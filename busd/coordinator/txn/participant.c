@@ -102,7 +102,7 @@ static int write_marker(struct txn_participant *p, struct peer_caller caller,
 static int
 check_txns_known(const struct cached_log *log)
 {
-    int64_t offset = log_unknown_txn_offset(log->log);
+    int64_t offset = log_repairable_txn_offset(log->log);
     if (offset < 0 || !replica_expects_repair(log, offset))
         return 0;
     return err_set(

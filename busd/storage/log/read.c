@@ -96,6 +96,10 @@ add_batch(struct read_state *state)
         return 0;
     if (before + bytes > state->options->max_bytes && !(first && state->options->at_least_one))
         return 0;
+    /* A loss batch is a slice of its own. It may stand for an ABORT marker, without which a client
+     * discards the producer's later records in the same response. */
+    if (slice->is_loss || (batch_is_loss(&reader->batch) && !first))
+        return 0;
     if (!may_verify(state, bytes, first))
         return 0;
     int rc = log_verify_batch(state->segment, reader);
@@ -105,6 +109,7 @@ add_batch(struct read_state *state)
         slice->position = reader->batch_position;
         slice->first_offset = reader->batch.base_offset;
         slice->has_unsupported_codec = false;
+        slice->is_loss = batch_is_loss(&reader->batch);
     }
     slice->bytes = before + bytes;
     if (state->options->unsupported_codecs & 1u << batch_codec(&reader->batch))
@@ -209,7 +214,6 @@ fill_slice(struct read_state *state)
     slice->file = log_file_ref(state->segment->file);
     slice->fd = slice->file->fd;
     slice->segment_offset = state->segment->base_offset;
-    slice->is_loss = state->segment->is_loss;
     slice->is_recyclable = state->segment->file_id > 0;
     log_add_hint(
         state->log, state->segment, slice->next_offset, slice->position + (int64_t)slice->bytes);

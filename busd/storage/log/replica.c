@@ -394,6 +394,7 @@ write_batches(struct log *log, struct follower_append *append)
     struct segment *active = segments_active(log);
     int64_t position = log->end_position, next_offset = log->end_offset;
     size_t bytes = 0;
+    bool has_loss = false;
     int rc = 0;
     while (rc == 0 && bytes < append->n) {
         struct batch_header header = header_at(append, bytes);
@@ -404,6 +405,7 @@ write_batches(struct log *log, struct follower_append *append)
         rc = epochs_assign(log, header.leader_epoch, header.base_offset);
         if (rc == 0 && batch_has_txn_records(&header))
             rc = txns_enable(log, log->end_offset);
+        has_loss |= batch_is_loss(&header);
         active->codecs |= 1u << batch_codec(&header);
         next_offset = batch_next_offset(&header);
         bytes += batch_bytes(&header);
@@ -419,7 +421,8 @@ write_batches(struct log *log, struct follower_append *append)
         txns_apply(log, append->bytes + at, &header);
         at += batch_bytes(&header);
     }
-    range_set_add(&active->verified, position, position + (int64_t)bytes);
+    if (!has_loss) /* see log_verify_batch() */
+        range_set_add(&active->verified, position, position + (int64_t)bytes);
     log->replica_batch_bytes = 0;
     append->bytes += bytes;
     append->n -= bytes;

@@ -21,6 +21,16 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+/* Why the batches of a range are unknown. */
+enum unknown_cause {
+    UNKNOWN_DATA,    /* a corrupt data batch, which may have started a transaction */
+    UNKNOWN_CORRUPT, /* any corrupt batches, which may also have ended some */
+    UNKNOWN_LOST,    /* the same for a loss batch, which no repair replaces */
+};
+
+static int add_unknown_range(
+    struct log *log, int64_t offset, int64_t end_offset, enum unknown_cause cause);
+
 static int
 create_state(struct log *log, int64_t first_offset)
 {
@@ -41,7 +51,7 @@ clear_state(struct log_txns *txns)
 {
     recent_txns_clear(&txns->recent);
     txn_index_clear(&txns->index);
-    txns->unknown = (struct txn_unknown_range){0};
+    txns->unknown = txns->repairable = (struct txn_unknown_range){0};
     txns->unresolved = (struct unresolved_txn){0};
     txns->saved_offset = txns->saved_stable_offset = txns->compacted_offset = 0;
 }
@@ -101,13 +111,22 @@ txns_enable(struct log *log, int64_t offset)
     return rc < 0 ? rc : create_state(log, offset);
 }
 
+/* A follower stores a loss batch among other batches, and not as a loss segment. */
+static int
+apply_batch(struct log *log, const void *batch, const struct batch_header *header)
+{
+    if (batch_is_loss(header))
+        return add_unknown_range(log, header->base_offset, batch_next_offset(header), UNKNOWN_LOST);
+    return recent_txns_apply(&log->txns->recent, batch, header);
+}
+
 void
 txns_apply(struct log *log, const void *batch, const struct batch_header *header)
 {
     if (!log->txns)
         return;
     log->txns->applied_offset = max_i64(log->txns->applied_offset, batch_next_offset(header));
-    if (recent_txns_apply(&log->txns->recent, batch, header) < 0) {
+    if (apply_batch(log, batch, header) < 0) {
         txns_invalidate(log);
         (void)log_mark_corrupt(log, "out of memory");
     }
@@ -206,13 +225,28 @@ log_each_aborted_txn(struct log *log, int64_t from_offset, int64_t to_offset,
 
 /* ---- corrupt markers ------------------------------------------------------------------------- */
 
+static int64_t
+retained_corrupt_offset(const struct log *log, const struct txn_unknown_range *range)
+{
+    if (range->end_offset <= log->start_offset)
+        return -1;
+    return max_i64(range->corrupt_offset, log->start_offset);
+}
+
 int64_t
 log_unknown_txn_offset(struct log *log)
 {
-    int64_t offset = -1;
     pthread_mutex_lock(&log->mutex);
-    if (log->txns && log->txns->unknown.end_offset > log->start_offset)
-        offset = max_i64(log->txns->unknown.corrupt_offset, log->start_offset);
+    int64_t offset = log->txns ? retained_corrupt_offset(log, &log->txns->unknown) : -1;
+    pthread_mutex_unlock(&log->mutex);
+    return offset;
+}
+
+int64_t
+log_repairable_txn_offset(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    int64_t offset = log->txns ? retained_corrupt_offset(log, &log->txns->repairable) : -1;
     pthread_mutex_unlock(&log->mutex);
     return offset;
 }
@@ -367,27 +401,33 @@ write_resolution(
         (void)log_rewrite_marker(log, segment, reader->corrupt_position, batch);
 }
 
-/* Records that batches cannot be read. They may start transactions, and with `may_end`, end some.
- */
+static void
+extend_range(struct txn_unknown_range *range, int64_t offset, int64_t end_offset)
+{
+    if (range->end_offset == 0)
+        range->first_offset = range->corrupt_offset = offset;
+    range->end_offset = end_offset;
+}
+
+/* Records that batches cannot be read. */
 static int
-add_unknown_range(struct log *log, int64_t offset, int64_t end_offset, bool may_end)
+add_unknown_range(struct log *log, int64_t offset, int64_t end_offset, enum unknown_cause cause)
 {
     struct log_txns *txns = log->txns;
+    bool may_end = cause != UNKNOWN_DATA;
     int rc = may_end ? apply_resolutions(log, offset) : 0;
     const struct open_txn *oldest = may_end ? open_txns_first(&txns->recent.open) : NULL;
-    bool is_repairable =
-        log_is_replicated(log) && !log->segments[segments_find(log, offset)]->is_loss;
+    bool is_repairable = log_is_replicated(log) && cause != UNKNOWN_LOST;
     if (rc < 0 || (!oldest && !is_repairable))
         return rc; /* no repair can bring their records back */
     if (oldest && txns->unresolved.corrupt_offset == 0)
         txns->unresolved =
             (struct unresolved_txn){oldest->producer_id, oldest->first_offset, offset};
-    if (txns->unknown.end_offset == 0)
-        txns->unknown =
-            (struct txn_unknown_range){.first_offset = offset, .corrupt_offset = offset};
+    if (cause != UNKNOWN_LOST) /* an unreplicated log may get replicas */
+        extend_range(&txns->repairable, offset, end_offset);
+    extend_range(&txns->unknown, offset, end_offset);
     if (oldest)
         txns->unknown.first_offset = min_i64(txns->unknown.first_offset, oldest->first_offset);
-    txns->unknown.end_offset = end_offset;
     return 0;
 }
 
@@ -422,7 +462,8 @@ scan_batch(struct log *log, struct segment *segment, struct batch_reader *reader
     const struct batch_header *header = &reader->batch;
     bool is_control = header->attributes & BATCH_ATTR_CONTROL;
     /* Corruption would have to hit two fields to make a transactional batch look plain. */
-    if (header->producer_id == -1 && !is_control && !batch_has_txn_records(header))
+    if (header->producer_id == -1 && !is_control && !batch_has_txn_records(header) &&
+        !batch_is_loss(header))
         return 1;
     int rc = log_verify_batch(segment, reader);
     if (rc != 1)
@@ -432,7 +473,7 @@ scan_batch(struct log *log, struct segment *segment, struct batch_reader *reader
         rc = batch ? pread_exact(reader->fd, batch, batch_bytes(header), reader->batch_position)
                    : err_no_memory();
     if (rc >= 0)
-        rc = recent_txns_apply(&log->txns->recent, batch, header);
+        rc = apply_batch(log, batch, header);
     free(batch);
     return rc < 0 ? rc : 1;
 }
@@ -447,7 +488,7 @@ scan_run(struct log *log, int64_t *offset)
     segment->verified = (struct range_set){0};
     if (segment->is_loss) {
         *offset = end_offset;
-        return add_unknown_range(log, from, end_offset, true);
+        return add_unknown_range(log, from, end_offset, UNKNOWN_LOST);
     }
     int rc = log_locate(log, segment, from, &reader);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && reader.batch.base_offset > from)
@@ -467,7 +508,7 @@ scan_run(struct log *log, int64_t *offset)
     if (*offset > from)
         return 0;
     *offset = end_offset;
-    return add_unknown_range(log, from, end_offset, !is_data);
+    return add_unknown_range(log, from, end_offset, is_data ? UNKNOWN_DATA : UNKNOWN_CORRUPT);
 }
 
 /* Fills the cleared state from the files, unless they are unusable. Requires file_lock. */

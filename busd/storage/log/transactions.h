@@ -40,6 +40,9 @@ int log_each_aborted_txn(struct log *log, int64_t from_offset, int64_t to_offset
  */
 int64_t log_unknown_txn_offset(struct log *log);
 
+/** Like log_unknown_txn_offset(), but only for batches that another replica may still have. */
+int64_t log_repairable_txn_offset(struct log *log);
+
 /** Returns true, and sets `*out` to the oldest, if a transaction's status is unknown. */
 bool log_find_unresolved_txn(struct log *log, struct unresolved_txn *out);
 

@@ -27,8 +27,9 @@ struct log_txns {
     struct recent_txns recent;
     struct txn_index index; /* the background flush may also read it under file_lock */
     struct txn_unknown_range unknown;
-    struct unresolved_txn unresolved;   /* the oldest one */
-    struct txn_resolution *resolutions; /* owned; only their effect on the index is saved */
+    struct txn_unknown_range repairable; /* the part of it that a repair may restore */
+    struct unresolved_txn unresolved;    /* the oldest one */
+    struct txn_resolution *resolutions;  /* owned; only their effect on the index is saved */
     size_t resolution_count, resolution_capacity;
     int64_t saved_offset;        /* of the transaction checkpoint; 0 if there is none */
     int64_t saved_stable_offset; /* the last stable offset there */

@@ -315,6 +315,7 @@ test_corrupt_data_is_no_marker(void)
         fixture_corrupt(f->storage, FIRST_SEGMENT, (int64_t)first.length + fields[i], 1);
         txn_log_reopen(f, false);
         CU_ASSERT_EQUAL(log_unknown_txn_offset(f->storage->log), 1);
+        CU_ASSERT_EQUAL(log_repairable_txn_offset(f->storage->log), 1);
         CU_ASSERT_FALSE(log_find_unresolved_txn(f->storage->log, &txn));
         buf_fini(&first);
         txn_log_free(f);
@@ -335,6 +336,59 @@ test_loss_awaits_no_repair(void)
     pthread_mutex_unlock(&log->mutex);
     CU_ASSERT(log_has_lost_offset(log, 0));
     CU_ASSERT_EQUAL(log_unknown_txn_offset(log), -1);
+    txn_log_free(f);
+}
+
+/* Makes a follower copy a loss batch in place of the ABORT marker in ".a!aaA". */
+static void
+copy_lost_marker(void)
+{
+    uint8_t loss[BATCH_HEADER_BYTES];
+    f = txn_log_new(LOG_ROLE_FOLLOWER, 0, 0);
+    txn_log_append(f, ".a");
+    batch_write_loss(loss, f->end_offset++, 1, 1);
+    CU_ASSERT_EQUAL(log_append_replica(f->storage->log, loss, sizeof loss), 0);
+    txn_log_append(f, "aA");
+    txn_log_flush(f);
+}
+
+static void
+test_copied_loss_is_unresolved(void)
+{
+    copy_lost_marker();
+    for (int restarts = 0; restarts < 2; restarts++) {
+        struct unresolved_txn txn;
+        CU_ASSERT(log_find_unresolved_txn(f->storage->log, &txn) && txn.first_offset == 1);
+        CU_ASSERT_EQUAL(log_repairable_txn_offset(f->storage->log), -1);
+        CU_ASSERT_EQUAL(read_committed(0), 0);
+        CU_ASSERT_EQUAL(read_committed(1), -BUS_ERR_KAFKA_STORAGE_ERROR);
+        CU_ASSERT_EQUAL(read_committed(3), 0);
+        txn_log_reopen(f, false);
+    }
+    CU_ASSERT_EQUAL(log_resolve_txn(f->storage->log, 1, false), 0);
+    txn_log_flush(f);
+    CU_ASSERT_EQUAL(read_committed(1), 1);
+    CU_ASSERT_EQUAL(read_committed(3), 0);
+    txn_log_free(f);
+}
+
+/* The second pass finds the batches verified. */
+static void
+test_copied_loss_is_read_alone(void)
+{
+    static const int64_t offsets[] = {0, 2, 3, 5};
+    copy_lost_marker();
+    for (int pass = 0; pass < 2; pass++) {
+        for (int i = 0; i < 3; i++) {
+            struct log_slice slice;
+            const struct log_read_options options = {
+                .offset = offsets[i], .max_bytes = 1 << 20, .isolation = LOG_READ_END};
+            CU_ASSERT_EQUAL(log_read(f->storage->log, &options, &slice), LOG_READ_OK);
+            CU_ASSERT_EQUAL(slice.next_offset, offsets[i + 1]);
+            CU_ASSERT_EQUAL(slice.is_loss, i == 1);
+            log_slice_release(&slice);
+        }
+    }
     txn_log_free(f);
 }
 
@@ -630,6 +684,8 @@ static const struct unit_case cases[] = {
     {"random histories match the model", test_random_histories},
     {"the end of a transaction may use the reserve", test_marker_uses_reserve},
     {"a loss segment awaits no repair", test_loss_awaits_no_repair},
+    {"a copied loss batch leaves transactions unresolved", test_copied_loss_is_unresolved},
+    {"a copied loss batch is read alone", test_copied_loss_is_read_alone},
     {NULL, NULL},
 };
 
