@@ -21,6 +21,9 @@
 #include "replication/replication.h"
 #include "share/share.h"
 
+#include <errno.h>
+#include <sys/random.h>
+
 static int
 count_missing(const struct partition_info *of, const struct partition_info *in)
 {
@@ -211,9 +214,13 @@ open_replication(struct broker *broker, const struct broker_options *options)
         .prepare_handover = prepare_handover,
         .context = broker,
     };
+    /* Random, so that a response to this broker's previous process matches no call. */
+    uint64_t call_id;
+    if (getrandom(&call_id, sizeof call_id, 0) != (ssize_t)sizeof call_id)
+        return err_sys(errno, "getrandom");
     int rc = replication_new(&replication, &broker->replication);
-    broker->calls =
-        (struct peer_calls){broker->controller, broker->replication, serve_call, broker, NULL, 0};
+    broker->calls = (struct peer_calls){
+        broker->controller, broker->replication, serve_call, broker, NULL, (int64_t)(call_id >> 2)};
     return rc;
 }
 

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "controller/controller.h"
+#include "replication/component.h"
 #include "replication/replication.h"
 #include "runtime/task.h"
 #include "transport/transport.h"
@@ -68,11 +69,11 @@ peer_call_end(struct peer_call *call)
 }
 
 static void
-complete(struct peer_calls *calls, uint64_t connection, const struct peer_call_response *response)
+complete(struct peer_calls *calls, int32_t node, const struct peer_call_response *response)
 {
     struct peer_call *call;
     HASH_FIND(hh, calls->pending, &response->id, sizeof response->id, call);
-    if (!call || call->caller.connection != connection || call->has_response)
+    if (!call || call->node != node || call->has_response)
         return;
     size_t data_bytes = response->data.len > 0 ? (size_t)response->data.len : 0;
     if (data_bytes > 0)
@@ -87,6 +88,20 @@ complete(struct peer_calls *calls, uint64_t connection, const struct peer_call_r
     call->response.error_message = (const char *)call->copy.data + data_bytes;
 }
 
+/*
+ * The caller's connection also carries the records that it fetches, which can delay a response
+ * without limit. So a copy goes on the connection that this broker has dialed. The copy alone would
+ * not do, because the caller repeats a call only when its own connection ends.
+ */
+static void
+send_response(struct replication *r, uint64_t connection, const struct peer_call_response *response)
+{
+    transport_send(r->transport, connection, PEER_CALL_RESPONSE, response);
+    for (int i = 0; i < r->peer_count; i++)
+        if (r->peers[i].inbound == connection && r->peers[i].outbound)
+            transport_send(r->transport, r->peers[i].outbound, PEER_CALL_RESPONSE, response);
+}
+
 void
 peer_call_respond(struct peer_calls *calls, struct peer_caller caller, int rc,
     const struct peer_call_response *response)
@@ -98,9 +113,9 @@ peer_call_respond(struct peer_calls *calls, struct peer_caller caller, int rc,
     out.error_code = err_to_wire(rc);
     out.error_message = rc < 0 ? err_text() : "";
     if (caller.connection)
-        transport_send(calls->controller->transport, caller.connection, PEER_CALL_RESPONSE, &out);
+        send_response(calls->replication, caller.connection, &out);
     else
-        complete(calls, 0, &out);
+        complete(calls, calls->controller->image.local_node, &out);
 }
 
 void
@@ -109,7 +124,7 @@ peer_calls_on_message(void *context, const struct transport_event *event)
     struct peer_calls *calls = context;
     const struct peer_call_request *request = event->message;
     if (event->message_type == PEER_CALL_RESPONSE)
-        complete(calls, event->connection, event->message);
+        complete(calls, event->node, event->message);
     else if (request->id != 0)
         calls->serve(calls->context, (struct peer_caller){event->connection, request->id}, request);
 }

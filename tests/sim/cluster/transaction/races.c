@@ -441,6 +441,23 @@ fetch_from_deposed_coordinator(void)
     link_close(&query.link);
 }
 
+/* The responses to a group coordinator are behind records that do not arrive. */
+static void
+commit_behind_records(void)
+{
+    struct stage_member member;
+    stage_member_start(&member, 0);
+    move_leader(OFFSETS_TOPIC, partition_of(member.link.name), SPARE);
+    sim_network_hold_calls(NULL);
+    sim_network_stall(LEADER, SPARE, STALL_RECORDS | STALL_TRICKLES);
+    start(PROTOCOL_V2, false);
+    begin(true, PRODUCER_IDLE);
+    transform(&producer, &member);
+    try_request();
+    SIM_MUST(producer.state != PRODUCER_SENDING_OFFSET, "T5: an offset waits behind records");
+    sim_network_stall(LEADER, SPARE, 0);
+}
+
 /* As after a restore, the coordinator does not know a transaction with a batch and an offset. */
 static void
 leave_orphan(void)
@@ -558,6 +575,7 @@ static const struct race {
     {"outdated-marker", repeat_outdated_marker},
     {"outdated-marker-new-leader", repeat_marker_to_new_leader},
     {"forgotten-transaction", forget_transaction},
+    {"stuck-connection", commit_behind_records},
 };
 
 enum { RACES = sizeof races / sizeof races[0] };
