@@ -4,6 +4,7 @@
  */
 #include "consumer/rebalance.h"
 
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/err_class.h"
@@ -22,6 +23,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+
+enum { COMMITS_WAIT_MS_MAX = 8000 }; /* above the default of offsets.commit.timeout.ms */
 
 /* A list of readers, with preallocated space for the callback's arguments. */
 struct reader_list {
@@ -312,6 +315,27 @@ name_partitions(const struct bus_consumer *consumer, struct assignment_change *c
     change->count = count;
 }
 
+/*
+ * The coordinator flushes and replicates a record for each request, so with a slow disk no attempt
+ * would fit into the usual wait of a poll. Each timeout doubles the next wait.
+ */
+static int
+fetch_commits(struct membership *membership, struct assignment_change *change, int32_t epoch)
+{
+    struct bus_consumer *consumer = membership->consumer;
+    int64_t wait_ms =
+        backoff_next(membership->timed_out_ms, READER_BUSD_WAIT_MS, COMMITS_WAIT_MS_MAX);
+    int rc = commit_fetch(consumer, epoch, change->added.callback_args, change->epochs,
+        change->count, clock_mono_ns() + wait_ms * NS_PER_MS);
+    membership->timed_out_ms = rc == -BUS_ERR_REQUEST_TIMED_OUT ? wait_ms : 0;
+    if (membership->timed_out_ms == COMMITS_WAIT_MS_MAX)
+        client_log(consumer->bus, BUS_LOG_WARNING,
+            "group %s: the new partitions wait, because the coordinator has not returned their "
+            "offsets within %d ms: check its disk",
+            consumer->settings.group_id, COMMITS_WAIT_MS_MAX);
+    return rc;
+}
+
 /* Opens the newly assigned partitions, skipping those that fail. */
 static int
 open_added(struct membership *membership, struct assignment_change *change, int32_t epoch,
@@ -320,8 +344,7 @@ open_added(struct membership *membership, struct assignment_change *change, int3
     struct bus_consumer *consumer = membership->consumer;
     struct bus_assignment *offsets = change->added.callback_args;
     name_partitions(consumer, change, metadata, offsets);
-    int rc =
-        commit_fetch(consumer, epoch, offsets, change->epochs, change->count, reader_deadline_ns());
+    int rc = fetch_commits(membership, change, epoch);
     const struct metadata_response_topic *topic = metadata->topics;
     for (size_t i = 0; rc == 0 && i < change->count; i++) {
         struct partition_reader *reader;

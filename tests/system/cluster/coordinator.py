@@ -123,11 +123,33 @@ def recreated_topic(brokers, member):
     assert member.committed() == -1
 
 
+def slow_disks():
+    """The coordinator writes a record before it returns stable offsets. That takes longer here than
+    a poll waits at first."""
+    with cluster.Cluster(0, settings={"offsets.topic.num.partitions": 1}) as brokers:
+        for _ in range(2):
+            broker = brokers.prepare()
+            if broker.node > 1:
+                broker.token = broker.directory / "token"
+                broker.token.write_text(brokers.node(1).busctl("cluster", "invite").stdout)
+            slow = brokers.node(1).directory / "slow"
+            rule = f"before:fdatasync@{OFFSETS}:1+:delay:700"
+            broker.start(env=broker.environment(fault=rule, when=slow))
+        brokers.wait_healthy()
+        broker.busctl("topic", "create", "t", "-p", 1)
+        broker.busctl("produce", "t", stdin="a\nb\n")
+        assert broker.busctl("consume", "-G", "g", "-c", 1, "t").stdout == "a\n"
+        slow.touch()
+        assert broker.busctl("consume", "-G", "g", "-c", 1, "t").stdout == "b\n"
+        slow.unlink()
+
+
 def main():
     with cluster.Cluster(1, settings={**SETTINGS, "cluster.auto.rebalance": "false"}) as brokers:
         member = wire_member.Member(brokers.node(1), "m", session_ms=120000)
         for case in (grows, fails_over, deposed, needs_two_replicas, recreated_topic):
             tap.run(case.__doc__[0].lower() + case.__doc__[1:-1], case, brokers, member)
+    tap.run("a member gets its offsets from a coordinator with a slow disk", slow_disks)
     tap.done()
 
 
