@@ -147,7 +147,7 @@ disconnect(struct gs *gs, int number)
     const struct group_waiter *waiters[] = {&connection->join, &connection->sync};
     for (int i = 0; i < 2; i++)
         if (waiters[i]->member) {
-            memcpy(gs->event_id, waiters[i]->member->id, GS_TEXT);
+            snprintf(gs->event_id, GS_TEXT, "%s", waiters[i]->member->id);
             gs_heard(gs, gs->event_id);
         }
     group_cancel(&gs->groups, gs->sim->now_ms, &connection->join);

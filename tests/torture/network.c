@@ -15,6 +15,7 @@
 #include "runtime/clock_source.h"
 #include "runtime/loop.h"
 #include "runtime/worker.h"
+#include "storage/log/log_internal.h"
 #include "torture/scenarios.h"
 
 #include <errno.h>
@@ -115,7 +116,9 @@ clean_up(struct fixture *fixture)
 static int
 open_listener(struct fixture *fixture)
 {
+    static struct log_manager manager; /* the scenarios open no log */
     struct api_deps deps = {
+        .manager = &manager,
         .ops = &ops,
         .context = fixture,
         .controller = &fixture->controller,

@@ -40,14 +40,16 @@ torture_run_all(int argc, char **argv)
 
 /* ---- deliberately buggy scenarios, which the harness must catch ------------------------------ */
 
+/* The pointers are volatile, because a compiler may remove an allocation that is not used. */
+
 /* Leaks the second block if the third allocation fails. */
 static int
 leaks_a_block(void *unused)
 {
     (void)unused;
-    char *first = malloc(10);
-    char *second = first ? malloc(20) : NULL;
-    char *third = second ? malloc(30) : NULL;
+    char *volatile first = malloc(10);
+    char *volatile second = first ? malloc(20) : NULL;
+    char *volatile third = second ? malloc(30) : NULL;
     int rc = third ? 0 : -1;
     if (third || !second)
         free(second);
@@ -78,7 +80,7 @@ leaks_a_mapping(void *unused)
     void *page = mmap(NULL, 4096, PROT_READ, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     if (page == MAP_FAILED)
         return -1;
-    char *block = malloc(10);
+    char *volatile block = malloc(10);
     if (!block)
         return -1;
     free(block);
@@ -106,7 +108,7 @@ static int
 returns_wrong_result(void *unused)
 {
     (void)unused;
-    char *block = calloc(1, 10);
+    char *volatile block = calloc(1, 10);
     free(block);
     return block ? 0 : 7;
 }
