@@ -2,8 +2,10 @@
  * Tests of the offset and time index files.
  */
 #include "base/bytes.h"
+#include "storage/manager/manager.h"
 #include "storage/segment/files.h"
 #include "storage/segment/index.h"
+#include "unit/fixture/storage.h"
 #include "unit/unit.h"
 
 #include <fcntl.h>
@@ -14,6 +16,9 @@
 #include <unistd.h>
 
 enum { BASE = 500 };
+
+static const char first_index[] = "00000000000000000000.index";
+static const char first_timeindex[] = "00000000000000000000.timeindex";
 
 struct index_fixture {
     char dir[64];
@@ -260,6 +265,124 @@ test_lost_file_is_an_error(void)
     index_fixture_fini(&fixture);
 }
 
+/* Corrupts one index file, then checks that all lookups work and that the file is rebuilt. */
+static void
+check_index_rebuild(const char *name, void (*corrupt)(const struct storage_fixture *, const char *))
+{
+    struct storage_fixture fixture;
+    fixture_init(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    for (int n = 0; n < 60; n++)
+        fixture_append(&fixture, 1, 5000, 1000 + 10 * n);
+    fixture_maintain(&fixture);
+    int64_t size = fixture_size(&fixture, name);
+    CU_ASSERT(size > 24);
+    log_close(&fixture.log);
+    corrupt(&fixture, name);
+    for (int round = 0; round < 2; round++) {
+        fixture_restart(&fixture);
+        CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+        for (int offset = 0; offset < 60; offset++) {
+            struct timestamp_offset found;
+            CU_ASSERT(fixture_read(&fixture, offset) > offset);
+            CU_ASSERT_EQUAL(log_find_time(fixture.log, 1000 + 10 * offset, &found), 0);
+            CU_ASSERT_EQUAL(found.offset, offset);
+        }
+        struct timestamp_offset latest;
+        CU_ASSERT_EQUAL(log_find_max_time(fixture.log, &latest), 0);
+        CU_ASSERT_EQUAL(latest.offset, 59);
+        fixture_maintain(&fixture);
+        CU_ASSERT_EQUAL(fixture_size(&fixture, name), size);
+    }
+    fixture_fini(&fixture);
+}
+
+static void
+index_missing(const struct storage_fixture *fixture, const char *name)
+{
+    unlink(fixture_path(fixture, name));
+}
+
+static void
+index_odd(const struct storage_fixture *fixture, const char *name)
+{
+    CU_ASSERT_EQUAL(
+        truncate(fixture_path(fixture, name), fixture_size(fixture, name) / 2 / 24 * 24 + 5), 0);
+}
+
+static void
+index_garbage(const struct storage_fixture *fixture, const char *name)
+{
+    fixture_corrupt(fixture, name, 24, 24);
+}
+
+static void
+index_too_long(const struct storage_fixture *fixture, const char *name)
+{
+    fixture_corrupt(fixture, name, fixture_size(fixture, name), 240);
+}
+
+static void
+index_zeroed(const struct storage_fixture *fixture, const char *name)
+{
+    int64_t size = fixture_size(fixture, name);
+    CU_ASSERT_EQUAL(truncate(fixture_path(fixture, name), 24), 0);
+    CU_ASSERT_EQUAL(truncate(fixture_path(fixture, name), size), 0);
+}
+
+static void
+index_shifted(const struct storage_fixture *fixture, const char *name)
+{
+    /* The entries still increase and lie within the segment, but one points between batches. */
+    uint8_t bytes[8];
+    int fd = open(fixture_path(fixture, name), O_RDWR);
+    CU_ASSERT_EQUAL(pread(fd, bytes, 8, 16), 8);
+    bytes[7] ^= 1;
+    CU_ASSERT_EQUAL(pwrite(fd, bytes, 8, 16), 8);
+    close(fd);
+}
+
+/* Shifts the timestamp of a time index entry, which is the first 8 of its 12 bytes. */
+static void
+shift_time(const struct storage_fixture *fixture, int64_t entry, int64_t by_ms)
+{
+    uint8_t bytes[8];
+    int fd = open(fixture_path(fixture, first_timeindex), O_RDWR);
+    CU_ASSERT_EQUAL(pread(fd, bytes, 8, entry * 12), 8);
+    bytes_put_i64(bytes, bytes_get_i64(bytes) + by_ms);
+    CU_ASSERT_EQUAL(pwrite(fd, bytes, 8, entry * 12), 8);
+    close(fd);
+}
+
+/* Retention also uses this entry, and would keep the segment too long. */
+static void
+last_time_later(const struct storage_fixture *fixture, const char *name)
+{
+    shift_time(fixture, fixture_size(fixture, name) / 12 - 1, 5000);
+}
+
+/* The entries still increase, but one would hide its batch from a timestamp lookup. */
+static void
+time_earlier(const struct storage_fixture *fixture, const char *name)
+{
+    (void)name;
+    shift_time(fixture, 7, -5);
+}
+
+static void
+test_corrupt_indexes(void)
+{
+    void (*const corruptions[])(const struct storage_fixture *, const char *) = {
+        index_missing, index_odd, index_garbage, index_too_long, index_zeroed};
+    for (size_t i = 0; i < sizeof corruptions / sizeof corruptions[0]; i++) {
+        check_index_rebuild(first_index, corruptions[i]);
+        check_index_rebuild(first_timeindex, corruptions[i]);
+    }
+    check_index_rebuild(first_index, index_shifted);
+    check_index_rebuild(first_timeindex, last_time_later);
+    check_index_rebuild(first_timeindex, time_earlier);
+}
+
 static const struct unit_case cases[] = {
     {"missing files are empty indexes", test_missing_files_are_empty},
     {"the file format matches Kafka's", test_layout_is_kafkas},
@@ -269,6 +392,7 @@ static const struct unit_case cases[] = {
     {"a truncated time index truncates the offset index", test_time_index_bounds_the_other},
     {"appending after a reset truncates the files", test_reset_truncates_files},
     {"a lookup in an emptied file fails", test_lost_file_is_an_error},
+    {"corrupt indexes are rebuilt", test_corrupt_indexes},
     {NULL, NULL},
 };
 

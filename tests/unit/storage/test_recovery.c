@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Tests of log recovery after restarts, reboots, corruption and disk errors.
  */
-#include "base/bytes.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "record/batch.h"
@@ -25,7 +24,6 @@
 
 static const char first_log[] = "00000000000000000000.log";
 static const char first_index[] = "00000000000000000000.index";
-static const char first_timeindex[] = "00000000000000000000.timeindex";
 
 static int64_t
 deadline(void)
@@ -390,124 +388,6 @@ test_unflushed_epochs(void)
     fixture_maintain(&fixture);
     CU_ASSERT(epochs_allow_checkpoint(fixture.log));
     fixture_fini(&fixture);
-}
-
-/* Corrupts one index file, then checks that all lookups work and that the file is rebuilt. */
-static void
-check_index_rebuild(const char *name, void (*corrupt)(const struct storage_fixture *, const char *))
-{
-    struct storage_fixture fixture;
-    fixture_init(&fixture);
-    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    for (int n = 0; n < 60; n++)
-        fixture_append(&fixture, 1, 5000, 1000 + 10 * n);
-    fixture_maintain(&fixture);
-    int64_t size = fixture_size(&fixture, name);
-    CU_ASSERT(size > 24);
-    log_close(&fixture.log);
-    corrupt(&fixture, name);
-    for (int round = 0; round < 2; round++) {
-        fixture_restart(&fixture);
-        CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-        for (int offset = 0; offset < 60; offset++) {
-            struct timestamp_offset found;
-            CU_ASSERT(fixture_read(&fixture, offset) > offset);
-            CU_ASSERT_EQUAL(log_find_time(fixture.log, 1000 + 10 * offset, &found), 0);
-            CU_ASSERT_EQUAL(found.offset, offset);
-        }
-        struct timestamp_offset latest;
-        CU_ASSERT_EQUAL(log_find_max_time(fixture.log, &latest), 0);
-        CU_ASSERT_EQUAL(latest.offset, 59);
-        fixture_maintain(&fixture);
-        CU_ASSERT_EQUAL(fixture_size(&fixture, name), size);
-    }
-    fixture_fini(&fixture);
-}
-
-static void
-index_missing(const struct storage_fixture *fixture, const char *name)
-{
-    unlink(fixture_path(fixture, name));
-}
-
-static void
-index_odd(const struct storage_fixture *fixture, const char *name)
-{
-    CU_ASSERT_EQUAL(
-        truncate(fixture_path(fixture, name), fixture_size(fixture, name) / 2 / 24 * 24 + 5), 0);
-}
-
-static void
-index_garbage(const struct storage_fixture *fixture, const char *name)
-{
-    fixture_corrupt(fixture, name, 24, 24);
-}
-
-static void
-index_too_long(const struct storage_fixture *fixture, const char *name)
-{
-    fixture_corrupt(fixture, name, fixture_size(fixture, name), 240);
-}
-
-static void
-index_zeroed(const struct storage_fixture *fixture, const char *name)
-{
-    int64_t size = fixture_size(fixture, name);
-    CU_ASSERT_EQUAL(truncate(fixture_path(fixture, name), 24), 0);
-    CU_ASSERT_EQUAL(truncate(fixture_path(fixture, name), size), 0);
-}
-
-static void
-index_shifted(const struct storage_fixture *fixture, const char *name)
-{
-    /* The entries still increase and lie within the segment, but one points between batches. */
-    uint8_t bytes[8];
-    int fd = open(fixture_path(fixture, name), O_RDWR);
-    CU_ASSERT_EQUAL(pread(fd, bytes, 8, 16), 8);
-    bytes[7] ^= 1;
-    CU_ASSERT_EQUAL(pwrite(fd, bytes, 8, 16), 8);
-    close(fd);
-}
-
-/* Shifts the timestamp of a time index entry, which is the first 8 of its 12 bytes. */
-static void
-shift_time(const struct storage_fixture *fixture, int64_t entry, int64_t by_ms)
-{
-    uint8_t bytes[8];
-    int fd = open(fixture_path(fixture, first_timeindex), O_RDWR);
-    CU_ASSERT_EQUAL(pread(fd, bytes, 8, entry * 12), 8);
-    bytes_put_i64(bytes, bytes_get_i64(bytes) + by_ms);
-    CU_ASSERT_EQUAL(pwrite(fd, bytes, 8, entry * 12), 8);
-    close(fd);
-}
-
-/* Retention also uses this entry, and would keep the segment too long. */
-static void
-last_time_later(const struct storage_fixture *fixture, const char *name)
-{
-    shift_time(fixture, fixture_size(fixture, name) / 12 - 1, 5000);
-}
-
-/* The entries still increase, but one would hide its batch from a timestamp lookup. */
-static void
-time_earlier(const struct storage_fixture *fixture, const char *name)
-{
-    (void)name;
-    shift_time(fixture, 7, -5);
-}
-
-static void
-test_corrupt_indexes(void)
-{
-    void (*const corruptions[])(const struct storage_fixture *, const char *) = {
-        index_missing, index_odd, index_garbage, index_too_long, index_zeroed};
-    for (size_t i = 0; i < sizeof corruptions / sizeof corruptions[0]; i++) {
-        check_index_rebuild(first_index, corruptions[i]);
-        check_index_rebuild(first_timeindex, corruptions[i]);
-    }
-    check_index_rebuild(first_index, index_shifted);
-    check_index_rebuild(first_timeindex, last_time_later);
-    check_index_rebuild(first_timeindex, time_earlier);
 }
 
 static void
@@ -983,7 +863,6 @@ static const struct unit_case cases[] = {
     {"a log whose directory is deleted continues in new files", test_deleted_while_open},
     {"an unreplicated log does not skip the lost end of a segment", test_lost_end_of_segment},
     {"the checkpoint does not pass epochs that may not be durable", test_unflushed_epochs},
-    {"corrupt indexes are rebuilt", test_corrupt_indexes},
     {"writers of a lost control page keep the partition offline", test_writers_of_a_lost_page},
     {"a failed flush is permanent until a restart rewrites the data", test_failed_flush},
     {"a failed flush carries over to the next shm generation",
