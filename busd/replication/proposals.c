@@ -170,13 +170,25 @@ build_report(const struct replica *replica, struct replica_report *report)
     return true;
 }
 
+/* Without a controller, the other replicas cannot report, so that time must not count. */
+static bool
+awaits_other_reports(const struct replica *replica)
+{
+    const struct replication *r = replica->owner;
+    struct quorum_status status;
+    if (comparison_need(replica_partition(replica), r->image->local_node) !=
+        COMPARISON_NEEDS_TIMEOUT)
+        return false;
+    controller_status(r->options.controller, &status);
+    return status.controller >= 0;
+}
+
 void
 proposals_check_report(struct replica *replica)
 {
     struct replication *r = replica->owner;
     struct replica_report report;
-    if (comparison_need(replica_partition(replica), r->image->local_node) !=
-        COMPARISON_NEEDS_TIMEOUT)
+    if (!awaits_other_reports(replica))
         replica->reported_ms = -1;
     else if (replica->reported_ms < 0)
         replica->reported_ms = replication_now_ms(r);
