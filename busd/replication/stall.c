@@ -63,8 +63,11 @@ stall_update(struct replica *replica, int64_t now_ms)
         *stall = (struct stall){.offset = offset, .since_ms = now_ms, .blocker = -1};
     else if (offset >= 0)
         stall->offset = offset;
-    if (stall->since_ms != 0 && now_ms - stall->since_ms >= COMMIT_STALL_MS)
-        stall->blocker = offset < 0 ? replica_partition(replica)->leader : find_blocker(replica);
+    if (stall->since_ms == 0 || now_ms - stall->since_ms < COMMIT_STALL_MS)
+        return;
+    /* A follower remains the cause while the leader also rejects writes, as in a handover. */
+    bool has_waited = offset >= 0 || (stall->offset >= 0 && replica->role == REPLICA_LEADING);
+    stall->blocker = has_waited ? find_blocker(replica) : replica_partition(replica)->leader;
 }
 
 int32_t
