@@ -12,7 +12,6 @@
 #include "shm/append.h"
 #include "shm/flush.h"
 #include "shm/pin.h"
-#include "storage/log/checkpoint.h"
 #include "storage/log/log_internal.h"
 #include "storage/segment/batch_reader.h"
 
@@ -203,8 +202,10 @@ segment_rewrite_range(int fd, int64_t from, int64_t to)
 void
 segment_rewrite_unflushed(struct log *log, const struct segment *segment, int64_t end)
 {
-    struct log_checkpoint checkpoint = log_get_checkpoint(log);
-    int64_t from = checkpoint.segment_base == segment->base_offset ? checkpoint.position : 0;
+    pthread_mutex_lock(&log->manager->mutex);
+    bool has_checkpoint = log->checkpoint.segment_base == segment->base_offset;
+    int64_t from = has_checkpoint ? log->checkpoint.position : 0;
+    pthread_mutex_unlock(&log->manager->mutex);
     if (log->in_memory || from >= end)
         return;
     char *path = segment_path(log, segment);
