@@ -83,7 +83,8 @@ input_next(struct input *input, char **record, size_t *size)
 static int
 ensure_capacity(struct input *input)
 {
-    memmove(input->buffer, input->buffer + input->at, input->used - input->at);
+    if (input->at > 0)
+        memmove(input->buffer, input->buffer + input->at, input->used - input->at);
     input->used -= input->at;
     input->searched -= input->at;
     input->at = 0;
