@@ -52,7 +52,8 @@ def fill(bus, topic, *options, mib=6):
     """Appends lines of 50,000 bytes that start with their offsets."""
     first = bus.partitions(topic)[0]["end_offset"]
     lines = (f"{offset:<49999}\n" for offset in range(first, first + 21 * mib))
-    bus.busctl("produce", *options, topic, stdin="".join(lines))
+    # A batch of several lines would close its segment early.
+    bus.busctl("produce", "-X", "batch.size=1000", *options, topic, stdin="".join(lines))
 
     def has_recycled():  # two closed segments of 20 lines remain, and the active one
         (bounds,) = bus.partitions(topic)
