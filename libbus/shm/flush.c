@@ -25,6 +25,9 @@ enum {
     GATHER_NS = 150000, /* limit on gathering, whatever the control page contains */
 };
 
+/* What a flush adds to `unfinished_flushes`. */
+enum { CLIENT_FLUSH = 1, BUSD_FLUSH = 1 << 20 };
+
 int64_t
 shm_durable_offset(const struct shm_partition *mapping)
 {
@@ -69,12 +72,12 @@ shm_has_unfinished_flush(const struct shm_partition *mapping)
 }
 
 bool
-shm_has_abandoned_flush(const struct shm_partition *mapping)
+shm_has_unfinished_client_flush(const struct shm_partition *mapping)
 {
     /* Seq_cst: pairs with flush_now(). */
     uint32_t count =
         atomic_load_explicit(&mapping->control->unfinished_flushes, memory_order_seq_cst);
-    return count > (shm_lock_owner(&mapping->control->flush_lock) != 0);
+    return count % BUSD_FLUSH != 0;
 }
 
 static int
@@ -227,10 +230,11 @@ flush_now(struct shm_partition *mapping, int64_t offset, struct shm_tail *tail)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
             "the log ends at offset %lld, so it cannot be flushed up to %lld",
             (long long)tail->end_offset, (long long)offset);
+    uint32_t unit = mapping->flushes_for_busd ? BUSD_FLUSH : CLIENT_FLUSH;
     /* Seq_cst: a caller of shm_has_unfinished_flush() sees either the count or the result. */
-    atomic_fetch_add_explicit(&mapping->control->unfinished_flushes, 1, memory_order_seq_cst);
+    atomic_fetch_add_explicit(&mapping->control->unfinished_flushes, unit, memory_order_seq_cst);
     rc = sync_segments(mapping, shm_durable_offset(mapping), tail);
-    atomic_fetch_sub_explicit(&mapping->control->unfinished_flushes, 1, memory_order_seq_cst);
+    atomic_fetch_sub_explicit(&mapping->control->unfinished_flushes, unit, memory_order_seq_cst);
     if (rc == 0)
         rc = check_state(mapping->control);
     if (rc == 0)
@@ -446,6 +450,7 @@ shm_flush_nowait(struct shm_partition *mapping, int64_t offset)
     int rc = check_state(control);
     if (rc != 0)
         return rc;
+    mapping->flushes_for_busd = true;
     uint32_t owner = shm_lock_owner(&control->flush_lock);
     if (!is_locked(shm_lock_take_over(&control->flush_lock, owner)))
         return flush_unlocked(mapping, offset);

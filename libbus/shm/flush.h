@@ -37,7 +37,7 @@ enum flush_status {
 int shm_flush(struct shm_partition *mapping, int64_t offset, int64_t deadline_ns);
 
 /**
- * Works like shm_flush(), but takes the flush lock over at once, for a thread that also serves
+ * Works like shm_flush(), but takes the flush lock over at once, for busd, whose thread also serves
  * other partitions. Never returns FLUSH_TIMED_OUT. Blocks: only on disk I/O and the mapping's
  * source.
  */
@@ -55,9 +55,8 @@ void shm_set_directory_durable(struct shm_partition *mapping);
  */
 bool shm_has_unfinished_flush(const struct shm_partition *mapping);
 
-/** Works like shm_has_unfinished_flush(), but ignores the flush of the current holder of the lock.
- */
-bool shm_has_abandoned_flush(const struct shm_partition *mapping);
+/** Works like shm_has_unfinished_flush(), but ignores busd, which learns its own results. */
+bool shm_has_unfinished_client_flush(const struct shm_partition *mapping);
 
 /** Returns the current durable offset. */
 int64_t shm_durable_offset(const struct shm_partition *mapping);

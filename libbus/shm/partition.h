@@ -45,6 +45,8 @@ struct shm_partition {
     _Atomic bool has_private_doorbell;
     /* A flush failed after the shm generation had ended, so its successor must be notified. */
     bool late_flush_failure;
+    /* Set by shm_flush_nowait(). */
+    bool flushes_for_busd;
     bool owns_bias; /* control->bias_owner stands for this mapping */
     uint32_t bias;  /* the value of the append lock while it is biased to this mapping; or 0 */
     struct shm_flush_holder flush_holder; /* outlasts a call, whose deadline may be short */

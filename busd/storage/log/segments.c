@@ -248,7 +248,7 @@ reports_writeback(const struct segment *segment)
 void
 segment_check_writeback(struct log *log, struct segment *segment)
 {
-    if (log->generation && shm_has_abandoned_flush(&log->generation->mapping) &&
+    if (log->generation && shm_has_unfinished_client_flush(&log->generation->mapping) &&
         !reports_writeback(segment))
         segment_rewrite_published(log, segment);
     /* No segment has this range, so the call only returns the error. A sandbox may forbid it. */

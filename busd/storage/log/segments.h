@@ -59,8 +59,8 @@ void segment_watch_writeback(struct log *log, struct segment *segment);
 
 /**
  * Takes the log offline if a watched segment has had a writeback error. Call it after opening a
- * description that may be flushed. If the segment cannot be watched, and a process has abandoned a
- * flush, rewrites its records instead. Makes no flush.
+ * description that may be flushed. If the segment cannot be watched, and the flush of a client has
+ * no result yet, rewrites its records instead. Makes no flush.
  */
 void segment_check_writeback(struct log *log, struct segment *segment);
 

@@ -105,18 +105,20 @@ leave_flush_unfinished(void)
 
 /* The segment is not watched, as when descriptors are scarce. */
 static void
-test_rewrites_after_abandoned_flush(void)
+test_rewrites_for_next_writer(void)
 {
-    for (uint32_t abandoned = 0; abandoned < 2; abandoned++) {
+    enum { NO_FLUSH, BUSD_FLUSH, CLIENT_DEAD, CLIENT_HOLDS_LOCK };
+    for (int state = NO_FLUSH; state <= CLIENT_HOLDS_LOCK; state++) {
         struct storage_fixture fixture;
         struct shm_partition first, second;
         storage_client_start(&fixture, &first, NULL);
         CU_ASSERT_EQUAL(storage_client_append(&first, 9000), APPEND_DONE);
-        first.control->unfinished_flushes = abandoned;
+        first.control->unfinished_flushes = state == BUSD_FLUSH ? 1 << 20 : state != NO_FLUSH;
+        first.control->flush_lock = state == BUSD_FLUSH || state == CLIENT_HOLDS_LOCK;
         fixture.log->segments[0]->watches_writeback = false;
         fixture_disk.written_max = 0;
         storage_client_open(&fixture, &second, NULL);
-        CU_ASSERT_EQUAL(fixture_disk.written_max == batch_size(9000), abandoned);
+        CU_ASSERT_EQUAL(fixture_disk.written_max == batch_size(9000), state >= CLIENT_DEAD);
         shm_partition_fini(&first);
         shm_partition_fini(&second);
         fixture_fini(&fixture);
@@ -882,7 +884,7 @@ static const struct unit_case cases[] = {
     {"timestamp lookups use the indexes after a restart", test_time_after_a_start},
     {"a forged leader epoch is ignored", test_forged_epochs},
     {"records are rewritten after an unfinished flush", test_rewrites_after_unfinished_flush},
-    {"and after an abandoned one, for the next writer", test_rewrites_after_abandoned_flush},
+    {"and during that of a client, for the next writer", test_rewrites_for_next_writer},
     {NULL, NULL},
 };
 
