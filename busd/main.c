@@ -16,6 +16,7 @@
 #include "runtime/host_memory.h"
 
 #include <malloc.h>
+#include <openssl/crypto.h>
 #include <sysexits.h>
 
 enum {
@@ -112,6 +113,8 @@ main(int argc, char **argv)
     crash_install_handlers();
     /* busd has few threads and they allocate little, so extra arenas cost more than contention. */
     mallopt(M_ARENA_MAX, 2);
+    /* nng's threads have state in OpenSSL, and outlast main(). */
+    OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL);
     struct config_flags flags;
     enum config_command command = config_parse_flags(argc, argv, &flags);
     switch (command) {

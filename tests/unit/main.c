@@ -4,6 +4,7 @@
 #include "unit/unit.h"
 
 #include <CUnit/TestRun.h>
+#include <openssl/crypto.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -74,6 +75,7 @@ register_selected(int argc, char **argv)
 int
 main(int argc, char **argv)
 {
+    OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL); /* as in busd */
     if (CU_initialize_registry() != CUE_SUCCESS)
         die("registry");
     if (register_selected(argc, argv) == 0) {
