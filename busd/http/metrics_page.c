@@ -135,17 +135,19 @@ static void
 escape_label(struct buf *out, const char *name)
 {
     const uint8_t *at = (const uint8_t *)name, *end = at + strlen(name);
+    const uint8_t *copied = at;
     buf_clear(out);
     while (at < end) {
         size_t length = utf8_length(at, (size_t)(end - at));
-        if (length == 0 || *at < ' ' || *at == '%')
-            buf_printf(out, "%%%02X", *at);
-        else if (*at == '"' || *at == '\\')
-            buf_printf(out, "\\%c", *at);
-        else
-            buf_put(out, at, length);
+        bool needs_hex = length == 0 || *at < ' ' || *at == '%';
+        if (needs_hex || *at == '"' || *at == '\\') {
+            buf_put(out, copied, (size_t)(at - copied));
+            buf_printf(out, needs_hex ? "%%%02X" : "\\%c", *at);
+            copied = at + 1;
+        }
         at += length ? length : 1;
     }
+    buf_put(out, copied, (size_t)(end - copied));
     buf_put(out, "", 1);
 }
 

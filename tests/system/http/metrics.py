@@ -230,7 +230,8 @@ def survives_long_group_names():
             for i in range(16400):
                 assert commit_on(client, b"%1024d" % i, "t", 0)
         response = web.get(bus, "/metrics")
-        assert response.status == 200 and b'{group="first",topic="t"' in response.body
+        assert response.status == 200, response.body
+        assert b'{group="first",topic="t"' in response.body
         assert response.body.endswith(b"shmbus_metrics_truncated 1\n")
 
 
