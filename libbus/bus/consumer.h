@@ -190,8 +190,9 @@ int bus_assign(
  * Thread: owner. Blocks: up to `timeout_ms`, plus at most half a second per partition if busd is
  * needed (for an unmapped segment, or after a restart or an election) and does not respond. Before
  * partitions are revoked, a group member commits their positions and waits up to
- * `request.timeout.ms` for commits in flight. If a coordinator is too slow to return the offsets of
- * new partitions in half a second, each further attempt waits twice as long, up to 8 seconds.
+ * `request.timeout.ms` for commits in flight. For 30 seconds after a broker has responded too late,
+ * each wait of half a second in this header may last up to 8 seconds, so that a consumer also
+ * advances with a slow link or disk.
  */
 int bus_poll(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms);

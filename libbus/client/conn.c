@@ -20,6 +20,11 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
+enum {
+    LATE_VALID_MS = 30000,    /* after this long without a late response, waits are short again */
+    ROUND_TRIPS_PER_WAIT = 8, /* opening a partition takes several requests */
+};
+
 void
 conn_response_free(struct conn_response **response)
 {
@@ -362,16 +367,35 @@ conn_start(struct conn *conn, int16_t api_key, const void *request, conn_callbac
     return rc;
 }
 
-void
-conn_cancel(struct conn *conn, uint64_t id)
+static void
+cancel_call(struct conn *conn, uint64_t id, int64_t late_since_ms)
 {
     pthread_mutex_lock(&conn->callback_lock);
     pthread_mutex_lock(&conn->lock);
-    for (struct call *call = conn->head; call; call = call->next)
-        if (call->id == id)
+    for (struct call *call = conn->head; call; call = call->next) {
+        if (call->id == id) {
             call->callback = NULL;
+            call->late_since_ms = late_since_ms;
+        }
+    }
     pthread_mutex_unlock(&conn->lock);
     pthread_mutex_unlock(&conn->callback_lock);
+}
+
+void
+conn_cancel(struct conn *conn, uint64_t id)
+{
+    cancel_call(conn, id, 0);
+}
+
+int64_t
+conn_wait_ms(struct conn *conn, int64_t usual_ms)
+{
+    pthread_mutex_lock(&conn->lock);
+    bool is_slow = clock_mono_ms() - conn->late_response_ms < LATE_VALID_MS;
+    int64_t extra_ms = is_slow ? ROUND_TRIPS_PER_WAIT * conn->late_round_trip_ms : 0;
+    pthread_mutex_unlock(&conn->lock);
+    return min_i64(usual_ms + extra_ms, CONN_WAIT_MS_MAX);
 }
 
 static struct timespec
@@ -464,11 +488,12 @@ call_once(struct conn *conn, int16_t api_key, const void *request, int64_t deadl
     struct waiter waiter = {0};
     uint64_t id;
     waiter_init(&waiter);
+    int64_t sent_ms = clock_mono_ms();
     int rc = conn_start(conn, api_key, request, complete_waiter, &waiter, &id);
     if (rc == 0) {
         wait_until(&waiter, deadline_ns);
         /* After this, the callback can no longer write to the waiter. */
-        conn_cancel(conn, id);
+        cancel_call(conn, id, sent_ms);
         if (!waiter.done)
             rc = err_set(BUS_ERR_REQUEST_TIMED_OUT, "busd did not respond to %s in time",
                 api_find(api_key)->name);

@@ -136,6 +136,16 @@ void conn_receive(struct conn *conn, int64_t deadline_ns);
  */
 void conn_cancel(struct conn *conn, uint64_t call);
 
+enum { CONN_WAIT_MS_MAX = 8000 }; /* above the default of offsets.commit.timeout.ms */
+
+/**
+ * Returns how long to wait in one attempt of an operation that libbus repeats after a timeout. That
+ * is `usual_ms`, or up to CONN_WAIT_MS_MAX if a recent response was too late for conn_call(): with
+ * a fixed wait, no attempt would succeed on a slow link or disk. A broker that does not respond at
+ * all prolongs nothing. Thread: any, except in a forked child. Blocks: no.
+ */
+int64_t conn_wait_ms(struct conn *conn, int64_t usual_ms);
+
 /**
  * Sends a request and waits for the response, whose `message` may still contain an error code.
  * Fails with DAEMON_UNAVAILABLE, NETWORK_EXCEPTION (the connection was lost) or REQUEST_TIMED_OUT.

@@ -22,6 +22,7 @@ struct call {
     const struct api_info *api;
     conn_callback *callback; /* NULL if cancelled */
     void *context;
+    int64_t late_since_ms; /* when it was sent, if conn_call() has timed out; otherwise 0 */
 };
 
 /** The attempts to connect that have been requested in one wait. Both times are 0 at first. */
@@ -57,6 +58,8 @@ struct conn {
     uint64_t next_id;
     int32_t next_correlation;
     struct negotiated_versions versions;
+    /* The round trip of the last response that was too late for conn_call(), and its end. */
+    int64_t late_round_trip_ms, late_response_ms;
     int last_error; /* why the connection is down */
     char last_error_text[ERR_TEXT_BYTES_MAX];
     conn_observer *observer; /* may be NULL */

@@ -224,6 +224,10 @@ dispatch_response(struct conn *conn, const uint8_t *frame, size_t bytes)
     pthread_mutex_lock(&conn->callback_lock);
     pthread_mutex_lock(&conn->lock);
     DL_DELETE(conn->head, call);
+    if (call->late_since_ms != 0) {
+        conn->late_response_ms = clock_mono_ms();
+        conn->late_round_trip_ms = conn->late_response_ms - call->late_since_ms;
+    }
     pthread_mutex_unlock(&conn->lock);
     if (call->callback) {
         call->callback(call->context, rc, response);

@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/err_class.h"
+#include "base/math.h"
 #include "base/programs.h"
 #include "client/local_broker.h"
 #include "client/metadata.h"
@@ -297,6 +298,20 @@ router_retry_deadline_ns(const struct bus *bus, unsigned flags, int64_t deadline
                           : BRIEF_RETRY_MS;
     int64_t until_ns = clock_mono_ns() + wait_ms * NS_PER_MS;
     return until_ns < deadline_ns ? until_ns : deadline_ns;
+}
+
+int64_t
+router_wait_ms(const struct bus *bus, int64_t usual_ms)
+{
+    if (fork_is_inherited(bus->fork_depth))
+        return usual_ms;
+    pthread_mutex_lock(&bus->router->lock);
+    const struct routed_conn *routed = bus->router->conns; /* entries are only prepended */
+    pthread_mutex_unlock(&bus->router->lock);
+    int64_t wait_ms = conn_wait_ms(bus->conn, usual_ms);
+    for (; routed; routed = routed->next)
+        wait_ms = max_i64(wait_ms, conn_wait_ms(routed->conn, usual_ms));
+    return wait_ms;
 }
 
 int

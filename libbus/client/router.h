@@ -90,6 +90,9 @@ bool router_pause(int64_t deadline_ns);
  */
 int64_t router_retry_deadline_ns(const struct bus *bus, unsigned flags, int64_t deadline_ns);
 
+/** Returns the longest conn_wait_ms() of the router's connections. Thread: any. Blocks: no. */
+int64_t router_wait_ms(const struct bus *bus, int64_t usual_ms);
+
 /** A request for a broker that the router selects. */
 struct routed_call {
     int16_t api_key;

@@ -360,8 +360,8 @@ assign_new_partition(
     struct partition_reader *reader;
     if (consumer_find_reader(consumer, topic, partition, &reader) == 0)
         return 0;
-    int rc = open_reader(
-        consumer, topic, partition, BUS_OFFSET_BEGINNING, reader_deadline_ns(), &reader);
+    int rc = open_reader(consumer, topic, partition, BUS_OFFSET_BEGINNING,
+        reader_deadline_ns(consumer->bus), &reader);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", topic, partition);
     reader->is_match = is_match;
@@ -382,7 +382,8 @@ static int
 follow_topic(struct bus_consumer *consumer, struct whole_topic *topic)
 {
     struct metadata_topic found;
-    int rc = metadata_find(consumer->bus, topic->name, false, reader_deadline_ns(), &found);
+    int rc =
+        metadata_find(consumer->bus, topic->name, false, reader_deadline_ns(consumer->bus), &found);
     /* The readers of the topic report its deletion. */
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION ||
         (rc == 0 && !uuid_equal(&found.id, &topic->id)))
@@ -442,15 +443,17 @@ assignment_needs_check(const struct bus_consumer *consumer, int64_t now_ns)
 static int
 check_topics(struct bus_consumer *consumer)
 {
-    struct metadata_version version = local_broker_get_version(consumer->bus, reader_deadline_ns());
+    struct metadata_version version =
+        local_broker_get_version(consumer->bus, reader_deadline_ns(consumer->bus));
     struct conn_response *all = NULL;
     size_t count = consumer->count;
     int rc = 0;
     for (struct whole_topic *topic = consumer->whole_topics.first; topic && rc == 0;
          topic = topic->next)
-        rc = topic->kind == WHOLE_TOPIC ? follow_topic(consumer, topic)
-                                        : visit_matches(consumer->bus, topic, reader_deadline_ns(),
-                                              &all, assign_new_match, consumer);
+        rc = topic->kind == WHOLE_TOPIC
+                 ? follow_topic(consumer, topic)
+                 : visit_matches(consumer->bus, topic, reader_deadline_ns(consumer->bus), &all,
+                       assign_new_match, consumer);
     conn_response_free(&all);
     if (consumer->count > count)
         positions_report_now(&consumer->bus->positions);

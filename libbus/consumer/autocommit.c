@@ -48,7 +48,8 @@ autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns
     if (now_ms >= consumer->autocommit.next_ms) {
         consumer->autocommit.next_ms = now_ms + consumer->settings.auto_commit_interval_ms;
         bool each_poll = consumer->settings.auto_commit_interval_ms == 0;
-        reader_detect_deletions(consumer->readers, consumer->count, reader_deadline_ns());
+        reader_detect_deletions(
+            consumer->readers, consumer->count, reader_deadline_ns(consumer->bus));
         /* If this commit fails, the next one supersedes it. */
         enum commit_scope scope = each_poll ? COMMIT_UNSENT : autocommit_scope(consumer);
         commit_log_failure(consumer, commit_positions_async(consumer, scope, NULL, NULL));

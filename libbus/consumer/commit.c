@@ -490,7 +490,8 @@ send_unsent(struct bus_consumer *consumer)
     int32_t node;
     int rc = 0;
     if (!commits->conn) {
-        rc = router_find_coordinator(consumer->bus, group, reader_deadline_ns(), &node);
+        rc =
+            router_find_coordinator(consumer->bus, group, reader_deadline_ns(consumer->bus), &node);
         rc = err_prefix(
             rc < 0 ? rc : router_conn(consumer->bus, node, &commits->conn), "group %s", group);
     }

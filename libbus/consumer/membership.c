@@ -94,7 +94,7 @@ connect_to_coordinator(struct membership *membership)
         return 0;
     int32_t node;
     int rc =
-        router_find_coordinator(bus, membership->settings.group_id, reader_deadline_ns(), &node);
+        router_find_coordinator(bus, membership->settings.group_id, reader_deadline_ns(bus), &node);
     /* The lookup shares the application's connection, where it may wait for a slow request. */
     if (err_is_in(rc, ERRS_TRANSIENT))
         return membership->conn ? 0 : rc;
@@ -104,7 +104,7 @@ connect_to_coordinator(struct membership *membership)
         close_connection(membership);
     membership->coordinator = node;
     rc = membership->conn ? 0 : conn_open_routed(&membership->settings, node, &membership->conn);
-    return rc < 0 ? rc : conn_await_attempt(membership->conn, reader_deadline_ns());
+    return rc < 0 ? rc : conn_await_attempt(membership->conn, reader_deadline_ns(bus));
 }
 
 /* Has busd create the missing topics of a subscription. Nothing depends on the response. */

@@ -44,7 +44,6 @@ struct membership {
     int failure;            /* member.failure at the last notification */
     int32_t applied_epoch;  /* epoch of the open partitions; -1: none */
     struct backoff backoff; /* before the next attempt to open the missing partitions */
-    int64_t timed_out_ms;   /* the last wait for committed offsets, if it was too short; or 0 */
 };
 
 /**

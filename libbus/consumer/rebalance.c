@@ -4,7 +4,6 @@
  */
 #include "consumer/rebalance.h"
 
-#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/err_class.h"
@@ -24,8 +23,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { COMMITS_WAIT_MS_MAX = 8000 }; /* above the default of offsets.commit.timeout.ms */
-
 /* A list of readers, with preallocated space for the callback's arguments. */
 struct reader_list {
     struct partition_reader **items;
@@ -40,7 +37,8 @@ struct assignment_change {
     int32_t *epochs; /* of the commits of the partitions to add */
     int failure;     /* the first non-transient error; see `text` */
     char text[ERR_TEXT_BYTES_MAX];
-    bool missing; /* some partition could not be opened */
+    bool missing;       /* some partition could not be opened */
+    bool has_timed_out; /* one of the reasons for that */
 };
 
 static int
@@ -190,7 +188,8 @@ open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry,
     *reader = reader_new(&consumer->context, entry->topic, entry->partition);
     if (!*reader)
         return -BUS_ERR_NO_MEMORY;
-    int rc = reader_open(*reader, &consumer->context, offset, epoch, false, reader_deadline_ns());
+    int rc = reader_open(
+        *reader, &consumer->context, offset, epoch, false, reader_deadline_ns(consumer->bus));
     if (rc == 0 && !uuid_equal(&(*reader)->topic_id, topic_id))
         rc = err_set(BUS_ERR_UNKNOWN_TOPIC_ID, "the topic was deleted and recreated");
     if (rc < 0) {
@@ -221,6 +220,7 @@ static void
 record_missing(struct assignment_change *change, int rc)
 {
     change->missing = true;
+    change->has_timed_out |= rc == -BUS_ERR_REQUEST_TIMED_OUT;
     if (!err_is_in(rc, ERRS_TRANSIENT | ERRS_UNKNOWN_TOPIC) && rc != -BUS_ERR_STALE_MEMBER_EPOCH &&
         rc != -BUS_ERR_UNKNOWN_MEMBER_ID)
         record_failure(change, rc);
@@ -251,7 +251,8 @@ compare_readers(const struct bus_consumer *consumer, struct assignment_change *c
 static void
 report_deletion(const struct membership *membership, struct assignment_change *change)
 {
-    reader_detect_deletions(change->revoked.items, change->revoked.count, reader_deadline_ns());
+    reader_detect_deletions(change->revoked.items, change->revoked.count,
+        reader_deadline_ns(membership->consumer->bus));
     for (size_t i = 0; i < change->revoked.count; i++) {
         const struct partition_reader *reader = change->revoked.items[i];
         if (reader_is_deleted(reader) && reader->deletion != DELETION_REPORTED &&
@@ -281,7 +282,7 @@ describe_topics(
         if (starts_topic(change, i))
             request.topics[request.topics_count++].topic_id = change->assignment[i].topic_id;
     int rc = conn_call(bus->conn, API_METADATA, &request, CONN_WAIT_RESTART | CONN_RETRY,
-        reader_deadline_ns(), response);
+        reader_deadline_ns(bus), response);
     free(request.topics);
     if (rc == 0 && ((const struct metadata_response *)(*response)->message)->topics_count !=
                        request.topics_count)
@@ -315,27 +316,6 @@ name_partitions(const struct bus_consumer *consumer, struct assignment_change *c
     change->count = count;
 }
 
-/*
- * The coordinator flushes and replicates a record for each request, so with a slow disk no attempt
- * would fit into the usual wait of a poll. Each timeout doubles the next wait.
- */
-static int
-fetch_commits(struct membership *membership, struct assignment_change *change, int32_t epoch)
-{
-    struct bus_consumer *consumer = membership->consumer;
-    int64_t wait_ms =
-        backoff_next(membership->timed_out_ms, READER_BUSD_WAIT_MS, COMMITS_WAIT_MS_MAX);
-    int rc = commit_fetch(consumer, epoch, change->added.callback_args, change->epochs,
-        change->count, clock_mono_ns() + wait_ms * NS_PER_MS);
-    membership->timed_out_ms = rc == -BUS_ERR_REQUEST_TIMED_OUT ? wait_ms : 0;
-    if (membership->timed_out_ms == COMMITS_WAIT_MS_MAX)
-        client_log(consumer->bus, BUS_LOG_WARNING,
-            "group %s: the new partitions wait, because the coordinator has not returned their "
-            "offsets within %d ms: check its disk",
-            consumer->settings.group_id, COMMITS_WAIT_MS_MAX);
-    return rc;
-}
-
 /* Opens the newly assigned partitions, skipping those that fail. */
 static int
 open_added(struct membership *membership, struct assignment_change *change, int32_t epoch,
@@ -344,7 +324,8 @@ open_added(struct membership *membership, struct assignment_change *change, int3
     struct bus_consumer *consumer = membership->consumer;
     struct bus_assignment *offsets = change->added.callback_args;
     name_partitions(consumer, change, metadata, offsets);
-    int rc = fetch_commits(membership, change, epoch);
+    int rc = commit_fetch(
+        consumer, epoch, offsets, change->epochs, change->count, reader_deadline_ns(consumer->bus));
     const struct metadata_response_topic *topic = metadata->topics;
     for (size_t i = 0; rc == 0 && i < change->count; i++) {
         struct partition_reader *reader;
@@ -370,12 +351,18 @@ add_partitions(struct membership *membership, struct assignment_change *change, 
     static const struct reader_list none;
     struct bus_consumer *consumer = membership->consumer;
     struct conn_response *metadata = NULL;
+    int64_t wait_ms = router_wait_ms(consumer->bus, READER_BUSD_WAIT_MS);
     int rc = describe_topics(consumer->bus, change, &metadata);
     if (rc == 0)
         rc = open_added(membership, change, epoch, metadata->message);
     if (rc < 0)
         record_missing(change, rc);
     conn_response_free(&metadata);
+    if (change->has_timed_out && wait_ms == CONN_WAIT_MS_MAX)
+        client_log(consumer->bus, BUS_LOG_WARNING,
+            "group %s: new partitions wait, because a broker has not returned their offsets within "
+            "%d ms: check the disks and the network",
+            consumer->settings.group_id, CONN_WAIT_MS_MAX);
     if (change->added.count == 0)
         return;
     for (size_t i = 0; i < consumer->count; i++)

@@ -8,6 +8,7 @@
 #include "base/counter.h"
 #include "client/bus.h"
 #include "client/list_offsets.h"
+#include "client/router.h"
 #include "reader/fetcher.h"
 #include "shm/cursor.h"
 
@@ -52,9 +53,9 @@ reader_isolation_level(const struct reader_context *context)
 
 /** Returns the deadline for a request to busd that starts now, inside a poll. */
 static inline int64_t
-reader_deadline_ns(void)
+reader_deadline_ns(const struct bus *bus)
 {
-    return clock_mono_ns() + READER_BUSD_WAIT_MS * NS_PER_MS;
+    return clock_mono_ns() + router_wait_ms(bus, READER_BUSD_WAIT_MS) * NS_PER_MS;
 }
 
 /** Returns the deadline for a call of the application that starts now. */

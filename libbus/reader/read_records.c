@@ -71,7 +71,7 @@ query_leader(struct bus *bus, struct read_records records)
     const struct routed_call call = {API_RESOLVE_APPENDS, &request, 0, resolve_error};
     struct conn_response *response;
     int rc = router_call_leader(
-        bus, reader->topic, reader->partition, &call, reader_deadline_ns(), &response);
+        bus, reader->topic, reader->partition, &call, reader_deadline_ns(bus), &response);
     if (rc < 0)
         return rc;
     const struct resolve_appends_response *body = response->message;

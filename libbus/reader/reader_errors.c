@@ -52,9 +52,9 @@ reader_handle_out_of_range(struct partition_reader *reader, const struct reader_
     bool earliest = context->settings->auto_offset_reset == SETTING_RESET_EARLIEST;
     int64_t from = reader->position;
     int64_t offset = earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END;
-    int rc = !reader_reads_committed(context)
-                 ? reader_seek(reader, context, offset)
-                 : reader_resolve_and_seek(reader, context, reader_deadline_ns(), offset);
+    int rc = !reader_reads_committed(context) ? reader_seek(reader, context, offset)
+                                              : reader_resolve_and_seek(reader, context,
+                                                    reader_deadline_ns(context->bus), offset);
     if (rc < 0)
         return reader_fail(reader, rc);
     reader_record_reset(reader, from);
@@ -82,7 +82,8 @@ try_next_generation(struct partition_reader *reader, const struct reader_context
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
     /* busd may have recovered the log while the connection was backing off. */
-    (void)conn_await_attempt(reader->attachment.bus->conn, reader_deadline_ns());
+    (void)conn_await_attempt(
+        reader->attachment.bus->conn, reader_deadline_ns(reader->attachment.bus));
     if (reader_attach(reader, context) == ATTACH_CHANGED)
         return true;
     err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", text);
@@ -215,7 +216,7 @@ reader_refresh(struct partition_reader *reader, const struct reader_context *con
         clock_mono_ns() < reader->next_refresh_ns)
         return 0;
     int rc = reader->source == SOURCE_LEADER
-                 ? reader_update_route(reader, reader_deadline_ns())
+                 ? reader_update_route(reader, reader_deadline_ns(reader->attachment.bus))
                  : reader_reattach(reader, context, reader_is_fenced(reader));
     bool is_done = reader->source == SOURCE_LEADER ? rc >= 0 : rc > 0;
     reader_update_deletion(reader, rc);

@@ -138,7 +138,7 @@ reader_start_fetching(struct partition_reader *reader)
 int
 reader_check_replica(struct partition_reader *reader)
 {
-    int rc = reader_update_route(reader, reader_deadline_ns());
+    int rc = reader_update_route(reader, reader_deadline_ns(reader->attachment.bus));
     if (rc < 0)
         return reader_fail(reader, rc);
     /* busd ends a mirror itself. */
@@ -240,7 +240,7 @@ attach(struct partition_reader *reader, bool may_rewind, unsigned flags, int64_t
 int
 reader_attach(struct partition_reader *reader, const struct reader_context *context)
 {
-    return attach(reader, may_rewind(context), 0, reader_deadline_ns());
+    return attach(reader, may_rewind(context), 0, reader_deadline_ns(reader->attachment.bus));
 }
 
 /* ---- offsets --------------------------------------------------------------------------------- */
@@ -296,8 +296,8 @@ reader_find_end(struct partition_reader *reader, const struct reader_context *co
     bool is_known = rc == 0 && *end >= 0;
     if (is_known && reader->source != SOURCE_LOCAL && !conn_is_connected(context->bus->conn))
         return 0;
-    int64_t deadline_ns =
-        is_known || rc < 0 ? reader_deadline_ns() : reader_api_deadline_ns(context);
+    int64_t deadline_ns = is_known || rc < 0 ? reader_deadline_ns(reader->attachment.bus)
+                                             : reader_api_deadline_ns(context);
     struct offset_result found;
     rc = list_leader_offset(
         reader, BUS_OFFSET_END, reader_isolation_level(context), deadline_ns, &found);
@@ -501,7 +501,7 @@ reset_position(struct partition_reader *reader, const struct reader_context *con
     bool earliest = context->settings->auto_offset_reset == SETTING_RESET_EARLIEST;
     int64_t offset = earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END;
     int64_t from = reader->position;
-    int rc = reader_resolve_and_seek(reader, context, reader_deadline_ns(), offset);
+    int rc = reader_resolve_and_seek(reader, context, reader_deadline_ns(context->bus), offset);
     if (rc < 0)
         return reader_fail(reader, rc);
     reader_record_reset(reader, from);
@@ -577,7 +577,9 @@ reader_refill(struct partition_reader *reader, struct reader_context *context)
         reader->waiting_since_ns = 0;
         fetcher_wake(&context->fetcher);
     }
-    int rc = reader_route_is_stale(reader) ? reader_update_route(reader, reader_deadline_ns()) : 0;
+    int rc = reader_route_is_stale(reader)
+                 ? reader_update_route(reader, reader_deadline_ns(reader->attachment.bus))
+                 : 0;
     if (rc < 0)
         return reader_fail(reader, rc);
     if (fetch->status == FETCH_FAILED)

@@ -25,7 +25,7 @@ int reader_open(struct partition_reader *reader, const struct reader_context *co
 /**
  * Attaches again, within a poll. Returns ATTACH_DONE if the control page is the same;
  * ATTACH_CHANGED if the position was checked against another one, or if the reader is fetching; or
- * an error of attachment_attach(). Blocks: up to READER_BUSD_WAIT_MS.
+ * an error of attachment_attach(). Blocks: until reader_deadline_ns().
  */
 int reader_attach(struct partition_reader *reader, const struct reader_context *context);
 
@@ -50,7 +50,7 @@ void reader_detect_deletions(
 
 /**
  * Looks the route up, and starts fetching if the local replica has left the ISR. Returns 1 in that
- * case, 0 otherwise, or an error for the application. Blocks: up to READER_BUSD_WAIT_MS.
+ * case, 0 otherwise, or an error for the application. Blocks: until reader_deadline_ns().
  */
 int reader_check_replica(struct partition_reader *reader);
 

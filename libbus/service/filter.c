@@ -135,7 +135,7 @@ has_expired(struct request_filter *filter, const struct bus_record *record,
     int64_t valid_ms =
         deadline_ms <= now_ms + filter->skew_ms ? SKEW_VALID_TO_SKIP_MS : SKEW_VALID_TO_RUN_MS;
     if (restart_if_due(&filter->measured_ms, now_ms, valid_ms)) {
-        service_measure_skew(bus, filter->service, reader_deadline_ns(), &filter->skew_ms);
+        service_measure_skew(bus, filter->service, reader_deadline_ns(bus), &filter->skew_ms);
         filter->measured_ms = now_ms = clock_wall_coarse_ms();
     }
     if (deadline_ms > now_ms + filter->skew_ms)

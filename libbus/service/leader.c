@@ -46,7 +46,7 @@ service_call_leader(
     if (rc < 0)
         return rc;
     if (route.leader != router_local_node(bus))
-        deadline_ns = clock_mono_ns() + REMOTE_CALL_MS * NS_PER_MS;
+        deadline_ns = clock_mono_ns() + router_wait_ms(bus, REMOTE_CALL_MS) * NS_PER_MS;
     return call_leader(bus, request, deadline_ns, status);
 }
 

@@ -184,7 +184,8 @@ static int
 check_start_offsets(struct bus_consumer *consumer, int64_t deadline_ns)
 {
     for (;;) {
-        int rc = commit_check_fetched(consumer, max_i64(deadline_ns, reader_deadline_ns()));
+        int rc =
+            commit_check_fetched(consumer, max_i64(deadline_ns, reader_deadline_ns(consumer->bus)));
         if (rc == -BUS_ERR_TRANSACTION_ABORTABLE || !bus_err_retriable(rc))
             return rc;
         if (!router_pause(deadline_ns))
@@ -219,7 +220,7 @@ txn_input_start(struct txn_input *input, struct bus_consumer *consumer,
     const struct bus_assignment *offsets, size_t count)
 {
     const struct routed_call call = {API_TXN_OFFSET_COMMIT, &input->request, 0, commit_error};
-    reader_detect_deletions(consumer->readers, consumer->count, reader_deadline_ns());
+    reader_detect_deletions(consumer->readers, consumer->count, reader_deadline_ns(consumer->bus));
     /* After a seek, a reader may have returned records and be at its committed offset again. */
     for (size_t i = 0; i < consumer->count; i++)
         if (rewind_has_records(consumer, consumer->readers[i]))

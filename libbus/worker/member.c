@@ -73,9 +73,12 @@ share_member_epoch(const struct share_member *member)
 }
 
 static int64_t
-call_deadline_ns(void)
+call_deadline_ns(const struct share_member *member)
 {
-    return clock_mono_ns() + CALL_TIMEOUT_MS * NS_PER_MS;
+    int64_t wait_ms = router_wait_ms(member->bus, CALL_TIMEOUT_MS);
+    if (member->conn)
+        wait_ms = max_i64(wait_ms, conn_wait_ms(member->conn, CALL_TIMEOUT_MS));
+    return clock_mono_ns() + wait_ms * NS_PER_MS;
 }
 
 /* ---- heartbeats ------------------------------------------------------------------------------ */
@@ -84,15 +87,15 @@ static int
 connect_to_coordinator(struct share_member *member)
 {
     int32_t node;
-    int rc =
-        router_find_coordinator(member->bus, member->settings->group_id, call_deadline_ns(), &node);
+    int rc = router_find_coordinator(
+        member->bus, member->settings->group_id, call_deadline_ns(member), &node);
     if (rc < 0)
         return rc;
     if (node != member->coordinator)
         conn_close(&member->conn);
     member->coordinator = node;
     rc = member->conn ? 0 : conn_open_routed(&member->bus->settings, node, &member->conn);
-    return rc < 0 ? rc : conn_await_attempt(member->conn, call_deadline_ns());
+    return rc < 0 ? rc : conn_await_attempt(member->conn, call_deadline_ns(member));
 }
 
 /* Returns the time until the next heartbeat in ms, or an error. */
@@ -142,7 +145,7 @@ send_heartbeat(struct share_member *member)
     int32_t epoch = share_member_epoch(member);
     int rc = epoch == SHARE_EPOCH_OPEN ? connect_to_coordinator(member) : 0;
     if (rc == 0)
-        rc = call_coordinator(member, epoch, call_deadline_ns());
+        rc = call_coordinator(member, epoch, call_deadline_ns(member));
     if (rc > 0) {
         member->has_joined = true;
         member->heartbeat = (struct backoff){.due_ns = clock_mono_ns() + rc * NS_PER_MS};
@@ -200,12 +203,14 @@ create_dead_letter_topic(struct share_member *member)
 static void
 update_metadata(struct share_member *member)
 {
-    struct metadata_version version = local_broker_get_version(member->bus, call_deadline_ns());
+    struct metadata_version version =
+        local_broker_get_version(member->bus, call_deadline_ns(member));
     struct metadata_request request = {.topics = member->queries,
         .topics_count = member->topic_count,
         .allow_auto_topic_creation = member->settings->allow_auto_create_topics};
     struct conn_response *response;
-    if (conn_call(member->bus->conn, API_METADATA, &request, 0, call_deadline_ns(), &response) < 0)
+    if (conn_call(
+            member->bus->conn, API_METADATA, &request, 0, call_deadline_ns(member), &response) < 0)
         return;
     const struct metadata_response *body = response->message;
     for (int32_t i = 0; i < member->topic_count; i++) {
@@ -270,7 +275,8 @@ share_member_stop(struct share_member *member, int64_t deadline_ns)
         positions_remove(&member->bus->positions, &member->positions[i]);
     /* Closing the connection has the same effect, but the caller could not rely on it at once. */
     if (share_member_epoch(member) > 0)
-        (void)call_coordinator(member, SHARE_EPOCH_CLOSE, min_i64(deadline_ns, call_deadline_ns()));
+        (void)call_coordinator(
+            member, SHARE_EPOCH_CLOSE, min_i64(deadline_ns, call_deadline_ns(member)));
     conn_close(&member->conn);
 }
 

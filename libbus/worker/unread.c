@@ -30,7 +30,7 @@ attach(struct partition_reader *reader, const struct worker_partition *partition
     reader->iter_state = ITER_BETWEEN_BATCHES;
     cursor_fini(&reader->cursor);
     cursor_init(&reader->cursor, &attachment->mapping, 0, CURSOR_UNCOMMITTED);
-    int rc = attachment_attach(attachment, 0, reader_deadline_ns());
+    int rc = attachment_attach(attachment, 0, reader_deadline_ns(attachment->bus));
     /* The jobs are released unseen, and the next request has them sent through the socket. */
     if (rc == -BUS_ERR_LAYOUT_VERSION)
         return -BUS_ERR_NOT_LEADER_OR_FOLLOWER;

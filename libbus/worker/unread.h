@@ -18,7 +18,7 @@ enum { RECORD_JOB_ID, RECORD_PARTITION_SLOT };
 /**
  * Reads up to `max` of the partition's unread records, and makes them jobs. Returns their number,
  * which is 0 if the offsets had no records. After an error, the remaining ones are released; that
- * counts as a delivery only for a batch that cannot be decoded. Blocks: up to READER_BUSD_WAIT_MS
+ * counts as a delivery only for a batch that cannot be decoded. Blocks: until reader_deadline_ns()
  * each to attach and to open a segment.
  */
 int unread_read(struct worker_context *context, struct worker_partition *partition,

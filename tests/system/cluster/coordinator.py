@@ -2,6 +2,7 @@
 """The group coordinator moves with the leader of its partition of __consumer_offsets."""
 
 import cluster
+import forwarding
 import harness
 import tap
 import wire_member
@@ -144,12 +145,32 @@ def slow_disks():
         slow.unlink()
 
 
+def slow_link():
+    """Every request to the leader takes longer than a poll waits at first."""
+    with cluster.Cluster(0, settings={"offsets.topic.num.partitions": 1}) as brokers:
+        relays = []
+        for node, settings in (1, {}), (2, {"node.roles": ""}):
+            host, port = brokers.address(node), cluster.PORT + 1
+            relays.append(forwarding.Relay((host, port), (host, cluster.PORT)))
+            brokers.add({"cluster.advertised.listener": f"{host}:{port}", **settings})
+        leader, remote = brokers
+        leader.busctl("topic", "create", "t", "-p", 1)
+        leader.busctl("produce", "t", stdin="a\nb\n")
+        for relay in relays:
+            relay.round_trip_s = 0.6
+        assert remote.busctl("consume", "-G", "first", "-c", 1, "t").stdout == "a\n"
+        assert remote.busctl("consume", "-G", "last", "--latest", "-c", 1, "t").stdout == "b\n"
+        for relay in relays:
+            relay.close()
+
+
 def main():
     with cluster.Cluster(1, settings={**SETTINGS, "cluster.auto.rebalance": "false"}) as brokers:
         member = wire_member.Member(brokers.node(1), "m", session_ms=120000)
         for case in (grows, fails_over, deposed, needs_two_replicas, recreated_topic):
             tap.run(case.__doc__[0].lower() + case.__doc__[1:-1], case, brokers, member)
     tap.run("a member gets its offsets from a coordinator with a slow disk", slow_disks)
+    tap.run("a member opens its partitions over a slow link", slow_link)
     tap.done()
 
 
