@@ -143,7 +143,10 @@ def check_readers(bus, topic, lost):
     assert numbers(bus.busctl("consume", "-e", "-f", "%o\n", topic)) == remaining + [RECORDS]
     jobs = bus.busctl("work", "-c", len(remaining) + 1, topic).stdout.split()
     assert jobs == [VALUE] * len(remaining) + ["new"], len(jobs)
-    if lost:
+    if topic.startswith("memory") and int(segments_of(bus, topic)[0].stem) > 0:
+        # Recovery cannot tell this from recycling or a reboot, and lets the log start later.
+        assert set(range(bus.partitions(topic)[0]["start_offset"])) == lost
+    elif lost:
         check_verify(bus, topic, lost)
 
 
