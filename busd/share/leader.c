@@ -330,6 +330,8 @@ fail_call(struct share_leader *l, int rc)
     trace(TRACE_DEBUG, "share group %s: cannot load or store partition %" PRId32 ": %s",
         l->key.group, l->key.partition, err_text());
     peer_call_end(&l->call);
+    if (l->phase == LOADED && rc == -BUS_ERR_FENCED_STATE_EPOCH)
+        l->backoff_ms = 0; /* the coordinator is back, and the workers wait for the Load */
     l->backoff_ms = backoff_next(l->backoff_ms, RETRY_MS_MIN, RETRY_MS_MAX);
     l->retry_ms = now_ms(l) + l->backoff_ms;
     /* The next Store has the whole state, which also frees the space of outdated layers. */
