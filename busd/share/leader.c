@@ -890,7 +890,7 @@ share_acquire(struct share_handle *handle, struct cached_log *log,
         rc = share_read(l->table->deps, &l->key, log->log, &options,
             min_i64(acquisition->remaining, scan.config.unfinished_max), slice);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && replica_expects_repair(log, options.offset))
-        rc = err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "the batch is being repaired");
+        rc = err_set(BUS_ERR_PARTITION_OFFLINE, "the batch is being repaired");
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         reject_corrupt(l, &scan.config, slice->next_offset);
     charge_state(l);

@@ -90,6 +90,8 @@ handle_failure(struct partition_reader *reader, const struct reader_context *con
     if (rc == CURSOR_FENCED || rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER ||
         rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_PARTITION_OFFLINE)
         return reader_reattach(reader, context, true);
+    if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR && reader->source == SOURCE_REPLICA)
+        return -BUS_ERR_CORRUPT_MESSAGE; /* so that the reader continues at the leader */
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? rc : reader_fail(reader, rc);
 }
 

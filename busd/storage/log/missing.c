@@ -103,6 +103,8 @@ int
 log_defer_read(struct log *log, const struct segment *segment, int rc)
 {
     bool is_pending = log->corrupt || segment->check == SEGMENT_CHECK_DUE;
+    if (rc == -BUS_ERR_SYSTEM && is_pending && log_is_replicated(log))
+        return -BUS_ERR_PARTITION_OFFLINE;
     if (rc >= 0 || !is_pending || log_is_replicated(log) || log->missing.retry_ms != 0)
         return rc;
     return err_set(BUS_ERR_LEADER_NOT_AVAILABLE,

@@ -44,7 +44,8 @@ bool log_lacks_first_segment(const struct log *log);
 
 /**
  * Takes the result `rc` of a client's read of `segment`. Returns it, or the retriable
- * LEADER_NOT_AVAILABLE if maintenance is about to record a loss there.
+ * LEADER_NOT_AVAILABLE if maintenance is about to record a loss there. A replica that lacks the
+ * file returns PARTITION_OFFLINE, after which clients wait for the repair or for another leader.
  */
 int log_defer_read(struct log *log, const struct segment *segment, int rc);
 

@@ -206,6 +206,20 @@ def replicated_matrix():
             brokers.wait_healthy()
 
 
+def reader_is_first():
+    """A reader reaches the changed file of the leader or a follower before busd has noticed."""
+    with cluster.Cluster(3, settings={"offsets.topic.num.partitions": 1}) as brokers:
+        cases = itertools.product(CHANGES, ("leader", "follower"), ("consume", "work"))
+        for how, role, command in cases:
+            topic = f"replicated.first.{how}.{role}.{command}"
+            create(brokers.node(1), topic)
+            leader = brokers.leader(topic)
+            victim = leader if role == "leader" else brokers.others(leader)[0]
+            apply_faults(victim, "running", [topic])
+            assert victim.busctl(command, "-c", RECORDS, topic).stdout.split() == [VALUE] * RECORDS
+            brokers.wait_healthy()
+
+
 def health_and_restore():
     """busd notices a loss without a reader, and remembers it until the file is back."""
     with harness.Bus(settings=SETTINGS) as bus:
@@ -312,6 +326,7 @@ def writer_continues(size):
 for busd_state in STATES:
     matrix(busd_state)
 replicated_matrix()
+tap.run("a reader gets missing records from another replica", reader_is_first)
 tap.run("health names a missing file until it is back", health_and_restore)
 tap.run("health names the loss of an unused log after a restart", unused_log)
 tap.run("health names the records that recovery has removed", quarantined_records)
