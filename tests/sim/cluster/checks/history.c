@@ -494,6 +494,9 @@ on_metadata_record(const struct metadata_record *record)
         for (int32_t epoch = image ? image->partitions->leader_epoch : 0;
              epoch > 0 && epoch_at(t, epoch - 1)->ended_ms == 0; epoch--)
             epoch_at(t, epoch - 1)->ended_ms = sim_now();
+        /* An operator may lower the minimum and raise it again within one step. */
+        if (image && image_min_isr(image, image->partitions) < t->lowest_min_isr)
+            t->lowest_min_isr = image_min_isr(image, image->partitions);
         bool is_failure = record->type == METADATA_REPLICA_LOST &&
                           record->replica_loss.kind != REPLICA_MAY_HAVE_LOST;
         for (size_t i = 0; is_failure && i < record->partition_count; i++)
