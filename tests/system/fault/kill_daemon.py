@@ -183,11 +183,17 @@ def flushed_late():
         bus.start()
         bus.busctl("topic", "create", "t")
         writer = bus.worker("script", "t", 0, 0, stdin=subprocess.PIPE)
-        writer.popen.stdin.write(f"0 - {'20' * 1000}\n".encode() * 3500)
-        writer.popen.stdin.flush()
-        harness.until(lambda: bus.partitions("t")[0]["end_offset"] == 3500, "the records")
-        assert bus.partitions("t")[0]["durable_offset"] == 0
-        assert len(list(bus.partition_dir("t").glob("0*.log"))) > 3
+
+        def has_three_unflushed_rolls():
+            """A producer that has had to wait for space may flush, so this can take longer."""
+            end = bus.partitions("t")[0]["end_offset"] + 500
+            writer.popen.stdin.write(f"0 - {'20' * 1000}\n".encode() * 500)
+            writer.popen.stdin.flush()
+            harness.until(lambda: bus.partitions("t")[0]["end_offset"] == end, "the records")
+            durable = bus.partitions("t")[0]["durable_offset"]
+            return sum(int(p.stem) > durable for p in bus.partition_dir("t").glob("0*.log")) >= 3
+
+        harness.until(has_three_unflushed_rolls, "four unflushed segments")
         bus.kill()
         writer.popen.stdin.close()
         assert writer.wait() == 0, writer.tail()
