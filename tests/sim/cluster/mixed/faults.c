@@ -74,6 +74,13 @@ flip_permille(int topic, const uint8_t *batch)
                                                                            : record_permille;
 }
 
+/** Returns true if the leader acknowledges records of which it has the only copy. */
+static bool
+commits_alone(const struct topic_image *topic)
+{
+    return topic->partitions->isr_count == 1 && image_has_min_isr(topic, topic->partitions);
+}
+
 int
 __wrap_log_append(struct log *log, const struct append_batch *batch, int64_t timeout_ms,
     struct append_result *result)
@@ -85,6 +92,9 @@ __wrap_log_append(struct log *log, const struct append_batch *batch, int64_t tim
         return rc;
     for (int topic = 0; topic <= TOPIC_OFFSETS; topic++) {
         if (find_log(topic) != log || random_below(1000) >= flip_permille(topic, batch->bytes))
+            continue;
+        /* Nothing could restore that state, and this model excuses no loss of it. */
+        if (topic == TOPIC_OFFSETS && commits_alone(find_topic(topic)))
             continue;
         SIM_TRACE("fault: node %d corrupts a batch as it appends it", host->node);
         sim_corrupt_batch(log, topic, result->base_offset);
