@@ -25,6 +25,15 @@ def stored(broker, topic="t"):
     return cluster_load.stored_batches(broker, topic, 0)
 
 
+def matches_compacted(broker, topic):
+    """Compares all bytes except the CRC and the checksum of the offset, which the cleaner sets."""
+
+    def content(batches):
+        return [(offset, raw[:17], raw[21] & 1, raw[22:]) for offset, raw in batches]
+
+    return content(stored(broker, topic)) == content(originals[topic])
+
+
 def flip(broker, index, at=70, topic="t"):
     """Flips a bit in byte `at` of a batch. A second call undoes that."""
     raw = originals[topic][index][1]
@@ -212,7 +221,7 @@ def compacted_log_loses_segment(topic, is_leader, lose):
         broker.start()
     brokers.wait_healthy()
     assert victim.busctl("consume", "-e", "-f", "%k\n", topic).stdout.split() == keys
-    brokers.until(lambda: stored(victim, topic) == originals[topic], "the repair")
+    brokers.until(lambda: matches_compacted(victim, topic), "the repair")
     brokers.wait_healthy()
 
 
@@ -243,7 +252,7 @@ def cleaner_finds_corruption():
         return "topic e partition 0: offsets 1 to 1 were corrupt" in victim.busd.err()
 
     brokers.until(is_repaired, "the repair")
-    assert stored(victim, "e") == originals["e"]
+    assert matches_compacted(victim, "e")
 
 
 def move_waits_for_repair():
