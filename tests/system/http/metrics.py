@@ -222,6 +222,8 @@ def follows_the_acls(bus):
 
 def survives_long_group_names():
     """The names of one user's groups can exceed the memory that all responses may take."""
+    if "-fsanitize=thread" in os.environ["MODE_CFLAGS"]:
+        raise tap.Skip("a sanitizer interferes")  # the scrape would reach busd's limit of 30 s
     with harness.Bus(settings={**web.LISTENER, "log.flush.on.ack": "false"}) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
