@@ -340,6 +340,14 @@ sim_network_release_calls(void)
 }
 
 void
+sim_network_drop_held(int32_t dialer, int32_t listener)
+{
+    struct endpoint *end = endpoint_at(transports[listener], PEER_REPLICATION, dialer, false);
+    while (end->held)
+        discard_frame(&end->held, end->held);
+}
+
+void
 sim_network_stall(int32_t from, int32_t to, unsigned stalls)
 {
     stall_bits[from][to] = stalls;

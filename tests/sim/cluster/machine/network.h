@@ -38,6 +38,9 @@ void sim_network_hold_calls(
 /** Lets the calls and responses pass that are being held back. */
 void sim_network_release_calls(void);
 
+/** Drops the held messages from `dialer` on the connection that it has dialed. */
+void sim_network_drop_held(int32_t dialer, int32_t listener);
+
 /** The messages that are too large to pass. Each holds up the later ones of its connection. */
 enum {
     STALL_RECORDS = 1,

@@ -271,6 +271,8 @@ delay_admission(void)
     begin(false, PRODUCER_PRODUCING);
     held = HOLD_ADMISSIONS;
     try_request();
+    /* The marker could not overtake the copy of the response on its own connection. */
+    sim_network_drop_held(COORDINATOR, LEADER);
     sim_producer_give_up(&producer);
     run_to(&producer, PRODUCER_IDLE);
     release_calls();
