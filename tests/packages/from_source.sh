@@ -15,7 +15,7 @@ systemd_is_intact
 
 echo "== build"
 ./quickstart deb
-apt-get -qy --no-install-recommends install autopkgtest cmake lintian
+apt-get -qy --no-install-recommends install abigail-tools autopkgtest cmake lintian
 tests/packages/check.sh
 tests/packages/newer.sh build/shmbus-*.tar.xz build/newer
 

@@ -370,7 +370,7 @@ bursts(void)
 }
 
 static bus_delivery_callback *report_delivery;
-static pthread_mutex_t report_lock = PTHREAD_RECURSIVE_MUTEX_INITIALIZER_NP;
+static pthread_mutex_t report_lock; /* recursive */
 
 /* Acts like a sender thread that gets no CPU while the test holds the lock. */
 static void
@@ -390,6 +390,11 @@ late_acknowledgement(void)
     struct bus_request_result result;
     CHECK(bus_producer_open(server, NULL, &producer) == 0);
     CHECK(bus_producer_topic(producer, service, &topic) == 0);
+    pthread_mutexattr_t recursive;
+    pthread_mutexattr_init(&recursive);
+    pthread_mutexattr_settype(&recursive, PTHREAD_MUTEX_RECURSIVE);
+    pthread_mutex_init(&report_lock, &recursive);
+    pthread_mutexattr_destroy(&recursive);
     report_delivery = requester->producer->delivered;
     bus_producer_on_delivery(requester->producer, report_delivery_late, requester);
     producer->append_wait_ns = 0;
