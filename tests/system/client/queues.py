@@ -31,6 +31,7 @@ class Worker:
         command = [PROGRAM, broker.socket, queue, *settings]
         self.process = broker.spawn(command, "worker", stdin=subprocess.PIPE)
         self.sent = 0
+        self.call("counters")  # it has connected: bus_open() fails if a test stops busd before
 
     def start(self, *words):
         self.process.popen.stdin.write(" ".join(map(str, words)).encode() + b"\n")
