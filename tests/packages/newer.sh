@@ -4,7 +4,6 @@
 #
 #     newer.sh TARBALL DIRECTORY    replaces DIRECTORY
 set -euo pipefail
-top=$(cd "$(dirname "$0")/../.." && pwd)
 tarball=$(realpath "$1")
 # ./quickstart may only have unpacked mosquitto-dev, of which dpkg then does not know.
 export MOSQUITTO_CPPFLAGS="-isystem ${tarball%/*}/tests/mosquitto/usr/include"
@@ -16,7 +15,5 @@ old=$(dpkg-parsechangelog -S Version)
 new=${old%.*}.$((${old##*.} + 1))
 sed -i -E "/VERSION=|^__version__|^shmbus \(/s/$old/$new/" \
     configure debian/changelog bindings/python/shmbus/__init__.py
-# Where ./quickstart has unpacked mosquitto-dev, unless it is installed. dpkg does not know of it.
-export MOSQUITTO_CPPFLAGS="-isystem $top/build/tests/mosquitto/usr/include"
 DEB_BUILD_OPTIONS="noopt nocheck noautodbgsym terse" DPKG_DEB_COMPRESSOR_LEVEL=1 \
-    dpkg-buildpackage --no-sign --no-check-builddeps --no-check-builddeps --build=binary --jobs-try="${SHMBUS_JOBS:-2}"
+    dpkg-buildpackage --no-sign --no-check-builddeps --build=binary --jobs-try="${SHMBUS_JOBS:-2}"
