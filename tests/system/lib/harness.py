@@ -160,7 +160,7 @@ def without_leak_check(env):
 class Process:
     """A child process whose output goes to files. Killed when the Bus exits, at the latest."""
 
-    def __init__(self, arguments, directory, name, env=None, stdin=None, preexec=None):
+    def __init__(self, arguments, directory, name, env=None, stdin=None, preexec=None, fds=()):
         self.name = name
         self.out_path = directory / f"{name}.out"
         self.err_path = directory / f"{name}.err"
@@ -172,6 +172,7 @@ class Process:
                 stdin=stdin or subprocess.DEVNULL,
                 env=env,
                 preexec_fn=preexec,
+                pass_fds=fds,
             )
         self.pid = self.popen.pid
         self._read_to = 0  # bytes of output already counted in _words
@@ -304,6 +305,7 @@ class Bus:
         self.busd = None
         self.processes = []
         self.names = 0
+        self._connecting = {}  # for each new worker, a pipe that it closes when it has connected
         self._listening = None, []  # the cache of kafka(): a busd process and its listeners
 
     def __enter__(self):
@@ -314,6 +316,7 @@ class Bus:
             if process.alive():
                 process.signal(signal.SIGCONT)
             process.kill()
+        self._count_connecting()
         reports = [
             report for process in self.processes for report in sanitizer_reports(process.err())
         ]
@@ -393,11 +396,27 @@ class Bus:
             notify.wait("READY=1", busd)
         return busd
 
+    def _count_connecting(self):
+        """Returns the number of workers that have not connected yet, and are not stopped."""
+        pipes = select.poll()
+        for pipe in self._connecting:
+            pipes.register(pipe)
+        for pipe, _ in pipes.poll(0):
+            del self._connecting[pipe]
+            os.close(pipe)
+        return sum(worker.state() != "T" for worker in self._connecting.values())
+
+    def _wait_for_workers(self):
+        """A client outlasts a restart of busd only if its bus_open() has returned before."""
+        until(lambda: self._count_connecting() == 0, "the workers to connect")
+
     def kill(self):
         """Simulates a crash of busd with SIGKILL."""
+        self._wait_for_workers()
         self.busd.kill()
 
     def stop(self):
+        self._wait_for_workers()
         return self.busd.stop()
 
     def expect_restart(self):
@@ -456,7 +475,13 @@ class Bus:
     def worker(self, kind, topic, number, count, *settings, env=None, stdin=None, preexec=None):
         arguments = [BUILD / "tests/system/lib/worker", kind, self.socket, topic, number, count]
         env = without_leak_check(env or self.environment())
-        return self.spawn(arguments + list(settings), kind, env=env, stdin=stdin, preexec=preexec)
+        self._count_connecting()  # closes the pipes of earlier workers
+        pipe, other_end = os.pipe()
+        arguments += [*settings, f"worker.opened_fd={other_end}"]
+        worker = self.spawn(arguments, kind, env=env, stdin=stdin, preexec=preexec, fds=[other_end])
+        os.close(other_end)
+        self._connecting[pipe] = worker
+        return worker
 
     def reader(self, topic, name=0, count=0, *settings, idle_timeout_ms=1500):
         """Starts a consumer that reads from the beginning and exits when it becomes idle."""

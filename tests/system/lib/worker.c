@@ -30,6 +30,7 @@
  *   worker.on_corruption=N consume: after CORRUPT_MESSAGE, 0 exits, 1 polls again, and 2 seeks one
  *                          offset ahead in worker.partition and prints "skip PARTITION OFFSET"
  *   worker.loan_spare=N    script: send each value in a loan that is N bytes too large
+ *   worker.opened_fd=FD    a descriptor to close when bus_open() has returned
  *
  * Each script line is a record: TIMESTAMP KEY VALUE [NAME VALUE]…, with bytes in hexadecimal, "-"
  * for null and "." for empty. An empty line flushes the producer, which starts a new batch.
@@ -78,13 +79,15 @@ static struct {
     long on_corruption;
     long loan_spare;
     long stop_in;
+    long opened_fd;
     struct bus_config *config;
 } options = {.partition = -1,
     .size = 200,
     .from = BUS_OFFSET_BEGINNING,
     .idle_timeout_ms = -1,
     .loan_spare = -1,
-    .stop_in = -1};
+    .stop_in = -1,
+    .opened_fd = -1};
 
 static void
 on_term(int number)
@@ -110,7 +113,8 @@ set_worker_option(const char *text)
         {"worker.from=", &options.from}, {"worker.give_up_ms=", &options.idle_timeout_ms},
         {"worker.commit_ms=", &options.commit_ms}, {"worker.pause_us=", &options.pause_us},
         {"worker.on_corruption=", &options.on_corruption},
-        {"worker.loan_spare=", &options.loan_spare}, {"worker.stop_in=", &options.stop_in}};
+        {"worker.loan_spare=", &options.loan_spare}, {"worker.stop_in=", &options.stop_in},
+        {"worker.opened_fd=", &options.opened_fd}};
     for (size_t i = 0; i < sizeof own / sizeof own[0]; i++) {
         size_t length = strlen(own[i].name);
         if (strncmp(text, own[i].name, length) == 0) {
@@ -578,6 +582,8 @@ main(int argc, char **argv)
         set_option(argv[i]);
     if (bus_open(options.config, &bus) < 0)
         die("open the bus");
+    if (options.opened_fd >= 0)
+        close((int)options.opened_fd);
     if (strcmp(argv[1], "produce") == 0)
         produce(bus);
     else if (strcmp(argv[1], "stream") == 0)
