@@ -20,7 +20,8 @@ import tap
 
 IDLE_SAMPLES = 20
 BACKLOG = 20
-TOPICS = 3000  # more than one event loop iteration creates
+# More than one event loop iteration creates. A sanitizer takes several times as long for each.
+TOPICS = 750 if os.environ.get("SANITIZED") == "yes" else 3000
 
 
 @contextlib.contextmanager
