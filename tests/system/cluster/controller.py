@@ -13,6 +13,7 @@ import tap
 
 CREATE_TOPICS = 19
 SNAPSHOT_ENTRIES = 4096 + 256  # after this many, the oldest entry has been deleted
+TOPICS_PER_REQUEST = 256  # each response has a deadline, also under ThreadSanitizer
 LOCAL_KEYS = (b"l", b"p", b"x")
 
 
@@ -103,11 +104,11 @@ def lost_log(brokers):
     brokers.wait_healthy()
 
 
-def create_many(broker, count):
+def create_many(broker, topic_names):
     """Creates topics with one request, whose records share flushes."""
     one_replica = struct.pack(">ihiiiii", -1, -1, 1, 0, 1, broker.node, 0)
-    topics = (kafka_wire.text(f"m{i}") + one_replica for i in range(count))
-    body = struct.pack(">i", count) + b"".join(topics) + struct.pack(">i?", 0, False)
+    topics = (kafka_wire.text(name) + one_replica for name in topic_names)
+    body = struct.pack(">i", len(topic_names)) + b"".join(topics) + struct.pack(">i?", 0, False)
     with kafka_wire.Client(broker.kafka()[0]) as client:
         response = client.request(CREATE_TOPICS, 2, body)
     response.number("i")  # throttle time
@@ -115,7 +116,7 @@ def create_many(broker, count):
         (response.text(), response.number("h"), response.text())
         for _ in range(response.number("i"))
     ]
-    assert results == [(f"m{i}", 0, "") for i in range(count)], results[:10]
+    assert results == [(name, 0, "") for name in topic_names], results[:10]
 
 
 def snapshot(brokers):
@@ -128,7 +129,8 @@ def snapshot(brokers):
     a.busctl("topic", "delete", "-y", "recreated", "gone")
     a.busctl("topic", "create", "recreated", "-p", "1", "-r", "3")
     a.busctl("produce", "recreated", stdin="new\n")
-    create_many(a, SNAPSHOT_ENTRIES)
+    for first in range(0, SNAPSHOT_ENTRIES, TOPICS_PER_REQUEST):
+        create_many(a, [f"m{first + i}" for i in range(TOPICS_PER_REQUEST)])
     b.start()
     brokers.wait_healthy()
     assert re.search("installed a snapshot", b.busd.err()), b.busd.tail()
