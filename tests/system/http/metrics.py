@@ -220,10 +220,15 @@ def follows_the_acls(bus):
     assert Scrape(bus)("group_lag_records", group="hidden") == 303
 
 
+def skip_if_scrapes_are_slow():
+    """Under ThreadSanitizer, busd reaches a scrape's limit of 30 s before its memory limits."""
+    if "-fsanitize=thread" in os.environ["MODE_CFLAGS"]:
+        raise tap.Skip("a sanitizer interferes")
+
+
 def survives_long_group_names():
     """The names of one user's groups can exceed the memory that all responses may take."""
-    if "-fsanitize=thread" in os.environ["MODE_CFLAGS"]:
-        raise tap.Skip("a sanitizer interferes")  # the scrape would reach busd's limit of 30 s
+    skip_if_scrapes_are_slow()
     with harness.Bus(settings={**web.LISTENER, "log.flush.on.ack": "false"}) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -426,6 +431,7 @@ def closed_logs():
 
 def unread_responses():
     """Clients that do not read large responses lose them, and delay no other client."""
+    skip_if_scrapes_are_slow()
     with harness.Bus(settings=SETTINGS) as bus, contextlib.ExitStack() as stack:
         bus.start()
         bus.busctl("topic", "create", "x" * 249, "-p", 3000)
