@@ -18,9 +18,12 @@
 
 enum { BRIEF_RETRY_MS = 50 }; /* for a call that does not wait, to replace a stale route */
 
+enum conn_use { USE_SHARED, USE_LEASES };
+
 struct routed_conn {
     struct routed_conn *next;
     int32_t node;
+    enum conn_use use;
     struct conn *conn; /* owned */
 };
 
@@ -83,8 +86,8 @@ router_local_node(const struct bus *bus)
     return conn_local_node(bus->conn);
 }
 
-int
-router_conn(struct bus *bus, int32_t node, struct conn **conn)
+static int
+get_conn(struct bus *bus, int32_t node, enum conn_use use, struct conn **conn)
 {
     struct router *router = bus->router;
     if (!router_is_cluster(bus) || node == router_local_node(bus)) {
@@ -96,7 +99,7 @@ router_conn(struct bus *bus, int32_t node, struct conn **conn)
     int rc = 0;
     pthread_mutex_lock(&router->lock);
     struct routed_conn *routed = router->conns;
-    while (routed && routed->node != node)
+    while (routed && (routed->node != node || routed->use != use))
         routed = routed->next;
     if (routed) {
         *conn = routed->conn;
@@ -105,11 +108,18 @@ router_conn(struct bus *bus, int32_t node, struct conn **conn)
     } else if ((rc = conn_open_routed(&bus->settings, node, conn)) < 0) {
         free(routed);
     } else {
-        *routed = (struct routed_conn){.next = router->conns, .node = node, .conn = *conn};
+        *routed =
+            (struct routed_conn){.next = router->conns, .node = node, .use = use, .conn = *conn};
         router->conns = routed;
     }
     pthread_mutex_unlock(&router->lock);
     return rc;
+}
+
+int
+router_conn(struct bus *bus, int32_t node, struct conn **conn)
+{
+    return get_conn(bus, node, USE_SHARED, conn);
 }
 
 /* ---- lookups --------------------------------------------------------------------------------- */
@@ -319,7 +329,7 @@ router_call_node(struct bus *bus, int32_t node, const struct routed_call *call, 
     struct conn_response **response)
 {
     struct conn *conn;
-    int rc = router_conn(bus, node, &conn);
+    int rc = get_conn(bus, node, call->flags & ROUTER_FOR_LEASE ? USE_LEASES : USE_SHARED, &conn);
     if (rc == 0 && conn != bus->conn)
         rc = conn_await_attempt(conn, deadline_ns);
     if (rc < 0)

@@ -93,6 +93,12 @@ int64_t router_retry_deadline_ns(const struct bus *bus, unsigned flags, int64_t 
 /** Returns the longest conn_wait_ms() of the router's connections. Thread: any. Blocks: no. */
 int64_t router_wait_ms(const struct bus *bus, int64_t usual_ms);
 
+/**
+ * A flag of routed calls, beside those of conn_call(). The call goes to another broker on a second
+ * connection, where it does not wait for the records that producers have queued.
+ */
+enum { ROUTER_FOR_LEASE = 256 };
+
 /** A request for a broker that the router selects. */
 struct routed_call {
     int16_t api_key;

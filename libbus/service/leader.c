@@ -16,10 +16,10 @@ retain_error(const void *response)
 }
 
 static int
-call_leader(struct bus *bus, const struct retain_records_request *request, int64_t deadline_ns,
-    struct leader_status *status)
+call_leader(struct bus *bus, const struct retain_records_request *request, unsigned flags,
+    int64_t deadline_ns, struct leader_status *status)
 {
-    const struct routed_call call = {API_RETAIN_RECORDS, request, 0, retain_error};
+    const struct routed_call call = {API_RETAIN_RECORDS, request, flags, retain_error};
     struct conn_response *response;
     int64_t sent_ms = clock_wall_ms();
     int rc =
@@ -47,7 +47,7 @@ service_call_leader(
         return rc;
     if (route.leader != router_local_node(bus))
         deadline_ns = clock_mono_ns() + router_wait_ms(bus, REMOTE_CALL_MS) * NS_PER_MS;
-    return call_leader(bus, request, deadline_ns, status);
+    return call_leader(bus, request, ROUTER_FOR_LEASE, deadline_ns, status);
 }
 
 void
@@ -55,6 +55,6 @@ service_measure_skew(struct bus *bus, const char *service, int64_t deadline_ns, 
 {
     const struct retain_records_request request = {.topic = service, .offset = RETAIN_NOTHING};
     struct leader_status status = {0};
-    if (call_leader(bus, &request, deadline_ns, &status) == 0)
+    if (call_leader(bus, &request, 0, deadline_ns, &status) == 0)
         *skew_ms = status.skew_ms;
 }

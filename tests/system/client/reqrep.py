@@ -142,6 +142,16 @@ def await_known_readers(bus):
     harness.until(lambda: "no responders" in bus.busctl(*command, check=False).stderr, "readers")
 
 
+def slow_link():
+    """The link takes longer for the requests that wait in a burst than their leases last."""
+    if os.environ.get("SANITIZED") == "yes":
+        raise tap.Skip("a sanitizer interferes")  # it would add to the delay of the link
+    with cluster.Cluster(2, hosts=True, settings={"cluster.auto.rebalance": "false"}) as brokers:
+        server, client = brokers
+        brokers.limit_rate(server, "20mbit")
+        run("bursts", server, client)
+
+
 def bench(bus):
     before = topics(bus)
     (row,) = bus.json("bench", "request", "--count", 20, "--runs", 1)
@@ -174,4 +184,5 @@ with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"}) as brokers
     tap.run("busctl request and reply", commands, a)
     tap.run("servers share the requests, and take over from one that dies", group_of_servers, a, b)
     tap.run("busctl bench request", bench, a)
+tap.run("a burst on a slow link does not delay the renewal of its leases", slow_link)
 tap.done()
