@@ -16,7 +16,7 @@ enum sim_disk_fault {
     DISK_TAKES_300_MS,
     /* The thread waits until the fault ends. The flush has its effect at once, since a thread
      * cannot be suspended, but the later work of that thread has none. */
-    DISK_HANGS_SEGMENTS, /* only fdatasync() */
+    DISK_HANGS_SEGMENTS, /* only fdatasync(); the flushers do not even start a job */
     DISK_HANGS,
     DISK_FULL,         /* segments cannot grow */
     DISK_FULL_COMMITS, /* LMDB has no room either */

@@ -8,10 +8,12 @@
 #include "base/list.h"
 #include "runtime/worker.h"
 #include "sim/cluster/checks/loop.h"
+#include "sim/cluster/machine/disk.h"
 #include "sim/cluster/machine/host.h"
 
 #include <poll.h>
 #include <stdlib.h>
+#include <string.h>
 
 __typeof__(poll) __real_poll, __wrap_poll;
 
@@ -65,11 +67,18 @@ find_due_job(const struct worker *worker)
     return NULL;
 }
 
+/** A job cannot be suspended, so a flush that is to hang must not start. */
+static bool
+waits_for_disk(const struct worker *worker)
+{
+    return sim_disk_hangs(sim_host(worker->node)) && strcmp(worker->options.name, "flusher") == 0;
+}
+
 static void
 step_thread(struct worker *worker, int64_t *busy_until_ms)
 {
     struct sim_host *host = sim_host_current();
-    if (worker->is_joined || sim_fault_lasts(*busy_until_ms))
+    if (worker->is_joined || sim_fault_lasts(*busy_until_ms) || waits_for_disk(worker))
         return;
     host->io_ms = 0;
     for (struct job *job; host->io_ms == 0 && (job = find_due_job(worker));)
