@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A log remembers its recent markers. Of older transactions it knows only the status: one that is
- * neither open nor in the index is committed. The search then reads the log. Where a producer's
- * status changes across corruption, it puts a marker at the first free corrupt offset after the
+ * A log knows the offsets of its ABORT markers and of its recent COMMIT markers. Of other
+ * transactions it knows only the status: one that is neither open nor in the index is committed.
+ * The search then reads the log, as if the known markers were intact. Where a producer's status
+ * still changes across corruption, it puts a marker at the first free corrupt offset after the
  * earlier batch. It meets those intervals in the order of their ends, so each gets an offset.
  */
 #include "storage/recovery/lost_markers.h"
@@ -23,6 +24,14 @@ struct corrupt_range {
     int64_t end_offset;
 };
 
+/* The markers from `offset` to `end_offset`, in no order. */
+struct marker_list {
+    int64_t offset, end_offset;
+    struct lost_marker *at;
+    size_t count, capacity;
+    bool lacks_memory;
+};
+
 struct marker_search {
     struct log *log;
     int64_t offset, end_offset;
@@ -30,9 +39,8 @@ struct marker_search {
     struct open_txns open; /* `first_offset` is that of the producer's latest batch */
     struct corrupt_range *ranges;
     size_t range_count, range_capacity;
-    struct lost_marker *markers; /* by offset */
-    size_t count, capacity;
-    bool lacks_memory;
+    struct marker_list found;
+    struct marker_list early; /* put into an earlier range, but may have been in this one */
 };
 
 void
@@ -42,7 +50,8 @@ marker_search_free(struct marker_search **search)
         return;
     open_txns_clear(&(*search)->open);
     free((*search)->ranges);
-    free((*search)->markers);
+    free((*search)->found.at);
+    free((*search)->early.at);
     free(*search);
     *search = NULL;
 }
@@ -50,34 +59,97 @@ marker_search_free(struct marker_search **search)
 const struct lost_marker *
 marker_search_next(const struct marker_search *s, int64_t offset)
 {
-    for (size_t i = 0; i < s->count; i++)
-        if (s->markers[i].offset >= offset)
-            return &s->markers[i];
-    return NULL;
+    const struct lost_marker *next = NULL;
+    for (size_t i = 0; i < s->found.count; i++) {
+        const struct lost_marker *marker = &s->found.at[i];
+        if (marker->offset >= offset && (!next || marker->offset < next->offset))
+            next = marker;
+    }
+    return next;
 }
 
 static void
-add_marker(struct marker_search *s, struct lost_marker marker)
+add_marker(struct marker_list *list, struct lost_marker marker)
 {
-    if (marker.offset < s->offset || marker.offset >= s->end_offset)
+    if (marker.offset < list->offset || marker.offset >= list->end_offset)
         return;
-    if (ARRAY_RESERVE(s->markers, s->capacity, s->count + 1))
-        s->markers[s->count++] = marker;
+    if (ARRAY_RESERVE(list->at, list->capacity, list->count + 1))
+        list->at[list->count++] = marker;
     else
-        s->lacks_memory = true;
+        list->lacks_memory = true;
+}
+
+static void
+add_ended(void *list, const struct aborted_txn *range, bool commits)
+{
+    add_marker(list, (struct lost_marker){range->last_offset, range->producer_id, commits});
+}
+
+/* A large range can contain millions of whole transactions, which need no marker. */
+static void
+add_if_begun_before(struct marker_list *list, const struct aborted_txn *range, bool commits)
+{
+    if (range->first_offset < list->offset)
+        add_ended(list, range, commits);
+}
+
+static void
+add_aborted(void *list, const struct aborted_txn *range)
+{
+    add_if_begun_before(list, range, false);
+}
+
+static void
+add_committed(void *list, const struct aborted_txn *range, bool commits)
+{
+    if (commits)
+        add_if_begun_before(list, range, true);
+}
+
+static int
+compare_offsets(const void *a, const void *b)
+{
+    const struct lost_marker *x = a, *y = b;
+    return (x->offset > y->offset) - (x->offset < y->offset);
+}
+
+/* Fills a list with the markers whose offsets the log knows, and sorts it. */
+static int
+list_known_markers(struct log *log, struct marker_list *list)
+{
+    pthread_mutex_lock(&log->mutex);
+    int rc = txns_search_index(
+        log, &(struct txn_search){list->offset, list->end_offset, add_aborted, list});
+    recent_txns_each_ended(&log->txns->recent, add_committed, list);
+    pthread_mutex_unlock(&log->mutex);
+    if (list->count > 0)
+        qsort(list->at, list->count, sizeof *list->at, compare_offsets);
+    return list->lacks_memory ? err_no_memory() : rc;
+}
+
+/* Returns the first range with a free offset after `offset`, or NULL. */
+static struct corrupt_range *
+find_free_range(const struct marker_search *s, int64_t offset)
+{
+    for (size_t i = 0; i < s->range_count; i++) {
+        struct corrupt_range *range = &s->ranges[i];
+        if (range->free_offset > offset && range->free_offset < range->end_offset)
+            return range;
+    }
+    return NULL;
 }
 
 /* Assigns the first free corrupt offset after `offset` to a marker. */
 static void
 place_marker(struct marker_search *s, int64_t offset, int64_t producer_id, bool commits)
 {
-    for (size_t i = 0; i < s->range_count; i++) {
-        struct corrupt_range *range = &s->ranges[i];
-        if (range->free_offset > offset && range->free_offset < range->end_offset) {
-            add_marker(s, (struct lost_marker){range->free_offset++, producer_id, commits});
-            return;
-        }
-    }
+    struct corrupt_range *range = find_free_range(s, offset);
+    if (!range)
+        return;
+    const struct lost_marker marker = {range->free_offset++, producer_id, commits};
+    add_marker(&s->found, marker);
+    if (find_free_range(s, s->offset - 1))
+        add_marker(&s->early, marker);
 }
 
 /* ---- the status of a batch ------------------------------------------------------------------- */
@@ -121,23 +193,38 @@ separate(struct marker_search *s, const struct open_txn *last, int next)
     return status < 0 ? status : 0;
 }
 
+/* Returns a producer's latest batch if corruption follows it, or NULL. */
+static const struct open_txn *
+find_before_corruption(const struct marker_search *s, int64_t producer_id)
+{
+    const struct open_txn *last = open_txns_find(&s->open, producer_id);
+    int64_t end_offset = s->range_count > 0 ? s->ranges[s->range_count - 1].end_offset : 0;
+    return last && last->first_offset < end_offset ? last : NULL;
+}
+
+static int
+apply_marker(struct marker_search *s, int64_t producer_id, bool commits)
+{
+    const struct open_txn *last = find_before_corruption(s, producer_id);
+    int rc = last ? separate(s, last, commits ? STATUS_COMMITTED : STATUS_ABORTED) : 0;
+    open_txns_remove(&s->open, producer_id);
+    return rc;
+}
+
 static int
 apply_batch(struct marker_search *s, const uint8_t *batch, const struct batch_header *header)
 {
     struct txn_marker marker;
-    bool is_marker = batch_read_marker(batch, header, &marker) == 1;
-    if (!is_marker && !batch_has_txn_records(header))
+    if (batch_read_marker(batch, header, &marker) == 1)
+        return apply_marker(s, header->producer_id, marker.commits);
+    if (!batch_has_txn_records(header))
         return 0;
-    const struct open_txn *last = open_txns_find(&s->open, header->producer_id);
-    bool follows_corruption =
-        last && s->range_count > 0 && last->first_offset < s->ranges[s->range_count - 1].end_offset;
+    const struct open_txn *last = find_before_corruption(s, header->producer_id);
     int rc = 0;
-    if (follows_corruption && is_marker)
-        rc = separate(s, last, marker.commits ? STATUS_COMMITTED : STATUS_ABORTED);
-    else if (follows_corruption)
+    if (last)
         rc = separate(s, last, find_status(s->log, header->producer_id, header->base_offset));
     open_txns_remove(&s->open, header->producer_id);
-    if (rc < 0 || is_marker || header->base_offset >= s->offset)
+    if (rc < 0 || header->base_offset >= s->offset)
         return rc;
     return open_txns_add(&s->open, &(struct open_txn){.producer_id = header->producer_id,
                                        .first_offset = header->base_offset});
@@ -165,11 +252,31 @@ add_range(struct marker_search *s, int64_t offset, int64_t end_offset)
 {
     if (!ARRAY_RESERVE(s->ranges, s->range_capacity, s->range_count + 1))
         return err_no_memory();
+    if (offset < end_offset)
+        s->ranges[s->range_count++] = (struct corrupt_range){offset, end_offset};
+    return 0;
+}
+
+/* Applies the known markers of a corrupt range, and adds the offsets between them as free. */
+static int
+apply_corruption(struct marker_search *s, int64_t offset, int64_t end_offset)
+{
     /* The copy may already have the first part of the requested range. */
     if (end_offset > s->offset)
         offset = max_i64(offset, s->offset);
-    s->ranges[s->range_count++] = (struct corrupt_range){offset, end_offset};
-    return 0;
+    struct marker_list known = {.offset = offset, .end_offset = end_offset};
+    int rc = list_known_markers(s->log, &known);
+    for (size_t i = 0; rc == 0 && i < known.count && offset < end_offset; i++) {
+        struct lost_marker marker = known.at[i];
+        marker.offset = max_i64(marker.offset, offset); /* resolutions can share an offset */
+        rc = add_range(s, offset, marker.offset);
+        if (rc == 0)
+            rc = apply_marker(s, marker.producer_id, marker.commits);
+        add_marker(&s->found, marker);
+        offset = marker.offset + 1;
+    }
+    free(known.at);
+    return rc < 0 ? rc : add_range(s, offset, end_offset);
 }
 
 /* Returns like marker_search_run(). */
@@ -184,7 +291,7 @@ read_step(struct marker_search *s)
     int rc = log_read(s->log, &options, &slice);
     bool has_advanced = slice.next_offset > options.offset;
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && has_advanced)
-        rc = add_range(s, options.offset, slice.next_offset);
+        rc = apply_corruption(s, options.offset, slice.next_offset);
     else if (rc == LOG_READ_OK)
         rc = apply_slice(s, &slice);
     s->read_offset = slice.next_offset;
@@ -199,22 +306,25 @@ read_step(struct marker_search *s)
 
 /* ---- the search ------------------------------------------------------------------------------ */
 
-/* The copy may have aborted records that compaction has since removed from this log. */
-static void
-add_unseen_abort(void *context, const struct aborted_txn *txn)
+/*
+ * The copy lacks an early marker if it got that range before the corruption, or from memory. A
+ * second COMMIT has no effect, unless the producer has begun a transaction with another status.
+ */
+static int
+repeat_early_commits(struct marker_search *s)
 {
-    struct marker_search *s = context;
-    for (size_t i = 0; i < s->count; i++)
-        if (s->markers[i].producer_id == txn->producer_id)
-            return;
-    if (txn->last_offset < s->end_offset && txn->first_offset < s->offset)
-        place_marker(s, s->offset - 1, txn->producer_id, false);
-}
-
-static void
-add_recent(void *context, const struct aborted_txn *range, bool commits)
-{
-    add_marker(context, (struct lost_marker){range->last_offset, range->producer_id, commits});
+    for (size_t i = 0; i < s->early.count; i++) {
+        const struct lost_marker marker = s->early.at[i];
+        const struct corrupt_range *range = find_free_range(s, s->offset - 1);
+        if (!range || !marker.commits)
+            continue;
+        int status = find_status(s->log, marker.producer_id, range->free_offset);
+        if (status < 0)
+            return status;
+        if (status == STATUS_COMMITTED)
+            place_marker(s, s->offset - 1, marker.producer_id, true);
+    }
+    return 0;
 }
 
 /* Returns MARKER_SEARCH_MORE if the log must be read. Requires log->mutex. */
@@ -237,8 +347,8 @@ search_memory(struct marker_search *s)
     s->read_offset = max_i64(s->read_offset, s->log->start_offset);
     if (!is_recent)
         return MARKER_SEARCH_MORE;
-    s->count = 0;
-    recent_txns_each_ended(&txns->recent, add_recent, s);
+    s->found.count = 0;
+    recent_txns_each_ended(&txns->recent, add_ended, &s->found);
     return 0;
 }
 
@@ -251,15 +361,16 @@ marker_search_run(
         marker_search_free(search);
         if (!(s = *search = malloc(sizeof *s)))
             return err_no_memory();
-        *s = (struct marker_search){.log = log, .offset = offset, .end_offset = end_offset};
+        *s = (struct marker_search){.log = log,
+            .offset = offset,
+            .end_offset = end_offset,
+            .found = {.offset = offset, .end_offset = end_offset},
+            .early = {.end_offset = offset}};
     }
     pthread_mutex_lock(&log->mutex);
     int rc = search_memory(s);
     pthread_mutex_unlock(&log->mutex);
-    if (rc == MARKER_SEARCH_MORE && (rc = read_step(s)) == 0) {
-        pthread_mutex_lock(&log->mutex);
-        rc = txns_search_index(log, &(struct txn_search){offset, end_offset, add_unseen_abort, s});
-        pthread_mutex_unlock(&log->mutex);
-    }
-    return s->lacks_memory ? err_no_memory() : rc;
+    if (rc == MARKER_SEARCH_MORE && (rc = read_step(s)) == 0)
+        rc = repeat_early_commits(s);
+    return s->found.lacks_memory || s->early.lacks_memory ? err_no_memory() : rc;
 }

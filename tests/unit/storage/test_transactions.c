@@ -392,29 +392,48 @@ test_copied_loss_is_read_alone(void)
     txn_log_free(f);
 }
 
-/* Returns the markers that replace a range, as a script. */
-static const char *
-rebuild_markers(int64_t offset, int64_t end_offset)
+/* Stores the markers and placeholders that replace a range in `copy`, by offset. */
+static void
+replace_range(struct txn_log_batch *copy, int64_t offset, int64_t end_offset)
 {
-    static char script[16];
-    char *at = script;
     struct marker_search *search = NULL;
     struct buf first = {0};
     int rc;
+    f->storage->log->segments[0]->verified = (struct range_set){0};
     while ((rc = marker_search_run(&search, f->storage->log, offset, end_offset)) > 0)
         continue;
     CU_ASSERT_EQUAL(rc, 0);
     txn_log_encode(f, f->batches[0].kind == KIND_PLAIN ? 1 : 0, &first);
-    for (const struct lost_marker *m; (m = marker_search_next(search, offset));
-         offset = m->offset + 1) {
-        if (!m->commits)
-            *at++ = '!';
-        *at++ = (char)((m->commits ? 'A' : 'a') + m->producer_id -
-                       bytes_get_i64(first.data + BATCH_AT_PRODUCER_ID));
+    for (; offset < end_offset; offset++) {
+        const struct lost_marker *m = marker_search_next(search, offset);
+        copy[offset] = (struct txn_log_batch){.kind = KIND_PLAIN};
+        if (!m || m->offset != offset)
+            continue;
+        copy[offset].kind = m->commits ? KIND_COMMIT : KIND_ABORT;
+        copy[offset].producer =
+            (int)(m->producer_id - bytes_get_i64(first.data + BATCH_AT_PRODUCER_ID));
     }
-    *at = '\0';
     buf_fini(&first);
     marker_search_free(&search);
+}
+
+/* Returns the batches that replace a range, as a script. */
+static const char *
+rebuild_markers(int64_t offset, int64_t end_offset)
+{
+    static char script[16];
+    struct txn_log_batch copy[16];
+    char *at = script;
+    replace_range(copy, offset, end_offset);
+    for (const struct txn_log_batch *b = &copy[offset]; b < &copy[end_offset]; b++) {
+        if (b->kind == KIND_ABORT)
+            *at++ = '!';
+        if (b->kind == KIND_PLAIN)
+            *at++ = '.';
+        else
+            *at++ = (char)((b->kind == KIND_COMMIT ? 'A' : 'a') + b->producer);
+    }
+    *at = '\0';
     return script;
 }
 
@@ -441,6 +460,81 @@ test_lost_markers(void)
     txn_log_append(f, "bB");
     CU_ASSERT_STRING_EQUAL(rebuild_markers(6, 7), "B");
     txn_log_free(f);
+}
+
+/* Corrupts the offsets from 1 to `gap` - 1, and `gap` + 1, and checks what replaces each range. */
+static void
+check_two_ranges(const char *script, int64_t gap, const char *first, const char *second)
+{
+    f = txn_log_new(LOG_ROLE_FOLLOWER, 0, 0);
+    txn_log_append(f, script);
+    txn_log_flush(f);
+    for (int64_t offset = 1; offset < gap; offset++)
+        corrupt_batch(offset);
+    corrupt_batch(gap + 1);
+    CU_ASSERT_STRING_EQUAL(rebuild_markers(1, gap), first);
+    CU_ASSERT_STRING_EQUAL(rebuild_markers(gap + 1, gap + 2), second);
+    txn_log_free(f);
+}
+
+static void
+test_markers_in_two_ranges(void)
+{
+    check_two_ranges("a..!a.", 2, ".", "!a");
+    check_two_ranges("aAa.!aaA", 3, "A.", "!a"); /* the ABORT must not end the first record */
+    check_two_ranges("ab!b.A.", 3, "A.", "A");   /* no record of b remains */
+    /* A copy may have the originals of the first range. */
+    check_two_ranges("a..Aa!a", 2, "A", "A");
+    check_two_ranges("aAa..!a", 3, "A.", ".");
+}
+
+/* Returns the offset of the marker that ends the record at `offset`, or the end offset. */
+static int64_t
+find_marker(const struct txn_log_batch *batches, int64_t offset)
+{
+    int producer = batches[offset].producer;
+    while (offset < f->end_offset &&
+           (batches[offset].producer != producer || batches[offset].kind < KIND_COMMIT))
+        offset++;
+    return offset;
+}
+
+static void
+check_copy_of_corrupt_log(uint64_t seed)
+{
+    enum { BATCHES = 24 };
+    struct txn_log_batch copy[BATCHES + 1];
+    bool is_corrupt[BATCHES] = {false};
+    f = txn_log_new(LOG_ROLE_FOLLOWER, 0, seed);
+    txn_log_append(f, "a");
+    txn_log_append_random(f, BATCHES - 2 - (int)(seed % 12));
+    txn_log_flush(f);
+    txn_log_append_random(f, 1 + (int)(seed % 12));
+    memcpy(copy, f->batches, sizeof copy);
+    for (int64_t offset = 1; offset < BATCHES - 1; offset++)
+        if ((is_corrupt[offset] = cleaner_fixture_random(&f->cleaner, 5) < 2))
+            corrupt_batch(offset);
+    for (int64_t offset = 0, end_offset = 0; offset < BATCHES; offset = ++end_offset) {
+        while (is_corrupt[end_offset])
+            end_offset++;
+        if (end_offset > offset)
+            replace_range(copy, offset, end_offset);
+    }
+    for (int64_t offset = 0; offset < BATCHES; offset++) {
+        if (copy[offset].kind != KIND_DATA)
+            continue;
+        int64_t original = find_marker(f->batches, offset), copied = find_marker(copy, offset);
+        CU_ASSERT_EQUAL(copy[copied].kind, f->batches[original].kind);
+        CU_ASSERT(copy[copied].kind != KIND_ABORT || copied == original);
+    }
+    txn_log_free(f);
+}
+
+static void
+test_copies_of_corrupt_logs(void)
+{
+    for (uint64_t seed = 0; seed < 300; seed++)
+        check_copy_of_corrupt_log(seed);
 }
 
 static void
@@ -676,6 +770,8 @@ static const struct unit_case cases[] = {
     {"a corrupt marker exposes no aborted record", test_corrupt_marker},
     {"a data batch with a corrupt field is not taken for a marker", test_corrupt_data_is_no_marker},
     {"recent and old markers are rebuilt", test_lost_markers},
+    {"an earlier corrupt range takes no marker from a later one", test_markers_in_two_ranges},
+    {"each record in a copy of a corrupt log keeps its status", test_copies_of_corrupt_logs},
     {"a marker ends a forged transaction", test_forged_batches},
     {"compaction removes aborted records, then entries, then markers", test_compaction},
     {"an unreadable segment keeps its entries and markers", test_skipped_segment},
