@@ -310,6 +310,10 @@ restart_problem(void)
             m->is_closing = true;
         else if (!m->protocol && m->index % GROUP_MEMBERS < 3)
             start_member(m, m->index % GROUP_MEMBERS == 0 ? 0 : 30);
+    /* Its creation would otherwise be a second change during run_change(). */
+    for (int name = 0; name < TOPIC_NAMES; name++)
+        if (partitions_existing(1U << name) == 0)
+            return "a deleted topic has not been created again";
     return recovery_problem();
 }
 
