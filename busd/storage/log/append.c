@@ -15,6 +15,7 @@
 #include "shm/lock.h"
 #include "storage/log/generation_roll.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/missing.h"
 #include "storage/log/preallocate.h"
 #include "storage/log/producer_scan_internal.h"
 #include "storage/log/segments.h"
@@ -236,6 +237,20 @@ append_once(struct log *log, const struct append_batch *batch, int64_t deadline_
     return rc;
 }
 
+/* Returns an error that clients retry in place of `rc`, if a deleted file has caused that. */
+static int
+check_missing_files(struct log *log, int rc)
+{
+    if (rc != -BUS_ERR_SYSTEM)
+        return rc;
+    pthread_mutex_lock(&log->mutex);
+    log_poll_files(log);
+    if (log->corrupt)
+        rc = log_mark_corrupt(log, "a segment file was deleted");
+    pthread_mutex_unlock(&log->mutex);
+    return rc;
+}
+
 int
 log_append(struct log *log, const struct append_batch *batch, int64_t timeout_ms,
     struct append_result *result)
@@ -251,11 +266,12 @@ log_append(struct log *log, const struct append_batch *batch, int64_t timeout_ms
             return rc < 0 ? rc : LOG_APPEND_BUSY;
         }
         if (rc != APPEND_NO_SPACE)
-            return rc < 0 ? err_prefix(rc, "%s", log->name) : LOG_APPENDED;
+            return rc < 0 ? check_missing_files(log, err_prefix(rc, "%s", log->name))
+                          : LOG_APPENDED;
         attempts++;
         rc = log_try_preallocate(log, (int64_t)batch->size_bytes);
         if (rc != 0)
-            return rc < 0 ? rc : LOG_APPEND_BUSY;
+            return rc < 0 ? check_missing_files(log, rc) : LOG_APPEND_BUSY;
     }
     return err_set(BUS_ERR_DISK_FULL,
         "%s: cannot preallocate log space in %s; check that the disk is not full", log->name,

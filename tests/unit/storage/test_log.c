@@ -932,6 +932,22 @@ test_stress(void)
     fixture_fini(&fixture);
 }
 
+static void
+test_append_to_deleted_segment(void)
+{
+    struct storage_fixture fixture;
+    fixture_init(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 0);
+    fixture_restart(&fixture); /* so that the segment is not mapped */
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL(unlink(fixture_path(&fixture, "00000000000000000000.log")), 0);
+    CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), -BUS_ERR_PARTITION_OFFLINE);
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 1);
+    fixture_fini(&fixture);
+}
+
 static const struct unit_case cases[] = {
     {"a new log is empty", test_empty},
     {"appended batches can be read", test_append_and_read},
@@ -959,6 +975,7 @@ static const struct unit_case cases[] = {
     {"clients see that a partition was deleted", test_delete},
     {"a memory topic survives a restart but not a reboot", test_memory_topic},
     {"opening an idle log starts no pass over all logs", test_open_is_quiet},
+    {"an append that finds its segment deleted can be retried", test_append_to_deleted_segment},
     {"a watch sees an append", test_watch},
     {"maintenance, flushes, reads and appends run concurrently", test_stress},
     {"the data directory is locked and versioned", test_data_dir},
