@@ -74,6 +74,7 @@ close_stream(struct replica *replica, int index)
     struct replica_stream *stream = &replica->streams[index];
     stream_move(stream, NULL);
     marker_search_free(&stream->search);
+    open_txns_clear(&stream->txns.open);
     if (stream->peer) {
         stream->peer = NULL;
         stream->progress.purge_count = limit_purge(replica, INT64_MAX).count;
@@ -567,9 +568,10 @@ stamp_epochs(struct replica_stream *stream, uint8_t *batches, size_t n)
     return at;
 }
 
-/* Appends placeholders for the offsets from `offset` to `end_offset`. Returns 0 or NO_MEMORY. */
+/* Appends batches without records for a range of offsets. Returns 0 or NO_MEMORY. */
 static int
-put_placeholders(struct replica *replica, int64_t offset, int64_t end_offset)
+put_empty_batches(struct replica *replica, int64_t offset, int64_t end_offset,
+    void (*write_batch)(void *p, int64_t offset, int32_t count, int32_t leader_epoch))
 {
     while (offset < end_offset) {
         int64_t epoch_end;
@@ -579,7 +581,7 @@ put_placeholders(struct replica *replica, int64_t offset, int64_t end_offset)
         if (!batch)
             return err_no_memory();
         MUST(count > 0);
-        batch_write_placeholder(batch, offset, (int32_t)count, epoch < 0 ? 0 : epoch);
+        write_batch(batch, offset, (int32_t)count, epoch < 0 ? 0 : epoch);
         offset += count;
     }
     return 0;
@@ -606,19 +608,24 @@ static int
 replace_lost_range(struct replica_stream *stream, int64_t offset, int64_t end_offset)
 {
     struct replica *replica = stream->replica;
-    int rc = marker_search_run(&stream->search, replica->log->log, offset, end_offset);
+    int rc =
+        marker_search_run(&stream->search, replica->log->log, &stream->txns, offset, end_offset);
     if (rc == MARKER_SEARCH_MORE) {
         task_wake(&replica->task);
         return LOG_READ_OK;
     }
     while (rc == 0 && offset < end_offset) {
         const struct lost_marker *lost = marker_search_next(stream->search, offset);
-        rc = put_placeholders(replica, offset, lost ? lost->offset : end_offset);
+        rc = put_empty_batches(
+            replica, offset, lost ? lost->offset : end_offset, batch_write_placeholder);
         if (rc == 0 && lost)
             rc = put_marker(replica, lost);
         offset = lost ? lost->offset + 1 : end_offset;
     }
     marker_search_free(&stream->search);
+    /* A loss batch leaves the follower's open transactions unresolved. */
+    if (rc == MARKER_SEARCH_AMBIGUOUS)
+        rc = put_empty_batches(replica, offset, end_offset, batch_write_loss);
     return rc;
 }
 
@@ -639,8 +646,8 @@ copy_batches(struct replica_stream *stream, const struct log_read_options *optio
             replace_lost_range(stream, offset, min_i64(slice.next_offset, stream->lost_end_offset));
     /* The log of a follower cannot end with a gap. */
     else if (rc == LOG_READ_OK && slice.bytes == 0 && offset < replica->epoch_start_offset)
-        rc =
-            put_placeholders(replica, replica->epoch_start_offset - 1, replica->epoch_start_offset);
+        rc = put_empty_batches(replica, replica->epoch_start_offset - 1,
+            replica->epoch_start_offset, batch_write_placeholder);
     else if (rc == LOG_READ_OK)
         rc = log_slice_copy(&slice, &replica->owner->records);
     log_slice_release(&slice);

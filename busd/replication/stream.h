@@ -7,6 +7,7 @@
 #define REPLICATION_STREAM_H
 
 #include "base/list.h"
+#include "storage/txn/state.h"
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -36,6 +37,7 @@ struct replica_stream {
     int64_t retry_ms;      /* the next batch is unreadable, and is tried again then; otherwise 0 */
     int64_t lost_end_offset;      /* no replica has the records from next_offset to here */
     struct marker_search *search; /* owned; for the markers of that range; may be NULL */
+    struct txn_summary txns;      /* of the follower, from its last response to a repair */
     struct copy_progress progress;
     int64_t purged_offset;         /* of the log, when the stream was opened */
     struct replica_stream **queue; /* peer->streams, peer->backlogs, throttle.waiting or NULL */

@@ -8,6 +8,7 @@
  */
 #include "replication/scrub/repair.h"
 
+#include "base/array.h"
 #include "base/err.h"
 #include "base/math.h"
 #include "base/trace.h"
@@ -17,9 +18,11 @@
 #include "replication/replica_state.h"
 #include "replication/roles.h"
 #include "replication/scrub/scrub.h"
+#include "storage/log/transactions.h"
 #include "transport/transport.h"
 
 #include <inttypes.h>
+#include <stdlib.h>
 
 enum {
     RESPONSE_BYTES_MAX = 1 << 20, /* unless one batch is larger */
@@ -84,6 +87,26 @@ read_range(struct replica *replica, const struct peer_repair_request *request, s
                : request->offset;
 }
 
+/* After an error, the leader asks again. The caller frees response->open_txns. */
+static void
+add_open_txns(struct log *log, struct peer_repair_response *response)
+{
+    struct txn_summary summary;
+    size_t count = 0, capacity = 0;
+    int rc = log_summarize_txns(log, &summary);
+    const struct open_txn *txn = open_txns_first(&summary.open);
+    for (; txn && ARRAY_RESERVE(response->open_txns, capacity, count + 1);
+         txn = open_txns_next(txn))
+        response->open_txns[count++] = (struct peer_repair_response_open_txn){
+            .producer_id = txn->producer_id, .first_offset = txn->first_offset};
+    if (rc == 0 && !txn) {
+        response->log_end_offset = summary.end_offset;
+        response->open_txns_count = (int32_t)count;
+        response->has_unknown_txns = summary.is_incomplete;
+    }
+    open_txns_clear(&summary.open);
+}
+
 void
 repair_on_request(
     struct replication *r, struct replication_peer *peer, const struct peer_repair_request *request)
@@ -102,9 +125,12 @@ repair_on_request(
         if (request->wants_scrub)
             scrub_request_pass(replica);
         response.is_intact = scrub_is_intact(replica);
+        if (peer->node == replica->leader)
+            add_open_txns(replica->log->log, &response);
     }
     response.records = (struct bytes){.data = r->records.data, .len = (int32_t)r->records.length};
     transport_send(r->transport, peer->inbound, PEER_REPAIR_RESPONSE, &response);
+    free(response.open_txns);
 }
 
 /* ---- repairing the local replica ------------------------------------------------------------- */
@@ -300,6 +326,33 @@ record_source(struct scrubber *s, int32_t node)
         s->repair.successor = node;
 }
 
+/* Returns the open stream of a leader to a follower, or NULL. */
+static struct replica_stream *
+find_stream(struct replica *replica, int32_t node)
+{
+    int index = replica->role == REPLICA_LEADING ? isr_find_follower(&replica->isr, node) : -1;
+    return index >= 0 && replica->streams[index].peer ? &replica->streams[index] : NULL;
+}
+
+/* Keeps a follower's open transactions, which decide the markers that replace a lost range. */
+static void
+store_open_txns(struct replica_stream *stream, const struct peer_repair_response *response)
+{
+    struct txn_summary *txns = &stream->txns;
+    int64_t previous = -1;
+    open_txns_clear(&txns->open);
+    txns->end_offset = response->log_end_offset;
+    txns->is_incomplete = response->has_unknown_txns;
+    for (int32_t i = 0; i < response->open_txns_count; i++) {
+        const struct open_txn txn = {.producer_id = response->open_txns[i].producer_id,
+            .first_offset = response->open_txns[i].first_offset};
+        bool is_valid = txn.first_offset > previous && txn.first_offset < txns->end_offset;
+        if (!is_valid || open_txns_add(&txns->open, &txn) < 0)
+            txns->end_offset = -1;
+        previous = max_i64(previous, txn.first_offset);
+    }
+}
+
 /* Returns the NextOffset of a response without usable batches, or -1 if that proves nothing. */
 static int64_t
 check_next_offset(const struct scrubber *s, int32_t node, int64_t next_offset)
@@ -308,9 +361,8 @@ check_next_offset(const struct scrubber *s, int32_t node, int64_t next_offset)
     if (next_offset != INT64_MAX || replica->role != REPLICA_LEADING)
         return next_offset;
     /* Batches that were sent before they became corrupt may still be on their way. */
-    int index = isr_find_follower(&replica->isr, node);
-    const struct replica_stream *stream = index < 0 ? NULL : &replica->streams[index];
-    return stream && stream->peer && stream->next_offset <= s->repair.offset ? next_offset : -1;
+    const struct replica_stream *stream = find_stream(s->replica, node);
+    return stream && stream->next_offset <= s->repair.offset ? next_offset : -1;
 }
 
 void
@@ -323,6 +375,9 @@ repair_on_response(struct replication *r, struct replication_peer *peer,
     if (repair->request_id == 0 || repair->request_id != response->request_id ||
         !repair_is_possible(replica))
         return;
+    struct replica_stream *stream = find_stream(replica, peer->node);
+    if (stream)
+        store_open_txns(stream, response);
     size_t n = response->records.len > 0 ? (size_t)response->records.len : 0;
     int rc = log_repair(replica->log->log, &repair->corruption, response->records.data, n);
     repair->request_id = 0;

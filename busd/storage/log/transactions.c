@@ -165,6 +165,22 @@ log_each_open_txn(
     pthread_mutex_unlock(&log->mutex);
 }
 
+int
+log_summarize_txns(struct log *log, struct txn_summary *out)
+{
+    struct shm_tail tail;
+    pthread_mutex_lock(&log->mutex);
+    int rc = log_tail(log, &tail);
+    const struct log_txns *txns = log->txns;
+    *out = (struct txn_summary){.end_offset = log->end_offset,
+        .is_incomplete = txns && txns->unknown.end_offset > log->start_offset};
+    const struct open_txn *txn = txns ? open_txns_first(&txns->recent.open) : NULL;
+    for (; txn && rc == 0; txn = open_txns_next(txn))
+        rc = open_txns_add(&out->open, txn);
+    pthread_mutex_unlock(&log->mutex);
+    return rc;
+}
+
 static void
 request_rebuild(struct log *log, const char *reason)
 {
@@ -551,7 +567,7 @@ load_and_unlock(struct log *log)
     clear_state(txns);
     load_files(log, offset);
     pthread_mutex_unlock(&txns->file_lock);
-    txns->needs_rebuild = false;
+    txns->needs_rebuild = txns->lacks_repaired = false;
     txns->first_offset = min_i64(txns->first_offset, log->end_offset);
     txns->recent.min_offset =
         max_i64(txns->saved_offset, log_is_replicated(log) ? log->high_watermark : log->end_offset);
@@ -621,6 +637,13 @@ txns_repaired(struct log *log, int64_t offset, int64_t end_offset)
 {
     if (log->txns && offset < log->txns->unknown.end_offset &&
         end_offset > log->txns->unknown.corrupt_offset)
+        log->txns->lacks_repaired = true;
+}
+
+void
+txns_end_repair(struct log *log)
+{
+    if (log->txns && log->txns->lacks_repaired)
         request_rebuild(log, "batches that it lacks have been repaired");
 }
 

@@ -22,6 +22,12 @@ void log_each_open_txn(
     struct log *log, void (*visit)(void *context, const struct open_txn *txn), void *context);
 
 /**
+ * Fills in `*out`, whose set the caller clears in every case. Returns 0, NO_MEMORY,
+ * PARTITION_OFFLINE or KAFKA_STORAGE_ERROR (retry).
+ */
+int log_summarize_txns(struct log *log, struct txn_summary *out);
+
+/**
  * Calls `visit`, which must not call into the log, for each aborted transaction that overlaps the
  * offsets from `from_offset` up to but excluding `to_offset`, in the order of their markers. The
  * list is final if `to_offset` is at most the last stable offset. Compaction and retention remove

@@ -70,6 +70,9 @@ int txns_maintain(struct log *log);
 /** Reports that corrupt batches below `end_offset`, from `offset` on, have been repaired. */
 void txns_repaired(struct log *log, int64_t offset, int64_t end_offset);
 
+/** Requests a rebuild if the state lacks repaired batches. A large repair has many parts. */
+void txns_end_repair(struct log *log);
+
 /** Reports that compaction has durably removed all aborted records below `offset`. */
 void txns_compacted(struct log *log, int64_t offset);
 

@@ -12,6 +12,7 @@
 
 struct log;
 struct marker_search;
+struct txn_summary;
 
 struct lost_marker {
     int64_t offset; /* within the range, but not always that of the original */
@@ -19,17 +20,20 @@ struct lost_marker {
     bool commits;
 };
 
-enum { MARKER_SEARCH_MORE = 1 };
+enum { MARKER_SEARCH_MORE = 1, MARKER_SEARCH_AMBIGUOUS = 2 };
 
 /**
  * Continues the search for the range from `offset` to `end_offset`, or starts it if `*search` is
- * NULL or is for another range. The caller frees `*search` in every case.
+ * NULL or is for another range. `copy` is the latest summary of the copy. The caller frees
+ * `*search` after any result but MARKER_SEARCH_MORE.
  *
- * Returns 0 when it is complete, MARKER_SEARCH_MORE, KAFKA_STORAGE_ERROR while the status of a
- * transaction is unknown, or an error of log_read(). Blocks: to read about 1 MiB.
+ * Returns 0 when it is complete; MARKER_SEARCH_MORE; MARKER_SEARCH_AMBIGUOUS, which it logs, if no
+ * set of markers is certain to be right; KAFKA_STORAGE_ERROR while a transaction is unresolved, or
+ * while it needs a summary that ends at `offset`; or an error of log_read().
+ * Blocks: to read about 1 MiB, or one batch for each transaction of `copy`.
  */
-int marker_search_run(
-    struct marker_search **search, struct log *log, int64_t offset, int64_t end_offset);
+int marker_search_run(struct marker_search **search, struct log *log,
+    const struct txn_summary *copy, int64_t offset, int64_t end_offset);
 
 /** Returns the first marker of a complete search at or after `offset` (borrowed), or NULL. */
 const struct lost_marker *marker_search_next(const struct marker_search *search, int64_t offset);

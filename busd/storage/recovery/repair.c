@@ -318,8 +318,9 @@ apply_patch(struct log *log, struct log_corruption *corruption, const struct pat
     corruption->start.position += patch->n;
     pthread_mutex_lock(&log->mutex);
     update_segment(log, segment, corruption);
+    txns_repaired(log, segment->base_offset, corruption->end_offset);
     if (corruption->start.offset == corruption->end_offset)
-        txns_repaired(log, segment->base_offset, corruption->end_offset);
+        txns_end_repair(log);
     pthread_mutex_unlock(&log->mutex);
     return corruption->start.offset == corruption->end_offset ? LOG_REPAIRED : LOG_REPAIR_PARTIAL;
 }

@@ -21,6 +21,13 @@ struct txn_resolution {
     bool commits;
 };
 
+/** The transactions that are open at the end of a log. Zeroed, it describes an empty log. */
+struct txn_summary {
+    int64_t end_offset;
+    struct open_txns open; /* owned */
+    bool is_incomplete;    /* corrupt or lost batches may have opened or ended some */
+};
+
 /** Guarded by log->mutex. */
 struct log_txns {
     int64_t first_offset; /* no transactional batch is below it */
@@ -36,6 +43,7 @@ struct log_txns {
     int64_t compacted_offset;    /* the saved entries below it have no records left */
     int64_t applied_offset; /* the end of what it describes; INT64_MAX if it may lack a batch */
     bool needs_rebuild;     /* maintenance must read the whole log */
+    bool lacks_repaired;    /* a part of the unknown range has been repaired */
     bool save_failed;       /* has been logged */
 
     pthread_mutex_t file_lock; /* held to change the files; innermost lock */

@@ -125,6 +125,33 @@ def old_markers():
     expect(c, "old", "yes0", "yes1", "yes2")
 
 
+def ambiguous_markers():
+    """Nothing shows which of two corrupt COMMIT markers came first."""
+    create("twice")
+    writers = [txn.start(Router(), f"twice{i}", txn.V1) for i in range(2)]
+    for i, writer in enumerate(writers):
+        writer.send("twice", f"yes{i}")
+    end(writers[0], "twice", True)
+    write(txn.start(Router(), "between", txn.V1), "twice", "yes2")
+    end(writers[1], "twice", True)
+    for writer in writers:
+        write(writer, "twice", "no")
+    assert b.stop() == 0, b.busd.tail()
+    corrupt(b, "twice", (2, 5))
+    b.start()
+    move("twice", c)
+    done = c.busctl("consume", "twice", *COMMITTED, check=False)
+    assert done.returncode != 0 and done.stdout == "", done
+    for offset in 0, 1:
+        advice = f"at offset {offset} as unresolved when it leads; its status here is 'committed'"
+        assert advice in b.busd.err(), b.busd.tail()
+        report = f"twice:0 --offset {offset}"
+        brokers.until(lambda: report in c.busctl("health", check=False).stdout, "the report")
+        a.busctl("transaction", "resolve", "twice:0", "--offset", offset, "--commit")
+    c.wait_problem("unresolved_transactions", False)
+    expect(c, "twice", "yes0", "yes1", "yes2")
+
+
 def unknown_status():
     create("unknown")
     write(txn.start(Router(), "unknown", txn.V1), "unknown", "yes1", "no", "yes2")
@@ -417,6 +444,7 @@ with cluster.Cluster(3, settings=SETTINGS) as brokers:
     for index in 0, 1:
         brokers.wait_isr(OFFSETS, brokers, index)
     tap.run("a copy gets old COMMIT and ABORT markers that are corrupt", old_markers)
+    tap.run("markers that cannot be rebuilt are reported, and resolved", ambiguous_markers)
     tap.run("an unknown status stops readers and copies until it is resolved", unknown_status)
     tap.run("a leader keeps the tombstones that a copy needs", slow_copy, "slow", False)
     tap.run("a copy that has missed a tombstone starts again", slow_copy, "stopped", True)

@@ -274,23 +274,30 @@ lose_marker(enum log_role role)
     }
 }
 
+/* Repairs the batch at `offset`, where the first corruption starts. Returns like log_repair(). */
+static int
+repair_batch(int64_t offset)
+{
+    struct scrub_step step;
+    struct buf batch = {0};
+    struct log *log = f->storage->log;
+    CU_ASSERT_EQUAL_FATAL(log_scrub_begin(log, &(struct scrub_cursor){0}, INT64_MAX, &step), 0);
+    CU_ASSERT_EQUAL(scrub_step_run(&step), 0);
+    scrub_step_fini(&step);
+    txn_log_encode(f, offset, &batch);
+    int rc = log_repair(log, &step.corruption, batch.data, batch.length);
+    buf_fini(&batch);
+    return rc;
+}
+
 static void
 test_corrupt_marker(void)
 {
     lose_marker(LOG_ROLE_UNREPLICATED);
     txn_log_free(f);
     for (int restarts = 0; restarts < 2; restarts++) {
-        struct scrub_step step;
-        struct buf marker = {0};
         lose_marker(LOG_ROLE_FOLLOWER);
-        struct log *log = f->storage->log;
-        CU_ASSERT_EQUAL_FATAL(log_scrub_begin(log, &(struct scrub_cursor){0}, INT64_MAX, &step), 0);
-        CU_ASSERT_EQUAL(scrub_step_run(&step), 0);
-        scrub_step_fini(&step);
-        txn_log_encode(f, 2, &marker);
-        CU_ASSERT_EQUAL(
-            log_repair(log, &step.corruption, marker.data, marker.length), LOG_REPAIRED);
-        buf_fini(&marker);
+        CU_ASSERT_EQUAL(repair_batch(2), LOG_REPAIRED);
         if (restarts)
             txn_log_reopen(f, false);
         txn_log_flush(f);
@@ -392,29 +399,44 @@ test_copied_loss_is_read_alone(void)
     txn_log_free(f);
 }
 
-/* Stores the markers and placeholders that replace a range in `copy`, by offset. */
+/* The batches of a follower, by offset. Each test starts it with those of the log. */
+static struct txn_log_batch copy[32];
+
 static void
-replace_range(struct txn_log_batch *copy, int64_t offset, int64_t end_offset)
+copy_log(void)
+{
+    memcpy(copy, f->batches, sizeof copy);
+}
+
+/* Stores the batches that replace a range in `copy`. Returns like marker_search_run(). */
+static int
+replace_range(int64_t offset, int64_t end_offset)
 {
     struct marker_search *search = NULL;
-    struct buf first = {0};
+    struct txn_summary txns = {.end_offset = offset};
     int rc;
+    for (int64_t i = 0; i < offset; i++) {
+        const struct open_txn txn = {.producer_id = copy[i].producer, .first_offset = i};
+        if (copy[i].kind == KIND_DATA)
+            CU_ASSERT_EQUAL(open_txns_add(&txns.open, &txn), 0);
+        if (copy[i].kind >= KIND_COMMIT)
+            open_txns_remove(&txns.open, txn.producer_id);
+    }
     f->storage->log->segments[0]->verified = (struct range_set){0};
-    while ((rc = marker_search_run(&search, f->storage->log, offset, end_offset)) > 0)
-        continue;
-    CU_ASSERT_EQUAL(rc, 0);
-    txn_log_encode(f, f->batches[0].kind == KIND_PLAIN ? 1 : 0, &first);
-    for (; offset < end_offset; offset++) {
+    do
+        rc = marker_search_run(&search, f->storage->log, &txns, offset, end_offset);
+    while (rc == MARKER_SEARCH_MORE);
+    for (; rc == 0 && offset < end_offset; offset++) {
         const struct lost_marker *m = marker_search_next(search, offset);
         copy[offset] = (struct txn_log_batch){.kind = KIND_PLAIN};
         if (!m || m->offset != offset)
             continue;
         copy[offset].kind = m->commits ? KIND_COMMIT : KIND_ABORT;
-        copy[offset].producer =
-            (int)(m->producer_id - bytes_get_i64(first.data + BATCH_AT_PRODUCER_ID));
+        copy[offset].producer = (int)m->producer_id;
     }
-    buf_fini(&first);
+    open_txns_clear(&txns.open);
     marker_search_free(&search);
+    return rc;
 }
 
 /* Returns the batches that replace a range, as a script. */
@@ -422,9 +444,8 @@ static const char *
 rebuild_markers(int64_t offset, int64_t end_offset)
 {
     static char script[16];
-    struct txn_log_batch copy[16];
     char *at = script;
-    replace_range(copy, offset, end_offset);
+    CU_ASSERT_EQUAL(replace_range(offset, end_offset), 0);
     for (const struct txn_log_batch *b = &copy[offset]; b < &copy[end_offset]; b++) {
         if (b->kind == KIND_ABORT)
             *at++ = '!';
@@ -437,6 +458,25 @@ rebuild_markers(int64_t offset, int64_t end_offset)
     return script;
 }
 
+/* Creates and saves a log, copies it, and corrupts the offsets whose digits are in `offsets`. */
+static void
+open_corrupt_log(const char *script, const char *offsets)
+{
+    f = txn_log_new(LOG_ROLE_FOLLOWER, 0, 0);
+    txn_log_append(f, script);
+    txn_log_flush(f);
+    copy_log();
+    for (; *offsets; offsets++)
+        corrupt_batch(*offsets - '0');
+}
+
+static void
+rebuild_index(void)
+{
+    CU_ASSERT_EQUAL(unlink(fixture_path(f->storage, TXN_CHECKPOINT_FILE)), 0);
+    txn_log_reopen(f, false);
+}
+
 /* b spans both ranges, and c could take the offset that only a can use. */
 static void
 test_lost_markers(void)
@@ -444,6 +484,7 @@ test_lost_markers(void)
     for (int is_saved = 0; is_saved < 2; is_saved++) {
         f = txn_log_new(LOG_ROLE_FOLLOWER, 0, 0);
         txn_log_append(f, "abcdAa!aCaAB");
+        copy_log();
         if (is_saved)
             txn_log_flush(f);
         corrupt_batch(4);
@@ -458,6 +499,7 @@ test_lost_markers(void)
     /* A recent marker does not wait for an older one whose status is unknown. */
     lose_marker(LOG_ROLE_FOLLOWER);
     txn_log_append(f, "bB");
+    copy_log();
     CU_ASSERT_STRING_EQUAL(rebuild_markers(6, 7), "B");
     txn_log_free(f);
 }
@@ -466,9 +508,7 @@ test_lost_markers(void)
 static void
 check_two_ranges(const char *script, int64_t gap, const char *first, const char *second)
 {
-    f = txn_log_new(LOG_ROLE_FOLLOWER, 0, 0);
-    txn_log_append(f, script);
-    txn_log_flush(f);
+    open_corrupt_log(script, "");
     for (int64_t offset = 1; offset < gap; offset++)
         corrupt_batch(offset);
     corrupt_batch(gap + 1);
@@ -482,10 +522,88 @@ test_markers_in_two_ranges(void)
 {
     check_two_ranges("a..!a.", 2, ".", "!a");
     check_two_ranges("aAa.!aaA", 3, "A.", "!a"); /* the ABORT must not end the first record */
-    check_two_ranges("ab!b.A.", 3, "A.", "A");   /* no record of b remains */
-    /* A copy may have the originals of the first range. */
-    check_two_ranges("a..Aa!a", 2, "A", "A");
+    check_two_ranges("ab!b.A.", 3, "A.", ".");   /* no record of b remains */
+    check_two_ranges("a..Aa!a", 2, "A", ".");
     check_two_ranges("aAa..!a", 3, "A.", ".");
+}
+
+static void
+test_copy_with_originals(void)
+{
+    open_corrupt_log("abA.Bb!ba!a", "24");
+    CU_ASSERT_STRING_EQUAL(rebuild_markers(4, 5), "B");
+    /* Either COMMIT would be wrong if another replica had the same one at offset 4. */
+    CU_ASSERT_EQUAL(replace_range(2, 3), MARKER_SEARCH_AMBIGUOUS);
+    txn_log_free(f);
+
+    open_corrupt_log(".a.Aa!a", "13"); /* only the copy has the record */
+    CU_ASSERT_STRING_EQUAL(rebuild_markers(3, 4), "A");
+    txn_log_free(f);
+}
+
+static void
+test_unusable_summaries(void)
+{
+    struct marker_search *search = NULL;
+    struct txn_summary txns;
+    copy_lost_marker();
+    CU_ASSERT_EQUAL(log_summarize_txns(f->storage->log, &txns), 0);
+    CU_ASSERT(txns.end_offset == 5 && txns.is_incomplete && !open_txns_first(&txns.open));
+    txn_log_free(f);
+
+    open_corrupt_log("a....A.", "45");
+    struct log *log = f->storage->log;
+    CU_ASSERT_EQUAL(marker_search_run(&search, log, &txns, 4, 6), -BUS_ERR_KAFKA_STORAGE_ERROR);
+    CU_ASSERT_EQUAL(marker_search_run(&search, log, &txns, 5, 6), MARKER_SEARCH_AMBIGUOUS);
+    marker_search_free(&search);
+    txn_log_free(f);
+}
+
+/* In each case, the copy has an aborted record for which the index has no entry. */
+static void
+test_abort_without_entry(void)
+{
+    open_corrupt_log(".a.!aaA", "13");
+    rebuild_index();
+    CU_ASSERT_EQUAL(replace_range(3, 4), MARKER_SEARCH_AMBIGUOUS);
+    txn_log_free(f);
+
+    f = txn_log_new(LOG_ROLE_FOLLOWER, SHM_FLAG_COMPACTED, 0);
+    txn_log_append(f, "a!aaA");
+    copy_log();
+    txn_log_compact(f);
+    CU_ASSERT_EQUAL(saved_entries(), 0);
+    CU_ASSERT_EQUAL(replace_range(1, 2), MARKER_SEARCH_AMBIGUOUS);
+    txn_log_free(f);
+
+    struct unresolved_txn txn;
+    open_corrupt_log(".a!aaA", "12");
+    rebuild_index();
+    CU_ASSERT_EQUAL(repair_batch(1), LOG_REPAIR_PARTIAL);
+    CU_ASSERT_EQUAL(replace_range(2, 3), -BUS_ERR_KAFKA_STORAGE_ERROR);
+    txn_log_flush(f);
+    CU_ASSERT(log_find_unresolved_txn(f->storage->log, &txn) && txn.first_offset == 1);
+    txn_log_free(f);
+}
+
+/* An administrator ends two transactions at offset 2, where only b's ended. */
+static void
+test_resolutions_share_offset(void)
+{
+    for (int is_right = 0; is_right < 2; is_right++) {
+        open_corrupt_log(is_right ? "abB!ab!b" : "abBAb!b", "2");
+        rebuild_index();
+        for (int64_t offset = 0; offset < 2; offset++) {
+            CU_ASSERT_EQUAL(log_resolve_txn(f->storage->log, offset, offset == 1), 0);
+            txn_log_flush(f);
+        }
+        if (is_right) {
+            CU_ASSERT_STRING_EQUAL(rebuild_markers(2, 3), "B");
+        } else {
+            CU_ASSERT_EQUAL(replace_range(2, 3), MARKER_SEARCH_AMBIGUOUS);
+        }
+        txn_log_free(f);
+    }
 }
 
 /* Returns the offset of the marker that ends the record at `offset`, or the end offset. */
@@ -499,27 +617,32 @@ find_marker(const struct txn_log_batch *batches, int64_t offset)
     return offset;
 }
 
-static void
+/* The copy gets the originals of the corrupt batches that are not lost. Returns 0 or AMBIGUOUS. */
+static int
 check_copy_of_corrupt_log(uint64_t seed)
 {
     enum { BATCHES = 24 };
-    struct txn_log_batch copy[BATCHES + 1];
-    bool is_corrupt[BATCHES] = {false};
+    bool is_lost[BATCHES] = {false};
+    int rc = 0;
     f = txn_log_new(LOG_ROLE_FOLLOWER, 0, seed);
     txn_log_append(f, "a");
     txn_log_append_random(f, BATCHES - 2 - (int)(seed % 12));
     txn_log_flush(f);
     txn_log_append_random(f, 1 + (int)(seed % 12));
-    memcpy(copy, f->batches, sizeof copy);
-    for (int64_t offset = 1; offset < BATCHES - 1; offset++)
-        if ((is_corrupt[offset] = cleaner_fixture_random(&f->cleaner, 5) < 2))
+    copy_log();
+    for (int64_t offset = 1; offset < BATCHES - 1; offset++) {
+        uint32_t fault = cleaner_fixture_random(&f->cleaner, 10);
+        if (fault < 4)
             corrupt_batch(offset);
-    for (int64_t offset = 0, end_offset = 0; offset < BATCHES; offset = ++end_offset) {
-        while (is_corrupt[end_offset])
+        is_lost[offset] = fault < (seed % 5 < 2 ? 4 : 2);
+    }
+    for (int64_t offset = 0, end_offset = 0; rc == 0 && offset < BATCHES; offset = ++end_offset) {
+        while (is_lost[end_offset])
             end_offset++;
         if (end_offset > offset)
-            replace_range(copy, offset, end_offset);
+            rc = replace_range(offset, end_offset);
     }
+    CU_ASSERT(rc >= 0);
     for (int64_t offset = 0; offset < BATCHES; offset++) {
         if (copy[offset].kind != KIND_DATA)
             continue;
@@ -528,13 +651,17 @@ check_copy_of_corrupt_log(uint64_t seed)
         CU_ASSERT(copy[copied].kind != KIND_ABORT || copied == original);
     }
     txn_log_free(f);
+    return rc;
 }
 
 static void
 test_copies_of_corrupt_logs(void)
 {
-    for (uint64_t seed = 0; seed < 300; seed++)
-        check_copy_of_corrupt_log(seed);
+    enum { SEEDS = 300 };
+    int ambiguous_count = 0;
+    for (uint64_t seed = 0; seed < SEEDS; seed++)
+        ambiguous_count += check_copy_of_corrupt_log(seed) == MARKER_SEARCH_AMBIGUOUS;
+    CU_ASSERT(ambiguous_count < SEEDS / 10);
 }
 
 static void
@@ -771,6 +898,10 @@ static const struct unit_case cases[] = {
     {"a data batch with a corrupt field is not taken for a marker", test_corrupt_data_is_no_marker},
     {"recent and old markers are rebuilt", test_lost_markers},
     {"an earlier corrupt range takes no marker from a later one", test_markers_in_two_ranges},
+    {"a copy that has some corrupt batches gets the other markers", test_copy_with_originals},
+    {"an old or incomplete summary of the copy is not used", test_unusable_summaries},
+    {"a transaction that the index may lack is not committed", test_abort_without_entry},
+    {"no resolution is dropped for lack of an offset", test_resolutions_share_offset},
     {"each record in a copy of a corrupt log keeps its status", test_copies_of_corrupt_logs},
     {"a marker ends a forged transaction", test_forged_batches},
     {"compaction removes aborted records, then entries, then markers", test_compaction},
