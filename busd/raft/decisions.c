@@ -354,16 +354,39 @@ find_successor(const struct quorum *q, int64_t index)
     return NULL;
 }
 
-/** Returns a healthy voter that has the whole log, or NULL. */
+/** Returns a healthy voter with the whole log and at least this ReceivesCount, or NULL. */
 static const struct raft_member *
-find_healthy_successor(const struct quorum *q)
+find_healthy_successor(const struct quorum *q, int32_t receives_count)
 {
     for (size_t i = 0; i < q->raft.membership.count; i++) {
         const struct raft_member *member = &q->raft.membership.members[i];
-        if (can_succeed(q, member, q->raft.log.state.last_index) && is_healthy(q, member->node))
+        if (can_succeed(q, member, q->raft.log.state.last_index) && is_healthy(q, member->node) &&
+            quorum_find_peer(q, member->node)->last.receives_count >= receives_count)
             return member;
     }
     return NULL;
+}
+
+/** Returns true if this broker blames another whose connection is open, but brings no heartbeat. */
+static bool
+misses_heartbeats(const struct quorum *q)
+{
+    for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++)
+        if (peer->is_connected && !heartbeat_is_received(q, peer) &&
+            diagnosis_confirmed_fault(q, peer->node) != FAULT_NONE)
+            return true;
+    return false;
+}
+
+/** Returns the voter to which the controller must hand over because of a fault, or NULL. */
+static const struct raft_member *
+find_better_controller(const struct quorum *q)
+{
+    /* A faulty controller may block in its next write, or fence a broker that the others hear. */
+    if (diagnosis_confirmed_fault(q, q->options.node) != FAULT_NONE)
+        return find_healthy_successor(q, 0);
+    /* If another voter gets those heartbeats, their sender works, and this host may not. */
+    return misses_heartbeats(q) ? find_healthy_successor(q, heartbeat_receives_count(q) + 1) : NULL;
 }
 
 bool
@@ -393,9 +416,9 @@ decisions_make(struct quorum *q)
         if (successor)
             return raft_node_transfer(&q->raft, successor);
     }
-    /* A faulty controller may block in its next write, or fence a broker that the others hear. */
-    if (diagnosis_confirmed_fault(q, q->options.node) != FAULT_NONE && find_healthy_successor(q))
-        return raft_node_transfer(&q->raft, find_healthy_successor(q));
+    const struct raft_member *better = find_better_controller(q);
+    if (better)
+        return raft_node_transfer(&q->raft, better);
     if (q->view.applied_index < q->raft.term_start_index ||
         q->view.applied_index < q->decided_index)
         return 0;

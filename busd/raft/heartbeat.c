@@ -38,6 +38,7 @@ quorum_get_peer(struct quorum *q, int32_t node)
         .contact_ms = -1,
         .led_real_ms = q->real_ms, /* an earlier run may have heard it lead */
         .heard_ms = q->now_ms,
+        .received_ms = -1,
         .closed_ms = -1,
         .fenced_ms = -1,
         .suspicion.last_ms = q->now_ms};
@@ -45,6 +46,21 @@ quorum_get_peer(struct quorum *q, int32_t node)
 }
 
 /* ---- the failure detector -------------------------------------------------------------------- */
+
+bool
+heartbeat_is_received(const struct quorum *q, const struct quorum_peer *peer)
+{
+    return peer->received_ms >= 0 && q->now_ms - peer->received_ms < q->view.session_timeout_ms;
+}
+
+int32_t
+heartbeat_receives_count(const struct quorum *q)
+{
+    int32_t count = 0;
+    for (size_t i = 0; i < q->peer_count; i++)
+        count += heartbeat_is_received(q, &q->peers[i]);
+    return count;
+}
 
 bool
 heartbeat_is_silent(const struct quorum *q, const struct quorum_peer *peer)
@@ -265,6 +281,7 @@ own_heartbeat(const struct quorum *q)
         .late_ms = q->late.delay_ms,
         .slow_node_id = q->view.report.slow.node,
         .slow_ms = q->view.report.slow.delay_ms,
+        .receives_count = heartbeat_receives_count(q),
     };
 }
 
@@ -333,6 +350,7 @@ heartbeat_receive(struct quorum *q, struct quorum_peer *peer, const struct peer_
                     in->echo_ms <= q->real_ms;
     if (!rollback_check_heartbeat(q, peer, in) || (!is_new_run && in->sent_ms < peer->last.sent_ms))
         return;
+    peer->received_ms = q->now_ms;
     peer->last = *in;
     peer->last.broken_links = NULL;
     copy_report(&peer->report, in);

@@ -40,8 +40,9 @@ struct quorum_peer {
     struct fault_report report; /* from that heartbeat */
     bool has_wall;
     struct wall_offset wall; /* from the last heartbeat with an echo */
-    int64_t echo_ms;  /* the real time at which we sent the last heartbeat that it got, or -1 */
-    int64_t heard_ms; /* when echo_ms last rose, which takes contact in both directions */
+    int64_t echo_ms;     /* the real time at which we sent the last heartbeat that it got, or -1 */
+    int64_t heard_ms;    /* when echo_ms last rose, which takes contact in both directions */
+    int64_t received_ms; /* when its last heartbeat arrived, with any echo, or -1 */
     int64_t heard_sent_ms; /* when it sent that heartbeat, on its clock, or 0 */
     int64_t contact_ms; /* the real time from which it counts our silence at the earliest, or -1 */
     struct delay_history lateness; /* of its echoes */
@@ -114,6 +115,12 @@ const struct quorum_peer *quorum_find_peer(const struct quorum *q, int32_t node)
 
 /** Returns the entry for a node, which is added if necessary, or NULL if there are too many. */
 struct quorum_peer *quorum_get_peer(struct quorum *q, int32_t node);
+
+/** Returns true if any heartbeat of another broker has arrived within the session timeout. */
+bool heartbeat_is_received(const struct quorum *q, const struct quorum_peer *peer);
+
+/** Returns the number of brokers for which heartbeat_is_received() is true. */
+int32_t heartbeat_receives_count(const struct quorum *q);
 
 /** Returns true if another broker has not been heard for the session timeout. */
 bool heartbeat_is_silent(const struct quorum *q, const struct quorum_peer *peer);

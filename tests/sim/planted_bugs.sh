@@ -234,7 +234,7 @@ plant "overlook connections that open and stall" busd/replication/peers.c \
     'peer->unstable_until_ms = now_ms + stable_ms;' ';' \
     'cannot keep a connection' small-mtu
 plant "keep a controller that has a broken link" busd/raft/decisions.c \
-    'diagnosis_confirmed_fault(q, q->options.node) != FAULT_NONE &&' 'false &&' \
+    'diagnosis_confirmed_fault(q, q->options.node) != FAULT_NONE' 'false' \
     'stays fenced' broken-link
 plant "let a leader drop all its healthy followers" busd/replication/isr.c \
     'return healthy >= 2;' 'return false;' \

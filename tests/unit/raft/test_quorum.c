@@ -481,18 +481,38 @@ test_partitions(void)
     }
 }
 
+/** A snapshot on a slow link has this effect, and a new controller would send it again. */
 static void
 test_partial_partition(void)
 {
     begin(3, 1);
     struct broker *controller = controller_of(w.brokers), *victim = next_to(controller, 1);
-    w.is_disconnected[victim->node][controller->node] =
-        w.is_disconnected[controller->node][victim->node] = true;
+    w.is_disconnected[controller->node][victim->node] = true;
     run(10 * SESSION_MS);
     CU_ASSERT_PTR_EQUAL(controller_of(next_to(controller, 2)), controller);
     CU_ASSERT(controller->state.is_fenced[victim->node] && controller->state.fences == 1);
     CU_ASSERT(status_of(victim).lease_ms < w.now_ms);
     end();
+}
+
+static void
+test_controller_misses_heartbeats(void)
+{
+    for (int is_mutual = 0; is_mutual < 2; is_mutual++) {
+        begin(3, 1);
+        struct broker *first = controller_of(w.brokers), *victim = next_to(first, 1);
+        struct broker *third = next_to(first, 2);
+        w.is_disconnected[victim->node][first->node] = true;
+        w.is_disconnected[first->node][victim->node] = is_mutual;
+        run(5 * SESSION_MS);
+        expect_healthy(3);
+        CU_ASSERT_PTR_EQUAL(controller_of(third), third);
+        int64_t term = status_of(third).term;
+        run(10 * SESSION_MS);
+        CU_ASSERT(status_of(third).term == term && third->state.fences == 1);
+        CU_ASSERT_EQUAL(third->state.faults[victim->node], FAULT_NONE);
+        end();
+    }
 }
 
 /** Cuts and restores random links. No connection closes, so every fence is for silence. */
@@ -871,6 +891,8 @@ static const struct unit_case cases[] = {
     {"a quick restart or a pause of all brokers fences none", test_restart_and_pause},
     {"a broker that is stopped or cut off in either direction is fenced once", test_partitions},
     {"a broker that only the controller cannot reach stays fenced", test_partial_partition},
+    {"a controller that alone misses heartbeats hands over once",
+        test_controller_misses_heartbeats},
     {"a lease ends before any controller fences its holder for silence", test_lease_ends_first},
     {"the others keep their leases while a controller is replaced", test_lease_outlasts_election},
     {"a broker that cannot apply or store entries is fenced", test_unavailable},
