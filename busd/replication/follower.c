@@ -14,6 +14,7 @@
 #include "replication/replica_state.h"
 #include "replication/roles.h"
 #include "storage/log/replica.h"
+#include "storage/log/transactions.h"
 #include "transport/transport.h"
 
 #include <inttypes.h>
@@ -124,19 +125,25 @@ report_of(const struct replica *replica, const struct log_bounds *bounds)
 {
     const struct replication *r = replica->owner;
     const struct node_info *self = image_find_node(r->image, r->image->local_node);
+    struct unresolved_txn unresolved = {0};
+    bool has_unresolved = log_find_unresolved_txn(replica->log->log, &unresolved);
     return (struct follower_report){.start_offset = bounds->start_offset,
         .end_offset = bounds->end_offset,
         .durable_offset = bounds->durable_offset,
         .node_epoch = self ? self->epoch : -1,
         .is_stopping = r->is_stopping,
-        .is_corrupt = replica->health.has_mismatch};
+        .is_corrupt = replica->health.has_mismatch || has_unresolved,
+        .unresolved = unresolved};
 }
 
 static bool
 reports_differ(const struct follower_report *a, const struct follower_report *b)
 {
-    return a->start_offset != b->start_offset || a->end_offset != b->end_offset ||
-           a->durable_offset != b->durable_offset || a->node_epoch != b->node_epoch ||
+    bool offsets_differ = a->start_offset != b->start_offset || a->end_offset != b->end_offset ||
+                          a->durable_offset != b->durable_offset;
+    bool txns_differ = a->unresolved.first_offset != b->unresolved.first_offset ||
+                       a->unresolved.corrupt_offset != b->unresolved.corrupt_offset;
+    return offsets_differ || txns_differ || a->node_epoch != b->node_epoch ||
            a->is_stopping != b->is_stopping || a->is_corrupt != b->is_corrupt;
 }
 
@@ -232,6 +239,9 @@ fill_entry(struct replica *replica, struct peer_replica_fetch_partition *entry)
     entry->end_offset = fetcher->report.end_offset;
     entry->durable_offset = fetcher->report.durable_offset;
     entry->is_corrupt = fetcher->report.is_corrupt;
+    entry->unresolved_producer_id = fetcher->report.unresolved.producer_id;
+    entry->unresolved_offset = fetcher->report.unresolved.first_offset;
+    entry->unresolved_end = fetcher->report.unresolved.corrupt_offset;
     return true;
 }
 
@@ -293,6 +303,15 @@ on_diverging(struct replica *replica, struct epoch_end leader)
     back_off(replica);
 }
 
+/* A repair is better, since it restores the marker. The leader repeats an answer that fails. */
+static void
+on_resolution(struct log *log, const struct peer_replica_data_partition *in)
+{
+    bool commits = in->resolution == TXN_EVENT_COMMITTED;
+    if ((commits || in->resolution == TXN_EVENT_ABORTED) && log_repairable_txn_offset(log) < 0)
+        (void)log_resolve_txn(log, in->resolved_offset, commits);
+}
+
 static void
 on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
 {
@@ -316,6 +335,7 @@ on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
         fetcher->start_offset = in->start_offset;
         fetcher->flush_wanted = in->flush_wanted;
         fetcher->blocker = in->blocker;
+        on_resolution(replica->log->log, in);
         if (in->records.len > 0) {
             fetcher->age_ms = in->age_ms;
             fetcher->purged_offset = in->purged_offset;

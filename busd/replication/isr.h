@@ -11,6 +11,7 @@
 #define REPLICATION_ISR_H
 
 #include "metadata/image.h"
+#include "storage/txn/state.h"
 
 enum {
     ISR_PROPOSAL_TIMEOUT_MS = 4000, /* an unsettled proposal is repeated after this long */
@@ -30,7 +31,8 @@ struct follower_report {
     int64_t start_offset, end_offset, durable_offset;
     int32_t node_epoch; /* the follower's node_info.epoch at that time (KIP-903) */
     bool is_stopping;   /* it should neither join the ISR nor become the leader */
-    bool is_corrupt;    /* it waits to be copied again, and should not become the leader */
+    bool is_corrupt;    /* it awaits a new copy or a resolution, and should not lead or serve */
+    struct unresolved_txn unresolved;
 };
 
 /** What the leader knows about a follower. */

@@ -223,15 +223,16 @@ queue_streams(struct replica *replica, const struct log_bounds *bounds)
         struct replica_stream *stream = &replica->streams[i];
         if (!stream->peer)
             continue;
-        bool lacks_commit = stream->committed_offset < isr->committed_offset;
+        bool awaits_sweep = stream->committed_offset < isr->committed_offset ||
+                            isr->followers[i].report.unresolved.corrupt_offset > 0;
         if ((stream->next_offset < bounds->end_offset && !awaits_retry(stream)) ||
             stream->high_watermark < isr->high_watermark ||
             stream->flush_wanted < isr->flush_wanted ||
             stream->start_offset < bounds->start_offset ||
             stream->blocker != replica->stall.blocker ||
-            (lacks_commit && stream->sweep_count != replica->owner->sweep_count))
+            (awaits_sweep && stream->sweep_count != replica->owner->sweep_count))
             queue_stream(stream, &stream->peer->streams);
-        replica->is_busy = replica->is_busy || lacks_commit;
+        replica->is_busy = replica->is_busy || awaits_sweep;
         is_streaming = true;
         is_awaited = is_awaited || isr->followers[i].report.end_offset >= bounds->end_offset;
     }
@@ -429,7 +430,8 @@ on_entry(struct replication *r, struct replication_peer *peer,
             .durable_offset = in->durable_offset,
             .node_epoch = in->node_epoch,
             .is_stopping = fetch->is_stopping,
-            .is_corrupt = in->is_corrupt};
+            .is_corrupt = in->is_corrupt,
+            .unresolved = {in->unresolved_producer_id, in->unresolved_offset, in->unresolved_end}};
         stream->progress.end_offset = in->end_offset;
         (void)limit_purge(replica, INT64_MAX);
         isr_report(&replica->isr, index, &report, running_ms(r));
@@ -623,7 +625,7 @@ replace_lost_range(struct replica_stream *stream, int64_t offset, int64_t end_of
         offset = lost ? lost->offset + 1 : end_offset;
     }
     marker_search_free(&stream->search);
-    /* A loss batch leaves the follower's open transactions unresolved. */
+    /* After a loss batch, the follower asks for the status of its open transactions. */
     if (rc == MARKER_SEARCH_AMBIGUOUS)
         rc = put_empty_batches(replica, offset, end_offset, batch_write_loss);
     return rc;
@@ -729,6 +731,9 @@ fill_entry(
         bounds.flush_wanted > isr->flush_wanted ? bounds.flush_wanted : isr->flush_wanted;
     entry->purged_offset = stream->purged_offset;
     entry->blocker = stream->blocker = replica->stall.blocker;
+    const struct unresolved_txn *txn = &isr->followers[stream - replica->streams].report.unresolved;
+    entry->resolution = (int8_t)marker_find_resolution(replica->log->log, txn);
+    entry->resolved_offset = txn->first_offset;
     stream->sweep_count = replica->owner->sweep_count;
     if (entry->records.len > 0 && stream->next_offset < bounds.end_offset) {
         /* The end of a message, or an append during the read, does not make a backlog. */

@@ -10,6 +10,7 @@
 #include "replication/roles.h"
 #include "replication/scrub/scrub.h"
 #include "storage/log/replica.h"
+#include "storage/log/transactions.h"
 
 #include <string.h>
 
@@ -144,6 +145,15 @@ replica_check_follower_lease(const struct cached_log *log)
     if (!log->replica || is_leading(log) || has_lease(log->replica->owner))
         return 0;
     return not_leader(log, "has no contact with the controller, so it may be out of sync");
+}
+
+int
+replica_check_follower_txns(const struct cached_log *log)
+{
+    struct unresolved_txn txn;
+    if (!log->replica || is_leading(log) || !log_find_unresolved_txn(log->log, &txn))
+        return 0;
+    return not_leader(log, "does not know the status of a transaction");
 }
 
 bool

@@ -54,6 +54,12 @@ const struct node_info *replica_find_follower(
  */
 int replica_check_follower_lease(const struct cached_log *log);
 
+/**
+ * Returns 0, or NOT_LEADER_OR_FOLLOWER on a follower with an unresolved transaction, which may hold
+ * back its last stable offset.
+ */
+int replica_check_follower_txns(const struct cached_log *log);
+
 /** Returns true if corruption at `offset` may yet be repaired from another replica. */
 bool replica_expects_repair(const struct cached_log *log, int64_t offset);
 

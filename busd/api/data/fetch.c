@@ -285,6 +285,8 @@ read_partition(struct api_request *r, const struct topic_image *topic,
     struct cached_log *log;
     struct log_bounds bounds;
     int rc = find_log(r, topic, requested, &log);
+    if (rc == 0 && f->isolation == LOG_READ_STABLE)
+        rc = replica_check_follower_txns(log);
     if (rc == 0)
         rc = check_divergence(r, log, requested, out);
     if (rc == 0 && !out->diverging_epoch)

@@ -61,9 +61,14 @@ survey_log(struct survey *s, struct findings *found, const struct topic_image *t
         subjects_add(subjects, "%s-%d", topic->name, log->partition);
     survey_corruption(s, found, topic, log, &faults);
     struct unresolved_txn txn;
-    if (log_find_unresolved_txn(log->log, &txn) && replica_check_leader(log) == 0)
+    if (!log_find_unresolved_txn(log->log, &txn))
+        return;
+    if (replica_check_leader(log) == 0)
         subjects_add(&found->unresolved, "%s:%d --offset %" PRId64 " (producer %" PRId64 ")",
             topic->name, log->partition, txn.first_offset, txn.producer_id);
+    else
+        subjects_add(&found->unresolved, "%s-%d on broker %d, which waits for the leader's answer",
+            topic->name, log->partition, s->image->local_node);
 }
 
 /** Adds a partition of which some replicas have reported their logs, but not enough. */

@@ -359,8 +359,8 @@ add_resolution(struct log *log, struct txn_resolution resolution)
     if (!ARRAY_RESERVE(txns->resolutions, txns->resolution_capacity, txns->resolution_count + 1))
         return err_no_memory();
     txns->resolutions[txns->resolution_count++] = resolution;
-    request_rebuild(log, resolution.commits ? "an administrator has committed a transaction"
-                                            : "an administrator has aborted a transaction");
+    request_rebuild(log, resolution.commits ? "a transaction has been resolved as committed"
+                                            : "a transaction has been resolved as aborted");
     return 0;
 }
 
@@ -604,6 +604,9 @@ int
 txns_maintain(struct log *log)
 {
     struct log_txns *txns = log->txns;
+    /* It would stay open, and hold back the last stable offset without a report. */
+    if (txns && txns->unresolved.corrupt_offset > 0 && !txns_has_unresolved(log))
+        request_rebuild(log, "the records of an unresolved transaction have been deleted");
     if (!txns || !txns->needs_rebuild || pthread_mutex_trylock(&txns->file_lock) != 0)
         return 0;
     return load_and_unlock(log);

@@ -126,19 +126,37 @@ is_covered_by_index(struct log *log, const struct open_txn *txn)
     return rc;
 }
 
-/* Returns the enum txn_status of a transaction that is open in the copy, or an error. */
+/* Returns the enum txn_status of a transaction that the copy has open at `offset`, or an error. */
 static int
-find_status_in_copy(const struct marker_search *s, const struct open_txn *txn)
+find_status_in_copy(struct log *log, const struct open_txn *txn, int64_t offset)
 {
-    int status = find_status(s->log, txn->producer_id, s->offset - 1);
+    int status = find_status(log, txn->producer_id, offset - 1);
     if (status != STATUS_COMMITTED)
         return status;
     /* The copy may have had no offset for an administrator's ABORT. */
-    status = find_status(s->log, txn->producer_id, txn->first_offset);
+    status = find_status(log, txn->producer_id, txn->first_offset);
     if (status != STATUS_COMMITTED)
         return status < 0 ? status : STATUS_UNKNOWN;
-    int rc = is_covered_by_index(s->log, txn);
+    int rc = is_covered_by_index(log, txn);
     return rc < 0 ? rc : rc ? STATUS_COMMITTED : STATUS_UNKNOWN;
+}
+
+enum txn_event
+marker_find_resolution(struct log *log, const struct unresolved_txn *txn)
+{
+    if (txn->first_offset < 0 || txn->first_offset >= txn->corrupt_offset)
+        return TXN_EVENT_NONE;
+    pthread_mutex_lock(&log->mutex);
+    bool is_known = log->txns && txn->corrupt_offset < log->end_offset &&
+                    (log->txns->unknown.end_offset <= txn->first_offset ||
+                        log->txns->unknown.first_offset >= txn->corrupt_offset);
+    pthread_mutex_unlock(&log->mutex);
+    const struct open_txn open = {
+        .producer_id = txn->producer_id, .first_offset = txn->first_offset};
+    int status = is_known ? find_status_in_copy(log, &open, txn->corrupt_offset) : STATUS_UNKNOWN;
+    if (status == STATUS_COMMITTED)
+        return TXN_EVENT_COMMITTED;
+    return status == STATUS_ABORTED ? TXN_EVENT_ABORTED : TXN_EVENT_NONE;
 }
 
 /* ---- candidates ------------------------------------------------------------------------------ */
@@ -195,7 +213,7 @@ list_candidates(struct marker_search *s, const struct txn_summary *copy)
     pthread_mutex_unlock(&s->log->mutex);
     for (const struct open_txn *t = open_txns_first(&copy->open); t && rc >= 0;
          t = open_txns_next(t)) {
-        rc = find_status_in_copy(s, t);
+        rc = find_status_in_copy(s->log, t, s->offset);
         if (rc == STATUS_UNKNOWN)
             return MARKER_SEARCH_AMBIGUOUS;
         if (rc == STATUS_COMMITTED)
@@ -326,7 +344,7 @@ search_memory(struct marker_search *s)
     return 0;
 }
 
-/* This replica may have been replaced by the time that an administrator needs these results. */
+/* An administrator needs these results if the follower takes over before it has asked for them. */
 static void
 trace_statuses(const struct marker_search *s, const struct txn_summary *copy)
 {
@@ -335,11 +353,11 @@ trace_statuses(const struct marker_search *s, const struct txn_summary *copy)
         [STATUS_ABORTED] = "aborted",
         [STATUS_UNKNOWN] = "unknown"};
     for (const struct open_txn *t = open_txns_first(&copy->open); t; t = open_txns_next(t)) {
-        int status = find_status_in_copy(s, t);
+        int status = find_status_in_copy(s->log, t, s->offset);
         trace(TRACE_ERROR,
             "%s: the markers in the corrupt offsets %" PRId64 " to %" PRId64 " cannot be rebuilt, "
-            "so a follower will report the transaction at offset %" PRId64 " as unresolved when it "
-            "leads; its status here is '%s'",
+            "so a follower must resolve the transaction at offset %" PRId64
+            "; its status here is '%s'",
             s->log->name, s->offset, s->end_offset - 1, t->first_offset,
             names[status < 0 ? STATUS_UNKNOWN : status]);
     }

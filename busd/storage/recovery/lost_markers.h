@@ -7,12 +7,10 @@
 #ifndef STORAGE_RECOVERY_LOST_MARKERS_H
 #define STORAGE_RECOVERY_LOST_MARKERS_H
 
-#include <stdbool.h>
-#include <stdint.h>
+#include "storage/txn/state.h"
 
 struct log;
 struct marker_search;
-struct txn_summary;
 
 struct lost_marker {
     int64_t offset; /* within the range, but not always that of the original */
@@ -37,6 +35,12 @@ int marker_search_run(struct marker_search **search, struct log *log,
 
 /** Returns the first marker of a complete search at or after `offset` (borrowed), or NULL. */
 const struct lost_marker *marker_search_next(const struct marker_search *search, int64_t offset);
+
+/**
+ * Returns how a transaction that is unresolved in a copy has ended, or TXN_EVENT_NONE if it is
+ * open, or the log cannot tell. `txn` may have any values. Blocks: to read one batch.
+ */
+enum txn_event marker_find_resolution(struct log *log, const struct unresolved_txn *txn);
 
 /** Frees a search, which may be NULL, and sets the pointer to NULL. */
 void marker_search_free(struct marker_search **search);

@@ -139,17 +139,39 @@ def ambiguous_markers():
     assert b.stop() == 0, b.busd.tail()
     corrupt(b, "twice", (2, 5))
     b.start()
-    move("twice", c)
-    done = c.busctl("consume", "twice", *COMMITTED, check=False)
-    assert done.returncode != 0 and done.stdout == "", done
-    for offset in 0, 1:
-        advice = f"at offset {offset} as unresolved when it leads; its status here is 'committed'"
-        assert advice in b.busd.err(), b.busd.tail()
-        report = f"twice:0 --offset {offset}"
-        brokers.until(lambda: report in c.busctl("health", check=False).stdout, "the report")
-        a.busctl("transaction", "resolve", "twice:0", "--offset", offset, "--commit")
+    move("twice", b, c)
+    assert "at offset 1; its status here is 'committed'" in b.busd.err(), b.busd.tail()
     c.wait_problem("unresolved_transactions", False)
     expect(c, "twice", "yes0", "yes1", "yes2")
+    move("twice", c)
+    expect(c, "twice", "yes0", "yes1", "yes2")
+
+
+def copied_loss():
+    """A truncated file takes a COMMIT and an ABORT, while a third transaction is open."""
+    create("cut")
+    values = "yes1", "no", "yes2"
+    writers = [txn.start(Router(), f"cut-{value}", txn.V1) for value in values]
+    for writer, value in zip(writers, values):
+        writer.send("cut", value)
+    end(writers[0], "cut", True)
+    end(writers[1], "cut", False)
+    assert b.stop() == 0, b.busd.tail()
+    size = sum(len(batch[1]) for batch in stored(b, "cut")[:3])
+    os.truncate(cluster_load.segments(b, "cut", 0)[0], size)
+    b.start()
+    wait_leading("cut", b)
+    b.busctl("produce", "cut", stdin="plain\n")
+    move("cut", b, c)
+    report = f"cut-0 on broker {c.node}, which waits for the leader"
+    brokers.until(lambda: report in c.busctl("health", check=False).stdout, "the report")
+    with connection.Client(c.socket) as client:
+        assert txn.fetch(client, "cut", IsolationLevel=1)["ErrorCode"] == 6
+    end(writers[2], "cut", True)
+    c.wait_problem("unresolved_transactions", False)
+    expect(c, "cut", "yes1", "yes2", "plain")
+    move("cut", c)
+    expect(c, "cut", "yes1", "yes2", "plain")
 
 
 def unknown_status():
@@ -444,7 +466,8 @@ with cluster.Cluster(3, settings=SETTINGS) as brokers:
     for index in 0, 1:
         brokers.wait_isr(OFFSETS, brokers, index)
     tap.run("a copy gets old COMMIT and ABORT markers that are corrupt", old_markers)
-    tap.run("markers that cannot be rebuilt are reported, and resolved", ambiguous_markers)
+    tap.run("a copy gets the status of markers that cannot be rebuilt", ambiguous_markers)
+    tap.run("a copy gets the status of markers whose file was truncated", copied_loss)
     tap.run("an unknown status stops readers and copies until it is resolved", unknown_status)
     tap.run("a leader keeps the tombstones that a copy needs", slow_copy, "slow", False)
     tap.run("a copy that has missed a tombstone starts again", slow_copy, "stopped", True)

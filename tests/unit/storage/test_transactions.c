@@ -559,6 +559,41 @@ test_unusable_summaries(void)
     txn_log_free(f);
 }
 
+static enum txn_event
+find_resolution(int64_t producer_id, int64_t offset, int64_t end_offset)
+{
+    return marker_find_resolution(
+        f->storage->log, &(struct unresolved_txn){producer_id, offset, end_offset});
+}
+
+static void
+test_resolutions_for_copy(void)
+{
+    open_corrupt_log("abcA!b.", "34");
+    CU_ASSERT_EQUAL(find_resolution(0, 0, 3), TXN_EVENT_COMMITTED);
+    CU_ASSERT_EQUAL(find_resolution(1, 1, 3), TXN_EVENT_ABORTED);
+    CU_ASSERT_EQUAL(find_resolution(2, 2, 3), TXN_EVENT_NONE);
+    CU_ASSERT_EQUAL(find_resolution(0, 0, INT64_MAX), TXN_EVENT_NONE);
+    txn_log_free(f);
+    copy_lost_marker();
+    CU_ASSERT_EQUAL(find_resolution(0, 1, 2), TXN_EVENT_NONE);
+    txn_log_free(f);
+}
+
+static void
+test_deleted_unresolved_txn(void)
+{
+    int64_t start;
+    open_corrupt_log("aA..", "1");
+    rebuild_index();
+    txn_log_flush(f);
+    CU_ASSERT_EQUAL(stable_offset(), 0);
+    CU_ASSERT_EQUAL(log_delete_records(f->storage->log, 2, &start), 0);
+    txn_log_flush(f);
+    CU_ASSERT_EQUAL(stable_offset(), 4);
+    txn_log_free(f);
+}
+
 /* In each case, the copy has an aborted record for which the index has no entry. */
 static void
 test_abort_without_entry(void)
@@ -901,6 +936,8 @@ static const struct unit_case cases[] = {
     {"a copy that has some corrupt batches gets the other markers", test_copy_with_originals},
     {"an old or incomplete summary of the copy is not used", test_unusable_summaries},
     {"a transaction that the index may lack is not committed", test_abort_without_entry},
+    {"a log tells a copy only the statuses that it knows", test_resolutions_for_copy},
+    {"an unresolved transaction ends with its records", test_deleted_unresolved_txn},
     {"no resolution is dropped for lack of an offset", test_resolutions_share_offset},
     {"each record in a copy of a corrupt log keeps its status", test_copies_of_corrupt_logs},
     {"a marker ends a forged transaction", test_forged_batches},
