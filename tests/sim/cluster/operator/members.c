@@ -240,6 +240,18 @@ sim_members_operate(int32_t via)
 
 /* ---- the end of a run ------------------------------------------------------------------------ */
 
+/** Only a broker whose key it knows can tell a removed one to stop. */
+static bool
+knows_a_member(const struct metadata_image *image)
+{
+    for (size_t i = 0; i < image->node_count; i++) {
+        const struct node_info *current = find_node(image->nodes[i].id);
+        if (current && current->raft_id == image->nodes[i].raft_id)
+            return true;
+    }
+    return false;
+}
+
 static const char *
 member_problem(int32_t node)
 {
@@ -247,6 +259,8 @@ member_problem(int32_t node)
     const struct controller *controller = sim_broker(node) ? sim_broker(node)->controller : NULL;
     if (members[node].raft_id == 0 || (info && (is_wiped(node) || info->is_draining)))
         return "a broker has not joined, or has not been replaced or removed";
+    if (!info && controller && !knows_a_member(&controller->image))
+        return controller_lease_ms(controller) > sim_now() ? "a removed broker has a lease" : NULL;
     if (!info)
         return controller ? "a removed broker still runs" : NULL;
     if (!controller || info->is_fenced || !controller_is_registered(controller) ||
