@@ -146,7 +146,8 @@ open_entry(struct share_group *group, const struct uuid *id, int32_t partition, 
     (*entry)->monitor = (struct share_monitor){.all = group->table->monitors,
         .key = {group->id, *id, partition},
         .layers = &(*entry)->layers,
-        .object = (*entry)->object};
+        .object = (*entry)->object,
+        .token = &(*entry)->token};
     if (rc == 0)
         rc = share_monitor_start(&(*entry)->monitor);
     if (rc == 0 && user)

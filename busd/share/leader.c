@@ -34,7 +34,8 @@
 #include <string.h>
 
 enum {
-    STORE_DELAY_MS = 100, /* of changes for which no request waits */
+    STORE_DELAY_MS = 100,  /* of changes for which no request waits */
+    CHECK_DELAY_MS = 5000, /* of the Store that checks an unconfirmed token; S3 */
     RETRY_MS_MIN = 10,
     RETRY_MS_MAX = 500,
     REFUSAL_REPORT_MS = 60000,
@@ -366,6 +367,7 @@ complete_call(struct share_leader *l)
         l->stored_serial = l->sent_serial;
     l->base_serial = l->phase == LOADED ? l->sent_serial : 0;
     l->phase = LOADED;
+    l->check_ms = max_i64(l->check_ms, now_ms(l) + CHECK_DELAY_MS);
     l->backoff_ms = 0;
     l->calling_since_ms = INT64_MAX;
     peer_call_end(&l->call);
@@ -387,7 +389,8 @@ run_call(struct share_leader *l)
     }
     if (rc < 0)
         fail_call(l, rc);
-    int64_t due_ms = max_i64(l->phase == LOADING ? 0 : l->store_ms, l->retry_ms);
+    int64_t check_ms = l->phase == LOADED && l->handles ? l->check_ms : INT64_MAX;
+    int64_t due_ms = max_i64(l->phase == LOADING ? 0 : min_i64(l->store_ms, check_ms), l->retry_ms);
     if (!l->call.calls && due_ms > now_ms(l))
         return due_ms;
     if (!l->call.calls && (rc = start_call(l)) < 0)
@@ -682,6 +685,8 @@ share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
         trim(l, &(struct log_bounds){.start_offset = log.start_offset}); /* its workers may hang */
         task_wake(&l->task);
     }
+    if (response.is_loaded && request->token == l->token)
+        l->check_ms = now_ms(l) + request->interval_ms + CHECK_DELAY_MS;
     response.acquired = l ? l->state.counts[SHARE_ACQUIRED] : 0;
     if (rc == 0)
         share_describe_log(

@@ -48,6 +48,7 @@ struct share_leader {
     int64_t done_offset;      /* after the last record that was acknowledged or has died */
     struct read_wait records; /* those of the Store; S5 */
     int64_t token;
+    int64_t check_ms; /* when a Store must check the token, unless a call confirms it before */
     int64_t sent_serial, stored_serial, refused_serial;
     bool is_leaving;      /* a stop or a handover has begun */
     int64_t final_serial; /* then: of the last Store with changes for which no request waits */

@@ -69,6 +69,12 @@ share_stats_count(const struct share_monitor *m, const struct peer_call_response
     return 0;
 }
 
+static int32_t
+interval_ms(const struct share_monitor *m)
+{
+    return (int32_t)max_i64(INTERVAL_MS_MIN, m->all->count);
+}
+
 /** Passes a timestamp that is known, so that the leader need not open the log of an idle queue. */
 void
 share_stats_start_call(const struct share_monitor *m, struct peer_call *call, struct task *task)
@@ -81,6 +87,8 @@ share_stats_start_call(const struct share_monitor *m, struct peer_call *call, st
         .group_id = m->key.group,
         .topic_id = m->key.topic_id,
         .partition = m->key.partition,
+        .token = *m->token,
+        .interval_ms = interval_ms(m),
         .offset = stored.start_offset,
         .timestamp = stored.start_offset == m->stats.start_offset ? m->stats.oldest_timestamp : -1,
         .flags = stored.dead > 0 ? SHARE_DESCRIBE_HAS_DEAD : 0,
@@ -108,7 +116,7 @@ run_monitor(void *context)
     if (m->call.has_response || (m->call.calls && is_due))
         complete_call(m);
     if (is_due) {
-        m->due_ms = now_ms + max_i64(INTERVAL_MS_MIN, m->all->count);
+        m->due_ms = now_ms + interval_ms(m);
         share_stats_start_call(m, &m->call, &m->task);
         if (!m->call.calls)
             complete_call(m);

@@ -47,6 +47,7 @@ struct share_monitor {
     struct share_key key;
     const struct share_layers *layers;
     const struct state_log_object *object; /* of the entry */
+    const int64_t *token;                  /* likewise */
 
     struct share_stats stats; /* the last result */
     int64_t unloaded_count;   /* of results in a row with dead records that no leader has loaded */

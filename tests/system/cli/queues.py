@@ -305,6 +305,28 @@ def resets_and_deletes(bus):
     assert describe(bus, "wide")["partitions"] == []
 
 
+def resets_under_open_sessions(bus):
+    """A worker that hangs loses its membership, but keeps its session. No new job follows."""
+    commands = {
+        "hung1": ("queue", "reset", "hung1", "--to", "beginning", "--execute"),
+        "hung2": ("group", "delete-offsets", "hung2", "hung2"),
+    }
+    with contextlib.ExitStack() as stack:
+        client = stack.enter_context(connection.Client(bus.socket))
+        workers = []
+        for name, command in commands.items():
+            create(bus, name, 1, "-cshare.auto.offset.reset=earliest")
+            w = stack.enter_context(worker(bus, name))
+            assert len(w.take()) == 1 and w.ack(batch(0, 0, ACCEPT)) == 0
+            assert share.heartbeat(client, name, "m", share.CLOSE)["ErrorCode"] == 0
+            bus.busctl(*command)
+            assert share.heartbeat(client, name, "m", topics=[name])["ErrorCode"] == 0
+            workers.append(w)
+        for w in workers:
+            assert [(offset, count) for offset, _, count in w.take()] == [(0, 1)]
+            assert w.ack(batch(0, 0, ACCEPT)) == 0
+
+
 def reports_expired_jobs(bus):
     create(bus, "lost", 3)
     bus.busctl("topic", "delete-records", "--yes", "lost", "--before", 2)
@@ -460,6 +482,7 @@ with harness.Bus(settings={**harness.SMALL_SEGMENTS, **SETTINGS}) as single:
         ("queue create protects the dead letters like the jobs", protects_letters),
         ("a job with very many headers takes little memory", bounds_memory),
         ("queue reset and delete", resets_and_deletes),
+        ("a session that outlasts a reset gets the jobs again", resets_under_open_sessions),
         ("health reports deleted jobs, with and without a worker", reports_expired_jobs),
         ("health reports dropped records", reports_dropped_records),
         ("a job counts once while its letter is written", counts_letters_once),
