@@ -147,7 +147,7 @@ convert_members(struct consumer_group *group, struct arena *arena)
 }
 
 static int
-check_convertible(const struct group *base)
+check_convertible(const struct group_ops *ops, const struct group *base)
 {
     if (base->state == GROUP_EMPTY)
         return 0;
@@ -162,13 +162,19 @@ check_convertible(const struct group *base)
     if (base->state != GROUP_STABLE || base->joined_count > 0)
         return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
             "classic group %.200s is rebalancing, and can be joined after that", base->id);
+    /* The leader may have assigned a partition that claim() would not find yet. */
+    if (ops->metadata_as_of_ms(ops->context) <= base->assigned_mono_ms)
+        return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
+            "classic group %.200s has just rebalanced, and can be joined once this broker has "
+            "confirmed its metadata",
+            base->id);
     return 0;
 }
 
 int
 consumer_convert(struct groups *groups, struct group *base, int64_t time_ms, const char *user)
 {
-    int rc = check_convertible(base);
+    int rc = check_convertible(&groups->ops, base);
     if (rc < 0 || (rc = consumer_attach(groups, base)) < 0)
         return rc;
     struct consumer_group *group = base->consumer;

@@ -158,8 +158,8 @@ int consumer_join(struct consumer_group *group, int64_t time_ms, struct consumer
 
 /**
  * Makes a classic group a consumer group, with the same members and assignments. Returns 0,
- * COORDINATOR_LOAD_IN_PROGRESS during a rebalance, GROUP_ID_NOT_FOUND if the members use a custom
- * protocol, or NO_MEMORY.
+ * COORDINATOR_LOAD_IN_PROGRESS during and just after a rebalance, GROUP_ID_NOT_FOUND if the members
+ * use a custom protocol, or NO_MEMORY.
  */
 int consumer_convert(struct groups *groups, struct group *base, int64_t time_ms, const char *user);
 

@@ -156,6 +156,13 @@ find_topic(void *context, const char *name, struct group_topic *out)
     return topic != NULL;
 }
 
+static int64_t
+metadata_as_of_ms(void *context)
+{
+    const struct coordinator *c = context;
+    return controller_answered_ms(c->options.controller);
+}
+
 static uint64_t
 metadata_version(void *context)
 {
@@ -440,6 +447,7 @@ coordinator_new(const struct coordinator_options *options, struct coordinator **
         .answered = options->answered,
         .find_topic = find_topic,
         .metadata_version = metadata_version,
+        .metadata_as_of_ms = metadata_as_of_ms,
         .open_entry = open_entry,
         .touch_entry = touch_entry,
         .close_entry = close_entry,

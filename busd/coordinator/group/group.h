@@ -129,6 +129,7 @@ struct group {
     int32_t joined_count;      /* members with a parked join */
     int64_t rebalance_ms;      /* PREPARING: deadline for members to join */
     int64_t unstable_since_ms; /* of any type; INT64_MAX while it is stable or empty */
+    int64_t assigned_mono_ms;  /* when the leader sent the assignments; 0 if they were restored */
     int64_t wait_left_ms;      /* how much the initial delay may still be extended */
     int64_t sync_ms;           /* deadline for SyncGroup, or INT64_MAX */
     uint64_t assignment_save;  /* pending save of the leader's assignment, or 0 */
@@ -203,6 +204,8 @@ struct group_ops {
     bool (*find_topic)(void *context, const char *name, struct group_topic *topic);
     /** Returns a number that changes whenever a result of find_topic does. */
     uint64_t (*metadata_version)(void *context);
+    /** Returns a monotonic time such that find_topic reflects all changes before it. */
+    int64_t (*metadata_as_of_ms)(void *context);
     /** Sets group->entry to a handle through which the group is stored. Returns 0 or an error. */
     int (*open_entry)(void *context, struct consumer_group *group);
     /** Requests a call of consumer_encode(), and one of consumer_stored() when that is durable. */

@@ -136,10 +136,12 @@ group_sync(struct groups *groups, int64_t now_ms, const struct group_sync *sync,
     mark_synced(member);
     member_touch(member, time_ms);
     member_park_sync(groups, member, waiter);
-    if (group->state == GROUP_STABLE)
+    if (group->state == GROUP_STABLE) {
         member_respond_sync(groups, member, BUS_ERR_NONE);
-    else if (member == group->leader)
+    } else if (member == group->leader) {
+        group->assigned_mono_ms = now_ms;
         accept_assignment(groups, group, sync, time_ms);
+    }
     group_try_complete_join(groups, group, time_ms);
 }
 

@@ -4,6 +4,8 @@
  */
 #include "api/request/request.h"
 #include "base/bytes.h"
+#include "coordinator/group/coordinator.h"
+#include "coordinator/group/group.h"
 #include "unit/fixture/api.h"
 
 #include <stdio.h>
@@ -735,6 +737,31 @@ test_conversion(void)
     api_fixture_fini(&f);
 }
 
+static int64_t confirmed_ms;
+
+static int64_t
+metadata_as_of_ms(void *context)
+{
+    (void)context;
+    return confirmed_ms;
+}
+
+static void
+test_conversion_awaits_metadata(void)
+{
+    set_up();
+    coordinator_groups(f.broker.coordinator)->ops.metadata_as_of_ms = metadata_as_of_ms;
+    set_config(RESOURCE_BROKER, "", "group.initial.rebalance.delay.ms", "0");
+    CU_ASSERT_EQUAL(join_classic(0, "range"), 0);
+    confirmed_ms = f.mono_ms;
+    CU_ASSERT_EQUAL(sync_classic(0), ALL);
+    CU_ASSERT_EQUAL(beat(1, joining(1)), BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
+    advance(1);
+    confirmed_ms = f.mono_ms;
+    CU_ASSERT_EQUAL(beat(1, joining(1)), 0);
+    api_fixture_fini(&f);
+}
+
 static void
 test_share_member_after_stall(void)
 {
@@ -780,6 +807,7 @@ static const struct unit_case cases[] = {
     {"offsets expire only after the last member has left", test_expiration},
     {"deletes an empty group", test_delete},
     {"converts a stable classic group with a stock assignor", test_conversion},
+    {"converts only with metadata as new as the assignment", test_conversion_awaits_metadata},
     {"a stall of busd does not expire a member of a share group", test_share_member_after_stall},
     {NULL, NULL},
 };
