@@ -385,6 +385,10 @@ read_replica(struct topic *t, int32_t node, struct cached_log *log, const struct
         old.visible_offset, now->visible_offset);
     /* Until a broker has registered, its log may have a role from outdated metadata. */
     bool has_appended = continues && now->end_offset > old.end_offset;
+    /* In one step, a follower can copy batches and then become the leader. */
+    if (has_appended && old.role == LOG_ROLE_FOLLOWER)
+        has_appended =
+            log_epoch_of(log->log, now->end_offset - 1, &(int64_t){0}) == now->leader_epoch;
     if (now->role == LOG_ROLE_LEADER && (has_appended || replica_check_leader(log) == 0))
         check_leader(t, node, now, has_appended);
     for (int64_t i = max64(old.end_offset, now->start_offset); i < now->end_offset;)

@@ -7,6 +7,7 @@
 #include "base/array.h"
 #include "base/check.h"
 #include "base/math.h"
+#include "replication/replica.h"
 #include "sim/cluster/busd.h"
 #include "sim/cluster/checks/history.h"
 #include "sim/cluster/checks/metadata.h"
@@ -312,6 +313,42 @@ update_copy(struct copy *c, struct log *log)
     return true;
 }
 
+/**
+ * A marker can be corrupted before it is replicated, and its leader can then crash. The operator
+ * does what health advises, with the status that the application has.
+ */
+static void
+resolve_txn(struct log *log)
+{
+    struct unresolved_txn txn;
+    struct log_slice slice;
+    struct batch_header header;
+    struct buf batch = {0};
+    if (!log_find_unresolved_txn(log, &txn))
+        return;
+    const struct log_read_options options = {.offset = txn.first_offset,
+        .max_bytes = 1,
+        .isolation = LOG_READ_END,
+        .at_least_one = true};
+    bool is_read = log_read(log, &options, &slice) == 0 && log_slice_copy(&slice, &batch) == 0 &&
+                   batch_header_read(batch.data, batch.length, &header) == BATCH_OK;
+    const struct sim_record *record = is_read ? ledger_record_in(batch.data, &header) : NULL;
+    if (record && record->txn->status != SIM_TXN_UNKNOWN) {
+        SIM_TRACE("the operator resolves transaction %d", record->txn->number);
+        (void)log_resolve_txn(log, txn.first_offset, record->txn->status == SIM_TXN_COMMITTED);
+    }
+    log_slice_release(&slice);
+    buf_fini(&batch);
+}
+
+/** Returns true if a leader has found that no other replica has its corrupt batches. */
+static bool
+needs_operator(const struct cached_log *log)
+{
+    int64_t offset = log_repairable_txn_offset(log->log);
+    return offset >= 0 && replica_check_leader(log) == 0 && !replica_expects_repair(log, offset);
+}
+
 void
 logs_step(void)
 {
@@ -325,6 +362,8 @@ logs_step(void)
             c->node = node;
             c->is_valid = log && log->log && !sim_history_needs_repair(topic, node) &&
                           update_copy(c, log->log);
+            if (cluster.is_calm && log && log->log && needs_operator(log))
+                resolve_txn(log->log);
             sim_broker_leave();
         }
     }
