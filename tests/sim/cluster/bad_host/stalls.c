@@ -2,6 +2,7 @@
  * The faults from which the cluster cannot escape, because the operator has turned off the timeout
  * that would end them. Health must then report the result, on every broker that can know it.
  */
+#include "base/math.h"
 #include "coordinator/offsets/offsets.h"
 #include "sim/cluster/bad_host/fault.h"
 #include "sim/cluster/bad_host/promise.h"
@@ -42,13 +43,27 @@ restart_busd(int32_t node)
     sim_broker_crash(node, CRASH_KILL, 0);
 }
 
-static void
-check_wait(const char *topic, struct sim_wait wait)
+/** The last change of each leader during the fault. A new one measures the stall from its start. */
+static struct election {
+    int32_t leader;
+    int64_t time_ms;
+} elections[TOPIC_OFFSETS + 1];
+
+static const char *
+name_of(int topic)
 {
+    return topic == TOPIC_OFFSETS ? OFFSETS_TOPIC : sim_topic_name(topic);
+}
+
+static void
+check_wait(int index, struct sim_wait wait)
+{
+    const char *topic = name_of(index);
     const struct partition_info *p = sim_partition(topic);
     bool is_leader = p->leader == cluster.bad_host;
     char words[64];
-    if (wait.since_ms == 0 || sim_now() - wait.since_ms < REPORTED_AFTER_MS)
+    int64_t since_ms = max_i64(wait.since_ms, elections[index].time_ms);
+    if (wait.since_ms == 0 || sim_now() - since_ms < REPORTED_AFTER_MS)
         return;
     snprintf(
         words, sizeof words, "%s-0 waits for its %s", topic, is_leader ? "leader" : "follower");
@@ -68,9 +83,9 @@ check_commit_wait(int topic)
     int64_t end = sim_history_end_offset(TOPIC_OFFSETS);
     if (end <= 0 || sim_history_is_committed(TOPIC_OFFSETS, end - 1)) {
         idle_ms = sim_now();
-        check_wait(sim_topic_name(topic), wait);
+        check_wait(topic, wait);
     } else if (sim_now() - idle_ms >= REPORTED_AFTER_MS) {
-        check_wait(OFFSETS_TOPIC, wait);
+        check_wait(TOPIC_OFFSETS, wait);
     }
 }
 
@@ -78,9 +93,15 @@ static void
 check_reports(int32_t node)
 {
     (void)node;
+    for (int topic = 0; topic <= TOPIC_OFFSETS; topic++) {
+        struct election *last = &elections[topic];
+        int32_t leader = sim_partition(name_of(topic))->leader;
+        if (leader != last->leader)
+            *last = (struct election){leader, last->leader == 0 ? 0 : sim_now()};
+    }
     /* A message names only the first three partitions, and that of the offsets is the first. */
     for (int topic = 0; topic < 2; topic++) {
-        check_wait(sim_topic_name(topic), sim_producer_wait(topic));
+        check_wait(topic, sim_producer_wait(topic));
         check_commit_wait(topic);
     }
 }

@@ -231,6 +231,12 @@ is_member(const struct transport *t, int32_t node, const uint8_t key[PEER_KEY_BY
            memcmp(t->members.nodes[node].key, key, PEER_KEY_BYTES) == 0;
 }
 
+bool
+sim_network_knows(int32_t node, int32_t other, const uint8_t *key)
+{
+    return transports[node] && is_member(transports[node], other, key);
+}
+
 static void
 adopt_members(struct transport *t, const struct members *members)
 {

@@ -52,6 +52,10 @@ enum {
 /** Sets those bits for one direction, until the faults end. */
 void sim_network_stall(int32_t from, int32_t to, unsigned stalls);
 
+/** Returns true if a running broker accepts `key` (PEER_KEY_BYTES) as that of the member `other`.
+ */
+bool sim_network_knows(int32_t node, int32_t other, const uint8_t *key);
+
 /** Loses that share of the packets in one direction, until the faults end. TCP sends them again. */
 void sim_network_lose(int32_t from, int32_t to, uint32_t percent);
 

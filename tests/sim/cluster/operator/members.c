@@ -7,6 +7,7 @@
 #include "raft/quorum.h"
 #include "sim/cluster/busd.h"
 #include "sim/cluster/checks/metadata.h"
+#include "sim/cluster/machine/network.h"
 #include "sim/cluster/operator/proposal.h"
 
 #include <string.h>
@@ -137,6 +138,21 @@ recover_quorum(int32_t via)
     sim_broker_leave();
 }
 
+/** Returns true if a running broker knows the key of no other member, and so accepts none. */
+static bool
+knows_no_member(int32_t node)
+{
+    const struct metadata_image *image = sim_metadata();
+    size_t others = 0;
+    for (const struct node_info *n = image->nodes; n < image->nodes + image->node_count; n++) {
+        if (n->id != node && sim_network_knows(node, n->id, n->addresses.key))
+            return false;
+        others += n->id != node;
+    }
+    /* One that had the keys from the metadata must have passed them to its transport. */
+    return others > 0 && applied_index(node) < join_index;
+}
+
 void
 sim_members_step(void)
 {
@@ -155,6 +171,11 @@ sim_members_step(void)
     int32_t via = random_node();
     if (sim_now() - controller_ms >= RECOVER_AFTER_MS && sim_broker_is_serving(via))
         recover_quorum(via);
+    bool is_absent = !find_node(via) || find_node(via)->is_fenced;
+    if (cluster.is_calm && sim_broker(via) && is_absent && knows_no_member(via)) {
+        SIM_TRACE("node %d knows no member, and is stopped or replaced, as busd(8) advises", via);
+        sim_broker_wipe(via);
+    }
 }
 
 /* ---- joining and leaving --------------------------------------------------------------------- */
@@ -240,18 +261,6 @@ sim_members_operate(int32_t via)
 
 /* ---- the end of a run ------------------------------------------------------------------------ */
 
-/** Only a broker whose key it knows can tell a removed one to stop. */
-static bool
-knows_a_member(const struct metadata_image *image)
-{
-    for (size_t i = 0; i < image->node_count; i++) {
-        const struct node_info *current = find_node(image->nodes[i].id);
-        if (current && current->raft_id == image->nodes[i].raft_id)
-            return true;
-    }
-    return false;
-}
-
 static const char *
 member_problem(int32_t node)
 {
@@ -259,8 +268,6 @@ member_problem(int32_t node)
     const struct controller *controller = sim_broker(node) ? sim_broker(node)->controller : NULL;
     if (members[node].raft_id == 0 || (info && (is_wiped(node) || info->is_draining)))
         return "a broker has not joined, or has not been replaced or removed";
-    if (!info && controller && !knows_a_member(&controller->image))
-        return controller_lease_ms(controller) > sim_now() ? "a removed broker has a lease" : NULL;
     if (!info)
         return controller ? "a removed broker still runs" : NULL;
     if (!controller || info->is_fenced || !controller_is_registered(controller) ||

@@ -182,7 +182,9 @@ check_visible(const struct copy *c, struct entry *entry)
         ledger_decide(previous->record->txn, entry->commits, "a marker");
     if (!record || !previous || !ledger_is_strict())
         return;
-    SIM_MUST(entry->epoch >= previous->epoch && previous->ended != record->txn,
+    /* Retention may have deleted the records of an orphan, whose marker has its older epoch. */
+    bool ends_orphan = previous->epoch < entry->epoch && !previous_entry(c, previous);
+    SIM_MUST(entry->epoch >= previous->epoch && (previous->ended != record->txn || ends_orphan),
         "T3: %s: node %d has a batch of transaction %d at offset %" PRId64 ", after its end",
         sim_topic_name(c->topic), c->node, record->txn->number, entry->offset);
     SIM_MUST(!previous->record || previous->record->txn == record->txn,
