@@ -139,7 +139,9 @@ comparison_is_decided(
     replica_set candidates = candidates_of(p), complete = complete_of(p);
     replica_set reported = c->reported, silent = established_of(p) & existing & ~reported;
     bool has_two = __builtin_popcount(reported & candidates) >= 2;
-    if (!reported || (!c->waited && (silent & unfenced & (has_two ? candidates : ~0U))))
+    /* An incomplete candidate would lose to a complete one, and may have been deposed as slow. */
+    replica_set may_win = reported & complete ? complete : candidates;
+    if (!reported || (!c->waited && (silent & unfenced & (has_two ? may_win : ~0U))))
         return false;
     /* Without flushes, any number of reboots lose records that a silent candidate may have. */
     bool has_waited = !(silent & candidates) || c->waited;
