@@ -36,6 +36,7 @@ struct sim_txn {
     int32_t number;
     int64_t producer_id;
     int64_t began_ms, timeout_ms;
+    int16_t registered_epoch;
     bool is_registered;   /* AddPartitionsToTxn has succeeded, so earlier markers are committed */
     bool requests_commit; /* its producer has sent that request */
     bool is_fenced;       /* a successor had been initialized before then */

@@ -71,6 +71,9 @@ find_ended_txn(const struct copy *c, const struct batch_header *header)
         marker->next_epoch <= header->leader_epoch)
         *marker = (struct known_marker){
             header->leader_epoch + 1, ledger_registered_txn(header->producer_id)};
+    /* The marker of an orphan has that one's epoch, and may come during a later transaction. */
+    if (marker->txn && header->producer_epoch < marker->txn->registered_epoch)
+        return NULL;
     return marker->next_epoch == header->leader_epoch + 1 ? marker->txn : NULL;
 }
 
@@ -182,9 +185,7 @@ check_visible(const struct copy *c, struct entry *entry)
         ledger_decide(previous->record->txn, entry->commits, "a marker");
     if (!record || !previous || !ledger_is_strict())
         return;
-    /* Retention may have deleted the records of an orphan, whose marker has its older epoch. */
-    bool ends_orphan = previous->epoch < entry->epoch && !previous_entry(c, previous);
-    SIM_MUST(entry->epoch >= previous->epoch && (previous->ended != record->txn || ends_orphan),
+    SIM_MUST(entry->epoch >= previous->epoch && previous->ended != record->txn,
         "T3: %s: node %d has a batch of transaction %d at offset %" PRId64 ", after its end",
         sim_topic_name(c->topic), c->node, record->txn->number, entry->offset);
     SIM_MUST(!previous->record || previous->record->txn == record->txn,

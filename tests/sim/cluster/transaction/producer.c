@@ -253,6 +253,7 @@ on_success(struct sim_producer *p, const void *response)
         return PRODUCER_IDLE;
     case PRODUCER_ADDING_PARTITION:
         p->txn->is_registered = true;
+        p->txn->registered_epoch = p->epoch;
         p->added_topics |= 1U << next_record(p)->topic;
         return PRODUCER_PRODUCING;
     case PRODUCER_PRODUCING:
