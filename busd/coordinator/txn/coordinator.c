@@ -164,11 +164,25 @@ apply_add(struct txn_entry *e, const struct txn_op *op)
     return rc;
 }
 
+static uint64_t *
+unloaded_connection(const struct txn_entry *e)
+{
+    return &e->coordinator->unloaded_connections[txn_bucket_of(e->txn.producer.id)];
+}
+
+/** If another id has set the result, a producer only has to connect again. */
+static uint64_t
+latest_connection(const struct txn_entry *e)
+{
+    return e->connection != 0 ? e->connection : *unloaded_connection(e);
+}
+
 static int
 apply_request(struct txn_entry *e, const struct txn_op *op)
 {
     bool is_v1 = op->type == TXN_OP_ADD || (op->type == TXN_OP_END && op->ending == TXN_ENDING_V1);
-    if (is_v1 && op->connection < e->connection && txn_check_producer(&e->txn, op->producer) == 0)
+    if (is_v1 && op->connection < latest_connection(e) &&
+        txn_check_producer(&e->txn, op->producer) == 0)
         return err_set(BUS_ERR_NETWORK_EXCEPTION,
             "the producer has continued on a later connection, so this request may belong to an "
             "earlier transaction");
@@ -668,8 +682,11 @@ unload_partition(void *context, int32_t partition)
     struct txn_coordinator *c = context;
     for (struct txn_entry *e = c->entries, *next; e; e = next) {
         next = e->hh.next;
-        if (state_log_partition_for(c->deps->state_log, e->id) == partition)
-            free_entry(e);
+        if (state_log_partition_for(c->deps->state_log, e->id) != partition)
+            continue;
+        if (e->connection > *unloaded_connection(e))
+            *unloaded_connection(e) = e->connection;
+        free_entry(e);
     }
 }
 

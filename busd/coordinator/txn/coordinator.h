@@ -43,6 +43,8 @@ struct txn_coordinator {
     struct txn_entry *entries;              /* owned; hash table by id */
     struct txn_entry *active;               /* list of those that have registered partitions */
     struct txn_entry *buckets[TXN_BUCKETS]; /* the active ones by txn.producer.id */
+    /* C4: the latest connection of the entries that were unloaded, by the same buckets. */
+    uint64_t unloaded_connections[TXN_BUCKETS];
 };
 
 /** Initializes a coordinator. The caller adds its `owner` to the state log. */
