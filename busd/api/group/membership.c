@@ -518,6 +518,17 @@ handle_sync_group(struct api_request *r)
 
 /* ---- Heartbeat ------------------------------------------------------------------------------ */
 
+/**
+ * As in Kafka, the member is checked after the load, which starts its session again. But a broker
+ * that has restarted may have a successor, at which the session is running out.
+ */
+static enum bus_err
+heartbeat_error_while_loading(const struct api_request *r)
+{
+    bool has_lease = request_now_ms(r) < controller_lease_ms(r->api->deps.controller);
+    return has_lease ? BUS_ERR_NONE : BUS_ERR_COORDINATOR_NOT_AVAILABLE;
+}
+
 int
 handle_heartbeat(struct api_request *r)
 {
@@ -531,7 +542,7 @@ handle_heartbeat(struct api_request *r)
     if (!error)
         error = group_heartbeat(all_groups(r), request_now_ms(r), &ref);
     else if (error == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
-        error = BUS_ERR_NONE; /* membership is checked once loading is done */
+        error = heartbeat_error_while_loading(r);
     out->error_code = member_code(r, request->group_id, error);
     return HANDLED_DONE;
 }
