@@ -73,14 +73,25 @@ read_subscription(struct bytes data, struct arena *arena, struct consumer_intere
 
 /* ---- conversion ------------------------------------------------------------------------------ */
 
-/** Makes a member the owner of a partition that exists and has none. Returns 0 or NO_MEMORY. */
+/** Returns 0 if an unknown partition was deleted. The group's leader may have newer metadata. */
+static int
+check_deleted(const struct group_ops *ops, const struct group *base)
+{
+    if (ops->metadata_as_of_ms(ops->context) > base->assigned_mono_ms)
+        return 0;
+    return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
+        "classic group %.200s reads a partition that this broker does not know yet: retry",
+        base->id);
+}
+
+/** Makes a member the owner of a partition that exists and has none. Returns 0 or an error. */
 static int
 claim(struct consumer_member *member, const char *name, int32_t index, bool is_revoking)
 {
     const struct group_ops *ops = &member->group->groups->ops;
     struct group_topic found;
     if (!ops->find_topic(ops->context, name, &found) || index < 0 || index >= found.partition_count)
-        return 0;
+        return check_deleted(ops, member->group->base);
     struct consumer_topic *topic =
         consumer_add_topic(member->group, name, &found, fair_share_user(&member->memory));
     if (!topic)
@@ -147,7 +158,7 @@ convert_members(struct consumer_group *group, struct arena *arena)
 }
 
 static int
-check_convertible(const struct group_ops *ops, const struct group *base)
+check_convertible(const struct group *base)
 {
     if (base->state == GROUP_EMPTY)
         return 0;
@@ -162,19 +173,13 @@ check_convertible(const struct group_ops *ops, const struct group *base)
     if (base->state != GROUP_STABLE || base->joined_count > 0)
         return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
             "classic group %.200s is rebalancing, and can be joined after that", base->id);
-    /* The leader may have assigned a partition that claim() would not find yet. */
-    if (ops->metadata_as_of_ms(ops->context) <= base->assigned_mono_ms)
-        return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
-            "classic group %.200s has just rebalanced, and can be joined once this broker has "
-            "confirmed its metadata",
-            base->id);
     return 0;
 }
 
 int
 consumer_convert(struct groups *groups, struct group *base, int64_t time_ms, const char *user)
 {
-    int rc = check_convertible(&groups->ops, base);
+    int rc = check_convertible(base);
     if (rc < 0 || (rc = consumer_attach(groups, base)) < 0)
         return rc;
     struct consumer_group *group = base->consumer;
@@ -186,7 +191,8 @@ consumer_convert(struct groups *groups, struct group *base, int64_t time_ms, con
         rc = consumer_reserve_entry(group, user, 0);
     if (rc < 0) {
         consumer_detach(group);
-        if (rc == -BUS_ERR_NO_MEMORY || rc == -BUS_ERR_GROUP_MAX_SIZE_REACHED)
+        if (rc == -BUS_ERR_NO_MEMORY || rc == -BUS_ERR_GROUP_MAX_SIZE_REACHED ||
+            rc == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
             return rc;
         return err_set(BUS_ERR_GROUP_ID_NOT_FOUND,
             "a member of classic group %.200s has a malformed subscription or assignment, so busd "

@@ -750,6 +750,9 @@ static void
 test_conversion_awaits_metadata(void)
 {
     set_up();
+    api_fixture_fini(&f);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", PARTITIONS - 1, NULL);
     coordinator_groups(f.broker.coordinator)->ops.metadata_as_of_ms = metadata_as_of_ms;
     set_config(RESOURCE_BROKER, "", "group.initial.rebalance.delay.ms", "0");
     CU_ASSERT_EQUAL(join_classic(0, "range"), 0);
