@@ -412,7 +412,9 @@ queue_add_letter(int group, int topic, int64_t offset, struct bytes value)
 {
     const struct queue *q = queue_at(group, topic);
     const size_t n = sizeof(struct sim_value);
-    bool is_dead = value.len < 0 && sim_history_may_lose(topic); /* it may have been corrupt */
+    bool may_be_corrupt =
+        sim_history_may_lose(topic) || sim_history_is_excused(topic, offset, offset + 1);
+    bool is_dead = value.len < 0 && may_be_corrupt;
     for (struct job *job = jobs_at(q, offset); job; job = job->next)
         if (job->dead_id != 0 &&
             (value.len < 0 || memcmp(value.data + value.len - n, &job->value, n) == 0))
