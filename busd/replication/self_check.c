@@ -7,6 +7,7 @@
 #include "replication/replica_state.h"
 #include "storage/log/log.h"
 #include "storage/manager/manager.h"
+#include "transport/transport.h"
 
 enum {
     CHECK_INTERVAL_MS = 500,
@@ -72,6 +73,34 @@ find_broken_links(struct replication *r, struct fault_report *report)
     }
 }
 
+/**
+ * A broker that has missed a join does not accept the new broker, and gets no metadata if that is
+ * the controller. Only the Hello of a new connection can give it the key.
+ */
+static void
+repeat_hellos(struct replication *r, int64_t now_ms)
+{
+    struct self_check *check = &r->self_check;
+    struct quorum_status status;
+    if (check->join_raft_id != r->image->admission.last_raft_id) {
+        check->join_raft_id = r->image->admission.last_raft_id;
+        check->join_ms = now_ms;
+        check->join_index = r->options.controller->applied_index;
+    }
+    int64_t session_ms = settings_int(&r->image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS);
+    if (now_ms - check->join_ms < quorum_link_stable_ms(session_ms))
+        return;
+    for (size_t i = 0; i < r->image->node_count; i++) {
+        const struct replication_peer *peer = replication_find_peer(r, r->image->nodes[i].id);
+        bool is_older = peer && peer->outbound && peer->opened_ms <= check->join_ms;
+        if (!is_older || !r->image->nodes[i].is_fenced)
+            continue;
+        controller_status(r->options.controller, &status);
+        if (status.members[i].is_connected && status.members[i].applied_index < check->join_index)
+            transport_close(r->transport, peer->outbound, "it may lack the key of a new broker");
+    }
+}
+
 static struct slow_node
 find_slowest(const struct replication *r, int64_t now_ms)
 {
@@ -95,6 +124,7 @@ self_check_run(void *context)
             .fault = find_fault(r, now_ms), .slow = find_slowest(r, now_ms)};
         find_broken_links(r, &report);
         controller_report_faults(r->options.controller, &report);
+        repeat_hellos(r, now_ms);
         r->self_check.next_ms = now_ms + CHECK_INTERVAL_MS;
     }
     if (r->image->node_count > 1)
