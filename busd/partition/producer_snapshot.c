@@ -236,12 +236,14 @@ write_entries(struct producer_trackers *trackers, const struct save_set *set)
     return rc;
 }
 
-/** Begins collecting entries. The caller holds `save_lock`. */
+/** Begins collecting entries. The caller holds `save_lock`, but not `lock`. */
 static int
 begin_save(struct producer_trackers *trackers, struct save_set *set)
 {
     int64_t used = metastore_table_bytes(meta_of(trackers), METASTORE_PRODUCERS);
+    pthread_mutex_lock(&trackers->lock);
     *set = (struct save_set){.free_bytes = trackers->max_bytes - used};
+    pthread_mutex_unlock(&trackers->lock);
     return used < 0 ? (int)used : 0;
 }
 
