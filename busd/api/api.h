@@ -70,6 +70,9 @@ bool api_awaits_input(const struct session *session);
 /** Resumes the request for which api_awaits_input() is true, as if its deadline had passed. */
 void api_end_wait(struct session *session);
 
+/** Reports a new connection. Call it at once, because the network may delay the first request. */
+void api_session_opened(struct api *api, struct session *session);
+
 /**
  * Cancels the parked requests of a closing session, without responses, and ends its attachments.
  */

@@ -18,6 +18,7 @@
 #include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
+#include "coordinator/txn/txns.h"
 #include "protocol/wire.h"
 #include "replication/mirror/mirror.h"
 #include "runtime/clock_source.h"
@@ -182,8 +183,6 @@ api_dispatch(struct api *api, struct session *session, const uint8_t *frame, siz
     struct api_request *r = request_new(api, session);
     if (!r)
         return -BUS_ERR_NO_MEMORY;
-    if (session->serial == 0)
-        session->serial = ++api->session_serial;
     r->bytes = n;
     throttle_begin(r);
     int result = request_handle_result(r, sasl_expects_raw_token(session)
@@ -245,6 +244,12 @@ api_end_wait(struct session *session)
     r->ends_on_input = false;
     r->deadline_ms = request_now_ms(r);
     request_wake(r);
+}
+
+void
+api_session_opened(struct api *api, struct session *session)
+{
+    session->serial = txn_coordinator_on_connect(&api->deps.txns->coordinator);
 }
 
 void

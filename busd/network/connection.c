@@ -758,6 +758,7 @@ connection_new(struct server *server, const struct connection_kind *kind, int fd
     c->session.listener_kind = kind->listener_kind;
     c->session.name = c->name;
     c->session.limits = &c->limits;
+    api_session_opened(server->options.api, &c->session);
     return c;
 }
 

@@ -186,6 +186,7 @@ fuzz_fixture_reconnect_guest(struct fuzz_fixture *w)
     api_session_closed(w->api, &w->sessions[FUZZ_GUEST].session);
     encoded_response_fini(&w->sessions[FUZZ_GUEST].response);
     init_guest(w);
+    api_session_opened(w->api, &w->sessions[FUZZ_GUEST].session);
 }
 
 static void
@@ -231,6 +232,8 @@ start(struct fuzz_fixture *w)
         .deleter = worker_inline()};
     MUST(broker_open(&w->broker, &options) == 0);
     w->api = w->broker.api;
+    for (int i = 0; i < FUZZ_SESSIONS; i++)
+        api_session_opened(w->api, &w->sessions[i].session);
 }
 
 void

@@ -379,6 +379,20 @@ def delayed_end(bus, client):
                 expect_equal((producer.abort(), read_committed(client, t)), (0, ["committed"]))
 
 
+@with_bus()
+def delayed_first_request(bus, client):
+    """The same if the delayed EndTxn is the first request of its connection."""
+    t = new_topic(client)
+    with connect(bus) as first, connect(bus) as second:
+        producer = txn.start(second, t, V1)
+        delayed = copy.copy(producer)
+        delayed.client = first
+        producer.send(t, "aborted")
+        with contextlib.suppress(connection.Closed):
+            delayed.commit()
+        expect_equal((producer.abort(), read_committed(client, t)), (0, []))
+
+
 def join_classic(client, group):
     member = {"GroupId": group, "GroupInstanceId": "static"}
     timeouts = {"SessionTimeoutMs": 600000, "RebalanceTimeoutMs": 600000}
@@ -658,6 +672,7 @@ tap.run("a fenced producer changes nothing", fenced_producer, "tcp")
 tap.run("an expired transaction is aborted, and its producer can continue", timeout, "tcp")
 tap.run("a write outside a transaction is rejected", outside_transaction, "tcp")
 tap.run("a delayed EndTxn does not end the next transaction", delayed_end, "tcp")
+tap.run("nor does one that is the first request of its connection", delayed_first_request, "tcp")
 tap.run("a stale member commits no offset", stale_member, "tcp")
 tap.run("a transaction outlives a deleted topic", deleted_topic, "tcp")
 tap.run("no offset is accepted for input whose flush has failed", unflushed_input, "unix")

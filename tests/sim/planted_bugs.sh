@@ -380,8 +380,11 @@ plant "transactions: C3: answer a repeated request from memory" $txn/coordinator
     'op->version = ++e->txn.version;' 'op->version = e->txn.version;' \
     'T2: ' deposed-coordinator
 plant "transactions: C4: serve a connection that the producer has left" $txn/coordinator.c \
-    'is_v1 && op->connection < latest_connection(e)' 'false' \
+    'op->connection < e->connection' 'false' \
     'T2: ' late-commit
+plant "transactions: C4: serve a connection that is older than the load" $txn/coordinator.c \
+    'op->connection < e->min_connection' 'false' \
+    'T2: ' late-commit-after-move
 plant "transactions: P1: append without an admission" $txn/participant.c \
     'admit_v1(p, q, log, NULL)' '0' \
     'T3: ' late-batch

@@ -30,7 +30,6 @@ enum {
 struct api {
     struct api_deps deps;
     int64_t started_ms;
-    uint64_t session_serial; /* the last one that was assigned */
     uint8_t sasl_secret[32]; /* see security/scram.h; derived on first use */
     bool has_sasl_secret;
     struct login_limiter *limiter;      /* owned */

@@ -161,7 +161,7 @@ struct socket_owner {
 
 /**
  * The state of one client connection, as request handlers see it. The connection zeroes it, fills
- * in the public fields, and calls api_session_closed() when it closes.
+ * in the public fields, and calls api_session_opened() and api_session_closed().
  */
 struct session {
     const struct session_ops *ops;
@@ -194,7 +194,7 @@ struct session {
     struct socket_owner owner;
 
     /* Private to the API. */
-    uint64_t serial;                    /* orders the sessions by their first requests */
+    uint64_t serial;                    /* later sessions have higher numbers */
     struct api_request *requests;       /* FIFO of requests that have no response yet */
     int request_count;                  /* length of that queue */
     struct api_attachment *attachments; /* hash table by partition key */

@@ -139,7 +139,7 @@ apply_init(struct txn_entry *e, const struct txn_op *op)
     if (rc == 0 && e->txn.admitted_count == 0) {
         e->timeout_ms = op->timeout_ms;
         e->start_time_ms = clock_source_wall_ms(e->coordinator->deps->clock);
-        e->connection = op->connection;
+        e->connection = e->min_connection = op->connection;
     }
     return rc;
 }
@@ -164,28 +164,16 @@ apply_add(struct txn_entry *e, const struct txn_op *op)
     return rc;
 }
 
-static uint64_t *
-unloaded_connection(const struct txn_entry *e)
-{
-    return &e->coordinator->unloaded_connections[txn_bucket_of(e->txn.producer.id)];
-}
-
-/** If another id has set the result, a producer only has to connect again. */
-static uint64_t
-latest_connection(const struct txn_entry *e)
-{
-    return e->connection != 0 ? e->connection : *unloaded_connection(e);
-}
-
 static int
 apply_request(struct txn_entry *e, const struct txn_op *op)
 {
     bool is_v1 = op->type == TXN_OP_ADD || (op->type == TXN_OP_END && op->ending == TXN_ENDING_V1);
-    if (is_v1 && op->connection < latest_connection(e) &&
-        txn_check_producer(&e->txn, op->producer) == 0)
+    bool may_be_late = op->connection < e->connection || op->connection < e->min_connection;
+    if (is_v1 && may_be_late && txn_check_producer(&e->txn, op->producer) == 0)
         return err_set(BUS_ERR_NETWORK_EXCEPTION,
-            "the producer has continued on a later connection, so this request may belong to an "
-            "earlier transaction");
+            "since this connection was opened, the producer has used a later one or its "
+            "coordinator has changed, so the request may belong to an earlier transaction; a "
+            "producer that still waits for the response connects again");
     if (op->type == TXN_OP_INIT)
         return apply_init(e, op);
     if (op->type == TXN_OP_END)
@@ -413,6 +401,12 @@ txn_coordinator_submit(struct txn_coordinator *c, const char *id, struct txn_op 
     /* A request must not overtake those that wait. The first batches of a chain need not wait. */
     if (op == e->ops || op->type == TXN_OP_ADMIT)
         advance_op(e, op);
+}
+
+uint64_t
+txn_coordinator_on_connect(struct txn_coordinator *c)
+{
+    return ++c->last_connection;
 }
 
 void
@@ -651,6 +645,9 @@ restore_entry(struct txn_coordinator *c, const char *id, const struct transactio
         buf_put(&e->txn.history, value->history.data, (size_t)value->history.len);
     if (buf_failed(&e->txn.history))
         return err_no_memory();
+    /* C4: no connection outlasts a restart, so the first load of a single broker needs no limit. */
+    if (c->has_unloaded || controller_is_member(c->deps->controller))
+        e->min_connection = c->last_connection + 1;
     e->boot = value->boot;
     e->timeout_ms = value->timeout_ms;
     e->start_time_ms = value->start_time_ms;
@@ -684,8 +681,7 @@ unload_partition(void *context, int32_t partition)
         next = e->hh.next;
         if (state_log_partition_for(c->deps->state_log, e->id) != partition)
             continue;
-        if (e->connection > *unloaded_connection(e))
-            *unloaded_connection(e) = e->connection;
+        c->has_unloaded = true;
         free_entry(e);
     }
 }

@@ -23,6 +23,8 @@ struct txn_entry {
     uint64_t connection;   /* the latest one that has changed the id (C4), or 0 */
     bool has_disconnected; /* the producer has closed that connection */
     struct uuid boot;      /* as in the last txn_op of that connection */
+    /* C4: earlier connections are older than the load, so the producer may have left them. */
+    uint64_t min_connection;
     uint64_t touched_version;
     uint64_t abandon_version;    /* of the last txn_abandon() */
     uint64_t offsets_admissions; /* how often a group's coordinator has requested one */
@@ -43,8 +45,8 @@ struct txn_coordinator {
     struct txn_entry *entries;              /* owned; hash table by id */
     struct txn_entry *active;               /* list of those that have registered partitions */
     struct txn_entry *buckets[TXN_BUCKETS]; /* the active ones by txn.producer.id */
-    /* C4: the latest connection of the entries that were unloaded, by the same buckets. */
-    uint64_t unloaded_connections[TXN_BUCKETS];
+    uint64_t last_connection;               /* see txn_coordinator_on_connect() */
+    bool has_unloaded;                      /* an entry, since busd started */
 };
 
 /** Initializes a coordinator. The caller adds its `owner` to the state log. */
@@ -63,7 +65,7 @@ enum txn_op_type { TXN_OP_INIT, TXN_OP_ADD, TXN_OP_END, TXN_OP_ADMIT };
 struct txn_op {
     enum txn_op_type type;
     struct txn_producer producer; /* of the request, and then of the response */
-    uint64_t connection;          /* later connections have higher numbers; 0 for TXN_OP_ADMIT */
+    uint64_t connection;          /* from txn_coordinator_on_connect(); 0 for TXN_OP_ADMIT */
     const char *account;          /* pays for the entry; see quota/fair_share.h */
     struct uuid boot; /* of the client (metadata/boot.h) with AbortOnDisconnect; otherwise zero */
     /* TXN_OP_INIT */
@@ -100,6 +102,9 @@ void txn_coordinator_submit(struct txn_coordinator *coordinator, const char *id,
 
 /** Ends an operation, if it is in progress, without its callback. It may still take effect. */
 void txn_op_cancel(struct txn_op *op);
+
+/** Returns the number of a new connection of any client. It is higher than all earlier ones. */
+uint64_t txn_coordinator_on_connect(struct txn_coordinator *coordinator);
 
 /** Reports that a producer has ended. Aborts its transaction unless it has a later connection. */
 void txn_coordinator_on_disconnect(

@@ -611,6 +611,7 @@ sim_session_open(struct sim_session *session, int32_t node, const struct session
         .principal = "User:root",
         .account = "User:root",
         .authenticated = true};
+    api_session_opened(sim_broker(node)->api, &session->session);
     DL_APPEND(services[node].process->sessions, session);
 }
 

@@ -5,7 +5,6 @@
 
 #include "base/check.h"
 #include "coordinator/state_log/state_log.h"
-#include "sim/cluster/checks/metadata.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -15,7 +14,6 @@ enum { LATE_MAX = 32, TIMEOUT_TICKS = 150 };
 static struct late_request {
     struct link link; /* closed if this one is free */
     int64_t due_ms;
-    int32_t partition, leader_epoch; /* the epoch is -1 if any will do */
 } late_requests[LATE_MAX];
 
 static uint32_t late_percent, loss_percent;
@@ -64,31 +62,19 @@ connect_link(struct link *link)
 }
 
 static void
-delay_request(struct link *link, enum link_delay delay)
+delay_request(struct link *link)
 {
     struct late_request *late = &late_requests[random_below(LATE_MAX)];
-    int32_t node = link->connection->node, partition = find_partition(link, sim_broker(node));
-    const struct partition_info *p = &find_topic(link, sim_metadata())->partitions[partition];
-    /* busd orders connections by their first requests. A real client begins with ApiVersions. */
-    bool is_known = p->leader == node && link->connection->session.session.serial != 0;
-    if (late->link.connection || (delay == DELAY_SAME_LEADER && !is_known))
+    int32_t node = link->connection->node;
+    if (late->link.connection)
         return;
     int64_t ms = link->next_delay_ms ? link->next_delay_ms
                                      : random_between(1, link_tick_ms() << random_between(3, 7));
     link->next_delay_ms = 0;
     SIM_TRACE("fault: request %d for %s reaches node %d at %" PRId64 " ms", link->connection->key,
         link->name ? link->name : sim_topic_name(link->topic), node, sim_now() + ms);
-    *late = (struct late_request){
-        *link, sim_now() + ms, partition, delay == DELAY_ANY ? -1 : p->leader_epoch};
+    *late = (struct late_request){*link, sim_now() + ms};
     link->connection = NULL;
-}
-
-static bool
-has_new_leader(const struct late_request *late)
-{
-    const struct topic_image *topic = find_topic(&late->link, sim_metadata());
-    return late->leader_epoch >= 0 &&
-           late->leader_epoch != topic->partitions[late->partition].leader_epoch;
 }
 
 bool
@@ -97,7 +83,7 @@ links_step(void)
     bool has_more = false;
     for (struct late_request *late = late_requests; late < late_requests + LATE_MAX; late++) {
         if (late->link.connection && !sim_fault_lasts(late->due_ms) &&
-            (has_new_leader(late) || link_receive(&late->link) || link_is_idle(&late->link)))
+            (link_receive(&late->link) || link_is_idle(&late->link)))
             link_close(&late->link);
         has_more |= late->link.connection != NULL;
     }
@@ -113,7 +99,7 @@ link_send(
     sim_send(link->connection, key, version, request);
     if (delay != DELAY_NONE && !cluster.is_calm &&
         (link->next_delay_ms || random_chance(late_percent)))
-        delay_request(link, delay);
+        delay_request(link);
     else
         sim_deliver(link->connection);
 }
@@ -141,7 +127,7 @@ link_abandon(struct link *link)
 {
     struct late_request *late = &late_requests[random_below(LATE_MAX)];
     link_close(&late->link);
-    *late = (struct late_request){.link = *link, .leader_epoch = -1};
+    *late = (struct late_request){.link = *link};
     link->connection = NULL;
 }
 

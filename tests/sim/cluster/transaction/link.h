@@ -20,7 +20,6 @@ struct link {
 /** How late a request may arrive. */
 enum link_delay {
     DELAY_NONE,
-    DELAY_SAME_LEADER, /* while the leader epoch lasts */
     DELAY_ANY,
 };
 

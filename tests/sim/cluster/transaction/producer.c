@@ -96,8 +96,6 @@ send_init(struct sim_producer *p)
         p->id->is_steady && p->producer_id < 0 ? DELAY_NONE : DELAY_ANY);
 }
 
-/* With V1, only the coordinator that has served the later connection can recognize a late request.
- */
 static void
 send_add_partition(struct sim_producer *p)
 {
@@ -106,7 +104,7 @@ send_add_partition(struct sim_producer *p)
         sim_topic_name(next_record(p)->topic), &partition, 1};
     link_send(&p->coordinator, API_ADD_PARTITIONS_TO_TXN, 3,
         &(struct add_partitions_to_txn_request){p->id->name, p->producer_id, p->epoch, &data, 1},
-        DELAY_SAME_LEADER);
+        DELAY_ANY);
 }
 
 static void
@@ -114,7 +112,7 @@ send_add_group(struct sim_producer *p)
 {
     link_send(&p->coordinator, API_ADD_OFFSETS_TO_TXN, 3,
         &(struct add_offsets_to_txn_request){p->id->name, p->producer_id, p->epoch, p->group.name},
-        DELAY_SAME_LEADER);
+        DELAY_ANY);
 }
 
 static void
@@ -173,7 +171,7 @@ send_end(struct sim_producer *p)
             .committed = p->plan.commits,
             .abort_on_disconnect = p->protocol == PROTOCOL_CHAIN,
             .chain = p->protocol == PROTOCOL_CHAIN},
-        is_v1(p) ? DELAY_SAME_LEADER : DELAY_ANY);
+        DELAY_ANY);
 }
 
 static const struct {

@@ -248,6 +248,23 @@ delay_commit(void)
     }
 }
 
+/* C4: the same, but another broker has served the producer in between. */
+static void
+delay_commit_past_coordinator(void)
+{
+    start(PROTOCOL_V1, false);
+    begin(true, PRODUCER_ENDING);
+    producer.coordinator.next_delay_ms = 10 * REACTION_MS;
+    sim_producer_send(&producer);
+    move_coordinator(SPARE);
+    run_to(&producer, PRODUCER_IDLE);
+    begin(false, PRODUCER_ENDING);
+    move_coordinator(COORDINATOR);
+    UNTIL(!links_step())
+    {
+    }
+}
+
 /* P1: a batch arrives after the abort of its transaction. */
 static void
 delay_batch(void)
@@ -578,6 +595,7 @@ static const struct race {
     {"outdated-marker-new-leader", repeat_marker_to_new_leader},
     {"forgotten-transaction", forget_transaction},
     {"stuck-connection", commit_behind_records},
+    {"late-commit-after-move", delay_commit_past_coordinator},
 };
 
 enum { RACES = sizeof races / sizeof races[0] };
