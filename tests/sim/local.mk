@@ -10,6 +10,7 @@ tests_sim_sim_LDFLAGS = $(AM_LDFLAGS) \
 	-Wl,--wrap=stat,--wrap=fstat,--wrap=statx,--wrap=shm_boot_id,--wrap=shm_dir_open \
 	-Wl,--wrap=fdatasync,--wrap=fsync,--wrap=syncfs,--wrap=fallocate,--wrap=statvfs \
 	-Wl,--wrap=mdb_txn_commit,--wrap=quorum_new,--wrap=peer_call_start,--wrap=txn_init_producer \
+	-Wl,--wrap=share_epochs_truncate \
 	-Wl,--wrap=pthread_mutex_lock,--wrap=pthread_mutex_trylock,--wrap=pthread_mutex_unlock \
 	-Wl,--wrap=pthread_mutex_destroy,--wrap=log_open,--wrap=log_verify_tail,--wrap=log_rebuild \
 	-Wl,--wrap=log_clear_loss,--wrap=controller_count_restart,--wrap=generation_roll \

@@ -1,18 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Wraps peer_call_start().
+ * Wraps peer_call_start() and share_epochs_truncate().
  */
 #include "sim/cluster/share_group/calls.h"
 
 #include "base/check.h"
 #include "coordinator/state_log/state_log.h"
+#include "share/epochs.h"
 #include "share/share.h"
 #include "sim/cluster/busd.h"
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/share_group/queue.h"
+#include "storage/log/log_internal.h"
 
 #include <inttypes.h>
+#include <string.h>
 
 __typeof__(peer_call_start) __real_peer_call_start, __wrap_peer_call_start;
+__typeof__(share_epochs_truncate) __real_share_epochs_truncate, __wrap_share_epochs_truncate;
 
 enum { COPY_PERCENT = 10, STEPS_PER_STRIKE_MIN = 100 };
 
@@ -75,6 +79,18 @@ __wrap_peer_call_start(struct peer_calls *calls, struct peer_call *call, int32_t
     if (rc == 0 && (request->call == SHARE_CALL_LOAD || request->call == SHARE_CALL_STORE))
         observe(sim_host_current()->node, share_plan_find(request->group_id),
             share_topic_index(&request->topic_id), request);
+    return rc;
+}
+
+int
+__wrap_share_epochs_truncate(
+    struct share_partition *p, int32_t epoch, struct log *log, int64_t start_offset)
+{
+    struct uuid id;
+    memcpy(&id, log->options.topic_id, sizeof id);
+    int rc = __real_share_epochs_truncate(p, epoch, log, start_offset);
+    if (rc == SHARE_EPOCHS_NONE_COMMON)
+        queue_lose_epochs(share_topic_index(&id));
     return rc;
 }
 

@@ -53,6 +53,7 @@ static struct queue {
     struct job **jobs; /* lists, by offset */
     size_t count, capacity;
     struct load loads[NODES];
+    int64_t lost_epochs_id;
     int64_t begun_reset_id, begun_reset_offset;
     int64_t reset_id, reset_end_id; /* of the last reset that has succeeded */
     int64_t reset_offset;           /* a reset may have skipped the records below this */
@@ -178,6 +179,13 @@ queue_store(int group, int topic, int32_t node)
         load->stored_id = ++last_id;
 }
 
+void
+queue_lose_epochs(int topic)
+{
+    for (int group = 0; sim_history_may_lose(topic) && group < SHARE_GROUPS; group++)
+        queue_at(group, topic)->lost_epochs_id = ++last_id;
+}
+
 /** Returns true if a load certainly has the state from before a reset. */
 static bool
 precedes(const struct load *load, int64_t reset_id)
@@ -257,7 +265,7 @@ check_not_confirmed(
 {
     bool may_have_lease = load->leader_epoch < job->confirmed_epoch &&
                           step_began_ms - job->confirmed_ms <= 2 * cluster.session_ms;
-    SIM_MUST(job->confirmed_id <= q->begun_reset_id || may_have_lease ||
+    SIM_MUST(job->confirmed_id <= max_i64(q->begun_reset_id, q->lost_epochs_id) || may_have_lease ||
                  sim_history_may_lose(TOPIC_OFFSETS),
         "Q2: %s: epoch %d delivers offset %" PRId64 ", which epoch %d confirmed at %" PRId64 " ms",
         q->name, load->leader_epoch, offset, job->confirmed_epoch, job->confirmed_ms);

@@ -14,7 +14,8 @@
  *
  * Q2 and S3 do not apply once the faults may have cost __consumer_offsets committed records, and
  * dead letters may be missing once that is true of their topic. Q1 applies also to a log that has
- * lost records, and has others at their offsets.
+ * lost records, and has others at their offsets. So does Q2, except for the earlier confirmations
+ * if the log has lost all epochs that S2 stores.
  *
  * In the model "mixed", the groups read only committed transactions, and the rules leave out the
  * records that compaction may remove.
@@ -57,6 +58,9 @@ void queue_load(int group, int topic, int32_t node, int32_t leader_epoch);
 
 /** Records that a leader has sent a Store, and has therefore completed its load. */
 void queue_store(int group, int topic, int32_t node);
+
+/** Records that a load has found none of its stored leader epochs in the log (S2). */
+void queue_lose_epochs(int topic);
 
 /** Starts `session`. */
 void queue_open(struct queue_session *session, int group, int32_t node);
