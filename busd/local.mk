@@ -417,6 +417,8 @@ libbusd_la_SOURCES += \
 	busd/replication/stream.h \
 	busd/replication/throttle.c \
 	busd/replication/throttle.h \
+	busd/replication/unclean_elections.c \
+	busd/replication/unclean_elections.h \
 	busd/replication/mirror/mirror.c \
 	busd/replication/mirror/mirror.h \
 	busd/replication/mirror/mirror_log.c \

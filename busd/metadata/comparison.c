@@ -163,6 +163,13 @@ renumber(const struct partition_info *p, const struct partition_info *old, repli
     return (uint16_t)renumbered;
 }
 
+bool
+comparison_is_unclean(const struct partition_info *old, const struct partition_info *now)
+{
+    replica_set complete = complete_of(now);
+    return complete && !(complete & renumber(now, old, complete_of(old)));
+}
+
 void
 comparison_renumber(struct partition_info *p, const struct partition_info *old)
 {

@@ -36,6 +36,12 @@ bool comparison_is_complete(const struct partition_info *p, int32_t node);
 /** Returns true if `node` is a candidate that has reported evidence of a loss. */
 bool comparison_is_incomplete(const struct partition_info *p, int32_t node);
 
+/**
+ * Returns true if a change of a partition may lose committed records: it has complete candidates
+ * `now`, and none of them was one before.
+ */
+bool comparison_is_unclean(const struct partition_info *old, const struct partition_info *now);
+
 /** Returns a broker for which a partition without a leader waits. */
 int32_t comparison_awaited_node(const struct partition_info *p);
 

@@ -20,6 +20,7 @@
 #include "replication/scrub/scrub.h"
 #include "replication/stall.h"
 #include "replication/throttle.h"
+#include "replication/unclean_elections.h"
 #include "runtime/worker.h"
 #include "shm/broker_page.h"
 #include "storage/log/replica.h"
@@ -132,6 +133,7 @@ void
 replication_on_metadata_change(struct replication *r, const struct metadata_delta *delta)
 {
     mirrors_on_metadata_change(r, delta);
+    unclean_elections_on_metadata_change(r, delta);
     if (r->transport && (delta->changes_rights || delta->type == METADATA_SNAPSHOT))
         task_wake(&r->send_task);
     if (delta->type == METADATA_NODE_UNFENCE)

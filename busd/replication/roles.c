@@ -18,6 +18,7 @@
 #include "replication/proposals.h"
 #include "replication/replica_state.h"
 #include "replication/scrub/scrub.h"
+#include "replication/unclean_elections.h"
 #include "storage/log/replica.h"
 
 #include <inttypes.h>
@@ -368,6 +369,15 @@ reconcile(struct replica *replica)
     return rc;
 }
 
+/* The controller ignores the report of a loss once the partition is unreplicated. */
+static void
+end_replication(struct replica *replica)
+{
+    if (log_get_loss(replica->log->log) == LOG_LOSS_EVIDENT)
+        unclean_elections_add(replica->owner, replica->topic, replica->index);
+    role_remove_replica(replica);
+}
+
 void
 role_reconcile(struct replica *replica)
 {
@@ -379,7 +389,7 @@ role_reconcile(struct replica *replica)
         set_blocks_lease(replica, false);
     if (rc == 0) {
         if (wanted_log_role(replica) == LOG_ROLE_UNREPLICATED)
-            role_remove_replica(replica);
+            end_replication(replica);
         else
             role_run(replica);
         return;

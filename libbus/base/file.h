@@ -8,7 +8,7 @@
 
 /** What file_replace() flushes to stable storage. */
 enum file_sync {
-    FILE_SYNC_NONE,    /* for a file system in memory */
+    FILE_SYNC_NONE,    /* in memory, or if a power loss may destroy the file */
     FILE_SYNC_CONTENT, /* the caller flushes the directory; a failure leaves the old file */
     FILE_SYNC_ALL,     /* the content and the directory entry */
 };

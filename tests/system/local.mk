@@ -131,6 +131,7 @@ SYSTEM_TESTS = \
 	tests/system/storage/delete_topic.py \
 	tests/system/storage/idempotence.py \
 	tests/system/storage/loop_flushes.py \
+	tests/system/storage/lost_records.py \
 	tests/system/storage/wear.py \
 	tests/system/storage/parallel_flush.py \
 	tests/system/storage/recycle.py \

@@ -12,19 +12,30 @@
 static struct metadata_image image;
 static struct settings file;
 static const struct uuid topic_id = {{1}};
+static int unclean_count; /* the elections that no EXPECT_UNCLEAN() has taken yet */
 
 static int
 apply(struct metadata_record record)
 {
     struct metadata_delta delta;
     int rc = image_apply(&image, &record, &delta);
-    if (rc == 0)
-        metadata_delta_fini(&delta);
-    return rc;
+    if (rc < 0)
+        return rc;
+    for (size_t i = 0; i < delta.change_count; i++)
+        unclean_count +=
+            comparison_is_unclean(delta.changes[i].partitions, delta.changes[i].topic->partitions);
+    metadata_delta_fini(&delta);
+    return 0;
 }
 
 #define APPLY(kind, ...) apply((struct metadata_record){.type = METADATA_##kind, __VA_ARGS__})
 #define MUST_APPLY(kind, ...) CU_ASSERT_EQUAL_FATAL(APPLY(kind, __VA_ARGS__), 0)
+
+#define EXPECT_UNCLEAN(count)                                                                      \
+    do {                                                                                           \
+        CU_ASSERT_EQUAL(unclean_count, count);                                                     \
+        unclean_count = 0;                                                                         \
+    } while (0)
 
 static int
 join(uint8_t key, int64_t time_ms)
@@ -50,6 +61,7 @@ start_cluster(uint8_t brokers)
 static void
 stop_cluster(void)
 {
+    EXPECT_UNCLEAN(0);
     image_fini(&image);
     settings_fini(&file);
 }
@@ -262,9 +274,10 @@ test_unclean_election(void)
     EXPECT("-1@3 3/2");
     set("unclean.leader.election.enable", "true");
     EXPECT("1@4 1/");
+    EXPECT_UNCLEAN(1);
     stop_cluster();
 
-    /* A leader that lost records and is elected again must not reuse their offsets in its epoch. */
+    /* A leader that withdraws and is elected again must not reuse offsets in its epoch. */
     start_with_topic();
     set("unclean.leader.election.enable", "true");
     MUST_APPLY(NODE_FENCE, .node = 2);
@@ -291,6 +304,7 @@ test_truncation_epoch(void)
     int32_t before = partition()->leader_epoch;
     MUST_APPLY(NODE_UNFENCE, .node = 1);
     CU_ASSERT(partition()->leader == 1 && partition()->truncation_epoch == before + 1);
+    EXPECT_UNCLEAN(1);
     stop_cluster();
 }
 
@@ -435,6 +449,13 @@ test_two_reports(void)
         EXPECT("2@5 2/13");
         stop_cluster();
     }
+    /* A report that cannot win is not awaited. */
+    start_after_power_loss();
+    lose(3, REPLICA_HAS_LOST);
+    REPORT(1, 0, 100, );
+    REPORT(2, 0, 200, );
+    EXPECT("2@5 2/13");
+    stop_cluster();
     /* Without flushes, two replicas that have lost records wait for the third only briefly. */
     for (int flushes = 0; flushes < 2; flushes++) {
         start_after_power_loss();
@@ -447,6 +468,7 @@ test_two_reports(void)
         EXPECT("-1@4 3/12");
         time_out(1);
         EXPECT(flushes ? "-1@4 3/12" : "2@5 2/");
+        EXPECT_UNCLEAN(!flushes);
         stop_cluster();
     }
     /* So do two that have only rebooted, because the third may have run all the time. */
@@ -537,6 +559,7 @@ test_evidence(void)
             set("unclean.leader.election.enable", "true");
         }
         EXPECT("1@5 1/");
+        EXPECT_UNCLEAN(1);
         stop_cluster();
     }
 }
@@ -564,6 +587,7 @@ test_two_replicas(void)
         MUST_APPLY(NODE_UNFENCE, .node = 2);
         REPORT(2, 0, 90, );
         EXPECT(has_lost ? "2@2 2/" : "1@2 1/");
+        EXPECT_UNCLEAN(has_lost);
         stop_cluster();
     }
 }
@@ -653,6 +677,7 @@ test_replace(void)
     MUST_APPLY(NODE_UNFENCE, .node = 3);
     MUST_APPLY(NODE_LOST, .node = 2, .loss.raft_id = 2);
     EXPECT("3@2 3/");
+    EXPECT_UNCLEAN(1);
     MUST_APPLY(NODE_UNFENCE, .node = 2);
     CU_ASSERT(image_find_node(&image, 2)->is_fenced);
     CU_ASSERT_EQUAL(replace(2, 11), 0);
@@ -682,6 +707,7 @@ test_remove(void)
     MUST_APPLY(NODE_LOST, .node = 3);
     MUST_APPLY(NODE_DRAIN, .node = 3);
     EXPECT("1@2 1/");
+    EXPECT_UNCLEAN(1);
     CU_ASSERT(APPLY(NODE_REMOVE, .node = 3, .removal.step = REMOVAL_FINISH) < 0);
     MUST_APPLY(NODE_REMOVE, .node = 3);
     CU_ASSERT(APPLY(NODE_DRAIN, .node = 3, .drain.mode = DRAIN_CANCEL) < 0);

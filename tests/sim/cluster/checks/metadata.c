@@ -6,6 +6,7 @@
 #include "base/array.h"
 #include "base/check.h"
 #include "controller/image_store.h"
+#include "metadata/comparison.h"
 #include "protocol/arena.h"
 #include "protocol/messages.h"
 #include "raft/quorum.h"
@@ -132,8 +133,13 @@ apply_record(const struct quorum_item *item)
         SIM_TRACE("entry %" PRId64 ": type %d, node %d", item->index, record.type, record.node);
         if (delta.topic && delta.change_count == 0)
             trace_partition(delta.topic);
-        for (size_t i = 0; i < delta.change_count; i++)
-            trace_partition(delta.changes[i].topic);
+        for (size_t i = 0; i < delta.change_count; i++) {
+            const struct topic_change *change = &delta.changes[i];
+            trace_partition(change->topic);
+            SIM_MUST(!cluster.has_one_bad_host ||
+                         !comparison_is_unclean(change->partitions, change->topic->partitions),
+                "%s: one bad host causes an unclean election", change->topic->name);
+        }
         metadata_delta_fini(&delta);
         on_record(&record);
     }
