@@ -172,8 +172,8 @@ apply_request(struct txn_entry *e, const struct txn_op *op)
     if (is_v1 && may_be_late && txn_check_producer(&e->txn, op->producer) == 0)
         return err_set(BUS_ERR_NETWORK_EXCEPTION,
             "since this connection was opened, the producer has used a later one or its "
-            "coordinator has changed, so the request may belong to an earlier transaction; a "
-            "producer that still waits for the response connects again");
+            "coordinator has changed, so the request may belong to an earlier transaction: "
+            "connect again and retry");
     if (op->type == TXN_OP_INIT)
         return apply_init(e, op);
     if (op->type == TXN_OP_END)
