@@ -82,6 +82,9 @@ struct sent_batch {
     int64_t acked_before; /* the channel's acked_bytes when the batch was sent */
     int64_t wire_end;     /* the channel's wire_bytes by which the batch has been transmitted */
     bool is_answered;
+    /* For remote_sink.c. */
+    const void *paused_sink; /* in which the target partition is paused, or NULL */
+    _Atomic int unassigned;  /* records that have not reached that partition's queue */
     /* The sink's result; see partition_report(). */
     _Atomic int pending;
     _Atomic enum batch_status status;

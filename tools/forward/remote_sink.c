@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The sink of --to. Each of our batches is one batch of the protocol, which the target accepts or
  * rejects as a whole. So no record passes one that has failed, even without a transaction.
+ *
+ * librdkafka sends whatever is in a partition's queue, so the partition is paused until the whole
+ * batch is there. While librdkafka lacks a topic's metadata, it keeps the records in another queue,
+ * from which its main thread later moves them one by one. Only a partitioner sees that happen.
  */
 #include "forward/remote.h"
 #include "forward/store.h"
@@ -18,7 +22,6 @@ struct sink {
     struct kafka all[IDS_PER_CHANNEL], *producer;
     int count;
     int64_t connected_ms; /* of `producer`, or 0 */
-    rd_kafka_resp_err_t lookup_error;
     bool is_ready;
     bool has_queued; /* since the last poll */
 };
@@ -62,6 +65,19 @@ on_delivery(rd_kafka_t *client, const rd_kafka_message_t *m, void *context)
     partition_report(p, 1, classify(m->err));
 }
 
+/* The partitioner. It runs within produce(), or later on librdkafka's main thread. */
+static int32_t
+assign_record(const rd_kafka_topic_t *topic, const void *key, size_t key_size, int32_t partitions,
+    void *topic_context, void *record_context)
+{
+    (void)topic, (void)key, (void)key_size, (void)partitions, (void)topic_context;
+    struct partition *p = record_context;
+    /* Relaxed: pairs with resume_target(), and publishes no other data. */
+    if (atomic_fetch_sub_explicit(&p->batch.unassigned, 1, memory_order_relaxed) == 1)
+        link_wake();
+    return p->batch.target_index;
+}
+
 static int
 configure_producer(
     const struct link *link, enum channel_kind kind, int spare, rd_kafka_conf_t **conf)
@@ -70,7 +86,8 @@ configure_producer(
     static const char *const fixed[] = {"request.required.acks", "all", "message.timeout.ms", "0",
         "retries", "2", "linger.ms", "0", "batch.size", "1000000000", "message.max.bytes",
         "1000000000", "batch.num.messages", "1000000", "queue.buffering.max.messages", "1000000",
-        "queue.buffering.max.kbytes", "2097151", "delivery.report.only.error", "false", NULL};
+        "queue.buffering.max.kbytes", "2097151", "delivery.report.only.error", "false",
+        "sticky.partitioning.linger.ms", "0", NULL};
     char id[NAME_BYTES];
     /* An open transaction delays the target's consumers, so only large records get much time. */
     const char *const defaults[] = {"compression.type", "zstd", "transaction.timeout.ms",
@@ -80,6 +97,8 @@ configure_producer(
     if (rc < 0)
         return rc;
     rd_kafka_conf_set_dr_msg_cb(*conf, on_delivery);
+    rd_kafka_topic_conf_set_partitioner_cb(
+        rd_kafka_conf_get_default_topic_conf(*conf), assign_record);
     if (!link->is_exactly_once)
         return 0;
     rd_kafka_conf_get(*conf, "transactional.id", id, &(size_t){sizeof id});
@@ -148,11 +167,39 @@ poll_start(struct sink *s)
     return rc < 0 ? rc : 1;
 }
 
+static rd_kafka_resp_err_t
+set_paused(struct sink *s, struct partition *p, bool is_paused)
+{
+    rd_kafka_topic_partition_list_t *one = rd_kafka_topic_partition_list_new(1);
+    rd_kafka_topic_partition_list_add(one, p->topic->target, p->batch.target_index);
+    rd_kafka_resp_err_t code = is_paused ? rd_kafka_pause_partitions(s->producer->client, one)
+                                         : rd_kafka_resume_partitions(s->producer->client, one);
+    code = code ? code : one->elems->err;
+    rd_kafka_topic_partition_list_destroy(one);
+    p->batch.paused_sink = is_paused ? s : NULL;
+    return code;
+}
+
+/* librdkafka's main thread does the resuming too, so it has finished with the last record by then.
+ */
+static void
+resume_target(struct sink *s, struct partition *p)
+{
+    /* Relaxed: pairs with assign_record(). */
+    if (!p->batch.channel || p->batch.paused_sink != s ||
+        atomic_load_explicit(&p->batch.unassigned, memory_order_relaxed) > 0)
+        return;
+    (void)set_paused(s, p, false); /* otherwise the batch becomes overdue */
+    s->has_queued = true;
+}
+
 static int
 poll_sink(void *sink)
 {
     struct sink *s = sink;
     char text[ERR_TEXT_BYTES_MAX];
+    for (struct partition *p = s->link->partitions; p; p = p->next)
+        resume_target(s, p);
     if (s->has_queued)
         rd_kafka_flush(s->producer->client, 1); /* resuming does not wake the threads that send */
     s->has_queued = false;
@@ -175,34 +222,12 @@ produce(struct sink *s, rd_kafka_topic_t *topic, struct partition *p, const stru
             headers, h->key, (ssize_t)h->key_size, h->value, (ssize_t)h->value_size);
     /* The value is not copied: it stays in the queue until its report, or until close_sink(). */
     rd_kafka_resp_err_t code = rd_kafka_producev(s->producer->client, RD_KAFKA_V_RKT(topic),
-        RD_KAFKA_V_PARTITION(p->batch.target_index), RD_KAFKA_V_KEY(r->key, r->key_size),
-        RD_KAFKA_V_VALUE((void *)r->value, r->value_size), RD_KAFKA_V_TIMESTAMP(r->timestamp_ms),
-        RD_KAFKA_V_HEADERS(headers), RD_KAFKA_V_OPAQUE(p), RD_KAFKA_V_END);
+        RD_KAFKA_V_KEY(r->key, r->key_size), RD_KAFKA_V_VALUE((void *)r->value, r->value_size),
+        RD_KAFKA_V_TIMESTAMP(r->timestamp_ms), RD_KAFKA_V_HEADERS(headers), RD_KAFKA_V_OPAQUE(p),
+        RD_KAFKA_V_END);
     if (code)
         rd_kafka_headers_destroy(headers);
     return code;
-}
-
-/* Only a partition that the producer knows can be paused. One request finds those of all topics. */
-static rd_kafka_resp_err_t
-pause_target(struct sink *s, rd_kafka_topic_partition_list_t *one)
-{
-    rd_kafka_t *client = s->producer->client;
-    if (!rd_kafka_pause_partitions(client, one) && !one->elems->err)
-        return 0;
-    if (s->lookup_error) /* the channel is failing, and each further attempt would block */
-        return s->lookup_error;
-    for (const struct topic *t = s->link->topics; t; t = t->hh.next)
-        if (t->target_partitions > 0)
-            kafka_topic(s->producer, t->target);
-    const struct rd_kafka_metadata *metadata;
-    s->lookup_error =
-        rd_kafka_metadata(client, false, NULL, &metadata, 2 * remote_response_ms(s->link));
-    if (s->lookup_error)
-        return s->lookup_error;
-    rd_kafka_metadata_destroy(metadata);
-    rd_kafka_resp_err_t code = rd_kafka_pause_partitions(client, one);
-    return s->lookup_error = code ? code : one->elems->err;
 }
 
 static void
@@ -210,18 +235,16 @@ send_batch(void *sink, struct partition *p)
 {
     struct sink *s = sink;
     rd_kafka_topic_t *topic = kafka_topic(s->producer, p->topic->target);
-    rd_kafka_topic_partition_list_t *one = rd_kafka_topic_partition_list_new(1);
-    rd_kafka_topic_partition_list_add(one, p->topic->target, p->batch.target_index);
-    /* librdkafka would otherwise send the first records while the others are being added. */
-    rd_kafka_resp_err_t code = pause_target(s, one);
+    rd_kafka_resp_err_t code = set_paused(s, p, true);
     int left = p->batch.count;
+    atomic_init(&p->batch.unassigned, left);
     for (const struct queued_record *r = p->first; !code && left > 0; r = r->next) {
         code = produce(s, topic, p, r);
         left -= !code;
     }
-    rd_kafka_resume_partitions(s->producer->client, one);
-    rd_kafka_topic_partition_list_destroy(one);
-    s->has_queued = true;
+    /* Relaxed: pairs with resume_target(). */
+    atomic_fetch_sub_explicit(&p->batch.unassigned, left, memory_order_relaxed);
+    resume_target(s, p);
     if (kafka_code(code, NULL) < 0)
         partition_report(p, left, classify(code));
 }

@@ -122,6 +122,19 @@ def invalid_in_batch():
         expect(link.center, "t", map(str, range(100)), repeats=True)
 
 
+def first_batches():
+    """The first batch of each topic is queued before the producer has the topic's metadata."""
+    with forwarding.link() as link:
+        topics = [f"t{n}" for n in range(100)]
+        create(link.edge, *topics)
+        create(link.center, *topics, "-c", "max.message.bytes=1000")
+        forwarder = link.forward("--to", "^t")
+        for topic in topics:
+            send(link.edge, topic, [forwarding.noise(2000), *"x" * 100])
+            forwarder.wait_for_line(f"{topic}-0 waits at offset 0")
+            assert values(link.center, topic) == [], topic
+
+
 def few_partitions():
     with forwarding.link() as link:
         create(link.edge, "t", "-p", 2)
@@ -222,6 +235,7 @@ forwarding.run("a record that is too large, at least once", too_large, "--to")
 forwarding.run("a record that is too large, exactly once", too_large, "--to", ONCE)
 forwarding.run("a record that is too large, with --from", too_large, "--from")
 forwarding.run("the invalid record of a batch is found", invalid_in_batch)
+forwarding.run("no record of a topic's first batch passes a rejected one", first_batches)
 forwarding.run("--exactly-once merges partitions", few_partitions)
 forwarding.run("a record that makes the target disconnect", oversized_request)
 forwarding.run("health warns before a memory topic overtakes a link", memory_retention)
