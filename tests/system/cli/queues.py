@@ -146,7 +146,8 @@ def shows_states(bus):
 
         harness.until(lambda: metrics(bus, "q")[0] == (4, 3, 2, 0), "the metrics")
         assert 3600 <= metrics(bus, "q")[1] < 7200
-        shown = next(g for g in web.get(bus, "/api/groups").json()["groups"] if g["name"] == "q")
+        groups = [group for page in web.pages(bus, "/api/groups") for group in page["groups"]]
+        (shown,) = [group for group in groups if group["name"] == "q" and group["offsets"]]
         assert counts(shown["offsets"][0]) == (4, 3, 2, 0), shown
         assert (shown["type"], shown["dead_letter_topic"]) == ("share", "q.dead"), shown
 

@@ -121,7 +121,7 @@ def rights(bus, client):
     def visible():
         texts = [run(*words.split()).stdout for words in ("list", "list e", "describe ours")]
         with harness.as_user(harness.NOBODY):
-            return [*texts, web.get(bus, "/api/transactions").text]
+            return [*texts, str(web.pages(bus, "/api/transactions"))]
 
     bus.busctl("topic", "create", "e")
     bus.busctl("topic", "create", "secret", "-c", "access.read=self", "-c", "access.write=self")

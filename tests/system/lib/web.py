@@ -61,14 +61,24 @@ def request(connection, path, method="GET", login=None, headers=None):
     return Response(connection.getresponse())
 
 
-def topic_ids(fetch):
-    """Returns the ids by name from all pages of /api/topics, since a page is limited in time.
+def fetch_pages(fetch, path):
+    """Returns all pages of a view. A page is limited in time, so it can end after any item.
     `fetch` returns the response for a path."""
-    pages = [fetch("/api/topics").json()]
-    while "next" in pages[-1]:
-        path = "/api/topics?entry={entry}&item={item}".format(**pages[-1]["next"])
-        pages.append(fetch(path).json())
-    return {topic["name"]: topic["id"] for page in pages for topic in page["topics"]}
+    found = [fetch(path).json()]
+    while "next" in found[-1]:
+        found.append(fetch(f"{path}?{urllib.parse.urlencode(found[-1]['next'])}").json())
+    return found
+
+
+def pages(bus, path, **options):
+    """Works like fetch_pages(), with the options of get()."""
+    return fetch_pages(lambda page: get(bus, page, **options), path)
+
+
+def topic_ids(fetch):
+    """Returns the ids by name. `fetch` is as for fetch_pages()."""
+    found = fetch_pages(fetch, "/api/topics")
+    return {topic["name"]: topic["id"] for page in found for topic in page["topics"]}
 
 
 def get(bus, path, tls=None, **options):

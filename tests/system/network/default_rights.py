@@ -158,10 +158,13 @@ def listings_and_http(fixture):
             listed = fixture.call("ListTransactions", 0, client=who, **unfiltered)
             assert len(listed["transaction_states"]) == count
     login = "dora", "secret"
-    for path in "/metrics", "/api/topics", "/api/offsets", "/api/groups", "/api/transactions":
-        assert re.search(r"name\d", web.get(fixture.broker, path).text), path
-        response = web.get(fixture.broker, path, login=login)
-        assert response.status == 200 and not re.search(r"name\d", response.text), response
+    assert re.search(r"name\d", web.get(fixture.broker, "/metrics").text)
+    response = web.get(fixture.broker, "/metrics", login=login)
+    assert response.status == 200 and not re.search(r"name\d", response.text), response
+    for path in "/api/topics", "/api/offsets", "/api/groups", "/api/transactions":
+        assert re.search(r"name\d", str(web.pages(fixture.broker, path))), path
+        pages = web.pages(fixture.broker, path, login=login)
+        assert not re.search(r"name\d", str(pages)), pages
     assert denials(fixture) == []
     path = f"/api/records?topic={fixture.state['topic']}"
     assert web.get(fixture.broker, path, login=login).status == 403
