@@ -162,6 +162,7 @@ def copied_loss():
     b.start()
     wait_leading("cut", b)
     b.busctl("produce", "cut", stdin="plain\n")
+    b.wait_problem("missing_records")  # until the loss is recorded, a copy gets rebuilt markers
     move("cut", b, c)
     report = f"cut-0 on broker {c.node}, which waits for the leader"
     brokers.until(lambda: report in c.busctl("health", check=False).stdout, "the report")
