@@ -359,6 +359,8 @@ libbusd_la_SOURCES += \
 libbusd_la_SOURCES += \
 	busd/partition/append_watcher.c \
 	busd/partition/append_watcher.h \
+	busd/partition/data_loss.c \
+	busd/partition/data_loss.h \
 	busd/partition/idle_scan.c \
 	busd/partition/idle_scan.h \
 	busd/partition/aborted_list.c \
@@ -417,8 +419,6 @@ libbusd_la_SOURCES += \
 	busd/replication/stream.h \
 	busd/replication/throttle.c \
 	busd/replication/throttle.h \
-	busd/replication/unclean_elections.c \
-	busd/replication/unclean_elections.h \
 	busd/replication/mirror/mirror.c \
 	busd/replication/mirror/mirror.h \
 	busd/replication/mirror/mirror_log.c \

@@ -11,6 +11,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "partition/data_loss.h"
 #include "partition/topic_deletion.h"
 #include "runtime/task.h"
 #include "storage/log/data_dir.h"
@@ -95,6 +96,7 @@ struct log_cache {
     bool is_epoch_new; /* no log has been closed since the last loss was counted */
     bool has_lost_shm; /* log_manager_has_lost_shm() at the start, until that loss is counted */
     struct open_failure open_failure;
+    struct data_loss_list losses;
     struct topic_stats *stats;  /* owned; hash table; see partition/topic_stats.h */
     pthread_mutex_t lock;       /* protects `flushed`, which the flusher adds to */
     struct cached_log *flushed; /* logs whose flush has completed */

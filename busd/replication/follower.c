@@ -9,6 +9,9 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "base/math.h"
+#include "base/trace.h"
+#include "partition/data_loss.h"
+#include "record/batch_header.h"
 #include "replication/component.h"
 #include "replication/divergence.h"
 #include "replication/replica_state.h"
@@ -78,6 +81,25 @@ back_off(struct replica *replica)
 
 /* ---- appending ------------------------------------------------------------------------------- */
 
+/* The broker that has found a loss may leave the cluster once the partition has been copied. */
+static void
+report_losses(struct replica *replica, const uint8_t *batches, size_t n)
+{
+    struct batch_header header;
+    for (size_t at = 0; at < n && batch_header_read(batches + at, n - at, &header) == BATCH_OK;
+         at += batch_bytes(&header)) {
+        if (!batch_is_loss(&header))
+            continue;
+        trace(TRACE_ERROR,
+            "topic %s partition %d: data loss: no replica has offsets %" PRId64 " to %" PRId64
+            "; consumers skip them",
+            replica->topic->name, replica->index, header.base_offset,
+            batch_next_offset(&header) - 1);
+        data_loss_report(
+            replica->log->cache, replica->topic->id.b, replica->index, DATA_LOSS_ALL_REPLICAS);
+    }
+}
+
 /* Returns 0, LOG_REPLICA_BUSY, or an error after which the fetch has been abandoned. */
 static int
 append(struct replica *replica, const uint8_t *batches, size_t n)
@@ -110,6 +132,7 @@ add_batches(struct replica *replica, const uint8_t *batches, size_t n)
 {
     struct buf *backlog = &replica->fetcher.backlog;
     size_t before = backlog->length;
+    report_losses(replica, batches, n);
     if (before == 0 && append(replica, batches, n) != LOG_REPLICA_BUSY)
         return;
     buf_put(backlog, batches, n);

@@ -8,6 +8,7 @@
 #include "base/list.h"
 #include "base/math.h"
 #include "base/trace.h"
+#include "partition/data_loss.h"
 #include "partition/producer_tracker.h"
 #include "record/transactions.h"
 #include "replication/component.h"
@@ -572,8 +573,8 @@ stamp_epochs(struct replica_stream *stream, uint8_t *batches, size_t n)
 
 /* Appends batches without records for a range of offsets. Returns 0 or NO_MEMORY. */
 static int
-put_empty_batches(struct replica *replica, int64_t offset, int64_t end_offset,
-    void (*write_batch)(void *p, int64_t offset, int32_t count, int32_t leader_epoch))
+put_empty_batches(
+    struct replica *replica, int64_t offset, int64_t end_offset, enum placeholder_type type)
 {
     while (offset < end_offset) {
         int64_t epoch_end;
@@ -583,10 +584,20 @@ put_empty_batches(struct replica *replica, int64_t offset, int64_t end_offset,
         if (!batch)
             return err_no_memory();
         MUST(count > 0);
-        write_batch(batch, offset, (int32_t)count, epoch < 0 ? 0 : epoch);
+        batch_write_placeholder(batch, type, offset, (int32_t)count, epoch < 0 ? 0 : epoch);
         offset += count;
     }
     return 0;
+}
+
+/* Appends placeholders for lost offsets, if there are any, and reports the loss. */
+static int
+put_loss(struct replica *replica, int64_t offset, int64_t end_offset, enum placeholder_type type)
+{
+    if (offset < end_offset)
+        data_loss_report(
+            replica->log->cache, replica->topic->id.b, replica->index, DATA_LOSS_ALL_REPLICAS);
+    return put_empty_batches(replica, offset, end_offset, type);
 }
 
 static int
@@ -616,18 +627,21 @@ replace_lost_range(struct replica_stream *stream, int64_t offset, int64_t end_of
         task_wake(&replica->task);
         return LOG_READ_OK;
     }
+    /* No consumer was promised a batch that was never committed, such as an invalid one. */
+    bool may_be_committed =
+        offset < max_i64(replica->isr.committed_offset, replica->epoch_start_offset);
+    enum placeholder_type type = may_be_committed ? PLACEHOLDER_LOST_RECORDS : PLACEHOLDER_GAP;
     while (rc == 0 && offset < end_offset) {
         const struct lost_marker *lost = marker_search_next(stream->search, offset);
-        rc = put_empty_batches(
-            replica, offset, lost ? lost->offset : end_offset, batch_write_placeholder);
+        rc = put_loss(replica, offset, lost ? lost->offset : end_offset, type);
         if (rc == 0 && lost)
             rc = put_marker(replica, lost);
         offset = lost ? lost->offset + 1 : end_offset;
     }
     marker_search_free(&stream->search);
-    /* After a loss batch, the follower asks for the status of its open transactions. */
+    /* The follower then asks for the status of its open transactions. */
     if (rc == MARKER_SEARCH_AMBIGUOUS)
-        rc = put_empty_batches(replica, offset, end_offset, batch_write_loss);
+        rc = put_loss(replica, offset, end_offset, PLACEHOLDER_LOST_BATCHES);
     return rc;
 }
 
@@ -648,8 +662,8 @@ copy_batches(struct replica_stream *stream, const struct log_read_options *optio
             replace_lost_range(stream, offset, min_i64(slice.next_offset, stream->lost_end_offset));
     /* The log of a follower cannot end with a gap. */
     else if (rc == LOG_READ_OK && slice.bytes == 0 && offset < replica->epoch_start_offset)
-        rc = put_empty_batches(replica, replica->epoch_start_offset - 1,
-            replica->epoch_start_offset, batch_write_placeholder);
+        rc = put_empty_batches(
+            replica, replica->epoch_start_offset - 1, replica->epoch_start_offset, PLACEHOLDER_GAP);
     else if (rc == LOG_READ_OK)
         rc = log_slice_copy(&slice, &replica->owner->records);
     log_slice_release(&slice);

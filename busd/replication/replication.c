@@ -20,7 +20,6 @@
 #include "replication/scrub/scrub.h"
 #include "replication/stall.h"
 #include "replication/throttle.h"
-#include "replication/unclean_elections.h"
 #include "runtime/worker.h"
 #include "shm/broker_page.h"
 #include "storage/log/replica.h"
@@ -129,11 +128,24 @@ replication_is_revoking(const struct replication *r)
     return r->is_revoking;
 }
 
+static void
+report_unclean_elections(struct replication *r, const struct metadata_delta *delta)
+{
+    if (!image_find_node(r->image, r->image->local_node))
+        return; /* a new broker applies the records from before its join */
+    for (size_t t = 0; t < delta->change_count; t++) {
+        const struct topic_change *change = &delta->changes[t];
+        for (int32_t i = 0; i < change->topic->partition_count; i++)
+            if (comparison_is_unclean(&change->partitions[i], &change->topic->partitions[i]))
+                role_report_unclean_election(r, change->topic, i);
+    }
+}
+
 void
 replication_on_metadata_change(struct replication *r, const struct metadata_delta *delta)
 {
     mirrors_on_metadata_change(r, delta);
-    unclean_elections_on_metadata_change(r, delta);
+    report_unclean_elections(r, delta);
     if (r->transport && (delta->changes_rights || delta->type == METADATA_SNAPSHOT))
         task_wake(&r->send_task);
     if (delta->type == METADATA_NODE_UNFENCE)

@@ -11,6 +11,8 @@
 #include "base/list.h"
 #include "base/trace.h"
 #include "metadata/comparison.h"
+#include "metrics/metrics.h"
+#include "partition/data_loss.h"
 #include "replication/broker_page.h"
 #include "replication/component.h"
 #include "replication/follower.h"
@@ -18,7 +20,6 @@
 #include "replication/proposals.h"
 #include "replication/replica_state.h"
 #include "replication/scrub/scrub.h"
-#include "replication/unclean_elections.h"
 #include "storage/log/replica.h"
 
 #include <inttypes.h>
@@ -369,12 +370,27 @@ reconcile(struct replica *replica)
     return rc;
 }
 
+void
+role_report_unclean_election(
+    struct replication *r, const struct topic_image *topic, int32_t partition)
+{
+    int32_t node = topic->partitions[partition].isr[0];
+    metrics_add(METRIC_UNCLEAN_ELECTIONS, node == r->image->local_node);
+    trace(TRACE_WARNING,
+        "topic %s partition %d: unclean election: continuing with the log of broker %d, which may "
+        "lack committed records",
+        topic->name, partition, node);
+    /* A restart of all containers empties a memory topic, which needs no operator. */
+    if (settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_DISK)
+        data_loss_report(r->options.cache, topic->id.b, partition, DATA_LOSS_UNCLEAN_ELECTION);
+}
+
 /* The controller ignores the report of a loss once the partition is unreplicated. */
 static void
 end_replication(struct replica *replica)
 {
     if (log_get_loss(replica->log->log) == LOG_LOSS_EVIDENT)
-        unclean_elections_add(replica->owner, replica->topic, replica->index);
+        role_report_unclean_election(replica->owner, replica->topic, replica->index);
     role_remove_replica(replica);
 }
 

@@ -35,4 +35,8 @@ void role_report_loss(struct replica *replica);
 /** Logs err_text() as the reason why the replica cannot do `what`. */
 void role_trace_error(struct replica *replica, const char *what);
 
+/** Logs and reports that a partition continues with a log which may lack committed records. */
+void role_report_unclean_election(
+    struct replication *r, const struct topic_image *topic, int32_t partition);
+
 #endif

@@ -11,6 +11,7 @@
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "coordinator/state_log/job.h"
+#include "partition/data_loss.h"
 #include "protocol/arena.h"
 #include "record/crc32c.h"
 #include "share/deps.h"
@@ -453,6 +454,8 @@ restore_value(struct share_entry *entry, const struct share_partition_value *val
             " has lost a part of the state of partition %" PRId32
             "; finished records may be delivered again",
             entry->topic->group->id, entry->partition);
+        data_loss_report(entry->topic->group->table->deps->cache, entry->topic->id.b,
+            entry->partition, DATA_LOSS_QUEUE_STATE);
         drop_layers(entry, valid > 0 ? valid : 1); /* the first layer depends on no other */
         return entry->layers.count > 0 ? 0 : -BUS_ERR_CORRUPT_MESSAGE;
     }

@@ -14,6 +14,7 @@
 #include "metadata/group_settings.h"
 #include "metadata/origin.h"
 #include "metrics/metrics.h"
+#include "partition/data_loss.h"
 #include "partition/log_cache.h"
 #include "partition/topic_stats.h"
 #include "record/batch_header.h"
@@ -209,11 +210,14 @@ restore(struct share_leader *l, struct log *log, const struct log_bounds *bounds
         rc = share_layers_decode(&l->state, share_now(l->table->deps), &layers, &epoch);
     if (rc == 0)
         rc = share_epochs_truncate(&l->state, epoch, log, bounds->start_offset);
-    if (rc == SHARE_EPOCHS_NONE_COMMON)
+    if (rc == SHARE_EPOCHS_NONE_COMMON) {
         trace(TRACE_WARNING,
             "share group %s: delivering partition %" PRId32 " again from offset %" PRId64
             ", because its log has lost the last %d leader epochs that the group has read",
             l->key.group, l->key.partition, bounds->start_offset, SHARE_EPOCHS_MAX);
+        data_loss_report(
+            l->table->deps->cache, l->key.topic_id.b, l->key.partition, DATA_LOSS_QUEUE_STATE);
+    }
     if (rc < 0)
         share_partition_fini(&l->state);
     return rc < 0 ? rc : 0;

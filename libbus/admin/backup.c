@@ -126,7 +126,7 @@ fill_gap(struct copy *copy, int64_t end)
     if (copy->segment.fd < 0 || end <= copy->stored_end || end - 1 - copy->base_offset > INT32_MAX)
         return 0;
     uint8_t batch[BATCH_HEADER_BYTES];
-    batch_write_placeholder(batch, end - 1, 1, copy->leader_epoch);
+    batch_write_placeholder(batch, PLACEHOLDER_GAP, end - 1, 1, copy->leader_epoch);
     return backup_file_write(&copy->segment, batch, sizeof batch);
 }
 
@@ -205,7 +205,8 @@ store_fetched(struct copy *copy, struct fetch_response_topic_partition *fetched)
     bool has_batch =
         batch_header_read(fetched->records.data, (size_t)fetched->records.len, &first) == BATCH_OK;
     int rc = has_batch && batch_is_loss(&first)
-                 ? err_set(BUS_ERR_INVALID_RECORD, "their segment file was deleted or truncated")
+                 ? err_set(BUS_ERR_INVALID_RECORD,
+                       "their segment file was corrupt, deleted or truncated")
                  : backup_filter(fetched, copy->offset, is_state_log, &kept);
     if (rc == 0 || (rc != -BUS_ERR_NO_MEMORY && kept.length > 0))
         rc = store_batches(copy, kept.data, kept.length);

@@ -80,7 +80,7 @@ static int
 inspect_batch(struct lookahead *lookahead, const uint8_t *bytes, const struct batch_header *header)
 {
     struct txn_marker marker;
-    if (batch_is_loss(header))
+    if (batch_may_lack_markers(header))
         return err_set(
             BUS_ERR_CORRUPT_MESSAGE, "offset %lld is missing", (long long)header->base_offset);
     if (!(header->attributes & BATCH_ATTR_CONTROL) && batch_bytes(header) != BATCH_MARKER_BYTES)

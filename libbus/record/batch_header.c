@@ -115,27 +115,20 @@ batch_seal(void *p, size_t bytes)
 }
 
 void
-batch_write_placeholder(void *p, int64_t offset, int32_t count, int32_t leader_epoch)
+batch_write_placeholder(
+    void *p, enum placeholder_type type, int64_t offset, int32_t count, int32_t leader_epoch)
 {
     const struct batch_header header = {.base_offset = offset,
         .length = BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES,
         .leader_epoch = leader_epoch,
         .magic = BATCH_MAGIC,
         .last_offset_delta = count - 1,
-        .base_timestamp = -1,
+        .base_timestamp = type,
         .max_timestamp = -1,
         .producer_id = -1,
         .producer_epoch = -1,
         .base_sequence = -1};
     batch_header_write(p, &header);
-    batch_seal(p, BATCH_HEADER_BYTES);
-}
-
-void
-batch_write_loss(void *p, int64_t offset, int32_t count, int32_t leader_epoch)
-{
-    batch_write_placeholder(p, offset, count, leader_epoch);
-    bytes_put_i64((uint8_t *)p + BATCH_AT_BASE_TIMESTAMP, BATCH_LOSS_TIMESTAMP);
     batch_seal(p, BATCH_HEADER_BYTES);
 }
 

@@ -131,11 +131,19 @@ bool batch_crc_ok(const void *p, size_t bytes);
 /** Computes the CRC of a batch that is otherwise complete and stores it. */
 void batch_seal(void *p, size_t bytes);
 
+/** What a placeholder stands for. The value is its base timestamp. */
+enum placeholder_type {
+    PLACEHOLDER_GAP = -1,          /* nothing that a consumer should have got */
+    PLACEHOLDER_LOST_BATCHES = -2, /* committed records or transaction markers */
+    PLACEHOLDER_LOST_RECORDS = -3, /* committed records; the log has all markers that it needs */
+};
+
 /**
  * Writes a placeholder at `p` (BATCH_HEADER_BYTES): a complete batch without records, which
  * occupies `count` offsets from `offset` on. `count` is positive.
  */
-void batch_write_placeholder(void *p, int64_t offset, int32_t count, int32_t leader_epoch);
+void batch_write_placeholder(
+    void *p, enum placeholder_type type, int64_t offset, int32_t count, int32_t leader_epoch);
 
 /** Returns true for a placeholder. A batch that compaction has emptied keeps its timestamp. */
 static inline bool
@@ -144,17 +152,19 @@ batch_is_placeholder(const struct batch_header *h)
     return h->count == 0 && h->producer_id < 0 && h->max_timestamp < 0;
 }
 
-enum { BATCH_LOSS_TIMESTAMP = -2 }; /* the base timestamp of a loss batch */
-
-/** Writes a loss batch: a placeholder for records whose file was deleted or truncated. */
-void batch_write_loss(void *p, int64_t offset, int32_t count, int32_t leader_epoch);
-
-/** Returns true for a loss batch, which readers report. It may stand for transaction markers too.
- */
+/** Returns true for a loss batch: a placeholder that readers report. */
 static inline bool
 batch_is_loss(const struct batch_header *h)
 {
-    return batch_is_placeholder(h) && h->base_timestamp == BATCH_LOSS_TIMESTAMP;
+    return batch_is_placeholder(h) && (h->base_timestamp == PLACEHOLDER_LOST_BATCHES ||
+                                          h->base_timestamp == PLACEHOLDER_LOST_RECORDS);
+}
+
+/** Returns true for a loss batch after which the status of an open transaction is unknown. */
+static inline bool
+batch_may_lack_markers(const struct batch_header *h)
+{
+    return batch_is_placeholder(h) && h->base_timestamp == PLACEHOLDER_LOST_BATCHES;
 }
 
 /** Sets the fields that the log assigns and the CRC does not cover. `p` need not be aligned. */

@@ -9,6 +9,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "metrics/metrics.h"
+#include "partition/data_loss.h"
 #include "partition/producer_state.h"
 #include "record/batch_iter.h"
 #include "record/codec.h"
@@ -111,6 +112,8 @@ duplicate_check(const struct api_request *r, struct log *log, const struct bytes
             original_offset);
     } else if (differs && has_other_records(batch, &slice)) {
         metrics_add(METRIC_FALSE_DUPLICATES, 1);
+        data_loss_report(r->api->deps.cache, log_options(log)->topic_id,
+            log_options(log)->partition, DATA_LOSS_FALSE_DUPLICATE);
         trace_failure(r->session->account,
             "%s-%d: dropped a batch from %s as a duplicate of offset %" PRId64
             ", although it has other records; restart a producer that was resumed from a snapshot",

@@ -14,7 +14,7 @@ struct log;
 /**
  * Checks a validated batch whose sequence numbers are those of the batch at `original_offset`.
  * Returns PRODUCER_STATE_DUPLICATE, or OUT_OF_ORDER_SEQUENCE_NUMBER if libbus has sent other bytes.
- * For another client, Kafka's rule holds, and other keys or values are logged and counted. Nothing
+ * For another client, Kafka's rule holds, and other keys or values are reported as lost. Nothing
  * is compared if the original has lost records. Thread: event loop. Blocks: to read the original.
  */
 int duplicate_check(const struct api_request *r, struct log *log, const struct bytes *batch,

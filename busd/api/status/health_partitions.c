@@ -5,16 +5,15 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "metadata/comparison.h"
+#include "partition/data_loss.h"
 #include "partition/log_cache.h"
 #include "partition/topic_stats.h"
 #include "replication/replica.h"
-#include "replication/unclean_elections.h"
 #include "storage/log/transactions.h"
 #include "storage/manager/manager.h"
 
 #include <inttypes.h>
 #include <stdio.h>
-#include <stdlib.h>
 
 /** Each partition is in at most one list of each line. */
 struct findings {
@@ -109,23 +108,30 @@ survey_topic(struct survey *s, struct findings *found, const struct topic_image 
     }
 }
 
+/** The context of add_loss(). */
+struct loss_survey {
+    struct survey *survey;
+    struct subjects found;
+};
+
 static void
-check_unclean_elections(struct survey *s)
+add_loss(void *context, const struct topic_image *topic, int32_t partition, const char *cause)
 {
-    struct unclean_elections list = {0};
-    struct subjects found = {0};
-    if (unclean_elections_read(s->api->deps.replication, &list) < 0 && !s->report->is_partial)
-        subjects_add(&found, "unknown (%s)", err_text());
-    for (size_t i = 0; i < list.count; i++)
-        if (viewer_sees_topic(&s->viewer, list.items[i].topic))
-            subjects_add(&found, "%s-%d", list.items[i].topic->name, list.items[i].partition);
-    free(list.items);
-    survey_add_subjects(s, &found,
-        "partitions that may have lost committed records, because no complete replica was left",
-        health_warning("unclean_election",
-            "'" BUSCTL " cluster log' and the logs of the brokers show the cause. The warning "
-            "ends after a day, or when you remove meta/" UNCLEAN_ELECTIONS_FILE
-            " from this broker's data directory"));
+    struct loss_survey *losses = context;
+    if (viewer_sees_topic(&losses->survey->viewer, topic))
+        subjects_add(&losses->found, "%s-%d (%s)", topic->name, partition, cause);
+}
+
+static void
+check_data_loss(struct survey *s)
+{
+    struct loss_survey losses = {.survey = s};
+    if (data_loss_each(s->api->deps.cache, add_loss, &losses) < 0 && !s->report->is_partial)
+        subjects_add(&losses.found, "unknown (%s)", err_text());
+    survey_add_subjects(s, &losses.found, "partitions that may have lost data within the last day",
+        health_warning("data_loss",
+            "the logs of the brokers have the details. The warning ends after a day, or when you "
+            "remove meta/" DATA_LOSS_FILE " from this broker's data directory"));
 }
 
 void
@@ -164,7 +170,7 @@ health_check_partitions(struct survey *s)
             "consumers skip these offsets. Stop the program that changes the data directory, and "
             "use retention to free space. The warning ends when retention or '" BUSCTL
             " topic delete-records' has passed the range"));
-    check_unclean_elections(s);
+    check_data_loss(s);
     survey_add_subjects(s, &found.quarantined,
         "partitions from which recovery has removed intact records, because earlier ones were lost",
         health_warning("quarantined_records",

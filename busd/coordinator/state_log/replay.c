@@ -7,6 +7,7 @@
 #include "base/trace.h"
 #include "coordinator/state_log/entry.h"
 #include "coordinator/state_log/snapshot.h"
+#include "partition/data_loss.h"
 #include "partition/log_cache.h"
 #include "record/batch_header.h"
 #include "record/batch_iter.h"
@@ -59,6 +60,15 @@ apply_batch(struct state_log *log, const uint8_t *batch, const struct batch_head
     return rc;
 }
 
+static void
+report_lost_batch(const struct state_log_partition *partition, int64_t offset)
+{
+    trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 ": the commits at offset %" PRId64 " are lost: %s",
+        partition->index, offset, err_text());
+    data_loss_report(
+        partition->handle->cache, partition->handle->topic_id, partition->index, DATA_LOSS_COMMITS);
+}
+
 /** Applies the batches in `bytes` that precede `end_offset`, and advances partition->applied. */
 static int
 apply_bytes(struct state_log_partition *partition, const struct buf *bytes, int64_t end_offset)
@@ -75,8 +85,7 @@ apply_bytes(struct state_log_partition *partition, const struct buf *bytes, int6
         }
         rc = apply_batch(partition->state_log, batch, &header, partition->applied);
         if (rc == -BUS_ERR_CORRUPT_MESSAGE)
-            trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 ": offset %" PRId64 ": %s",
-                partition->index, header.base_offset, err_text());
+            report_lost_batch(partition, header.base_offset);
         else if (rc < 0)
             return rc;
         partition->applied = batch_next_offset(&header);
@@ -112,8 +121,7 @@ static int
 skip_corrupt_batch(struct state_log_partition *partition, int64_t end_offset)
 {
     int64_t from = partition->applied;
-    trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 ": %s: the commits in this batch are lost",
-        partition->index, err_text());
+    report_lost_batch(partition, from);
     int rc = -BUS_ERR_CORRUPT_MESSAGE;
     while (rc == -BUS_ERR_CORRUPT_MESSAGE && partition->applied < end_offset) {
         if (++partition->applied - from > SKIP_OFFSETS_MAX)

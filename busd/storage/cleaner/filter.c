@@ -282,7 +282,8 @@ finish_batch(struct batch_filter *state)
     filter->kept += state->kept;
     filter->dropped += header->count - state->kept;
     if (state->kept == 0) {
-        if (!state->batch->last && !is_last_of_active_producer(state) && !batch_is_loss(header))
+        if (!state->batch->last && !is_last_of_active_producer(state) &&
+            !batch_may_lack_markers(header))
             return FILTER_DROPPED;
         return header->count == 0 ? FILTER_UNCHANGED : build_empty_batch(state);
     }

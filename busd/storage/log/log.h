@@ -150,6 +150,7 @@ struct log_slice {
     bool is_recyclable;         /* `file` pins it, but not what sendfile() leaves in a socket */
     bool has_more;              /* more readable data follows the slice */
     bool has_records, is_loss;  /* without records, it has compacted batches or a loss batch */
+    bool may_lack_markers;      /* see batch_may_lack_markers() */
     int64_t resume_offset; /* after an error: the end of the range or segment that failed, or 0 */
 };
 

@@ -110,6 +110,7 @@ add_batch(struct read_state *state)
         slice->first_offset = reader->batch.base_offset;
         slice->has_unsupported_codec = false;
         slice->is_loss = batch_is_loss(&reader->batch);
+        slice->may_lack_markers = batch_may_lack_markers(&reader->batch);
     }
     slice->bytes = before + bytes;
     if (state->options->unsupported_codecs & 1u << batch_codec(&reader->batch))

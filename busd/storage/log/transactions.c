@@ -115,7 +115,7 @@ txns_enable(struct log *log, int64_t offset)
 static int
 apply_batch(struct log *log, const void *batch, const struct batch_header *header)
 {
-    if (batch_is_loss(header))
+    if (batch_may_lack_markers(header))
         return add_unknown_range(log, header->base_offset, batch_next_offset(header), UNKNOWN_LOST);
     return recent_txns_apply(&log->txns->recent, batch, header);
 }
@@ -479,7 +479,7 @@ scan_batch(struct log *log, struct segment *segment, struct batch_reader *reader
     bool is_control = header->attributes & BATCH_ATTR_CONTROL;
     /* Corruption would have to hit two fields to make a transactional batch look plain. */
     if (header->producer_id == -1 && !is_control && !batch_has_txn_records(header) &&
-        !batch_is_loss(header))
+        !batch_may_lack_markers(header))
         return 1;
     int rc = log_verify_batch(segment, reader);
     if (rc != 1)

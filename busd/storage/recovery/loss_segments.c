@@ -192,7 +192,8 @@ write_loss_segment(struct log *log, const struct loss *loss)
             "segment %020" PRId64 ".log has an implausible name", loss->end_offset);
     count = min_i64(count, INT32_MAX);
     int32_t epoch = log_epoch_of(log, loss->offset, &epoch_end);
-    batch_write_loss(batch, loss->offset, (int32_t)count, epoch < 0 ? 0 : epoch);
+    batch_write_placeholder(
+        batch, PLACEHOLDER_LOST_BATCHES, loss->offset, (int32_t)count, epoch < 0 ? 0 : epoch);
     char *path = file_path(log, loss->offset, ".log");
     int rc = path ? file_replace(path, batch, sizeof batch, FILE_SYNC_ALL) : err_no_memory();
     free(path);
@@ -300,9 +301,10 @@ segment_detect_loss(struct log *log, struct segment *segment)
     uint8_t batch[BATCH_HEADER_BYTES];
     struct batch_header header;
     struct log_file *file;
-    segment->is_loss =
-        segment->allocated == BATCH_HEADER_BYTES && segment_file(log, segment, &file) == 0 &&
-        pread_exact(file->fd, batch, sizeof batch, 0) == 0 &&
-        batch_header_read(batch, sizeof batch, &header) == BATCH_OK && batch_is_loss(&header);
+    segment->is_loss = segment->allocated == BATCH_HEADER_BYTES &&
+                       segment_file(log, segment, &file) == 0 &&
+                       pread_exact(file->fd, batch, sizeof batch, 0) == 0 &&
+                       batch_header_read(batch, sizeof batch, &header) == BATCH_OK &&
+                       batch_may_lack_markers(&header);
     log_file_unref(&segment->file);
 }

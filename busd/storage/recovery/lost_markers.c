@@ -89,7 +89,7 @@ find_status(struct log *log, int64_t producer_id, int64_t offset)
     return rc < 0 ? rc : (int)query.status;
 }
 
-/* Appends batches to `bytes`, and advances `*offset`. Returns 0 or an error; a loss is corrupt. */
+/* Appends batches to `bytes`, and advances `*offset`. A range that may lack markers is corrupt. */
 static int
 read_batches(struct log *log, int64_t *offset, size_t max_bytes, struct buf *bytes)
 {
@@ -98,7 +98,7 @@ read_batches(struct log *log, int64_t *offset, size_t max_bytes, struct buf *byt
         .offset = *offset, .max_bytes = max_bytes, .isolation = LOG_READ_END, .at_least_one = true};
     int rc = log_read(log, &options, &slice);
     if (rc == LOG_READ_OK)
-        rc = slice.is_loss ? -BUS_ERR_CORRUPT_MESSAGE : log_slice_copy(&slice, bytes);
+        rc = slice.may_lack_markers ? -BUS_ERR_CORRUPT_MESSAGE : log_slice_copy(&slice, bytes);
     *offset = slice.next_offset;
     log_slice_release(&slice);
     return rc;

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""If a replicated partition continues without committed records, health on every broker names it."""
+"""If a broker continues after a loss of data, its health names the partition and the cause."""
 
 import os
 import re
@@ -11,14 +11,19 @@ import harness
 import tap
 import web
 
+from wire_client import batches, connection, fixture
+
 DAY_MS = 24 * 3600 * 1000
-ROW = struct.Struct(">16siq")
+ROW = struct.Struct(">16siBq")
+
+
+def report(broker):
+    problems = broker.json("status")[0]["problems"]
+    return "".join(p["message"] for p in problems if p["check"] == "data_loss")
 
 
 def reported(broker):
-    problems = broker.json("status")[0]["problems"]
-    text = "".join(p["message"] for p in problems if p["check"] == "unclean_election")
-    return re.findall(r"(\w+)-0", text)
+    return sorted(set(re.findall(r"(\w+)-0", report(broker))))
 
 
 def expect(*topics):
@@ -31,10 +36,16 @@ def start_move(topic, *replicas):
     cluster_load.call(a, "AlterPartitionReassignments", 0, Topics=topics)
 
 
+def move(topic, *replicas):
+    start_move(topic, *replicas)
+    nodes = [broker.node for broker in replicas]
+    brokers.until(lambda: brokers.partition(topic)["replicas"] == nodes, "the move")
+    brokers.wait_isr(topic, replicas)
+
+
 def create(topic, *replicas):
     a.busctl("topic", "create", topic, "-r", 1)
-    start_move(topic, *replicas)
-    brokers.wait_isr(topic, replicas)
+    move(topic, *replicas)
     for value in "kept", "last":
         a.busctl("produce", topic, stdin=value + "\n")
 
@@ -48,6 +59,17 @@ def truncate(broker, topic):
     """Leaves only the first batch."""
     size = len(cluster_load.stored_batches(broker, topic, 0)[0][1])
     os.truncate(cluster_load.segments(broker, topic, 0)[0], size)
+
+
+def corrupt(path, word):
+    """Changes more bytes than the CRC can correct."""
+    with open(path, "r+b") as file:
+        os.pwrite(file.fileno(), word.upper(), file.read().index(word))
+
+
+def delete(topic):
+    a.busctl("topic", "delete", "--yes", topic)
+    expect()
 
 
 def read(topic):
@@ -99,15 +121,81 @@ def duration():
     expect("all", "only")
     a.busctl("topic", "delete", "--yes", "only")
     expect("all")
-    path = a.data / "meta" / "unclean-elections"
-    topic, _, time_ms = ROW.unpack_from(path.read_bytes())
-    rows = [(0, time_ms - DAY_MS), (0, -(2**63)), (0, 2**63 - 1), (-1, time_ms), (1, time_ms)]
-    path.write_bytes(b"".join(ROW.pack(topic, *row) for row in rows) + b"torn")
-    assert "committed records" not in a.busctl("health", check=False).stdout
-    path.write_bytes(ROW.pack(topic, 0, time_ms - DAY_MS // 2))
-    assert reported(a) == ["all"]
+    path = a.data / "meta" / "data-loss"
+    stored = list(ROW.iter_unpack(path.read_bytes()))
+    time_ms = stored[0][-1]
+
+    def write(*rows):
+        path.write_bytes(b"".join(ROW.pack(s[0], *row) for s in stored for row in rows) + b"torn")
+
+    too_far = [(0, 0, ms) for ms in (time_ms - DAY_MS, -(2**63), 2**63 - 1)]
+    write(*too_far, (-1, 0, time_ms), (1, 0, time_ms), (0, 5, time_ms))
+    assert report(a) == ""
+    write((0, 0, time_ms - DAY_MS // 2), (0, 0, time_ms - DAY_MS // 3))
+    assert report(a).endswith(": all-0 (no complete replica was left to lead it)"), report(a)
     path.unlink()
     assert reported(a) == []
+    delete("all")
+
+
+def copied_loss(how):
+    """The only replica has lost offset 1, and then moves to another broker."""
+    create(how, b)
+    a.busctl("produce", how, stdin="later\n")
+    stop(b)
+    if how == "corrupt":
+        corrupt(cluster_load.segments(b, how, 0)[0], b"last")
+    else:
+        truncate(b, how)
+    b.start()
+    a.busctl("produce", how, stdin="new\n")
+    if how == "truncated":
+        b.wait_problem("missing_records")
+    move(how, c)
+    assert f"{how}-0 (records were corrupt or missing on all replicas)" in report(c), report(c)
+    values = ["kept", "later", "new"] if how == "corrupt" else ["kept", "new"]
+    for broker in a, c:
+        done = broker.busctl("consume", how, "-e")
+        assert done.stdout.split() == values and "offsets 1 to" in done.stderr, done
+    assert a.busctl("work", "-c", len(values), how).stdout.split() == values
+    brokers.until(lambda: "before the group had finished them" in c.busd.err(), "the expiry")
+    delete(how)
+
+
+def queue_state():
+    """All replicas lose more leader epochs than the state of the queue remembers."""
+    create("jobs", b)
+    for replicas in [c], [b], [c], [b], [c, a]:
+        move("jobs", *replicas)
+        a.busctl("produce", "jobs", stdin="job\n")
+    a.busctl("work", "-c", 7, "jobs")
+    stop(a, b, c)
+    for broker in a, c:
+        truncate(broker, "jobs")
+    for broker in brokers:
+        broker.start()
+    brokers.wait_healthy()
+    assert a.busctl("work", "-c", 1, "jobs").stdout.split() == ["kept"]
+    assert "jobs-0 (a queue has lost its position" in report(a) + report(c)
+    delete("jobs")
+
+
+def false_duplicate():
+    """The file cannot be written at first."""
+    create("reused", a)
+    path = a.data / "meta" / "data-loss"
+    path.unlink(missing_ok=True)
+    path.mkdir()
+    producer = {"ProducerId": 7, "ProducerEpoch": 0, "BaseSequence": 0}
+    with connection.Client(a.socket) as client:
+        for value, topics in (b"one", []), (b"one", []), (b"two", ["reused"]):
+            batch = batches.build([(fixture.NOW, None, value, [])], **producer)
+            assert fixture.produce(client, "reused", batch, acks=-1)["BaseOffset"] == 2
+            assert reported(a) == topics
+    path.rmdir()
+    assert "reused-0 (a producer has reused sequence numbers" in report(a)
+    brokers.until(path.exists, "the file")
+    assert re.search(r"^shmbus_data_loss_events_total [1-9]", web.get(a, "/metrics").text, re.M)
 
 
 with cluster.Cluster(3, settings=web.LISTENER) as brokers:
@@ -119,4 +207,8 @@ with cluster.Cluster(3, settings=web.LISTENER) as brokers:
     else:
         tap.skip("the report hides a topic from other users", "needs root")
     tap.run("the report outlasts a restart, and ends after a day or with its file", duration)
+    for how in "corrupt", "truncated":
+        tap.run(f"the copy of a {how} log reports the loss, as do its readers", copied_loss, how)
+    tap.run("a queue that repeats finished jobs is reported", queue_state)
+    tap.run("new records that are dropped as duplicates are reported", false_duplicate)
 tap.done()

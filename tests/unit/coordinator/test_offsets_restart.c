@@ -6,10 +6,13 @@
 #include "coordinator/offsets/offsets_internal.h"
 #include "coordinator/state_log/state_log_internal.h"
 #include "metastore/metastore.h"
+#include "partition/data_loss.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/segments.h"
 #include "unit/fixture/offsets.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 static void
@@ -182,6 +185,42 @@ test_lmdb_lost(void)
 }
 
 static void
+store_lost_partition(
+    void *context, const struct topic_image *topic, int32_t partition, const char *cause)
+{
+    CU_ASSERT_STRING_EQUAL(topic->name, OFFSETS_TOPIC);
+    CU_ASSERT_PTR_NOT_NULL(strstr(cause, "commits"));
+    *(int32_t *)context = partition;
+}
+
+/** After the second restart, the snapshot covers the corrupt batch, so nothing reads it. */
+static void
+test_commit_corrupt(void)
+{
+    int32_t index;
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
+    offsets_fx_commit("g", "t", 1, 2);
+    api_fixture_restart(&offsets_fx);
+    struct log *log = offsets_fx_log_of("g", &index);
+    char *path = segment_path(log, log->segments[0]);
+    FILE *file = fopen(path, "r+e");
+    CU_ASSERT_FATAL(file && fseek(file, BATCH_HEADER_BYTES, SEEK_SET) == 0);
+    CU_ASSERT(fputs("corrupt", file) >= 0 && fclose(file) == 0);
+    free(path);
+    offsets_fx_lose_lmdb();
+    for (int restart = 0; restart < 2; restart++) {
+        int32_t lost = -1;
+        api_fixture_restart(&offsets_fx);
+        CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
+        CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), 2);
+        CU_ASSERT_EQUAL(data_loss_each(&offsets_fx.broker.cache, store_lost_partition, &lost), 0);
+        CU_ASSERT_EQUAL(lost, index);
+    }
+    offsets_fx_tear_down();
+}
+
+static void
 test_lmdb_corrupt(void)
 {
     static const struct metastore_entry bad[] = {{"x1234", "value", 5, 5}, {"1234", "v", 4, 1},
@@ -230,6 +269,7 @@ static const struct unit_case cases[] = {
     {"a missing snapshot is rebuilt from the log", test_lmdb_lost},
     {"a corrupt snapshot is rebuilt from the log", test_lmdb_corrupt},
     {"a snapshot that is ahead of the log is discarded", test_snapshot_ahead},
+    {"a corrupt commit is reported as lost", test_commit_corrupt},
     {NULL, NULL},
 };
 

@@ -353,7 +353,7 @@ copy_lost_marker(void)
     uint8_t loss[BATCH_HEADER_BYTES];
     f = txn_log_new(LOG_ROLE_FOLLOWER, 0, 0);
     txn_log_append(f, ".a");
-    batch_write_loss(loss, f->end_offset++, 1, 1);
+    batch_write_placeholder(loss, PLACEHOLDER_LOST_BATCHES, f->end_offset++, 1, 1);
     CU_ASSERT_EQUAL(log_append_replica(f->storage->log, loss, sizeof loss), 0);
     txn_log_append(f, "aA");
     txn_log_flush(f);

@@ -9,6 +9,7 @@
 #include "coordinator/offsets/offsets.h"
 #include "protocol/arena.h"
 #include "sim/cluster/busd.h"
+#include "sim/cluster/checks/history.h"
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/clients/client.h"
 
@@ -178,13 +179,23 @@ promise_check_report(const char *words, void (*step)(void))
         cluster.bad_host, words);
 }
 
+/** Returns true for the report, which lasts a day, that the fault has hit all copies of a batch. */
+static bool
+is_expected_loss(const struct health_problem *problem)
+{
+    bool has_one_subject = strchr(problem->message, '(') == strrchr(problem->message, '(');
+    return sim_history_has_excused_batch() && has_one_subject &&
+           strstr(problem->message, "(records were corrupt or missing on all replicas)");
+}
+
 const char *
 promise_health_problem(void)
 {
     for (int32_t node = 1; node <= cluster.size; node++) {
         const struct health_report *report = query_health(node);
-        if (report && report->count > 0)
-            return report->problems[0].message;
+        for (size_t i = 0; report && i < report->count; i++)
+            if (!is_expected_loss(&report->problems[i]))
+                return report->problems[i].message;
     }
     return NULL;
 }

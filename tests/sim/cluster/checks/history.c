@@ -73,7 +73,7 @@ static struct topic {
     int64_t lone_durable_end; /* visible and flushed on a replica whose ISR could not commit */
     int32_t losses; /* counts the faults that can take records that are visible, but not flushed */
     int32_t lowest_min_isr;
-    bool may_lose, has_excused_commit;
+    bool may_lose, has_excused_batch, has_excused_commit;
 } topics[TOPICS + 1];
 
 #define EACH_TOPIC(t) for (struct topic *t = topics; t <= &topics[TOPIC_OFFSETS]; t++)
@@ -565,8 +565,17 @@ sim_history_excuse(int topic, int64_t offset)
 {
     struct position *position = position_at(&topics[topic], offset);
     topics[topic].has_excused_commit |= position->is_committed;
-    position->is_excused = true;
+    topics[topic].has_excused_batch = position->is_excused = true;
     position->is_committed = false;
+}
+
+bool
+sim_history_has_excused_batch(void)
+{
+    for (int topic = 0; topic <= TOPICS; topic++)
+        if (topics[topic].has_excused_batch)
+            return true;
+    return false;
 }
 
 bool

@@ -79,6 +79,9 @@ bool sim_history_is_repaired(int topic);
 /** Records that no replica has an intact copy of the batch at `offset`. No rule applies to it. */
 void sim_history_excuse(int topic, int64_t offset);
 
+/** Returns true if sim_history_excuse() was called at all. */
+bool sim_history_has_excused_batch(void);
+
 /** Returns true if sim_history_excuse() was called for a committed record of a topic. */
 bool sim_history_has_excused_commit(int topic);
 

@@ -1,0 +1,180 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The file of the recent losses; shmbus-format(7) has its layout.
+ */
+#include "partition/data_loss.h"
+
+#include "base/bytes.h"
+#include "base/err.h"
+#include "base/file.h"
+#include "base/trace.h"
+#include "controller/controller.h"
+#include "metadata/image.h"
+#include "metastore/metastore.h"
+#include "metrics/metrics.h"
+#include "partition/log_cache.h"
+
+#include <errno.h>
+#include <limits.h>
+#include <stddef.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum { MINUTE_MS = 60 * 1000, REPORT_MS = 24 * 60 * MINUTE_MS };
+
+static const char *const cause_texts[DATA_LOSS_CAUSES] = {
+    [DATA_LOSS_UNCLEAN_ELECTION] = "no complete replica was left to lead it",
+    [DATA_LOSS_ALL_REPLICAS] = "records were corrupt or missing on all replicas",
+    [DATA_LOSS_COMMITS] = "commits were corrupt, so groups may repeat records",
+    [DATA_LOSS_QUEUE_STATE] = "a queue has lost its position, and may repeat finished jobs",
+    [DATA_LOSS_FALSE_DUPLICATE] = "a producer has reused sequence numbers for new records",
+};
+
+struct row {
+    struct uuid topic_id;
+    uint8_t partition[4], cause, time_ms[8];
+};
+
+static const char *
+path_of(const struct log_cache *cache, char path[PATH_MAX])
+{
+    snprintf(path, PATH_MAX, "%s/" DATA_LOSS_FILE,
+        metastore_dir(cache->deletions.controller->metastore));
+    return path;
+}
+
+static int64_t
+now_ms(const struct log_cache *cache)
+{
+    return age_now(log_manager_age_clock(cache->manager)).now_ms;
+}
+
+static bool
+is_current(const struct log_cache *cache, const struct row *row, int64_t now)
+{
+    const struct topic_image *topic = image_find_topic_by_id(cache->image, &row->topic_id);
+    int64_t time_ms = bytes_get_i64(row->time_ms);
+    /* A power loss can set the age clock back, and a new clock can have any time. */
+    bool is_recent = time_ms > now - REPORT_MS && time_ms < now + REPORT_MS;
+    return is_recent && row->cause < DATA_LOSS_CAUSES && topic &&
+           image_find_partition(topic, bytes_get_i32(row->partition));
+}
+
+/** Appends the current rows of the file to `rows`. */
+static int
+read_file(const struct log_cache *cache, struct buf *rows)
+{
+    char path[PATH_MAX];
+    FILE *file = fopen(path_of(cache, path), "re");
+    if (!file)
+        return errno == ENOENT ? 0 : err_sys(errno, "cannot open %s", path);
+    int64_t now = now_ms(cache);
+    for (struct row row; fread(&row, sizeof row, 1, file) == 1;)
+        if (is_current(cache, &row, now))
+            buf_put(rows, &row, sizeof row);
+    int rc = ferror(file) ? err_sys(errno, "cannot read %s", path) : 0;
+    fclose(file);
+    return rc;
+}
+
+static int
+compare_keys(const struct row *a, const struct row *b)
+{
+    return memcmp(a, b, offsetof(struct row, time_ms));
+}
+
+static int
+compare_rows(const void *left, const void *right)
+{
+    const struct row *a = left, *b = right;
+    int64_t a_ms = bytes_get_i64(a->time_ms), b_ms = bytes_get_i64(b->time_ms);
+    int order = compare_keys(a, b);
+    return order != 0 ? order : (a_ms < b_ms) - (a_ms > b_ms);
+}
+
+/** Sorts rows, and keeps only the latest current one of each partition and cause. */
+static void
+normalize(const struct log_cache *cache, struct buf *rows)
+{
+    struct row *row = (struct row *)rows->data;
+    size_t count = rows->length / sizeof *row, kept = 0;
+    int64_t now = now_ms(cache);
+    if (count > 0)
+        qsort(row, count, sizeof *row, compare_rows);
+    for (size_t i = 0; i < count; i++)
+        if (is_current(cache, &row[i], now) &&
+            (kept == 0 || compare_keys(&row[kept - 1], &row[i]) != 0))
+            row[kept++] = row[i];
+    rows->length = kept * sizeof *row;
+}
+
+static void
+save(void *context)
+{
+    struct log_cache *cache = context;
+    struct buf stored = {0}, *rows = &cache->losses.unsaved;
+    char path[PATH_MAX];
+    if (rows->length == 0)
+        return;
+    /* A file that cannot be opened now, as for lack of descriptors, may have other losses. */
+    int rc = read_file(cache, &stored);
+    buf_put(rows, stored.data, stored.length);
+    normalize(cache, rows);
+    bool has_changed = rows->length != stored.length ||
+                       (rows->length > 0 && memcmp(rows->data, stored.data, rows->length) != 0);
+    if (rc == 0 && has_changed)
+        rc = file_replace(path_of(cache, path), rows->data, rows->length, FILE_SYNC_NONE);
+    if (rc < 0)
+        trace(TRACE_ERROR, "after a restart, health will not report a loss: %s", err_text());
+    else
+        buf_fini(rows);
+    buf_fini(&stored);
+}
+
+int
+data_loss_init(struct log_cache *cache)
+{
+    return task_init(&cache->losses.save_task, cache->tasks, TASK_SYSTEM, save, cache);
+}
+
+void
+data_loss_fini(struct log_cache *cache)
+{
+    save(cache);
+    task_fini(&cache->losses.save_task);
+    buf_fini(&cache->losses.unsaved);
+}
+
+void
+data_loss_report(
+    struct log_cache *cache, const uint8_t *topic_id, int32_t partition, enum data_loss_cause cause)
+{
+    struct row row = {.cause = (uint8_t)cause};
+    memcpy(row.topic_id.b, topic_id, sizeof row.topic_id.b);
+    bytes_put_i32(row.partition, partition);
+    /* A client can repeat some of the causes at will, which must not keep the disk busy. */
+    bytes_put_i64(row.time_ms, now_ms(cache) / MINUTE_MS * MINUTE_MS);
+    buf_put(&cache->losses.unsaved, &row, sizeof row);
+    metrics_add(METRIC_DATA_LOSS_EVENTS, 1);
+    task_wake(&cache->losses.save_task);
+}
+
+int
+data_loss_each(struct log_cache *cache, data_loss_visit *visit, void *context)
+{
+    struct buf rows = {0}, *unsaved = &cache->losses.unsaved;
+    if (unsaved->length > 0)
+        task_wake(&cache->losses.save_task); /* in case the last attempt has failed */
+    int rc = read_file(cache, &rows);
+    buf_put(&rows, unsaved->data, unsaved->length);
+    if (buf_failed(&rows) || buf_failed(unsaved))
+        rc = err_no_memory();
+    normalize(cache, &rows);
+    for (size_t at = 0; at < rows.length; at += sizeof(struct row)) {
+        const struct row *row = (const struct row *)(rows.data + at);
+        visit(context, image_find_topic_by_id(cache->image, &row->topic_id),
+            bytes_get_i32(row->partition), cause_texts[row->cause]);
+    }
+    buf_fini(&rows);
+    return rc;
+}

@@ -1,0 +1,56 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Remembers, for a day, each partition in which this broker has continued after a loss of data.
+ * Most health checks inspect the current state, but these events leave no trace in it, so they are
+ * kept in a file. An operator may remove the file at any time.
+ *
+ * Thread: event loop, which blocks briefly to read or write the file, and never flushes it.
+ */
+#ifndef PARTITION_DATA_LOSS_H
+#define PARTITION_DATA_LOSS_H
+
+#include "base/buf.h"
+#include "runtime/task.h"
+
+struct log_cache;
+struct topic_image;
+
+/** The name of the file, in the directory of the metadata store. */
+#define DATA_LOSS_FILE "data-loss"
+
+/** The values are stored. */
+enum data_loss_cause {
+    DATA_LOSS_UNCLEAN_ELECTION,
+    DATA_LOSS_ALL_REPLICAS,
+    DATA_LOSS_COMMITS,
+    DATA_LOSS_QUEUE_STATE,
+    DATA_LOSS_FALSE_DUPLICATE,
+    DATA_LOSS_CAUSES,
+};
+
+/** The state of this module in a log cache. */
+struct data_loss_list {
+    struct buf unsaved; /* rows for the file; they remain here while it cannot be written */
+    struct task save_task;
+};
+
+/** Returns 0 or NO_MEMORY. */
+int data_loss_init(struct log_cache *cache);
+
+/** Tries to write the file if that is due, and frees the state. */
+void data_loss_fini(struct log_cache *cache);
+
+/** Counts a loss, and makes health report it. The caller logs the details. */
+void data_loss_report(struct log_cache *cache, const uint8_t *topic_id, int32_t partition,
+    enum data_loss_cause cause);
+
+/** `cause` is a phrase for an operator. All arguments are borrowed. */
+typedef void data_loss_visit(
+    void *context, const struct topic_image *topic, int32_t partition, const char *cause);
+
+/**
+ * Visits the losses of the last day in existing partitions, once for each cause. Returns 0, or
+ * NO_MEMORY or a system error if it may have missed some.
+ */
+int data_loss_each(struct log_cache *cache, data_loss_visit *visit, void *context);
+
+#endif
