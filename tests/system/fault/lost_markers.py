@@ -139,7 +139,8 @@ def ambiguous_markers():
     assert b.stop() == 0, b.busd.tail()
     corrupt(b, "twice", (2, 5))
     b.start()
-    move("twice", b, c)
+    start_move("twice", b, c)
+    brokers.wait_isr("twice", [b, c])  # the corrupt leader may hand over at any time from now on
     assert "at offset 1; its status here is 'committed'" in b.busd.err(), b.busd.tail()
     c.wait_problem("unresolved_transactions", False)
     expect(c, "twice", "yes0", "yes1", "yes2")
