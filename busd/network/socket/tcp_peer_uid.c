@@ -12,6 +12,7 @@
 #include <linux/sock_diag.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <poll.h>
 #include <string.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -119,17 +120,34 @@ has_peer(int fd)
     return getpeername(fd, (struct sockaddr *)&peer, &bytes) == 0;
 }
 
-int
-tcp_peer_uid_read(int fd, uid_t *uid)
+static bool
+peer_has_shut_down(int fd)
+{
+    struct pollfd watch = {.fd = fd, .events = POLLRDHUP};
+    return poll(&watch, 1, 0) == 1;
+}
+
+static int
+find_owner(int fd, uid_t *uid)
 {
     struct diag_query query;
     if (!make_query(fd, &query))
-        return has_peer(fd) ? TCP_PEER_UID_REMOTE : TCP_PEER_UID_CLOSED;
+        return TCP_PEER_UID_REMOTE;
     int netlink = socket(AF_NETLINK, SOCK_DGRAM | SOCK_CLOEXEC, NETLINK_SOCK_DIAG);
     if (netlink < 0)
         return err_sys(errno, "cannot open a netlink socket");
     int rc = query_kernel(netlink, &query, uid);
     close(netlink);
+    return rc;
+}
+
+int
+tcp_peer_uid_read(int fd, uid_t *uid)
+{
+    int rc = find_owner(fd, uid);
+    /* The kernel's lookup can miss a local socket while that enters TIME_WAIT. */
+    if (rc == TCP_PEER_UID_REMOTE && peer_has_shut_down(fd))
+        return TCP_PEER_UID_CLOSED;
     /* After a reset, another user's socket may have taken the same addresses. */
     return rc >= 0 && !has_peer(fd) ? TCP_PEER_UID_CLOSED : rc;
 }

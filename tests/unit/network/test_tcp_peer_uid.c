@@ -181,12 +181,26 @@ rejects_other_sockets(void)
     close(ends[1]);
 }
 
+/** The kernel can also fail to find a local TCP socket, while that one enters TIME_WAIT. */
+static void
+unknown_peer_has_closed(void)
+{
+    int ends[2];
+    uid_t uid;
+    CU_ASSERT_EQUAL_FATAL(socketpair(AF_UNIX, SOCK_STREAM, 0, ends), 0);
+    shutdown(ends[1], SHUT_WR);
+    CU_ASSERT_EQUAL(tcp_peer_uid_read(ends[0], &uid), TCP_PEER_UID_CLOSED);
+    close(ends[0]);
+    close(ends[1]);
+}
+
 static const struct unit_case cases[] = {
     {"identifies our own user over IPv4, IPv6 and dual stack", knows_own_user},
     {"identifies another user", knows_another_user},
     {"does not identify a closed socket", trusts_no_closed_socket},
     {"identifies a half-closed socket", knows_half_closed},
     {"does not identify non-TCP sockets", rejects_other_sockets},
+    {"does not take a peer that has closed for a remote one", unknown_peer_has_closed},
     {NULL, NULL},
 };
 
