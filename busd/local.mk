@@ -212,6 +212,7 @@ libbusd_la_SOURCES += \
 	busd/storage/log/checkpoint.h \
 	busd/storage/log/data_dir.c \
 	busd/storage/log/data_dir.h \
+	busd/storage/log/data_loss_cause.h \
 	busd/storage/log/deferred.c \
 	busd/storage/log/deferred.h \
 	busd/storage/log/directory.c \

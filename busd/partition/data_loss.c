@@ -28,6 +28,8 @@ static const char *const cause_texts[DATA_LOSS_CAUSES] = {
     [DATA_LOSS_COMMITS] = "commits were corrupt, so groups may repeat records",
     [DATA_LOSS_QUEUE_STATE] = "a queue has lost its position, and may repeat finished jobs",
     [DATA_LOSS_FALSE_DUPLICATE] = "a producer has reused sequence numbers for new records",
+    [DATA_LOSS_PRODUCER_STATE] = "producer state is incomplete, so a retry may be stored twice",
+    [DATA_LOSS_SHARED_MEMORY] = "another program has deleted its records from /dev/shm",
 };
 
 struct row {
@@ -38,8 +40,8 @@ struct row {
 static const char *
 path_of(const struct log_cache *cache, char path[PATH_MAX])
 {
-    snprintf(path, PATH_MAX, "%s/" DATA_LOSS_FILE,
-        metastore_dir(cache->deletions.controller->metastore));
+    snprintf(
+        path, PATH_MAX, "%s/" DATA_LOSS_FILE, metastore_dir(cache->losses.controller->metastore));
     return path;
 }
 
@@ -109,9 +111,8 @@ normalize(const struct log_cache *cache, struct buf *rows)
 }
 
 static void
-save(void *context)
+save_locked(struct log_cache *cache)
 {
-    struct log_cache *cache = context;
     struct buf stored = {0}, *rows = &cache->losses.unsaved;
     char path[PATH_MAX];
     if (rows->length == 0)
@@ -131,18 +132,41 @@ save(void *context)
     buf_fini(&stored);
 }
 
+static void
+save(void *context)
+{
+    struct log_cache *cache = context;
+    pthread_mutex_lock(&cache->losses.lock);
+    save_locked(cache);
+    pthread_mutex_unlock(&cache->losses.lock);
+}
+
+static void
+on_storage_loss(
+    void *context, const uint8_t *topic_id, int32_t partition, enum data_loss_cause cause)
+{
+    data_loss_report(context, topic_id, partition, cause);
+}
+
 int
 data_loss_init(struct log_cache *cache)
 {
+    cache->losses.controller = cache->deletions.controller;
+    pthread_mutex_init(&cache->losses.lock, NULL);
+    if (cache->manager) /* network tests have no storage */
+        log_manager_set_loss_handler(cache->manager, on_storage_loss, cache);
     return task_init(&cache->losses.save_task, cache->tasks, TASK_SYSTEM, save, cache);
 }
 
 void
 data_loss_fini(struct log_cache *cache)
 {
+    if (cache->manager)
+        log_manager_set_loss_handler(cache->manager, NULL, NULL);
     save(cache);
     task_fini(&cache->losses.save_task);
     buf_fini(&cache->losses.unsaved);
+    pthread_mutex_destroy(&cache->losses.lock);
 }
 
 void
@@ -154,7 +178,9 @@ data_loss_report(
     bytes_put_i32(row.partition, partition);
     /* A client can repeat some of the causes at will, which must not keep the disk busy. */
     bytes_put_i64(row.time_ms, now_ms(cache) / MINUTE_MS * MINUTE_MS);
+    pthread_mutex_lock(&cache->losses.lock);
     buf_put(&cache->losses.unsaved, &row, sizeof row);
+    pthread_mutex_unlock(&cache->losses.lock);
     metrics_add(METRIC_DATA_LOSS_EVENTS, 1);
     task_wake(&cache->losses.save_task);
 }
@@ -163,12 +189,14 @@ int
 data_loss_each(struct log_cache *cache, data_loss_visit *visit, void *context)
 {
     struct buf rows = {0}, *unsaved = &cache->losses.unsaved;
+    int rc = read_file(cache, &rows);
+    pthread_mutex_lock(&cache->losses.lock);
     if (unsaved->length > 0)
         task_wake(&cache->losses.save_task); /* in case the last attempt has failed */
-    int rc = read_file(cache, &rows);
     buf_put(&rows, unsaved->data, unsaved->length);
     if (buf_failed(&rows) || buf_failed(unsaved))
         rc = err_no_memory();
+    pthread_mutex_unlock(&cache->losses.lock);
     normalize(cache, &rows);
     for (size_t at = 0; at < rows.length; at += sizeof(struct row)) {
         const struct row *row = (const struct row *)(rows.data + at);

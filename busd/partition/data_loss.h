@@ -10,36 +10,32 @@
 
 #include "base/buf.h"
 #include "runtime/task.h"
+#include "storage/log/data_loss_cause.h"
 
+#include <pthread.h>
+
+struct controller;
 struct log_cache;
 struct topic_image;
 
 /** The name of the file, in the directory of the metadata store. */
 #define DATA_LOSS_FILE "data-loss"
 
-/** The values are stored. */
-enum data_loss_cause {
-    DATA_LOSS_UNCLEAN_ELECTION,
-    DATA_LOSS_ALL_REPLICAS,
-    DATA_LOSS_COMMITS,
-    DATA_LOSS_QUEUE_STATE,
-    DATA_LOSS_FALSE_DUPLICATE,
-    DATA_LOSS_CAUSES,
-};
-
 /** The state of this module in a log cache. */
 struct data_loss_list {
+    struct controller *controller; /* borrowed */
+    pthread_mutex_t lock;          /* guards `unsaved`; taken after the locks of storage */
     struct buf unsaved; /* rows for the file; they remain here while it cannot be written */
     struct task save_task;
 };
 
-/** Returns 0 or NO_MEMORY. */
+/** Also makes this module the loss handler of storage. Returns 0 or NO_MEMORY. */
 int data_loss_init(struct log_cache *cache);
 
-/** Tries to write the file if that is due, and frees the state. */
+/** Tries to write the file if that is due, and frees the state. No log may be open. */
 void data_loss_fini(struct log_cache *cache);
 
-/** Counts a loss, and makes health report it. The caller logs the details. */
+/** Counts a loss, and makes health report it. The caller logs the details. Thread: any. */
 void data_loss_report(struct log_cache *cache, const uint8_t *topic_id, int32_t partition,
     enum data_loss_cause cause);
 

@@ -49,9 +49,9 @@ start_epoch(struct log_cache *cache)
 int
 log_cache_init(struct log_cache *cache)
 {
-    int rc = task_init(&cache->flush_task, cache->tasks, TASK_SYSTEM, on_flushed, cache);
+    int rc = data_loss_init(cache);
     if (rc == 0)
-        rc = data_loss_init(cache);
+        rc = task_init(&cache->flush_task, cache->tasks, TASK_SYSTEM, on_flushed, cache);
     if (rc == 0)
         rc = topic_deletions_init(&cache->deletions, cache->tasks);
     if (rc < 0) {
@@ -398,10 +398,10 @@ log_cache_fini(struct log_cache *cache)
         worker_drain(cache->flusher);
     while (reap_flushes(cache));
     task_fini(&cache->flush_task);
-    data_loss_fini(cache);
     topic_deletions_fini(&cache->deletions);
     while (cache->oldest)
         close_log(cache->oldest);
+    data_loss_fini(cache);
     topic_stats_drop(cache, NULL);
     pthread_mutex_destroy(&cache->lock);
     cache->initialized = false;

@@ -14,6 +14,7 @@
 #include "quota/limit_usage.h"
 #include "record/batch_header.h"
 #include "runtime/worker.h"
+#include "storage/log/data_loss_cause.h"
 #include "storage/log/log.h"
 #include "storage/log/producer_scan.h"
 
@@ -560,10 +561,12 @@ on_batch_scanned(void *context, struct log *log, const struct scanned_range *sca
     struct producer_tracker *tracker = find_tracker(trackers, log);
     if (tracker && scanned->from <= tracker->next_offset &&
         scanned->next_offset > tracker->next_offset) {
-        if (scanned->batch && apply_batch(trackers, tracker, scanned->batch) < 0)
+        if (scanned->batch && apply_batch(trackers, tracker, scanned->batch) < 0) {
             trace(TRACE_WARNING,
                 "cannot record producer state; a retried batch may be appended twice: %s",
                 err_text());
+            log_report_data_loss(log, DATA_LOSS_PRODUCER_STATE);
+        }
         tracker->next_offset = scanned->next_offset;
         tracker_mark_dirty(trackers, tracker);
     }
@@ -632,6 +635,7 @@ adopt_state(
         "cannot store the producer state of a leader; retries of deleted batches may not be "
         "recognized as duplicates: %s",
         err_text());
+    log_report_data_loss(log, DATA_LOSS_PRODUCER_STATE);
     return 0;
 }
 

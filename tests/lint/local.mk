@@ -11,6 +11,7 @@ LINTS = \
 	tests/lint/headers.sh \
 	tests/lint/layers.sh \
 	tests/lint/length.sh \
+	tests/lint/losses.sh \
 	tests/lint/man.sh \
 	tests/lint/optional.sh \
 	tests/lint/platform.sh \

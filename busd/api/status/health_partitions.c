@@ -128,7 +128,8 @@ check_data_loss(struct survey *s)
     struct loss_survey losses = {.survey = s};
     if (data_loss_each(s->api->deps.cache, add_loss, &losses) < 0 && !s->report->is_partial)
         subjects_add(&losses.found, "unknown (%s)", err_text());
-    survey_add_subjects(s, &losses.found, "partitions that may have lost data within the last day",
+    survey_add_subjects(s, &losses.found,
+        "partitions that may have lost or repeated data within the last day",
         health_warning("data_loss",
             "the logs of the brokers have the details. The warning ends after a day, or when you "
             "remove meta/" DATA_LOSS_FILE " from this broker's data directory"));

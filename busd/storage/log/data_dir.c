@@ -307,6 +307,22 @@ log_manager_shm_path(const struct log_manager *manager)
 }
 
 void
+log_manager_set_loss_handler(struct log_manager *manager, data_loss_handler *handler, void *context)
+{
+    manager->loss_handler = handler;
+    manager->loss_context = context;
+}
+
+void
+log_report_data_loss(const struct log *log, enum data_loss_cause cause)
+{
+    const struct log_manager *manager = log->manager;
+    if (manager->loss_handler)
+        manager->loss_handler(
+            manager->loss_context, log->options.topic_id, log->options.partition, cause);
+}
+
+void
 log_manager_close(struct log_manager **manager)
 {
     struct log_manager *old = *manager;

@@ -16,6 +16,7 @@
 #include "storage/cleaner/state.h"
 #include "storage/cleaner/throttler.h"
 #include "storage/log/data_dir.h"
+#include "storage/log/data_loss_cause.h"
 #include "storage/log/deferred.h"
 #include "storage/log/leader_epochs.h"
 #include "storage/log/log.h"
@@ -88,6 +89,8 @@ struct log_manager {
     int64_t last_dir_number;          /* see directory.c; guarded by `mutex` */
     int64_t durable_dir_number;       /* guarded by `mutex` */
     struct producer_state_ops producer_ops;
+    data_loss_handler *loss_handler;
+    void *loss_context;
     pthread_mutex_t job_lock; /* guards `job`, job->log and job->phase; innermost lock */
     struct cleaner_job *job;  /* the current compaction, or NULL */
     struct cleaner_signals cleaner_signals;

@@ -64,6 +64,7 @@ producer_scan_expect_retries(struct log *log)
     (void)err_sys(errno, "cannot create %s", snapshot_name);
     trace(TRACE_WARNING, "%s: after a restart, retries may not be recognized as duplicates: %s",
         log->name, err_text());
+    log_report_data_loss(log, DATA_LOSS_PRODUCER_STATE);
 }
 
 void
@@ -212,6 +213,7 @@ should_skip_segment(const struct producer_scan *scan, bool before_delete)
             "%s: cannot rebuild producer state from offset %" PRId64
             "; retries of the batches in this segment may not be recognized as duplicates: %s",
             scan->log->name, scan->from, err_text());
+        log_report_data_loss(scan->log, DATA_LOSS_PRODUCER_STATE);
         return true;
     }
     state->failed_offset = scan->from;
@@ -332,6 +334,7 @@ producer_scan_before_delete(struct log *log, int64_t offset)
         "%s: cannot save producer state before deleting segments; retries of old "
         "batches may not be recognized as duplicates: %s",
         log->name, err_text());
+    log_report_data_loss(log, DATA_LOSS_PRODUCER_STATE);
     return 0;
 }
 
@@ -357,9 +360,11 @@ producer_scan_before_recycle(struct log *log, int64_t offset)
 {
     int rc = needs_snapshot(log) ? producer_scan_before_delete(log, offset) : 0;
     /* Writers are waiting for the segment. */
-    if (rc < 0)
+    if (rc < 0) {
         trace(TRACE_WARNING, "%s; after a crash, retries may not be recognized as duplicates",
             err_text());
+        log_report_data_loss(log, DATA_LOSS_PRODUCER_STATE);
+    }
     return rc != PRODUCER_SCAN_MORE;
 }
 

@@ -560,8 +560,13 @@ restore_dir(struct log *log, int64_t published_end)
             log->end_offset = published_end;
         keep_end_offset(log, active ? active->base_offset : log->end_offset, log->end_offset);
     }
-    if (all_deleted && log->in_memory)
+    if (all_deleted && log->in_memory && log->start_offset < log->end_offset) {
+        trace(TRACE_ERROR,
+            "%s: data loss: offsets %" PRId64 " to %" PRId64 " were deleted from " SHM_DIR_PARENT,
+            log->name, log->start_offset, log->end_offset - 1);
+        log_report_data_loss(log, DATA_LOSS_SHARED_MEMORY);
         log->start_offset = log->end_offset;
+    }
     files_list_fini(&list);
     return 0;
 }

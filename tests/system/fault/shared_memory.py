@@ -6,6 +6,7 @@ import contextlib
 import ctypes
 import os
 import pathlib
+import re
 import shutil
 import signal
 import subprocess
@@ -193,6 +194,8 @@ def lost_while_running(fault):
         produce(bus, "2")
         assert contents(bus) == [["1", "2"], ["2"]]
         assert bus.partitions("m")[0]["end_offset"] == 2, "an offset was reused"
+        problems = {each["check"]: each["message"] for each in bus.json("status")[0]["problems"]}
+        assert re.findall(r"(\w+)-0", problems.get("data_loss", "")) == ["m"], problems
         reader.wait_for_lines("read", 20)
         assert writer.stop() == 0 and reader.stop() == 0, writer.tail() + reader.tail()
         history.expect_valid([writer], bus.read_all("load"), [reader])

@@ -129,7 +129,7 @@ def duration():
         path.write_bytes(b"".join(ROW.pack(s[0], *row) for s in stored for row in rows) + b"torn")
 
     too_far = [(0, 0, ms) for ms in (time_ms - DAY_MS, -(2**63), 2**63 - 1)]
-    write(*too_far, (-1, 0, time_ms), (1, 0, time_ms), (0, 5, time_ms))
+    write(*too_far, (-1, 0, time_ms), (1, 0, time_ms), (0, 255, time_ms))
     assert report(a) == ""
     write((0, 0, time_ms - DAY_MS // 2), (0, 0, time_ms - DAY_MS // 3))
     assert report(a).endswith(": all-0 (no complete replica was left to lead it)"), report(a)

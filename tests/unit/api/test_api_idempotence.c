@@ -835,7 +835,9 @@ test_restarted_follower(void)
     buf_fini(&copy);
 
     state.length--; /* a corrupt state does not keep the log from being copied */
+    int64_t losses = metrics_get(METRIC_DATA_LOSS_EVENTS);
     CU_ASSERT_EQUAL(log_cache_restart_at(log, 9, &state), 0);
+    CU_ASSERT_EQUAL(metrics_get(METRIC_DATA_LOSS_EVENTS), losses + 1);
     CU_ASSERT_EQUAL(find_original(log, 5, 2), -1);
     buf_fini(&state);
     tear_down();

@@ -23,7 +23,7 @@ struct state_spy {
     int64_t scanned, persisted;
     int64_t reported[MODEL_RECORDS_MAX]; /* producer id + 1, indexed by the batch's base offset */
     int64_t expected[MODEL_RECORDS_MAX]; /* the same, as appended */
-    int persist_calls;
+    int persist_calls, reported_losses;
     enum bus_err persist_error;
 };
 
@@ -65,6 +65,16 @@ persist(void *context, struct log *log, int64_t offset)
 }
 
 static void
+count_loss(void *context, const uint8_t *topic_id, int32_t partition, enum data_loss_cause cause)
+{
+    struct state_spy *state = context;
+    CU_ASSERT_EQUAL(memcmp(topic_id, fixture.storage.options.topic_id, STORAGE_ID_BYTES), 0);
+    CU_ASSERT_EQUAL(partition, fixture.storage.options.partition);
+    CU_ASSERT_EQUAL(cause, DATA_LOSS_PRODUCER_STATE);
+    state->reported_losses++;
+}
+
+static void
 set_up(uint64_t seed, bool compacted)
 {
     memset(&spy, 0, sizeof spy);
@@ -74,6 +84,7 @@ set_up(uint64_t seed, bool compacted)
         .persist = persist,
         .context = &spy};
     log_manager_set_producer_ops(fixture.storage.manager, &fixture.producer_ops);
+    log_manager_set_loss_handler(fixture.storage.manager, count_loss, &spy);
     fixture.cleanup.compact = compacted;
     fixture.cleanup.delete_enabled = !compacted;
     if (!compacted)
@@ -187,9 +198,11 @@ test_failed_save(void)
     CU_ASSERT_EQUAL(
         log_delete_records(fixture.storage.log, -1, &start), -BUS_ERR_KAFKA_STORAGE_ERROR);
     CU_ASSERT_EQUAL(start, 0);
+    CU_ASSERT_EQUAL(spy.reported_losses, 0);
     spy.persist_error = BUS_ERR_DISK_FULL;
     CU_ASSERT_EQUAL(log_delete_records(fixture.storage.log, -1, &start), 0);
     CU_ASSERT_EQUAL(start, fixture.count);
+    CU_ASSERT_EQUAL(spy.reported_losses, 1);
     cleaner_fixture_fini(&fixture);
 }
 
@@ -280,6 +293,7 @@ test_unreadable(void)
     memset(&spy.expected[second], 0, (size_t)(third - second) * sizeof spy.expected[0]);
     fixture_disk.bad_inode = status.st_ino;
     CU_ASSERT_EQUAL(remove_below(-1), fixture.count);
+    CU_ASSERT_EQUAL(spy.reported_losses, 1);
     fixture_disk.bad_inode = 0;
     cleaner_fixture_fini(&fixture);
 }
