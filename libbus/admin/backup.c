@@ -159,9 +159,12 @@ finish_log(struct copy *copy)
 
 /* ---- partitions ------------------------------------------------------------------------------ */
 
-/** Returns the size of the batches at the start of `data` that fit into one segment. */
+/**
+ * Returns the size of the batches at the start of `data` that fit into one segment. Adds the check
+ * bits to those that follow a gap.
+ */
 static size_t
-take_batches(struct copy *copy, const uint8_t *data, size_t size)
+take_batches(struct copy *copy, uint8_t *data, size_t size)
 {
     size_t at = 0;
     struct batch_header batch;
@@ -170,6 +173,8 @@ take_batches(struct copy *copy, const uint8_t *data, size_t size)
            batch_next_offset(&batch) - 1 - copy->base_offset <= INT32_MAX) {
         copy->has_gaps |=
             batch.base_offset > copy->offset || batch.count <= batch.last_offset_delta;
+        if (batch.base_offset > max_i64(copy->stored_end, copy->base_offset))
+            batch_add_offset_check(data + at, batch_bytes(&batch));
         copy->stored_end = copy->offset = batch_next_offset(&batch);
         if (batch.leader_epoch > copy->leader_epoch)
             copy->leader_epoch = batch.leader_epoch;
@@ -180,7 +185,7 @@ take_batches(struct copy *copy, const uint8_t *data, size_t size)
 
 /** Appends batches to the log. The next request fetches again what this leaves. */
 static int
-store_batches(struct copy *copy, const uint8_t *data, size_t size)
+store_batches(struct copy *copy, uint8_t *data, size_t size)
 {
     struct batch_header first;
     if (size > 0 && batch_header_read(data, size, &first) == BATCH_OK) {

@@ -386,6 +386,15 @@ struct taken {
     int32_t epoch;       /* the highest leader epoch, including the reader's */
 };
 
+/* Returns true if compaction explains why the first batch of `range` starts at another offset. */
+static inline bool
+follows_valid_gap(const struct batch_range *range, const struct batch_iter *it)
+{
+    return it->base_offset > range->offset &&
+           batch_may_follow_gap(once_i16(range->at + BATCH_AT_ATTRIBUTES), it->count) &&
+           !cursor_starts_below(it->end, range->end, it->base_offset + it->last_delta + 1);
+}
+
 /*
  * Reads whole, plain batches from the start of `range`, and removes them from it. Verifies the CRCs
  * of those that start below `verify_end`. Stops before a batch that does not fit, or is unusual
@@ -406,8 +415,7 @@ take_batches(const struct partition_reader *reader, struct batch_range *range, b
         if (it.count > max - taken.records || next > range->end_offset)
             break;
         if (__builtin_expect(it.base_offset != range->offset, 0) &&
-            (it.base_offset < range->offset || !has_gaps ||
-                cursor_starts_below(it.end, range->end, next)))
+            !(has_gaps && follows_valid_gap(range, &it)))
             break;
         uint64_t bytes = taken.bytes;
         if (decode_records(reader, &it, &records[taken.records], it.count, &bytes) < it.count ||

@@ -115,6 +115,16 @@ batch_seal(void *p, size_t bytes)
 }
 
 void
+batch_add_offset_check(void *p, size_t bytes)
+{
+    uint8_t *at = p;
+    int check = batch_offset_check(bytes_get_i64(at + BATCH_AT_BASE_OFFSET));
+    bytes_put_u16(
+        at + BATCH_AT_ATTRIBUTES, (uint16_t)(bytes_get_u16(at + BATCH_AT_ATTRIBUTES) | check));
+    batch_seal(p, bytes);
+}
+
+void
 batch_write_placeholder(
     void *p, enum placeholder_type type, int64_t offset, int32_t count, int32_t leader_epoch)
 {

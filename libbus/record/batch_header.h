@@ -112,6 +112,17 @@ batch_offset_ok(int64_t base_offset, int16_t attributes)
     return check == 0 || check == batch_offset_check(base_offset);
 }
 
+/**
+ * Returns true if offsets may be missing before a batch in a segment. Compaction and backups give
+ * each batch after a gap the check bits. So one without them starts where its predecessor ends, and
+ * every offset that a record has is verified in one of the two ways.
+ */
+static inline bool
+batch_may_follow_gap(int16_t attributes, int32_t count)
+{
+    return (attributes & BATCH_ATTR_OFFSET_CHECK) || count == 0;
+}
+
 /** Returns the enum codec with which the records are compressed. */
 static inline int
 batch_codec(const struct batch_header *h)
@@ -130,6 +141,9 @@ bool batch_crc_ok(const void *p, size_t bytes);
 
 /** Computes the CRC of a batch that is otherwise complete and stores it. */
 void batch_seal(void *p, size_t bytes);
+
+/** Sets the batch_offset_check() bits in a valid batch, and seals it again. */
+void batch_add_offset_check(void *p, size_t bytes);
 
 /** What a placeholder stands for. The value is its base timestamp. */
 enum placeholder_type {

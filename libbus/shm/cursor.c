@@ -329,6 +329,19 @@ refresh(struct cursor *cursor)
     return end_of_generation(cursor);
 }
 
+/* Returns true if compaction explains the gap before the batch at `start`. */
+static bool
+gap_is_valid(const struct cursor *cursor, const uint8_t *start, const struct batch_header *header)
+{
+    /* Relaxed: this flag never changes. A mirror also lacks the batches that have no records. */
+    uint32_t flags = atomic_load_explicit(&cursor->mapping->control->flags, memory_order_relaxed);
+    if (!(flags & SHM_FLAG_MIRROR) && !batch_may_follow_gap(header->attributes, header->count))
+        return false;
+    return cursor_has_gaps(cursor) &&
+           !cursor_starts_below(start + batch_bytes(header), cursor->segment->bytes + cursor->end,
+               batch_next_offset(header));
+}
+
 /* Reads the batch at the current position, if it is complete, plausible and visible. */
 static int
 read_batch(struct cursor *cursor, const uint8_t **bytes, struct batch_header *header)
@@ -351,9 +364,7 @@ read_batch(struct cursor *cursor, const uint8_t **bytes, struct batch_header *he
         return corruption_error(cursor, rc < 0 ? err_text() : "the batch is truncated");
     /* The CRC does not cover the base offset. Only compaction leaves gaps between batches. */
     int64_t next = batch_next_offset(header);
-    bool gap = header->base_offset > cursor->offset &&
-               (!cursor_has_gaps(cursor) || cursor_starts_below(start + batch_bytes(header),
-                                                segment->bytes + cursor->end, next));
+    bool gap = header->base_offset > cursor->offset && !gap_is_valid(cursor, start, header);
     int64_t min_offset =
         cursor->offset == cursor->seek_offset ? segment->base_offset : cursor->offset;
     if (next > cursor->end_offset || header->base_offset < min_offset || gap)

@@ -290,6 +290,9 @@ check_batches(struct log *log, const struct log_bounds *bounds, struct follower_
             return invalid_batch_error(log, header.base_offset, "its leader epoch is out of order");
         if (batch_next_offset(&header) - 1 - offset > INT32_MAX)
             return invalid_batch_error(log, header.base_offset, "it follows too large a gap");
+        if (header.base_offset > offset && !batch_may_follow_gap(header.attributes, header.count))
+            return invalid_batch_error(
+                log, header.base_offset, "it follows a gap, but its offset has no checksum");
         if (!batch_crc_ok(append->bytes + at, batch_bytes(&header)))
             return invalid_batch_error(log, header.base_offset, "its CRC is wrong");
         if (header.base_offset > offset)

@@ -152,7 +152,8 @@ offset_is_valid(const struct batch_reader *reader, const struct batch_header *he
 {
     if (reader->expected_offset < 0 || header->base_offset == reader->expected_offset)
         return true;
-    if (!reader->allow_gaps || header->base_offset < reader->expected_offset ||
+    if (!reader->allow_gaps || !batch_may_follow_gap(header->attributes, header->count) ||
+        header->base_offset < reader->expected_offset ||
         batch_next_offset(header) > reader->end_offset)
         return false;
     return !overlaps_next(

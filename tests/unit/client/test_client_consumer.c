@@ -425,6 +425,29 @@ test_corruption(void)
     tear_down();
 }
 
+/* In a compacted log, the neighbors of the last batch do not limit its offset from above. */
+static void
+test_unchecked_offset_after_gap(void)
+{
+    set_up(NULL);
+    struct shm_tail tail;
+    atomic_fetch_or(&fake.mapping.control->flags, SHM_FLAG_OFFSET_GAPS);
+    append(2, 0, CODEC_NONE);
+    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.mapping, &tail), 0);
+    append(2, 2, CODEC_NONE);
+    /* The end of the log moves by one offset, as if the next batch followed a gap. */
+    atomic_fetch_add(&fake.mapping.control->slots[0].published, SHM_PUBLISHED(0, 1));
+    flip(tail.position + BATCH_AT_LENGTH - 1);
+    CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+    CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 10000), 2);
+    int rc = 0;
+    int64_t deadline_ns = clock_mono_ns() + INT64_C(10000000000);
+    while (rc == 0 && clock_mono_ns() < deadline_ns)
+        rc = bus_poll(consumer, records, 10, 10);
+    CU_ASSERT_EQUAL(rc, -BUS_ERR_CORRUPT_MESSAGE);
+    tear_down();
+}
+
 /* Reads from offset 0 up to the end or an error, and returns a hash of all that polls returned. */
 static uint64_t
 hash_of_log(int max)
@@ -847,6 +870,7 @@ static const struct unit_case cases[] = {
     {"skips paused partitions", test_pause},
     {"waits for the flush with read_durable", test_durable},
     {"stays at a corrupt batch until a seek", test_corruption},
+    {"rejects an offset after a gap that has no checksum", test_unchecked_offset_after_gap},
     {"bus_consumer_wakeup() interrupts a poll", test_wakeup},
     {"default.api.timeout.ms overrides request.timeout.ms", test_own_timeout},
     {"closing waits for commits in flight", test_close_waits_for_commits},

@@ -392,8 +392,11 @@ test_reader_plausible_corruption(void)
     batch_reader_seek(&reader, positions[2], 4);
     CU_ASSERT_EQUAL(batch_reader_resync(&reader, &range, &from), READER_BATCH);
     CU_ASSERT_EQUAL(reader.batch_position, positions[4]);
-    /* Even if gaps are allowed, it overlaps batch 4. Without that, only the end offset shows it. */
+    /* Even if gaps are allowed and its check bits match, it overlaps batch 4. Without that, only
+     * the end offset shows it. */
     reader.allow_gaps = true;
+    const uint8_t check = (uint8_t)(batch_offset_check(8) >> 8);
+    CU_ASSERT_EQUAL(pwrite(fd, &check, 1, positions[3] + BATCH_AT_ATTRIBUTES), 1);
     batch_reader_seek(&reader, positions[2], 4);
     CU_ASSERT_EQUAL(batch_reader_next(&reader), READER_BATCH);
     CU_ASSERT_EQUAL(batch_reader_next(&reader), -BUS_ERR_CORRUPT_MESSAGE);

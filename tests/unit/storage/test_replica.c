@@ -67,6 +67,28 @@ test_gaps_of_former_follower(void)
     }
 }
 
+/* The follower has copied the batch at offset 2 before its leader compacted the next ones. */
+static void
+test_corrupt_offset_before_gap(void)
+{
+    follower_fixture_init(&f);
+    follower_fixture_fill(&f, 1);
+    int64_t last_byte = (int64_t)f.sent + BATCH_AT_LENGTH - 1;
+    follower_fixture_fill(&f, 1);
+    follower_fixture_add(&f, 1000, 2, 10);
+    CU_ASSERT_EQUAL_FATAL(follower_fixture_send(&f), 0);
+    log_set_watermarks(f.storage.log, f.end_offset, f.end_offset);
+    follower_fixture_settle(&f);
+    for (int bit = 0; bit < 8; bit++) {
+        fixture_flip_bit(&f.storage, first_segment, 8 * last_byte + bit);
+        follower_fixture_reopen(&f, FOLLOWER_RESTART);
+        CU_ASSERT_EQUAL(fixture_read(&f.storage, 2), -BUS_ERR_CORRUPT_MESSAGE);
+        fixture_flip_bit(&f.storage, first_segment, 8 * last_byte + bit);
+    }
+    follower_fixture_check(&f);
+    follower_fixture_fini(&f);
+}
+
 static void
 test_extreme_batches(void)
 {
@@ -96,7 +118,7 @@ test_invalid_batches(void)
     static const struct {
         int64_t offset;
         int32_t epoch;
-    } invalid[] = {{1, 3}, {2, 2}, {2, 4}, {INT64_C(1) << 40, 3}};
+    } invalid[] = {{1, 3}, {3, 3}, {2, 2}, {2, 4}, {INT64_C(1) << 40, 3}};
     for (size_t i = 0; i < sizeof invalid / sizeof invalid[0]; i++) {
         batch_patch(batch, invalid[i].offset, invalid[i].epoch);
         CU_ASSERT_EQUAL(follower_fixture_send(&f), -BUS_ERR_CORRUPT_MESSAGE);
@@ -562,6 +584,7 @@ static const struct unit_case cases[] = {
         test_loss_of_an_unreplicated_log},
     {"recovery keeps the gaps of a follower that has become the only replica",
         test_gaps_of_former_follower},
+    {"a corrupt offset is detected in the last batch before a gap", test_corrupt_offset_before_gap},
     {NULL, NULL},
 };
 

@@ -96,10 +96,10 @@ is_possible(const struct segment_check *check, int64_t base)
  * Returns the offset to continue from.
  */
 static int64_t
-check_offset(struct segment_check *check, int64_t base)
+check_offset(struct segment_check *check, const struct batch_header *header)
 {
     char problem[160];
-    int64_t expected = check->offset;
+    int64_t base = header->base_offset, expected = check->offset;
     if (expected < 0 || base == expected)
         return base;
     if (!is_possible(check, base)) {
@@ -109,7 +109,9 @@ check_offset(struct segment_check *check, int64_t base)
         report_problem(check, expected, problem);
         return expected;
     }
-    if (!allows_gap(check, base)) {
+    bool may_follow_gap =
+        check->verify->compacted || batch_may_follow_gap(header->attributes, header->count);
+    if (!may_follow_gap || !allows_gap(check, base)) {
         snprintf(problem, sizeof problem, "offsets %lld to %lld are missing", (long long)expected,
             (long long)base - 1);
         report_problem(check, expected, problem);
@@ -121,7 +123,7 @@ static void
 check_batch(struct segment_check *check, const uint8_t *bytes, const struct batch_header *header)
 {
     struct verify *verify = check->verify;
-    int64_t base = check_offset(check, header->base_offset);
+    int64_t base = check_offset(check, header);
     if (segment_file_verify(check->file, bytes, header) < 0) {
         report_problem(check, header->base_offset, bus_error());
     } else if (batch_is_loss(header)) {
