@@ -79,6 +79,11 @@ static void
 report(void *context)
 {
     struct positions *positions = context;
+    pthread_mutex_lock(&positions->lock);
+    /* Relaxed: it publishes no other data. Pairs with verify_below() in reader/decode.c. */
+    for (struct position_entry *entry = positions->entries; entry; entry = entry->next)
+        atomic_store_explicit(&entry->has_aged, true, memory_order_relaxed);
+    pthread_mutex_unlock(&positions->lock);
     /* Reports must not pile up for a busd that is stopped. */
     if (!positions->is_in_flight)
         positions->is_in_flight = report_changes(positions, on_response);

@@ -19,6 +19,7 @@ struct position_entry {
     int32_t partition;
     _Atomic int64_t position; /* the next offset to return; -1 if unknown */
     _Atomic bool is_fetching; /* as opposed to reading in place */
+    _Atomic bool has_aged;    /* set every two seconds, so that the reader needs no clock */
     int64_t sent_position;    /* as in the last report, like the next fields */
     bool sent_fetching;
     struct hold_usage sent_held;

@@ -53,16 +53,35 @@ reader_copy(struct partition_reader *reader, const uint8_t *bytes, size_t size, 
 
 /* ---- finding the next batch ------------------------------------------------------------------ */
 
+/* Stops trusting the records that are in the log now, unless it is in memory. */
+static __attribute__((noinline, cold)) void
+advance_live_from(struct partition_reader *reader)
+{
+    struct shm_partition *mapping = &reader->attachment.mapping;
+    struct shm_tail tail;
+    /* Relaxed: pairs with report() in client/positions.c. */
+    atomic_store_explicit(&reader->reported.has_aged, false, memory_order_relaxed);
+    if (!mapping->control)
+        return;
+    /* Relaxed: these flags never change. */
+    uint32_t flags = atomic_load_explicit(&mapping->control->flags, memory_order_relaxed);
+    if (!(flags & (SHM_FLAG_MEMORY | SHM_FLAG_MIRROR)) && shm_partition_tail(mapping, &tail) == 0)
+        reader->live_from = max_i64(reader->live_from, tail.end_offset);
+}
+
 /*
  * Returns the offset below which the CRCs of batches are verified. With check.crcs=auto, those are
  * the batches that may have been read from the disk. Only a replica can be repaired.
  */
 static inline int64_t
-verify_below(const struct partition_reader *reader, const struct reader_context *context)
+verify_below(struct partition_reader *reader, const struct reader_context *context)
 {
     const struct shm_segment *segment = reader->cursor.segment;
     if (context->settings->check_crcs != SETTING_CRCS_AUTO)
         return context->settings->check_crcs == SETTING_CRCS_TRUE ? INT64_MAX : 0;
+    /* Relaxed: pairs with report() in client/positions.c. */
+    if (atomic_load_explicit(&reader->reported.has_aged, memory_order_relaxed))
+        advance_live_from(reader);
     return reader->source != SOURCE_LOCAL && segment && segment->next_offset >= 0
                ? INT64_MAX
                : reader->live_from;

@@ -64,7 +64,7 @@ struct partition_reader {
     int64_t reset_to;
     int64_t position;         /* the next offset to return; set by reader_move() */
     int64_t batch_next;       /* end offset of the batch in `iter` */
-    int64_t live_from;        /* records from here on were appended after we attached */
+    int64_t live_from;        /* records from here on are too new to have come from the disk */
     int64_t retry_ns;         /* back off until this time; 0: no backoff */
     int64_t pause_until_ns;   /* see plan_pause(); 0: no pause */
     int64_t waiting_since_ns; /* see reader_has_waited(); 0: not waiting */

@@ -27,7 +27,7 @@
 
 enum {
     FETCH_BYTES_MAX = 57671680, /* record bytes per response; Kafka's fetch.max.bytes */
-    CHECK_BYTES_MAX = 2 << 20,  /* directly appended bytes verified per attempt */
+    CHECK_BYTES_MAX = 2 << 20,  /* bytes verified per attempt */
     FETCH_POLL_MS = 10,         /* retry interval if a log cannot be watched */
     FETCH_RECHECK_MS = 250,     /* retry interval otherwise */
     FETCH_CONFIRM_MS = 25,      /* retry interval until the leadership is confirmed */

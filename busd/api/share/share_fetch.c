@@ -16,7 +16,7 @@
 
 enum {
     FETCH_BYTES_MAX = 57671680, /* record bytes per response; Kafka's fetch.max.bytes */
-    CHECK_BYTES_MAX = 2 << 20,  /* directly appended bytes verified per scan */
+    CHECK_BYTES_MAX = 2 << 20,  /* bytes verified per scan */
     POLL_MS = 10,               /* between scans if a log cannot be watched */
     RECHECK_MS = 250,           /* otherwise */
     YIELDED = PEER_CALL_PENDING + 1,

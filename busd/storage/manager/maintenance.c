@@ -121,9 +121,10 @@ roll_if_due(struct log *log, bool *more)
 }
 
 /*
- * Closes the files and unmaps the segments that were not used since the last pass. A replica also
- * forgets what it has verified, so that later corruption is repaired instead of being served. So
- * does a log with transactions, since a client that misreads a marker also misreads other records.
+ * Closes the files and unmaps the segments that were not used since the last pass. Also forgets
+ * which batches were verified, because the next read may get them from the disk, and neither queue
+ * workers nor most Kafka clients check them. A log in memory does so only if it can be repaired, or
+ * has transactions: a client that misreads a marker also misreads other records.
  */
 static void
 close_idle_files(struct log *log)
@@ -137,7 +138,7 @@ close_idle_files(struct log *log)
         if (!segment->recently_used && !segment->watches_writeback)
             log_file_unref(&segment->file);
         segment->recently_used = false;
-        if (log_is_replicated(log) || log->txns)
+        if (!log->in_memory || log_is_replicated(log) || log->txns)
             segment->verified = (struct range_set){0};
     }
     if (log->generation && log->idle_offset == log->end_offset)

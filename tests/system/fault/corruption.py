@@ -13,6 +13,7 @@ import struct
 
 import harness
 import history
+import kafka_wire
 import tap
 
 SEED = int(os.environ.get("SHMBUS_SEED", "9"))
@@ -712,6 +713,20 @@ def header_claims_later_offsets(is_running):
         assert bus.busctl("consume", "-o", 1, "-c", 2, "t").stdout == "b\nc\n"
 
 
+def corrupt_after_verification():
+    """Kafka clients and queue workers rely on busd, which has verified the batch on its arrival."""
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        with kafka_wire.Client(bus.socket) as client:
+            client.produce("t", kafka_wire.batch([b"pay 100"]))
+            assert b"pay 100" in client.fetch("t", 0).raw
+            path = segments(bus)[0]
+            patch(path, path.read_bytes().index(b"pay 100"), b"pay 900")
+            harness.until(lambda: b"pay 900" not in client.fetch("t", 0).raw, "a failed Fetch")
+        bus.wait_problem("corrupt_records")
+
+
 def main():
     print(f"# seed {SEED}", flush=True)
     template = Template()
@@ -726,6 +741,7 @@ def main():
     tap.run("bit flips in every segment", several_flips, template)
     tap.run("a segment is missing", lost_segment, template)
     tap.run("corruption after the checkpoint", corruption_after_checkpoint, template)
+    tap.run("corruption after busd has verified a batch", corrupt_after_verification)
     for suffix in ("index", "timeindex"):
         for how in ("flips", "truncated", "zeroed", "garbage", "longer", "empty"):
             tap.run(f"{suffix}: {how}", indexes, template, suffix, how)

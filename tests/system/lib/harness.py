@@ -542,6 +542,16 @@ class Bus:
     def partition_dir(self, topic, partition=0):
         return self.data / "topics" / f"{topic}-{partition}"
 
+    def create_for_large_fetch(self, topic):
+        """Creates a topic whose records one Fetch returns at once, because it is in memory. On
+        disk, busd would verify them again after a second, and then send only 2 MiB."""
+        options = ["storage.type=memory", "retention.bytes=-1"]
+        options.append("max.message.bytes=32m")  # or a small /dev/shm would limit its segments
+        self.busctl("topic", "create", topic, *(f"-c{option}" for option in options))
+
+    def memory_partition_dir(self, topic, partition=0):
+        return self.shm_directories()[0] / f"{topic}-{partition}"
+
     def shm_directories(self):
         """Returns the shm directories of this data directory and of its copies."""
         instance = self._instance()

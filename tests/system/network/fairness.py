@@ -255,7 +255,7 @@ def partial_tls_record():
 def slowly_read_response():
     """busd goes idle once a slowly read response is sent and the next request is parked."""
     with with_tls(**{"log.segment.bytes": 64 << 20}) as (bus, directory):
-        bus.busctl("topic", "create", "t")
+        bus.create_for_large_fetch("t")
         with ManualTls(bus.kafka()[0], directory) as tls:
             batch = wire.batch([os.urandom(1000) for _ in range(900)])
             frames = [

@@ -625,8 +625,9 @@ def sends_deleted_topic():
         with wire.Client(bus.kafka()[0], receive_bytes=1 << 16) as slow:
             slow.send(wire.FETCH, 4, wire.fetch("t", 0, 0, max_bytes=1 << 30))
             head = slow.read_exactly(1 << 16)
+            directory = bus.memory_partition_dir("t")
+            assert directory.exists()
             bus.busctl("topic", "delete", "-y", "t")
-            directory = bus.partition_dir("t")
             harness.until(lambda: not directory.exists(), "the files to be deleted")
             raw = head + slow.read_exactly(struct.unpack(">i", head[:4])[0] + 4 - len(head))
             assert len(raw) > sent and raw.count(VALUE) == BATCHES * BATCH_RECORDS
@@ -636,7 +637,7 @@ def survives_truncated_segment():
     """Truncates a closed segment, because busd would repair the size of the active one at once."""
     with running_bus(**{"log.segment.bytes": 16 << 20}) as bus:
         fill(bus)
-        closed = min(bus.partition_dir("t").glob("*.log"))
+        closed = min(bus.memory_partition_dir("t").glob("*.log"))
         sent = closed.stat().st_size
         with wire.Client(bus.kafka()[0], receive_bytes=1 << 16) as slow:
             slow.send(wire.FETCH, 4, wire.fetch("t", 0, 0, max_bytes=1 << 30))
@@ -704,7 +705,7 @@ def can_connect(bus):
 
 def fill(bus, batches=BATCHES, records=BATCH_RECORDS):
     """Creates topic t with `batches` batches of `records` records. Returns their size in bytes."""
-    bus.busctl("topic", "create", "t")
+    bus.create_for_large_fetch("t")
     batch = wire.batch([VALUE] * records)
     with client(bus) as c:
         for _ in range(batches):

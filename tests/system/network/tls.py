@@ -56,7 +56,7 @@ def running_bus(segment_bytes=64 << 20, fault=None):
         certified = certificates.Authority(directory)
         with harness.Bus(settings=certified.settings(**settings)) as bus:
             bus.start(env=bus.environment(fault=fault, when=bus.directory / "armed"))
-            bus.busctl("topic", "create", "t")
+            bus.create_for_large_fetch("t")
             with wire.Client(bus.kafka()[0]) as client:
                 for batch in batches():
                     client.produce("t", batch)
@@ -93,7 +93,7 @@ def logs_truncated_segment(version):
         with certified.client(bus.kafka()[1], version=version, receive_bytes=1 << 16) as slow:
             slow.send(wire.FETCH, 4, wire.fetch("t", 0, 0, max_bytes=FETCH_MAX_BYTES))
             slow.read_exactly(1 << 16)
-            os.truncate(min(bus.partition_dir("t").glob("*.log")), 4096)
+            os.truncate(min(bus.memory_partition_dir("t").glob("*.log")), 4096)
             assert slow.read_to_end() < 8 << 20
             bus.busd.wait_for_line(f"{slow.name()}.*segment file was truncated")
 

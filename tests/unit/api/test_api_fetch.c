@@ -115,7 +115,7 @@ fetch(const struct fetch_args *a)
     return partition_result(a->client);
 }
 
-/* One CRC pass covers the produce, the indexing and the fetch. */
+/* One CRC pass covers the produce, the fetch and the indexing, until the next periodic pass. */
 static void
 test_crc_computed_once(void)
 {
@@ -130,7 +130,10 @@ test_crc_computed_once(void)
         struct bytes batch = api_fixture_batch(&builder, RECORDS, 1, codec);
         (void)crc_spy_take_bytes();
         CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", batch, &a.offset), 0);
+        CU_ASSERT_EQUAL(fetch(&a)->records.len, batch.len);
         (void)log_manager_maintain(f.manager, true);
+        CU_ASSERT_EQUAL(crc_spy_take_bytes(), (size_t)batch.len - BATCH_AT_ATTRIBUTES);
+        CU_ASSERT_EQUAL(fetch(&a)->records.len, batch.len);
         CU_ASSERT_EQUAL(fetch(&a)->records.len, batch.len);
         CU_ASSERT_EQUAL(crc_spy_take_bytes(), (size_t)batch.len - BATCH_AT_ATTRIBUTES);
     }

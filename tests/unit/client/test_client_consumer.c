@@ -425,6 +425,25 @@ test_corruption(void)
     tear_down();
 }
 
+/* A record that has arrived after the consumer can still wait long enough to be read from disk. */
+static void
+test_corruption_of_a_backlog(void)
+{
+    set_up(NULL);
+    CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+    CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
+    append(5, 0, CODEC_NONE);
+    flip(BATCH_HEADER_BYTES + 10); /* in the first value */
+    int rc = 0;
+    int64_t deadline_ns = clock_mono_ns() + INT64_C(20000000000);
+    while (rc >= 0 && clock_mono_ns() < deadline_ns)
+        if ((rc = bus_poll(consumer, records, 10, 10)) == 0)
+            CU_ASSERT_EQUAL_FATAL(bus_seek(consumer, "t", 0, 0), 0);
+    CU_ASSERT_EQUAL(rc, -BUS_ERR_CORRUPT_MESSAGE);
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "CRC mismatch"));
+    tear_down();
+}
+
 /* In a compacted log, the neighbors of the last batch do not limit its offset from above. */
 static void
 test_unchecked_offset_after_gap(void)
@@ -870,6 +889,7 @@ static const struct unit_case cases[] = {
     {"skips paused partitions", test_pause},
     {"waits for the flush with read_durable", test_durable},
     {"stays at a corrupt batch until a seek", test_corruption},
+    {"verifies records that have waited in the log", test_corruption_of_a_backlog},
     {"rejects an offset after a gap that has no checksum", test_unchecked_offset_after_gap},
     {"bus_consumer_wakeup() interrupts a poll", test_wakeup},
     {"default.api.timeout.ms overrides request.timeout.ms", test_own_timeout},

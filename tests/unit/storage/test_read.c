@@ -84,11 +84,19 @@ test_closed_segment(void)
     fixture_fini(&fixture);
 }
 
+/* The pass that indexes the log also forgets which batches were verified. */
+static void
+index_and_verify(int64_t end_offset)
+{
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), end_offset);
+}
+
 static void
 test_max_bytes(void)
 {
     set_up();
-    fixture_maintain(&fixture);
+    index_and_verify(BATCHES);
     for (int64_t count = 1000; count < 1020; count++) {
         CU_ASSERT(expect_slice(read_options(77, count * size - 1), 77 + count - 1) < FEW_BYTES);
         CU_ASSERT(expect_slice(read_options(77, count * size), 77 + count) < FEW_BYTES);
@@ -107,7 +115,7 @@ set_up_partly_durable(void)
     int64_t deadline_ns = clock_mono_ns() + 60 * INT64_C(1000000000);
     CU_ASSERT_EQUAL(log_flush(fixture.log, BATCHES, deadline_ns), LOG_FLUSHED);
     append(500);
-    fixture_maintain(&fixture);
+    index_and_verify(BATCHES + 500);
 }
 
 static void
@@ -165,7 +173,7 @@ test_truncated_file(void)
     struct log_slice slice;
     struct log_read_options all = read_options(0, INT64_MAX);
     set_up();
-    fixture_maintain(&fixture);
+    index_and_verify(BATCHES);
     CU_ASSERT_EQUAL(truncate(fixture_path(&fixture, first_log), 1000 * size), 0);
     CU_ASSERT_EQUAL(log_read(fixture.log, &all, &slice), LOG_READ_OK);
     CU_ASSERT(slice.bytes > 0 && (int64_t)slice.bytes <= 1000 * size);
