@@ -411,7 +411,11 @@ def frees_finished_jobs(count):
         for _ in range(7):  # with the others, more than the capacity
             submit("jobs", 14)
             bus.busctl("work", "-c", 14, "jobs")
-        assert start_of("jobs") > 0 and (count > 1 or start_of("plain") > 0)
+        assert start_of("jobs") > 0
+        # The busy queue may have ended each shortage before busd came to the idle one.
+        bus.busctl("topic", "create", "ballast")
+        while count == 1 and start_of("plain") == 0:
+            submit("ballast", 1)  # fails once no space can be freed
         bus.wait_problem("queue_records_expired", present=False)
         starts = {topic: start_of(topic) for topic in others if topic != "plain"}
         assert starts.pop("consumed") <= 1 and not any(starts.values()), starts
