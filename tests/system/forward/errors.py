@@ -199,13 +199,13 @@ def retention():
 def corrupt_source():
     """Changes a batch that the center has verified, so that only the forwarder can notice."""
     with forwarding.link() as link:
-        for topic in "t", "other":
-            create(link.center, topic)
+        create(link.center, "t", "-c", "storage.type=memory")  # or the center would verify it again
+        create(link.center, "other")
         for value in "a", "hello", "c":
             send(link.center, "t", [value], "-X", "direct=never")
         link.forward("--from", "--prefix", "first.", "t", name="first")
         expect(link.edge, "first.t", ["a", "hello", "c"])
-        with open(link.center.partition_dir("t") / f"{0:020}.log", "r+b") as segment:
+        with open(link.center.memory_partition_dir("t") / f"{0:020}.log", "r+b") as segment:
             segment.seek(segment.read(4096).index(b"hello"))
             segment.write(b"J")
         link.forward("--from", "t", "other").wait_for_line("t-0 waits at offset 1: .*CRC")
