@@ -23,7 +23,7 @@ def report(broker):
 
 
 def reported(broker):
-    return sorted(set(re.findall(r"(\w+)-0", report(broker))))
+    return sorted(set(re.findall(r"(\w+)-0 \(", report(broker))))
 
 
 def expect(*topics):
