@@ -111,12 +111,12 @@ flip_bits(int32_t node)
     return end_offset > 0;
 }
 
-/** Flips a bit in the same batch on all replicas but `intact`. Returns its offset, or -1. */
+/** Flips a bit in one batch below `end_offset` on all replicas but `intact`. Returns its offset, or
+ * -1. */
 static int64_t
-flip_everywhere(int32_t intact)
+flip_everywhere(int32_t intact, int64_t end_offset)
 {
     const struct partition_info *p = topic_image()->partitions;
-    int64_t end_offset = INT64_MAX;
     for (int32_t i = 0; i < p->replica_count; i++)
         if (p->replicas[i] != intact)
             end_offset = min_i64(end_offset, stable_offset(p->replicas[i]));
@@ -225,7 +225,7 @@ step_move(int32_t node)
 static void
 step_lost_batch(int32_t node)
 {
-    int64_t offset = stage == BEFORE_FLIP && resize(2, node) ? flip_everywhere(-1) : -1;
+    int64_t offset = stage == BEFORE_FLIP && resize(2, node) ? flip_everywhere(-1, INT64_MAX) : -1;
     if (offset >= 0) {
         sim_history_excuse(topic, offset);
         end_flipping();
@@ -234,7 +234,15 @@ step_lost_batch(int32_t node)
     add_replica(node);
 }
 
-static int64_t last_copy_offset;
+static int64_t last_copy_offset, last_copy_end;
+
+/** The host may lack the records that the others commit from now on. */
+static void
+begin_last_copy(int32_t node)
+{
+    (void)node;
+    last_copy_end = sim_history_committed_end(topic);
+}
 
 /** Returns true if the leader's producer state ends at a batch that awaits its repair. */
 static bool
@@ -265,7 +273,7 @@ step_last_copy(int32_t node)
 {
     sim_broker_crash(node, CRASH_KILL, WHOLE_FAULT_MS);
     destroys_markers = true;
-    if (stage == BEFORE_FLIP && (last_copy_offset = flip_everywhere(node)) >= 0) {
+    if (stage == BEFORE_FLIP && (last_copy_offset = flip_everywhere(node, last_copy_end)) >= 0) {
         end_flipping();
         sim_consumer_rewind(topic);
     }
@@ -310,7 +318,7 @@ HOST_FAULT(bit_flip, .name = "bit-flip", .prepare = choose_any_topic, .step = st
 HOST_FAULT(bit_flip_move, .name = "bit-flip-move", .prepare = choose_topic, .step = step_move,
     .strikes_leader = true)
 HOST_FAULT(lost_batch, .name = "lost-batch", .prepare = choose_topic, .step = step_lost_batch)
-HOST_FAULT(last_copy, .name = "last-copy", .prepare = choose_topic, .step = step_last_copy,
-    .health_words = "waiting for")
+HOST_FAULT(last_copy, .name = "last-copy", .prepare = choose_topic, .begin = begin_last_copy,
+    .step = step_last_copy, .health_words = "waiting for")
 HOST_FAULT(invalid_batch, .name = "invalid-batch", .prepare = choose_topic,
     .begin = begin_invalid_batch, .end = end_invalid_batch, .strikes_leader = true)

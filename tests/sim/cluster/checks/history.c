@@ -721,6 +721,12 @@ sim_history_end_offset(int topic)
     return leader_bounds(topic) ? leader_bounds(topic)->end_offset : -1;
 }
 
+int64_t
+sim_history_committed_end(int topic)
+{
+    return topics[topic].committed_end;
+}
+
 int32_t
 sim_history_epoch_at(int topic, int64_t offset)
 {

@@ -112,6 +112,9 @@ int64_t sim_history_start_offset(int topic);
 /** Returns the end offset of a topic on its leader, or -1 if that is unknown. */
 int64_t sim_history_end_offset(int topic);
 
+/** Returns the offset after the last record of a topic that has been committed. */
+int64_t sim_history_committed_end(int topic);
+
 /** Returns what the partitions still lack for a full recovery, or NULL. */
 const char *sim_history_problem(void);
 
