@@ -63,7 +63,8 @@ def search_for_a_leader(direction, *mode):
         expect(target, topic, "a")
         targets.node(3).kill()
         send(source, topic, ["b" * 900000])
-        forwarder.wait_for_line("t-0 waits at offset 1")
+        # The broker may have died before it acknowledged the first record.
+        forwarder.wait_for_line("t-0 waits at offset [01]:")
 
 
 def outlasts_the_offsets(direction):
