@@ -672,7 +672,8 @@ static int
 check_address(void *context, int32_t node)
 {
     struct daemon *d = context;
-    return d->transport ? transport_check_address(d->transport, node) : 0;
+    int rc = d->transport ? transport_check_address(d->transport, node) : 0;
+    return rc == 0 && d->tcp_listener ? tcp_listener_check_broker(d->tcp_listener, node) : rc;
 }
 
 static void

@@ -740,6 +740,8 @@ libbusd_la_SOURCES += \
 	busd/network/connection.h \
 	busd/network/fd_passing.c \
 	busd/network/fd_passing.h \
+	busd/network/listener_probe.c \
+	busd/network/listener_probe.h \
 	busd/network/remote_client.c \
 	busd/network/remote_client.h \
 	busd/network/send_queue.c \

@@ -93,6 +93,7 @@ controller_get_view(const struct controller *controller, struct quorum_view *vie
     view->is_registered = controller->registration.is_done;
     view->is_leaving = controller->is_leaving;
     view->report = controller->report;
+    view->report.blocked = controller->blocked;
     view->max_metadata_version = (int16_t)version_max(&controller->image);
 }
 
@@ -142,6 +143,13 @@ void
 controller_report_faults(struct controller *controller, const struct fault_report *report)
 {
     controller->report = *report;
+    send_view(controller);
+}
+
+void
+controller_report_blocked(struct controller *controller, const struct blocked_brokers *blocked)
+{
+    controller->blocked = *blocked;
     send_view(controller);
 }
 

@@ -69,7 +69,8 @@ struct controller {
         bool is_retrying;
     } balancer;
     bool is_leaving;
-    struct fault_report report; /* see controller_report_faults() */
+    struct fault_report report;     /* see controller_report_faults() */
+    struct blocked_brokers blocked; /* see controller_report_blocked() */
 };
 
 /**
@@ -249,6 +250,10 @@ int controller_count_restart(struct controller *controller);
 
 /** Sets what the heartbeats say about this broker's faults. Copies `report`. */
 void controller_report_faults(struct controller *controller, const struct fault_report *report);
+
+/** Sets the member `blocked` of that report, which has another source. Copies `blocked`. */
+void controller_report_blocked(
+    struct controller *controller, const struct blocked_brokers *blocked);
 
 /**
  * Begins a graceful stop, after the handover of partitions: has this broker fenced, and gives up

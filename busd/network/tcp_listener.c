@@ -11,6 +11,7 @@
 #include "controller/controller.h"
 #include "metadata/record.h"
 #include "network/connection.h"
+#include "network/listener_probe.h"
 #include "network/socket/address.h"
 #include "network/socket/tcp_peer_uid.h"
 #include "network/socket/tls.h"
@@ -61,11 +62,12 @@ struct tcp_listener {
     struct server *server;
     struct tcp_endpoint endpoints[LISTENERS_MAX];
     struct endpoint advertised[LISTENERS_MAX];
-    struct tls *tls;            /* NULL if no endpoint uses TLS */
-    struct loop_timer *pause;   /* ends a pause in accepting; NULL if no endpoint uses TLS */
-    int count;                  /* endpoints in use */
-    bool is_default;            /* the listeners setting is not set */
-    char addresses[TEXT_BYTES]; /* bound addresses, comma-separated */
+    struct tls *tls;                /* NULL if no endpoint uses TLS */
+    struct loop_timer *pause;       /* ends a pause in accepting; NULL if no endpoint uses TLS */
+    struct listener_probes *probes; /* of the other brokers; NULL on a single broker */
+    int count;                      /* endpoints in use */
+    bool is_default;                /* the listeners setting is not set */
+    char addresses[TEXT_BYTES];     /* bound addresses, comma-separated */
 };
 
 /** A TCP connection. */
@@ -582,6 +584,15 @@ add_endpoints(struct tcp_listener *listener)
     return rc;
 }
 
+static bool
+lacks_network_endpoint(const struct tcp_listener *listener)
+{
+    for (int i = 0; i < listener->count; i++)
+        if (listener->endpoints[i].fd < 0 && !address_is_loopback(&listener->endpoints[i].address))
+            return true;
+    return false;
+}
+
 int
 tcp_listener_open(struct server *server, struct tcp_listener **listener)
 {
@@ -593,6 +604,8 @@ tcp_listener_open(struct server *server, struct tcp_listener **listener)
     l->is_default =
         settings_source(server->options.settings, BROKER_LISTENERS) == SETTING_FROM_DEFAULT;
     int rc = add_endpoints(l);
+    if (rc == 0 && server->tunnels)
+        rc = listener_probes_open(server, lacks_network_endpoint(l), &l->probes);
     if (rc < 0) {
         tcp_listener_close(&l);
         return rc;
@@ -628,6 +641,7 @@ tcp_listener_close(struct tcp_listener **listener)
             free(port);
         }
     }
+    listener_probes_close(&l->probes);
     loop_timer_free(&l->pause);
     tls_close(&l->tls);
     free(l);
@@ -644,6 +658,12 @@ tcp_listener_check(const struct tcp_listener *listener)
             "cannot accept Kafka clients on %s", endpoint->name);
     }
     return rc;
+}
+
+int
+tcp_listener_check_broker(const struct tcp_listener *listener, int32_t node)
+{
+    return listener_probes_check(listener->probes, node);
 }
 
 void

@@ -7,6 +7,8 @@
 #ifndef NETWORK_TCP_LISTENER_H
 #define NETWORK_TCP_LISTENER_H
 
+#include <stdint.h>
+
 struct node_addresses;
 struct server;
 struct tcp_listener;
@@ -21,6 +23,9 @@ int tcp_listener_open(struct server *server, struct tcp_listener **listener);
 /** Returns 0, or SYSTEM with the first endpoint of `listeners` that cannot accept, and the cause.
  */
 int tcp_listener_check(const struct tcp_listener *listener);
+
+/** Returns 0, or NETWORK_EXCEPTION with the listener of another broker that is blocked. */
+int tcp_listener_check_broker(const struct tcp_listener *listener, int32_t node);
 
 /** Reloads the TLS certificates for future connections. Logs failures. */
 void tcp_listener_reload(struct tcp_listener *listener);

@@ -235,6 +235,50 @@ blame_links(
         }
 }
 
+/* ---- blocked Kafka listeners ----------------------------------------------------------------- */
+
+static bool
+reports_blocked(const struct fault_report *report, int32_t node)
+{
+    for (int32_t i = 0; report && i < report->blocked.count; i++)
+        if (report->blocked.nodes[i] == node)
+            return true;
+    return false;
+}
+
+/** Returns true if a node itself, or most other brokers, report its Kafka listener as blocked. */
+static bool
+has_blocked_listener(const struct quorum *q, int32_t node)
+{
+    size_t reports = 0, blocked = 0;
+    for (size_t i = 0; i < q->view.node_count; i++) {
+        const struct fault_report *report = report_of(q, q->view.nodes[i].node);
+        reports += report && q->view.nodes[i].node != node;
+        blocked += reports_blocked(report, node);
+    }
+    return blocked > reports / 2 || reports_blocked(report_of(q, node), node);
+}
+
+/**
+ * Blames a blocked listener only if it is the one fault of the cluster. The broker does all other
+ * work, and its clients may even reach it, so it must remain able to replace one that cannot work.
+ */
+static void
+blame_listener(const struct quorum *q, const enum broker_fault *own, enum broker_fault *network)
+{
+    size_t faults = 0, blocked = SIZE_MAX;
+    for (size_t i = 0; i < q->view.node_count; i++) {
+        if (own[i] != FAULT_NONE || network[i] != FAULT_NONE) {
+            faults++;
+        } else if (has_blocked_listener(q, q->view.nodes[i].node)) {
+            faults++;
+            blocked = i;
+        }
+    }
+    if (faults == 1 && blocked != SIZE_MAX)
+        network[blocked] = FAULT_BLOCKED;
+}
+
 /* ---- suspicions ------------------------------------------------------------------------------ */
 
 static void
@@ -265,6 +309,7 @@ void
 diagnosis_update(struct quorum *q)
 {
     struct link_graph graph = {{0}, {0}};
+    enum broker_fault own[QUORUM_NODES_MAX] = {FAULT_NONE};
     enum broker_fault network[QUORUM_NODES_MAX] = {FAULT_NONE};
     node_set neighbors[QUORUM_NODES_MAX] = {0};
     build_graph(q, &graph);
@@ -272,11 +317,16 @@ diagnosis_update(struct quorum *q)
     q->late = observe_late_node(q);
     q->slow = find_slow_node(q);
     for (size_t i = 0; i < q->view.node_count; i++) {
-        struct quorum_peer *peer = quorum_get_peer(q, q->view.nodes[i].node);
+        const struct quorum_peer *peer = quorum_get_peer(q, q->view.nodes[i].node);
+        own[i] = peer ? own_fault_of(q, peer) : FAULT_NONE;
         if (is_too_late(q, q->view.nodes[i].node))
             blame(&network[i], FAULT_LATE);
+    }
+    blame_listener(q, own, network);
+    for (size_t i = 0; i < q->view.node_count; i++) {
+        struct quorum_peer *peer = quorum_get_peer(q, q->view.nodes[i].node);
         if (peer)
-            update_suspicion(q, &peer->suspicion, own_fault_of(q, peer), network[i]);
+            update_suspicion(q, &peer->suspicion, own[i], network[i]);
     }
 }
 

@@ -292,6 +292,8 @@ send_to(struct quorum *q, const struct quorum_peer *peer, struct peer_heartbeat 
     heartbeat.echo_ms = peer->last.sent_ms;
     heartbeat.broken_links = q->view.report.links;
     heartbeat.broken_links_count = q->view.report.link_count;
+    heartbeat.blocked_node_ids = q->view.report.blocked.nodes;
+    heartbeat.blocked_node_ids_count = q->view.report.blocked.count;
     lease_fill_heartbeat(q, peer, &heartbeat);
     rollback_fill_heartbeat(q, peer, &heartbeat);
     if (peer->is_connected)
@@ -312,6 +314,9 @@ copy_report(struct fault_report *report, const struct peer_heartbeat *in)
     report->link_count = 0;
     for (int32_t i = 0; i < in->broken_links_count && i < QUORUM_NODES_MAX; i++)
         report->links[report->link_count++] = in->broken_links[i];
+    report->blocked.count = 0;
+    for (int32_t i = 0; i < in->blocked_node_ids_count && i < QUORUM_NODES_MAX; i++)
+        report->blocked.nodes[report->blocked.count++] = in->blocked_node_ids[i];
 }
 
 /** Handles a heartbeat that echoes one from this run of busd. */
@@ -353,6 +358,7 @@ heartbeat_receive(struct quorum *q, struct quorum_peer *peer, const struct peer_
     peer->received_ms = q->now_ms;
     peer->last = *in;
     peer->last.broken_links = NULL;
+    peer->last.blocked_node_ids = NULL;
     copy_report(&peer->report, in);
     if (is_new_run) {
         peer->suspicion = (struct suspicion){.last_ms = q->now_ms};

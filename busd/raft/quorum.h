@@ -80,6 +80,12 @@ struct slow_node {
     int32_t delay_ms; /* the usual wait; 0 if there is no such broker */
 };
 
+/** The brokers, possibly including this one, with a Kafka listener to which it cannot connect. */
+struct blocked_brokers {
+    int32_t count;
+    int32_t nodes[QUORUM_NODES_MAX];
+};
+
 /** What a broker has found out about itself. Its heartbeats carry this to the others. */
 struct fault_report {
     enum broker_fault fault;
@@ -88,6 +94,7 @@ struct fault_report {
      * within quorum_link_stable_ms(), and the current one has not lasted that long either. */
     int32_t link_count;
     struct peer_heartbeat_broken_link links[QUORUM_NODES_MAX];
+    struct blocked_brokers blocked;
 };
 
 /** Returns a time that no silent connection outlasts. */

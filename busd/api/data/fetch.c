@@ -231,7 +231,7 @@ select_read_replica(const struct api_request *r, const struct cached_log *log, i
     const struct node_info *follower =
         has_rack(r) ? replica_find_follower(log, request->rack_id, offset) : NULL;
     struct broker_address address;
-    if (!follower)
+    if (!follower || follower->fault != FAULT_NONE)
         return -1;
     placement_locate(r->api, r->session, follower, &address);
     return address.port > 0 ? follower->id : -1;

@@ -246,7 +246,7 @@ struct api_daemon_ops {
     bool (*can_tunnel)(void *context, int32_t node);
     /**
      * For health: return 0, or an error whose text says why a listener of this broker cannot
-     * accept, or what is wrong with the address of another broker. May be NULL.
+     * accept, or what is wrong with an address of another broker. May be NULL.
      */
     int (*check_listeners)(void *context);
     int (*check_address)(void *context, int32_t node);

@@ -23,6 +23,6 @@ health_check_addresses(struct survey *s)
             subjects_add(&brokers, "%d (%s)", s->image->nodes[i].id, err_text());
     survey_add_subjects(s, &brokers, "brokers whose address does not work",
         health_warning("broker_address",
-            "repair the name service or the network, or correct cluster.listener on that broker; "
+            "repair the name service, the firewall or the network, or correct that listener; "
             "if all addresses have changed, set cluster.bootstrap.servers"));
 }

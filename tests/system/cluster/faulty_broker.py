@@ -4,6 +4,8 @@
 import contextlib
 import json
 import pathlib
+import socket
+import sys
 import tempfile
 
 import cluster
@@ -12,6 +14,9 @@ import kafka_wire as wire
 import small_disk
 import tap
 
+sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
+from wire_client import connection, fixture
+
 SETTINGS = {
     "broker.session.timeout.ms": 2000,
     "cluster.auto.rebalance": "false",
@@ -19,12 +24,16 @@ SETTINGS = {
 }
 
 
+def problems_of(broker):
+    problems = json.loads(broker.busctl("health", "-J", check=False).stdout)["problems"]
+    return {p["check"]: p["message"] for p in problems}
+
+
 def expect_report(brokers, check, bad):
     """Waits until a health check of these brokers names `bad`, or with None, passes."""
 
     def message(broker):
-        problems = json.loads(broker.busctl("health", "-J", check=False).stdout)["problems"]
-        return next((p["message"] for p in problems if p["check"] == check), "")
+        return problems_of(broker).get(check, "")
 
     for broker in brokers:
         harness.until(
@@ -114,11 +123,76 @@ def network_faults():
         expect_report(others, "broker_cannot_connect", bad)
 
 
+def block_port(broker, port, action):
+    rule = f"iifname eth0 tcp dport {port} tcp flags == syn {action}"
+    chain = f"chain input {{ type filter hook input priority 0; {rule}; }}"
+    done = broker.run("nft", "-f", "-", stdin=f"table ip kafka {{ {chain}; }}")
+    assert done.returncode == 0, done.stderr
+
+
+def unblock(broker):
+    assert broker.run("nft", "delete table ip kafka").returncode == 0
+
+
+def read_replica(leader, rack):
+    """Returns the follower to which the leader of t-0 sends the consumers in a rack, or -1."""
+    with leader.on_host(), connection.Client((leader.address, 9092), transport="tcp") as client:
+        topic_id = fixture.named(client, "t", True)["TopicId"]
+        return fixture.fetch(client, "t", topic_id, 12, RackId=str(rack))["PreferredReadReplica"]
+
+
+def blocked_listener():
+    """As behind NAT, no broker can reach the second listeners. Only the first ones are reported."""
+    settings = {**SETTINGS, "allow.anonymous.remote": "true", "listeners": ":9092,:9093"}
+    with cluster.Cluster(0, hosts=True, settings=settings) as brokers:
+        for node in 1, 2, 3:
+            advertised = f"{brokers.address(node)}:9092,198.51.100.{node}:9093"
+            brokers.add({"advertised.listeners": advertised, "broker.rack": node}, wait=node == 3)
+        bad, *others = brokers
+        bad.busctl("topic", "create", "t", "-p", 3, "-r", 3)
+        assert bad.node in [p["leader"] for p in bad.partitions("t")]
+
+        block_port(bad, 9092, "drop")
+        expect_report(brokers, "broker_listener_blocked", bad)
+        expected = f"1 (Kafka listener PLAINTEXT://{bad.address}:9092: Connection timed out)"
+        for broker in others:
+            assert problems_of(broker)["broker_address"].endswith(f": {expected}")
+        brokers.until(
+            lambda: bad.node not in [p["leader"] for p in bad.partitions("t")], "other leaders"
+        )
+        assert all(len(p["isr"]) == 3 for p in bad.partitions("t"))
+        leader = brokers.leader("t", other_than=bad)
+        (follower,) = brokers.others(bad, leader)
+        leader.busctl("produce", "t", "-p", 0, stdin="x\n")
+        brokers.until(lambda: read_replica(leader, follower.node) == follower.node, "a follower")
+        assert read_replica(leader, bad.node) == -1
+
+        # A broker that has never reached the listener compares it with that of the third.
+        unblock(bad)
+        expect_report(brokers, "broker_listener_blocked", None)
+        others[0].busd.stop()
+        block_port(bad, 9092, "reject with tcp reset")
+        others[0].start()
+        expect_report(brokers, "broker_listener_blocked", bad)
+        assert "Connection refused" in problems_of(others[0])["broker_address"]
+
+        # A listener whose port is in use is not advertised, so its broker must report it.
+        unblock(bad)
+        expect_report(brokers, "broker_listener_blocked", None)
+        bad.busd.stop()
+        with bad.on_host(), socket.create_server(("", 9092)):
+            bad.start()
+        expect_report(brokers, "broker_listener_blocked", bad)
+        assert "Address already in use" in problems_of(bad)["listener"]
+
+
 def main():
     name = "the others continue while a leader's disk is frozen, and it returns"
     tap.run(name, frozen_leader, needs=["fsfreeze", "ip"])
     name = "a broker that is cut off disconnects its Kafka clients; a small MTU is found"
     tap.run(name, network_faults, needs=["ip"])
+    name = "a broker whose Kafka listener is blocked is named, and leads no longer"
+    tap.run(name, blocked_listener, needs=["ip", "nft"])
     tap.done()
 
 

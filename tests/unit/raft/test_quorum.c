@@ -37,6 +37,7 @@ struct broker {
     struct buf disk[KEYS];
     int64_t writes;
     bool has_full_disk, is_paused, is_stuck, is_leaving, wants_snapshot;
+    struct fault_report report;
     struct state state;
     int64_t applied_index, due_ms, view_ms;
     struct quorum_item *items;
@@ -138,7 +139,8 @@ view_of(const struct broker *b)
         .restart_grace_ms = GRACE_MS,
         .voters = 3,
         .is_registered = true,
-        .is_leaving = b->is_leaving};
+        .is_leaving = b->is_leaving,
+        .report = b->report};
     for (int32_t i = 0; i < b->state.node_count; i++)
         view.nodes[view.node_count++] = (struct quorum_node){.node = i,
             .raft_id = i + 1,
@@ -513,6 +515,36 @@ test_controller_misses_heartbeats(void)
         CU_ASSERT_EQUAL(third->state.faults[victim->node], FAULT_NONE);
         end();
     }
+}
+
+/** Expects that after some time, all three brokers have these faults in their metadata. */
+static void
+expect_faults(enum broker_fault first, enum broker_fault second, enum broker_fault third)
+{
+    const enum broker_fault faults[] = {first, second, third};
+    run(5 * SESSION_MS);
+    for (int i = 0; i < 3; i++)
+        CU_ASSERT(memcmp(w.brokers[i].state.faults, faults, sizeof faults) == 0);
+}
+
+static void
+test_blocked_listener(void)
+{
+    begin(3, 1);
+    struct fault_report *a = &w.brokers[0].report, *b = &w.brokers[1].report;
+    struct fault_report *c = &w.brokers[2].report;
+    a->blocked = (struct blocked_brokers){2, {1, 2}}; /* its own firewall is the cause */
+    expect_faults(FAULT_NONE, FAULT_NONE, FAULT_NONE);
+    a->blocked = b->blocked = (struct blocked_brokers){1, {2}};
+    expect_faults(FAULT_NONE, FAULT_NONE, FAULT_BLOCKED);
+    b->fault = FAULT_DISK_FULL;
+    expect_faults(FAULT_NONE, FAULT_DISK_FULL, FAULT_NONE);
+    b->fault = FAULT_NONE;
+    expect_faults(FAULT_NONE, FAULT_NONE, FAULT_BLOCKED);
+    b->blocked = (struct blocked_brokers){2, {0, 2}};
+    c->blocked = (struct blocked_brokers){1, {0}};
+    expect_faults(FAULT_NONE, FAULT_NONE, FAULT_NONE);
+    end();
 }
 
 /** Cuts and restores random links. No connection closes, so every fence is for silence. */
@@ -893,6 +925,8 @@ static const struct unit_case cases[] = {
     {"a broker that only the controller cannot reach stays fenced", test_partial_partition},
     {"a controller that alone misses heartbeats hands over once",
         test_controller_misses_heartbeats},
+    {"a blocked listener is a fault if most report it, and there is no other",
+        test_blocked_listener},
     {"a lease ends before any controller fences its holder for silence", test_lease_ends_first},
     {"the others keep their leases while a controller is replaced", test_lease_outlasts_election},
     {"a broker that cannot apply or store entries is fenced", test_unavailable},
