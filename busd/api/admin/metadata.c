@@ -211,6 +211,20 @@ add_all_topics(struct api_request *r, struct metadata_response *out)
     return rc;
 }
 
+/** Checks the leaders of a topic that the client has named, and that the response does not list. */
+static void
+check_leaders(struct api_request *r, const struct metadata_response_topic *topic)
+{
+    const struct metadata_response *out = r->response;
+    for (int32_t i = 0; i < topic->partitions_count; i++) {
+        int32_t leader = topic->partitions[i].leader_id, k = 0;
+        while (k < out->brokers_count && out->brokers[k].node_id != leader)
+            k++;
+        if (k == out->brokers_count)
+            placement_check_needed(r, leader);
+    }
+}
+
 static int
 add_named_topics(struct api_request *r, struct metadata_response *out)
 {
@@ -226,6 +240,7 @@ add_named_topics(struct api_request *r, struct metadata_response *out)
     size_t partitions = 0;
     for (int32_t i = 0; i < request->topics_count && rc == 0; i++) {
         rc = add_named(r, &out->topics[out->topics_count], i, rejected);
+        check_leaders(r, &out->topics[out->topics_count]);
         partitions += (size_t)out->topics[out->topics_count++].partitions_count;
         if (rc == 0)
             rc = check_partition_count(r, partitions);

@@ -49,6 +49,7 @@ all_groups(const struct api_request *r)
 static struct find_coordinator_response_coordinator
 coordinator_at(struct api_request *r, const char *key, int32_t node)
 {
+    placement_check_needed(r, node);
     struct placement_address at =
         placement_node_address(r, image_find_node(request_cluster(r), node));
     return (struct find_coordinator_response_coordinator){

@@ -357,3 +357,19 @@ placement_node_address(struct api_request *r, const struct node_info *node)
     const char *host = arena_string(&r->arena, address.host, strlen(address.host));
     return (struct placement_address){host ? host : "", host ? address.port : -1};
 }
+
+void
+placement_check_needed(struct api_request *r, int32_t node)
+{
+    const struct node_info *info = image_find_node(request_cluster(r), node);
+    /* In a tunnel, the addresses come from another broker, which may not know a new one yet. */
+    if (!info || info->is_fenced || !r->session->listener || r->session->remote)
+        return;
+    struct broker_address address;
+    placement_locate(r->api, r->session, info, &address);
+    if (address.port > 0)
+        return;
+    struct missing_listener *missing = &r->api->missing_listener;
+    *missing = (struct missing_listener){.node = node, .time_ms = request_now_ms(r)};
+    snprintf(missing->used, sizeof missing->used, "%s", r->session->listener->name);
+}

@@ -4,6 +4,8 @@
 #ifndef API_REQUEST_PLACEMENT_H
 #define API_REQUEST_PLACEMENT_H
 
+#include "config/endpoint.h"
+
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -53,6 +55,16 @@ int placement_assign_new(const struct api_request *r, const int32_t *nodes, int3
  */
 void placement_locate(const struct api *api, struct session *session, const struct node_info *node,
     struct broker_address *address);
+
+/** The last broker that a Kafka client needed, and for which it got no address. */
+struct missing_listener {
+    int32_t node;
+    int64_t time_ms;                /* monotonic */
+    char used[ENDPOINT_TEXT_BYTES]; /* the listener of that client; "" if there was none */
+};
+
+/** Records for health that a client needs a running broker, if it gets no address for that one. */
+void placement_check_needed(struct api_request *r, int32_t node);
 
 /** Returns true if a listener may have tunnel ports. The network gets only configured ports. */
 bool placement_may_tunnel(const struct listener_info *used);

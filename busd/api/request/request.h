@@ -6,6 +6,7 @@
 
 #include "api/request/denial.h"
 #include "api/request/partition_limits.h"
+#include "api/request/placement.h"
 #include "api/request/session.h"
 #include "api/request/setting_limits.h"
 #include "protocol/arena.h"
@@ -46,6 +47,7 @@ struct api {
     struct wait_list validator_waiters; /* requests that wait for a slot at the validator */
     struct partition_limits partition_limits;
     struct setting_limits setting_limits;
+    struct missing_listener missing_listener;
     struct share_session *share_sessions; /* hash table; see api/share/share_session.h */
     struct fair_share share_session_slots;
 };

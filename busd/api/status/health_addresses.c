@@ -4,6 +4,24 @@
 #include "api/status/health_survey.h"
 #include "base/err.h"
 
+enum { MISSING_LISTENER_MS = 60000 }; /* a client that still waits asks again far sooner */
+
+static void
+check_missing_listener(struct survey *s)
+{
+    const struct missing_listener *missing = &s->api->missing_listener;
+    const struct node_info *node = image_find_node(s->image, missing->node);
+    int64_t age_ms = request_now_ms(&s->viewer.request) - missing->time_ms;
+    if (missing->used[0] && node && age_ms < MISSING_LISTENER_MS)
+        survey_add_problem(s,
+            health_warning("listener_missing",
+                "add a listener with the same protocol and position to that broker's listeners, "
+                "and restart it"),
+            "in the last minute, a Kafka client of %s needed broker %d (%s), which had no "
+            "listener that this client can reach",
+            missing->used, node->id, node->addresses.host);
+}
+
 void
 health_check_addresses(struct survey *s)
 {
@@ -17,6 +35,7 @@ health_check_addresses(struct survey *s)
                 "give the host that address; or free the port or correct the setting, and restart "
                 "busd"),
             "broker %d %s", s->image->local_node, err_text());
+    check_missing_listener(s);
     struct subjects brokers = {0};
     for (size_t i = 0; i < s->image->node_count; i++)
         if (deps->ops->check_address(deps->context, s->image->nodes[i].id) < 0)

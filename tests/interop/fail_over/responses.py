@@ -180,6 +180,22 @@ def extra_network_listeners():
         c.busd.wait_for_line("broker 1 has no listener that this client can reach")
 
 
+def needed_broker_without_listener(need):
+    settings = {**SETTINGS, "allow.anonymous.remote": "true"}
+    with cluster.Cluster(1, hosts=True, settings=settings) as brokers:
+        a, b = brokers.node(1), brokers.add({"listeners": ":9092"})
+        for broker in brokers:
+            broker.busctl("topic", "create", f"t{broker.node}", "-r", 1)
+        key = key_at(a)
+        with connect(a, address=(b.address, 9092)) as client:
+            client.call("Metadata", 4, Topics=None, AllowAutoTopicCreation=False)
+            expect_equal(listed(client, ["t2"]), {2: (b.address, 9092)})
+            assert "listener_missing" not in b.busctl("health", "-J", check=False).stdout
+            need(client, key)
+        health = b.busctl("health", "-J", check=False).stdout
+        assert "listener_missing" in health and f"needed broker 1 ({a.address})" in health, health
+
+
 def names():
     settings = {"listeners": "bus.example:0,localhost:0", "allow.anonymous.remote": "true"}
     with cluster.Cluster(1, settings={**settings, "cluster.listener": None}) as (broker,):
@@ -198,5 +214,8 @@ tap.run("a coordinator that is starting is loading", restarted_coordinator)
 tap.run("all brokers choose the same listeners for a client", several_listeners)
 tap.run("an extra listener gives its broker no second address", extra_listener)
 tap.run("a client of an extra listener stays in its network", extra_network_listeners)
+for role, need in ("leader", lambda client, _: listed(client, ["t1"])), ("coordinator", coordinator):
+    name = f"health names a {role} for which a client gets no address"
+    tap.run(name, needed_broker_without_listener, need)
 tap.run("a single broker advertises the name of its listener", names)
 tap.done()
