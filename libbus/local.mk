@@ -314,6 +314,8 @@ libclient_la_SOURCES += \
 
 libclient_la_SOURCES += \
 	libbus/worker/context.h \
+	libbus/worker/job_limit.c \
+	libbus/worker/job_limit.h \
 	libbus/worker/jobs.c \
 	libbus/worker/jobs.h \
 	libbus/worker/locks.c \
@@ -363,7 +365,9 @@ libclient_la_SOURCES += \
 	libbus/consumer/shared.c \
 	libbus/consumer/shared.h \
 	libbus/consumer/subscribe.c \
-	libbus/consumer/subscribe.h
+	libbus/consumer/subscribe.h \
+	libbus/consumer/unhandled.c \
+	libbus/consumer/unhandled.h
 
 libclient_la_SOURCES += \
 	libbus/admin/acls.c \

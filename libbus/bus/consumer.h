@@ -164,7 +164,7 @@ int bus_assign(
  * one partition, and partitions are served round-robin. It may return fewer records than are
  * available, even if `records` has space for more. If no records are available,
  * waits up to `timeout_ms`, first spinning (adaptively, up to `spin.us`) and then sleeping. Returns
- * the number of records, or 0 on timeout.
+ * the number of records, or 0 on timeout and after bus_consumer_stop().
  *
  * The markers that end transactions have offsets, but are never returned. With
  * isolation.level=read_committed, neither are aborted records, and a partition waits at the first
@@ -196,6 +196,21 @@ int bus_assign(
  */
 int bus_poll(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms);
+
+/**
+ * Declares that the program has not handled `first`, a record of the last poll, nor the records
+ * after it. Call it before leaving a loop over the records early: libbus otherwise counts them all
+ * as handled, and the next poll or the close commits them.
+ *
+ * The position of the partition, and so every commit of positions, then stops before `first`, and
+ * the next poll returns that record again. The records stay valid, and a later call replaces the
+ * mark; NULL removes it. `first` may be a copy of the struct.
+ *
+ * Records that the program has committed since the poll remain handled. The call does nothing if
+ * the program has since sought the partition, aborted a transaction or lost the partition, nor for
+ * a worker, which answers each job. Fails only in a forked child. Thread: owner. Blocks: no.
+ */
+int bus_mark_unhandled(struct bus_consumer *consumer, const struct bus_record *first);
 
 /**
  * Sets the position of an assigned partition to `offset`, BUS_OFFSET_BEGINNING, BUS_OFFSET_END or
@@ -292,6 +307,21 @@ int bus_consumer_fd(struct bus_consumer *consumer);
 void bus_consumer_wakeup(struct bus_consumer *consumer);
 
 /**
+ * Ends the delivery of records for good, so that a program can shut down: a blocked bus_poll() and
+ * all later ones return 0 at once, and the descriptor of bus_consumer_fd() stays readable. The
+ * program can still finish its records, answer its jobs and commit. It should then close the
+ * consumer, which keeps its partitions until then. Thread: any, until the close begins;
+ * async-signal-safe. Blocks: no.
+ */
+void bus_consumer_stop(struct bus_consumer *consumer);
+
+/**
+ * Returns true after bus_consumer_stop(). A loop whose polls have a timeout needs this to end.
+ * Thread: any. Blocks: no.
+ */
+bool bus_consumer_is_stopped(const struct bus_consumer *consumer);
+
+/**
  * Called from within bus_poll() when the consumer has moved a position by itself, from offset
  * `from` to offset `to`. If `to` is greater, the records in between were skipped, typically because
  * retention deleted them before they were read. If it is smaller, the position was beyond the end
@@ -378,7 +408,8 @@ void bus_consumer_on_rebalance(
  * UNSUPPORTED_VERSION (the cluster has yet to be upgraded).
  *
  * With `enable.auto.commit`, positions are committed every `auto.commit.interval.ms` and before a
- * partition is revoked. Records returned by bus_poll() count as processed when it is next called.
+ * partition is revoked. The records of a poll count as handled at the next poll or at the close;
+ * see bus_mark_unhandled().
  *
  * If the process ends without closing the consumer, its partitions are reassigned at once, unless
  * it is a static member (`group.instance.id`).
@@ -467,10 +498,16 @@ int32_t bus_consumer_member(struct bus_consumer *consumer, char *member_id, size
  *
  * bus_poll() locks up to `max_records` records for this worker, which acknowledges each with
  * bus_ack() or bus_retry(). A record is delivered again if its worker ends first, or loses the
- * lock, which libbus renews for up to `max.job.duration.ms`. With `enable.auto.commit`, the next
- * bus_poll() or bus_commit_sync() accepts the records that have no acknowledgement. Without it,
- * they stay locked. bus_unsubscribe() and bus_consumer_close() release them, and wait like
- * bus_commit_sync().
+ * lock, which libbus renews for up to `max.job.duration.ms`. libbus never accepts a job by itself,
+ * whatever `enable.auto.commit` is. bus_unsubscribe() and bus_consumer_close() release the
+ * unanswered jobs with a warning, and wait like bus_commit_sync().
+ *
+ * So that one worker does not take the jobs that others could run, its unanswered jobs are limited:
+ * to `max.poll.records` if that is set, and otherwise to the largest of 16, the poll's
+ * `max_records`, and bus_consumer_set_concurrency(). At the limit, a poll waits for an answer.
+ *
+ * A queue is a topic with a group of the same name. Such a group cannot have a second topic here,
+ * since it would run the jobs of that topic's own queue again. Use a consumer for each queue.
  *
  * Unless the group has other settings, a record that fails is retried for about two hours, and is
  * then kept in the topic GROUP.dead. A record whose workers have died twice is returned only when
@@ -485,11 +522,18 @@ int32_t bus_consumer_member(struct bus_consumer *consumer, char *member_id, size
  * UNSUPPORTED_VERSION. A batch that cannot be decoded fails the poll, and counts as delivered.
  * Functions for positions and offsets fail with WRONG_STATE.
  *
- * Fails with INVALID_GROUP_ID (no group.id), INVALID_ARGUMENT (not 1 to 1000 topics, or a pattern),
- * INVALID_CONFIG, or WRONG_STATE (there is a subscription or an assignment). Thread: owner. Blocks:
- * no.
+ * Fails with INVALID_GROUP_ID (no group.id), INVALID_ARGUMENT (not 1 to 1000 topics, a pattern, or
+ * a queue among several topics), INVALID_CONFIG, or WRONG_STATE (there is a subscription or an
+ * assignment). Thread: owner. Blocks: no.
  */
 int bus_subscribe_shared(struct bus_consumer *consumer, const char *const *topics, size_t count);
+
+/**
+ * Declares how many jobs a worker runs at once, so that it may hold that many even if it polls for
+ * one at a time; 0 restores the default. `max.poll.records` takes precedence. Fails with
+ * INVALID_ARGUMENT if `concurrency` is negative. Thread: owner. Blocks: no.
+ */
+int bus_consumer_set_concurrency(struct bus_consumer *consumer, int concurrency);
 
 /** What a worker has done with a record. */
 enum bus_ack_type {

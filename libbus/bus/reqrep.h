@@ -6,8 +6,10 @@
  *
  *     bus_responder_open(bus, "resize", NULL, &responder);
  *     bus_subscribe_shared(consumer, (const char *[]){"resize"}, 1);
- *     while (bus_poll(consumer, &request, 1, -1) > 0)
+ *     while (bus_poll(consumer, &request, 1, -1) > 0) {
  *         bus_reply(responder, &request, &reply);
+ *         bus_ack(consumer, &request, BUS_ACCEPT);
+ *     }
  *
  * A service S is two topics: S for the requests, and S.replies. A server is any consumer of S that
  * replies through a responder. Requests and replies are ordinary records with the headers that

@@ -222,6 +222,7 @@ record_sent(struct bus_consumer *consumer, const struct bus_assignment *sorted, 
         reader->committed = -1;
         reader->sent = found->offset;
         reader->commit_seq = seq;
+        unhandled_on_commit(consumer, reader, found->offset);
     }
     return seq;
 }
@@ -294,9 +295,9 @@ should_commit(const struct partition_reader *reader, enum commit_scope scope)
 {
     if (reader->lacks_position || reader_is_deleted(reader))
         return false;
-    if (scope == COMMIT_UNSENT && reader->position == reader->sent)
+    if (scope == COMMIT_UNSENT && reader_handled_end(reader) == reader->sent)
         return false;
-    if (scope == COMMIT_ALL || reader->position != reader->committed)
+    if (scope == COMMIT_ALL || reader_handled_end(reader) != reader->committed)
         return true;
     return scope == COMMIT_CURRENT && reader_is_current(reader);
 }
@@ -310,7 +311,7 @@ commit_list_positions(struct partition_reader *const *readers, size_t count,
         if (should_commit(readers[i], scope))
             list[used++] = (struct bus_assignment){.topic = readers[i]->topic,
                 .partition = readers[i]->partition,
-                .offset = readers[i]->position};
+                .offset = reader_handled_end(readers[i])};
     return used;
 }
 

@@ -36,6 +36,24 @@
 
 enum { POLLS_PER_RELEASE = 32 }; /* a consumer that is never idle reads the clock this rarely */
 
+/* Evaluates the settings that would otherwise cost each poll a test. */
+static void
+select_poll_paths(struct bus_consumer *consumer)
+{
+    const struct settings *settings = &consumer->settings;
+    bool is_latest = settings->consume_mode == SETTING_CONSUME_LATEST;
+    consumer->read = is_latest ? reader_read_latest : reader_read;
+
+    consumer->poll_records_max = CONSUMER_RECORDS_MAX;
+    if (settings->max_poll_records > 0)
+        consumer->poll_records_max = (int)min_i64(settings->max_poll_records, CONSUMER_RECORDS_MAX);
+
+    consumer->general_path_records_max = is_under_tsan ? 0 : CONSUMER_RECORDS_MAX;
+    atomic_init(&consumer->short_path_records_max, (unsigned)consumer->poll_records_max);
+    if (is_latest || is_under_tsan)
+        consumer_disable_short_path(consumer);
+}
+
 int
 bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_consumer **consumer)
 {
@@ -57,15 +75,7 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
     new_consumer->context.isolation = new_consumer->settings.isolation_level == SETTING_READ_DURABLE
                                           ? CURSOR_DURABLE
                                           : CURSOR_UNCOMMITTED;
-    bool is_latest = new_consumer->settings.consume_mode == SETTING_CONSUME_LATEST;
-    new_consumer->read = is_latest ? reader_read_latest : reader_read;
-    new_consumer->general_path_records_max = CONSUMER_RECORDS_MAX;
-    new_consumer->short_path_records_max =
-        is_latest
-            ? 0
-            : (unsigned)min_i64(new_consumer->settings.max_poll_records, CONSUMER_RECORDS_MAX);
-    if (is_under_tsan)
-        new_consumer->short_path_records_max = new_consumer->general_path_records_max = 0;
+    select_poll_paths(new_consumer);
     /* On a single CPU, the producer cannot run while we spin. */
     if (sysconf(_SC_NPROCESSORS_ONLN) < 2)
         new_consumer->settings.spin_us = 0;
@@ -83,6 +93,18 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
     positions_start(&bus->positions);
     *consumer = new_consumer;
     return 0;
+}
+
+/*
+ * A loop may end and close the consumer as soon as another thread has set `is_stopped`. That thread
+ * still uses the consumer to wake the waiters, so the close must not free it yet.
+ */
+static void
+await_stop_calls(const struct bus_consumer *consumer)
+{
+    /* Acquire: pairs with the decrement in bus_consumer_stop(). */
+    while (atomic_load_explicit(&consumer->stop_calls, memory_order_acquire) > 0)
+        backoff_sleep(NS_PER_MS, INT64_MAX);
 }
 
 int
@@ -115,6 +137,7 @@ bus_consumer_close(struct bus_consumer **consumer, int timeout_ms)
     pthread_cond_destroy(&old->watcher.changed);
     pthread_mutex_destroy(&old->watcher.lock);
     client_unref(old->bus);
+    await_stop_calls(old);
     free(old);
     return saved_error_take(&error);
 }
@@ -132,6 +155,8 @@ bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, in
     bool has_records = rewind_has_records(consumer, reader);
     rc =
         reader_resolve_and_seek(reader, &consumer->context, consumer_deadline_ns(consumer), offset);
+    if (rc == 0)
+        unhandled_on_seek(consumer, reader);
     if (!has_records)
         rewind_set(reader);
     consumer_unpark(consumer, reader);
@@ -173,7 +198,7 @@ bus_position(struct bus_consumer *consumer, const char *topic, int32_t partition
             "%s-%d has no position: the group has no committed offset and auto.offset.reset=none",
             topic, partition);
     if (rc == 0)
-        *offset = reader->position;
+        *offset = reader_handled_end(reader);
     return rc;
 }
 
@@ -347,7 +372,7 @@ static int
 consume_wakeup(struct bus_consumer *consumer, bool wait, int rc)
 {
     if (rc == 0 && wait)
-        consumer->wake_seen = atomic_load_explicit(&consumer->wake, memory_order_relaxed);
+        consumer_ack_wakeup(consumer);
     return rc;
 }
 
@@ -363,14 +388,18 @@ static inline __attribute__((always_inline)) int
 poll_assigned(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
 {
-    if (max_records > consumer->settings.max_poll_records)
-        max_records = (int)consumer->settings.max_poll_records;
+    if (max_records > consumer->poll_records_max)
+        max_records = consumer->poll_records_max;
     bool wait = timeout_ms != 0;
     int64_t deadline_ns = poll_deadline_ns(timeout_ms);
     struct membership *membership = consumer->membership;
     if (has_no_group_work(consumer))
         return consume_wakeup(
             consumer, wait, poll_readers(consumer, records, max_records, wait, deadline_ns));
+
+    if (consumer->last_read && consumer->last_read->unhandled_offset != NO_UNHANDLED_OFFSET)
+        unhandled_rewind(consumer);
+
     if (membership)
         membership_poll_begin(membership);
     int rc = poll_with_group(consumer, records, max_records, wait, deadline_ns);
@@ -428,7 +457,7 @@ poll_in_role(
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "cannot poll for %d records: the count must be between 1 and %d", max_records,
             CONSUMER_RECORDS_MAX);
-    max_records = (int)min_i64(max_records, consumer->settings.max_poll_records);
+    max_records = (int)min_i64(max_records, consumer->poll_records_max);
     int rc;
     if (consumer->filters)
         rc = poll_server(consumer, records, max_records, timeout_ms);
@@ -447,6 +476,9 @@ poll_in_full(
 {
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
+    if (consumer_is_stopped(consumer))
+        return 0;
+
     if (__builtin_expect((unsigned)max_records - 1 >= consumer->general_path_records_max, 0))
         return poll_in_role(consumer, records, max_records, timeout_ms);
     return poll_assigned(consumer, records, max_records, timeout_ms);
@@ -459,8 +491,11 @@ poll_in_full(
 static inline __attribute__((always_inline)) bool
 may_take_short_path(const struct bus_consumer *consumer, int max_records, int timeout_ms)
 {
+    /* Relaxed: see consumer_disable_short_path(). */
+    unsigned records_max =
+        atomic_load_explicit(&consumer->short_path_records_max, memory_order_relaxed);
     if (fork_is_inherited(consumer->fork_depth) || consumer->count != 1 ||
-        (unsigned)max_records - 1 >= consumer->short_path_records_max)
+        (unsigned)max_records - 1 >= records_max)
         return false;
     if (timeout_ms != 0 && consumer_is_woken(consumer))
         return false;
@@ -490,4 +525,29 @@ bus_consumer_wakeup(struct bus_consumer *consumer)
     int errnum = errno; /* we may be in a signal handler */
     wait_word_wake(&consumer->wake);
     errno = errnum;
+}
+
+void
+bus_consumer_stop(struct bus_consumer *consumer)
+{
+    int errnum = errno; /* we may be in a signal handler */
+
+    /* Relaxed: the store of `is_stopped` publishes it to await_stop_calls(). */
+    atomic_fetch_add_explicit(&consumer->stop_calls, 1, memory_order_relaxed);
+
+    consumer_disable_short_path(consumer);
+    /* Release: pairs with consumer_is_stopped(). */
+    atomic_store_explicit(&consumer->is_stopped, true, memory_order_release);
+    wait_word_wake(&consumer->wake);
+    wait_word_wake(&consumer->watcher.word);
+
+    /* Release: pairs with await_stop_calls(). */
+    atomic_fetch_sub_explicit(&consumer->stop_calls, 1, memory_order_release);
+    errno = errnum;
+}
+
+bool
+bus_consumer_is_stopped(const struct bus_consumer *consumer)
+{
+    return consumer_is_stopped(consumer);
 }

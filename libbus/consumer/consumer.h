@@ -13,6 +13,7 @@
 #include "consumer/consumer_eventfd.h"
 #include "consumer/consumer_wait.h"
 #include "consumer/rewind.h"
+#include "consumer/unhandled.h"
 #include "reader/context.h"
 #include "service/filter.h"
 
@@ -42,7 +43,8 @@ struct bus_consumer {
     /* What consume.mode and max.poll.records select, so that a poll need not test them. */
     int (*read)(struct partition_reader *reader, struct reader_context *context,
         struct bus_record *records, int max);
-    unsigned short_path_records_max;
+    int poll_records_max;
+    _Atomic unsigned short_path_records_max; /* see consumer_disable_short_path() */
     /* CONSUMER_RECORDS_MAX, or 0 for a worker or a server, so that other polls need no test. */
     unsigned general_path_records_max;
     struct whole_topics whole_topics;
@@ -50,14 +52,18 @@ struct bus_consumer {
     struct fd_watcher watcher;
     _Atomic uint32_t wake; /* bumped by bus_consumer_wakeup() */
     uint32_t wake_seen;
+    _Atomic bool is_stopped;
+    _Atomic int stop_calls; /* calls of bus_consumer_stop() that have not returned */
 
     /* The reader that the records of the last poll came from, or NULL. */
     struct partition_reader *last_read;
     const struct partition_reader *last_failed; /* valid just after a read has failed */
-    unsigned polls;                             /* number of polls so far */
+    uint64_t polls;                             /* number of polls so far */
+    struct unhandled_limit unhandled_limit;
 
     struct membership *membership;  /* owned; NULL: not subscribed */
     struct worker *worker;          /* owned; NULL: not subscribed to a share group */
+    int concurrency;                /* of the worker; 0: not declared */
     struct request_filter *filters; /* owned; NULL: not the server of a service */
     struct commit_queue commits;
     struct autocommit autocommit;
@@ -74,13 +80,31 @@ struct bus_consumer {
     struct used_name group_name;
 };
 
+/** Makes all later polls take the full path. Thread: any; async-signal-safe. */
+static inline void
+consumer_disable_short_path(struct bus_consumer *consumer)
+{
+    /* Relaxed: it publishes no data. The load is in may_take_short_path(). */
+    atomic_store_explicit(&consumer->short_path_records_max, 0, memory_order_relaxed);
+}
+
+/** Returns true after bus_consumer_stop(). Thread: any. */
+static inline bool
+consumer_is_stopped(const struct bus_consumer *consumer)
+{
+    /* Acquire: pairs with the store in bus_consumer_stop(). */
+    return atomic_load_explicit(&consumer->is_stopped, memory_order_acquire);
+}
+
 /** Makes the consumer a server if this process serves `topic`. Returns 0 or NO_MEMORY. */
 static inline int
 consumer_detect_service(struct bus_consumer *consumer, const char *topic)
 {
     int rc = request_filter_add(&consumer->filters, &consumer->context, topic);
-    if (consumer->filters)
-        consumer->short_path_records_max = consumer->general_path_records_max = 0;
+    if (consumer->filters) {
+        consumer_disable_short_path(consumer);
+        consumer->general_path_records_max = 0;
+    }
     return rc;
 }
 
@@ -109,6 +133,15 @@ consumer_is_woken(const struct bus_consumer *consumer)
 {
     /* Acquire: pairs with wait_word_wake(). */
     return atomic_load_explicit(&consumer->wake, memory_order_acquire) != consumer->wake_seen;
+}
+
+/** Records that a poll returns for the wake-ups so far. Thread: owner. */
+static inline void
+consumer_ack_wakeup(struct bus_consumer *consumer)
+{
+    /* Acquire: pairs with wait_word_wake(). If this is the wake-up of bus_consumer_stop(), the next
+     * poll must see `is_stopped`, or it would wait for ever. */
+    consumer->wake_seen = atomic_load_explicit(&consumer->wake, memory_order_acquire);
 }
 
 /** Returns true if the current positions are committed automatically. Thread: owner. */

@@ -84,7 +84,8 @@ watcher_main(void *arg)
         consumer_wait_begin(consumer, &watcher->word, &set);
         int64_t alarm_ns = min_i64(
             watcher->alarm_ns, atomic_load_explicit(&watcher->result_ns, memory_order_relaxed));
-        if (now_ns >= alarm_ns || assignment_needs_check(consumer, now_ns) ||
+        if (now_ns >= alarm_ns || consumer_is_stopped(consumer) ||
+            assignment_needs_check(consumer, now_ns) ||
             consumer_ready(consumer, now_ns, &until_ns)) {
             raise_event(watcher);
             continue;

@@ -96,7 +96,7 @@ run_callback(struct bus_consumer *consumer, enum bus_rebalance what, const struc
     for (size_t i = 0; i < list->count; i++)
         list->callback_args[i] = (struct bus_assignment){.topic = list->items[i]->topic,
             .partition = list->items[i]->partition,
-            .offset = list->items[i]->lacks_position ? -1 : list->items[i]->position};
+            .offset = list->items[i]->lacks_position ? -1 : reader_handled_end(list->items[i])};
     bool in_poll = membership_poll_suspend(consumer->membership);
     consumer->rebalanced(
         consumer->rebalanced_context, consumer, what, list->callback_args, list->count);

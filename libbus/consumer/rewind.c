@@ -92,6 +92,7 @@ rewind_readers(struct bus_consumer *consumer)
     for (size_t i = 0; i < consumer->count; i++) {
         struct partition_reader *reader = consumer->readers[i];
         reader->has_lost_records = false;
+        unhandled_on_seek(consumer, reader);
         int64_t end = reader->position;
         if (end == reader->rewind_offset)
             continue;

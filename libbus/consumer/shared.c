@@ -8,6 +8,8 @@
 #include "process/fork.h"
 #include "worker/worker.h"
 
+#include <string.h>
+
 enum { SLEEP_MAX_MS = 1000 }; /* so that an idle worker unmaps deleted segments */
 
 _Static_assert((int)BUS_ACCEPT == SHARE_ACK_ACCEPT && (int)BUS_RELEASE == SHARE_ACK_RELEASE &&
@@ -41,7 +43,30 @@ shared_start(struct bus_consumer *consumer, const char *const *topics, size_t co
         if (topics[i][0] == '^')
             return err_set(BUS_ERR_INVALID_ARGUMENT,
                 "a share group cannot subscribe to the pattern %s: name the topics", topics[i]);
+
+    /* A worker of the queues "mail" and "sms" would read both as the group "mail". The workers of
+     * the group "sms" would then run each of its jobs a second time. */
+    for (size_t i = 0; count > 1 && i < count; i++)
+        if (strcmp(topics[i], consumer->settings.group_id) == 0)
+            return err_set(BUS_ERR_INVALID_ARGUMENT,
+                "the queue %s cannot take the jobs of other topics, because their own queues would "
+                "run them too: open one consumer for each queue",
+                topics[i]);
+
     return worker_open(&consumer->context, &consumer->group_word, topics, count, &consumer->worker);
+}
+
+int
+bus_consumer_set_concurrency(struct bus_consumer *consumer, int concurrency)
+{
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
+    if (concurrency < 0)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid concurrency %d: it must not be negative",
+            concurrency);
+
+    consumer->concurrency = concurrency;
+    return 0;
 }
 
 /* Ends a poll without records. `seen` is the group word from before its last step. */
@@ -61,18 +86,17 @@ int
 shared_poll(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
 {
-    struct worker_poll poll = {records, max_records, .deadline_ns = poll_deadline_ns(timeout_ms)};
+    struct worker_poll poll = {records, max_records, .concurrency = consumer->concurrency,
+        .deadline_ns = poll_deadline_ns(timeout_ms)};
     struct wait_set set;
     wait_init(&set);
     wait_add_word(&set, &consumer->group_word);
     wait_add_word(&set, &consumer->wake);
     set.max_sleep_ms = SLEEP_MAX_MS;
-    if (consumer->settings.enable_auto_commit)
-        worker_accept_all(consumer->worker);
     for (;;) {
         wait_begin(&set);
         if (timeout_ms != 0 && consumer_is_woken(consumer)) {
-            consumer->wake_seen = atomic_load_explicit(&consumer->wake, memory_order_relaxed);
+            consumer_ack_wakeup(consumer);
             poll.due_ns = 0; /* records may be available */
             break;
         }
@@ -94,8 +118,6 @@ shared_commit(struct bus_consumer *consumer, int64_t deadline_ns)
 {
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
-    if (consumer->settings.enable_auto_commit)
-        worker_accept_all(consumer->worker);
     int rc = worker_commit(consumer->worker, deadline_ns);
     counter_add(rc == 0 ? &consumer->counters.commits : &consumer->counters.failed_commits, 1);
     return rc;

@@ -10,6 +10,7 @@
 #ifndef READER_PARTITION_READER_H
 #define READER_PARTITION_READER_H
 
+#include "base/math.h"
 #include "client/attachment.h"
 #include "client/router.h"
 #include "reader/context.h"
@@ -45,6 +46,8 @@ struct jump {
     int64_t target; /* where the reader has sought to */
     int64_t end;    /* 0: no jump is under way */
 };
+
+#define NO_UNHANDLED_OFFSET INT64_MAX
 
 struct partition_reader {
     struct attachment attachment;
@@ -110,7 +113,15 @@ struct partition_reader {
     uint64_t commit_seq;                  /* sequence number of that commit */
     bool is_match;            /* it is assigned only while its topic exists; see assign.c */
     int64_t checked_position; /* at the last consumer_check_readers() */
+    int64_t unhandled_offset; /* or NO_UNHANDLED_OFFSET; see consumer/unhandled.h */
 };
+
+/** Returns the position that the program sees and commits: the end of its handled records. */
+static inline int64_t
+reader_handled_end(const struct partition_reader *reader)
+{
+    return min_i64(reader->position, reader->unhandled_offset);
+}
 
 /** Sets the reader's position, and nothing else of its state. Thread: owner. */
 static inline void

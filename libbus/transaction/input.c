@@ -254,8 +254,10 @@ txn_input_await(struct txn_input *input, struct bus_consumer *consumer, int64_t 
 void
 txn_input_committed(const struct txn_input *input, struct bus_consumer *consumer)
 {
-    for (struct input_iter it = {0}; next_input(input, consumer, &it);)
+    for (struct input_iter it = {0}; next_input(input, consumer, &it);) {
         it.reader->committed = it.reader->rewind_offset = it.entry->committed_offset;
+        unhandled_on_commit(consumer, it.reader, it.entry->committed_offset);
+    }
     counter_add(&consumer->counters.commits, input->request.topics_count > 0);
     rewind_committed(consumer);
 }

@@ -27,7 +27,7 @@ remove_lost(struct worker_context *context, struct worker_partition *partition, 
         int rc = err_set(BUS_ERR_INVALID_RECORD_STATE,
             "%s-%d: the worker has lost the lock on offset %lld, which may be delivered again: %s",
             partition->topic, partition->index, (long long)job->first, reason);
-        if (!job_is_running(job) || context->readers->settings->enable_auto_commit)
+        if (!job_is_running(job))
             worker_save_failure(context, rc);
         /* What was sent has almost always been stored, so only a commit needs to know. */
         if (!is_logged && !job->was_answered)

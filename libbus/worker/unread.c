@@ -323,7 +323,7 @@ unread_read(struct worker_context *context, struct worker_partition *partition,
     if (read.count == 0)
         return rc;
     rc = reader_finish_read(partition->reader, context->readers, records, read.count, read.bytes);
-    /* The application does not get these jobs, so a poll must not accept them. */
+    /* The application does not get these jobs, so it could never answer them. */
     const struct job_ack unseen = {.type = SHARE_ACK_RELEASE, .is_unseen = true};
     for (int i = 0; rc < 0 && i < read.count; i++)
         jobs_set_ack(&partition->jobs,

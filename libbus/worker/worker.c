@@ -9,6 +9,7 @@
 #include "process/thread.h"
 #include "reader/mapping_fault.h"
 #include "reader/partition_reader.h"
+#include "worker/job_limit.h"
 #include "worker/locks.h"
 #include "worker/member.h"
 #include "worker/session.h"
@@ -27,6 +28,7 @@ struct worker {
     struct share_member *member;
     struct session *sessions;  /* one for each broker that leads a partition */
     struct session *receiving; /* a poll is reading its connection without the lock; or NULL */
+    struct job_limit job_limit;
     int64_t release_deleted_ns;
     pthread_t thread;
     bool is_stopping;
@@ -187,14 +189,14 @@ isolate_job(struct worker *worker, int64_t now_ns)
 }
 
 static int
-read_unread(struct worker *worker, struct worker_poll *poll, int64_t now_ns)
+read_unread(struct worker *worker, struct worker_poll *poll, int max_records, int64_t now_ns)
 {
     struct worker_context *context = &worker->context;
     int rc = 0;
     while (rc == 0 && context->unread) {
         struct worker_partition *partition = context->unread;
         struct session *session = find_session(worker, partition->leader);
-        rc = unread_read(context, partition, poll->records, poll->max, now_ns);
+        rc = unread_read(context, partition, poll->records, max_records, now_ns);
         poll->reader = rc > 0 ? partition->reader : NULL;
         if (rc < 0)
             session_back_off(session, now_ns);
@@ -237,7 +239,7 @@ is_about_to_respond(const struct session *session, int64_t now_ns)
  * always win, and a slow application would never get the records of the others.
  */
 static void
-request_records(struct worker *worker, struct worker_poll *poll, int64_t now_ns)
+request_records(struct worker *worker, struct worker_poll *poll, int max_records, int64_t now_ns)
 {
     struct session *turn = NULL;
     int candidates = 0;
@@ -247,7 +249,7 @@ request_records(struct worker *worker, struct worker_poll *poll, int64_t now_ns)
         session->has_backlog &= !worker->sessions->next;
         bool may_fetch = prepare_session(session, poll, now_ns);
         if (may_fetch && !session->has_records) {
-            session_send(session, SESSION_LONG_POLL, poll->max, now_ns);
+            session_send(session, SESSION_LONG_POLL, max_records, now_ns);
         } else if (may_fetch) {
             candidates++;
             turn = turn && turn->fetched_ns <= session->fetched_ns ? turn : session;
@@ -256,7 +258,7 @@ request_records(struct worker *worker, struct worker_poll *poll, int64_t now_ns)
     }
     if (turn && !is_waiting) {
         bool needs_answer = candidates > 1 || poll->deadline_ns < now_ns + response_wait_ns;
-        session_send(turn, needs_answer ? SESSION_PROBE : SESSION_LONG_POLL, poll->max, now_ns);
+        session_send(turn, needs_answer ? SESSION_PROBE : SESSION_LONG_POLL, max_records, now_ns);
     }
     for (const struct session *session = worker->sessions; session; session = session->next) {
         if (is_about_to_respond(session, now_ns)) {
@@ -314,12 +316,16 @@ worker_poll_step(struct worker *worker, struct worker_poll *poll)
         for (size_t i = 0; i < context->count; i++)
             unread_release_deleted(context->partitions[i]);
     }
+
     int rc = saved_error_take(&context->poll_error);
-    bool is_isolating = rc == 0 && isolate_job(worker, now_ns);
-    if (rc == 0 && !is_isolating)
-        rc = read_unread(worker, poll, now_ns);
-    if (rc == 0 && !is_isolating) {
-        request_records(worker, poll, now_ns);
+    int max_records = 0;
+    if (rc == 0 && !isolate_job(worker, now_ns))
+        max_records = job_limit_check(&worker->job_limit, context, poll, now_ns);
+
+    if (max_records > 0)
+        rc = read_unread(worker, poll, max_records, now_ns);
+    if (max_records > 0 && rc == 0) {
+        request_records(worker, poll, max_records, now_ns);
         receive_from_backlog(worker);
         rc = saved_error_take(&context->poll_error);
     }
@@ -398,34 +404,10 @@ worker_ack(struct worker *worker, const struct bus_record *record, struct job_ac
 {
     pthread_mutex_lock(&worker->lock);
     int rc = set_ack(&worker->context, record, ack);
+    if (ack.type != SHARE_ACK_RENEW && job_limit_on_answer(&worker->job_limit))
+        wait_word_wake(worker->context.poll_word);
     pthread_mutex_unlock(&worker->lock);
     return rc;
-}
-
-static void
-accept_jobs(struct worker_context *context, struct worker_partition *partition, int64_t now_ns)
-{
-    struct jobs *jobs = &partition->jobs;
-    for (size_t i = 0; i < jobs->count; i++) {
-        struct job *job = &jobs->items[i];
-        if (job_is_running(job) && now_ns < job->lock_end_ns)
-            (void)ack_if_intact(
-                context, partition, job, (struct job_ack){.type = SHARE_ACK_ACCEPT}, now_ns);
-        else if (job_is_running(job))
-            saved_error_set(&context->commit_error, fail_not_locked(job->first));
-    }
-    if (jobs->ack_count > 0)
-        worker_wake_thread(context);
-}
-
-void
-worker_accept_all(struct worker *worker)
-{
-    pthread_mutex_lock(&worker->lock);
-    int64_t now_ns = clock_mono_ns();
-    for (size_t i = 0; i < worker->context.count; i++)
-        accept_jobs(&worker->context, worker->context.partitions[i], now_ns);
-    pthread_mutex_unlock(&worker->lock);
 }
 
 /* Returns true if the commit is complete. */
@@ -631,6 +613,17 @@ worker_open(struct reader_context *readers, _Atomic uint32_t *poll_word, const c
     return rc;
 }
 
+static void
+warn_of_unanswered_jobs(const struct worker_context *context)
+{
+    int64_t count = job_limit_count_unanswered(context);
+    if (count > 0)
+        client_log(context->readers->bus, BUS_LOG_WARNING,
+            "queue %s: the worker closes without an answer for %lld of its jobs, which will run "
+            "again: accept, retry or reject each job first",
+            context->readers->settings->group_id, (long long)count);
+}
+
 int
 worker_close(struct worker **worker, int64_t deadline_ns)
 {
@@ -639,6 +632,7 @@ worker_close(struct worker **worker, int64_t deadline_ns)
     *worker = NULL;
     stop_thread(old);
     pthread_mutex_lock(&old->lock);
+    warn_of_unanswered_jobs(&old->context);
     int rc = run_until_done(old, step_drain, deadline_ns);
     if (rc == 0)
         rc = confirm_acks(old, deadline_ns);

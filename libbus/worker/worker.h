@@ -34,6 +34,7 @@ int worker_close(struct worker **worker, int64_t deadline_ns);
 struct worker_poll {
     struct bus_record *records;
     int max;
+    int concurrency; /* see bus_consumer_set_concurrency() */
     int64_t deadline_ns;
 
     /* The results of the last step. */
@@ -59,9 +60,6 @@ int worker_ack(struct worker *worker, const struct bus_record *record, struct jo
 
 /** Returns like bus_record_lock_ms(). Thread: any. Blocks: for the worker's lock. */
 int worker_lock_ms(struct worker *worker, const struct bus_record *record);
-
-/** Accepts all running jobs. Thread: owner. Blocks: for the worker's lock. */
-void worker_accept_all(struct worker *worker);
 
 /**
  * Waits until the acknowledgements so far are stored. Returns the first failure of any since the

@@ -90,8 +90,11 @@ link_work(void *context, int count)
         need(bus_subscribe_shared(link->worker, (const char *[]){name}, 1), name);
         bus_config_free(&config);
     }
-    for (int got; count > 0; count -= got)
+    for (int got; count > 0; count -= got) {
         need(got = bus_poll(link->worker, &job, 1, TIMEOUT_MS), "poll");
+        if (got > 0)
+            need(bus_ack(link->worker, &job, BUS_ACCEPT), "ack");
+    }
     need(bus_commit_sync(link->worker, -1), "commit");
 }
 

@@ -126,6 +126,9 @@ misuse(void)
     CHECK(bus_unsubscribe(consumer) == 0);
     CHECK(bus_ack(consumer, jobs, BUS_ACCEPT) == -BUS_ERR_WRONG_STATE);
     CHECK(bus_subscribe_shared(consumer, (const char *[]){"^a"}, 1) == -BUS_ERR_INVALID_ARGUMENT);
+    const char *two_queues[] = {"other", topics[0]};
+    CHECK(bus_subscribe_shared(consumer, two_queues, 2) == -BUS_ERR_INVALID_ARGUMENT);
+    CHECK(bus_consumer_set_concurrency(consumer, -1) == -BUS_ERR_INVALID_ARGUMENT);
     return bus_subscribe_shared(consumer, topics, 1);
 }
 

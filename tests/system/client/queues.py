@@ -21,13 +21,14 @@ ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4
 OFFSETS = "__consumer_offsets"
 PATIENT_MS = int(harness.TIMEOUT_S * 1000)
 FOREVER = "share.record.lock.duration.ms=86400000"  # so that only the tested event ends a lock
+UNLIMITED = "max.poll.records=100000"  # for a worker that collects many jobs before it answers
 Job = collections.namedtuple("Job", "id partition offset deliveries value")
 numbers = itertools.count()
 
 
 class Worker:
     def __init__(self, broker, queue, *settings):
-        settings = [f"group.id={queue}", "enable.auto.commit=false", *settings]
+        settings = [f"group.id={queue}", *settings]
         command = [PROGRAM, broker.socket, queue, *settings]
         self.process = broker.spawn(command, "worker", stdin=subprocess.PIPE)
         self.sent = 0
@@ -61,6 +62,14 @@ class Worker:
             self.start("ack", job.id, kind)
         self.result()
         assert set(self.process.lines()[-len(jobs) :]) == {'"OK"'}, self.process.tail()
+
+    def work(self, count=1, at_once=None):
+        """Takes jobs and accepts them, without waiting until that is stored."""
+        jobs = []
+        while len(jobs) < count:
+            self.ack(more := self.take(min(at_once or count, count - len(jobs))))
+            jobs += more
+        return jobs
 
     def finish(self, jobs):
         self.ack(jobs)
@@ -135,16 +144,36 @@ def sharing(bus):
         queue.expect_empty()
 
 
-def automatic_acceptance(bus):
+def no_automatic_acceptance(bus):
     with Queue(bus) as queue:
         queue.send("abc")
         worker = queue.worker("enable.auto.commit=true")
         worker.take(2, at_once=1)
-        assert worker.call("close") == "OK"
-        worker = queue.worker("enable.auto.commit=true")
-        assert summary(worker.take(2)) == [("b", 2), ("c", 1)]
         assert worker.call("commit") == worker.call("close") == "OK"
-        queue.expect_empty()
+        worker.process.wait_for_line("without an answer for 2 of its jobs")
+        assert sorted(summary(queue.worker().take(3))) == [("a", 2), ("b", 2), ("c", 1)]
+
+
+def job_limit(bus, limit, *settings):
+    with Queue(bus) as queue:
+        queue.send(texts(100))
+        worker = queue.worker(*settings)
+        jobs = worker.take(limit, at_once=1)
+        assert worker.call("poll", 1, 50) == []
+        assert queue.worker().take()[0].offset == limit
+
+        for job, wait in zip(jobs, [("poll", 3, PATIENT_MS), ("watch", 3)]):
+            worker.call("later", job.id)
+            assert len(worker.call(*wait)) == 1
+            assert worker.call("poll", 1, 0) == []
+
+        if settings:
+            assert worker.call("poll", limit + 5, 50) == []
+        else:
+            assert len(worker.call("poll", limit + 5, PATIENT_MS)) == 5
+            worker.start("watch", 1)
+            worker.process.wait_for_line(f"it has held {limit + 5} without an answer")
+            worker.process.kill()
 
 
 def killed_worker(bus):
@@ -191,9 +220,9 @@ def renewal(bus):
 def slow_job(bus):
     with Queue(bus, FOREVER, "share.partition.max.record.locks=20") as queue:
         queue.send(texts(100))
-        slow, fast = queue.worker(), queue.worker("enable.auto.commit=true")
+        slow, fast = queue.worker(), queue.worker()
         job = slow.take()
-        assert [job.value for job in fast.take(99, at_once=19)] == texts(100)[1:]
+        assert [job.value for job in fast.work(99, at_once=19)] == texts(100)[1:]
         slow.finish(job)
 
 
@@ -258,7 +287,7 @@ def poison_record(bus):
 
 def batches_and_segments(bus):
     with Queue(bus) as queue:
-        worker, expected = queue.worker("check.crcs=true", "value.alignment=16"), []
+        worker, expected = queue.worker("check.crcs=true", "value.alignment=16", UNLIMITED), []
         for codec in "none", "zstd", "lz4", "none":
             values = [f"{codec}{text}".ljust(5000, "x") for text in texts(150)]
             queue.send(values, "-X", f"compression.type={codec}", "-X", "batch.size=30000")
@@ -278,8 +307,8 @@ def compacted_topic(bus):
         queue.send(["a:1", "b:2", "a:3", "c:4", "c:5"], "-k", ":")
         queue.send(["b:6"], "-k", ":")
         bus.busctl("topic", "compact", queue.name)
-        worker = queue.worker("enable.auto.commit=true")
-        assert [(job.offset, job.value) for job in worker.take(3)] == [(2, "3"), (4, "5"), (5, "6")]
+        worker = queue.worker()
+        assert [(job.offset, job.value) for job in worker.work(3)] == [(2, "3"), (4, "5"), (5, "6")]
         assert worker.call("commit") == worker.call("close") == "OK"
         queue.send(["d:7"], "-k", ":")
         assert summary(queue.worker().take()) == [("7", 1)]
@@ -367,8 +396,9 @@ def clean_stop(bus):
     """The second poll carries the acceptance, for whose Store nothing waits."""
     with Queue(bus) as queue:
         queue.send("ab")
-        worker = queue.worker("enable.auto.commit=true")
-        worker.take(2, at_once=1)
+        worker = queue.worker()
+        worker.work()
+        worker.take()
         assert bus.stop() == 0
         bus.start()
         queue.send("c")
@@ -388,7 +418,7 @@ def unacknowledged_jobs(bus):
     limits = "share.record.lock.duration.ms=3000", "share.partition.max.record.locks=100"
     with Queue(bus, *limits) as queue:
         queue.send(texts(101))
-        worker = queue.worker()
+        worker = queue.worker(UNLIMITED)
         worker.take(100)
         bus.wait_problem("queue_workers_stuck")
         assert worker.call("close") == "OK"
@@ -563,7 +593,7 @@ def leaders_take_turns(brokers):
         assert len(set(leaders)) == 3, leaders
         for partition in range(3):
             queue.send(texts(400), "-p", partition, "-X", "compression.type=lz4")
-        worker, jobs = queue.worker(), []
+        worker, jobs = queue.worker(UNLIMITED), []
         while len({job.partition for job in jobs[-3:]}) < 3:
             jobs += worker.take()
         jobs += worker.take(1200 - len(jobs), at_once=50)
@@ -607,20 +637,24 @@ def planned_moves():
             brokers.wait_healthy()
         with Queue(bus, options=["-r", 1]) as queue:
             queue.send(texts(10))
-            worker = queue.worker("enable.auto.commit=true")
-            worker.take()
+            worker = queue.worker()
+            running = worker.take()
             for replicas in [1, 2], [2, 1]:  # a new epoch of the same leader, and a handover
                 slow.touch()
+                worker.ack(running)
                 (accepted,) = worker.take()
                 harness.until(lambda: stored_start() == accepted.offset, "the Store")
-                worker.take()
+                worker.ack([accepted])
+                running = worker.take()
                 partitions = [{"PartitionIndex": 0, "Replicas": replicas}]
                 topics = [{"Name": queue.name, "Partitions": partitions}]
                 call("AlterPartitionReassignments", topics)
                 brokers.until(has_moved, "the move")
                 slow.unlink()
                 assert brokers.partition(queue.name, via=bus)["leader"] == replicas[0]
-                assert worker.take()[0].offset > accepted.offset, replicas
+                worker.call("ack", running[0].id, ACCEPT)  # a slow move may have ended its lock
+                running = worker.take()
+                assert running[0].offset > accepted.offset, replicas
 
 
 def worker_loses_its_broker(brokers):
@@ -667,7 +701,9 @@ def fail_over(brokers):
 with harness.Bus(settings=harness.SMALL_SEGMENTS) as one:
     one.start()
     tap.run("workers share a partition, and read it in place", sharing, one)
-    tap.run("the next poll accepts, and closing releases", automatic_acceptance, one)
+    tap.run("no poll or commit accepts a job, and closing releases", no_automatic_acceptance, one)
+    tap.run("a worker holds 16 jobs, or what it polls for, and warns there", job_limit, one, 16)
+    tap.run("max.poll.records replaces that limit", job_limit, one, 4, "max.poll.records=4")
     tap.run("the job of a killed worker is delivered again at once", killed_worker, one)
     tap.run("a stopped worker loses its lock, and its answer changes nothing", stopped_worker, one)
     tap.run("a renewal keeps a lock", renewal, one)

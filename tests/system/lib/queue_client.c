@@ -69,7 +69,6 @@ subscribe(struct bus *bus, const char *topic)
     struct bus_consumer *consumer;
     struct bus_config *config = bus_config_new();
     CHECK(bus_config_set(config, "group.id", topic) == 0);
-    CHECK(bus_config_set(config, "enable.auto.commit", "false") == 0);
     CHECK(bus_consumer_open(bus, config, &consumer) == 0);
     CHECK(bus_subscribe_shared(consumer, &topic, 1) == 0);
     bus_config_free(&config);

@@ -162,6 +162,85 @@ test_max_poll_records(void)
     tear_down();
 }
 
+static int64_t
+current_position(void)
+{
+    int64_t position = -1;
+    CU_ASSERT_EQUAL(bus_position(consumer, "t", 0, &position), 0);
+    return position;
+}
+
+static void
+test_unhandled(void)
+{
+    set_up(NULL);
+    append(10, 0, CODEC_NONE);
+    append(10, 10, CODEC_ZSTD);
+    CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+
+    for (int first = 0; first < 20; first += 10) {
+        CU_ASSERT_EQUAL_FATAL(bus_poll(consumer, records, 8, 10000), 8);
+        CU_ASSERT_EQUAL(bus_mark_unhandled(consumer, &records[1]), 0);
+        CU_ASSERT_EQUAL(current_position(), first + 1);
+        CU_ASSERT_EQUAL(bus_mark_unhandled(consumer, NULL), 0);
+        CU_ASSERT_EQUAL(current_position(), first + 8);
+        CU_ASSERT_EQUAL(bus_mark_unhandled(consumer, &records[3]), 0);
+        expect(first + 3, 7, 1);
+    }
+
+    /* A seek removes the mark, and a later mark does not undo the seek. */
+    CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 0), 0);
+    expect(0, 1, 1);
+    CU_ASSERT_EQUAL(bus_mark_unhandled(consumer, records), 0);
+    CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 5), 0);
+    CU_ASSERT_EQUAL(bus_mark_unhandled(consumer, records), 0);
+    expect(5, 1, 1);
+    CU_ASSERT_EQUAL(bus_mark_unhandled(consumer, records), 0);
+    expect(5, 1, 1);
+    tear_down();
+}
+
+static void *
+stop_consumer(void *stopped)
+{
+    bus_consumer_stop(stopped);
+    return NULL;
+}
+
+static void
+test_stop(void)
+{
+    set_up(NULL);
+    append(10, 0, CODEC_NONE);
+    CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+    expect(0, 2, 1);
+    CU_ASSERT_FALSE(bus_consumer_is_stopped(consumer));
+
+    bus_consumer_stop(consumer);
+    CU_ASSERT(bus_consumer_is_stopped(consumer));
+    for (int i = 0; i < 4; i++)
+        CU_ASSERT_EQUAL(bus_poll(consumer, records, 1, i % 2 ? -1 : 0), 0);
+    CU_ASSERT_EQUAL(current_position(), 2);
+    tear_down();
+}
+
+static void
+test_stop_from_another_thread(void)
+{
+    pthread_t thread;
+    set_up(NULL);
+    CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+    struct pollfd readable = {.fd = bus_consumer_fd(consumer), .events = POLLIN};
+    CU_ASSERT_EQUAL(bus_poll(consumer, records, 1, 0), 0);
+
+    CU_ASSERT_EQUAL_FATAL(pthread_create(&thread, NULL, stop_consumer, consumer), 0);
+    CU_ASSERT_EQUAL(bus_poll(consumer, records, 1, -1), 0);
+    CU_ASSERT_EQUAL(poll(&readable, 1, 10000), 1);
+
+    tear_down(); /* the thread may still be in its call */
+    pthread_join(thread, NULL);
+}
+
 static void
 test_middle_of_a_batch(void)
 {
@@ -877,6 +956,9 @@ static const struct unit_case cases[] = {
     {"returns the records of many batches", test_many_batches},
     {"the short and the general path agree on every flipped bit", test_paths_agree},
     {"returns at most max.poll.records", test_max_poll_records},
+    {"returns unhandled records again", test_unhandled},
+    {"returns nothing after a stop", test_stop},
+    {"a stop ends a poll, and signals the descriptor", test_stop_from_another_thread},
     {"starts in the middle of a batch", test_middle_of_a_batch},
     {"seeks to a timestamp, or to the end if no record is that recent", test_seek_time},
     {"finds the end although its control page was replaced", test_seek_after_rebuild},

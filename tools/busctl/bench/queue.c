@@ -44,6 +44,7 @@ struct queue_client {
     struct bench_client client;
     char *value;
     struct bus_record jobs[BATCH_JOBS];
+    int unanswered; /* of `jobs` */
 };
 
 static const struct opt_def options[] = {
@@ -89,14 +90,40 @@ send_jobs(struct queue_client *c, int64_t count, int batch)
     return rc < 0 ? rc : bus_flush(c->client.producer, TIMEOUT_MS);
 }
 
-/** Takes `count` jobs, at most `batch` at a time. Each poll accepts those of the last one. */
+/** Accepts the jobs of the last poll. */
+static int
+accept_jobs(struct queue_client *c)
+{
+    int rc = 0;
+    for (int i = 0; rc == 0 && i < c->unanswered; i++)
+        rc = bus_ack(c->client.consumer, &c->jobs[i], BUS_ACCEPT);
+    c->unanswered = 0;
+    return rc;
+}
+
+/** Takes `count` jobs, at most `batch` at a time. Those of the last poll remain unanswered. */
 static int
 take_jobs(struct queue_client *c, int64_t count, int batch)
 {
-    int rc = 0;
-    for (; rc >= 0 && count > 0; count -= rc)
-        rc = bus_poll(c->client.consumer, c->jobs, (int)min_i64(batch, count), WAIT_MS);
-    return rc < 0 ? rc : 0;
+    while (count > 0) {
+        int rc = accept_jobs(c);
+        if (rc == 0)
+            rc = bus_poll(c->client.consumer, c->jobs, (int)min_i64(batch, count), WAIT_MS);
+        if (rc < 0)
+            return rc;
+
+        c->unanswered = rc;
+        count -= rc;
+    }
+    return 0;
+}
+
+/** Accepts the jobs of the last poll, and waits until all acceptances are stored. */
+static int
+finish_jobs(struct queue_client *c)
+{
+    int rc = accept_jobs(c);
+    return rc < 0 ? rc : bus_commit_sync(c->client.consumer, -1);
 }
 
 /** Process 0 sends a job whenever process 1 has received the last one, and sleeps again. */
@@ -135,7 +162,7 @@ measure_rate(struct queue_client *c, int64_t count, int batch)
     if (rc == 0)
         rc = take_jobs(c, count, batch);
     if (rc == 0)
-        rc = bus_commit_sync(c->client.consumer, -1);
+        rc = finish_jobs(c);
     report->end_ns = clock_mono_ns();
     return rc;
 }
@@ -172,7 +199,7 @@ measure_kill(struct queue_client *c)
         rc = take_jobs(c, 1, 1);
     worker_add_sample(c->worker, clock_mono_ns() - start_ns);
     waitpid(pid, NULL, 0);
-    return rc < 0 ? rc : bus_commit_sync(c->client.consumer, -1);
+    return rc < 0 ? rc : finish_jobs(c);
 }
 
 static int

@@ -772,6 +772,7 @@ extern "C" {
     pub fn bus_consumer_close(consumer: *mut *mut bus_consumer, timeout_ms: c_int) -> c_int;
     pub fn bus_assign(consumer: *mut bus_consumer, assignments: *const bus_assignment, count: usize) -> c_int;
     pub fn bus_poll(consumer: *mut bus_consumer, records: *mut bus_record, max_records: c_int, timeout_ms: c_int) -> c_int;
+    pub fn bus_mark_unhandled(consumer: *mut bus_consumer, first: *const bus_record) -> c_int;
     pub fn bus_seek(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, offset: i64) -> c_int;
     pub fn bus_seek_time(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, timestamp_ms: i64) -> c_int;
     pub fn bus_position(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, offset: *mut i64) -> c_int;
@@ -783,6 +784,8 @@ extern "C" {
     pub fn bus_resume(consumer: *mut bus_consumer, topic: *const c_char, partition: i32) -> c_int;
     pub fn bus_consumer_fd(consumer: *mut bus_consumer) -> c_int;
     pub fn bus_consumer_wakeup(consumer: *mut bus_consumer);
+    pub fn bus_consumer_stop(consumer: *mut bus_consumer);
+    pub fn bus_consumer_is_stopped(consumer: *const bus_consumer) -> bool;
     pub fn bus_consumer_on_reset(consumer: *mut bus_consumer, callback: bus_reset_callback, context: *mut c_void);
     pub fn bus_consumer_path(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, reason: *mut *const c_char) -> c_int;
     pub fn bus_consumer_get_counters(consumer: *mut bus_consumer, counters: *mut bus_consumer_counters);
@@ -795,6 +798,7 @@ extern "C" {
     pub fn bus_committed(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, offset: *mut i64) -> c_int;
     pub fn bus_consumer_member(consumer: *mut bus_consumer, member_id: *mut c_char, size: usize) -> i32;
     pub fn bus_subscribe_shared(consumer: *mut bus_consumer, topics: *const *const c_char, count: usize) -> c_int;
+    pub fn bus_consumer_set_concurrency(consumer: *mut bus_consumer, concurrency: c_int) -> c_int;
     pub fn bus_ack(consumer: *mut bus_consumer, record: *const bus_record, r#type: bus_ack_type) -> c_int;
     pub fn bus_retry(consumer: *mut bus_consumer, record: *const bus_record, delay_ms: c_int) -> c_int;
     pub fn bus_record_lock_ms(consumer: *mut bus_consumer, record: *const bus_record) -> c_int;

@@ -1,0 +1,70 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The mark at the first unhandled record; see unhandled.h.
+ */
+#include "consumer/unhandled.h"
+
+#include "base/check.h"
+#include "base/math.h"
+#include "consumer/consumer.h"
+#include "process/fork.h"
+#include "reader/partition_reader.h"
+
+int
+bus_mark_unhandled(struct bus_consumer *consumer, const struct bus_record *first)
+{
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
+
+    /* Each reader has its own copy of the topic's name, so the pointer identifies the reader. */
+    struct partition_reader *reader = consumer->last_read;
+    if (consumer->worker || !reader || (first && first->topic != reader->topic))
+        return 0;
+
+    int64_t offset = first ? first->offset : NO_UNHANDLED_OFFSET;
+    if (consumer->unhandled_limit.poll == consumer->polls)
+        offset = max_i64(offset, consumer->unhandled_limit.offset);
+    reader->unhandled_offset = offset;
+
+    /* The short path of bus_poll() does not check for a mark, and an event loop would not poll at
+     * all. The notification makes the descriptor readable, and the next poll take the full path. */
+    if (offset != NO_UNHANDLED_OFFSET && !consumer_is_notified(consumer))
+        wait_word_wake(&consumer->group_word);
+    return 0;
+}
+
+void
+unhandled_on_commit(struct bus_consumer *consumer, struct partition_reader *reader, int64_t offset)
+{
+    if (reader != consumer->last_read)
+        return;
+
+    struct unhandled_limit *limit = &consumer->unhandled_limit;
+    if (limit->poll != consumer->polls || limit->offset < offset)
+        *limit = (struct unhandled_limit){.offset = offset, .poll = consumer->polls};
+    reader->unhandled_offset = max_i64(reader->unhandled_offset, offset);
+}
+
+void
+unhandled_on_seek(struct bus_consumer *consumer, struct partition_reader *reader)
+{
+    unhandled_on_commit(consumer, reader, NO_UNHANDLED_OFFSET);
+}
+
+void
+unhandled_rewind(struct bus_consumer *consumer)
+{
+    struct partition_reader *reader = consumer->last_read;
+    int64_t offset = reader->unhandled_offset;
+    MUST(offset != NO_UNHANDLED_OFFSET);
+
+    reader->unhandled_offset = NO_UNHANDLED_OFFSET;
+    if (offset >= reader->position)
+        return;
+
+    /* Unlike a seek, this keeps the leader epoch, so a truncation is still detected. */
+    fd_watcher_lock(&consumer->watcher);
+    reader_set_position(reader, offset);
+    reader->jump.end = 0;
+    consumer_unpark(consumer, reader);
+    consumer_unlock_changed(consumer);
+}

@@ -1,0 +1,36 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The records of the last poll that the program has not handled; see bus_mark_unhandled().
+ *
+ * Moving the reader back would invalidate the records, which a loop that commits halfway is still
+ * going to use. So the mark is only an offset in the reader, which limits the position that the
+ * program sees and commits. The next poll moves the reader there.
+ *
+ * A poll returns records of one partition, so only `consumer->last_read` can have a mark.
+ *
+ * Thread: the consumer's owner. No function blocks.
+ */
+#ifndef CONSUMER_UNHANDLED_H
+#define CONSUMER_UNHANDLED_H
+
+#include <stdint.h>
+
+struct bus_consumer;
+struct partition_reader;
+
+/** The lowest offset that may be marked. Starts zeroed. */
+struct unhandled_limit {
+    int64_t offset;
+    uint64_t poll; /* it applies while `consumer->polls` has this value, so no poll resets it */
+};
+
+/** Records that the program has committed `offset`, so that the records before it are handled. */
+void unhandled_on_commit(
+    struct bus_consumer *consumer, struct partition_reader *reader, int64_t offset);
+
+/** Records that the program has chosen another position, which no mark may undo. */
+void unhandled_on_seek(struct bus_consumer *consumer, struct partition_reader *reader);
+
+/** Moves `consumer->last_read` back to its mark, which must be set. Takes the watcher lock. */
+void unhandled_rewind(struct bus_consumer *consumer);
+
+#endif
