@@ -81,8 +81,9 @@ link-installed-programs:
 	daemon=`command -v busd` && tool=`command -v shmbusctl` || { \
 		echo "the tests need busd and shmbusctl in PATH; see the bundle in docs/installing.md" >&2; \
 		exit 1; }; \
-	$(MKDIR_P) busd tools/busctl && ln -sf "$$daemon" busd/busd && ln -sf "$$tool" tools/busctl/busctl
-CLEANFILES += busd/busd tools/busctl/busctl
+	$(MKDIR_P) busd tools/busctl && ln -sf "$$daemon" busd/busd && \
+	ln -sf "$$tool" tools/busctl/busctl && ln -sf "$$tool" tools/busctl/shmbusctl
+CLEANFILES += busd/busd tools/busctl/busctl tools/busctl/shmbusctl
 
 dist-hook:
 	@echo "the tarball would be incomplete: configure without --disable-daemon" >&2; exit 1

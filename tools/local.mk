@@ -143,6 +143,15 @@ libbusctl_la_SOURCES += \
 	tools/busctl/recording/targets.h
 
 libbusctl_la_SOURCES += \
+	tools/busctl/sandbox/daemon.c \
+	tools/busctl/sandbox/daemon.h \
+	tools/busctl/sandbox/directory.c \
+	tools/busctl/sandbox/directory.h \
+	tools/busctl/sandbox/sandbox.c \
+	tools/busctl/sandbox/supervisor.c \
+	tools/busctl/sandbox/supervisor.h
+
+libbusctl_la_SOURCES += \
 	tools/busctl/log/cleaner_checkpoint.c \
 	tools/busctl/log/cleaner_checkpoint.h \
 	tools/busctl/log/dump.c \

@@ -12,7 +12,9 @@ PYTHON_PACKAGE = \
 	bindings/python/shmbus/_producer.py \
 	bindings/python/shmbus/_queue.py \
 	bindings/python/shmbus/_reqrep.py \
-	bindings/python/shmbus/py.typed
+	bindings/python/shmbus/py.typed \
+	bindings/python/shmbus/pytest_plugin.py \
+	bindings/python/shmbus/testing.py
 
 EXTRA_DIST += \
 	$(PYTHON_PACKAGE) \
@@ -34,6 +36,7 @@ EXTRA_DIST += \
 	bindings/python/tests/test_producer.py \
 	bindings/python/tests/test_queue.py \
 	bindings/python/tests/test_reqrep.py \
+	bindings/python/tests/test_testing.py \
 	bindings/python/tests/test_transaction.py
 
 EXTRA_DIST += \

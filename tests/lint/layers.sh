@@ -53,7 +53,7 @@ awk '
         layer_of(26, "tools/busctl/cli")
         layer_of(27, "tools/busctl/topic tools/busctl/group tools/busctl/records " \
             "tools/busctl/log tools/busctl/security tools/busctl/config tools/busctl/cluster " \
-            "tools/busctl/bench")
+            "tools/busctl/bench tools/busctl/sandbox")
         layer_of(28, "tools/busctl/top tools/busctl/queue tools/busctl/transaction " \
             "tools/busctl/recording")
         layer_of(29, "tools/busctl tools/demo tools/forward tools/mosquitto")

@@ -20,6 +20,7 @@ SYSTEM_TESTS = \
 	tests/system/cli/slow_reader.py \
 	tests/system/cli/records.py \
 	tests/system/cli/replay.py \
+	tests/system/cli/sandbox.py \
 	tests/system/cli/terminal.py \
 	tests/system/cli/top.py \
 	tests/system/cli/tour.py \

@@ -113,6 +113,8 @@ is_of_kind(const struct setting *setting, enum opt_complete kind)
     bool is_busd = strcmp(setting->scope, "busd") == 0 || strcmp(setting->scope, "group") == 0;
     if (kind == OPT_ANY_SETTING)
         return true;
+    if (kind == OPT_BUSD_SETTING)
+        return strcmp(setting->scope, "busd") == 0;
     if (kind == OPT_QUEUE_SETTING)
         return is_topic || strncmp(setting->name, "share.", 6) == 0;
     return kind == OPT_TOPIC_SETTING ? is_topic : !is_topic && !is_busd;

@@ -24,6 +24,9 @@ Conventions:
 
 __version__ = "0.1.0"
 
+import importlib as _importlib
+import typing as _typing
+
 try:
     from ._native import Error, Message, library_version
 except ModuleNotFoundError:  # this is the source directory, in which the module is not built
@@ -56,6 +59,17 @@ from ._queue import Job, Queue
 from ._reqrep import Requester, Responder, Server
 
 _check_library_version(__version__, library_version())
+
+# shmbus.testing is imported at its first use, because it would slow the start of every program.
+if _typing.TYPE_CHECKING:
+    from . import testing as testing
+else:
+
+    def __getattr__(name):
+        if name == "testing":
+            return _importlib.import_module(".testing", __name__)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
 
 __all__ = [
     "AdminClient",

@@ -14,6 +14,7 @@ import unittest
 import tap
 
 SYSTEM_PYTHON = "/usr/bin/python3"  # the interpreter that Debian's packages are installed for
+MODULES = "numpy", "pytest"  # two of those packages
 
 # The sanitizer's runtime must be loaded first. LD_PRELOAD would also reach busd, which has its own.
 SANITIZED_PYTHON = """
@@ -66,7 +67,7 @@ def main():
     # The module has the stable ABI, so it need not run in the interpreter that it was built for.
     if os.environ.get("SANITIZED") == "yes":
         use_sanitized_python()
-    elif not importlib.util.find_spec("numpy") and os.path.exists(SYSTEM_PYTHON):
+    elif not all(map(importlib.util.find_spec, MODULES)) and os.path.exists(SYSTEM_PYTHON):
         if not os.path.samefile(sys.executable, SYSTEM_PYTHON):
             os.execv(SYSTEM_PYTHON, [SYSTEM_PYTHON, *sys.argv])
     faulthandler.enable()

@@ -3,6 +3,7 @@
  *
  * A shm directory records its origin, so that another busd can tell whether its data directory
  * still exists: "<file id of /> <file id of the topics directory> <path of that directory>".
+ * tools/busctl/sandbox/directory.c reads that path too.
  */
 #include "base/err.h"
 #include "shm/control.h"

@@ -784,6 +784,7 @@ COMMANDS = [
     ["cluster", "drain"],
     ["cluster", "remove"],
     ["cluster", "recover"],
+    ["sandbox"],
     ["status"],
     ["top"],
 ]

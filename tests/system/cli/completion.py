@@ -20,6 +20,7 @@ def cases():
         ("shmbusctl produce --compr", "--compression "),
         ("shmbusctl produce --compression=zs", "--compression=zstd "),
         ("shmbusctl topic create -c retention.b", "retention.bytes="),
+        ("shmbusctl sandbox -c num.par", "num.partitions="),
         ("shmbusctl topic create -c storage.type=m", "storage.type=memory "),
         ("shmbusctl topic create --config=storage.type=m", "--config=storage.type=memory "),
         (f"shmbusctl --socket '{bus.socket}' consume or", "orders "),

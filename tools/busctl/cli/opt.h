@@ -24,6 +24,7 @@ enum opt_complete {
     OPT_TOPIC_SETTING,  /* name=value */
     OPT_QUEUE_SETTING,  /* name=value */
     OPT_CLIENT_SETTING, /* name=value */
+    OPT_BUSD_SETTING,   /* name=value */
     OPT_ANY_SETTING,    /* name */
 };
 
