@@ -23,6 +23,7 @@ follow_readme() {
         $2
         $tour
         python3 /tmp/example.py
+        shmbusctl sandbox -- python3 /tmp/example.py
         kill \$!; wait \$!" >"$output" 2>&1 || { cat "$output" && false; }
     for line in 'lag: +1' '[0-9]+ /etc/passwd' 'new: late' "b'welcome anna'"; do
         grep -qxE "$line" "$output" || { cat "$output" && false; }
@@ -41,7 +42,7 @@ follow_readme bundle "$unpack"
 
 SECONDS=0
 install_wheel=$(commands README.md 'pip install')
-follow_readme wheel "$install_wheel"$'\n'"$unpack"$'\n''unset PYTHONPATH'
+follow_readme wheel "$install_wheel"
 
 SECONDS=0
 echo 'APT::Get::Assume-Yes "true";' >/etc/apt/apt.conf.d/50yes

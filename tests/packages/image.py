@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Makes the bundle, the wheel and the image's file system of this build, and runs them.
+"""Makes the bundle, the wheels and the image's file system of this build, and runs them.
 
 Namespaces and chroot() stand in for a container engine, and DNAT for its published ports."""
 
@@ -75,9 +75,18 @@ def self_contained(bus):
     assert {"libraft0", "LGPL-3", "libssl3", "libjs-chart.js", "SOURCES"} <= licenses, licenses
 
 
+def wheels(bus):
+    """Returns a directory with both wheels, which are made once."""
+    directory = bus.directory / "wheels"
+    if not directory.exists():
+        directory.mkdir()
+        for script in "wheel.sh", "daemon_wheel.sh":
+            run(harness.SOURCE / "packaging" / script, relocated_bundle(bus), directory)
+    return directory
+
+
 def wheel(bus):
-    run(harness.SOURCE / "packaging/wheel.sh", relocated_bundle(bus), bus.directory)
-    (path,) = bus.directory.glob("shmbus-*-cp39-abi3-manylinux_2_35_*.whl")
+    (path,) = wheels(bus).glob("shmbus-*-cp39-abi3-manylinux_2_35_*.whl")
     site = bus.directory / "site"
     run(SYSTEM_PYTHON, "-m", "pip", "install", "--no-index", "--target", site, path)
     libraries = dict(re.findall(r"(\S+) => (\S+)", run("ldd", site / "shmbus/_native.abi3.so")))
@@ -91,6 +100,38 @@ def wheel(bus):
     env = bus.environment(extra={"PYTHONPATH": str(site), "BUS_SOCKET": str(bus.socket)})
     done = bus.run(SYSTEM_PYTHON, "-c", example, env=env)
     assert done.stdout == "b'welcome anna'\n" and done.returncode == bus.stop() == 0, done
+
+
+def pip_alone(bus):
+    home = wheels(bus)
+    bus.directory.chmod(0o755)
+    os.chown(home, harness.unprivileged_uid(), -1)
+
+    def as_user(*command, path="/missing"):
+        env = {"HOME": home, "PATH": str(path)}
+        return run(*command, cwd=home, env=env, preexec_fn=harness.drop_root)
+
+    # pip and pytest are those of the system.
+    as_user(SYSTEM_PYTHON, "-m", "venv", "--without-pip", "--system-site-packages", "env")
+    python, programs = home / "env/bin/python", home / "env/bin"
+    as_user(python, "-m", "pip", "install", "--no-index", *home.glob("*.whl"))
+    (package,) = home.glob("env/lib/*/site-packages/shmbus_daemon")
+    needed = run("ldd", package / "sbin/busd", package / "bin/shmbusctl")
+    assert set(re.findall(rf"(\S+) => (?!{re.escape(str(package))})", needed)) <= GLIBC, needed
+
+    assert as_user(programs / "busd", "--version").startswith("busd (shmbus)")
+    assert "OK" in as_user("shmbusctl", "sandbox", "--", "shmbusctl", "health", path=programs)
+
+    (home / "test_it.py").write_text("def test(shmbus_broker): shmbus_broker.restart()\n")
+    for conftest in "", 'pytest_plugins = ["shmbus.pytest_plugin"]':
+        (home / "conftest.py").write_text(conftest)
+        assert "1 passed in" in as_user(python, "-m", "pytest", "test_it.py")
+
+
+def broker_of_bundle(bus):
+    env = {"PATH": "/missing", "PYTHONPATH": relocated_bundle(bus) / "lib/shmbus/python"}
+    code = "import shmbus\nwith shmbus.testing.Broker(): shmbus.AdminClient().close()"
+    run(SYSTEM_PYTHON, "-B", "-c", code, env=env)
 
 
 def no_sasl_plugins(bus):
@@ -249,6 +290,8 @@ with harness.Bus() as one_bus:
     for case, function, programs in (
         ("the bundle needs only glibc, in any directory", self_contained, []),
         ("the wheel needs only glibc, and runs the README's example", wheel, []),
+        ("with both wheels, an unprivileged user has a bus and the fixture", pip_alone, []),
+        ("the bundle's Python module finds the bundle's busd", broker_of_bundle, []),
         ("the bundle's forwarder loads no plug-in of the host", no_sasl_plugins, ["openssl"]),
         ("the image forwards over TLS and SCRAM", forwarder_in_image, ["openssl"]),
         ("a bundle that needs a newer glibc is rejected", newer_glibc, []),
