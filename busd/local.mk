@@ -540,12 +540,15 @@ libbusd_la_SOURCES += \
 	busd/share/layers.h \
 	busd/share/leader.c \
 	busd/share/leader.h \
+	busd/share/leader_memory.c \
 	busd/share/leader_problems.c \
 	busd/share/leader_state.h \
 	busd/share/partition.c \
 	busd/share/partition.h \
 	busd/share/reader.c \
 	busd/share/reader.h \
+	busd/share/reasons.c \
+	busd/share/reasons.h \
 	busd/share/retention.c \
 	busd/share/retention.h \
 	busd/share/share.c \

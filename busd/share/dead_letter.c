@@ -55,6 +55,7 @@ struct letter_job {
     int64_t wall_ms;
     struct letter_source sources[RANGES_MAX];
     size_t source_count;
+    struct reject_reasons reasons; /* a copy, since the event loop changes the original */
     struct uuid target_id;
     int32_t target_partition;
 
@@ -102,15 +103,17 @@ add_letter(struct letter_job *job, struct letter_source *source, const struct re
     char offset[NUMBER_BYTES], count[NUMBER_BYTES];
     snprintf(offset, sizeof offset, "%" PRId64, source->written_end);
     snprintf(count, sizeof count, "%" PRId32, source->range.deliveries);
+    const char *message = "the record has reached the delivery limit";
+    if (source->range.state == SHARE_REJECTED)
+        message = reject_reasons_message(&job->reasons, source->written_end);
+
     const struct builder_header own[OWN_HEADERS + 1] = {
         text_header("__dlq.errors.topic", job->topic),
         text_header("__dlq.errors.partition", job->partition),
         text_header("__dlq.errors.offset", offset),
         text_header("__dlq.errors.group", job->group),
         text_header("__dlq.errors.delivery.count", count),
-        text_header("__dlq.errors.message", source->range.state == SHARE_REJECTED
-                                                ? "the record was rejected"
-                                                : "the record has reached the delivery limit"),
+        text_header("__dlq.errors.message", message),
         /* Only without a copy: a reader then needs the record, and the name may be reused. */
         text_header("__dlq.errors.topic.id", job->topic_id),
     };
@@ -206,6 +209,7 @@ free_job(struct async_job *base)
     for (size_t i = 0; i < job->source_count; i++)
         log_slice_release(&job->sources[i].slice);
     builder_fini(&job->builder);
+    reject_reasons_clear(&job->reasons);
     atomic_fetch_sub_explicit(&total_held_bytes, job->held_bytes, memory_order_relaxed);
     free(job);
 }
@@ -378,6 +382,7 @@ start_job(struct dead_letters *letters)
         *source = (struct letter_source){*range, {.fd = -1}, range->first, false};
         if (settings_bool(&group, GROUP_DEAD_LETTER_COPY_RECORD_ENABLE))
             rc = read_source(log, &bounds, source);
+        reject_reasons_copy(&job->reasons, &letters->reasons, range->first, source->range.end);
     }
     if (rc == 0 && (rc = async_job_start(&job->job, letters->task, deps->worker)) == 0)
         letters->job = job;
@@ -456,6 +461,19 @@ end_attempt(struct dead_letters *letters)
 }
 
 static void
+end_write(struct dead_letters *letters)
+{
+    end_attempt(letters);
+    controller_cancel(&letters->proposal);
+    free(letters->selected);
+    free(letters->failure);
+    letters->selected = NULL;
+    letters->failure = NULL;
+    letters->selected_count = 0;
+    letters->retry_ms = letters->backoff_ms = letters->report_ms = 0;
+}
+
+static void
 record_failure(struct dead_letters *letters)
 {
     trace(TRACE_WARNING, "share group %s cannot write dead letters; retrying: %s",
@@ -493,20 +511,15 @@ dead_letters_run(struct dead_letters *letters, struct share_partition *p)
         p->expired += source->is_deleted ? source->written_end - source->range.first : 0;
         /* Without memory, the records get another letter. */
         (void)share_partition_finish_dead(p, source->range.first, source->written_end);
+        reject_reasons_remove(&letters->reasons, source->range.first, source->written_end);
     }
-    dead_letters_cancel(letters);
+    end_write(letters);
     return INT64_MAX;
 }
 
 void
 dead_letters_cancel(struct dead_letters *letters)
 {
-    end_attempt(letters);
-    controller_cancel(&letters->proposal);
-    free(letters->selected);
-    free(letters->failure);
-    letters->selected = NULL;
-    letters->failure = NULL;
-    letters->selected_count = 0;
-    letters->retry_ms = letters->backoff_ms = letters->report_ms = 0;
+    end_write(letters);
+    reject_reasons_clear(&letters->reasons);
 }

@@ -11,6 +11,7 @@
 
 #include "replication/call.h"
 #include "share/partition.h"
+#include "share/reasons.h"
 
 struct letter_job;
 struct proposal;
@@ -24,6 +25,8 @@ struct dead_letters {
     struct peer_calls *calls;
     const struct share_key *source;
     struct task *task; /* woken when dead_letters_run() can continue */
+
+    struct reject_reasons reasons; /* the owner adds them */
 
     struct share_range *selected; /* owned; NULL if there are none */
     size_t selected_count;

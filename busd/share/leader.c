@@ -43,28 +43,8 @@ enum {
     JITTER_PERCENT = 25,
     AGE_CLOCK_POLL_MS = 1000,
     LOSS_REPORT_MS = 3600000,
-    UNFINISHED_MIN = 8, /* records that a share-partition may have without any free memory */
     KEY_BYTES_MAX = PARTITION_KEY_BYTES + SHARE_GROUP_ID_BYTES_MAX,
 };
-
-/* Acknowledgements can make a range of each unfinished record, and must not fail for memory. */
-static void
-charge_state(struct share_leader *l)
-{
-    int64_t ranges =
-        max_i64(share_partition_unfinished(&l->state), (int64_t)l->state.range_capacity);
-    fair_share_adjust(&l->table->memory, &l->memory,
-        ranges * (int64_t)sizeof(struct share_range) - l->memory.amount);
-}
-
-/** Returns the number of unfinished records for which the user has memory. */
-static int64_t
-unfinished_quota(const struct share_leader *l)
-{
-    int64_t limit = settings_int(&image_of(l)->settings, BROKER_GROUPS_MAX_BYTES);
-    int64_t bytes = l->memory.amount + fair_share_remaining(&l->table->memory, l->user, limit);
-    return max_i64(bytes / (int64_t)sizeof(struct share_range), UNFINISHED_MIN);
-}
 
 struct share_config
 share_leader_config(const struct share_leader *l)
@@ -72,7 +52,8 @@ share_leader_config(const struct share_leader *l)
     struct settings s = image_group_layer(image_of(l), l->key.group);
     return (struct share_config){
         .acquired_max = settings_int(&s, GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS),
-        .unfinished_max = min_i64(share_unfinished_max(image_of(l), &s), unfinished_quota(l)),
+        .unfinished_max =
+            min_i64(share_unfinished_max(image_of(l), &s), share_leader_unfinished_quota(l)),
         .deliveries_max = (int32_t)settings_int(&s, GROUP_SHARE_DELIVERY_COUNT_LIMIT),
         .lock_ms = settings_int(&s, GROUP_SHARE_RECORD_LOCK_DURATION_MS),
         .backoff_ms = settings_int(&s, GROUP_SHARE_RETRY_BACKOFF_MS),
@@ -502,7 +483,7 @@ run_state(struct share_leader *l)
         share_layers_add_downtime(p, share_now(l->table->deps));
     }
     share_partition_tick(p, &config, now_ms(l));
-    charge_state(l);
+    share_leader_charge_state(l);
     int64_t due_ms = run_dead_letters(l, &config);
     if (l->record_waiters.head)
         wake_next_request(l, &config);
@@ -864,7 +845,7 @@ reject_corrupt(struct share_leader *l, const struct share_config *config, int64_
         trace(
             TRACE_WARNING, "share group %s rejects corrupt records: %s", l->key.group, err_text());
     for (size_t i = 0; i < a.item_count; i++) {
-        struct share_ack ack = {a.items[i].first, a.items[i].end, SHARE_ACK_REJECT, 0, false};
+        struct share_ack ack = {a.items[i].first, a.items[i].end, .type = SHARE_ACK_REJECT};
         (void)share_partition_acknowledge(
             &l->state, config, a.now_ms, &(struct share_acks){&ack, 1, a.holder, 0});
     }
@@ -902,7 +883,7 @@ share_acquire(struct share_handle *handle, struct cached_log *log,
         rc = err_set(BUS_ERR_PARTITION_OFFLINE, "the batch is being repaired");
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         reject_corrupt(l, &scan.config, slice->next_offset);
-    charge_state(l);
+    share_leader_charge_state(l);
     if (acquisition->record_count > record_count)
         handle->worker.resume_ms = acquisition->now_ms + handle->worker.pause_ms;
     if (acquisition->record_count > record_count || l->state.has_changed)
@@ -964,6 +945,8 @@ share_acknowledge(struct share_handle *handle, struct share_ack *items, size_t c
             handle->ack_serial = l->sent_serial + 1;
             l->done_offset = max_i64(l->done_offset, items[i].end);
             l->state.has_changed = true;
+            if (items[i].reason)
+                share_leader_keep_reason(l, &items[i]);
         }
     task_wake(&l->task);
     return 0;

@@ -85,4 +85,13 @@ is_at_lock_limit(const struct share_leader *l, const struct share_config *config
 /** Returns the current settings of the group, within the memory of its user. */
 struct share_config share_leader_config(const struct share_leader *l);
 
+/** Updates the charge for the memory of the state. */
+void share_leader_charge_state(struct share_leader *l);
+
+/** Returns the number of unfinished records for which the user has memory. */
+int64_t share_leader_unfinished_quota(const struct share_leader *l);
+
+/** Keeps the reason of an applied acknowledgement for its dead letter, if the user has memory. */
+void share_leader_keep_reason(struct share_leader *l, const struct share_ack *ack);
+
 #endif

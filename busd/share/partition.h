@@ -162,8 +162,9 @@ bool share_partition_claim(struct share_partition *p, const struct share_config 
 struct share_ack {
     int64_t first, end;
     enum share_ack_type type;
-    int32_t delay_ms; /* of a release; 0 for the backoff of the group */
-    bool is_unseen;   /* a release that does not count as a delivery */
+    int32_t delay_ms;   /* of a release; 0 for the backoff of the group */
+    bool is_unseen;     /* a release that does not count as a delivery */
+    const char *reason; /* why `first` is rejected, or NULL; borrowed, and not validated */
 };
 
 /** The acknowledgements of one request. They are not empty, ascend, and do not overlap. */

@@ -562,6 +562,14 @@ int bus_ack(struct bus_consumer *consumer, const struct bus_record *record, enum
 int bus_retry(struct bus_consumer *consumer, const struct bus_record *record, int delay_ms);
 
 /**
+ * Rejects a record like bus_ack(), and adds `reason` to the header `__dlq.errors.message` of its
+ * dead letter. `reason` is one line of UTF-8, or NULL; its first 255 bytes are copied. The letter
+ * lacks the reason if the broker restarts or fails before it has written the letter.
+ * Thread: like bus_ack(). Blocks: like bus_ack().
+ */
+int bus_reject(struct bus_consumer *consumer, const struct bus_record *record, const char *reason);
+
+/**
  * Returns the milliseconds, at least 1, for which a record stays locked for this worker even
  * without a further renewal. Fails like bus_ack() once the lock is lost: another worker may then
  * run the job, so the caller should stop. Thread: like bus_ack(). Blocks: like bus_ack().

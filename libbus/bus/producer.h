@@ -21,7 +21,10 @@
 extern "C" {
 #endif
 
-/** A record header, borrowed for the call. A NULL `value` is a null value. */
+/**
+ * A record header, borrowed for the call. A NULL `value` is a null value. Keys that begin with
+ * "bus_" are reserved for shmbus, and a later version may give any of them a meaning.
+ */
 struct bus_header {
     const char *key; /* NUL-terminated UTF-8 */
     const void *value;

@@ -155,6 +155,7 @@ struct bus_request_copy {
     int64_t offset;
     const struct bus_header *headers;
     size_t header_count;
+    uint64_t reserved[4];
 };
 
 /**

@@ -152,6 +152,13 @@ bus_retry(struct bus_consumer *consumer, const struct bus_record *record, int de
 }
 
 int
+bus_reject(struct bus_consumer *consumer, const struct bus_record *record, const char *reason)
+{
+    return acknowledge(
+        consumer, record, (struct job_ack){.type = SHARE_ACK_REJECT, .reason = reason});
+}
+
+int
 bus_record_lock_ms(struct bus_consumer *consumer, const struct bus_record *record)
 {
     if (fork_is_inherited(consumer->fork_depth))

@@ -22,6 +22,9 @@ enum share_ack_type {
     SHARE_ACK_RENEW = 4, /* restarts the lock (KIP-1222) */
 };
 
+/** The longest Reason of a rejection. A longer one is truncated. */
+enum { SHARE_REASON_BYTES_MAX = 255 };
+
 /** StartAt, in the order of the choices of share.auto.offset.reset. */
 enum share_start { SHARE_START_LATEST = 0, SHARE_START_EARLIEST = 1 };
 

@@ -5,6 +5,7 @@
 #include "base/bytes.h"
 #include "base/err.h"
 #include "client/metadata.h"
+#include "client/reserved.h"
 #include "process/fork.h"
 #include "producer/producer.h"
 #include "reqrep/send.h"
@@ -217,6 +218,10 @@ int
 bus_reply_to(struct bus_responder *responder, const struct bus_request_copy *request,
     const struct bus_message *reply, const char *error)
 {
+    int rc = CHECK_RESERVED(request);
+    if (rc < 0)
+        return rc;
+
     const struct bus_record record = {.partition = request->partition, .offset = request->offset};
     struct envelope envelope;
     envelope_from_headers(&envelope, request->headers, request->header_count);

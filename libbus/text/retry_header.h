@@ -8,7 +8,7 @@
 #include <stdbool.h>
 #include <string.h>
 
-#define RETRY_HEADER "__dlq.retry"
+#define RETRY_HEADER "bus_retry"
 
 /** Returns true if `key`, which need not end with NUL, is RETRY_HEADER. */
 static inline bool

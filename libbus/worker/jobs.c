@@ -7,6 +7,7 @@
 #include "base/err.h"
 
 #include <stdlib.h>
+#include <string.h>
 
 struct job *
 jobs_add(struct jobs *jobs, const struct job *job)
@@ -42,12 +43,18 @@ jobs_set_ack(struct jobs *jobs, struct job *job, struct job_ack ack, int64_t now
     jobs->may_have_renewal |= ack.type == SHARE_ACK_RENEW;
     job->has_ack = true;
     job->ack = ack;
+    if (ack.reason)
+        job->ack.reason = strndup(ack.reason, SHARE_REASON_BYTES_MAX);
 }
 
 static bool
 continues_batch(
     const struct job *job, const struct share_fetch_request_topic_partition_batch *batch)
 {
+    /* The reason of a batch applies only to its first record. */
+    if (job->ack.reason)
+        return false;
+
     return job->first == batch->last_offset + 1 &&
            (int8_t)job->ack.type == batch->acknowledge_types[0] &&
            job->ack.delay_ms == batch->delay_ms && job->ack.is_unseen == batch->unseen;
@@ -94,8 +101,9 @@ jobs_take_acks(struct jobs *jobs, int64_t now_ns, struct arena *arena,
             batches[count - 1].last_offset = job->end - 1;
         } else if (job->has_ack) {
             types[count] = (int8_t)job->ack.type;
-            batches[count] = (struct share_fetch_request_topic_partition_batch){
-                job->first, job->end - 1, &types[count], 1, job->ack.delay_ms, job->ack.is_unseen};
+            batches[count] =
+                (struct share_fetch_request_topic_partition_batch){job->first, job->end - 1,
+                    &types[count], 1, job->ack.delay_ms, job->ack.is_unseen, job->ack.reason};
             count++;
         }
         if (job->has_ack) {
@@ -118,8 +126,10 @@ jobs_end_request(struct jobs *jobs, int64_t lock_ns)
     jobs->count = 0;
     for (size_t i = 0; i < count; i++) {
         struct job *job = &jobs->items[i];
-        if (job->sent == JOB_SENT_ANSWER)
+        if (job->sent == JOB_SENT_ANSWER) {
+            job_fini(job);
             continue;
+        }
         if (job->sent == JOB_SENT_RENEWAL && lock_ns > 0)
             job->lock_end_ns = job->renewed_ns + lock_ns;
         job->sent = JOB_SENT_NOTHING;
@@ -140,6 +150,8 @@ jobs_have_answer(const struct jobs *jobs)
 void
 jobs_clear(struct jobs *jobs)
 {
+    for (size_t i = 0; i < jobs->count; i++)
+        job_fini(&jobs->items[i]);
     free(jobs->items);
     *jobs = (struct jobs){0};
 }

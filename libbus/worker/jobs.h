@@ -13,11 +13,14 @@
 #include "protocol/messages.h"
 #include "protocol/share.h"
 
+#include <stdlib.h>
+
 /** What the leader is to do with the offsets of a job. */
 struct job_ack {
     enum share_ack_type type;
-    int32_t delay_ms; /* of a release; 0 for the backoff of the group */
-    bool is_unseen;   /* a release that does not count as a delivery */
+    int32_t delay_ms;   /* of a release; 0 for the backoff of the group */
+    bool is_unseen;     /* a release that does not count as a delivery */
+    const char *reason; /* of a rejection, or NULL; a job owns its copy */
 };
 
 /** What the request in flight has of a job. */
@@ -77,7 +80,15 @@ struct job *jobs_add(struct jobs *jobs, const struct job *job);
 /** Returns the job with an id, or NULL. */
 struct job *jobs_find(const struct jobs *jobs, uint64_t id);
 
-/** Sets the acknowledgement of a running job. */
+/** Frees what a job owns, before it is removed. */
+static inline void
+job_fini(const struct job *job)
+{
+    if (job->ack.reason) /* an acceptance needs no call */
+        free((char *)job->ack.reason);
+}
+
+/** Sets the acknowledgement of a running job. Copies its reason, or omits it if out of memory. */
 void jobs_set_ack(struct jobs *jobs, struct job *job, struct job_ack ack, int64_t now_ns);
 
 /**

@@ -22,6 +22,7 @@ remove_lost(struct worker_context *context, struct worker_partition *partition, 
             continue;
         }
         jobs->ack_count -= job->has_ack;
+        job_fini(job);
         if (!job_is_delivered(job))
             continue;
         int rc = err_set(BUS_ERR_INVALID_RECORD_STATE,

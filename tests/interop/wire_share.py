@@ -482,6 +482,14 @@ def dead_letters(bus, client):
     found = [(int(h[names[2]]), value) for _, value, h in read_letters(client, 11)[1:]]
     expect_equal(found, [(3, None), *((offset, b"y" * 500) for offset in range(4, 13))])
 
+    queue.send(b"a", b"b")  # a reason is untrusted, and applies to the first record of its batch
+    with queue.worker() as worker:
+        reason = "a\n\x1b\x9bb" + "\xe9" * 1000
+        assert len(worker.take()) == 2 and worker.ack(batch(13, 14, REJECT, Reason=reason)) == 0
+    found = [h["__dlq.errors.message"].decode() for _, _, h in read_letters(client, 13)[11:]]
+    kept = ": a   b" + "\xe9" * 124 if bus.transport == "unix" else ""
+    expect_equal(found, ["the record was rejected" + kept, "the record was rejected"])
+
 
 @with_bus()
 def dead_letters_wait(bus, client):

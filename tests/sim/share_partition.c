@@ -332,9 +332,9 @@ drain(struct model *m)
         fetch(m, 1);
         for (int64_t o = 0; o < m->end_offset; o++)
             if (m->jobs[o].holder == 1)
-                submit(m,
-                    &(struct share_acks){&(struct share_ack){o, o + 1, SHARE_ACK_ACCEPT, 0, false},
-                        1, 1, m->start_offset});
+                submit(
+                    m, &(struct share_acks){&(struct share_ack){o, o + 1, .type = SHARE_ACK_ACCEPT},
+                           1, 1, m->start_offset});
         if (share_partition_start(&m->partition) == m->end_offset)
             break;
     }

@@ -14,7 +14,7 @@
 #include <string.h>
 
 /* Its value is "CLUSTER/TOPIC": the cluster that a record has left, and the topic it went to. */
-#define ORIGIN_HEADER "shmbus.origin"
+#define ORIGIN_HEADER "bus_origin"
 
 #define LOST_RECORDS "were in a log that was recreated or truncated"
 

@@ -226,8 +226,10 @@ responder_reply(struct endpoint *self, PyObject *args)
         (self->responder || error_raise(BUS_ERR_WRONG_STATE, "the responder is closed"))) {
         struct bus_responder *handle = self->responder;
         PyThreadState *thread = begin_use(self);
-        const struct bus_request_copy copy = {
-            partition, offset, request.headers, request.message.header_count};
+        const struct bus_request_copy copy = {.partition = partition,
+            .offset = offset,
+            .headers = request.headers,
+            .header_count = request.message.header_count};
         int rc = bus_reply_to(handle, &copy, &reply.message, error);
         end_use(self, thread);
         result = none_or_error(rc);

@@ -392,7 +392,7 @@ copy_partition(struct arena *arena, const struct share_fetch_request_topic_parti
             &from->acknowledgement_batches[i];
         batches[i] = (struct share_acknowledge_request_topic_partition_batch){b->first_offset,
             b->last_offset, b->acknowledge_types, b->acknowledge_types_count, b->delay_ms,
-            b->unseen};
+            b->unseen, b->reason};
     }
     return batches != NULL;
 }

@@ -119,7 +119,8 @@ read_batch(const struct api_request *r, const struct share_acknowledge_request *
             acks->items[acks->count++] = (struct share_ack){.first = batch->first_offset + i,
                 .type = (enum share_ack_type)type,
                 .delay_ms = uses_private_tags(r) ? batch->delay_ms : 0,
-                .is_unseen = uses_private_tags(r) && batch->unseen};
+                .is_unseen = uses_private_tags(r) && batch->unseen,
+                .reason = uses_private_tags(r) && i == 0 ? batch->reason : NULL};
         acks->items[acks->count - 1].end =
             (type_count == 1 ? batch->last_offset : batch->first_offset + i) + 1;
     }

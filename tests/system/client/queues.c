@@ -6,7 +6,7 @@
  *
  *   poll MAX MS    a list of [job, partition, offset, deliveries, value]; jobs count from 0
  *   watch MAX      the same, but it waits only on the consumer's descriptor
- *   ack JOB TYPE   bus_ack(); also `retry JOB MS`
+ *   ack JOB TYPE   bus_ack(); also `retry JOB MS`, and `reject JOB LENGTH` with a reason
  *   later JOB      accepts the job on another thread, and does not wait for that
  *   locked JOB     bus_record_lock_ms()
  *   held JOB       the job's value, which a hold has kept
@@ -132,6 +132,17 @@ misuse(void)
     return bus_subscribe_shared(consumer, topics, 1);
 }
 
+/* The reason is `length` letters, or NULL if that is negative. */
+static int
+reject_job(int job, int length)
+{
+    char reason[1000] = "";
+    CHECK(length < (int)sizeof reason);
+    if (length > 0)
+        memset(reason, 'x', (size_t)length);
+    return bus_reject(consumer, &jobs[job], length < 0 ? NULL : reason);
+}
+
 static void
 run_command(const char *name, int first, int second)
 {
@@ -144,6 +155,8 @@ run_command(const char *name, int first, int second)
         print_status(bus_ack(consumer, &jobs[first], (enum bus_ack_type)second));
     } else if (strcmp(name, "retry") == 0) {
         print_status(bus_retry(consumer, &jobs[first], second));
+    } else if (strcmp(name, "reject") == 0) {
+        print_status(reject_job(first, second));
     } else if (strcmp(name, "later") == 0) {
         join_thread();
         CHECK((has_thread = pthread_create(&thread, NULL, accept_job, &jobs[first]) == 0));

@@ -285,6 +285,22 @@ def poison_record(bus):
         assert bus.busctl("consume", "-e", dead).stdout == "poison\n"
 
 
+def rejection_reasons(bus):
+    with Queue(bus) as queue:
+        lengths = 1, -1, 2, 0, 999
+        queue.send(lengths)
+        worker = queue.worker()
+        for job in worker.take(len(lengths)):
+            worker.start("reject", job.id, job.value)
+        assert worker.call("commit") == "OK"
+
+        dead = f"{queue.name}.dead"
+        letters = bus.json("consume", "-X", "allow.missing.topics=true", "-c", len(lengths), dead)
+        found = [letter["headers"][5]["value"] for letter in letters]
+        reasons = ": x", "", ": xx", "", ": " + "x" * 255
+        assert found == ["the record was rejected" + each for each in reasons], found
+
+
 def batches_and_segments(bus):
     with Queue(bus) as queue:
         worker, expected = queue.worker("check.crcs=true", "value.alignment=16", UNLIMITED), []
@@ -712,6 +728,7 @@ with harness.Bus(settings=harness.SMALL_SEGMENTS) as one:
     tap.run("another thread acknowledges during a poll", other_thread, one)
     tap.run("a retry waits for its delay", delay, one)
     tap.run("a poison record goes to the dead-letter topic alone", poison_record, one)
+    tap.run("each dead letter has the reason for its rejection", rejection_reasons, one)
     tap.run("compressed batches, and jobs of earlier segments", batches_and_segments, one)
     tap.run("a compacted topic", compacted_topic, one)
     tap.run("a name that retention.queues cannot list is rejected", invalid_names, one)

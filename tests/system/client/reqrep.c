@@ -491,6 +491,8 @@ reply_topics(void)
     CHECK(reply_to(shared, "\377\377\377\377", 4) == -BUS_ERR_INVALID_RECORD);
     CHECK(reply_to(shared, "\0\1\0\0", 4) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CHECK(reply_to(own, NULL, 0) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CHECK(bus_reply_to(responder, &(struct bus_request_copy){.reserved = {1}}, &hello, NULL) ==
+          -BUS_ERR_INVALID_ARGUMENT);
     CHECK(bus_reply_to(responder, &(struct bus_request_copy){0}, &hello, NULL) ==
           -BUS_ERR_INVALID_RECORD);
     struct bus_responder *other;

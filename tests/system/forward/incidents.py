@@ -107,7 +107,7 @@ def replaced_cluster(direction):
         create(link.center, "t")
 
         def origin(bus):
-            return [{"key": "shmbus.origin", "value": f"{bus.json('status')[0]['cluster_id']}/t"}]
+            return [{"key": "bus_origin", "value": f"{bus.json('status')[0]['cluster_id']}/t"}]
 
         rows = {"value": "loop", "headers": origin(target)}, {"value": "b"}
         send(source, "t", map(json.dumps, rows), "-J")

@@ -29,7 +29,7 @@ def fields(direction):
 
         harness.until(lambda: len(records(target, "p.s.all")) >= len(rows), "all records")
         cluster = source.json("status")[0]["cluster_id"]
-        origin = {"key": "shmbus.origin", "value": f"{cluster}/p.s.all"}
+        origin = {"key": "bus_origin", "value": f"{cluster}/p.s.all"}
         assert [{**row, "offset": None} for row in records(target, "p.s.all")] == [
             {**row, "topic": "p.s.all", "offset": None, "headers": [*row["headers"], origin]}
             for row in records(source, "s.all")

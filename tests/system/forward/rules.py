@@ -192,7 +192,7 @@ def copied_headers(direction):
         create(source, "t")
         cluster = target.json("status")[0]["cluster_id"]
         for value, topic in ("loop", "t"), ("copy", "jobs"):
-            origin = {"key": "shmbus.origin", "value": f"{cluster}/{topic}"}
+            origin = {"key": "bus_origin", "value": f"{cluster}/{topic}"}
             send_rows(source, "t", {"value": value, "headers": [origin]})
         forwarder = link.forward(direction, "t")
         expect(target, "t", ["copy"])

@@ -29,7 +29,7 @@ def records():
 
 
 def headers():
-    own = [("mqtt.user", "root"), ("shmbus.origin", "x"), ("", "")]
+    own = [("mqtt.user", "root"), ("bus_origin", "x"), ("", "")]
     own += [("again", str(i)) for i in range(20)]
     standard = (3, "content_type", ""), (8, "response_topic", "r"), (9, "correlation_data", "7\0")
     properties = b"\1\1" + b"".join(bytes([id_]) + string(value) for id_, _, value in standard)

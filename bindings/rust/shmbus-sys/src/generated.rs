@@ -640,6 +640,7 @@ pub struct bus_request_copy {
     pub offset: i64,
     pub headers: *const bus_header,
     pub header_count: usize,
+    pub reserved: [u64; 4],
 }
 zero_default!(bus_request_copy);
 
@@ -801,6 +802,7 @@ extern "C" {
     pub fn bus_consumer_set_concurrency(consumer: *mut bus_consumer, concurrency: c_int) -> c_int;
     pub fn bus_ack(consumer: *mut bus_consumer, record: *const bus_record, r#type: bus_ack_type) -> c_int;
     pub fn bus_retry(consumer: *mut bus_consumer, record: *const bus_record, delay_ms: c_int) -> c_int;
+    pub fn bus_reject(consumer: *mut bus_consumer, record: *const bus_record, reason: *const c_char) -> c_int;
     pub fn bus_record_lock_ms(consumer: *mut bus_consumer, record: *const bus_record) -> c_int;
     pub fn bus_record_deliveries(record: *const bus_record) -> i32;
     pub fn bus_err_name(code: c_int) -> *const c_char;

@@ -279,7 +279,7 @@ send_fetch(struct worker *w, struct share_fetch_request *request)
             const struct queue_ack *ack = &sent->items[i];
             types[topic][i] = (int8_t)ack->type;
             batches[topic][i] = (struct share_fetch_request_topic_partition_batch){
-                ack->offset, ack->offset, &types[topic][i], 1, ack->delay_ms, ack->is_unseen};
+                ack->offset, ack->offset, &types[topic][i], 1, ack->delay_ms, ack->is_unseen, NULL};
         }
         partitions[topic] =
             (struct share_fetch_request_topic_partition){.acknowledgement_batches = batches[topic],
