@@ -655,6 +655,8 @@ libbusd_la_SOURCES += \
 	busd/api/admin/config_resource.h \
 	busd/api/admin/create_topics.c \
 	busd/api/admin/create_topics.h \
+	busd/api/admin/declaration.c \
+	busd/api/admin/declaration.h \
 	busd/api/admin/daemon_status.c \
 	busd/api/admin/delete_records.c \
 	busd/api/admin/departure.c \

@@ -380,6 +380,7 @@ libclient_la_SOURCES += \
 	libbus/admin/cluster.c \
 	libbus/admin/compact.c \
 	libbus/admin/configs.c \
+	libbus/admin/declare.h \
 	libbus/admin/departure.c \
 	libbus/admin/fan_out.c \
 	libbus/admin/fan_out.h \

@@ -29,6 +29,7 @@ EXTRA_DIST += \
 	bindings/python/tests/test_asyncio.py \
 	bindings/python/tests/test_close.py \
 	bindings/python/tests/test_consumer.py \
+	bindings/python/tests/test_declare.py \
 	bindings/python/tests/test_exit.py \
 	bindings/python/tests/test_memory.py \
 	bindings/python/tests/test_package.py \

@@ -22,9 +22,8 @@ main(void)
 {
     struct bus *bus;
     check(bus_open(NULL, &bus));
-    int rc = bus_topic_create(bus, "greetings", &(struct bus_topic_options){.partitions = 1});
-    if (rc != -BUS_ERR_TOPIC_ALREADY_EXISTS)
-        check(rc);
+    const struct bus_topic_options options = {.partitions = 1, .if_not_exists = true};
+    check(bus_topic_create(bus, "greetings", &options));
 
     struct bus_producer *producer;
     struct bus_topic *topic;

@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Admin API: topic, group and broker settings, and busd's status.
  */
+#include "admin/declare.h"
 #include "base/err.h"
 #include "client/bus.h"
 #include "client/metadata.h"
 #include "client/router.h"
+#include "text/memory_topic.h"
 
 #include <bus/admin.h>
 #include <inttypes.h>
@@ -25,9 +27,10 @@ enum {
 
 enum { NODE_NAME_BYTES = 12 };
 
+/* Changes settings or, if `differences` is not NULL, declares them. */
 static int
 alter(struct bus *bus, int8_t type, const char *name, const struct bus_setting *settings,
-    size_t setting_count)
+    size_t setting_count, struct differences *differences)
 {
     struct incremental_alter_configs_request_resource_config *configs =
         calloc(setting_count + 1, sizeof *configs);
@@ -43,7 +46,7 @@ alter(struct bus *bus, int8_t type, const char *name, const struct bus_setting *
         .configs = configs,
         .configs_count = (int32_t)setting_count};
     struct incremental_alter_configs_request request = {
-        .resources = &resource, .resources_count = 1};
+        .resources = &resource, .resources_count = 1, .is_declaration = differences != NULL};
     struct conn_response *response;
     int rc = conn_call(bus->conn, API_INCREMENTAL_ALTER_CONFIGS, &request,
         CONN_WAIT_RESTART | CONN_RETRY, bus_request_deadline_ns(bus), &response);
@@ -55,7 +58,60 @@ alter(struct bus *bus, int8_t type, const char *name, const struct bus_setting *
         rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "the response from busd has no result");
     else
         rc = conn_server_error(body->responses[0].error_code, body->responses[0].error_message);
+    if (rc == 0 && differences && body->responses[0].differences)
+        snprintf(differences->text, sizeof differences->text, "%s", body->responses[0].differences);
     conn_response_free(&response);
+    return rc;
+}
+
+static int
+check_memory_topic(struct bus *bus, const char *topic)
+{
+    struct bus_settings *settings;
+    int rc = bus_settings_fetch(bus, topic, &settings);
+    if (rc < 0)
+        return rc;
+
+    bool is_in_memory = false;
+    struct bus_setting_state setting;
+    for (size_t i = 0; bus_settings_get(settings, i, &setting) == 0; i++)
+        if (strcmp(setting.name, "storage.type") == 0)
+            is_in_memory = strcmp(setting.value, "memory") == 0;
+    bus_settings_free(&settings);
+
+    if (is_in_memory)
+        return 0;
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "cannot set " BUS_SETTING_MEMORY " of topic %.100s, which is on disk: set retention.bytes, "
+        "or delete the topic and create it in memory",
+        topic);
+}
+
+/* Like alter(), but replaces BUS_SETTING_MEMORY with the sizes that it stands for. */
+static int
+resize_memory_topic(
+    struct bus *bus, const char *topic, const struct bus_setting *settings, size_t setting_count)
+{
+    struct memory_topic memory;
+    int rc = memory_topic_init(&memory, memory_topic_find_size(settings, setting_count));
+    if (rc < 0)
+        return rc;
+    struct bus_setting *changes = calloc(setting_count + MEMORY_TOPIC_SETTINGS, sizeof *changes);
+    if (!changes)
+        return err_no_memory();
+
+    size_t count = 0;
+    for (size_t i = 0; i < setting_count; i++)
+        if (!setting_is_listed(&settings[i], 1, BUS_SETTING_MEMORY))
+            changes[count++] = settings[i];
+    for (size_t i = 0; i < MEMORY_TOPIC_SETTINGS; i++) {
+        const char *name = memory.settings[i].name;
+        if (strstr(name, ".bytes") && !setting_is_listed(settings, setting_count, name))
+            changes[count++] = memory.settings[i];
+    }
+
+    rc = alter(bus, RESOURCE_TOPIC, topic, changes, count, NULL);
+    free(changes);
     return rc;
 }
 
@@ -63,21 +119,38 @@ int
 bus_topic_alter(
     struct bus *bus, const char *topic, const struct bus_setting *settings, size_t setting_count)
 {
-    int rc = alter(bus, RESOURCE_TOPIC, topic, settings, setting_count);
+    bool resizes = memory_topic_find_size(settings, setting_count) != NULL;
+    int rc = resizes ? check_memory_topic(bus, topic) : 0;
+    if (rc < 0)
+        return rc;
+
+    if (resizes)
+        rc = resize_memory_topic(bus, topic, settings, setting_count);
+    else
+        rc = alter(bus, RESOURCE_TOPIC, topic, settings, setting_count, NULL);
     return err_prefix(rc, "topic %.100s", topic);
 }
 
 int
 bus_settings_alter(struct bus *bus, const struct bus_setting *settings, size_t setting_count)
 {
-    return alter(bus, RESOURCE_BROKER, "", settings, setting_count);
+    return alter(bus, RESOURCE_BROKER, "", settings, setting_count, NULL);
 }
 
 int
 bus_group_settings_alter(
     struct bus *bus, const char *group, const struct bus_setting *settings, size_t setting_count)
 {
-    int rc = alter(bus, RESOURCE_GROUP, group, settings, setting_count);
+    int rc = alter(bus, RESOURCE_GROUP, group, settings, setting_count, NULL);
+    return err_prefix(rc, "group %.100s", group);
+}
+
+int
+group_settings_declare(struct bus *bus, const char *group, const struct bus_setting *settings,
+    size_t count, struct differences *differences)
+{
+    differences->text[0] = '\0';
+    int rc = alter(bus, RESOURCE_GROUP, group, settings, count, differences);
     return err_prefix(rc, "group %.100s", group);
 }
 
@@ -94,7 +167,7 @@ bus_broker_settings_alter(
     struct bus *bus, int32_t node, const struct bus_setting *settings, size_t setting_count)
 {
     char buffer[NODE_NAME_BYTES];
-    return alter(bus, RESOURCE_BROKER, broker_name(node, buffer), settings, setting_count);
+    return alter(bus, RESOURCE_BROKER, broker_name(node, buffer), settings, setting_count, NULL);
 }
 
 struct bus_settings {

@@ -1,13 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Declares a queue: a topic, a dead-letter topic, and a share group that uses both. Each step
  * accepts its own result, so the call can be repeated.
+ *
+ * Programs declare their queues at each start, often with no more than the right to send jobs or to
+ * take them. So a step must not fail for a missing right if it has nothing to create.
  */
 #include "admin/queues.h"
 
+#include "admin/declare.h"
 #include "admin/group_request.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/programs.h"
 #include "client/bus.h"
+#include "client/metadata.h"
 #include "protocol/share.h"
 #include "text/dead_letter_topic.h"
 
@@ -16,12 +22,21 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-/** Returns a setting's value (borrowed) if its source is at least `source`, or else NULL. */
+static bool
+is_denied(int rc)
+{
+    return rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED || rc == -BUS_ERR_GROUP_AUTHORIZATION_FAILED;
+}
+
+/**
+ * Returns a setting's value (borrowed) if its source is at least `source`, or else NULL. `settings`
+ * is NULL if the user may not read them.
+ */
 static const char *
 find_value(const struct bus_settings *settings, const char *name, enum bus_setting_source source)
 {
     struct bus_setting_state setting;
-    for (size_t i = 0; bus_settings_get(settings, i, &setting) == 0; i++)
+    for (size_t i = 0; settings && bus_settings_get(settings, i, &setting) == 0; i++)
         if ((int)setting.source >= (int)source && strcmp(setting.name, name) == 0)
             return setting.value;
     return NULL;
@@ -35,23 +50,12 @@ copy_setting(const struct bus_settings *of_topic, const char *name, struct bus_s
     return to->value != NULL;
 }
 
-static int
-ensure_topic(struct bus *bus, const char *name, int32_t replication_factor,
-    const struct bus_setting *settings, size_t count)
-{
-    const struct bus_topic_options options = {.replication_factor = replication_factor,
-        .settings = settings,
-        .setting_count = count,
-        .if_not_exists = true};
-    return bus_topic_create(bus, name, &options);
-}
-
 /* A letter is a copy of a job and can become one again, so it needs the same rights and size. */
 int
 queue_ensure_dead_letter_topic(
     struct bus *bus, const char *queue, const char *topic, int32_t replication_factor)
 {
-    enum { REQUIRED = 2, OWN = 4, INHERITED = 3 };
+    enum { OWN = 4, INHERITED = 3 };
     struct bus_setting settings[OWN + INHERITED] = {
         {"access.parent", topic},
         {"errors.deadletterqueue.group.enable", "true"},
@@ -62,24 +66,44 @@ queue_ensure_dead_letter_topic(
     char name[DEAD_LETTER_TOPIC_BYTES];
     struct bus_settings *of_jobs;
     int rc = bus_settings_fetch(bus, topic, &of_jobs);
-    if (rc < 0)
+    if (rc < 0 && !is_denied(rc))
         return rc;
     dead_letter_topic_name(queue, name);
     count += copy_setting(of_jobs, "max.message.bytes", &settings[count]);
-    rc = ensure_topic(bus, name, replication_factor, settings, count);
-    if (rc == -BUS_ERR_TOPIC_ALREADY_EXISTS) /* an operator may have changed the others */
-        rc = ensure_topic(bus, name, 0, settings, REQUIRED);
+
+    /* The program has not chosen these settings, so an operator's changes deserve no warning. */
+    struct bus_topic_options options = {.replication_factor = replication_factor,
+        .settings = settings,
+        .setting_count = count,
+        .if_not_exists = true};
+    struct differences ignored;
+    rc = topic_declare(bus, name, &options, &ignored);
+
     /* The cluster has not been upgraded to a version with parents, or this busd is older. */
-    bool lacks_parents = rc == -BUS_ERR_INVALID_REQUEST || rc == -BUS_ERR_INVALID_CONFIG;
+    bool lacks_parents =
+        of_jobs && (rc == -BUS_ERR_INVALID_REQUEST || rc == -BUS_ERR_INVALID_CONFIG);
     if (lacks_parents) {
         count += copy_setting(of_jobs, "access.read", &settings[count]);
         count += copy_setting(of_jobs, "access.write", &settings[count]);
     }
+
     /* An existing topic gets no parent, or `queue retry` would trust the records that it has. */
-    if (lacks_parents || rc == -BUS_ERR_TOPIC_ALREADY_EXISTS)
-        rc = ensure_topic(bus, name, replication_factor, settings + 1, count - 1);
+    if (lacks_parents || rc == -BUS_ERR_TOPIC_ALREADY_EXISTS) {
+        options.settings = settings + 1;
+        options.setting_count = count - 1;
+        rc = bus_topic_create(bus, name, &options);
+    }
     bus_settings_free(&of_jobs);
     return rc;
+}
+
+void
+queue_warn_of_missing_dead_letter_topic(struct bus *bus, const char *queue)
+{
+    client_warn(bus,
+        "jobs of queue %s that fail for good will wait until `" BUSCTL
+        " queue create` has made its dead-letter topic: %s",
+        queue, err_text());
 }
 
 /** The arguments of bus_queue_ensure(). */
@@ -102,35 +126,56 @@ select_settings(const struct queue *q, bool of_group, struct bus_setting *out)
     return count;
 }
 
-/** Creates the dead-letter topic unless the group has another, and applies the caller's settings.
- */
+/** Creates QUEUE.dead, unless the group has or gets another dead-letter topic. */
 static int
-configure_group(const struct queue *q, struct bus_setting *changes)
+ensure_own_dead_letter_topic(const struct queue *q, const struct bus_settings *of_group)
 {
-    static const struct bus_setting earliest = {"share.auto.offset.reset", "earliest"};
     static const char target_setting[] = "errors.deadletterqueue.topic.name";
-    struct bus_settings *current;
-    int rc = bus_group_settings_fetch(q->bus, q->name, &current);
-    if (rc < 0)
-        return rc;
-    size_t count = select_settings(q, true, changes);
-    const char *target = find_value(current, target_setting, BUS_SETTING_STATIC);
-    bool has_start = find_value(current, earliest.name, BUS_SETTING_GROUP) != NULL;
-    for (size_t i = 0; i < count; i++) {
-        has_start |= strcmp(changes[i].name, earliest.name) == 0;
-        if (strcmp(changes[i].name, target_setting) == 0)
-            target = changes[i].value;
-    }
-    if (!has_start)
-        changes[count++] = earliest;
+    const char *target = find_value(of_group, target_setting, BUS_SETTING_STATIC);
+    for (size_t i = 0; i < q->options.setting_count; i++)
+        if (strcmp(q->options.settings[i].name, target_setting) == 0)
+            target = q->options.settings[i].value;
+
     char own[DEAD_LETTER_TOPIC_BYTES];
     dead_letter_topic_name(q->name, own);
-    if (!target || strcmp(target, own) == 0)
-        rc = queue_ensure_dead_letter_topic(
-            q->bus, q->name, q->topic, q->options.replication_factor);
-    if (rc >= 0 && count > 0)
-        rc = bus_group_settings_alter(q->bus, q->name, changes, count);
+    if (target && strcmp(target, own) != 0)
+        return 0;
+
+    /* The queue works without the topic, and loses nothing. */
+    int rc =
+        queue_ensure_dead_letter_topic(q->bus, q->name, q->topic, q->options.replication_factor);
+    if (!is_denied(rc))
+        return rc;
+    queue_warn_of_missing_dead_letter_topic(q->bus, q->name);
+    return 0;
+}
+
+/** Creates the dead-letter topic, and declares the settings of the group. */
+static int
+configure_group(const struct queue *q, struct bus_setting *selected)
+{
+    static const struct bus_setting earliest = {"share.auto.offset.reset", "earliest"};
+    struct bus_settings *current;
+    int rc = bus_group_settings_fetch(q->bus, q->name, &current);
+    if (rc < 0 && !is_denied(rc))
+        return rc;
+    bool has_start = find_value(current, earliest.name, BUS_SETTING_GROUP) != NULL;
+    rc = ensure_own_dead_letter_topic(q, current);
     bus_settings_free(&current);
+
+    struct differences differences = {""};
+    size_t count = select_settings(q, true, selected);
+    if (rc >= 0 && count > 0)
+        rc = group_settings_declare(q->bus, q->name, selected, count, &differences);
+    if (*differences.text)
+        client_warn(q->bus,
+            "queue %s is not as declared, and keeps %s: change the declaration, or run `" BUSCTL
+            " config set --group`",
+            q->name, differences.text);
+
+    /* Only Kafka's workers need this default, so it deserves no warning if it is not applied. */
+    if (rc >= 0 && !has_start)
+        rc = group_settings_declare(q->bus, q->name, &earliest, 1, &differences);
     return rc;
 }
 
@@ -268,14 +313,56 @@ ensure_job_topic(const struct queue *q, struct bus_setting *selected)
     for (size_t i = 0; rc == 0 && i < options.setting_count; i++)
         if (strcmp(selected[i].name, policy) == 0)
             rc = check_cleanup_policy(q, selected[i].value);
-    if (rc == 0)
-        rc = bus_topic_create(q->bus, q->topic, &options);
-    struct bus_settings *current;
-    if (rc < 0 || (rc = bus_settings_fetch(q->bus, q->topic, &current)) < 0)
+    if (rc < 0)
         return rc;
-    rc = check_cleanup_policy(q, find_value(current, policy, BUS_SETTING_DEFAULT));
+
+    struct differences differences;
+    rc = topic_declare(q->bus, q->topic, &options, &differences);
+    if (rc < 0)
+        return rc;
+
+    struct bus_settings *current;
+    rc = bus_settings_fetch(q->bus, q->topic, &current);
+    if (rc == 0 || is_denied(rc))
+        rc = check_cleanup_policy(q, find_value(current, policy, BUS_SETTING_DEFAULT));
     bus_settings_free(&current);
+
+    if (rc == 0)
+        topic_warn_of_differences(q->bus, q->topic, &options, &differences);
     return rc;
+}
+
+/**
+ * A user that may only send jobs cannot see the group. The dead-letter topic has the rights of the
+ * jobs, though, and shows that the queue was created. Warns if that topic is missing.
+ */
+static void
+check_hidden_queue(const struct queue *q)
+{
+    char name[DEAD_LETTER_TOPIC_BYTES];
+    struct metadata_topic found;
+    dead_letter_topic_name(q->name, name);
+    if (metadata_find(q->bus, name, false, bus_request_deadline_ns(q->bus), &found) < 0)
+        client_warn(q->bus,
+            "cannot check that queue %s exists, because this user is not authorized to describe "
+            "its group: unless `" BUSCTL " queue create` or a worker has run, its jobs can expire",
+            q->name);
+}
+
+/** Completes the queue once its topic exists. `is_new` is the result of check_group(). */
+static int
+ensure_group(const struct queue *q, struct bus_setting *selected, bool is_new)
+{
+    int rc = configure_group(q, selected);
+    if (rc < 0)
+        return rc;
+
+    rc = start_group(q);
+    if (rc >= 0)
+        rc = apply_defaults(q);
+
+    /* Those two steps need the right to take jobs. The group's workers do the same as they join. */
+    return is_denied(rc) && !is_new ? 0 : rc;
 }
 
 int
@@ -286,17 +373,20 @@ bus_queue_ensure(
     if (options)
         q.options = *options;
     int rc = queue_check_name(queue);
-    int created = rc < 0 ? rc : check_group(&q);
-    if (created < 0)
-        return created;
+    if (rc == 0)
+        rc = check_group(&q);
+    bool is_new = rc == 1, is_hidden = is_denied(rc);
+    if (rc < 0 && !is_hidden)
+        return rc;
+
     struct bus_setting *selected = calloc(q.options.setting_count + 1, sizeof *selected);
     if (!selected)
         return err_no_memory();
     rc = ensure_job_topic(&q, selected);
-    if (rc >= 0)
-        rc = configure_group(&q, selected);
+    if (rc == 0 && is_hidden)
+        check_hidden_queue(&q);
+    else if (rc == 0)
+        rc = ensure_group(&q, selected, is_new);
     free(selected);
-    if (rc < 0 || (rc = start_group(&q)) < 0 || (rc = apply_defaults(&q)) < 0)
-        return rc;
-    return created;
+    return rc < 0 ? rc : is_new;
 }

@@ -16,4 +16,7 @@ int queue_check_name(const char *queue);
 int queue_ensure_dead_letter_topic(
     struct bus *bus, const char *queue, const char *topic, int32_t replication_factor);
 
+/** Logs that the function above has failed, with this thread's error text. Thread: any. */
+void queue_warn_of_missing_dead_letter_topic(struct bus *bus, const char *queue);
+
 #endif

@@ -1,13 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Admin API: creating, deleting and listing topics, and adding partitions.
  */
+#include "admin/declare.h"
 #include "base/err.h"
+#include "base/programs.h"
 #include "client/bus.h"
 #include "client/metadata.h"
 #include "client/reserved.h"
 #include "text/memory_topic.h"
 
 #include <bus/admin.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -36,15 +39,6 @@ topic_error(const char *topic, int16_t wire, const char *text)
     return err_prefix(conn_server_error(wire, text), "topic %.100s", topic);
 }
 
-static bool
-has_setting(const struct bus_setting *settings, size_t count, const char *name)
-{
-    for (size_t i = 0; i < count; i++)
-        if (settings[i].name && strcmp(settings[i].name, name) == 0)
-            return true;
-    return false;
-}
-
 /*
  * Fills `configs`, and expands BUS_SETTING_MEMORY with strings in `memory`. Returns the number of
  * entries, at most count + MEMORY_TOPIC_SETTINGS, or an error.
@@ -54,11 +48,9 @@ convert_settings(const struct bus_setting *settings, size_t count, struct memory
     struct create_topics_request_topic_config *configs)
 {
     int used = 0;
-    const char *size = NULL;
+    const char *size = memory_topic_find_size(settings, count);
     for (size_t i = 0; i < count; i++)
-        if (has_setting(&settings[i], 1, BUS_SETTING_MEMORY))
-            size = settings[i].value;
-        else
+        if (!setting_is_listed(&settings[i], 1, BUS_SETTING_MEMORY))
             configs[used++] = (struct create_topics_request_topic_config){
                 .name = settings[i].name, .value = settings[i].value};
     if (!size)
@@ -67,7 +59,7 @@ convert_settings(const struct bus_setting *settings, size_t count, struct memory
     if (rc < 0)
         return rc;
     for (size_t i = 0; i < MEMORY_TOPIC_SETTINGS; i++)
-        if (!has_setting(settings, count, memory->settings[i].name))
+        if (!setting_is_listed(settings, count, memory->settings[i].name))
             configs[used++] = (struct create_topics_request_topic_config){
                 .name = memory->settings[i].name, .value = memory->settings[i].value};
     return used;
@@ -94,11 +86,10 @@ count_to_wire(int32_t count)
 }
 
 int
-bus_topic_create(struct bus *bus, const char *topic, const struct bus_topic_options *options)
+topic_declare(struct bus *bus, const char *topic, const struct bus_topic_options *options,
+    struct differences *differences)
 {
-    static const struct bus_topic_options defaults;
-    if (!options)
-        options = &defaults;
+    differences->text[0] = '\0';
     int rc = check_options(topic, options);
     if (rc < 0)
         return rc;
@@ -118,23 +109,63 @@ bus_topic_create(struct bus *bus, const char *topic, const struct bus_topic_opti
         .replication_factor = (int16_t)count_to_wire(options->replication_factor),
         .configs = configs,
         .configs_count = config_count};
-    struct create_topics_request request = {
-        .topics = &requested, .topics_count = 1, .timeout_ms = timeout_of(bus)};
+    struct create_topics_request request = {.topics = &requested,
+        .topics_count = 1,
+        .timeout_ms = timeout_of(bus),
+        .is_declaration = options->if_not_exists};
+
+    /* A declaration accepts its own result, so it can be repeated if busd restarts meanwhile. */
+    unsigned repetition = options->if_not_exists ? CONN_RETRY : CONN_NOT_IDEMPOTENT;
     struct conn_response *response;
-    rc = conn_call(bus->conn, API_CREATE_TOPICS, &request, CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT,
+    rc = conn_call(bus->conn, API_CREATE_TOPICS, &request, CONN_WAIT_RESTART | repetition,
         bus_request_deadline_ns(bus), &response);
     free(configs);
     if (rc < 0)
         return err_prefix(rc, "cannot create topic %s", topic);
+
     const struct create_topics_response *body = response->message;
     rc = body->topics_count == 1
              ? topic_error(topic, body->topics[0].error_code, body->topics[0].error_message)
              : missing_result(topic);
-    bool is_as_requested = rc == -BUS_ERR_TOPIC_ALREADY_EXISTS && body->topics[0].is_as_requested;
+    bool is_usable = rc == -BUS_ERR_TOPIC_ALREADY_EXISTS && body->topics[0].differences;
+    if (is_usable)
+        snprintf(differences->text, sizeof differences->text, "%s", body->topics[0].differences);
     conn_response_free(&response);
-    if (is_as_requested && options->if_not_exists)
+    if (is_usable)
         return 0;
     return rc < 0 ? rc : 1;
+}
+
+void
+topic_warn_of_differences(struct bus *bus, const char *topic,
+    const struct bus_topic_options *options, const struct differences *differences)
+{
+    if (!*differences->text)
+        return;
+
+    /* The list may name settings that the program has declared only through the preset. */
+    char preset[ERR_TEXT_BYTES_MAX] = "";
+    const char *size = memory_topic_find_size(options->settings, options->setting_count);
+    if (size)
+        snprintf(preset, sizeof preset, " (with " BUS_SETTING_MEMORY "=%s)", size);
+
+    client_warn(bus,
+        "topic %s is not as declared%s, and keeps %s: change the declaration, or run `" BUSCTL
+        " topic alter`",
+        topic, preset, differences->text);
+}
+
+int
+bus_topic_create(struct bus *bus, const char *topic, const struct bus_topic_options *options)
+{
+    static const struct bus_topic_options defaults;
+    if (!options)
+        options = &defaults;
+
+    struct differences differences;
+    int rc = topic_declare(bus, topic, options, &differences);
+    topic_warn_of_differences(bus, topic, options, &differences);
+    return rc;
 }
 
 int

@@ -34,7 +34,7 @@ struct bus_setting {
  * a value such as "64m" (at least "4m"), each partition keeps only its newest records, in at most
  * that much memory, and a record may have almost a quarter of that size. libbus replaces it with
  * `storage.type`, `cleanup.policy`, `retention.bytes`, `segment.bytes` and `max.message.bytes`,
- * except those that the call sets itself.
+ * except those that the call sets itself. bus_topic_alter() accepts it to resize a memory topic.
  */
 #define BUS_SETTING_MEMORY "memory.bytes"
 
@@ -46,7 +46,7 @@ struct bus_topic_options {
     int32_t replication_factor;
     const struct bus_setting *settings; /* borrowed for the call */
     size_t setting_count;
-    /* Accepts an existing topic that has these properties. Defaults are not compared. */
+    /* Makes the call a declaration, which accepts an existing topic; see bus_topic_create(). */
     bool if_not_exists;
     uint64_t reserved[4];
 };
@@ -55,7 +55,12 @@ struct bus_topic_options {
  * Creates a topic. `options` may be NULL for the defaults. Returns 1 if the topic was created, and
  * 0 if `if_not_exists` has accepted an existing one.
  *
- * Fails with TOPIC_ALREADY_EXISTS (the message names any difference), INVALID_TOPIC_EXCEPTION,
+ * Accepting a topic needs no right to create it, and never changes it. If its partitions, replicas
+ * or settings differ from those that `options` names, the call logs a warning. It fails only if the
+ * difference is in an access.* setting or the cleanup policy, or if the topic is less durable: in
+ * memory although `options` does not request that, or without a flush that it does request.
+ *
+ * Fails with TOPIC_ALREADY_EXISTS (the message names the difference), INVALID_TOPIC_EXCEPTION,
  * INVALID_PARTITIONS, INVALID_CONFIG or INVALID_REPLICATION_FACTOR (also if the cluster has too few
  * brokers).
  */
@@ -65,8 +70,11 @@ int bus_topic_create(struct bus *bus, const char *topic, const struct bus_topic_
  * Declares a job queue, so that its jobs are counted and kept before any worker has run. Creates
  * what is missing of `topic` (NULL: the queue's name), the dead-letter topic QUEUE.dead, and the
  * share group `queue`, which starts at the earliest record and gets the defaults of
- * bus_subscribe_shared(). The settings share.* and errors.* change the group. Otherwise, `options`
- * is as for bus_topic_create(), and `if_not_exists` is implied.
+ * bus_subscribe_shared(). `options` is as for bus_topic_create(), and `if_not_exists` is implied.
+ *
+ * The settings share.* and errors.* are those of the group. One that has been set before, or that
+ * the user may not change, keeps its value, and a warning is logged if that differs. Declaring an
+ * existing queue needs only the right to send jobs or to take them.
  *
  * Returns 1 if the group was created, and 0 if it existed. Fails like bus_topic_create() and
  * bus_group_settings_alter(), or with GROUP_ID_NOT_FOUND if a consumer group has the name. It can

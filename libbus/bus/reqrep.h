@@ -37,8 +37,10 @@ struct bus_requester;
  * Opens a requester. `config` may be NULL and is copied; it holds `reply.topic`, and the settings
  * of a producer and of a consumer without a group.
  *
- * Fails with NO_RESPONDERS if the service does not exist, INVALID_ARGUMENT (its name),
- * INVALID_CONFIG, or as bus_producer_topic() and bus_assign() do. Thread: any. Blocks: like those.
+ * The service need not exist yet: requests fail with NO_RESPONDERS until a server runs.
+ *
+ * Fails with INVALID_ARGUMENT (the name), INVALID_CONFIG, or as bus_producer_topic() and
+ * bus_assign() do. Thread: any. Blocks: like those.
  */
 int bus_requester_open(struct bus *bus, const char *service, const struct bus_config *config,
     struct bus_requester **requester);

@@ -262,6 +262,7 @@ bus_on_log(struct bus *bus, bus_log_callback *callback, void *context)
     pthread_mutex_lock(&bus->log_lock);
     bus->log = callback;
     bus->log_context = context;
+    bus->has_chosen_log = true;
     pthread_mutex_unlock(&bus->log_lock);
 }
 
@@ -277,6 +278,23 @@ client_log(struct bus *bus, enum bus_log_level level, const char *format, ...)
         va_end(args);
         bus->log(bus->log_context, level, message);
     }
+    pthread_mutex_unlock(&bus->log_lock);
+}
+
+void
+client_warn(struct bus *bus, const char *format, ...)
+{
+    char message[2 * ERR_TEXT_BYTES_MAX];
+    va_list args;
+    va_start(args, format);
+    vsnprintf(message, sizeof message, format, args);
+    va_end(args);
+
+    pthread_mutex_lock(&bus->log_lock);
+    if (bus->log)
+        bus->log(bus->log_context, BUS_LOG_WARNING, message);
+    else if (!bus->has_chosen_log)
+        dprintf(STDERR_FILENO, "shmbus: %s\n", message);
     pthread_mutex_unlock(&bus->log_lock);
 }
 

@@ -51,6 +51,7 @@ struct bus {
     pthread_mutex_t log_lock; /* held while the callback runs; no other lock is taken under it */
     bus_log_callback *log;
     void *log_context;
+    bool has_chosen_log; /* the application has set or removed the callback */
 };
 
 /** Keeps the connection open until client_unref(), and returns it. Thread: any. Blocks: no. */
@@ -69,6 +70,12 @@ int client_get_settings(
  */
 void client_log(struct bus *bus, enum bus_log_level level, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
+
+/**
+ * Logs a warning like client_log(), about what is probably a mistake in the program, such as a
+ * misspelt topic. If the application has never called bus_on_log(), it goes to standard error.
+ */
+void client_warn(struct bus *bus, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
 /** Returns the CLOCK_MONOTONIC deadline for a request that starts now. */
 int64_t bus_request_deadline_ns(const struct bus *bus);

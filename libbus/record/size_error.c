@@ -19,12 +19,10 @@ batch_size_error(enum bus_err code, size_t bytes, size_t limit)
             bytes);
     /* The margin is for longer keys and headers, and for data that compression expands. */
     size_t needed = ((bytes + bytes / 64) / MIB + 1) * MIB;
-    /* The active segment cannot grow, and those of a memory topic are a quarter of its size. */
+    /* A record of a memory topic must fit into a segment, which is a quarter of its size. */
     return err_set(code,
-        "a batch of %zu bytes exceeds the limit of %zu: raise the topic's %s to %zu, or recreate a "
-        "memory topic with a size of %zum",
-        bytes, limit,
-        code == BUS_ERR_MESSAGE_TOO_LARGE ? "max.message.bytes"
-                                          : "segment.bytes, which applies from its next segment,",
+        "a batch of %zu bytes exceeds the limit of %zu: raise the topic's %s to %zu if it is on "
+        "disk, or its memory.bytes to %zum if it is in memory",
+        bytes, limit, code == BUS_ERR_MESSAGE_TOO_LARGE ? "max.message.bytes" : "segment.bytes",
         needed, 4 * (needed / MIB));
 }

@@ -82,7 +82,7 @@ replies_read(struct bus_requester *self, struct bus_request_result *result, int 
     struct bus_record record;
     int rc = bus_poll(self->consumer, &record, 1, timeout_ms);
     pthread_mutex_lock(&self->lock);
-    self->is_reply_topic_deleted |= rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    self->must_assign_replies |= rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
     if (rc > 0)
         rc = (int)take_reply(self, &record, result);
     pthread_mutex_unlock(&self->lock);

@@ -86,7 +86,7 @@ assign_replies(struct bus_requester *self)
     if (rc == 0 && (rc = bus_assign(self->consumer, &replies, 1)) == 0) {
         self->poll_error.rc = 0;
         pthread_mutex_lock(&self->lock);
-        self->is_reply_topic_deleted = self->has_leases = false;
+        self->must_assign_replies = self->has_leases = false;
         pthread_mutex_unlock(&self->lock);
     }
     pthread_mutex_unlock(&self->poll_lock);
@@ -138,24 +138,56 @@ open_producer_and_consumer(struct bus_requester *self, struct bus_config *config
     if (rc == 0)
         rc = bus_producer_open(self->bus, config, &self->producer);
     if (rc == 0)
-        rc = bus_producer_topic(self->producer, self->service, &self->requests);
-    if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-        return err_set(BUS_ERR_NO_RESPONDERS,
-            "service %s does not exist: start a server, which creates its topics", self->service);
-    if (rc == 0)
         rc = bus_consumer_open(self->bus, config, &self->consumer);
     if (rc < 0)
         return rc;
     self->producer->append_wait_ns = 0; /* a request has its own timeout */
     bus_producer_on_delivery(self->producer, on_delivery, self);
     bus_consumer_on_reset(self->consumer, replies_on_reset, self);
-    self->partition_count = bus_topic_partitions(self->requests);
-    self->partitions = calloc((size_t)self->partition_count, sizeof *self->partitions);
-    if (!self->partitions)
+    self->must_assign_replies = true;
+    return 0;
+}
+
+/* Opens the topic of the requests. Until that has succeeded, the other threads have no work. */
+static int
+attach_service(struct bus_requester *self, int64_t deadline_ns)
+{
+    /* The producer would wait for busd regardless of a request's timeout. */
+    struct metadata_topic found;
+    int rc = metadata_find(self->bus, self->service, false, deadline_ns, &found);
+    if (rc == 0)
+        rc = bus_producer_topic(self->producer, self->service, &self->requests);
+    if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+        return err_set(BUS_ERR_NO_RESPONDERS,
+            "service %s does not exist: start a server, which creates its topics", self->service);
+    if (rc < 0)
+        return rc;
+
+    int32_t count = bus_topic_partitions(self->requests);
+    struct request_partition *partitions = calloc((size_t)count, sizeof *partitions);
+    if (!partitions) {
+        bus_topic_close(&self->requests);
         return err_no_memory();
-    service_measure_skew(self->bus, self->service, bus_request_deadline_ns(self->bus),
-        &self->partitions[0].status.skew_ms);
-    return assign_replies(self);
+    }
+    service_measure_skew(self->bus, self->service, deadline_ns, &partitions[0].status.skew_ms);
+
+    pthread_mutex_lock(&self->lock);
+    self->partitions = partitions;
+    self->partition_count = count;
+    pthread_mutex_unlock(&self->lock);
+    return 0;
+}
+
+/* Reports missing rights at once. Topics that do not exist yet are left to the first request. */
+static int
+attach_existing_topics(struct bus_requester *self)
+{
+    int rc = attach_service(self, bus_request_deadline_ns(self->bus));
+    if (rc == 0)
+        rc = assign_replies(self);
+
+    bool is_missing = rc == -BUS_ERR_NO_RESPONDERS || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    return is_missing ? 0 : rc;
 }
 
 static void
@@ -191,6 +223,8 @@ bus_requester_open(struct bus *bus, const char *service, const struct bus_config
         rc = err_sys(errno, "getrandom");
     if (rc == 0)
         rc = open_producer_and_consumer(self, own);
+    if (rc == 0)
+        rc = attach_existing_topics(self);
     if (rc == 0)
         rc = leases_start(self);
     bus_config_free(&own);
@@ -234,6 +268,13 @@ deadline_after(int64_t now_ns, int timeout_ms)
 static int
 check_servers(struct bus_requester *self, int64_t now_ns, int64_t deadline_ns)
 {
+    if (!self->requests) {
+        int64_t attach_ns = max_i64(deadline_ns, now_ns + SERVICE_CALL_MS * NS_PER_MS);
+        int rc = attach_service(self, min_i64(attach_ns, bus_request_deadline_ns(self->bus)));
+        if (rc < 0)
+            return rc;
+    }
+
     bool was_missing = self->missed_ns != 0 && now_ns - self->missed_ns < RECHECK_MS * NS_PER_MS;
     int64_t until_ns = was_missing ? 0 : min_i64(deadline_ns, now_ns + HANDOVER_MS * NS_PER_MS);
     /* If a busy broker responds too late, a request without a server waits for its whole timeout.
@@ -272,8 +313,8 @@ static int
 lock_when_ready(struct bus_requester *self)
 {
     pthread_mutex_lock(&self->lock);
-    while (!self->has_leases || self->is_reply_topic_deleted) {
-        bool must_assign = self->is_reply_topic_deleted;
+    while (!self->has_leases || self->must_assign_replies) {
+        bool must_assign = self->must_assign_replies;
         pthread_mutex_unlock(&self->lock);
         int rc = must_assign ? assign_replies(self) : 0;
         if (rc < 0)

@@ -37,14 +37,13 @@ struct bus_requester {
     unsigned fork_depth; /* of the process that opened the handle */
     struct bus *bus;
     struct bus_producer *producer;
-    struct bus_topic *requests;
     char service[REPLY_TOPIC_BYTES_MAX], reply_topic[REPLY_TOPIC_BYTES_MAX];
     int64_t lease_id;
-    int32_t partition_count;
     pthread_t thread;
     bool has_thread;
 
     /* The application's. */
+    struct bus_topic *requests;    /* NULL until the service exists */
     struct saved_result *returned; /* owned: the last result, if it was a saved one */
     int64_t served_until_ns;       /* requests need no check for servers before this time */
     int64_t missed_ns;             /* when the last check found no server, or 0 */
@@ -66,14 +65,15 @@ struct bus_requester {
     pthread_cond_t changed; /* wakes the thread */
     struct in_flight table;
     struct request_partition *partitions; /* owned */
+    int32_t partition_count;              /* constant once there have been leases */
     int64_t reply_offset;                 /* the next one to read; RETAIN_FROM_END if unknown */
     int64_t clock_offset_ms;              /* from the monotonic clock to the leader's wall clock */
     int64_t used_ns;                      /* when a request was last known to be in flight */
     size_t finished_bytes;                /* of requests and replies, since the last renewal */
     int64_t result_ns; /* when the descriptor becomes readable at the latest; 0 without one */
     bool has_leases, is_stopping;
-    bool has_skipped_replies;    /* since the last receipt */
-    bool is_reply_topic_deleted; /* the next request assigns it again */
+    bool has_skipped_replies; /* since the last receipt */
+    bool must_assign_replies; /* the reply topic was missing, or has been deleted */
 };
 
 /** The leases advance after this many finished bytes, which is the size of a default segment. */

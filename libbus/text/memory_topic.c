@@ -44,3 +44,13 @@ memory_topic_init(struct memory_topic *memory, const char *size)
     memcpy(memory->settings, settings, sizeof settings);
     return 0;
 }
+
+const char *
+memory_topic_find_size(const struct bus_setting *settings, size_t count)
+{
+    const char *size = NULL;
+    for (size_t i = 0; i < count; i++)
+        if (settings[i].name && strcmp(settings[i].name, BUS_SETTING_MEMORY) == 0)
+            size = settings[i].value;
+    return size;
+}

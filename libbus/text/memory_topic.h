@@ -22,4 +22,7 @@ int64_t memory_topic_segment_bytes(int64_t bytes);
  */
 int memory_topic_init(struct memory_topic *memory, const char *size);
 
+/** Returns the value of BUS_SETTING_MEMORY among the settings (borrowed), or NULL. Thread: any. */
+const char *memory_topic_find_size(const struct bus_setting *settings, size_t count);
+
 #endif

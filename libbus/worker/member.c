@@ -194,10 +194,7 @@ create_dead_letter_topic(struct share_member *member)
     if (!member->lacks_dead_letter_topic || member->logged_dead_letter_topic)
         return;
     member->logged_dead_letter_topic = true;
-    client_log(member->bus, BUS_LOG_WARNING,
-        "jobs of queue %s that fail for good will wait until `" BUSCTL
-        " queue create` has made its dead-letter topic: %s",
-        group, err_text());
+    queue_warn_of_missing_dead_letter_topic(member->bus, group);
 }
 
 static void

@@ -79,9 +79,7 @@ def creates(bus, _):
         if version >= 1:
             expect_created(request(True, Configs=config), 2, False, **overrides)
         expect_created(request(Configs=config), 2, **overrides)
-        row = request()
-        assert row.pop("IsAsRequested", False) == (version >= 5 and bus.transport == "unix"), row
-        expect_rejected(row, 36)
+        expect_rejected(request(), 36)
         expect_created(request(Name="d" + suffix, NumPartitions=-1, ReplicationFactor=-1), 3)
         assignments = [{"PartitionIndex": i, "BrokerIds": [NODE]} for i in range(4)]
         manual = {"NumPartitions": -1, "ReplicationFactor": -1}

@@ -564,7 +564,7 @@ TEST_F(Binding, ServerKeepsItsGroup)
 
 TEST_F(Binding, RequestAndReply)
 {
-    FAILS(NO_RESPONDERS, Requester(bus, "absent"));
+    FAILS(NO_RESPONDERS, Requester(bus, "absent").request({}, patience));
     Server server(bus, name);
     CHECK(Requester(bus, name).fd() > 2);
     Waker waker = server.consumer().waker();
@@ -713,7 +713,7 @@ TEST_F(Binding, Administration)
 {
     send_three();
     FAILS(TOPIC_ALREADY_EXISTS, admin.create_topic(name));
-    FAILS(TOPIC_ALREADY_EXISTS, admin.ensure_topic(name, {.partitions = 2}));
+    CHECK(!admin.ensure_topic(name, {.partitions = 2}));
     CHECK(created && !admin.ensure_topic(name) && !admin.topics().empty());
     admin.add_partitions(name, 2);
     CHECK(admin.describe_topic(name).partitions.at(1).isr.size() == 1);

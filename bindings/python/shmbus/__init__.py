@@ -19,7 +19,8 @@ Conventions:
 - Failures raise Error. A call on a closed client, or on one that a forked child has inherited,
   raises it with the code WRONG_STATE. A wrong argument raises TypeError or ValueError.
 - Any thread may call any method. A call that blocks releases the GIL.
-- libbus's log messages go to the logger "shmbus" when the client next polls, flushes or closes.
+- libbus's log messages go to the logger "shmbus" when the client next polls, flushes or closes,
+  and after each call of an AdminClient. Unless logging is configured, warnings go to standard error.
 """
 
 __version__ = "0.1.0"

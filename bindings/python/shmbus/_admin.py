@@ -137,8 +137,10 @@ class AdminClient:
         keeps its newest records in at most that much memory, and a record may have almost a quarter
         of that size.
 
-        Raises TOPIC_ALREADY_EXISTS, unless `exist_ok` is set and the existing topic has the given
-        numbers and settings.
+        Raises TOPIC_ALREADY_EXISTS, unless `exist_ok` is set. The call then needs no right to create
+        topics, leaves the topic as it is, and logs a warning if that is not as given. It still raises
+        if the topic has other access.* settings or another cleanup policy than given, or is less
+        durable: in memory instead of on disk, or without a flush that `config` requests.
         """
         settings = _settings({"memory.bytes": memory_bytes, **(config or {})})
         self._call(_native.create_topic, topic, partitions, replication_factor, settings, exist_ok)
@@ -156,6 +158,10 @@ class AdminClient:
 
         Creates what is missing of the topic, which by default has the queue's name, the share group
         and the topic QUEUE.dead. The settings share.* and errors.* are those of the group.
+
+        A program may call this at each start: for an existing queue, it needs only the right to send
+        jobs or to take them. A setting that has been set before stays, with a warning if it differs.
+        Raises like create_topic() with `exist_ok`.
         """
         settings = _settings(config or {})
         self._call(_native.ensure_queue, queue, topic, partitions, replication_factor, settings)
@@ -180,9 +186,21 @@ class AdminClient:
         """Returns the settings of a topic, including the defaults."""
         return dict(self._call(_native.fetch_settings, _name(topic), None, -1))
 
-    def alter_topic(self, topic: str, config: Mapping[str, object]) -> None:
-        """Changes settings of a topic atomically. None restores a default."""
-        self._call(_native.alter_settings, _name(topic), None, -1, _settings(config))
+    def alter_topic(
+        self,
+        topic: str,
+        config: Mapping[str, object] | None = None,
+        *,
+        memory_bytes: int | str | None = None,
+    ) -> None:
+        """Changes settings of a topic atomically. None restores a default.
+
+        `memory_bytes`, such as "128m", resizes a memory topic; see create_topic().
+        """
+        changes = dict(config or {})
+        if memory_bytes is not None:
+            changes["memory.bytes"] = memory_bytes
+        self._call(_native.alter_settings, _name(topic), None, -1, _settings(changes))
 
     def group_config(self, group: str) -> dict[str, str | None]:
         """Returns the settings of a group, which need not exist, including the defaults."""
@@ -261,8 +279,10 @@ class AdminClient:
         connection = self._connection
         if connection is None:
             raise closed_error("admin client")
-        forward_logs(connection)
-        return interruptible(function, connection, *arguments)
+        try:
+            return interruptible(function, connection, *arguments)
+        finally:
+            forward_logs(connection)
 
     def _topics(self, topic: str | None) -> list[TopicInfo]:
         return [

@@ -32,7 +32,7 @@ CLOSE_TIMEOUT = 10  # seconds for which a responder waits for its queued replies
 class Requester:
     """The client of one service. Any number of threads and tasks may have requests in flight.
 
-    `config` holds the settings of libbus(3). Raises NO_RESPONDERS if the service does not exist.
+    `config` holds the settings of libbus(3). The service need not exist yet.
     """
 
     def __init__(self, service: str, config: Mapping[str, Any] | None = None) -> None:

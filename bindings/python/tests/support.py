@@ -5,6 +5,7 @@ import concurrent.futures
 import contextlib
 import importlib.util
 import itertools
+import logging
 import os
 import pathlib
 import subprocess
@@ -113,6 +114,16 @@ class BusTest(unittest.TestCase):
         with self.assertRaisesRegex(shmbus.Error, pattern) as caught:
             yield caught
         self.assertEqual(caught.exception.name, name, caught.exception)
+
+    @contextlib.contextmanager
+    def warns(self, *patterns):
+        """Expects one warning for each pattern, and no others."""
+        with self.assertLogs("shmbus", "WARNING") as logs:
+            yield
+            logging.getLogger("shmbus").warning("end")  # assertLogs() fails without any
+        self.assertEqual(len(logs.output) - 1, len(patterns), logs.output)
+        for line, pattern in zip(logs.output, patterns):
+            self.assertRegex(line, pattern)
 
     def environment(self):
         extra = {"PYTHONPATH": PACKAGE_PATH, "BUS_SOCKET": str(self.bus.socket)}

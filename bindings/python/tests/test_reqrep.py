@@ -25,9 +25,15 @@ class RequestTest(BusTest):
         self.addCleanup(server.close)
         return self.requester()
 
+    def test_a_requester_opens_before_its_service_exists(self):
+        self.topic += ".service"
+        early = self.requester()
+        with self.raises("NO_RESPONDERS", "does not exist.*has not run"):
+            early.request("a", timeout=TIMEOUT)
+        self.serve(shmbus.Message.value)
+        self.assertEqual(early.request("b", timeout=TIMEOUT).value(), b"b")
+
     def test_a_server_survives_errors_and_malformed_requests(self):
-        with self.raises("NO_RESPONDERS"):
-            shmbus.Requester("absent", self.config())
         requester = self.serve(lambda request: b"%d" % (6 // int(request.value())))
         with self.assertLogs("shmbus", "ERROR") as logs:
             self.fill(b"1")

@@ -3,6 +3,7 @@
  * one metadata record, so its changes apply atomically.
  */
 #include "api/admin/config_resource.h"
+#include "api/admin/declaration.h"
 #include "api/admin/group_config.h"
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
@@ -243,11 +244,41 @@ resolve_list_change(
     return change->value ? rc : err_no_memory();
 }
 
+/** Prepares the changes that a program's declaration of a queue makes to its group. */
+static int
+prepare_declaration(struct api_request *r,
+    const struct incremental_alter_configs_request_resource *requested,
+    struct metadata_record *record, const char **differences)
+{
+    const char *name = requested->resource_name;
+    if (!authorize(r, ACL_DESCRIBE, ACL_GROUP, name, true)) {
+        int rc = resource_authorize(r, ACL_ALTER_CONFIGS, RESOURCE_GROUP, name);
+        if (rc < 0)
+            return rc;
+    }
+
+    struct resource group;
+    struct change_list changes;
+    int rc = resource_find(r, RESOURCE_GROUP, name, &group);
+    if (rc == 0)
+        rc = list_increments(r, group.settings.table, requested, &changes);
+    if (rc == 0)
+        rc = declaration_filter_changes(r, &group, changes.items, &changes.count, differences);
+    if (rc != 0)
+        return rc;
+    return changes.count == 0 ? PROPOSAL_NONE : make_record(r, &group, &changes, record);
+}
+
 static int
 prepare_increments(struct api_request *r, int32_t index, struct metadata_record *record)
 {
     const struct incremental_alter_configs_request *request = r->message;
     const struct incremental_alter_configs_request_resource *requested = &request->resources[index];
+    struct incremental_alter_configs_response *response = r->response;
+    if (request->is_declaration && r->session->listener_kind == API_LISTENER_UNIX &&
+        requested->resource_type == RESOURCE_GROUP)
+        return prepare_declaration(r, requested, record, &response->responses[index].differences);
+
     struct resource resource;
     struct change_list changes;
     int rc = resolve_resource(r, requested->resource_type, requested->resource_name, &resource);

@@ -3,6 +3,7 @@
  */
 #include "api/admin/create_topics.h"
 #include "api/admin/config_resource.h"
+#include "api/admin/declaration.h"
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -111,11 +112,28 @@ check_new_settings(const struct api_request *r, const struct metadata_record *re
     return rc;
 }
 
+/** Returns the topic if the request is a declaration, and the client may know that it exists. */
+static const struct topic_image *
+find_declared_topic(const struct api_request *r, const char *name)
+{
+    const struct create_topics_request *request = r->message;
+    if (!request->is_declaration || r->session->listener_kind != API_LISTENER_UNIX)
+        return NULL;
+
+    const struct topic_image *topic = request_find_topic(r, name);
+    return topic && request_may_describe(r, topic) ? topic : NULL;
+}
+
 static int
 prepare_topic(struct api_request *r, int32_t index, struct metadata_record *record)
 {
     const struct create_topics_request *request = r->message;
     const struct create_topics_request_topic *requested = &request->topics[index];
+
+    /* Declaring what exists needs no right to create it. */
+    if (find_declared_topic(r, requested->name))
+        return err_set(BUS_ERR_TOPIC_ALREADY_EXISTS, "topic %s already exists", requested->name);
+
     *record = (struct metadata_record){.type = METADATA_TOPIC_CREATE, .name = requested->name};
     int rc = check_topic_create(r, requested->name);
     if (rc == 0 && duplicates_contain(proposal_iter_context(r), requested->name))
@@ -166,60 +184,13 @@ fill_settings(struct api_request *r, const struct topic_image *topic,
     return 0;
 }
 
-/** Returns 0 if the topic has the requested value, or an error that names the setting. */
-static int
-compare_setting(
-    const struct topic_image *topic, const struct create_topics_request_topic_config *config)
-{
-    int id = settings_find(&setting_table_topic, config->name);
-    if (id < 0)
-        return id;
-    char buffers[2][SETTING_FORMAT_BYTES];
-    struct settings requested;
-    settings_init(&requested, &setting_table_topic, topic->settings.source, topic->settings.parent);
-    int rc = config->value ? settings_set(&requested, (unsigned)id, config->value) : 0;
-    if (rc == 0 && strcmp(settings_format(&requested, (unsigned)id, buffers[0]),
-                       topic_format_setting(topic, (unsigned)id, buffers[1])) != 0)
-        rc = err_set(BUS_ERR_TOPIC_ALREADY_EXISTS,
-            "it already exists, but not with %s=%.200s: alter or delete it", config->name,
-            config->value ? config->value : "(default)");
-    settings_fini(&requested);
-    return rc;
-}
-
-/** Returns 0 if the topic has all that is requested, or an error that names one difference. */
-static int
-compare_topic(const struct topic_image *topic, const struct create_topics_request_topic *requested)
-{
-    if (requested->num_partitions != -1 && requested->num_partitions != topic->partition_count)
-        return err_set(BUS_ERR_TOPIC_ALREADY_EXISTS,
-            "it already exists with %d partitions instead of %d: alter or delete it",
-            topic->partition_count, requested->num_partitions);
-    for (int32_t i = 0; requested->replication_factor != -1 && i < topic->partition_count; i++) {
-        int32_t factor = topic->partitions[i].replica_count - topic->partitions[i].adding_count;
-        if (factor != requested->replication_factor)
-            return err_set(BUS_ERR_TOPIC_ALREADY_EXISTS,
-                "it already exists with replication factor %d instead of %d: alter or delete it",
-                factor, requested->replication_factor);
-    }
-    int rc = 0;
-    for (int32_t i = 0; i < requested->configs_count && rc == 0; i++)
-        rc = compare_setting(topic, &requested->configs[i]);
-    return rc;
-}
-
-/** Reports to libbus whether the existing topic is as requested. Returns the error to send. */
+/** Reports how an existing topic differs from its declaration. Returns the error to send. */
 static int
 report_existing(struct api_request *r, const struct create_topics_request_topic *requested,
     struct create_topics_response_topic *out)
 {
-    const struct topic_image *topic = request_find_topic(r, requested->name);
-    int rc = -BUS_ERR_TOPIC_ALREADY_EXISTS;
-    if (topic && r->session->listener_kind == API_LISTENER_UNIX &&
-        requested->assignments_count <= 0 && request_may_describe(r, topic)) {
-        rc = compare_topic(topic, requested);
-        out->is_as_requested = rc == 0;
-    }
+    const struct topic_image *topic = find_declared_topic(r, requested->name);
+    int rc = topic ? declaration_compare_topic(r, topic, requested, &out->differences) : 0;
     return rc < 0 ? rc : -BUS_ERR_TOPIC_ALREADY_EXISTS;
 }
 

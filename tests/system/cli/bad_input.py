@@ -283,8 +283,9 @@ def topic_names():
 
 def topic_exists():
     expect_error(["topic", "create", "kept"], FAILURE, "kept", "already exists", "another name")
-    differs = "kept", "already exists with 1 partitions instead of 9", "alter or delete it"
-    expect_error(["topic", "create", "kept", "-p", "9"], FAILURE, *differs)
+    differs = "kept", "already exists with access.read=* instead of self", "or alter it"
+    declared = "--if-not-exists", "-p", "9", "-c", "access.read=self"
+    expect_error(["topic", "create", "kept", *declared], FAILURE, *differs)
     assert topics()["kept"] == 1
     done = bus.busctl("topic", "create", "beside1", "kept", "beside2", check=False)
     expect_failure(done, FAILURE, "kept", "already exists")

@@ -246,15 +246,15 @@ def confirmations():
         assert "acl add anna" in done.stderr if words == "user add anna" else not done.stderr, done
     done = bus.busctl("topic", "create", "a", "e", check=False)
     assert (done.returncode, done.stdout) == (1, "topic e: created\n"), done
-    for options, difference in (
-        ("-p 3", "2 partitions instead of 3"),
-        ("-r 2", "replication factor"),
-        ("-c access.read=self", "not with access.read=self"),
-        ("--memory 8m", "not with storage.type=memory"),
-        ("-c retention.ms=soon", "retention.ms"),
+    for options, status, difference in (
+        ("-p 3", 0, "keeps partitions=2 instead of 3"),
+        ("-r 2", 0, "keeps replicas=1 instead of 2"),
+        ("-c access.read=self", 1, "access.read=* instead of self"),
+        ("--memory 8m", 0, "storage.type=disk instead of memory"),
+        ("-c retention.ms=soon", 1, "retention.ms"),
     ):
         done = bus.busctl("topic", "create", "--if-not-exists", "a", *options.split(), check=False)
-        assert done.returncode != 0 and difference in done.stderr, done
+        assert min(done.returncode, 1) == status and difference in done.stderr, done
     done = bus.busctl("topic", "create", "--if-not-exists", "a/b", check=False)
     assert (done.returncode, done.stdout) == (1, ""), done
 

@@ -121,7 +121,10 @@ topic_options(void)
     CHECK(create_with((struct bus_topic_options){.if_not_exists = true}) == 1);
     CHECK(create_with((struct bus_topic_options){.if_not_exists = true}) == 0);
     CHECK(create_with((struct bus_topic_options){0}) == -BUS_ERR_TOPIC_ALREADY_EXISTS);
-    CHECK(create_with((struct bus_topic_options){.partitions = 2, .if_not_exists = true}) ==
+    CHECK(create_with((struct bus_topic_options){.partitions = 2, .if_not_exists = true}) == 0);
+    const struct bus_setting compact = {"cleanup.policy", "compact"};
+    CHECK(create_with((struct bus_topic_options){
+              .settings = &compact, .setting_count = 1, .if_not_exists = true}) ==
           -BUS_ERR_TOPIC_ALREADY_EXISTS);
     CHECK(is_invalid(
         bus_queue_ensure(bus, "options", NULL, &(struct bus_topic_options){.reserved = {1}}),

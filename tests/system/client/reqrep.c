@@ -9,6 +9,7 @@
 #include <bus/bus.h>
 
 #include <err.h>
+#include <poll.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdio.h>
@@ -161,11 +162,42 @@ failures(void)
     CHECK(strcmp(bus_error(), "too large") == 0);
 }
 
+/* The requester and its descriptor are older than the topics of the service. */
+static void
+early_requester(void)
+{
+    bus_requester_close(&requester);
+    bus_consumer_close(&consumer, -1);
+    CHECK(bus_responder_close(&responder, WAIT_MS) == 0);
+    char replies[100];
+    snprintf(replies, sizeof replies, "%s.replies", service);
+    CHECK(bus_topic_delete(client, service) == 0 && bus_topic_delete(client, replies) == 0);
+    /* A change waits until the server's broker knows of the deletions. */
+    CHECK(bus_topic_delete(server, replies) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+
+    struct bus_request_result result;
+    CHECK(bus_requester_open(client, service, NULL, &requester) == 0);
+    struct pollfd readable = {.fd = bus_requester_fd(requester), .events = POLLIN};
+    CHECK(readable.fd >= 0 && bus_request_poll(requester, &result, 0) == 0);
+    CHECK(bus_request_start(requester, &hello, -1) == -BUS_ERR_NO_RESPONDERS);
+
+    CHECK(bus_responder_open(server, service, NULL, &responder) == 0);
+    start_reading();
+    await_metadata();
+    CHECK(bus_request_start(requester, &hello, -1) == 1);
+    CHECK(bus_request_poll(requester, &result, 0) == 0);
+    struct bus_record request = next_request();
+    echo(&request);
+
+    int rc = 0;
+    while (rc == 0 && poll(&readable, 1, WAIT_MS) == 1)
+        rc = bus_request_poll(requester, &result, 0);
+    CHECK(rc == 1 && result.id == 1 && result.error == 0);
+}
+
 static void
 no_responders(void)
 {
-    struct bus_requester *other;
-    CHECK(bus_requester_open(client, "absent", NULL, &other) == -BUS_ERR_NO_RESPONDERS && !other);
     bus_consumer_close(&consumer, -1);
     struct bus_record reply;
     CHECK(bus_request(requester, &hello, &reply, -1) == -BUS_ERR_NO_RESPONDERS);
@@ -535,6 +567,7 @@ main(int argc, char **argv)
     } scenarios[] = {
         {"many_in_flight", many_in_flight},
         {"failures", failures},
+        {"early_requester", early_requester},
         {"no_responders", no_responders},
         {"answered_once", answered_once},
         {"overwritten_reply", overwritten_reply},

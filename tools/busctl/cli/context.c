@@ -52,6 +52,13 @@ ctl_note(const struct ctl *ctl, const char *format, ...)
     fputc('\n', stderr);
 }
 
+void
+ctl_print_warning(void *ctl, enum bus_log_level level, const char *message)
+{
+    if (level <= BUS_LOG_WARNING)
+        ctl_note(ctl, "%s", message);
+}
+
 int
 ctl_usage(const struct ctl *ctl, const char *format, ...)
 {

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/suggest.h"
 #include "busctl/cli/number.h"
+#include "text/memory_topic.h"
 #include "text/units.h"
 
 #include <bus/client.h>
@@ -267,6 +268,19 @@ opts_config_pair(const struct opts *opts, struct bus_config *config)
         return ctl_usage(opts->ctl, "invalid -X '%s': expected NAME=VALUE", name);
     *value++ = '\0';
     return opts_config(opts, config, name, value);
+}
+
+int
+opts_memory(struct opts *opts, struct opt_settings *list)
+{
+    int64_t bytes;
+    int code = opts_quantity(opts, "--memory", "bytes", MEMORY_TOPIC_BYTES_MIN, INT64_MAX, &bytes);
+    if (code != CTL_OK)
+        return code;
+    if (!ARRAY_RESERVE(list->items, list->capacity, list->count + 1))
+        return ctl_no_memory(opts->ctl);
+    list->items[list->count++] = (struct bus_setting){BUS_SETTING_MEMORY, opts->value};
+    return CTL_OK;
 }
 
 void

@@ -126,4 +126,7 @@ int opts_config_pair(const struct opts *opts, struct bus_config *config);
 /** Frees the list. */
 void opts_settings_fini(struct opt_settings *list);
 
+/** Adds the value of --memory to the list, as BUS_SETTING_MEMORY. Returns like opts_setting(). */
+int opts_memory(struct opts *opts, struct opt_settings *list);
+
 #endif

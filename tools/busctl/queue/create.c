@@ -69,6 +69,31 @@ find_setting(const struct create_args *args, const char *name)
     return NULL;
 }
 
+/**
+ * A declaration keeps the settings that the group has, but an operator repeats the command in order
+ * to change them. If the user may not do that, the declaration warns of the differences.
+ */
+static int
+replace_group_settings(struct bus *bus, const char *group, const struct bus_topic_options *given)
+{
+    struct bus_settings *current;
+    if (bus_group_settings_fetch(bus, group, &current) < 0)
+        return 0; /* the declaration reports what matters */
+
+    int rc = 0;
+    struct bus_setting_state has;
+    for (size_t i = 0; rc == 0 && bus_settings_get(current, i, &has) == 0; i++) {
+        for (size_t j = 0; rc == 0 && j < given->setting_count; j++) {
+            const struct bus_setting *setting = &given->settings[j];
+            if (has.source == BUS_SETTING_GROUP && strcmp(has.name, setting->name) == 0 &&
+                strcmp(has.value, setting->value) != 0)
+                rc = bus_group_settings_alter(bus, group, setting, 1);
+        }
+    }
+    bus_settings_free(&current);
+    return rc == -BUS_ERR_GROUP_AUTHORIZATION_FAILED ? 0 : rc;
+}
+
 /** Unlike a program's declaration, the command replaces a dead-letter topic that the group has. */
 static int
 create(struct ctl *ctl, struct bus *bus, const struct create_args *args)
@@ -91,7 +116,11 @@ create(struct ctl *ctl, struct bus *bus, const struct create_args *args)
         .replication_factor = (int32_t)args->replication_factor,
         .settings = settings,
         .setting_count = count};
-    int rc = bus_queue_ensure(bus, args->name, args->topic, &requested);
+
+    bus_on_log(bus, ctl_print_warning, ctl);
+    int rc = replace_group_settings(bus, args->name, &requested);
+    if (rc == 0)
+        rc = bus_queue_ensure(bus, args->name, args->topic, &requested);
     free(settings);
     if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND)
         return ctl_fail(ctl, "%s with --topic", bus_error());

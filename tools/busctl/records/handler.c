@@ -88,13 +88,6 @@ check_result(char **command, struct supervisor_result result)
     return 0;
 }
 
-void
-handler_print_warning(void *ctl, enum bus_log_level level, const char *message)
-{
-    if (level <= BUS_LOG_WARNING)
-        ctl_note(ctl, "%s", message);
-}
-
 int
 handler_run(
     char **command, struct bus_consumer *worker, const struct bus_record *record, int output)

@@ -16,7 +16,4 @@
 int handler_run(
     char **command, struct bus_consumer *worker, const struct bus_record *record, int output);
 
-/** A callback for bus_on_log(), with a `struct ctl` as its context. Thread: any. */
-void handler_print_warning(void *ctl, enum bus_log_level level, const char *message);
-
 #endif

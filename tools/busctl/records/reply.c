@@ -133,7 +133,7 @@ open_and_serve(struct ctl *ctl, struct server *server)
     int code = ctl_connect_with(ctl, server->config, &bus);
     if (code != CTL_OK)
         return code;
-    bus_on_log(bus, handler_print_warning, ctl);
+    bus_on_log(bus, ctl_print_warning, ctl);
     int rc = bus_responder_open(bus, server->service, server->config, &server->responder);
     if (rc == 0)
         rc = bus_consumer_open(bus, server->config, &server->consumer);

@@ -110,7 +110,7 @@ open_and_work(struct ctl *ctl, struct work *work)
     int code = ctl_connect_with(ctl, work->config, &bus);
     if (code != CTL_OK)
         return code;
-    bus_on_log(bus, handler_print_warning, ctl);
+    bus_on_log(bus, ctl_print_warning, ctl);
     int rc = bus_consumer_open(bus, work->config, &work->consumer);
     if (rc == 0)
         rc = bus_subscribe_shared(work->consumer, &work->topic, 1);

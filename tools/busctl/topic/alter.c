@@ -20,6 +20,7 @@ static const struct opt_def options[] = {
     {'p', "partitions", "N", "increase the number of partitions to N", OPT_NOTHING},
     {'r', "replication-factor", "N", "add or remove replicas until each partition has N",
         OPT_NOTHING},
+    {'m', "memory", "SIZE", "resize a memory topic to SIZE for each partition", OPT_NOTHING},
     {OPT_NO_WAIT, "no-wait", NULL, "with -r, do not wait for the replicas to be copied",
         OPT_NOTHING},
     {'c', "config", "NAME=VALUE",
@@ -107,6 +108,8 @@ parse(struct opts *opts, struct changes *changes)
             code = opts_number(opts, "-p", 1, PARTITIONS_MAX, &changes->partitions);
         else if (key == 'r')
             code = opts_number(opts, "-r", 1, REPLICAS_MAX, &changes->factor);
+        else if (key == 'm')
+            code = opts_memory(opts, &changes->settings);
         else if (key == OPT_NO_WAIT)
             changes->no_wait = true;
         else
@@ -115,7 +118,7 @@ parse(struct opts *opts, struct changes *changes)
     if (code == CTL_OK)
         code = opts_expect(opts, 1, 1, "topic name");
     if (code == CTL_OK && changes->settings.count == 0 && !changes->partitions && !changes->factor)
-        code = ctl_usage(opts->ctl, "nothing to change: specify -c, -p or -r");
+        code = ctl_usage(opts->ctl, "nothing to change: specify -c, -m, -p or -r");
     return code;
 }
 

@@ -1,9 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * `topic create`: creates topics.
  */
-#include "base/array.h"
 #include "busctl/cli/command.h"
-#include "text/memory_topic.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -29,8 +27,7 @@ static const struct opt_def options[] = {
     {'c', "config", "NAME=VALUE",
         "set a topic setting (see 'config list -s topic'); may be repeated", OPT_TOPIC_SETTING},
     {OPT_IF_NOT_EXISTS, "if-not-exists", NULL,
-        "accept an existing topic that has the given partitions, replicas and settings",
-        OPT_NOTHING},
+        "accept an existing topic, with a warning if it differs from the options", OPT_NOTHING},
     {0},
 };
 
@@ -43,19 +40,6 @@ static const char *const examples[] = {
 };
 
 static int
-parse_memory(struct opts *opts, struct opt_settings *list)
-{
-    int64_t bytes;
-    int code = opts_quantity(opts, "--memory", "bytes", MEMORY_TOPIC_BYTES_MIN, INT64_MAX, &bytes);
-    if (code != CTL_OK)
-        return code;
-    if (!ARRAY_RESERVE(list->items, list->capacity, list->count + 1))
-        return ctl_no_memory(opts->ctl);
-    list->items[list->count++] = (struct bus_setting){BUS_SETTING_MEMORY, opts->value};
-    return CTL_OK;
-}
-
-static int
 parse(struct opts *opts, struct create_args *args)
 {
     int code = CTL_OK;
@@ -65,7 +49,7 @@ parse(struct opts *opts, struct create_args *args)
         else if (key == 'r')
             code = opts_number(opts, "-r", 1, REPLICAS_MAX, &args->replication_factor);
         else if (key == 'm')
-            code = parse_memory(opts, &args->settings);
+            code = opts_memory(opts, &args->settings);
         else if (key == OPT_IF_NOT_EXISTS)
             args->if_not_exists = true;
         else
@@ -80,6 +64,9 @@ create(struct ctl *ctl, struct opts *opts, const struct create_args *args)
     int code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+    if (args->if_not_exists)
+        bus_on_log(ctl->bus, ctl_print_warning, ctl);
+
     const struct bus_topic_options requested = {.partitions = (int32_t)args->partitions,
         .replication_factor = (int32_t)args->replication_factor,
         .settings = args->settings.items,

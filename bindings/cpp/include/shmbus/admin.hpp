@@ -91,8 +91,10 @@ public:
     }
 
     /**
-     * Creates a topic unless it exists, and returns true if it did not. Throws
-     * BUS_ERR_TOPIC_ALREADY_EXISTS if the existing topic differs from what `options` specifies.
+     * Creates a topic unless it exists, and returns true if it did not. An existing topic stays as
+     * it is, with a warning if it differs from `options`. Throws BUS_ERR_TOPIC_ALREADY_EXISTS if it
+     * has other access.* settings, another cleanup policy or weaker durability; see
+     * bus_topic_create().
      */
     bool ensure_topic(const std::string &topic, const TopicOptions &options = {}) const
     {

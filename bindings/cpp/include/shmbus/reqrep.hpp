@@ -121,7 +121,7 @@ private:
  */
 class Requester {
 public:
-    /** Opens a requester. Throws BUS_ERR_NO_RESPONDERS if the service does not exist. */
+    /** Opens a requester. The service need not exist yet. */
     Requester(const Bus &bus, const std::string &service, const Config &config = {})
     {
         detail::Call call(detail::Context::ready);

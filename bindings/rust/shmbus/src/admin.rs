@@ -230,9 +230,10 @@ impl Admin {
         self.create(topic, options, Create::NewTopic).map(drop)
     }
 
-    /// Creates a topic unless it exists, and returns true if it did not. Fails with
-    /// [`ErrorCode::TOPIC_ALREADY_EXISTS`] if the existing topic differs from what `options`
-    /// specifies.
+    /// Creates a topic unless it exists, and returns true if it did not. An existing topic stays as
+    /// it is, with a warning if it differs from `options`. Fails with
+    /// [`ErrorCode::TOPIC_ALREADY_EXISTS`] if it has other `access.*` settings, another cleanup
+    /// policy or weaker durability; see "Declaring topics and queues" in `libbus(3)`.
     pub fn ensure_topic(&self, topic: &str, options: &TopicOptions) -> Result<bool> {
         self.create(topic, options, Create::Topic)
     }

@@ -44,7 +44,7 @@ impl Drop for RequesterState {
 pub struct Requester(Resource<RequesterState>);
 
 impl Requester {
-    /// Opens a requester. Fails with `NO_RESPONDERS` if the service does not exist.
+    /// Opens a requester. The service need not exist yet.
     pub fn new(bus: &Bus, service: &str, config: &Config) -> Result<Self> {
         Context::Ready.permit()?;
         let (service, config) = (c_string(service)?, config.to_c()?);

@@ -406,7 +406,7 @@ fn administration() -> Result<()> {
     let admin = bus.admin();
     assert!(!admin.ensure_topic(name, &TopicOptions::default())?);
     let other = TopicOptions::new().partitions(2);
-    assert!(admin.ensure_topic(name, &other).is_err());
+    assert!(!admin.ensure_topic(name, &other)?);
     assert!(admin.topics()?.iter().any(|topic| topic.name == name));
     admin.add_partitions(name, 2)?;
     assert_eq!(admin.describe_topic(name)?.partitions[1].isr.len(), 1);
@@ -518,8 +518,9 @@ fn server_ignores_settings_for_streams() -> Result<()> {
 #[test]
 fn request_and_reply() -> Result<()> {
     let Fixture { name, bus, topic, producer: _producer } = Fixture::new("request_and_reply")?;
-    let absent = Requester::new(&bus, "absent", &Config::new());
-    assert_eq!(absent.unwrap_err().code(), ErrorCode::NO_RESPONDERS);
+    let mut absent = Requester::new(&bus, "absent", &Config::new())?;
+    let unserved = absent.start(&Message::new(), PATIENCE).unwrap_err();
+    assert_eq!(unserved.code(), ErrorCode::NO_RESPONDERS);
     let mut server = Server::new(&bus, name, &Config::new())?;
     let waker = server.consumer().waker();
     let thread = thread::spawn(move || {

@@ -1,0 +1,45 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Declarations of topics and of group settings, for callers that decide themselves whether a
+ * difference deserves a warning. busd does the comparison.
+ *
+ * Thread: any. Blocks: the declarations, up to request.timeout.ms.
+ */
+#ifndef ADMIN_DECLARE_H
+#define ADMIN_DECLARE_H
+
+#include "base/err.h"
+
+#include <bus/admin.h>
+#include <string.h>
+
+/** Returns true if one of the settings has the name. */
+static inline bool
+setting_is_listed(const struct bus_setting *settings, size_t count, const char *name)
+{
+    for (size_t i = 0; i < count; i++)
+        if (settings[i].name && strcmp(settings[i].name, name) == 0)
+            return true;
+    return false;
+}
+
+/** What is not as declared, as a list for the user. It may be empty. */
+struct differences {
+    char text[ERR_TEXT_BYTES_MAX];
+};
+
+/** Like bus_topic_create(), but returns the differences of an existing topic, and logs nothing. */
+int topic_declare(struct bus *bus, const char *topic, const struct bus_topic_options *options,
+    struct differences *differences);
+
+/** Logs the differences that topic_declare() has returned for `options`, if there are any. */
+void topic_warn_of_differences(struct bus *bus, const char *topic,
+    const struct bus_topic_options *options, const struct differences *differences);
+
+/**
+ * Like bus_group_settings_alter(), but keeps the settings that a client has set before, and all if
+ * the user may not change them.
+ */
+int group_settings_declare(struct bus *bus, const char *group, const struct bus_setting *settings,
+    size_t count, struct differences *differences);
+
+#endif
