@@ -65,6 +65,8 @@ libbase_la_SOURCES += \
 	libbus/text/retry_header.h \
 	libbus/text/memory_topic.c \
 	libbus/text/memory_topic.h \
+	libbus/text/topic_name.c \
+	libbus/text/topic_name.h \
 	libbus/text/topic_pattern.c \
 	libbus/text/topic_pattern.h \
 	libbus/text/units.c \
@@ -229,6 +231,8 @@ libclient_la_SOURCES += \
 	libbus/client/local_broker.h \
 	libbus/client/metadata.c \
 	libbus/client/metadata.h \
+	libbus/client/missing_topics.c \
+	libbus/client/missing_topics.h \
 	libbus/client/positions.c \
 	libbus/client/positions.h \
 	libbus/client/reserved.h \

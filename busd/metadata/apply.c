@@ -26,30 +26,7 @@ topic_name_is_internal(const char *name)
            strcmp(name, "__share_group_state") == 0 || strcmp(name, "__cluster_metadata") == 0;
 }
 
-int
-topic_check_name(const char *name)
-{
-    static const char allowed[] =
-        "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";
-    size_t n = name ? strlen(name) : 0;
-    if (n == 0)
-        return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
-            "the topic name is empty: use 1 to %d letters, digits, '.', '_' or '-'",
-            CLUSTER_TOPIC_NAME_MAX);
-    if (n > CLUSTER_TOPIC_NAME_MAX)
-        return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
-            "topic name \"%.40s…\" is %zu bytes long; at most %d are allowed", name, n,
-            CLUSTER_TOPIC_NAME_MAX);
-    if (strcmp(name, ".") == 0 || strcmp(name, "..") == 0)
-        return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
-            "a topic cannot be named \"%s\": choose another name", name);
-    if (name[strspn(name, allowed)] != '\0')
-        return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
-            "topic name \"%.100s\" contains an invalid character; use only letters, digits, '.', "
-            "'_' and '-'",
-            name);
-    return 0;
-}
+_Static_assert((int)CLUSTER_TOPIC_NAME_MAX == TOPIC_NAME_BYTES_MAX, "each valid name must fit");
 
 int
 topic_check_partition_count(int32_t count)

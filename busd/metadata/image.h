@@ -20,6 +20,7 @@
 #include "raft/broker_fault.h"
 #include "security/acl.h"
 #include "security/credentials.h"
+#include "text/topic_name.h"
 
 /**
  * What is known about the logs of a partition's replicas; see comparison.h. In each set, bit i
@@ -266,9 +267,6 @@ bool image_has_local_replica(
 
 /** Returns true for the name of an internal topic, such as "__consumer_offsets". */
 bool topic_name_is_internal(const char *name);
-
-/** Validates a topic name; NULL is invalid. Returns 0 or INVALID_TOPIC_EXCEPTION. */
-int topic_check_name(const char *name);
 
 /** Validates the partition count of a topic. Returns 0 or INVALID_PARTITIONS. */
 int topic_check_partition_count(int32_t count);

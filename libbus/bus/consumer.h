@@ -142,7 +142,7 @@ int bus_consumer_close(struct bus_consumer **consumer, int timeout_ms);
  * except internal ones and the partitions that another entry names. Topics that are created later
  * are assigned like new partitions. Neither a pattern that matches nothing nor the deletion of a
  * match is an error. With `allow.missing.topics`, each name behaves like a pattern that matches
- * only that name.
+ * only that name. If nothing matches at the time of the call, a warning is logged.
  *
  * Fails with UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED, LIMIT_REACHED (file
  * descriptors) or DAEMON_UNAVAILABLE, and then leaves the assignment unchanged. With
@@ -414,9 +414,12 @@ void bus_consumer_on_rebalance(
  * If the process ends without closing the consumer, its partitions are reassigned at once, unless
  * it is a static member (`group.instance.id`).
  *
+ * The consumer waits for topics that do not exist yet, and logs a warning for each.
+ *
  * Fails with INVALID_GROUP_ID (no group.id), INVALID_ARGUMENT (not 1 to 1000 topics, or an invalid
- * pattern), WRONG_STATE (after bus_assign()), or any error of bus_open(). Thread: owner. Blocks: to
- * connect, up to `socket.connection.setup.timeout.ms`.
+ * pattern), INVALID_TOPIC_EXCEPTION (no topic can have such a name), WRONG_STATE (after
+ * bus_assign()), or any error of bus_open(). Thread: owner. Blocks: to connect, up to
+ * `socket.connection.setup.timeout.ms`, and up to 2 s to look the topics up.
  */
 int bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t count);
 

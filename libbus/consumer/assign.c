@@ -11,6 +11,7 @@
 #include "base/err_class.h"
 #include "client/local_broker.h"
 #include "client/metadata.h"
+#include "client/missing_topics.h"
 #include "client/reserved.h"
 #include "consumer/autocommit.h"
 #include "consumer/consumer.h"
@@ -20,6 +21,7 @@
 #include "reader/context.h"
 #include "reader/partition_reader.h"
 #include "reader/reader_source.h"
+#include "text/topic_name.h"
 #include "text/topic_pattern.h"
 
 #include <stdlib.h>
@@ -151,6 +153,10 @@ check_assignments(const struct bus_assignment *assignments, size_t count)
             return rc;
         if (!assignment->topic)
             return err_set(BUS_ERR_INVALID_ARGUMENT, "assignment %zu has no topic", i);
+        rc = topic_check_name_or_pattern(assignment->topic);
+        if (rc < 0)
+            return rc;
+
         bool is_whole = assignment->partition == BUS_PARTITION_ALL;
         if ((assignment->partition < 0 && !is_whole) ||
             (assignment->offset < BUS_OFFSET_BEGINNING && assignment->offset != BUS_OFFSET_LAST))
@@ -316,6 +322,19 @@ open_all(const struct bus_consumer *consumer, const struct bus_assignment *list,
     return rc < 0 ? rc : add_selectors(consumer, list, count, to);
 }
 
+static void
+warn_of_missing_topics(const struct bus_consumer *consumer)
+{
+    struct missing_topics check = missing_topics_begin(consumer->bus);
+    for (const struct whole_topic *t = consumer->whole_topics.first; t; t = t->next) {
+        /* Each partition of a topic may have a selector of its own. */
+        bool is_repeated = t->next && strcmp(t->next->name, t->name) == 0;
+        if (t->kind != WHOLE_TOPIC && !is_repeated)
+            missing_topics_check(&check, t->name, false);
+    }
+    missing_topics_end(&check);
+}
+
 int
 bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignments, size_t count)
 {
@@ -347,6 +366,7 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
     consumer->whole_topics.next_check_ns = clock_mono_ns() + METADATA_CHECK_MS * NS_PER_MS;
     consumer_unlock_changed(consumer);
     assignment_free(old.readers, old.count, old.whole_topics);
+    warn_of_missing_topics(consumer);
     return 0;
 }
 

@@ -4,6 +4,7 @@
 #include "consumer/subscribe.h"
 
 #include "base/err.h"
+#include "client/missing_topics.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
 #include "consumer/consumer.h"
@@ -12,6 +13,7 @@
 #include "consumer/shared.h"
 #include "process/checkers.h"
 #include "process/fork.h"
+#include "text/topic_name.h"
 #include "text/topic_pattern.h"
 #include "worker/worker.h"
 
@@ -30,10 +32,14 @@ bus_consumer_on_rebalance(
 static int
 prepare_topic(struct bus_consumer *consumer, const char *topic)
 {
+    int rc = topic_check_name_or_pattern(topic);
+    if (rc < 0)
+        return rc;
     if (!topic_is_pattern(topic))
         return consumer_detect_service(consumer, topic);
+
     regex_t pattern; /* the coordinator would accept more than bus_assign() does */
-    int rc = topic_pattern_compile(&pattern, topic);
+    rc = topic_pattern_compile(&pattern, topic);
     if (rc == 0)
         regfree(&pattern);
     return rc;
@@ -55,16 +61,13 @@ prepare_subscription(struct bus_consumer *consumer, const char *const *topics, s
             "the consumer is subscribed to a share group: call bus_unsubscribe() first");
     int rc = 0;
     for (size_t i = 0; i < count && rc == 0; i++)
-        rc = topics[i] ? prepare_topic(consumer, topics[i]) : 0;
+        rc = prepare_topic(consumer, topics[i]);
     return rc;
 }
 
-int
-bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t count)
+static int
+subscribe_member(struct bus_consumer *consumer, const char *const *topics, size_t count)
 {
-    int rc = prepare_subscription(consumer, topics, count);
-    if (rc < 0)
-        return rc;
     if (consumer->membership)
         return membership_subscribe(consumer->membership, topics, count);
     if (consumer->count > 0)
@@ -72,6 +75,22 @@ bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t c
                                             "assignment before calling bus_subscribe()");
     autocommit_start(consumer);
     return membership_start(consumer, topics, count);
+}
+
+int
+bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t count)
+{
+    int rc = prepare_subscription(consumer, topics, count);
+    if (rc == 0)
+        rc = subscribe_member(consumer, topics, count);
+    if (rc < 0)
+        return rc;
+
+    struct missing_topics check = missing_topics_begin(consumer->bus);
+    for (size_t i = 0; i < count; i++)
+        missing_topics_check(&check, topics[i], consumer->settings.allow_auto_create_topics);
+    missing_topics_end(&check);
+    return 0;
 }
 
 int

@@ -167,7 +167,7 @@ pass_topic(struct share_member *member, int32_t i, const struct metadata_respons
     bool is_missing = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
     if (is_missing && !member->is_missing[i]) {
         metadata_unknown_topic_error(topic);
-        client_log(member->bus, BUS_LOG_WARNING, "the worker waits, because %s", err_text());
+        client_warn(member->bus, "the worker waits, because %s", err_text());
     }
     member->is_missing[i] = is_missing;
     if (rc == 0 || is_missing)

@@ -72,7 +72,10 @@ store_open(struct link *link)
     if (rc < 0)
         return rc;
     bus_consumer_on_rebalance(s->member, on_rebalance, s);
-    /* Even without its topic, a member lets the health checks know of the link. */
+
+    /* Subscribing to a missing topic logs a warning, so try to create it first. But even without
+     * its topic, a member lets the health checks know of the link. The loop reports a failure. */
+    (void)ensure_topic(link);
     rc = bus_subscribe(s->member, (const char *[]){link->name}, 1);
     int64_t log_ms = clock_mono_ms() + STANDBY_LOG_MS;
     for (int wait_ms = 10; rc >= 0 && s->ownership == OWNER_NOT_YET && !link_is_stopping();) {

@@ -19,23 +19,6 @@ enum {
 };
 
 static int
-keep_membership(struct status *s)
-{
-    int rc = 0;
-    if (!s->member) {
-        char name[OPTIONS_NAME_MAX + 1];
-        rc = task_get_name(&s->task, name);
-        if (rc < 0)
-            return rc;
-        snprintf(s->link, sizeof s->link, LINK_MOSQUITTO_PREFIX "%s", name);
-        rc = task_subscribe(&s->task, s->link, s->link, &s->member);
-    }
-    if (rc == 0)
-        rc = bus_poll(s->member, &(struct bus_record){0}, 1, 0);
-    return rc < 0 ? rc : 0;
-}
-
-static int
 ensure_topic(struct status *s)
 {
     int rc = task_find_topic(&s->task, s->link);
@@ -46,6 +29,26 @@ ensure_topic(struct status *s)
         return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
             "not authorized: run \"" BUSCTL " acl add mosquitto -t '" LINK_MOSQUITTO_PREFIX
             "*' -o create,read\", with the user that Mosquitto runs as");
+    return rc < 0 ? rc : 0;
+}
+
+static int
+keep_membership(struct status *s)
+{
+    int rc = 0;
+    if (!s->member) {
+        char name[OPTIONS_NAME_MAX + 1];
+        rc = task_get_name(&s->task, name);
+        if (rc < 0)
+            return rc;
+        snprintf(s->link, sizeof s->link, LINK_MOSQUITTO_PREFIX "%s", name);
+
+        /* Subscribing to a missing topic logs a warning. The caller reports a failure. */
+        (void)ensure_topic(s);
+        rc = task_subscribe(&s->task, s->link, s->link, &s->member);
+    }
+    if (rc == 0)
+        rc = bus_poll(s->member, &(struct bus_record){0}, 1, 0);
     return rc < 0 ? rc : 0;
 }
 

@@ -121,3 +121,28 @@ class DeclarationTest(BusTest):
                 user.ensure_queue(queue)
             with self.warns(r"retention.ms=\(hidden\)"):
                 user.ensure_queue(queue, config={"retention.ms": "1d"})
+
+
+class MissingTopicTest(BusTest):
+    def subscribe(self, *names, **settings):
+        with self.consumer({"group.id": self.topic, **settings}) as consumer:
+            consumer.subscribe(list(names))
+
+    def assign(self, *names):
+        with self.consumer({"allow.missing.topics": True}) as consumer:
+            consumer.assign([shmbus.TopicPartition(name) for name in names])
+
+    def test_a_name_that_no_topic_can_have_is_rejected(self):
+        for read in self.subscribe, self.assign, lambda n: shmbus.Queue(n, config=self.config()):
+            for name, hint in ("a.*", r"with \^"), ("a.>", r"with \^"), ("a/b", "only letters"):
+                with self.raises("INVALID_TOPIC_EXCEPTION", hint):
+                    read(name)
+
+    def test_each_missing_topic_gets_one_warning(self):
+        for read in self.subscribe, self.assign:
+            with self.warns("topic ordres does not exist"):
+                read(self.topic, "ordres")
+            with self.warns(r"no topic matches \^ordres"):
+                read("^topic", "^ordres")
+        with self.warns():
+            self.subscribe("created", **{"allow.auto.create.topics": True})

@@ -8,6 +8,7 @@
 #include "busctl/cli/command.h"
 #include "busctl/cli/interrupt.h"
 #include "busctl/output/stdout.h"
+#include "text/topic_name.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -152,6 +153,9 @@ parse_topics(struct opts *opts, struct consume *consume)
     bool waits = strcmp(bus_config_get(consume->config, missing_name), "true") == 0;
     if (code == CTL_OK && waits && (consume->group || consume->partitions))
         return ctl_usage(opts->ctl, "-w cannot be used with -G or -p");
+    for (char **name = opts_arguments(opts); code == CTL_OK && *name; name++)
+        if (topic_check_name_or_pattern(*name) < 0)
+            code = ctl_fail(opts->ctl, "%s", bus_error());
     if (code != CTL_OK || consume->group)
         return code;
     /* The command follows the topics itself, because it finds the offsets of each. */
@@ -308,9 +312,8 @@ run_standalone(struct ctl *ctl, struct opts *opts, struct consume *consume, stru
     bus_consumer_on_reset(consume->consumer, consume_report_reset, ctl);
     code = consume_topics_assign(
         ctl, bus, consume->consumer, &consume->topics, consume->partitions, &consume->spec);
-    if (code == CTL_OK && consume->topics.count == 0)
-        ctl_note(ctl, "no topic matches%s",
-            consume->exit_at_end ? "" : "; waiting for one to be created");
+    if (code == CTL_OK)
+        consume_topics_note_unmatched(ctl, &consume->topics, !consume->exit_at_end);
     if (code == CTL_OK) {
         interrupt_catch(consume->consumer);
         code = consume_loop(ctl, consume);

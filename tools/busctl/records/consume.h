@@ -113,6 +113,10 @@ int consume_topics_resolve(struct ctl *ctl, struct bus *bus, struct consume_topi
 int consume_topics_assign(struct ctl *ctl, struct bus *bus, struct bus_consumer *consumer,
     struct consume_topics *topics, const char *list, const struct range_spec *spec);
 
+/** Prints a notice for each pattern or awaited name that matches none of the assigned topics. */
+void consume_topics_note_unmatched(
+    const struct ctl *ctl, const struct consume_topics *topics, bool waits);
+
 /**
  * Expands the patterns again, stops reading the matching topics that were deleted, and reads new
  * ones from their beginning. Returns 1 if there were any, or 0. After a temporary failure, the

@@ -203,6 +203,25 @@ consume_topics_assign(struct ctl *ctl, struct bus *bus, struct bus_consumer *con
                   : CTL_OK;
 }
 
+void
+consume_topics_note_unmatched(
+    const struct ctl *ctl, const struct consume_topics *topics, bool waits)
+{
+    const regex_t *pattern = topics->patterns;
+    for (char **argument = topics->arguments; *argument; argument++) {
+        if (!is_pattern(topics, *argument))
+            continue;
+
+        bool has_match = false;
+        for (size_t i = 0; i < topics->count && !has_match; i++)
+            has_match = regexec(pattern, topics->items[i].topic, 0, NULL, 0) == 0;
+        if (!has_match)
+            ctl_note(ctl, "%s: no topic matches%s", *argument,
+                waits ? "; waiting for one to be created" : "");
+        pattern++;
+    }
+}
+
 /**
  * Returns the ranges with which a topic is being read, or NULL if it is new, which includes a
  * matching topic that was deleted and created again.
