@@ -32,9 +32,16 @@ const char *bus_err_text(int code);
 
 /**
  * Returns true if a call that failed with this code (of either sign) may succeed when it is retried
- * unchanged. Thread: any. Blocks: no.
+ * unchanged. For a request to a service, use bus_error_retriable(). Thread: any. Blocks: no.
  */
 bool bus_err_retriable(int code);
+
+/**
+ * Like bus_err_retriable(), but returns false for a request to a service that may have run, because
+ * a retry could run it twice. `message` is what bus_error() has returned for the failure.
+ * Thread: any. Blocks: no.
+ */
+bool bus_error_retriable(int code, const char *message);
 
 /**
  * Returns the error message of this thread's last failed call, or "" if no call has failed. The

@@ -18,7 +18,7 @@
  * A request gets at most one result, and never the reply to another request. A rejected request
  * never runs, and an answered or expired one does not start again. A request runs twice only if its
  * server fails, or loses its lock, before the reply. The text of each error, except REMOTE_ERROR,
- * says whether the request may have run.
+ * says whether the request may have run; if so, bus_error_retriable() returns false.
  */
 #ifndef BUS_REQREP_H
 #define BUS_REQREP_H

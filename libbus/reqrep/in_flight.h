@@ -16,7 +16,8 @@
 #include "service/envelope.h"
 
 #define HAS_NOT_RUN "the request has not run, and will not"
-#define MAY_HAVE_RUN "the request may or may not have run"
+#define MAY_HAVE_RUN "the request " IN_DOUBT
+#define IN_DOUBT "may or may not have run" /* bus_error_retriable() recognizes these words */
 
 enum { TAG_BYTES = 16, CORRELATION_ID_BYTES = TAG_BYTES + 8 };
 

@@ -512,7 +512,16 @@ bus_request_poll(struct bus_requester *requester, struct bus_request_result *res
     if (requester->has_fd)
         reset_fd(requester);
     pthread_mutex_unlock(&requester->poll_lock);
-    return rc < 0 ? err_hint(rc, "the requests in flight may or may not have run") : rc;
+    return rc < 0 ? err_hint(rc, "the requests in flight " IN_DOUBT) : rc;
+}
+
+bool
+bus_error_retriable(int code, const char *message)
+{
+    /* The words come last, so a message that fills its buffer may have lost them. */
+    enum { CHARACTER_BYTES_MAX = 4 };
+    bool may_be_truncated = strlen(message) >= ERR_TEXT_BYTES_MAX - CHARACTER_BYTES_MAX;
+    return bus_err_retriable(code) && !may_be_truncated && !strstr(message, IN_DOUBT);
 }
 
 void

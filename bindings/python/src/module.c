@@ -70,7 +70,7 @@ error_new(int code, const char *text)
     PyObject *error = PyObject_CallFunction(error_type, "N", text_new(text));
     if (error && set_new_attribute(error, "code", PyLong_FromLong(abs(code))) &&
         set_new_attribute(error, "name", text_new(bus_err_name(code))) &&
-        set_new_attribute(error, "retriable", PyBool_FromLong(bus_err_retriable(code))))
+        set_new_attribute(error, "retriable", PyBool_FromLong(bus_error_retriable(code, text))))
         return error;
     Py_XDECREF(error);
     return NULL;

@@ -202,6 +202,7 @@ no_responders(void)
     struct bus_record reply;
     CHECK(bus_request(requester, &hello, &reply, -1) == -BUS_ERR_NO_RESPONDERS);
     CHECK(strstr(bus_error(), "has not run"));
+    CHECK(bus_error_retriable(BUS_ERR_NO_RESPONDERS, bus_error()));
     start_reading();
     await_metadata(); /* the server's broker has the consumer's report by then */
     struct bus_request_result result;

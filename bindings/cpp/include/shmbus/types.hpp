@@ -49,10 +49,11 @@ public:
         return bus_err_name(code_);
     }
 
-    /** Returns true if the call may succeed when it is retried unchanged. */
+    /** Returns true if the call may succeed when it is retried unchanged, and is not a request to a
+     * service that may have run. */
     bool retriable() const noexcept
     {
-        return bus_err_retriable(code_);
+        return bus_error_retriable(code_, what());
     }
 
 private:

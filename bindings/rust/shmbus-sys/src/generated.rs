@@ -808,6 +808,7 @@ extern "C" {
     pub fn bus_err_name(code: c_int) -> *const c_char;
     pub fn bus_err_text(code: c_int) -> *const c_char;
     pub fn bus_err_retriable(code: c_int) -> bool;
+    pub fn bus_error_retriable(code: c_int, message: *const c_char) -> bool;
     pub fn bus_error() -> *const c_char;
     pub fn bus_groups_fetch(bus: *mut bus, group: *const c_char, groups: *mut *mut bus_groups) -> c_int;
     pub fn bus_groups_free(groups: *mut *mut bus_groups);

@@ -21,12 +21,6 @@ impl ErrorCode {
         // SAFETY: The result is a static string for any argument.
         unsafe { to_str(sys::bus_err_name(self.0)) }
     }
-
-    /// Returns true if a call that failed with this code may succeed when it is retried unchanged.
-    pub fn is_retriable(self) -> bool {
-        // SAFETY: Any argument is valid.
-        unsafe { sys::bus_err_retriable(self.0) }
-    }
 }
 
 impl fmt::Debug for ErrorCode {
@@ -63,6 +57,14 @@ impl Error {
     /// Returns the message, which says what failed and, where possible, how to fix it.
     pub fn message(&self) -> &str {
         &self.message
+    }
+
+    /// Returns true if the call may succeed when it is retried unchanged, and is not a request to a
+    /// service that may have run.
+    pub fn is_retriable(&self) -> bool {
+        let message = std::ffi::CString::new(self.message()).unwrap_or_default();
+        // SAFETY: The message is a C string that outlasts the call.
+        unsafe { sys::bus_error_retriable(self.code.0, message.as_ptr()) }
     }
 }
 

@@ -105,7 +105,7 @@ fn records_keep_their_parts() -> Result<()> {
 #[test]
 fn errors_have_code_and_text() -> Result<()> {
     let error = Bus::open(&Config::new().set("socket.path", "/nonexistent/bus.sock")).unwrap_err();
-    assert!(matches!(error.code(), ErrorCode::DAEMON_UNAVAILABLE) && error.code().is_retriable());
+    assert!(matches!(error.code(), ErrorCode::DAEMON_UNAVAILABLE) && error.is_retriable());
     assert!(error.to_string().contains("/nonexistent"), "{error}");
     let f = Fixture::new("errors")?;
     fails(ErrorCode::INVALID_CONFIG, Producer::new(&f.bus, &Config::new().set("acks", "some")));
