@@ -6,13 +6,16 @@
 #include "base/clock.h"
 #include "base/trace.h"
 #include "broker.h"
+#include "protocol/share.h"
 #include "replication/replication.h"
 #include "runtime/loop.h"
+#include "share/confirmation.h"
 #include "share/share.h"
 
 enum {
     POLL_MS = 1,
     STORE_TIMEOUT_MS = 2000,
+    CONFIRM_TIMEOUT_MS = 4 * SHARE_QUERY_MS, /* enough for a worker's first two queries */
     HANDOVER_TIMEOUT_MS = 5000,
     LEAVE_TIMEOUT_MS = 2000,
 };
@@ -75,15 +78,26 @@ on_store_timer(void *context)
     loop_stop(stop->loop);
 }
 
+/* A worker that misses the confirmation loses nothing, so the deadline needs no warning. */
 static void
-store_share_groups(struct broker *broker, struct loop *loop)
+on_confirm_timer(void *context)
+{
+    struct stop *stop = context;
+    if (share_leaders_have_confirmed(&stop->broker->shares->leaders) ||
+        clock_mono_ms() >= stop->deadline_ms)
+        loop_stop(stop->loop);
+}
+
+/* Serves requests until `check` stops the loop, or another signal does. */
+static void
+run_step(struct broker *broker, struct loop *loop, void (*check)(void *stop), int64_t timeout_ms)
 {
     struct stop stop = {
-        .broker = broker, .loop = loop, .deadline_ms = clock_mono_ms() + STORE_TIMEOUT_MS};
+        .broker = broker, .loop = loop, .deadline_ms = clock_mono_ms() + timeout_ms};
     struct loop_timer *timer;
-    if (share_leaders_prepare_stop(&broker->shares->leaders) ||
-        loop_timer_new(loop, on_store_timer, &stop, &timer) < 0)
+    if (loop_timer_new(loop, check, &stop, &timer) < 0)
         return;
+
     loop_timer_start(timer, POLL_MS, POLL_MS);
     loop_run(loop);
     loop_timer_free(&timer);
@@ -92,15 +106,13 @@ store_share_groups(struct broker *broker, struct loop *loop)
 void
 graceful_stop(struct broker *broker, struct loop *loop)
 {
-    store_share_groups(broker, loop);
-    struct stop stop = {
-        .broker = broker, .loop = loop, .deadline_ms = clock_mono_ms() + HANDOVER_TIMEOUT_MS};
-    struct loop_timer *timer;
-    if (!broker->controller->transport || broker->controller->image.node_count <= 1 ||
-        loop_timer_new(loop, on_timer, &stop, &timer) < 0)
+    if (!share_leaders_prepare_stop(&broker->shares->leaders))
+        run_step(broker, loop, on_store_timer, STORE_TIMEOUT_MS);
+    if (!share_leaders_have_confirmed(&broker->shares->leaders))
+        run_step(broker, loop, on_confirm_timer, CONFIRM_TIMEOUT_MS);
+
+    if (!broker->controller->transport || broker->controller->image.node_count <= 1)
         return;
     replication_hand_over(broker->replication);
-    loop_timer_start(timer, POLL_MS, POLL_MS);
-    loop_run(loop); /* another signal ends it early */
-    loop_timer_free(&timer);
+    run_step(broker, loop, on_timer, HANDOVER_TIMEOUT_MS);
 }

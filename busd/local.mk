@@ -524,6 +524,8 @@ libbusd_la_SOURCES += \
 libbusd_la_SOURCES += \
 	busd/share/append.c \
 	busd/share/append.h \
+	busd/share/confirmation.c \
+	busd/share/confirmation.h \
 	busd/share/dead_letter.c \
 	busd/share/dead_letter.h \
 	busd/share/deps.c \

@@ -22,6 +22,7 @@
 #include "replication/read_wait.h"
 #include "replication/replica.h"
 #include "runtime/clock_source.h"
+#include "share/confirmation.h"
 #include "share/dead_letter.h"
 #include "share/epochs.h"
 #include "share/layers.h"
@@ -87,7 +88,7 @@ unload(struct share_leader *l)
         h->losses += h->ack_serial > l->stored_serial;
         if (l->phase == LOADED)
             h->has_returned = h->may_claim && !share_partition_is_held(&l->state, h->holder);
-        h->first_serial = h->ack_serial = 0;
+        h->first_serial = h->ack_serial = h->confirmed_serial = 0;
     }
     peer_call_end(&l->call);
     read_wait_end(&l->records);
@@ -733,8 +734,7 @@ share_handle_is_idle(const struct share_handle *handle)
 {
     const struct share_leader *l = handle->leader;
     return !l ||
-           (handle->ack_serial <= l->stored_serial && handle->losses == handle->reported_losses &&
-               !share_partition_is_held(&l->state, handle->holder));
+           (share_acks_are_stored(handle) && !share_partition_is_held(&l->state, handle->holder));
 }
 
 /* ---- acquiring ------------------------------------------------------------------------------- */

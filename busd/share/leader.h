@@ -34,8 +34,9 @@ struct share_handle {
     struct share_leader *leader;
     struct share_handle *prev, *next; /* in the leader's list */
     uint64_t holder;
-    int64_t first_serial; /* of the Store that its first acquisition awaits; 0: not yet known */
-    int64_t ack_serial;   /* of the Store that includes its acknowledgements */
+    int64_t first_serial;     /* of the Store that its first acquisition awaits; 0: not yet known */
+    int64_t ack_serial;       /* of the Store that includes its acknowledgements */
+    int64_t confirmed_serial; /* the last `ack_serial` that the worker knows to be stored */
     uint64_t losses, reported_losses; /* times that an unload has dropped some of those */
     struct share_holder worker;
     uint32_t member_crc;

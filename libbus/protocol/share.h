@@ -37,4 +37,7 @@ enum share_purpose { SHARE_PURPOSE_KAFKA = 0, SHARE_PURPOSE_QUEUE = 1, SHARE_PUR
  */
 enum { SHARE_RENEW_MS = 500, SHARE_CLAIM_MS = 2000, SHARE_GRACE_MS = 3000 };
 
+/** How long after its last answer a worker queries whether its answers are stored (AcksStored). */
+enum { SHARE_QUERY_MS = 200 };
+
 #endif

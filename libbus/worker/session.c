@@ -84,6 +84,7 @@ fail_session(struct session *session, int rc, int64_t now_ns)
         if (context->partitions[i]->leader == session->node)
             locks_lose_all(context, context->partitions[i], bus_err_text(-rc));
     session->epoch = SHARE_EPOCH_OPEN;
+    session->query = (struct backoff){0};
     session->failed_count = 0;
     session->has_records = session->has_backlog = false;
     session_back_off(session, now_ns);
@@ -208,6 +209,12 @@ start_request(struct session *session, enum session_request kind, int max_record
 }
 
 void
+session_schedule_query(struct session *session, int64_t now_ns)
+{
+    backoff_fail(&session->query, now_ns, SHARE_QUERY_MS * NS_PER_MS, LONG_WAIT_MS * NS_PER_MS);
+}
+
+void
 session_send(struct session *session, enum session_request request, int max_records, int64_t now_ns)
 {
     struct worker_context *context = session->context;
@@ -235,6 +242,10 @@ session_send(struct session *session, enum session_request request, int max_reco
             continue;
         partition->request = LISTED_AND_SENT;
         partition->was_fetched = true;
+        if (jobs_have_answer(&partition->jobs)) {
+            session->query.delay_ns = 0;
+            session_schedule_query(session, now_ns);
+        }
         if (request == SESSION_CONFIRM && partition->commit == COMMIT_REQUESTED)
             partition->commit = COMMIT_SENT;
     }
@@ -324,6 +335,17 @@ receive_partition(struct session *session, const struct uuid *topic_id,
     return worker_partition_add_unread(context, partition, entry, now_ns);
 }
 
+/* Records that the leader has stored every answer that the session has sent. */
+static void
+confirm_answers(struct session *session)
+{
+    const struct worker_context *context = session->context;
+    for (size_t i = 0; i < context->count; i++)
+        if (context->partitions[i]->leader == session->node)
+            context->partitions[i]->is_unconfirmed = false;
+    session->query = (struct backoff){0};
+}
+
 static int
 receive_response(struct session *session, int64_t now_ns)
 {
@@ -341,6 +363,8 @@ receive_response(struct session *session, int64_t now_ns)
         for (int32_t j = 0; rc == 0 && j < topic->partitions_count; j++)
             rc = receive_partition(session, &topic->topic_id, &topic->partitions[j], now_ns);
     }
+    if (rc == 0 && response->acks_stored)
+        confirm_answers(session);
     return rc;
 }
 

@@ -43,6 +43,9 @@ struct session {
      * fetch must call conn_receive(). */
     bool has_backlog;
 
+    /* When to query whether the answers are stored. Zeroed if they are known to be. */
+    struct backoff query;
+
     /* The partitions that have failed since the last request. */
     struct failed_partition *failed;
     size_t failed_count, failed_capacity;
@@ -72,6 +75,9 @@ struct session_needs session_get_needs(const struct session *session);
  */
 void session_send(
     struct session *session, enum session_request request, int max_records, int64_t now_ns);
+
+/** Sets `query.due_ns`, later after each query that has found the answers unstored. */
+void session_schedule_query(struct session *session, int64_t now_ns);
 
 /** Makes the leader answer the long poll, if one is in flight. */
 void session_end_wait(struct session *session);

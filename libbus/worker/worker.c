@@ -489,6 +489,25 @@ worker_commit(struct worker *worker, int64_t deadline_ns)
 
 /* ---- the thread ------------------------------------------------------------------------------ */
 
+/*
+ * A worker that becomes idle gets no response that could confirm its last answers. If busd stopped
+ * later, the worker would report them as possibly lost. So it causes one more response. Unlike a
+ * SESSION_CONFIRM, that never waits for the coordinator, and so cannot delay a fetch or a renewal.
+ * Returns when the next query is due, or INT64_MAX.
+ */
+static int64_t
+query_stored_answers(struct session *session, int64_t now_ns)
+{
+    if (session->query.due_ns == 0)
+        return INT64_MAX;
+
+    if (now_ns >= session->query.due_ns) {
+        session_schedule_query(session, now_ns);
+        send_or_end_wait(session, SESSION_ACKNOWLEDGE, now_ns);
+    }
+    return session->query.due_ns;
+}
+
 /* Does what no poll has done in time. Returns when to run again, or INT64_MAX. */
 static int64_t
 run_overdue(struct worker *worker, int64_t now_ns)
@@ -518,6 +537,7 @@ run_overdue(struct worker *worker, int64_t now_ns)
             send_or_end_wait(session, SESSION_ACKNOWLEDGE, now_ns);
         else if (ack_ns != INT64_MAX)
             due_ns = min_i64(due_ns, ack_ns + linger_ns);
+        due_ns = min_i64(due_ns, query_stored_answers(session, now_ns));
     }
     return due_ns;
 }

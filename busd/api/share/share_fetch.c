@@ -10,6 +10,7 @@
 #include "base/math.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
+#include "share/confirmation.h"
 #include "share/share.h"
 
 #include <stdlib.h>
@@ -230,6 +231,21 @@ fill_partition(struct api_request *r, size_t i, struct share_acknowledge_respons
     return 0;
 }
 
+/** Returns the value of AcksStored, and records that the worker gets it. */
+static bool
+confirm_stored_acks(const struct share_request *s)
+{
+    if (!s->session->owner) /* a closed session may no longer have all its handles */
+        return false;
+    for (const struct session_partition *p = s->session->partitions; p; p = p->hh.next)
+        if (!share_acks_are_stored(&p->handle))
+            return false;
+
+    for (struct session_partition *p = s->session->partitions; p; p = p->hh.next)
+        share_set_confirmed(&p->handle);
+    return true;
+}
+
 static int
 respond(struct api_request *r)
 {
@@ -244,6 +260,7 @@ respond(struct api_request *r)
         return -BUS_ERR_NO_MEMORY;
     r->bytes = 0;
     out->acquisition_lock_timeout_ms = share_request_lock_ms(r);
+    out->acks_stored = may_claim(r) && confirm_stored_acks(s);
     for (size_t i = 0; i < s->count; i++) {
         const struct uuid *id = &s->items[i].partition->key.topic_id;
         if (!s->items[i].is_listed && !f->items[i].error.code && f->items[i].range_count == 0)

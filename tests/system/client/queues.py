@@ -421,6 +421,25 @@ def clean_stop(bus):
         assert "a" not in [job.value for job in worker.take()]
 
 
+def no_false_loss(bus):
+    """busd stops before the next Store is due."""
+    with Queue(bus, "share.partition.max.record.locks=1") as queue:
+        queue.send("abcd")
+        workers = closing, committing, polling, last = [queue.worker() for _ in range(4)]
+        closing.work()
+        committing.work()
+        polling.work()
+        running = last.take()  # so the leader has applied the three acceptances
+        assert polling.call("poll", 1, 0) == []
+
+        assert bus.stop() == 0
+        assert closing.call("close") == polling.call("close") == "OK"
+        bus.start()
+        assert committing.call("commit") == "OK", committing.process.tail()
+        last.finish(running)
+        assert not any("delivered again" in each.process.tail() for each in workers)
+
+
 def hung_worker(bus):
     with Queue(bus, "share.record.lock.duration.ms=500") as queue:
         queue.send("a")
@@ -747,6 +766,7 @@ with harness.Bus(settings=harness.SMALL_SEGMENTS) as one:
     tap.run("a worker keeps its jobs when busd is killed", restart, one, one.kill)
     tap.run("and when busd is stopped", restart, one, one.stop)
     tap.run("a clean stop repeats no accepted job", clean_stop, one)
+    tap.run("and makes no worker report that it might", no_false_loss, one)
     tap.run("health reports a queue whose workers hang", hung_worker, one)
     tap.run("and one whose workers acknowledge nothing", unacknowledged_jobs, one)
     tap.run("a late claim fails only for the job that another worker has", late_claim, one)
