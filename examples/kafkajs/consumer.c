@@ -10,14 +10,12 @@
 #include <stdio.h>
 
 static struct bus_consumer *consumer;
-static volatile sig_atomic_t is_stopping;
 
 static void
 stop(int number)
 {
     (void)number;
-    is_stopping = 1;
-    bus_consumer_wakeup(consumer);
+    bus_consumer_stop(consumer);
 }
 
 static int
@@ -53,7 +51,7 @@ main(void)
     check(bus_subscribe(consumer, (const char *[]){"orders"}, 1));
 
     handle_signals(stop);
-    while (!is_stopping) {
+    while (!bus_consumer_is_stopped(consumer)) {
         struct bus_record records[100];
         int count = check(bus_poll(consumer, records, 100, -1));
         for (const struct bus_record *order = records; order < records + count; order++)

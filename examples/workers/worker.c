@@ -1,15 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Runs the jobs of submit.py, until Ctrl-C. Run any number of workers, and kill any of them.
+ * Runs the jobs of submit.py, until SIGTERM. Run any number of workers, and kill any of them.
  */
+#define _DEFAULT_SOURCE
 #include <bus/bus.h>
 
 #include <ctype.h>
 #include <err.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
 
 enum { TEXT_BYTES = 64 };
+
+static struct bus_consumer *consumer;
+
+static void
+stop(int number)
+{
+    (void)number;
+    bus_consumer_stop(consumer); /* the running job finishes, and the next poll returns 0 */
+}
 
 /* Copies a key or a value. Returns false unless it fits, and has only valid characters. */
 static bool
@@ -22,37 +33,47 @@ copy_text(char text[TEXT_BYTES], const char *bytes, size_t size, int (*is_valid)
     return size > 0 && i == size;
 }
 
-static enum bus_ack_type
+/* Runs a job, and returns the status of its answer. */
+static int
 run_job(const struct bus_record *job)
 {
     char name[TEXT_BYTES], seconds[TEXT_BYTES], path[sizeof "results/" + TEXT_BYTES];
     if (!copy_text(name, job->key, job->key_size, isalnum) ||
         !copy_text(seconds, job->value, job->value_size, isdigit))
-        return BUS_REJECT; /* no retry would help, so it becomes a dead letter */
+        return bus_reject(consumer, job, "expected NAME=SECONDS"); /* no retry would help */
+
     printf("running %s\n", name);
     fflush(stdout);
-    sleep((unsigned)strtoul(seconds, NULL, 10));
+    for (unsigned left = (unsigned)strtoul(seconds, NULL, 10); left > 0;)
+        left = sleep(left); /* a signal ends it early */
+
     snprintf(path, sizeof path, "results/%s", name);
     FILE *result = fopen(path, "w");
     if (result && fclose(result) == 0)
-        return BUS_ACCEPT;
+        return bus_ack(consumer, job, BUS_ACCEPT);
+
     warn("cannot write the result");
-    return BUS_RELEASE; /* it runs again, after a delay that grows with each failure */
+    return bus_retry(consumer, job, 0); /* after a delay that grows with each failure */
 }
 
 int
 main(void)
 {
     struct bus *bus;
-    struct bus_consumer *consumer;
     struct bus_config *config = bus_config_new();
     if (!config || bus_config_set(config, "group.id", "jobs") < 0 || bus_open(config, &bus) < 0 ||
         bus_consumer_open(bus, NULL, &consumer) < 0 ||
         bus_subscribe_shared(consumer, (const char *[]){"jobs"}, 1) < 0)
         errx(1, "%s", bus_error());
     bus_config_free(&config);
-    for (struct bus_record job; bus_poll(consumer, &job, 1, -1) > 0;)
-        if (bus_ack(consumer, &job, run_job(&job)) < 0)
+    signal(SIGTERM, stop);
+
+    int count;
+    for (struct bus_record job; (count = bus_poll(consumer, &job, 1, -1)) > 0;)
+        if (run_job(&job) < 0)
             warnx("the job may run again: %s", bus_error());
-    errx(1, "%s", bus_error());
+
+    if (count < 0 || bus_consumer_close(&consumer, -1) < 0) /* this stores the last answers */
+        errx(1, "%s", bus_error());
+    bus_close(&bus);
 }

@@ -310,7 +310,9 @@ void bus_consumer_wakeup(struct bus_consumer *consumer);
  * Ends the delivery of records for good, so that a program can shut down: a blocked bus_poll() and
  * all later ones return 0 at once, and the descriptor of bus_consumer_fd() stays readable. The
  * program can still finish its records, answer its jobs and commit. It should then close the
- * consumer, which keeps its partitions until then. Thread: any, until the close begins;
+ * consumer, which keeps its partitions until then.
+ *
+ * Does nothing if `consumer` is NULL. Thread: any, but not once another thread has begun the close;
  * async-signal-safe. Blocks: no.
  */
 void bus_consumer_stop(struct bus_consumer *consumer);

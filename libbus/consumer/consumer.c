@@ -530,6 +530,8 @@ bus_consumer_wakeup(struct bus_consumer *consumer)
 void
 bus_consumer_stop(struct bus_consumer *consumer)
 {
+    if (!consumer) /* the signal has come before the open, or after the close */
+        return;
     int errnum = errno; /* we may be in a signal handler */
 
     /* Relaxed: the store of `is_stopped` publishes it to await_stop_calls(). */

@@ -93,6 +93,14 @@ shared_poll(
     wait_add_word(&set, &consumer->group_word);
     wait_add_word(&set, &consumer->wake);
     set.max_sleep_ms = SLEEP_MAX_MS;
+
+    /* A poll waits beyond its timeout for a leader that is about to respond. If the leader is slow,
+     * that would block an event loop, which learns of the response through the descriptor anyway.
+     */
+    int64_t response_limit_ns = INT64_MAX;
+    if (consumer->watcher.is_started)
+        response_limit_ns = clock_mono_ns() + NS_PER_MS;
+
     for (;;) {
         wait_begin(&set);
         if (timeout_ms != 0 && consumer_is_woken(consumer)) {
@@ -104,7 +112,7 @@ shared_poll(
         consumer->last_read = poll.reader;
         if (rc != 0)
             return rc;
-        int64_t end_ns = max_i64(poll.deadline_ns, poll.response_ns);
+        int64_t end_ns = max_i64(poll.deadline_ns, min_i64(poll.response_ns, response_limit_ns));
         if (clock_mono_ns() >= end_ns)
             break;
         wait_sleep(&set, min_i64(end_ns, poll.due_ns));

@@ -36,7 +36,7 @@ warn_of_long_wait(struct job_limit *limit, const struct worker_context *context,
     }
 
     limit->logged_wait = true;
-    client_log(context->readers->bus, BUS_LOG_WARNING,
+    client_warn(context->readers->bus,
         "queue %s: the worker takes no more jobs, because it has held %lld without an answer for "
         "%d s: accept, retry or reject each job; if they are just slow, set max.poll.records to "
         "the number that run at once",

@@ -638,7 +638,7 @@ warn_of_unanswered_jobs(const struct worker_context *context)
 {
     int64_t count = job_limit_count_unanswered(context);
     if (count > 0)
-        client_log(context->readers->bus, BUS_LOG_WARNING,
+        client_warn(context->readers->bus,
             "queue %s: the worker closes without an answer for %lld of its jobs, which will run "
             "again: accept, retry or reject each job first",
             context->readers->settings->group_id, (long long)count);

@@ -147,7 +147,7 @@ def fill_orders():
     )
 
 
-def c_program(text, name, printed):
+def compile_program(text, name):
     source = bus.directory / f"{name}.c"
     source.write_text(text)
     command = os.environ.get("CC", "cc").split() + [
@@ -166,6 +166,10 @@ def c_program(text, name, printed):
     ]
     done = subprocess.run(command, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
+
+
+def c_program(text, name, printed):
+    compile_program(text, name)
     # An unprivileged user finds the socket in XDG_RUNTIME_DIR; root would try /run first.
     runtime = bus.directory / "run"
     (runtime / "shmbus").mkdir(parents=True)
@@ -184,6 +188,23 @@ def document(path, printed):
     bus.busctl("topic", "delete", "users")
     bus.busctl("topic", "create", "users")
     c_program(re.search(r"```c\n(.*?)```", text, re.S)[1], "document", printed)
+
+
+def safe_consumer():
+    """The first run cannot print, and so must leave both records of the previous example."""
+    text = (harness.SOURCE / "docs/c.md").read_text()
+    compile_program(re.findall(r"```c\n(.*?)```", text, re.S)[1], "printer")
+    extra = {"BUS_SOCKET": str(bus.socket), "LD_LIBRARY_PATH": str(harness.BUILD / ".libs")}
+    program, env = bus.directory / "printer", bus.environment(extra=extra)
+
+    done = bus.run("sh", "-c", f"{program} >/dev/full", env=env)
+    assert done.returncode == 1 and "cannot print" in done.stderr, done
+
+    printer = bus.spawn([program], "printer", env=env)
+    printer.wait_for_line("world")
+    printer.signal(signal.SIGTERM)
+    assert printer.wait() == 0 and printer.lines() == ["hello", "world"], printer.tail()
+    assert bus.busctl("consume", "-G", "printer", "-e", "users").stdout == ""
 
 
 def manual():
@@ -255,6 +276,7 @@ with bus:
         if each == "produce":
             fill_orders()
     tap.run("the C example in docs/c.md", document, "docs/c.md", "0 hello\n1 world\n")
+    tap.run("its consumer loses and repeats nothing", safe_consumer)
     tap.run("the C example in libbus(3)", manual)
     tap.run("the demo", demo)
     tap.run("the demo accepts any file", any_file)

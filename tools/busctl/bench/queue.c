@@ -146,7 +146,7 @@ measure_latency(struct queue_client *c)
             atomic_store_explicit(received, i + 1, memory_order_relaxed);
         }
     }
-    return rc;
+    return rc < 0 ? rc : accept_jobs(c);
 }
 
 /** The time includes the confirmation of the last job, but not the opening of the session. */
