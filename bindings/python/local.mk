@@ -8,10 +8,12 @@ PYTHON_PACKAGE = \
 	bindings/python/shmbus/_asyncio.py \
 	bindings/python/shmbus/_client.py \
 	bindings/python/shmbus/_consumer.py \
+	bindings/python/shmbus/_job.py \
 	bindings/python/shmbus/_native.pyi \
 	bindings/python/shmbus/_producer.py \
 	bindings/python/shmbus/_queue.py \
 	bindings/python/shmbus/_reqrep.py \
+	bindings/python/shmbus/_runner.py \
 	bindings/python/shmbus/py.typed \
 	bindings/python/shmbus/pytest_plugin.py \
 	bindings/python/shmbus/testing.py
@@ -31,12 +33,14 @@ EXTRA_DIST += \
 	bindings/python/tests/test_consumer.py \
 	bindings/python/tests/test_declare.py \
 	bindings/python/tests/test_exit.py \
+	bindings/python/tests/test_loops.py \
 	bindings/python/tests/test_memory.py \
 	bindings/python/tests/test_package.py \
 	bindings/python/tests/test_process.py \
 	bindings/python/tests/test_producer.py \
 	bindings/python/tests/test_queue.py \
 	bindings/python/tests/test_reqrep.py \
+	bindings/python/tests/test_run.py \
 	bindings/python/tests/test_testing.py \
 	bindings/python/tests/test_transaction.py
 
@@ -68,7 +72,9 @@ bindings_python__native_la_SOURCES = \
 	bindings/python/src/producer.c \
 	bindings/python/src/producer.h \
 	bindings/python/src/reqrep.c \
-	bindings/python/src/transaction.c
+	bindings/python/src/transaction.c \
+	bindings/python/src/unhandled.c \
+	bindings/python/src/unhandled.h
 bindings_python__native_la_CPPFLAGS = -I$(srcdir)/libbus $(PYTHON_CPPFLAGS)
 bindings_python__native_la_LIBADD = libbus.la
 bindings_python__native_la_LDFLAGS = $(AM_LDFLAGS) -module -shared -avoid-version -shrext .abi3.so \

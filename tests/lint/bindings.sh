@@ -5,6 +5,7 @@
 . "$(dirname "$0")/files.sh"
 
 exceptions='
+bus_consumer_is_stopped       python           has its own flag, which outlasts close()
 bus_consumer_member           cpp,python,rust  for diagnostics; describe_group() lists the members
 bus_end_offset                python           has get_watermark_offsets(), like confluent-kafka
 bus_loan_guard                cpp,rust         do not map the pages of a loan a second time

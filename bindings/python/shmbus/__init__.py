@@ -55,8 +55,9 @@ from ._client import (
     check_library_version as _check_library_version,
 )
 from ._consumer import Consumer
+from ._job import Job
 from ._producer import Delivery, Loan, Producer, Transaction
-from ._queue import Job, Queue
+from ._queue import Queue
 from ._reqrep import Requester, Responder, Server
 
 _check_library_version(__version__, library_version())

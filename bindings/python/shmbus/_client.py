@@ -104,6 +104,11 @@ def setting_text(name: str, value: object) -> str:
     raise TypeError(f"the setting {name} must be a str, number or bool, not {type(value).__name__}")
 
 
+def to_c_string(text: object) -> str:
+    """Returns the text of an error or a reason, without the characters that libbus cannot take."""
+    return str(text).replace("\0", " ").encode(errors="replace").decode()
+
+
 def check_callback(name: str, callback: Any) -> Any:
     if callback is not None and not callable(callback):
         raise TypeError(f"{name} must be callable, not {type(callback).__name__}")

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 import os
 import time
@@ -40,6 +41,10 @@ RebalanceCallback = Callable[["Consumer", list[TopicPartition]], object]
 
 YIELD_INTERVAL = 0.001  # how long a consumer with a backlog keeps the event loop to itself
 
+# The native consumer tracks the current message of each loop by an id; see src/unhandled.h.
+NO_LOOP = 0
+_loop_ids = itertools.count(1)
+
 
 def _is_selector(connection: _native.Connection, name: str) -> bool:
     """Returns whether a name in an assignment stands for whatever topics match it."""
@@ -63,10 +68,16 @@ class Consumer:
     max.held.segments segments of a partition in shared memory, further values are copied.
     Without `zero_copy`, `check.crcs` defaults to true, so that a truncated file causes no zeros.
 
-    With `enable.auto.commit`, messages count as processed at the next poll or at close(). They do
-    not if an exception ends a `with` statement, or if the consumer is never closed.
+    Iterating over the consumer, with `for` or `async for`, yields messages until stop() or close().
+    A message is handled once the loop requests the next one, or the program commits. If the loop is
+    left before that, by `break`, `return`, an exception or a cancellation, the message is not
+    committed, and the next loop or poll returns it again.
 
-    Iterating over the consumer, with `for` or `async for`, yields messages until it is closed.
+    The consumer cannot see what a program does with the result of poll() or consume(). Those
+    messages count as handled at the next poll and at close(), unless an exception ends the `with`
+    statement. To be safe, set `enable.auto.commit` to false, and call commit() after handling them.
+    The same holds for messages that are passed to other threads or tasks; a Queue suits that better.
+
     Calls from several threads take turns; a thread that waits for records lets the others in.
     Callbacks run on the thread that polls, unsubscribes or closes, and their exceptions propagate
     from that call without losing records.
@@ -94,7 +105,7 @@ class Consumer:
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Closes the consumer. After an exception, does not commit the last poll's messages."""
         if kind is not None:
-            self._native.rewind()
+            self._native.abandon(NO_LOOP)
         with keeping_exception(kind):
             self.close()
 
@@ -108,6 +119,19 @@ class Consumer:
     def closed(self) -> bool:
         """Whether close() was called."""
         return self._native.is_closed()
+
+    @property
+    def stopped(self) -> bool:
+        """Whether stop() was called."""
+        return self._native.is_stopped()
+
+    def stop(self) -> None:
+        """Ends each loop over the consumer after its current message, which is not repeated.
+
+        All later polls return nothing, at once. The program can still commit, and should then close
+        the consumer. A signal handler or any thread may call this. It does not block.
+        """
+        self._native.stop()
 
     def close(self, timeout: float | None = None) -> None:
         """Commits if `enable.auto.commit` is set, leaves the group, and closes the consumer.
@@ -132,12 +156,15 @@ class Consumer:
     # ---- reading --------------------------------------------------------------------------------
 
     def poll(self, timeout: float | None = None) -> Message | None:
-        """Returns the next message, or None after the timeout. Raises the errors of bus_poll(3)."""
+        """Returns the next message, or None after the timeout or stop().
+
+        Raises the errors of bus_poll(3). Prefer `for message in consumer`; see the class.
+        """
         messages = self.consume(1, timeout)
         return messages[0] if messages else None
 
     def consume(self, num_messages: int = 1, timeout: float | None = None) -> list[Message]:
-        """Returns up to `num_messages` messages, or an empty list after the timeout.
+        """Returns up to `num_messages` messages, or an empty list after the timeout or stop().
 
         Returns as soon as there are any. They are from one partition, so ask again even if there
         are fewer than requested.
@@ -147,8 +174,13 @@ class Consumer:
         while True:
             # Before the poll, because an exception after it would lose the messages.
             forward_logs(self._connection)
-            messages = self._native.poll(self._on_event, num_messages, wait_ms)
-            if messages or not (wait_ms := slice_ms(deadline)):
+            try:
+                messages = self._native.poll(self._on_event, num_messages, wait_ms, NO_LOOP)
+            except (KeyboardInterrupt, SystemExit):
+                # A signal handler runs when the poll returns, so its exception drops the messages.
+                self._native.abandon(NO_LOOP)
+                raise
+            if messages or self.stopped or not (wait_ms := slice_ms(deadline)):
                 return messages
 
     def __iter__(self) -> Iterator[Message]:
@@ -158,13 +190,19 @@ class Consumer:
 
     def _iterate(self) -> Iterator[Message]:
         # One message at a time, so that a position never passes what the caller has seen.
+        loop_id = next(_loop_ids)
         try:
             while True:
                 forward_logs(self._connection)
-                yield from self._native.poll(self._on_event, 1, WAIT_SLICE_MS)
+                if messages := self._native.poll(self._on_event, 1, WAIT_SLICE_MS, loop_id):
+                    yield messages.pop()
+                elif self.stopped:
+                    return
         except Error as error:
             if not (self.closed and error.code == ErrorCode.WRONG_STATE):
                 raise
+        finally:
+            self._native.abandon(loop_id)
 
     def fileno(self) -> int:
         """Returns a descriptor for event loops other than asyncio. It is valid until close().
@@ -182,27 +220,28 @@ class Consumer:
         self, num_messages: int = 1, timeout: float | None = None
     ) -> list[Message]:
         """Like consume(), but waits in the asyncio event loop. Cancelling it loses no message."""
-        deadline = deadline_of(timeout)
+        return await self._poll_async(num_messages, deadline_of(timeout), NO_LOOP)
+
+    async def _poll_async(self, count: int, deadline: float, loop_id: int) -> list[Message]:
+        self._native.finish(loop_id)  # at once, because the task may be cancelled in any wait
         if time.monotonic() >= self._next_yield:
             await self._wait_readable(0)
         while True:
             while self._worker:  # a poll would block the event loop until a commit has returned
                 if not await self._worker.wait(deadline):
                     return []
-            messages = self.consume(num_messages, 0)
-            if messages or time.monotonic() >= deadline:
+            forward_logs(self._connection)
+            messages = self._native.poll(self._on_event, count, 0, loop_id)
+            if messages or self.stopped or time.monotonic() >= deadline:
                 return messages
+
+            forward_logs(self._connection)  # the poll may have logged why it has to wait
             await self._wait_readable(deadline)
 
-    async def __aiter__(self) -> AsyncIterator[Message]:
+    def __aiter__(self) -> AsyncIterator[Message]:
         if self.closed:
             raise closed_error("consumer")
-        try:
-            while True:
-                yield (await self.consume_async())[0]
-        except Error as error:
-            if not (self.closed and error.code == ErrorCode.WRONG_STATE):
-                raise
+        return _AsyncLoop(self)
 
     async def _wait_readable(self, deadline: float) -> None:
         """Lets other tasks run until the deadline, or until a poll may have something to do."""
@@ -509,3 +548,34 @@ class Consumer:
                 self._is_rebalancing = False
                 if event != "assign":
                     self._assignment -= changed
+
+
+class _AsyncLoop:
+    """The iterator of `async for`.
+
+    An asynchronous generator would be finalized only in a later step of the event loop. A poll in
+    between could commit the message at which the loop was left.
+    """
+
+    def __init__(self, consumer: Consumer) -> None:
+        self._consumer = consumer
+        self._id = next(_loop_ids)
+
+    def __del__(self) -> None:
+        self._consumer._native.abandon(self._id)
+
+    async def aclose(self) -> None:
+        """Ends the loop, for contextlib.aclosing()."""
+        self._consumer._native.abandon(self._id)
+
+    def __aiter__(self) -> _AsyncLoop:
+        return self
+
+    async def __anext__(self) -> Message:
+        try:
+            if messages := await self._consumer._poll_async(1, math.inf, self._id):
+                return messages[0]
+        except Error as error:
+            if not (self._consumer.closed and error.code == ErrorCode.WRONG_STATE):
+                raise
+        raise StopAsyncIteration

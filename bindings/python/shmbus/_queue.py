@@ -3,123 +3,70 @@
 
 from __future__ import annotations
 
-import math
-from typing import Any, AsyncIterator, Iterable, Iterator, Mapping
+from typing import Any, AsyncIterator, Callable, Iterator, Mapping
 
-from . import _native
 from ._client import keeping_exception, logger
 from ._consumer import Consumer
-from ._native import Error, Message
-
-ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4  # enum bus_ack_type
-DELAY_MS_MAX = 2**31 - 1
+from ._job import Job
+from ._runner import Runner
 
 
-class Job:
-    """A message that is locked for this worker until it is accepted, retried or rejected.
+def open_worker(topic: str, config: Mapping[str, Any] | None, zero_copy: bool = False) -> Consumer:
+    """Returns a worker of the share group that has the topic's name, unless `config` names one."""
+    consumer = Consumer({"group.id": topic, **(config or {})}, zero_copy=zero_copy)
+    consumer._native.subscribe_shared((topic,))
+    return consumer
 
-    A `with` statement accepts it, or retries it after an exception, unless the body has decided.
-    If the lock has ended by then, that is logged; the methods raise INVALID_RECORD_STATE instead.
-    Any thread may call them, and they do not wait for busd.
-    """
 
-    __slots__ = ("_consumer", "_is_running", "message")
+class _JobRunner(Runner):
+    def argument(self, job: Job) -> Job:
+        return job
 
-    def __init__(self, consumer: _native.Consumer, message: Message) -> None:
-        self._consumer = consumer
-        self._is_running = True
-        self.message = message
+    def finish(self, job: Job, result: object, error: Exception | None) -> None:
+        if error is not None:
+            logger.error("%r has failed in delivery %d", job, job.deliveries(), exc_info=error)
+            job.__exit__(type(error))
 
-    def __repr__(self) -> str:
-        message = self.message
-        return f"<shmbus.Job {message.topic()}-{message.partition()} at offset {message.offset()}>"
+    async def finish_async(self, job: Job, result: object, error: Exception | None) -> None:
+        self.finish(job, result, error)
 
-    def __enter__(self) -> Job:
-        return self
-
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        try:
-            if self._is_running:
-                self._finish(RELEASE if kind else ACCEPT)
-        except Error as error:
-            logger.warning("%r may be delivered again: %s", self, error)
-
-    @property
-    def deliveries(self) -> int:
-        """How often the group has got this job, starting at 1."""
-        return self.message._deliveries()
-
-    @property
-    def locked(self) -> bool:
-        """Whether this worker still has the job. If not, a long handler should stop."""
-        return self._consumer.is_locked(self.message)
-
-    def value(self) -> bytes | Any:
-        """Returns the value of the message."""
-        return self.message.value()
-
-    def key(self) -> bytes | Any:
-        """Returns the key of the message."""
-        return self.message.key()
-
-    def headers(self) -> list[tuple[str, bytes | None]] | None:
-        """Returns the headers of the message."""
-        return self.message.headers()
-
-    def accept(self) -> None:
-        """Finishes the job."""
-        self._finish(ACCEPT)
-
-    def retry(self, delay: float = 0) -> None:
-        """Has the job delivered again after `delay` seconds or, with 0, after the group's backoff.
-
-        At the group's delivery limit, this rejects the job.
-        """
-        if not 0 <= delay * 1000 <= DELAY_MS_MAX:
-            raise ValueError(f"delay must be between 0 and {DELAY_MS_MAX // 1000} seconds")
-        self._finish(RELEASE, math.ceil(delay * 1000))
-
-    def reject(self) -> None:
-        """Sends the job to the group's dead-letter topic."""
-        self._finish(REJECT)
-
-    def renew(self) -> None:
-        """Restarts max.job.duration.ms (30 minutes), for which the lock is renewed."""
-        self._consumer.ack(self.message, RENEW, 0)
-
-    def _finish(self, kind: int, delay_ms: int = 0) -> None:
-        self._is_running = False
-        self._consumer.ack(self.message, kind, delay_ms)
+    def close_clients(self, timeout: float | None) -> None:
+        self.consumer.close(timeout)
 
 
 class Queue:
-    """A worker of a share group, which takes jobs from one topic or from several.
+    """A worker, which takes jobs from the queue `name`. Most programs just call run().
 
     Any number of workers share the jobs. Each is delivered at least once, in no particular order,
-    and again if its worker ends, or does not answer within max.job.duration.ms. `group` defaults
-    to `group.id`, or else to the name of the first topic. `config` and `zero_copy` are as for a
-    Consumer, except that `enable.auto.commit` defaults to false, so that several jobs can run.
+    and again if its worker ends, or does not answer within max.job.duration.ms. `config` and
+    `zero_copy` are as for a Consumer. With `group` or `group.id`, the worker belongs to a second
+    queue on the topic `name`, which gets each job too.
 
-    Iterating over the queue, with `for` or `async for`, yields jobs until it is closed.
+    Iterating over the queue, with `for` or `async for`, yields jobs until stop() or close(). The
+    program must answer each; see Job. A poll waits while the worker holds `max.poll.records`
+    unanswered jobs. If that is not set, the limit is 16, or as many as consume() requests or run()
+    runs at once.
     """
 
     def __init__(
         self,
-        topics: str | Iterable[str],
+        name: str,
         config: Mapping[str, Any] | None = None,
         *,
         group: str | None = None,
         zero_copy: bool = False,
     ) -> None:
-        names = (topics,) if isinstance(topics, str) else tuple(topics)
-        if not names:
-            raise ValueError("a queue needs a topic")
-        settings = {"group.id": names[0], "enable.auto.commit": False, **(config or {})}
+        if not isinstance(name, str):
+            raise TypeError(
+                f"the name of a queue must be a str, not {type(name).__name__}: to serve several "
+                "queues, open a Queue for each, and run them on threads or as tasks"
+            )
         if group is not None:
-            settings["group.id"] = group
-        self._consumer = Consumer(settings, zero_copy=zero_copy)
+            config = {**(config or {}), "group.id": group}
+
+        self._consumer = open_worker(name, config, zero_copy)
         self._native = self._consumer._native
-        self._native.subscribe_shared(names)
+        self._runner = _JobRunner(self._consumer, "queue")
 
     def __enter__(self) -> Queue:
         return self
@@ -147,19 +94,54 @@ class Queue:
         """Whether close() was called."""
         return self._consumer.closed
 
-    def close(self, timeout: float | None = None) -> None:
-        """Waits like commit(), releases the jobs that are still running, and leaves the group.
+    @property
+    def stopped(self) -> bool:
+        """Whether stop() or close() was called."""
+        return self._consumer.stopped
 
-        Raises if the last answers may be lost; the queue is closed even then.
+    def run(self, handler: Callable[[Job], object], concurrency: int = 1) -> None:
+        """Calls handler(job) for each job until stop(), and then closes the queue.
+
+        A job is accepted when the handler returns, unless the handler has answered it. After an
+        Exception, that is logged, the job is retried, and the worker continues.
+
+        Up to `concurrency` jobs run at once. A plain function runs on that many threads or, with 1,
+        on the caller's. An `async` function runs as tasks of a new event loop.
+
+        On the main thread, SIGTERM acts like stop() for all runs of the process, unless the program
+        has its own handler. Raises the errors of poll() and close(), after the running jobs.
         """
-        self._consumer.close(timeout)
+        self._runner.run(handler, concurrency)
+
+    async def run_async(self, handler: Callable[[Job], object], concurrency: int = 1) -> None:
+        """Like run(), but in the caller's event loop, and without handling SIGTERM.
+
+        A plain function always runs on other threads. To let the running jobs finish, call stop()
+        and await this coroutine. Cancelling it cancels their tasks, and retries those jobs.
+        """
+        await self._runner.run_async(handler, concurrency)
+
+    def stop(self) -> None:
+        """Takes no more jobs. run() and each loop over the queue end after their running jobs.
+
+        A signal handler or any thread may call this. It does not block.
+        """
+        self._consumer.stop()
+
+    def close(self, timeout: float | None = None) -> None:
+        """Waits like commit(), releases the unanswered jobs, and leaves the group.
+
+        Raises if the last answers may be lost; the queue is closed even then. During run(), this
+        acts like stop(), and on an unrelated thread waits up to `timeout` for run() to end.
+        """
+        self._runner.close(timeout)
 
     async def close_async(self, timeout: float | None = None) -> None:
         """Like close(), but waits in the asyncio event loop."""
-        await self._consumer.close_async(timeout)
+        await self._runner.close_async(timeout)
 
     def poll(self, timeout: float | None = None) -> Job | None:
-        """Returns a job, or None after the timeout. Raises the errors of bus_poll(3)."""
+        """Returns a job, or None after the timeout or stop(). Raises the errors of bus_poll(3)."""
         jobs = self.consume(1, timeout)
         return jobs[0] if jobs else None
 

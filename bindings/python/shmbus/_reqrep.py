@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import threading
-from typing import TYPE_CHECKING, Any, Callable, Mapping
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, Mapping
 
 from . import _native
 from ._asyncio import Worker, new_future
@@ -15,11 +15,14 @@ from ._client import (
     interruptible,
     keeping_exception,
     logger,
+    to_c_string,
     to_timeout_ms,
 )
+from ._job import Job
 from ._native import Error, Message
 from ._producer import header_pairs
-from ._queue import Queue
+from ._queue import open_worker
+from ._runner import Runner, call_on_thread
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -169,10 +172,10 @@ class Requester:
 
 
 class Responder:
-    """Replies to the requests that any Consumer of a service has read, in any order.
+    """Replies to the requests that a Queue of a service has taken, in any order. Prefer Server.
 
     Creates the topics of the service unless they exist. `config` holds the settings of libbus(3).
-    Open it before the Consumer starts to read, which then skips answered and expired requests.
+    Open it before the Queue, which then skips answered and expired requests.
     """
 
     def __init__(self, service: str, config: Mapping[str, Any] | None = None) -> None:
@@ -207,8 +210,7 @@ class Responder:
 
     def reply_error(self, request: Message, text: str) -> None:
         """Like reply(), but makes the request fail with REMOTE_ERROR and this text."""
-        text = text.replace("\0", " ").encode(errors="replace").decode()
-        self._native.reply(_envelope(request), None, None, None, text)
+        self._native.reply(_envelope(request), None, None, None, to_c_string(text))
 
 
 def _envelope(request: Message) -> tuple[int, int, tuple[tuple[str, bytes | None], ...]]:
@@ -217,54 +219,93 @@ def _envelope(request: Message) -> tuple[int, int, tuple[tuple[str, bytes | None
     return -1 if partition is None else partition, -1 if offset is None else offset, headers
 
 
-class Server:
-    """A Responder and a worker of the share group that shares the requests of a service.
+class _RequestRunner(Runner):
+    def __init__(self, service: str, config: Mapping[str, Any] | None) -> None:
+        self._responder = Responder(service, config)  # first, so that the worker is a server
+        super().__init__(open_worker(service, config), "server")
 
-    `config` holds the settings of libbus(3). `group.id` defaults to the name of the service.
+    def argument(self, job: Job) -> Message:
+        return job.message
+
+    def finish(self, job: Job, result: Data, error: Exception | None) -> None:
+        if error is None:
+            try:
+                self._responder.reply(job.message, result)
+                return
+            except Exception as failure:  # the result has a wrong type, or is too large
+                error = failure
+
+        logger.error("cannot serve %r", job.message, exc_info=error)
+        try:
+            self._responder.reply_error(job.message, f"{type(error).__name__}: {error}")
+        except Error:  # a malformed request must not end the server
+            pass
+
+    async def finish_async(self, job: Job, result: Data, error: Exception | None) -> None:
+        await call_on_thread(self.finish, job, result, error)
+
+    def close_clients(self, timeout: float | None) -> None:
+        try:
+            self._responder.close(CLOSE_TIMEOUT if timeout is None else timeout)
+        finally:
+            self.consumer.close(CLOSE_TIMEOUT if timeout is None else timeout)
+
+
+class Server:
+    """Answers the requests of a service. Any number of servers share them.
+
+    Creates the service unless it exists. `config` holds the settings of libbus(3).
     """
 
     def __init__(self, service: str, config: Mapping[str, Any] | None = None) -> None:
-        self._responder = Responder(service, config)
-        self._queue = Queue(service, config)
-        self._is_stopping = False
-        self._is_running = False
-        self._close_timeout: float | None = CLOSE_TIMEOUT
+        self._runner = _RequestRunner(service, config)
 
-    def run(self, handler: Callable[[Message], Data]) -> None:
-        """Replies to each request with handler(request), and closes the server when it returns.
+    def __enter__(self) -> Server:
+        return self
 
-        An Exception of the handler is logged, and reaches the requester as REMOTE_ERROR. Expired
-        requests are skipped. Returns after close(), and raises the errors of Queue.poll().
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        with keeping_exception(kind):
+            self.close()
+
+    async def __aenter__(self) -> Server:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        with keeping_exception(kind):
+            await self.close_async()
+
+    def run(
+        self, handler: Callable[[Message], Data | Awaitable[Data]], concurrency: int = 1
+    ) -> None:
+        """Replies to each request with handler(request) until stop(), and then closes the server.
+
+        An Exception of the handler is logged, and reaches the requester as REMOTE_ERROR; the
+        request is not retried. Expired requests are skipped. `concurrency`, `async` handlers,
+        SIGTERM and errors are as for Queue.run().
         """
-        self._is_running = True
-        with self._queue, self._responder:
-            while not self._is_stopping:
-                for job in self._queue.consume(1, WAIT_SLICE_MS / 1000):
-                    with job:
-                        self._serve(job.message, handler)
-            self._close()
+        self._runner.run(handler, concurrency)
 
-    def close(self, timeout: float | None = CLOSE_TIMEOUT) -> None:
-        """Closes the responder and then the worker, each within `timeout`. Raises if either fails.
+    async def run_async(
+        self, handler: Callable[[Message], Data | Awaitable[Data]], concurrency: int = 1
+    ) -> None:
+        """Like run(), but in the caller's event loop; see Queue.run_async()."""
+        await self._runner.run_async(handler, concurrency)
 
-        During run(), returns at once: run() does that after the request that it is serving.
+    def stop(self) -> None:
+        """Takes no more requests. run() returns after it has answered the running ones.
+
+        A signal handler or any thread may call this. It does not block.
         """
-        self._close_timeout, self._is_stopping = timeout, True
-        if not self._is_running:
-            self._close()
+        self._runner.consumer.stop()
 
-    def _close(self) -> None:
-        try:
-            self._responder.close(self._close_timeout)
-        finally:
-            self._queue.close(self._close_timeout)
+    def close(self, timeout: float | None = None) -> None:
+        """Delivers the queued replies, and then leaves the service. Raises if either fails.
 
-    def _serve(self, request: Message, handler: Callable[[Message], Data]) -> None:
-        try:
-            self._responder.reply(request, handler(request))
-        except Exception as error:
-            logger.exception("cannot serve %r", request)
-            try:
-                self._responder.reply_error(request, f"{type(error).__name__}: {error}")
-            except Error:  # a malformed request must not end the server
-                pass
+        Each step takes up to `timeout`, by default 10 seconds. During run(), this acts like stop(),
+        and on an unrelated thread waits up to `timeout`, if any, for run() to end.
+        """
+        self._runner.close(timeout)
+
+    async def close_async(self, timeout: float | None = None) -> None:
+        """Like close(), but waits in the asyncio event loop."""
+        await self._runner.close_async(timeout)

@@ -3,6 +3,7 @@
  * thread becomes the consumer's owner for each call, and other threads wait for their turn.
  */
 #include "native.h"
+#include "unhandled.h"
 
 #include <fcntl.h>
 #include <setjmp.h>
@@ -31,15 +32,16 @@ struct consumer {
     PyObject *connection;
     struct bus_consumer *handle; /* NULL once closed */
     bool is_closing;
-    bool is_worker; /* from subscribe_shared() until it is closed */
+    bool is_stopped; /* unlike the flag of libbus, this outlasts the handle */
+    bool is_worker;  /* from subscribe_shared() until it is closed */
     int zero_copy;
     enum state state;
     pthread_t owner;           /* unless IDLE */
     int waiters;               /* threads that wait for their turn */
     struct dispatch *dispatch; /* the owner's, or NULL */
     struct bus_record *records;
-    int capacity;    /* of `records` */
-    bool can_rewind; /* records[0] has the last poll's partition and its first unprocessed offset */
+    int capacity; /* of `records` */
+    struct unhandled unhandled;
 };
 
 /* ---- turns ----------------------------------------------------------------------------------- */
@@ -144,6 +146,12 @@ on_rebalance(void *context, struct bus_consumer *Py_UNUSED(handle), enum bus_reb
         return;
     const char *name = event == BUS_ASSIGNED ? "assign" : event == BUS_REVOKED ? "revoke" : "lost";
     PyGILState_STATE gil = PyGILState_Ensure();
+
+    /* Another member may continue in these partitions, so no loop may return to them later. */
+    for (size_t i = 0; i < count; i++)
+        unhandled_forget(
+            &self->unhandled, assignments[i].topic, assignments[i].partition, INT64_MAX);
+
     PyObject *args = Py_BuildValue("sN", name, offsets_new(assignments, count));
     finish_callback(self, event == BUS_ASSIGNED ? IN_ASSIGN_CALLBACK : IN_CALLBACK, args, gil);
 }
@@ -203,7 +211,12 @@ dispatch_call(struct consumer *self, PyObject *listener, const struct call *call
     dispatch.listener = listener;
     dispatch.type = dispatch.value = dispatch.traceback = NULL;
     self->dispatch = &dispatch;
-    self->can_rewind = false;
+
+    /* Each of these calls may commit the positions. Only a poll lets running loops continue. */
+    unhandled_finish(&self->unhandled, NO_LOOP);
+    unhandled_rewind(
+        &self->unhandled, self->handle, call->function == POLL ? REWIND_ABANDONED : REWIND_LOOPS);
+
     PyThreadState *thread = PyEval_SaveThread();
     int rc = run_call(self, call);
     PyEval_RestoreThread(thread);
@@ -231,59 +244,86 @@ reserve_records(struct consumer *self, int count)
     return true;
 }
 
-/* Goes back before the records of the last poll, so that they are not committed but repeated. */
-static void
-rewind_last_poll(struct consumer *self)
-{
-    const struct bus_record *first = self->records;
-    if (self->can_rewind)
-        bus_seek(self->handle, first->topic, first->partition, first->offset);
-    self->can_rewind = false;
-}
-
-static bool
-can_rewind_partition(const struct consumer *self, const char *topic, int32_t partition)
-{
-    return self->can_rewind && self->records->partition == partition &&
-           strcmp(self->records->topic, topic) == 0;
-}
-
-/* poll(listener, max_records, timeout_ms): returns a list, which may be empty before the timeout.
- */
+/* poll(listener, max_records, timeout_ms, loop): returns a list, which may be empty early. */
 static PyObject *
 consumer_poll(struct consumer *self, PyObject *args)
 {
     PyObject *listener, *messages = NULL;
     struct call call = {.function = POLL};
-    enum state outer;
-    if (!PyArg_ParseTuple(args, "Oii", &listener, &call.max_records, &call.timeout_ms) ||
-        !enter(self, IDLE, &outer))
+    long long loop;
+    if (!PyArg_ParseTuple(args, "OiiL", &listener, &call.max_records, &call.timeout_ms, &loop))
         return NULL;
     if (call.max_records > RECORDS_MAX)
         call.max_records = RECORDS_MAX;
+
+    enum state outer;
+    unhandled_finish(&self->unhandled, loop);
+    if (!enter(self, IDLE, &outer))
+        return NULL;
+
     int count = 0;
-    if (reserve_records(self, call.max_records) && dispatch_call(self, listener, &call, &count))
+    bool has_memory =
+        reserve_records(self, call.max_records) && unhandled_reserve(&self->unhandled);
+    if (has_memory && dispatch_call(self, listener, &call, &count))
         messages = messages_new(self->handle, self->records, count, self->zero_copy);
     if (self->is_worker && messages && !messages_keep_jobs(messages, self->records))
         Py_CLEAR(messages);
-    self->can_rewind = count > 0;
-    if (!messages) /* the application gets an exception instead of the records */
-        rewind_last_poll(self);
+
+    if (count > 0 && !messages) /* the application gets an exception instead of the records */
+        (void)bus_mark_unhandled(self->handle, self->records);
+    else if (count > 0 && !self->is_worker)
+        unhandled_add(&self->unhandled, loop, self->records, count);
     leave(self, outer);
     return messages;
 }
 
+/* finish(loop) and abandon(loop) need no turn, so a finalizer may call them at any time. */
 static PyObject *
-consumer_rewind(struct consumer *self, PyObject *Py_UNUSED(args))
+consumer_finish(struct consumer *self, PyObject *args)
 {
-    if (self->forks != fork_count)
-        return new_reference(Py_None);
-    /* After Ctrl-C, the interrupted request continues on its own thread. */
-    if (!await_turn(self))
+    long long loop;
+    if (!PyArg_ParseTuple(args, "L", &loop))
         return NULL;
-    if (self->state == IDLE)
-        rewind_last_poll(self);
+    unhandled_finish(&self->unhandled, loop);
     return new_reference(Py_None);
+}
+
+static PyObject *
+consumer_abandon(struct consumer *self, PyObject *args)
+{
+    long long loop;
+    if (!PyArg_ParseTuple(args, "L", &loop))
+        return NULL;
+    unhandled_abandon(&self->unhandled, loop);
+    return new_reference(Py_None);
+}
+
+/* stop() needs no turn. It keeps the GIL, so no close can begin meanwhile. */
+static PyObject *
+consumer_stop(struct consumer *self, PyObject *Py_UNUSED(args))
+{
+    self->is_stopped = true;
+    if (!self->is_closing && self->forks == fork_count)
+        bus_consumer_stop(self->handle);
+    return new_reference(Py_None);
+}
+
+static PyObject *
+consumer_is_stopped(struct consumer *self, PyObject *Py_UNUSED(args))
+{
+    return PyBool_FromLong(self->is_stopped);
+}
+
+static PyObject *
+consumer_set_concurrency(struct consumer *self, PyObject *args)
+{
+    int concurrency;
+    enum state outer;
+    if (!PyArg_ParseTuple(args, "i", &concurrency) || !enter(self, IDLE, &outer))
+        return NULL;
+    int rc = bus_consumer_set_concurrency(self->handle, concurrency);
+    leave(self, outer);
+    return none_or_error(rc);
 }
 
 static PyObject *
@@ -345,11 +385,13 @@ consumer_assign(struct consumer *self, PyObject *tuple)
     PyObject *result = NULL;
     struct bus_assignment *assignments = offsets_parse(tuple, &count);
     if (assignments && enter(self, IDLE, &outer)) {
+        /* If the call fails, its exception may yet abandon the last poll outside a loop. */
+        unhandled_rewind(&self->unhandled, self->handle, REWIND_LOOPS);
         PyThreadState *thread = PyEval_SaveThread();
         int rc = bus_assign(self->handle, assignments, count);
         PyEval_RestoreThread(thread);
         if (rc == 0)
-            self->can_rewind = false;
+            unhandled_finish(&self->unhandled, NO_LOOP);
         leave(self, outer);
         result = none_or_error(rc);
     }
@@ -395,13 +437,14 @@ consumer_subscribe_shared(struct consumer *self, PyObject *tuple)
     return subscribe(self, tuple, bus_subscribe_shared);
 }
 
-/* ack(message, type, delay_ms) needs no turn. It keeps the GIL, so no close can begin meanwhile. */
+/* ack(message, type, delay_ms, reason) needs no turn, like stop(). */
 static PyObject *
 consumer_ack(struct consumer *self, PyObject *args)
 {
     PyObject *message;
     int type, delay_ms;
-    if (!PyArg_ParseTuple(args, "O!ii", message_type, &message, &type, &delay_ms) ||
+    const char *reason;
+    if (!PyArg_ParseTuple(args, "O!iiz", message_type, &message, &type, &delay_ms, &reason) ||
         !check_not_inherited(self->forks))
         return NULL;
     const struct bus_record *job = message_job(message);
@@ -409,8 +452,12 @@ consumer_ack(struct consumer *self, PyObject *args)
         return PyErr_Format(PyExc_ValueError, "the message is not a job");
     if (self->is_closing)
         return error_raise(BUS_ERR_WRONG_STATE, "the queue is closed");
-    return none_or_error(type == BUS_RELEASE ? bus_retry(self->handle, job, delay_ms)
-                                             : bus_ack(self->handle, job, (enum bus_ack_type)type));
+
+    if (type == BUS_RELEASE)
+        return none_or_error(bus_retry(self->handle, job, delay_ms));
+    if (type == BUS_REJECT)
+        return none_or_error(bus_reject(self->handle, job, reason));
+    return none_or_error(bus_ack(self->handle, job, (enum bus_ack_type)type));
 }
 
 /* is_locked(message) needs no turn either. */
@@ -444,18 +491,6 @@ commit_sync(
                    : bus_commit_sync(self->handle, timeout_ms);
 }
 
-/* Keeps a rewind from going back before a commit, which may cover only part of the last poll. */
-static void
-note_commit(struct consumer *self, const struct bus_assignment *offsets, size_t count)
-{
-    if (!offsets)
-        self->can_rewind = false;
-    for (size_t i = 0; offsets && i < count; i++)
-        if (can_rewind_partition(self, offsets[i].topic, offsets[i].partition) &&
-            offsets[i].offset > self->records->offset)
-            self->records->offset = offsets[i].offset;
-}
-
 /* commit(offsets or None, asynchronous, has_callback, timeout_ms) */
 static PyObject *
 consumer_commit(struct consumer *self, PyObject *args)
@@ -477,7 +512,7 @@ consumer_commit(struct consumer *self, PyObject *args)
                           : commit_sync(self, offsets, count, timeout_ms);
         PyEval_RestoreThread(thread);
         if (rc == 0)
-            note_commit(self, offsets, count);
+            unhandled_commit(&self->unhandled, offsets, count);
         leave(self, outer);
         result = none_or_error(rc);
     }
@@ -497,7 +532,8 @@ consumer_end_transaction(PyObject *consumer, struct bus_producer *producer, bool
     if (offsets != Py_None && !(list = offsets_parse(offsets, &count)))
         return NULL;
     if (enter(self, IN_CALLBACK, &outer)) {
-        self->can_rewind = false;
+        /* If the commit fails, the abort returns to all uncommitted records. */
+        unhandled_commit(&self->unhandled, list, count);
         PyThreadState *thread = PyEval_SaveThread();
         int rc = commits ? bus_transaction_commit_offsets(
                                producer, self->handle, list, count, timeout_ms)
@@ -527,8 +563,8 @@ set_offset(struct consumer *self, PyObject *args,
     PyThreadState *thread = PyEval_SaveThread();
     int rc = function(self->handle, topic, partition, offset);
     PyEval_RestoreThread(thread);
-    if (rc == 0 && can_rewind_partition(self, topic, partition))
-        self->can_rewind = false;
+    if (rc == 0)
+        unhandled_forget(&self->unhandled, topic, partition, INT64_MAX);
     leave(self, outer);
     return none_or_error(rc);
 }
@@ -610,8 +646,8 @@ consumer_restore_position(struct consumer *self, PyObject *args)
     PyThreadState *thread = PyEval_SaveThread();
     int rc = bus_position_restore(self->handle, topic, partition, text);
     PyEval_RestoreThread(thread);
-    if (rc == 0 && can_rewind_partition(self, topic, partition))
-        self->can_rewind = false;
+    if (rc == 0)
+        unhandled_forget(&self->unhandled, topic, partition, INT64_MAX);
     leave(self, outer);
     return none_or_error(rc);
 }
@@ -735,19 +771,26 @@ static void
 consumer_dealloc(struct consumer *self)
 {
     if (self->handle && self->forks == fork_count) {
-        rewind_last_poll(self); /* the program may be ending with an exception */
+        /* The program may be ending with an exception. */
+        unhandled_abandon(&self->unhandled, NO_LOOP);
+        unhandled_rewind(&self->unhandled, self->handle, REWIND_LOOPS);
         PyThreadState *thread = PyEval_SaveThread();
         (void)bus_consumer_close(&self->handle, -1);
         PyEval_RestoreThread(thread);
     }
     Py_XDECREF(self->connection);
+    free(self->unhandled.ranges);
     free(self->records);
     object_free(self);
 }
 
 static PyMethodDef methods[] = {
     METHOD("poll", consumer_poll, METH_VARARGS, NULL),
-    METHOD("rewind", consumer_rewind, METH_NOARGS, NULL),
+    METHOD("finish", consumer_finish, METH_VARARGS, NULL),
+    METHOD("abandon", consumer_abandon, METH_VARARGS, NULL),
+    METHOD("stop", consumer_stop, METH_NOARGS, NULL),
+    METHOD("is_stopped", consumer_is_stopped, METH_NOARGS, NULL),
+    METHOD("set_concurrency", consumer_set_concurrency, METH_VARARGS, NULL),
     METHOD("fileno", consumer_fileno, METH_NOARGS, NULL),
     METHOD("duplicate_fd", consumer_duplicate_fd, METH_NOARGS, NULL),
     METHOD("assign", consumer_assign, METH_O, NULL),

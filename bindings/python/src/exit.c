@@ -151,6 +151,14 @@ watch_sigterm(void)
     return true;
 }
 
+PyObject *
+exit_watch_sigterm(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(args))
+{
+    if (first_producer() && !watch_sigterm())
+        return NULL;
+    return new_reference(Py_None);
+}
+
 /* ---- the list -------------------------------------------------------------------------------- */
 
 bool

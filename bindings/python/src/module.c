@@ -224,6 +224,7 @@ PyInit__native(void)
             "library_version()\n--\n\nReturns the version of the libbus that is loaded."),
         METHOD("error_codes", error_codes, METH_NOARGS, NULL),
         METHOD("exit_after_delivery", exit_after_delivery, METH_VARARGS, NULL),
+        METHOD("watch_sigterm", exit_watch_sigterm, METH_NOARGS, NULL),
         {0},
     };
     static PyModuleDef definition = {PyModuleDef_HEAD_INIT, .m_name = "shmbus._native",

@@ -123,6 +123,9 @@ bool exit_init(void);
 /** Implements exit_after_delivery(function, status), which delivers and calls function(status). */
 PyObject *exit_after_delivery(PyObject *module, PyObject *args);
 
+/** Implements watch_sigterm(), which installs the handler of the open producers again. */
+PyObject *exit_watch_sigterm(PyObject *module, PyObject *args);
+
 /** Forgets the parent's producers, in a forked child. */
 void exit_reset_in_child(void);
 

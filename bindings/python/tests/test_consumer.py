@@ -84,11 +84,11 @@ class ConsumerTest(BusTest):
         self.assertEqual(latest.position([self.at()]), [self.at(3)])
         self.assertRaises(ValueError, self.reader, {"auto.offset.reset": "none"})
 
-    def test_iteration_commits_only_what_it_has_yielded(self):
+    def test_iteration_commits_only_what_it_has_finished(self):
         self.fill(*[b"x"] * 10)
         with self.member() as consumer:
             list(itertools.islice(consumer, 3))
-        self.assertEqual(self.admin.group_offsets(self.topic)[0].offset, 3)
+        self.assertEqual(self.admin.group_offsets(self.topic)[0].offset, 2)
 
     def test_an_exception_leaves_the_last_message_uncommitted(self):
         self.fill(b"1", b"1", b"0", b"1")

@@ -5,6 +5,7 @@ import inspect
 import os
 import re
 import shutil
+import signal
 import sys
 
 from support import BUILD, SOURCE, BusTest, need, shmbus
@@ -61,6 +62,33 @@ class PackageTest(BusTest):
         for library in ("1.1.9", "2.2.3"):
             with self.assertRaisesRegex(ImportError, f"does not work with libbus {library}"):
                 check("1.2.3", library)
+
+    def programs(self, path):
+        """Returns a command for each Python program of a document."""
+        blocks = re.findall(r"```python\n(.*?)```", (SOURCE / path).read_text(), re.S)
+        return [[sys.executable, "-u", "-c", block] for block in blocks]
+
+    def test_the_program_of_the_main_readme(self):
+        done = self.run_program(*self.programs("README.md")[0])
+        self.assertEqual((done.stdout, done.stderr), ("b'welcome anna'\n", ""))
+
+    def test_the_guide_to_queues(self):
+        def terminate(process):
+            process.signal(signal.SIGTERM)
+            self.assertEqual(process.wait(), 0, process.tail())
+
+        sender, *workers, server, client = self.programs("docs/queues.md")
+        for command in workers:
+            self.run_program(*sender)
+            worker = self.bus.spawn(command, "worker", env=self.environment())
+            worker.wait_for_line("mail to anna@example.org")
+            terminate(worker)
+
+        process = self.bus.spawn(server, "server", env=self.environment())
+        call = lambda _: self.bus.busctl("request", "shout", stdin="x\n", check=False).stdout
+        process.until(call, "the server")
+        self.assertEqual(self.run_program(*client).stdout, "b'HELLO'\n")
+        terminate(process)
 
     def test_readme(self):
         need("numpy")

@@ -18,14 +18,14 @@ class QueueTest(BusTest):
         while len(seen) < 4:
             try:
                 with queue.poll(TIMEOUT) as job:
-                    seen.append((job.value(), job.deliveries))
+                    seen.append((job.value(), job.deliveries()))
                     self.assertTrue(job.locked)
                     job.renew()
                     if job.value() == b"rejected":
                         job.reject()
                     elif job.value() == b"delayed":
                         job.retry(delay=3600)
-                    elif job.deliveries == 1:
+                    elif job.deliveries() == 1:
                         raise KeyError
             except KeyError:
                 pass
@@ -49,7 +49,7 @@ class QueueTest(BusTest):
         first.retry()
         again = waiting.result(TIMEOUT)
         queue.close()
-        self.assertEqual((again.value(), again.deliveries, second.value()), (b"a", 2, b"b"))
+        self.assertEqual((again.value(), again.deliveries(), second.value()), (b"a", 2, b"b"))
         with self.assertLogs("shmbus", "WARNING"), again:
             pass
 
@@ -60,6 +60,35 @@ class QueueTest(BusTest):
         self.queue(group="mail").poll(TIMEOUT).retry()
         with shmbus.Queue("mail.dead", self.config()) as letters:
             self.assertEqual(letters.poll(TIMEOUT).value(), b"bad")
+
+    def test_a_dead_letter_has_the_reason(self):
+        self.fill(b"bad")
+        self.queue().poll(TIMEOUT).reject("no\0address")
+        with shmbus.Queue(f"{self.topic}.dead", self.config()) as dead, dead.poll(TIMEOUT) as job:
+            self.assertTrue(any(b"no address" in value for _, value in job.headers()))
+
+    def test_a_dropped_job_is_reported_and_retried(self):
+        self.fill(b"a")
+        queue = self.queue()
+        with self.assertLogs("shmbus", "WARNING") as logs:
+            queue.poll(TIMEOUT)
+        self.assertIn("dropped without an answer", logs.output[0])
+        with queue.poll(TIMEOUT) as job:
+            self.assertEqual(job.deliveries(), 2)
+
+    def test_a_queue_has_one_name(self):
+        with self.assertRaisesRegex(TypeError, "open a Queue for each"):
+            shmbus.Queue(["mail", "sms"], self.config())
+
+    def test_stop_ends_a_loop_after_its_job(self):
+        self.fill(b"a", b"b")
+        with self.queue() as queue:
+            for job in queue:
+                with job:
+                    queue.stop()
+            self.assertIsNone(queue.poll())
+        with self.queue().poll(TIMEOUT) as job:
+            self.assertEqual((job.value(), job.deliveries()), (b"b", 1))
 
     def test_asyncio(self):
         async def work():

@@ -1,0 +1,115 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A job of a queue, and its answers."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+from . import _native
+from ._client import logger, to_c_string
+from ._native import Error, Message
+
+ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4  # enum bus_ack_type
+DELAY_MS_MAX = 2**31 - 1
+
+
+class Job:
+    """A message that is locked for this worker until it is accepted, retried or rejected.
+
+    A `with` statement accepts it, or retries it after an exception, unless the body has decided.
+    If the lock has ended by then, that is logged; the methods raise INVALID_RECORD_STATE instead.
+    Any thread may call them, and they do not wait for busd.
+
+    A job that the program drops without an answer is retried, and a warning is logged.
+    """
+
+    __slots__ = ("_consumer", "_is_running", "message")
+
+    def __init__(self, consumer: _native.Consumer, message: Message) -> None:
+        self._consumer = consumer
+        self._is_running = True
+        self.message = message
+
+    def __repr__(self) -> str:
+        message = self.message
+        return f"<shmbus.Job {message.topic()}-{message.partition()} at offset {message.offset()}>"
+
+    def __del__(self) -> None:
+        # Otherwise the job would stay locked, and count against the worker's limit, for 30 minutes.
+        if not self._is_running:
+            return
+        try:
+            self._finish(RELEASE)
+        except Error:  # it belongs to a parent process, or libbus has reported the end of its lock
+            return
+        logger.warning(
+            "%s was dropped without an answer, and will run again: use `with job:`, or call "
+            "accept(), retry() or reject()",
+            repr(self),
+        )
+
+    def __enter__(self) -> Job:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        try:
+            if self._is_running:
+                self._finish(RELEASE if kind else ACCEPT)
+        except Error as error:
+            logger.warning("%r may be delivered again: %s", self, error)
+
+    async def __aenter__(self) -> Job:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self.__exit__(kind)
+
+    @property
+    def locked(self) -> bool:
+        """Whether this worker still has the job. If not, a long handler should stop."""
+        return self._consumer.is_locked(self.message)
+
+    def value(self) -> bytes | Any:
+        """Returns the value of the message."""
+        return self.message.value()
+
+    def key(self) -> bytes | Any:
+        """Returns the key of the message."""
+        return self.message.key()
+
+    def headers(self) -> list[tuple[str, bytes | None]] | None:
+        """Returns the headers of the message."""
+        return self.message.headers()
+
+    def deliveries(self) -> int:
+        """Returns how often the queue has delivered this job, starting at 1."""
+        return self.message._deliveries()
+
+    def accept(self) -> None:
+        """Finishes the job."""
+        self._finish(ACCEPT)
+
+    def retry(self, delay: float = 0) -> None:
+        """Has the job delivered again after `delay` seconds or, with 0, after the group's backoff.
+
+        At the group's delivery limit, this rejects the job.
+        """
+        if not 0 <= delay * 1000 <= DELAY_MS_MAX:
+            raise ValueError(f"delay must be between 0 and {DELAY_MS_MAX // 1000} seconds")
+        self._finish(RELEASE, math.ceil(delay * 1000))
+
+    def reject(self, reason: str | None = None) -> None:
+        """Sends the job to the queue's dead-letter topic, without further attempts.
+
+        A short `reason` is stored in a header of the dead letter; see bus_reject(3).
+        """
+        self._finish(REJECT, reason=None if reason is None else to_c_string(reason))
+
+    def renew(self) -> None:
+        """Restarts max.job.duration.ms (30 minutes), for which the lock is renewed."""
+        self._consumer.ack(self.message, RENEW, 0, None)
+
+    def _finish(self, kind: int, delay_ms: int = 0, reason: str | None = None) -> None:
+        self._is_running = False
+        self._consumer.ack(self.message, kind, delay_ms, reason)

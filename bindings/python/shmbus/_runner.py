@@ -1,0 +1,382 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The loop of Queue.run() and Server.run(), which calls a handler for each job.
+
+A runner polls only while a handler is free. So it holds no job that another worker could start, and
+a stop has only to wait for the running handlers. The functions import asyncio and inspect
+themselves, because that takes longer than the rest of this package.
+"""
+
+from __future__ import annotations
+
+import abc
+import contextlib
+import contextvars
+import os
+import signal
+import threading
+from collections.abc import Awaitable
+from typing import TYPE_CHECKING, Any, Callable, TypeVar
+
+from . import _native
+from ._asyncio import Worker
+from ._client import WAIT_SLICE_MS, closed_error, deadline_of, keeping_exception, slice_ms
+from ._consumer import Consumer
+from ._job import Job
+
+if TYPE_CHECKING:
+    import asyncio
+
+T = TypeVar("T")
+Handler = Callable[[Any], Any]
+
+_active_runners: set[Runner] = set()
+
+# The runner whose handler is the caller, on whichever thread or task that runs.
+_current_runner: contextvars.ContextVar[Runner | None] = contextvars.ContextVar("run", default=None)
+
+
+class Runner(abc.ABC):
+    """Runs the jobs of one worker. A subclass defines what a handler gets, and what follows it."""
+
+    def __init__(self, consumer: Consumer, name: str) -> None:
+        self.consumer = consumer
+        self._name = name  # "queue" or "server"
+        self._thread: int | None = None  # of run(), or of the event loop
+        self._has_ended = threading.Event()
+        self._close_timeout: float | None = None
+
+    @abc.abstractmethod
+    def argument(self, job: Job) -> object:
+        """Returns what the handler is called with."""
+
+    @abc.abstractmethod
+    def finish(self, job: Job, result: Any, error: Exception | None) -> None:
+        """Acts on the handler's result or exception. A job without an answer is then accepted."""
+
+    @abc.abstractmethod
+    async def finish_async(self, job: Job, result: Any, error: Exception | None) -> None:
+        """Like finish(), but does not block the event loop."""
+
+    @abc.abstractmethod
+    def close_clients(self, timeout: float | None) -> None:
+        """Closes the consumer, and whatever else the subclass has."""
+
+    def close(self, timeout: float | None) -> None:
+        """Closes the clients or, during a run, has the run do so after its handlers."""
+        self._close_timeout = timeout
+        self.consumer.stop()
+        if self not in _active_runners:
+            self.close_clients(timeout)
+            return
+
+        # A handler, or a signal handler on the thread of run(), would wait for itself.
+        if threading.get_ident() == self._thread or _current_runner.get() is self:
+            return
+        deadline = deadline_of(timeout)
+        while (wait_ms := slice_ms(deadline)) and not self._has_ended.wait(wait_ms / 1000):
+            pass
+
+    async def close_async(self, timeout: float | None) -> None:
+        """Like close(), but waits in the event loop."""
+        await call_on_thread(self.close, timeout)
+
+    def _begin(self, handler: Handler, concurrency: int) -> None:
+        if not callable(handler):
+            raise TypeError(f"handler must be callable, not {type(handler).__name__}")
+        if concurrency < 1:
+            raise ValueError(f"concurrency must be at least 1, not {concurrency}")
+        if self in _active_runners:
+            raise RuntimeError(f"the {self._name} is already running: use concurrency= instead")
+        if self._has_ended.is_set():
+            raise closed_error(self._name)
+
+        # If another thread has closed the worker just before, the run ends as if just after.
+        with contextlib.suppress(_native.Error):
+            self.consumer._native.set_concurrency(concurrency)
+        self._thread = threading.get_ident()
+        _active_runners.add(self)
+
+    def _end(self, kind: type[BaseException] | None) -> None:
+        try:
+            with keeping_exception(kind):
+                self.close_clients(self._close_timeout)
+        finally:
+            _active_runners.discard(self)
+            self._has_ended.set()
+
+    def _poll(self, count: int) -> list[Job]:
+        """Waits for up to `count` jobs. Returns none after a stop."""
+        if self.consumer.stopped:
+            return []
+        return [Job(self.consumer._native, each) for each in self.consumer.consume(count)]
+
+    # ---- threads --------------------------------------------------------------------------------
+
+    def run(self, handler: Handler, concurrency: int) -> None:
+        """Implements Queue.run() and Server.run()."""
+        import asyncio
+
+        if _is_in_event_loop():
+            raise RuntimeError("run() would block the event loop: await run_async() instead")
+
+        with _SigtermHandler(self.consumer):
+            if _is_coroutine_function(handler):
+                asyncio.run(self.run_async(handler, concurrency))
+                return
+
+            self._begin(handler, concurrency)
+            try:
+                with contextlib.closing(_LoopThread()) as loop:
+                    self._run_threads(handler, concurrency, loop)
+            except BaseException as error:
+                self._end(type(error))
+                raise
+            self._end(None)
+
+    def _run_threads(self, handler: Handler, concurrency: int, loop: _LoopThread) -> None:
+        polling = threading.Lock()  # so that idle threads sleep, instead of waking each other
+        errors: list[BaseException] = []
+
+        def work() -> None:
+            _current_runner.set(self)
+            while True:
+                with polling:
+                    jobs = self._poll(1)
+                if not jobs:
+                    return
+                self._run_job(handler, jobs.pop(), loop)
+
+        def run_thread(ended: threading.Event) -> None:
+            try:
+                work()
+            except BaseException as error:  # a poll has failed, or a handler has called sys.exit()
+                errors.append(error)
+                self.consumer.stop()
+            finally:
+                ended.set()
+
+        # A single handler may use objects that belong to the caller's thread, as those of sqlite3.
+        if concurrency == 1:
+            contextvars.copy_context().run(work)
+            return
+
+        # These are daemon threads, so that a second Ctrl-C ends a program whose handler hangs.
+        ends: list[threading.Event] = []
+        try:
+            for _ in range(concurrency):
+                ended, context = threading.Event(), contextvars.copy_context()
+                threading.Thread(target=context.run, args=(run_thread, ended), daemon=True).start()
+                ends.append(ended)
+            _wait_for_all(ends)
+        finally:
+            # Closing releases the jobs. Other workers would start those that are still running.
+            self.consumer.stop()
+            _wait_for_all(ends)
+        if errors:
+            raise errors[0]
+
+    def _run_job(self, handler: Handler, job: Job, loop: _LoopThread) -> None:
+        with job:
+            try:
+                result = handler(self.argument(job))
+                if isinstance(result, Awaitable):
+                    result = loop.wait_for(result)
+            except Exception as error:
+                self.finish(job, None, error)
+            else:
+                self.finish(job, result, None)
+
+    # ---- tasks ----------------------------------------------------------------------------------
+
+    async def run_async(self, handler: Handler, concurrency: int) -> None:
+        """Implements Queue.run_async() and Server.run_async()."""
+        self._begin(handler, concurrency)
+        try:
+            await self._run_tasks(handler, concurrency)
+        except GeneratorExit:  # the event loop was closed under the task, so it cannot wait
+            self._end(GeneratorExit)
+            raise
+        except BaseException as error:
+            await call_on_thread(self._end, type(error))
+            raise
+        await call_on_thread(self._end, None)
+
+    async def _run_tasks(self, handler: Handler, concurrency: int) -> None:
+        import asyncio
+
+        is_async = _is_coroutine_function(handler)
+        tasks: set[asyncio.Task[None]] = set()
+        try:
+            while jobs := await self._poll_async(concurrency - len(tasks)):
+                for job in jobs:
+                    task = asyncio.create_task(self._run_job_async(handler, is_async, job))
+                    task.add_done_callback(tasks.discard)
+                    tasks.add(task)
+                while len(tasks) >= concurrency:
+                    await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        except asyncio.CancelledError:
+            for task in tasks:
+                task.cancel()
+            raise
+        finally:
+            # Closing releases the jobs. Other workers would start those that are still running.
+            if tasks:
+                await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _poll_async(self, count: int) -> list[Job]:
+        if self.consumer.stopped:
+            return []
+        messages = await self.consumer.consume_async(count)
+        return [Job(self.consumer._native, each) for each in messages]
+
+    async def _run_job_async(self, handler: Handler, is_async: bool, job: Job) -> None:
+        _current_runner.set(self)
+        with job:
+            try:
+                if is_async:
+                    result = handler(self.argument(job))
+                else:
+                    result = await call_on_thread(handler, self.argument(job))
+                if isinstance(result, Awaitable):
+                    result = await result
+            except Exception as error:
+                await self.finish_async(job, None, error)
+            else:
+                await self.finish_async(job, result, None)
+
+
+def _wait_for_all(events: list[threading.Event]) -> None:
+    # A signal that another thread receives does not end the wait, so it needs a timeout.
+    for event in events:
+        while not event.wait(WAIT_SLICE_MS / 1000):
+            pass
+
+
+# ---- coroutines ---------------------------------------------------------------------------------
+
+
+def _is_coroutine_function(handler: Handler) -> bool:
+    import inspect
+
+    method = getattr(handler, "__call__", None)
+    return inspect.iscoroutinefunction(handler) or inspect.iscoroutinefunction(method)
+
+
+def _is_in_event_loop() -> bool:
+    import asyncio
+
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
+async def call_on_thread(function: Callable[..., T], *arguments: Any) -> T:
+    """Makes a blocking call on a new thread. A cancellation takes effect when that has returned.
+
+    A thread cannot be interrupted. If a cancelled task did not wait for it, the task would release
+    a job whose handler is still running.
+    """
+    import asyncio
+
+    context = contextvars.copy_context()
+
+    def call() -> T:
+        try:
+            return context.run(function, *arguments)
+        except StopIteration as error:  # a future rejects it, and would then never complete
+            raise RuntimeError("the function has raised StopIteration") from error
+
+    future = asyncio.wrap_future(Worker().submit(call))
+    try:
+        return await asyncio.shield(future)
+    except asyncio.CancelledError:
+        while not future.done():
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.wait([future])
+        raise
+
+
+class _LoopThread:
+    """An event loop for handlers such as `lambda job: send(job, client)`, where send() is async.
+
+    Only the result shows that such a handler is asynchronous. Its job must not be accepted before
+    that coroutine has run, and all the coroutines need the same loop to share their connections.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._loop: asyncio.AbstractEventLoop | None = None
+
+    def wait_for(self, awaitable: Awaitable[T]) -> T:
+        """Returns the result of `awaitable`. The first call starts the loop."""
+        import asyncio
+
+        async def result() -> T:
+            return await awaitable
+
+        with self._lock:
+            if self._loop is None:
+                self._loop = asyncio.new_event_loop()
+                threading.Thread(target=self._run, args=(self._loop,), daemon=True).start()
+
+        future = asyncio.run_coroutine_threadsafe(result(), self._loop)
+        try:
+            return future.result()
+        finally:
+            future.cancel()  # after Ctrl-C
+
+    def close(self) -> None:
+        """Ends the loop, if it was started."""
+        if self._loop:
+            self._loop.call_soon_threadsafe(self._loop.stop)
+
+    @staticmethod
+    def _run(loop: asyncio.AbstractEventLoop) -> None:
+        # sys.exit() in a coroutine interrupts the loop, which has yet to pass it to wait_for().
+        while not loop.is_closed():
+            with contextlib.suppress(SystemExit, KeyboardInterrupt):
+                loop.run_forever()
+                loop.close()
+
+
+# ---- SIGTERM ------------------------------------------------------------------------------------
+
+
+class _SigtermHandler:
+    """Within a `with` statement, lets SIGTERM stop a consumer instead of killing the process.
+
+    It does nothing if the program has its own handler, or on another thread than the main one.
+    """
+
+    def __init__(self, consumer: Consumer) -> None:
+        self._consumer = consumer
+
+    def __enter__(self) -> None:
+        is_main = threading.current_thread() is threading.main_thread()
+        if is_main and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+            signal.signal(signal.SIGTERM, self)
+
+    def __exit__(self, *_: object) -> None:
+        installed: object = signal.getsignal(signal.SIGTERM)
+        if installed is self:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            _native.watch_sigterm()  # Python does not know of the handler that producers install
+
+    def __call__(self, *_: object) -> None:
+        self._consumer.stop()
+
+        # The process is meant to end, which runs on other threads would prevent.
+        for runner in list(_active_runners):
+            runner.consumer.stop()
+
+
+def _reset_in_child() -> None:
+    """A handler may fork, as with multiprocessing. SIGTERM must still terminate its children."""
+    _active_runners.clear()
+    if isinstance(signal.getsignal(signal.SIGTERM), _SigtermHandler):
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+
+os.register_at_fork(after_in_child=_reset_in_child)

@@ -1,0 +1,129 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests that no way of leaving a loop over a consumer commits or skips an unhandled message."""
+
+import asyncio
+import contextlib
+import itertools
+
+from support import TIMEOUT, BusTest, in_thread, shmbus
+
+
+def by_break(consumer):
+    for message in consumer:
+        if message.offset() == 3:
+            break
+
+
+def by_exception(consumer):
+    with contextlib.suppress(ZeroDivisionError):
+        for message in consumer:
+            1 / (message.offset() - 3)
+
+
+def by_adapter(consumer):
+    list(itertools.islice((message.value() for message in consumer), 4))
+
+
+def by_cancellation(consumer):
+    async def read():
+        async for message in consumer:
+            if message.offset() == 3:
+                asyncio.current_task().cancel()
+                await asyncio.Event().wait()
+
+    with contextlib.suppress(asyncio.CancelledError):
+        asyncio.run(read())
+
+
+def after_an_inner_poll(consumer):
+    for message in consumer:
+        assert len(consumer.consume(2, TIMEOUT)) == 2
+        if message.offset() == 3:
+            return
+
+
+EXITS = by_break, by_exception, by_adapter, by_cancellation, after_an_inner_poll
+
+
+class LoopTest(BusTest):
+    def setUp(self):
+        super().setUp()
+        self.fill(*[b"x"] * 10)
+
+    def committed(self):
+        return self.admin.group_offsets(self.topic)[0].offset
+
+    def test_closing_commits_only_the_handled_messages(self):
+        for leave, end in itertools.product(EXITS, ("close", "unsubscribe")):
+            with self.subTest(leave.__name__, end=end):
+                self.setUp()
+                leave(consumer := self.member())
+                getattr(consumer, end)()
+                self.assertEqual(self.committed(), 3)
+
+    def test_the_next_poll_repeats_the_current_message(self):
+        for leave in EXITS:
+            with self.subTest(leave.__name__):
+                leave(consumer := self.reader())
+                self.assertEqual([each.offset() for each in self.read(consumer, 2)], [3, 4])
+
+    def test_loops_that_have_not_ended(self):
+        with self.member() as consumer:
+            first, second = iter(consumer), iter(consumer)
+            offsets = [next(each).offset() for each in (first, first, second, second)]
+        self.assertEqual((offsets, self.committed()), ([0, 1, 2, 3], 1))
+
+    def test_a_program_that_exits_without_closing(self):
+        code = """
+            consumer = shmbus.Consumer({"group.id": topic})
+            consumer.subscribe([topic])
+            for message in (messages := iter(consumer)):
+                if message.offset() == 3:
+                    raise SystemExit
+            """
+        self.run_program(*self.script(code))
+        self.assertEqual(self.committed(), 3)
+
+    def test_a_commit_or_a_seek_prevents_the_repeat(self):
+        with self.member() as consumer:
+            by_break(consumer)
+            consumer.commit()
+            for message in consumer:
+                consumer.commit(message)
+                break
+            for message in consumer:
+                self.assertEqual(message.offset(), 5)
+                consumer.seek(self.at(8))
+                break
+        self.assertEqual(self.committed(), 8)
+
+    def test_stop_repeats_nothing(self):
+        with self.member() as consumer:
+            for message in consumer:
+                if message.offset() == 3:
+                    consumer.stop()
+            self.assertIsNone(consumer.poll())
+        consumer.stop()
+        self.assertEqual(self.committed(), 4)
+
+    def test_another_thread_stops_a_waiting_loop(self):
+        async def read():
+            async for message in consumer:
+                if message.offset() == 9:
+                    asyncio.get_running_loop().call_soon(in_thread, consumer.stop)
+
+        with self.member() as consumer:
+            asyncio.run(asyncio.wait_for(read(), TIMEOUT))
+        self.assertEqual(self.committed(), 10)
+
+    def test_a_timeout_does_not_end_an_asynchronous_iterator(self):
+        async def read():
+            consumer.seek(self.at(10))
+            messages = consumer.__aiter__()
+            with self.assertRaises(asyncio.TimeoutError):
+                await asyncio.wait_for(messages.__anext__(), 0.01)
+            self.fill(b"new")
+            return (await asyncio.wait_for(messages.__anext__(), TIMEOUT)).value()
+
+        consumer = self.reader()
+        self.assertEqual(asyncio.run(read()), b"new")

@@ -1,0 +1,179 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests run() of queues and servers: concurrency, exceptions, and each way of stopping."""
+
+import asyncio
+import itertools
+import threading
+
+from support import TIMEOUT, BusTest, in_thread, shmbus
+
+CONCURRENCY = 20  # above the default limit of unanswered jobs
+
+
+def blocking(worker, handler, concurrency):
+    worker.run(handler, concurrency=concurrency)
+
+
+def awaited(worker, handler, concurrency):
+    asyncio.run(worker.run_async(handler, concurrency=concurrency))
+
+
+def plain(function):
+    return function
+
+
+def coroutine(function):
+    async def handler(argument):
+        return await asyncio.wrap_future(in_thread(function, argument))
+
+    return handler
+
+
+def wrapped_coroutine(function):
+    return lambda argument: coroutine(function)(argument)
+
+
+class RunTest(BusTest):
+    def setUp(self):
+        super().setUp()
+        self.admin.ensure_queue(self.topic, config={"share.retry.backoff.ms": 0})
+
+    def queue(self):
+        queue = shmbus.Queue(self.topic, self.config())
+        self.addCleanup(queue.close)
+        return queue
+
+    def in_each_form(self, test):
+        """Calls test(start), where start(worker, function, concurrency) returns a future."""
+        for run, wrap in itertools.product((blocking, awaited), (plain, coroutine, wrapped_coroutine)):
+            with self.subTest(run=run.__name__, handler=wrap.__name__):
+                self.setUp()
+                test(lambda worker, function, count: in_thread(run, worker, wrap(function), count))
+
+    def assert_next_job(self, value, deliveries):
+        with self.queue() as queue, queue.poll(TIMEOUT) as job:
+            self.assertEqual((job.value(), job.deliveries()), (value, deliveries))
+
+    def test_jobs_run_at_once_and_finish_after_a_stop(self):
+        def test(start):
+            self.fill(*[b"run"] * CONCURRENCY, b"left")
+            queue = self.queue()
+            barrier = threading.Barrier(CONCURRENCY, queue.stop, TIMEOUT)
+            start(queue, lambda _: barrier.wait(), CONCURRENCY).result(TIMEOUT)
+            self.assertTrue(queue.closed)
+            self.assert_next_job(b"left", 1)
+
+        self.in_each_form(test)
+
+    def test_an_exception_is_logged_and_retries_the_job(self):
+        def test(start):
+            def handle(job):
+                if job.deliveries() == 1:
+                    raise KeyError("no address")
+                queue.stop()
+
+            self.fill(b"a")
+            queue = self.queue()
+            with self.assertLogs("shmbus", "ERROR") as logs:
+                start(queue, handle, 1).result(TIMEOUT)
+            self.assertIn("no address", logs.output[0])
+            self.fill(b"b")
+            self.assert_next_job(b"b", 1)
+
+        self.in_each_form(test)
+
+    def test_a_server_answers_at_once_and_after_a_stop(self):
+        def test(start):
+            def handle(request):
+                barrier.wait()
+                return b"%d" % (6 // int(request.value()))
+
+            name, config = f"{self.topic}-service", self.config()
+            with shmbus.Server(name, config) as server, shmbus.Requester(name, config) as client:
+                barrier = threading.Barrier(3, server.stop, TIMEOUT)
+                with self.assertLogs("shmbus", "ERROR"):
+                    running = start(server, handle, 3)
+                    failed, *replies = [client.submit(value, timeout=TIMEOUT) for value in "012"]
+                    running.result(TIMEOUT)
+                self.assertEqual([each.result().value() for each in replies], [b"6", b"3"])
+                self.assertIn("ZeroDivisionError", str(failed.exception()))
+
+        self.in_each_form(test)
+
+    def test_closing_interrupts_no_job(self):
+        for run, concurrency in itertools.product((blocking, awaited), (1, 2)):
+            self.fill(b"a")
+            queue = self.queue()
+            in_thread(run, queue, lambda _: queue.close(), concurrency).result(TIMEOUT)
+            self.fill(b"b")
+            self.assert_next_job(b"b", 1)
+
+    def test_an_exit_in_a_handler_ends_the_run(self):
+        def handle(_):
+            queue.stop()  # so that this worker does not get the job again
+            raise SystemExit
+
+        async def handle_async(job):
+            handle(job)
+
+        for handler in handle, handle_async, lambda job: handle_async(job):
+            self.fill(b"a")
+            queue = self.queue()
+            self.assertRaises(SystemExit, queue.run, handler, 1 if handler is handle_async else 2)
+            self.assert_next_job(b"a", 2)
+
+    def test_cancelling_retries_the_running_jobs(self):
+        async def work():
+            async def handle(_):
+                running.cancel()
+                await asyncio.Event().wait()
+
+            queue = self.queue()
+            self.assertRaisesRegex(RuntimeError, "run_async", queue.run, handle)
+            running = asyncio.create_task(queue.run_async(handle))
+            await asyncio.wait([running], timeout=TIMEOUT)
+            self.assertTrue(running.cancelled() and queue.closed)
+
+        self.fill(b"a")
+        asyncio.run(work())
+        self.assert_next_job(b"a", 2)
+
+    def test_sigterm_lets_the_jobs_finish(self):
+        code = """
+            import os, signal, threading
+            def handle(job):
+                is_running.wait()
+                os.kill(os.getpid(), signal.SIGTERM)
+                other.join()
+                print(job.value().decode())
+            async def handle_async(job):
+                handle(job)
+
+            is_running, producer = threading.Event(), shmbus.Producer()
+            second = shmbus.Queue(topic, group=topic + "-second")
+            other = threading.Thread(target=second.run, args=(lambda _: is_running.set(),))
+            other.start()
+            shmbus.Queue(topic).run(%s)
+            assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+            """
+        for arguments in "handle", "handle, 4", "handle_async, 4":
+            self.fill(arguments)
+            done = self.run_program(*self.script(code % arguments))
+            self.assertEqual((done.stdout, done.stderr), (arguments + "\n", ""))
+
+    def test_sigterm_keeps_its_other_uses(self):
+        code = """
+            import os, signal
+            def fork(job):
+                if os.fork() == 0:
+                    signal.raise_signal(signal.SIGTERM)
+                    os._exit(0)
+                print(os.waitstatus_to_exitcode(os.wait()[1]))
+                queue.stop()
+            (queue := shmbus.Queue(topic)).run(fork)
+
+            signal.signal(signal.SIGTERM, lambda *_: (print("own"), queue.stop()))
+            (queue := shmbus.Queue(topic)).run(lambda _: signal.raise_signal(signal.SIGTERM))
+            """
+        self.fill(b"a", b"b")
+        self.assertEqual(self.run_program(*self.script(code)).stdout, "-15\nown\n")
