@@ -542,10 +542,11 @@ int bus_consumer_set_concurrency(struct bus_consumer *consumer, int concurrency)
 
 /** What a worker has done with a record. */
 enum bus_ack_type {
-    BUS_ACCEPT = 1,  /* it is finished */
-    BUS_RELEASE = 2, /* deliver it again, unless it has reached share.delivery.count.limit */
-    BUS_REJECT = 3,  /* it cannot be processed: send it to the dead-letter topic */
-    BUS_RENEW = 4,   /* it needs more time: restart its lock and max.job.duration.ms */
+    BUS_ACCEPT = 1,   /* it is finished */
+    BUS_RELEASE = 2,  /* deliver it again, unless it has reached share.delivery.count.limit */
+    BUS_REJECT = 3,   /* it cannot be processed: send it to the dead-letter topic */
+    BUS_RENEW = 4,    /* it needs more time: restart its lock and max.job.duration.ms */
+    BUS_PUT_BACK = 5, /* it was not started: deliver it again at once, and do not count this time */
 };
 
 /**

@@ -145,6 +145,10 @@ acknowledge(struct bus_consumer *consumer, const struct bus_record *record, stru
 int
 bus_ack(struct bus_consumer *consumer, const struct bus_record *record, enum bus_ack_type type)
 {
+    if (type == BUS_PUT_BACK)
+        return acknowledge(
+            consumer, record, (struct job_ack){.type = SHARE_ACK_RELEASE, .is_unseen = true});
+
     if (type < BUS_ACCEPT || type > BUS_RENEW)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid type of acknowledgement %d", (int)type);
     return acknowledge(consumer, record, (struct job_ack){.type = (enum share_ack_type)type});

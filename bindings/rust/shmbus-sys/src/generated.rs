@@ -37,6 +37,7 @@ pub const BUS_ACCEPT: bus_ack_type = 1;
 pub const BUS_RELEASE: bus_ack_type = 2;
 pub const BUS_REJECT: bus_ack_type = 3;
 pub const BUS_RENEW: bus_ack_type = 4;
+pub const BUS_PUT_BACK: bus_ack_type = 5;
 pub const BUS_LOAN_ALIGNMENT: c_int = 16;
 pub const BUS_ACL_CLUSTER_NAME: &[u8] = b"kafka-cluster\0";
 pub const BUS_SCRAM_SHA_256: bus_mechanism = 1;
