@@ -11,6 +11,7 @@ CXX_INCLUDES = \
 	bindings/cpp/include/shmbus/consumer.hpp \
 	bindings/cpp/include/shmbus/detail.hpp \
 	bindings/cpp/include/shmbus/producer.hpp \
+	bindings/cpp/include/shmbus/progress.hpp \
 	bindings/cpp/include/shmbus/queue.hpp \
 	bindings/cpp/include/shmbus/record.hpp \
 	bindings/cpp/include/shmbus/reqrep.hpp \

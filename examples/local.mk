@@ -14,6 +14,7 @@ EXTRA_DIST += \
 	examples/kafkajs/producer.js \
 	examples/request_reply/client.rs \
 	examples/request_reply/server.rs \
+	examples/workers/signals.rs \
 	examples/workers/worker.c \
 	examples/workers/worker.cpp \
 	examples/workers/worker.rs

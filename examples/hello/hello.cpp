@@ -17,9 +17,13 @@ try {
 
     shmbus::Consumer consumer(bus);
     consumer.assign({{"greetings", 0, shmbus::offset_beginning}});
-    while (consumer.position("greetings", 0) <= sent.offset)
-        for (const auto &record : consumer.poll())
+    while (auto records = consumer.poll()) {
+        for (const auto &record : records) {
             std::cout << record.value().text() << '\n';
+            if (record.offset() == sent.offset)
+                consumer.stop();
+        }
+    }
 } catch (const shmbus::Error &error) {
     std::cerr << "hello: " << error.what() << '\n';
     return 1;

@@ -4,6 +4,7 @@
 import os
 import re
 import shutil
+import signal
 
 import harness
 import tap
@@ -27,14 +28,25 @@ def suite(tools):
     output = (done.stdout + done.stderr).decode(errors="replace")
     results = toolchain.report(output, r"^\[ +(?P<result>OK|FAILED) +\] (?P<name>\w+\.\w+)")
     assert done.returncode == 0 and len(results) == source.read_text().count("\nTEST"), output
+    assert "shmbus: Jobs-0: the job at offset 0 has failed: thrown by the test" in output, output
 
 
 def readme(tools):
-    """Runs the first example. clang++ compiles it if possible, to show a second compiler's view."""
-    source = tools.directory / "readme.cpp"
-    source.write_text(re.search(r"(?s)```cpp\n(.*?)```", (BINDING / "README.md").read_text())[1])
-    program = tools.compile(source, compiler=shutil.which("clang++") and ["clang++"])
-    assert tools.run(program) == "hello\n"
+    """Runs the programs. clang++ compiles them if possible, to show a second compiler's view."""
+    blocks = re.findall(r"(?s)```cpp\n(.*?)```", (BINDING / "README.md").read_text())
+    programs = []
+    for index, text in enumerate(block for block in blocks if "int main" in block):
+        source = tools.directory / f"readme{index}.cpp"
+        source.write_text(text)
+        programs.append(tools.compile(source, compiler=shutil.which("clang++") and ["clang++"]))
+
+    hello, consumer, worker = programs
+    assert tools.run(hello) == "hello\n"
+    for program in consumer, worker:
+        process = tools.spawn(program)
+        process.wait_for_line("hello")
+        process.signal(signal.SIGTERM)
+        assert process.wait() == 0 and process.lines() == ["hello"], process.tail()
 
 
 with toolchain.started() as started:
@@ -42,5 +54,5 @@ with toolchain.started() as started:
     needs = {"a C++20 compiler": toolchain.CXX}
     toolchain.case("the suite", suite, started, needs={**needs, "libgtest-dev": has_gtest})
     if not toolchain.SANITIZED:
-        toolchain.case("the example in the README", readme, started, needs=needs)
+        toolchain.case("the programs in the README", readme, started, needs=needs)
 tap.done()

@@ -74,6 +74,8 @@ def request_reply():
     server.until(lambda _: tools.attempt("target/debug/client", "ready").returncode == 0, "a reply")
     assert tools.run("target/debug/client", "ping", "pong") == "PING\nPONG\n"
     assert tools.run("target/debug/client", "again") == "AGAIN\n"
+    server.signal(signal.SIGTERM)
+    assert server.wait() == 0, server.tail()
 
 
 def queue(*command):

@@ -87,6 +87,7 @@ def cargo_test(tools):
     output = (done.stdout + done.stderr).decode(errors="replace")
     results = toolchain.report(output, r"^test (?P<name>.*) \.\.\. (?P<result>\w+)$")
     assert done.returncode == 0 and "\nwarning" not in output, output
+    assert "shmbus: jobs-0: the job at offset 0 was dropped without an answer" in output, output
     assert "loans" in results and any("compile fail" in name for name in results), output
 
 

@@ -5,8 +5,9 @@
 . "$(dirname "$0")/files.sh"
 
 exceptions='
-bus_consumer_is_stopped       python           has its own flag, which outlasts close()
+bus_consumer_is_stopped       cpp,python,rust  have their own flag, which outlasts the close
 bus_consumer_member           cpp,python,rust  for diagnostics; describe_group() lists the members
+bus_consumer_set_concurrency  cpp,rust         start no handlers; the program sets max.poll.records
 bus_end_offset                python           has get_watermark_offsets(), like confluent-kafka
 bus_loan_guard                cpp,rust         do not map the pages of a loan a second time
 bus_producer_set_partitioner  python           calls the partitioner itself, because of the GIL

@@ -104,11 +104,29 @@ struct Binding : testing::Test {
         return consumer;
     }
 
+    // Returns the first record of the next poll, and skips the others.
     static OwnedRecord first(Consumer &consumer)
     {
-        for (;;)
-            for (const auto &record : consumer.poll())
-                return record.copy();
+        Records records;
+        while (!records)
+            records = consumer.poll();
+        records.mark_handled();
+        return records[0].copy();
+    }
+
+    void create_queue()
+    {
+        TopicOptions options;
+        options.settings.set("share.retry.backoff.ms", "0");
+        CHECK(admin.ensure_queue(name, options));
+    }
+
+    // Returns a connection that counts the warnings about dropped jobs.
+    static Bus counting(std::atomic<int> &drops)
+    {
+        return Bus({}, [&drops](bus_log_level level, std::string_view message) {
+            drops += level == BUS_LOG_WARNING && message.find("an answer") != message.npos;
+        });
     }
 };
 
@@ -202,7 +220,7 @@ TEST_F(Binding, StaleRecordsThrow)
         Consumer consumer = reader();
         Records records = consumer.poll(patience);
         Record record = records[1];
-        CHECK(consumer.position(name, 0) == 3 && record.value().text() == "b");
+        CHECK(consumer.position(name, 0) == 2 && record.value().text() == "b");
         invalidate(consumer);
         EXPECT_THROW(record.value(), StaleRecord);
         FAILS(WRONG_STATE, record.headers());
@@ -444,7 +462,7 @@ TEST_F(Binding, ExceptionsLoseNoRecords)
         consumer.on_rebalance([](Rebalance &) { throw_ours(); });
         consumer.subscribe({name});
         FAILS(INVALID_FORMAT, first(consumer));
-        CHECK(first(consumer).value == "a");
+        CHECK(consumer.poll(patience)[0].value().text() == "a");
         throw_ours();
     }());
     Consumer successor(bus, group);
@@ -480,14 +498,143 @@ TEST_F(Binding, LatestValue)
     CHECK(first(consumer).offset == 2);
     send_three();
     CHECK(first(consumer).offset == 5 && consumer.counters().superseded_records == 2);
+
+    send_three();
+    CHECK((*consumer.poll(patience).begin()).offset() == 8); // stays unhandled
+    CHECK((*consumer.poll(patience).begin()).offset() == 8);
+    send_three();
+    CHECK(consumer.poll(patience)[0].offset() == 11 && consumer.poll(0s).empty());
+}
+
+bool
+is_b(const Record &record)
+{
+    return record.value().text() == "b";
+}
+
+// Runs a loop that calls `action` at the record "b", and then ends.
+void
+leave_at_b(const Records &records, const std::function<void()> &action)
+{
+    for (const auto &record : records)
+        if (is_b(record))
+            return action();
+}
+
+// A way to use the result of a poll with three records.
+struct Idiom {
+    const char *name;
+    int next_polled, committed_at_close;
+    void (*use)(Consumer &, Records);
+};
+
+using C = Consumer &;
+const Idiom idioms[] = {
+    {"unread", 0, 0, [](C, Records r) { CHECK(r.size() == 3); }},
+    {"unread-commit", 3, 3, [](C c, Records) { c.commit(); }},
+    {"complete", 3, 3, [](C, Records r) { CHECK(std::ranges::count_if(r, is_b) == 1); }},
+    {"return", 1, 1, [](C, Records r) { leave_at_b(r, [] {}); }},
+    {"throw", 1, 1, [](C, Records r) { leave_at_b(r, throw_ours); }},
+    {"commit", 2, 2, [](C c, Records r) { leave_at_b(r, [&] { c.commit(); }); }},
+    {"commit-async", 2, 2, [](C c, Records r) { leave_at_b(r, [&] { c.commit_async(); }); }},
+    {"position", 1, 1,
+        [](C c, Records r) { leave_at_b(r, [&] { CHECK(c.position("Idioms", 0) == 2); }); }},
+    {"find", 1, 1, [](C, Records r) { CHECK(std::ranges::find_if(r, is_b) != r.end()); }},
+    {"counted", 2, 2, [](C, Records r) { std::ranges::for_each_n(r.begin(), 2, is_b); }},
+    {"nested", 1, 1, [](C, Records r) { leave_at_b(r, [&] { std::ranges::for_each(r, is_b); }); }},
+    {"second-pass", 1, 1,
+        [](C, Records r) {
+            std::ranges::for_each(r, is_b);
+            leave_at_b(r, throw_ours);
+        }},
+    {"post-increment", 3, 3,
+        [](C, Records r) {
+            for (auto it = r.begin(); it != r.end();)
+                is_b(*it++);
+        }},
+    {"first", 1, 0, [](C, Records r) { is_b(r[0]); }},
+    {"indexes", 3, 2, [](C, Records r) { CHECK(!is_b(r[0]) && is_b(r[1]) && !is_b(r[2])); }},
+    {"indexes-throw", 1, 1,
+        [](C, Records r) {
+            if (is_b(r[0]) || is_b(r[1]))
+                throw_ours();
+        }},
+};
+
+TEST_F(Binding, Idioms)
+{
+    send_three();
+    for (const Idiom &idiom : idioms) {
+        SCOPED_TRACE(idiom.name);
+        auto run = [&](const std::string &group) {
+            Consumer consumer = reader({{"group.id", group}});
+            fails_with(BUS_ERR_INVALID_FORMAT, [&] { idiom.use(consumer, consumer.poll()); });
+            return consumer;
+        };
+
+        Consumer continuing = run(name);
+        Records next = continuing.poll(idiom.next_polled < 3 ? patience : 0s);
+        CHECK((next ? next[0].offset() : 3) == idiom.next_polled);
+
+        run(idiom.name);
+        auto committed = Consumer(bus, {{"group.id", idiom.name}}).committed(name, 0);
+        CHECK(committed.value_or(0) == idiom.committed_at_close);
+    }
+}
+
+TEST_F(Binding, StopRepeatsNothing)
+{
+    send_three();
+    std::string seen;
+    Stopper stopper;
+    for (bool reads_size : {false, true}) {
+        Consumer consumer(bus, {{"group.id", name}});
+        consumer.subscribe({name});
+        stopper = consumer.stopper();
+        while (auto records = consumer.poll()) {
+            CHECK(!reads_size || records.size() == 2);
+            for (const auto &record : records) {
+                seen += record.value().text();
+                std::thread([&] { consumer.stop(); }).join();
+            }
+        }
+        seen += "|";
+    }
+    CHECK(seen == "a|bc|" && stopper.is_stopped());
+    stopper.stop(); // its consumer is destroyed
+}
+
+TEST_F(Binding, TransactionForEachRecord)
+{
+    send_three();
+    Config config{{"transactional.id", name}, {"group.id", name}, {"enable.auto.commit", "false"}};
+    Producer writer(bus, config);
+    Consumer consumer = reader(config);
+    for (const auto &record : consumer.poll(patience)) {
+        Transaction transaction(writer, consumer);
+        if (record.offset() == 2)
+            break;
+        transaction.commit();
+        CHECK(consumer.committed(name, 0) == record.offset() + 1);
+    }
+    CHECK(consumer.poll(patience)[0].offset() == 2);
+}
+
+TEST_F(Binding, TopicOutlivesItsProducer)
+{
+    int reports = 0;
+    {
+        auto count = [&](const DeliveryReport &report) { reports += !report.error; };
+        Topic alone = Producer(bus, {{"linger.ms", "60000"}}, count).topic(name);
+        alone.send_async({});
+    }
+    CHECK(reports == 1 && admin.offsets(name, 0).end == 1);
 }
 
 TEST_F(Binding, Jobs)
 {
     send_three();
-    TopicOptions options;
-    options.settings.set("share.retry.backoff.ms", "0");
-    CHECK(admin.ensure_queue(name, options));
+    create_queue();
     CHECK(!admin.ensure_queue(name));
     Queue queue(bus, name);
     std::string seen;
@@ -500,15 +647,21 @@ TEST_F(Binding, Jobs)
         if (job->offset() == 1)
             job.retry(1h);
         if (job->offset() == 2) {
-            job.reject();
-            queue.consumer().waker().wake();
+            job.reject("the reason");
+            FAILS(INVALID_RECORD_STATE, job.accept());
+            queue.stop();
         }
     };
-    FAILS(INVALID_FORMAT, queue.run(handler));
     queue.run(handler);
     CHECK(seen == "01 02 11 21 ");
-    queue.consumer().commit();
-    queue.consumer().close();
+    queue.commit();
+    queue.close();
+    Consumer dead(bus);
+    dead.assign({{name + ".dead"}});
+    CHECK(std::ranges::any_of(first(dead).headers, [](const auto &header) {
+        return header.second.value_or("").find("the reason") != std::string::npos;
+    }));
+
     send_three();
     Consumer worker(bus, {{"group.id", name}});
     worker.subscribe_shared({name});
@@ -524,8 +677,10 @@ TEST_F(Binding, SettingsAndClosing)
     send_three();
     FAILS(INVALID_CONFIG, Consumer(bus, {{"client.id", "other"}}));
     Bus grouped({{"group.id", "inherited"}});
-    Queue queue(grouped, name);
-    first(queue.consumer());
+    Queue(grouped, name).poll(patience).value().accept();
+    CHECK(admin.describe_group(name).type == "share");
+    Queue queue(bus, name, {{"group.id", "inherited"}});
+    queue.poll(patience).value().accept();
     Consumer reader(grouped);
     reader.assign({{name}});
     first(reader);
@@ -538,19 +693,74 @@ TEST_F(Binding, SettingsAndClosing)
     queue.close(patience);
 }
 
-TEST_F(Binding, ExceptionKeepsOtherJobs)
+TEST_F(Binding, LeavingALoopReleasesItsJobs)
 {
     send_three();
-    Config batches{{"enable.auto.commit", "true"}, {"max.poll.records", "10"}};
-    Bus streaming(batches);
-    Queue single(streaming, name, {{"group.id", "single"}});
-    CHECK(single.consumer().poll(patience).size() == 1);
-    Queue queue(streaming, name, batches);
-    FAILS(INVALID_FORMAT, queue.run([](Job &job) {
-        job.reject();
-        throw_ours();
-    }));
-    CHECK(!queue.consumer().poll(patience).empty());
+    create_queue();
+    std::atomic<int> drops = 0;
+    Consumer worker(counting(drops), {{"group.id", name}});
+    worker.subscribe_shared({name});
+    Records jobs = worker.poll(patience);
+    HeldRecord held = worker.hold(jobs[0]);
+    leave_at_b(jobs, [] {});
+
+    std::map<std::int64_t, int> deliveries;
+    while (deliveries.size() < 2 && (jobs = worker.poll(patience))) {
+        for (const auto &job : jobs) {
+            deliveries[job.offset()] = job.deliveries();
+            worker.ack(job);
+        }
+    }
+    worker.ack(*held);
+    worker.close();
+    CHECK(deliveries[1] == 2 && deliveries[2] == 1 && drops == 1);
+}
+
+TEST_F(Binding, JobsMoveToOtherThreads)
+{
+    send_three();
+    create_queue();
+    std::atomic<int> drops = 0;
+    Queue queue(counting(drops), name, {{"max.poll.records", "1"}});
+    pollfd ready{queue.fd(), POLLIN, 0};
+    std::optional<Job> dropped;
+    while (!dropped && poll(&ready, 1, 60000) == 1)
+        dropped = queue.poll(0s);
+    CHECK(!queue.poll(0s) && !queue.wait_for_jobs(0s));
+    dropped.reset();
+
+    std::vector<std::jthread> threads;
+    queue.run([&](Job &job) {
+        threads.emplace_back([](Job moved) { moved.accept(); }, std::move(job));
+        if (threads.size() == 3)
+            queue.stop();
+    });
+    CHECK(queue.wait_for_jobs(patience));
+    queue.close();
+    CHECK(drops == 1 && admin.group_offsets(name).at(0).lag == 0);
+}
+
+TEST_F(Binding, JobsOutliveTheirQueueAndTheHoldLimit)
+{
+    name += ".memory";
+    admin.create_topic(name, {.partitions = 1, .memory_bytes = 4 << 20});
+    topic = producer.topic(name);
+    std::optional<Queue> queue(std::in_place, bus, name, Config{{"max.held.segments", "1"}});
+    Header headers[] = {{"h", "v"}};
+    std::string value(1 << 19, 'x');
+    std::vector<Job> jobs;
+    for (int i = 0; i < 3; i++) {
+        topic.send({.key = "", .value = value, .headers = headers});
+        jobs.push_back(queue->poll(patience).value());
+    }
+
+    queue.reset();
+    for (Job &job : jobs) {
+        job.accept();
+        CHECK(job->value().text() == value && job->key().copy() == "");
+        CHECK(job->header("h")->text() == "v" && job->topic() == name);
+    }
+    CHECK(admin.group_offsets(name).at(0).lag == 0 && admin.describe_group(name).members.empty());
 }
 
 TEST_F(Binding, ServerKeepsItsGroup)
@@ -567,7 +777,6 @@ TEST_F(Binding, RequestAndReply)
     FAILS(NO_RESPONDERS, Requester(bus, "absent").request({}, patience));
     Server server(bus, name);
     CHECK(Requester(bus, name).fd() > 2);
-    Waker waker = server.consumer().waker();
     std::thread thread([&] {
         server.run([](const Record &request) {
             if (request.value().is_null())
@@ -589,7 +798,7 @@ TEST_F(Binding, RequestAndReply)
     FAILS(REMOTE_ERROR, failed.reply());
     RequestResult result = requester.poll().value();
     CHECK(result.id() == good && result.reply().value().text() == "!");
-    waker.wake();
+    server.stop();
     thread.join();
     FAILS(TIMED_OUT, requester.request({}, 1ms));
     CHECK(!requester.poll(0s));
@@ -614,15 +823,6 @@ TEST_F(Binding, ClosingAResponderDeliversItsReplies)
     responder.close(patience);
     FAILS(WRONG_STATE, responder.reply(request, {}));
     CHECK(requester.poll().value().reply().value().text() == "last");
-}
-
-TEST_F(Binding, QueueOfSeveralTopics)
-{
-    FAILS(INVALID_ARGUMENT, Queue(bus, std::vector<std::string>()));
-    admin.create_topic("idle");
-    topic.send({});
-    Queue queue(bus, {"idle", name.c_str()});
-    CHECK(first(queue.consumer()).topic == name && admin.describe_group("idle").type == "share");
 }
 
 TEST_F(Binding, CustomPartitioner)

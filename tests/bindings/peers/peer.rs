@@ -51,7 +51,7 @@ fn stream_and_crash(bus: &Bus) -> Result<()> {
     let producer = Producer::new(bus, &Config::new())?;
     let topic = producer.topic("crash")?;
     for _ in 0..20000 {
-        topic.send_async(&Message::new().value(&[0u8; 100]))?;
+        topic.start_send(&Message::new().value(&[0u8; 100]))?;
     }
     std::process::abort()
 }

@@ -8,6 +8,7 @@
 #include <cstdio>
 #include <functional>
 #include <initializer_list>
+#include <mutex>
 
 namespace shmbus {
 
@@ -49,7 +50,8 @@ private:
 
 /**
  * Receives libbus's log messages, on any thread but never concurrently. It must return quickly.
- * Calls on handles throw in it, and its exceptions are ignored.
+ * Calls on handles throw in it, and its exceptions are ignored. Without a callback, warnings and
+ * errors are written to stderr.
  */
 using LogCallback = std::function<void(bus_log_level level, std::string_view message)>;
 
@@ -82,8 +84,8 @@ to_c(const Config &config)
 
 struct BusState : Resource {
     ::bus *raw = nullptr;
-    Config config;
     LogCallback on_log;
+    std::mutex log_mutex; // libbus serializes its own messages, but the binding logs too
 
     ~BusState() override
     {
@@ -91,11 +93,19 @@ struct BusState : Resource {
         bus_close(&raw);
     }
 
-    static void log(void *self, bus_log_level level, const char *message) noexcept
+    static void log(void *context, bus_log_level level, const char *message) noexcept
     {
+        auto &self = *static_cast<BusState *>(context);
+        if (!self.on_log) {
+            if (level <= BUS_LOG_WARNING)
+                std::fprintf(stderr, "shmbus: %s\n", message);
+            return;
+        }
+
         Callback scope(Context::locked);
         try {
-            static_cast<BusState *>(self)->on_log(level, message);
+            std::lock_guard lock(self.log_mutex);
+            self.on_log(level, message);
         } catch (...) { // there is no caller to report it to
         }
     }
@@ -121,10 +131,8 @@ public:
         detail::check_library_version();
         state_ = detail::make_resource<detail::BusState>();
         detail::check(bus_open(detail::to_c(config).raw, &state_->raw));
-        state_->config = config;
         state_->on_log = std::move(on_log);
-        if (state_->on_log)
-            bus_on_log(state_->raw, detail::BusState::log, state_.get());
+        bus_on_log(state_->raw, detail::BusState::log, state_.get());
     }
 
     Bus(Bus &&) noexcept = default;            ///< Takes over a handle.
@@ -147,7 +155,6 @@ private:
     friend class Admin;
     friend class Consumer;
     friend class Producer;
-    friend class Queue;
     friend class Requester;
     friend class Responder;
 

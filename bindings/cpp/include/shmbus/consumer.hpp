@@ -7,6 +7,7 @@
 #include <shmbus/record.hpp>
 
 #include <atomic>
+#include <bitset>
 #include <exception>
 
 namespace shmbus {
@@ -25,6 +26,8 @@ using ResetCallback = std::function<void(const TopicPartition &from, std::int64_
 
 /// @cond
 namespace detail {
+
+struct QueueState;
 
 inline std::vector<bus_assignment>
 to_c(const std::vector<TopicPartition> &partitions)
@@ -78,11 +81,32 @@ unless_negative(std::int64_t offset)
     return offset < 0 ? std::nullopt : std::optional(offset);
 }
 
-// Lets a wake-up race with the close, without a lock. All operations are seq_cst: either wake()
+inline void
+warn_about(BusState &bus, const bus_record &job, const char *problem, const char *text) noexcept
+{
+    char message[1024];
+    std::snprintf(message, sizeof message, "%s-%d: the job at offset %lld %s%s", job.topic,
+        job.partition, static_cast<long long>(job.offset), problem, text);
+
+    Call call(Context::locked); // destroys the handles that the callback releases
+    BusState::log(&bus, BUS_LOG_WARNING, message);
+}
+
+// Releases a job that the program can no longer answer, unless its lock has ended.
+inline void
+retry_dropped_job(BusState &bus, bus_consumer *consumer, const bus_record &job) noexcept
+{
+    if (bus_record_lock_ms(consumer, &job) > 0 && bus_ack(consumer, &job, BUS_RELEASE) == 0)
+        warn_about(bus, job, "was dropped without an answer, and will be retried: ",
+            "accept, retry or reject each job");
+}
+
+// Lets a wake-up race with the close, without a lock. All operations are seq_cst: either call()
 // sees the null pointer, or disconnect() sees the caller and waits for it.
 struct WakeState {
     std::atomic<void *> raw = nullptr;
     std::atomic<int> callers = 0;
+    std::atomic<bool> is_stopped = false; // unlike the flag of libbus, it outlives the close
     void (*wakeup)(void *raw) = nullptr;
 
     template <auto Wakeup, class Handle>
@@ -94,9 +118,21 @@ struct WakeState {
 
     void wake() noexcept
     {
+        call(wakeup);
+    }
+
+    // Only for a consumer.
+    void stop() noexcept
+    {
+        is_stopped.store(true, std::memory_order_seq_cst);
+        call([](void *erased) { bus_consumer_stop(static_cast<bus_consumer *>(erased)); });
+    }
+
+    void call(void (*function)(void *raw)) noexcept
+    {
         callers.fetch_add(1, std::memory_order_seq_cst);
         if (void *handle = raw.load(std::memory_order_seq_cst))
-            wakeup(handle);
+            function(handle);
         callers.fetch_sub(1, std::memory_order_seq_cst);
     }
 
@@ -118,36 +154,82 @@ struct ConsumerState : Resource {
     RebalanceCallback on_rebalance;
     ResetCallback on_reset;
     std::exception_ptr exception; // the first that a callback threw during this call
-    int outer_exceptions = std::uncaught_exceptions();
     Generation generation;
-    int count = 0; // of the valid records
+    Progress progress{waker->is_stopped};
+    bool is_worker = false;
+    std::size_t count = 0;              // of the valid records
+    std::size_t marked = 0;             // how many of them libbus takes to be handled
+    std::bitset<records_max> kept_jobs; // those of them that the program has answered or holds
     bus_record records[records_max];
 
     ~ConsumerState() override
     {
         Call call;
-        if (std::uncaught_exceptions() > outer_exceptions)
-            rewind();
         close(forever);
     }
 
-    void invalidate() noexcept
+    void begin_records(std::size_t polled) noexcept
     {
+        count = marked = polled;
+        progress.reset(polled);
+    }
+
+    // Reports to libbus that only the first `handled` records are handled.
+    void mark(std::size_t handled) noexcept
+    {
+        if (count > 0 && std::exchange(marked, handled) != handled)
+            bus_mark_unhandled(raw, handled < count ? &records[handled] : nullptr);
+    }
+
+    // Returns the handle for a call with which the program commits or reads its positions.
+    bus_consumer *for_commit() noexcept
+    {
+        mark(progress.handled_at_commit());
+        return raw;
+    }
+
+    // Precedes every call that invalidates the records, or may commit them automatically.
+    void end_records(std::size_t handled) noexcept
+    {
+        if (is_worker)
+            release_jobs();
+        else
+            mark(handled);
+
         count = 0;
         generation.advance();
     }
 
-    // Moves back before the last poll's records, so that they do not count as processed.
-    void rewind() noexcept
+    // Calls end_records() for a consumer that goes on reading.
+    void invalidate() noexcept
     {
-        if (count > 0)
-            bus_seek(raw, records[0].topic, records[0].partition, records[0].offset);
-        invalidate();
+        end_records(progress.handled_at_poll());
+    }
+
+    // Excludes one of `records` from release_jobs().
+    void keep_job(const bus_record *job) noexcept
+    {
+        kept_jobs[std::size_t(job - records)] = is_worker;
+    }
+
+    // The program cannot answer an invalid record, whose lock libbus would go on renewing.
+    void release_jobs() noexcept
+    {
+        for (std::size_t i = 0; i < count; i++) {
+            if (kept_jobs[i])
+                continue;
+
+            if (i < progress.reached())
+                retry_dropped_job(*bus, raw, records[i]);
+            else if (bus_record_lock_ms(raw, &records[i]) > 0)
+                bus_ack(raw, &records[i], BUS_PUT_BACK);
+        }
+        kept_jobs.reset();
     }
 
     int close(Timeout timeout) noexcept
     {
-        invalidate();
+        end_records(progress.handled());
         waker->disconnect();
         return bus_consumer_close(&raw, timeout.milliseconds());
     }
@@ -169,7 +251,7 @@ struct ConsumerState : Resource {
     {
         if (!exception) [[likely]]
             return;
-        rewind();
+        end_records(0);
         std::rethrow_exception(std::exchange(exception, nullptr));
     }
 };
@@ -341,6 +423,28 @@ private:
     std::shared_ptr<detail::WakeState> state_;
 };
 
+/** Stops a Consumer, a Queue or a Server. It may be copied and outlive them. */
+class Stopper {
+public:
+    /** Acts like stop() of the handle, if that still exists. Thread-safe and async-signal-safe. */
+    void stop() const noexcept
+    {
+        if (state_)
+            state_->stop();
+    }
+
+    /** Returns true after stop(). Thread-safe and async-signal-safe. */
+    bool is_stopped() const noexcept
+    {
+        return state_ && state_->is_stopped.load(std::memory_order_seq_cst);
+    }
+
+private:
+    friend class Consumer;
+
+    std::shared_ptr<detail::WakeState> state_;
+};
+
 /**
  * A consumer. One thread may use it at a time; a concurrent call throws.
  *
@@ -348,8 +452,8 @@ private:
  * throw in a callback; use the Rebalance argument instead. An exception of a callback is rethrown
  * by the enclosing call, and no record is lost.
  *
- * The destructor is like close(), but only logs errors, and ignores exceptions of callbacks. If it
- * runs because of an exception, the records of the last poll are not committed automatically.
+ * The destructor is like close(), but only logs errors, and ignores exceptions of callbacks.
+ * Neither commits a record that the program has not handled; see Records.
  */
 class Consumer {
 public:
@@ -361,6 +465,7 @@ public:
         state_->bus = bus.state();
         detail::check(bus_consumer_open(state_->bus->raw, detail::to_c(config).raw, &state_->raw));
         state_->waker->connect<bus_consumer_wakeup>(state_->raw);
+        stopper_.state_ = state_->waker;
     }
 
     Consumer(Consumer &&) noexcept = default;            ///< Takes over a consumer.
@@ -397,10 +502,14 @@ public:
     /**
      * Makes the consumer a worker of the share group `group.id`. Each poll() then locks its records
      * until they are acknowledged; see bus_subscribe_shared(), and Queue for one job at a time.
+     *
+     * The next poll or the close releases the records that are neither acknowledged nor held. Those
+     * that the program has reached are retried with a warning; the others count as not delivered.
      */
     void subscribe_shared(const std::vector<std::string> &topics)
     {
         subscribe_with(bus_subscribe_shared, topics);
+        state_->is_worker = true;
     }
 
     /**
@@ -409,7 +518,17 @@ public:
      */
     void ack(const Record &record, bus_ack_type type = BUS_ACCEPT)
     {
-        detail::check(bus_ack(call()->raw, record.record_.operator->(), type));
+        detail::ConsumerCall self(state_);
+        detail::check(bus_ack(self->raw, record.record_.operator->(), type));
+        if (type != BUS_RENEW && record.record_.generation == &self->generation.value())
+            self->keep_job(record.record_.raw);
+    }
+
+    /** Like ack(), but sends the record to the dead-letter topic with a short reason. */
+    void reject(const Record &record, const std::string &reason = {})
+    {
+        const char *text = reason.empty() ? nullptr : reason.c_str();
+        detail::check(bus_reject(call()->raw, record.record_.operator->(), text));
     }
 
     /** Like ack(), but has the record delivered again after `delay`, which is at most 24 days. */
@@ -429,7 +548,8 @@ public:
     void unsubscribe()
     {
         detail::ConsumerCall self(state_);
-        self->invalidate();
+        self->end_records(self->progress.handled());
+        self->is_worker = false;
         int rc = bus_unsubscribe(self->raw);
         self->rethrow();
         detail::check(rc);
@@ -437,17 +557,33 @@ public:
 
     /**
      * Returns up to 500 records of one partition, or fewer with `max.poll.records`. Waits up to
-     * `timeout` if there are none. Invalidates the records of the previous poll.
+     * `timeout` if there are none. Invalidates the records of the previous poll. Those that the
+     * program has not handled are returned again; see Records.
      */
     [[nodiscard]] Records poll(Timeout timeout = forever) & SHMBUS_LIFETIMEBOUND
     {
-        detail::ConsumerCall self(state_);
-        self->invalidate();
-        int rc = bus_poll(self->raw, self->records, self->records_max, timeout.milliseconds());
-        self->count = rc < 0 ? 0 : rc;
-        self->rethrow();
-        const std::uint64_t &generation = self->generation.value();
-        return {{self->records, &generation, generation}, std::size_t(detail::check(rc))};
+        return poll_up_to(detail::ConsumerState::records_max, timeout);
+    }
+
+    /**
+     * Ends the loop over a poll's records after the current one, and makes every poll() return no
+     * records at once. Commits and close() still work. Thread-safe and async-signal-safe.
+     */
+    void stop() const noexcept
+    {
+        stopper_.stop();
+    }
+
+    /** Returns true after stop(). Thread-safe. */
+    bool is_stopped() const noexcept
+    {
+        return stopper_.is_stopped();
+    }
+
+    /** Returns a handle for stop() that may outlive the consumer. */
+    [[nodiscard]] Stopper stopper() const noexcept
+    {
+        return stopper_;
     }
 
     /**
@@ -463,7 +599,10 @@ public:
         if (record.record_.generation != &self->generation.value())
             detail::fail(
                 BUS_ERR_INVALID_ARGUMENT, "the record is not from this consumer's last poll");
-        return {self->raw, *polled};
+
+        HeldRecord held(self->raw, *polled);
+        self->keep_job(polled);
+        return held;
     }
 
     /**
@@ -486,10 +625,10 @@ public:
             bus_seek_time(self->raw, detail::c_str(topic), partition, detail::to_ms(time)));
     }
 
-    /** Returns the offset of the next record that poll() will return for a partition. */
+    /** Returns the offset that commit() would store: in a loop, that after the current record. */
     std::int64_t position(const std::string &topic, std::int32_t partition)
     {
-        return detail::get_offset(bus_position, call()->raw, topic, partition);
+        return detail::get_offset(bus_position, call()->for_commit(), topic, partition);
     }
 
     /**
@@ -498,7 +637,7 @@ public:
      */
     std::string save_position(const std::string &topic, std::int32_t partition)
     {
-        return detail::save_position(call()->raw, topic, partition);
+        return detail::save_position(call()->for_commit(), topic, partition);
     }
 
     /**
@@ -507,7 +646,7 @@ public:
      */
     void flush_position(const std::string &topic, std::int32_t partition)
     {
-        detail::check(bus_position_flush(call()->raw, detail::c_str(topic), partition));
+        detail::check(bus_position_flush(call()->for_commit(), detail::c_str(topic), partition));
     }
 
     /**
@@ -543,10 +682,12 @@ public:
     /**
      * Commits the positions of all partitions, and waits until they are on stable storage. Throws
      * BUS_ERR_TIMED_OUT after the timeout or, without one, after `request.timeout.ms`.
+     *
+     * Within a loop, or after leaving one, this includes the current record, but no later one.
      */
     void commit(Timeout timeout = forever)
     {
-        detail::check(bus_commit_sync(call()->raw, timeout.milliseconds()));
+        detail::check(bus_commit_sync(call()->for_commit(), timeout.milliseconds()));
     }
 
     /** Commits the given offsets, each of which is that of the next record to read, and waits. */
@@ -643,7 +784,24 @@ public:
     }
 
 private:
+    friend class Queue;
+    friend class Server;
     friend class Transaction;
+    friend struct detail::QueueState;
+
+    Records poll_up_to(int max_records, Timeout timeout)
+    {
+        detail::ConsumerCall self(state_);
+        self->invalidate();
+
+        int rc = bus_poll(self->raw, self->records, max_records, timeout.milliseconds());
+        self->begin_records(rc < 0 ? 0 : std::size_t(rc));
+        self->rethrow();
+        detail::check(rc);
+
+        const std::uint64_t &generation = self->generation.value();
+        return {{self->records, &generation, generation}, self->progress};
+    }
 
     detail::ConsumerCall call() const
     {
@@ -665,7 +823,7 @@ private:
         std::unique_ptr<detail::PendingCommit> pending;
         if (callback)
             pending.reset(new detail::PendingCommit{self.get(), std::move(callback)});
-        detail::check(bus_commit_async(self->raw, offsets, count,
+        detail::check(bus_commit_async(self->for_commit(), offsets, count,
             pending ? detail::PendingCommit::done : nullptr, pending.get()));
         (void)pending.release(); // to PendingCommit::done()
     }
@@ -688,6 +846,7 @@ private:
     }
 
     std::shared_ptr<detail::ConsumerState> state_;
+    Stopper stopper_; // outside `state_`, because stop() may race with close()
 };
 
 } // namespace shmbus

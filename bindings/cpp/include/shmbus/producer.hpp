@@ -171,7 +171,11 @@ struct ProducerState : Resource {
     ~ProducerState() override
     {
         Call call;
-        bus_producer_close(&raw, 0);
+
+        // Topics may have sent records since the Producer was destroyed. Only after close() has the
+        // program chosen how long to wait.
+        bool was_closed = closed.exchange(true, std::memory_order_relaxed);
+        bus_producer_close(&raw, was_closed ? 0 : -1);
     }
 };
 
@@ -204,8 +208,16 @@ struct ProducerOwner : Resource {
 
     ~ProducerOwner() override
     {
-        if (state)
-            close(forever);
+        if (!state || !state->raw)
+            return;
+
+        // The second flush is for the records that the callback sends during the first.
+        Call call;
+        bus_flush(state->raw, -1);
+        bus_flush(state->raw, -1);
+
+        state.reset();
+        reports->muted.store(false, std::memory_order_relaxed); // for the remaining topics
     }
 };
 
@@ -366,8 +378,8 @@ private:
 };
 
 /**
- * A producer's handle for a topic; see Producer::topic(). Its calls throw once the producer is
- * closed or destroyed. Thread-safe.
+ * A producer's handle for a topic; see Producer::topic(). It keeps the producer open if the
+ * Producer is destroyed first. Its calls throw after Producer::close(). Thread-safe.
  */
 class Topic {
 public:
@@ -473,8 +485,11 @@ private:
 };
 
 /**
- * A producer. Its const functions are thread-safe. The destructor is like `close(forever)`, but
+ * A producer. Its const functions are thread-safe. The destructor is like `flush(forever)`, but
  * ignores errors; call close() or flush() to learn whether all records were delivered.
+ *
+ * Without close(), the producer and its callbacks live until the last Topic is destroyed too, which
+ * flushes again. So a producer whose callback owns one of its topics is freed only by close().
  */
 class Producer {
 public:

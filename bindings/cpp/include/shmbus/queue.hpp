@@ -5,160 +5,384 @@
 
 #include <shmbus/consumer.hpp>
 
+#include <condition_variable>
+
 namespace shmbus {
 
+/// @cond
+namespace detail {
+
+// Opens a worker of a queue or a service. It does not inherit `group.id` from the connection,
+// because workers in different groups would each run every job.
+inline Consumer
+open_worker(const Bus &bus, const std::string &name, const Config &config)
+{
+    Config settings{{"group.id", name}};
+    for (const auto &[key, value] : config.entries())
+        settings.set(key, value);
+
+    Consumer consumer(bus, settings);
+    consumer.subscribe_shared({name});
+    return consumer;
+}
+
+// What a Queue shares with its jobs. Closing the worker would give the running jobs to other
+// workers, so that is left to the Queue or its last job, whichever ends later.
+struct Worker {
+    std::shared_ptr<BusState> bus;
+    bus_consumer *raw = nullptr; // open while a job is unanswered
+
+    std::mutex mutex; // protects the following
+    std::condition_variable idle;
+    std::size_t unanswered = 0;
+    std::optional<Consumer> orphan; // the consumer, if the Queue has ended first
+
+    void begin_job()
+    {
+        std::lock_guard lock(mutex);
+        unanswered++;
+    }
+
+    void end_job() noexcept
+    {
+        std::optional<Consumer> closing; // destroyed after the unlock, because that blocks
+        std::lock_guard lock(mutex);
+        if (--unanswered > 0)
+            return;
+
+        closing.swap(orphan);
+        idle.notify_all();
+    }
+
+    bool wait_until_idle(Timeout timeout)
+    {
+        std::unique_lock lock(mutex);
+        auto is_idle = [this] { return unanswered == 0; };
+        if (timeout.milliseconds() >= 0)
+            return idle.wait_for(lock, std::chrono::milliseconds(timeout.milliseconds()), is_idle);
+
+        idle.wait(lock, is_idle);
+        return true;
+    }
+};
+
+struct JobState : Resource {
+    HeldRecord record;
+    std::shared_ptr<Worker> worker; // null once the job is answered
+
+    JobState(HeldRecord held, std::shared_ptr<Worker> owner)
+        : record(std::move(held)), worker(std::move(owner))
+    {
+        worker->begin_job();
+    }
+
+    ~JobState() override
+    {
+        if (!worker)
+            return;
+
+        Call call;
+        retry_dropped_job(*worker->bus, worker->raw, raw());
+        worker->end_job();
+    }
+
+    const bus_record &raw() const noexcept
+    {
+        return record.state_->raw;
+    }
+};
+
+struct QueueState : Resource {
+    Consumer consumer;
+    std::shared_ptr<Worker> worker = std::make_shared<Worker>();
+
+    explicit QueueState(Consumer opened) : consumer(std::move(opened))
+    {
+        worker->bus = consumer.state_->bus;
+        worker->raw = consumer.state_->raw;
+    }
+
+    ~QueueState() override
+    {
+        try {
+            close(forever);
+        } catch (const Error &) { // libbus logs the answers that may be lost
+        }
+    }
+
+    void close(Timeout timeout)
+    {
+        if (!consumer.state_ || worker->wait_until_idle(std::chrono::seconds(0)))
+            return consumer.close(timeout);
+
+        // The process may exit before the last job closes the worker, so store the answers so far.
+        // Errors other than a timeout may be about jobs that have long since run again.
+        std::optional<Error> error;
+        int rc = bus_commit_sync(consumer.call()->raw, timeout.milliseconds());
+        if (rc == -BUS_ERR_TIMED_OUT)
+            error = last_error(rc);
+
+        if (std::lock_guard lock(worker->mutex); worker->unanswered > 0)
+            worker->orphan = std::move(consumer);
+        consumer.close(timeout); // does nothing after the move
+        if (error)
+            throw *error;
+    }
+};
+
+} // namespace detail
+/// @endcond
+
 /**
- * A record that is locked for this worker while a handler of Queue::run() runs. The functions throw
- * BUS_ERR_INVALID_RECORD_STATE if the lock has ended.
+ * A record that is locked for this worker until accept(), retry() or reject() answers it. A job
+ * owns its record. It may move to another thread and outlive its Queue; one thread may use it at a
+ * time. Destroying it without an answer retries it, and logs a warning.
+ *
+ * The answers and renew() throw BUS_ERR_INVALID_RECORD_STATE if the job was answered before or its
+ * lock has ended. They do not wait for busd, except that the last answer after the end of the Queue
+ * closes the worker.
  */
 class Job {
 public:
-    Job(const Job &) = delete;
-    Job &operator=(const Job &) = delete;
-
-    /** Returns the record. */
-    const Record &operator*() const noexcept SHMBUS_LIFETIMEBOUND
+    /** Returns the record, which is valid as long as the job, even after the answer. */
+    const Record &operator*() const SHMBUS_LIFETIMEBOUND
     {
-        return record_;
+        return *state().record;
     }
 
     /** Accesses the record, for example its value() and deliveries(). */
-    const Record *operator->() const noexcept SHMBUS_LIFETIMEBOUND
+    const Record *operator->() const SHMBUS_LIFETIMEBOUND
     {
-        return &record_;
+        return &**this;
+    }
+
+    /** Finishes the job. */
+    void accept()
+    {
+        answer(bus_ack, BUS_ACCEPT);
+    }
+
+    /** Has the job delivered again after `delay` (at most 24 days) or the group's backoff. */
+    void retry(std::chrono::milliseconds delay = {})
+    {
+        int delay_ms = Timeout(delay).milliseconds();
+        if (delay_ms < 0)
+            detail::fail(BUS_ERR_INVALID_ARGUMENT, "cannot delay a job for more than 24 days");
+        answer(bus_retry, delay_ms);
+    }
+
+    /** Sends the job to the dead-letter topic, with a short reason; a long one is truncated. */
+    void reject(const std::string &reason = {})
+    {
+        answer(bus_reject, reason.empty() ? nullptr : reason.c_str());
+    }
+
+    /** Restarts `max.job.duration.ms` (30 minutes), for which the lock is renewed. */
+    void renew() const
+    {
+        detail::Call call;
+        bus_consumer *consumer = worker().raw;
+        detail::check(bus_ack(consumer, &state_->raw(), BUS_RENEW));
     }
 
     /** Returns false once this worker no longer has the job. A long handler should then stop. */
     bool is_locked() const
     {
-        return consumer_.is_locked(record_);
-    }
-
-    /** Has the job delivered again after `delay` or, with 0, after the group's backoff. */
-    void retry(std::chrono::milliseconds delay = {})
-    {
-        is_running_ = false;
-        consumer_.retry(record_, delay);
-    }
-
-    /** Sends the job to the group's dead-letter topic. */
-    void reject()
-    {
-        is_running_ = false;
-        consumer_.ack(record_, BUS_REJECT);
-    }
-
-    /** Restarts `max.job.duration.ms` (30 minutes), for which the lock is renewed. */
-    void renew()
-    {
-        consumer_.ack(record_, BUS_RENEW);
+        detail::Call call;
+        return needs_answer() && bus_record_lock_ms(worker().raw, &state_->raw()) > 0;
     }
 
 private:
     friend class Queue;
 
-    Job(Consumer &consumer, const Record &record) noexcept : consumer_(consumer), record_(record)
+    Job(HeldRecord record, std::shared_ptr<detail::Worker> owner)
+        : state_(new detail::JobState(std::move(record), std::move(owner)))
     {
     }
 
-    void finish(bus_ack_type type)
+    bool needs_answer() const noexcept
     {
-        try {
-            if (is_running_)
-                consumer_.ack(record_, type);
-        } catch (const Error &error) { // the job is delivered again, and a commit reports that
-            if (error.code() != BUS_ERR_INVALID_RECORD_STATE)
-                throw;
-        }
+        return state_ && state_->worker;
     }
 
-    Consumer &consumer_;
-    const Record &record_;
-    bool is_running_ = true;
+    detail::JobState &state() const
+    {
+        if (!state_)
+            detail::fail(BUS_ERR_WRONG_STATE, "the job was moved from");
+        return *state_;
+    }
+
+    detail::Worker &worker() const
+    {
+        if (!state().worker)
+            detail::fail(BUS_ERR_INVALID_RECORD_STATE, "the job was answered before");
+        return *state_->worker;
+    }
+
+    template <class Argument>
+    void answer(int (*function)(bus_consumer *, const bus_record *, Argument), Argument argument)
+    {
+        detail::Call call;
+        bus_consumer *consumer = worker().raw;
+        std::optional<Error> error;
+        if (int rc = function(consumer, &state_->raw(), argument); rc < 0)
+            error = detail::last_error(rc);
+
+        // After a failure, the worker no longer has the job either.
+        std::exchange(state_->worker, nullptr)->end_job();
+        if (error)
+            throw *error;
+    }
+
+    std::unique_ptr<detail::JobState, detail::Destroy> state_;
 };
 
 /**
- * A worker of a share group. Any number of workers share the jobs of a topic. Each job is delivered
- * at least once, in no particular order.
+ * A worker of a job queue. Any number of workers share the jobs. Each job is delivered at least
+ * once, in no particular order. One thread may use a Queue at a time, except for stop() and
+ * is_stopped(). The destructor is like close(), but only logs errors.
  */
 class Queue {
 public:
     /**
-     * Joins the group that `group.id` names in `config` or `bus`, or else the one with the name of
-     * the first topic. Unless `config` sets it, `max.poll.records` is 1.
+     * Takes the jobs of the topic `name`, in the share group of that name. Only `config` can name
+     * another `group.id`; that of `bus` does not apply. Does not block.
      */
-    Queue(const Bus &bus, const std::vector<std::string> &topics, const Config &config = {})
-        : consumer_(bus, with_defaults(bus, topics, config))
-    {
-        consumer_.subscribe_shared(topics);
-    }
-
-    /** Takes the jobs of a list such as `{"mail", "sms"}`. */
-    Queue(const Bus &bus, std::initializer_list<std::string> topics, const Config &config = {})
-        : Queue(bus, std::vector<std::string>(topics), config)
+    Queue(const Bus &bus, const std::string &name, const Config &config = {})
+        : state_(new detail::QueueState(detail::open_worker(bus, name, config))),
+          stopper_(state_->consumer.stopper())
     {
     }
 
-    /** Takes the jobs of one topic. */
-    Queue(const Bus &bus, const std::string &topic, const Config &config = {})
-        : Queue(bus, std::vector<std::string>{topic}, config)
-    {
-    }
+    /** A queue has one name. `{"a", "b"}` would otherwise compile, as an invalid std::string. */
+    Queue(const Bus &, std::initializer_list<const char *>, const Config & = {}) = delete;
 
     /**
-     * Calls `handler(job)` for each Job, and accepts it unless the handler has retried or rejected
-     * it. If the handler throws, this releases the unfinished jobs of the poll and rethrows.
-     * Returns after Waker::wake(). Throws the errors of a poll.
+     * Calls `handler(job)` with each `Job &`, and returns after stop() or Waker::wake().
+     *
+     * A return accepts the job. A std::exception is logged and retries the job, and the loop
+     * continues. Neither answers a job that the handler has answered or moved from. Throws the
+     * errors of poll(), and the handler's exceptions of other types.
      */
     template <class Handler>
     void run(Handler &&handler)
     {
-        for (Records records; !(records = consumer_.poll()).empty();) {
-            for (std::size_t i = 0; i < records.size(); i++) {
-                const Record &record = records[i];
-                Job job(consumer_, record);
-                try {
-                    handler(job);
-                } catch (...) {
-                    job.finish(BUS_RELEASE);
-                    while (++i < records.size())
-                        Job(consumer_, records[i]).finish(BUS_RELEASE);
-                    throw;
-                }
-                job.finish(BUS_ACCEPT);
+        static_assert(std::is_void_v<std::invoke_result_t<Handler &, Job &>>,
+            "the handler must return void: any return accepts the job, even of false or a future");
+
+        auto bus = state().worker->bus;
+        while (std::optional<Job> job = poll()) {
+            HeldRecord record = job->state_->record; // the handler may move the job
+            try {
+                handler(*job);
+                if (job->needs_answer())
+                    job->accept();
+            } catch (const std::exception &error) {
+                detail::warn_about(*bus, record.state_->raw, "has failed: ", error.what());
+                retry_failed_job(*job);
             }
         }
     }
 
-    /** Waits until the answers are stored, and leaves the group. Throws like Consumer::close(). */
-    void close(Timeout timeout = forever)
+    /**
+     * Waits up to `timeout` for a job. Also waits while `max.poll.records` jobs are unanswered, or
+     * 16 if that is not set. Returns nothing after the timeout, stop() or Waker::wake(). Throws the
+     * errors of bus_poll().
+     */
+    [[nodiscard]] std::optional<Job> poll(Timeout timeout = forever)
     {
-        consumer_.close(timeout);
+        detail::QueueState &self = state();
+        Records records = self.consumer.poll_up_to(1, timeout);
+        if (records.empty())
+            return std::nullopt;
+
+        detail::ConsumerCall consumer(self.consumer.state_);
+        Job job(HeldRecord::hold_or_copy(consumer->raw, consumer->records[0]), self.worker);
+        consumer->keep_job(consumer->records);
+        return job;
     }
 
-    /** Returns the consumer, for example for its waker() or to commit(). */
-    Consumer &consumer() noexcept SHMBUS_LIFETIMEBOUND
+    /**
+     * Ends run() after the current job, and makes every poll() return nothing. Running jobs stay
+     * locked, and can be answered. Thread-safe and async-signal-safe.
+     */
+    void stop() const noexcept
     {
-        return consumer_;
+        stopper_.stop();
+    }
+
+    /** Returns true after stop(). Thread-safe. */
+    bool is_stopped() const noexcept
+    {
+        return stopper_.is_stopped();
+    }
+
+    /** Returns a handle for stop() that may outlive the queue. */
+    [[nodiscard]] Stopper stopper() const noexcept
+    {
+        return stopper_;
+    }
+
+    /** Returns a handle with which another thread can interrupt one poll(). */
+    [[nodiscard]] Waker waker()
+    {
+        return state().consumer.waker();
+    }
+
+    /**
+     * Returns a descriptor for an event loop, which the queue owns. When it is readable, poll with
+     * a timeout of 0 until there is no job, and then check is_stopped().
+     */
+    int fd()
+    {
+        return state().consumer.fd();
+    }
+
+    /**
+     * Waits until other threads have answered or destroyed all jobs of this queue. Call it before
+     * the process exits, unless the program joins those threads. Returns false after the timeout.
+     */
+    bool wait_for_jobs(Timeout timeout = forever)
+    {
+        return state().worker->wait_until_idle(timeout);
+    }
+
+    /** Waits until the answers so far are on stable storage. Throws if one may be lost. */
+    void commit(Timeout timeout = forever)
+    {
+        state().consumer.commit(timeout);
+    }
+
+    /**
+     * Waits until the answers so far are stored, and closes the queue. Does not wait for unanswered
+     * jobs: they stay locked, and the worker leaves its group after the last one. Throws like
+     * Consumer::close(). Does nothing if the queue is closed.
+     */
+    void close(Timeout timeout = forever)
+    {
+        if (state_)
+            state_->close(timeout);
     }
 
 private:
-    static Config with_defaults(
-        const Bus &bus, const std::vector<std::string> &topics, const Config &config)
+    detail::QueueState &state() const
     {
-        if (topics.empty())
-            detail::fail(BUS_ERR_INVALID_ARGUMENT, "a queue needs a topic");
-        Config result{
-            {"group.id", topics[0]}, {"max.poll.records", "1"}, {"enable.auto.commit", "false"}};
-        for (const auto &[name, value] : bus.state()->config.entries())
-            if (name == "group.id")
-                result.set(name, value);
-        for (const auto &[name, value] : config.entries())
-            result.set(name, value);
-        return result;
+        if (!state_)
+            detail::fail(BUS_ERR_WRONG_STATE, "the queue was moved from");
+        return *state_;
     }
 
-    Consumer consumer_;
+    static void retry_failed_job(Job &job)
+    {
+        try {
+            if (job.needs_answer())
+                job.retry();
+        } catch (const Error &) { // the lock has ended, which has the same effect
+        }
+    }
+
+    std::unique_ptr<detail::QueueState, detail::Destroy> state_;
+    Stopper stopper_;
 };
 
 } // namespace shmbus

@@ -4,6 +4,7 @@
 #pragma once
 
 #include <shmbus/detail.hpp>
+#include <shmbus/progress.hpp>
 
 #include <cstring>
 #include <iterator>
@@ -15,6 +16,8 @@ namespace shmbus {
 
 /// @cond
 namespace detail {
+
+struct JobState;
 
 // Counts the calls that invalidate a consumer's records. The counters are reused but never freed or
 // reset, so a record can check its own without a reference count, even if the consumer is gone.
@@ -66,9 +69,14 @@ struct RecordPointer {
     const std::uint64_t *generation = nullptr;
     std::uint64_t expected = 0;
 
+    bool is_valid() const noexcept
+    {
+        return *generation == expected;
+    }
+
     const bus_record *operator->() const
     {
-        if (*generation != expected) [[unlikely]]
+        if (!is_valid()) [[unlikely]]
             fail_stale();
         return raw;
     }
@@ -101,6 +109,12 @@ class Record {
 public:
     Record(const Record &) = delete;
     Record &operator=(const Record &) = delete;
+
+    ~Record()
+    {
+        if (loop_ && record_.is_valid())
+            loop_->leave_body();
+    }
 
     /** Returns the name of the topic. */
     std::string_view topic() const
@@ -206,7 +220,8 @@ private:
     friend class Responder;
     friend class RequestResult;
 
-    explicit Record(detail::RecordPointer record) noexcept : record_(record)
+    explicit Record(detail::RecordPointer record, detail::Progress *loop = nullptr) noexcept
+        : record_(record), loop_(loop)
     {
     }
 
@@ -228,6 +243,7 @@ private:
     }
 
     detail::RecordPointer record_;
+    detail::Progress *loop_; // set if this is the current record of an iteration
 };
 
 /**
@@ -252,6 +268,15 @@ public:
 
 private:
     friend class Consumer;
+    friend class Queue;
+    friend struct detail::JobState;
+
+    // A hold costs two system calls, which take longer than copying this much.
+    static constexpr std::size_t copy_bytes_max = 16384;
+
+    struct alignas(16) Block { // the largest `value.alignment`
+        std::byte bytes[16];
+    };
 
     struct State {
         static constexpr std::uint64_t generation = 0; // never advances
@@ -261,22 +286,68 @@ private:
             raw.topic = topic.c_str(); // a hold does not keep the name
         }
 
+        std::size_t size() const noexcept
+        {
+            return std::size_t(raw.value_size) + raw.key_size + raw.headers_size;
+        }
+
+        void copy_bytes()
+        {
+            copy = std::make_unique_for_overwrite<Block[]>(size() / sizeof(Block) + 1);
+            auto *next = reinterpret_cast<std::byte *>(copy.get());
+            auto relocate = [&](const void *&part, std::size_t part_size) {
+                if (part)
+                    part = std::memcpy(next, part, part_size);
+                next += part_size;
+            };
+
+            relocate(raw.value, raw.value_size); // first, so that it is aligned
+            relocate(raw.key, raw.key_size);
+            relocate(raw.headers, raw.headers_size);
+        }
+
         std::string topic;
         bus_record raw;
+        std::unique_ptr<Block[]> copy; // has the bytes, unless `hold` keeps them
         detail::Owned<bus_hold, bus_hold_release> hold;
         Record record{{&raw, &generation, generation}};
     };
 
-    HeldRecord(bus_consumer *consumer, const bus_record &polled)
-        : state_(std::make_shared<State>(polled))
+    explicit HeldRecord(const bus_record &polled) : state_(std::make_shared<State>(polled))
+    {
+    }
+
+    HeldRecord(bus_consumer *consumer, const bus_record &polled) : HeldRecord(polled)
     {
         detail::check(bus_record_hold(consumer, &polled, &state_->hold.raw));
+    }
+
+    // Unlike a hold, this also succeeds beyond `max.held.segments`.
+    static HeldRecord hold_or_copy(bus_consumer *consumer, const bus_record &polled)
+    {
+        HeldRecord result(polled);
+        State &state = *result.state_;
+        if (state.size() <= copy_bytes_max ||
+            bus_record_hold(consumer, &polled, &state.hold.raw) < 0)
+            state.copy_bytes();
+        return result;
     }
 
     std::shared_ptr<State> state_;
 };
 
-/** The result of one poll: a range of records from one partition, in the order of offsets. */
+/**
+ * The result of one poll: a range of records from one partition, in the order of offsets.
+ *
+ * A record is handled once an iteration moves on from it, or the program commits. The next poll
+ * returns the unhandled records again, and no automatic commit includes them. So a loop or an
+ * algorithm that ends early repeats its current record and those after it. Of several passes, the
+ * last one counts; a pass within the body of a loop does not.
+ *
+ * Without an iteration, the records up to the highest index that was used are handled at the next
+ * poll or commit, but not if an exception destroys this object before that poll. A result that is
+ * not read at all is returned again, unless the program commits it.
+ */
 class Records {
 public:
     /** An iterator that yields each Record. */
@@ -290,12 +361,17 @@ public:
 
         Record operator*() const noexcept
         {
-            return Record(record_);
+            bool is_current = first_.is_valid() && progress_->enter_body(index_);
+            return Record({first_.raw + index_, first_.generation, first_.expected},
+                is_current ? progress_ : nullptr);
         }
 
         iterator &operator++() noexcept
         {
-            record_.raw++;
+            index_++;
+            bool has_record = first_.is_valid() ? progress_->advance(index_) : index_ < size_;
+            if (!has_record)
+                index_ = past_end;
             return *this;
         }
 
@@ -308,65 +384,113 @@ public:
 
         bool operator==(const iterator &other) const noexcept
         {
-            return record_.raw == other.record_.raw;
+            if (index_ != other.index_)
+                return false;
+
+            // With `*it++`, the last record becomes current after the last increment. Only this
+            // comparison then shows that the loop has finished it.
+            finish_if_past_end();
+            other.finish_if_past_end();
+            return true;
         }
         /// @endcond
 
     private:
         friend class Records;
 
-        iterator(detail::RecordPointer first, std::size_t index) noexcept
-            : record_{first.raw + index, first.generation, first.expected}
+        static constexpr std::size_t past_end = SIZE_MAX;
+
+        explicit iterator(const Records &records) noexcept
+            : first_(records.first_), progress_(records.progress_), size_(records.size_), index_(0)
         {
         }
 
-        detail::RecordPointer record_;
+        void finish_if_past_end() const noexcept
+        {
+            if (index_ == past_end && progress_ && first_.is_valid())
+                progress_->finish_loop();
+        }
+
+        detail::RecordPointer first_;
+        detail::Progress *progress_ = nullptr; // null in end(); dangles unless `first_` is valid
+        std::size_t size_ = 0;
+        std::size_t index_ = past_end;
     };
 
-    /** Creates an empty range. */
-    Records() = default;
+    Records() = default;                           ///< Creates an empty range.
+    Records(const Records &) = default;            ///< Refers to the same result.
+    Records &operator=(const Records &) = default; ///< Refers to the same result.
+
+    ~Records()
+    {
+        if (is_valid())
+            progress_->leave_scope();
+    }
 
     /** Returns an iterator to the first record. */
     iterator begin() const noexcept
     {
-        return {first_, 0};
+        return empty() ? end() : iterator(*this);
     }
 
     /** Returns an iterator past the last record. */
     iterator end() const noexcept
     {
-        return {first_, size_};
+        return {};
     }
 
-    /** Returns the number of records. */
+    /** Returns the number of records. Afterwards, Consumer::stop() no longer shortens the range. */
     std::size_t size() const noexcept
     {
-        return size_;
+        return is_valid() ? progress_->fix_size() : size_;
     }
 
-    /** Returns true if the poll timed out or was woken. */
+    /** Returns true if the poll timed out or was woken, or the consumer is stopped. */
     bool empty() const noexcept
     {
         return size_ == 0;
     }
 
+    /** Returns true if there are records, as in `while (auto records = consumer.poll())`. */
+    explicit operator bool() const noexcept
+    {
+        return !empty();
+    }
+
     /** Returns a record. Throws BUS_ERR_INVALID_ARGUMENT if the index is out of range. */
     Record operator[](std::size_t index) const
     {
-        if (index >= size_)
+        if (index >= (is_valid() ? progress_->size() : size_))
             detail::fail(BUS_ERR_INVALID_ARGUMENT, "the index of the record is out of range");
-        return *iterator(first_, index);
+
+        if (is_valid())
+            progress_->index(index);
+        return Record({first_.raw + index, first_.generation, first_.expected});
+    }
+
+    /** Counts all records as handled, for example to skip those that a search has not reached. */
+    void mark_handled() const noexcept
+    {
+        if (is_valid())
+            progress_->finish();
     }
 
 private:
     friend class Consumer;
 
-    Records(detail::RecordPointer first, std::size_t size) noexcept : first_(first), size_(size)
+    Records(detail::RecordPointer first, detail::Progress &progress) noexcept
+        : first_(first), progress_(&progress), size_(progress.size())
     {
     }
 
+    bool is_valid() const noexcept
+    {
+        return !empty() && first_.is_valid();
+    }
+
     detail::RecordPointer first_;
-    std::size_t size_ = 0;
+    detail::Progress *progress_ = nullptr; // dangles unless is_valid()
+    std::size_t size_ = 0;                 // as polled
 };
 
 } // namespace shmbus

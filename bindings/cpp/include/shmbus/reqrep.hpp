@@ -269,23 +269,39 @@ private:
 class Server {
 public:
     /**
-     * Opens both. Unless `config` sets them, `group.id` is the name of the service, and
-     * `max.poll.records` is 1. Neither is inherited from `bus`.
+     * Opens both. `group.id` is the name of the service, unless `config` names another group; that
+     * of `bus` does not apply.
      */
     Server(const Bus &bus, const std::string &service, const Config &config = {})
-        : responder_(bus, service, config), queue_(bus, service, with_group(service, config))
+        : responder_(bus, service, config), consumer_(detail::open_worker(bus, service, config))
     {
     }
 
     /**
      * Replies to each request with `handler(request)`, which returns a std::string or anything else
      * that converts to Bytes. If it throws a std::exception, the requester gets what() as an error.
-     * Skips expired requests. Returns after Waker::wake(), and throws the errors of a poll.
+     * Skips expired requests. Returns after stop(), and throws the errors of a poll.
      */
     template <class Handler>
     void run(Handler &&handler)
     {
-        queue_.run([&](const Job &request) { serve(*request, handler); });
+        while (Records requests = consumer_.poll_up_to(1, forever)) {
+            const Record &request = requests[0];
+            serve(request, handler);
+            accept(request);
+        }
+    }
+
+    /** Ends run() after the reply to the current request. Thread-safe and async-signal-safe. */
+    void stop() const noexcept
+    {
+        consumer_.stop();
+    }
+
+    /** Returns a handle for stop() that may outlive the server. */
+    [[nodiscard]] Stopper stopper() const noexcept
+    {
+        return consumer_.stopper();
     }
 
     /** Closes the responder and then the worker, each within `timeout`. Throws if either fails. */
@@ -294,26 +310,28 @@ public:
         try {
             responder_.close(timeout);
         } catch (const Error &) {
-            queue_.close(timeout);
+            consumer_.close(timeout);
             throw;
         }
-        queue_.close(timeout);
+        consumer_.close(timeout);
     }
 
-    /** Returns the consumer, for example for its waker(). */
+    /** Returns the consumer, for example for its counters(). */
     Consumer &consumer() noexcept SHMBUS_LIFETIMEBOUND
     {
-        return queue_.consumer();
+        return consumer_;
     }
 
 private:
-    // Servers in different groups would each run every request.
-    static Config with_group(const std::string &service, const Config &config)
+    void accept(const Record &request)
     {
-        Config result{{"group.id", service}};
-        for (const auto &[name, value] : config.entries())
-            result.set(name, value);
-        return result;
+        try {
+            consumer_.ack(request);
+        } catch (const Error &error) {
+            // If the lock has ended, the next server finds the reply and skips the request.
+            if (error.code() != BUS_ERR_INVALID_RECORD_STATE)
+                throw;
+        }
     }
 
     template <class Handler>
@@ -330,7 +348,7 @@ private:
     }
 
     Responder responder_; // first, because it creates the topic
-    Queue queue_;
+    Consumer consumer_;
 };
 
 } // namespace shmbus

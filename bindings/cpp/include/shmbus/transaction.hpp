@@ -20,8 +20,11 @@ struct TransactionState : Resource {
         Call call(Context::ready);
         std::optional<ConsumerCall> turn;
         if (consumer)
-            turn.emplace(consumer)->invalidate();
-        bus_consumer *input = consumer ? consumer->raw : nullptr;
+            turn.emplace(consumer);
+        if (consumer && !commits)
+            consumer->invalidate();
+
+        bus_consumer *input = consumer ? consumer->for_commit() : nullptr;
         if (commits && (producer->closed.load(std::memory_order_relaxed) || (consumer && !input)))
             fail(BUS_ERR_WRONG_STATE,
                 "the producer or the consumer is closed: abort the transaction");
@@ -62,8 +65,8 @@ public:
 
     /**
      * Begins a transaction that also commits or rewinds the positions of `consumer`, which needs a
-     * `group.id`, isolation.level=read_committed and enable.auto.commit=false. Ending the
-     * transaction invalidates the consumer's records.
+     * `group.id`, isolation.level=read_committed and enable.auto.commit=false. A commit covers the
+     * same records as Consumer::commit(). An abort invalidates the consumer's records.
      */
     Transaction(const Producer &producer, Consumer &consumer)
         : Transaction(producer, state_of(consumer))

@@ -4,6 +4,7 @@
 use crate::context::{debug_as_name, permit_call, CaughtPanic, Context, Resource};
 use crate::error::{c_string, check, to_str, to_string};
 use crate::{sys, Admin, Error, ErrorCode, Result};
+use std::io::{self, Write};
 use std::os::raw::{c_char, c_int, c_void};
 use std::ptr::{null, null_mut};
 use std::sync::Arc;
@@ -152,8 +153,7 @@ type LogCallback = Box<dyn Fn(LogLevel, &str) + Send + Sync>;
 
 struct Connection {
     raw: *mut sys::bus,
-    config: Config,
-    on_log: Option<Arc<LogCallback>>, // an Arc, because libbus holds a pointer to it
+    on_log: Arc<LogCallback>, // an Arc, because libbus holds a pointer to it
 }
 
 // SAFETY: Any thread may use a connection, also concurrently. Only `drop` needs exclusive access.
@@ -177,8 +177,19 @@ unsafe extern "C" fn log(context: *mut c_void, level: sys::bus_log_level, messag
         sys::BUS_LOG_INFO => LogLevel::Info,
         _ => LogLevel::Debug,
     };
+    run_log_callback(callback, level, &message);
+}
+
+fn log_to_stderr(level: LogLevel, message: &str) {
+    if level <= LogLevel::Warning {
+        // One write, so that the lines of several processes do not mix.
+        drop(io::stderr().write_all(format!("shmbus: {message}\n").as_bytes()));
+    }
+}
+
+fn run_log_callback(callback: &LogCallback, level: LogLevel, message: &str) {
     let outer = Context::Locked.enter();
-    CaughtPanic::default().run(|| callback(level, &message));
+    CaughtPanic::default().run(|| callback(level, message));
     outer.enter();
 }
 
@@ -192,24 +203,25 @@ pub struct Bus(Arc<Resource<Connection>>);
 debug_as_name!(Bus);
 
 impl Bus {
-    /// Connects to busd at `socket.path`, at `$BUS_SOCKET`, or at the default socket.
+    /// Connects to busd at `socket.path`, at `$BUS_SOCKET`, or at the default socket. Warnings and
+    /// errors that no call returns are written to stderr.
     ///
     /// Fails with [`ErrorCode::DAEMON_UNAVAILABLE`] if busd is not running, and with
     /// [`ErrorCode::UNSUPPORTED_VERSION`] if the loaded libbus is older than this crate.
     pub fn open(config: &Config) -> Result<Self> {
-        Self::connect(config, None)
+        Self::open_with_log(config, log_to_stderr)
     }
 
-    /// Connects like [`open`](Self::open), and passes libbus's log messages to `on_log`. It runs on
+    /// Connects like [`open`](Self::open), but passes all log messages to `on_log`. It runs on
     /// any thread and must return quickly. Calls on handles fail in it, and its panics are ignored.
     pub fn open_with_log(
         config: &Config,
         on_log: impl Fn(LogLevel, &str) + Send + Sync + 'static,
     ) -> Result<Self> {
-        Self::connect(config, Some(Arc::new(Box::new(on_log))))
+        Self::connect(config, Arc::new(Box::new(on_log)))
     }
 
-    fn connect(config: &Config, on_log: Option<Arc<LogCallback>>) -> Result<Self> {
+    fn connect(config: &Config, on_log: Arc<LogCallback>) -> Result<Self> {
         permit_call()?;
         // SAFETY: The version is a static string.
         let loaded = unsafe { to_str(sys::bus_version()) };
@@ -222,19 +234,14 @@ impl Bus {
         let mut raw = null_mut();
         // SAFETY: The configuration is copied during the call.
         check(unsafe { sys::bus_open(config.to_c()?.raw, &mut raw) })?;
-        let connection = Connection { raw, config: config.clone(), on_log };
-        if let Some(callback) = &connection.on_log {
-            // SAFETY: The callback is dropped after the connection is closed.
-            unsafe { sys::bus_on_log(raw, Some(log), Arc::as_ptr(callback) as *mut c_void) };
-        }
-        Ok(Self(Arc::new(Resource::new(connection))))
+        // SAFETY: The callback is dropped after the connection is closed.
+        unsafe { sys::bus_on_log(raw, Some(log), Arc::as_ptr(&on_log) as *mut c_void) };
+        Ok(Self(Arc::new(Resource::new(Connection { raw, on_log }))))
     }
 
-    /// Returns `defaults`, overridden by the settings of the connection and then by `config`.
-    pub(crate) fn settings(&self, mut defaults: Config, config: &Config) -> Config {
-        defaults.0.extend_from_slice(&self.0.config.0);
-        defaults.0.extend_from_slice(&config.0);
-        defaults
+    /// Logs a warning of the crate itself.
+    pub(crate) fn warn(&self, message: &str) {
+        run_log_callback(&self.0.on_log, LogLevel::Warning, message);
     }
 
     /// Returns true if the handle is currently connected to busd.

@@ -1,15 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The consumer and its callbacks.
 
+use crate::answer::Answers;
 use crate::client::timeout_ms;
 use crate::context::{debug_as_name, permit_call, CaughtPanic, Resource};
 use crate::error::{c_string, check, check_unit, to_slice, to_string};
+use crate::progress::Progress;
 use crate::{
-    sys, Bus, Config, ConsumerCounters, Error, ErrorCode, Path, Record, Records, Result,
+    sys, Bus, Config, ConsumerCounters, Error, ErrorCode, Path, Record, Records, Result, Stopper,
     TopicPartition, Waker,
 };
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ffi::CString;
+use std::fmt::Display;
+use std::mem;
 use std::os::raw::{c_char, c_int, c_void};
 use std::os::unix::io::BorrowedFd;
 use std::ptr::{null, null_mut};
@@ -133,6 +137,8 @@ pub enum Ack {
     Reject,
     /// It needs more time: restart its lock.
     Renew,
+    /// It was not started: deliver it again at once, and do not count this delivery.
+    PutBack,
 }
 
 /// The kind of change to a group member's assignment.
@@ -293,7 +299,11 @@ struct State {
     raw: Raw,
     callbacks: Rc<Callbacks>,
     records: Vec<Record>, // the valid ones
-    _bus: Bus,
+    progress: Progress,
+    marked: Cell<usize>, // how many records libbus takes to be handled
+    is_worker: bool,
+    kept_jobs: Vec<Cell<bool>>, // for each record of a worker: the program has answered or holds it
+    bus: Bus,
 }
 
 // SAFETY: Any thread may use a consumer, one at a time. The application's callbacks are `Send`, and
@@ -301,27 +311,66 @@ struct State {
 unsafe impl Send for State {}
 
 impl State {
-    /// Moves back before the last poll's records, so that they do not count as processed.
-    fn rewind(&mut self) {
-        if let Some(Record(first)) = self.records.first() {
-            // SAFETY: The record is valid, and is not borrowed.
-            unsafe { sys::bus_seek(self.raw.0, first.topic, first.partition, first.offset) };
+    #[inline]
+    fn begin_records(&mut self) {
+        let count = self.records.len();
+        self.progress.reset(count);
+        self.marked.set(count);
+        if self.is_worker {
+            self.kept_jobs.resize(count, Cell::new(false));
+        }
+    }
+
+    /// Reports to libbus that only the first `handled` records are handled.
+    #[inline]
+    fn mark(&self, handled: usize) {
+        if !self.records.is_empty() && self.marked.replace(handled) != handled {
+            let first = self.records.get(handled).map_or(null(), |record| &record.0);
+            // SAFETY: The record is from the last poll, and the call keeps the records valid.
+            unsafe { sys::bus_mark_unhandled(self.raw.0, first) };
+        }
+    }
+
+    /// Precedes every call that invalidates the records, or may commit them automatically.
+    #[inline]
+    fn end_records(&mut self, handled: fn(&Progress) -> usize) {
+        if self.is_worker {
+            self.release_jobs();
+        } else {
+            self.mark(handled(&self.progress));
         }
         self.records.clear();
+    }
+
+    /// The program cannot answer an invalid record, whose lock libbus would go on renewing.
+    fn release_jobs(&mut self) {
+        let answers = Answers(self.raw.0);
+        let jobs = self.records.iter().zip(self.kept_jobs.drain(..));
+        for (index, (job, is_kept)) in jobs.enumerate() {
+            if is_kept.get() {
+                continue;
+            }
+
+            if index < self.progress.reached() {
+                answers.retry_dropped(job, &self.bus);
+            } else if answers.is_locked(job) {
+                drop(answers.ack(job, Ack::PutBack));
+            }
+        }
     }
 
     #[inline]
     fn resume_panic(&mut self) {
         if self.callbacks.panic.borrow().is_caught() {
-            self.rewind();
+            self.end_records(Progress::handled);
             self.callbacks.panic.take().resume();
         }
     }
 
     fn close(&mut self, timeout: Option<Duration>) -> Result<()> {
-        self.records.clear();
+        self.end_records(Progress::handled);
         self.callbacks.waker.disconnect();
-        let mut raw = std::mem::replace(&mut self.raw.0, null_mut());
+        let mut raw = mem::replace(&mut self.raw.0, null_mut());
         // SAFETY: No record is borrowed and no waker is running. A null pointer is ignored.
         check_unit(unsafe { sys::bus_consumer_close(&mut raw, timeout_ms(timeout)) })
     }
@@ -346,18 +395,10 @@ impl Drop for State {
 /// the enclosing call resumes the panic, and no record is lost.
 ///
 /// Dropping it is like [`close`](Self::close), but only logs errors, and ignores panics of
-/// callbacks. During a panic, the records of the last poll are not committed automatically.
+/// callbacks. Neither commits a record that the program has not handled; see [`Records`].
 pub struct Consumer(Resource<State>);
 
 debug_as_name!(Consumer, Rebalance);
-
-impl Drop for Consumer {
-    fn drop(&mut self) {
-        if std::thread::panicking() && permit_call().is_ok() {
-            self.0.rewind();
-        }
-    }
-}
 
 impl Consumer {
     /// Opens a consumer with no partitions. Does not block.
@@ -378,8 +419,48 @@ impl Consumer {
             sys::bus_consumer_on_rebalance(raw, Some(rebalanced), context);
             sys::bus_consumer_on_reset(raw, Some(reset), context);
         }
-        let records = Vec::with_capacity(RECORDS_MAX);
-        Ok(Self(Resource::new(State { raw: Raw(raw), callbacks, records, _bus: bus.clone() })))
+
+        Ok(Self(Resource::new(State {
+            raw: Raw(raw),
+            progress: Progress::new(Stopper(callbacks.waker.clone())),
+            callbacks,
+            records: Vec::with_capacity(RECORDS_MAX),
+            marked: Cell::new(0),
+            is_worker: false,
+            kept_jobs: Vec::new(),
+            bus: bus.clone(),
+        })))
+    }
+
+    /// Opens a worker of a queue or a service. It does not inherit `group.id` from the connection,
+    /// because workers in different groups would each run every job.
+    pub(crate) fn worker(bus: &Bus, name: &str, config: &Config) -> Result<Self> {
+        let mut settings = Config::new().set("group.id", name);
+        settings.0.extend_from_slice(&config.0);
+
+        let mut consumer = Self::new(bus, &settings)?;
+        consumer.subscribe_shared(&[name])?;
+        Ok(consumer)
+    }
+
+    #[inline]
+    pub(crate) fn progress(&self) -> &Progress {
+        &self.0.progress
+    }
+
+    /// Excludes a job from `release_jobs`. Ignores a record that is not from a worker's last poll.
+    pub(crate) fn keep_job(&self, job: &Record) {
+        let bytes = (job as *const Record as usize).wrapping_sub(self.0.records.as_ptr() as usize);
+        if let Some(is_kept) = self.0.kept_jobs.get(bytes / mem::size_of::<Record>()) {
+            is_kept.set(true);
+        }
+    }
+
+    /// Returns the C handle for a call with which the program commits or reads its positions.
+    pub(crate) fn for_commit(&self) -> Result<*mut sys::bus_consumer> {
+        let raw = self.0.raw.get()?;
+        self.0.mark(self.0.progress.handled_at_commit());
+        Ok(raw)
     }
 
     /// Returns the C handle for a call that keeps the records valid.
@@ -391,7 +472,7 @@ impl Consumer {
     #[inline]
     pub(crate) fn invalidate(&mut self) -> Result<*mut sys::bus_consumer> {
         let raw = self.0.raw.get()?;
-        self.0.records.clear();
+        self.0.end_records(Progress::handled_at_poll);
         Ok(raw)
     }
 
@@ -413,8 +494,14 @@ impl Consumer {
 
     /// Makes the consumer a worker of the share group `group.id`. Each poll then locks its records
     /// until they are acknowledged. A [`Queue`](crate::Queue) takes one job at a time.
+    ///
+    /// The next poll or the close releases the records that are neither acknowledged nor held.
+    /// Those that the program has reached are retried with a warning; the others count as not
+    /// delivered.
     pub fn subscribe_shared(&mut self, topics: &[&str]) -> Result<()> {
-        self.subscribe_with(sys::bus_subscribe_shared, topics)
+        self.subscribe_with(sys::bus_subscribe_shared, topics)?;
+        self.0.is_worker = true;
+        Ok(())
     }
 
     fn subscribe_with(&mut self, subscribe: Subscriber, topics: &[&str]) -> Result<()> {
@@ -427,45 +514,83 @@ impl Consumer {
     /// Acknowledges a worker's record, which may be held. [`commit`](Self::commit) waits until that
     /// is stored. Fails with `INVALID_RECORD_STATE` if its lock has ended.
     pub fn ack(&self, record: &Record, ack: Ack) -> Result<()> {
-        let raw = self.0.raw.get()?;
-        // SAFETY: The consumer is open, and the calls keep its records valid.
-        check_unit(unsafe {
-            match ack {
-                Ack::Accept => sys::bus_ack(raw, &record.0, sys::BUS_ACCEPT),
-                Ack::Retry(delay) => sys::bus_retry(raw, &record.0, timeout_ms(Some(delay))),
-                Ack::Reject => sys::bus_ack(raw, &record.0, sys::BUS_REJECT),
-                Ack::Renew => sys::bus_ack(raw, &record.0, sys::BUS_RENEW),
-            }
-        })
+        Answers(self.raw()?).ack(record, ack)?;
+        if ack != Ack::Renew {
+            self.keep_job(record);
+        }
+        Ok(())
+    }
+
+    /// Like [`ack`](Self::ack) with [`Ack::Reject`], but gives the dead letter a short reason.
+    pub fn reject(&self, record: &Record, reason: impl Display) -> Result<()> {
+        Answers(self.raw()?).reject(record, &reason.to_string())
     }
 
     /// Returns true while a worker has the lock on a record.
     pub fn is_locked(&self, record: &Record) -> bool {
-        // SAFETY: The consumer is open, and the call keeps its records valid.
-        matches!(self.0.raw.get(), Ok(raw) if unsafe { sys::bus_record_lock_ms(raw, &record.0) } > 0)
+        Answers(self.0.raw.0).is_locked(record)
     }
 
     /// Revokes all partitions and leaves the group.
     pub fn unsubscribe(&mut self) -> Result<()> {
+        let raw = self.raw()?;
+        self.0.end_records(Progress::handled);
+        self.0.is_worker = false;
+
         // SAFETY: The consumer is open, and no record is borrowed.
-        let result = check_unit(unsafe { sys::bus_unsubscribe(self.invalidate()?) });
+        let result = check_unit(unsafe { sys::bus_unsubscribe(raw) });
         self.0.resume_panic();
         result
     }
 
     /// Returns up to 500 records of one partition, or fewer with `max.poll.records`. If there are
-    /// none, waits up to `timeout`; `None` is no limit. The result is empty after a timeout or a
-    /// [`Waker::wake`].
+    /// none, waits up to `timeout`; `None` is no limit. The result is empty after a timeout, a
+    /// [`stop`](Self::stop) or a [`Waker::wake`]. The records of the previous poll that the program
+    /// has not handled are returned again; see [`Records`].
     #[inline]
     pub fn poll(&mut self, timeout: impl Into<Option<Duration>>) -> Result<Records<'_>> {
-        let timeout = timeout_ms(timeout.into());
+        self.poll_up_to(RECORDS_MAX, timeout.into())
+    }
+
+    /// Polls without a time limit, for `while let Some(records) = consumer.next_records()?`.
+    /// Returns `None` after a [`stop`](Self::stop) or a [`Waker::wake`].
+    #[inline]
+    pub fn next_records(&mut self) -> Result<Option<Records<'_>>> {
+        Ok(Some(self.poll(None)?).filter(|records| !records.is_empty()))
+    }
+
+    #[inline]
+    pub(crate) fn poll_up_to(
+        &mut self,
+        max: usize,
+        timeout: Option<Duration>,
+    ) -> Result<Records<'_>> {
+        let (max, timeout) = (max.min(RECORDS_MAX) as c_int, timeout_ms(timeout));
         let raw = self.invalidate()?;
         let buffer = self.0.records.as_mut_ptr().cast();
         // SAFETY: The buffer has room for RECORDS_MAX records, and libbus initializes `count`.
-        let result = check(unsafe { sys::bus_poll(raw, buffer, RECORDS_MAX as c_int, timeout) })
+        let result = check(unsafe { sys::bus_poll(raw, buffer, max, timeout) })
             .map(|count| unsafe { self.0.records.set_len(count as usize) });
+
+        self.0.begin_records();
         self.0.resume_panic();
         result.map(|()| Records { consumer: self, records: &self.0.records })
+    }
+
+    /// Ends the loop over a poll's records after the current one, and makes every poll return no
+    /// records at once. Commits and the close still work.
+    pub fn stop(&self) {
+        self.0.progress.stopper.stop();
+    }
+
+    /// Returns true after a stop.
+    pub fn is_stopped(&self) -> bool {
+        self.0.progress.stopper.is_stopped()
+    }
+
+    /// Returns a handle with which another thread or a signal handler can stop the consumer.
+    pub fn stopper(&self) -> Stopper {
+        self.0.progress.stopper.clone()
     }
 
     /// Sets the position in an assigned partition to an offset,
@@ -480,22 +605,22 @@ impl Consumer {
         Raw(self.invalidate()?).seek(sys::bus_seek_time, topic, partition, timestamp_ms)
     }
 
-    /// Returns the offset of the next record that a poll will return for a partition.
+    /// Returns the offset that a commit would store: in a loop, that after the current record.
     pub fn position(&self, topic: &str, partition: i32) -> Result<i64> {
-        self.0.raw.offset(sys::bus_position, topic, partition)
+        Raw(self.for_commit()?).offset(sys::bus_position, topic, partition)
     }
 
     /// Returns a partition's position as text, for an application that stores it with its results.
     /// Unlike an offset, it stays correct after a power loss.
     pub fn save_position(&self, topic: &str, partition: i32) -> Result<String> {
-        self.0.raw.save_position(topic, partition)
+        Raw(self.for_commit()?).save_position(topic, partition)
     }
 
     /// Waits until the records before a partition's position are as safe as with `acks=all`. Call
     /// it before storing their results. Fails with `OFFSET_OUT_OF_RANGE` if the log has lost some,
     /// and with `TIMED_OUT` after `request.timeout.ms`.
     pub fn flush_position(&self, topic: &str, partition: i32) -> Result<()> {
-        self.0.raw.flush_position(topic, partition)
+        Raw(self.for_commit()?).flush_position(topic, partition)
     }
 
     /// Seeks to a position from [`save_position`](Self::save_position), or to the first record that
@@ -525,8 +650,10 @@ impl Consumer {
 
     /// Commits the positions of all partitions, and waits until they are on stable storage.
     /// Fails with `TIMED_OUT` after the timeout or, with `None`, after `request.timeout.ms`.
+    ///
+    /// Within a loop, or after leaving one, this includes the current record, but no later one.
     pub fn commit(&self, timeout: impl Into<Option<Duration>>) -> Result<()> {
-        self.0.raw.commit(timeout.into())
+        Raw(self.for_commit()?).commit(timeout.into())
     }
 
     /// Commits the given offsets, each of which is that of the next record to read, and waits.
@@ -540,19 +667,16 @@ impl Consumer {
 
     /// Commits the given offsets, or the positions of all partitions for `None`, without waiting.
     /// Unless this call fails, `done` later receives the outcome and the offsets.
-    pub fn commit_async(
+    pub fn start_commit(
         &self,
         offsets: Option<&[TopicPartition]>,
         done: impl FnOnce(Result<()>, &[TopicPartition]) + Send + 'static,
     ) -> Result<()> {
-        self.start_commit(offsets, Box::new(done))
-    }
-
-    fn start_commit(&self, offsets: Option<&[TopicPartition]>, done: CommitCallback) -> Result<()> {
-        let raw = self.0.raw.get()?;
+        let raw = self.for_commit()?;
         let offsets = offsets.map(Assignments::new).transpose()?;
         let (list, count) = offsets.as_ref().map_or((null(), 0), |o| (o.0.as_ptr(), o.0.len()));
-        let pending = Box::into_raw(Box::new(PendingCommit(self.0.callbacks.clone(), done)));
+        let pending =
+            Box::into_raw(Box::new(PendingCommit(self.0.callbacks.clone(), Box::new(done))));
         // SAFETY: As in `pause`. On success, `committed` frees the box; on failure, it never runs.
         unsafe {
             let rc = sys::bus_commit_async(raw, list, count, Some(committed), pending.cast());

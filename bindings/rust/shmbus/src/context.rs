@@ -36,7 +36,7 @@ impl Context {
         let message = match self {
             Self::Locked => "a log callback or a partitioner must not use the bus",
             Self::Loan => "this thread has an open loan: commit or drop it before using a producer",
-            _ => "a delivery callback may use a producer only for send_async()",
+            _ => "a delivery callback may use a producer only for start_send()",
         };
         Error::new(ErrorCode::WRONG_STATE, message)
     }

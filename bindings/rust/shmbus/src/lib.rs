@@ -3,6 +3,7 @@
 #![warn(missing_docs, missing_debug_implementations, unsafe_op_in_unsafe_fn)]
 
 mod admin;
+mod answer;
 mod client;
 mod consumer;
 mod context;
@@ -11,6 +12,7 @@ mod error;
 mod loan;
 mod message;
 mod producer;
+mod progress;
 mod queue;
 mod record;
 mod reqrep;
@@ -32,9 +34,9 @@ pub use loan::Loan;
 pub use message::{Delivery, Headers, Message};
 pub use producer::{Producer, Topic};
 pub use queue::{Job, Queue};
-pub use record::{Header, HeldRecord, OwnedRecord, Record, Records};
+pub use record::{Header, HeldRecord, OwnedRecord, Record, RecordIter, Records};
 pub use reqrep::{Requester, Responder, Server};
-pub use waker::Waker;
+pub use waker::{Stopper, Waker};
 
 /// The C interface, for the functions that this crate omits; see [`Bus::as_raw`].
 pub use shmbus_sys as sys;

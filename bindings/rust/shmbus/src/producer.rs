@@ -76,8 +76,11 @@ unsafe impl Sync for Shared {}
 
 impl Drop for Shared {
     fn drop(&mut self) {
+        // Topics may have sent records since the `Producer` was dropped. Only with `close` has the
+        // program chosen how long to wait.
+        let timeout = if *self.is_closed.get_mut() { 0 } else { -1 };
         // SAFETY: No topic or loan is left, and `Resource` runs this outside of callbacks.
-        unsafe { sys::bus_producer_close(&mut self.raw, 0) };
+        unsafe { sys::bus_producer_close(&mut self.raw, timeout) };
     }
 }
 
@@ -107,14 +110,24 @@ impl Owner {
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        drop(self.close(None));
+        if let Some(shared) = &self.0 {
+            // SAFETY: The producer is open, and `Resource` runs this outside of callbacks.
+            unsafe {
+                sys::bus_flush(shared.raw, -1);
+                sys::bus_flush(shared.raw, -1); // for what the callback has sent during the first
+            }
+        }
     }
 }
 
 /// A producer. Threads may share it.
 ///
-/// Dropping it is like `close(None)`, but ignores errors. Call [`close`](Self::close) or
+/// Dropping it is like `flush(None)`, but ignores errors. Call [`close`](Self::close) or
 /// [`flush`](Self::flush) to learn whether all records were delivered.
+///
+/// Without `close`, the producer and its callbacks live until the last [`Topic`] is dropped too,
+/// which flushes again. So a producer whose callback owns one of its topics is freed only by
+/// `close`.
 pub struct Producer(Resource<Owner>);
 
 debug_as_name!(Producer, Topic);
@@ -125,11 +138,11 @@ impl Producer {
         Self::open(bus, config, None)
     }
 
-    /// Opens a producer that reports the outcome of each record that [`Topic::send_async`] or
+    /// Opens a producer that reports the outcome of each record that [`Topic::start_send`] or
     /// [`Topic::send_many`] accepted, in order within each partition.
     ///
     /// `on_delivery` receives [`Message::opaque`] and the outcome. It runs on libbus's thread or
-    /// within a call to the producer, and must not block. It may call `send_async`; other calls on
+    /// within a call to the producer, and must not block. It may call `start_send`; other calls on
     /// producers fail. If it panics, the next `flush` or `close` resumes the panic.
     pub fn with_delivery_callback(
         bus: &Bus,
@@ -253,8 +266,9 @@ impl Drop for TopicState {
     }
 }
 
-/// A producer's handle for a topic. Threads may share or clone it. Once the producer is closed or
-/// dropped, its calls fail with [`ErrorCode::WRONG_STATE`].
+/// A producer's handle for a topic. Threads may share or clone it. It keeps the producer open if
+/// the [`Producer`] is dropped first. After [`Producer::close`], its calls fail with
+/// [`ErrorCode::WRONG_STATE`].
 #[derive(Clone)]
 pub struct Topic(Arc<Resource<TopicState>>);
 
@@ -281,7 +295,7 @@ impl Topic {
     /// Queues a record. The delivery callback and [`Producer::flush`] report its outcome. If the
     /// buffer is full, waits up to `max.block.ms` and then fails with [`ErrorCode::QUEUE_FULL`].
     #[inline]
-    pub fn send_async(&self, message: &Message<'_>) -> Result<()> {
+    pub fn start_send(&self, message: &Message<'_>) -> Result<()> {
         // SAFETY: As in `send`.
         check_unit(unsafe { sys::bus_send_async(self.raw(Context::Delivery)?, &message.0) })
     }

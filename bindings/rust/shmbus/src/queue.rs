@@ -1,105 +1,251 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Job queues.
 
-use crate::context::debug_as_name;
-use crate::{Ack, Bus, Config, Consumer, Error, ErrorCode, Record, Result, Waker};
+use crate::answer::Answers;
+use crate::context::{debug_as_name, permit_call, Resource};
+use crate::{Ack, Bus, Config, Consumer, ErrorCode, HeldRecord, Record, Result, Stopper, Waker};
+use std::os::unix::io::BorrowedFd;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use std::{mem, ops};
+use std::{fmt, ops};
 
-/// A worker of a share group, which takes one job at a time. Any number of workers share the jobs
-/// of a topic. Each job is delivered at least once, in no particular order. For batches, use
-/// [`Consumer::subscribe_shared`].
-pub struct Queue(Consumer);
+/// What a queue shares with its jobs. Closing the worker would give the running jobs to other
+/// workers, so that is left to the queue or its last job, whichever ends later.
+struct Worker {
+    answers: Answers, // open while a job exists
+    bus: Bus,
+    jobs: Mutex<Jobs>,
+    idle: Condvar,
+}
+
+#[derive(Default)]
+struct Jobs {
+    count: usize,
+    is_awaited: bool, // a notification costs a system call, even without a waiter
+    orphan: Option<Consumer>, // the consumer, if the queue has ended first
+}
+
+impl Worker {
+    fn jobs(&self) -> MutexGuard<'_, Jobs> {
+        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn end_job(&self) {
+        let mut jobs = self.jobs();
+        jobs.count -= 1;
+        if jobs.count > 0 {
+            return;
+        }
+
+        if jobs.is_awaited {
+            self.idle.notify_all();
+        }
+        jobs.orphan = None;
+    }
+}
+
+struct QueueState {
+    consumer: Option<Consumer>, // `None` after the close
+    worker: Arc<Worker>,
+}
+
+impl QueueState {
+    fn close(&mut self, timeout: Option<Duration>) -> Result<()> {
+        let consumer = match self.consumer.take() {
+            Some(consumer) => consumer,
+            None => return Ok(()),
+        };
+        if self.worker.jobs().count == 0 {
+            return consumer.close(timeout);
+        }
+
+        // The process may exit before the last job closes the worker, so store the answers so far.
+        // Errors other than a timeout may be about jobs that have long since run again.
+        let stored = match consumer.commit(timeout) {
+            Err(error) if error.code() == ErrorCode::TIMED_OUT => Err(error),
+            _ => Ok(()),
+        };
+
+        let mut jobs = self.worker.jobs();
+        if jobs.count == 0 {
+            return consumer.close(timeout);
+        }
+        jobs.orphan = Some(consumer);
+        stored
+    }
+}
+
+impl Drop for QueueState {
+    fn drop(&mut self) {
+        drop(self.close(None));
+    }
+}
+
+/// A worker of a job queue. Any number of workers share the jobs. Each job is delivered at least
+/// once, in no particular order. For batches, use [`Consumer::subscribe_shared`].
+///
+/// Dropping it is like [`close`](Self::close), but only logs errors.
+pub struct Queue(Resource<QueueState>);
 
 debug_as_name!(Queue);
 
 impl Queue {
-    /// Joins the group that `group.id` names in `config` or `bus`, or else the one with the name
-    /// of the first topic. Does not block.
-    pub fn new(bus: &Bus, topics: &[&str], config: &Config) -> Result<Self> {
-        let no_topic = || Error::new(ErrorCode::INVALID_ARGUMENT, "a queue needs a topic");
-        let defaults = Config::new().set("group.id", topics.first().ok_or_else(no_topic)?);
-        let settings = bus.settings(defaults, config);
-        let settings = settings.set("max.poll.records", 1).set("enable.auto.commit", false);
-        let mut consumer = Consumer::new(bus, &settings)?;
-        consumer.subscribe_shared(topics)?;
-        Ok(Self(consumer))
+    /// Takes the jobs of the topic `name`, in the share group of that name. Only `config` can name
+    /// another `group.id`; that of `bus` does not apply. Does not block.
+    pub fn new(bus: &Bus, name: &str, config: &Config) -> Result<Self> {
+        let consumer = Consumer::worker(bus, name, config)?;
+        let worker = Arc::new(Worker {
+            answers: Answers(consumer.raw()?),
+            bus: bus.clone(),
+            jobs: Mutex::default(),
+            idle: Condvar::new(),
+        });
+        Ok(Self(Resource::new(QueueState { consumer: Some(consumer), worker })))
     }
 
-    /// Waits up to `timeout` for a job; `None` is no limit. Returns `None` after a timeout or a
-    /// [`Waker::wake`].
-    pub fn poll(&mut self, timeout: impl Into<Option<Duration>>) -> Result<Option<Job<'_>>> {
-        let records = self.0.poll(timeout)?;
-        Ok(records.as_slice().first().map(|record| Job { consumer: records.consumer(), record }))
+    fn consumer(&self) -> &Consumer {
+        self.0.consumer.as_ref().expect("closing consumes the queue")
+    }
+
+    /// Waits up to `timeout` for a job; `None` is no limit. Also waits while `max.poll.records`
+    /// jobs are unanswered, or 16 if that is not set. Returns `None` after a timeout, a
+    /// [`stop`](Self::stop) or a [`Waker::wake`].
+    pub fn poll(&mut self, timeout: impl Into<Option<Duration>>) -> Result<Option<Job>> {
+        let consumer = self.0.consumer.as_mut().expect("closing consumes the queue");
+        let records = consumer.poll_up_to(1, timeout.into())?;
+        let record = match records.first() {
+            Some(record) => records.hold_or_copy(record)?,
+            None => return Ok(None),
+        };
+
+        let worker = self.0.worker.clone();
+        worker.jobs().count += 1;
+        Ok(Some(Job(Resource::new(JobState { record, worker, is_answered: false }))))
+    }
+
+    /// Makes every poll return `None` at once. Running jobs stay locked, and can be answered.
+    pub fn stop(&self) {
+        self.consumer().stop();
+    }
+
+    /// Returns true after a stop.
+    pub fn is_stopped(&self) -> bool {
+        self.consumer().is_stopped()
+    }
+
+    /// Returns a handle with which another thread or a signal handler can stop the queue.
+    pub fn stopper(&self) -> Stopper {
+        self.consumer().stopper()
+    }
+
+    /// Returns a handle with which another thread can interrupt one poll.
+    pub fn waker(&self) -> Waker {
+        self.consumer().waker()
+    }
+
+    /// Returns a descriptor for an event loop. When it is readable, poll with a timeout of zero
+    /// until there is no job, and then check [`is_stopped`](Self::is_stopped). It stays the same
+    /// and open as long as the queue.
+    pub fn fd(&self) -> Result<BorrowedFd<'_>> {
+        self.consumer().fd()
+    }
+
+    /// Blocks until other threads have answered or dropped all jobs of this queue. Call it before
+    /// the process exits, unless the program joins those threads or tasks. Returns false after the
+    /// timeout; `None` is no limit.
+    pub fn wait_for_jobs(&self, timeout: impl Into<Option<Duration>>) -> bool {
+        let (worker, timeout) = (&self.0.worker, timeout.into().unwrap_or(Duration::MAX));
+        let mut jobs = worker.jobs();
+        jobs.is_awaited = true;
+
+        let waited = worker.idle.wait_timeout_while(jobs, timeout, |jobs| jobs.count > 0);
+        let (mut jobs, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        jobs.is_awaited = false;
+        jobs.count == 0
     }
 
     /// Waits until the answers so far are on stable storage. Fails if one may be lost.
     pub fn commit(&self, timeout: impl Into<Option<Duration>>) -> Result<()> {
-        self.0.commit(timeout)
+        self.consumer().commit(timeout)
     }
 
-    /// Waits until the answers are stored, and leaves the group. Fails like [`Consumer::close`].
-    pub fn close(self, timeout: impl Into<Option<Duration>>) -> Result<()> {
-        self.0.close(timeout)
-    }
-
-    /// Returns a handle with which another thread or a signal handler can interrupt a poll.
-    pub fn waker(&self) -> Waker {
-        self.0.waker()
+    /// Waits until the answers so far are stored, and closes the queue. Does not wait for
+    /// unanswered jobs: they stay locked, and the worker leaves its group after the last one. Fails
+    /// like [`Consumer::close`].
+    pub fn close(mut self, timeout: impl Into<Option<Duration>>) -> Result<()> {
+        permit_call()?;
+        self.0.close(timeout.into())
     }
 }
 
-/// A [`Record`] that is locked for this worker. Dropping it, as after `?` or a panic, has it
-/// delivered again. The methods fail with `INVALID_RECORD_STATE` if the lock has ended.
-#[derive(Debug)]
+struct JobState {
+    record: HeldRecord,
+    worker: Arc<Worker>,
+    is_answered: bool,
+}
+
+impl Drop for JobState {
+    fn drop(&mut self) {
+        if !self.is_answered {
+            self.worker.answers.retry_dropped(&self.record, &self.worker.bus);
+        }
+        self.worker.end_job();
+    }
+}
+
+/// A [`Record`] that is locked for this worker until it is answered. A job owns its record, so it
+/// may move to another thread or task, and outlive its [`Queue`]. Dropping it without an answer, as
+/// after `?` or a panic, retries it and logs a warning.
+///
+/// The methods fail with `INVALID_RECORD_STATE` if the lock has ended. They do not wait for busd,
+/// except that the last answer after the end of the queue closes the worker.
 #[must_use = "a job that is dropped is delivered again"]
-pub struct Job<'q> {
-    consumer: &'q Consumer,
-    record: &'q Record,
-}
+pub struct Job(Resource<JobState>);
 
-impl Job<'_> {
+impl Job {
     /// Finishes the job.
     pub fn accept(self) -> Result<()> {
-        mem::ManuallyDrop::new(self).ack(Ack::Accept)
+        self.answer(|answers, job| answers.ack(job, Ack::Accept))
     }
 
-    /// Has the job delivered again after `delay` or, with zero, after the group's backoff.
+    /// Has the job delivered again after `delay` (at most 24 days) or, with zero, after the group's
+    /// backoff.
     pub fn retry(self, delay: Duration) -> Result<()> {
-        mem::ManuallyDrop::new(self).ack(Ack::Retry(delay))
+        self.answer(|answers, job| answers.ack(job, Ack::Retry(delay)))
     }
 
-    /// Sends the job to the group's dead-letter topic.
-    pub fn reject(self) -> Result<()> {
-        mem::ManuallyDrop::new(self).ack(Ack::Reject)
+    /// Sends the job to the dead-letter topic, with a short reason; a long one is truncated.
+    pub fn reject(self, reason: impl fmt::Display) -> Result<()> {
+        self.answer(|answers, job| answers.reject(job, &reason.to_string()))
     }
 
     /// Restarts `max.job.duration.ms` (30 minutes), for which the lock is renewed.
     pub fn renew(&self) -> Result<()> {
-        self.ack(Ack::Renew)
+        self.0.worker.answers.ack(self, Ack::Renew)
     }
 
     /// Returns false once this worker no longer has the job. A long handler should then stop.
     pub fn is_locked(&self) -> bool {
-        self.consumer.is_locked(self.record)
+        self.0.worker.answers.is_locked(self)
     }
 
-    fn ack(&self, ack: Ack) -> Result<()> {
-        self.consumer.ack(self.record, ack)
+    fn answer(mut self, send: impl FnOnce(Answers, &Record) -> Result<()>) -> Result<()> {
+        send(self.0.worker.answers, &self)?;
+        self.0.is_answered = true;
+        Ok(())
     }
 }
 
-impl ops::Deref for Job<'_> {
+impl ops::Deref for Job {
     type Target = Record;
 
     fn deref(&self) -> &Record {
-        self.record
+        &self.0.record
     }
 }
 
-impl Drop for Job<'_> {
-    fn drop(&mut self) {
-        // It fails only if the lock has ended, which has the same effect.
-        drop(self.ack(Ack::Retry(Duration::ZERO)));
+impl fmt::Debug for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Job").field(&self.0.record).finish()
     }
 }

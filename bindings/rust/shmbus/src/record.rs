@@ -3,9 +3,12 @@
 
 use crate::client::Owned;
 use crate::error::{c_string, check, to_slice, to_str};
+use crate::progress::Progress;
 use crate::{sys, Consumer, Error, ErrorCode, Result};
 use std::ffi::CString;
-use std::{fmt, ops, ptr, slice};
+use std::os::raw::c_void;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::{fmt, iter, mem, ops, ptr};
 
 /// A record in the log. It is only available by a reference that borrows its consumer, so it cannot
 /// be used after the next poll:
@@ -85,6 +88,10 @@ impl Record {
         Ok(self.headers()?.into_iter().rfind(|header| header.key == key.as_bytes()))
     }
 
+    fn size(&self) -> usize {
+        self.0.value_size as usize + self.0.key_size as usize + self.0.headers_size as usize
+    }
+
     fn next_header(&self, copy: &mut sys::bus_record) -> Result<Header<'_>> {
         let mut raw = sys::bus_record_header::default();
         // SAFETY: See `topic`. A header is valid as long as its record.
@@ -156,7 +163,49 @@ pub struct OwnedRecord {
 pub struct HeldRecord {
     record: Record,
     _topic: CString, // `record` points here, because a hold does not keep the name
-    _hold: Owned<sys::bus_hold>,
+    hold: Owned<sys::bus_hold>,
+    copy: Vec<Block>, // its spare capacity has the bytes, unless `hold` keeps them
+}
+
+/// Has the largest `value.alignment`.
+#[repr(C, align(16))]
+struct Block([u8; 16]);
+
+/// A hold costs two system calls, which take longer than copying this much.
+const COPY_BYTES_MAX: usize = 16384;
+
+impl HeldRecord {
+    /// The result still borrows the record's bytes, so the caller must hold or copy them.
+    fn borrowing(record: &Record) -> Result<Self> {
+        let topic = c_string(record.topic())?;
+        Ok(Self {
+            record: Record(sys::bus_record { topic: topic.as_ptr(), ..record.0 }),
+            _topic: topic,
+            hold: Owned { raw: ptr::null_mut(), free: sys::bus_hold_release },
+            copy: Vec::new(),
+        })
+    }
+
+    fn copy_of(record: &Record) -> Result<Self> {
+        let mut this = Self::borrowing(record)?;
+        this.copy.reserve_exact(record.size() / mem::size_of::<Block>() + 1);
+
+        let mut next = this.copy.as_mut_ptr().cast::<u8>();
+        let mut relocate = |part: &mut *const c_void, size: u32| {
+            if !part.is_null() {
+                // SAFETY: The record is valid, and the buffer has room for all its parts.
+                unsafe { ptr::copy_nonoverlapping(part.cast::<u8>(), next, size as usize) };
+                *part = next.cast();
+                next = next.wrapping_add(size as usize);
+            }
+        };
+
+        let raw = &mut this.record.0;
+        relocate(&mut raw.value, raw.value_size); // first, so that it is aligned
+        relocate(&mut raw.key, raw.key_size);
+        relocate(&mut raw.headers, raw.headers_size);
+        Ok(this)
+    }
 }
 
 // SAFETY: The bytes are immutable, and any thread may read them or release the hold.
@@ -179,17 +228,80 @@ impl fmt::Debug for HeldRecord {
 }
 
 /// The result of one poll: records from one partition, in the order of offsets.
+///
+/// A record is handled once an iteration requests the next one, or the program commits. The next
+/// poll returns the unhandled records again, and no automatic commit includes them. So an iteration
+/// that ends early, as with `?`, `take` or `find`, repeats its current record and those after it.
+/// Of several passes, the last one counts; a pass within another one does not.
+///
+/// Without an iteration, the records up to the highest index that was used are handled at the next
+/// poll or commit. A result that is not read at all is returned again, unless the program commits
+/// it.
 #[derive(Clone, Copy, Debug)]
+#[must_use = "records that are not read are returned again"]
 pub struct Records<'c> {
     pub(crate) consumer: &'c Consumer,
     pub(crate) records: &'c [Record],
 }
 
 impl<'c> Records<'c> {
-    /// Returns the records.
+    /// Returns an iterator, which tracks the records that the program has handled.
+    #[inline]
+    pub fn iter(&self) -> RecordIter<'c> {
+        let progress = self.consumer.progress();
+        let records = &self.records[..progress.len()];
+        RecordIter {
+            records,
+            next: 0,
+            progress,
+            is_stopped: progress.stopper.flag(),
+            is_outermost: progress.enter_loop(),
+        }
+    }
+
+    /// Returns the number of records. Afterwards, a stop no longer shortens the result.
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.consumer.progress().fix_len()
+    }
+
+    /// Returns true if the poll timed out or was woken, or the consumer is stopped.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    /// Returns the record at an index, or `None` if that is out of range.
+    #[inline]
+    pub fn get(&self, index: usize) -> Option<&'c Record> {
+        let progress = self.consumer.progress();
+        let record = self.records[..progress.len()].get(index)?;
+        progress.index(index);
+        Some(record)
+    }
+
+    /// Returns the record at index 0, if there is one.
+    #[inline]
+    pub fn first(&self) -> Option<&'c Record> {
+        self.get(0)
+    }
+
+    /// Returns the record at the highest index, if there is one.
+    #[inline]
+    pub fn last(&self) -> Option<&'c Record> {
+        self.as_slice().last()
+    }
+
+    /// Returns all records as one batch. The crate cannot follow a loop over the slice, so the next
+    /// poll or commit counts all of them as handled, and a close without either counts none.
     #[inline]
     pub fn as_slice(&self) -> &'c [Record] {
-        self.records
+        &self.records[..self.consumer.progress().index_all()]
+    }
+
+    /// Counts all records as handled, for example to skip those that a search has not reached.
+    pub fn mark_handled(&self) {
+        self.consumer.progress().finish();
     }
 
     /// Returns the consumer, for the calls that keep the records valid, such as a commit.
@@ -206,30 +318,104 @@ impl<'c> Records<'c> {
             let message = "the record is not from this consumer's last poll";
             return Err(Error::new(ErrorCode::INVALID_ARGUMENT, message));
         }
-        let topic = c_string(record.topic())?;
-        let mut hold = Owned { raw: ptr::null_mut(), free: sys::bus_hold_release };
+
+        let mut held = HeldRecord::borrowing(record)?;
         // SAFETY: The record is from the consumer's last poll, and only this thread can use that.
-        check(unsafe { sys::bus_record_hold(self.consumer.raw()?, &record.0, &mut hold.raw) })?;
-        let record = Record(sys::bus_record { topic: topic.as_ptr(), ..record.0 });
-        Ok(HeldRecord { record, _topic: topic, _hold: hold })
+        check(unsafe {
+            sys::bus_record_hold(self.consumer.raw()?, &record.0, &mut held.hold.raw)
+        })?;
+        self.consumer.keep_job(record);
+        Ok(held)
+    }
+
+    /// Unlike `hold`, this also succeeds beyond `max.held.segments`.
+    pub(crate) fn hold_or_copy(&self, record: &Record) -> Result<HeldRecord> {
+        if record.size() > COPY_BYTES_MAX {
+            if let Ok(held) = self.hold(record) {
+                return Ok(held);
+            }
+        }
+
+        let copy = HeldRecord::copy_of(record)?;
+        self.consumer.keep_job(record);
+        Ok(copy)
     }
 }
 
-impl ops::Deref for Records<'_> {
-    type Target = [Record];
+impl ops::Index<usize> for Records<'_> {
+    type Output = Record;
 
     #[inline]
-    fn deref(&self) -> &[Record] {
-        self.records
+    fn index(&self, index: usize) -> &Record {
+        self.get(index).expect("the index of the record is out of range")
     }
 }
 
 impl<'c> IntoIterator for Records<'c> {
     type Item = &'c Record;
-    type IntoIter = slice::Iter<'c, Record>;
+    type IntoIter = RecordIter<'c>;
 
     #[inline]
     fn into_iter(self) -> Self::IntoIter {
-        self.records.iter()
+        self.iter()
+    }
+}
+
+impl<'c> IntoIterator for &Records<'c> {
+    type Item = &'c Record;
+    type IntoIter = RecordIter<'c>;
+
+    #[inline]
+    fn into_iter(self) -> Self::IntoIter {
+        self.iter()
+    }
+}
+
+/// An iterator over [`Records`]. Each call of `next` counts the previous record as handled.
+#[derive(Debug)]
+#[must_use = "records that are not read are returned again"]
+pub struct RecordIter<'c> {
+    records: &'c [Record],
+    next: usize,
+    progress: &'c Progress,
+    is_stopped: &'c AtomicBool, // relaxed: it publishes nothing
+    is_outermost: bool,
+}
+
+impl<'c> Iterator for RecordIter<'c> {
+    type Item = &'c Record;
+
+    #[inline]
+    fn next(&mut self) -> Option<&'c Record> {
+        let index = self.next;
+        if self.is_outermost {
+            let is_stopped = self.is_stopped.load(Relaxed);
+            if index >= self.records.len() || (is_stopped && self.progress.truncate(index)) {
+                self.next = self.records.len();
+                self.progress.finish();
+                return None;
+            }
+            self.progress.advance(index);
+        }
+
+        let record = self.records.get(index)?;
+        self.next += 1;
+        Some(record)
+    }
+
+    #[inline]
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (0, Some(self.records.len() - self.next)) // a stop may end the iteration early
+    }
+}
+
+impl iter::FusedIterator for RecordIter<'_> {}
+
+impl Drop for RecordIter<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if self.is_outermost {
+            self.progress.leave_loop();
+        }
     }
 }

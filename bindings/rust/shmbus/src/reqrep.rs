@@ -4,7 +4,7 @@
 use crate::client::{timeout_ms, Owned};
 use crate::context::{debug_as_name, Context, Resource};
 use crate::error::{c_string, check, check_unit};
-use crate::{sys, Bus, Config, Consumer, Message, Record, Result, Waker};
+use crate::{sys, Ack, Bus, Config, Consumer, ErrorCode, Message, Record, Result, Stopper, Waker};
 use std::fmt::Display;
 use std::os::raw::c_int;
 use std::os::unix::io::BorrowedFd;
@@ -191,37 +191,50 @@ pub struct Server {
 debug_as_name!(Requester, Responder, Server);
 
 impl Server {
-    /// Opens both. Unless `config` sets them, `group.id` is the name of the service, and
-    /// `max.poll.records` is 1. Neither is inherited from `bus`.
+    /// Opens both. `group.id` is the name of the service, unless `config` names another group; that
+    /// of `bus` does not apply.
     pub fn new(bus: &Bus, service: &str, config: &Config) -> Result<Self> {
         let responder = Responder::new(bus, service, config)?;
-        let mut settings = Config::new().set("group.id", service).set("max.poll.records", 1);
-        settings.0.extend_from_slice(&config.0);
-        let settings = settings.set("enable.auto.commit", true); // `run` relies on it
-        let mut consumer = Consumer::new(bus, &settings)?;
-        consumer.subscribe_shared(&[service])?;
+        let consumer = Consumer::worker(bus, service, config)?;
         Ok(Self { responder, consumer })
     }
 
     /// Replies to each request with the value or the error that `handler` returns. Skips expired
-    /// requests. Returns after [`Waker::wake`], or when a poll fails.
+    /// requests. Returns after a stop, or when a poll fails.
     pub fn run<T: AsRef<[u8]>>(
         &mut self,
         mut handler: impl FnMut(&Record) -> Result<T, Box<dyn std::error::Error>>,
     ) -> Result<()> {
         loop {
-            let requests = self.consumer.poll(None)?;
-            if requests.is_empty() {
-                return Ok(());
+            let requests = self.consumer.poll_up_to(1, None)?;
+            let request = match requests.first() {
+                Some(request) => request,
+                None => return Ok(()),
+            };
+
+            let reply = |value| self.responder.reply(request, &Message::new().value(&value));
+            if let Err(error) = handler(request).and_then(|value: T| Ok(reply(value)?)) {
+                // A malformed request must not end the server.
+                drop(self.responder.reply_error(request, error));
             }
-            for request in requests.iter() {
-                let reply = |value| self.responder.reply(request, &Message::new().value(&value));
-                if let Err(error) = handler(request).and_then(|value: T| Ok(reply(value)?)) {
-                    // A malformed request must not end the server.
-                    drop(self.responder.reply_error(request, error));
-                }
+
+            match requests.consumer().ack(request, Ack::Accept) {
+                // The lock has ended. The next server finds the reply, and skips the request.
+                Err(error) if error.code() == ErrorCode::INVALID_RECORD_STATE => {}
+                other => other?,
             }
         }
+    }
+
+    /// Makes [`run`](Self::run) return at once. During a run, use a [`stopper`](Self::stopper).
+    pub fn stop(&self) {
+        self.consumer.stop();
+    }
+
+    /// Returns a handle with which the handler, another thread or a signal handler can end
+    /// [`run`](Self::run) after the reply to the current request.
+    pub fn stopper(&self) -> Stopper {
+        self.consumer.stopper()
     }
 
     /// Closes the responder and then the worker, each within `timeout`. Fails if either does.
@@ -230,7 +243,7 @@ impl Server {
         self.responder.close(timeout).and(self.consumer.close(timeout))
     }
 
-    /// Returns the consumer, for example for its [`waker`](Consumer::waker).
+    /// Returns the consumer, for example for its [`counters`](Consumer::counters).
     pub fn consumer(&mut self) -> &mut Consumer {
         &mut self.consumer
     }

@@ -38,10 +38,10 @@ impl Producer {
     fn end_transaction<T, E: From<Error>>(
         &self,
         mut result: thread::Result<Result<T, E>>,
-        mut consumer: Option<&mut Consumer>,
+        consumer: Option<&mut Consumer>,
     ) -> Result<T, E> {
         if let Ok(Ok(value)) = result {
-            match self.commit_transaction(consumer.as_deref_mut(), None) {
+            match self.commit_transaction(consumer.as_deref(), None) {
                 Ok(()) => return Ok(value),
                 Err(error) => result = Ok(Err(error.into())),
             }
@@ -73,12 +73,12 @@ impl Producer {
     /// as `PRODUCER_FENCED`, says whether to abort or to close the producer.
     pub fn commit_transaction(
         &self,
-        consumer: Option<&mut Consumer>,
+        consumer: Option<&Consumer>,
         timeout: impl Into<Option<Duration>>,
     ) -> Result<()> {
         let timeout = timeout_ms(timeout.into());
-        let consumer = consumer.map_or(Ok(null_mut()), Consumer::invalidate)?;
-        // SAFETY: As in `begin_transaction`. The consumer is open, and no record is borrowed.
+        let consumer = consumer.map_or(Ok(null_mut()), Consumer::for_commit)?;
+        // SAFETY: As in `begin_transaction`. The consumer is open, and its records stay valid.
         check_unit(unsafe { sys::bus_transaction_commit(self.raw()?, consumer, timeout) })
     }
 
@@ -86,13 +86,13 @@ impl Producer {
     /// consumer instead of its positions.
     pub fn commit_transaction_offsets(
         &self,
-        consumer: &mut Consumer,
+        consumer: &Consumer,
         offsets: &[TopicPartition],
         timeout: impl Into<Option<Duration>>,
     ) -> Result<()> {
         let (offsets, timeout) = (Assignments::new(offsets)?, timeout_ms(timeout.into()));
         let (list, count) = (offsets.0.as_ptr(), offsets.0.len());
-        let consumer = consumer.invalidate()?;
+        let consumer = consumer.for_commit()?;
         // SAFETY: As in `commit_transaction`.
         check_unit(unsafe {
             sys::bus_transaction_commit_offsets(self.raw()?, consumer, list, count, timeout)
@@ -108,7 +108,7 @@ impl Producer {
     ) -> Result<()> {
         let timeout = timeout_ms(timeout.into());
         let consumer = consumer.map_or(Ok(null_mut()), Consumer::invalidate)?;
-        // SAFETY: As in `commit_transaction`.
+        // SAFETY: As in `begin_transaction`. The consumer is open, and no record is borrowed.
         check_unit(unsafe { sys::bus_transaction_abort(self.raw()?, consumer, timeout) })
     }
 }

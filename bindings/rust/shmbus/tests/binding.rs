@@ -2,11 +2,12 @@
 //! Tests the crate against the busd at `$BUS_SOCKET`. Each test has a topic of its own.
 
 use shmbus::*;
+use std::future::{self, Future};
 use std::io::Write;
 use std::panic::{catch_unwind, AssertUnwindSafe};
 use std::sync::{mpsc, Arc, Mutex};
 use std::time::Duration;
-use std::{mem, thread};
+use std::{mem, task, thread};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -43,9 +44,12 @@ impl Fixture {
     }
 }
 
+/// Returns the first value of the next poll, and skips the others.
 fn first(consumer: &mut Consumer) -> Result<String> {
     loop {
-        if let Some(record) = consumer.poll(None)?.first() {
+        let records = consumer.poll(None)?;
+        records.mark_handled();
+        if let Some(record) = records.first() {
             return Ok(String::from_utf8(record.value().unwrap().to_vec()).unwrap());
         }
     }
@@ -74,7 +78,8 @@ fn thread_safety_follows_libbus() {
     fn shared<T: Send + Sync>() {}
     fn movable<T: Send>() {}
     shared::<(Bus, Admin, Producer, Topic, Waker, Message, Headers, &Record, HeldRecord, Error)>();
-    movable::<Consumer>();
+    shared::<(Job, Stopper)>();
+    movable::<(Consumer, Queue, Server, RecordIter)>();
 }
 
 #[test]
@@ -84,7 +89,7 @@ fn records_keep_their_parts() -> Result<()> {
     let sent =
         f.topic.send(&Message::new().key("k").value("").headers(&headers).timestamp_ms(0))?;
     assert_eq!((sent.partition, sent.offset, sent.timestamp_ms), (0, 0, 0));
-    f.topic.send_async(&Message::new())?;
+    f.topic.start_send(&Message::new())?;
     let mut consumer = f.reader()?;
     let records = consumer.poll(PATIENCE)?;
     assert_eq!(records.consumer().position(f.name, 0)?, 1);
@@ -145,10 +150,12 @@ fn handles_may_be_dropped_in_any_order_or_forgotten() -> Result<()> {
     let mut consumer = f.reader()?;
     mem::forget((f.reader()?, f.topic.clone()));
     drop(f);
-    topic.send_async(&Message::new().value("queued"))?;
+    topic.start_send(&Message::new().value("queued"))?;
     drop(lingering);
-    refused(topic.send(&Message::new()));
     assert_eq!(first(&mut consumer)?, "queued");
+    topic.start_send(&Message::new().value("alone"))?;
+    drop(topic);
+    assert_eq!(first(&mut consumer)?, "alone");
     let waker = consumer.waker();
     consumer.close(PATIENCE)?;
     waker.wake();
@@ -163,7 +170,7 @@ fn loans() -> Result<()> {
     fails(ErrorCode::MESSAGE_TOO_LARGE, f.topic.loan(&plain, usize::MAX, |loan| loan.commit()));
     f.topic.loan(&plain, 8, |loan| {
         mem::forget(loan);
-        refused(f.topic.send_async(&plain));
+        refused(f.topic.start_send(&plain));
         refused(f.topic.loan(&plain, 1, |loan| loan.commit()));
         refused(f.producer.flush(None));
         Ok::<_, Error>(())
@@ -206,12 +213,12 @@ fn delivery_callbacks() -> Result<()> {
         refused(topic.send(&Message::new()));
         report.send((id, outcome.unwrap().offset)).unwrap();
         if id == 10 {
-            topic.send_async(&Message::new().opaque(11)).unwrap();
+            topic.start_send(&Message::new().opaque(11)).unwrap();
             panic!("ours");
         }
     })?;
     *slot.lock().unwrap() = Some(producer.topic(f.name)?);
-    producer.topic(f.name)?.send_async(&Message::new().opaque(10))?;
+    producer.topic(f.name)?.start_send(&Message::new().opaque(10))?;
     panics(|| producer.flush(None));
     producer.close(None)?;
     // This ends only if the close has dropped the callback, although it owns a topic.
@@ -229,13 +236,14 @@ fn close_delivers_what_its_callbacks_send() -> Result<()> {
     let producer = Producer::with_delivery_callback(&f.bus, &config, move |_, outcome| {
         report.send(outcome.unwrap().offset).unwrap();
         if let Some(topic) = own.lock().unwrap().take() {
-            topic.send_async(&Message::new()).unwrap();
+            topic.start_send(&Message::new()).unwrap();
         }
     })?;
     let topic = producer.topic(f.name)?;
     *slot.lock().unwrap() = Some(topic.clone());
-    topic.send_async(&Message::new())?;
+    topic.start_send(&Message::new())?;
     producer.close(PATIENCE)?;
+    refused(topic.send(&Message::new()));
     assert_eq!(reports.iter().collect::<Vec<_>>(), [0, 1]);
     Ok(())
 }
@@ -248,7 +256,7 @@ fn failed_deliveries_are_reported() -> Result<()> {
     let on_delivery = move |_, outcome| report.send(outcome).unwrap();
     let producer = Producer::with_delivery_callback(&f.bus, &config, on_delivery)?;
     let topic = producer.topic(f.name)?; // dropping it sends the batch
-    topic.send_async(&Message::new())?;
+    topic.start_send(&Message::new())?;
     f.bus.admin().delete_topic(f.name)?;
     drop(topic);
     fails(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, producer.close(None));
@@ -270,7 +278,7 @@ fn delivery_callback_drops_its_producer() -> Result<()> {
         })?;
         let topic = producer.topic(f.name)?;
         give.send(producer).unwrap();
-        topic.send_async(&Message::new())?;
+        topic.start_send(&Message::new())?;
         drop(topic);
         assert_eq!(closed.recv_timeout(PATIENCE), Ok(()));
         assert_eq!(closed.recv_timeout(PATIENCE), Err(mpsc::RecvTimeoutError::Disconnected));
@@ -326,7 +334,7 @@ fn groups_rebalance_and_commit() -> Result<()> {
     assert_eq!(members[0].assignment, [(name.to_owned(), 0)]);
     consumer.commit_offsets(&[TopicPartition::new(name, 0, 1)], PATIENCE)?;
     assert_eq!(consumer.committed(name, 0)?, Some(1));
-    consumer.commit_async(Some(&[TopicPartition::new(name, 0, 2)]), |outcome, offsets| {
+    consumer.start_commit(Some(&[TopicPartition::new(name, 0, 2)]), |outcome, offsets| {
         assert_eq!((outcome, offsets[0].offset), (Ok(()), 2));
         panic!("ours");
     })?;
@@ -347,7 +355,7 @@ fn panics_lose_no_records() -> Result<()> {
     panics(|| first(&mut consumer));
     panics(move || {
         let mut consumer = consumer;
-        assert_eq!(first(&mut consumer).unwrap(), "a");
+        assert_eq!(consumer.poll(PATIENCE).unwrap()[0].offset(), 0);
         panic!("ours");
     });
     assert_eq!(Consumer::new(&bus, &config)?.committed(name, 0)?.unwrap_or(0), 0);
@@ -459,7 +467,9 @@ fn settings_and_closing() -> Result<()> {
         Consumer::new(&f.bus, &Config::new().set("client.id", "other")),
     );
     let grouped = Bus::open(&Config::new().set("group.id", "inherited"))?;
-    let mut queue = Queue::new(&grouped, &[f.name], &Config::new())?;
+    Queue::new(&grouped, f.name, &Config::new())?.poll(PATIENCE)?.unwrap().accept()?;
+    assert_eq!(f.bus.admin().describe_group(f.name)?.group_type, "share");
+    let mut queue = Queue::new(&f.bus, f.name, &Config::new().set("group.id", "inherited"))?;
     queue.poll(PATIENCE)?.unwrap().accept()?;
     let mut reader = Consumer::new(&grouped, &Config::new())?;
     reader.assign(&[TopicPartition::all(f.name)])?;
@@ -477,7 +487,7 @@ fn jobs() -> Result<()> {
     let fixture = Fixture::with_three("jobs")?;
     let options = TopicOptions::new().set("share.retry.backoff.ms", 0);
     assert!(fixture.bus.admin().ensure_queue(fixture.name, &options)?);
-    let mut queue = Queue::new(&fixture.bus, &[fixture.name], &Config::new())?;
+    let mut queue = Queue::new(&fixture.bus, fixture.name, &Config::new())?;
     drop(queue.poll(PATIENCE)?);
     let job = queue.poll(PATIENCE)?.unwrap();
     assert_eq!((job.value(), job.deliveries()), (Some(&b"a"[..]), 2));
@@ -485,9 +495,16 @@ fn jobs() -> Result<()> {
     job.renew()?;
     job.accept()?;
     queue.poll(PATIENCE)?.unwrap().retry(Duration::from_secs(3600))?;
-    queue.poll(PATIENCE)?.unwrap().reject()?;
+    queue.poll(PATIENCE)?.unwrap().reject("the\0reason")?;
     queue.commit(PATIENCE)?;
     drop(queue);
+
+    let mut dead = Consumer::new(&fixture.bus, &Config::new())?;
+    dead.assign(&[TopicPartition::all("jobs.dead")])?;
+    let headers = dead.poll(PATIENCE)?[0].copy()?.headers;
+    let mut values = headers.into_iter().filter_map(|(_, value)| value);
+    assert!(values.any(|value| value.ends_with(b"the reason")));
+
     fixture.topic.send(&Message::new())?;
     let mut worker = Consumer::new(&fixture.bus, &Config::new().set("group.id", fixture.name))?;
     worker.subscribe_shared(&[fixture.name])?;
@@ -505,9 +522,9 @@ fn server_ignores_settings_for_streams() -> Result<()> {
     let manual = Config::new().set("enable.auto.commit", false);
     let bus = Bus::open(&manual.clone().set("group.id", "application"))?;
     let mut server = Server::new(&bus, fixture.name, &manual)?;
-    let waker = server.consumer().waker();
+    let stopper = server.stopper();
     server.run(|_| {
-        waker.wake();
+        stopper.stop();
         Ok("")
     })?;
     server.close(PATIENCE)?;
@@ -522,7 +539,7 @@ fn request_and_reply() -> Result<()> {
     let unserved = absent.start(&Message::new(), PATIENCE).unwrap_err();
     assert_eq!(unserved.code(), ErrorCode::NO_RESPONDERS);
     let mut server = Server::new(&bus, name, &Config::new())?;
-    let waker = server.consumer().waker();
+    let stopper = server.stopper();
     let thread = thread::spawn(move || {
         let echo = |request: &Record| Ok(request.value().ok_or("no\0value")?.repeat(2));
         server.run(echo).map(|()| server)
@@ -539,7 +556,7 @@ fn request_and_reply() -> Result<()> {
     assert_eq!((id, error.code(), error.message()), (bad, ErrorCode::REMOTE_ERROR, "no value"));
     let (id, result) = requester.poll(None)?.unwrap();
     assert_eq!((id, result?.value()), (good, Some(&b"bb"[..])));
-    waker.wake();
+    stopper.stop();
     let server = thread.join().unwrap()?;
     let late = requester.request(&Message::new(), Duration::from_millis(1));
     assert_eq!(late.unwrap_err().code(), ErrorCode::TIMED_OUT);
@@ -600,19 +617,187 @@ fn transactions_fence_and_commit_offsets() -> Result<()> {
     first(&mut consumer)?;
     for offsets in [vec![TopicPartition::new(f.name, 0, 1)], vec![]] {
         producer.begin_transaction()?;
-        producer.commit_transaction_offsets(&mut consumer, &offsets, PATIENCE)?;
+        producer.commit_transaction_offsets(&consumer, &offsets, PATIENCE)?;
         assert_eq!(consumer.committed(f.name, 0)?, Some(1));
     }
     Ok(())
 }
 
+fn is_b(record: &Record) -> bool {
+    record.value() == Some(b"b")
+}
+
+/// Runs a loop that calls `action` at the record "b", and then ends.
+fn leave_at_b<T>(records: Records, action: impl FnOnce(&Consumer) -> T) -> T {
+    for record in records {
+        if is_b(record) {
+            return action(records.consumer());
+        }
+    }
+    unreachable!()
+}
+
+/// Runs a task until it waits at the record "b", and drops it.
+fn cancel_at_b(records: Records) {
+    struct Ignore;
+    impl task::Wake for Ignore {
+        fn wake(self: Arc<Self>) {}
+    }
+
+    let mut future = Box::pin(async {
+        for record in records {
+            if is_b(record) {
+                future::pending::<()>().await;
+            }
+        }
+    });
+    let waker = Arc::new(Ignore).into();
+    assert!(future.as_mut().poll(&mut task::Context::from_waker(&waker)).is_pending());
+}
+
+/// Ways to use a poll's three records: a name, the offset at which the next poll starts, the offset
+/// that a close commits instead, and the code.
+const IDIOMS: &[(&str, i64, i64, fn(Records))] = &[
+    ("unread", 0, 0, |r| assert_eq!(r.len(), 3)),
+    ("unread-commit", 3, 3, |r| r.consumer().commit(None).unwrap()),
+    ("collect", 3, 3, |r| assert_eq!(r.iter().collect::<Vec<_>>().len(), 3)),
+    ("return", 1, 1, |r| leave_at_b(r, |_| ())),
+    ("panic", 1, 1, |r| panics::<()>(|| leave_at_b(r, |_| panic!("ours")))),
+    ("cancel", 1, 1, cancel_at_b),
+    ("commit", 2, 2, |r| leave_at_b(r, |c| c.commit(None)).unwrap()),
+    ("start-commit", 2, 2, |r| leave_at_b(r, |c| c.start_commit(None, |_, _| ())).unwrap()),
+    ("position", 1, 1, |r| assert_eq!(leave_at_b(r, |c| c.position("idioms", 0)), Ok(2))),
+    ("any", 1, 1, |r| assert!(r.iter().any(is_b))),
+    ("take", 1, 1, |r| r.iter().take(2).for_each(drop)),
+    ("nested", 1, 1, |r| assert_eq!(leave_at_b(r, |_| r.iter().count()), 3)),
+    ("second-pass", 1, 1, |r| assert!(r.iter().count() == 3 && r.iter().any(is_b))),
+    ("last-then-loop", 1, 1, |r| assert!(r.last().is_some() && r.iter().any(is_b))),
+    ("first", 1, 0, |r| assert!(r.first().is_some())),
+    ("indexes", 3, 2, |r| assert!((0..r.len()).all(|i| r[i].key().is_none()))),
+    ("slice", 3, 0, |r| assert_eq!(r.as_slice().len(), 3)),
+];
+
 #[test]
-fn queue_of_several_topics() -> Result<()> {
-    let (idle, f) = (Fixture::new("queue-idle")?, Fixture::with_three("queue-busy")?);
-    fails(ErrorCode::INVALID_ARGUMENT, Queue::new(&f.bus, &[], &Config::new()));
-    let mut queue = Queue::new(&f.bus, &[idle.name, f.name], &Config::new())?;
-    assert_eq!(queue.poll(PATIENCE)?.unwrap().topic(), f.name);
-    assert_eq!(f.bus.admin().describe_group(idle.name)?.group_type, "share");
+fn idioms() -> Result<()> {
+    let f = Fixture::with_three("idioms")?;
+    let open = |group| Consumer::new(&f.bus, &Config::new().set("group.id", group));
+    for &(name, next_polled, committed, use_records) in IDIOMS {
+        let run = |group| -> Result<Consumer> {
+            let mut consumer = open(group)?;
+            consumer.assign(&[TopicPartition::all(f.name)])?;
+            use_records(consumer.poll(PATIENCE)?);
+            Ok(consumer)
+        };
+
+        let timeout = if next_polled < 3 { PATIENCE } else { Duration::ZERO };
+        let next = run(f.name)?.poll(timeout)?.first().map_or(3, Record::offset);
+        assert_eq!(next, next_polled, "{name}");
+
+        drop(run(name)?);
+        assert_eq!(open(name)?.committed(f.name, 0)?.unwrap_or(0), committed, "{name}");
+    }
+    Ok(())
+}
+
+#[test]
+fn stop_repeats_nothing() -> Result<()> {
+    let f = Fixture::with_three("stop")?;
+    for (reads_len, expected) in [(false, &[0][..]), (true, &[1, 2])] {
+        let mut consumer = Consumer::new(&f.bus, &Config::new().set("group.id", f.name))?;
+        consumer.subscribe(&[f.name])?;
+        let (stopper, mut seen) = (consumer.stopper(), Vec::new());
+        while let Some(records) = consumer.next_records()? {
+            assert!(!reads_len || records.len() == 2);
+            for record in records {
+                seen.push(record.offset());
+                thread::scope(|scope| drop(scope.spawn(|| stopper.stop())));
+            }
+        }
+        assert_eq!(seen, expected);
+
+        drop(consumer);
+        stopper.stop();
+    }
+    Ok(())
+}
+
+#[test]
+fn transaction_for_each_record() -> Result<()> {
+    let f = Fixture::with_three("txn-each")?;
+    let config = Config::new().set("group.id", f.name).set("enable.auto.commit", false);
+    let producer = Producer::new(&f.bus, &Config::new().set("transactional.id", f.name))?;
+    let mut consumer = Consumer::new(&f.bus, &config)?;
+    consumer.assign(&[TopicPartition::all(f.name)])?;
+
+    let records = consumer.poll(PATIENCE)?;
+    for record in records.iter().take(2) {
+        producer.begin_transaction()?;
+        producer.commit_transaction(Some(records.consumer()), PATIENCE)?;
+        assert_eq!(records.consumer().committed(f.name, 0)?, Some(record.offset() + 1));
+    }
+    assert_eq!(consumer.poll(PATIENCE)?[0].offset(), 2);
+    Ok(())
+}
+
+#[test]
+fn leaving_a_loop_releases_its_jobs() -> Result<()> {
+    let f = Fixture::with_three("unreached")?;
+    f.bus.admin().ensure_queue(f.name, &TopicOptions::new().set("share.retry.backoff.ms", 0))?;
+    let mut worker = Consumer::new(&f.bus, &Config::new().set("group.id", f.name))?;
+    worker.subscribe_shared(&[f.name])?;
+    let jobs = worker.poll(PATIENCE)?;
+    let held = jobs.hold(&jobs[0])?;
+    leave_at_b(jobs, |_| ());
+
+    for expected in [(1, 2), (2, 1)] {
+        let jobs = worker.poll(PATIENCE)?;
+        assert_eq!((jobs[0].offset(), jobs[0].deliveries()), expected);
+        jobs.consumer().ack(&jobs[0], Ack::Accept)?;
+    }
+    worker.ack(&held, Ack::Accept)
+}
+
+#[test]
+fn jobs_move_to_other_threads() -> Result<()> {
+    let f = Fixture::with_three("threads")?;
+    let mut queue = Queue::new(&f.bus, f.name, &Config::new().set("max.poll.records", 1))?;
+    queue.fd()?;
+    while let Some(job) = queue.poll(None)? {
+        assert!(queue.poll(Duration::ZERO)?.is_none() && !queue.wait_for_jobs(Duration::ZERO));
+        if job.offset() == 2 {
+            queue.stop();
+        }
+        thread::spawn(|| job.accept());
+    }
+
+    assert!(queue.wait_for_jobs(None));
+    queue.close(PATIENCE)?;
+    assert_eq!(f.bus.admin().group_offsets(f.name)?[0].position.offset, 3);
+    Ok(())
+}
+
+#[test]
+fn jobs_outlive_their_queue_and_the_hold_limit() -> Result<()> {
+    let f = Fixture { name: "owned.memory", ..Fixture::new("owned")? };
+    let admin = f.bus.admin();
+    admin.create_topic(f.name, &TopicOptions::new().partitions(1).memory_bytes(4 << 20))?;
+    let topic = f.producer.topic(f.name)?;
+    let mut queue = Queue::new(&f.bus, f.name, &Config::new().set("max.held.segments", 1))?;
+    let (value, headers) = (vec![b'x'; 1 << 19], Headers::new().with("h", "v")?);
+    let mut jobs = Vec::new();
+    for _ in 0..3 {
+        topic.send(&Message::new().key("").value(&value).headers(&headers))?;
+        jobs.push(queue.poll(PATIENCE)?.unwrap());
+    }
+
+    queue.close(PATIENCE)?;
+    for job in jobs {
+        assert!(job.value() == Some(&value) && job.key() == Some(b"") && job.topic() == f.name);
+        assert_eq!(job.header("h")?.unwrap().value, Some(&b"v"[..]));
+        job.accept()?;
+    }
+    assert_eq!(admin.group_offsets(f.name)?[0].position.offset, 3);
+    assert!(admin.describe_group(f.name)?.members.unwrap().is_empty());
     Ok(())
 }
 
@@ -623,7 +808,7 @@ fn custom_partitioner() -> Result<()> {
     let mut producer = Producer::new(&bus, &Config::new())?;
     producer.set_partitioner(move |topic, key, partitions| {
         assert_eq!((topic, partitions), (name, 3));
-        refused(other.send_async(&Message::new()));
+        refused(other.start_send(&Message::new()));
         key.map_or(1, |key| key[0].into())
     })?;
     let topic = producer.topic(name)?;

@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The calls on a worker's jobs, which `Consumer` and `Job` share.
+
+use crate::client::timeout_ms;
+use crate::context::permit_call;
+use crate::error::{c_string, check_unit};
+use crate::{sys, Ack, Bus, Record, Result};
+use std::ptr::null;
+
+/// A consumer that its user keeps open, and whose subscription does not change during a call. The
+/// calls keep its records valid.
+#[derive(Clone, Copy)]
+pub(crate) struct Answers(pub *mut sys::bus_consumer);
+
+// SAFETY: Any thread may make these calls, also while the owner polls.
+unsafe impl Send for Answers {}
+// SAFETY: As above.
+unsafe impl Sync for Answers {}
+
+impl Answers {
+    pub fn ack(self, job: &Record, ack: Ack) -> Result<()> {
+        permit_call()?;
+        // SAFETY: The invariant of this type.
+        check_unit(unsafe {
+            match ack {
+                Ack::Accept => sys::bus_ack(self.0, &job.0, sys::BUS_ACCEPT),
+                Ack::Retry(delay) => sys::bus_retry(self.0, &job.0, timeout_ms(Some(delay))),
+                Ack::Reject => sys::bus_ack(self.0, &job.0, sys::BUS_REJECT),
+                Ack::Renew => sys::bus_ack(self.0, &job.0, sys::BUS_RENEW),
+                Ack::PutBack => sys::bus_ack(self.0, &job.0, sys::BUS_PUT_BACK),
+            }
+        })
+    }
+
+    pub fn reject(self, job: &Record, reason: &str) -> Result<()> {
+        permit_call()?;
+        let text = c_string(&reason.replace('\0', " "))?;
+        let pointer = if reason.is_empty() { null() } else { text.as_ptr() };
+        // SAFETY: The invariant of this type. The reason is borrowed only for the call.
+        check_unit(unsafe { sys::bus_reject(self.0, &job.0, pointer) })
+    }
+
+    pub fn is_locked(self, job: &Record) -> bool {
+        // SAFETY: The invariant of this type.
+        permit_call().is_ok() && unsafe { sys::bus_record_lock_ms(self.0, &job.0) } > 0
+    }
+
+    /// Releases a job that the program can no longer answer, unless its lock has ended.
+    pub fn retry_dropped(self, job: &Record, bus: &Bus) {
+        if self.is_locked(job) && self.ack(job, Ack::Retry(Default::default())).is_ok() {
+            let (topic, partition, offset) = (job.topic(), job.partition(), job.offset());
+            bus.warn(&format!(
+                "{topic}-{partition}: the job at offset {offset} was dropped without an answer, \
+                 and will be retried: accept, retry or reject each job"
+            ));
+        }
+    }
+}
