@@ -8,6 +8,8 @@ PYTHON_PACKAGE = \
 	bindings/python/shmbus/_asyncio.py \
 	bindings/python/shmbus/_client.py \
 	bindings/python/shmbus/_consumer.py \
+	bindings/python/shmbus/_error_codes.py \
+	bindings/python/shmbus/_errors.py \
 	bindings/python/shmbus/_job.py \
 	bindings/python/shmbus/_native.pyi \
 	bindings/python/shmbus/_producer.py \
@@ -42,7 +44,8 @@ EXTRA_DIST += \
 	bindings/python/tests/test_reqrep.py \
 	bindings/python/tests/test_run.py \
 	bindings/python/tests/test_testing.py \
-	bindings/python/tests/test_transaction.py
+	bindings/python/tests/test_transaction.py \
+	bindings/python/tests/test_types.py
 
 EXTRA_DIST += \
 	examples/exactly_once/upper.py \

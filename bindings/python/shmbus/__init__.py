@@ -16,8 +16,9 @@ Conventions:
   It connects when it is created, to `socket.path`, $BUS_SOCKET or the default socket.
 - Timeouts are in seconds; None or a negative number means no limit. Timestamps are milliseconds
   since the Unix epoch.
-- Failures raise Error. A call on a closed client, or on one that a forked child has inherited,
-  raises it with the code WRONG_STATE. A wrong argument raises TypeError or ValueError.
+- Failures raise Error, or a subclass such as TimedOutError. A call on a closed client, or on one
+  that a forked child has inherited, raises it with the code WRONG_STATE. A wrong argument raises
+  TypeError or ValueError.
 - Any thread may call any method. A call that blocks releases the GIL.
 - libbus's log messages go to the logger "shmbus" when the client next polls, flushes or closes,
   and after each call of an AdminClient. Unless logging is configured, warnings go to standard error.
@@ -55,6 +56,18 @@ from ._client import (
     check_library_version as _check_library_version,
 )
 from ._consumer import Consumer
+from ._errors import (
+    AlreadyExistsError,
+    AuthorizationError,
+    InvalidArgumentError,
+    NoRespondersError,
+    NotFoundError,
+    QueueFullError,
+    RemoteError,
+    TimedOutError,
+    TransactionAbortableError,
+    UnavailableError,
+)
 from ._job import Job
 from ._producer import Delivery, Loan, Producer, Transaction
 from ._queue import Queue
@@ -75,16 +88,21 @@ else:
 
 __all__ = [
     "AdminClient",
+    "AlreadyExistsError",
+    "AuthorizationError",
     "Consumer",
     "Delivery",
     "Error",
     "ErrorCode",
     "GroupInfo",
     "GroupOffset",
+    "InvalidArgumentError",
     "Job",
     "Loan",
     "MemberInfo",
     "Message",
+    "NoRespondersError",
+    "NotFoundError",
     "OFFSET_BEGINNING",
     "OFFSET_END",
     "OFFSET_INVALID",
@@ -96,13 +114,18 @@ __all__ = [
     "Path",
     "Producer",
     "Queue",
+    "QueueFullError",
+    "RemoteError",
     "Requester",
     "Responder",
     "Server",
     "TIMESTAMP_CREATE_TIME",
     "TIMESTAMP_NOT_AVAILABLE",
+    "TimedOutError",
     "TopicInfo",
     "TopicPartition",
     "Transaction",
+    "TransactionAbortableError",
+    "UnavailableError",
     "library_version",
 ]

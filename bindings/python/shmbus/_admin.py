@@ -3,7 +3,8 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable, Iterable, Mapping, NamedTuple, TypeVar
+import dataclasses
+from typing import Any, Callable, Iterable, Mapping, TypeVar
 
 from . import _native
 from ._client import (
@@ -15,6 +16,7 @@ from ._client import (
     connect,
     forward_logs,
     interruptible,
+    is_connected,
     setting_text,
     to_tuples,
 )
@@ -22,7 +24,8 @@ from ._client import (
 T = TypeVar("T")
 
 
-class PartitionInfo(NamedTuple):
+@dataclasses.dataclass(frozen=True)
+class PartitionInfo:
     """The brokers that store a partition, as node ids."""
 
     id: int
@@ -31,14 +34,16 @@ class PartitionInfo(NamedTuple):
     isrs: list[int]
 
 
-class TopicInfo(NamedTuple):
+@dataclasses.dataclass(frozen=True)
+class TopicInfo:
     """A topic and its partitions."""
 
     name: str
     partitions: list[PartitionInfo]
 
 
-class MemberInfo(NamedTuple):
+@dataclasses.dataclass(frozen=True)
+class MemberInfo:
     """A member of a group. Only a static member has an instance id."""
 
     member_id: str
@@ -50,7 +55,8 @@ class MemberInfo(NamedTuple):
     assignment: list[TopicPartition]
 
 
-class GroupInfo(NamedTuple):
+@dataclasses.dataclass(frozen=True)
+class GroupInfo:
     """A group and its members."""
 
     name: str
@@ -61,7 +67,8 @@ class GroupInfo(NamedTuple):
     members: list[MemberInfo]
 
 
-class GroupOffset(NamedTuple):
+@dataclasses.dataclass(frozen=True)
+class GroupOffset:
     """A committed offset. The end offset and the lag are -1 if they are unknown.
 
     For a share group, the offset is that of the oldest unfinished record, and the lag counts the
@@ -108,6 +115,11 @@ class AdminClient:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    @property
+    def connected(self) -> bool:
+        """Whether the client is open and connected to busd. It reconnects by itself."""
+        return is_connected(self._connection)
 
     @property
     def closed(self) -> bool:
@@ -294,8 +306,8 @@ class AdminClient:
         groups = []
         for fields, members in self._call(_native.fetch_groups, group):
             infos = [
-                MemberInfo._make((*member, [TopicPartition(*p) for p in assigned]))
+                MemberInfo(*member, [TopicPartition(*p) for p in assigned])
                 for member, assigned in members
             ]
-            groups.append(GroupInfo._make((*fields, infos)))
+            groups.append(GroupInfo(*fields, infos))
         return groups

@@ -6,7 +6,6 @@ from __future__ import annotations
 import _thread
 import contextlib
 import dataclasses
-import enum
 import logging
 import math
 import os
@@ -14,9 +13,10 @@ import re
 import sys
 import threading
 import time
-from typing import TYPE_CHECKING, Any, Callable, Iterable, Iterator, Mapping, NamedTuple, TypeVar
+from typing import Any, Callable, Iterable, Iterator, Mapping, TypeVar
 
 from . import _native
+from ._error_codes import ErrorCode as ErrorCode
 
 T = TypeVar("T")
 
@@ -36,19 +36,6 @@ LOG_LEVELS = {3: logging.ERROR, 4: logging.WARNING, 6: logging.INFO, 7: logging.
 
 logger = logging.getLogger("shmbus")
 
-if TYPE_CHECKING:
-
-    class _AnyMember(type):
-        def __getattr__(cls, name: str) -> ErrorCode:
-            ...
-
-    class ErrorCode(int, metaclass=_AnyMember):
-        name: str
-
-else:
-    ErrorCode = enum.IntEnum("ErrorCode", _native.error_codes(), module="shmbus")
-    ErrorCode.__doc__ = "The values of Error.code, with the names that libbus(3) lists."
-
 
 @dataclasses.dataclass(order=True)
 class TopicPartition:
@@ -67,7 +54,8 @@ class TopicPartition:
         return hash((self.topic, self.partition))
 
 
-class Path(NamedTuple):
+@dataclasses.dataclass(frozen=True)
+class Path:
     """How records travel between this process and a partition, and why."""
 
     kind: str  # "direct" (in place), "broker", or "unknown" while it is not attached
@@ -120,15 +108,17 @@ def connect(config: Mapping[str, object]) -> _native.Connection:
     return interruptible(_native.Connection, settings)
 
 
+def is_connected(connection: _native.Connection | None) -> bool:
+    return connection is not None and connection.is_connected()
+
+
 def forward_logs(connection: _native.Connection | None) -> None:
     while connection and (entry := connection.next_log()):
         logger.log(LOG_LEVELS.get(entry[0], logging.INFO), "%s", entry[1])
 
 
 def closed_error(what: str) -> _native.Error:
-    error = _native.Error(f"the {what} is closed")
-    error.code, error.name, error.retriable = ErrorCode.WRONG_STATE, "WRONG_STATE", False
-    return error
+    return _native.Error(f"the {what} is closed", ErrorCode.WRONG_STATE)
 
 
 def deadline_of(timeout: float | None) -> float:

@@ -3,17 +3,13 @@
 
 from typing import Any, Callable, Iterable, NoReturn, Optional, final
 
+from ._errors import Error as Error
+
 _Offsets = tuple[tuple[str, int, int], ...]
 _Settings = tuple[tuple[str, Optional[str]], ...]
 _Report = tuple[int, Optional[Error], int, int, int]
 _Member = tuple[tuple[str, Optional[str], str, str, str, int], list[tuple[str, int]]]
 _Listener = Callable[..., None]
-
-class Error(Exception):
-    code: int
-    name: str
-    retriable: bool
-    accepted: int  # only from Producer.produce_many()
 
 @final
 class Message:
@@ -41,6 +37,7 @@ class Message:
 @final
 class Connection:
     def __new__(cls, settings: dict[str, str], /) -> Connection: ...
+    def is_connected(self) -> bool: ...
     def next_log(self) -> tuple[int, str] | None: ...
     def setting(self, name: str, /) -> str | None: ...
 
@@ -156,7 +153,7 @@ class Responder:
     def close(self, timeout_ms: int, /) -> None: ...
 
 def library_version() -> str: ...
-def error_codes() -> list[tuple[str, int]]: ...
+def is_retriable(code: int, message: str, /) -> bool: ...
 def watch_sigterm() -> None: ...
 def exit_after_delivery(function: Callable[[int], NoReturn], status: int, /) -> NoReturn: ...
 def ensure_queue(

@@ -5,9 +5,10 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import dataclasses
 import itertools
 import os
-from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping, NamedTuple, Optional, Union
+from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping, Optional, Union
 
 from . import _native
 from ._asyncio import Worker, new_future, result_of
@@ -22,6 +23,7 @@ from ._client import (
     deadline_of,
     forward_logs,
     interruptible,
+    is_connected,
     keeping_exception,
     logger,
     slice_ms,
@@ -53,12 +55,18 @@ def _exit(status: int, _original: Any = os._exit) -> None:
 setattr(os, "_exit", _exit)
 
 
-class Delivery(NamedTuple):
+@dataclasses.dataclass(frozen=True, init=False)
+class Delivery:
     """Where a record was written."""
 
     partition: int
     offset: int
-    timestamp: int
+    timestamp: int  # in milliseconds since the Unix epoch
+
+    def __init__(self, partition: int, offset: int, timestamp: int) -> None:
+        # Each send makes one, and the generated method of a frozen class takes twice as long.
+        fields = self.__dict__
+        fields["partition"], fields["offset"], fields["timestamp"] = partition, offset, timestamp
 
 
 def header_pairs(headers: Headers) -> tuple[tuple[str, Data], ...] | None:
@@ -148,6 +156,11 @@ class Producer:
 
     def __bool__(self) -> bool:
         return True
+
+    @property
+    def connected(self) -> bool:
+        """Whether the client is open and connected to busd. It reconnects by itself."""
+        return is_connected(self._connection)
 
     @property
     def closed(self) -> bool:

@@ -37,6 +37,12 @@ connection_next_log(struct connection *self, PyObject *Py_UNUSED(args))
     return entry;
 }
 
+static PyObject *
+connection_is_connected(struct connection *self, PyObject *Py_UNUSED(args))
+{
+    return PyBool_FromLong(bus_connected(self->bus));
+}
+
 /* Returns the effective value of a setting, or None. */
 static PyObject *
 connection_setting(struct connection *self, PyObject *args)
@@ -105,6 +111,7 @@ connection_dealloc(struct connection *self)
 }
 
 static PyMethodDef methods[] = {
+    METHOD("is_connected", connection_is_connected, METH_NOARGS, NULL),
     METHOD("next_log", connection_next_log, METH_NOARGS, NULL),
     METHOD("setting", connection_setting, METH_VARARGS, NULL),
     {0},

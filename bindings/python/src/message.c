@@ -265,6 +265,39 @@ message_repr(struct message *self)
         "<shmbus.Message %U-%d at offset %lld>", self->topic, self->partition, self->offset);
 }
 
+/* Returns a tuple of all that a message says about its record. */
+static PyObject *
+message_fields(const struct message *self)
+{
+    PyObject *headers = self->headers ? new_reference(self->headers) : PyTuple_New(0);
+    return Py_BuildValue("LiLOOON", self->offset, self->partition, self->timestamp_ms, self->topic,
+        self->key, self->value, headers);
+}
+
+static PyObject *
+message_compare(struct message *self, PyObject *other, int operation)
+{
+    if ((PyObject *)Py_TYPE(other) != message_type || (operation != Py_EQ && operation != Py_NE))
+        return new_reference(Py_NotImplemented);
+
+    PyObject *left = message_fields(self);
+    PyObject *right = left ? message_fields((struct message *)other) : NULL;
+    PyObject *result = right ? PyObject_RichCompare(left, right, operation) : NULL;
+    Py_XDECREF(left);
+    Py_XDECREF(right);
+    return result;
+}
+
+/* Hashes only the position, because a value may be large, or not hashable. */
+static Py_hash_t
+message_hash(struct message *self)
+{
+    PyObject *position = Py_BuildValue("OiL", self->topic, self->partition, self->offset);
+    Py_hash_t hash = position ? PyObject_Hash(position) : -1;
+    Py_XDECREF(position);
+    return hash;
+}
+
 #define GETTER(name, doc) METHOD(#name, message_##name, METH_NOARGS, #name "($self, /)\n--\n\n" doc)
 
 static PyMethodDef methods[] = {
@@ -287,9 +320,12 @@ static PyMethodDef methods[] = {
 static PyType_Slot slots[] = {
     SLOT(Py_tp_doc, "Message(topic, partition=-1, offset=-1, timestamp=-1, key=None, value=None, "
                     "headers=None)\n--\n\n"
-                    "An immutable record. It stays valid for as long as it is referenced."),
+                    "An immutable record. It stays valid for as long as it is referenced.\n\n"
+                    "Two messages are equal if all these fields are."),
     SLOT(Py_tp_new, message_new),
     SLOT(Py_tp_dealloc, message_dealloc),
+    SLOT(Py_tp_richcompare, message_compare),
+    SLOT(Py_tp_hash, message_hash),
     SLOT(Py_tp_repr, message_repr),
     SLOT(Py_tp_methods, methods),
     {0},

@@ -12,6 +12,7 @@ unsigned fork_count;
 PyObject *connection_type, *message_type, *held_value_type, *loan_type, *loan_value_type;
 PyObject *consumer_type;
 static PyObject *producer_type, *requester_type, *responder_type, *error_type;
+static PyObject *errors_by_number; /* BY_NUMBER of _errors.py */
 
 PyObject *
 new_reference(PyObject *object)
@@ -64,13 +65,34 @@ set_new_attribute(PyObject *object, const char *name, PyObject *value)
     return is_set;
 }
 
+/* Returns an instance of the class for the code, with its message and its attribute `code`. */
+static PyObject *
+error_allocate(int code, const char *text)
+{
+    PyObject *number = PyLong_FromLong(code);
+    if (!number)
+        return NULL;
+
+    /* A newer libbus may have codes that this package does not know. */
+    PyObject *known = PyDict_GetItem(errors_by_number, number);
+    PyObject *allocator = known ? PyTuple_GetItem(known, 0) : error_type;
+    PyObject *attribute = known ? PyTuple_GetItem(known, 1) : number;
+
+    PyObject *error = PyObject_CallFunction(allocator, "N", text_new(text));
+    if (error && PyObject_SetAttrString(error, "code", attribute) < 0)
+        Py_CLEAR(error);
+    Py_DECREF(number);
+    return error;
+}
+
 PyObject *
 error_new(int code, const char *text)
 {
-    PyObject *error = PyObject_CallFunction(error_type, "N", text_new(text));
-    if (error && set_new_attribute(error, "code", PyLong_FromLong(abs(code))) &&
-        set_new_attribute(error, "name", text_new(bus_err_name(code))) &&
-        set_new_attribute(error, "retriable", PyBool_FromLong(bus_error_retriable(code, text))))
+    /* An allocation may run a finalizer that calls libbus, and so replaces the text. */
+    bool is_retriable = bus_error_retriable(code, text);
+    PyObject *error = error_allocate(abs(code), text);
+    if (error && set_new_attribute(error, "name", text_new(bus_err_name(code))) &&
+        set_new_attribute(error, "retriable", PyBool_FromLong(is_retriable)))
         return error;
     Py_XDECREF(error);
     return NULL;
@@ -81,7 +103,7 @@ error_raise(int code, const char *text)
 {
     PyObject *error = error_new(code, text);
     if (error)
-        PyErr_SetObject(error_type, error);
+        PyErr_SetObject((PyObject *)Py_TYPE(error), error);
     Py_XDECREF(error);
     return NULL;
 }
@@ -163,19 +185,15 @@ library_version(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(args))
     return text_new(bus_version());
 }
 
+/* is_retriable(code, message) */
 static PyObject *
-error_codes(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(args))
+error_is_retriable(PyObject *Py_UNUSED(module), PyObject *args)
 {
-    static const int codes[] = {
-#define BUS_DEF(number, name, retriable, text) number,
-#include <bus/errors.def>
-#undef BUS_DEF
-    };
-    PyObject *list = PyList_New(0);
-    for (size_t i = 0; list && i < sizeof codes / sizeof *codes; i++)
-        if (!list_append_new(list, Py_BuildValue("si", bus_err_name(codes[i]), codes[i])))
-            Py_CLEAR(list);
-    return list;
+    int code;
+    const char *message;
+    if (!PyArg_ParseTuple(args, "is", &code, &message))
+        return NULL;
+    return PyBool_FromLong(bus_error_retriable(code, message));
 }
 
 static void
@@ -195,13 +213,11 @@ add_type(PyObject *module, const char *name, PyObject *type)
 static bool
 add_types(PyObject *module)
 {
-    error_type = PyErr_NewExceptionWithDoc("shmbus.Error",
-        "A failure that libbus or busd reported. str() says what failed and how to fix it.\n\n"
-        "Attributes:\n"
-        "    code: a number to compare with ErrorCode. Codes below 1000 are Kafka's.\n"
-        "    name: the name of the code, such as \"TOPIC_ALREADY_EXISTS\".\n"
-        "    retriable: whether the same call may succeed later.",
-        NULL, NULL);
+    PyObject *errors = PyImport_ImportModule("shmbus._errors");
+    if (errors && (errors_by_number = PyObject_GetAttrString(errors, "BY_NUMBER")))
+        error_type = PyObject_GetAttrString(errors, "Error");
+    Py_XDECREF(errors);
+
     return add_type(module, "Error", error_type) &&
            add_type(module, "Connection", connection_type = PyType_FromSpec(&connection_spec)) &&
            add_type(module, "Message", message_type = PyType_FromSpec(&message_spec)) &&
@@ -222,7 +238,7 @@ PyInit__native(void)
     static PyMethodDef functions[] = {
         METHOD("library_version", library_version, METH_NOARGS,
             "library_version()\n--\n\nReturns the version of the libbus that is loaded."),
-        METHOD("error_codes", error_codes, METH_NOARGS, NULL),
+        METHOD("is_retriable", error_is_retriable, METH_VARARGS, NULL),
         METHOD("exit_after_delivery", exit_after_delivery, METH_VARARGS, NULL),
         METHOD("watch_sigterm", exit_watch_sigterm, METH_NOARGS, NULL),
         {0},

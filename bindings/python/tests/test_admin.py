@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the administration of topics, settings and groups."""
 
+from dataclasses import astuple
+
 from support import TIMEOUT, BusTest, shmbus
 
 
@@ -16,7 +18,8 @@ class AdminTest(BusTest):
         admin.add_partitions("t", 3)
         topic = admin.describe_topic("t")
         leader = topic.partitions[0].leader
-        self.assertEqual(topic, ("t", [(n, leader, [leader], [leader]) for n in range(3)]))
+        partitions = [(n, leader, [leader], [leader]) for n in range(3)]
+        self.assertEqual(astuple(topic), ("t", partitions))
         self.assertEqual(admin.list_topics()["t"], topic)
         self.assertEqual(admin.topic_config("t")["retention.ms"], "5000000")
         admin.alter_topic("t", {"retention.ms": None})
@@ -47,7 +50,8 @@ class AdminTest(BusTest):
         admin, group = self.admin, self.topic
         self.fill(b"0", b"1", b"2")
         admin.alter_group_offsets(group, [self.at(1)])
-        self.assertEqual(admin.group_offsets(group), [(self.topic, 0, 1, 3, 2, 0, 0, 0, -1)])
+        (offset,) = admin.group_offsets(group)
+        self.assertEqual(astuple(offset), (self.topic, 0, 1, 3, 2, 0, 0, 0, -1))
         with self.member({"client.id": "me", "group.instance.id": "static"}) as member:
             self.assertEqual(member.poll(TIMEOUT).value(), b"1")
         (info,) = admin.list_groups()[group].members
@@ -70,7 +74,7 @@ class AdminTest(BusTest):
             info = admin.list_groups()[group]
             self.assertEqual((info.type, info.members[0].type), ("share", "share"))
             (offset,) = admin.group_offsets(group)
-            self.assertEqual(offset[:-1], (self.topic, 0, 0, 3, 3, 1, 0, 0))
+            self.assertEqual(astuple(offset)[:-1], (self.topic, 0, 0, 3, 3, 1, 0, 0))
             self.assertGreater(offset.oldest_timestamp, 0)
             self.assertEqual(job.value(), b"0")
         admin.alter_group_offsets(group, [self.at(2)])

@@ -195,7 +195,7 @@ class LoanTest(BusTest):
             self.assertIn(f"/{self.topic}-0/", mapped_file(address_of(loan.value)))
             self.assertEqual(address_of(loan.value) % 16, 0)
             loan.value[:] = b"a" * 10000
-        self.assertEqual(loan.delivery, (0, 0, 5))
+        self.assertEqual(loan.delivery, shmbus.Delivery(0, 0, 5))
         message = self.reader().poll(TIMEOUT)
         self.assertEqual((message.key(), message.headers()), (b"k", [("h", b"v")]))
         self.assertEqual(message.value(), b"a" * 10000)

@@ -46,7 +46,7 @@ class PackageTest(BusTest):
         for name, value in vars(shmbus._native).items():
             found |= {name, *(vars(value) if inspect.isclass(value) else ())}
         declared = set(re.findall(r"(?:def|class) ([A-Za-z]\w*)", stubs))
-        self.assertEqual({name for name in found if not name.startswith("_")}, declared)
+        self.assertEqual({name for name in found if not name.startswith("_")}, declared | {"Error"})
 
     def test_everything_public_is_documented(self):
         for name in shmbus.__all__:
