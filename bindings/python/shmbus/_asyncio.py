@@ -11,16 +11,23 @@ import contextlib
 import functools
 import math
 import os
+import queue
 import threading
 import time
-from typing import TYPE_CHECKING, Any, Callable, TypeVar
+from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar
 
 from ._client import logger, slice_ms
 
 if TYPE_CHECKING:
+    import asyncio
     from concurrent.futures import Future
 
+    Call = tuple[Optional[Future[Any]], Callable[[], Any]]
+
 T = TypeVar("T")
+
+# Seconds for which a Worker may keep its idle thread, because starting one costs more than a send.
+LINGER = 0.01
 
 
 def new_future() -> Future[Any]:
@@ -47,13 +54,56 @@ async def result_of(future: Future[T], what: str) -> T:
         raise
 
 
+class LoopResult(Generic[T]):
+    """Like new_future() with result_of(), but cheaper if the loop's own thread sets the result."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, what: str) -> None:
+        self._future: asyncio.Future[T | BaseException] = loop.create_future()
+        self._thread = threading.get_ident()
+        self._what = what
+
+    def set(self, result: T | BaseException) -> None:
+        """Sets the result or the error, once. Any thread may call it."""
+        try:
+            if self._future.cancelled():
+                self._log_failure(result)
+            elif threading.get_ident() == self._thread:
+                self._future.set_result(result)
+            else:
+                self._future.get_loop().call_soon_threadsafe(self._set_in_loop, result)
+        except RuntimeError:  # the loop is closed
+            self._log_failure(result)
+
+    async def get(self) -> T:
+        """Returns the result or raises the error. If the task is cancelled, an error is logged."""
+        try:
+            result = await self._future
+        except BaseException:
+            if self._future.done() and not self._future.cancelled():
+                self._log_failure(self._future.result())
+            raise
+
+        if isinstance(result, BaseException):
+            raise result
+        return result
+
+    def _set_in_loop(self, result: T | BaseException) -> None:
+        self._thread = threading.get_ident()  # a loop can move to another thread
+        self.set(result)
+
+    def _log_failure(self, result: T | BaseException) -> None:
+        if isinstance(result, BaseException):
+            logger.error("%s failed after its task was cancelled: %s", self._what, result)
+
+
 class Worker:
     """Makes blocking calls for coroutines, in order, on a thread that runs while there are any.
 
     The executors of concurrent.futures would reject calls as soon as the main thread has ended.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, lingers: bool = False) -> None:
+        self._linger = LINGER if lingers else 0
         self._reset()
 
     def __len__(self) -> int:
@@ -62,18 +112,13 @@ class Worker:
 
     def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
         """Queues a call, and returns a future like that of new_future()."""
-        if self._pid != os.getpid():
-            self._reset()
         future = new_future()
-        with self._lock:
-            self._calls.append((future, functools.partial(function, *arguments)))
-            if len(self._calls) > 1:
-                return future
-        try:
-            threading.Thread(target=self._run, name="shmbus", daemon=False).start()
-        except RuntimeError:  # the interpreter is exiting, or the limit on threads is reached
-            self._run()
+        self._add_call(future, functools.partial(function, *arguments))
         return future
+
+    def post(self, function: Callable[[], None]) -> None:
+        """Like submit(), but cheaper, for a function that reports its own result and errors."""
+        self._add_call(None, function)
 
     def join(self, deadline: float) -> bool:
         """Waits for the calls that were submitted so far. Returns False after the deadline."""
@@ -97,26 +142,59 @@ class Worker:
             await asyncio.wait_for(asyncio.wrap_future(last), timeout)
         return last.done()
 
-    def _last(self) -> Future[Any] | None:
+    def _reset(self) -> None:
+        self._lock = threading.Lock()
+        self._calls: collections.deque[Call] = collections.deque()
+        self._arrivals: queue.SimpleQueue[None] = queue.SimpleQueue()  # one item for each call
+        self._has_thread = False
+        self._pid = os.getpid()
+
+    def _add_call(self, future: Future[Any] | None, call: Callable[[], Any]) -> None:
+        if self._pid != os.getpid():
+            self._reset()
+
+        with self._lock:
+            self._calls.append((future, call))
+            self._arrivals.put(None)
+            if self._has_thread:
+                return
+            self._has_thread = True
+
         try:
-            return self._calls[-1][0] if self else None
+            threading.Thread(target=self._run, name="shmbus", daemon=False).start()
+        except RuntimeError:  # the interpreter is exiting, or the limit on threads is reached
+            self._run()
+
+    def _last(self) -> Future[Any] | None:
+        """Returns a future that is done after the calls so far, or None if there are none."""
+        if not self:
+            return None
+        try:
+            return self._calls[-1][0] or self.submit(lambda: None)
         except IndexError:  # it has just returned
             return None
 
-    def _reset(self) -> None:
-        self._lock = threading.Lock()
-        self._calls: collections.deque[tuple[Future[Any], Callable[[], Any]]] = collections.deque()
-        self._pid = os.getpid()
-
     def _run(self) -> None:
-        has_more = True
-        while has_more:
-            future, call = self._calls[0]
+        while True:
             try:
-                complete = functools.partial(future.set_result, call())
-            except BaseException as error:
-                complete = functools.partial(future.set_exception, error)
-            with self._lock:
-                self._calls.popleft()
-                has_more = bool(self._calls)
-            complete()
+                self._arrivals.get(timeout=self._linger)
+            except queue.Empty:
+                with self._lock:
+                    if not self._calls:
+                        self._has_thread = False
+                        return
+            else:
+                self._make_call()
+
+    def _make_call(self) -> None:
+        future, call = self._calls[0]
+        try:
+            result = call()
+        except BaseException as error:
+            self._calls.popleft()
+            if future:
+                future.set_exception(error)
+        else:
+            self._calls.popleft()
+            if future:
+                future.set_result(result)

@@ -11,7 +11,7 @@ import os
 from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping, Optional, Union
 
 from . import _native
-from ._asyncio import Worker, new_future, result_of
+from ._asyncio import LoopResult, Worker, result_of
 from ._client import (
     OFFSET_INVALID,
     PARTITION_ANY,
@@ -123,7 +123,7 @@ class Producer:
         self._tokens = itertools.count(1)
         self._callbacks: dict[int, tuple[DeliveryCallback, str, Any, Any, Any]] = {}
         self._reports: collections.deque[_native._Report] = collections.deque()
-        self._worker = Worker()
+        self._worker = Worker(lingers=True)
         self._awaiting: dict[asyncio.AbstractEventLoop, int] = {}  # the tasks in send_async()
         self._max_block = int(connection.setting("max.block.ms") or 0) / 1000
         self._input: Consumer | None = None  # of the open transaction
@@ -355,39 +355,36 @@ class Producer:
 
         Concurrent sends keep the order in which they started, and share batches for `linger.ms`. Do
         not change the value before the call returns. Cancelling it does not withdraw the record; a
-        failure is then logged.
+        failure is then logged. A thread of the producer queues the record, and calls any partitioner.
         """
         import asyncio
 
-        loop, fd, delivery = asyncio.get_running_loop(), self._native.reports_fd(), new_future()
+        loop, fd = asyncio.get_running_loop(), self._native.reports_fd()
+        delivery: LoopResult[Delivery] = LoopResult(loop, f"a send to {topic}")
 
         def on_delivery(error: Error | None, message: Message) -> None:
-            if error:
-                delivery.set_exception(error)
-            else:
-                position = message.partition(), message.offset(), message.timestamp()[1]
-                delivery.set_result(Delivery(*position))
+            position = message.partition(), message.offset(), message.timestamp()[1]
+            delivery.set(error or Delivery(*position))
 
         def produce_deferred() -> None:
             try:
                 self.produce(*record)
             except BaseException as error:
-                delivery.set_exception(error)
+                delivery.set(error)
             finally:
                 self._native.count_deferred(-1)
 
+        # Queueing a record can wait for busd: to attach a partition, or for space in the log or in
+        # the buffer. That cannot be foreseen, so the event loop never does it.
         record = topic, value, key, partition, on_delivery, timestamp, headers
-        if not self._worker and topic in self._topics and self._native.is_ready():
-            self.produce(*record)
-        else:
-            self._native.count_deferred(1)
-            self._worker.submit(produce_deferred)
+        self._native.count_deferred(1)
+        self._worker.post(produce_deferred)
+
         if loop not in self._awaiting:
             loop.add_reader(fd, self._poll_in_loop, loop, fd)
         self._awaiting[loop] = self._awaiting.get(loop, 0) + 1
         try:
-            result: Delivery = await result_of(delivery, f"a send to {topic}")
-            return result
+            return await delivery.get()
         finally:
             self._awaiting[loop] -= 1
             if self._awaiting[loop] == 0:

@@ -4,13 +4,15 @@
 from __future__ import annotations
 
 import threading
+import time
 from typing import TYPE_CHECKING, Any, Awaitable, Callable, Mapping
 
 from . import _native
-from ._asyncio import Worker, new_future
+from ._asyncio import Worker, new_future, result_of
 from ._client import (
     WAIT_SLICE_MS,
     connect,
+    deadline_of,
     forward_logs,
     interruptible,
     keeping_exception,
@@ -18,6 +20,7 @@ from ._client import (
     to_c_string,
     to_timeout_ms,
 )
+from ._errors import TimedOutError
 from ._job import Job
 from ._native import Error, Message
 from ._producer import header_pairs
@@ -30,6 +33,7 @@ if TYPE_CHECKING:
     from ._producer import Data, Headers
 
 CLOSE_TIMEOUT = 10  # seconds for which a responder waits for its queued replies
+REPORT_DELAY = 0.25  # seconds after its timeout for which a coroutine waits for libbus's result
 
 
 class Requester:
@@ -47,13 +51,25 @@ class Requester:
         self._changed = threading.Condition()  # notified after a poll; protects the fields below
         self._futures: dict[int, Future[Message]] = {}
         self._is_completing = False
-        self._worker = Worker()
+        self._worker = Worker(lingers=True)  # completes the futures
+        self._starter = Worker(lingers=True)  # sends the requests of coroutines
+        self._service = service
 
     def __enter__(self) -> Requester:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    async def __aenter__(self) -> Requester:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close_async()
+
+    async def close_async(self) -> None:
+        """Like close(), but waits in the asyncio event loop."""
+        await result_of(Worker().submit(self.close), "closing a requester")
 
     def close(self) -> None:
         """Closes the requester. Its requests in flight fail with WRONG_STATE."""
@@ -96,15 +112,7 @@ class Requester:
     ) -> Future[Message]:
         """Like request(), but returns a concurrent.futures.Future, which a thread completes."""
         future = new_future()
-        number = self._start(value, key, headers, timeout)
-        with self._changed:
-            self._futures[number] = future
-            was_completing, self._is_completing = self._is_completing, True
-            self._changed.notify_all()
-        if not was_completing:
-            self._worker.submit(self._complete_futures)
-        elif (result := self._results.get(number)) is not None:
-            self._complete(number, result)  # the thread has passed over it, and is polling again
+        self._complete_later(self._start(value, key, headers, timeout), future)
         return future
 
     async def request_async(
@@ -115,10 +123,53 @@ class Requester:
         headers: Headers = None,
         timeout: float | None = 5,
     ) -> Message:
-        """Like request(), but waits in the asyncio event loop. Cancelling it withdraws nothing."""
+        """Like request(), but waits in the asyncio event loop. Cancelling it withdraws nothing.
+
+        Do not change the value before the call returns.
+        """
         import asyncio
 
-        return await asyncio.wrap_future(self.submit(value, key, headers=headers, timeout=timeout))
+        if to_timeout_ms(timeout) < 0:
+            timeout = None
+        deadline, future = deadline_of(timeout), new_future()
+
+        # Starting a request can wait for busd or for a server, so a thread does it.
+        def start() -> None:
+            try:
+                remaining = deadline - time.monotonic()
+                if remaining < 0:
+                    raise self._overdue_error("has not run")
+                self._complete_later(self._start(value, key, headers, remaining), future)
+            except BaseException as error:
+                future.set_exception(error)
+
+        self._starter.post(start)
+        reply: asyncio.Future[Message] = asyncio.wrap_future(future)
+
+        # While a start is waiting for busd, libbus cannot report any timeout.
+        try:
+            await asyncio.wait([reply], timeout=None if timeout is None else timeout + REPORT_DELAY)
+            if not reply.done():
+                raise self._overdue_error("may or may not have run")
+            return reply.result()
+        finally:
+            reply.cancel()
+
+    def _overdue_error(self, status: str) -> Error:
+        return TimedOutError(
+            f"a request to service {self._service} has timed out, because busd or this process is "
+            f"not responding in time: the request {status}"
+        )
+
+    def _complete_later(self, number: int, future: Future[Message]) -> None:
+        with self._changed:
+            self._futures[number] = future
+            was_completing, self._is_completing = self._is_completing, True
+            self._changed.notify_all()
+        if not was_completing:
+            self._worker.submit(self._complete_futures)
+        elif (result := self._results.get(number)) is not None:
+            self._complete(number, result)  # the thread has passed over it, and is polling again
 
     def _start(self, value: Data, key: Data, headers: Headers, timeout: float | None) -> int:
         return self._native.start(value, key, header_pairs(headers), to_timeout_ms(timeout))

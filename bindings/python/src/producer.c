@@ -566,19 +566,6 @@ producer_check_usable(struct producer *self, PyObject *Py_UNUSED(args))
     return new_reference(Py_None);
 }
 
-/* Returns whether a record for an open topic would wait neither for a loan nor for the buffer. */
-static PyObject *
-producer_is_ready(struct producer *self, PyObject *Py_UNUSED(args))
-{
-    if (self->loan)
-        return PyBool_FromLong(false);
-    if (!enter(self, false))
-        return NULL;
-    bool is_ready = has_space(self);
-    producer_leave(self);
-    return PyBool_FromLong(is_ready);
-}
-
 static PyObject *
 producer_partitions(struct producer *self, PyObject *name)
 {
@@ -779,7 +766,6 @@ static PyMethodDef methods[] = {
     METHOD("pending", producer_pending, METH_NOARGS, NULL),
     METHOD("count_deferred", producer_count_deferred, METH_VARARGS, NULL),
     METHOD("check_usable", producer_check_usable, METH_NOARGS, NULL),
-    METHOD("is_ready", producer_is_ready, METH_NOARGS, NULL),
     METHOD("partitions", producer_partitions, METH_O, NULL),
     METHOD("path", producer_path, METH_VARARGS, NULL),
     METHOD("close_topic", producer_close_topic, METH_O, NULL),

@@ -56,6 +56,28 @@ class AsyncioTest(BusTest):
         self.assertEqual(self.admin.group_offsets(self.topic)[0].offset, 1)
 
     @in_loop
+    async def test_attaching_a_partition_does_not_block_the_loop(self):
+        topic, producer = self.create_topic(2), self.producer()
+        await producer.send_async(topic, partition=0)
+        with self.bus.paused():
+            (task,) = await start(producer.send_async(topic, partition=1))
+            self.assertFalse(task.done())
+        self.assertEqual((await task).partition, 1)
+
+    @in_loop
+    async def test_a_request_neither_blocks_the_loop_nor_outlasts_its_timeout(self):
+        async with shmbus.Requester("absent", self.config()) as requester:
+            with self.bus.paused():
+                (patient,) = await start(requester.request_async(timeout=None))
+                with self.raises("TIMED_OUT") as caught:
+                    await requester.request_async(timeout=0.01)
+                self.assertFalse(patient.done() or caught.exception.retriable)
+            with self.raises("NO_RESPONDERS"):
+                await patient
+        with self.raises("WRONG_STATE", "closed"):
+            await requester.request_async()
+
+    @in_loop
     async def test_blocking_calls_include_the_sends_that_have_started(self):
         for finish in (shmbus.Producer.flush, shmbus.Producer.close):
             self.topic, producer = self.create_topic(), self.producer({"linger.ms": 600000})
