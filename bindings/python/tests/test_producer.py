@@ -117,9 +117,9 @@ class ProducerTest(BusTest):
                 with self.raises("MESSAGE_TOO_LARGE") as caught:
                     write(producer)
                 text = str(caught.exception)
-                advice = re.search(r"max.message.bytes to (\d+),.* size of (\d+m)", text)
+                advice = re.search(r"max.message.bytes to (\d+) .* memory.bytes to (\d+m)", text)
                 if memory:
-                    self.topic = self.create_topic(memory_bytes=advice[2])
+                    self.admin.alter_topic(self.topic, memory_bytes=advice[2])
                 else:
                     self.admin.alter_topic(self.topic, {"max.message.bytes": advice[1]})
                 write(producer)
