@@ -27,6 +27,7 @@ from ._client import (
     deadline_of,
     forward_logs,
     interruptible,
+    is_connected,
     keeping_exception,
     slice_ms,
     to_partition,
@@ -114,6 +115,11 @@ class Consumer:
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         await result_of(self._worker.submit(self.__exit__, kind), "closing a consumer")
+
+    @property
+    def connected(self) -> bool:
+        """Whether the client is open and connected to busd. It reconnects by itself."""
+        return is_connected(self._connection)
 
     @property
     def closed(self) -> bool:

@@ -90,6 +90,11 @@ class Queue:
             yield Job(self._native, message)
 
     @property
+    def connected(self) -> bool:
+        """Whether the client is open and connected to busd. It reconnects by itself."""
+        return self._consumer.connected
+
+    @property
     def closed(self) -> bool:
         """Whether close() was called."""
         return self._consumer.closed

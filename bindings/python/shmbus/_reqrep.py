@@ -15,6 +15,7 @@ from ._client import (
     deadline_of,
     forward_logs,
     interruptible,
+    is_connected,
     keeping_exception,
     logger,
     to_c_string,
@@ -66,6 +67,11 @@ class Requester:
 
     async def __aexit__(self, *_: object) -> None:
         await self.close_async()
+
+    @property
+    def connected(self) -> bool:
+        """Whether the client is open and connected to busd. It reconnects by itself."""
+        return is_connected(self._connection)
 
     async def close_async(self) -> None:
         """Like close(), but waits in the asyncio event loop."""
@@ -252,6 +258,11 @@ class Responder:
         finally:
             forward_logs(connection)
 
+    @property
+    def connected(self) -> bool:
+        """Whether the client is open and connected to busd. It reconnects by itself."""
+        return is_connected(self._connection)
+
     def reply(
         self, request: Message, value: Data = None, key: Data = None, *, headers: Headers = None
     ) -> None:
@@ -324,6 +335,11 @@ class Server:
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         with keeping_exception(kind):
             await self.close_async()
+
+    @property
+    def connected(self) -> bool:
+        """Whether the client is open and connected to busd. It reconnects by itself."""
+        return self._runner.consumer.connected
 
     def run(
         self, handler: Callable[[Message], Data | Awaitable[Data]], concurrency: int = 1

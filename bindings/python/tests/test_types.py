@@ -61,7 +61,9 @@ class TypesTest(BusTest):
             self.assertNotEqual(message, shmbus.Message(**{**fields, name: value * 2 or 1}))
 
     def test_connected_follows_busd(self):
-        clients = [self.producer(), shmbus.AdminClient(self.config())]
+        clients = [self.producer(), self.consumer(), shmbus.AdminClient(self.config())]
+        for kind in shmbus.Queue, shmbus.Requester, shmbus.Responder, shmbus.Server:
+            clients.append(kind(self.create_topic(), config=self.config()))
         self.assertTrue(all(each.connected for each in clients))
         self.bus.stop()
         harness.until(lambda: not any(each.connected for each in clients), "the disconnection")
