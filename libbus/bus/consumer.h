@@ -218,6 +218,10 @@ int bus_mark_unhandled(struct bus_consumer *consumer, const struct bus_record *f
  * unreachable, in the mapped segments. Thread: owner. Blocks: not for an offset; like
  * bus_end_offset() for the end; and up to `request.timeout.ms` for the last record, and for the
  * beginning of a fetched partition.
+ *
+ * Here and in bus_seek_time(), bus_pause() and bus_resume(), BUS_PARTITION_ALL stands for the
+ * partitions of the topic that are assigned now. The call fails with WRONG_STATE if there are none,
+ * and stops at the first one that fails.
  */
 int bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t offset);
 

@@ -142,8 +142,37 @@ bus_consumer_close(struct bus_consumer **consumer, int timeout_ms)
     return saved_error_take(&error);
 }
 
-int
-bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t offset)
+/* An action on one assigned partition. Returns 0 or an error. */
+typedef int partition_action(
+    struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t argument);
+
+/* Applies an action to a partition or, for BUS_PARTITION_ALL, to each assigned one of the topic. */
+static int
+apply_to_partitions(struct bus_consumer *consumer, const char *topic, int32_t partition,
+    partition_action *action, int64_t argument)
+{
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
+    if (partition != BUS_PARTITION_ALL || consumer->worker)
+        return action(consumer, topic, partition, argument);
+
+    int rc = 0;
+    bool is_assigned = false;
+    for (size_t i = 0; i < consumer->count && rc == 0; i++) {
+        if (strcmp(consumer->readers[i]->topic, topic) != 0)
+            continue;
+        is_assigned = true;
+        rc = action(consumer, topic, consumer->readers[i]->partition, argument);
+    }
+
+    if (is_assigned)
+        return rc;
+    return err_set(BUS_ERR_WRONG_STATE,
+        "topic %s is not assigned to this consumer: assign it, or poll until the group has", topic);
+}
+
+static int
+seek_to_offset(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t offset)
 {
     struct partition_reader *reader;
     int rc = consumer_find_reader(consumer, topic, partition, &reader);
@@ -165,7 +194,13 @@ bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, in
 }
 
 int
-bus_seek_time(
+bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t offset)
+{
+    return apply_to_partitions(consumer, topic, partition, seek_to_offset, offset);
+}
+
+static int
+seek_to_time(
     struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t timestamp_ms)
 {
     struct partition_reader *reader;
@@ -185,7 +220,14 @@ bus_seek_time(
         rc = list_offsets(consumer->bus, &query, consumer_deadline_ns(consumer), &found);
     if (rc < 0)
         return rc;
-    return bus_seek(consumer, topic, partition, found.offset < 0 ? end : found.offset);
+    return seek_to_offset(consumer, topic, partition, found.offset < 0 ? end : found.offset);
+}
+
+int
+bus_seek_time(
+    struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t timestamp_ms)
+{
+    return apply_to_partitions(consumer, topic, partition, seek_to_time, timestamp_ms);
 }
 
 int
@@ -211,14 +253,14 @@ bus_end_offset(struct bus_consumer *consumer, const char *topic, int32_t partiti
 }
 
 static int
-set_paused(struct bus_consumer *consumer, const char *topic, int32_t partition, bool paused)
+set_paused(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t paused)
 {
     struct partition_reader *reader;
     int rc = consumer_find_reader(consumer, topic, partition, &reader);
     if (rc < 0)
         return rc;
     fd_watcher_lock(&consumer->watcher);
-    reader->paused = paused;
+    reader->paused = paused != 0;
     consumer_unpark(consumer, reader);
     consumer_unlock_changed(consumer);
     return 0;
@@ -227,13 +269,13 @@ set_paused(struct bus_consumer *consumer, const char *topic, int32_t partition, 
 int
 bus_pause(struct bus_consumer *consumer, const char *topic, int32_t partition)
 {
-    return set_paused(consumer, topic, partition, true);
+    return apply_to_partitions(consumer, topic, partition, set_paused, true);
 }
 
 int
 bus_resume(struct bus_consumer *consumer, const char *topic, int32_t partition)
 {
-    return set_paused(consumer, topic, partition, false);
+    return apply_to_partitions(consumer, topic, partition, set_paused, false);
 }
 
 int

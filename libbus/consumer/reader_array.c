@@ -61,6 +61,9 @@ consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int
         return 0;
     if (consumer->worker)
         return err_set(BUS_ERR_WRONG_STATE, "a worker of a share group has no positions");
+    if (partition == BUS_PARTITION_ALL)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "this call takes one partition, not all of topic %s: give its number", topic);
     return err_set(BUS_ERR_WRONG_STATE, "%s-%d is not assigned to this consumer", topic, partition);
 }
 

@@ -363,7 +363,11 @@ class Consumer:
     # ---- offsets --------------------------------------------------------------------------------
 
     def seek(self, partition: TopicPartition) -> None:
-        """Continues an assigned partition at its offset, which may be a constant like OFFSET_END."""
+        """Continues an assigned partition at its offset, which may be a constant like OFFSET_END.
+
+        Here and in seek_time(), pause() and resume(), a TopicPartition without a partition stands
+        for those of the topic that are assigned now.
+        """
         self._request(self._native.seek, *to_tuples([partition])[0])
 
     def seek_time(self, partition: TopicPartition, timestamp: int) -> None:

@@ -64,6 +64,28 @@ class ConsumerTest(BusTest):
         self.assertEqual(consumer.path(self.topic, 0).kind, "direct")
         self.assertEqual(consumer.counters()["records"], 4)
 
+    def test_seek_and_pause_take_a_whole_topic(self):
+        self.topic, other = self.create_topic(2), self.topic
+        producer, consumer = self.producer(), self.consumer()
+        for partition, timestamp in (0, 1000), (0, 2000), (1, 3000):
+            producer.send(self.topic, partition=partition, timestamp=timestamp)
+        whole = shmbus.TopicPartition(self.topic, offset=shmbus.OFFSET_END)
+        with self.raises("WRONG_STATE", "not assigned"):
+            consumer.seek(whole)
+
+        consumer.assign([shmbus.TopicPartition(self.topic), shmbus.TopicPartition(other)])
+        consumer.seek(whole)
+        ends = [self.at(2, 0), self.at(1, 1)]
+        self.assertEqual(consumer.position(ends), ends)
+
+        consumer.seek_time(whole, 1500)
+        consumer.pause([whole])
+        producer.send(other)
+        self.assertEqual(consumer.poll(TIMEOUT).topic(), other)
+        self.assertIsNone(consumer.poll(0))
+        consumer.resume([whole])
+        self.assertEqual({each.timestamp()[1] for each in self.read(consumer, 2)}, {2000, 3000})
+
     def test_pause_and_descriptor(self):
         consumer = self.reader()
         consumer.pause([self.at()])
