@@ -136,7 +136,7 @@ add_share_group(
                                                             : -BUS_ERR_LEADER_NOT_AVAILABLE,
                 .acquired = (int32_t)from->acquired,
                 .delayed = (int32_t)from->delayed,
-                .dead = (int32_t)from->dead,
+                .unwritten_letters = (int32_t)from->dead,
                 .oldest_timestamp_ms = from->oldest_timestamp};
             rc = add_item(commits, &item);
         }

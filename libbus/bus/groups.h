@@ -145,11 +145,11 @@ struct bus_commit_state {
     int64_t end_offset;       /* -1 if `error` is set */
     int64_t lag;              /* end_offset - offset, at least 0; -1 if `error` is set */
     int32_t partition;
-    int32_t leader_epoch; /* at the time of the commit; -1 if unknown */
-    int32_t error;        /* 0, or the negated `enum bus_err` that hides the log's offsets */
-    int32_t acquired;     /* records that workers hold */
-    int32_t delayed;      /* records that wait for the time of their retry */
-    int32_t dead;         /* records whose dead letters are not written yet */
+    int32_t leader_epoch;      /* at the time of the commit; -1 if unknown */
+    int32_t error;             /* 0, or the negated `enum bus_err` that hides the log's offsets */
+    int32_t acquired;          /* records that workers hold */
+    int32_t delayed;           /* records that wait for the time of their retry */
+    int32_t unwritten_letters; /* records whose dead letters are not written yet */
     /* The largest timestamp in the batch of a share group's oldest unfinished record, or -1. */
     int64_t oldest_timestamp_ms;
     uint64_t reserved[2];

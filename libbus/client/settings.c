@@ -276,6 +276,11 @@ int
 bus_config_set(struct bus_config *config, const char *name, const char *value)
 {
     const struct setting_def *def = find_setting(name);
+    if (!def && strcmp(name, "bootstrap.servers") == 0)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "no such setting: bootstrap.servers; libbus connects only to the busd of its own host, "
+            "at socket.path: to reach another host, use a Kafka client, or run a busd here and "
+            "join the two in a cluster");
     if (!def)
         return err_set(BUS_ERR_INVALID_CONFIG, "no such setting: %s; see libbus(3)", name);
     struct settings changed = config->settings;

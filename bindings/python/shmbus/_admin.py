@@ -72,7 +72,7 @@ class GroupOffset:
     """A committed offset. The end offset and the lag are -1 if they are unknown.
 
     For a share group, the offset is that of the oldest unfinished record, and the lag counts the
-    unfinished records.
+    unfinished records. To count the dead letters of a queue, call watermarks() for QUEUE.dead.
     """
 
     topic: str
@@ -82,7 +82,7 @@ class GroupOffset:
     lag: int
     acquired: int  # records that workers hold
     delayed: int  # records that wait for the time of their retry
-    dead: int  # records whose dead letters are not written yet
+    unwritten_letters: int  # records whose dead letters are not written yet
     oldest_timestamp: int  # in ms, of a share group's oldest unfinished record; otherwise -1
 
 

@@ -343,7 +343,7 @@ fetch_commits(PyObject *Py_UNUSED(module), PyObject *args)
         if (!list_append_new(list,
                 Py_BuildValue("siLLLiiiL", state.topic, state.partition, (long long)state.offset,
                     (long long)state.end_offset, (long long)state.lag, state.acquired,
-                    state.delayed, state.dead, (long long)state.oldest_timestamp_ms)))
+                    state.delayed, state.unwritten_letters, (long long)state.oldest_timestamp_ms)))
             Py_CLEAR(list);
     bus_commits_free(&commits);
     return list;

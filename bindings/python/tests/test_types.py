@@ -19,7 +19,7 @@ class TypesTest(BusTest):
     def test_an_error_has_the_class_for_its_code(self):
         for builtin, text, call in (
             (LookupError, "^topic absent", lambda: self.admin.describe_topic("absent")),
-            (ValueError, "no such setting", lambda: self.producer({"absent": 1})),
+            (ValueError, "use a Kafka client", lambda: self.producer({"bootstrap.servers": "a"})),
             (ConnectionError, "/absent", lambda: self.producer({"socket.path": "/absent"})),
         ):
             with self.assertRaisesRegex(builtin, text) as caught:

@@ -38,8 +38,8 @@ count_partition(const struct bus_commit_state *p)
 {
     if (p->error)
         return unknown_jobs;
-    return (struct jobs){max_i64(p->lag - p->acquired - p->delayed - p->dead, 0), p->acquired,
-        p->delayed, p->dead,
+    return (struct jobs){max_i64(p->lag - p->acquired - p->delayed - p->unwritten_letters, 0),
+        p->acquired, p->delayed, p->unwritten_letters,
         p->oldest_timestamp_ms < 0 ? -1 : max_i64(clock_wall_ms() - p->oldest_timestamp_ms, 0)};
 }
 

@@ -69,7 +69,7 @@ struct CommittedOffset {
     std::int64_t lag;                 ///< The distance to the end offset, or -1 if that is unknown.
     std::int32_t acquired;            ///< The records that workers hold.
     std::int32_t delayed;             ///< The records that wait for the time of their retry.
-    std::int32_t dead;                ///< The records whose dead letters are not written yet.
+    std::int32_t unwritten_letters;   ///< The records whose dead letters are not written yet.
     std::int64_t oldest_timestamp_ms; ///< Of a share group's oldest unfinished record, or -1.
 };
 
@@ -250,8 +250,9 @@ public:
         std::vector<CommittedOffset> result;
         bus_commit_state commit;
         for (std::size_t i = 0; bus_commits_get(commits.raw, i, &commit) == 0; i++)
-            result.push_back({{commit.topic, commit.partition, commit.offset}, commit.lag,
-                commit.acquired, commit.delayed, commit.dead, commit.oldest_timestamp_ms});
+            result.push_back(
+                {{commit.topic, commit.partition, commit.offset}, commit.lag, commit.acquired,
+                    commit.delayed, commit.unwritten_letters, commit.oldest_timestamp_ms});
         return result;
     }
 

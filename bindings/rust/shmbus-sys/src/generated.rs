@@ -522,7 +522,7 @@ pub struct bus_commit_state {
     pub error: i32,
     pub acquired: i32,
     pub delayed: i32,
-    pub dead: i32,
+    pub unwritten_letters: i32,
     pub oldest_timestamp_ms: i64,
     pub reserved: [u64; 2],
 }

@@ -134,7 +134,7 @@ pub struct CommittedOffset {
     /// The records that wait for the time of their retry.
     pub delayed: i32,
     /// The records whose dead letters are not written yet.
-    pub dead: i32,
+    pub unwritten_letters: i32,
     /// The timestamp of a share group's oldest unfinished record.
     pub oldest_timestamp_ms: Option<i64>,
 }
@@ -477,7 +477,7 @@ impl Admin {
                 lag: Some(found.lag).filter(|&lag| lag >= 0),
                 acquired: found.acquired,
                 delayed: found.delayed,
-                dead: found.dead,
+                unwritten_letters: found.unwritten_letters,
                 oldest_timestamp_ms: Some(found.oldest_timestamp_ms).filter(|&ms| ms >= 0),
             };
             let all = entries(|index, out| sys::bus_commits_get(commits.raw, index, out));
