@@ -366,6 +366,8 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
     consumer->whole_topics.next_check_ns = clock_mono_ns() + METADATA_CHECK_MS * NS_PER_MS;
     consumer_unlock_changed(consumer);
     assignment_free(old.readers, old.count, old.whole_topics);
+
+    consumer->may_lack_partitions = true;
     warn_of_missing_topics(consumer);
     return 0;
 }

@@ -313,6 +313,17 @@ bus_record_get_header(
     return rc < 0 ? rc : 0;
 }
 
+static void
+warn_if_never_assigned(struct bus_consumer *consumer)
+{
+    if (consumer->may_lack_partitions)
+        return;
+
+    consumer->may_lack_partitions = true;
+    client_warn(consumer->bus,
+        "the consumer is polled, but has no topics: subscribe to some, or assign them");
+}
+
 static int
 poll_readers(struct bus_consumer *consumer, struct bus_record *records, int max, bool wait,
     int64_t deadline_ns)
@@ -323,6 +334,8 @@ poll_readers(struct bus_consumer *consumer, struct bus_record *records, int max,
         consumer_check_readers(consumer);
     bool is_woken = wait && consumer_is_woken(consumer);
     int rc = is_woken ? 0 : consumer_read_next(consumer, records, max);
+    if (rc == 0)
+        warn_if_never_assigned(consumer);
     if (rc == 0 && !is_woken)
         rc = wait ? consumer_wait(consumer, records, max, deadline_ns)
                   : consumer_read_parked(consumer, records, max);

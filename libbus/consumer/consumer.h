@@ -53,6 +53,9 @@ struct bus_consumer {
     _Atomic uint32_t wake; /* bumped by bus_consumer_wakeup() */
     uint32_t wake_seen;
     _Atomic bool is_stopped;
+
+    /* The application has assigned or subscribed at least once, or was warned that it has not. */
+    bool may_lack_partitions;
     _Atomic int stop_calls; /* calls of bus_consumer_stop() that have not returned */
 
     /* The reader that the records of the last poll came from, or NULL. */

@@ -59,6 +59,8 @@ prepare_subscription(struct bus_consumer *consumer, const char *const *topics, s
     if (consumer->worker)
         return err_set(BUS_ERR_WRONG_STATE,
             "the consumer is subscribed to a share group: call bus_unsubscribe() first");
+
+    consumer->may_lack_partitions = true;
     int rc = 0;
     for (size_t i = 0; i < count && rc == 0; i++)
         rc = prepare_topic(consumer, topics[i]);

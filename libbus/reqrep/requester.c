@@ -144,8 +144,10 @@ open_producer_and_consumer(struct bus_requester *self, struct bus_config *config
     self->producer->append_wait_ns = 0; /* a request has its own timeout */
     bus_producer_on_delivery(self->producer, on_delivery, self);
     bus_consumer_on_reset(self->consumer, replies_on_reset, self);
+
+    /* The application may poll before the service exists, which deserves no warning. */
     self->must_assign_replies = true;
-    return 0;
+    return bus_assign(self->consumer, NULL, 0);
 }
 
 /* Opens the topic of the requests. Until that has succeeded, the other threads have no work. */

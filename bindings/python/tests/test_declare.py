@@ -146,3 +146,10 @@ class MissingTopicTest(BusTest):
                 read("^topic", "^ordres")
         with self.warns():
             self.subscribe("created", **{"allow.auto.create.topics": True})
+
+    def test_a_poll_before_any_subscription_gets_one_warning(self):
+        forgetful, idle = self.consumer(), self.consumer()
+        idle.assign([])
+        with self.warns("has no topics"):
+            for consumer in forgetful, forgetful, idle, self.member():
+                self.assertIsNone(consumer.poll(0))
