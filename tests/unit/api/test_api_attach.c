@@ -500,7 +500,8 @@ test_change_awaits_revocation(void)
     enum { RESOURCE_TOPIC = 2 };
     struct incremental_alter_configs_request_resource_config config = {"flush.messages", 0, "1"};
     struct incremental_alter_configs_request_resource resource = {RESOURCE_TOPIC, "t", &config, 1};
-    const struct incremental_alter_configs_request request = {&resource, 1, false};
+    const struct incremental_alter_configs_request request = {
+        .resources = &resource, .resources_count = 1};
     set_up(NULL);
     CU_ASSERT_EQUAL_FATAL(attach_to(0, "t", 0, WRITE)->access, WRITE);
     struct uuid id = api_fixture_topic_id(&f, "t");

@@ -235,7 +235,7 @@ test_broker_settings(void)
     struct incremental_alter_configs_request_resource_config config = {"log.retention.ms", 0, "4"};
     struct incremental_alter_configs_request_resource resources[] = {
         {BROKER_RESOURCE, "7", &config, 1}, {BROKER_RESOURCE, "", &config, 1}};
-    struct incremental_alter_configs_request alter = {resources, 2, false};
+    struct incremental_alter_configs_request alter = {.resources = resources, .resources_count = 2};
     set_up();
     struct incremental_alter_configs_response *altered =
         api_fixture_call(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &alter);

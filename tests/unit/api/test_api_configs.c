@@ -144,7 +144,8 @@ alter(int16_t version, const struct change *c)
 {
     struct incremental_alter_configs_request_resource_config config = {c->name, c->op, c->value};
     struct incremental_alter_configs_request_resource resource = {c->type, c->resource, &config, 1};
-    struct incremental_alter_configs_request request = {&resource, 1, c->validate_only};
+    struct incremental_alter_configs_request request = {
+        .resources = &resource, .resources_count = 1, .validate_only = c->validate_only};
     const struct incremental_alter_configs_response *response =
         api_fixture_call(&f, c->client, API_INCREMENTAL_ALTER_CONFIGS, version, &request);
     CU_ASSERT_EQUAL_FATAL(response->responses_count, 1);
@@ -399,7 +400,8 @@ test_duplicate_resources(void)
         "retention.ms", SETTING_OP_SET, "1000"};
     struct incremental_alter_configs_request_resource resources[] = {
         {TOPIC, "t", &set, 1}, {TOPIC, "u", &set, 1}, {TOPIC, "t", &set, 1}};
-    struct incremental_alter_configs_request request = {resources, 3, false};
+    struct incremental_alter_configs_request request = {
+        .resources = resources, .resources_count = 3};
     struct alter_configs_request_resource_config plain = {"retention.ms", "2000"};
     struct alter_configs_request_resource whole[] = {
         {TOPIC, "t", &plain, 1}, {TOPIC, "u", &plain, 1}, {TOPIC, "t", &plain, 1}};
@@ -482,7 +484,8 @@ test_all_or_none(void)
     struct incremental_alter_configs_request_resource_config configs[] = {
         {"retention.ms", SETTING_OP_SET, "1"}, {"segment.ms", SETTING_OP_SET, "never"}};
     struct incremental_alter_configs_request_resource resource = {TOPIC, "t", configs, 2};
-    struct incremental_alter_configs_request request = {&resource, 1, false};
+    struct incremental_alter_configs_request request = {
+        .resources = &resource, .resources_count = 1};
     const struct incremental_alter_configs_response *response =
         api_fixture_call(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
     CU_ASSERT_EQUAL(response->responses[0].error_code, BUS_ERR_INVALID_CONFIG);
@@ -553,7 +556,8 @@ test_time_slices(void)
         replaced[i] = (struct alter_configs_request_resource){
             .resource_type = TOPIC, .resource_name = names[i]};
     }
-    struct incremental_alter_configs_request change = {changed, MANY, false};
+    struct incremental_alter_configs_request change = {
+        .resources = changed, .resources_count = MANY};
     struct alter_configs_request replace = {replaced, MANY, false};
     f.mono_step_ms = 20;
     CU_ASSERT_EQUAL(

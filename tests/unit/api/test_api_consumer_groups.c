@@ -66,9 +66,9 @@ set_config(int8_t type, const char *resource_name, const char *name, const char 
 {
     struct incremental_alter_configs_request_resource_config config = {name, 0, value};
     struct incremental_alter_configs_request_resource resource = {type, resource_name, &config, 1};
-    const struct incremental_alter_configs_response *response =
-        call(2, API_INCREMENTAL_ALTER_CONFIGS, 1,
-            &(struct incremental_alter_configs_request){&resource, 1, false});
+    const struct incremental_alter_configs_response *response = call(2,
+        API_INCREMENTAL_ALTER_CONFIGS, 1,
+        &(struct incremental_alter_configs_request){.resources = &resource, .resources_count = 1});
     CU_ASSERT_EQUAL_FATAL(response->responses[0].error_code, 0);
 }
 

@@ -574,7 +574,8 @@ test_revoked_member(void)
 {
     struct incremental_alter_configs_request_resource_config config = {"access.read", 0, "self"};
     struct incremental_alter_configs_request_resource resource = {2, "t", &config, 1};
-    struct incremental_alter_configs_request request = {&resource, 1, false};
+    struct incremental_alter_configs_request request = {
+        .resources = &resource, .resources_count = 1};
     set_up();
     make_stable(2);
     CU_ASSERT_EQUAL(heartbeat(1), 0);

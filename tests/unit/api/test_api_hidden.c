@@ -60,7 +60,8 @@ configure(const char *topic, const char *name, const char *value)
     struct incremental_alter_configs_request_resource_config config = {name, 0, value};
     struct incremental_alter_configs_request_resource resource = {
         topic[0] ? 2 : 4, topic, &config, 1};
-    struct incremental_alter_configs_request request = {&resource, 1, false};
+    struct incremental_alter_configs_request request = {
+        .resources = &resource, .resources_count = 1};
     const struct incremental_alter_configs_response *response =
         call(OWNER, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
     CU_ASSERT_EQUAL_FATAL(response->responses[0].error_code, 0);

@@ -49,7 +49,8 @@ set_broker(const char *name, const char *value)
 {
     struct incremental_alter_configs_request_resource_config config = {name, 0, value};
     struct incremental_alter_configs_request_resource resource = {4, "", &config, 1};
-    struct incremental_alter_configs_request request = {&resource, 1, false};
+    struct incremental_alter_configs_request request = {
+        .resources = &resource, .resources_count = 1};
     const struct incremental_alter_configs_response *a =
         api_fixture_call(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
     CU_ASSERT_EQUAL_FATAL(a->responses[0].error_code, 0);
