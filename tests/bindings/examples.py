@@ -112,6 +112,14 @@ def queue(*command):
         assert bus.busctl("consume", "-e", "-f", "%k=%s", "jobs.dead").stdout == "poison=soon"
         bus.wait_problem("dead_letters")
 
+        # A deployment lets the running job finish.
+        submit("last=1")
+        until(lambda: runs("last"), "the last job")
+        for each in workers:
+            each.signal(signal.SIGTERM)
+        assert [each.wait() for each in workers] == [0, 0], [each.tail() for each in workers]
+        assert runs("last") == 1 and (results / "last").exists() and counts() == (0, 1)
+
 
 def queues(workers):
     """The cases mostly wait, so they run at the same time."""
