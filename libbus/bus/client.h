@@ -138,8 +138,8 @@ typedef void bus_log_callback(void *context, enum bus_log_level level, const cha
  * Sets the log callback of the connection and of its producers and consumers; NULL removes it.
  * Without one, messages are discarded. But until this function is first called, warnings about
  * probable mistakes in the program go to standard error: a topic that is awaited but does not
- * exist, or one that is not as declared. On return, the previous callback is no longer running.
- * Thread: any. Blocks: while the previous callback runs.
+ * exist, one that is not as declared, or unanswered jobs. On return, the previous callback is no
+ * longer running. Thread: any. Blocks: while the previous callback runs.
  */
 void bus_on_log(struct bus *bus, bus_log_callback *callback, void *context);
 

@@ -14,7 +14,9 @@
 #include "process/fork.h"
 #include "shm/broker_page.h"
 
+#include <errno.h>
 #include <fcntl.h>
+#include <signal.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -281,6 +283,24 @@ client_log(struct bus *bus, enum bus_log_level level, const char *format, ...)
     pthread_mutex_unlock(&bus->log_lock);
 }
 
+/*
+ * Standard error may be a pipe whose reader has exited. SIGPIPE would then kill a program that
+ * never writes there itself, so this blocks the signal, and discards the one that it has caused.
+ */
+static void
+print_warning(const char *message)
+{
+    sigset_t sigpipe, old_mask;
+    sigemptyset(&sigpipe);
+    sigaddset(&sigpipe, SIGPIPE);
+    pthread_sigmask(SIG_BLOCK, &sigpipe, &old_mask);
+
+    if (dprintf(STDERR_FILENO, "shmbus: %s\n", message) < 0 && errno == EPIPE)
+        (void)sigtimedwait(&sigpipe, NULL, &(struct timespec){0});
+
+    pthread_sigmask(SIG_SETMASK, &old_mask, NULL);
+}
+
 void
 client_warn(struct bus *bus, const char *format, ...)
 {
@@ -294,7 +314,7 @@ client_warn(struct bus *bus, const char *format, ...)
     if (bus->log)
         bus->log(bus->log_context, BUS_LOG_WARNING, message);
     else if (!bus->has_chosen_log)
-        dprintf(STDERR_FILENO, "shmbus: %s\n", message);
+        print_warning(message);
     pthread_mutex_unlock(&bus->log_lock);
 }
 

@@ -23,7 +23,7 @@ job_limit_count_unanswered(const struct worker_context *context)
 /*
  * A program that forgets to answer its jobs would stop at the limit without a sign, until their
  * locks end half an hour later. libbus cannot distinguish it from one with slow jobs, so it warns
- * only once, and names the remedy for both.
+ * only once, with a hint for each case.
  */
 static void
 warn_of_long_wait(struct job_limit *limit, const struct worker_context *context,

@@ -29,6 +29,16 @@ compare_id(const void *key, const void *item)
 struct job *
 jobs_find(const struct jobs *jobs, uint64_t id)
 {
+    if (jobs->count == 0)
+        return NULL;
+
+    /* A worker that answers a batch looks up each of its jobs. Their ids are consecutive, and at
+     * the end, so it needs no search. */
+    struct job *last = &jobs->items[jobs->count - 1];
+    uint64_t distance = last->id - id;
+    if (distance < jobs->count && (last - distance)->id == id)
+        return last - distance;
+
     size_t index =
         array_lower_bound(&id, jobs->items, jobs->count, sizeof *jobs->items, compare_id);
     return index < jobs->count && jobs->items[index].id == id ? &jobs->items[index] : NULL;
