@@ -12,7 +12,12 @@ PROGRAM = harness.BUILD / "tests/system/client/latest"
 def run(scenario, writer, reader):
     topic = f"{scenario}-{reader.node}"
     done = reader.run(PROGRAM, scenario, topic, writer.socket, reader.socket)
-    assert done.returncode == 0 and not done.stderr, done
+    assert done.returncode == 0, done
+    if scenario == "missing_topic":  # the program has no log callback
+        (warning,) = done.stderr.splitlines()
+        assert warning.startswith("shmbus: ") and f"{topic} does not exist" in warning, done
+    else:
+        assert not done.stderr, done
 
 
 def busctl(bus):
