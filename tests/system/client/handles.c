@@ -114,7 +114,10 @@ close_in_order(int order)
     int left[] = {BUS, PRODUCER, CONSUMER, REQUESTER, RESPONDER};
     for (int count = HANDLES; count > 0; order /= count--) {
         CHECK(!producer || bus_send(topic, &hello, NULL) == 0);
-        CHECK(!consumer || bus_poll(consumer, &record, 1, producer ? WAIT_MS : 0) >= !!producer);
+        int polled = consumer ? bus_poll(consumer, &record, 1, producer ? WAIT_MS : 0) : 0;
+        CHECK(!consumer || polled >= !!producer);
+        if (polled > 0 && bus_record_deliveries(&record) > 0)
+            CHECK(bus_ack(consumer, &record, BUS_ACCEPT) == 0);
         CHECK(!requester || bus_request_poll(requester, &result, 0) == 0);
         close_handle(left[order % count]);
         left[order % count] = left[count - 1];
