@@ -453,7 +453,7 @@ poll_assigned(
             consumer, wait, poll_readers(consumer, records, max_records, wait, deadline_ns));
 
     if (consumer->last_read && consumer->last_read->unhandled_offset != NO_UNHANDLED_OFFSET)
-        unhandled_rewind(consumer);
+        rewind_to_unhandled(consumer);
 
     if (membership)
         membership_poll_begin(membership);

@@ -3,6 +3,7 @@
  */
 #include "consumer/rewind.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "base/math.h"
 #include "consumer/consumer.h"
@@ -109,4 +110,23 @@ rewind_readers(struct bus_consumer *consumer)
     }
     consumer_unlock_changed(consumer);
     consumer->rewind = (struct consumer_rewind){.records = count_records(consumer)};
+}
+
+void
+rewind_to_unhandled(struct bus_consumer *consumer)
+{
+    struct partition_reader *reader = consumer->last_read;
+    int64_t offset = reader->unhandled_offset;
+    MUST(offset != NO_UNHANDLED_OFFSET);
+
+    reader->unhandled_offset = NO_UNHANDLED_OFFSET;
+    if (offset >= reader->position)
+        return;
+
+    /* Unlike a seek, this keeps the leader epoch, so a truncation is still detected. */
+    fd_watcher_lock(&consumer->watcher);
+    reader_set_position(reader, offset);
+    reader->jump.end = 0;
+    consumer_unpark(consumer, reader);
+    consumer_unlock_changed(consumer);
 }

@@ -52,4 +52,7 @@ void rewind_committed(struct bus_consumer *consumer);
 /** Makes the next polls return the uncommitted records again. */
 void rewind_readers(struct bus_consumer *consumer);
 
+/** Moves `consumer->last_read` back to its mark, which must be set; see unhandled.h. */
+void rewind_to_unhandled(struct bus_consumer *consumer);
+
 #endif

@@ -3,7 +3,6 @@
  */
 #include "consumer/unhandled.h"
 
-#include "base/check.h"
 #include "base/math.h"
 #include "consumer/consumer.h"
 #include "process/fork.h"
@@ -48,23 +47,4 @@ void
 unhandled_on_seek(struct bus_consumer *consumer, struct partition_reader *reader)
 {
     unhandled_on_commit(consumer, reader, NO_UNHANDLED_OFFSET);
-}
-
-void
-unhandled_rewind(struct bus_consumer *consumer)
-{
-    struct partition_reader *reader = consumer->last_read;
-    int64_t offset = reader->unhandled_offset;
-    MUST(offset != NO_UNHANDLED_OFFSET);
-
-    reader->unhandled_offset = NO_UNHANDLED_OFFSET;
-    if (offset >= reader->position)
-        return;
-
-    /* Unlike a seek, this keeps the leader epoch, so a truncation is still detected. */
-    fd_watcher_lock(&consumer->watcher);
-    reader_set_position(reader, offset);
-    reader->jump.end = 0;
-    consumer_unpark(consumer, reader);
-    consumer_unlock_changed(consumer);
 }

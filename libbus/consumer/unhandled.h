@@ -3,7 +3,7 @@
  *
  * Moving the reader back would invalidate the records, which a loop that commits halfway is still
  * going to use. So the mark is only an offset in the reader, which limits the position that the
- * program sees and commits. The next poll moves the reader there.
+ * program sees and commits. The next poll moves the reader there, with rewind_to_unhandled().
  *
  * A poll returns records of one partition, so only `consumer->last_read` can have a mark.
  *
@@ -29,8 +29,5 @@ void unhandled_on_commit(
 
 /** Records that the program has chosen another position, which no mark may undo. */
 void unhandled_on_seek(struct bus_consumer *consumer, struct partition_reader *reader);
-
-/** Moves `consumer->last_read` back to its mark, which must be set. Takes the watcher lock. */
-void unhandled_rewind(struct bus_consumer *consumer);
 
 #endif
