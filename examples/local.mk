@@ -14,6 +14,15 @@ EXTRA_DIST += \
 	examples/kafkajs/producer.js \
 	examples/request_reply/client.rs \
 	examples/request_reply/server.rs \
+	examples/shop/README.md \
+	examples/shop/conftest.py \
+	examples/shop/shop/__init__.py \
+	examples/shop/shop/declare.py \
+	examples/shop/shop/ledger.py \
+	examples/shop/shop/mailer.py \
+	examples/shop/shop/stock.py \
+	examples/shop/shop/web.py \
+	examples/shop/test_shop.py \
 	examples/workers/signals.rs \
 	examples/workers/worker.c \
 	examples/workers/worker.cpp \

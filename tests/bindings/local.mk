@@ -5,6 +5,7 @@ BINDING_TESTS = \
 	tests/bindings/cpp.py \
 	tests/bindings/examples.py \
 	tests/bindings/exchange.py \
-	tests/bindings/rust.py
+	tests/bindings/rust.py \
+	tests/bindings/shop.py
 TESTS += $(BINDING_TESTS)
 EXTRA_DIST += $(BINDING_TESTS) tests/bindings/peers tests/bindings/toolchain.py

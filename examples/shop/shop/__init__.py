@@ -1,0 +1,6 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A small shop, whose four programs communicate over shmbus."""
+
+ORDERS = "orders"  # the topic with an event for each order
+MAIL = "mail"  # the queue in which each of those events is also a job
+STOCK = "stock"  # the service that reserves items
