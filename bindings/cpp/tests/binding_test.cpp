@@ -516,7 +516,7 @@ is_b(const Record &record)
 void
 leave_at_b(const Records &records, const std::function<void()> &action)
 {
-    for (const auto &record : records)
+    for (auto &record : records)
         if (is_b(record))
             return action();
 }

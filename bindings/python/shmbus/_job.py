@@ -4,14 +4,32 @@
 from __future__ import annotations
 
 import math
-from typing import Any
+from typing import Any, Callable
 
 from . import _native
+from ._asyncio import Worker
 from ._client import logger, to_c_string
 from ._native import Error, Message
 
 ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4  # enum bus_ack_type
 DELAY_MS_MAX = 2**31 - 1
+
+
+class UnansweredJobs:
+    """The jobs that a queue has given to the program, and a call that waits for their answers.
+
+    It has no lock, because the finalizer of a job may run at any point of any thread.
+    """
+
+    def __init__(self) -> None:
+        self.ids: set[int] = set()
+        self.on_empty: Callable[[], object] | None = None  # must be safe to call twice
+
+    def remove(self, job: Job) -> None:
+        """Records an answer. The call runs on another thread, since an answer must not block."""
+        self.ids.discard(id(job))
+        if self.on_empty and not self.ids:
+            Worker().submit(self.on_empty)
 
 
 class Job:
@@ -24,12 +42,17 @@ class Job:
     A job that the program drops without an answer is retried, and a warning is logged.
     """
 
-    __slots__ = ("_consumer", "_is_running", "message")
+    __slots__ = ("_consumer", "_is_running", "_unanswered", "message")
 
-    def __init__(self, consumer: _native.Consumer, message: Message) -> None:
+    def __init__(
+        self, consumer: _native.Consumer, message: Message, unanswered: UnansweredJobs | None = None
+    ) -> None:
         self._consumer = consumer
         self._is_running = True
         self.message = message
+        self._unanswered = unanswered
+        if unanswered:
+            unanswered.ids.add(id(self))
 
     def __repr__(self) -> str:
         message = self.message
@@ -112,4 +135,8 @@ class Job:
 
     def _finish(self, kind: int, delay_ms: int = 0, reason: str | None = None) -> None:
         self._is_running = False
-        self._consumer.ack(self.message, kind, delay_ms, reason)
+        try:
+            self._consumer.ack(self.message, kind, delay_ms, reason)
+        finally:
+            if self._unanswered:
+                self._unanswered.remove(self)

@@ -3,12 +3,14 @@
 
 from __future__ import annotations
 
+import functools
 from typing import Any, AsyncIterator, Callable, Iterator, Mapping
 
 from ._client import keeping_exception, logger
 from ._consumer import Consumer
-from ._job import Job
-from ._runner import Runner
+from ._job import Job, UnansweredJobs
+from ._native import Message
+from ._runner import Runner, call_on_thread
 
 
 def open_worker(topic: str, config: Mapping[str, Any] | None, zero_copy: bool = False) -> Consumer:
@@ -22,12 +24,12 @@ class _JobRunner(Runner):
     def argument(self, job: Job) -> Job:
         return job
 
-    def finish(self, job: Job, result: object, error: Exception | None) -> None:
+    def finish(self, job: Job, result: object, error: BaseException | None) -> None:
         if error is not None:
             logger.error("%r has failed in delivery %d", job, job.deliveries(), exc_info=error)
             job.__exit__(type(error))
 
-    async def finish_async(self, job: Job, result: object, error: Exception | None) -> None:
+    async def finish_async(self, job: Job, result: object, error: BaseException | None) -> None:
         self.finish(job, result, error)
 
     def close_clients(self, timeout: float | None) -> None:
@@ -65,7 +67,7 @@ class Queue:
             config = {**(config or {}), "group.id": group}
 
         self._consumer = open_worker(name, config, zero_copy)
-        self._native = self._consumer._native
+        self._unanswered = UnansweredJobs()
         self._runner = _JobRunner(self._consumer, "queue")
 
     def __enter__(self) -> Queue:
@@ -83,11 +85,11 @@ class Queue:
             await self.close_async()
 
     def __iter__(self) -> Iterator[Job]:
-        return (Job(self._native, message) for message in self._consumer)
+        return (self._new_job(message) for message in self._consumer)
 
     async def __aiter__(self) -> AsyncIterator[Job]:
         async for message in self._consumer:
-            yield Job(self._native, message)
+            yield self._new_job(message)
 
     @property
     def connected(self) -> bool:
@@ -97,7 +99,7 @@ class Queue:
     @property
     def closed(self) -> bool:
         """Whether close() was called."""
-        return self._consumer.closed
+        return self._consumer.closed or self._unanswered.on_empty is not None
 
     @property
     def stopped(self) -> bool:
@@ -138,12 +140,20 @@ class Queue:
 
         Raises if the last answers may be lost; the queue is closed even then. During run(), this
         acts like stop(), and on an unrelated thread waits up to `timeout` for run() to end.
+
+        After stop(), unanswered jobs are not released, since other threads or tasks may be running
+        them. The call returns, and the worker closes after their answers. It then logs a failure.
         """
+        if self.stopped:
+            # Set before the test, or else a last answer in between would close nothing.
+            self._unanswered.on_empty = functools.partial(self._runner.close, timeout)
+            if self._unanswered.ids:
+                return
         self._runner.close(timeout)
 
     async def close_async(self, timeout: float | None = None) -> None:
         """Like close(), but waits in the asyncio event loop."""
-        await self._runner.close_async(timeout)
+        await call_on_thread(self.close, timeout)
 
     def poll(self, timeout: float | None = None) -> Job | None:
         """Returns a job, or None after the timeout or stop(). Raises the errors of bus_poll(3)."""
@@ -152,12 +162,12 @@ class Queue:
 
     def consume(self, num_jobs: int = 1, timeout: float | None = None) -> list[Job]:
         """Returns up to `num_jobs` jobs as soon as there are any, or none after the timeout."""
-        return [Job(self._native, each) for each in self._consumer.consume(num_jobs, timeout)]
+        return [self._new_job(each) for each in self._consumer.consume(num_jobs, timeout)]
 
     async def poll_async(self, timeout: float | None = None) -> Job | None:
         """Like poll(), but waits in the asyncio event loop. Cancelling it loses no job."""
         message = await self._consumer.poll_async(timeout)
-        return Job(self._native, message) if message else None
+        return self._new_job(message) if message else None
 
     def commit(self, timeout: float | None = None) -> None:
         """Waits until the answers so far are on stable storage. Raises if one may be lost."""
@@ -174,3 +184,6 @@ class Queue:
     def counters(self) -> dict[str, int]:
         """Returns the fields of libbus's struct bus_consumer_counters."""
         return self._consumer.counters()
+
+    def _new_job(self, message: Message) -> Job:
+        return Job(self._consumer._native, message, self._unanswered)

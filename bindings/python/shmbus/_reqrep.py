@@ -289,7 +289,7 @@ class _RequestRunner(Runner):
     def argument(self, job: Job) -> Message:
         return job.message
 
-    def finish(self, job: Job, result: Data, error: Exception | None) -> None:
+    def finish(self, job: Job, result: Data, error: BaseException | None) -> None:
         if error is None:
             try:
                 self._responder.reply(job.message, result)
@@ -303,7 +303,7 @@ class _RequestRunner(Runner):
         except Error:  # a malformed request must not end the server
             pass
 
-    async def finish_async(self, job: Job, result: Data, error: Exception | None) -> None:
+    async def finish_async(self, job: Job, result: Data, error: BaseException | None) -> None:
         await call_on_thread(self.finish, job, result, error)
 
     def close_clients(self, timeout: float | None) -> None:
@@ -375,4 +375,4 @@ class Server:
 
     async def close_async(self, timeout: float | None = None) -> None:
         """Like close(), but waits in the asyncio event loop."""
-        await self._runner.close_async(timeout)
+        await call_on_thread(self.close, timeout)

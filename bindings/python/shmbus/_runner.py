@@ -14,6 +14,7 @@ import contextvars
 import os
 import signal
 import threading
+import types
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING, Any, Callable, TypeVar
 
@@ -50,11 +51,11 @@ class Runner(abc.ABC):
         """Returns what the handler is called with."""
 
     @abc.abstractmethod
-    def finish(self, job: Job, result: Any, error: Exception | None) -> None:
+    def finish(self, job: Job, result: Any, error: BaseException | None) -> None:
         """Acts on the handler's result or exception. A job without an answer is then accepted."""
 
     @abc.abstractmethod
-    async def finish_async(self, job: Job, result: Any, error: Exception | None) -> None:
+    async def finish_async(self, job: Job, result: Any, error: BaseException | None) -> None:
         """Like finish(), but does not block the event loop."""
 
     @abc.abstractmethod
@@ -75,10 +76,6 @@ class Runner(abc.ABC):
         deadline = deadline_of(timeout)
         while (wait_ms := slice_ms(deadline)) and not self._has_ended.wait(wait_ms / 1000):
             pass
-
-    async def close_async(self, timeout: float | None) -> None:
-        """Like close(), but waits in the event loop."""
-        await call_on_thread(self.close, timeout)
 
     def _begin(self, handler: Handler, concurrency: int) -> None:
         if not callable(handler):
@@ -181,6 +178,7 @@ class Runner(abc.ABC):
                 result = handler(self.argument(job))
                 if isinstance(result, Awaitable):
                     result = loop.wait_for(result)
+                _check_has_run(result)
             except Exception as error:
                 self.finish(job, None, error)
             else:
@@ -215,6 +213,7 @@ class Runner(abc.ABC):
                 while len(tasks) >= concurrency:
                     await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         except asyncio.CancelledError:
+            self.consumer.stop()
             for task in tasks:
                 task.cancel()
             raise
@@ -230,6 +229,8 @@ class Runner(abc.ABC):
         return [Job(self.consumer._native, each) for each in messages]
 
     async def _run_job_async(self, handler: Handler, is_async: bool, job: Job) -> None:
+        import asyncio
+
         _current_runner.set(self)
         with job:
             try:
@@ -239,10 +240,26 @@ class Runner(abc.ABC):
                     result = await call_on_thread(handler, self.argument(job))
                 if isinstance(result, Awaitable):
                     result = await result
+                _check_has_run(result)
+            except asyncio.CancelledError as error:
+                # asyncio.run() cancels all tasks at its end. Let that of the run go first.
+                await asyncio.sleep(0)
+
+                # The error also reaches a handler that has awaited a cancelled task of its own.
+                # Unless the run is ending, it is a failure like any other.
+                if self.consumer.stopped:
+                    raise
+                await self.finish_async(job, None, error)
             except Exception as error:
                 await self.finish_async(job, None, error)
             else:
                 await self.finish_async(job, result, None)
+
+
+def _check_has_run(result: object) -> None:
+    """Calling a function that contains `yield` runs none of it, so its job must not be accepted."""
+    if isinstance(result, (types.GeneratorType, types.AsyncGeneratorType)):
+        raise TypeError("the handler has not run, because it is a generator: remove its `yield`")
 
 
 def _wait_for_all(events: list[threading.Event]) -> None:

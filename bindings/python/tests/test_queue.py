@@ -90,6 +90,23 @@ class QueueTest(BusTest):
         with self.queue().poll(TIMEOUT) as job:
             self.assertEqual((job.value(), job.deliveries()), (b"b", 1))
 
+    def test_the_jobs_of_a_pool_outlast_a_stopped_queue(self):
+        code = """
+            import concurrent.futures, threading
+            pool, is_closed = concurrent.futures.ThreadPoolExecutor(1), threading.Event()
+            with shmbus.Queue(topic) as queue:
+                for job in queue:
+                    pool.submit(lambda job: (is_closed.wait(), job.accept()), job)
+                    if job.value() == b"b":
+                        queue.stop()
+            is_closed.set()
+            """
+        self.fill(b"a", b"b", b"c")
+        self.admin.ensure_queue(self.topic, config={"share.retry.backoff.ms": 0})
+        self.assertEqual(self.run_program(*self.script(code)).stderr, "")
+        with self.queue().poll(TIMEOUT) as job:
+            self.assertEqual(job.value(), b"c")
+
     def test_asyncio(self):
         async def work():
             async with self.queue(group="tasks") as queue:

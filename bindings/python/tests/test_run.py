@@ -82,6 +82,20 @@ class RunTest(BusTest):
 
         self.in_each_form(test)
 
+    def test_a_generator_and_an_inner_cancellation_are_failures(self):
+        def generator():
+            yield
+
+        async def cancelled():
+            raise asyncio.CancelledError
+
+        for run, fail in itertools.product((blocking, awaited), (generator, cancelled)):
+            self.fill(b"a")
+            queue = self.queue()
+            handle = lambda job: fail() if job.deliveries() == 1 else queue.stop()
+            with self.assertLogs("shmbus", "ERROR"):
+                in_thread(run, queue, handle, 1).result(TIMEOUT)
+
     def test_a_server_answers_at_once_and_after_a_stop(self):
         def test(start):
             def handle(request):

@@ -359,7 +359,8 @@ public:
 
         iterator() = default;
 
-        Record operator*() const noexcept
+        // The result is const, so that `for (auto &record : records)` compiles.
+        const Record operator*() const noexcept
         {
             bool is_current = first_.is_valid() && progress_->enter_body(index_);
             return Record({first_.raw + index_, first_.generation, first_.expected},
