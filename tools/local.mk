@@ -174,6 +174,8 @@ libbusctl_la_SOURCES += \
 	tools/busctl/security/acl.c \
 	tools/busctl/security/acl.h \
 	tools/busctl/security/acl_add.c \
+	tools/busctl/security/acl_defaults.c \
+	tools/busctl/security/acl_defaults.h \
 	tools/busctl/security/acl_list.c \
 	tools/busctl/security/password.c \
 	tools/busctl/security/password.h \

@@ -80,8 +80,7 @@ resolve_prefix(const struct origin_iter *iter, size_t length, struct origin *ori
 static bool
 has_acls(const struct metadata_image *image, const char *name)
 {
-    const struct acl_action action = {ACL_WILDCARD_PRINCIPAL, "*", ACL_READ, ACL_TOPIC, name};
-    return acl_authorize(&image->acls, &action) != ACL_NO_MATCH;
+    return acl_covers(&image->acls, ACL_TOPIC, name);
 }
 
 /** Finds the service with the longest name. It is itself a reply topic of any other candidate. */

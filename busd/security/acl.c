@@ -10,6 +10,7 @@
 #include "security/acl_internal.h"
 
 #include <arpa/inet.h>
+#include <bus/security.h>
 #include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -159,9 +160,22 @@ has_operation(enum acl_resource resource, enum acl_operation operation)
     }
 }
 
+static int
+check_keep_defaults(const struct acl_binding *binding)
+{
+    if (binding->permission != ACL_ALLOW || binding->operation != ACL_ALL ||
+        strcmp(binding->host, "*") != 0)
+        return reject_acl("the entry for " BUS_ACL_KEEP_DEFAULTS " cannot be restricted: allow All "
+                          "to all hosts, and add deny ACLs for the exceptions");
+    return check_name_matches(binding);
+}
+
 int
 acl_check_effect(const struct acl_binding *binding)
 {
+    if (strcmp(binding->principal, BUS_ACL_KEEP_DEFAULTS) == 0)
+        return check_keep_defaults(binding);
+
     /* Tools allow a list of operations on a list of resources, and such an ACL has an effect: it
      * closes its resource, and most operations imply Describe. */
     if (binding->permission == ACL_DENY && !has_operation(binding->resource, binding->operation))

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Access control lists: a sorted set of bindings such as "User:anna may write to topics with the
  * prefix orders-", and authorization against it. Enum values are Kafka's, on the wire and on disk.
- * Decisions match those of Kafka's StandardAuthorizer.
+ * Decisions match those of Kafka's StandardAuthorizer, which has no BUS_ACL_KEEP_DEFAULTS.
  *
  * Thread: event loop. No function blocks.
  */
@@ -148,7 +148,7 @@ struct acl_action {
 
 /** The result of authorizing an action. */
 enum acl_result {
-    ACL_NO_MATCH, /* no ACL applies to the resource */
+    ACL_NO_MATCH, /* the resource has no ACLs, or none that matches or ends the defaults */
     ACL_ALLOWED,  /* an ACL allows the action and none denies it */
     ACL_DENIED,   /* an ACL denies it, or the resource has ACLs and none allows it */
 };
@@ -162,6 +162,9 @@ enum acl_result acl_authorize(const struct acl_set *set, const struct acl_action
 /** Returns true if an ACL with exactly the resource's name allows the action, and none denies it.
  */
 bool acl_allows_by_name(const struct acl_set *set, const struct acl_action *action);
+
+/** Returns true if any ACL applies to the resource, even one that keeps the default rights. */
+bool acl_covers(const struct acl_set *set, enum acl_resource resource, const char *name);
 
 /** Returns true if a Deny ACL matches the action, so that no Allow ACL can permit it. */
 bool acl_has_deny(const struct acl_set *set, const struct acl_action *action);

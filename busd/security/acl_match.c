@@ -5,11 +5,13 @@
 
 #include "base/array.h"
 
+#include <bus/security.h>
 #include <string.h>
 
 /** The combined effect of the ACLs evaluated so far. */
 struct match_result {
     bool resource_has_acls; /* for any principal */
+    bool ends_defaults;     /* a pattern has ACLs, and no entry for BUS_ACL_KEEP_DEFAULTS */
     bool allowed;           /* an ACL allows the action */
     bool denied;
 };
@@ -74,6 +76,18 @@ compare_principal(const void *principal, const void *item)
     return strcmp(principal, (*(struct acl *const *)item)->binding.principal);
 }
 
+/**
+ * Returns true if the ACLs of one pattern, from `first` to before `end`, keep the default rights.
+ * That entry sorts after "User:", so a request that deletes all ACLs closes nothing meanwhile.
+ */
+static bool
+keeps_defaults(const struct acl_set *set, size_t first, size_t end)
+{
+    size_t at = first + array_lower_bound(BUS_ACL_KEEP_DEFAULTS, set->items + first, end - first,
+                            sizeof *set->items, compare_principal);
+    return at < end && compare_principal(BUS_ACL_KEEP_DEFAULTS, &set->items[at]) == 0;
+}
+
 /** Evaluates the ACLs of one pattern, which are sorted by principal. Returns the first's index. */
 static size_t
 evaluate_pattern(const struct acl_set *set, const struct acl_resource_pattern *key,
@@ -81,7 +95,10 @@ evaluate_pattern(const struct acl_set *set, const struct acl_resource_pattern *k
 {
     const char *principals[] = {action->principal, ACL_WILDCARD_PRINCIPAL};
     size_t first = acl_set_search(set, key, false), end = acl_set_search(set, key, true);
+
     found->resource_has_acls |= first < end;
+    found->ends_defaults |= first < end && !keeps_defaults(set, first, end);
+
     for (size_t i = 0; i < sizeof principals / sizeof principals[0]; i++) {
         size_t at = first + array_lower_bound(principals[i], set->items + first, end - first,
                                 sizeof *set->items, compare_principal);
@@ -145,6 +162,13 @@ evaluate_all(const struct acl_set *set, const struct acl_action *action)
 }
 
 bool
+acl_covers(const struct acl_set *set, enum acl_resource resource, const char *name)
+{
+    const struct acl_action action = {ACL_WILDCARD_PRINCIPAL, "*", ACL_ALL, resource, name};
+    return evaluate_all(set, &action).resource_has_acls;
+}
+
+bool
 acl_has_deny(const struct acl_set *set, const struct acl_action *action)
 {
     return evaluate_all(set, action).denied;
@@ -167,7 +191,7 @@ acl_authorize(const struct acl_set *set, const struct acl_action *action)
         return ACL_DENIED;
     if (found.allowed)
         return ACL_ALLOWED;
-    return found.resource_has_acls ? ACL_DENIED : ACL_NO_MATCH;
+    return found.ends_defaults ? ACL_DENIED : ACL_NO_MATCH;
 }
 
 /** Returns true if `wide` matches every resource that `narrow` matches. */

@@ -131,7 +131,18 @@ struct bus_acl {
     uint64_t reserved[2];
 };
 
-/** Adds ACLs. Those that already exist are unchanged. Fails with the first rejection. */
+/**
+ * The principal of an entry that grants nothing, but lets clients keep their default rights despite
+ * the other ACLs with the same resource, pattern and name. The entry must allow BUS_ACL_ALL to all
+ * hosts. Add it before those ACLs.
+ */
+#define BUS_ACL_KEEP_DEFAULTS "Users:keep-defaults"
+
+/**
+ * Adds ACLs. Those that already exist are unchanged. Fails with the first rejection. As in Kafka,
+ * the first ACL on a resource ends the rights that other clients have on it by default; see
+ * BUS_ACL_KEEP_DEFAULTS.
+ */
 int bus_acl_add(struct bus *bus, const struct bus_acl *acls, size_t count);
 
 /** A snapshot of ACLs. */

@@ -443,7 +443,9 @@ def check_security(client):
         ) as broker:
             broker.bus.busctl("user", "add", "anna", stdin="pencil and paper\n")
             broker.bus.busctl("topic", "create", "secret", "-p", PARTITIONS)
-            broker.bus.busctl("acl", "add", "anna", "-t", "secret", "-g", "*", "-o", "read,write")
+            broker.bus.busctl(
+                "acl", "add", "-x", "anna", "-t", "secret", "-g", "*", "-o", "read,write"
+            )
             broker.address = broker.address.replace("127.0.0.1", "localhost")
             security = {
                 "protocol": "SASL_SSL",

@@ -62,7 +62,7 @@ busd --data /root/center --socket /root/center.sock --config /dev/null --set lis
 center=$!
 install -d -m 750 -g shmbus-forward /etc/shmbus/forward
 printf '%s\n' 'OPTIONS=--to 127.0.0.1:9194 --prefix site7.' 'TOPICS=^ke[p]t' >/etc/shmbus/forward/up.conf
-shmbusctl acl add shmbus-forward -t 'shmbus-forward.*' -o create,write,read,describe-configs
+shmbusctl acl add shmbus-forward -t 'shmbus-forward.*' -o create,write,read,describe-configs --exclusive
 systemctl start shmbus-forward@up
 wait_until shmbusctl --socket /root/center.sock topic describe site7.kept
 [ "$(timeout 60 shmbusctl --socket /root/center.sock consume -c 1 site7.kept)" = first ]
@@ -73,7 +73,7 @@ old_forwarder=$(systemctl show -P MainPID shmbus-forward@up)
 echo "== store a message with Mosquitto's service"
 apt-get -qy install mosquitto-clients
 shmbusctl topic create sensors -c access.direct=self,user:mosquitto
-shmbusctl acl add mosquitto -t 'shmbus-mosquitto.*' -o create,read
+shmbusctl acl add mosquitto -t 'shmbus-mosquitto.*' -o create,read --exclusive
 printf '%s\n' "plugin $(echo /usr/lib/*/shmbus_mosquitto.so)" 'plugin_opt_store sensors/# sensors' \
     'listener 0 /run/mosquitto/socket' 'allow_anonymous true' >/etc/mosquitto/conf.d/shmbus.conf
 systemctl restart mosquitto

@@ -57,8 +57,8 @@ ensure_topic(const struct link *link)
     if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
             "not authorized: run \"" BUSCTL
-            " acl add USER -t 'shmbus-forward.*' -o create,write,read,describe-configs\" for this "
-            "program's user");
+            " acl add USER -t 'shmbus-forward.*' -o create,write,read,describe-configs "
+            "--exclusive\" for this program's user");
     return rc >= 0 || rc == -BUS_ERR_TOPIC_ALREADY_EXISTS ? 0 : rc;
 }
 

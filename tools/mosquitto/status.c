@@ -28,7 +28,7 @@ ensure_topic(struct status *s)
     if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
             "not authorized: run \"" BUSCTL " acl add mosquitto -t '" LINK_MOSQUITTO_PREFIX
-            "*' -o create,read\", with the user that Mosquitto runs as");
+            "*' -o create,read --exclusive\", with the user that Mosquitto runs as");
     return rc < 0 ? rc : 0;
 }
 

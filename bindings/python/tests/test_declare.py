@@ -116,7 +116,7 @@ class DeclarationTest(BusTest):
         for operation in "read", "write":
             queue = self.create_topic()
             self.admin.ensure_queue(queue)
-            self.bus.busctl("acl", "add", USER, "-t", queue, "-o", operation)
+            self.bus.busctl("acl", "add", "-x", USER, "-t", queue, "-o", operation)
             with self.warns():
                 user.ensure_queue(queue)
             with self.warns(r"retention.ms=\(hidden\)"):

@@ -4,7 +4,8 @@
  * - Super users may do everything. These are the principals in super.users, and clients of the Unix
  *   socket that run as root, as busd's own user or in the group shmbus-admin.
  * - Otherwise the ACLs decide (security/acl.h).
- * - If no ACL covers the resource, allow.everyone.if.no.acl.found applies:
+ * - If no ACL covers the resource, or its ACLs keep the defaults and none of them matches,
+ *   allow.everyone.if.no.acl.found applies:
  *
  *                             false     auto                              true
  *       Unix socket           nothing   the handler's default             the handler's default

@@ -103,11 +103,10 @@ put_hint(struct buf *out, const struct api_request *r, const struct acl_action *
     } else {
         if (action->operation == ACL_IDEMPOTENT_WRITE)
             buf_printf(out, "; Write on any topic would also do");
-        if (acl_authorize(acls, action) == ACL_NO_MATCH && !authorize_is_strict(r->api))
-            buf_printf(out, "; the first ACL on this %s closes it to other users",
-                acl_resource_name(action->resource));
         buf_printf(out, "; to allow the request, run: ");
         buf_put(out, command.data, command.length);
+        if (acl_authorize(acls, action) == ACL_NO_MATCH && !authorize_is_strict(r->api))
+            buf_printf(out, " --keep-defaults");
     }
     buf_fini(&command);
 }

@@ -26,10 +26,13 @@ inherit_acls(const struct metadata_image *image, const struct acl_action *action
     if (origin.kind == ORIGIN_SERVICE && action->operation == ACL_WRITE)
         inherited.operation = ACL_READ;
     result = acl_authorize(&image->acls, &inherited);
-    if (origin.kind != ORIGIN_SERVICE || action->operation != ACL_READ || result != ACL_DENIED)
+    if (origin.kind != ORIGIN_SERVICE || action->operation != ACL_READ || result == ACL_ALLOWED)
         return result;
+
+    /* The callers of a service read its replies too, so the better of the two results counts. */
     inherited.operation = ACL_WRITE;
-    return acl_authorize(&image->acls, &inherited);
+    enum acl_result as_caller = acl_authorize(&image->acls, &inherited);
+    return as_caller == ACL_DENIED ? result : as_caller;
 }
 
 struct topic_access

@@ -47,7 +47,7 @@ def fill(bus):
     bus.busctl("produce", "--compression", "zstd", "cut", stdin=lines)
     bus.busctl("topic", "delete-records", "cut", "--before", "offset", 20, "--yes")
     bus.busctl("consume", "-G", "readers", "-o", "beginning", "-c", 20, "plain")
-    bus.busctl("acl", "add", "anna", "-t", "guarded", "-o", "read")
+    bus.busctl("acl", "add", "-x", "anna", "-t", "guarded", "-o", "read")
     bus.busctl("user", "add", "anna", "-f", "-", stdin=PASSWORD + "\n")
     bus.busctl("config", "set", "num.partitions=5")
 
@@ -244,9 +244,9 @@ def unauthorized(bus):
 
     harness.expect_failure(run("backup", bus.directory / "stolen"), 1, "not authorized")
     harness.expect_failure(run("cluster", "log"), 1, "not authorized")
-    bus.busctl("acl", "add", "nobody", "-t", "*", "-o", "read")
+    bus.busctl("acl", "add", "-x", "nobody", "-t", "*", "-o", "read")
     harness.expect_failure(run("cluster", "log"), 1, "not authorized")
-    bus.busctl("acl", "add", "nobody", "-C", "-o", "describe")
+    bus.busctl("acl", "add", "-x", "nobody", "-C", "-o", "describe")
     assert "ACL added" in run("cluster", "log").stdout
 
 

@@ -105,12 +105,12 @@ def acls(bus):
     if os.geteuid() != 0:
         raise tap.Skip("needs a second user")
     bus.busctl("topic", "create", "secret")
-    bus.busctl("acl", "add", "nobody", "-d", "-t", "secret", "-o", "describe")
+    bus.busctl("acl", "add", "-x", "nobody", "-d", "-t", "secret", "-o", "describe")
     member = bus.worker("group", "secret", 0, 0, "group.id=payroll")
     identity = {"pid": member.popen.pid}
     expect(bus, {**identity, "group": "payroll"}, ("secret", "read", "direct", 1, 0))
     assert [client["user"] for client in clients(bus, nobody=True)] == ["nobody"]
-    bus.busctl("acl", "add", "nobody", "-C", "-o", "describe")
+    bus.busctl("acl", "add", "-x", "nobody", "-C", "-o", "describe")
     expect(bus, {**identity, "group": None}, nobody=True)
 
 

@@ -120,13 +120,13 @@ def acls(bus):
         switch.touch()
     expect(bus, CRITICAL, "storage error: public-0, secret-0, secret-1 and 3 more")
     switch.unlink()
-    bus.busctl("acl", "add", "nobody", "-d", "-t", "secret", "-o", "describe")
+    bus.busctl("acl", "add", "-x", "nobody", "-d", "-t", "secret", "-o", "describe")
     assert problems(bus, nobody=True)["storage_error"]["message"].endswith(": public-0")
     bus.busctl("topic", "delete", "public", "--yes")
     bus.busctl("config", "set", "max.connections=1")
     expect(bus, WARNING, "max.connections (1 of 1 connections)", nobody=True)
     bus.busctl("config", "unset", "max.connections")
-    bus.busctl("acl", "add", "nobody", "-d", "-C", "-o", "describe")
+    bus.busctl("acl", "add", "-x", "nobody", "-d", "-C", "-o", "describe")
     expect(bus, OK, "need Describe on the cluster", nobody=True)
     web.url(bus)  # reads the log, which the other user may not
     with harness.as_user(harness.NOBODY):

@@ -235,7 +235,7 @@ def confirmations():
         ["config unset -t a segment.ms", "topic a: segment.ms unset"],
         ["config set num.partitions=2", "setting num.partitions: set to 2"],
         ["config unset num.partitions", "setting num.partitions: unset"],
-        ["acl add anna -t a -o read,write", "principal User:anna: 2 allow ACLs added"],
+        ["acl add -x anna -t a -o read,write", "principal User:anna: 2 allow ACLs added"],
         ["user add anna", "user anna: added"],
         ["user passwd anna", "user anna: password changed"],
         ["user rm anna", "user anna: deleted"],

@@ -129,12 +129,12 @@ def rights(bus, client):
     assert not any("ours" in text for text in visible()), visible()
     harness.expect_failure(run("abort", "ours"), 1, "not authorized")
     harness.expect_failure(run("abort", "-t", "e", "-P", str(producer.id)), 1, "not authorized")
-    bus.busctl("acl", "add", "nobody", "--transactional-id", "our*", "-o", "describe")
+    bus.busctl("acl", "add", "-x", "nobody", "--transactional-id", "our*", "-o", "describe")
     (acl,) = bus.json("acl", "list", "-T", "ours")
     assert (acl["resource"], acl["name"]) == ("transactional-id", "our*"), acl
     assert all("ours" in text and "secret" not in text for text in visible()), visible()
     harness.expect_failure(run("abort", "ours"), 1, "not authorized")
-    bus.busctl("acl", "add", "nobody", "-T", "ours", "-o", "write")
+    bus.busctl("acl", "add", "-x", "nobody", "-T", "ours", "-o", "write")
     assert run("abort", "ours").returncode == 0
     assert txn.read_committed(client, "e") == []
 

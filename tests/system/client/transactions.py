@@ -190,7 +190,7 @@ def missing_rights(bus):
         pipe.client(uid=uid).fails("begin", error, "close the producer")
         client = pipe.client("transactional.id=own", uid=uid)
         client.run("begin", "send A", "commit", "begin", "send x")
-        bus.busctl("acl", "add", "nobody", "-d", "-t", pipe.output, "-o", "write")
+        bus.busctl("acl", "add", "-x", "nobody", "-d", "-t", pipe.output, "-o", "write")
         for command in ("send x", "queue x", "commit"):
             client.fails(command, "TOPIC_AUTHORIZATION_FAILED", "abort the transaction")
         client.run("abort")

@@ -56,7 +56,7 @@ def any_broker(brokers):
 def security(brokers):
     a, b, c = brokers
     rule = ["anna", "-t", "guarded", "-o", "read"]
-    a.busctl("acl", "add", *rule)
+    a.busctl("acl", "add", "-x", *rule)
     b.busctl("user", "add", "anna", "-f", "-", stdin="a long password\n")
     brokers.until(lambda: c.json("acl", "list") and c.json("user", "list"), "the ACL and the user")
     c.busctl("acl", "remove", *rule)

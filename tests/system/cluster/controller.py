@@ -70,7 +70,7 @@ def different_settings(brokers):
     """The third broker's limits apply to its own clients, not to the entries of others."""
     a, _, c = brokers
     a.busctl("topic", "create", "wide", "-p", "4", "-r", "1")
-    a.busctl("acl", "add", "anna", "-t", "wide", "-o", "read", "-o", "write")
+    a.busctl("acl", "add", "-x", "anna", "-t", "wide", "-o", "read", "-o", "write")
     wait_equal(brokers)
     assert len(c.partitions("wide")) == 4
     a.busctl("topic", "delete", "-y", "wide")

@@ -162,7 +162,7 @@ def rights_by_name(a, edge):
     assert may_read("named", 4711, *range(STAFF - 2000, STAFF + 2000))
     assert may_read("private", 0) and not may_read("private", ANNA, STAFF)
     local_topic(a, "guarded")
-    edge.busctl("acl", "add", "anna", "-t", "guarded", "-o", "read")
+    edge.busctl("acl", "add", "-x", "anna", "-t", "guarded", "-o", "read")
     assert may_read("guarded", ANNA) and not may_read("guarded", EDGE_DAEMON)
     assert may_read("guarded", EDGE_DAEMON, ADMINS)
 
@@ -267,7 +267,7 @@ def log_in(client, password):
 def sasl_stays_required(a, edge):
     edge.busctl("user", "add", "bert", stdin=f"{PASSWORD}\n")
     local_topic(a, "berts", "access.read=user:bert")
-    edge.busctl("acl", "add", "*", "-t", "berts", "-o", "read")
+    edge.busctl("acl", "add", "-x", "*", "-t", "berts", "-o", "read")
     with connect(edge, SASL) as client:
         assert log_in(client, PASSWORD)
         address = addresses(client)[a.node]
@@ -284,7 +284,7 @@ def sasl_stays_required(a, edge):
 
 def tls_stays_required(a, edge, authority):
     local_topic(a, "annas")
-    edge.busctl("acl", "add", "User:CN=anna,O=there", "-t", "annas", "-o", "read,write")
+    edge.busctl("acl", "add", "-x", "User:CN=anna,O=there", "-t", "annas", "-o", "read,write")
     with edge.on_host():
         with authority.client(TLS, "anna") as client:
             address = addresses(client)[a.node]

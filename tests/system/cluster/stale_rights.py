@@ -107,12 +107,12 @@ def without_quorum():
 
 def administration():
     current.busctl("topic", "create", "moved", "-r", 1)
-    current.busctl("acl", "add", "nobody", "-C", "-o", "alter")
+    current.busctl("acl", "add", "-x", "nobody", "-C", "-o", "alter")
     catch_up()
     move = b"\2\6moved\2" + struct.pack(">ibi", 0, 2, controller.node) + b"\0\0\0"
     with connect_as_nobody(stale) as client:
         with cut_off():
-            current.busctl("acl", "add", "nobody", "-d", "-C", "-o", "alter")
+            current.busctl("acl", "add", "-x", "nobody", "-d", "-C", "-o", "alter")
             client.send(ALTER_PARTITION_REASSIGNMENTS, 0, b"\0" + struct.pack(">i", 60000) + move)
             assert len(stale.json("acl", "list")) == 1
         response = client.receive()

@@ -84,7 +84,7 @@ def link_fails(brokers, controller, leader, distant):
         return controller.run(*program, *arguments, env=env, preexec=harness.drop_root).stdout
 
     assert "secret-0 is led by" in status_as_nobody()
-    controller.busctl("acl", "add", "nobody", "-d", "-t", "secret", "-o", "describe")
+    controller.busctl("acl", "add", "-x", "nobody", "-d", "-t", "secret", "-o", "describe")
     text = status_as_nobody()
     assert "broker 3 (" in text and "secret" not in text, text
 

@@ -151,7 +151,7 @@ def edit_metadata(bus, *replacements):
 def set_aside(bus):
     bus.start()
     bus.busctl("topic", "create", "t", "-c", "access.read=user:anna", "-c", "retention.ms=77777")
-    bus.busctl("acl", "add", "bert", "-t", "u", "-o", "read", "--deny")
+    bus.busctl("acl", "add", "-x", "bert", "-t", "u", "-o", "read", "--deny")
     edit_metadata(bus, ("user:anna", "*,user:\n"), ("77777", "long"), ("User:bert", "user:bert"))
     bus.busctl("config", "set", "-t", "t", "segment.ms=1h")
     assert bus.stop() == 0
@@ -214,7 +214,7 @@ def acls_without_effect(bus):
         ("anna -t t -o all -H 0.0.0.0", "no client has"),
         ("anna -t t -o all -H ::ffff:192.0.2.1", "no client has"),
     ):
-        done = bus.busctl("acl", "add", "--deny", *arguments.split(), check=False)
+        done = bus.busctl("acl", "add", "-x", "--deny", *arguments.split(), check=False)
         expect_failure(done, 1, words)
 
 

@@ -123,7 +123,7 @@ def failed_flush_in_old_generation():
         held.touch()
         harness.until((bus.directory / "faults").exists, "a flush to start")
         before = bus.generations()
-        bus.busctl("acl", "add", "nobody", "-d", "-t", "bad", "-o", "read")
+        bus.busctl("acl", "add", "-x", "nobody", "-d", "-t", "bad", "-o", "read")
         harness.until(lambda: bus.generations() != before, "a new shm generation")
         held.unlink()
         producer.wait_for_lines("fail", 1)

@@ -138,7 +138,7 @@ def offsets_topic_is_protected():
     changes = ("CreateTopics", "AlterConfigs", "IncrementalAlterConfigs")
     with harness.Bus(settings={"listeners": "127.0.0.1:0"}) as bus:
         bus.start()
-        bus.busctl("acl", "add", "ANONYMOUS", "-t", "*", "-o", "all")
+        bus.busctl("acl", "add", "-x", "ANONYMOUS", "-t", "*", "-o", "all")
         with wire.Client(bus.kafka()[0]) as client, wire.Client(bus.socket) as admin:
             for request in changes:
                 assert errors_of(call, client, request, **topic, configs=[]) == {TOPIC_DENIED}

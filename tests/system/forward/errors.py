@@ -65,7 +65,7 @@ def missing_rights(*mode):
     with forwarding.link() as link:
 
         def grant(*arguments):
-            link.center.busctl("acl", "add", "site", *arguments)
+            link.center.busctl("acl", "add", "-x", "site", *arguments)
 
         link.center.busctl("acl", "remove", "-y")
         for topic in "free", "new", "old":

@@ -194,7 +194,7 @@ def restored_gateway(direction, is_file_copy):
 def restored_without_group(direction, *mode):
     with forwarding.link() as link:
         restore_old_position(link, direction, True, *mode)
-        link.center.busctl("acl", "add", "site", "--deny", "-g", "*", "-o", "all")
+        link.center.busctl("acl", "add", "-x", "site", "--deny", "-g", "*", "-o", "all")
         link.forward(direction, *mode, "t")
         expect(link.ends(direction)[1], "t", "abc", repeats=direction == "--to")
         link.wait_health(SKIPPED, UNVERIFIED)
@@ -225,7 +225,7 @@ def restarts_with_shared_target(has_group, *mode):
         for bus in edge, center:
             create(bus, "t")
         if not has_group:
-            center.busctl("acl", "add", "site", "--deny", "-g", "*", "-o", "all")
+            center.busctl("acl", "add", "-x", "site", "--deny", "-g", "*", "-o", "all")
 
         def forward(expected):
             send(center, "t", "XX")

@@ -122,7 +122,7 @@ def aborted(direction):
         link.edge.start()
         link.start_center()
         create(source, "t")
-        link.center.busctl("acl", "add", "ANONYMOUS", "-t", "t", "-T", "x", "-o", "write")
+        link.center.busctl("acl", "add", "-x", "ANONYMOUS", "-t", "t", "-T", "x", "-o", "write")
         link.forward(direction, "t")
         address = f"127.0.0.1:{source.kafka()[-1][1]}"
         done = source.run(cluster_load.PYTHON, "-c", TRANSACTIONS, address)

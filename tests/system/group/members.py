@@ -338,7 +338,7 @@ def end_offset_in_new_generation():
         theirs = bus.spawn(command, "theirs", env=bus.environment(), preexec=harness.drop_root)
         theirs.until(lambda p: len(p.lines()) == 3, "reading")
         before = bus.generations()
-        bus.busctl("acl", "add", "nobody", "-d", "-t", "t", "-o", "read")
+        bus.busctl("acl", "add", "-x", "nobody", "-d", "-t", "t", "-o", "read")
         harness.until(lambda: bus.generations() != before, "a new shm generation")
         send(bus, "t", 2)
         assert one.offset("end t 0") == 5

@@ -243,11 +243,11 @@ def acls(brokers):
     first = brokers.node(1)
     first.busctl("user", "add", ANNA[0], stdin=ANNA[1] + "\n")
     first.busctl("topic", "create", "private", "-p", 3, "-r", 3, "-c", "access.read=user:bert")
-    first.busctl("acl", "add", "anna", "-t", "odd", "-g", "open", "-o", "describe")
-    first.busctl("acl", "add", "anna", "-t", "private", "-t", "own", "-o", "read")
-    first.busctl("acl", "add", "bert", "-t", "t", "-o", "read")
-    first.busctl("acl", "add", "bert", "--cluster", "-o", "describe")
-    first.busctl("acl", "add", "bert", "--group", "hidden", "-o", "read")
+    first.busctl("acl", "add", "-x", "anna", "-t", "odd", "-g", "open", "-o", "describe")
+    first.busctl("acl", "add", "-x", "anna", "-t", "private", "-t", "own", "-o", "read")
+    first.busctl("acl", "add", "-x", "bert", "-t", "t", "-o", "read")
+    first.busctl("acl", "add", "-x", "bert", "--cluster", "-o", "describe")
+    first.busctl("acl", "add", "-x", "bert", "--group", "hidden", "-o", "read")
     first.busctl("group", "reset", "hidden", "odd", "--to", 0, "--execute")
     first.busctl("group", "reset", "open", "odd", "t", "--to", 0, "--execute")
     for broker in brokers:
@@ -275,7 +275,7 @@ def acls(brokers):
                 response = request(first, "records", **where, login=ANNA)
                 assert response.status == 403, response
     # A hidden topic is indistinguishable from one that does not exist.
-    first.busctl("acl", "add", "bert", "-t", "absent", "-o", "read")
+    first.busctl("acl", "add", "-x", "bert", "-t", "absent", "-o", "read")
     assert request(first, "records", topic="absent", login=ANNA).status == 403
     # The leader knows the name of the user.
     first.busctl("topic", "create", "own", "-p", 3, "-r", 3, "-c", "access.read=user:anna")

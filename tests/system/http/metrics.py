@@ -207,9 +207,9 @@ def follows_the_acls(bus):
     assert commit(bus, b"hidden", "t", 0)
     scrape = Scrape(bus, login=ANNA)
     assert not any(map(scrape.values, ["broker_info", "partition_end_offset", "group_lag_records"]))
-    bus.busctl("acl", "add", "anna", "-C", "-t", "*", "-g", "*", "-o", "describe")
+    bus.busctl("acl", "add", "-x", "anna", "-C", "-t", "*", "-g", "*", "-o", "describe")
     assert visible("group_lag_records", "topic") == {"t", "hidden"}
-    bus.busctl("acl", "add", "anna", "-d", "-t", "hidden", "-g", "hidden", "-o", "describe")
+    bus.busctl("acl", "add", "-x", "anna", "-d", "-t", "hidden", "-g", "hidden", "-o", "describe")
     scrape = Scrape(bus, login=ANNA)
     assert "hidden" not in scrape.text and scrape("has_controller") == 1
     assert visible("partition_end_offset", "topic") >= {"t", "private"}
@@ -261,7 +261,7 @@ def hides_closed_topics():
         bus.busctl("topic", "create", "secret-topic", *closed)
         create_unusable(bus, "secret-unusable", *closed)
         bus.busctl("user", "add", "secret-user", stdin="a password\n")
-        bus.busctl("acl", "add", "secret-user", "-t", "secret-acl", "-o", "read")
+        bus.busctl("acl", "add", "-x", "secret-user", "-t", "secret-acl", "-o", "read")
         assert commit(bus, b"secret-idle", "secret-topic", 0)
         busctl = bus.program("busctl"), "--socket", bus.socket
         consume = "consume", "-G", "secret-group", "secret-topic"
@@ -380,7 +380,7 @@ def exporter_queries():
 
 
 def prometheus_scrapes(bus):
-    bus.busctl("acl", "add", "anna", "-C", "-o", "describe")
+    bus.busctl("acl", "add", "-x", "anna", "-C", "-o", "describe")
     with prometheus(bus) as query:
         lag = 'shmbus:group_lag_records{group="größe"}'
         harness.until(lambda: query(lag) == [203], "the lag")

@@ -154,14 +154,14 @@ class Link:
 
     def deny(self, bus, topic, operation):
         user = UID if bus is self.edge else "site"
-        bus.busctl("acl", "add", user, "--deny", "-t", topic, "-o", operation)
+        bus.busctl("acl", "add", "-x", user, "--deny", "-t", topic, "-o", operation)
 
     def start_center(self):
         self.center.start()
         self.center.busctl("user", "add", "site", stdin=self.properties["sasl.password"] + "\n")
-        self.center.busctl("acl", "add", "site", "-t", "*", "-o", TOPIC_RIGHTS)
-        self.center.busctl("acl", "add", "site", "-g", "*", "-o", "read")
-        self.center.busctl("acl", "add", "site", "-T", "*", "-o", "write")
+        self.center.busctl("acl", "add", "-x", "site", "-t", "*", "-o", TOPIC_RIGHTS)
+        self.center.busctl("acl", "add", "-x", "site", "-g", "*", "-o", "read")
+        self.center.busctl("acl", "add", "-x", "site", "-T", "*", "-o", "write")
 
     def forward(self, direction, *arguments, address=None, name="test", properties=None, env=None):
         """Starts a forwarder on the edge's host, and returns it."""
@@ -229,7 +229,7 @@ def link(hosts=False, start=True, relay=None, unprivileged=False):
             made.edge.start()
             made.start_center()
         if start and unprivileged:
-            made.edge.busctl("acl", "add", UID, "-t", "*", "-o", TOPIC_RIGHTS)
+            made.edge.busctl("acl", "add", "-x", UID, "-t", "*", "-o", TOPIC_RIGHTS)
         try:
             yield made
         except Exception:

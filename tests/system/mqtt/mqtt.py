@@ -170,7 +170,7 @@ class Client:
 
 def prepare(bus, *topics, direct=True):
     """Lets the plug-in report its status, and creates topics."""
-    bus.busctl("acl", "add", USER, "-t", "shmbus-mosquitto.*", "-o", "create,read")
+    bus.busctl("acl", "add", "-x", USER, "-t", "shmbus-mosquitto.*", "-o", "create,read")
     for topic in topics:
         create(bus, topic, direct=direct)
 

@@ -118,7 +118,7 @@ def stuck():
     if os.geteuid() != 0:
         raise tap.Skip("switching users requires root")
     with started_bus("other") as bus:
-        bus.busctl("acl", "add", "root", "-g", GROUP, "-o", "read")
+        bus.busctl("acl", "add", "-x", "root", "-g", GROUP, "-o", "read")
         with Mosquitto(bus, *PUBLISH, "plugin_opt_publish other d/") as broker:
             device = broker.subscribe("d/#")
             wait_health(bus, link_stuck="cannot publish topic c")
@@ -127,7 +127,7 @@ def stuck():
             broker.wait_log(f"cannot publish topic c: .*{GROUP}")
             send(bus, "other", topic="other")
             assert device.receive() == ("d/k", "other")
-            bus.busctl("acl", "add", mqtt.USER, "-g", GROUP, "-o", "read")
+            bus.busctl("acl", "add", "-x", mqtt.USER, "-g", GROUP, "-o", "read")
             assert device.receive() == ("d/k", "waiting")
             wait_health(bus)
             wait_committed(bus, 1)

@@ -141,7 +141,7 @@ def automatic_creation(fixture):
         for operation in "describe", "create":
             assert errors_in(fixture.request("Metadata", 4, **request)) == {29}
             assert "new" not in fixture.broker.busctl("topic", "list").stdout
-            assert denials(fixture)[-1].endswith(f"-t new -o {operation}")
+            assert denials(fixture)[-1].endswith(f"-t new -o {operation} --keep-defaults")
             run_command(fixture, denials(fixture)[-1])
         fixture.call("Metadata", 4, **request)
 
@@ -186,8 +186,9 @@ def hostile_names(fixture):
             assert line.isascii() and line.isprintable() and line.count("acl add") == 1, line
             run_command(fixture, line)
             assert not is_denied(fixture, client, name), line
-        assert sorted(acl["name"] for acl in fixture.broker.json("acl", "list")) == sorted(names)
-        fixture.broker.busctl("acl", "add", "*", "--deny", "-g", "denied", "-o", "all")
+        listed = [acl["name"] for acl in fixture.broker.json("acl", "list")]
+        assert sorted(listed) == sorted(2 * names)  # the grant, and the entry of --keep-defaults
+        fixture.broker.busctl("acl", "add", "-x", "*", "--deny", "-g", "denied", "-o", "all")
         for name in "*", "a*", "", "x" * 1000, "\n" * 100, "denied":
             assert is_denied(fixture, client, name)
     with log_in(fixture, "*") as client:

@@ -71,7 +71,9 @@ def crash(bus):
 
 def deny(bus, access):
     """Removes the client's right, and waits for the revocation."""
-    bus.busctl("acl", "add", "nobody", "-d", "-t", "t", "-o", "read" if access == READ else "write")
+    bus.busctl(
+        "acl", "add", "-x", "nobody", "-d", "-t", "t", "-o", "read" if access == READ else "write"
+    )
     bus.busd.wait_for_line("t-0: direct access was revoked")
 
 
@@ -86,7 +88,7 @@ def revoked(access, event):
 def unaffected():
     with attached(READ) as (bus, sees):
         restart(bus)
-        bus.busctl("acl", "add", "nobody", "-t", "t", "-o", "read")
+        bus.busctl("acl", "add", "-x", "nobody", "-t", "t", "-o", "read")
         assert sees("public") and "revoked" not in bus.busd.err(), bus.busd.tail()
 
 
@@ -105,7 +107,7 @@ def retried():
     with attached(READ) as (bus, sees):
         obstacle = bus.partition_dir("t") / f"{1:020}.log"
         obstacle.mkdir()
-        bus.busctl("acl", "add", "nobody", "-d", "-t", "t", "-o", "read")
+        bus.busctl("acl", "add", "-x", "nobody", "-d", "-t", "t", "-o", "read")
         bus.busd.wait_for_line("cannot revoke")
         bus.wait_problem("revocation")
         obstacle.rmdir()

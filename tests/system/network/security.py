@@ -90,8 +90,10 @@ def users_persist():
 def acls_persist():
     with harness.Bus() as bus:
         bus.start()
-        bus.busctl("acl", "add", "anna", "-t", "orders-*", "-g", "team", "-o", "read,Describe")
-        bus.busctl("acl", "add", "*", "-d", "-C", "-o", "alter", "-H", "10.0.0.1")
+        bus.busctl(
+            "acl", "add", "-x", "anna", "-t", "orders-*", "-g", "team", "-o", "read,Describe"
+        )
+        bus.busctl("acl", "add", "-x", "*", "-d", "-C", "-o", "alter", "-H", "10.0.0.1")
         bus.busctl("acl", "add", "anna", "-g", "team", "-o", "read")  # a duplicate changes nothing
         assert bus.stop() == 0
         bus.start()
@@ -104,7 +106,7 @@ def acls_persist():
         assert deny_all in acls, acls
         matching = bus.json("acl", "list", "-t", "orders-7")
         assert {r["name"] for r in matching} == {"orders-*"} and len(matching) == 2, matching
-        bus.busctl("acl", "add", "anna", "-d", "-g", "team", "-o", "read")
+        bus.busctl("acl", "add", "-x", "anna", "-d", "-g", "team", "-o", "read")
         assert len(bus.json("acl", "remove", "anna", "-g", "team", "-o", "read")) == 1
         assert len(bus.json("acl", "list", "-d")) == 2
         assert len(bus.json("acl", "remove", "anna", "-d", "-g", "team", "-o", "read")) == 1
@@ -141,7 +143,7 @@ def logs_only_completed_acl_changes():
     with harness.Bus() as bus:
         armed = bus.directory / "armed"
         bus.start(env=bus.environment(fault="before:fdatasync@data.mdb:1+:ENOSPC", when=armed))
-        bus.busctl("acl", "add", "anna", "-t", "t", "-o", "read")
+        bus.busctl("acl", "add", "-x", "anna", "-t", "t", "-o", "read")
         armed.touch()
         assert bus.busctl("acl", "remove", "-y", check=False).returncode == 1
         assert not re.search("remove. the ACL", bus.busd.err()), bus.busd.err()
@@ -152,11 +154,68 @@ def logs_only_completed_acl_changes():
         bus.busd.wait_for_line('removed the ACL "Allow User:anna Read on topic t"')
 
 
+def first_acl_needs_a_choice():
+    with running_bus() as bus:
+
+        def add(arguments):
+            return bus.busctl("acl", "add", *arguments.split(), check=False)
+
+        expect_allowed(add("anna -t a -t b* -o read --exclusive"))
+        before = bus.json("acl", "list")
+        for resource in "-t c", "-t a*", "-t *", "-g a", "-T a", "-C", "-d -t c", "-t a -t c":
+            done = add(f"bert {resource} -o describe")
+            expect_denied(done, "local programs", "--keep-defaults", "--exclusive")
+        assert add("bert -t c -o read -k -x").returncode == 2
+        expect_denied(add("bert -t c -o read -k -H nowhere"), "invalid ACL host")
+        expect_denied(add("Users:keep-defaults -t a -o read"), "cannot be restricted")
+        assert bus.json("acl", "list") == before
+
+        # None of these takes a right away.
+        expect_allowed(add("bert -t a -t b1 -t b2* -o read"))
+        expect_allowed(add("* -t c -o all"))
+        bus.busctl("config", "set", "allow.everyone.if.no.acl.found=false")
+        expect_allowed(add("bert -t d -o read"))
+
+
+def defaults_are_kept_exactly():
+    with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0") as bus:
+
+        def add(arguments):
+            bus.busctl("acl", "add", *arguments.split())
+
+        def writes(topic):
+            return as_nobody(bus, "produce", topic, stdin="secret\n").returncode == 0
+
+        def reads(user, topic):
+            with wire.Client(bus.kafka()[0]) as client:
+                assert log_in(client, user, PASSWORD) == (0, "")
+                return b"secret" in client.fetch(topic, 0).raw
+
+        bus.busctl("topic", "create", "t", "t.replies", "closed")
+        for user in "anna", "bert":
+            bus.busctl("user", "add", user, stdin=f"{PASSWORD}\n")
+        add("anna -t closed -o read --exclusive")
+        add("anna -t t -t closed -g g -o read --keep-defaults")
+        add("bert -t t -o write")
+        assert writes("t") and writes("t.replies") and not writes("closed")
+        assert expect_allowed(as_nobody(bus, "consume", "-G", "g", "-e", "t")) == "secret\n"
+        expect_denied(as_nobody(bus, "topic", "delete", "-y", "t"))
+        assert reads("anna", "t") and not reads("bert", "t") and reads("bert", "t.replies")
+
+        add("anna -t * -o read --deny --keep-defaults")
+        assert writes("t") and not writes("closed") and not reads("anna", "t")
+        add("bert -t t -o write --exclusive")
+        assert not writes("t")
+
+        bus.busctl("acl", "remove", "anna")
+        assert [acl["principal"] for acl in bus.json("acl", "list")] == ["User:bert"]
+
+
 def acls_apply_to_local_users():
     with running_bus() as bus:
         bus.busctl("topic", "create", "t", "other")
         expect_allowed(as_nobody(bus, "produce", "t", stdin="one\n"))
-        bus.busctl("acl", "add", "nobody", "-t", "t", "-o", "read")
+        bus.busctl("acl", "add", "-x", "nobody", "-t", "t", "-o", "read")
         expect_denied(
             as_nobody(bus, "produce", "t", stdin="two\n"),
             "User:nobody",
@@ -164,7 +223,7 @@ def acls_apply_to_local_users():
             "denied by the ACLs",
         )
         assert expect_allowed(as_nobody(bus, "consume", "t", "-e")) == "one\n"
-        bus.busctl("acl", "add", "nobody", "-d", "-t", "*", "-o", "describe")
+        bus.busctl("acl", "add", "-x", "nobody", "-d", "-t", "*", "-o", "describe")
         assert expect_allowed(as_nobody(bus, "topic", "list", "--json")) == ""
         assert "other" in bus.busctl("topic", "list").stdout
         bus.busctl("acl", "remove", "-y")
@@ -172,11 +231,11 @@ def acls_apply_to_local_users():
         expect_denied(
             as_nobody(bus, "topic", "create", "mine"), "not authorized to create topic mine"
         )
-        bus.busctl("acl", "add", "nobody", "-t", "mine*", "-o", "all")
+        bus.busctl("acl", "add", "-x", "nobody", "-t", "mine*", "-o", "all")
         expect_allowed(as_nobody(bus, "topic", "create", "mine-1"))
         expect_allowed(as_nobody(bus, "topic", "delete", "-y", "mine-1"))
         expect_denied(
-            as_nobody(bus, "acl", "add", "nobody", "-C", "-o", "all"),
+            as_nobody(bus, "acl", "add", "-x", "nobody", "-C", "-o", "all"),
             "not authorized to change ACLs",
         )
 
@@ -190,8 +249,8 @@ def denied_group_hides_no_other():
             bus.busctl(
                 "consume", "-G", f"of-{topic}", topic, "-c", "1", "-X", "auto.offset.reset=earliest"
             )
-        bus.busctl("acl", "add", "nobody", "-C", "-o", "describe")
-        bus.busctl("acl", "add", "nobody", "-d", "-g", "of-closed", "-o", "describe")
+        bus.busctl("acl", "add", "-x", "nobody", "-C", "-o", "describe")
+        bus.busctl("acl", "add", "-x", "nobody", "-d", "-g", "of-closed", "-o", "describe")
         rows = map(
             json.loads, expect_allowed(as_nobody(bus, "group", "list", "--json")).splitlines()
         )
@@ -211,13 +270,13 @@ def deny_without_acls():
         bus.busctl("produce", "t", stdin="one\n")
         expect_denied(as_nobody(bus, "produce", "t", stdin="two\n"), "t")
         bus.busctl("config", "list")
-        bus.busctl("acl", "add", "nobody", "-t", "t", "-o", "write")
+        bus.busctl("acl", "add", "-x", "nobody", "-t", "t", "-o", "write")
         expect_allowed(as_nobody(bus, "produce", "t", stdin="two\n"))
 
 
 def super_users_are_protected():
     with running_bus(**{"super.users": "User:anna;User:bert"}) as bus:
-        bus.busctl("acl", "add", "nobody", "-C", "-o", "alter")
+        bus.busctl("acl", "add", "-x", "nobody", "-C", "-o", "alter")
         bus.busctl("user", "add", "anna", stdin="x\n")
         for change in ("passwd", "anna"), ("delete", "anna"), ("add", "bert"):
             expect_denied(as_nobody(bus, "user", *change, stdin="y\n"), "listed in super.users")
@@ -242,7 +301,7 @@ def evicts(kind, operation, others):
         ours.wait_for_lines("ack", 50)
         theirs.wait_for_lines(word, 50)
         before = bus.generations()
-        bus.busctl("acl", "add", "nobody", "-d", "-t", "t", "-o", operation)
+        bus.busctl("acl", "add", "-x", "nobody", "-d", "-t", "t", "-o", operation)
         # The new generation has to wait for the append lock.
         harness.until(lambda: bus.generations() != before, "a new shm generation")
         theirs.wait_for_line("TOPIC_AUTHORIZATION_FAILED|not authorized")
@@ -294,7 +353,7 @@ def log_in(client, user, password, digest="sha256"):
 def sasl_root_is_no_administrator():
     with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0") as bus:
         bus.busctl("user", "add", "root", stdin=f"{PASSWORD}\n")
-        bus.busctl("acl", "add", "root", "-t", "*", "-o", "read,write")
+        bus.busctl("acl", "add", "-x", "root", "-t", "*", "-o", "read,write")
         for topic, readers in ("closed", "self,group:root"), ("named", "user:root"):
             bus.busctl("topic", "create", topic, "-c", f"access.read={readers}")
             bus.busctl("produce", topic, stdin="secret\n")
@@ -308,7 +367,7 @@ def scram_accepts():
     with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0") as bus:
         bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
         bus.busctl("topic", "create", "t")
-        bus.busctl("acl", "add", "anna", "-t", "t", "-o", "read,write")
+        bus.busctl("acl", "add", "-x", "anna", "-t", "t", "-o", "read,write")
         for digest in ("sha256", "sha512"):
             with wire.Client(bus.kafka()[0]) as client:
                 assert SASL_HANDSHAKE in client.api_versions()
@@ -384,7 +443,7 @@ def sessions_end():
         bus.directory.chmod(0o755)
         bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
         bus.busctl("topic", "create", "t", "-c", "access.read=user:anna")
-        bus.busctl("acl", "add", "anna", "-t", "t", "-o", "read")
+        bus.busctl("acl", "add", "-x", "anna", "-t", "t", "-o", "read")
         with harness.as_user(harness.NOBODY):
             admin = wire.Client(bus.socket)
         with admin, wire.Client(bus.kafka()[0]) as client:
@@ -430,7 +489,7 @@ def requests_over_tls():
         with running_bus(listeners=listeners, **c.settings(**plain)) as bus:
             bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
             bus.busctl("topic", "create", "t")
-            bus.busctl("acl", "add", "User:CN=anna,O=there", "-t", "t", "-o", "write")
+            bus.busctl("acl", "add", "-x", "User:CN=anna,O=there", "-t", "t", "-o", "write")
             ssl_address, sasl_address = bus.kafka()
             # Larger than a TLS record and than the socket buffers.
             values = [os.urandom(700) for _ in range(1200)]
@@ -438,7 +497,7 @@ def requests_over_tls():
                 assert client.produce("t", wire.batch(values)) == 0
                 assert client.fetch("t", 0).raw.count(values[0]) == 0  # write access only
             bus.busctl("acl", "remove", "-y")
-            bus.busctl("acl", "add", "anna", "-t", "t", "-o", "read,write")
+            bus.busctl("acl", "add", "-x", "anna", "-t", "t", "-o", "read,write")
             with c.client(sasl_address) as client:
                 assert handshake(client, "PLAIN") == (0, ["SCRAM-SHA-256", "PLAIN"])
                 assert authenticate(client, b"\0anna\0" + PASSWORD.encode())[0] == 0
@@ -618,7 +677,7 @@ def unauthenticated_connections_are_evicted():
         with running_bus(**settings, **limit) as bus, contextlib.ExitStack() as clients:
             bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
             bus.busctl("topic", "create", "t")
-            bus.busctl("acl", "add", "anna", "-t", "t", "-o", "read,write")
+            bus.busctl("acl", "add", "-x", "anna", "-t", "t", "-o", "read,write")
             (address,) = bus.kafka()
             silent = [clients.enter_context(wire.Client(address)) for _ in range(20)]
             with wire.Client(address) as client:
@@ -638,7 +697,7 @@ def kcat_connects():
         with running_bus(listeners=listeners, **c.settings(**mechanisms)) as bus:
             bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
             bus.busctl("topic", "create", "t")
-            bus.busctl("acl", "add", "anna", "ANONYMOUS", "-t", "t", "-o", "read,write")
+            bus.busctl("acl", "add", "-x", "anna", "ANONYMOUS", "-t", "t", "-o", "read,write")
             ports = [port for _, port in bus.kafka()]
             configs = [
                 (0, "SASL_PLAINTEXT", "SCRAM-SHA-256"),
@@ -677,7 +736,9 @@ tap.run("users persist, and their passwords are not stored", users_persist)
 tap.run("user names may have 255 bytes", long_user_names)
 tap.run("ACLs persist", acls_persist)
 tap.run("the removal of an ACL is logged only if it succeeded", logs_only_completed_acl_changes)
+tap.run("an ACL that would end default rights needs an option", first_acl_needs_a_choice)
 if os.geteuid() == 0:
+    tap.run("--keep-defaults neither takes nor adds rights", defaults_are_kept_exactly)
     tap.run("ACLs apply to local users by login name", acls_apply_to_local_users)
     tap.run("a group without access does not hide other groups", denied_group_hides_no_other)
     tap.run("access without an ACL is denied if so configured", deny_without_acls)

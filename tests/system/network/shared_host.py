@@ -167,12 +167,12 @@ def alter(client, topic, name, value):
 def uid_grants_nothing():
     with running_bus({**TCP, "allow.everyone.if.no.acl.found": "false"}) as bus:
         bus.busctl("topic", "create", "t")
-        bus.busctl("acl", "add", "nobody", "-t", "t", "-o", "all")
+        bus.busctl("acl", "add", "-x", "nobody", "-t", "t", "-o", "all")
         for uid in 0, harness.NOBODY:
             with connect(bus.kafka()[0], uid) as client:
                 assert delete_topic(client, "t") == TOPIC_DENIED
                 assert create_topic(client, "new") == TOPIC_DENIED
-        bus.busctl("acl", "add", "ANONYMOUS", "-t", "t", "-o", "delete")
+        bus.busctl("acl", "add", "-x", "ANONYMOUS", "-t", "t", "-o", "delete")
         with connect(bus.kafka()[0], ANNA) as client:
             assert delete_topic(client, "t") == 0
 
@@ -228,9 +228,9 @@ def kafka_default():
         assert alter(client, "", "num.partitions", "2") == 0
         assert delete_topic(client, "t") == 0
         bus.busctl("topic", "create", "guarded")
-        bus.busctl("acl", "add", "anna", "-t", "guarded", "-o", "read")
+        bus.busctl("acl", "add", "-x", "anna", "-t", "guarded", "-o", "read")
         assert delete_topic(client, "guarded") == TOPIC_DENIED
-        bus.busctl("acl", "add", "anna", "-C", "-o", "alter")
+        bus.busctl("acl", "add", "-x", "anna", "-C", "-o", "alter")
         assert alter(client, "", "num.partitions", "3") == CLUSTER_DENIED
 
 
@@ -358,7 +358,7 @@ def partitions_are_shared():
         with connect(bus.socket, ANNA) as client:
             assert auto_create(client, "t") == TOPIC_DENIED
         for user in ANNA, BERT, "ANONYMOUS":
-            bus.busctl("acl", "add", user, "-t", "*", "-o", "create,describe")
+            bus.busctl("acl", "add", "-x", user, "-t", "*", "-o", "create,describe")
         assert (take(bus.socket, ANNA), take(bus.kafka()[0], ANNA)) == (27, 0)
         bus.busd.wait_for_line(f"uid {ANNA} may add only 0 more partitions.*partitions.max")
         assert f"partitions.max (uid {ANNA}: 27 of 27 " in exhausted_limits(bus)

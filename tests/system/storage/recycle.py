@@ -171,7 +171,7 @@ def revoked_reader(bus):
     with os.fdopen(fd, "rb") as segment:
         fcntl.fcntl(fd, fcntl.F_OFD_SETLK, struct.pack("hhqqi4x", fcntl.F_UNLCK, 0, 0, 0, 0))
         before = segment.read()
-        bus.busctl("acl", "add", "nobody", "-d", "-t", "secret", "-o", "read")
+        bus.busctl("acl", "add", "-x", "nobody", "-d", "-t", "secret", "-o", "read")
         bus.busd.wait_for_line("secret-0: direct access was revoked")
         fill(bus, "secret", mib=10)
         assert os.pread(fd, len(before), 0) == before

@@ -192,7 +192,7 @@ def deletion_outlasts_other_metadata():
                 break
         assert "No space" in done.stderr, done
         bus.busctl("topic", "alter", "t", "-c", "retention.bytes=8m")
-        bus.busctl("acl", "add", "nobody", "-d", "-t", "t", "-o", "read")
+        bus.busctl("acl", "add", "-x", "nobody", "-d", "-t", "t", "-o", "read")
         bus.busctl("user", "add", "anna", stdin="password\n")
         bus.busctl("user", "delete", "anna")
         bus.busctl("topic", "delete", "-y", "t")

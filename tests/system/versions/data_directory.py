@@ -35,7 +35,7 @@ def fill(bus):
     bus.busctl("consume", "-c", 1, "jobs.dead")
     bus.busctl("produce", "jobs", stdin="waiting\n")
     bus.busctl("user", "add", "anna", stdin="a long secret\n")
-    bus.busctl("acl", "add", "anna", "-t", "events", "-o", "read")
+    bus.busctl("acl", "add", "-x", "anna", "-t", "events", "-o", "read")
     with connection.Client(bus.socket) as client:
         producers = [txn.start(client, name, txn.V2) for name in ("committed", "aborted", "open")]
         for producer in producers:

@@ -8,6 +8,9 @@
 #include <strings.h>
 
 const struct opt_def acl_options[] = {
+    {'k', "keep-defaults", NULL, "clients that use the resource without an ACL keep their rights",
+        OPT_NOTHING},
+    {'x', "exclusive", NULL, "close the resource to clients without an ACL", OPT_NOTHING},
     {'t', "topic", "NAME", "the resource is this topic; '*' means all, 'orders-*' is a prefix",
         OPT_TOPIC},
     {'g', "group", "NAME", "the resource is this consumer group", OPT_GROUP},
@@ -54,8 +57,8 @@ operation_word(enum bus_acl_operation operation)
     return "?";
 }
 
-static const char *
-resource_word(enum bus_acl_resource resource)
+const char *
+acl_resource_word(enum bus_acl_resource resource)
 {
     switch (resource) {
     case BUS_ACL_TOPIC:
@@ -140,6 +143,12 @@ parse_option(struct opts *opts, struct acl_args *plan, int key)
     case 'd':
         plan->permission = BUS_ACL_DENY;
         return CTL_OK;
+    case 'k':
+        plan->keep_defaults = true;
+        return CTL_OK;
+    case 'x':
+        plan->exclusive = true;
+        return CTL_OK;
     default:
         plan->yes = true;
         return CTL_OK;
@@ -154,6 +163,12 @@ acl_parse(struct opts *opts, struct acl_args *plan)
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;)
         code = parse_option(opts, plan, key);
     return code;
+}
+
+bool
+acl_keeps_defaults(const struct bus_acl *acl)
+{
+    return strcmp(acl->principal, BUS_ACL_KEEP_DEFAULTS) == 0;
 }
 
 bool
@@ -176,8 +191,9 @@ acl_print(struct out *out, const struct bus_acls *acls)
         out_object(out, NULL);
         out_text(out, "principal", acl.principal);
         out_text(out, "permission", acl.permission == BUS_ACL_DENY ? "deny" : "allow");
-        out_text(out, "operation", operation_word(acl.operation));
-        out_text(out, "resource", resource_word(acl.resource));
+        out_text(out, "operation",
+            acl_keeps_defaults(&acl) ? "defaults" : operation_word(acl.operation));
+        out_text(out, "resource", acl_resource_word(acl.resource));
         out_text(out, "name", name);
         out_text(out, "host", acl.host);
         out_end(out);

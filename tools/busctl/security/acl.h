@@ -23,11 +23,23 @@ struct acl_args {
     int operation_count;
     const char *host; /* NULL if not specified */
     enum bus_acl_permission permission;
+    bool keep_defaults, exclusive; /* `acl add` only */
     bool yes;
 };
 
-/** The options that select resources, operations, host and permission. */
+/**
+ * The options of `acl add`. Those from ACL_FIRST_COMMON_OPTION on select resources, operations,
+ * host and permission, and belong to all ACL commands.
+ */
 extern const struct opt_def acl_options[];
+
+enum { ACL_FIRST_COMMON_OPTION = 2 };
+
+/** Returns a static word such as "topic". */
+const char *acl_resource_word(enum bus_acl_resource resource);
+
+/** Returns true for the entry that --keep-defaults adds. */
+bool acl_keeps_defaults(const struct bus_acl *acl);
 
 /** Parses the options. Reports errors and returns an exit code. */
 int acl_parse(struct opts *opts, struct acl_args *plan);

@@ -2,15 +2,18 @@
  * `acl add`: creates ACLs.
  */
 #include "busctl/security/acl.h"
+#include "busctl/security/acl_defaults.h"
+
+#include <string.h>
 
 enum { PRINCIPAL_BYTES = 310 };
 
 static const char *const examples[] = {
-    "$0 acl add anna -t orders -o write",
-    "$0 acl add User:anna -t 'orders-*' -g 'billing-*' -o read",
-    "$0 acl add anna -T 'billing-*' -o write",
-    "$0 acl add guest -d -t '*' -o all -H 192.0.2.7",
-    "$0 acl add anna -C -o create",
+    "$0 acl add anna -t orders -o write --keep-defaults",
+    "$0 acl add User:anna -t 'orders-*' -g 'billing-*' -o read --exclusive",
+    "$0 acl add anna -T 'billing-*' -o write --exclusive",
+    "$0 acl add guest -d -t '*' -o all -H 192.0.2.7 --keep-defaults",
+    "$0 acl add anna -C -o create --keep-defaults",
     NULL,
 };
 
@@ -39,15 +42,55 @@ add_acls(struct ctl *ctl, struct bus *bus, const struct acl_args *plan, const ch
 static int
 add_all(struct ctl *ctl, const struct acl_args *plan, char **users)
 {
-    int code = ctl_connect(ctl);
-    if (code != CTL_OK)
-        return code;
+    int code = CTL_OK;
     for (; code == CTL_OK && *users; users++) {
         char principal[PRINCIPAL_BYTES];
         code = acl_principal(*users, principal, sizeof principal)
                    ? add_acls(ctl, ctl->bus, plan, principal)
                    : ctl_usage(ctl, "principal %.40s… is too long", *users);
     }
+    return code;
+}
+
+/** Returns true if the ACLs decide every request of every client, so that no default matters. */
+static bool
+decides_everything(const struct acl_args *plan, const char *user)
+{
+    bool is_everyone = strcmp(user, "*") == 0 || strcmp(user, "User:*") == 0;
+    return is_everyone && !plan->host && plan->operations[0] == BUS_ACL_ALL;
+}
+
+/** The defaults are kept first, so that no running client loses its rights even for a moment. */
+static int
+add_keeping_defaults(struct ctl *ctl, const struct acl_args *plan, char **users)
+{
+    int code = CTL_OK, kept = 0;
+    while (kept < plan->resource_count &&
+           (code = acl_defaults_keep(ctl, &plan->resources[kept])) == CTL_OK)
+        kept++;
+
+    if (code == CTL_OK)
+        code = add_all(ctl, plan, users);
+
+    for (int i = 0; code != CTL_OK && i < kept; i++)
+        acl_defaults_prune(ctl, &plan->resources[i]);
+    return code;
+}
+
+static int
+apply_plan(struct ctl *ctl, const struct acl_args *plan, char **users)
+{
+    if (plan->keep_defaults)
+        return add_keeping_defaults(ctl, plan, users);
+
+    int code = CTL_OK;
+    if (!plan->exclusive && !decides_everything(plan, users[0]))
+        code = acl_defaults_check(ctl, plan);
+    if (code == CTL_OK)
+        code = add_all(ctl, plan, users);
+
+    for (int i = 0; plan->exclusive && code == CTL_OK && i < plan->resource_count; i++)
+        code = acl_defaults_end(ctl, &plan->resources[i]);
     return code;
 }
 
@@ -63,7 +106,12 @@ run(struct ctl *ctl, struct opts *opts)
             ctl, "missing resource: specify --topic, --group, --transactional-id or --cluster");
     if (code == CTL_OK && plan.operation_count == 0)
         code = ctl_usage(ctl, "missing operation: specify one, as in --operation read");
-    return code == CTL_OK ? add_all(ctl, &plan, opts_arguments(opts)) : code;
+    if (code == CTL_OK && plan.keep_defaults && plan.exclusive)
+        code = ctl_usage(ctl, "--keep-defaults and --exclusive are opposites: specify only one");
+
+    if (code == CTL_OK)
+        code = ctl_connect(ctl);
+    return code == CTL_OK ? apply_plan(ctl, &plan, opts_arguments(opts)) : code;
 }
 
 const struct command command_acl_add = {

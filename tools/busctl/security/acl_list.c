@@ -2,6 +2,7 @@
  * `acl list` and `acl remove`: list or remove the ACLs that match a filter.
  */
 #include "busctl/security/acl.h"
+#include "busctl/security/acl_defaults.h"
 
 #include <stdio.h>
 
@@ -102,7 +103,7 @@ const struct command command_acl_list = {
     .name = "list",
     .arguments = "[PRINCIPAL]",
     .text = "List all ACLs, or those that match a filter.",
-    .options = acl_options,
+    .options = acl_options + ACL_FIRST_COMMON_OPTION,
     .examples = list_examples,
     .run = run_list,
 };
@@ -112,6 +113,27 @@ confirmed(void)
 {
     fputs("Remove all matching ACLs", stderr);
     return ctl_confirm();
+}
+
+/**
+ * Removes the entries of --keep-defaults that have no ACL left. Users that have just removed their
+ * own right to manage ACLs cannot list them, which is no failure of the command.
+ */
+static int
+prune_defaults(struct ctl *ctl)
+{
+    struct bus_acls *entries;
+    if (bus_acls_fetch(ctl->bus, &(struct bus_acl){.principal = BUS_ACL_KEEP_DEFAULTS}, &entries) <
+        0)
+        return CTL_OK;
+
+    int code = CTL_OK;
+    struct bus_acl acl;
+    for (size_t i = 0; code == CTL_OK && bus_acls_get(entries, i, &acl) == 0; i++)
+        code = acl_defaults_prune(ctl, &(struct acl_resource){acl.resource, acl.pattern, acl.name});
+
+    bus_acls_free(&entries);
+    return code;
 }
 
 static int
@@ -130,8 +152,13 @@ run_remove(struct ctl *ctl, struct opts *opts)
         code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     int rc = bus_acl_remove(ctl->bus, &filter, &acls);
-    return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : print(ctl, &acls);
+    if (rc < 0)
+        return ctl_fail_bus(ctl, rc, NULL);
+
+    print(ctl, &acls);
+    return prune_defaults(ctl);
 }
 
 const struct command command_acl_remove = {
@@ -139,7 +166,7 @@ const struct command command_acl_remove = {
     .name = "remove",
     .arguments = "[PRINCIPAL]",
     .text = "Remove the ACLs that match a filter, and list them.",
-    .options = acl_options,
+    .options = acl_options + ACL_FIRST_COMMON_OPTION,
     .examples = remove_examples,
     .run = run_remove,
 };

@@ -132,7 +132,7 @@ set_user(struct ctl *ctl, struct opts *opts, bool is_new)
     if (code == CTL_OK && is_new && !ctl->json)
         ctl_note(ctl,
             "by default, a user has only the rights of its ACLs: grant them with "
-            "'%s acl add %s -t TOPIC -g GROUP -o read,write'",
+            "'%s acl add %s -t TOPIC -g GROUP -o read,write --keep-defaults'",
             ctl->program, user);
     return code;
 }

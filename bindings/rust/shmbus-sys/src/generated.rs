@@ -40,6 +40,7 @@ pub const BUS_RENEW: bus_ack_type = 4;
 pub const BUS_PUT_BACK: bus_ack_type = 5;
 pub const BUS_LOAN_ALIGNMENT: c_int = 16;
 pub const BUS_ACL_CLUSTER_NAME: &[u8] = b"kafka-cluster\0";
+pub const BUS_ACL_KEEP_DEFAULTS: &[u8] = b"Users:keep-defaults\0";
 pub const BUS_SCRAM_SHA_256: bus_mechanism = 1;
 pub const BUS_SCRAM_SHA_512: bus_mechanism = 2;
 pub const BUS_ACL_ANY_RESOURCE: bus_acl_resource = 1;
