@@ -16,6 +16,7 @@
 #include "console/console.h"
 #include "controller/controller.h"
 #include "controller/join_handler.h"
+#include "daemon_internal.h"
 #include "directories.h"
 #include "environment.h"
 #include "graceful_stop.h"
@@ -61,47 +62,6 @@ enum {
 enum { DEFAULT_MAP_BYTES = 256 << 20 }; /* metadata.map.bytes on a large host */
 
 enum { VALIDATOR_QUEUE_MAX = 64 }; /* each queued batch is a copy */
-
-struct daemon {
-    struct config *config;
-    int64_t start_ns;
-    int64_t inherited_fds; /* see server_options */
-    char data_dir[CONFIG_PATH_BYTES_MAX];
-    char socket[CONFIG_PATH_BYTES_MAX];
-    struct loop *loop;
-    struct log_manager *manager;
-    struct metastore *metastore;
-    struct controller controller;
-    struct controller_listener metadata_listener;
-    struct transport *transport; /* NULL without a cluster.listener */
-    struct join_handler join_handler;
-    struct user_cache user_cache;
-    struct broker broker;
-    struct console *console;
-    struct server *server;
-    struct unix_listener *unix_listener;
-    struct tcp_listener *tcp_listener;
-    struct http_server *http; /* NULL without an http.listener */
-    struct loop_timer *api_timer;
-    struct loop_signal *on_term, *on_int, *on_hup;
-    struct worker *flusher;      /* the pool that flushes all logs */
-    struct worker *checkpointer; /* starts the background flushes; saves snapshots */
-    struct worker *deleter;      /* deletes the files of deleted topics and segments */
-    struct worker *validator;    /* validates large produced batches */
-    struct worker *auth_worker;  /* verifies SASL/PLAIN passwords */
-    /* NULL until the thread runs; any thread that uses storage may wake it. Stored with release and
-     * loaded with acquire, so a thread that sees the pointer sees an initialized worker. */
-    struct worker *_Atomic maintenance;
-    struct worker *_Atomic cleaner; /* published like `maintenance` */
-    struct clock_monitor clock_monitor;
-    struct loop_timer *idle_scan_timer;
-    struct idle_scan idle_scan;
-    int64_t idle_scan_ended_ms;
-    bool has_opened_all;       /* a scan for lack of disk space has begun */
-    int64_t last_full_pass_ms; /* maintenance thread: time of the last pass over all logs */
-    int failure;               /* the error that stopped the loop, or 0 */
-    char failure_text[ERR_TEXT_BYTES_MAX];
-};
 
 /** Returns the effective broker settings: dynamic values override the file and the flags. */
 static const struct settings *
@@ -629,53 +589,6 @@ arm_api_timer(void *context, int64_t deadline_ms)
         loop_timer_start(d->api_timer, deadline_ms - clock_mono_ms(), 0);
 }
 
-static int
-connection_count(void *context)
-{
-    struct daemon *d = context;
-    return d->server ? server_connection_count(d->server) : 0;
-}
-
-static const char *
-listeners_text(void *context)
-{
-    struct daemon *d = context;
-    return d->tcp_listener ? tcp_listener_addresses(d->tcp_listener) : "";
-}
-
-static void
-report_limits(void *context, const struct limit_visitor *visitor)
-{
-    struct daemon *d = context;
-    if (d->server)
-        server_report_limits(d->server, visitor);
-}
-
-static bool
-can_tunnel(void *context, int32_t node)
-{
-    struct daemon *d = context;
-    return d->server && server_can_tunnel(d->server, node);
-}
-
-static int
-check_listeners(void *context)
-{
-    struct daemon *d = context;
-    int rc = d->transport ? transport_check_listener(d->transport) : 0;
-    if (rc == 0 && d->tcp_listener)
-        rc = tcp_listener_check(d->tcp_listener);
-    return rc < 0 ? rc : http_server_check(d->http);
-}
-
-static int
-check_address(void *context, int32_t node)
-{
-    struct daemon *d = context;
-    int rc = d->transport ? transport_check_address(d->transport, node) : 0;
-    return rc == 0 && d->tcp_listener ? tcp_listener_check_broker(d->tcp_listener, node) : rc;
-}
-
 static void
 on_api_timer(void *context)
 {
@@ -686,10 +599,8 @@ on_api_timer(void *context)
 static int
 start_api(struct daemon *d)
 {
-    static const struct api_daemon_ops ops = {connection_count, listeners_text, report_limits,
-        can_tunnel, check_listeners, check_address};
     struct api_deps deps = {
-        .ops = &ops,
+        .ops = &daemon_api_ops,
         .context = d,
         .wake_maintenance = wake_maintenance,
         .controller = &d->controller,

@@ -368,6 +368,8 @@ libbusd_la_SOURCES += \
 	busd/partition/aborted_list.h \
 	busd/partition/log_cache.c \
 	busd/partition/log_cache.h \
+	busd/partition/loss_marks.c \
+	busd/partition/loss_marks.h \
 	busd/partition/producer_snapshot.c \
 	busd/partition/producer_state.c \
 	busd/partition/producer_state.h \
@@ -639,6 +641,8 @@ libbusd_la_SOURCES += \
 	busd/api/group/membership.h \
 	busd/api/group/offset_commit.c \
 	busd/api/group/offset_fetch.c \
+	busd/api/group/unread_records.c \
+	busd/api/group/unread_records.h \
 	busd/api/group/pattern.c \
 	busd/api/group/pattern.h \
 	busd/api/group/queue_defaults.c \
@@ -692,6 +696,7 @@ libbusd_la_SOURCES += \
 	busd/api/status/clients.c \
 	busd/api/status/clients.h \
 	busd/api/status/health.c \
+	busd/api/status/health.def \
 	busd/api/status/health.h \
 	busd/api/status/health_addresses.c \
 	busd/api/status/health_clocks.c \
@@ -822,6 +827,8 @@ libbusd_la_SOURCES += \
 	busd/broker.h \
 	busd/daemon.c \
 	busd/daemon.h \
+	busd/daemon_internal.h \
+	busd/daemon_status.c \
 	busd/directories.c \
 	busd/directories.h \
 	busd/environment.c \

@@ -27,7 +27,7 @@ MAN_INPUTS = $(MAN_PAGES:=.in) man/busd.conf.in
 # mangen runs on the build machine, so it cannot use the objects of a cross build.
 MANGEN_INPUTS = man/mangen.c libbus/protocol/messages.c libbus/text/units.c \
 	busd/config/broker.def busd/config/group.def busd/config/topic.def busd/metrics/metrics.def \
-	libbus/bus/errors.def \
+	busd/api/status/health.def libbus/bus/errors.def \
 	libbus/client/client.def libbus/protocol/apis.h libbus/protocol/schema.h libbus/text/units.h
 man/mangen: $(MANGEN_INPUTS) $(BUILT_SOURCES)
 	$(AM_V_CC)$(MKDIR_P) man && $(CC_FOR_BUILD) $(AM_CPPFLAGS) -std=c11 $(CFLAGS_FOR_BUILD) -o $@ \

@@ -10,6 +10,7 @@
  *     @TABLE group@     the settings in busd/config/group.def
  *     @TABLE client@    the settings in libbus/client/client.def
  *     @TABLE errors@    the errors in libbus/bus/errors.def
+ *     @TABLE health-CLASS@  the checks of a class in busd/api/status/health.def
  *     @TABLE metrics@   the metrics in busd/metrics/metrics.def
  *     @TABLE requests@  the Kafka requests in libbus/protocol/kafka.messages
  *
@@ -308,6 +309,52 @@ put_metrics(void)
 }
 
 static void
+put_check(const char *name, const char *stop_rule, const char *hint, const char *text)
+{
+    printf(".It Li %s\n", name);
+    put_text(text);
+    if (strcmp(stop_rule, "UNSAFE") == 0)
+        put_text("The check makes 'cluster status' fail.");
+    else if (strcmp(stop_rule, "UNSAFE_IF_CRITICAL") == 0)
+        put_text("If critical, the check makes 'cluster status' fail.");
+    end_line();
+
+    puts(".Pp\nHint:");
+    put_text(hint);
+    putchar('.');
+    end_line();
+}
+
+static void
+put_checks(const char *selected_class)
+{
+#define BUSCTL "@BUSCTL@"
+#define X(ID, name, CLASS, STOP, hint, text)                                                       \
+    if (strcmp(#CLASS, selected_class) == 0)                                                       \
+        put_check((name), #STOP, (hint), (text));
+#include "api/status/health.def"
+#undef X
+}
+
+static void
+put_bus_checks(void)
+{
+    put_checks("BUS");
+}
+
+static void
+put_application_checks(void)
+{
+    put_checks("APPLICATION");
+}
+
+static void
+put_loss_checks(void)
+{
+    put_checks("LOSS");
+}
+
+static void
 put_requests(void)
 {
     for (size_t i = 0; i < api_table_count; i++) {
@@ -335,6 +382,9 @@ static const struct {
     {"@TABLE errors@\n", put_errors},
     {"@TABLE group@\n", put_group},
     {"@TABLE group-file@\n", put_group_file},
+    {"@TABLE health-application@\n", put_application_checks},
+    {"@TABLE health-bus@\n", put_bus_checks},
+    {"@TABLE health-loss@\n", put_loss_checks},
     {"@TABLE metrics@\n", put_metrics},
     {"@TABLE requests@\n", put_requests},
     {"@TABLE topic@\n", put_topic},

@@ -93,9 +93,9 @@ view_broker(struct view *view)
     for (size_t i = 0; i < report.count; i++) {
         const struct health_problem *problem = &report.problems[i];
         view_append(view, problems,
-            json_pack("{ss ss so so}", "severity", health_severity_name(problem->severity), "check",
-                problem->check, "message", view_text(problem->message), "hint",
-                view_text(problem->hint)));
+            json_pack("{ss ss ss so so}", "class", health_class_name(problem->problem_class),
+                "severity", health_severity_name(problem->severity), "check", problem->check,
+                "message", view_text(problem->message), "hint", view_text(problem->hint)));
     }
     return 0;
 }

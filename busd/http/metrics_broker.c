@@ -142,8 +142,9 @@ put_samples(
         return;
     case METRIC_HEALTH_PROBLEM:
         for (size_t i = 0; i < health->count; i++)
-            buf_printf(&r->body, "%s{check=\"%s\",severity=\"%s\"} 1\n", name,
-                health->problems[i].check, health_severity_name(health->problems[i].severity));
+            buf_printf(&r->body, "%s{check=\"%s\",class=\"%s\",severity=\"%s\"} 1\n", name,
+                health->problems[i].check, health_class_name(health->problems[i].problem_class),
+                health_severity_name(health->problems[i].severity));
         return;
     case METRIC_REQUEST_DURATION:
     case METRIC_REQUEST_ERRORS:

@@ -60,11 +60,11 @@ groups:
           description: "Start the missing brokers, or see the log of one that does not catch up."
 
       # This includes a partition that cannot commit, an unreachable leader, little space on the
-      # disk or in /dev/shm, and records that were deleted early. The broker supplies the severity.
+      # disk or in /dev/shm, and past losses. The broker supplies the severity.
       - alert: ShmbusHealthProblem
         expr: >
-          shmbus_health_problem{
-            check!~"quorum|broker_down|offline_partitions|under_min_isr|under_replicated"}
+          shmbus_health_problem{check!~"quorum|offline_partitions|under_replicated"}
+          unless shmbus_health_problem{check="broker_down",severity="warning"}
         for: 2m
         annotations:
           summary: "The health check {{ $labels.check }} fails on {{ $labels.instance }}."

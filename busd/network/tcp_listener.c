@@ -661,6 +661,12 @@ tcp_listener_check(const struct tcp_listener *listener)
 }
 
 int
+tcp_listener_check_certificate(const struct tcp_listener *listener)
+{
+    return listener->tls ? tls_check_dates(listener->tls) : 0;
+}
+
+int
 tcp_listener_check_broker(const struct tcp_listener *listener, int32_t node)
 {
     return listener_probes_check(listener->probes, node);

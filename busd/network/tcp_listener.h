@@ -24,6 +24,9 @@ int tcp_listener_open(struct server *server, struct tcp_listener **listener);
  */
 int tcp_listener_check(const struct tcp_listener *listener);
 
+/** Returns like tls_check_dates(), or 0 if no listener uses TLS. */
+int tcp_listener_check_certificate(const struct tcp_listener *listener);
+
 /** Returns 0, or NETWORK_EXCEPTION with the listener of another broker that is blocked. */
 int tcp_listener_check_broker(const struct tcp_listener *listener, int32_t node);
 

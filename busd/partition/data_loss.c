@@ -12,6 +12,7 @@
 #include "metastore/metastore.h"
 #include "metrics/metrics.h"
 #include "partition/log_cache.h"
+#include "partition/loss_marks.h"
 
 #include <errno.h>
 #include <limits.h>
@@ -19,6 +20,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 enum { MINUTE_MS = 60 * 1000, REPORT_MS = 24 * 60 * MINUTE_MS };
 
@@ -45,19 +47,24 @@ path_of(const struct log_cache *cache, char path[PATH_MAX])
     return path;
 }
 
-static int64_t
-now_ms(const struct log_cache *cache)
+int64_t
+data_loss_now_ms(const struct log_cache *cache)
 {
     return age_now(log_manager_age_clock(cache->manager)).now_ms;
+}
+
+bool
+data_loss_is_recent(int64_t time_ms, int64_t now_ms)
+{
+    /* A power loss can set the age clock back, and a new clock can have any time. */
+    return time_ms > now_ms - REPORT_MS && time_ms < now_ms + REPORT_MS;
 }
 
 static bool
 is_current(const struct log_cache *cache, const struct row *row, int64_t now)
 {
     const struct topic_image *topic = image_find_topic_by_id(cache->image, &row->topic_id);
-    int64_t time_ms = bytes_get_i64(row->time_ms);
-    /* A power loss can set the age clock back, and a new clock can have any time. */
-    bool is_recent = time_ms > now - REPORT_MS && time_ms < now + REPORT_MS;
+    bool is_recent = data_loss_is_recent(bytes_get_i64(row->time_ms), now);
     return is_recent && row->cause < DATA_LOSS_CAUSES && topic &&
            image_find_partition(topic, bytes_get_i32(row->partition));
 }
@@ -70,7 +77,7 @@ read_file(const struct log_cache *cache, struct buf *rows)
     FILE *file = fopen(path_of(cache, path), "re");
     if (!file)
         return errno == ENOENT ? 0 : err_sys(errno, "cannot open %s", path);
-    int64_t now = now_ms(cache);
+    int64_t now = data_loss_now_ms(cache);
     for (struct row row; fread(&row, sizeof row, 1, file) == 1;)
         if (is_current(cache, &row, now))
             buf_put(rows, &row, sizeof row);
@@ -100,7 +107,7 @@ normalize(const struct log_cache *cache, struct buf *rows)
 {
     struct row *row = (struct row *)rows->data;
     size_t count = rows->length / sizeof *row, kept = 0;
-    int64_t now = now_ms(cache);
+    int64_t now = data_loss_now_ms(cache);
     if (count > 0)
         qsort(row, count, sizeof *row, compare_rows);
     for (size_t i = 0; i < count; i++)
@@ -155,7 +162,8 @@ data_loss_init(struct log_cache *cache)
     pthread_mutex_init(&cache->losses.lock, NULL);
     if (cache->manager) /* network tests have no storage */
         log_manager_set_loss_handler(cache->manager, on_storage_loss, cache);
-    return task_init(&cache->losses.save_task, cache->tasks, TASK_SYSTEM, save, cache);
+    int rc = task_init(&cache->losses.save_task, cache->tasks, TASK_SYSTEM, save, cache);
+    return rc < 0 ? rc : loss_marks_init(cache);
 }
 
 void
@@ -164,6 +172,7 @@ data_loss_fini(struct log_cache *cache)
     if (cache->manager)
         log_manager_set_loss_handler(cache->manager, NULL, NULL);
     save(cache);
+    loss_marks_fini(cache);
     task_fini(&cache->losses.save_task);
     buf_fini(&cache->losses.unsaved);
     pthread_mutex_destroy(&cache->losses.lock);
@@ -177,12 +186,25 @@ data_loss_report(
     memcpy(row.topic_id.b, topic_id, sizeof row.topic_id.b);
     bytes_put_i32(row.partition, partition);
     /* A client can repeat some of the causes at will, which must not keep the disk busy. */
-    bytes_put_i64(row.time_ms, now_ms(cache) / MINUTE_MS * MINUTE_MS);
+    bytes_put_i64(row.time_ms, data_loss_now_ms(cache) / MINUTE_MS * MINUTE_MS);
     pthread_mutex_lock(&cache->losses.lock);
     buf_put(&cache->losses.unsaved, &row, sizeof row);
     pthread_mutex_unlock(&cache->losses.lock);
     metrics_add(METRIC_DATA_LOSS_EVENTS, 1);
     task_wake(&cache->losses.save_task);
+}
+
+int
+data_loss_acknowledge(struct log_cache *cache)
+{
+    pthread_mutex_lock(&cache->losses.lock);
+    buf_fini(&cache->losses.unsaved);
+    pthread_mutex_unlock(&cache->losses.lock);
+
+    char path[PATH_MAX];
+    if (unlink(path_of(cache, path)) < 0 && errno != ENOENT)
+        return err_sys(errno, "cannot remove %s", path);
+    return loss_marks_acknowledge(cache);
 }
 
 int

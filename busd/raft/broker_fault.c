@@ -10,8 +10,8 @@ const struct fault_info *
 fault_info(enum broker_fault fault)
 {
     static const struct fault_info table[FAULT_COUNT] = {
-        [FAULT_NONE] = {"", FAULT_STAYS, "", ""},
-#define X(number, NAME, name, ISR, cause, hint) [number] = {name, FAULT_##ISR, cause, hint},
+        [FAULT_NONE] = {FAULT_STAYS, "", ""},
+#define X(number, NAME, CHECK, ISR, cause, hint) [number] = {FAULT_##ISR, cause, hint},
 #include "raft/broker_fault.def"
 #undef X
     };

@@ -26,7 +26,6 @@ enum fault_isr_rule {
 };
 
 struct fault_info {
-    const char *name; /* of its health check */
     enum fault_isr_rule isr_rule;
     const char *cause, *hint;
 };

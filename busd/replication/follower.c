@@ -11,6 +11,7 @@
 #include "base/math.h"
 #include "base/trace.h"
 #include "partition/data_loss.h"
+#include "partition/loss_marks.h"
 #include "record/batch_header.h"
 #include "replication/component.h"
 #include "replication/divergence.h"
@@ -356,6 +357,8 @@ on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
         fetcher->high_watermark = in->high_watermark;
         fetcher->committed_offset = in->committed_offset;
         fetcher->start_offset = in->start_offset;
+        loss_marks_set_deleted(
+            replica->log->cache, &replica->topic->id, replica->index, in->deleted_offset);
         fetcher->flush_wanted = in->flush_wanted;
         fetcher->blocker = in->blocker;
         on_resolution(replica->log->log, in);

@@ -9,6 +9,7 @@
 #include "base/math.h"
 #include "base/trace.h"
 #include "partition/data_loss.h"
+#include "partition/loss_marks.h"
 #include "partition/producer_tracker.h"
 #include "record/transactions.h"
 #include "replication/component.h"
@@ -741,6 +742,8 @@ fill_entry(
     entry->high_watermark = stream->high_watermark = isr->high_watermark;
     entry->committed_offset = stream->committed_offset = isr->committed_offset;
     entry->start_offset = stream->start_offset = bounds.start_offset;
+    entry->deleted_offset = loss_marks_deleted_offset(
+        replica->log->cache, &replica->topic->id, replica->index, bounds.start_offset);
     entry->flush_wanted = stream->flush_wanted =
         bounds.flush_wanted > isr->flush_wanted ? bounds.flush_wanted : isr->flush_wanted;
     entry->purged_offset = stream->purged_offset;

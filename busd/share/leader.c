@@ -16,6 +16,7 @@
 #include "metrics/metrics.h"
 #include "partition/data_loss.h"
 #include "partition/log_cache.h"
+#include "partition/loss_marks.h"
 #include "partition/topic_stats.h"
 #include "record/batch_header.h"
 #include "record/crc32c.h"
@@ -181,6 +182,13 @@ report_expiry(struct share_leader *l, int64_t count)
     l->report_expiry_until_ms = now_ms(l) + LOSS_REPORT_MS;
 }
 
+/** Returns the offset before which an operator has deleted the jobs, which is no loss. */
+static int64_t
+deleted_offset(const struct share_deps *deps, const struct share_key *key, int64_t start_offset)
+{
+    return loss_marks_deleted_offset(deps->cache, &key->topic_id, key->partition, start_offset);
+}
+
 /** S2: from the end of the epoch in which the state was written, the log may have new records. */
 static int
 restore(struct share_leader *l, struct log *log, const struct log_bounds *bounds)
@@ -221,10 +229,12 @@ complete_load(struct share_leader *l)
                                               : share_visible_end(l->table->deps, &l->key, &bounds);
     else if ((rc = restore(l, log->log, &bounds)) < 0)
         return rc;
-    bool has_missed_jobs = l->call.response.data.len <= 0 && bounds.start_offset > 0 &&
-                           starts_at_earliest(l) && share_leader_config(l).keeps_dead;
+    int64_t missed =
+        bounds.start_offset - deleted_offset(l->table->deps, &l->key, bounds.start_offset);
+    bool has_missed_jobs = l->call.response.data.len <= 0 && missed > 0 && starts_at_earliest(l) &&
+                           share_leader_config(l).keeps_dead;
     if (has_missed_jobs)
-        report_expiry(l, bounds.start_offset);
+        report_expiry(l, missed);
     l->state.has_changed |= l->is_for_letters; /* S2 may have removed the dead records */
     l->awaited_workers = l->state.workers;
     l->awaited_sum = l->state.worker_sum;
@@ -416,6 +426,15 @@ static void
 trim(struct share_leader *l, const struct log_bounds *bounds)
 {
     l->log_start_offset = bounds->start_offset;
+
+    /* The jobs that an operator has deleted, or whose loss was acknowledged, do not count. */
+    const struct loss_key key = {LOSS_MARK_ACKNOWLEDGED, &l->key.topic_id, l->key.partition, ""};
+    int64_t known_offset = max_i64(loss_marks_get(l->table->deps->cache, key),
+        deleted_offset(l->table->deps, &l->key, bounds->start_offset));
+    int64_t expired = l->state.expired;
+    share_partition_trim(&l->state, min_i64(known_offset, bounds->start_offset));
+    l->state.expired = expired;
+
     int64_t running = l->state.counts[SHARE_ACQUIRED];
     share_partition_trim(&l->state, bounds->start_offset);
     running -= l->state.counts[SHARE_ACQUIRED];
@@ -665,6 +684,7 @@ share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
     int rc = share_read_offsets(leaders->deps, &key, &log);
     struct peer_call_response response = {.start_offset = log.start_offset,
         .end_offset = log.high_watermark,
+        .deleted_offset = deleted_offset(leaders->deps, &key, log.start_offset),
         .is_loaded = l && l->phase == LOADED,
         .timestamp = request->timestamp};
     if (rc == 0 && response.is_loaded && log.start_offset > l->log_start_offset) {

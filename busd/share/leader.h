@@ -61,6 +61,9 @@ bool share_leaders_prepare_handover(
 void share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
     const struct peer_call_request *request);
 
+/** Ends the reports of SHARE_PROBLEM_EXPIRED and SHARE_PROBLEM_DROPPED. */
+void share_leaders_acknowledge_losses(struct share_leaders *leaders);
+
 enum share_problem {
     SHARE_PROBLEM_UNSTORED,     /* a Load or a Store has not succeeded for 10 s, or was refused */
     SHARE_PROBLEM_DEAD_LETTERS, /* they cannot be written */

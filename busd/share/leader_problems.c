@@ -47,3 +47,12 @@ share_leaders_each_problem(
             each(context, &l->key, SHARE_PROBLEM_STALLED, NULL);
     }
 }
+
+void
+share_leaders_acknowledge_losses(struct share_leaders *leaders)
+{
+    for (struct share_leader *l = leaders->by_key; l; l = l->hh.next) {
+        l->report_expiry_until_ms = l->report_drop_until_ms = 0;
+        task_wake(&l->task); /* it may have stayed only for the report */
+    }
+}

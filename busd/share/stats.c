@@ -55,7 +55,11 @@ share_stats_count(const struct share_monitor *m, const struct peer_call_response
         return rc;
     stats->dead = p.counts[SHARE_REJECTED] + p.counts[SHARE_EXHAUSTED];
     if (leader) {
+        /* The jobs that an operator has deleted do not count as expired. */
+        share_partition_trim(&p, min_i64(leader->deleted_offset, leader->start_offset));
+        p.expired = 0;
         share_partition_trim(&p, leader->start_offset);
+
         stats->lag = share_partition_unfinished(&p) + max_i64(leader->end_offset - p.next, 0);
         stats->acquired = leader->acquired;
         stats->delayed = p.counts[SHARE_DELAYED];

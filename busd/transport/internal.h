@@ -169,6 +169,7 @@ struct transport {
     struct worker *thread; /* the peer thread; NULL before the start */
     int64_t silence_ms;
     char listen_error[ERR_TEXT_BYTES_MAX]; /* see transport_check_listener(); or "" */
+    int64_t dialed_as_other_ms;            /* the last preface for another key, monotonic; or 0 */
     bool members_changed;
     struct member_list members;
     size_t invitation_count;

@@ -4,6 +4,7 @@
  */
 #include "config.h"
 
+#include "base/clock.h"
 #include "base/programs.h"
 #include "runtime/tls_context.h"
 #include "transport/internal.h"
@@ -27,7 +28,31 @@ static const struct tls_policy policy = {
 
 static const char other_listener[] =
     "the server at that address has another key than the expected broker; check that the address "
-    "leads to that broker, with its original data directory";
+    "leads to that broker, with its original data directory, or else replace the broker with "
+    "'" BUSCTL " cluster invite --replace ID'";
+
+static void
+reject_other_listener(struct peer_connection *connection)
+{
+    struct transport *transport = connection->transport;
+    pthread_mutex_lock(&transport->lock);
+    transport->dialed_as_other_ms = clock_mono_ms();
+    pthread_mutex_unlock(&transport->lock);
+
+    peer_connection_reject(
+        connection, SSL_AD_UNRECOGNIZED_NAME, "it expected another broker at this address");
+}
+
+bool
+transport_is_dialed_as_other(struct transport *transport)
+{
+    enum { RECENT_MS = 3000 }; /* a broker dials several times a second */
+
+    pthread_mutex_lock(&transport->lock);
+    int64_t dialed_ms = transport->dialed_as_other_ms;
+    pthread_mutex_unlock(&transport->lock);
+    return dialed_ms != 0 && clock_mono_ms() - dialed_ms < RECENT_MS;
+}
 
 /* The alerts take the place of those that a handshake would have ended with. */
 bool
@@ -47,8 +72,7 @@ peer_tls_check_preface(struct peer_connection *connection)
         peer_connection_reject(connection, SSL_AD_HANDSHAKE_FAILURE,
             "it speaks another protocol; cluster.listener is a port for brokers only");
     else if (status == PREFACE_OTHER_LISTENER)
-        peer_connection_reject(
-            connection, SSL_AD_UNRECOGNIZED_NAME, "it expected another broker at this address");
+        reject_other_listener(connection);
     else
         peer_connection_reject(connection, SSL_AD_BAD_CERTIFICATE,
             "its key belongs to no known member or invitation of this cluster; a new broker needs "

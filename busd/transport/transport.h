@@ -73,6 +73,12 @@ int transport_start(struct transport *transport);
 int transport_check_listener(struct transport *transport);
 
 /**
+ * Returns true while dialers expect a broker with another key at this listener. They are not
+ * authenticated. Thread: any.
+ */
+bool transport_is_dialed_as_other(struct transport *transport);
+
+/**
  * Returns NETWORK_EXCEPTION, with the address and the cause, while the address of another broker is
  * at fault: its name does not resolve, there is no route to it, another server answers there, or
  * the broker reports that it cannot listen. Otherwise returns 0, also if the broker is down.

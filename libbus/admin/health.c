@@ -19,10 +19,10 @@ body_of(const struct bus_health *health)
 
 /** Queries broker `node`, or with -1 the local one, which may be restarting. */
 static int
-fetch_health(struct bus *bus, int32_t node, struct bus_health **health)
+fetch_health(struct bus *bus, int32_t node, bool acknowledge, struct bus_health **health)
 {
     const struct routed_call call = {.api_key = API_DESCRIBE_HEALTH,
-        .request = &(struct describe_health_request){0},
+        .request = &(struct describe_health_request){.acknowledge = acknowledge},
         .flags = CONN_WAIT_RESTART | CONN_RETRY};
     int64_t deadline_ns = bus_request_deadline_ns(bus);
     *health = NULL;
@@ -44,17 +44,36 @@ fetch_health(struct bus *bus, int32_t node, struct bus_health **health)
 int
 bus_health_fetch(struct bus *bus, struct bus_health **health)
 {
-    return err_prefix(fetch_health(bus, -1, health), "cannot get the health of busd");
+    return err_prefix(fetch_health(bus, -1, false, health), "cannot get the health of busd");
+}
+
+static int
+check_node(struct bus *bus, int32_t node)
+{
+    if (node < 0 || (!router_is_cluster(bus) && node != router_local_node(bus)))
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "the cluster has no such broker");
+    return 0;
 }
 
 int
 bus_health_fetch_broker(struct bus *bus, int32_t node, struct bus_health **health)
 {
     *health = NULL;
-    int rc = node < 0 || (!router_is_cluster(bus) && node != router_local_node(bus))
-                 ? err_set(BUS_ERR_INVALID_ARGUMENT, "the cluster has no such broker")
-                 : fetch_health(bus, node, health);
+    int rc = check_node(bus, node);
+    if (rc == 0)
+        rc = fetch_health(bus, node, false, health);
     return err_prefix(rc, "cannot get the health of broker %d", node);
+}
+
+int
+bus_health_acknowledge(struct bus *bus, int32_t node)
+{
+    struct bus_health *health = NULL;
+    int rc = check_node(bus, node);
+    if (rc == 0)
+        rc = fetch_health(bus, node, true, &health);
+    bus_health_free(&health);
+    return err_prefix(rc, "cannot acknowledge the losses of broker %d", node);
 }
 
 void
@@ -89,6 +108,9 @@ bus_health_get(const struct bus_health *health, size_t index, struct bus_problem
     *problem = (struct bus_problem){.check = found->check,
         .message = found->message,
         .hint = found->hint,
-        .is_critical = found->severity >= 2};
+        .is_critical = found->severity >= 2,
+        .is_unsafe_to_stop = found->is_unsafe_to_stop};
+    if (found->problem_class >= 0 && found->problem_class <= BUS_PROBLEM_LOSS)
+        problem->problem_class = (enum bus_problem_class)found->problem_class;
     return 0;
 }

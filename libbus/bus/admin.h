@@ -359,6 +359,13 @@ int bus_health_fetch(struct bus *bus, struct bus_health **health);
  */
 int bus_health_fetch_broker(struct bus *bus, int32_t node, struct bus_health **health);
 
+/**
+ * Ends the reports of the past losses that broker `node` knows of; later ones are reported again.
+ * In a cluster, call it for every broker. Fails like bus_health_fetch_broker(), and with
+ * CLUSTER_AUTHORIZATION_FAILED without Alter on the cluster. Blocks: up to request.timeout.ms.
+ */
+int bus_health_acknowledge(struct bus *bus, int32_t node);
+
 /** Frees a snapshot and its strings. Thread: owner. */
 void bus_health_free(struct bus_health **health);
 
@@ -368,12 +375,21 @@ size_t bus_health_count(const struct bus_health *health);
 /** Returns true if only topics were checked, because the caller may not describe the cluster. */
 bool bus_health_is_partial(const struct bus_health *health);
 
+/** What a problem is about, and how it ends. */
+enum bus_problem_class {
+    BUS_PROBLEM_BUS = 0,         /* the state of the bus; ends with its cause */
+    BUS_PROBLEM_APPLICATION = 1, /* the state of an application; ends with its cause */
+    BUS_PROBLEM_LOSS = 2,        /* a past loss; ends when acknowledged, or within a day */
+};
+
 /** One problem. The strings are borrowed from the snapshot. */
 struct bus_problem {
-    const char *check;   /* a stable name, such as "disk_space" */
-    const char *message; /* what is wrong */
-    const char *hint;    /* what to do about it */
-    bool is_critical;    /* some requests fail, or are about to; otherwise it is a warning */
+    const char *check;      /* a stable name, such as "disk_space" */
+    const char *message;    /* what is wrong */
+    const char *hint;       /* what to do about it */
+    bool is_critical;       /* some requests fail, or are about to; otherwise it is a warning */
+    bool is_unsafe_to_stop; /* do not stop another broker while it lasts */
+    enum bus_problem_class problem_class;
     uint64_t reserved[4];
 };
 

@@ -27,8 +27,9 @@ link_status_format(const struct link_status *s, char *text)
 {
     text += snprintf(text, LINK_STATUS_BYTES,
         "connected=%d contact=%" PRId64 " lag=%" PRId64 " waiting=%" PRId64 " skipped=%" PRId64
-        " dead=%" PRId64 " looped=%" PRId64,
-        s->is_connected, s->contact_ms, s->lag, s->waiting, s->skipped, s->dead_letters, s->looped);
+        " dead=%" PRId64 " looped=%" PRId64 " loss=%" PRId64,
+        s->is_connected, s->contact_ms, s->lag, s->waiting, s->skipped, s->dead_letters, s->looped,
+        s->loss_ms);
     for (int i = 0; i < LINK_PROBLEMS; i++) {
         size_t length = strlen(s->problems[i]);
         *text++ = '\n';
@@ -41,11 +42,12 @@ bool
 link_status_parse(const char *text, struct link_status *s)
 {
     int connected;
+    s->loss_ms = 0; /* optional */
     if (sscanf(text,
             "connected=%1d contact=%18" SCNd64 " lag=%18" SCNd64 " waiting=%18" SCNd64
-            " skipped=%18" SCNd64 " dead=%18" SCNd64 " looped=%18" SCNd64,
+            " skipped=%18" SCNd64 " dead=%18" SCNd64 " looped=%18" SCNd64 " loss=%18" SCNd64,
             &connected, &s->contact_ms, &s->lag, &s->waiting, &s->skipped, &s->dead_letters,
-            &s->looped) != 7)
+            &s->looped, &s->loss_ms) < 7)
         return false;
     s->is_connected = connected == 1;
     for (int i = 0; i < LINK_PROBLEMS; i++) {

@@ -21,6 +21,7 @@ enum link_problem { LINK_DOWN, LINK_STUCK, LINK_SKIPPED, LINK_PROBLEMS };
 struct link_status {
     bool is_connected;
     int64_t contact_ms; /* the last response of the remote cluster, on the wall clock; or 0 */
+    int64_t loss_ms;    /* the last event of LINK_SKIPPED, on the wall clock; or 0 */
     int64_t lag;        /* offsets */
     int64_t waiting;    /* topics and partitions that wait after a failure */
     int64_t skipped, dead_letters, looped;            /* records, since the link was created */

@@ -407,8 +407,7 @@ def retention(bus, client):
         expect_equal(anna.take(), [(3, b"d", 1)])
         assert anna.ack(batch(0, 0, ACCEPT)) == 0
         assert anna.ack(batch(3, 3, ACCEPT), ShareSessionEpoch=CLOSE) == 0
-    queue.send(b"e")  # by now, a leader that forgets the expiry has done so
-    bus.wait_problem("queue_records_expired")
+    assert not bus.problem("unread_records_deleted")  # the deletion was requested
 
 
 @with_bus()
@@ -433,7 +432,7 @@ def state_too_large(bus, client):
     with queue.worker() as anna:
         anna.take(1000)
         assert anna.ack(batch(0, 999, *[ACCEPT, RELEASE] * 500)) == KAFKA_STORAGE_ERROR
-        bus.wait_problem("queue_stalled")
+        bus.wait_problem("coordinator_stalled", text="queues whose state cannot")
         taken = []
         while len(taken) < 500:  # the acknowledgements hold, and the state shrinks with the next
             more = anna.take(1000)

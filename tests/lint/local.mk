@@ -9,6 +9,7 @@ LINTS = \
 	tests/lint/docs.sh \
 	tests/lint/hardening.sh \
 	tests/lint/headers.sh \
+	tests/lint/health.sh \
 	tests/lint/layers.sh \
 	tests/lint/length.sh \
 	tests/lint/losses.sh \

@@ -11,9 +11,9 @@ partition/producer_tracker.c          limit_producers           limits
 replication/leader.c                  leader_run                only unconfirmed jobs run again
 replication/leader.c                  leader_skip_range         put_loss() reports it
 replication/proposals.c               on_losses_reported        an unclean election reports it
-share/leader.c                        report_expiry             queue_records_expired
+share/leader.c                        report_expiry             unread_records_deleted
 storage/log/segments.c                segment_rewrite_unflushed nothing is known to be lost
-storage/manager/reclaim.c             count_deletion            deleted_early
+storage/manager/reclaim.c             count_deletion            unread_records_deleted
 storage/recovery/loss_segments.c      write_loss_segment        missing_records
 storage/recovery/partition_metadata.c move_to_stray             the files are kept
 storage/recovery/recover.c            check_first_segment       the replica is copied again
@@ -27,7 +27,7 @@ mapfile -t sources < <(files 'busd/*.c')
 words='(^| )los[st]|lack |are missing|deleted (before|the)|twice|duplicate|(run|deliver).* again'
 unreported=$(awk -v words="$words" '
     match($0, /^[a-z_0-9]+\(/) { name = substr($0, 1, RLENGTH - 1) }
-    /(data_loss_report|log_report_data_loss)\(/ { reports = 1 }
+    /(data_loss_report|log_report_data_loss|loss_marks_record)\(/ { reports = 1 }
     /^ +trace(_failure)?\(/ { in_call = 1; call = "" }
     in_call { call = call $0 }
     in_call && /;$/ {

@@ -12,6 +12,7 @@ SYSTEM_TESTS = \
 	tests/system/cli/doc_examples.py \
 	tests/system/cli/group_admin.py \
 	tests/system/cli/health.py \
+	tests/system/cli/health_classes.py \
 	tests/system/cli/export.py \
 	tests/system/cli/interrupted.py \
 	tests/system/cli/pipes.py \

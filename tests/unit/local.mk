@@ -26,6 +26,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/api/test_api_consumer_groups.c \
 	tests/unit/api/test_api_fetch.c \
 	tests/unit/api/test_api_group_health.c \
+	tests/unit/api/test_api_health.c \
 	tests/unit/api/test_api_txn_health.c \
 	tests/unit/api/test_api_groups.c \
 	tests/unit/api/test_api_hidden.c \

@@ -62,7 +62,6 @@ struct link {
     bool is_new;                  /* it has no positions, and has not listed its topics yet */
     bool has_lost_positions; /* until it has listed its topics; see is_outdated in partition.h */
     bool had_positions;      /* in an earlier session of this process */
-    bool is_unverified;      /* until it has listed its topics; see partition.h */
     int64_t audit_ms, audit_bytes; /* the last audit, and the traffic after which one may follow */
 
     /* The parts that last for one session. */

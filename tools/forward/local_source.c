@@ -378,7 +378,7 @@ check_epoch(struct link *link, struct partition *p)
         int rc = bus_offset_find(
             link->bus, p->topic->name, p->index, BUS_OFFSET_BEGINNING, &start, NULL);
         if (rc < 0 || start >= c->refreshed_offset)
-            partition_record_incident(p, INCIDENT_LOG_LOST);
+            partition_record_unread(p, INCIDENT_LOG_LOST, p->end_offset);
         close_cursor(link->reader, p); /* a paused one would not notice a truncation */
     }
     p->is_dirty |= p->checked_epoch != p->leader_epoch;

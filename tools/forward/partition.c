@@ -88,7 +88,6 @@ partition_get(struct link *link, struct topic *t, int32_t index)
     p->leader_epoch = p->checked_epoch = -1;
     p->is_new = link->is_new;
     p->is_outdated = link->has_lost_positions;
-    p->is_unverified = link->is_unverified;
     p->is_dirty = true;
     const struct topic *former;
     HASH_FIND(hh, link->former_topics, t->name, (unsigned)strlen(t->name), former);
@@ -475,8 +474,6 @@ incident_text(enum incident incident)
             "may have repeated or lost records: the remote cluster was replaced",
         [INCIDENT_TRANSACTION_DELETED] =
             "may have repeated records: the target has deleted a transaction that was in doubt",
-        [INCIDENT_POSITION_UNVERIFIED] =
-            "may have repeated records: busd has restarted, and its position cannot be confirmed",
         [INCIDENT_TARGET_LOST] =
             "may have lost forwarded records: its target was recreated or truncated",
         [INCIDENT_LOG_UNVERIFIED] =
@@ -495,12 +492,40 @@ partition_record_incident(struct partition *p, enum incident incident)
 }
 
 void
+partition_record_unread(struct partition *p, enum incident incident, int64_t old_end)
+{
+    if (p->first || max_i64(old_end, p->backlog_end) > p->read.offset)
+        partition_record_incident(p, incident);
+    else
+        trace(TRACE_NOTICE,
+            "%s-%d may have a new log; the link had forwarded all that it knew of the old one",
+            p->topic->name, p->index);
+
+    p->backlog_end = 0;
+    p->is_dirty = true;
+}
+
+void
+partition_record_backlog(struct partition *p, bool is_waiting)
+{
+    int64_t end = max_i64(p->end_offset, p->read.offset);
+    if (end <= p->position.offset)
+        return;
+
+    /* A link that makes progress stores its position soon anyway, and each write wears the disk. */
+    if (p->is_dirty || (is_waiting && p->backlog_end <= p->position.offset)) {
+        p->backlog_end = end;
+        p->is_dirty = true;
+    }
+}
+
+void
 partition_rewind(struct partition *p, int64_t offset, int64_t old_end)
 {
     trace(TRACE_WARNING, "%s-%d was recreated or truncated: continuing at offset %" PRId64,
         p->topic->name, p->index, offset);
     partition_count_loss(p, p->read.offset, old_end, LOST_RECORDS);
-    partition_record_incident(p, INCIDENT_LOG_LOST);
+    partition_record_unread(p, INCIDENT_LOG_LOST, old_end);
     for (struct queued_record *r = p->first; r; r = r->next)
         r->is_deleted |= r->after.last_offset >= offset;
     if (!p->first)
@@ -508,6 +533,7 @@ partition_rewind(struct partition *p, int64_t offset, int64_t old_end)
     p->read.offset = offset;
     p->published_offset = p->sample.offset = -1;
     p->listed_end = 0;
+    p->topic_hash = 0; /* so that a new id is not reported as another loss */
 }
 
 void

@@ -44,7 +44,6 @@ enum incident {
     INCIDENT_POSITION_LOST,
     INCIDENT_CLUSTER_REPLACED,
     INCIDENT_TRANSACTION_DELETED,
-    INCIDENT_POSITION_UNVERIFIED,
     INCIDENT_TARGET_LOST,
     INCIDENT_LOG_UNVERIFIED,
     INCIDENTS,
@@ -108,6 +107,7 @@ struct partition {
     } doubt;
     int64_t target_end;   /* follows our last record in the target partition of this index; or 0 */
     int64_t receipt;      /* the last `target_end` that may have been committed; see receipts.h */
+    int64_t backlog_end;  /* the source's end when the link was last known to lag; or 0 */
     struct sample sample; /* remote: for the next audit; see verifier.h */
     enum incident incident; /* the last one */
     int64_t incident_ms;    /* on the wall clock; or 0 */
@@ -116,7 +116,6 @@ struct partition {
     int32_t checked_epoch;  /* local: the last leader epoch that was checked for a loss; or -1 */
     bool is_deleted;        /* at the source, and that was reported */
     bool is_outdated;       /* the link may have been past `position` before, so it does not read */
-    bool is_unverified;     /* stored before busd started, so it may be from a copy of the files */
     bool has_commit; /* remote: no record identifies the log, but the group had an offset for it */
     bool has_gaps;   /* between our batches in the target partition of this index */
     bool is_dirty;
@@ -239,6 +238,15 @@ const char *incident_text(enum incident incident);
 
 /** Logs an incident, and keeps it for the status. */
 void partition_record_incident(struct partition *p, enum incident incident);
+
+/**
+ * Handles the loss of a source log that is known to have reached `old_end`. It is an incident,
+ * unless the link was last known to be caught up.
+ */
+void partition_record_unread(struct partition *p, enum incident incident, int64_t old_end);
+
+/** Updates `backlog_end` before a save. `is_waiting`: the position may not move for a long time. */
+void partition_record_backlog(struct partition *p, bool is_waiting);
 
 /**
  * Moves `read` back to `offset`, from which on the source has lost its log, and reports the loss.

@@ -31,9 +31,7 @@ receipts_check_batch(struct link *link, const struct partition *p)
     uint32_t socket_changes = kafka_socket_changes();
     if (start < target->target_end)
         partition_record_incident(target, INCIDENT_TARGET_LOST);
-    else if (is_gap && target->is_unverified && !target->has_gaps)
-        partition_record_incident(target, INCIDENT_POSITION_UNVERIFIED);
-    else if (is_gap && (target->is_unverified || socket_changes != target->socket_changes))
+    else if (is_gap && socket_changes != target->socket_changes)
         trace(TRACE_INFO,
             "the target %s-%d has unknown records from offset %" PRId64
             ": they are from another producer, a failed attempt, or before a restore of this host",
@@ -41,7 +39,6 @@ receipts_check_batch(struct link *link, const struct partition *p)
     target->target_end = b->target_offset + 1;
     target->socket_changes = socket_changes;
     target->has_gaps |= is_gap;
-    target->is_unverified = false;
     target->is_dirty = true;
 }
 

@@ -57,6 +57,9 @@ finish_search(struct partition *p, int64_t offset)
     struct remote_cursor *c = p->cursor;
     offset = min_i64(offset, c->search_end);
     if (c->is_different || offset < p->read.offset) {
+        /* The earlier records of the new log are passed over, even if the link was caught up. */
+        if (offset > c->start_offset)
+            partition_record_incident(p, INCIDENT_LOG_LOST);
         partition_rewind(p, offset, c->checked_end);
         partition_count_loss(p, c->start_offset, offset, OLDER_RECORDS);
         c->alarm_end = c->checked_end = 0;

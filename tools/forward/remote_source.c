@@ -348,7 +348,7 @@ check_commits(struct link *link)
             continue;
         bool is_present = !e->err && e->offset >= 0, had_commit = p->has_commit;
         if (had_commit && !is_present)
-            partition_record_incident(p, INCIDENT_LOG_UNVERIFIED);
+            partition_record_unread(p, INCIDENT_LOG_UNVERIFIED, p->listed_end);
         p->has_commit = is_present && p->read.last_offset < 0;
         p->is_dirty |= p->has_commit != had_commit;
         int64_t records = parse_commit(link, e);
@@ -404,13 +404,6 @@ publish(struct link *link)
     rd_kafka_topic_partition_list_destroy(list);
 }
 
-static void
-set_verified(struct partition *p)
-{
-    p->is_dirty |= p->is_unverified;
-    p->is_unverified = false;
-}
-
 /* Checks whether a forwarder's commit shows that the link has been past its position. */
 static void
 compare_commit(const struct link *link, struct partition *p, const rd_kafka_topic_partition_t *e)
@@ -418,8 +411,6 @@ compare_commit(const struct link *link, struct partition *p, const rd_kafka_topi
     int64_t records = parse_commit(link, e);
     bool is_own = records >= 0;
     p->published_offset = is_own ? e->offset : -1;
-    if (is_own) /* after a power loss, it may be behind the position */
-        set_verified(p);
     if (is_own && records > p->position.records && p->position.offset >= 0 && !p->is_outdated)
         p->is_outdated = p->is_dirty = true;
     /* This gateway may replace that one, or only share its group, which must not stop it. */
@@ -467,25 +458,6 @@ hold_outdated(struct link *link)
     }
 }
 
-/* Waiting for a reset would stop each gateway that was switched off until its group expired. */
-static void
-report_unverified(struct link *link)
-{
-    for (struct partition *p = link->partitions; p; p = p->next) {
-        remote_cursor(p)->is_queried = p->is_unverified && partition_exists(p);
-        remote_cursor(p)->query = RD_KAFKA_OFFSET_END;
-    }
-    remote_log_query(link, remote_query_ms(link));
-    for (struct partition *p = link->partitions; p; p = p->next) {
-        const struct remote_cursor *c = p->cursor;
-        if (!p->is_unverified || !partition_exists(p))
-            continue;
-        if (!c->is_queried || c->query != p->position.offset)
-            partition_record_incident(p, INCIDENT_POSITION_UNVERIFIED);
-        set_verified(p);
-    }
-}
-
 /* An operator of the remote cluster may skip records, but cannot make old ones arrive again. */
 static void
 apply_resets(struct link *link)
@@ -516,8 +488,6 @@ apply_resets(struct link *link)
         p->published_offset = -1;
         if (p->is_outdated && e->offset >= 0)
             accept_position(p);
-        if (e->offset >= p->position.offset)
-            set_verified(p);
         if (e->offset > p->position.offset) {
             partition_reset(p, e->offset);
             remote_cursor(p)->state = LOG_CLOSED;
@@ -600,7 +570,6 @@ refresh_source(struct link *link)
     check_progress(link);
     if (!((struct reader *)link->reader)->has_read_group)
         return -BUS_ERR_NETWORK_EXCEPTION;
-    report_unverified(link);
     remote_compare_topic_ids(link);
     return 0;
 }

@@ -70,6 +70,11 @@ save_state(struct session *s)
     trace_flush_repeats(false);
     if (!bus_connected(link->bus))
         return 0;
+
+    bool is_waiting = *link->outage || !*link->remote_id || link_is_stopping();
+    for (struct partition *p = link->partitions; p; p = p->next)
+        partition_record_backlog(p, is_waiting || partition_is_held(p));
+
     int rc = store_save(link);
     if (rc == 0 && !link->is_inbound)
         rc = receipts_exchange(link);

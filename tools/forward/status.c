@@ -72,6 +72,7 @@ add_topics(struct link_status *s, const struct link *link)
             s->skipped += p->read.skipped;
             s->looped += p->position.looped;
             s->dead_letters += p->dead_letters;
+            s->loss_ms = max_i64(s->loss_ms, max_i64(p->loss_ms, p->incident_ms));
             if (p->loss_ms > (lossy ? lossy->loss_ms : 0))
                 lossy = p;
             if (!partition_exists(p) && !p->first)
@@ -135,6 +136,8 @@ is_due(const struct reporter *reporter, const struct link_status *s, int64_t off
     int64_t age_ms = clock_mono_ms() - reporter->reported_ms;
     if (reporter->reported_ms == 0 || link_is_stopping() || s->is_connected != last->is_connected ||
         s->waiting != last->waiting || memcmp(s->problems, last->problems, sizeof s->problems) != 0)
+        return true;
+    if (s->loss_ms != last->loss_ms)
         return true;
     if (s->lag != last->lag || offset != reporter->offset)
         return age_ms >= COUNTERS_MS;

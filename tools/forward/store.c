@@ -2,15 +2,12 @@
  * The positions of a link; see store.h. A record's key is "TOPIC-PARTITION". Its value has the
  * position, the number of dead letters, the time of the last loss, and any transaction in doubt.
  * After a semicolon follow the link's identity, or 0 for an outdated position, and the other stored
- * members of struct partition. The boot, or 0 for an unverified position, and the monotonic time
- * show whether busd has restarted since.
+ * members of struct partition.
  */
 #include "forward/store.h"
 
 #include "base/programs.h"
 #include "forward/local.h"
-#include "record/crc32c.h"
-#include "shm/control.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -24,8 +21,6 @@ struct store {
     enum { OWNER_NOT_YET, OWNER_NOW, OWNER_NO_LONGER } ownership;
     struct bus_producer *producer;
     struct bus_topic *topic;
-    uint32_t boot_hash;      /* never 0 */
-    int64_t daemon_start_ms; /* on the monotonic clock */
 };
 
 /* ---- ownership ------------------------------------------------------------------------------- */
@@ -152,17 +147,16 @@ parse_value(const char *text, struct partition *p)
 static bool
 parse_history(struct link *link, const char *text, struct partition *p)
 {
-    uint32_t identity, boot_hash = 0;
+    uint32_t identity;
     unsigned incident, is_deleted, has_commit = 0, has_gaps = 0;
-    int64_t stored_ms = 0;
     if (!text)
         return true;
     int count = sscanf(text,
         "; %8" SCNx32 " %8" SCNx32 " %18" SCNd64 " %10" SCNd32 " %1u %1u %18" SCNd64 " %18" SCNd64
-        " %8" SCNx32 " %18" SCNd64 " %19" SCNd64 " %10" SCNd64 " %1u %1u %19" SCNd64 " %8" SCNx32,
+        " %19" SCNd64 " %19" SCNd64 " %10" SCNd64 " %1u %1u %19" SCNd64 " %8" SCNx32,
         &identity, &p->remote_hash, &p->position.records, &p->checked_epoch, &is_deleted, &incident,
-        &p->incident_ms, &p->target_end, &boot_hash, &stored_ms, &p->sample.offset,
-        &p->sample.checksum, &has_commit, &has_gaps, &p->receipt, &p->topic_hash);
+        &p->incident_ms, &p->target_end, &p->backlog_end, &p->sample.offset, &p->sample.checksum,
+        &has_commit, &has_gaps, &p->receipt, &p->topic_hash);
     if (count < 7 || incident >= INCIDENTS)
         return false;
     p->incident = (enum incident)incident;
@@ -171,9 +165,6 @@ parse_history(struct link *link, const char *text, struct partition *p)
     p->has_gaps = has_gaps;
     p->is_outdated = identity != link_identity(link);
     link->has_lost_positions = p->is_outdated && identity != 0; /* the last record decides */
-    bool has_restarted =
-        boot_hash != link->store->boot_hash || stored_ms < link->store->daemon_start_ms;
-    link->is_unverified = p->is_unverified = has_restarted && !p->is_outdated;
     return true;
 }
 
@@ -239,14 +230,10 @@ static int
 identify_daemon(struct link *link)
 {
     struct bus_status status;
-    uint8_t boot_id[SHM_ID_BYTES];
-    int64_t now_ms = clock_mono_ms();
     int rc = bus_status_fetch(link->bus, &status);
-    if (rc < 0 || (rc = shm_boot_id(boot_id)) < 0)
+    if (rc < 0)
         return rc;
     snprintf(link->local_id, sizeof link->local_id, "%s", status.cluster_id);
-    link->store->boot_hash = crc32c_extend(0, boot_id, sizeof boot_id) | 1;
-    link->store->daemon_start_ms = now_ms - status.uptime_ms;
     return 0;
 }
 
@@ -294,15 +281,15 @@ store_put(const struct link *link, struct bus_topic *topic, const struct partiti
     snprintf(key, sizeof key, "%s-%d", p->topic->name, p->index);
     snprintf(value, sizeof value,
         "%s %" PRId64 " %" PRId64 " %" PRId64 " %d %s; %" PRIx32 " %" PRIx32 " %" PRId64
-        " %d %d %d %" PRId64 " %" PRId64 " %" PRIx32 " %" PRId64 " %" PRId64 " %" PRId64
-        " %d %d %" PRId64 " %" PRIx32,
+        " %d %d %d %" PRId64 " %" PRId64 " %" PRId64 " %" PRId64 " %" PRId64 " %d %d %" PRId64
+        " %" PRIx32,
         format_position(position, certain), p->dead_letters, p->loss_ms, p->doubt.target_offset,
         p->doubt.target_index,
         p->doubt.target_offset < 0 ? "-" : format_position(&p->doubt.after, doubtful),
         p->is_outdated ? 0 : link_identity(link), p->remote_hash, position->records,
         p->checked_epoch, p->is_deleted, (int)p->incident, p->incident_ms, p->target_end,
-        p->is_unverified ? 0 : link->store->boot_hash, clock_mono_ms(), p->sample.offset,
-        p->sample.checksum, p->has_commit, p->has_gaps, p->receipt, p->topic_hash);
+        p->backlog_end, p->sample.offset, p->sample.checksum, p->has_commit, p->has_gaps,
+        p->receipt, p->topic_hash);
     const struct bus_message message = {.has_partition = true,
         .key = key,
         .key_size = strlen(key),

@@ -129,12 +129,13 @@ update_partitions(struct link *link, struct topic *t, int32_t count, const struc
     }
     for (int32_t i = count; i < t->capacity; i++) {
         struct partition *p = t->partitions[i];
+        if (p && !p->is_deleted)
+            partition_record_unread(p, INCIDENT_LOG_LOST, p->end_offset);
         if (p && p->read.offset >= 0) {
             partition_count_loss(p, p->read.offset, p->end_offset, "were deleted with their topic");
             p->end_offset = p->listed_end = 0;
         }
         if (p && !p->is_deleted) {
-            partition_record_incident(p, INCIDENT_LOG_LOST);
             p->is_deleted = true;
             p->has_commit = false;
             p->topic_hash = 0;
@@ -154,7 +155,9 @@ visit_source(struct link *link, const char *name, int32_t partitions, const stru
         hold_set(&t->read_hold, 0, "%s waits: cannot read it: %s", name, err_text());
         return;
     }
-    if (partitions == 0 && is_named(link, name))
+
+    /* A name that has never existed may be misspelled. A topic that was deleted is no problem. */
+    if (partitions == 0 && t->capacity == 0 && is_named(link, name))
         hold_set(&t->read_hold, 0,
             "%s does not exist at the source: create it, or correct the name", name);
     else
@@ -176,7 +179,8 @@ topics_refresh(struct link *link)
     /* A list omits a topic that was closed to the link, just like one that was deleted. */
     for (struct topic *t = link->topics; t; t = t->hh.next) {
         bool is_deleted = t->is_listed && t->source_partitions == 0 && t->read_hold.failures == 0;
-        t->lookup = !is_deleted && is_selected(link, t->name) ? LOOKUP_PENDING : LOOKUP_DONE;
+        bool is_expected = !is_deleted || is_named(link, t->name);
+        t->lookup = is_expected && is_selected(link, t->name) ? LOOKUP_PENDING : LOOKUP_DONE;
     }
     int rc = has_pattern ? link->source_cluster->lookup(link, NULL, 0, visit_source) : 0;
     struct names names = collect_names(link, is_queried);
@@ -192,7 +196,7 @@ topics_refresh(struct link *link)
     /* Only now is it known which partitions have lost their position altogether. */
     for (struct partition *p = link->partitions; p && link->has_lost_positions; p = p->next)
         p->is_dirty = true;
-    link->is_new = link->has_lost_positions = link->is_unverified = false;
+    link->is_new = link->has_lost_positions = false;
     return 0;
 }
 

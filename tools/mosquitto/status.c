@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The task that commits the status; see status.h. The offset of the commit is always 0. A further
- * line of the metadata, which busd ignores, keeps the time of the last loss across restarts.
+ * The task that commits the status; see status.h. The offset of the commit is always 0.
  */
 #include "mosquitto/status.h"
 
@@ -80,8 +79,6 @@ fetch_stored(struct status *s, struct link_status *stored)
         *stored = (struct link_status){0};
     } else if (!s->is_loaded) {
         s->current = *stored;
-        if (sscanf(strrchr(commit.metadata, '\n'), " loss=%18" SCNd64, &s->loss_wall_ms) != 1)
-            s->loss_wall_ms = 0;
     }
     s->is_loaded |= rc == 0;
     bus_commits_free(&commits);
@@ -96,9 +93,10 @@ update_current(struct status *s)
     s->counted = next.skipped;
     next.skipped = s->current.skipped + new_losses;
     next.contact_ms = clock_wall_ms();
+    next.loss_ms = s->current.loss_ms;
     if (new_losses > 0)
-        s->loss_wall_ms = next.contact_ms;
-    else if (llabs(next.contact_ms - s->loss_wall_ms) < LOSS_WARNING_MS)
+        next.loss_ms = next.contact_ms;
+    else if (llabs(next.contact_ms - next.loss_ms) < LOSS_WARNING_MS)
         memcpy(next.problems[LINK_SKIPPED], s->current.problems[LINK_SKIPPED], LINK_PROBLEM_BYTES);
     else
         *next.problems[LINK_SKIPPED] = '\0';
@@ -135,10 +133,8 @@ commit_changes(struct status *s, bool is_final)
     rc = ensure_topic(s);
     if (rc < 0)
         return rc;
-    char text[LINK_STATUS_BYTES + 32];
+    char text[LINK_STATUS_BYTES];
     link_status_format(&s->current, text);
-    size_t length = strlen(text);
-    snprintf(text + length, sizeof text - length, "\nloss=%" PRId64, s->loss_wall_ms);
     s->committed_ms = clock_mono_ms();
     return bus_commits_set(
         s->task.bus, s->link, &(struct bus_commit_change){.topic = s->link, .metadata = text}, 1);

@@ -16,7 +16,6 @@ struct status {
     bool is_loaded;
     struct link_status current;
     int64_t counted;      /* the losses of this process that `current` includes */
-    int64_t loss_wall_ms; /* the time of the last loss */
     int64_t committed_ms; /* on the monotonic clock */
     struct notice notice, conflict;
 };

@@ -9,6 +9,7 @@
 #include "base/err.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
+#include "partition/loss_marks.h"
 #include "protocol/wire.h"
 #include "replication/replica.h"
 #include "security/topic_access.h"
@@ -69,10 +70,17 @@ delete_below(struct api_request *r, const struct topic_image *topic,
             topic->name, requested->partition_index, (long long)requested->offset);
     int64_t start = deletion->start;
     int64_t offset = deletion->offset < 0 ? requested->offset : deletion->offset;
-    if (start < 0 && (rc = log_delete_records(log->log, offset, &start)) != 0) {
+    if (start < 0) {
+        rc = log_delete_records(log->log, offset, &start);
+        /* If retention has passed the requested offset, this request has deleted nothing. */
+        if (rc >= 0 && (offset < 0 || offset == start))
+            loss_marks_set_deleted(log->cache, &topic->id, log->partition, start);
+    }
+    if (deletion->start < 0 && rc != 0) {
         deletion->offset = start;
         return rc;
     }
+
     deletion->start = start;
     if (replica_is_start_replicated(log, start))
         return 0;

@@ -8,6 +8,7 @@
 #include "api/group/group_authorize.h"
 #include "api/group/membership.h"
 #include "api/group/pattern.h"
+#include "api/group/unread_records.h"
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -355,6 +356,8 @@ submit(struct api_request *r, struct heartbeat *h)
         return rc;
     if (request->credentials.authorized_as_of != coordinator_rights_version(r) || !r->ends_on_input)
         request->may_wait = false; /* its end has come while the topics were scanned */
+    if (request->epoch == CONSUMER_EPOCH_JOIN)
+        unread_records_check_group(&r->api->deps, request->group_id);
     rc = consumer_heartbeat(
         coordinator_groups(r->api->deps.coordinator), request_now_ms(r), &h->wait.waiter);
     if (rc == 0 && uses_private_tags(r) && message->leave_on_disconnect && request->epoch >= 0)

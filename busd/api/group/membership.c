@@ -4,6 +4,7 @@
  */
 #include "api/group/membership.h"
 #include "api/group/group_authorize.h"
+#include "api/group/unread_records.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/leader_wait.h"
@@ -434,6 +435,8 @@ handle_join_group(struct api_request *r)
         set_join_status(r, error, request->member_id);
         return HANDLED_DONE;
     }
+
+    unread_records_check_group(&r->api->deps, request->group_id);
     struct group *group = coordinator_find(r, request->group_id);
     if (consumer_takes_join(group))
         return join_consumer_group(r, group->consumer, &join);

@@ -4,6 +4,7 @@
  */
 #include "api/group/committed_offset.h"
 #include "api/group/group_authorize.h"
+#include "api/group/unread_records.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/request_job.h"
@@ -164,6 +165,8 @@ fill_topic(struct api_request *r, const char *group,
         struct offsets_position position;
         bool found = !error && !unstable &&
                      offsets_find(r->api->deps.offsets, group, out->name, partition, &position);
+        if (found)
+            unread_records_check_fetch(&r->api->deps, group, out->name, partition, position.offset);
         if (fill_partition(r, entry, out->name, partition, found ? &position : NULL) < 0)
             return -BUS_ERR_NO_MEMORY;
         entry->error_code = coordinator_error_code(r, error);

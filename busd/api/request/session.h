@@ -250,6 +250,10 @@ struct api_daemon_ops {
      */
     int (*check_listeners)(void *context);
     int (*check_address)(void *context, int32_t node);
+    /** Returns 0, or an error that names a TLS certificate which expires soon. May be NULL. */
+    int (*check_certificate)(void *context);
+    /** Returns true while brokers dial this address for a broker with another key. May be NULL. */
+    bool (*is_dialed_as_other)(void *context);
 };
 
 /** The dependencies of the API; all are borrowed and must outlive it. */

@@ -1,14 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The health checks, and DescribeHealth. They only collect what the components already know, so a
- * problem disappears as soon as its cause does.
+ * problem disappears as soon as its cause does. Only past losses are remembered.
  */
 #include "api/status/health.h"
 
 #include "api/request/handlers.h"
 #include "api/status/health_survey.h"
 #include "base/err.h"
+#include "base/trace.h"
 #include "controller/controller.h"
+#include "partition/data_loss.h"
 #include "protocol/wire.h"
+#include "share/share.h"
 
 #include <string.h>
 
@@ -23,7 +26,7 @@ health_check(
         .arena = arena,
         .report = report};
     *report = (struct health_report){
-        .problems = arena_array(arena, HEALTH_PROBLEMS_MAX, sizeof *report->problems),
+        .problems = arena_array(arena, HEALTH_CHECKS, sizeof *report->problems),
         .is_partial = !viewer_may_describe(&s.viewer, ACL_CLUSTER, ACL_CLUSTER_NAME, true)};
     if (!report->problems)
         return -BUS_ERR_NO_MEMORY;
@@ -55,17 +58,55 @@ health_find_problem(const struct health_report *report, const char *check)
 }
 
 const char *
+health_class_name(enum health_class problem_class)
+{
+    static const char *const names[] = {"bus", "application", "loss"};
+    return names[problem_class];
+}
+
+const char *
 health_severity_name(enum health_severity severity)
 {
     return severity == HEALTH_OK ? "ok" : severity == HEALTH_WARNING ? "warning" : "critical";
 }
 
+static int
+acknowledge_losses(struct api_request *r)
+{
+    int rc = check_cluster_acl(r, ACL_ALTER, "acknowledge losses", false);
+    if (rc < 0)
+        return rc;
+
+    /* Some losses are only recorded when a check finds them. */
+    struct health_report report;
+    rc = health_check(r->api, NULL, &r->arena, &report);
+    if (rc < 0)
+        return rc;
+    health_record_group_losses(r->api);
+    health_record_queue_starts(r->api);
+
+    for (size_t i = 0; i < report.count; i++)
+        if (report.problems[i].problem_class == HEALTH_LOSS)
+            trace(TRACE_NOTICE, "%s has acknowledged: %s", r->session->name,
+                report.problems[i].message);
+    share_leaders_acknowledge_losses(&r->api->deps.shares->leaders);
+    return data_loss_acknowledge(r->api->deps.cache);
+}
+
 int
 handle_describe_health(struct api_request *r)
 {
+    const struct describe_health_request *request = r->message;
     struct describe_health_response *out = r->response;
+    int rc = request->acknowledge ? acknowledge_losses(r) : 0;
+    if (rc < 0) {
+        out->error_code = request_error_code(r, rc);
+        out->error_message = request_error_text(r);
+        return HANDLED_DONE;
+    }
+
     struct health_report report;
-    int rc = health_check(r->api, r->session, &r->arena, &report);
+    rc = health_check(r->api, r->session, &r->arena, &report);
     if (rc < 0)
         return rc;
     out->is_partial = report.is_partial;
@@ -75,6 +116,8 @@ handle_describe_health(struct api_request *r)
     for (size_t i = 0; i < report.count; i++)
         out->problems[out->problems_count++] = (struct describe_health_response_problem){
             .severity = (int8_t)report.problems[i].severity,
+            .problem_class = (int8_t)report.problems[i].problem_class,
+            .is_unsafe_to_stop = report.problems[i].is_unsafe_to_stop,
             .check = report.problems[i].check,
             .message = report.problems[i].message,
             .hint = report.problems[i].hint};

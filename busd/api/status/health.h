@@ -21,11 +21,20 @@ enum health_severity {
     HEALTH_CRITICAL = 2, /* some requests fail, or are about to */
 };
 
+/** What a problem is about, and how it ends. The values are those of enum bus_problem_class. */
+enum health_class {
+    HEALTH_BUS = 0,         /* ends with its cause */
+    HEALTH_APPLICATION = 1, /* ends with its cause */
+    HEALTH_LOSS = 2,        /* ends when it is acknowledged, or when its time is up */
+};
+
 struct health_problem {
     enum health_severity severity;
-    const char *check;   /* a stable name, such as "disk_space" */
-    const char *message; /* what is wrong, in one line without a final period */
-    const char *hint;    /* what the operator should do, in the same form */
+    enum health_class problem_class;
+    bool is_unsafe_to_stop; /* the operator should not stop the next broker now */
+    const char *check;      /* a stable name, such as "disk_space" */
+    const char *message;    /* what is wrong, in one line without a final period */
+    const char *hint;       /* what the operator should do, in the same form */
 };
 
 /** Each check reports at most one problem, for all its partitions or brokers. */
@@ -46,6 +55,9 @@ int health_check(
 /** Returns the problem that a check has found, or NULL. */
 const struct health_problem *health_find_problem(
     const struct health_report *report, const char *check);
+
+/** Returns "bus", "application" or "loss". */
+const char *health_class_name(enum health_class problem_class);
 
 /** Returns "ok", "warning" or "critical". */
 const char *health_severity_name(enum health_severity severity);

@@ -13,13 +13,27 @@ check_missing_listener(struct survey *s)
     const struct node_info *node = image_find_node(s->image, missing->node);
     int64_t age_ms = request_now_ms(&s->viewer.request) - missing->time_ms;
     if (missing->used[0] && node && age_ms < MISSING_LISTENER_MS)
-        survey_add_problem(s,
-            health_warning("listener_missing",
-                "add a listener with the same protocol and position to that broker's listeners, "
-                "and restart it"),
+        survey_add_problem(s, health_warning(CHECK_LISTENER),
             "in the last minute, a Kafka client of %s needed broker %d (%s), which had no "
             "listener that this client can reach",
             missing->used, node->id, node->addresses.host);
+}
+
+static void
+check_identity(struct survey *s)
+{
+    const struct api_deps *deps = &s->api->deps;
+    if (deps->ops->check_certificate && deps->ops->check_certificate(deps->context) < 0)
+        survey_add_problem(
+            s, health_warning(CHECK_CERTIFICATE), "the TLS certificate %s", err_text());
+
+    /* The first broker of a cluster has no token, so with an empty disk it starts a new bus. A
+     * broker that has peers is dialed by mistake whenever they search for a missing one. */
+    bool is_alone = s->image->node_count <= 1;
+    if (is_alone && deps->ops->is_dialed_as_other && deps->ops->is_dialed_as_other(deps->context))
+        survey_add_problem(s, health_warning(CHECK_BROKER_REINSTALLED),
+            "this broker is a bus of its own, but a cluster expects one of its members at this "
+            "address");
 }
 
 void
@@ -30,18 +44,14 @@ health_check_addresses(struct survey *s)
         return;
     /* What such a fault breaks is a critical problem of its own. */
     if (deps->ops->check_listeners(deps->context) < 0)
-        survey_add_problem(s,
-            health_warning("listener",
-                "give the host that address; or free the port or correct the setting, and restart "
-                "busd"),
-            "broker %d %s", s->image->local_node, err_text());
+        survey_add_problem(
+            s, health_warning(CHECK_LISTENER), "broker %d %s", s->image->local_node, err_text());
     check_missing_listener(s);
+    check_identity(s);
     struct subjects brokers = {0};
     for (size_t i = 0; i < s->image->node_count; i++)
         if (deps->ops->check_address(deps->context, s->image->nodes[i].id) < 0)
             subjects_add(&brokers, "%d (%s)", s->image->nodes[i].id, err_text());
-    survey_add_subjects(s, &brokers, "brokers whose address does not work",
-        health_warning("broker_address",
-            "repair the name service, the firewall or the network, or correct that listener; "
-            "if all addresses have changed, set cluster.bootstrap.servers"));
+    survey_add_subjects(
+        s, &brokers, "brokers whose address does not work", health_warning(CHECK_BROKER_ADDRESS));
 }

@@ -43,8 +43,6 @@ health_check_clocks(struct survey *s)
             in_days ? (minutes + 12 * 60) / (24 * 60) : minutes, in_days ? "days" : "min",
             ahead_ms > 0 ? "ahead" : "behind");
     }
-    survey_add_subjects(s, &wrong, "brokers whose clock differs from the others",
-        health_warning("clock_skew",
-            "set the clock of that host and enable NTP there, as with 'timedatectl set-ntp true'; "
-            "until then, the records of its producers get wrong timestamps"));
+    survey_add_subjects(
+        s, &wrong, "brokers whose clock differs from the others", health_warning(CHECK_CLOCK_SKEW));
 }

@@ -2,7 +2,6 @@
  * The health checks of the quorum and the brokers, and the readiness of this broker.
  */
 #include "api/status/health_survey.h"
-#include "base/programs.h"
 #include "controller/controller.h"
 #include "runtime/clock_source.h"
 
@@ -43,23 +42,15 @@ check_quorum(struct survey *s, const struct quorum_status *quorum)
     int voters, reachable;
     count_voters(s->image, quorum, &voters, &reachable);
     if (voters > 0 && reachable <= voters / 2)
-        survey_add_problem(s,
-            health_critical("quorum",
-                "start the other brokers, or repair the network; if they are gone "
-                "for good, see '" BUSCTL " cluster recover'"),
+        survey_add_problem(s, health_critical(CHECK_QUORUM),
             "no quorum: this broker reaches %d of %d voters, so the metadata cannot change and "
             "replicated partitions accept no writes",
             reachable, voters);
     else if (quorum->controller < 0)
-        survey_add_problem(s,
-            health_critical("quorum",
-                "if this lasts, see the logs of the brokers, and check that each "
-                "reaches all others"),
-            "no controller: the voters are electing one");
+        survey_add_problem(
+            s, health_critical(CHECK_QUORUM), "no controller: the voters are electing one");
     else if (has_lost_lease(s))
-        survey_add_problem(s,
-            health_warning("lease_expired", "if this recurs, check the disks and the network of "
-                                            "the voters, or raise broker.session.timeout.ms"),
+        survey_add_problem(s, health_warning(CHECK_BROKER_SLOW),
             "the controller has responded too late, so the replicated partitions that this broker "
             "leads have rejected writes");
 }
@@ -85,22 +76,20 @@ check_brokers(struct survey *s, const struct quorum_status *quorum)
         is_self_fenced |= node->is_fenced && node->id == s->image->local_node;
     }
     /* What the absence of another broker breaks is a critical problem of its own. */
-    survey_add_subjects(s, &down, "brokers that do not respond",
-        health_warning("broker_down",
-            "start busd there, or check that its cluster.listener is "
-            "reachable; if all addresses have changed, set cluster.bootstrap.servers"));
+    survey_add_subjects(s, &down, "brokers that do not respond", health_warning(CHECK_BROKER_DOWN));
     survey_add_subjects(s, &fenced, "brokers that are running, but fenced",
-        (is_self_fenced ? health_critical : health_warning)("broker_fenced",
-            "a broker is fenced until it reaches the controller and has caught up with the "
-            "metadata; if this lasts, see its log"));
-    survey_add_subjects(s, &lost, "brokers that were given up",
-        health_warning("broker_lost",
-            "replace each with '" BUSCTL " cluster invite --replace ID', or drain and remove it"));
+        (is_self_fenced ? health_critical : health_warning)(CHECK_BROKER_DOWN));
+    survey_add_subjects(s, &lost, "brokers that were given up", health_warning(CHECK_BROKER_LOST));
 }
 
 static void
 check_fault(struct survey *s, const struct quorum_status *quorum, enum broker_fault fault)
 {
+    static const enum health_check_id checks[FAULT_COUNT] = {
+#define X(number, NAME, CHECK, ...) [number] = CHECK_##CHECK,
+#include "raft/broker_fault.def"
+#undef X
+    };
     const struct fault_info *info = fault_info(fault);
     struct subjects faulty = {0};
     bool is_critical = false;
@@ -111,9 +100,12 @@ check_fault(struct survey *s, const struct quorum_status *quorum, enum broker_fa
         subjects_add(&faulty, "%d (%s)", node->id, node->addresses.host);
         is_critical |= node->id == s->image->local_node && info->isr_rule == FAULT_LEAVES_ALL;
     }
+
+    /* The diagnosis allows a more precise hint, which is the one in the controller's log. */
+    struct health_problem kind = (is_critical ? health_critical : health_warning)(checks[fault]);
+    kind.hint = info->hint;
     if (faulty.count > 0)
-        survey_add_problem(s,
-            (is_critical ? health_critical : health_warning)(info->name, info->hint), "%s %s %s",
+        survey_add_problem(s, kind, "%s %s %s",
             faulty.count == 1 ? "broker" : "each of the brokers", subjects_text(&faulty),
             info->cause);
 }
@@ -123,10 +115,7 @@ check_delays(struct survey *s, struct slow_node slow)
 {
     const struct node_info *node = slow.delay_ms > 0 ? image_find_node(s->image, slow.node) : NULL;
     if (node && node->fault == FAULT_NONE)
-        survey_add_problem(s,
-            health_warning("broker_slow",
-                "check that host's disk, network and load; partitions with enough "
-                "other replicas are faster once you stop busd there"),
+        survey_add_problem(s, health_warning(CHECK_BROKER_SLOW),
             "broker %d (%s) is much slower than the others, and delays commits by about %d ms",
             node->id, node->addresses.host, slow.delay_ms);
 }

@@ -1,15 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The health checks of the groups that this broker coordinates.
  */
+#include "api/group/unread_records.h"
 #include "api/status/health_survey.h"
 #include "api/status/links.h"
-#include "base/programs.h"
+#include "base/math.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "coordinator/group/subscription.h"
 #include "coordinator/group/summary.h"
+#include "coordinator/offsets/links.h"
 #include "coordinator/offsets/offsets.h"
 #include "partition/log_cache.h"
+#include "partition/loss_marks.h"
 #include "record/batch_header.h"
 #include "storage/log/log.h"
 #include "storage/manager/manager.h"
@@ -86,7 +89,9 @@ check_offset(
             !check->is_stalled_link))
         return 0;
     const struct cached_log *log = log_cache_find(s->api->deps.cache, topic->id.b, partition);
-    if (!log || !has_expiring_records(log->log, position->offset))
+    int64_t deleted =
+        loss_marks_deleted_offset(s->api->deps.cache, &topic->id, partition, INT64_MAX);
+    if (!log || !has_expiring_records(log->log, max_i64(position->offset, deleted)))
         return 0;
     check->topic = topic;
     if (viewer_sees_topic(&s->viewer, topic) &&
@@ -122,8 +127,72 @@ check_expiry(struct survey *s, const struct groups *groups)
         s->is_out_of_memory = true;
     survey_add_subjects(s, &check.subjects,
         "groups whose unread records have used up half of their retention or more",
-        health_warning("unread_records_expiring",
-            "find out why the group lags, or raise the topic's retention.ms and retention.bytes"));
+        health_warning(CHECK_UNREAD_RECORDS_EXPIRING));
+}
+
+/** The context of add_loss(). */
+struct loss_check {
+    struct survey *survey;
+    const char *id;
+    struct subjects subjects;
+};
+
+static int
+add_loss(
+    void *context, const char *name, int32_t partition, const struct offsets_position *position)
+{
+    (void)position;
+    struct loss_check *check = context;
+    const struct survey *s = check->survey;
+    const struct topic_image *topic = image_find_topic(s->image, name);
+    if (!topic)
+        return 0;
+
+    const struct loss_key key = {LOSS_MARK_GROUP, &topic->id, partition, check->id};
+    if (loss_marks_is_reported(s->api->deps.cache, key) && viewer_sees_topic(&s->viewer, topic))
+        subjects_add(&check->subjects, "%.150s in %.150s-%d",
+            viewer_sees_group(&s->viewer, check->id, false) ? check->id : "a hidden group", name,
+            partition);
+    return 0;
+}
+
+static int
+add_group_losses(void *context, const char *id)
+{
+    struct loss_check *check = context;
+    const struct api_deps *deps = &check->survey->api->deps;
+    check->id = id;
+    unread_records_check_group(deps, id);
+    return offsets_each(deps->offsets, id, add_loss, check);
+}
+
+static void
+check_losses(struct survey *s)
+{
+    struct loss_check check = {.survey = s};
+    if (offsets_each_name(s->api->deps.offsets, add_group_losses, &check) < 0)
+        s->is_out_of_memory = true;
+    survey_add_subjects(s, &check.subjects, "groups whose unread records were deleted",
+        health_warning(CHECK_UNREAD_RECORDS_DELETED));
+}
+
+static int
+record_losses(void *context, const char *id, const struct group_metadata_value *metadata)
+{
+    (void)metadata;
+    const struct api *api = context;
+    struct link_status status;
+    if (offsets_find_link(api->deps.offsets, id, &status))
+        (void)links_observe_loss(api, id, &status);
+    else
+        unread_records_mark_group(&api->deps, id);
+    return 0;
+}
+
+void
+health_record_group_losses(struct api *api)
+{
+    (void)offsets_each_group(api->deps.offsets, record_losses, api);
 }
 
 void
@@ -137,8 +206,7 @@ health_check_groups(struct survey *s)
             add_group(s, &stalled, g);
     /* Never critical: any user could otherwise make /healthz fail with a group of its own. */
     survey_add_subjects(s, &stalled, "groups that have been rebalancing for a minute or more",
-        health_warning("stalled_groups",
-            "find the member with '" BUSCTL " group describe --members' and check that its program "
-            "polls, or remove it with '" BUSCTL " group remove-member'"));
+        health_warning(CHECK_STALLED_GROUPS));
     check_expiry(s, groups);
+    check_losses(s);
 }

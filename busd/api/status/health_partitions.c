@@ -3,10 +3,10 @@
  */
 #include "api/status/health_survey.h"
 #include "base/err.h"
-#include "base/programs.h"
 #include "metadata/comparison.h"
 #include "partition/data_loss.h"
 #include "partition/log_cache.h"
+#include "partition/loss_marks.h"
 #include "partition/topic_stats.h"
 #include "replication/replica.h"
 #include "storage/log/transactions.h"
@@ -22,6 +22,7 @@ struct findings {
     struct subjects unresolved;
     struct subjects quarantined;
     struct subjects failed, corrupt, missing, unmaintained, uncompacted;
+    bool awaits_repair; /* another broker may have the only intact copy of a corrupt range */
 };
 
 static void
@@ -33,6 +34,7 @@ survey_corruption(struct survey *s, struct findings *found, const struct topic_i
     char source[48] = "no replica has them";
     if (corruption.end_offset == 0 && !replica_get_corruption(log, &corruption))
         return;
+    found->awaits_repair |= corruption.source_node >= 0;
     if (corruption.source_node >= 0)
         snprintf(source, sizeof source, "waiting for broker %d", corruption.source_node);
     subjects_add(&found->corrupt, "%s-%d on broker %d (offsets %" PRId64 " to %" PRId64 "; %s)",
@@ -41,18 +43,29 @@ survey_corruption(struct survey *s, struct findings *found, const struct topic_i
 }
 
 static void
+survey_losses(struct survey *s, struct findings *found, const struct topic_image *topic,
+    const struct cached_log *log, const struct log_faults *faults)
+{
+    struct loss_key key = {LOSS_MARK_MISSING, &topic->id, log->partition, ""};
+    int64_t missing_mark = faults->missing_end_offset ^ ((int64_t)faults->missing_ranges << 32);
+    if (faults->missing_ranges > 0 && loss_marks_observe(log->cache, key, missing_mark))
+        subjects_add(&found->missing, "%s-%d on broker %d (offsets %" PRId64 " to %" PRId64 "%s)",
+            topic->name, log->partition, s->image->local_node, faults->missing_offset,
+            faults->missing_end_offset - 1, faults->missing_ranges > 1 ? ", and earlier ones" : "");
+
+    key.kind = LOSS_MARK_QUARANTINED;
+    if (faults->quarantined_ms != 0 && loss_marks_observe(log->cache, key, faults->quarantined_ms))
+        subjects_add(&found->quarantined, "%s-%d on broker %d", topic->name, log->partition,
+            s->image->local_node);
+}
+
+static void
 survey_log(struct survey *s, struct findings *found, const struct topic_image *topic,
     const struct cached_log *log)
 {
     struct log_faults faults;
     log_faults(log->log, &faults);
-    if (faults.missing_ranges > 0)
-        subjects_add(&found->missing, "%s-%d on broker %d (offsets %" PRId64 " to %" PRId64 "%s)",
-            topic->name, log->partition, s->image->local_node, faults.missing_offset,
-            faults.missing_end_offset - 1, faults.missing_ranges > 1 ? ", and earlier ones" : "");
-    if (faults.has_quarantined_records)
-        subjects_add(&found->quarantined, "%s-%d on broker %d", topic->name, log->partition,
-            s->image->local_node);
+    survey_losses(s, found, topic, log, &faults);
     bool in_memory = settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY;
     struct subjects *subjects = faults.is_offline          ? &found->failed
                                 : faults.lacks_space       ? &s->blocked[in_memory]
@@ -130,9 +143,7 @@ check_data_loss(struct survey *s)
         subjects_add(&losses.found, "unknown (%s)", err_text());
     survey_add_subjects(s, &losses.found,
         "partitions that may have lost or repeated data within the last day",
-        health_warning("data_loss",
-            "the logs of the brokers have the details. The warning ends after a day, or when you "
-            "remove meta/" DATA_LOSS_FILE " from this broker's data directory"));
+        health_warning(CHECK_DATA_LOSS));
 }
 
 void
@@ -143,54 +154,36 @@ health_check_partitions(struct survey *s)
         if (viewer_sees_topic(&s->viewer, image_topic_at(s->image, i)))
             survey_topic(s, &found, image_topic_at(s->image, i));
     survey_add_subjects(s, &found.offline, "offline partitions, which have no leader",
-        health_critical("offline_partitions", "start a broker that has all their records; '" BUSCTL
-                                              " topic describe TOPIC' lists the replicas"));
+        health_critical(CHECK_OFFLINE_PARTITIONS));
     survey_add_subjects(s, &found.undecided, "elections that need the log of another replica",
-        health_critical("log_comparison",
-            "start that broker; if it cannot return, give up the records that "
-            "only it has with '" BUSCTL " cluster invite --replace ID --force'"));
+        health_critical(CHECK_OFFLINE_PARTITIONS));
     survey_add_subjects(s, &found.below_min_isr,
         "partitions that reject acks=all, with fewer in-sync replicas than min.insync.replicas",
-        health_critical("under_min_isr", "start the missing brokers, or lower that setting"));
+        health_critical(CHECK_UNDER_REPLICATED));
     survey_add_subjects(s, &found.under_replicated, "under-replicated partitions",
-        health_warning("under_replicated",
-            "start the missing brokers; if a broker runs and does not "
-            "catch up, check its health and its log"));
+        health_warning(CHECK_UNDER_REPLICATED));
     survey_add_subjects(s, &found.failed, "partitions that are offline after a storage error",
-        health_critical(
-            "storage_error", "see the log of busd, check the disk, and then restart busd"));
-    survey_add_subjects(s, &found.corrupt,
-        "replicas with corrupt records that are not repaired yet",
-        health_warning("corrupt_records",
-            "check this broker's disk. If it waits for a broker that is down, start that, or give "
-            "up its records with '" BUSCTL
-            " cluster drain ID --force'. If no replica has them, consumers must seek past them"));
+        health_critical(CHECK_STORAGE_ERROR));
+
+    struct health_problem corruption = health_warning(CHECK_CORRUPT_RECORDS);
+    corruption.is_unsafe_to_stop = found.awaits_repair;
+    survey_add_subjects(
+        s, &found.corrupt, "replicas with corrupt records that are not repaired yet", corruption);
+
     survey_add_subjects(s, &found.missing,
         "partitions that have lost records because segment files were deleted or truncated",
-        health_warning("missing_records",
-            "consumers skip these offsets. Stop the program that changes the data directory, and "
-            "use retention to free space. The warning ends when retention or '" BUSCTL
-            " topic delete-records' has passed the range"));
+        health_warning(CHECK_MISSING_RECORDS));
     check_data_loss(s);
     survey_add_subjects(s, &found.quarantined,
-        "partitions from which recovery has removed intact records, because earlier ones were lost",
-        health_warning("quarantined_records",
-            "after a power loss, these records had not been flushed; otherwise check the disk. "
-            "They are in the "
-            "*.cut files of the partition's directory. The warning ends after a day, or when you "
-            "remove those files"));
+        "partitions from which recovery has moved intact records to *.cut files, because "
+        "earlier ones were lost",
+        health_warning(CHECK_DATA_LOSS));
     survey_add_subjects(s, &found.unresolved,
         "transactions whose marker may be corrupt and whose status is unknown, so that "
         "read_committed consumers and new replicas stop",
-        health_warning("unresolved_transactions",
-            "unless another replica repairs it, find out from the application whether it "
-            "committed, and run '" BUSCTL
-            " transaction resolve TOPIC:PARTITION --offset N' with --commit or --abort"));
+        health_warning(CHECK_UNRESOLVED_TRANSACTIONS));
     survey_add_subjects(s, &found.unmaintained,
-        "partitions whose rolls, indexing or retention fail",
-        health_warning("log_maintenance", "see the log of busd for the cause"));
+        "partitions whose rolls, indexing or retention fail", health_warning(CHECK_MAINTENANCE));
     survey_add_subjects(s, &found.uncompacted, "partitions whose last compaction failed",
-        health_warning("compaction",
-            "see the log of busd for the cause, and try again with '" BUSCTL
-            " topic compact TOPIC'"));
+        health_warning(CHECK_MAINTENANCE));
 }

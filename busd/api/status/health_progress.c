@@ -4,7 +4,6 @@
  */
 #include "api/status/health_survey.h"
 #include "base/clock.h"
-#include "base/programs.h"
 #include "coordinator/state_log/object.h"
 #include "partition/log_cache.h"
 #include "replication/replication.h"
@@ -98,21 +97,14 @@ health_check_progress(struct survey *s)
         if (viewer_sees_topic(&s->viewer, image_topic_at(s->image, i)))
             survey_topic(s, &found, image_topic_at(s->image, i));
     survey_add_subjects(s, &found.stalled, "partitions that could not commit for 10 s or more",
-        health_critical("stalled_partitions",
-            "check the disk, the network and the busd log of that broker; if the partition has "
-            "other replicas, they continue once you stop busd there"));
+        health_critical(CHECK_STALLED_PARTITIONS));
     survey_add_subjects(s, &found.unreachable,
         "partitions whose leader the programs on this host cannot reach",
-        health_critical("leader_unreachable",
-            "check that this host can connect to that broker's cluster.listener: the name, the "
-            "route and the firewalls"));
+        health_critical(CHECK_LEADER_UNREACHABLE));
     survey_add_subjects(s, &found.unreadable,
         "partitions that cannot be read, so that their groups cannot commit offsets",
-        health_critical("offsets_unreadable",
-            "see the log of busd for the cause, and check the files with '" BUSCTL " log verify'"));
+        health_critical(CHECK_STORAGE_ERROR));
     survey_add_subjects(s, &found.unwritable,
         "partitions that cannot store a change of a group, so that its members wait",
-        health_critical("offsets_unwritable",
-            "check the in-sync replicas and max.message.bytes of " OFFSETS_TOPIC
-            ", and see the log of busd"));
+        health_critical(CHECK_COORDINATOR_STALLED));
 }

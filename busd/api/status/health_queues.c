@@ -2,8 +2,9 @@
  * The health checks of the share-partitions that this broker leads or coordinates.
  */
 #include "api/status/health_survey.h"
-#include "base/programs.h"
 #include "metadata/group_settings.h"
+#include "partition/log_cache.h"
+#include "partition/loss_marks.h"
 #include "partition/topic_stats.h"
 #include "share/share.h"
 
@@ -26,6 +27,40 @@ add_problem(void *context, const struct share_key *key, enum share_problem probl
         is_named && why ? ": " : "", is_named && why ? why : "");
 }
 
+/** The mark stays the same while retention continues, so an abandoned queue is reported once. */
+static bool
+has_recent_expiry(const struct survey *s, const struct share_monitor *m)
+{
+    const struct loss_key key = {LOSS_MARK_QUEUE, &m->key.topic_id, m->key.partition, m->key.group};
+    const struct loss_key acknowledged = {LOSS_MARK_ACKNOWLEDGED, key.topic_id, key.partition, ""};
+    int64_t mark = m->stats.start_offset - m->stats.expired;
+    return m->stats.expired > 0 && mark >= loss_marks_get(s->api->deps.cache, acknowledged) &&
+           loss_marks_observe(s->api->deps.cache, key, mark);
+}
+
+void
+health_record_queue_starts(struct api *api)
+{
+    struct log_cache *cache = api->deps.cache;
+    for (size_t i = 0; i < cache->image->topic_count; i++) {
+        const struct topic_image *topic = image_topic_at(cache->image, i);
+        if (!*settings_text(&topic->settings, TOPIC_RETENTION_QUEUES))
+            continue;
+
+        for (int32_t p = 0; p < topic->partition_count; p++) {
+            const struct loss_key key = {LOSS_MARK_ACKNOWLEDGED, &topic->id, p, ""};
+            const struct cached_log *log = log_cache_find(cache, topic->id.b, p);
+            struct partition_stats stats;
+            bool is_local = log || topic->partitions[p].leader == cache->image->local_node;
+            /* The offsets of a memory topic can be used again after a power loss. */
+            bool in_memory =
+                settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY;
+            if (is_local && !in_memory && log_cache_stats(cache, topic, p, &stats) == 0)
+                loss_marks_record(cache, key, stats.start_offset);
+        }
+    }
+}
+
 /** Adds what the coordinator knows, which needs no worker. */
 static void
 check_monitor(
@@ -34,7 +69,7 @@ check_monitor(
     int64_t blocked = m->stats.delayed + m->stats.dead;
     if (m->stats.is_unusable)
         add_problem(found, &m->key, SHARE_PROBLEM_UNUSABLE, NULL);
-    if (m->stats.expired > 0)
+    if (has_recent_expiry(found->survey, m))
         add_problem(found, &m->key, SHARE_PROBLEM_EXPIRED, "no worker reads it");
     if (m->unloaded_count > 1) /* the first call only starts the load */
         add_problem(found, &m->key, SHARE_PROBLEM_DEAD_LETTERS, "its leader does not load it");
@@ -73,8 +108,7 @@ check_dead_letters(struct survey *s)
     }
     survey_add_subjects(s, &subjects,
         "jobs that have failed for good, and are kept as dead letters",
-        health_warning("dead_letters", "read them with '" BUSCTL " consume', then run '" BUSCTL
-                                       " queue retry', or delete those records"));
+        health_warning(CHECK_DEAD_LETTERS));
 }
 
 static void
@@ -89,7 +123,7 @@ check_compaction(struct survey *s)
             subjects_add(&subjects, "%s", topic->name);
     }
     survey_add_subjects(s, &subjects, "topics of queues in which compaction deletes waiting jobs",
-        health_warning("queue_compacted", "set cleanup.policy=delete on the topic"));
+        health_warning(CHECK_QUEUE_COMPACTED));
 }
 
 void
@@ -104,38 +138,28 @@ health_check_queues(struct survey *s)
     /* Never critical, since a single user's group can cause each. */
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_UNSTORED],
         "queues whose state cannot be loaded or stored, so that workers wait",
-        health_warning("queue_stalled", "check the partitions of " OFFSETS_TOPIC
-                                        ", and that this broker reaches their leaders"));
+        health_warning(CHECK_COORDINATOR_STALLED));
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_UNUSABLE],
         "queues whose stored state is invalid, so that they deliver no jobs",
-        health_warning("unusable_queues",
-            "stop the workers, and choose where they continue with '" BUSCTL " queue reset'"));
+        health_warning(CHECK_UNUSABLE_STATE));
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_DEAD_LETTERS],
         "queues that cannot write their dead letters, and stop once those fill "
         "share.partition.max.unfinished.records",
-        health_warning("dead_letters_unwritable",
-            "run '" BUSCTL
-            " queue create', or check the topic in the group's errors.deadletterqueue.topic.name"));
+        health_warning(CHECK_DEAD_LETTERS_UNWRITABLE));
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_FULL],
         "queues that deliver no waiting jobs, because too many are delayed or dead",
-        health_warning("queue_full", "fix what makes the jobs fail, or add partitions; see "
-                                     "share.partition.max.unfinished.records"));
+        health_warning(CHECK_QUEUE_FULL));
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_EXPIRED],
         "queues in which records were deleted unfinished",
-        health_warning(
-            "queue_records_expired", "add workers, or raise the retention of the topic"));
+        health_warning(CHECK_UNREAD_RECORDS_DELETED));
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_DROPPED],
         "share groups that have dropped failed records, because they have no dead-letter topic",
-        health_warning(
-            "queue_records_dropped", "to keep such records, run '" BUSCTL " queue create'"));
+        health_warning(CHECK_QUEUE_RECORDS_DROPPED));
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_OVERDUE],
         "queues without workers, whose jobs are kept beyond retention.ms",
-        health_warning("queue_overdue", "start a worker, or run '" BUSCTL " queue delete'"));
+        health_warning(CHECK_QUEUE_WORKERS));
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_STALLED],
-        "queues whose workers take no waiting jobs",
-        health_warning("queue_workers_stuck",
-            "restart the workers that hang, and check that they acknowledge each job; "
-            "otherwise add workers, or raise share.partition.max.record.locks"));
+        "queues whose workers take no waiting jobs", health_warning(CHECK_QUEUE_WORKERS));
     check_dead_letters(s);
     check_compaction(s);
 }

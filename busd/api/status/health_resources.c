@@ -7,7 +7,6 @@
 #include "api/status/clients.h"
 #include "api/status/health_survey.h"
 #include "base/clock.h"
-#include "base/programs.h"
 #include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
@@ -42,11 +41,7 @@ check_open_failure(struct survey *s)
     const struct topic_image *topic = image_find_topic_by_id(s->image, &id);
     if (failure->reason[0] && topic && viewer_sees_topic(&s->viewer, topic) &&
         clock_mono_ms() - failure->time_ms < OPEN_FAILURE_MS)
-        survey_add_problem(s,
-            health_critical("log_open",
-                "remove the cause; busd tries again when a client needs the "
-                "partition"),
-            "cannot open %s", failure->reason);
+        survey_add_problem(s, health_critical(CHECK_LOG_OPEN), "cannot open %s", failure->reason);
 }
 
 /** Appends the use of the data directory to `text`, which has `size` bytes. */
@@ -64,24 +59,6 @@ describe_use(const struct space_status *space, char *text, size_t size)
         space->is_limited ? " (data.max.bytes)" : "", (long long)(space->reserve / MIB), forecast);
 }
 
-static void
-check_early_deletion(struct survey *s)
-{
-    struct disk_report disk = log_manager_disk_report(s->api->deps.manager);
-    char use[HEALTH_MESSAGE_BYTES / 4] = "";
-    if (s->report->is_partial || !log_manager_has_deleted_early(s->api->deps.manager))
-        return;
-    char what[80] = "records early before busd last started";
-    if (disk.deleted_early_bytes > 0)
-        snprintf(what, sizeof what, "%lld MiB of records early since busd started",
-            (long long)((disk.deleted_early_bytes + MIB - 1) / MIB));
-    describe_use(&disk.space, use, sizeof use);
-    survey_add_problem(s,
-        health_warning("deleted_early", "lower retention.ms or retention.bytes to what fits, or "
-                                        "provide more space; the log of busd names the partitions"),
-        "data.full.policy has deleted %s%s", what, use);
-}
-
 /** Returns true if the space is low or used up. */
 static bool
 check_space(struct survey *s, bool in_memory)
@@ -89,14 +66,7 @@ check_space(struct survey *s, bool in_memory)
     const char *path = in_memory ? SHM_DIR_PARENT : s->api->deps.data_dir;
     const char *what = in_memory ? "shared memory" : "disk space";
     struct subjects *blocked = &s->blocked[in_memory];
-    struct health_problem kind = health_warning("disk_space",
-        "lower retention.bytes or retention.ms, delete records or topics, or enlarge the file "
-        "system or data.max.bytes; '" BUSCTL " top' shows the size of each topic");
-    if (in_memory)
-        kind = health_warning("shared_memory",
-            "lower retention.bytes of the topics with storage.type=memory, delete their records, "
-            "or enlarge " SHM_DIR_PARENT " (mount -o remount,size=SIZE, or --shm-size for a "
-            "container)");
+    enum health_check_id check = in_memory ? CHECK_SHARED_MEMORY : CHECK_DISK_SPACE;
 
     char figures[HEALTH_MESSAGE_BYTES / 4] = "";
     bool is_low = false, is_full = blocked->count > 0;
@@ -118,8 +88,7 @@ check_space(struct survey *s, bool in_memory)
         is_full |= log_manager_is_full(s->api->deps.manager, false);
         describe_use(&disk.space, figures, sizeof figures);
     }
-    if (is_full)
-        kind.severity = HEALTH_CRITICAL;
+    struct health_problem kind = (is_full ? health_critical : health_warning)(check);
     if (is_full || is_low)
         survey_add_problem(s, kind, "%s %s is left%s%s%s", is_full ? "no" : "little", what, figures,
             blocked->count > 0 ? "; partitions that cannot grow: " : "", subjects_text(blocked));
@@ -145,11 +114,7 @@ check_held_records(struct survey *s, bool lacks_memory)
         snprintf(process, sizeof process, "pid %d (%s)", (int)worst->session->pid,
             command && *command ? command : "unknown");
     }
-    survey_add_problem(s,
-        health_warning("held_records",
-            "have the program copy the records that it keeps for long, or raise its "
-            "max.held.segments if there is enough memory; see HELD_BYTES in '" BUSCTL
-            " client list'"),
+    survey_add_problem(s, health_warning(CHECK_HELD_RECORDS),
         "the held records of %s keep %lld MiB of %s-%d in shared memory%s", process,
         (long long)((worst->held.bytes + MIB - 1) / MIB), topic->name, worst->held.partition,
         worst->held.is_limited ? ", and it can hold no more in place" : "");
@@ -160,16 +125,14 @@ check_daemon(struct survey *s)
 {
     const struct api_deps *deps = &s->api->deps;
     if (raft_store_is_unusable(deps->controller->raft_store))
-        survey_add_problem(s, health_critical("metadata_store", "check the disk, and restart busd"),
+        survey_add_problem(s, health_critical(CHECK_STORAGE_ERROR),
             "the metadata cannot change, because raft/data.mdb is truncated or unreadable");
     else if (deps->controller->store.failure < 0 || log_manager_checkpoints_fail(deps->manager))
-        survey_add_problem(s,
-            health_critical("metadata_store",
-                "see the log of busd; free disk space, or raise metadata.map.bytes"),
-            "the metadata or the recovery checkpoints cannot be saved");
+        survey_add_problem(s, health_critical(CHECK_STORAGE_ERROR),
+            "the metadata or the recovery checkpoints cannot be saved, as when the disk or "
+            "metadata.map.bytes is full");
     if (s->api->revocation_failed)
-        survey_add_problem(s,
-            health_warning("revocation", "see the log of busd, which keeps trying"),
+        survey_add_problem(s, health_warning(CHECK_MAINTENANCE),
             "a client may still have direct access to a partition, although its right was revoked");
 }
 
@@ -224,11 +187,7 @@ check_limits(struct survey *s)
         &(struct limit_usage){BROKER_USERS_MAX, "credentials", NULL, (int64_t)s->image->users.count,
             settings_int(&s->image->settings, BROKER_USERS_MAX)});
     if (limits.text[0])
-        survey_add_problem(s,
-            health_warning("limits",
-                "find the clients with '" BUSCTL " client list', or raise the "
-                "setting; the limit on open files also caps max.connections and "
-                "client.max.fds"),
+        survey_add_problem(s, health_warning(CHECK_LIMITS),
             "limits that are exhausted, or nearly: %s", limits.text);
 }
 
@@ -236,7 +195,6 @@ void
 health_check_resources(struct survey *s)
 {
     check_space(s, false);
-    check_early_deletion(s);
     check_held_records(s, check_space(s, true));
     check_open_failure(s);
     if (!s->report->is_partial) {

@@ -44,10 +44,8 @@ check_stored_values(struct survey *s)
         if (viewer_sees_group(&s->viewer, group->name, false))
             check_layer(&found, &group->settings, " --group ", group->name);
     }
-    survey_add_subjects(s, &found, "stored settings that cannot be used",
-        health_warning("setting_unusable",
-            "give each a valid value with that command; until then, a value that is set aside "
-            "grants no right and deletes no record"));
+    survey_add_subjects(
+        s, &found, "stored settings that cannot be used", health_warning(CHECK_CONFIG_UNUSABLE));
 }
 
 static void
@@ -62,9 +60,8 @@ check_acls(struct survey *s)
         acl_format(binding, text, sizeof text);
         subjects_add(&found, "%s (%s)", text, err_text());
     }
-    survey_add_subjects(s, &found, "ACLs that match no request",
-        health_warning("acl_without_effect",
-            "add the intended ACL, and then delete this one with '" BUSCTL " acl remove'"));
+    survey_add_subjects(
+        s, &found, "ACLs that match no request", health_warning(CHECK_CONFIG_UNUSABLE));
 }
 
 /** Returns true if `file` alone would give a setting another effect than `layer` does. */
@@ -100,11 +97,8 @@ check_files(struct survey *s, const struct settings *own)
                 node);
         }
     }
-    survey_add_subjects(s, &found, "settings that all brokers share",
-        health_warning("config_differs",
-            "a value stays until the last broker that has it changes it: give every busd.conf the "
-            "same value and send SIGHUP, or use '" BUSCTL " config set'; to delete a value that no "
-            "file has any more, first add it to one"));
+    survey_add_subjects(
+        s, &found, "settings that all brokers share", health_warning(CHECK_CONFIG_DIFFERS));
 }
 
 /** Before METADATA_VERSION_LAYERS, any dynamic value may be a copy from a file. */
@@ -116,11 +110,9 @@ check_unreported_file(struct survey *s, const struct settings *file)
         if (setting_is_shared(id) && differs(file, &s->image->cluster_settings, id))
             subjects_add(&found, "%s", file->table->defs[id].name);
     survey_add_subjects(s, &found,
-        "shared settings in which the cluster does not follow this broker's configuration",
-        health_warning("config_differs",
-            "this metadata.version ignores changes to the files: correct the values with '" BUSCTL
-            " config set' or 'config unset', and run '" BUSCTL
-            " cluster upgrade' on the first broker"));
+        "shared settings in which the cluster does not follow this broker's configuration "
+        "before '" BUSCTL " cluster upgrade' has run on the first broker",
+        health_warning(CHECK_CONFIG_DIFFERS));
 }
 
 static void
@@ -134,8 +126,7 @@ check_overridden_rights(struct survey *s, const struct settings *file)
             subjects_add(&found, "%s", file->table->defs[id].name);
     survey_add_subjects(s, &found,
         "access rules of this broker's configuration that were overridden at run time",
-        health_warning("config_overridden",
-            "run '" BUSCTL " config unset NAME', or delete the setting from busd.conf"));
+        health_warning(CHECK_CONFIG_DIFFERS));
 }
 
 static void
@@ -147,9 +138,7 @@ check_copies(struct survey *s, const struct settings *file)
             subjects_add(&found, "%s", file->table->defs[id].name);
     survey_add_subjects(s, &found,
         "settings from before a restore or an upgrade that override this broker's configuration",
-        health_warning("config_copied",
-            "keep each with '" BUSCTL " config set NAME=VALUE', or follow busd.conf with '" BUSCTL
-            " config unset NAME'"));
+        health_warning(CHECK_CONFIG_DIFFERS));
 }
 
 void

@@ -4,11 +4,29 @@
 #include "api/status/health_survey.h"
 
 #include "base/check.h"
+#include "base/programs.h"
 
+#include <assert.h>
 #include <ctype.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
+
+static const struct {
+    const char *name, *hint;
+    enum health_class problem_class;
+    enum health_stop_rule stop_rule;
+} checks[HEALTH_CHECKS] = {
+#define X(ID, name, CLASS, STOP, hint, text) {name, hint, HEALTH_##CLASS, STOP_##STOP},
+#include "api/status/health.def"
+#undef X
+};
+
+#define X(ID, name, CLASS, STOP, hint, text)                                                       \
+    static_assert(HEALTH_##CLASS == HEALTH_BUS || STOP_##STOP == STOP_SAFE,                        \
+        "only the state of the bus may hold up a rolling restart");
+#include "api/status/health.def"
+#undef X
 
 void
 subjects_add(struct subjects *subjects, const char *format, ...)
@@ -34,6 +52,52 @@ subjects_text(struct subjects *subjects)
     return subjects->names;
 }
 
+/** Returns "FIRST; SECOND" in the arena, or `first` if that includes `second`. */
+static const char *
+join_texts(struct survey *s, const char *first, const char *second)
+{
+    if (strstr(first, second))
+        return first;
+
+    size_t size = strlen(first) + strlen(second) + sizeof "; ";
+    char *text = arena_alloc(s->arena, size);
+    if (!text) {
+        s->is_out_of_memory = true;
+        return first;
+    }
+    snprintf(text, size, "%s; %s", first, second);
+    return text;
+}
+
+/** Combines two findings of one check. `first` is at least as severe as `second`. */
+static struct health_problem
+merge_problems(struct survey *s, struct health_problem first, struct health_problem second)
+{
+    first.message = join_texts(s, first.message, second.message);
+    first.hint = join_texts(s, first.hint, second.hint);
+    first.is_unsafe_to_stop |= second.is_unsafe_to_stop;
+    return first;
+}
+
+static void
+insert_problem(struct survey *s, struct health_problem problem)
+{
+    struct health_report *report = s->report;
+    const struct health_problem *known = health_find_problem(report, problem.check);
+    size_t at = known ? (size_t)(known - report->problems) : report->count++;
+    MUST(at < HEALTH_CHECKS);
+
+    if (known && known->severity >= problem.severity)
+        problem = merge_problems(s, *known, problem);
+    else if (known)
+        problem = merge_problems(s, problem, *known);
+
+    for (; at > 0 && report->problems[at - 1].severity < problem.severity; at--)
+        report->problems[at] = report->problems[at - 1];
+    report->problems[at] = problem;
+    report->severity = report->problems[0].severity;
+}
+
 void
 survey_add_problem(struct survey *s, struct health_problem kind, const char *format, ...)
 {
@@ -47,27 +111,32 @@ survey_add_problem(struct survey *s, struct health_problem kind, const char *for
         if (iscntrl((unsigned char)*c))
             *c = '?';
     kind.message = arena_string(s->arena, message, strlen(message));
-    s->is_out_of_memory |= !kind.message;
-
-    struct health_report *report = s->report;
-    MUST(report->count < HEALTH_PROBLEMS_MAX);
-    size_t at = report->count++;
-    for (; at > 0 && report->problems[at - 1].severity < kind.severity; at--)
-        report->problems[at] = report->problems[at - 1];
-    report->problems[at] = kind;
-    report->severity = report->problems[0].severity;
+    if (kind.message)
+        insert_problem(s, kind);
+    else
+        s->is_out_of_memory = true;
 }
 
 struct health_problem
-health_warning(const char *check, const char *hint)
+health_warning(enum health_check_id check)
 {
-    return (struct health_problem){.severity = HEALTH_WARNING, .check = check, .hint = hint};
+    return (struct health_problem){.severity = HEALTH_WARNING,
+        .problem_class = checks[check].problem_class,
+        .is_unsafe_to_stop = checks[check].stop_rule == STOP_UNSAFE,
+        .check = checks[check].name,
+        .hint = checks[check].hint};
 }
 
 struct health_problem
-health_critical(const char *check, const char *hint)
+health_critical(enum health_check_id check)
 {
-    return (struct health_problem){.severity = HEALTH_CRITICAL, .check = check, .hint = hint};
+    /* Otherwise, any user could make /healthz fail with a group or a topic of its own. */
+    MUST(checks[check].problem_class == HEALTH_BUS);
+
+    struct health_problem problem = health_warning(check);
+    problem.severity = HEALTH_CRITICAL;
+    problem.is_unsafe_to_stop = checks[check].stop_rule != STOP_SAFE;
+    return problem;
 }
 
 void

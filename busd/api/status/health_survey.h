@@ -13,8 +13,17 @@
 
 struct quorum_status;
 
+enum health_check_id {
+#define X(ID, ...) CHECK_##ID,
+#include "api/status/health.def"
+#undef X
+    HEALTH_CHECKS
+};
+
+/** Whether it is safe to stop the next broker while a check fails. */
+enum health_stop_rule { STOP_SAFE, STOP_UNSAFE_IF_CRITICAL, STOP_UNSAFE };
+
 enum {
-    HEALTH_PROBLEMS_MAX = 64,    /* more than there are checks */
     HEALTH_MESSAGE_BYTES = 2048, /* enough for the names of the subjects and an error text */
     SUBJECTS_NAMED_MAX = 3,      /* partitions or brokers that a message names */
     SUBJECT_BYTES = 320,         /* of each */
@@ -46,13 +55,16 @@ void subjects_add(struct subjects *subjects, const char *format, ...)
 /** Returns "a, b, c and 4 more". Call it once, after the last subjects_add(). */
 const char *subjects_text(struct subjects *subjects);
 
-/** Returns a warning without its message. Both strings must outlive the report. */
-struct health_problem health_warning(const char *check, const char *hint);
+/** Returns a warning of a check, with all but its message. */
+struct health_problem health_warning(enum health_check_id check);
 
-/** Returns a critical problem without its message. Both strings must outlive the report. */
-struct health_problem health_critical(const char *check, const char *hint);
+/** Returns a critical problem of a check of the bus, with all but its message. */
+struct health_problem health_critical(enum health_check_id check);
 
-/** Inserts a problem after those that are at least as severe. `kind` lacks only the message. */
+/**
+ * Adds a finding; `kind` lacks only the message. If its check has found something already, the two
+ * become one problem.
+ */
 void survey_add_problem(struct survey *s, struct health_problem kind, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
@@ -85,6 +97,15 @@ void health_check_groups(struct survey *s);
 
 /** Checks the links of shmbus-forward whose groups this broker coordinates. */
 void health_check_links(struct survey *s);
+
+/**
+ * Records the losses of all groups and links of which this broker has a copy, also those with
+ * another coordinator. They then stay acknowledged if this broker takes over.
+ */
+void health_record_group_losses(struct api *api);
+
+/** Records where the local logs of queues start, so that no earlier loss is reported again. */
+void health_record_queue_starts(struct api *api);
 
 /** Checks the share-partitions that this broker leads. */
 void health_check_queues(struct survey *s);

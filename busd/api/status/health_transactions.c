@@ -3,7 +3,6 @@
  * transaction that stays open. A coordinator reports the markers that it cannot get written.
  */
 #include "api/status/health_survey.h"
-#include "base/programs.h"
 #include "coordinator/txn/txns.h"
 
 #include <inttypes.h>
@@ -74,12 +73,8 @@ health_check_transactions(struct survey *s)
     survey_add_subjects(s, &stalled,
         "decided transactions whose marker could not be written for 10 s or more, so that their "
         "producers and read_committed consumers wait",
-        health_warning("stalled_transactions",
-            "check that those partitions and " OFFSETS_TOPIC " have a leader, enough in-sync "
-            "replicas and free space; busd then writes the markers"));
+        health_warning(CHECK_COORDINATOR_STALLED));
     survey_add_subjects(s, &old,
         "transactions that have been open for over a minute, so that read_committed consumers wait",
-        health_warning("old_transactions",
-            "find the producer with '" BUSCTL " transaction list' and check its program, or end "
-            "the transaction with '" BUSCTL " transaction abort'"));
+        health_warning(CHECK_OLD_TRANSACTIONS));
 }

@@ -2,7 +2,6 @@
  * The health checks of the stored state that this broker coordinates, but cannot load.
  */
 #include "api/status/health_survey.h"
-#include "base/programs.h"
 #include "coordinator/state_log/unusable.h"
 
 struct findings {
@@ -38,13 +37,9 @@ health_check_unusable(struct survey *s)
     state_log_each_unusable(log, STATE_LOG_TRANSACTIONAL_ID, add_transactional_id, &found);
     survey_add_subjects(s, &found.groups,
         "groups whose stored state cannot be loaded, so that their clients are rejected",
-        health_warning("unusable_groups",
-            "see the log of busd for the cause; remove each group and its offsets with '" BUSCTL
-            " group delete GROUP'"));
+        health_warning(CHECK_UNUSABLE_STATE));
     survey_add_subjects(s, &found.ids,
         "transactional ids whose stored state cannot be loaded, so that their producers are "
         "rejected and their transactions stay open",
-        health_warning("unusable_transactions",
-            "see the log of busd for the cause; remove each id with '" BUSCTL
-            " transaction abort ID'"));
+        health_warning(CHECK_UNUSABLE_STATE));
 }

@@ -10,6 +10,8 @@
 #include "coordinator/group/group.h"
 #include "coordinator/group/summary.h"
 #include "coordinator/offsets/links.h"
+#include "partition/log_cache.h"
+#include "partition/loss_marks.h"
 
 #include <stdio.h>
 
@@ -21,12 +23,27 @@ has_members(const struct api *api, const char *id)
 }
 
 bool
+links_observe_loss(const struct api *api, const char *group, const struct link_status *status)
+{
+    const struct topic_image *topic = image_find_topic(api->deps.cache->image, group);
+    if (!topic || !*status->problems[LINK_SKIPPED])
+        return false;
+
+    const struct loss_key key = {LOSS_MARK_LINK, &topic->id, 0, ""};
+    return loss_marks_observe(api->deps.cache, key, status->loss_ms);
+}
+
+bool
 links_find(const struct viewer *viewer, const char *group, struct link_view *link)
 {
     const struct api *api = viewer->request.api;
     struct link_status *status = &link->status;
     if (!offsets_find_link(api->deps.offsets, group, status))
         return false;
+
+    if (!links_observe_loss(api, group, status))
+        *status->problems[LINK_SKIPPED] = '\0';
+
     /* A problem names topics and hosts. */
     for (int i = 0; i < LINK_PROBLEMS; i++)
         if (*status->problems[i] && !viewer_sees_group(viewer, group, false))
@@ -82,16 +99,12 @@ health_check_links(struct survey *s)
         s->is_out_of_memory = true;
     /* Never critical, since a client causes each. */
     survey_add_subjects(s, &found.stopped, "links whose program is not running",
-        health_warning("link_stopped", "start shmbus-forward or Mosquitto, or retire the link by "
-                                       "deleting the topic and the group of that name"));
+        health_warning(CHECK_LINK_STOPPED));
     survey_add_subjects(s, &found.problems[LINK_DOWN], "links that cannot connect",
-        health_warning("link_down", "check the network, the remote cluster and the credentials"));
+        health_warning(CHECK_LINK_DOWN));
     survey_add_subjects(s, &found.problems[LINK_STUCK],
-        "links on which records wait after a failure",
-        health_warning("link_stuck", "fix the cause; shmbus-forward(1) and shmbus-mosquitto(8) "
-                                     "also describe how to give up a record"));
+        "links on which records wait after a failure", health_warning(CHECK_LINK_STUCK));
     survey_add_subjects(s, &found.problems[LINK_SKIPPED],
         "links that may have lost or repeated records within the last day",
-        health_warning(
-            "link_records_skipped", "find the details in the log of shmbus-forward or Mosquitto"));
+        health_warning(CHECK_LINK_RECORDS_SKIPPED));
 }

@@ -20,4 +20,7 @@ struct link_view {
 /** Returns true, and fills `*link`, if `group` is a link's. The caller authorizes the group. */
 bool links_find(const struct viewer *viewer, const char *group, struct link_view *link);
 
+/** Records the last loss in a link's status. Returns true if there is one to report. */
+bool links_observe_loss(const struct api *api, const char *group, const struct link_status *status);
+
 #endif

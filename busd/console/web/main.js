@@ -33,6 +33,11 @@ const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}.`;
 const notice = (kind, title, text) =>
   h("div.notice", { class: kind }, h("b.name", title), " ", h("span.name", text));
 
+const CLASS_NOTES = {
+  application: " This concerns an application, not the bus.",
+  loss: " This is a past loss; the command 'health --acknowledge' ends its report.",
+};
+
 /** Describes each problem once, with the brokers that report it. */
 function problems() {
   const found = new Map();
@@ -42,10 +47,10 @@ function problems() {
       found.get(problem.message).nodes.push(broker.id);
     }
   }
-  return [...found.values()].map(({ severity, message, hint, nodes }) => {
+  return [...found.values()].map(({ severity, message, hint, nodes, class: kind }) => {
     const source = ` Reported by broker${nodes.length > 1 ? "s" : ""} ${nodes.join(", ")}.`;
     return notice(severity === "critical" ? "bad" : "warn", sentence(message),
-      [`Hint: ${hint}.`, model.brokers.length > 1 && muted(source)]);
+      [`Hint: ${hint}.${CLASS_NOTES[kind] ?? ""}`, model.brokers.length > 1 && muted(source)]);
   });
 }
 

@@ -29,6 +29,8 @@ enum {
     READS_AT_ONCE = 64, /* socket reads per receive call; a record needs two */
     CHAIN_BYTES_MAX = 16 << 10,
     QUEUED_STEPS_HIGH = 16,
+    DAY_S = 24 * 3600,
+    EXPIRY_WARNING_S = 30 * DAY_S,
 };
 
 /* With '?', OpenSSL omits the group if no provider has it. */
@@ -165,6 +167,49 @@ load_ca_certificates(SSL_CTX *context, const struct settings *settings)
     SSL_CTX_set_verify(context, modes[auth], NULL);
     ERR_clear_error();
     return 0;
+}
+
+/** Returns the seconds from now until `time`, which are negative if it has passed. */
+static int64_t
+seconds_until(const ASN1_TIME *time)
+{
+    int days = 0, seconds = 0;
+    if (!ASN1_TIME_diff(&days, &seconds, NULL, time))
+        ERR_clear_error();
+    return (int64_t)days * DAY_S + seconds;
+}
+
+static int
+check_dates(const X509 *certificate)
+{
+    int64_t start_s = seconds_until(X509_get0_notBefore(certificate));
+    int64_t end_s = seconds_until(X509_get0_notAfter(certificate));
+    char name[SUBJECT_BYTES] = "";
+    X509_NAME_oneline(X509_get_subject_name(certificate), name, sizeof name);
+
+    if (end_s <= 0)
+        return err_set(BUS_ERR_INVALID_CONFIG, "%s has expired", name);
+    if (start_s > 0)
+        return err_set(BUS_ERR_INVALID_CONFIG, "%s is not valid yet by this host's clock", name);
+
+    /* Some CAs issue certificates for days or hours, and their clients renew each when a third of
+     * its time remains. A fixed period would warn of those all the time. */
+    if (end_s < EXPIRY_WARNING_S && end_s < (end_s - start_s) / 4)
+        return err_set(BUS_ERR_INVALID_CONFIG, "%s expires within %d day%s", name,
+            (int)(end_s / DAY_S + 1), end_s < DAY_S ? "" : "s");
+    return 0;
+}
+
+int
+tls_check_dates(const struct tls *tls)
+{
+    STACK_OF(X509) *chain = NULL;
+    SSL_CTX_get0_chain_certs(tls->context, &chain);
+
+    int rc = check_dates(SSL_CTX_get0_certificate(tls->context));
+    for (int i = 0; rc == 0 && i < sk_X509_num(chain); i++)
+        rc = check_dates(sk_X509_value(chain, i));
+    return rc;
 }
 
 /** A user that can replace one of these files could impersonate busd or its clients. */

@@ -39,6 +39,12 @@ int tls_open(const struct settings *settings, struct tls **tls);
 int tls_reload(struct tls *tls, const struct settings *settings);
 
 /**
+ * Returns 0, or INVALID_CONFIG with a text that names a certificate of busd's chain which is not
+ * valid now, or expires soon.
+ */
+int tls_check_dates(const struct tls *tls);
+
+/**
  * Frees `*tls`, which may be NULL. Streams in their handshake may then only be finished. Blocks:
  * for one step of a handshake.
  */

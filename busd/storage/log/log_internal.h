@@ -261,7 +261,7 @@ struct log {
         int64_t size_checked_offset;  /* end_offset at the last such check */
         int64_t retention_checked_ms; /* last retention check, monotonic; -1 if one is due */
         int64_t prune_due_ms;         /* next pruning of quarantined files, monotonic */
-        atomic_int quarantined_files; /* the recent ones, at the last pruning */
+        _Atomic int64_t quarantined_ms; /* see quarantine_prune(); at the last pruning */
     } maintenance;
 
     uint32_t stall_owner; /* last sample of the append lock; 0 if none */

@@ -297,13 +297,13 @@ prune_quarantine(struct log *log)
     int64_t now_ms = clock_mono_ms();
     if (now_ms < log->maintenance.prune_due_ms)
         return;
-    int recent = quarantine_prune(log->dir, &log->manager->options.clock);
-    if (recent < 0)
+    int64_t recent_ms;
+    if (quarantine_prune(log->dir, &log->manager->options.clock, &recent_ms) < 0)
         trace(TRACE_WARNING, "%s: %s", log->name, err_text());
     else /* Relaxed: it publishes no other data. Pairs with log_faults(). */
-        atomic_store_explicit(&log->maintenance.quarantined_files, recent, memory_order_relaxed);
+        atomic_store_explicit(&log->maintenance.quarantined_ms, recent_ms, memory_order_relaxed);
     log->maintenance.prune_due_ms =
-        now_ms + (recent > 0 ? RECOUNT_INTERVAL_S : PRUNE_INTERVAL_S) * 1000;
+        now_ms + (recent_ms != 0 ? RECOUNT_INTERVAL_S : PRUNE_INTERVAL_S) * 1000;
 }
 
 int
@@ -378,9 +378,9 @@ log_faults(struct log *log, struct log_faults *faults)
     faults->lacks_space = log_lacks_space(log);
     find_missing_offsets(log, faults);
     /* Relaxed: pairs with prune_quarantine(). A replica fetches the records again. */
-    faults->has_quarantined_records =
-        !log_is_replicated(log) &&
-        atomic_load_explicit(&log->maintenance.quarantined_files, memory_order_relaxed) > 0;
+    int64_t quarantined_ms =
+        atomic_load_explicit(&log->maintenance.quarantined_ms, memory_order_relaxed);
+    faults->quarantined_ms = log_is_replicated(log) ? 0 : quarantined_ms;
     faults->maintenance_fails |= log->missing.retry_ms != 0 && !log_is_replicated(log);
     faults->lost_offset = faults->lost_end_offset = 0;
     for (size_t i = 0; i < log->count && !log_is_replicated(log); i++) {

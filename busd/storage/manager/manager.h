@@ -125,8 +125,8 @@ struct log_faults {
     bool stays_offline; /* no rebuild is expected to end that */
     bool lacks_space;   /* its last preallocation failed, and preallocations still fail */
     bool maintenance_fails;
-    bool compaction_fails;                /* the last run failed, or skipped a segment */
-    bool has_quarantined_records;         /* recovery has recently removed their only copy */
+    bool compaction_fails;  /* the last run failed, or skipped a segment */
+    int64_t quarantined_ms; /* when recovery has recently removed the only copy of records; or 0 */
     int64_t lost_offset, lost_end_offset; /* a corrupt range of an unreplicated log, or 0 */
     int missing_ranges;                   /* of offsets whose files were deleted or truncated */
     int64_t missing_offset, missing_end_offset; /* the last of those ranges */

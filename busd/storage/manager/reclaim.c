@@ -29,11 +29,7 @@ enum {
     DELETE_BUDGET_MS = 100,       /* per pass */
     DIRTY_BYTES_MIN = 32 * 1024,  /* less is not worth the flushes of a compaction */
     ACTIVE_BYTES_MIN = 64 * 1024, /* the successor of a smaller segment would take as much */
-    REPORT_MS = 3600000,          /* an early deletion is reported for this long */
 };
-
-/* This empty file keeps the report of an early deletion across a restart. */
-static const char report_file[] = "deleted-early";
 
 /* ---- retention and compaction ---------------------------------------------------------------- */
 
@@ -153,10 +149,6 @@ count_deletion(struct log *log, const struct candidate *deleted)
     struct reclaim_state *state = &log->manager->reclaim;
     atomic_store_explicit(&state->deleted_ms, clock_mono_ms(), memory_order_relaxed);
     atomic_fetch_add_explicit(&state->deleted_bytes, deleted->bytes, memory_order_relaxed);
-    char *path = files_path(log->manager->data_dir, report_file);
-    if (path && access(path, F_OK) < 0)
-        (void)file_replace(path, "", 0, FILE_SYNC_ALL); /* the next deletion tries again */
-    free(path);
     trace(TRACE_WARNING,
         "%s: deleted the records before offset %" PRId64
         " early, because space is short and data.full.policy is delete",
@@ -205,24 +197,6 @@ delete_oldest(struct log_manager *manager, int64_t bytes)
             bytes -= deletion.oldest.bytes;
     }
     return true;
-}
-
-static bool
-report_has_ended(const struct log_manager *manager)
-{
-    int64_t deleted_ms = atomic_load_explicit(&manager->reclaim.deleted_ms, memory_order_relaxed);
-    return clock_mono_ms() - max_i64(deleted_ms, manager->opened_ms) > REPORT_MS;
-}
-
-bool
-log_manager_has_deleted_early(const struct log_manager *manager)
-{
-    char *path = files_path(manager->data_dir, report_file);
-    bool has_deleted =
-        (path && access(path, F_OK) == 0) ||
-        atomic_load_explicit(&manager->reclaim.deleted_bytes, memory_order_relaxed) > 0;
-    free(path);
-    return has_deleted && !report_has_ended(manager);
 }
 
 /* ---- the pass -------------------------------------------------------------------------------- */
@@ -303,8 +277,6 @@ run_pass(struct log_manager *manager, bool has_grown)
     state->has_work = is_short && free_space(manager, needed, has_grown || state->has_work);
     if (!state->has_work)
         atomic_store_explicit(&state->completed, number, memory_order_relaxed);
-    if (report_has_ended(manager))
-        (void)files_remove(manager->data_dir, report_file);
     state->ended_ms = clock_mono_ms();
 }
 

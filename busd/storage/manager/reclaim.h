@@ -27,12 +27,6 @@ bool log_manager_needs_all_logs(const struct log_manager *manager);
  */
 void log_manager_set_all_logs_open(struct log_manager *manager);
 
-/**
- * Returns true if data.full.policy has deleted records, and busd has not run for an hour since
- * then. Thread: any. Blocks: to look up a file.
- */
-bool log_manager_has_deleted_early(const struct log_manager *manager);
-
 struct disk_report {
     struct space_status space;   /* `full_in_ms` is -1 with `deletes_oldest` */
     bool deletes_oldest;         /* data.full.policy is delete, and has records to delete */

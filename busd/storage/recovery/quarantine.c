@@ -59,7 +59,7 @@ quarantine_path(const char *dir, int64_t base_offset, char **path)
         *path = NULL;
     }
     return err_set(BUS_ERR_LIMIT_REACHED,
-        "too many quarantined files in %s; delete the files that end in %s", dir, suffix);
+        "too many quarantined files in %s; move the files that end in %s elsewhere", dir, suffix);
 }
 
 /* Returns true if the file was preallocated but never written to. */
@@ -165,7 +165,7 @@ should_delete(const struct quarantined_file *file, size_t newer, int64_t newer_b
 }
 
 int
-quarantine_prune(const char *dir, const struct age_clock *clock)
+quarantine_prune(const char *dir, const struct age_clock *clock, int64_t *recent_ms)
 {
     struct quarantined_files files = {0};
     const struct age_cutoffs cutoffs = {
@@ -174,7 +174,7 @@ quarantine_prune(const char *dir, const struct age_clock *clock)
     if (files.count > 1)
         qsort(files.items, files.count, sizeof *files.items, newest_first);
     int64_t bytes = 0;
-    int recent = 0;
+    *recent_ms = 0;
     for (size_t i = 0; rc == 0 && i < files.count; i++) {
         const struct quarantined_file *file = &files.items[i];
         if (should_delete(file, i, bytes, &cutoffs)) {
@@ -184,8 +184,9 @@ quarantine_prune(const char *dir, const struct age_clock *clock)
                     dir, file->name);
         }
         bytes += file->bytes;
-        recent += file->time_ms >= cutoffs.min_ms;
+        if (i == 0 && file->time_ms >= cutoffs.min_ms)
+            *recent_ms = file->time_ms;
     }
     free(files.items);
-    return rc < 0 ? rc : recent;
+    return rc;
 }

@@ -102,9 +102,10 @@ int quarantine_set_time(const struct log *log, const char *path);
 
 /**
  * Deletes quarantined files that are too old by `clock`, and the oldest ones if they take too much
- * space; see shmbus-format(7). Returns the number that are less than a day old, or an error.
+ * space. Sets `*recent_ms` to the time of the newest file of the last day, or to 0. Returns 0 or a
+ * negative error. Blocks: on disk I/O.
  */
-int quarantine_prune(const char *dir, const struct age_clock *clock);
+int quarantine_prune(const char *dir, const struct age_clock *clock, int64_t *recent_ms);
 
 /** Returns true if the directory has a quarantined file. Blocks: on disk I/O. */
 bool quarantine_has_files(const char *dir);

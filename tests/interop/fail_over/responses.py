@@ -190,10 +190,10 @@ def needed_broker_without_listener(need):
         with connect(a, address=(b.address, 9092)) as client:
             client.call("Metadata", 4, Topics=None, AllowAutoTopicCreation=False)
             expect_equal(listed(client, ["t2"]), {2: (b.address, 9092)})
-            assert "listener_missing" not in b.busctl("health", "-J", check=False).stdout
+            assert "needed broker" not in b.busctl("health", "-J", check=False).stdout
             need(client, key)
         health = b.busctl("health", "-J", check=False).stdout
-        assert "listener_missing" in health and f"needed broker 1 ({a.address})" in health, health
+        assert b.problem("listener") and f"needed broker 1 ({a.address})" in health, health
 
 
 def names():

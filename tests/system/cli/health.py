@@ -87,7 +87,9 @@ def disk_fills(bus, disk):
     disk.empty()
     disk.fill()
     expect(bus, CRITICAL, "no disk space", "0 of 64 MiB")
+    bus.wait_problem("disk_space")
     disk.empty()
+    bus.wait_problem("disk_space", present=False)
     expect(bus, OK)
 
 
@@ -101,8 +103,10 @@ def memory_topic_fills_shared_memory(bus):
     response = web.get(bus, "/healthz")
     assert response.status == 503 and "frames-0" in response.text, response
     assert web.get(bus, "/readyz").status == 200
+    bus.wait_problem("shared_memory")
     writer.kill()
     bus.busctl("topic", "delete-records", "frames", "--before", "end", "--yes")
+    bus.wait_problem("shared_memory", present=False)
     expect(bus, OK)
     bus.busctl("topic", "delete", "frames", "--yes")
 
@@ -142,9 +146,11 @@ def log_cannot_be_opened(bus):
     with kafka_wire.Client(bus.kafka()[0]) as client:
         client.fetch("blocked", 0)
         expect(bus, CRITICAL, "cannot open topic blocked partition 0")
+        bus.wait_problem("log_open")
         obstacle.unlink()
         client.fetch("blocked", 0)
         assert problems(bus) == {}
+        bus.wait_problem("log_open", present=False)
 
 
 def flush_fails(bus):
@@ -191,7 +197,7 @@ def without_response():
 
 def unknown():
     with harness.Bus(settings={"socket.mode": "0600"}) as bus:
-        for options in (("--nonsense",), ("-t", "0"), ("extra",)):
+        for options in (("--nonsense",), ("-t", "0"), ("-c", "all"), ("extra",)):
             expect(bus, UNKNOWN, "invalid command line", options=options)
         assert health(bus, "--help").returncode == 0
         if os.geteuid() == 0:
@@ -206,8 +212,10 @@ def metadata_log_is_truncated():
         os.truncate(bus.data / "raft/data.mdb", 0)
         assert bus.busctl("topic", "create", "after", check=False).returncode == 1
         expect(bus, CRITICAL, "raft/data.mdb")
+        bus.wait_problem("storage_error")
         bus.kill()
         bus.start()
+        bus.wait_problem("storage_error", present=False)
         bus.busctl("topic", "create", "after")
 
 

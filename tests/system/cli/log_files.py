@@ -139,7 +139,7 @@ def index_files():
     for command in ("dump", "verify"):
         done = bus.busctl("log", command, path.with_suffix(".timeindex"), check=False)
         expect_failure(
-            done, 1, str(path.with_suffix(".timeindex")), "truncated", "delete the index file"
+            done, 1, str(path.with_suffix(".timeindex")), "truncated", "move the index file"
         )
     expect_failure(
         bus.busctl("log", "dump", bus.directory / "no.index", check=False),

@@ -157,7 +157,9 @@ def shows_states(bus):
         for command in (["delete"], ["reset", "--to", "end", "--execute"]):
             expect_failure(bus.busctl("queue", *command, "q", check=False), 1, "has 1 member")
     assert problem(bus, "dead_letters").endswith("1 in q.dead")
+    assert "warning: broker 1 reports: jobs" in bus.busctl("cluster", "status", "-t", 60).stdout
     bus.busctl("queue", "retry", "q")
+    bus.wait_problem("dead_letters", present=False)
     assert bus.busctl("health").returncode == 0
 
 
@@ -328,16 +330,24 @@ def resets_under_open_sessions(bus):
             assert w.ack(batch(0, 0, ACCEPT)) == 0
 
 
+def overflow(bus, topic):
+    """Makes retention.bytes delete all present jobs."""
+    end = bus.partitions(topic)[0]["end_offset"]
+    bus.busctl("produce", topic, stdin=("x" * 400_000 + "\n") * 12)
+    harness.until(lambda: bus.partitions(topic)[0]["start_offset"] >= end, "retention")
+
+
 def reports_expired_jobs(bus):
-    create(bus, "lost", 3)
-    bus.busctl("topic", "delete-records", "--yes", "lost", "--before", 2)
-    assert "lost in lost-0: no worker" in problem(bus, "queue_records_expired")
-    bus.busctl("queue", "reset", "lost", "--to", "beginning", "--execute")
-    bus.wait_problem("queue_records_expired", present=False)
+    create(bus, "lost", 3, "-cretention.bytes=2m", "-csegment.bytes=1m")
+    overflow(bus, "lost")
+    assert "lost in lost-0: no worker" in problem(bus, "unread_records_deleted")
+    bus.busctl("queue", "reset", "lost", "--to", "end", "--execute")
+    bus.wait_problem("unread_records_deleted", present=False)
+    bus.busctl("produce", "lost", stdin="a\n")
     with worker(bus, "lost") as w:
         assert len(w.take()) == 1
-        bus.busctl("topic", "delete-records", "--yes", "lost", "--before", "end")
-        assert problem(bus, "queue_records_expired").endswith("lost in lost-0")
+        overflow(bus, "lost")
+        assert problem(bus, "unread_records_deleted").endswith("lost in lost-0")
 
 
 def reports_dropped_records(bus):
@@ -348,6 +358,8 @@ def reports_dropped_records(bus):
     with worker(bus, "kafka") as w:
         assert len(w.take()) == 1 and w.ack(batch(0, 0, REJECT)) == 0
     assert problem(bus, "queue_records_dropped").endswith("kafka in kafka-0")
+    bus.busctl("health", "--acknowledge", check=False)
+    bus.wait_problem("queue_records_dropped", present=False)
 
 
 def retains_unfinished_jobs(count):
@@ -373,14 +385,15 @@ def retains_unfinished_jobs(count):
         await_retention()
         assert start_of("kept") == 0
         if count == 1:
-            harness.until(lambda: "second in" in problem(bus, "queue_overdue"), "the warning")
+            bus.wait_problem("queue_workers", text="beyond retention.ms")
+            bus.wait_problem("queue_workers", text="second in")
         bus.busctl("queue", "delete", "second")
         harness.until(lambda: start_of("kept") == 2, "the deletion of the finished jobs")
         bus.busctl("topic", "alter", "kept", "-cretention.ms=1h")
         bus.busctl("produce", "kept", stdin="a\n")
         bus.busctl("work", "-c", 1, "-t", "kept", "late")
         if count == 1:
-            assert "late in kept-0" in problem(bus, "queue_records_expired")
+            assert "late in kept-0" in problem(bus, "unread_records_deleted")
 
 
 def frees_finished_jobs(count):
@@ -416,7 +429,7 @@ def frees_finished_jobs(count):
         bus.busctl("topic", "create", "ballast")
         while count == 1 and start_of("plain") == 0:
             submit("ballast", 1)  # fails once no space can be freed
-        bus.wait_problem("queue_records_expired", present=False)
+        bus.wait_problem("unread_records_deleted", present=False, text="deleted unfinished")
         starts = {topic: start_of(topic) for topic in others if topic != "plain"}
         assert starts.pop("consumed") <= 1 and not any(starts.values()), starts
 

@@ -203,7 +203,7 @@ def in_a_cluster():
         return producer
 
     def stalls():
-        return problems("stalled_transactions", first, second)
+        return problems("coordinator_stalled", first, second).partition("decided transactions")[2]
 
     with cluster.Cluster() as brokers, contextlib.ExitStack() as stack:
         brokers.node(1).busctl("topic", "create", "t", "-r", 1)

@@ -444,9 +444,9 @@ def hung_worker(bus):
     with Queue(bus, "share.record.lock.duration.ms=500") as queue:
         queue.send("a")
         queue.worker("max.job.duration.ms=0").take()
-        bus.wait_problem("queue_workers_stuck")
+        bus.wait_problem("queue_workers", text="take no waiting jobs")
         queue.worker().take()
-        bus.wait_problem("queue_workers_stuck", present=False)
+        bus.wait_problem("queue_workers", present=False, text="take no waiting jobs")
 
 
 def unacknowledged_jobs(bus):
@@ -455,9 +455,9 @@ def unacknowledged_jobs(bus):
         queue.send(texts(101))
         worker = queue.worker(UNLIMITED)
         worker.take(100)
-        bus.wait_problem("queue_workers_stuck")
+        bus.wait_problem("queue_workers", text="take no waiting jobs")
         assert worker.call("close") == "OK"
-        bus.wait_problem("queue_workers_stuck", present=False)
+        bus.wait_problem("queue_workers", present=False, text="take no waiting jobs")
 
 
 def late_claim(bus):

@@ -162,11 +162,15 @@ def broker_lost(brokers):
     a, _, c = brokers
     c.kill()
     brokers.until(lambda: a.status()["brokers"][2]["fenced"], "broker 3 to be fenced")
+    a.wait_problem("broker_down", text="do not respond")
     status = a.status()
     assert (status["offline_partitions"], status["under_replicated_partitions"]) == (2, 6), status
-    assert "broker 3 is fenced" in problems(status) and "without a leader" in problems(status)
+    facts = "do not respond: 3 (", "have no leader: local-0", "under-replicated partitions: wide-0"
+    assert all(fact in problems(status) for fact in facts), status
+    assert len(status["problems"]) == len(facts), status
     text = a.busctl("cluster", "status", check=False)
-    assert text.returncode == 1 and "error: broker 3" in text.stdout, text
+    assert text.returncode == 1 and "error: broker" in text.stdout, text
+    assert text.stdout.count(facts[0]) == 1, text
     assert [(p["leader"], p["end_offset"]) for p in a.partitions("local")] == [(-1, None)] * 2
     assert all(sorted(p["isr"]) == [1, 2] for p in a.partitions("wide"))
     rows = {t["topic"]: (t["under_replicated"], t["offline"]) for t in a.json("topic", "list")}

@@ -22,6 +22,9 @@ SETTINGS = {
     "cluster.auto.rebalance": "false",
     "listeners": "127.0.0.1:0",
 }
+DISK_STALLED = "broker_storage", "has a disk that does not respond"
+CANNOT_CONNECT = "broker_network", "cannot keep a connection"
+BLOCKED = "broker_network", "cannot be reached at a listener for Kafka clients"
 
 
 def problems_of(broker):
@@ -29,17 +32,18 @@ def problems_of(broker):
     return {p["check"]: p["message"] for p in problems}
 
 
-def expect_report(brokers, check, bad):
+def expect_report(brokers, fault, bad):
     """Waits until a health check of these brokers names `bad`, or with None, passes."""
+    check, cause = fault
 
     def message(broker):
         return problems_of(broker).get(check, "")
 
     for broker in brokers:
         harness.until(
-            lambda: f"broker {bad.node} ({bad.address})" in message(broker)
+            lambda: f"broker {bad.node} ({bad.address}) {cause}" in message(broker)
             if bad
-            else not message(broker),
+            else cause not in message(broker),
             f"{check} on {broker}",
             detail=lambda: message(broker),
         )
@@ -97,10 +101,10 @@ def frozen_leader():
             assert kafka_client.closed(), "the Kafka client got data instead of a disconnection"
             for producer in producers:
                 producer.wait_for_lines("ack", 5)
-            expect_report(others, "broker_disk_stalled", bad)
+            expect_report(others, DISK_STALLED, bad)
 
         brokers.wait_healthy()
-        expect_report(brokers, "broker_disk_stalled", None)
+        expect_report(brokers, DISK_STALLED, None)
         acked = set()
         for producer in producers:
             assert producer.stop() == 0 and not producer.count("fail"), producer.tail()
@@ -120,7 +124,7 @@ def network_faults():
         brokers.wait_healthy()
         # Only the keep-alives can show this, since the cluster has no records.
         brokers.limit_packets(bad, 1400)
-        expect_report(others, "broker_cannot_connect", bad)
+        expect_report(others, CANNOT_CONNECT, bad)
 
 
 def block_port(broker, port, action):
@@ -153,7 +157,7 @@ def blocked_listener():
         assert bad.node in [p["leader"] for p in bad.partitions("t")]
 
         block_port(bad, 9092, "drop")
-        expect_report(brokers, "broker_listener_blocked", bad)
+        expect_report(brokers, BLOCKED, bad)
         expected = f"1 (Kafka listener PLAINTEXT://{bad.address}:9092: Connection timed out)"
         for broker in others:
             assert problems_of(broker)["broker_address"].endswith(f": {expected}")
@@ -169,20 +173,20 @@ def blocked_listener():
 
         # A broker that has never reached the listener compares it with that of the third.
         unblock(bad)
-        expect_report(brokers, "broker_listener_blocked", None)
+        expect_report(brokers, BLOCKED, None)
         others[0].busd.stop()
         block_port(bad, 9092, "reject with tcp reset")
         others[0].start()
-        expect_report(brokers, "broker_listener_blocked", bad)
+        expect_report(brokers, BLOCKED, bad)
         assert "Connection refused" in problems_of(others[0])["broker_address"]
 
         # A listener whose port is in use is not advertised, so its broker must report it.
         unblock(bad)
-        expect_report(brokers, "broker_listener_blocked", None)
+        expect_report(brokers, BLOCKED, None)
         bad.busd.stop()
         with bad.on_host(), socket.create_server(("", 9092)):
             bad.start()
-        expect_report(brokers, "broker_listener_blocked", bad)
+        expect_report(brokers, BLOCKED, bad)
         assert "Address already in use" in problems_of(bad)["listener"]
 
 

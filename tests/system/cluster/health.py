@@ -2,6 +2,7 @@
 """Tests the health checks and the list of clients in a cluster."""
 
 import json
+import re
 import subprocess
 
 import cluster
@@ -82,9 +83,10 @@ def brokers_fail(brokers, first, second, third):
     third.busctl("topic", "create", "single", "-r", 1)  # on that broker
     first.busctl("topic", "alter", "safe", "-c", "min.insync.replicas=3")
     third.kill()
-    critical = {"offline_partitions": "critical", "under_min_isr": "critical"}
+    critical = {"offline_partitions": "critical", "under_replicated": "critical"}
     found = expect(first, broker_down="warning", **critical)
-    assert "single-0" in found["offline_partitions"] and "safe-0" in found["under_min_isr"], found
+    assert "single-0" in found["offline_partitions"], found
+    assert re.search("min.insync.replicas: [^;]*safe-0", found["under_replicated"]), found
 
     second.kill()
     found = expect(first, quorum="critical", broker_down="warning", **critical)

@@ -27,7 +27,7 @@ def status(broker, *options):
 def problems(broker, *options):
     done = status(broker, "--json", *options)
     found = json.loads(done.stdout)["problems"] if done.stdout else [{"text": done.stderr}]
-    assert done.returncode == bool(found), done
+    assert done.returncode == any(p.get("severity") != "warning" for p in found), done
     return [problem for problem in found if problem.get("check") not in OF_THE_MACHINE]
 
 
@@ -87,6 +87,9 @@ def link_fails(brokers, controller, leader, distant):
     controller.busctl("acl", "add", "-x", "nobody", "-d", "-t", "secret", "-o", "describe")
     text = status_as_nobody()
     assert "broker 3 (" in text and "secret" not in text, text
+    distant.wait_problem("leader_unreachable")
+    brokers.heal()
+    distant.wait_problem("leader_unreachable", present=False)
 
 
 with cluster.Cluster(3, settings=SETTINGS) as shared:

@@ -158,13 +158,14 @@ def set_aside(bus):
     bus.start()
     assert state(bus, "access.read", "-t", "t") == ("self", "topic")
     assert state(bus, "retention.ms", "-t", "t") == ("-1", "topic")
+    bus.wait_problem("config_unusable")
     report = bus.busctl("health", check=False).stdout
     assert "config set --topic t access.read=VALUE" in report, report
     assert "Deny user:bert" in report, report
     bus.busctl("config", "set", "--topic", "t", "access.read=*", "retention.ms=1h")
     bus.busctl("acl", "remove", "user:bert", "-t", "u", "--deny", "--yes")
-    bus.wait_problem("setting_unusable", present=False)
-    bus.wait_problem("acl_without_effect", present=False)
+    bus.wait_problem("config_unusable", present=False, text="stored settings")
+    bus.wait_problem("config_unusable", present=False, text="ACLs that match no")
 
 
 def default_storage_type(bus):

@@ -56,7 +56,7 @@ def edited_files():
         del b.settings["super.users"]
         b.start("--config", conf)
         expect(brokers, "super.users", "", "default")
-        a.wait_problem("config_differs", present=False)
+        a.wait_problem("config_differs", present=False, text="all brokers share")
 
         conf.write_text(f"{EVERYONE} = false\n{RETENTION} = 5s\n")
         b.busd.signal(signal.SIGHUP)
@@ -64,7 +64,7 @@ def edited_files():
         assert state(b, RETENTION)[1] == "default"
         expect_problem(brokers, a, f"{RETENTION} does not have the value in")
         a.busctl("config", "set", f"{EVERYONE}=true")
-        b.wait_problem("config_overridden")
+        b.wait_problem("config_differs", text="overridden at run time")
         a.busctl("config", "unset", EVERYONE)
         expect(brokers, EVERYONE, "false", "static")
 
@@ -120,7 +120,7 @@ def deleted_before_upgrade():
         expect_problem(brokers, b, "override this broker's configuration: super.users")
         a.busctl("config", "unset", "super.users")
         expect(brokers, "super.users", "", "default")
-        b.wait_problem("config_copied", present=False)
+        b.wait_problem("config_differs", present=False, text="before a restore")
 
 
 def restored():
@@ -131,16 +131,16 @@ def restored():
         old.busctl("backup", old.directory / "backup")
         new.busctl("restore", old.directory / "backup", new.data)
         new.start()
-        new.wait_problem("config_copied", present=False)
+        new.wait_problem("config_differs", present=False, text="before a restore")
         alter(new, "AlterConfigs", BROKER, "", Name="log.roll.ms", Value="5000")
         del new.settings[RETENTION], new.settings[EVERYONE]
         restart(new, {})
         assert (state(new, RETENTION)[0], state(new, EVERYONE)[0]) == ("-1", "false")
         new.busctl("config", "unset", EVERYONE)
-        new.wait_problem("config_copied")
+        new.wait_problem("config_differs", text="before a restore")
         new.busctl("config", "set", f"{RETENTION}=-1")
         restart(new, {})
-        new.wait_problem("config_copied", present=False)
+        new.wait_problem("config_differs", present=False, text="before a restore")
 
 
 def queue_before_upgrade():

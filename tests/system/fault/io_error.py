@@ -156,7 +156,7 @@ def unrecorded_failure(*settings):
         host.empty()
         late = bus.worker("produce", "bad", 3, 1, *SHORT_TIMEOUTS, *settings)
         assert late.wait() in (0, 1) and late.count("ack") == 0, late.tail()
-        bus.wait_problem("storage_error")
+        bus.wait_problem("storage_error", text="offline after")
 
 
 def failed_flush_at_start():
@@ -238,7 +238,7 @@ def metadata(call):
             assert rejected.returncode == 1, rejected
             assert "data.mdb" in rejected.stderr or "meta" in rejected.stderr, rejected
         fixture.producer.wait_for_lines("ack", 500)
-        bus.wait_problem("metadata_store")
+        bus.wait_problem("storage_error", text="the metadata")
         fixture.off()
         assert "late" not in bus.busctl("topic", "list").stdout.split()
         assert bus.stop() == 0, bus.busd.tail()

@@ -166,7 +166,7 @@ def copied_loss():
     b.wait_problem("missing_records")  # until the loss is recorded, a copy gets rebuilt markers
     move("cut", b, c)
     report = f"cut-0 on broker {c.node}, which waits for the leader"
-    brokers.until(lambda: report in c.busctl("health", check=False).stdout, "the report")
+    c.wait_problem("unresolved_transactions", text=report)
     with connection.Client(c.socket) as client:
         assert txn.fetch(client, "cut", IsolationLevel=1)["ErrorCode"] == 6
     end(writers[2], "cut", True)

@@ -253,6 +253,7 @@ def unused_log():
         assert bus.stop() == 0, bus.busd.tail()
         bus.start()
         assert "lost records" in bus.busctl("health", check=False).stdout
+        bus.busctl("health", "--acknowledge", "--class", "loss", "-t", 60)
 
 
 def quarantined_records():
@@ -272,11 +273,13 @@ def quarantined_records():
             file.write(bytes(1024))
         bus.start()
         bus.partitions("t")
-        bus.wait_problem("quarantined_records")
+        bus.wait_problem("data_loss", text="*.cut files")
         assert bus.stop() == 0, bus.busd.tail()
         bus.start()
-        bus.wait_problem("quarantined_records")
-        path.with_suffix(".log.cut").unlink()
+        bus.wait_problem("data_loss", text="*.cut files")
+        bus.busctl("health", "--acknowledge", check=False)
+        bus.wait_problem("data_loss", present=False)
+        assert path.with_suffix(".log.cut").exists()
         harness.until(lambda: "t-0" not in bus.busctl("health", check=False).stdout, "health")
 
 

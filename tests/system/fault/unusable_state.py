@@ -71,11 +71,11 @@ def expect_set_aside(target):
     assert run_sequence(target, "id", storing.init_transactions) == {UNUSABLE_STATE}
     assert not run_sequence(target, "id", storing.commit)  # a group of the same name
     assert not run_sequence(target, "classic", storing.init_transactions)
-    target.broker.wait_problem("unusable_queues")
-    found = problems(target.broker)
-    assert found["unusable_groups"]["message"].endswith(" and 2 more"), found
-    assert found["unusable_transactions"]["message"].endswith(": id"), found
-    assert found["unusable_queues"]["message"].endswith(": queue in jobs-0"), found
+    target.broker.wait_problem("unusable_state", text="queues whose")
+    queues, groups, ids = problems(target.broker)["unusable_state"]["message"].split("; ")
+    assert groups.startswith("groups") and groups.endswith(" and 2 more"), groups
+    assert ids.startswith("transactional ids") and ids.endswith(": id"), ids
+    assert queues.endswith(": queue in jobs-0"), queues
     for kind in ("group", "queue", "transaction"):
         target.broker.busctl(kind, "list")
 
@@ -115,14 +115,14 @@ def is_removed(target, brokers):
 
     broker, found = target.broker, problems(target.broker)
     assert open_count() == 2
-    for check, command, arguments in (
-        ("unusable_groups", "group delete", GROUPS),
-        ("unusable_transactions", "transaction abort", ["id"]),
-        ("unusable_queues", "queue reset", ["queue", "--to", "beginning", "--execute"]),
+    for text, command, arguments in (
+        ("groups whose", "group delete", GROUPS),
+        ("ids whose", "transaction abort", ["id"]),
+        ("queues whose", "queue reset", ["queue", "--to", "beginning", "--execute"]),
     ):
-        assert command in found[check]["hint"], found
+        assert command in found["unusable_state"]["hint"], found
         broker.busctl(*command.split(), *arguments)
-        broker.wait_problem(check, present=False)
+        broker.wait_problem("unusable_state", present=False, text=text)
     harness.until(lambda: open_count() == 1, "the abort of the removed id's transaction")
     broker.expect_restart()
     target.broker = brokers.leader(OFFSETS)

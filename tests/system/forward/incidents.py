@@ -24,7 +24,7 @@ START_MS = int(time.time() * 1000)
 SKIPPED = "link_records_skipped"
 LOST = "t-0 may have lost unread records"
 RESTORED = "may have repeated.*position was restored or deleted"
-UNVERIFIED = "t-0 may have repeated records: busd has restarted"
+CAUGHT_UP = "t-0 may have a new log; the link had forwarded all"
 
 
 def forward_all(link, direction, expected, *mode, **options):
@@ -36,6 +36,20 @@ def forward_all(link, direction, expected, *mode, **options):
     else:
         link.wait_remote_offset(len(expected))
     return forwarder
+
+
+def expect_only_logged(forwarder):
+    """The link was caught up when it last saw the log."""
+    forwarder.wait_for_line(CAUGHT_UP)
+    assert LOST not in forwarder.err(), forwarder.tail()
+
+
+def expect_new_log(forwarder, direction):
+    """With --from, a librdkafka that knows topic ids may report the new id first."""
+    if direction == "--to":
+        expect_only_logged(forwarder)
+    else:
+        forwarder.wait_for_line(f"{CAUGHT_UP}|{LOST}")
 
 
 def recreated_while_held(new, direction, *mode):
@@ -60,9 +74,11 @@ def deleted_while_stopped(direction):
     with forwarding.link() as link:
         source, target = link.ends(direction)
         create(source, "t", "t2")
-        send(source, "t", "a")
-        assert forward_all(link, direction, "a").stop() == 0
-        send(source, "t", "X")
+        create(target, "t", "-c", "max.message.bytes=1000")
+        send(source, "t", [noise(4000)])
+        forwarder = link.forward(direction, "^t")
+        link.wait_health("link_stuck", "t-0 waits at offset 0")
+        assert forwarder.stop() == 0
         source.busctl("topic", "delete", "t")
         forwarder = link.forward(direction, "^t")
         link.wait_health(SKIPPED, LOST)
@@ -73,6 +89,43 @@ def deleted_while_stopped(direction):
         expect(target, "t2", "a")
         link.wait_health(SKIPPED, LOST)
         assert LOST not in forwarder.err()
+        link.edge.busctl("health", "--acknowledge", "--class", "loss", "-t", 60)
+        link.edge.wait_problem("link_records_skipped", present=False)
+
+
+def deleted_when_caught_up(direction):
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        send(source, "t", "a")
+        assert forward_all(link, direction, "a").stop() == 0
+        source.busctl("topic", "delete", "t")
+        forwarder = link.forward(direction, "t", properties=REFRESH)
+        expect_only_logged(forwarder)
+        create(source, "t")
+        send(source, "t", "b")
+        expect(target, "t", "ab")
+        assert not re.search(f"{LOST}|not exist at the source", forwarder.err()), forwarder.tail()
+
+
+def power_loss_in_outage():
+    """Only the stored backlog shows the loss. The second one follows an acknowledgement."""
+    with forwarding.link(start=False) as link:
+        link.edge.start()
+        create(link.edge, "t", "--memory", "4m")
+        forwarder = link.forward("--to", "t")
+        for _ in range(2):
+            link.wait_lag(t=0)
+            stored = values(link.edge, GROUP)
+            send(link.edge, "t", "X")
+            harness.until(lambda: values(link.edge, GROUP) != stored, "the stored backlog")
+            assert forwarder.stop() == 0
+            link.edge.kill()
+            link.edge.remove_shared_memory()
+            link.edge.start()
+            forwarder = link.forward("--to", "t")
+            link.wait_health("link_records_skipped", LOST)
+            link.edge.busctl("health", "--acknowledge", "--class", "loss", "-t", 60)
 
 
 def memory_topic(direction, forwarded):
@@ -89,7 +142,7 @@ def memory_topic(direction, forwarded):
         send(source, "t", "bcd")
         forwarder = link.forward(direction, "^t")
         expect(target, "t", forwarded + "bcd")
-        link.wait_health(SKIPPED, LOST)
+        expect_only_logged(forwarder)
         assert "t.disk-0 may" not in forwarder.err()
 
 
@@ -195,9 +248,11 @@ def restored_without_group(direction, *mode):
     with forwarding.link() as link:
         restore_old_position(link, direction, True, *mode)
         link.center.busctl("acl", "add", "-x", "site", "--deny", "-g", "*", "-o", "all")
-        link.forward(direction, *mode, "t")
+        forwarder = link.forward(direction, *mode, "t")
         expect(link.ends(direction)[1], "t", "abc", repeats=direction == "--to")
-        link.wait_health(SKIPPED, UNVERIFIED)
+        if direction == "--to":
+            forwarder.wait_for_line("t-0 has unknown records")
+        assert forwarder.stop() == 0 and "may have" not in forwarder.err(), forwarder.tail()
 
 
 def shared_target():
@@ -347,8 +402,11 @@ def recreated_with_same_times(direction):
                 send(source, "traffic", [noise(100000)])
             return LOST in forwarder.err()
 
-        forwarder.until(is_reported, "a report")
-        link.wait_health(SKIPPED, LOST)
+        if direction == "--to":
+            expect_only_logged(forwarder)
+        else:
+            forwarder.until(is_reported, "a report")
+            link.wait_health(SKIPPED, LOST)
         expect(target, "t", "abcde" if direction == "--to" else "abe")
 
 
@@ -410,8 +468,7 @@ def recreated_with_marker_at_position(direction):
             producer = txn.start(client, "new", txn.V2)
             producer.send("t", "c")
             assert producer.commit() == 0
-        link.forward(direction, "t")
-        link.wait_health(SKIPPED, LOST)
+        expect_new_log(link.forward(direction, "t"), direction)
 
 
 def recreated_before_first_record(direction):
@@ -427,8 +484,7 @@ def recreated_before_first_record(direction):
         assert forwarder.stop() == 0 and LOST not in forwarder.err()
         send(source, "t", "X")
         recreate(source)
-        link.forward(direction, "t", properties=REFRESH)
-        link.wait_health(SKIPPED, LOST)
+        expect_new_log(link.forward(direction, "t", properties=REFRESH), direction)
 
 
 def recreated_with_old_times(direction):
@@ -444,7 +500,10 @@ def recreated_with_old_times(direction):
         send(source, "t", [json.dumps({"value": v, "timestamp": old_ms}) for v in "cde"], "-J")
         forwarder.signal(signal.SIGCONT)
         expect(target, "t", "abcde" if direction == "--to" else "abe")
-        link.wait_health(SKIPPED, LOST if direction == "--to" else "t-0 has 2 skipped")
+        if direction == "--to":
+            expect_only_logged(forwarder)
+        else:
+            link.wait_health(SKIPPED, "t-0 has 2 skipped")
 
 
 def recreated_after_markers(direction):
@@ -524,6 +583,7 @@ for way in "--to", "--from":
     forwarding.run(f"{way}: an unread log is recreated", recreated_before_first_record, way)
     forwarding.run(f"{way}: a log with markers is recreated", recreated_after_markers, way)
     forwarding.run(f"{way}: a topic is deleted unseen", deleted_while_stopped, way)
+    forwarding.run(f"{way}: a forwarded topic is deleted", deleted_when_caught_up, way)
     forwarding.run(f"{way}: a reboot empties a memory topic", memory_topic, way, "a")
     forwarding.run(f"{way}: no record loops through a new cluster", replaced_cluster, way)
     forwarding.run(f"{way}: the positions are deleted", deleted_positions, way, False)
@@ -538,6 +598,7 @@ forwarding.run("--from: only the id of a new topic differs", recreated_with_same
 forwarding.run("--from: a change of the leader is no incident", changed_leader)
 forwarding.run("--to: a restore with a shared target", restarts_with_shared_target, True, ONCE)
 forwarding.run("--to: a shared target needs no group", restarts_with_shared_target, False)
+forwarding.run("--to: a power loss takes a backlog in memory", power_loss_in_outage)
 forwarding.run("--to: the target is recreated", recreated_target)
 forwarding.run("--to: other records in the target are no repeats", shared_target)
 forwarding.run("--from: the commit of another link stops nothing", shared_group)

@@ -116,11 +116,12 @@ class Broker(harness.Bus):
 
     def status(self):
         """Returns what `busctl cluster status` prints, also if the cluster has problems. Waits for
-        no other broker, and leaves out the health checks, which depend on the machine."""
+        no other broker, and leaves out the health checks that depend on the machine."""
         done = self.busctl("--json", "cluster", "status", "--local", "-t", 30, check=False)
         assert done.stdout, f"{self}: {done.stderr}{self.busd.tail()}"
         status = json.loads(done.stdout)
-        status["problems"] = [p for p in status["problems"] if "check" not in p]
+        checks = None, "quorum", "broker_down", "offline_partitions", "under_replicated"
+        status["problems"] = [p for p in status["problems"] if p.get("check") in checks]
         return status
 
 

@@ -43,7 +43,7 @@ REPORT = re.compile(
 )
 
 # Matches the health checks that report state which busd could not load.
-NOT_LOADED = re.compile("unusable|offsets_unreadable")
+NOT_LOADED = re.compile("unusable|storage_error")
 
 # Every background flush saves the checkpoints, so that faults also hit those saves.
 EAGER_CHECKPOINTS = {"log.flush.offset.checkpoint.interval.ms": 0}
@@ -527,13 +527,20 @@ class Bus:
         metadata. busd saves a checkpoint before it creates the second segment file."""
         until(lambda: len(list(self.partition_dir(topic).glob("*.log"))) > 1, "a second segment")
 
-    def wait_problem(self, check, present=True):
-        """Waits until a health check fails or, unless `present`, passes."""
+    def problem(self, check):
+        """Returns the message of a health check, or "" if it passes."""
+        problems = self.json("status")[0]["problems"]
+        return "".join(each["message"] for each in problems if each["check"] == check)
 
-        def checks():
-            return [problem["check"] for problem in self.json("status")[0]["problems"]]
+    def wait_problem(self, check, present=True, text=""):
+        """Waits until a health check fails with `text` in its message or, unless `present`, until
+        it no longer does."""
 
-        until(lambda: (check in checks()) == present, check, detail=lambda: str(checks()))
+        def fails():
+            message = self.problem(check)
+            return bool(message) and text in message
+
+        until(lambda: fails() == present, f"{check} {text}", detail=lambda: self.problem(check))
 
     def partitions(self, topic):
         """Returns the partitions listed by `busctl topic describe`."""

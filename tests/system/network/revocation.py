@@ -109,9 +109,9 @@ def retried():
         obstacle.mkdir()
         bus.busctl("acl", "add", "-x", "nobody", "-d", "-t", "t", "-o", "read")
         bus.busd.wait_for_line("cannot revoke")
-        bus.wait_problem("revocation")
+        bus.wait_problem("maintenance", text="right was revoked")
         obstacle.rmdir()
-        bus.wait_problem("revocation", False)
+        bus.wait_problem("maintenance", False, text="right was revoked")
         assert not sees("secret")
 
 

@@ -123,7 +123,8 @@ def oldest_records_go(direct):
         assert LIMIT // 2 < allocated(bus.data) < LIMIT
         assert start_offset(bus, "kept") == start_offset(bus, "state") == 0
         assert start_offset(bus, "old") > 0 and start_offset(bus, "t") > 0
-        assert "of records early" in health(bus), health(bus)
+        bus.wait_problem("disk_space", present=False)
+        assert "early" not in health(bus), health(bus)
         assert "is full" not in bus.busd.err(), bus.busd.tail()
         bus.busctl("config", "set", "data.max.bytes=20m")
         harness.until(lambda: allocated(bus.data) < 20 * MIB, "the lower limit")
@@ -132,7 +133,7 @@ def oldest_records_go(direct):
         bus.busctl("config", "set", "data.max.bytes=64m")
         bus.kill()
         bus.start()
-        assert "early before busd last started" in health(bus), health(bus)
+        assert "early" not in health(bus), health(bus)
 
 
 run_on("tmpfs", "compacted partitions take more updates than fit", compaction_keeps_up)

@@ -195,7 +195,7 @@ def disk_full():
         bus.busctl("topic", "create", "t", *COMPACT)
         send(bus, workload, 9000)
         bus.busd.wait_for_line("compaction failed; the original segments are kept.*space")
-        bus.wait_problem("compaction")
+        bus.wait_problem("maintenance", text="compaction failed")
         assert len(check(bus, workload)) == 9000
         expect_no_temporary_files(bus)
         send(bus, workload, 100)

@@ -133,8 +133,8 @@ def duration():
     assert report(a) == ""
     write((0, 0, time_ms - DAY_MS // 2), (0, 0, time_ms - DAY_MS // 3))
     assert report(a).endswith(": all-0 (no complete replica was left to lead it)"), report(a)
-    path.unlink()
-    assert reported(a) == []
+    b.busctl("health", "--acknowledge", "--class", "loss", "-t", 60)
+    assert not any(map(reported, brokers))
     delete("all")
 
 

@@ -727,13 +727,14 @@ hide_offsets(const char *group)
 }
 
 static bool
-has_problem(const char *check)
+has_problem(const char *check, const char *text)
 {
     struct health_report report;
     struct arena arena;
     arena_init(&arena, 1 << 20);
     CU_ASSERT_EQUAL(health_check(f.broker.api, NULL, &arena, &report), 0);
-    bool is_found = health_find_problem(&report, check) != NULL;
+    const struct health_problem *problem = health_find_problem(&report, check);
+    bool is_found = problem && strstr(problem->message, text);
     arena_fini(&arena);
     return is_found;
 }
@@ -749,14 +750,14 @@ test_read_later(void)
         hide_offsets("g");
         api_fixture_restart(&f);
         CU_ASSERT_EQUAL(delete_group(0, "g"), BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
-        CU_ASSERT_TRUE(has_problem("offsets_unreadable"));
+        CU_ASSERT_TRUE(has_problem("storage_error", "cannot be read"));
         /* Kafka's Java consumer fails if SyncGroup returns that error. */
         CU_ASSERT_EQUAL(send_sync(0, 0), API_RESPONDED);
         const struct sync_group_response *synced = api_fixture_response(&f, 0);
         CU_ASSERT_EQUAL(synced->error_code, BUS_ERR_REBALANCE_IN_PROGRESS);
         fixture_disk.bad_inode = 0;
         advance(1000);
-        CU_ASSERT_FALSE(has_problem("offsets_unreadable"));
+        CU_ASSERT_FALSE(has_problem("storage_error", "cannot be read"));
         if (first == 0)
             CU_ASSERT_EQUAL(heartbeat(0), 0);
         CU_ASSERT_EQUAL(delete_group(0, "g"), BUS_ERR_NON_EMPTY_GROUP);

@@ -26,7 +26,7 @@ expect_report(int client, const char *end)
     struct arena arena;
     arena_init(&arena, 1 << 20);
     CU_ASSERT_EQUAL_FATAL(health_check(f.api, &f.clients[client].session, &arena, &report), 0);
-    CU_ASSERT_PTR_NULL(health_find_problem(&report, "stalled_transactions"));
+    CU_ASSERT_PTR_NULL(health_find_problem(&report, "coordinator_stalled"));
     const struct health_problem *problem = health_find_problem(&report, "old_transactions");
     CU_ASSERT_EQUAL_FATAL(problem != NULL, end != NULL);
     if (problem) {

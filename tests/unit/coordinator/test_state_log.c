@@ -152,7 +152,8 @@ is_reported_unwritable(void)
     struct arena arena;
     arena_init(&arena, 1 << 20);
     CU_ASSERT_EQUAL(health_check(offsets_fx.api, NULL, &arena, &report), 0);
-    bool is_found = health_find_problem(&report, "offsets_unwritable") != NULL;
+    const struct health_problem *problem = health_find_problem(&report, "coordinator_stalled");
+    bool is_found = problem && strstr(problem->message, "cannot store a change of a group");
     arena_fini(&arena);
     return is_found;
 }

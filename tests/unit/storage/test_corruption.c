@@ -371,7 +371,7 @@ test_torn_write_before_spare(void)
             CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 0);
             fixture_maintain(&fixture);
             log_faults(fixture.log, &faults);
-            CU_ASSERT_EQUAL(faults.has_quarantined_records, start < 2);
+            CU_ASSERT_EQUAL(faults.quarantined_ms != 0, start < 2);
             fixture_restart(&fixture);
         }
         fixture_fini(&fixture);

@@ -81,6 +81,8 @@ struct report {
 /** The health check that has found a problem, and the brokers on which it has. */
 struct source {
     const char *check;
+    enum bus_problem_class problem_class;
+    bool is_unsafe_to_stop; /* on any of them */
     int32_t nodes[BROKERS_MAX];
     size_t count;
 };
@@ -102,6 +104,7 @@ put_problem(struct report *report, bool is_error, const char *text, const struct
     out_text(report->ctl->out, "text", text);
     if (source) {
         out_text(report->ctl->out, "check", source->check);
+        out_text(report->ctl->out, "class", health_class_text(source->problem_class));
         out_integers(report->ctl->out, "brokers", source->nodes, source->count);
     }
     out_end(report->ctl->out);
@@ -119,27 +122,14 @@ add_problem(struct report *report, bool is_error, const char *format, ...)
 }
 
 static void
-check_quorum(
+check_voters(
     struct report *report, const struct bus_cluster *cluster, const struct bus_cluster_state *state)
 {
     struct bus_broker_state broker;
-    int voters = 0, reachable = 0, candidates = 0;
-    for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++) {
-        voters += broker.is_voter;
+    int candidates = 0;
+    for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++)
         candidates += broker.has_voter_role && !broker.is_lost;
-        reachable += broker.is_voter && broker.is_reachable;
-    }
-    if (reachable <= voters / 2)
-        add_problem(report, true,
-            "no quorum: this broker reaches %d of %d voters, but a controller needs %d. Topics and "
-            "settings cannot be changed, replicated partitions accept no writes, and the leaders "
-            "shown may be out of date. Start the other brokers, or repair the network. If they are "
-            "gone for good, see '%s cluster recover'.",
-            reachable, voters, voters / 2 + 1, report->ctl->program);
-    else if (state->controller < 0)
-        add_problem(report, true,
-            "no controller: the voters are electing one. If this lasts, see the logs of the "
-            "brokers, and check that each reaches all others.");
+
     if (state->brokers == 2 && candidates == 2)
         add_problem(report, false,
             "a cluster of two brokers cannot survive a crash, because the other one alone is no "
@@ -155,25 +145,10 @@ check_quorum(
 }
 
 static void
-check_brokers(struct report *report, const struct bus_cluster *cluster)
+check_drains(struct report *report, const struct bus_cluster *cluster)
 {
     struct bus_broker_state broker;
     for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++) {
-        if (broker.is_lost)
-            add_problem(report, true,
-                "broker %d was given up. Replace it with '%s cluster invite --replace %d', or "
-                "drain "
-                "and remove it.",
-                broker.id, report->ctl->program, broker.id);
-        else if (!broker.is_reachable) /* the health checks know the cause and the hint */
-            add_problem(report, true, "broker %d %s on %.255s.", broker.id,
-                broker.is_fenced ? "is fenced and does not respond" : "does not respond",
-                broker.host);
-        else if (broker.is_fenced)
-            add_problem(report, true,
-                "broker %d is running, but fenced until it reaches the controller and has caught "
-                "up with the metadata. If this lasts, run '%s health' on %.255s, and see its log.",
-                broker.id, report->ctl->program, broker.host);
         if (broker.is_draining && !broker.is_removing && broker.has_replica_role)
             add_problem(report, false,
                 "broker %d takes no new replicas, and has %d left. Finish with '%s cluster remove "
@@ -197,34 +172,37 @@ check_version(
         state->metadata_version, report->ctl->program);
 }
 
+/**
+ * The health checks omit the topics that are hidden from the user, and run a moment after the
+ * snapshot of the cluster was taken. If they have found no error, the snapshot must agree.
+ */
 static void
-check_partitions(struct report *report, const struct bus_cluster_state *state)
+check_snapshot(
+    struct report *report, const struct bus_cluster *cluster, const struct bus_cluster_state *state)
 {
-    if (state->offline_partitions > 0)
+    struct bus_broker_state broker;
+    for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++)
+        if (broker.is_lost || broker.is_fenced || !broker.is_reachable)
+            add_problem(report, true, "broker %d is %s.", broker.id, state_of(&broker));
+
+    if (state->controller < 0)
+        add_problem(report, true, "no controller: the voters are electing one.");
+
+    if (state->offline_partitions > 0 || state->under_min_isr_partitions > 0 ||
+        state->under_replicated_partitions > 0)
         add_problem(report, true,
-            "partitions without a leader: %d. They cannot be read or written until a broker with "
-            "all their records returns; '%s topic list' shows their topics.",
-            state->offline_partitions, report->ctl->program);
-    if (state->under_min_isr_partitions > 0)
-        add_problem(report, true,
-            "partitions with fewer in-sync replicas than min.insync.replicas: %d. They reject "
-            "writes with acks=all. Start the missing brokers, or lower that setting.",
-            state->under_min_isr_partitions);
-    if (state->under_replicated_partitions > 0)
-        add_problem(report, true,
-            "partitions with replicas that are not in sync: %d. A replica catches up by itself "
-            "while its broker runs; '%s topic list' shows their topics.",
-            state->under_replicated_partitions, report->ctl->program);
+            "partitions lack a leader or in-sync replicas. If this lasts, run the command as a "
+            "user that may describe all topics.");
 }
 
 /* ---- the health of each broker --------------------------------------------------------------- */
 
+/** Returns true, and fills `*found`, if a broker has a problem with this message. */
 static bool
-has_problem(const struct health_query *query, const struct bus_problem *problem)
+find_problem(const struct health_query *query, const char *message, struct bus_problem *found)
 {
-    struct bus_problem own;
-    for (size_t i = 0; query->health && bus_health_get(query->health, i, &own) == 0; i++)
-        if (strcmp(own.message, problem->message) == 0)
+    for (size_t i = 0; query->health && bus_health_get(query->health, i, found) == 0; i++)
+        if (strcmp(found->message, message) == 0)
             return true;
     return false;
 }
@@ -234,17 +212,19 @@ static void
 add_health_problem(struct report *report, const struct health_queries *queries,
     const struct health_query *query, const struct bus_problem *problem)
 {
-    struct source source = {.check = problem->check};
+    struct source source = {.check = problem->check, .problem_class = problem->problem_class};
     char ids[BROKERS_MAX * sizeof ", -2147483648"] = "", text[TEXT_BYTES];
     for (size_t i = 0; i < queries->count && source.count < BROKERS_MAX; i++) {
         const struct health_query *other = &queries->items[i];
-        if (!has_problem(other, problem))
+        struct bus_problem same;
+        if (!find_problem(other, problem->message, &same))
             continue;
         if (other < query)
             return;
         snprintf(ids + strlen(ids), sizeof ids - strlen(ids), "%s%d", ids[0] ? ", " : "",
             other->broker.id);
         source.nodes[source.count++] = other->broker.id;
+        source.is_unsafe_to_stop |= same.is_unsafe_to_stop;
     }
     if (source.count > 1)
         snprintf(text, sizeof text, "brokers %s report: %s. Hint: %s.", ids, problem->message,
@@ -255,7 +235,7 @@ add_health_problem(struct report *report, const struct health_queries *queries,
     else
         snprintf(text, sizeof text, "broker %s reports: %s. Hint: %s.", ids, problem->message,
             problem->hint);
-    put_problem(report, true, text, &source);
+    put_problem(report, source.is_unsafe_to_stop, text, &source);
 }
 
 static void
@@ -275,7 +255,7 @@ check_health(struct report *report, const struct health_queries *queries)
 
 /* ---- the command ----------------------------------------------------------------------------- */
 
-/** Prints the status. Returns CTL_FAILED if it includes an error. */
+/** Prints the status. Returns CTL_FAILED if it is not safe to stop the next broker. */
 static int
 print(struct ctl *ctl, const struct bus_cluster *cluster, const struct health_queries *queries)
 {
@@ -295,11 +275,12 @@ print(struct ctl *ctl, const struct bus_cluster *cluster, const struct health_qu
     put_brokers(out, cluster);
     if (ctl->json)
         out_list(out, "problems");
-    check_quorum(&report, cluster, &state);
-    check_brokers(&report, cluster);
+    check_voters(&report, cluster, &state);
+    check_drains(&report, cluster);
     check_version(&report, cluster, &state);
-    check_partitions(&report, &state);
     check_health(&report, queries);
+    if (!report.has_error)
+        check_snapshot(&report, cluster, &state);
     if (ctl->json)
         out_end(out);
     out_end(out);

@@ -17,6 +17,9 @@ int health_connect(const struct ctl *ctl, int64_t timeout_s, struct bus **bus);
 /** Returns what to append to the message of error `rc`: a hint if busd hangs, and otherwise "". */
 const char *health_hint(int rc);
 
+/** Returns "bus", "application" or "loss". */
+const char *health_class_text(enum bus_problem_class problem_class);
+
 /** Adds the list "problems" to the open JSON object. `health` may be NULL. */
 void health_put_problems(struct out *out, const struct bus_health *health);
 

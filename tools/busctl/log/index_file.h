@@ -17,7 +17,7 @@ enum index_file_kind {
 };
 
 /* The hint appended to errors about an index. */
-#define INDEX_FILE_HINT ": stop busd and delete the index file; busd will rebuild it"
+#define INDEX_FILE_HINT ": stop busd and move the index file aside; busd will rebuild it"
 #define TXN_INDEX_HINT ": stop busd and replace the index with an empty file; busd will rebuild it"
 
 struct index_file {

@@ -13,6 +13,9 @@ pub const BUS_COMPACTION_IDLE: bus_compaction_phase = 0;
 pub const BUS_COMPACTION_REQUESTED: bus_compaction_phase = 1;
 pub const BUS_COMPACTION_READING: bus_compaction_phase = 2;
 pub const BUS_COMPACTION_REWRITING: bus_compaction_phase = 3;
+pub const BUS_PROBLEM_BUS: bus_problem_class = 0;
+pub const BUS_PROBLEM_APPLICATION: bus_problem_class = 1;
+pub const BUS_PROBLEM_LOSS: bus_problem_class = 2;
 pub const BUS_PARTITION_ANY: c_int = -1;
 pub const BUS_TIME_NOW: i64 = -1;
 pub const BUS_OFFSET_BEGINNING: i64 = -2;
@@ -213,6 +216,7 @@ pub const BUS_ERR_INTERRUPTED: bus_err = 1022;
 
 pub type bus_setting_source = c_int;
 pub type bus_compaction_phase = c_int;
+pub type bus_problem_class = c_int;
 pub type bus_path = c_int;
 pub type bus_log_level = c_int;
 pub type bus_log_callback = Option<unsafe extern "C" fn(context: *mut c_void, level: bus_log_level, message: *const c_char)>;
@@ -350,6 +354,8 @@ pub struct bus_problem {
     pub message: *const c_char,
     pub hint: *const c_char,
     pub is_critical: bool,
+    pub is_unsafe_to_stop: bool,
+    pub problem_class: bus_problem_class,
     pub reserved: [u64; 4],
 }
 zero_default!(bus_problem);
@@ -749,6 +755,7 @@ extern "C" {
     pub fn bus_status_fetch(bus: *mut bus, status: *mut bus_status) -> c_int;
     pub fn bus_health_fetch(bus: *mut bus, health: *mut *mut bus_health) -> c_int;
     pub fn bus_health_fetch_broker(bus: *mut bus, node: i32, health: *mut *mut bus_health) -> c_int;
+    pub fn bus_health_acknowledge(bus: *mut bus, node: i32) -> c_int;
     pub fn bus_health_free(health: *mut *mut bus_health);
     pub fn bus_health_count(health: *const bus_health) -> usize;
     pub fn bus_health_is_partial(health: *const bus_health) -> bool;

@@ -1,0 +1,111 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Compares committed offsets with the starts of the logs; see unread_records.h.
+ */
+#include "api/group/unread_records.h"
+
+#include "api/request/request.h"
+#include "base/math.h"
+#include "base/trace.h"
+#include "coordinator/group/coordinator.h"
+#include "coordinator/group/group.h"
+#include "coordinator/group/summary.h"
+#include "coordinator/offsets/offsets.h"
+#include "metadata/image.h"
+#include "partition/log_cache.h"
+#include "partition/loss_marks.h"
+#include "partition/topic_stats.h"
+#include "text/link_status.h"
+
+#include <inttypes.h>
+#include <string.h>
+
+struct group_check {
+    struct log_cache *cache;
+    const char *group;
+    /* A memory topic may turn over between two commits of a consumer that keeps up. Its offsets
+     * show a loss only if the consumers are known to have stopped. */
+    bool includes_memory;
+    bool is_silent;
+};
+
+static bool
+has_local_replica(const struct log_cache *cache, const struct topic_image *topic, int32_t index)
+{
+    const struct partition_info *partition = image_find_partition(topic, index);
+    for (int32_t i = 0; partition && i < partition->replica_count; i++)
+        if (partition->replicas[i] == cache->image->local_node)
+            return true;
+    return false;
+}
+
+/** Returns the number of offsets from `offset` on that retention has deleted. */
+static int64_t
+count_expired(
+    struct log_cache *cache, const struct topic_image *topic, int32_t partition, int64_t offset)
+{
+    struct partition_stats log;
+    if (!has_local_replica(cache, topic, partition) ||
+        log_cache_stats(cache, topic, partition, &log) < 0 || offset >= log.start_offset)
+        return 0;
+
+    int64_t deleted = loss_marks_deleted_offset(cache, &topic->id, partition, log.start_offset);
+    int64_t count = log.start_offset - max_i64(offset, deleted);
+
+    /* A group that has read a whole transaction may have stopped before its marker. */
+    bool has_transactions = log.stable_offset >= 0;
+    return has_transactions && count == 1 ? 0 : count;
+}
+
+static int
+check_position(
+    void *context, const char *name, int32_t partition, const struct offsets_position *position)
+{
+    const struct group_check *check = context;
+    const struct topic_image *topic = image_find_topic(check->cache->image, name);
+    if (!topic || position->offset < 0)
+        return 0;
+
+    /* A link reports its own losses, and its receipts are not the positions of a reader. */
+    if (link_is_name(check->group) || strstr(check->group, "receipts." LINK_NAME_PREFIX))
+        return 0;
+
+    bool in_memory = settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY;
+    if (in_memory && !check->includes_memory)
+        return 0;
+
+    const struct loss_key key = {LOSS_MARK_GROUP, &topic->id, partition, check->group};
+    int64_t count = count_expired(check->cache, topic, partition, position->offset);
+    if (count > 0 && loss_marks_record(check->cache, key, position->offset) && !check->is_silent)
+        trace(TRACE_WARNING,
+            "group %s: up to %" PRId64 " records of %s-%" PRId32
+            " were deleted before the group had read them",
+            check->group, count, name, partition);
+    return 0;
+}
+
+void
+unread_records_check_group(const struct api_deps *deps, const char *id)
+{
+    const struct group *group = groups_find(coordinator_groups(deps->coordinator), id);
+    if (group && group_member_count(group) > 0)
+        return;
+
+    /* Consumers that assign their partitions themselves never join, so they may be running. */
+    struct group_check check = {deps->cache, id, .includes_memory = group != NULL};
+    (void)offsets_each(deps->offsets, id, check_position, &check);
+}
+
+void
+unread_records_check_fetch(const struct api_deps *deps, const char *group, const char *topic,
+    int32_t partition, int64_t offset)
+{
+    struct group_check check = {.cache = deps->cache, .group = group};
+    check_position(&check, topic, partition, &(struct offsets_position){.offset = offset});
+}
+
+void
+unread_records_mark_group(const struct api_deps *deps, const char *group)
+{
+    struct group_check check = {deps->cache, group, .includes_memory = true, .is_silent = true};
+    (void)offsets_each(deps->offsets, group, check_position, &check);
+}

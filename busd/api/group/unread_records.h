@@ -1,0 +1,26 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Finds the records that retention has deleted before a consumer group has read them. The evidence
+ * is a committed offset before the start of the log. The group's next commit erases it, so the
+ * check also runs when a consumer starts. It needs a replica of the partition on this broker.
+ *
+ * Thread: event loop. The functions block like log_cache_stats().
+ */
+#ifndef API_GROUP_UNREAD_RECORDS_H
+#define API_GROUP_UNREAD_RECORDS_H
+
+#include <stdint.h>
+
+struct api_deps;
+
+/** Logs and records the new losses of a group in all its partitions, unless it has members. */
+void unread_records_check_group(const struct api_deps *deps, const char *group);
+
+/** Logs and records a new loss in a partition on disk whose committed offset a client fetches. */
+void unread_records_check_fetch(const struct api_deps *deps, const char *group, const char *topic,
+    int32_t partition, int64_t offset);
+
+/** Records, without logging, each offset that retention has passed in a group of any coordinator.
+ */
+void unread_records_mark_group(const struct api_deps *deps, const char *group);
+
+#endif

@@ -1,0 +1,170 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests how past losses begin and end, that an operator's orders cause no warning, and the checks
+of a broker's identity."""
+
+import os
+import shutil
+import signal
+import subprocess
+import time
+
+import cluster
+import harness
+import tap
+
+SETTINGS = {"socket.mode": "0666", "group.initial.rebalance.delay.ms": 0}
+SMALL = "-cretention.bytes=2m", "-csegment.bytes=1m"
+DELETED = "unread_records_deleted"
+
+
+def health(bus, *options):
+    return bus.busctl("health", "-t", 60, *options, check=False)
+
+
+def acknowledge(bus):
+    done = health(bus, "--acknowledge", "--class", "loss")
+    assert done.returncode == 0, done
+
+
+def read_one(bus, topic, group):
+    bus.busctl("consume", "--group", group, "-c", 1, "-f", "%o", topic)
+
+
+def start_group(bus, topic, *options):
+    """Leaves a stopped group with two unread records."""
+    bus.busctl("topic", "create", topic, *options)
+    bus.busctl("produce", topic, stdin="a\nb\nc\n")
+    read_one(bus, topic, f"{topic}.reader")
+
+
+def overflow(bus, topic):
+    end = bus.partitions(topic)[0]["end_offset"]
+    bus.busctl("produce", topic, stdin=("x" * 100_000 + "\n") * 80)
+    harness.until(lambda: bus.partitions(topic)[0]["start_offset"] > end, "retention")
+
+
+def stopped_group(*options):
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start()
+        start_group(bus, "t", *options)
+        assert not bus.problem(DELETED)
+        overflow(bus, "t")
+        assert bus.problem(DELETED).endswith(": t.reader in t-0")
+        assert [health(bus, "-c", name).returncode for name in ("loss", "application")] == [1, 0]
+        assert "t.reader" in bus.busctl("cluster", "status", "-t", 60).stdout
+
+        if os.geteuid() == 0:
+            command = bus.program("busctl"), "--socket", bus.socket, "health", "-a", "-t", 60
+            env = harness.without_leak_check(bus.environment())
+            done = bus.run(*command, env=env, preexec=harness.drop_root)
+            assert done.returncode == 3 and "not authorized" in done.stdout, done
+            assert bus.problem(DELETED)
+
+        # While the group stays stopped, it is not reported again.
+        acknowledge(bus)
+        bus.expect_restart()
+        overflow(bus, "t")
+        assert not bus.problem(DELETED)
+
+        # Another loss is, even if the group has returned before any check.
+        read_one(bus, "t", "t.reader")
+        overflow(bus, "t")
+        read_one(bus, "t", "t.reader")
+        assert "group t.reader: up to" in bus.busd.err(), bus.busd.tail()
+        bus.expect_restart()
+        assert bus.problem(DELETED).endswith(": t.reader in t-0")
+        bus.busctl("group", "delete", "t.reader")
+        assert not bus.problem(DELETED)
+
+
+def losses_in_a_cluster(brokers):
+    """The real losses come last, so their reports show that the purges have been seen too."""
+    a = brokers.node(1)
+    for topic in "purged", "lost":
+        start_group(a, topic, "-r", 3, *SMALL)
+        a.busctl("queue", "create", f"{topic}.queue", "-t", topic)
+    a.busctl("topic", "delete-records", "--yes", "purged", "--before", "end")
+    overflow(a, "lost")
+
+    def reports():
+        return " ".join(broker.problem(DELETED) for broker in brokers if broker is not stopped)
+
+    stopped = None
+    brokers.until(lambda: "lost.reader" in reports() and "lost.queue" in reports(), "the reports")
+    assert "purged" not in reports(), reports()
+    coordinator = next(each for each in brokers if "lost.reader" in each.problem(DELETED))
+    other = brokers.others(coordinator)[0]
+    acknowledge(other)
+    assert not reports().strip(), reports()
+
+    stopped = coordinator
+    assert stopped.stop() == 0
+    other.busctl("group", "describe", "lost.reader")  # waits for the new coordinator
+    other.busctl("produce", "purged", stdin="d\n")
+    assert other.busctl("work", "-c", 1, "-t", "purged", "purged.queue").stdout == "d\n"
+    assert not reports().strip(), reports()
+    stopped.start()
+    brokers.wait_healthy()
+
+
+def reinstalled_first_host(brokers):
+    a, b, _ = brokers
+    assert a.stop() == 0
+    a.remove_shared_memory()
+    shutil.move(a.data, a.directory / "unmounted")
+    a.start()
+    a.wait_problem("broker_reinstalled")
+    assert "invite --replace" in health(a).stdout
+    b.wait_problem("broker_address", text="invite --replace")
+    for broker in brokers.others(a):
+        broker.kill()
+    a.wait_problem("broker_reinstalled", present=False)
+
+
+def issue_certificate(directory, start_day, end_day):
+    """Only `openssl ca` can set both dates in all versions of OpenSSL."""
+
+    def date(day):
+        return time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() + day * 86400))
+
+    (directory / "index").write_text("")
+    (directory / "ca.conf").write_text("[ca]\ndatabase=index\nserial=serial\n[any]\nCN=supplied\n")
+    for command in (
+        "req -new -newkey ed25519 -nodes -keyout key.pem -subj /CN=bus -out request.pem",
+        "ca -batch -config ca.conf -name ca -policy any -md default -outdir . -create_serial "
+        "-selfsign -keyfile key.pem -in request.pem -out bus.pem "
+        f"-startdate {date(start_day)} -enddate {date(end_day)}",
+    ):
+        subprocess.run(["openssl", *command.split()], cwd=directory, check=True, capture_output=True)
+
+
+def certificate():
+    with harness.Bus(settings={"listeners": "SASL_SSL://127.0.0.1:0"}) as bus:
+        bus.settings["ssl.certificate.location"] = bus.directory / "bus.pem"
+        bus.settings["ssl.key.location"] = bus.directory / "key.pem"
+
+        def renew(start_day, end_day):
+            issue_certificate(bus.directory, start_day, end_day)
+            bus.busd.signal(signal.SIGHUP)
+
+        issue_certificate(bus.directory, -365, -1)
+        bus.start()
+        bus.wait_problem("certificate", text="CN=bus has expired")
+        bus.busctl("cluster", "status", "-t", 60)
+        renew(-1, 5)  # short-lived, but new
+        bus.wait_problem("certificate", present=False)
+        renew(-345, 19.5)
+        bus.wait_problem("certificate", text="expires within 20 days")
+        renew(1, 365)
+        bus.wait_problem("certificate", text="not valid yet")
+        renew(-325, 40)
+        bus.wait_problem("certificate", present=False)
+
+
+tap.run("retention passes a stopped group", stopped_group, *SMALL)
+tap.run("a memory topic passes a stopped group", stopped_group, "--memory", "4m")
+tap.run("a certificate expires, and is renewed", certificate, needs=["openssl"])
+with cluster.Cluster(3, settings={**SETTINGS, "offsets.topic.num.partitions": 1}) as three:
+    tap.run("purges and acknowledgements outlast a fail-over", losses_in_a_cluster, three)
+    tap.run("the first host returns with an empty disk", reinstalled_first_host, three)
+tap.done()
