@@ -3,6 +3,7 @@
  */
 #include "broker.h"
 
+#include "api/admin/group_config.h"
 #include "api/api.h"
 #include "api/group/membership.h"
 #include "api/request/dead_letter_rights.h"
@@ -188,6 +189,8 @@ serve_call(void *context, struct peer_caller caller, const struct peer_call_requ
         renewal_serve(broker->api, request->data);
     else if (request->call == BROKER_CALL_PROBE)
         leader_wait_serve(broker->api, caller, request);
+    else if (request->call == GROUP_CALL_TOPICS)
+        group_config_serve_topics(broker->api, caller, request);
     else if (request->call >= TXN_CALL_ADMIT)
         txn_component_serve(broker->txns, caller, request);
     else

@@ -30,6 +30,7 @@ enum peer_call_type {
     LOG_CALL_FLUSH = 8,
     STATE_CALL_RENEW = 12,  /* the only call without a response */
     BROKER_CALL_PROBE = 14, /* see api/request/leader_wait.h */
+    GROUP_CALL_TOPICS = 15, /* see api/admin/group_config.h */
     TXN_CALL_ADMIT = 16,
     TXN_CALL_QUERY = 17,
     TXN_CALL_MARK = 18,

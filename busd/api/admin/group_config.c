@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * A client may change the settings of a group only if it may read the group's topics. An ACL on the
  * group replaces that right, except for the settings of dead letters.
+ *
+ * Only the coordinator knows those topics, but Kafka clients send the change to any broker. That
+ * broker therefore gets the list from the coordinator.
  */
 #include "api/admin/group_config.h"
 
@@ -8,11 +11,15 @@
 #include "api/request/checks.h"
 #include "api/request/dead_letter_rights.h"
 #include "api/request/denial.h"
+#include "api/request/proposal_iter.h"
 #include "api/request/request.h"
 #include "base/err.h"
+#include "base/programs.h"
+#include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "coordinator/group/subscription.h"
+#include "coordinator/state_log/state_log.h"
 #include "coordinator/state_log/unusable.h"
 #include "metadata/group_settings.h"
 #include "metadata/image.h"
@@ -23,27 +30,87 @@
 #include <stdio.h>
 #include <string.h>
 
+/* ---- at the coordinator ---------------------------------------------------------------------- */
+
+struct topic_list {
+    const struct metadata_image *image;
+    const struct topic_image *last; /* the offsets name a topic once for each partition */
+    struct buf *ids;
+};
+
+static void
+add_topic(struct topic_list *list, const char *name)
+{
+    const struct topic_image *topic = image_find_topic(list->image, name);
+    if (topic && topic != list->last)
+        buf_put(list->ids, &topic->id, sizeof topic->id);
+    list->last = topic;
+}
+
+static bool
+add_subscribed_topic(void *list, const char *bytes, size_t length)
+{
+    char name[CLUSTER_TOPIC_NAME_MAX + 1];
+    snprintf(name, sizeof name, "%.*s", (int)length, bytes);
+    add_topic(list, name);
+    return false;
+}
+
+static int
+add_committed_topic(
+    void *list, const char *topic, int32_t partition, const struct offsets_position *position)
+{
+    (void)partition;
+    (void)position;
+    add_topic(list, topic);
+    return 0;
+}
+
+/** Appends the ids of a group's topics to `ids`. Fails unless this broker can serve the group. */
+static int
+list_topics(const struct api_deps *deps, const char *id, struct buf *ids)
+{
+    struct topic_list list = {.image = &deps->controller->image, .ids = ids};
+
+    enum bus_err error = coordinator_ready(deps->coordinator, id);
+    if (error)
+        return err_set(error, "this broker cannot serve group %.100s", id);
+    if (state_log_check_usable(deps->state_log, STATE_LOG_GROUP_ID, id) < 0)
+        return -BUS_ERR_GROUP_AUTHORIZATION_FAILED;
+
+    const struct share_group *shared = share_groups_find(&deps->shares->groups, id);
+    for (const struct share_topic *t = shared ? shared->topics : NULL; t; t = t->hh.next)
+        buf_put(ids, &t->id, sizeof t->id);
+    for (const struct share_member *m = shared ? shared->members : NULL; m; m = m->hh.next)
+        for (int32_t i = 0; i < m->topics.count; i++)
+            add_topic(&list, m->topics.items[i]);
+
+    const struct group *group = groups_find(coordinator_groups(deps->coordinator), id);
+    if (group)
+        subscription_each_topic(group, add_subscribed_topic, &list);
+
+    int rc = offsets_each(deps->offsets, id, add_committed_topic, &list);
+    return buf_failed(ids) ? err_no_memory() : rc;
+}
+
+void
+group_config_serve_topics(
+    struct api *api, struct peer_caller caller, const struct peer_call_request *request)
+{
+    struct buf ids = {0};
+    int rc = list_topics(&api->deps, request->group_id, &ids);
+
+    const struct peer_call_response response = {.data = {ids.data, (int32_t)ids.length}};
+    peer_call_respond(api->deps.calls, caller, rc, &response);
+    buf_fini(&ids);
+}
+
+/* ---- at the broker that has the request ------------------------------------------------------ */
+
 static bool
 is_unreadable(const struct api_request *r, const struct topic_image *topic)
 {
     return topic && !request_access(r, topic).read;
-}
-
-static bool
-names_unreadable(void *r, const char *bytes, size_t length)
-{
-    char name[CLUSTER_TOPIC_NAME_MAX + 1];
-    snprintf(name, sizeof name, "%.*s", (int)length, bytes);
-    return is_unreadable(r, request_find_topic(r, name));
-}
-
-static int
-check_position(
-    void *r, const char *topic, int32_t partition, const struct offsets_position *position)
-{
-    (void)partition;
-    (void)position;
-    return is_unreadable(r, request_find_topic(r, topic)) ? -BUS_ERR_GROUP_AUTHORIZATION_FAILED : 0;
 }
 
 /** Checks the topics that every broker can derive from the metadata of a queue. */
@@ -58,23 +125,47 @@ may_read_queue(const struct api_request *r, const char *id)
                dead_letter_check_target(r, id, target) == 0);
 }
 
-/** Checks the topics of a group that this broker coordinates. */
-static bool
-may_read_group(struct api_request *r, const char *id)
+static int
+check_topic_ids(const struct api_request *r, struct bytes ids)
 {
-    if (state_log_check_usable(r->api->deps.state_log, STATE_LOG_GROUP_ID, id) < 0)
-        return request_is_admin(r); /* its topics are unknown */
-    const struct share_group *shared = share_groups_find(&r->api->deps.shares->groups, id);
-    for (const struct share_topic *t = shared ? shared->topics : NULL; t; t = t->hh.next)
-        if (is_unreadable(r, image_find_topic_by_id(request_cluster(r), &t->id)))
-            return false;
-    for (const struct share_member *m = shared ? shared->members : NULL; m; m = m->hh.next)
-        for (int32_t i = 0; i < m->topics.count; i++)
-            if (is_unreadable(r, request_find_topic(r, m->topics.items[i])))
-                return false;
-    const struct group *group = groups_find(coordinator_groups(r->api->deps.coordinator), id);
-    return (!group || subscription_each_topic(group, names_unreadable, r) != SUBSCRIPTION_FOUND) &&
-           offsets_each(r->api->deps.offsets, id, check_position, r) == 0;
+    struct uuid id;
+    for (int32_t i = 0; i < ids.len / (int32_t)sizeof id; i++) {
+        memcpy(&id, ids.data + (size_t)i * sizeof id, sizeof id);
+        if (is_unreadable(r, image_find_topic_by_id(request_cluster(r), &id)))
+            return -BUS_ERR_GROUP_AUTHORIZATION_FAILED;
+    }
+    return 0;
+}
+
+static int
+check_local_group(const struct api_request *r, const char *id)
+{
+    struct buf ids = {0};
+    int rc = list_topics(&r->api->deps, id, &ids);
+    if (rc == 0)
+        rc = check_topic_ids(r, (struct bytes){ids.data, (int32_t)ids.length});
+
+    buf_fini(&ids);
+    return rc;
+}
+
+/** Returns PEER_CALL_PENDING until the coordinator, broker `node`, has responded. */
+static int
+check_remote_group(struct api_request *r, const char *id, int32_t node)
+{
+    struct peer_call *call = proposal_iter_call(r);
+    struct peer_call_request request = {
+        .call = GROUP_CALL_TOPICS, .group_id = id, .user = "", .transactional_id = ""};
+
+    int rc = call->calls ? 0 : peer_call_start(r->api->deps.calls, call, node, &request, &r->task);
+    if (rc == 0)
+        rc = peer_call_check(call, node);
+    if (rc == 0)
+        rc = check_topic_ids(r, call->response.data);
+
+    if (rc != PEER_CALL_PENDING)
+        peer_call_end(call);
+    return rc;
 }
 
 static bool
@@ -87,6 +178,37 @@ may_read_all(const struct api_request *r)
             return false;
     }
     return true;
+}
+
+/**
+ * Checks that the client may read the group's topics. Returns 0, PROPOSAL_WAIT, REQUEST_TIMED_OUT,
+ * or GROUP_AUTHORIZATION_FAILED without a message.
+ */
+static int
+check_group(struct api_request *r, const char *id)
+{
+    if (!may_read_queue(r, id))
+        return -BUS_ERR_GROUP_AUTHORIZATION_FAILED;
+    if (!request_find_topic(r, OFFSETS_TOPIC)) /* no group exists yet */
+        return 0;
+
+    int32_t node = state_log_find_coordinator(r->api->deps.state_log, id);
+    bool is_remote = node >= 0 && node != request_cluster(r)->local_node;
+    int rc = is_remote ? check_remote_group(r, id, node) : check_local_group(r, id);
+    if (rc == 0 || rc == -BUS_ERR_GROUP_AUTHORIZATION_FAILED)
+        return rc;
+
+    /* The coordinator is down or loading. No list of topics could exclude such a client. */
+    if (rc < 0 && may_read_all(r))
+        return 0;
+
+    if (!proposal_iter_may_wait(r))
+        return err_set(BUS_ERR_REQUEST_TIMED_OUT,
+            "the settings of group %.100s were not changed, because its coordinator did not "
+            "respond: try again, or see '" BUSCTL " cluster status'",
+            id);
+    r->deadline_ms = request_now_ms(r) + PEER_CALL_POLL_MS;
+    return PROPOSAL_WAIT;
 }
 
 static const struct setting_change *
@@ -104,22 +226,25 @@ check_topics(struct api_request *r, const struct metadata_record *record)
     const char *id = record->name;
     bool has_acl =
         authorize_query(r->api, r->session, ACL_ALTER_CONFIGS, ACL_GROUP, id) == ACL_ALLOWED;
-    if (has_acl && !find_change(record, GROUP_DEAD_LETTER_TOPIC_NAME) &&
-        !find_change(record, GROUP_DEAD_LETTER_COPY_RECORD_ENABLE))
+    bool changes_letters = find_change(record, GROUP_DEAD_LETTER_TOPIC_NAME) ||
+                           find_change(record, GROUP_DEAD_LETTER_COPY_RECORD_ENABLE);
+    if (has_acl && !changes_letters)
         return 0;
-    bool groups_exist = request_find_topic(r, OFFSETS_TOPIC) != NULL;
-    bool is_coordinator =
-        groups_exist && coordinator_ready(r->api->deps.coordinator, id) == BUS_ERR_NONE;
-    const char *needed = NULL;
-    if (!may_read_queue(r, id) || (is_coordinator && !may_read_group(r, id)))
-        needed = "the right to read its topics";
-    else if (groups_exist && !is_coordinator && !has_acl && !may_read_all(r))
-        needed = "an ACL for AlterConfigs on the group, or sending the request to its coordinator";
-    if (!needed)
-        return 0;
-    return deny_request(r, BUS_ERR_GROUP_AUTHORIZATION_FAILED,
-        "%s (%s) is not authorized to change the settings of group %.100s: requires %s",
-        r->session->name, authorize_principal(r->api, r->session), id, needed);
+
+    int rc = check_group(r, id);
+    if (rc != -BUS_ERR_GROUP_AUTHORIZATION_FAILED)
+        return rc;
+
+    const char *principal = authorize_principal(r->api, r->session);
+    if (changes_letters)
+        return deny_request(r, BUS_ERR_GROUP_AUTHORIZATION_FAILED,
+            "%s (%s) is not authorized to change the dead-letter settings of group %.100s without "
+            "the right to read its topics",
+            r->session->name, principal, id);
+    return deny_operation(r, ACL_ALTER_CONFIGS, ACL_GROUP, id,
+        "%s (%s) is not authorized to change the settings of group %.100s: requires the right to "
+        "read its topics, or an ACL for AlterConfigs on the group",
+        r->session->name, principal, id);
 }
 
 /** Makes errors.deadletterqueue.user change together with `target`, and never without it. */
@@ -158,5 +283,5 @@ group_config_authorize(struct api_request *r, struct metadata_record *record)
     int rc = 0;
     if (!request_is_admin(r) && (rc = check_topics(r, record)) == 0 && target)
         rc = dead_letter_check_target(r, record->name, target);
-    return rc < 0 ? rc : record_user(r, record, change);
+    return rc != 0 ? rc : record_user(r, record, change);
 }

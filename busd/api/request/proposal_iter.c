@@ -12,6 +12,7 @@
 #include "controller/controller.h"
 #include "metadata/group_settings.h"
 #include "metadata/offsets_topic.h"
+#include "replication/call.h"
 
 #include <string.h>
 
@@ -31,6 +32,13 @@ proposal_iter_context(const struct api_request *r)
 {
     const struct proposal_iter *iter = r->state;
     return iter->context;
+}
+
+struct peer_call *
+proposal_iter_call(const struct api_request *r)
+{
+    const struct proposal_iter *iter = r->state;
+    return iter->call;
 }
 
 bool
@@ -193,9 +201,12 @@ resume_iteration(struct api_request *r)
         struct metadata_record record = {0};
         int rc = iter->ops->prepare(r, iter->index, &record);
         if (rc == PROPOSAL_WAIT) {
-            r->deadline_ms = iter->started_ms + iter->timeout_ms;
+            if (r->deadline_ms < 0)
+                r->deadline_ms = iter->started_ms + iter->timeout_ms;
             return HANDLED_PARKED;
         }
+        peer_call_end(iter->call);
+
         int32_t index = iter->index++;
         if (rc >= 0 && iter->has_timed_out)
             rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
@@ -225,6 +236,7 @@ static void
 cancel_iteration(struct api_request *r)
 {
     struct proposal_iter *iter = r->state;
+    peer_call_end(iter->call);
     for (int32_t i = 0; i < iter->capacity; i++) {
         controller_cancel(&iter->pending[i].proposal);
         setting_limits_end(r, &iter->pending[i].reservation);
@@ -257,8 +269,10 @@ proposal_iter_run(struct api_request *r, const struct proposal_iter *from)
     *iter = *from;
     iter->capacity = iter->are_independent && iter->count > 1 ? PENDING_MAX : 1;
     iter->pending = arena_array(&r->arena, (size_t)iter->capacity, sizeof *iter->pending);
-    if (!iter->pending)
+    iter->call = arena_alloc(&r->arena, sizeof *iter->call);
+    if (!iter->pending || !iter->call)
         return -BUS_ERR_NO_MEMORY;
+
     iter->started_ms = request_now_ms(r);
     /* Clients give up after a request.timeout.ms of their own, which has the same default. They
      * learn the reason only from an earlier response. */

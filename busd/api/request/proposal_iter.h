@@ -19,12 +19,14 @@
 struct api_request;
 struct metadata_delta;
 struct metadata_record;
+struct peer_call;
 struct pending_item;
 
 /** Results of the callbacks, besides 0 and negative errors. */
 enum {
-    PROPOSAL_NONE = 1,  /* prepare(): the item succeeds without a record */
-    PROPOSAL_WAIT = 2,  /* prepare(): it has called request_wait(); see proposal_iter_may_wait() */
+    PROPOSAL_NONE = 1, /* prepare(): the item succeeds without a record */
+    PROPOSAL_WAIT =
+        2, /* prepare(): it awaits an event or a deadline; see proposal_iter_may_wait() */
     PROPOSAL_AGAIN = 3, /* finish(): the item has further records */
 };
 
@@ -59,6 +61,7 @@ struct proposal_iter {
     int64_t started_ms;
     struct pending_item *pending; /* `capacity` slots */
     int32_t pending_count, capacity;
+    struct peer_call *call;
     bool awaits_barrier;
     bool has_timed_out; /* the remaining items fail without being proposed */
     int error;          /* fails the request */
@@ -72,6 +75,12 @@ int proposal_iter_run(struct api_request *r, const struct proposal_iter *iter);
 
 /** Returns the `context` of the request's iteration. */
 void *proposal_iter_context(const struct api_request *r);
+
+/**
+ * Returns a call (borrowed) with which prepare() may query another broker. It lasts while prepare()
+ * returns PROPOSAL_WAIT; the iteration ends it after any other result, and with the request.
+ */
+struct peer_call *proposal_iter_call(const struct api_request *r);
 
 /** Returns true until the request has used up the time in which prepare() may wait. */
 bool proposal_iter_may_wait(const struct api_request *r);

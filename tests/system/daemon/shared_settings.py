@@ -7,8 +7,10 @@ import cluster
 import cluster_load
 import harness
 import tap
+from wire_client import connection  # cluster_load has added its directory to the path
 
-TOPIC, BROKER = 2, 4
+TOPIC, BROKER, GROUP = 2, 4, 32
+GROUP_AUTHORIZATION_FAILED = 30
 APPEND = 2
 EVERYONE, RETENTION = "allow.everyone.if.no.acl.found", "log.retention.ms"
 MIN_ISR = "min.insync.replicas"
@@ -167,6 +169,26 @@ def queue_before_upgrade():
         bus.busctl("topic", "delete", "q")
 
 
+def group_settings():
+    def change(broker, groups):
+        configs = [{"Name": "share.auto.offset.reset", "ConfigOperation": 0, "Value": "earliest"}]
+        rows = [{"ResourceType": GROUP, "ResourceName": g, "Configs": configs} for g in groups]
+        with connection.Client(broker.kafka()[0]) as anonymous:
+            response = anonymous.call("IncrementalAlterConfigs", 0, Resources=rows)
+        return [row["ErrorCode"] for row in response["Responses"]]
+
+    with cluster.Cluster(2, settings={**LISTENER, "offsets.topic.num.partitions": 1}) as (a, b):
+        for topic in "open", "closed":
+            a.busctl("topic", "create", topic)
+            a.busctl("produce", topic, stdin="x\n")
+            a.busctl("consume", "-G", f"of-{topic}", "-c", 1, topic)
+        a.busctl("acl", "add", "--exclusive", "anna", "-t", "closed", "-o", "read")
+
+        for broker in a, b:
+            errors = change(broker, ["new", "of-closed", "of-open"])
+            assert errors == [0, GROUP_AUTHORIZATION_FAILED, 0], errors
+
+
 def short_timeout():
     with cluster.Cluster(2) as (a, b):
         a.busctl("config", "set", "request.timeout.ms=100")
@@ -182,4 +204,5 @@ tap.run("health names a value that left the files before the upgrade", deleted_b
 tap.run("a restore keeps static values, and health names those that the file lacks", restored)
 tap.run("version 5 stores nothing that an older busd rejects", queue_before_upgrade)
 tap.run("a short request.timeout.ms leaves the time to undo it", short_timeout)
+tap.run("each broker decides on a group's settings as its coordinator does", group_settings)
 tap.done()
