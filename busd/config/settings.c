@@ -59,11 +59,36 @@ const struct setting_table setting_table_broker = {"busd", broker_defs, BROKER_S
 bool
 setting_is_shared(unsigned broker_id)
 {
-    return broker_id >= setting_table_topic.parent_first || broker_id == BROKER_SUPER_USERS ||
-           broker_id == BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND ||
-           broker_id == BROKER_DELETE_TOPIC_ENABLE || broker_id == BROKER_CLUSTER_VOTERS ||
-           broker_id == BROKER_CLUSTER_AUTO_REBALANCE ||
-           broker_id == BROKER_CLUSTER_REBALANCE_BYTES_PER_SECOND;
+    switch (broker_id) {
+    /* A client could get around a rule by choosing another broker. */
+    case BROKER_SUPER_USERS:
+    case BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND:
+    case BROKER_AUTO_CREATE_TOPICS_ENABLE:
+    case BROKER_DELETE_TOPIC_ENABLE:
+
+    /* A new controller would decide differently. */
+    case BROKER_CLUSTER_VOTERS:
+    case BROKER_CLUSTER_AUTO_REBALANCE:
+    case BROKER_CLUSTER_REBALANCE_BYTES_PER_SECOND:
+    case BROKER_BROKER_RESTART_GRACE_MS:
+
+    /* One broker would expire what another one considers alive, and renews too rarely. */
+    case BROKER_BROKER_SESSION_TIMEOUT_MS:
+    case BROKER_REPLICA_LAG_TIME_MAX_MS:
+    case BROKER_OFFSETS_RETENTION_MINUTES:
+    case BROKER_PRODUCER_ID_EXPIRATION_MS:
+    case BROKER_TRANSACTIONAL_ID_EXPIRATION_MS:
+
+    /* A new coordinator would reject the clients of the previous one. */
+    case BROKER_GROUP_MIN_SESSION_TIMEOUT_MS:
+    case BROKER_GROUP_MAX_SESSION_TIMEOUT_MS:
+    case BROKER_GROUP_MAX_SIZE:
+    case BROKER_TRANSACTION_MAX_TIMEOUT_MS:
+        return true;
+
+    default: /* the defaults of groups and topics are last in the table */
+        return broker_id >= setting_table_group.parent_first;
+    }
 }
 
 void

@@ -130,7 +130,7 @@ struct settings {
 
 /**
  * Returns true for a broker setting that must be equal on all brokers of a cluster, and so is taken
- * from the metadata only: the defaults of topics, the access rules and the number of voters.
+ * from the metadata only: the defaults of topics and groups, access rules, timeouts and others.
  */
 bool setting_is_shared(unsigned broker_id);
 

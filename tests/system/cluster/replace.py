@@ -154,7 +154,7 @@ def majority_is_lost():
     b.kill()
     c.kill()
     # Nothing but the session timeout tells a broker that starts that the others are gone.
-    a.start("--set", "broker.session.timeout.ms=1000")
+    a.start()
     plan = wait_for_plan(a)
     for text in ("gives up brokers 2, 3", "a majority of the voters", "solo-0 loses all its"):
         assert text in plan, plan

@@ -169,6 +169,17 @@ def queue_before_upgrade():
         bus.busctl("topic", "delete", "q")
 
 
+def one_file_differs():
+    changes = {"broker.session.timeout.ms": 90000, "auto.create.topics.enable": "false"}
+    with cluster.Cluster(2) as brokers:
+        a, b = brokers
+        before = {name: state(a, name) for name in changes}
+        restart(b, changes)
+
+        expect_problem(brokers, a, "broker.session.timeout.ms does not have the value in")
+        assert {name: state(b, name) for name in changes} == before
+
+
 def group_settings():
     def change(broker, groups):
         configs = [{"Name": "share.auto.offset.reset", "ConfigOperation": 0, "Value": "earliest"}]
@@ -205,4 +216,5 @@ tap.run("a restore keeps static values, and health names those that the file lac
 tap.run("version 5 stores nothing that an older busd rejects", queue_before_upgrade)
 tap.run("a short request.timeout.ms leaves the time to undo it", short_timeout)
 tap.run("each broker decides on a group's settings as its coordinator does", group_settings)
+tap.run("one file changes neither the session timeout nor automatic creation", one_file_differs)
 tap.done()
