@@ -20,6 +20,7 @@
 #include "transport/join.h"
 #include "transport/key.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -87,13 +88,6 @@ parse_addresses(const struct settings *settings, struct cluster_addresses *addre
         return rc;
     rc = endpoint_check_advertised(name, &addresses->advertised);
     return advertised[0] ? rc : err_hint(rc, "or also set cluster.advertised.listener");
-}
-
-int
-cluster_join_check_config(const struct config *config)
-{
-    struct cluster_addresses addresses;
-    return parse_addresses(&config->settings, &addresses);
 }
 
 static const char *
@@ -175,15 +169,21 @@ has_been_member(const struct controller *controller)
     return controller_is_member(controller) || controller->image.admission.revocation_count > 0;
 }
 
+/** Standard input and pipes could block, and can be read only once. */
+static bool
+is_stream(const char *path)
+{
+    struct stat status;
+    return strcmp(path, "-") == 0 || (stat(path, &status) == 0 && !S_ISREG(status.st_mode));
+}
+
 /** A member needs its token no longer, but one of another cluster shows a mistake. */
 static int
 check_old_token(const struct local_member *m, const char *token_path)
 {
     struct join_token token;
-    struct stat status;
-    /* Standard input and pipes could block. */
-    if (strcmp(token_path, "-") == 0 || stat(token_path, &status) < 0 || !S_ISREG(status.st_mode) ||
-        token_read(token_path, &token) < 0 || strcmp(token.cluster_id, cluster_id(m)) == 0)
+    if (is_stream(token_path) || token_read(token_path, &token) < 0 ||
+        strcmp(token.cluster_id, cluster_id(m)) == 0)
         return 0;
     return err_set(BUS_ERR_INVALID_CONFIG,
         "cannot join cluster %s: %s belongs to broker %d of another cluster, %s; use an empty data "
@@ -192,40 +192,77 @@ check_old_token(const struct local_member *m, const char *token_path)
         token_path);
 }
 
+/** Checks the configuration of a broker that is not a member of a cluster. */
 static int
-check_no_listener(const struct local_member *m, const char *token_path)
+check_single_broker(const struct config *config, bool is_joining)
 {
-    if (controller_is_member(m->controller))
-        return err_set(BUS_ERR_INVALID_CONFIG,
-            "%s belongs to broker %d of a cluster: start busd with --set "
-            "cluster.listener=HOST:PORT",
-            m->data_dir, controller_node_id(m->controller));
-    if (token_path && !has_been_member(m->controller))
+    const struct settings *settings = &config->settings;
+    bool has_all_roles = settings_list_has(settings, BROKER_NODE_ROLES, "replica") &&
+                         settings_list_has(settings, BROKER_NODE_ROLES, "voter");
+
+    if (!has_all_roles && !is_joining)
+        return err_set(BUS_ERR_INVALID_CONFIG, "a single broker needs node.roles=replica,voter: "
+                                               "remove the setting, or join a cluster");
+    if (is_joining && settings_text(settings, BROKER_CLUSTER_LISTENER)[0] == '\0')
         return err_set(BUS_ERR_INVALID_CONFIG,
             "joining with the token in %s needs the address at which the other brokers reach this "
             "one: set cluster.listener=HOST:PORT",
-            token_path);
+            config->token);
     return 0;
 }
 
-/** Dropping the replica role must not be a way around the checks of a drain. */
-static int
-check_roles(const struct controller *controller, bool is_joining)
+static bool
+lacks_file(const char *data_dir, const char *name)
 {
-    uint8_t omitted = controller_omitted_roles(controller);
+    char path[CONFIG_PATH_BYTES_MAX + 16];
+    snprintf(path, sizeof path, "%s/%s", data_dir, name);
+    return access(path, F_OK) < 0 && errno == ENOENT;
+}
+
+int
+cluster_join_check_config(const struct config *config, const char *data_dir)
+{
+    struct cluster_addresses addresses;
+    int rc = parse_addresses(&config->settings, &addresses);
+    if (rc < 0)
+        return rc;
+
+    /* With one of these files, only the metadata shows whether the broker is a member. */
+    if (!lacks_file(data_dir, "cluster.key") || !lacks_file(data_dir, "cluster.members"))
+        return 0;
+
+    bool is_joining = config->token[0] != '\0';
+    rc = check_single_broker(config, is_joining);
+    if (rc < 0 || !is_joining || is_stream(config->token))
+        return rc;
+
+    struct join_token token;
+    return token_read(config->token, &token);
+}
+
+int
+cluster_join_check_membership(
+    const struct config *config, const char *data_dir, const struct controller *controller)
+{
+    if (!controller_is_member(controller))
+        return check_single_broker(config, config->token[0] && !has_been_member(controller));
+
+    /* Dropping the replica role must not be a way around the checks of a drain. */
     int32_t node = controller_node_id(controller);
-    if (omitted != 0 && !is_joining && !controller_is_member(controller))
-        return err_set(BUS_ERR_INVALID_CONFIG, "a single broker needs node.roles=replica,voter: "
-                                               "remove the setting, or join a cluster");
     const struct node_info *self = image_find_node(&controller->image, node);
-    if ((omitted & NODE_ROLE_REPLICA) && controller_is_member(controller) && self &&
+    if (!settings_list_has(&config->settings, BROKER_NODE_ROLES, "replica") && self &&
         node_has_role(self, NODE_ROLE_REPLICA) &&
         image_count_replicas(&controller->image, node) > 0)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "node.roles lacks \"replica\", but broker %d has replicas: start it with that role, "
-            "and "
-            "run `" BUSCTL " cluster drain %d` first",
+            "and run `" BUSCTL " cluster drain %d` first",
             node, node);
+
+    if (settings_text(&config->settings, BROKER_CLUSTER_LISTENER)[0] == '\0')
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "%s belongs to broker %d of a cluster: start busd with --set "
+            "cluster.listener=HOST:PORT",
+            data_dir, node);
     return 0;
 }
 
@@ -242,11 +279,10 @@ cluster_join_open(const struct config *config, const char *data_dir, struct cont
     if (rc == 0)
         rc = version_check_local(&controller->image);
     if (rc == 0)
-        rc = check_roles(controller, token_path && !has_been_member(controller));
-    if (rc < 0)
+        rc = cluster_join_check_membership(config, data_dir, controller);
+    if (rc < 0 || listener[0] == '\0')
         return rc;
-    if (listener[0] == '\0')
-        return check_no_listener(&m, token_path);
+
     snprintf(m.key_path, sizeof m.key_path, "%s/cluster.key", data_dir);
     snprintf(m.members_path, sizeof m.members_path, "%s/cluster.members", data_dir);
     rc = load_key(&m);

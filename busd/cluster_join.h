@@ -9,9 +9,19 @@ struct config;
 struct controller;
 struct transport;
 
-/** Validates the addresses in the cluster.* settings, without using them. Returns 0 or
- * INVALID_CONFIG. */
-int cluster_join_check_config(const struct config *config);
+/**
+ * Validates the addresses in the cluster.* settings, without using them. If `data_dir` has never
+ * been part of a cluster, also validates the roles and the token. Returns 0, INVALID_CONFIG or the
+ * error of the token's file. Blocks: for the disk.
+ */
+int cluster_join_check_config(const struct config *config, const char *data_dir);
+
+/**
+ * Checks that the roles and the cluster.listener in `config` suit the broker that `controller`
+ * describes. Returns 0 or INVALID_CONFIG.
+ */
+int cluster_join_check_membership(
+    const struct config *config, const char *data_dir, const struct controller *controller);
 
 /**
  * Joins a cluster if there is a token and the data directory is not a member yet. Then creates

@@ -13,11 +13,11 @@
 #include "broker.h"
 #include "cluster_join.h"
 #include "config/config_file.h"
+#include "config_check.h"
 #include "console/console.h"
 #include "controller/controller.h"
 #include "controller/join_handler.h"
 #include "daemon_internal.h"
-#include "directories.h"
 #include "environment.h"
 #include "graceful_stop.h"
 #include "http/server.h"
@@ -93,14 +93,12 @@ start_process(struct daemon *d)
 }
 
 static int
-start_directories(struct daemon *d)
+start_configuration(struct daemon *d)
 {
     int rc = config_data_dir(&d->config->settings, d->data_dir);
     if (rc == 0)
         rc = config_socket_path(&d->config->settings, d->socket);
-    if (rc == 0)
-        rc = directories_create_data(d->data_dir);
-    return rc < 0 ? rc : directories_create_socket(d->socket);
+    return rc < 0 ? rc : config_check(d->config, DIRECTORIES_CREATE);
 }
 
 static int
@@ -783,12 +781,31 @@ on_terminate(void *context)
     loop_stop(d->loop);
 }
 
+/** Applies the configuration file only if busd could also restart with it. */
+static int
+reload_config(struct daemon *d)
+{
+    struct config loaded;
+    int rc = config_load(&d->config->flags, &loaded);
+    if (rc < 0)
+        return rc;
+
+    rc = config_check(&loaded, DIRECTORIES_CHECK);
+    if (rc == 0)
+        rc = cluster_join_check_membership(&loaded, d->data_dir, &d->controller);
+    if (rc == 0)
+        rc = config_apply(d->config, &loaded);
+
+    config_fini(&loaded);
+    return rc;
+}
+
 static void
 on_reload(void *context)
 {
     struct daemon *d = context;
     systemd_notify_reloading();
-    if (config_reload(d->config) < 0) {
+    if (reload_config(d) < 0) {
         trace(TRACE_ERROR, "cannot reload the configuration; keeping the current one: %s",
             err_text());
     } else {
@@ -834,7 +851,7 @@ struct component {
 /* Each component depends on those before it, and cleans up after itself if its start fails. */
 static const struct component components[] = {
     {start_process, NULL},
-    {start_directories, NULL},
+    {start_configuration, NULL},
     {start_loop, stop_loop},
     {start_flusher, stop_flusher},
     {start_storage, stop_storage},

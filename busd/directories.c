@@ -5,10 +5,12 @@
 
 #include "base/err.h"
 #include "base/trusted_path.h"
+#include "config/config_file.h"
 #include "storage/segment/files.h"
 
 #include <errno.h>
 #include <fcntl.h>
+#include <libgen.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -16,6 +18,9 @@
 #include <unistd.h>
 
 enum { PATH_BYTES_MAX = 256 };
+
+/* A result besides 0 and errors: a start would set the directory up, so the check ends here. */
+enum { WOULD_SET_UP = 1 };
 
 /** Syncs the parent of a new directory. Otherwise a crash could lose it with all its contents. */
 static int
@@ -32,15 +37,40 @@ sync_parent(const char *path)
     return rc;
 }
 
-static int
-create_dir(const char *path, mode_t mode)
+/** Returns true if a directory is missing and can be created. Otherwise sets errno like mkdir(). */
+static bool
+can_create(const char *path, enum directories_mode mode)
 {
-    if (mkdir(path, mode) == 0)
+    struct stat st;
+    if (lstat(path, &st) == 0)
+        errno = EEXIST;
+    if (errno != ENOENT)
+        return false;
+
+    if (mode == DIRECTORIES_CHECK_SERVICE &&
+        (strcmp(path, CONFIG_SYSTEM_DATA_DIR) == 0 || strcmp(path, CONFIG_SYSTEM_SOCKET_DIR) == 0))
+        return true;
+
+    char copy[PATH_BYTES_MAX];
+    snprintf(copy, sizeof copy, "%s", path);
+    return access(dirname(copy), W_OK | X_OK) == 0;
+}
+
+static int
+create_dir(const char *path, mode_t permissions, enum directories_mode mode)
+{
+    if (mode == DIRECTORIES_CREATE && mkdir(path, permissions) == 0)
         return sync_parent(path);
+    if (mode != DIRECTORIES_CREATE && can_create(path, mode))
+        return WOULD_SET_UP;
+
     if (errno == EEXIST)
         return 0;
     int error = errno;
-    if (error == EACCES || error == EPERM || error == EROFS)
+    if (error == EROFS)
+        return err_hint(err_sys(error, "cannot create directory %s", path),
+            "create it, and under systemd add it to ReadWritePaths=; or choose another directory");
+    if (error == EACCES || error == EPERM)
         return err_hint(
             err_sys(error, "cannot create directory %s as uid %u", path, (unsigned)geteuid()),
             "create it and make this user its owner, or choose another directory");
@@ -50,17 +80,17 @@ create_dir(const char *path, mode_t mode)
 
 /** Checks before, so that nothing is created through another user's link, and after a race. */
 static int
-make_dir(const char *path, mode_t mode)
+make_dir(const char *path, mode_t permissions, enum directories_mode mode)
 {
     int rc = trusted_path_check(path, TRUSTED_PARENT);
     if (rc == 0)
-        rc = create_dir(path, mode);
-    return rc < 0 ? rc : trusted_path_check(path, TRUSTED_FILE);
+        rc = create_dir(path, permissions, mode);
+    return rc != 0 ? rc : trusted_path_check(path, TRUSTED_FILE);
 }
 
 /** Creates the missing parent directories of `path`. */
 static int
-make_parents(const char *path)
+make_parents(const char *path, enum directories_mode mode)
 {
     char dir[PATH_BYTES_MAX];
     size_t n = strlen(path);
@@ -73,8 +103,8 @@ make_parents(const char *path)
         dir[i] = '\0';
         if (access(dir, F_OK) == 0)
             continue;
-        int rc = make_dir(dir, 0755);
-        if (rc < 0)
+        int rc = make_dir(dir, 0755, mode);
+        if (rc != 0)
             return rc;
     }
     return 0;
@@ -120,7 +150,7 @@ stop_at_entry(void *context, int dir_fd, const char *name)
  * between.
  */
 static int
-restrict_if_empty(const char *path, const struct stat *st)
+restrict_if_empty(const char *path, const struct stat *st, enum directories_mode mode)
 {
     static const char *const shared[] = {"/tmp", "/var/tmp", "/dev/shm"};
     for (size_t i = 0; i < sizeof shared / sizeof *shared; i++) {
@@ -132,29 +162,35 @@ restrict_if_empty(const char *path, const struct stat *st)
     if (st->st_uid != geteuid() || (st->st_mode & 07777) != 01777 ||
         files_for_each(path, stop_at_entry, NULL) != 0)
         return 0;
+    if (mode != DIRECTORIES_CREATE)
+        return WOULD_SET_UP;
     return chmod(path, 0700) == 0 ? 0 : err_sys(errno, "cannot change the mode of %s", path);
 }
 
 int
-directories_create_data(const char *path)
+directories_prepare_data(const char *path, enum directories_mode mode)
 {
     struct stat st;
-    int rc = make_parents(path);
+    int rc = make_parents(path, mode);
     if (rc == 0)
-        rc = make_dir(path, 0700);
+        rc = make_dir(path, 0700, mode);
     if (rc == 0)
         rc = check_dir(path, &st);
     if (rc == 0)
-        rc = restrict_if_empty(path, &st);
+        rc = restrict_if_empty(path, &st, mode);
     if (rc == 0)
         rc = trusted_path_check(path, TRUSTED_PRIVATE);
     if (rc < 0)
         return err_prefix(rc, "data directory %s", path);
+    if (rc == WOULD_SET_UP)
+        return 0;
+
     if (access(path, R_OK | W_OK | X_OK) == 0)
         return err_prefix(files_for_each(path, check_entry, &path), "data directory %s", path);
     if (errno == EROFS)
         return err_hint(err_sys(errno, "cannot write to data directory %s", path),
-            "remount it, or choose another directory with --data");
+            "under systemd, add it to ReadWritePaths=; otherwise remount it, or choose another "
+            "directory with --data");
     rc = err_sys(errno, "data directory %s is owned by uid %u, but busd runs as uid %u", path,
         (unsigned)st.st_uid, (unsigned)geteuid());
     return err_hint(
@@ -176,22 +212,46 @@ check_private(const char *path)
         path, (unsigned)geteuid());
 }
 
+/** Checks that the socket `path` can be created in `dir`, its directory. */
+static int
+check_socket_path(const char *path, const char *dir)
+{
+    struct stat st;
+    if (lstat(path, &st) == 0 && !S_ISSOCK(st.st_mode))
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "%s exists and is not a socket; move it or choose another --socket", path);
+    if (access(dir, W_OK | X_OK) < 0)
+        return err_hint(
+            err_sys(errno, "cannot bind to %s", path), "its directory must exist and be writable");
+    return 0;
+}
+
 int
-directories_create_socket(const char *path)
+directories_prepare_socket(const char *path, enum directories_mode mode)
 {
     char dir[PATH_BYTES_MAX], private_dir[64];
     const char *slash = strrchr(path, '/');
-    if (!slash || slash == path)
-        return err_prefix(
-            trusted_path_check(slash ? "/" : ".", TRUSTED_PARENT), "socket directory");
+    if (!slash || slash == path) {
+        const char *parent = slash ? "/" : ".";
+        int rc = trusted_path_check(parent, TRUSTED_PARENT);
+        return rc < 0 ? err_prefix(rc, "socket directory") : check_socket_path(path, parent);
+    }
+
     size_t n = (size_t)(slash - path);
     if (n >= sizeof dir)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "the path %s is too long", path);
     memcpy(dir, path, n);
     dir[n] = '\0';
     snprintf(private_dir, sizeof private_dir, "/tmp/shmbus-%u", (unsigned)geteuid());
-    if (strcmp(dir, private_dir) != 0)
-        return err_prefix(make_dir(dir, 0755), "socket directory");
-    int rc = create_dir(dir, 0700);
-    return rc < 0 ? err_prefix(rc, "socket directory") : check_private(dir);
+    bool is_private = strcmp(dir, private_dir) == 0;
+
+    int rc = is_private ? create_dir(dir, 0700, mode) : make_dir(dir, 0755, mode);
+    if (rc < 0)
+        return err_prefix(rc, "socket directory");
+    if (rc == WOULD_SET_UP)
+        return 0;
+
+    if (is_private)
+        rc = check_private(dir);
+    return rc < 0 ? rc : check_socket_path(path, dir);
 }

@@ -839,6 +839,8 @@ libbusd_la_SOURCES += \
 	busd/http_routes.h \
 	busd/cluster_join.c \
 	busd/cluster_join.h \
+	busd/config_check.c \
+	busd/config_check.h \
 	busd/sd_notify.c \
 	busd/sd_notify.h
 

@@ -8,16 +8,21 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "base/trace.h"
-#include "cluster_join.h"
 #include "config/config_file.h"
+#include "config_check.h"
 #include "daemon.h"
 #include "process/fd.h"
 #include "runtime/crash.h"
 #include "runtime/host_memory.h"
 
+#include <errno.h>
+#include <grp.h>
 #include <malloc.h>
 #include <openssl/crypto.h>
+#include <pwd.h>
+#include <stdlib.h>
 #include <sysexits.h>
+#include <unistd.h>
 
 enum {
     EXIT_OK = 0,
@@ -68,6 +73,30 @@ report_failure(enum config_command command, int rc)
     return rc == -BUS_ERR_INVALID_CONFIG ? EX_CONFIG : EXIT_FAILED;
 }
 
+/**
+ * Root can read a key or enter a directory that the service cannot, so its check of the service's
+ * configuration continues as the user of shmbus.service, if that exists.
+ */
+static int
+become_service_user(void)
+{
+    static const char name[] = "shmbus";
+    const struct passwd *user = geteuid() == 0 ? getpwnam(name) : NULL;
+    if (!user)
+        return 0;
+
+    uid_t uid = user->pw_uid;
+    gid_t gid = user->pw_gid;
+    if (initgroups(name, gid) < 0 || setgid(gid) < 0 || setuid(uid) < 0)
+        return err_sys(errno, "cannot check the configuration as user %s", name);
+
+    /* These would select a personal configuration file. */
+    unsetenv("HOME");
+    unsetenv("XDG_CONFIG_HOME");
+    printf("user: %s\n", name);
+    return 0;
+}
+
 static int
 check_config(const struct config *config)
 {
@@ -75,12 +104,18 @@ check_config(const struct config *config)
     int rc = config_data_dir(&config->settings, data);
     if (rc == 0)
         rc = config_socket_path(&config->settings, socket);
-    if (rc == 0)
-        rc = cluster_join_check_config(config);
     if (rc < 0)
         return report_failure(CONFIG_CHECK, rc);
-    printf("configuration: %s\ndata: %s\nsocket: %s\nall settings are valid\n",
-        config->file[0] ? config->file : "no file", data, socket);
+
+    printf("configuration: %s\ndata: %s\nsocket: %s\n", config->file[0] ? config->file : "no file",
+        data, socket);
+    fflush(stdout);
+
+    rc = config_check(config, config->flags.system ? DIRECTORIES_CHECK_SERVICE : DIRECTORIES_CHECK);
+    if (rc < 0)
+        return report_failure(CONFIG_CHECK, rc);
+
+    puts("all settings are valid");
     return EXIT_OK;
 }
 
@@ -89,7 +124,10 @@ run(enum config_command command, const struct config_flags *flags, int64_t start
 {
     static struct config config;
     settings_fit_defaults(host_memory_bytes());
-    int rc = config_load(flags, &config);
+
+    int rc = command == CONFIG_CHECK && flags->system ? become_service_user() : 0;
+    if (rc == 0)
+        rc = config_load(flags, &config);
     if (rc < 0) {
         report_failure(command, rc);
         return EX_CONFIG;

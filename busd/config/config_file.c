@@ -273,7 +273,7 @@ config_data_dir(const struct settings *settings, char path[CONFIG_PATH_BYTES_MAX
     if (set[0] != '\0')
         fits = format_absolute(path, set);
     else if (geteuid() == 0)
-        fits = format_path(path, "/var/lib/shmbus", "");
+        fits = format_path(path, CONFIG_SYSTEM_DATA_DIR, "");
     else if (getenv_dir("XDG_STATE_HOME"))
         fits = format_path(path, getenv_dir("XDG_STATE_HOME"), "/shmbus");
     else if (getenv_dir("HOME"))
@@ -293,7 +293,7 @@ config_socket_path(const struct settings *settings, char path[CONFIG_PATH_BYTES_
     if (set[0] != '\0')
         fits = format_path(path, set, "");
     else if (geteuid() == 0)
-        fits = format_path(path, "/run/shmbus/bus.sock", "");
+        fits = format_path(path, CONFIG_SYSTEM_SOCKET_DIR, "/bus.sock");
     else if (getenv_dir("XDG_RUNTIME_DIR"))
         fits = format_path(path, getenv_dir("XDG_RUNTIME_DIR"), "/shmbus/bus.sock");
     else {
@@ -431,6 +431,11 @@ apply_system_defaults(struct settings *settings)
         rc = settings_set(settings, BROKER_LISTENERS, "");
     if (rc == 0 && !settings_is_set(settings, BROKER_SOCKET_MODE))
         rc = settings_set(settings, BROKER_SOCKET_MODE, "0666");
+
+    if (rc == 0 && settings_text(settings, BROKER_DATA_DIR)[0] == '\0')
+        rc = settings_set(settings, BROKER_DATA_DIR, CONFIG_SYSTEM_DATA_DIR);
+    if (rc == 0 && settings_text(settings, BROKER_SOCKET_PATH)[0] == '\0')
+        rc = settings_set(settings, BROKER_SOCKET_PATH, CONFIG_SYSTEM_SOCKET_DIR "/bus.sock");
     return rc;
 }
 
@@ -517,13 +522,7 @@ apply_dynamic(struct settings *settings, const struct settings *loaded)
 }
 
 int
-config_reload(struct config *config)
+config_apply(struct config *config, const struct config *loaded)
 {
-    struct config loaded;
-    int rc = config_load(&config->flags, &loaded);
-    if (rc < 0)
-        return rc;
-    rc = apply_dynamic(&config->settings, &loaded.settings);
-    config_fini(&loaded);
-    return rc;
+    return apply_dynamic(&config->settings, &loaded->settings);
 }

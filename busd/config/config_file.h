@@ -10,6 +10,10 @@
 
 enum { CONFIG_SETS_MAX = 256, CONFIG_PATH_BYTES_MAX = 256 };
 
+/** The default directories of root and of the system service. */
+#define CONFIG_SYSTEM_DATA_DIR "/var/lib/shmbus"
+#define CONFIG_SYSTEM_SOCKET_DIR "/run/shmbus"
+
 /** The parsed command line. It is kept because SIGHUP applies it again after rereading the file. */
 struct config_flags {
     const char *file;   /* --config, or NULL for the default paths; all strings are borrowed */
@@ -60,11 +64,10 @@ void config_fini(struct config *config);
 int config_read(FILE *stream, const char *path, struct settings *settings);
 
 /**
- * Reloads the file and the flags. Dynamic settings are applied; a changed setting that requires a
- * restart is logged and keeps its value. Returns 0 or a negative error; an invalid configuration
- * changes nothing.
+ * Gives `config` the dynamic settings of `loaded`, which the caller has validated. A changed
+ * setting that requires a restart is logged and keeps its value. Returns 0 or NO_MEMORY.
  */
-int config_reload(struct config *config);
+int config_apply(struct config *config, const struct config *loaded);
 
 /**
  * Stores the effective data directory, or its default, in `path`. Returns 0, or INVALID_CONFIG if

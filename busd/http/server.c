@@ -179,7 +179,7 @@ run_server(void *context)
 
 /* ---- opening and closing --------------------------------------------------------------------- */
 
-/** Determines the address, checks that it is safe to serve, and loads the certificate. */
+/** Determines the address, and loads the certificate. */
 static int
 configure(struct http_server *server, const char *text, struct address *address)
 {
@@ -191,8 +191,28 @@ configure(struct http_server *server, const char *text, struct address *address)
     server->is_loopback = address_is_loopback(address);
     if (server->endpoint.tls)
         return err_prefix(tls_open(server->settings, &server->tls), "http.listener=%s", text);
-    if (server->is_loopback ||
-        settings_int(server->settings, BROKER_HTTP_ANONYMOUS_ACCESS) != HTTP_ANONYMOUS_NONE)
+    return 0;
+}
+
+int
+http_server_check_config(const struct settings *settings)
+{
+    const char *text = settings_text(settings, BROKER_HTTP_LISTENER);
+    if (text[0] == '\0')
+        return 0;
+
+    struct endpoint endpoint;
+    struct address address;
+    int rc = endpoint_parse_http(text, &endpoint);
+    if (rc == 0)
+        rc = address_resolve(&endpoint, &address);
+    if (rc < 0)
+        return rc;
+
+    if (endpoint.tls)
+        return err_prefix(tls_check_config(settings), "http.listener=%s", text);
+    if (address_is_loopback(&address) ||
+        settings_int(settings, BROKER_HTTP_ANONYMOUS_ACCESS) != HTTP_ANONYMOUS_NONE)
         return 0;
     return err_set(BUS_ERR_INVALID_CONFIG,
         "http.listener=%s is reachable from the network, where a login needs TLS: use https:// or "

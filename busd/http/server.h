@@ -23,6 +23,14 @@ struct http_server_options {
     bool is_system; /* only the groups of the system service need no login */
 };
 
+struct settings;
+
+/**
+ * Checks that http.listener is empty or safe to serve, and that its certificate loads. It must pass
+ * before http_server_open(). Returns 0, INVALID_CONFIG or a system error. Blocks: for the disk.
+ */
+int http_server_check_config(const struct settings *settings);
+
 /**
  * Starts listening, or logs a warning if the address cannot be bound. Sets `*server` to NULL if
  * http.listener is empty. Returns 0, INVALID_CONFIG or a system error. Blocks: to read

@@ -4,6 +4,7 @@
 #include "network/tcp_listener.h"
 
 #include "api/request/placement.h"
+#include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"
@@ -366,25 +367,55 @@ on_tunnel_accept(void *context, unsigned what)
 
 /* ---- listening ------------------------------------------------------------------------------ */
 
-static int
-check_endpoint_security(const struct settings *settings, const struct tcp_endpoint *endpoint)
+static bool
+admits_anonymous_remote(
+    const struct settings *settings, const struct endpoint *spec, const struct address *address)
 {
     bool certified =
-        endpoint->spec.tls && settings_int(settings, BROKER_SSL_CLIENT_AUTH) == TLS_CLIENT_REQUIRED;
-    if (endpoint->spec.sasl || certified || address_is_loopback(&endpoint->address))
+        spec->tls && settings_int(settings, BROKER_SSL_CLIENT_AUTH) == TLS_CLIENT_REQUIRED;
+    return !spec->sasl && !certified && !address_is_loopback(address);
+}
+
+static int
+check_endpoint(const struct settings *settings, const struct endpoint *spec)
+{
+    char name[ENDPOINT_TEXT_BYTES];
+    endpoint_format(spec, name);
+
+    struct address address;
+    int rc = address_resolve(spec, &address);
+    if (rc == 0 && spec->tls)
+        rc = err_prefix(tls_check_config(settings), "%s", name);
+    if (rc < 0)
+        return rc;
+
+    if (!admits_anonymous_remote(settings, spec, &address) ||
+        settings_bool(settings, BROKER_ALLOW_ANONYMOUS_REMOTE))
         return 0;
-    if (settings_bool(settings, BROKER_ALLOW_ANONYMOUS_REMOTE)) {
-        if (endpoint->spec.host[0] && address_is_all(&endpoint->spec))
-            trace(TRACE_WARNING,
-                "listener %s accepts unauthenticated clients on all addresses of this host; to "
-                "restrict it, give a numeric address instead of the name",
-                endpoint->name);
-        return 0;
-    }
     return err_set(BUS_ERR_INVALID_CONFIG,
         "listener %s would accept unauthenticated clients from the network: use SASL_PLAINTEXT://, "
         "SASL_SSL:// or a loopback address, or set allow.anonymous.remote=true if this is intended",
-        endpoint->name);
+        name);
+}
+
+int
+tcp_listener_check_config(const struct settings *settings)
+{
+    struct endpoint specs[LISTENERS_MAX], advertised_specs[LISTENERS_MAX];
+    int count = endpoint_parse_list(settings_text(settings, BROKER_LISTENERS), specs);
+    int advertised =
+        endpoint_parse_list(settings_text(settings, BROKER_ADVERTISED_LISTENERS), advertised_specs);
+
+    if (count < 0 || advertised < 0)
+        return -BUS_ERR_INVALID_CONFIG;
+    if (advertised > count)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "advertised.listeners has %d entries, but listeners has only %d", advertised, count);
+
+    int rc = 0;
+    for (int i = 0; i < count && rc == 0; i++)
+        rc = check_endpoint(settings, &specs[i]);
+    return rc;
 }
 
 /**
@@ -560,9 +591,16 @@ add_endpoint(struct tcp_listener *listener, const struct endpoint *spec, int adv
     int rc = address_resolve(spec, &endpoint->address);
     if (rc == 0 && spec->tls && !listener->tls)
         rc = err_prefix(open_tls(listener), "%s", endpoint->name);
-    if (rc == 0)
-        rc = check_endpoint_security(listener->server->options.settings, endpoint);
-    return rc < 0 ? rc : listen_at(endpoint);
+    if (rc < 0)
+        return rc;
+
+    if (spec->host[0] && address_is_all(spec) &&
+        admits_anonymous_remote(listener->server->options.settings, spec, &endpoint->address))
+        trace(TRACE_WARNING,
+            "listener %s accepts unauthenticated clients on all addresses of this host; to "
+            "restrict it, give a numeric address instead of the name",
+            endpoint->name);
+    return listen_at(endpoint);
 }
 
 static int
@@ -573,11 +611,8 @@ add_endpoints(struct tcp_listener *listener)
     int count = endpoint_parse_list(settings_text(settings, BROKER_LISTENERS), specs);
     int advertised = endpoint_parse_list(
         settings_text(settings, BROKER_ADVERTISED_LISTENERS), listener->advertised);
-    if (count < 0 || advertised < 0)
-        return -BUS_ERR_INVALID_CONFIG;
-    if (advertised > count)
-        return err_set(BUS_ERR_INVALID_CONFIG,
-            "advertised.listeners has %d entries, but listeners has only %d", advertised, count);
+    MUST(advertised >= 0 && advertised <= count);
+
     int rc = 0;
     for (int i = 0; i < count && rc == 0; i++)
         rc = add_endpoint(listener, &specs[i], advertised);

@@ -11,12 +11,19 @@
 
 struct node_addresses;
 struct server;
+struct settings;
 struct tcp_listener;
 
 /**
+ * Checks that the listeners of `settings` are safe to open, and that their certificates load.
+ * Returns 0, INVALID_CONFIG or another negative error. Blocks: to read the certificates.
+ */
+int tcp_listener_check_config(const struct settings *settings);
+
+/**
  * Opens the configured endpoints and stores the listener in `*listener`. `server` must outlive it.
- * An address that cannot be bound is logged and skipped. Returns 0, INVALID_CONFIG if an endpoint
- * must not be opened as configured, or another negative error.
+ * An address that cannot be bound is logged and skipped. The settings must have passed
+ * tcp_listener_check_config(). Returns 0 or a negative error.
  */
 int tcp_listener_open(struct server *server, struct tcp_listener **listener);
 

@@ -275,6 +275,16 @@ tls_open(const struct settings *settings, struct tls **tls)
 }
 
 int
+tls_check_config(const struct settings *settings)
+{
+    SSL_CTX *context = NULL;
+    int rc = make_context(settings, &context);
+
+    SSL_CTX_free(context);
+    return rc;
+}
+
+int
 tls_reload(struct tls *tls, const struct settings *settings)
 {
     SSL_CTX *new_context;

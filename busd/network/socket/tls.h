@@ -32,6 +32,9 @@ enum tls_client_auth {
  */
 int tls_open(const struct settings *settings, struct tls **tls);
 
+/** Checks the files that tls_open() would load. Returns and blocks like tls_open(). */
+int tls_check_config(const struct settings *settings);
+
 /**
  * Reloads the files for future connections, keeping the old ones on failure. Returns and blocks
  * like tls_open().

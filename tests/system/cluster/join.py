@@ -99,9 +99,8 @@ def request_before_metadata():
         inviter.busctl("topic", "create", "kept")
         give(broker, inviter.busctl("cluster", "invite").stdout)
         # The broker joins, but exits before it connects to the cluster.
-        tls = ("listeners=SSL://127.0.0.1:0", "ssl.certificate.location=/no/such.pem")
-        tls += ("ssl.key.location=/no/such.pem",)
-        expect_failure(broker, "joined cluster", "such.pem", arguments=[f"--set={s}" for s in tls])
+        failed = broker.launch(env=broker.environment(fault="before:chmod@bus.sock:1:EIO"))
+        assert failed.wait() == 1 and "joined cluster" in failed.err(), failed.tail()
         with contextlib.ExitStack() as stack:
             with inviter.paused():
                 broker.start()

@@ -26,8 +26,7 @@ chown() { :; }
 
 
 def arguments_of(unit):
-    text = re.search(r"^ExecStart=\S+ (.+)$", unit, re.M)[1]
-    return text.replace("%S", "/var/lib").replace("%t", "/run")
+    return re.search(r"^ExecStart=\S+ (.+)$", unit, re.M)[1]
 
 
 class Host:
@@ -38,6 +37,7 @@ class Host:
         self.etc = self.broker.directory / "etc"
         self.etc.mkdir()
         lines = [f"{name} = {value}\n" for name, value in cluster.SETTINGS.items()]
+        lines += [f"data.dir = {self.broker.data}\n", f"socket.path = {self.broker.socket}\n"]
         (self.etc / "busd.conf").write_text("".join(lines))
         (shared.directory / name).symlink_to(self.broker.socket)
         self.broker.command = self.command

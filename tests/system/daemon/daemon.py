@@ -138,6 +138,8 @@ def default_paths(bus):
         command = [bus.program("busd"), "--config", "/dev/null", "--check-config"]
         done = bus.run(*command, env=env, preexec=preexec)
         assert f"\ndata: {data}\nsocket: {path}\n" in done.stdout, (variables, done)
+    done = bus.run(*command, "--system", env=env, preexec=harness.drop_root)
+    assert "\ndata: /var/lib/shmbus\nsocket: /run/shmbus/bus.sock\n" in done.stdout, done
     done = bus.run(BUSD, "--config", "/dev/null", "--data", "here", "--check-config")
     assert f"\ndata: {os.getcwd()}/here\n" in done.stdout, done
 
@@ -379,6 +381,46 @@ def setting(bus, name):
     return {row["name"]: row["value"] for row in bus.json("config", "list", "--busd")}[name]
 
 
+def one_validation(bus):
+    path, shared = bus.directory / "busd.conf", bus.directory / "shared"
+    shared.mkdir()
+    shared.chmod(0o777)
+    valid = {"data.dir": bus.data, "socket.path": bus.socket, "listeners": ""}
+
+    def write(settings):
+        path.write_text("".join(f"{name} = {value}\n" for name, value in settings.items()))
+
+    write(valid)
+    bus.command = lambda: [BUSD, "--config", path]
+    bus.start()
+    for name, value, reason in (
+        ("listeners", "0.0.0.0:0", "would accept unauthenticated clients"),
+        ("listeners", "SSL://127.0.0.1:0", "SSL://127.0.0.1:0: a listener with TLS needs"),
+        ("advertised.listeners", "a:1", "but listeners has only 0"),
+        ("http.listener", "0.0.0.0:0", "a login needs TLS"),
+        ("http.listener", "https://127.0.0.1:0", "https://127.0.0.1:0: a listener with TLS needs"),
+        ("cluster.advertised.listener", "a:1", "needs a cluster.listener"),
+        ("node.roles", "voter", "a single broker needs"),
+        ("data.dir", path, "is not a directory"),
+        ("socket.path", path, "is not a socket"),
+        ("socket.path", shared / "bus.sock", "is writable by other users"),
+        ("socket.path", bus.directory / "a/b/bus.sock", "cannot create directory"),
+    ):
+        write({**valid, "num.partitions": 2, name: value})
+        check, start = bus.run(*bus.command(), "--check-config"), bus.run(*bus.command())
+        assert check.returncode == start.returncode != 0, (check, start)
+        assert reason in check.stderr and reason in start.stderr, (check, start)
+
+        bus.busd.signal(signal.SIGHUP)
+        harness.until(lambda: reason in bus.busctl("health", check=False).stdout, reason)
+        assert setting(bus, "num.partitions") == "1"
+
+    write(valid)
+    bus.busd.signal(signal.SIGHUP)
+    harness.until(lambda: "reload" not in bus.busctl("health", check=False).stdout, "a reload")
+    assert bus.stop() == 0
+
+
 def reload_settings(bus):
     path = bus.directory / "busd.conf"
     path.write_text("num.partitions = 2\nmax.open.partitions = 100\n")
@@ -447,6 +489,7 @@ for name, function in (
     ("--version and --help", version_and_help),
     ("usage errors", usage),
     ("--check-config with valid settings", check_config),
+    ("--check-config, a reload and a start reject the same files", one_validation),
     ("an invalid settings file is rejected with a line number", invalid_config_file),
     ("an invalid --set is rejected with a hint", invalid_set_option),
     ("variables override the file, and options override both", environment_variables),

@@ -174,7 +174,8 @@ def sample_configuration():
     assert "log.retention.ms" in names, names
     enabled = directory / "busd.conf"
     enabled.write_text(re.sub(r"(?m)^#(?=\S+ =)", "", text))
-    run(installed_file("busd"), "--check-config", "--config", enabled)
+    paths = "--data", directory / "data", "--socket", directory / "bus.sock"
+    run(installed_file("busd"), "--check-config", "--config", enabled, *paths)
 
 
 def exported_symbols():

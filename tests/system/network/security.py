@@ -595,7 +595,7 @@ def certificates_are_reloaded():
             (c.directory / "server.pem").write_text("nonsense")
             kept = serial_number()
             bus.busd.signal(signal.SIGHUP)
-            bus.busd.wait_for_line("cannot reload the TLS certificates, keeping the current ones")
+            bus.busd.wait_for_line("keeping the current one: .*no PEM certificate")
             assert serial_number() == kept
 
 

@@ -153,17 +153,18 @@ test_reload(void)
     struct config config;
     CU_ASSERT_EQUAL_FATAL(config_load(&flags, &config), 0);
     write_text(path, "num.partitions = 3\nsocket.mode = 0660\nflush.interval.ms = 70\n");
-    CU_ASSERT_EQUAL(config_reload(&config), 0);
+    struct config loaded;
+    CU_ASSERT_EQUAL_FATAL(config_load(&flags, &loaded), 0);
+    CU_ASSERT_EQUAL(config_apply(&config, &loaded), 0);
+    config_fini(&loaded);
     CU_ASSERT_EQUAL(settings_int(&config.settings, BROKER_NUM_PARTITIONS), 3);
     CU_ASSERT_EQUAL(settings_int(&config.settings, BROKER_TOPIC_RETENTION_MS), 604800000);
     CU_ASSERT_EQUAL(settings_int(&config.settings, BROKER_SOCKET_MODE), 0600);
     CU_ASSERT_EQUAL(settings_int(&config.settings, BROKER_FLUSH_INTERVAL_MS), 50);
     write_text(path, "num.partitions = 4\nnonsense = 1\n");
-    CU_ASSERT_EQUAL(config_reload(&config), -BUS_ERR_INVALID_CONFIG);
-    CU_ASSERT_EQUAL(settings_int(&config.settings, BROKER_NUM_PARTITIONS), 3);
+    CU_ASSERT_EQUAL(config_load(&flags, &loaded), -BUS_ERR_INVALID_CONFIG);
     unlink(path);
-    CU_ASSERT(config_reload(&config) < 0);
-    CU_ASSERT_EQUAL(settings_int(&config.settings, BROKER_NUM_PARTITIONS), 3);
+    CU_ASSERT(config_load(&flags, &loaded) < 0);
     config_fini(&config);
 }
 
