@@ -98,12 +98,35 @@ set_certificate_principal(struct session *session, const char *subject)
     return 0;
 }
 
+/**
+ * A Kafka client connects again to the host that the broker advertises, and expects that host in
+ * the certificate. A single broker that knows no name for itself would advertise a numeric address,
+ * so it returns the name that this client has dialed. In a cluster, that name may lead to any
+ * broker.
+ */
+static void
+advertise_dialed_name(struct tcp_connection *tcp)
+{
+    const struct connection *c = &tcp->connection;
+    bool advertises_address = tcp->info.host == tcp->host;
+    if (!advertises_address || tcp->info.loopback ||
+        controller_is_member(c->server->options.controller))
+        return;
+
+    const char *name = tls_server_name(&c->stream);
+    if (name)
+        tcp->info.host = name;
+}
+
 /** Takes the principal from the client certificate, unless the listener also requires SASL. */
 static void
 on_tls_established(void *context, const char *subject)
 {
     struct tcp_connection *tcp = context;
     struct connection *c = &tcp->connection;
+
+    advertise_dialed_name(tcp);
+
     int rc = subject && !tcp->info.sasl ? set_certificate_principal(&c->session, subject) : 0;
     if (rc < 0 || connection_complete_login(c) < 0)
         connection_fail(c, err_text());

@@ -647,6 +647,21 @@ tls_begin(struct tls *tls, const struct tls_events *events, struct socket_stream
     return 0;
 }
 
+const char *
+tls_server_name(const struct socket_stream *stream)
+{
+    static const char allowed[] =
+        "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";
+    enum { DNS_NAME_BYTES_MAX = 253 };
+    const struct tls_stream *t = stream->state;
+
+    const char *name = SSL_get_servername(t->ssl, TLSEXT_NAMETYPE_host_name);
+    size_t length = name ? strlen(name) : 0;
+    if (length == 0 || length > DNS_NAME_BYTES_MAX || strspn(name, allowed) != length)
+        return NULL;
+    return name;
+}
+
 void
 tls_finish(struct socket_stream *stream)
 {

@@ -82,6 +82,12 @@ struct tls_events {
 int tls_begin(struct tls *tls, const struct tls_events *events, struct socket_stream *stream);
 
 /**
+ * Returns the host name that the client has dialed (SNI), or NULL if it has sent none, or an
+ * invalid one. The handshake must be complete. The name is valid until tls_finish().
+ */
+const char *tls_server_name(const struct socket_stream *stream);
+
+/**
  * Sends close_notify and frees the stream's TLS state. If the handshake thread is using the socket,
  * that thread closes it, and stream->fd becomes -1. Does nothing for a plaintext stream.
  */

@@ -112,6 +112,7 @@ def invalid_files():
         ("[]", "expected an object"),
         ('{"key":"a"}', '"value" is missing'),
         ('{"value":"a","kye":"b"}', 'unknown field "kye"'),
+        ('{"value":"a","transaction":"data"}', "may have been aborted"),
         ('{"value":{"a":1}}', '"value" must be a string'),
         ('{"value":"a","key":{"base64":"@@@@"}}', '"key" is not valid Base64'),
         ('{"value":"a","timestamp":"now"}', '"timestamp" must be'),

@@ -3,6 +3,7 @@
 
 import os
 import pathlib
+import re
 import shutil
 import socket
 
@@ -67,6 +68,28 @@ def refused(prepare):
             done = bus.run(*bus.command(*arguments), seconds=20)
             harness.expect_failure(done, code, str(bad), "choose another path")
         assert os.listdir(bad) == ["file"]
+
+
+def kubernetes_volumes():
+    """Kubernetes gives a volume to root, and makes an emptyDir writable for all users."""
+    if os.geteuid() != 0:
+        raise tap.Skip("changing the owner requires root")
+    step = re.search(r"- (chown .*)", (harness.SOURCE / "docs/containers.md").read_text())[1]
+    step = step.replace("9092", str(harness.NOBODY))
+
+    with harness.Bus() as bus:
+        bus.socket = bus.directory / "volume/bus.sock"
+        for mount, volume in ("/run/shmbus", bus.socket.parent), ("/var/lib/shmbus", bus.data):
+            volume.mkdir()
+            volume.chmod(0o777)
+            step = step.replace(mount, str(volume))
+        command = [bus.program("busd"), *bus.command()[1:]]
+        done = bus.run(*command, preexec=harness.drop_root)
+        harness.expect_failure(done, 1, "writable by other users")
+
+        assert bus.run("sh", "-c", step).returncode == 0
+        bus.spawn(command, "busd", preexec=harness.drop_root).wait_for_line("ready in")
+        bus.busctl("topic", "create", "t")
 
 
 def start_with_backup(bus):
@@ -238,4 +261,5 @@ tap.run("refused: a link in the data directory", planted_link)
 tap.run("an empty tmpfs is made private", new_tmpfs)
 tap.run("the user's own links are followed", own_links)
 tap.run("libbus refuses an impostor's socket", impostor)
+tap.run("the guide's init container makes the volumes of Kubernetes usable", kubernetes_volumes)
 tap.done()

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Parses the input of `produce -J`, which is the output of `consume -J`.
+ * Parses the input of `produce -J`, which is the output of `consume -J` or `log dump -r --json`.
  */
 #include "busctl/records/produce.h"
 
@@ -138,8 +138,8 @@ parse_integer(const json_t *record, const char *name, int64_t max, int64_t *numb
 static int
 check_fields(json_t *record)
 {
-    static const char *const known[] = {
-        "topic", "partition", "offset", "timestamp", "key", "value", "headers", NULL};
+    static const char *const known[] = {"topic", "partition", "offset", "timestamp", "key", "value",
+        "headers", "transaction", NULL};
     if (!json_is_object(record))
         return err_set(BUS_ERR_INVALID_FORMAT, "expected an object, as in {\"value\":\"text\"}");
     for (void *at = json_object_iter(record); at; at = json_object_iter_next(record, at)) {
@@ -157,6 +157,13 @@ check_fields(json_t *record)
     }
     if (!json_object_get(record, "value"))
         return err_set(BUS_ERR_INVALID_FORMAT, "\"value\" is missing; for a tombstone, use null");
+
+    /* The dump of a broker's own log also has markers and aborted records. A backup has neither. */
+    const json_t *transaction = json_object_get(record, "transaction");
+    if (transaction && !json_is_null(transaction))
+        return err_set(BUS_ERR_INVALID_FORMAT,
+            "the record is part of a transaction, which may have been aborted: dump a backup "
+            "instead, or keep only committed records and delete their field \"transaction\"");
     return 0;
 }
 
