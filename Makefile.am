@@ -127,6 +127,7 @@ check-quick:
 # `make check-suites` runs the tests that are neither quick nor slow, so it includes a new test.
 # Before a test becomes a slow one, try to move its rounds to SHMBUS_ROUNDS.
 SLOW_TESTS = \
+	tests/packages/week.py \
 	tests/system/daemon/installed.py \
 	tests/interop/segment_read.py \
 	tests/system/cli/slow_reader.py \

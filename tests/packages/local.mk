@@ -36,5 +36,7 @@ EXTRA_DIST += \
 	tests/packages/image.py \
 	tests/packages/libbus.abi \
 	tests/packages/lifecycle.sh \
-	tests/packages/newer.sh
-TESTS += tests/packages/image.py
+	tests/packages/newer.sh \
+	tests/packages/nspawn.py \
+	tests/packages/week.py
+TESTS += tests/packages/image.py tests/packages/week.py

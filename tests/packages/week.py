@@ -1,0 +1,217 @@
+# SPDX-License-Identifier: Apache-2.0
+"""An operator's ordinary week on three hosts, with the shipped units under systemd.
+
+Unprivileged programs and a forwarder run on host-a all week, and nothing restarts a program that
+fails. After each chore they must all work, no request may have been denied, and the health of every
+host must return to OK by itself. The commands of docs/administration.md are taken from that guide."""
+
+import contextlib
+import os
+import re
+
+import harness
+import nspawn
+import tap
+
+GUIDE = (harness.SOURCE / "docs/administration.md").read_text()
+SECTIONS = dict(re.findall(r"(?ms)^## (.+?)\n(.*?)(?=^## |\Z)", GUIDE))
+
+PROGRAMS = {
+    "producer": "produce orders <>input",
+    "consumer": "consume -G reports orders >>consumed",
+    "worker": "work jobs >>worked",
+    "server": "reply echo",
+}
+PROGRAM_UNIT = """[Unit]
+After=shmbus.service
+[Service]
+User=app
+WorkingDirectory=/srv/app
+ExecStart=/bin/sh -c 'exec shmbusctl {}'
+[Install]
+WantedBy=multi-user.target
+"""
+AS_APP = "setpriv --reuid app --regid app --init-groups"
+
+
+def install_files(host):
+    """Does what `make install` would for /usr/local, whichever prefix this build has."""
+    forwarder = "/usr/local/bin/shmbus-forward"
+    host.copy(harness.BUILD / "busd/busd", "/usr/local/sbin/busd")
+    host.copy(harness.BUILD / "tools/busctl/busctl", "/usr/local/bin/shmbusctl")
+    host.copy(harness.BUILD / "tools/forward/shmbus-forward", forwarder)
+
+    names = {"sbindir": "/usr/local/sbin", "BUSD": "busd", "FORWARD": forwarder}
+    for source, target in (
+        ("busd/shmbus.service.in", "systemd/system/shmbus.service"),
+        ("busd/shmbus.sysusers", "sysusers.d/shmbus.conf"),
+        ("tools/forward/service.in", "systemd/system/shmbus-forward@.service"),
+        ("tools/forward/shmbus-forward.conf", "sysusers.d/shmbus-forward.conf"),
+    ):
+        text = (harness.SOURCE / source).read_text()
+        host.write(f"/usr/local/lib/{target}", re.sub(r"@(\w+)@", lambda at: names[at[1]], text))
+    host.write("/etc/shmbus/busd.conf", "")
+
+
+class Week:
+    def __init__(self, center, hosts):
+        self.center, self.hosts, self.a = center, hosts, hosts[0]
+        self.orders, self.sections = [], dict(SECTIONS)
+
+    def follow(self, title):
+        """Runs a section of the guide. host-b stands in for the laptop."""
+        for name, line in re.findall(r"(?m)^    (\S+)[#$] (.+)$", self.sections.pop(title)):
+            if name == "host-a":
+                self.a.run(line, stdin="PASSWORD\n")
+            else:
+                self.hosts[1].copy(self.a.path("/etc/shmbus/host.pem"), "/root/host.pem")
+                assert self.hosts[1].run(line).stdout.split() == self.orders[:1]
+
+    def verify(self):
+        order = f"order-{len(self.orders)}"
+        self.orders.append(order)
+        self.a.run(f"echo {order} 1<>/srv/app/input")
+        self.a.run(f"echo {order} | {AS_APP} shmbusctl produce jobs")
+
+        self.a.until(f"grep -x {order} /srv/app/consumed && grep -x {order} /srv/app/worked")
+        assert order in self.a.run(f"{AS_APP} shmbusctl request -t 60s echo {order}").stdout
+        assert self.a.run("shmbusctl consume -e orders").stdout.split() == self.orders
+        harness.until(
+            lambda: order in self.center.busctl("consume", "-e", "orders", check=False).stdout,
+            f"{order} at the center",
+        )
+
+        for host in self.hosts:
+            host.until("shmbusctl health")
+            journal = host.run("journalctl -u 'shmbus*' -u 'app-*'").stdout
+            assert "ready in" in journal, journal
+            faults = re.findall(r".*(?:denied \w+ request|not authorized|Failed with).*", journal)
+            assert not faults, faults
+
+    def install(self):
+        for host in self.hosts:
+            install_files(host)
+            host.run("systemd-sysusers; busd --system --check-config")
+            host.run("systemctl enable --now shmbus")
+
+        port = self.center.kafka()[0][1]
+        link = f"OPTIONS=--to {nspawn.OUTSIDE}:{port}\nTOPICS=orders\n"
+        self.a.write("/etc/shmbus/forward/up.conf", link)
+        for name, arguments in PROGRAMS.items():
+            self.a.write(f"/etc/systemd/system/app-{name}.service", PROGRAM_UNIT.format(arguments))
+
+        self.a.run(
+            f"""systemd-sysusers --inline 'u app -' 'm app shmbus'
+            install -d -o app /srv/app; mkfifo -m 666 /srv/app/input
+            shmbusctl topic create orders
+            shmbusctl queue create jobs
+            shmbusctl acl add app -t 'echo*' -g echo -o all --keep-defaults
+            shmbusctl acl add shmbus-forward -t 'shmbus-forward.*' --exclusive \\
+                -o create,write,read,describe-configs
+            systemctl enable --now shmbus-forward@up app-{{{",".join(PROGRAMS)}}}"""
+        )
+        self.a.until("shmbusctl queue describe echo")
+
+    def admit_a_client(self):
+        self.follow("Admitting a client from another host")
+
+    def change_a_setting(self):
+        self.follow("Changing a setting")
+
+        # A renewed key often belongs to root.
+        self.a.run("chown root /etc/shmbus/host.key")
+        check = self.a.run("busd --system --check-config", check=False)
+        harness.expect_failure(check, 78, "host.key: Permission denied")
+        assert self.a.run("systemctl reload shmbus", check=False).returncode != 0
+        self.a.until("grep host.key <(shmbusctl health)")
+        self.a.run("chown shmbus /etc/shmbus/host.key; systemctl reload shmbus")
+
+    def move_the_data(self):
+        self.follow("Moving the data to another disk")
+
+    def reboot(self):
+        self.a.shut_down()
+        self.a.boot()
+
+    def form_a_cluster(self):
+        for host in self.hosts:
+            host.run(f"echo 'cluster.listener = {host.name}:9192' >> /etc/shmbus/busd.conf")
+            if host is not self.a:
+                token = self.a.run("shmbusctl cluster invite").stdout
+                host.run("install -m 600 -o shmbus /dev/stdin /etc/shmbus/token", stdin=token)
+            host.run("systemctl restart shmbus")
+
+        self.a.until("shmbusctl cluster status")
+        self.a.run("shmbusctl topic alter orders -r 3")
+
+    def restart_in_turn(self):
+        for host in self.hosts:
+            host.run("systemctl restart shmbus")
+            host.until("shmbusctl cluster status")
+
+    def reboot_in_turn(self):
+        for host in self.hosts:
+            host.shut_down()
+            host.boot()
+            host.until("shmbusctl cluster status")
+
+    def back_up(self):
+        def invoices():
+            return sorted(self.a.run("shmbusctl consume -e -J invoices").stdout.splitlines())
+
+        self.a.run("shmbusctl topic create invoices -p 2")
+        self.a.run("seq -f %g:paid 20 | shmbusctl produce -k : -H from=shop invoices")
+        before = invoices()
+        self.follow("Getting one topic back from a backup")
+        assert len(before) == 20 and invoices() == before
+
+    def delete_things(self):
+        self.a.run(
+            """shmbusctl consume -G audit -c 1 invoices
+            shmbusctl consume -G abandoned -c 1 orders
+            shmbusctl queue create old; echo job | shmbusctl produce old
+            shmbusctl group delete --yes audit
+            shmbusctl queue delete --yes old
+            shmbusctl topic delete --yes invoices
+            shmbusctl acl remove --yes anna
+            shmbusctl user delete anna"""
+        )
+
+
+CHORES = (
+    Week.install,
+    Week.admit_a_client,
+    Week.change_a_setting,
+    Week.move_the_data,
+    Week.reboot,
+    Week.form_a_cluster,
+    Week.restart_in_turn,
+    Week.reboot_in_turn,
+    Week.back_up,
+    Week.delete_things,
+)
+
+
+def live_the_week():
+    if os.geteuid() != 0:
+        raise tap.Skip("booting a container requires root")
+    if not (harness.BUILD / "tools/forward/shmbus-forward").exists():
+        raise tap.Skip("this build has no forwarder")
+    nspawn.isolate()
+
+    settings = {"listeners": f"{nspawn.OUTSIDE}:0", "allow.anonymous.remote": "true"}
+    with harness.Bus(settings=settings) as center, contextlib.ExitStack() as stack:
+        center.start()
+        hosts = [stack.enter_context(nspawn.Host(center.directory, n)) for n in nspawn.ADDRESSES]
+
+        week = Week(center, hosts)
+        for chore in CHORES:
+            print(f"# {chore.__name__}", flush=True)
+            chore(week)
+            week.verify()
+        assert not week.sections, f"no chore follows {list(week.sections)}"
+
+
+NEEDS = "ip", "kcat", "openssl", "pgrep", "systemd-nspawn"
+tap.run("no chore stops a program or leaves a warning", live_the_week, needs=NEEDS)
+tap.done()
