@@ -805,7 +805,10 @@ on_reload(void *context)
 {
     struct daemon *d = context;
     systemd_notify_reloading();
+
+    d->reload_error[0] = '\0';
     if (reload_config(d) < 0) {
+        err_save(d->reload_error, sizeof d->reload_error);
         trace(TRACE_ERROR, "cannot reload the configuration; keeping the current one: %s",
             err_text());
     } else {

@@ -55,6 +55,7 @@ struct daemon {
     int64_t last_full_pass_ms; /* maintenance thread: time of the last pass over all logs */
     int failure;               /* the error that stopped the loop, or 0 */
     char failure_text[ERR_TEXT_BYTES_MAX];
+    char reload_error[ERR_TEXT_BYTES_MAX]; /* why the last reload was rejected, or "" */
 };
 
 /** Gives the request handlers the status of the listeners. The context is a struct daemon. */

@@ -69,5 +69,13 @@ is_dialed_as_other(void *context)
     return d->transport && transport_is_dialed_as_other(d->transport);
 }
 
+static const char *
+reload_error(void *context)
+{
+    struct daemon *d = context;
+    return d->reload_error;
+}
+
 const struct api_daemon_ops daemon_api_ops = {connection_count, listeners_text, report_limits,
-    can_tunnel, check_listeners, check_address, check_certificate, is_dialed_as_other};
+    can_tunnel, check_listeners, check_address, check_certificate, is_dialed_as_other,
+    reload_error};

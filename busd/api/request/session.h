@@ -254,6 +254,8 @@ struct api_daemon_ops {
     int (*check_certificate)(void *context);
     /** Returns true while brokers dial this address for a broker with another key. May be NULL. */
     bool (*is_dialed_as_other)(void *context);
+    /** Returns why the last reload was rejected (borrowed), or "". May be NULL. */
+    const char *(*reload_error)(void *context);
 };
 
 /** The dependencies of the API; all are borrowed and must outlive it. */

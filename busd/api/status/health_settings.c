@@ -141,9 +141,25 @@ check_copies(struct survey *s, const struct settings *file)
         health_warning(CHECK_CONFIG_DIFFERS));
 }
 
+static void
+check_reload(struct survey *s)
+{
+    const struct api_deps *deps = &s->api->deps;
+    const char *reason = deps->ops->reload_error ? deps->ops->reload_error(deps->context) : "";
+    if (s->report->is_partial || reason[0] == '\0')
+        return;
+
+    /* The reason may quote a file that other users cannot read. */
+    if (!viewer_may_describe(&s->viewer, ACL_CLUSTER, ACL_CLUSTER_NAME, false))
+        reason = "see the log of busd";
+    survey_add_problem(
+        s, health_warning(CHECK_CONFIG_REJECTED), "the last reload was rejected: %s", reason);
+}
+
 void
 health_check_settings(struct survey *s)
 {
+    check_reload(s);
     check_stored_values(s);
     if (viewer_may_describe(&s->viewer, ACL_CLUSTER, ACL_CLUSTER_NAME, false))
         check_acls(s);

@@ -412,12 +412,12 @@ def one_validation(bus):
         assert reason in check.stderr and reason in start.stderr, (check, start)
 
         bus.busd.signal(signal.SIGHUP)
-        harness.until(lambda: reason in bus.busctl("health", check=False).stdout, reason)
+        bus.wait_problem("config_rejected", text=reason)
         assert setting(bus, "num.partitions") == "1"
 
     write(valid)
     bus.busd.signal(signal.SIGHUP)
-    harness.until(lambda: "reload" not in bus.busctl("health", check=False).stdout, "a reload")
+    bus.wait_problem("config_rejected", present=False)
     assert bus.stop() == 0
 
 
