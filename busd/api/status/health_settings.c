@@ -110,8 +110,8 @@ check_unreported_file(struct survey *s, const struct settings *file)
         if (setting_is_shared(id) && differs(file, &s->image->cluster_settings, id))
             subjects_add(&found, "%s", file->table->defs[id].name);
     survey_add_subjects(s, &found,
-        "shared settings in which the cluster does not follow this broker's configuration "
-        "before '" BUSCTL " cluster upgrade' has run on the first broker",
+        "until '" BUSCTL " cluster upgrade' has run on the first broker, there are shared settings "
+        "in which the cluster does not follow this broker's configuration",
         health_warning(CHECK_CONFIG_DIFFERS));
 }
 
