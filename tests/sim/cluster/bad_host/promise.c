@@ -179,10 +179,15 @@ promise_check_report(const char *words, void (*step)(void))
         cluster.bad_host, words);
 }
 
-/** Returns true for the report, which lasts a day, that the fault has hit all copies of a batch. */
+/** Returns true for the report, which lasts a day, of a loss that the run has really caused. */
 static bool
 is_expected_loss(const struct health_problem *problem)
 {
+    /* A member may pause for longer than the retention, which then passes its committed offset. */
+    if (strcmp(problem->check, "unread_records_deleted") == 0)
+        return cluster.has_retention;
+
+    /* The fault has hit all copies of a batch. */
     bool has_one_subject = strchr(problem->message, '(') == strrchr(problem->message, '(');
     return sim_history_has_excused_batch() && has_one_subject &&
            strstr(problem->message, "(records were corrupt or missing on all replicas)");
