@@ -251,7 +251,7 @@ def log_verify_index():
     shutil.copy(copy, index)
     bus.busctl("log", "verify", path)
     flip(index, 15)
-    expect_failure(bus.busctl("log", "verify", path, check=False), 1, str(index), "delete")
+    expect_failure(bus.busctl("log", "verify", path, check=False), 1, str(index), "move the")
     os.unlink(index)
     bus.busctl("log", "verify", path)
 
