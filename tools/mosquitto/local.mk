@@ -15,6 +15,8 @@ tools_mosquitto_shmbus_mosquitto_la_LDFLAGS = $(AM_LDFLAGS) -module -shared -avo
 	-export-symbols-regex '^mosquitto_plugin_' -Wl,-z,nodelete
 tools_mosquitto_shmbus_mosquitto_la_SOURCES = \
 	tools/mosquitto/api.h \
+	tools/mosquitto/cutoff.c \
+	tools/mosquitto/cutoff.h \
 	tools/mosquitto/message.c \
 	tools/mosquitto/message.h \
 	tools/mosquitto/options.c \

@@ -111,6 +111,17 @@ parse_timeout(struct options *options, const char *value)
 }
 
 static int
+parse_max_age(struct options *options, const char *value)
+{
+    char *end;
+
+    options->max_age_ms = strtoll(value, &end, 10);
+    if (*end || options->max_age_ms < 1)
+        return err_set(BUS_ERR_INVALID_CONFIG, "expected a positive number of milliseconds");
+    return 0;
+}
+
+static int
 copy_value(char *to, size_t size, const char *value)
 {
     if ((size_t)snprintf(to, size, "%s", value) >= size)
@@ -129,6 +140,8 @@ parse_line(struct options *options, const char *key, char *value)
         return parse_acks(options, value);
     if (strcmp(key, "timeout_ms") == 0)
         return parse_timeout(options, value);
+    if (strcmp(key, "max_age_ms") == 0)
+        return parse_max_age(options, value);
     if (strcmp(key, "socket") == 0)
         return copy_value(options->socket, sizeof options->socket, value);
     if (strcmp(key, "name") == 0) {
@@ -136,7 +149,7 @@ parse_line(struct options *options, const char *key, char *value)
         return rc < 0 ? rc : copy_value(options->name, sizeof options->name, value);
     }
     return err_set(BUS_ERR_INVALID_CONFIG,
-        "unknown option: expected store, publish, acks, timeout_ms, socket or name");
+        "unknown option: expected store, publish, acks, timeout_ms, max_age_ms, socket or name");
 }
 
 int

@@ -6,6 +6,7 @@
 #define MOSQUITTO_OPTIONS_H
 
 #include <stddef.h>
+#include <stdint.h>
 
 struct mosquitto_opt;
 
@@ -31,6 +32,7 @@ struct options {
     struct rule *stores, *publishes;
     const char *acks;
     int timeout_ms;
+    int64_t max_age_ms;              /* of a command; 0 for no limit */
     char socket[108];                /* "" for the default */
     char name[OPTIONS_NAME_MAX + 1]; /* "" for the default */
 };

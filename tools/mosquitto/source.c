@@ -7,7 +7,6 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
-#include "base/math.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -20,7 +19,6 @@ enum {
     COMMIT_TIMEOUT_MS = 5000,
     UNASSIGNED_MAX_MS = 15000, /* longer than a session */
     REJOIN_MAX_MS = 30000,     /* each join writes to the disk, so the backoff grows */
-    CLOCK_SKEW_MAX_MS = 60000,
 };
 
 static void
@@ -32,28 +30,32 @@ report_problem(struct source *s)
 
 /* ---- positions ------------------------------------------------------------------------------- */
 
-/* Moves to the first record since `new_since_ms`, and returns that position in `*start`. */
+/* Moves to the first new command, and returns that position in `*start`. Adds to `*skipped`. */
 static int
-skip_old_commands(struct source *s, int32_t partition, struct bus_assignment *start)
+skip_old_commands(
+    struct source *s, int32_t partition, struct bus_assignment *start, int64_t *skipped)
 {
-    /* The wall clock may have been set since then. */
-    int64_t now_ms = clock_wall_ms(), age_ms = clock_mono_ms() - s->new_since_ms;
+    int64_t since_ms = cutoff_unpublished_ms(&s->cutoff);
+
     /* The end comes first, so that a record that arrives between the queries is not skipped. */
     struct bus_offset_query queries[] = {
         {.topic = s->topic, .partition = partition, .timestamp_ms = BUS_OFFSET_END},
-        {.topic = s->topic, .partition = partition, .timestamp_ms = max_i64(now_ms - age_ms, 0)},
+        {.topic = s->topic, .partition = partition, .timestamp_ms = since_ms},
+        {.topic = s->topic, .partition = partition, .timestamp_ms = BUS_OFFSET_BEGINNING},
     };
-    const struct bus_offset_query *end = &queries[0], *first = &queries[1];
-    int rc = bus_offsets_find(s->task.bus, queries, 2);
+    const struct bus_offset_query *end = &queries[0], *first = &queries[1], *oldest = &queries[2];
+    int rc = bus_offsets_find(s->task.bus, queries, 3);
     if (rc < 0)
         return rc;
-    rc = end->error ? end->error : first->error;
+    for (size_t i = 0; i < 3 && rc == 0; i++)
+        rc = queries[i].error;
     if (rc != 0)
         return err_set((enum bus_err) - rc, "partition %d: %s", partition, bus_err_text(rc));
-    /* To a clock that has not been set yet, all old commands seem to be in the future. */
-    bool is_new = first->offset >= 0 && first->found_ms <= now_ms + CLOCK_SKEW_MAX_MS;
+
+    bool is_new = first->offset >= 0 && !cutoff_check(&s->cutoff, first->found_ms);
     *start = (struct bus_assignment){
         .topic = s->topic, .partition = partition, .offset = is_new ? first->offset : end->offset};
+    *skipped += start->offset - oldest->offset;
     return bus_seek(s->consumer, s->topic, partition, start->offset);
 }
 
@@ -68,20 +70,25 @@ start_if_new(struct source *s, const struct bus_assignment *list, size_t count)
         if (rc < 0 || offset >= 0)
             return rc;
     }
+
+    int64_t skipped = 0;
     struct bus_assignment *starts = calloc(count, sizeof *starts);
     if (!starts)
         return err_no_memory();
     for (size_t i = 0; i < count && rc == 0; i++)
-        rc = skip_old_commands(s, list[i].partition, &starts[i]);
+        rc = skip_old_commands(s, list[i].partition, &starts[i], &skipped);
     /* Otherwise the next start of Mosquitto would skip what this one has not published. */
     if (rc == 0)
         rc = bus_commit_offsets(s->consumer, starts, count, COMMIT_TIMEOUT_MS);
     free(starts);
     if (rc < 0)
         return rc;
+
+    /* If the topic was created again, its stored cutoff was deleted with the offsets. */
+    s->cutoff.needs_save = true;
     report_set(&s->task.all->report, &s->started, NOTICE_OK,
-        "group %s has no offsets: skipping the records from before %s", s->group,
-        s->new_since_ms == s->task.all->started_ms ? "Mosquitto's start" : "the last publication");
+        "group %s has no offsets: skipping %" PRId64 " offsets up to %s", s->group, skipped,
+        s->cutoff.newest_ms < 0 ? "the plug-in's first start" : "the last publication");
     return 0;
 }
 
@@ -123,6 +130,7 @@ add_command(struct command **batch, const struct bus_record *record)
     if (!command)
         return false;
     *command = (struct command){.offset = record->offset,
+        .timestamp_ms = record->timestamp_ms,
         .partition = record->partition,
         .key_size = record->key_size,
         .value_size = record->value_size};
@@ -131,6 +139,26 @@ add_command(struct command **batch, const struct bus_record *record)
     if (record->value)
         memcpy(command->bytes + record->key_size, record->value, record->value_size);
     DL_APPEND(*batch, command);
+    return true;
+}
+
+/* Returns true if the record must not be published. A wrong clock makes a new command look just
+ * like an old one, so each of these is reported as a loss. */
+static bool
+skip_if_too_old(struct source *s, const struct bus_record *record)
+{
+    int64_t max_age_ms = s->task.all->options.max_age_ms;
+    const char *reason = cutoff_check(&s->cutoff, record->timestamp_ms);
+
+    if (!reason && max_age_ms > 0 && record->timestamp_ms < clock_wall_ms() - max_age_ms)
+        reason = "it is older than plugin_opt_max_age_ms";
+    if (!reason)
+        return false;
+
+    report_set(&s->task.all->report, &s->too_old, NOTICE_LOSS,
+        "%s-%d: skipped the record at offset %" PRId64 ": %s: if it is new, check the clocks of "
+        "this host and the sender, and see shmbus-mosquitto(8)",
+        s->topic, record->partition, record->offset, reason);
     return true;
 }
 
@@ -155,6 +183,10 @@ read_batch(struct source *s, struct command **batch)
             report_problem(s);
             return READ_FAILED;
         }
+
+        s->needs_commit = true;
+        if (skip_if_too_old(s, &record))
+            continue;
         if (!add_command(batch, &record)) {
             (void)err_no_memory();
             report_problem(s);
@@ -186,14 +218,18 @@ run_round(struct source *s)
 {
     struct command *batch = NULL;
     enum read_result result = read_batch(s, &batch);
-    if (batch && result != READ_INVALID)
-        s->new_since_ms = clock_mono_ms();
     bool is_published = result != READ_INVALID && offer_batch(s, batch);
-    s->needs_commit |= batch != NULL;
+
+    for (const struct command *c = batch; c && is_published; c = c->next)
+        cutoff_record_published(&s->cutoff, c->timestamp_ms);
     for (struct command *command; (command = batch); free(command))
         batch = command->next;
     if (!is_published)
         return false;
+
+    /* A failure must not delay commands, and the next round tries again. */
+    (void)cutoff_save(&s->cutoff, s->task.bus);
+
     /* After a failure, the next round commits. A new consumer would repeat the commands. */
     if (s->needs_commit && s->partitions > 0) {
         s->needs_commit = bus_commit_sync(s->consumer, COMMIT_TIMEOUT_MS) < 0;
@@ -219,8 +255,13 @@ join_group(struct source *s)
     int rc = task_find_topic(&s->task, s->topic);
     if (rc == 0)
         rc = task_get_name(&s->task, name);
+    if (rc == 0)
+        rc = cutoff_load(&s->cutoff, s->task.bus, name);
+    if (rc == 0)
+        rc = cutoff_save(&s->cutoff, s->task.bus);
     if (rc < 0)
         return rc;
+
     snprintf(s->group, sizeof s->group, "mosquitto.%s.%s", name, s->topic);
     s->partitions = 0;
     s->assigned_ms = clock_mono_ms();
@@ -264,7 +305,7 @@ int
 source_start(struct source *s, struct tasks *tasks, const char *topic)
 {
     s->topic = topic;
-    s->new_since_ms = tasks->started_ms;
+    cutoff_init(&s->cutoff, topic);
     return tasks_start(tasks, &s->task, run_source, s);
 }
 

@@ -7,12 +7,13 @@
 #ifndef MOSQUITTO_SOURCE_H
 #define MOSQUITTO_SOURCE_H
 
+#include "mosquitto/cutoff.h"
 #include "mosquitto/task.h"
 
 /** A copy of a record. */
 struct command {
     struct command *prev, *next;
-    int64_t offset;
+    int64_t offset, timestamp_ms;
     int32_t partition;
     uint32_t key_size, value_size;
     char bytes[]; /* the key, then the value */
@@ -24,13 +25,13 @@ struct source {
     const char *topic;
     char group[TASK_GROUP_BYTES];
     struct bus_consumer *consumer;
-    size_t partitions;    /* those that are assigned */
-    int64_t assigned_ms;  /* when that number last changed */
-    int64_t new_since_ms; /* monotonic: Mosquitto's start, or when the last batch was read */
-    bool lacks_start;     /* a partition may be positioned at old commands */
+    struct cutoff cutoff;
+    size_t partitions;   /* those that are assigned */
+    int64_t assigned_ms; /* when that number last changed */
+    bool lacks_start;    /* a partition may be positioned at old commands */
     bool needs_commit;
     const struct command *offered; /* under the tasks' lock */
-    struct notice notice, started, skipped;
+    struct notice notice, started, skipped, too_old;
 };
 
 /** Starts the task of a zeroed source. The topic's name is borrowed. Fails like tasks_start(). */

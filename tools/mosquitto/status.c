@@ -74,7 +74,12 @@ fetch_stored(struct status *s, struct link_status *stored)
     struct bus_commits *commits = NULL;
     struct bus_commit_state commit;
     int rc = bus_commits_fetch(s->task.bus, (const char *[]){s->link}, 1, &commits);
-    bool is_found = rc == 0 && bus_commits_get(commits, 0, &commit) == 0;
+
+    /* The group also has the cutoff of each published topic. */
+    bool is_found = false;
+    for (size_t i = 0; rc == 0 && !is_found && bus_commits_get(commits, i, &commit) == 0; i++)
+        is_found = strcmp(commit.topic, s->link) == 0;
+
     if (!is_found || !link_status_parse(commit.metadata, stored)) {
         *stored = (struct link_status){0};
     } else if (!s->is_loaded) {

@@ -76,5 +76,24 @@ def gateway():
         broker.stop()
 
 
+def wills():
+    text = re.search(r"(?m)^    plugin_opt_store wills/.*\n(    .*\n)+", GUIDE)[0]
+    with mqtt.started_bus("sensors") as bus:
+        broker = mqtt.Mosquitto(bus, mqtt.PATIENT, leaks=True)
+        text = text.replace("localhost:1883", f"{broker.host}:{mqtt.PORT}")
+        broker.lines += textwrap.dedent(text).splitlines()
+        with broker:
+            status = "sensors/boiler/status"
+            assert broker.publish(status, "online", retain=True) == 0
+            harness.until(lambda: mqtt.values(bus, "sensors"), "the bridge")
+
+            will = "--will-topic", status, "--will-payload", "offline"
+            device = bus.spawn(["mosquitto_sub", *broker.options, "-t", status, *will], "device")
+            device.until(lambda _: "online" in device.out(), "the device's connection")
+            device.kill()
+            harness.until(lambda: "offline" in mqtt.values(bus, "sensors"), "the will")
+
+
+mqtt.run("a will is stored", wills)
 mqtt.run("a reading reaches the center, and a command the device", gateway, runner=forwarding.run)
 tap.done()

@@ -4,6 +4,7 @@
 import json
 import os
 import signal
+import struct
 import time
 
 import harness
@@ -43,7 +44,7 @@ def positions():
         send(bus, "old, by a later clock", partition=1, timestamp=int(time.time() + 1800) * 1000)
         broker = Mosquitto(bus, *PUBLISH)
         device = restart_and_subscribe(broker)
-        broker.wait_log(f"group {GROUP} has no offsets")
+        broker.wait_log(f"group {GROUP} has no offsets: skipping 2 offsets")
         wait_committed(bus, 1, 1, 0)
         send(bus, "new", partition=0)
         assert device.receive() == ("d/k", "new")
@@ -83,6 +84,82 @@ def lost_group():
         broker.wait_log(f"group {GROUP} has no offsets: .* the last publication")
         send(bus, "new")
         assert device.receive() == ("d/k", "new")
+
+
+def now_ms():
+    return int(time.time() * 1000)
+
+
+def late_arrivals():
+    """A forwarder delivers commands with their original timestamps, at any time."""
+    with started_bus("c") as bus:
+        before_ms = now_ms() - 1
+        with Mosquitto(bus, *PUBLISH) as broker:
+            broker.wait_log(READY)
+            device = broker.subscribe("d/#")
+            for value in "first", "second":
+                send(bus, "old", timestamp=before_ms)
+                send(bus, value)
+                assert device.receive() == ("d/k", value)
+            wait_health(bus, link_records_skipped="c-0: .* before the plug-in's first start")
+            wait_committed(bus, 4)
+        broker.wait_log(r"c-0: skipped the record at offset 2: .*\(2 so far")
+
+        for has_expired, end in (False, 7), (True, 10):
+            if has_expired:
+                bus.busctl("group", "delete", "-y", GROUP)
+            send(bus, "waiting here")
+            outage_ms = now_ms()
+            device = restart_and_subscribe(broker)
+            send(bus, "old", timestamp=before_ms)
+            send(bus, "waiting there", timestamp=outage_ms)
+            assert [device.receive()[1] for _ in range(2)] == ["waiting here", "waiting there"]
+            wait_committed(bus, end)
+            broker.stop()
+
+
+def clocks():
+    """Mosquitto first starts with a clock that is a week slow."""
+    if os.environ["SANITIZED"] == "yes":
+        raise tap.Skip("a sanitizer interferes")
+    with started_bus("c") as bus:
+        path, hour_s = bus.directory / "clocks", 3600
+        path.touch()
+        path.chmod(0o644)
+        shims = f"{harness.SHIM} {harness.SHIM.with_name('waitshim.so')}"
+        broker = Mosquitto(bus, *PUBLISH, f"plugin_opt_max_age_ms {2 * hour_s * 1000}")
+
+        def set_clock(hours):
+            with open(path, "r+b") as file:
+                file.write(struct.pack("=3q", hours * hour_s, 0, 0))
+
+        def start(hours):
+            set_clock(hours)
+            broker.start(LD_PRELOAD=shims, SHMBUS_WALL=str(path)).wait_log(READY)
+            return broker.subscribe("d/#")
+
+        before_ms = now_ms() - 60000
+        start(-168)
+        send(bus, "old", timestamp=before_ms)
+        wait_health(bus, link_records_skipped="in the future.*check the clocks")
+        set_clock(0)
+        send(bus, "old", timestamp=before_ms)
+        broker.wait_log("c-0: .* offset 1: it is from before")
+        wait_committed(bus, 2)
+        broker.stop()
+
+        # The corrected cutoff was stored, and a slow clock after a later boot drops nothing.
+        device = start(-168)
+        send(bus, "old", timestamp=before_ms)
+        send(bus, "new")
+        assert device.receive() == ("d/k", "new")
+
+        set_clock(3)
+        send(bus, "expired")
+        send(bus, "in time", timestamp=now_ms() + 2 * hour_s * 1000)
+        assert device.receive() == ("d/k", "in time")
+        broker.wait_log("c-0: .* offset 4: it is older than plugin_opt_max_age_ms")
+        broker.stop()
 
 
 def backlog():
@@ -156,6 +233,8 @@ def per_listener():
 
 mqtt.run("a new group skips old commands, and a known one continues", positions)
 mqtt.run("the loss of its group repeats no command of a running Mosquitto", lost_group)
+mqtt.run("old commands that arrive later are skipped, but not those of an outage", late_arrivals)
+mqtt.run("wrong clocks and the maximum age", clocks)
 mqtt.run("a connected device gets a whole backlog", backlog)
 mqtt.run("invalid keys are skipped, ACLs apply, and nothing loops", keys_and_acls)
 mqtt.run("stuck commands are reported, and resume", stuck)
