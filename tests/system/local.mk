@@ -95,6 +95,7 @@ SYSTEM_TESTS = \
 	tests/system/forward/guide.py \
 	tests/system/forward/incidents.py \
 	tests/system/forward/long_faults.py \
+	tests/system/forward/metered.py \
 	tests/system/forward/records.py \
 	tests/system/forward/recovery.py \
 	tests/system/forward/rules.py \

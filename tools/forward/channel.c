@@ -320,12 +320,39 @@ is_target_busy(const struct partition *p)
     return false;
 }
 
+/*
+ * Lets the next records of a partition that has caught up collect in the source's log. All
+ * partitions wait for the same multiple of linger.ms, so that they share one transaction.
+ */
+static void
+start_lingering(const struct link *link, struct partition *p, int64_t now_ms)
+{
+    int64_t linger_ms = remote_linger_ms(link);
+
+    if (linger_ms > 0)
+        p->linger_until_ms = (now_ms / linger_ms + 1) * linger_ms;
+}
+
+static bool
+is_lingering(const struct partition *p, int64_t now_ms)
+{
+    if (now_ms >= p->linger_until_ms || partition_is_suspect(p))
+        return false;
+
+    /* Waiting with a full batch saves nothing, and a burst could overrun a small topic. Only the
+     * first record has been read, so it stands for the size of the others. */
+    return p->end_offset - p->position.offset < WINDOW_BYTES_MAX / p->first->bytes;
+}
+
 static bool
 is_waiting_for(
     const struct link *link, const struct partition *p, enum channel_kind kind, int64_t now_ms)
 {
     if (!partition_may_write(p, now_ms) || p->needs_lookup || p->topic->target_partitions == 0)
         return false;
+    if (is_lingering(p, now_ms))
+        return false;
+
     bool is_large = p->first->bytes > max_i64(window_bytes(link), SMALL_BYTES);
     return kind == (is_large || partition_is_suspect(p) ? CHANNEL_ISOLATED : CHANNEL_MAIN) &&
            !is_target_busy(p);
@@ -354,6 +381,11 @@ send_batch(struct link *link, struct channel *c, struct partition *p, int64_t ma
         b->bytes += r->bytes;
         b->after = r->after;
     } while ((r = r->next) && b->bytes + r->bytes <= max);
+
+    p->linger_until_ms = 0;
+    if (!r && b->bytes <= max)
+        start_lingering(link, p, now_ms);
+
     atomic_init(&b->pending, b->count);
     c->batches++;
     c->bytes += b->bytes;

@@ -136,6 +136,7 @@ struct partition {
     /* Writing. */
     struct sent_batch batch;
     struct hold write_hold;
+    int64_t linger_until_ms; /* new records wait until then, to travel together */
     uint32_t socket_changes; /* kafka_socket_changes() when `target_end` was set */
     bool needs_lookup;       /* of its target, before the next batch */
     int suspect_records;     /* this many must arrive before it may use the main channel again */

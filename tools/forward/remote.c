@@ -29,9 +29,9 @@ static const char *const file_settings[] = {"ssl.ca.location", "ssl.certificate.
 struct remote {
     struct kafka *control;
     int64_t opened_ms, called_ms;
-    int64_t refresh_ms, silence_ms; /* from the settings */
-    int64_t round_trip_ms;          /* of the fastest call, or -1 */
-    int64_t slow_ms;                /* twice the time of the last call */
+    int64_t refresh_ms, silence_ms, linger_ms; /* from the settings */
+    int64_t round_trip_ms;                     /* of the fastest call, or -1 */
+    int64_t slow_ms;                           /* twice the time of the last call */
     bool needs_probe, must_reconnect;
     int64_t progress_bytes, progress_ms;
     char *paths[sizeof file_settings / sizeof *file_settings];
@@ -73,6 +73,13 @@ remote_silence_ms(const struct link *link)
     return (int)link->remote->silence_ms;
 }
 
+int64_t
+remote_linger_ms(const struct link *link)
+{
+    /* Both links of a gateway usually share their settings, and commands must not be delayed. */
+    return link->is_inbound ? 0 : link->remote->linger_ms;
+}
+
 bool
 remote_exceeds_rate(struct link *link)
 {
@@ -94,7 +101,7 @@ configure_control(const struct link *link, rd_kafka_conf_t **conf)
 {
     char id[NAME_BYTES];
     const char *const defaults[] = {"group.id", kafka_default_id(link, id), "message.timeout.ms",
-        "60000", "topic.metadata.refresh.interval.ms", "60000", NULL};
+        "60000", "topic.metadata.refresh.interval.ms", "60000", "linger.ms", "0", NULL};
     return kafka_configure(link, defaults, link->is_inbound ? NULL : KAFKA_NO_GROUP, conf);
 }
 
@@ -207,6 +214,22 @@ request_metadata(struct link *link, bool lists_all, rd_kafka_topic_t *only,
     return err_set(BUS_ERR_NETWORK_EXCEPTION, "%s", link->outage);
 }
 
+/* Once a request has named a missing topic, librdkafka queries that topic every second. A target
+ * is created only for its first record, so a probe must not name it before then. */
+static bool
+may_probe(const struct link *link, const struct topic *t)
+{
+    if (link->is_inbound || t->target_partitions > 0)
+        return true;
+
+    for (int32_t i = 0; i < t->capacity; i++) {
+        const struct partition *p = t->partitions[i];
+        if (p && (p->first || p->target_end > 0))
+            return true;
+    }
+    return false;
+}
+
 static bool
 probe(struct link *link)
 {
@@ -214,12 +237,12 @@ probe(struct link *link)
     /* Without a topic, librdkafka would request all cached ones, and allow their creation. */
     const struct topic *smallest = NULL;
     for (const struct topic *t = link->topics; t; t = t->hh.next)
-        if (!smallest || t->capacity < smallest->capacity)
+        if (may_probe(link, t) && (!smallest || t->capacity < smallest->capacity))
             smallest = t;
     rd_kafka_topic_t *only = smallest ? kafka_topic(link->remote->control,
                                             link->is_inbound ? smallest->name : smallest->target)
                                       : NULL;
-    if (request_metadata(link, link->is_inbound && !only, only, &metadata) < 0)
+    if (request_metadata(link, !only, only, &metadata) < 0)
         return false;
     rd_kafka_metadata_destroy(metadata);
     return true;
@@ -265,6 +288,7 @@ remote_open(struct link *link)
     r->round_trip_ms = -1;
     r->refresh_ms = kafka_get(conf, "topic.metadata.refresh.interval.ms");
     r->silence_ms = kafka_get(conf, "message.timeout.ms");
+    r->linger_ms = kafka_get(conf, "linger.ms");
     r->refresh_ms = r->refresh_ms > 0 ? r->refresh_ms : CALL_MS_MAX;
     r->silence_ms = r->silence_ms > 0 ? min_i64(r->silence_ms, TRANSFER_MS_MAX) : CALL_MS_MAX;
     return replace_control(link, conf);

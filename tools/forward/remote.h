@@ -62,6 +62,9 @@ int64_t remote_refresh_ms(const struct link *link);
 /** Returns the time without contact after which the link connects again. */
 int remote_silence_ms(const struct link *link);
 
+/** Returns the setting linger.ms, which is 0 by default and with --from. */
+int64_t remote_linger_ms(const struct link *link);
+
 /** Returns true while the link has transferred more than --rate allows. */
 bool remote_exceeds_rate(struct link *link);
 

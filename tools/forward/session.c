@@ -109,6 +109,17 @@ run_pass(struct session *s, int *fd)
     return channels_serve(link);
 }
 
+/* No event marks the end of linger.ms, so a short one needs more frequent passes. */
+static int
+idle_wait_ms(const struct link *link)
+{
+    int64_t linger_ms = remote_linger_ms(link);
+
+    if (linger_ms == 0 || linger_ms > IDLE_WAIT_MS)
+        return IDLE_WAIT_MS;
+    return (int)max_i64(linger_ms, BUSY_WAIT_MS);
+}
+
 /* Returns 0 after a stop, after the loss of the ownership, or if the link must connect again. */
 static int
 run_session(struct session *s)
@@ -136,7 +147,7 @@ run_session(struct session *s)
                 link_release_memory();
             s->was_busy = is_busy;
         }
-        link_wait(fd, is_busy ? BUSY_WAIT_MS : IDLE_WAIT_MS);
+        link_wait(fd, is_busy ? BUSY_WAIT_MS : idle_wait_ms(link));
     }
     return 0;
 }
