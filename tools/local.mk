@@ -139,6 +139,8 @@ libbusctl_la_SOURCES += \
 	tools/busctl/recording/selection.h \
 	tools/busctl/recording/source.c \
 	tools/busctl/recording/source.h \
+	tools/busctl/recording/split_source.c \
+	tools/busctl/recording/split_source.h \
 	tools/busctl/recording/targets.c \
 	tools/busctl/recording/targets.h
 

@@ -19,9 +19,9 @@ from harness import expect_failure
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
 OLD_MS = 1_700_000_000_000
 DAY_MS = 86_400_000
-CHUNK, MESSAGE_INDEX, ATTACHMENT = 6, 7, 9
+CHANNEL, CHUNK, MESSAGE_INDEX, ATTACHMENT = 4, 6, 7, 9
 
-bus = harness.Bus(settings=harness.SMALL_SEGMENTS)
+bus = harness.Bus(settings={**harness.SMALL_SEGMENTS, "log.segment.bytes": "2m"})
 paths = (bus.directory / f"{i}.mcap" for i in itertools.count())
 
 
@@ -237,6 +237,88 @@ def retention():
     assert values("copy.short") == ["first", "kept"]
 
 
+def missing_records():
+    create("trimmed", timed(range(OLD_MS, OLD_MS + 50, 10)))
+    assert export("trimmed", "--from", OLD_MS - 1)[1] == ""
+    assert "^typo: no topic matches" in export("trimmed", "^typo")[1]
+
+    bus.busctl("topic", "delete-records", "-y", "trimmed", "--before", "2")
+    for short, whole in (f"@{OLD_MS + 10}", f"@{OLD_MS + 20}"), ("1:4", "2:4"), ("-4", "-3"):
+        assert "trimmed may lack the start" in export("trimmed", "-o", short)[1], short
+        assert "trimmed may lack the start" in copy("x.", "-n", "trimmed", "-o", short).stderr
+        assert export("trimmed", "-o", whole)[1] == "", whole
+    assert export("trimmed")[1] == ""
+
+
+def memory_topic():
+    """The frames are deleted while the merge is still at the older records of another topic."""
+    bus.busctl("topic", "create", "cam", "-c", "storage.type=memory", "-c", "retention.bytes=64MiB")
+    frames = [f"{i:02}" * 100_000 for i in range(30)]
+    produce("cam", [{"value": frame} for frame in frames])
+    create("imu", timed([OLD_MS]))
+
+    # The command stops when it creates the file.
+    path = next(paths)
+    fault = {"LD_PRELOAD": str(harness.SHIM), "SHMBUS_FAULT": f"before:open@{path.name}:1:stop"}
+    command = BUSCTL, "--socket", bus.socket, "export", "-O", path, "imu", "cam"
+    process = bus.spawn(command, "export", env=bus.environment(extra=fault))
+    process.wait_stopped()
+    bus.busctl("topic", "delete-records", "-y", "cam", "--before", len(frames))
+    process.signal(signal.SIGCONT)
+    assert process.wait() == 0, process.tail()
+
+    copy("copy.", "--file", path)
+    assert values("copy.cam") == frames
+
+
+def ties():
+    """A channel is defined where its first message is written."""
+    for topic in "tie.cmd", "tie.scan":
+        create(topic, timed([OLD_MS]))
+    for *arguments, is_scan_first in (
+        ("^tie", False),
+        ("tie.scan", "tie.cmd", True),
+        ("^tie.s", "^tie", True),
+        ("^tie", "tie.cmd", True),
+    ):
+        data = export(*arguments)[0].read_bytes()
+        channels = [data[at:end] for at, end in find_records(data, CHANNEL)]
+        assert (b"tie.scan" in channels[0]) == is_scan_first, arguments
+
+
+def split_bag():
+    bag = bus.directory / "bag"
+    bag.mkdir()
+    expect_failure(copy("x.", "--file", bag, check=False), 1, "has no file *.mcap")
+    (bag / "metadata.yaml").touch()
+    create("split", timed(OLD_MS + ms for ms in (0, 2, 1, 3, 3, 4)))
+    parts = [bag / f"bag_{number}.mcap" for number in (1, 2, 10)]
+    for i, part in enumerate(parts):
+        bus.busctl("export", "-O", part, "split", "-o", f"{2 * i}:{2 * i + 2}")
+
+    copy("dir.", "--file", bag, "split")
+    assert values("dir.split") == list("021345")
+    copy("list.", "--file", parts[2], "--file", parts[1], parts[0], "split")
+    assert values("list.split") == list("021435")
+    expect_failure(copy("x.", "--file", bag, "typo", check=False), 1, "has no topic typo")
+
+    parts[1].write_bytes(b"")
+    done = copy("torn.", "--file", bag, check=False)
+    assert done.returncode == 1 and "bag_2.mcap: " in done.stderr, done
+    assert values("torn.split") == list("0145")
+
+
+def growing_messages():
+    bus.busctl("topic", "create", "cloud", "-c", "max.message.bytes=2m")
+    clouds = ["small", "x" * 1_100_000, "y" * 1_300_000]
+    produce("cloud", [{"value": cloud} for cloud in clouds])
+    parts = [export("cloud", "-o", f"{i}:{i + 1}")[0] for i in range(3)]
+    for part in parts:
+        copy("each.", "--file", part)
+    copy("all.", "--file", *parts)
+    assert values("each.cloud") == values("all.cloud") == clouds
+
+
 def truncation():
     """The new end of one log is before the recording's position, and that of the other after it."""
     added = {"cut.a": ["new"], "cut.b": ["new"] * 3}
@@ -306,6 +388,11 @@ with bus:
     tap.run("truncated and corrupt files, and a write error", bad_files)
     tap.run("--follow records new topics and partitions, across a restart", following)
     tap.run("records that are lost to retention fail the export", retention)
+    tap.run("the deleted start of a range, and an unmatched pattern, are named", missing_records)
+    tap.run("a memory topic is saved before the merge", memory_topic)
+    tap.run("equal times follow the order of the arguments", ties)
+    tap.run("the parts of a split bag are merged", split_bag)
+    tap.run("a later part may have larger messages", growing_messages)
     tap.run("--follow continues in a truncated log", truncation)
     tap.run("--follow writes what it has while busd hangs", hung_busd)
     tap.run("memory does not grow with the partitions", many_partitions)

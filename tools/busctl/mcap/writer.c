@@ -136,8 +136,8 @@ open_stream(int fd, const char *path, FILE **stream)
 }
 
 /* The file is next to the recording, because /tmp is often in memory. FAT has no O_TMPFILE. */
-static int
-open_unlinked(const char *path, FILE **stream)
+int
+mcap_open_unlinked(const char *path, FILE **stream)
 {
     char *name;
     if (asprintf(&name, "%s.XXXXXX", path) < 0)
@@ -159,7 +159,7 @@ mcap_writer_open(const char *path, struct slice profile, struct mcap_writer **re
     writer->path = path;
     int rc = 0;
     for (int i = 0; i < GROUP_COUNT && rc == 0; i++)
-        rc = open_unlinked(path, &writer->groups[i]);
+        rc = mcap_open_unlinked(path, &writer->groups[i]);
     if (rc < 0)
         return rc;
     int fd = open(path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);

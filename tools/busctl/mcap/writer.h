@@ -9,6 +9,8 @@
 
 #include "busctl/mcap/format.h"
 
+#include <stdio.h>
+
 struct mcap_writer;
 
 /** Creates a file with mode 0600, unless it exists. `path` is borrowed. Free `*writer` in any case.
@@ -36,5 +38,8 @@ int64_t mcap_writer_file_bytes(const struct mcap_writer *writer);
 
 /** Closes the file and frees the writer, which may be NULL. */
 void mcap_writer_free(struct mcap_writer *writer);
+
+/** Opens a temporary file without a name, next to `path`. The caller closes `*stream`. */
+int mcap_open_unlinked(const char *path, FILE **stream);
 
 #endif

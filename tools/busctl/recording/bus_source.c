@@ -11,6 +11,8 @@
 #include "base/heap.h"
 #include "base/math.h"
 #include "busctl/cli/interrupt.h"
+#include "busctl/mcap/writer.h"
+#include "busctl/output/text.h"
 #include "busctl/recording/definitions.h"
 #include "busctl/recording/readahead.h"
 
@@ -53,6 +55,7 @@ struct bus_source {
     struct bus *bus;
     const struct selection *selection;
     enum bus_source_mode mode;
+    const char *spool_path;
     struct bus_consumer *consumer;
 
     struct topic *topics;
@@ -87,7 +90,11 @@ add_partition(struct bus_source *source, struct topic *topic, const struct consu
     struct partition *partition = malloc(sizeof *partition);
     if (!partition)
         return err_no_memory();
-    *partition = (struct partition){.node.order = source->count, .topic = topic};
+
+    /* A cause and its effect often fall into one millisecond, and only the user knows which topic
+     * has the causes. So ties follow the order of the arguments. */
+    uint64_t rank = consume_topics_rank(&source->selection->topics, topic->base->name);
+    *partition = (struct partition){.node.order = rank << 32 | source->count, .topic = topic};
     partition->ahead = (struct readahead){.next = {.topic = topic->base->name,
                                               .partition = range->partition,
                                               .offset = range->offset},
@@ -202,6 +209,13 @@ was_recreated(struct bus *bus, const struct topic *topic)
     return differs;
 }
 
+/* Returns true if the partition is still at an offset from the command line, which may be wrong. */
+static bool
+is_at_users_offset(const struct bus_source *source, const struct readahead *ahead)
+{
+    return ahead->start < 0 && source->selection->range.from.kind == START_OFFSET;
+}
+
 /* Returns 0 if the source continues after the error `rc` in a partition, and otherwise `rc`. */
 static int
 handle_error(struct bus_source *source, struct partition *partition, int rc)
@@ -214,8 +228,7 @@ handle_error(struct bus_source *source, struct partition *partition, int rc)
             poll(NULL, 0, ROUND_INTERVAL_MS);
         return 0;
     }
-    bool is_users_offset = ahead->start < 0 && source->selection->range.from.kind == START_OFFSET;
-    if (source->mode == READ_ALL_OR_FAIL || is_users_offset)
+    if (source->mode == READ_ALL_OR_FAIL || is_at_users_offset(source, ahead))
         return rc;
     bool was_at_end = source->round == LATER_ROUND && ahead->end == READAHEAD_END_UNKNOWN;
     if (was_at_end && was_recreated(source->bus, partition->topic)) {
@@ -276,6 +289,90 @@ peek_record(struct bus_source *source, struct source_record *record)
             return rc;
     }
     return SOURCE_END;
+}
+
+/* ---- records that do not last ---- */
+
+/* Returns false also if the user may not read the topic's settings. */
+static bool
+is_memory_topic(struct bus *bus, const char *name)
+{
+    struct bus_settings *all = NULL;
+    struct bus_setting_state setting;
+    bool is_memory = false;
+
+    int rc = bus_settings_fetch(bus, name, &all);
+    for (size_t i = 0; rc == 0 && bus_settings_get(all, i, &setting) == 0; i++)
+        if (strcmp(setting.name, "storage.type") == 0)
+            is_memory = strcmp(setting.value, "memory") == 0;
+
+    bus_settings_free(&all);
+    return is_memory;
+}
+
+/*
+ * A camera's memory topic has only the last seconds, so the merge reaches it last, when its records
+ * have been overwritten. This saves them first. The merge meets any error of reading again.
+ */
+static int
+spool_partition(struct bus_source *source, struct partition *partition)
+{
+    struct readahead *ahead = &partition->ahead;
+    FILE *spool;
+    int rc = mcap_open_unlinked(source->spool_path, &spool);
+    if (rc < 0)
+        return rc;
+
+    do
+        rc = readahead_spool(ahead, source->consumer, &source->selection->range, spool);
+    while (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE && !is_at_users_offset(source, ahead) &&
+           skip_deleted(source, ahead));
+
+    /* The recording is compressed, so it may fit on a disk that has no space for this copy. */
+    if (readahead_map_spool(ahead, spool) < 0) {
+        source_note(&source->base, "%s-%d may be overwritten before it is read: %s",
+            ahead->next.topic, ahead->next.partition, bus_error());
+        readahead_reset(ahead, ahead->start);
+    }
+
+    fclose(spool);
+    schedule(source, partition);
+    return 0;
+}
+
+/*
+ * Prints a notice and returns true if the range starts before the oldest record that a partition
+ * has kept. That is no error, because the times of the deleted records are unknown.
+ */
+static bool
+report_deleted_start(struct bus_source *source, const char *topic, int32_t partition)
+{
+    const struct start_spec *from = &source->selection->range.from;
+    struct bus_partition_state state;
+    int64_t oldest, oldest_ms;
+
+    if (from->kind == START_BEGINNING || from->kind == START_END)
+        return false;
+    if (bus_partition_state_fetch(source->bus, topic, partition, &state) < 0 ||
+        state.log_start_offset <= 0 ||
+        bus_offset_find(source->bus, topic, partition, 0, &oldest, &oldest_ms) < 0)
+        return false;
+
+    if (from->kind == START_TIME && oldest >= 0 && oldest_ms <= from->value)
+        return false;
+    if (from->kind == START_OFFSET && state.log_start_offset <= from->value)
+        return false;
+    if (from->kind == START_TAIL && state.end_offset - state.log_start_offset >= from->value)
+        return false;
+
+    char time[TEXT_TIME_BYTES] = "its end";
+    if (oldest >= 0)
+        text_time(oldest_ms, time);
+    source_note(&source->base,
+        "%s may lack the start of this range: partition %d has already deleted the records before "
+        "offset %lld (%s)",
+        topic, partition, (long long)state.log_start_offset, time);
+    return true;
 }
 
 /* ---- following ---- */
@@ -518,15 +615,24 @@ add_ranges(struct bus_source *source, const struct consume_ranges *ranges)
         return err_no_memory();
     topic->base->partitions = ranges->partitions;
     define_topic(source, topic);
+
+    for (size_t i = 0; i < ranges->count; i++)
+        if (report_deleted_start(source, ranges->topic, ranges->items[i].partition))
+            break;
+
+    bool needs_spool = source->spool_path && is_memory_topic(source->bus, ranges->topic);
     int rc = 0;
-    for (size_t i = 0; i < ranges->count && rc == 0; i++)
+    for (size_t i = 0; i < ranges->count && rc == 0; i++) {
         rc = add_partition(source, topic, &ranges->items[i]);
+        if (rc == 0 && needs_spool)
+            rc = spool_partition(source, source->partitions[source->count - 1]);
+    }
     return rc;
 }
 
 int
 bus_source_open(struct ctl *ctl, struct bus *bus, struct selection *selection,
-    enum bus_source_mode mode, struct source **result)
+    enum bus_source_mode mode, const char *spool_path, struct source **result)
 {
     struct bus_source *source = malloc(sizeof *source);
     *result = (struct source *)source;
@@ -536,7 +642,8 @@ bus_source_open(struct ctl *ctl, struct bus *bus, struct selection *selection,
         .base = {.read = read_record, .percent = get_percent, .fini = fini, .ctl = ctl},
         .bus = bus,
         .selection = selection,
-        .mode = mode};
+        .mode = mode,
+        .spool_path = spool_path};
     struct consume_topics *topics = &selection->topics;
     int code = consume_topics_resolve(ctl, bus, topics, selection->partitions, &selection->range);
     if (code != CTL_OK)
@@ -554,7 +661,6 @@ bus_source_open(struct ctl *ctl, struct bus *bus, struct selection *selection,
         return ctl_fail_bus(ctl, rc, NULL);
     if (source->count == 0 && mode != READ_AND_FOLLOW)
         return ctl_fail(ctl, "no topic matches: see 'topic list'");
-    if (source->count == 0)
-        ctl_note(ctl, "no topic matches; waiting for one to be created");
+    consume_topics_note_unmatched(ctl, topics, mode == READ_AND_FOLLOW);
     return CTL_OK;
 }

@@ -15,10 +15,11 @@ enum bus_source_mode {
 
 /**
  * Opens the source, which borrows the arguments. Reports errors and returns an exit code. Free
- * `*source` in any case. Blocks: on busd.
+ * `*source` in any case. Unless `spool_path` is NULL, the records of memory topics are first
+ * copied to temporary files next to that path. Blocks: on busd and the disk.
  */
 int bus_source_open(struct ctl *ctl, struct bus *bus, struct selection *selection,
-    enum bus_source_mode mode, struct source **source);
+    enum bus_source_mode mode, const char *spool_path, struct source **source);
 
 /** Outputs the offset at which each partition can be resumed, which includes the current record. */
 void bus_source_put_positions(const struct source *source, struct out *out);

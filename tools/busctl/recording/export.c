@@ -338,7 +338,7 @@ run(struct ctl *ctl, struct opts *opts)
         code = ctl_connect(ctl);
     if (code == CTL_OK)
         code = bus_source_open(ctl, ctl->bus, &exporter.selection,
-            exporter.follows ? READ_AND_FOLLOW : READ_AVAILABLE, &exporter.source);
+            exporter.follows ? READ_AND_FOLLOW : READ_AVAILABLE, exporter.path, &exporter.source);
     if (code == CTL_OK) {
         signal(SIGXFSZ, SIG_IGN); /* the write fails instead, which is reported */
         interrupt_catch(NULL);

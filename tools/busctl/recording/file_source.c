@@ -190,19 +190,18 @@ read_own(struct file_source *source, struct source_record *record)
 
 /* ---- the source ---- */
 
-/* Fails if the command line names a topic that the file does not have. */
-static int
-check_names(const struct file_source *source)
+int
+file_source_check_names(const struct source *source, const struct selection *selection)
 {
-    for (char **name = source->selection->topics.arguments; *name; name++) {
+    for (char **name = selection->topics.arguments; *name; name++) {
         bool is_found = topic_is_pattern(*name);
-        for (size_t i = 0; i < source->base.topic_count && !is_found; i++)
-            is_found = strcmp(source->base.topics[i]->name, *name) == 0;
+        for (size_t i = 0; i < source->topic_count && !is_found; i++)
+            is_found = strcmp(source->topics[i]->name, *name) == 0;
         if (!is_found)
             return err_set(BUS_ERR_INVALID_ARGUMENT,
                 "the file has no topic %s: a dry run without names lists its topics", *name);
     }
-    return SOURCE_END;
+    return 0;
 }
 
 static int
@@ -213,7 +212,7 @@ read_record(struct source *base, struct source_record *record)
         int rc = source->status->origin == MCAP_ORIGIN_OWN ? read_own(source, record)
                                                            : read_foreign(source, record);
         if (rc != SOURCE_RECORD)
-            return rc < 0 ? rc : check_names(source);
+            return rc;
         if (record->topic->is_selected &&
             range_has_time(&source->selection->range, record->timestamp_ms))
             return rc;

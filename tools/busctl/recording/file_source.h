@@ -15,4 +15,7 @@
 int file_source_open(
     const struct ctl *ctl, FILE *file, const struct selection *selection, struct source **source);
 
+/** Fails if `selection` names a topic that the files lack. Call it at the end of `source`. */
+int file_source_check_names(const struct source *source, const struct selection *selection);
+
 #endif

@@ -4,12 +4,15 @@
  */
 #include "busctl/recording/readahead.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "base/math.h"
 #include "busctl/recording/extras.h"
 #include "busctl/records/consume.h"
 
+#include <errno.h>
 #include <stdalign.h>
+#include <sys/mman.h>
 
 enum { STUB_COUNT = 3 }; /* readahead_due() needs a record and its two successors */
 
@@ -25,6 +28,7 @@ struct fill {
     struct readahead *ahead;
     const struct range_spec *range;
     size_t max_bytes;
+    FILE *spool;      /* takes each entry as soon as it is complete, or NULL */
     bool needs_first; /* whatever its size */
     int stubs;
     int64_t resume_offset; /* of the first record that was not copied, or -1 */
@@ -41,6 +45,19 @@ static const struct entry *
 entry_at(const struct readahead *ahead, size_t at)
 {
     return at < ahead->entries.length ? (const void *)(ahead->entries.data + at) : NULL;
+}
+
+static void
+free_entries(struct readahead *ahead)
+{
+    if (ahead->is_mapped)
+        munmap(ahead->entries.data, ahead->entries.length);
+    else
+        buf_fini(&ahead->entries);
+
+    buf_init(&ahead->entries);
+    ahead->is_mapped = false;
+    ahead->at = 0;
 }
 
 static int
@@ -103,6 +120,11 @@ copy_record(void *context, const struct bus_record *record)
     }
     fill->needs_first = false;
     int rc = put_entry(entries, entry, record);
+    if (rc == 0 && fill->spool) {
+        if (fwrite(entries->data, entries->length, 1, fill->spool) != 1)
+            rc = err_sys(errno, "cannot write a temporary file");
+        buf_clear(entries);
+    }
     if ((rc < 0 || entry.is_stub) && fill->resume_offset < 0)
         fill->resume_offset = record->offset;
     return rc < 0 ? rc : fill->stubs == STUB_COUNT;
@@ -136,28 +158,70 @@ assign_partition(struct readahead *ahead, struct bus_consumer *consumer)
     return 0;
 }
 
-int
-readahead_fill(struct readahead *ahead, struct bus_consumer *consumer,
-    const struct range_spec *range, size_t max_bytes)
+static int
+copy_records(struct fill *fill, struct bus_consumer *consumer)
 {
+    struct readahead *ahead = fill->ahead;
     struct bus_assignment *next = &ahead->next;
-    struct fill fill = {.ahead = ahead,
-        .range = range,
-        .max_bytes = max_bytes,
-        .needs_first = entry_at(ahead, ahead->at) != NULL,
-        .resume_offset = -1};
+
+    MUST(!ahead->is_mapped);
     buf_clear(&ahead->entries);
     ahead->at = 0;
     int rc = assign_partition(ahead, consumer);
     if (rc < 0)
         return rc;
-    rc = consume_scan(consumer, next, ahead->end, copy_record, &fill);
-    if (fill.resume_offset >= 0)
-        next->offset = fill.resume_offset;
+
+    fill->resume_offset = -1;
+    rc = consume_scan(consumer, next, ahead->end, copy_record, fill);
+    if (fill->resume_offset >= 0)
+        next->offset = fill->resume_offset;
+
     if (bus_position_save(consumer, next->topic, next->partition, ahead->position) < 0)
         *ahead->position = '\0';
+    return rc;
+}
+
+int
+readahead_fill(struct readahead *ahead, struct bus_consumer *consumer,
+    const struct range_spec *range, size_t max_bytes)
+{
+    struct fill fill = {.ahead = ahead,
+        .range = range,
+        .max_bytes = max_bytes,
+        .needs_first = entry_at(ahead, ahead->at) != NULL};
+    int rc = copy_records(&fill, consumer);
+
     /* The records before an error come first. The next fill meets the error again. */
     return ahead->entries.length > 0 ? 0 : rc;
+}
+
+int
+readahead_spool(struct readahead *ahead, struct bus_consumer *consumer,
+    const struct range_spec *range, FILE *spool)
+{
+    struct fill fill = {.ahead = ahead, .range = range, .max_bytes = SIZE_MAX, .spool = spool};
+
+    return copy_records(&fill, consumer);
+}
+
+int
+readahead_map_spool(struct readahead *ahead, FILE *spool)
+{
+    free_entries(ahead);
+    if (ferror(spool) || fflush(spool) != 0)
+        return err_set(BUS_ERR_SYSTEM, "cannot write a temporary file: check the free space");
+
+    size_t length = (size_t)ftello(spool);
+    if (length == 0)
+        return 0;
+
+    void *data = mmap(NULL, length, PROT_READ, MAP_PRIVATE, fileno(spool), 0);
+    if (data == MAP_FAILED)
+        return err_sys(errno, "cannot map a temporary file");
+
+    ahead->entries = (struct buf){.data = data, .length = length};
+    ahead->is_mapped = true;
+    return 0;
 }
 
 bool
@@ -208,9 +272,8 @@ readahead_advance(struct readahead *ahead, int64_t due_ms)
      * read again. */
     struct buf stubs = {0};
     buf_put(&stubs, next, ahead->entries.length - ahead->at);
-    buf_fini(&ahead->entries);
+    free_entries(ahead);
     ahead->entries = stubs;
-    ahead->at = 0;
 }
 
 int
@@ -236,8 +299,7 @@ readahead_rewind(struct readahead *ahead, struct bus_consumer *consumer)
 void
 readahead_reset(struct readahead *ahead, int64_t offset)
 {
-    buf_fini(&ahead->entries);
-    ahead->at = 0;
+    free_entries(ahead);
     *ahead->position = '\0';
     ahead->next.offset = offset;
 }

@@ -10,6 +10,8 @@
 #include "busctl/cli/timeparse.h"
 #include "busctl/recording/source.h"
 
+#include <stdio.h>
+
 enum { READAHEAD_END_UNKNOWN = -1 };
 
 struct readahead {
@@ -22,7 +24,8 @@ struct readahead {
     /* Private; initially zero. */
     char position[BUS_POSITION_BYTES]; /* identifies the log that was read */
     struct buf entries;
-    size_t at; /* of the first entry */
+    bool is_mapped; /* `entries` is the mapping of a spool file */
+    size_t at;      /* of the first entry */
     int64_t previous_due_ms;
 };
 
@@ -33,6 +36,19 @@ struct readahead {
  */
 int readahead_fill(struct readahead *ahead, struct bus_consumer *consumer,
     const struct range_spec *range, size_t max_bytes);
+
+/**
+ * Appends all remaining records in `range` to the file `spool`. The read-ahead must be empty.
+ * Returns 0 or an error, after which another call can continue. Blocks: on busd and the disk.
+ */
+int readahead_spool(struct readahead *ahead, struct bus_consumer *consumer,
+    const struct range_spec *range, FILE *spool);
+
+/**
+ * Makes the records in `spool` the contents. The caller may then close the file. Fails if a write
+ * to it has failed, or if it cannot be mapped. Blocks: for the disk.
+ */
+int readahead_map_spool(struct readahead *ahead, FILE *spool);
 
 /** Gets the first record, without its topic and `due_ms`. Returns false if that needs a fill. */
 bool readahead_first(const struct readahead *ahead, struct source_record *record);

@@ -9,10 +9,12 @@
 #include "busctl/recording/bus_source.h"
 #include "busctl/recording/file_source.h"
 #include "busctl/recording/replay_pace.h"
+#include "busctl/recording/split_source.h"
 #include "busctl/recording/targets.h"
 #include "busctl/records/delivery_count.h"
 
 #include <errno.h>
+#include <unistd.h>
 
 /* Merging yields short runs per partition; without lingering, the batches would be as short. */
 #define LINGER_AT_MAX_TEXT "5"
@@ -38,7 +40,7 @@ enum {
 
 struct replay {
     struct bus_config *config; /* owned */
-    const char *path;          /* NULL: from the bus */
+    struct file_list files;    /* empty: from the bus */
     struct selection selection;
     double speed; /* 0: as fast as possible */
     bool keeps_timestamps;
@@ -58,7 +60,8 @@ struct replay {
 
 static const struct opt_def options[] = {
     {OPT_FILE_NAME, "file", "FILE",
-        "read this MCAP file instead of the bus; default: all its topics", OPT_FILE},
+        "read this MCAP file, or those of this directory, instead of the bus; may be repeated",
+        OPT_FILE},
     {OPT_INTO, "into", "TOPIC2",
         "the target of a single topic; it needs at least as many partitions", OPT_TOPIC},
     {OPT_PREFIX, "prefix", "PREFIX",
@@ -94,12 +97,19 @@ static const char *const examples[] = {
     NULL,
 };
 
+static bool
+reads_files(const struct replay *replay)
+{
+    return replay->files.count > 0;
+}
+
 static int
 parse_option(struct opts *opts, struct replay *replay, int key)
 {
     switch (key) {
     case OPT_FILE_NAME:
-        replay->path = opts->value;
+        if (file_list_add(&replay->files, opts->value) < 0)
+            return ctl_fail(opts->ctl, "%s", bus_error());
         return CTL_OK;
     case OPT_INTO:
         replay->targets.into = opts->value;
@@ -146,7 +156,7 @@ check_options(struct ctl *ctl, const struct replay *replay)
         return ctl_usage(ctl, "missing --into or --prefix: specify the target topics");
     if (into && prefix)
         return ctl_usage(ctl, "--into cannot be combined with --prefix");
-    if (!replay->path) {
+    if (!reads_files(replay)) {
         if (into ? consume_topics_selects(&selection->topics, into) : !*prefix)
             return ctl_usage(ctl, "cannot replay %s into itself: specify a different target",
                 into ? into : "a topic");
@@ -159,14 +169,34 @@ check_options(struct ctl *ctl, const struct replay *replay)
     return CTL_OK;
 }
 
+/* The shell expands "--file bag_*.mcap" to one option and further arguments, which are no topics.
+ */
+static int
+take_file_arguments(struct opts *opts, struct replay *replay)
+{
+    char **topics = opts_arguments(opts);
+
+    for (char **argument = topics; *argument; argument++) {
+        if (!file_has_mcap_suffix(*argument) || access(*argument, F_OK) < 0)
+            *topics++ = *argument;
+        else if (file_list_add(&replay->files, *argument) < 0)
+            return ctl_fail(opts->ctl, "%s", bus_error());
+    }
+
+    *topics = NULL;
+    return CTL_OK;
+}
+
 static int
 parse(struct opts *opts, struct replay *replay)
 {
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;)
         code = parse_option(opts, replay, key);
-    if (code == CTL_OK && !replay->path)
+    if (code == CTL_OK && !reads_files(replay))
         code = opts_expect(opts, 1, -1, "topic name");
+    else if (code == CTL_OK)
+        code = take_file_arguments(opts, replay);
     if (code == CTL_OK)
         code = selection_finish(&replay->selection, opts);
     if (code == CTL_OK && replay->speed == 0 && !replay->has_linger)
@@ -225,8 +255,8 @@ send_record(struct replay *replay, const struct source_record *record)
     int rc = targets_send(&replay->targets, record, timestamp_ms < 0 ? BUS_TIME_NOW : timestamp_ms);
     if (rc < 0) {
         source_note(replay->source, "%s-%d %s %lld: %s: the replay stopped before this record",
-            record->topic->name, record->partition, replay->path ? "timestamp" : "offset",
-            (long long)(replay->path ? record->timestamp_ms : record->offset), bus_error());
+            record->topic->name, record->partition, reads_files(replay) ? "timestamp" : "offset",
+            (long long)(reads_files(replay) ? record->timestamp_ms : record->offset), bus_error());
         return rc;
     }
     totals_add(&replay->totals, record);
@@ -269,14 +299,16 @@ read_record(struct replay *replay, struct source_record *record)
 {
     struct source *source = replay->source;
     int status = source->read(source, record), rc = status;
-    if (status == SOURCE_END ||
+    if (status == SOURCE_END && reads_files(replay))
+        rc = file_source_check_names(source, &replay->selection);
+    if ((status == SOURCE_END && rc == 0) ||
         (status == SOURCE_RECORD && !targets_is_prepared(&replay->targets, record->topic)))
         rc = prepare_targets(replay);
     if (rc >= 0)
         return status;
     progress_clear(&source->progress);
-    if (status < 0 && replay->path)
-        ctl_fail(source->ctl, "%s: %s", replay->path, bus_error());
+    if (status < 0 && replay->files.count == 1)
+        ctl_fail(source->ctl, "%s: %s", replay->files.paths[0], bus_error());
     else
         ctl_fail_bus(source->ctl, rc, NULL);
     return rc;
@@ -342,21 +374,29 @@ replay_source(struct ctl *ctl, struct replay *replay)
             records, records == 1 ? "" : "s", verb);
     else if (code == CTL_OK && records == 0)
         ctl_note(ctl, "there are no records in this range: nothing to replay");
-    put_summary(
-        ctl->out, replay, code == CTL_OK && !replay->is_dry_run, was_interrupted && !replay->path);
+    put_summary(ctl->out, replay, code == CTL_OK && !replay->is_dry_run,
+        was_interrupted && !reads_files(replay));
     return code;
 }
 
 static int
 open_source(struct ctl *ctl, struct replay *replay, struct bus *bus)
 {
-    if (!replay->path)
-        return bus_source_open(ctl, bus, &replay->selection, READ_ALL_OR_FAIL, &replay->source);
-    replay->file = fopen(replay->path, "re");
+    if (!reads_files(replay))
+        return bus_source_open(
+            ctl, bus, &replay->selection, READ_ALL_OR_FAIL, NULL, &replay->source);
+
+    if (replay->files.count > 1) {
+        int rc = split_source_open(ctl, &replay->files, &replay->selection, &replay->source);
+        return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : CTL_OK;
+    }
+
+    const char *path = replay->files.paths[0];
+    replay->file = fopen(path, "re");
     if (!replay->file)
-        return ctl_fail(ctl, "cannot open %s: %s", replay->path, strerror(errno));
+        return ctl_fail(ctl, "cannot open %s: %s", path, strerror(errno));
     if (file_source_open(ctl, replay->file, &replay->selection, &replay->source) < 0)
-        return ctl_fail(ctl, "%s: %s", replay->path, bus_error());
+        return ctl_fail(ctl, "%s: %s", path, bus_error());
     return CTL_OK;
 }
 
@@ -369,7 +409,7 @@ run_connected(struct ctl *ctl, struct replay *replay, struct bus *bus)
         return code;
     targets->bus = bus;
     targets->source = replay->source;
-    targets->is_from_bus = !replay->path;
+    targets->is_from_bus = !reads_files(replay);
     interrupt_catch(NULL);
     code = replay_source(ctl, replay);
     interrupt_release();
@@ -392,6 +432,7 @@ run(struct ctl *ctl, struct opts *opts)
     source_free(replay.source);
     if (replay.file)
         fclose(replay.file);
+    file_list_fini(&replay.files);
     consume_topics_fini(&replay.selection.topics);
     bus_close(&bus);
     bus_config_free(&replay.config);

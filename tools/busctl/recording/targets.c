@@ -156,13 +156,49 @@ create_like_topic(struct bus *bus, const struct target *target)
     return rc;
 }
 
+/* busd reserves disk space by max.message.bytes, so a target gets no more than the files need. */
+static int64_t
+needed_message_bytes(const struct targets *targets)
+{
+    return min_i64(
+        (int64_t)targets->source->max_value_bytes + BATCH_OVERHEAD_BYTES, RAISED_MESSAGE_BYTES_MAX);
+}
+
+/*
+ * The replay of an earlier part of a bag may have created the target for smaller messages. A
+ * failure is ignored: the needed size is only an upper bound, and a record that exceeds the limit
+ * is reported.
+ */
+static void
+raise_message_limit(const struct targets *targets, const struct target *target)
+{
+    struct bus_settings *settings = NULL;
+    struct bus_setting_state state;
+    int64_t bytes = needed_message_bytes(targets);
+    bool is_too_small = false;
+
+    if (bytes <= DEFAULT_MESSAGE_BYTES ||
+        bus_settings_fetch(targets->bus, target->name, &settings) < 0)
+        return;
+    for (size_t i = 0; bus_settings_get(settings, i, &state) == 0; i++)
+        if (strcmp(state.name, "max.message.bytes") == 0)
+            is_too_small = strtoll(state.value, NULL, 10) < bytes;
+    bus_settings_free(&settings);
+
+    char text[24];
+    const struct bus_setting limit = {"max.message.bytes", text};
+    snprintf(text, sizeof text, "%lld", (long long)bytes);
+    if (is_too_small && bus_topic_alter(targets->bus, target->name, &limit, 1) == 0)
+        source_note(targets->source, "raised max.message.bytes of %s to %s", target->name, text);
+}
+
 /* Creates a target that can take the file's largest message, such as a camera's image. */
 static int
 create_for_file(const struct targets *targets, const struct target *target)
 {
     char text[24];
-    int64_t bytes = (int64_t)targets->source->max_value_bytes + BATCH_OVERHEAD_BYTES;
-    snprintf(text, sizeof text, "%lld", (long long)min_i64(bytes, RAISED_MESSAGE_BYTES_MAX));
+    int64_t bytes = needed_message_bytes(targets);
+    snprintf(text, sizeof text, "%lld", (long long)bytes);
     const struct bus_setting limit = {"max.message.bytes", text};
     const struct bus_topic_options options = {.partitions = target->topic->partitions,
         .settings = &limit,
@@ -259,6 +295,8 @@ open_target(struct targets *targets, struct target *target)
         /* The source gained partitions while it was being recorded. */
         rc = bus_topic_add_partitions(targets->bus, target->name, topic->needed_partitions);
     }
+    if (rc == 0 && targets->creates && !target->was_created)
+        raise_message_limit(targets, target);
     if (rc == 0)
         rc = keep_definition(targets, target);
     if (rc == 0 && !target->handle)

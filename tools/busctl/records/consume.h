@@ -102,6 +102,9 @@ int consume_topics_init(struct consume_topics *topics, char **arguments, bool ha
 /** Returns true if `name` is among the arguments, or matches one of them. */
 bool consume_topics_selects(const struct consume_topics *topics, const char *name);
 
+/** Returns the index of the argument that names a topic, or else of the first matching pattern. */
+size_t consume_topics_rank(const struct consume_topics *topics, const char *name);
+
 /**
  * Expands the patterns, and resolves `list` and `spec` in each topic like consume_ranges_init().
  * Reports errors and returns an exit code.

@@ -126,6 +126,22 @@ consume_topics_selects(const struct consume_topics *topics, const char *name)
     return matches(topics, name);
 }
 
+size_t
+consume_topics_rank(const struct consume_topics *topics, const char *name)
+{
+    const regex_t *pattern = topics->patterns;
+    size_t i;
+
+    for (i = 0; topics->arguments[i]; i++)
+        if (strcmp(topics->arguments[i], name) == 0)
+            return i;
+
+    for (i = 0; topics->arguments[i]; i++)
+        if (is_pattern(topics, topics->arguments[i]) && regexec(pattern++, name, 0, NULL, 0) == 0)
+            break;
+    return i;
+}
+
 /** Orders by name, and puts a named topic before the same one as a match. */
 static int
 compare_choices(const void *a, const void *b)
