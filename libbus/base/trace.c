@@ -74,9 +74,14 @@ put_prefix(char *line, enum trace_level level)
 static void
 replace_control_chars(char *text, int n)
 {
-    for (int i = 0; i < n; i++)
+    for (int i = 0; i < n; i++) {
         if ((unsigned char)text[i] < ' ' || text[i] == 0x7f)
             text[i] = '?';
+
+        /* Some terminals also obey U+0080 to U+009F, which have two bytes in UTF-8. */
+        if (i > 0 && (unsigned char)text[i - 1] == 0xc2 && (text[i] & 0xe0) == 0x80)
+            text[i - 1] = text[i] = '?';
+    }
 }
 
 static void

@@ -130,6 +130,8 @@ finish_item(struct api_request *r, int32_t index, int rc, const struct metadata_
     if (rc == 0 || is_topic_deleted || out->error_code != 0)
         return 0;
     err_prefix(rc, "cannot store %s", index == 0 ? "the group's settings" : "retention.queues");
+    if (index > 0 && rc == -BUS_ERR_INVALID_CONFIG)
+        err_hint(rc, "delete the unused queues that this setting of the topic lists");
     out->error_message = request_error_text(r);
     out->error_code = request_error_code(r, rc);
     return 0;

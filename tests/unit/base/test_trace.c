@@ -109,10 +109,10 @@ test_one_line(void)
     capture_open(&capture);
     set_journal_stream();
     trace_open(TRACE_INFO);
-    trace(TRACE_INFO, "group %s", "g\n<3>\x1b[2Jmade up\x7f \xc3\xa4");
+    trace(TRACE_INFO, "group %s", "g\n<3>\x1b[2Jmade up\x7f \xc3\xa4\xc2\x9b\xc2\xb0");
     trace_open((enum trace_level) - 1);
     capture_close(&capture, text);
-    CU_ASSERT_STRING_EQUAL(text, "<6>group g?<3>?[2Jmade up? \xc3\xa4\n");
+    CU_ASSERT_STRING_EQUAL(text, "<6>group g?<3>?[2Jmade up? \xc3\xa4??\xc2\xb0\n");
 }
 
 /* Anything but the journal gets a timestamp and a level, even if JOURNAL_STREAM is inherited. */

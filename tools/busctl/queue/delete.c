@@ -33,7 +33,8 @@ unset_settings(struct bus *bus, const struct queue *queue)
 {
     struct bus_setting_state setting;
     int rc = 0;
-    for (size_t i = 0; rc == 0 && bus_settings_get(queue->settings, i, &setting) == 0; i++)
+    for (size_t i = 0;
+         rc == 0 && queue->settings && bus_settings_get(queue->settings, i, &setting) == 0; i++)
         if (setting.source == BUS_SETTING_GROUP)
             rc = bus_group_settings_alter(
                 bus, queue->name, &(struct bus_setting){setting.name, NULL}, 1);

@@ -18,8 +18,16 @@ queue_init_at(struct ctl *ctl, struct bus *bus, const struct bus_groups *groups,
     bus_groups_get(groups, index, &state);
     *queue = (struct queue){.name = state.group, .workers = state.members};
     int rc = bus_commits_fetch(bus, &state.group, 1, &queue->commits);
-    if (rc < 0 || (rc = bus_group_settings_fetch(bus, state.group, &queue->settings)) < 0)
+    if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+
+    /* A Kafka client can use an id that is too long to have settings. */
+    rc = bus_group_settings_fetch(bus, state.group, &queue->settings);
+    if (rc == -BUS_ERR_INVALID_GROUP_ID)
+        return CTL_OK;
+    if (rc < 0)
+        return ctl_fail_bus(ctl, rc, NULL);
+
     for (size_t i = 0; bus_settings_get(queue->settings, i, &setting) == 0; i++)
         if (strcmp(setting.name, QUEUE_DEAD_SETTING) == 0 && *setting.value)
             queue->dead_letter_topic = setting.value;

@@ -14,7 +14,7 @@ struct queue {
     const char *name; /* borrowed */
     int32_t workers;
     struct bus_commits *commits;   /* owned */
-    struct bus_settings *settings; /* owned */
+    struct bus_settings *settings; /* owned; NULL if the group cannot have any */
     const char *dead_letter_topic; /* in `settings`; NULL if it has none */
 };
 
