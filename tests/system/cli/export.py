@@ -107,6 +107,9 @@ def round_trip():
         assert len(bus.partitions(prefix + topic)) == 3
     assert count(export("r.tombstone")[0]) == 1
 
+    create("controls", [{"value": "°\x9b\x80°"}])
+    assert r'"°\u009B\u0080°"' in bus.busctl("consume", "-e", "-J", "controls").stdout
+
     before = path.read_bytes()
     for code, words, command in (
         (1, "already exists", f"export -O {path} r.all"),

@@ -8,6 +8,7 @@
 
 #include <jansson.h>
 #include <stdlib.h>
+#include <string.h>
 
 enum { DEPTH_MAX = 4 };
 
@@ -68,6 +69,27 @@ json_begin_list(struct out *out, const char *key)
     push(out, list);
 }
 
+/**
+ * Writes whole UTF-8 characters for jansson. It does not escape U+0080 to U+009F, which some
+ * terminals obey as control characters.
+ */
+static int
+write_escaped(const char *text, size_t size, void *stream)
+{
+    const char *end = text + size;
+
+    for (const char *at = text; (at = memchr(at, 0xc2, (size_t)(end - at))); at++) {
+        if (at + 1 == end || (at[1] & 0xe0) != 0x80)
+            continue;
+        fwrite(text, 1, (size_t)(at - text), stream);
+        fprintf(stream, "\\u%04X", (unsigned char)at[1]);
+        text = at + 2;
+    }
+
+    size = (size_t)(end - text);
+    return fwrite(text, 1, size, stream) == size ? 0 : -1;
+}
+
 /** Closes the innermost container, and writes it as a line if it is an outermost object. */
 static void
 json_end(struct out *out)
@@ -77,7 +99,7 @@ json_end(struct out *out)
     json_t *ended = json->stack[--json->depth];
     bool at_top = json->depth == 0 || !json->stack[json->depth - 1];
     if (ended && at_top) {
-        json_dumpf(ended, out->to, JSON_COMPACT | JSON_REAL_PRECISION(9));
+        json_dump_callback(ended, write_escaped, out->to, JSON_COMPACT | JSON_REAL_PRECISION(9));
         fputc('\n', out->to);
     }
     json_decref(ended);
