@@ -75,6 +75,11 @@ def gateway():
         mqtt.wait_health(link.edge)
         broker.stop()
 
+        # Each group that these programs use is closed to other readers.
+        patterns = re.findall(r"-g '(\S+)\*'", "\n".join(re.findall(r"gateway#.*--exclusive", text)))
+        groups = [row["group"] for row in link.edge.json("group", "list")]
+        assert len(groups) == 4 and all(g.startswith(tuple(patterns)) for g in groups), groups
+
 
 def wills():
     text = re.search(r"(?m)^    plugin_opt_store wills/.*\n(    .*\n)+", GUIDE)[0]
