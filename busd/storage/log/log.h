@@ -122,7 +122,7 @@ struct log_read_options {
     enum log_isolation isolation;
     const int64_t *end_offset; /* a further limit, between two batches; may be NULL */
     bool at_least_one;         /* return the first batch even if it exceeds max_bytes */
-    bool skip_empty; /* skip leading batches emptied by compaction, if the segment has later ones */
+    bool skip_empty; /* omit batches emptied by compaction; return one only if no other follows */
     /* Bit mask, 1 << enum codec; see log_slice.has_unsupported_codec. */
     unsigned unsupported_codecs;
     /* Budget for reading unverified batches to check their CRC, in bytes. It is decremented, and is

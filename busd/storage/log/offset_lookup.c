@@ -122,7 +122,8 @@ log_verify_batch(struct segment *segment, struct batch_reader *reader)
     reader->checked_bytes += (size_t)(to - from);
     if (rc != 1)
         return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
-    if (!batch_is_loss(&reader->batch)) /* a read skips verified batches, and must stop at this */
+    /* A read skips verified batches, but must stop at an empty one, such as a loss batch. */
+    if (reader->batch.count > 0)
         range_set_add(&segment->verified, from, to);
     segment->codecs |= 1u << batch_codec(&reader->batch);
     return 1;

@@ -100,6 +100,9 @@ add_batch(struct read_state *state)
      * discards the producer's later records in the same response. */
     if (slice->is_loss || (batch_is_loss(&reader->batch) && !first))
         return 0;
+    /* kafka-go panics on empty batches after records. The next read begins here, and skips them. */
+    if (state->options->skip_empty && reader->batch.count == 0 && !first)
+        return 0;
     if (!may_verify(state, bytes, first))
         return 0;
     int rc = log_verify_batch(state->segment, reader);

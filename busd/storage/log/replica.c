@@ -397,7 +397,7 @@ write_batches(struct log *log, struct follower_append *append)
     struct segment *active = segments_active(log);
     int64_t position = log->end_position, next_offset = log->end_offset;
     size_t bytes = 0;
-    bool has_loss = false;
+    bool has_empty = false;
     int rc = 0;
     while (rc == 0 && bytes < append->n) {
         struct batch_header header = header_at(append, bytes);
@@ -408,7 +408,7 @@ write_batches(struct log *log, struct follower_append *append)
         rc = epochs_assign(log, header.leader_epoch, header.base_offset);
         if (rc == 0 && batch_has_txn_records(&header))
             rc = txns_enable(log, log->end_offset);
-        has_loss |= batch_is_loss(&header);
+        has_empty |= header.count == 0;
         active->codecs |= 1u << batch_codec(&header);
         next_offset = batch_next_offset(&header);
         bytes += batch_bytes(&header);
@@ -424,7 +424,7 @@ write_batches(struct log *log, struct follower_append *append)
         txns_apply(log, append->bytes + at, &header);
         at += batch_bytes(&header);
     }
-    if (!has_loss) /* see log_verify_batch() */
+    if (!has_empty) /* see log_verify_batch() */
         range_set_add(&active->verified, position, position + (int64_t)bytes);
     log->replica_batch_bytes = 0;
     append->bytes += bytes;

@@ -181,6 +181,37 @@ test_last_producer_batch_is_kept(void)
 }
 
 static void
+test_slice_ends_before_empty_batch(void)
+{
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 4);
+    cleaner_fixture_open(&fixture);
+    cleaner_fixture_append_key(&fixture, 4, 10);
+    for (int id = 700; id < 703; id++) {
+        struct batch_spec batch = {
+            .records = 1, .first_key = 5, .value_size = 50, .producer_id = id};
+        cleaner_fixture_append(&fixture, &batch);
+    }
+    cleaner_fixture_roll(&fixture);
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_empty_batches(&fixture), 2);
+
+    /* In the second round, the batches are verified, so a read may skip their headers. */
+    for (int round = 0; round < 2; round++) {
+        struct log_read_options options = {.max_bytes = 1 << 20, .skip_empty = true};
+        for (int64_t kept = 0; kept <= 3; kept += 3) {
+            struct log_slice slice;
+            CU_ASSERT_EQUAL_FATAL(log_read(fixture.storage.log, &options, &slice), LOG_READ_OK);
+            CU_ASSERT_EQUAL(slice.first_offset, kept);
+            CU_ASSERT(kept > 0 || slice.next_offset == 1);
+            options.offset = slice.next_offset;
+            log_slice_release(&slice);
+        }
+    }
+    cleaner_fixture_fini(&fixture);
+}
+
+static void
 test_codecs(void)
 {
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
@@ -757,6 +788,7 @@ register_cleaner(void)
         {"readers keep their files", test_readers_keep_their_files},
         {"a log can be closed during a run", test_closed_while_it_runs},
         {"a corrupt offset within a gap is detected", test_offset_corrupt_within_gap},
+        {"a consumer gets no empty batch next to records", test_slice_ends_before_empty_batch},
         {NULL, NULL},
     };
     unit_register("cleaner", cases);
