@@ -43,6 +43,7 @@ libbase_la_SOURCES = \
 	libbus/base/heap.c \
 	libbus/base/heap.h \
 	libbus/base/hex.h \
+	libbus/base/lag.h \
 	libbus/base/list.h \
 	libbus/base/math.h \
 	libbus/base/repeats.c \

@@ -9,6 +9,7 @@
 #include "api/request/request.h"
 #include "base/array.h"
 #include "base/err.h"
+#include "base/lag.h"
 #include "base/math.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
@@ -180,7 +181,7 @@ put_offset(void *context, const char *name, int32_t index, const struct offsets_
         if (!nodes_contain(partition->isr, partition->isr_count, image->local_node) ||
             log_cache_stats(r->api->deps.cache, pass->topic, index, &stats) < 0)
             return 0;
-        value = stats.high_watermark > value ? stats.high_watermark - value : 0;
+        value = lag_in_log(value, stats.start_offset, stats.high_watermark);
     }
     buf_printf(&r->body, "%s{group=\"%s\",topic=\"%s\",partition=\"%" PRId32 "\"} %" PRId64 "\n",
         metric_defs[s->metric].name, (const char *)s->label.data, name, index, value);

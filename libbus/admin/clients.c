@@ -5,6 +5,7 @@
 #include "admin/group_request.h"
 #include "base/array.h"
 #include "base/err.h"
+#include "base/lag.h"
 
 #include <bus/admin.h>
 #include <bus/consumer.h>
@@ -59,23 +60,30 @@ static int
 resolve_lag(struct bus *bus, struct list_clients_response_client_topic *topic)
 {
     size_t count = (size_t)topic->positions_count;
-    struct bus_offset_query *ends = calloc(count, sizeof *ends);
-    if (!ends)
+    struct bus_offset_query *starts = calloc(count, 2 * sizeof *starts);
+    if (!starts)
         return err_no_memory();
-    for (size_t i = 0; i < count; i++)
-        ends[i] = (struct bus_offset_query){.topic = topic->name,
+
+    struct bus_offset_query *ends = starts + count;
+    for (size_t i = 0; i < count; i++) {
+        starts[i] = (struct bus_offset_query){.topic = topic->name,
             .partition = topic->positions[i].partition,
-            .timestamp_ms = BUS_OFFSET_END};
-    int64_t lag = bus_offsets_find(bus, ends, count) == 0 ? 0 : -1;
+            .timestamp_ms = BUS_OFFSET_BEGINNING};
+        ends[i] = starts[i];
+        ends[i].timestamp_ms = BUS_OFFSET_END;
+    }
+
+    int64_t lag = bus_offsets_find(bus, starts, 2 * count) == 0 ? 0 : -1;
     for (size_t i = 0; i < count && lag >= 0; i++) {
         int64_t position = topic->positions[i].offset;
-        if (ends[i].error != 0 || position < 0 ||
-            (ends[i].offset > position &&
-                __builtin_add_overflow(lag, ends[i].offset - position, &lag)))
+        int64_t unread = lag_in_log(position, starts[i].offset, ends[i].offset);
+        bool is_known = starts[i].error == 0 && ends[i].error == 0 && position >= 0;
+        if (!is_known || __builtin_add_overflow(lag, unread, &lag))
             lag = -1;
     }
+
     topic->lag = lag;
-    free(ends);
+    free(starts);
     return 0;
 }
 

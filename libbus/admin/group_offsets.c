@@ -5,6 +5,7 @@
 #include "admin/group_request.h"
 #include "base/array.h"
 #include "base/err.h"
+#include "base/lag.h"
 #include "client/list_offsets.h"
 
 #include <bus/groups.h>
@@ -290,7 +291,7 @@ set_ends(struct bus_commit_state *item, const struct bus_offset_query *start,
     item->log_start_offset = item->error ? -1 : start->offset;
     item->end_offset = item->error ? -1 : end->offset;
     if (item->lag == LAG_TO_END)
-        item->lag = end->offset > item->offset ? end->offset - item->offset : 0;
+        item->lag = lag_in_log(item->offset, start->offset, end->offset);
     if (item->error)
         item->lag = -1;
 }

@@ -143,7 +143,7 @@ struct bus_commit_state {
     int64_t offset;           /* the next record to read; -1 with UNSTABLE_OFFSET_COMMIT */
     int64_t log_start_offset; /* -1 if `error` is set */
     int64_t end_offset;       /* -1 if `error` is set */
-    int64_t lag;              /* end_offset - offset, at least 0; -1 if `error` is set */
+    int64_t lag;              /* unread offsets that are still in the log; -1 after an `error` */
     int32_t partition;
     int32_t leader_epoch;      /* at the time of the commit; -1 if unknown */
     int32_t error;             /* 0, or the negated `enum bus_err` that hides the log's offsets */

@@ -11,6 +11,7 @@
 #include "api/status/viewer.h"
 #include "base/array.h"
 #include "base/err.h"
+#include "base/lag.h"
 #include "controller/controller.h"
 #include "partition/log_cache.h"
 #include "replication/replica.h"
@@ -155,8 +156,8 @@ sum_lag(
         struct log_bounds bounds;
         if (!log || !replica_is_readable(log) || log_bounds(log->log, &bounds) < 0)
             return -1;
-        if (bounds.visible_offset > at->position &&
-            __builtin_add_overflow(lag, bounds.visible_offset - at->position, &lag))
+        int64_t unread = lag_in_log(at->position, bounds.start_offset, bounds.visible_offset);
+        if (__builtin_add_overflow(lag, unread, &lag))
             return INT64_MAX;
     }
     return lag;

@@ -154,9 +154,11 @@ function summarizeGroup(group, topics) {
     for (const { topic, partitions } of member.assignment ?? [])
       partitions.forEach((partition) => owners.set(`${partition} ${topic}`, member));
   for (const row of group.offsets) {
-    row.end = topics.get(row.topic)?.partitions[row.partition]?.log?.end_offset;
+    const log = topics.get(row.topic)?.partitions[row.partition]?.log;
+    const firstUnread = Math.max(row.offset, log?.start_offset ?? 0);
+    row.end = log?.end_offset;
     if (group.type !== "share")
-      row.lag = row.end == null ? null : Math.max(0, row.end - row.offset);
+      row.lag = row.end == null ? null : Math.max(0, row.end - firstUnread);
     row.owner = owners.get(`${row.partition} ${row.topic}`);
   }
   const assigned = group.members.flatMap((member) => member.assignment ?? []);

@@ -311,7 +311,7 @@ def below_log_start():
     reset("shorter", "short", "--to", "offset", "20")
     delete_records("short", 50)
     (row,) = describe("shorter")["partitions"]
-    assert (row["committed"], row["log_start"], row["lag"]) == (20, 50, 80), row
+    assert (row["committed"], row["log_start"], row["lag"]) == (20, 50, 50), row
     for target in (("shift", "0"), ("shift", "-30"), ("offset", "7")):
         done = bus.busctl("--json", "group", "reset", "--execute", "shorter", "--to", *target)
         assert "1 of 1 partitions: the offset is before the log start" in done.stderr, done

@@ -217,7 +217,7 @@ def follows_the_acls(bus):
     scrape = Scrape(bus, login=ANNA)
     assert not scrape.values("broker_info") and not scrape.values("disk_size_bytes")
     assert scrape("partition_end_offset", topic="t") == 304
-    assert Scrape(bus)("group_lag_records", group="hidden") == 303
+    assert Scrape(bus)("group_lag_records", group="hidden") == 303 - 7  # those are deleted
 
 
 def skip_if_scrapes_are_slow():
