@@ -121,6 +121,7 @@ repeats_admit(struct repeats *repeats, int64_t now_ms, const void *site, const c
     struct repeats_line *line)
 {
     line->omitted = 0;
+    line->time_ms = now_ms;
     uint64_t text_key = hash_bytes(line->text, strlen(line->text));
     struct repeats_slot *slot = find_slot(repeats, now_ms, text_key);
     if (slot)

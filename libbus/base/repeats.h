@@ -25,6 +25,7 @@ enum {
 struct repeats_line {
     int level;
     int64_t omitted; /* the number of similar lines before it that were not logged */
+    int64_t time_ms; /* when it occurred; set by repeats_admit() */
     char text[REPEATS_TEXT_BYTES];
 };
 

@@ -84,11 +84,15 @@ replace_control_chars(char *text, int n)
     }
 }
 
+/** A line that `is_late` says how old it is, so that a failure that has ended does not look new. */
 static void
-write_line(const struct repeats_line *from)
+write_line(const struct repeats_line *from, bool is_late)
 {
     char line[LINE_BYTES_MAX];
     int used = put_prefix(line, (enum trace_level)from->level);
+    if (is_late)
+        used += snprintf(line + used, sizeof line - (size_t)used, "(last seen %" PRId64 " s ago) ",
+            (clock_mono_ms() - from->time_ms) / 1000);
     /* The count comes first, because a line may end with a command. */
     if (from->omitted > 0)
         used += snprintf(line + used, sizeof line - (size_t)used, "(%" PRId64 " similar omitted) ",
@@ -118,7 +122,7 @@ log_line(enum trace_level level, const char *user, const char *format, va_list a
         pthread_mutex_unlock(&repeats_lock);
     }
     if (is_admitted)
-        write_line(&line);
+        write_line(&line, false);
 }
 
 void
@@ -155,6 +159,6 @@ trace_flush_repeats(bool all)
         has_line = repeats_take_overdue(repeats, all ? INT64_MAX : clock_mono_ms(), &line);
         pthread_mutex_unlock(&repeats_lock);
         if (has_line)
-            write_line(&line);
+            write_line(&line, true);
     }
 }

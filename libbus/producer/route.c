@@ -28,6 +28,7 @@ enum {
     WAITING_POLL_MS = 5,    /* between checks of the metadata index, while a batch awaits a retry */
     IN_FLIGHT_POLL_MS = 50, /* the same, while it awaits a response */
     DEPOSED_WAIT_MS = 100,  /* for the responses of a former leader */
+    WARN_AFTER_MS = 1000,
     PAUSE_MIN_MS = 2,
 };
 
@@ -160,18 +161,24 @@ route_failed(struct partition_writer *writer, int rc, int64_t now_ns)
 {
     struct writer_route *route = &writer->route;
     int64_t backoff_ms = writer->topic->producer->settings.retry_backoff_ms;
-    bool is_cluster = route_is_cluster(writer);
-    writer_report_delay(writer, is_cluster ? route_explain(rc) : rc);
-    if (!is_cluster)
+    if (!route_is_cluster(writer)) {
+        writer_report_delay(writer, rc);
         return backoff_ms;
+    }
+
+    rc = route_explain(rc);
     free(route->error_text);
     route->error_text = strdup(err_text());
     route->is_unconfirmed = true;
     if (route->failing_since_ns == 0)
         route->failing_since_ns = now_ns;
-    /* A handover takes milliseconds, so the pause starts short and grows with the outage. */
-    int64_t pause_ms = PAUSE_MIN_MS + (now_ns - route->failing_since_ns) / NS_PER_MS / 4;
-    return min_i64(pause_ms, backoff_ms);
+
+    /* A handover, or the start of a new partition, takes milliseconds and is no fault. So the
+     * warning comes only later, and the pause starts short and grows with the outage. */
+    int64_t outage_ms = (now_ns - route->failing_since_ns) / NS_PER_MS;
+    if (outage_ms >= WARN_AFTER_MS)
+        writer_report_delay(writer, rc);
+    return min_i64(PAUSE_MIN_MS + outage_ms / 4, backoff_ms);
 }
 
 void

@@ -242,7 +242,9 @@ def lasting_failure():
                 client.recv(1)
             host.let_pass(10)
         assert bus.stop() == 0
-        counts = re.findall(r"NOTICE (?:\((\d+) similar omitted\) )?127", bus.busd.err())
+        pattern = r"NOTICE (\(last seen \d+ s ago\) )?(?:\((\d+) similar omitted\) )?127"
+        ages, counts = zip(*re.findall(pattern, bus.busd.err()))
+        assert ages[-1] and not ages[0], bus.busd.tail()
         assert len(counts) < 30 and sum(int(n or 0) + 1 for n in counts) == 1000, bus.busd.tail()
 
 
