@@ -63,8 +63,9 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
     if (delta->type == METADATA_NODE_REGISTER || delta->type == METADATA_SNAPSHOT) {
         coordinator_check_boots(broker->coordinator);
         share_groups_check_boots(&broker->shares->groups);
-        txn_coordinator_check_boots(&broker->txns->coordinator);
     }
+    if (delta->node || delta->type == METADATA_SNAPSHOT)
+        txn_coordinator_check_producers(&broker->txns->coordinator);
     switch (delta->type) {
     case METADATA_TOPIC_CREATE:
         if (origin_has_dependents(delta->image, delta->topic->name))

@@ -7,6 +7,7 @@
 #include "base/programs.h"
 #include "metadata/election.h"
 #include "metadata/image_internal.h"
+#include "metadata/offsets_topic.h"
 #include "metadata/reassignment.h"
 
 #include <inttypes.h>
@@ -245,6 +246,18 @@ prepare_remove(struct metadata_image *image, const struct node_info *old, int32_
     return rc;
 }
 
+/** Returns true if no other broker is known to have all the state of the coordinators. */
+static bool
+state_log_depends_on(const struct metadata_image *image, int32_t node)
+{
+    const struct topic_image *topic = image_find_topic(image, OFFSETS_TOPIC);
+
+    for (int32_t i = 0; topic && i < topic->partition_count; i++)
+        if (partition_depends_on(&topic->partitions[i], node))
+            return true;
+    return false;
+}
+
 static int
 prepare_lost(struct metadata_image *image, const struct node_info *old, int32_t raft_id,
     struct metadata_delta *delta)
@@ -260,6 +273,13 @@ prepare_lost(struct metadata_image *image, const struct node_info *old, int32_t 
         rc = revoke_key(image, delta, old, REVOKED_AS_LOST);
     if (rc < 0)
         return rc;
+
+    /* Only the recovery of a quorum names no Raft id. The lost brokers may then have gone on alone,
+     * so a survivor can be behind although this image has it in every ISR. */
+    bool may_lose_state = raft_id == 0 || state_log_depends_on(image, old->id);
+    if (may_lose_state && image->version >= METADATA_VERSION_LAYERS)
+        delta->admission->recovery_epoch++;
+
     /* A quorum that was lost may have given Raft ids to further brokers. */
     delta->admission->last_raft_id += old->is_lost ? 0 : CLUSTER_NODES_MAX;
     delta->node->is_lost = delta->node->is_fenced = true;

@@ -133,6 +133,8 @@ struct admission {
     int32_t next_node_id; /* above the ids of all removed brokers, which are not used again */
     int32_t revocation_count;
     struct revocation revocations[CLUSTER_REVOCATIONS_MAX]; /* oldest first */
+    /* Raised when a broker is given up that may have had newer coordinator state than the rest. */
+    int32_t recovery_epoch;
 };
 
 struct metadata_image {

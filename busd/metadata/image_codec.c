@@ -238,6 +238,8 @@ put_departures(struct buf *out, const struct admission *admission)
         pack_i32(out, admission->invitations[i].issuer_node);
         pack_string(out, admission->invitations[i].issuer);
     }
+    if (admission->recovery_epoch > 0)
+        pack_i32(out, admission->recovery_epoch);
 }
 
 static void
@@ -631,7 +633,9 @@ load_admission(struct metadata_image *image, struct unpack *in, struct arena *ar
         get_departures(in, &admission);
     for (int32_t i = 0; !in->bad && i < admission.invitation_count && in->at != in->end; i++)
         get_issuer(in, &admission.invitations[i], arena);
-    if (in->bad)
+    if (!in->bad && in->at != in->end)
+        admission.recovery_epoch = unpack_i32(in);
+    if (in->bad || admission.recovery_epoch < 0 || admission.recovery_epoch > INT32_MAX / 2)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for the invitations");
     image_set_admission(image, &admission);
     return 0;

@@ -27,7 +27,8 @@ INTEROP_TESTS = \
 	tests/interop/wire_share.py \
 	tests/interop/wire_share_cluster.py \
 	tests/interop/wire_topics.py \
-	tests/interop/wire_txn.py
+	tests/interop/wire_txn.py \
+	tests/interop/wire_txn_recovery.py
 TESTS += $(INTEROP_TESTS)
 EXTRA_DIST += $(INTEROP_TESTS)
 

@@ -437,6 +437,9 @@ plant "transactions: P6: accept an outdated marker as a new leader" $txn/partici
 plant "transactions: P6: join a transaction that the coordinator has forgotten" $txn/participant.c \
     'q->call.response.is_orphan ||' '' \
     'T2: ' forgotten-transaction
+plant "transactions: C8: keep the producers after a recovery" $txn/coordinator.c \
+    'txn_fence_all(&e->txn);' '' \
+    'T2: ' recovery
 plant "transactions: map aborted keys in the cleaner" busd/storage/cleaner/compact.c \
     'txn_filter_is_aborted(&job->filter.txns, header)' 'false' \
     'T1: '

@@ -100,6 +100,29 @@ is_abandoning(const struct txn_entry *e)
     return state_log_stored_version(e->object) < e->abandon_version;
 }
 
+/**
+ * C8: after a forced recovery, the entry may be older than what its producer was told. The producer
+ * could then commit records that it has aborted, or the rest of a transaction whose start is lost.
+ */
+static void
+fence_if_recovered(struct txn_entry *e)
+{
+    int32_t epoch = e->coordinator->deps->controller->image.admission.recovery_epoch;
+    if (e->recovery_epoch >= epoch)
+        return;
+
+    e->recovery_epoch = epoch;
+    if (e->txn.state == TXN_DEAD)
+        return;
+
+    if (e->txn.admitted_count > 0)
+        trace_failure("",
+            "transactional id %.100s: aborting the transaction, because the cluster was recovered",
+            e->id);
+    txn_fence_all(&e->txn);
+    record_changes(e);
+}
+
 /* ---- operations ------------------------------------------------------------------------------ */
 
 static int
@@ -186,6 +209,7 @@ static void
 apply_op(struct txn_entry *e, struct txn_op *op)
 {
     const struct txn_deps *deps = e->coordinator->deps;
+    fence_if_recovered(e);
     op->rc = is_abandoning(e) ? TXN_WAIT : apply_request(e, op);
     if (op->rc == TXN_WAIT) {
         marker_senders_request_flush(&e->markers);
@@ -329,6 +353,7 @@ run_entry(void *context)
 {
     struct txn_entry *e = context;
     int64_t now_ms = txn_now_ms(e->coordinator->deps), deadline_ms = INT64_MAX;
+    fence_if_recovered(e);
     /* These tasks run before the response to EndTxn, so the client finds the local markers. */
     if (state_log_stored_version(e->object) >= e->txn.decision_version &&
         marker_senders_start(&e->markers) < 0)
@@ -421,7 +446,7 @@ txn_coordinator_on_disconnect(struct txn_coordinator *c, const char *id, uint64_
 }
 
 void
-txn_coordinator_check_boots(struct txn_coordinator *c)
+txn_coordinator_check_producers(struct txn_coordinator *c)
 {
     for (struct txn_entry *e = c->active; e; e = e->next)
         task_wake(&e->task);
@@ -597,6 +622,7 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
         .start_time_ms = e->start_time_ms,
         .owner = e->owner,
         .boot = e->boot,
+        .recovery_epoch = e->recovery_epoch,
         .history = {.data = txn->history.data, .len = (int32_t)txn->history.length},
         .user = state_log_user(e->object),
         .partitions = calloc(HASH_COUNT(txn->partitions) + 1, sizeof *value.partitions)};
@@ -649,6 +675,7 @@ restore_entry(struct txn_coordinator *c, const char *id, const struct transactio
     if (c->has_unloaded || controller_is_member(c->deps->controller))
         e->min_connection = c->last_connection + 1;
     e->boot = value->boot;
+    e->recovery_epoch = value->recovery_epoch;
     e->timeout_ms = value->timeout_ms;
     e->start_time_ms = value->start_time_ms;
     e->opened_ms = e->decided_ms = txn_now_ms(c->deps);

@@ -25,6 +25,7 @@ struct txn_entry {
     struct uuid boot;      /* as in the last txn_op of that connection */
     /* C4: earlier connections are older than the load, so the producer may have left them. */
     uint64_t min_connection;
+    int32_t recovery_epoch; /* C8: the cluster's, when the entry was created or last fenced */
     uint64_t touched_version;
     uint64_t abandon_version;    /* of the last txn_abandon() */
     uint64_t offsets_admissions; /* how often a group's coordinator has requested one */
@@ -110,8 +111,8 @@ uint64_t txn_coordinator_on_connect(struct txn_coordinator *coordinator);
 void txn_coordinator_on_disconnect(
     struct txn_coordinator *coordinator, const char *id, uint64_t connection);
 
-/** Schedules the abort of the transactions whose producers' hosts have rebooted. */
-void txn_coordinator_check_boots(struct txn_coordinator *coordinator);
+/** Schedules the aborts that follow from a reboot of a producer's host, or from a recovery (C8). */
+void txn_coordinator_check_producers(struct txn_coordinator *coordinator);
 
 /** Serves TXN_CALL_ADMIT. */
 void txn_coordinator_serve_admit(struct txn_coordinator *coordinator, struct peer_caller caller,

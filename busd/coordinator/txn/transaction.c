@@ -204,6 +204,34 @@ txn_abandon(struct txn *txn)
     txn->version++;
 }
 
+/** Returns true from txn_fence_all() until the next producer starts. */
+static bool
+is_fenced_for_all(const struct txn *txn)
+{
+    return txn->producer.epoch == TXN_EPOCH_MAX && txn->previous.id < 0;
+}
+
+void
+txn_fence_all(struct txn *txn)
+{
+    MUST(txn->state != TXN_DEAD);
+    if (is_fenced_for_all(txn))
+        return;
+
+    if (txn->admitted_count > 0 && txn->marker_count == 0)
+        txn_abort(txn);
+    else if (is_chained(txn))
+        txn_abandon(txn);
+    else
+        raise_epoch(txn);
+
+    /* The lost state may have given out the next epochs, so one step is not enough. Skip them all;
+     * the next producer then gets a new producer id. */
+    txn->producer.epoch = TXN_EPOCH_MAX;
+    txn->previous = (struct txn_producer){-1, -1};
+    txn->version++;
+}
+
 void
 txn_on_marker_committed(struct txn *txn, struct txn_registration *partition, bool has_next)
 {
@@ -233,6 +261,14 @@ fail_fenced(struct txn_producer producer)
 }
 
 static int
+fail_recovered(void)
+{
+    return err_set(BUS_ERR_PRODUCER_FENCED,
+        "the producer is fenced, because the cluster was recovered without some brokers, and may "
+        "have lost its latest transactions: close the producer, and open a new one");
+}
+
+static int
 fail_aborted(enum bus_err code)
 {
     return err_set(code,
@@ -251,6 +287,8 @@ was_aborted(const struct txn *txn, struct txn_producer producer)
 int
 txn_check_producer(const struct txn *txn, struct txn_producer producer)
 {
+    if (is_fenced_for_all(txn))
+        return fail_recovered();
     if (is_same(producer, txn->producer))
         return 0;
     if (producer.id < 0 || (producer.id != txn->producer.id && producer.id != txn->previous.id))
@@ -267,6 +305,8 @@ txn_init_producer(struct txn *txn, struct txn_producer claimed, int64_t new_id)
 {
     MUST(new_id >= 0 || txn->state != TXN_DEAD);
     bool recovers = claimed.id >= 0 && txn->state != TXN_DEAD;
+    if (recovers && is_fenced_for_all(txn))
+        return fail_recovered();
     if (recovers && !is_same(claimed, txn->producer) && !is_same(claimed, txn->previous))
         return fail_fenced(claimed);
     if (txn->marker_count > 0)

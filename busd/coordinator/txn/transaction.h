@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The state of one transactional id, as a pure state machine. V1 is the protocol of KIP-98; V2
- * (KIP-890) raises the producer's epoch with each transaction. The rules C1 to C6 are in
+ * (KIP-890) raises the producer's epoch with each transaction. The rules C1 to C8 are in
  * docs/design/transactions.md.
  *
  * Each change raises `version`. The caller stores the state, and acts on a result only once the
@@ -132,6 +132,12 @@ void txn_abort(struct txn *txn);
  * holds one decision, so it only raises the epoch. The leaders then abort it as an orphan.
  */
 void txn_abandon(struct txn *txn);
+
+/**
+ * Aborts an open transaction, and fences every producer of the id, also one with a later epoch than
+ * this state knows (C8). A decision that was made stands. The state must not be TXN_DEAD.
+ */
+void txn_fence_all(struct txn *txn);
 
 /**
  * Records that a partition's marker is committed. `has_next` says that the next transaction of a

@@ -68,6 +68,7 @@ print_text(const struct bus_recovery *recovery)
                : "loses all its records: no replica survives");
     if (index == 0)
         puts("Every partition has a surviving replica that was in sync.");
+    puts("\nOpen transactions are aborted, and every transactional producer must be restarted.");
 }
 
 static int

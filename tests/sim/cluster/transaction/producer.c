@@ -7,6 +7,7 @@
 #include "coordinator/txn/transaction.h"
 #include "record/builder.h"
 #include "sim/cluster/checks/history.h"
+#include "sim/cluster/checks/metadata.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -290,7 +291,7 @@ is_expected(const struct sim_producer *p, int16_t error)
     case BUS_ERR_INVALID_TXN_STATE:
     case BUS_ERR_PRODUCER_FENCED:
     case BUS_ERR_TRANSACTION_ABORTABLE:
-        return !p->id->is_steady;
+        return !p->id->is_steady || sim_metadata()->admission.recovery_epoch > 0; /* C8 */
     case BUS_ERR_ILLEGAL_GENERATION:
     case BUS_ERR_UNKNOWN_MEMBER_ID:
         return p->state == PRODUCER_SENDING_OFFSET;

@@ -569,6 +569,33 @@ forget_transaction(void)
     begin(true, PRODUCER_IDLE);
 }
 
+/* C8: a recovery ends the open transaction, but not the decided one whose markers are on the way.
+ */
+static void
+recover_during_chain(void)
+{
+    start(PROTOCOL_CHAIN, false);
+    held = HOLD_MARKERS;
+    begin(true, PRODUCER_IDLE);
+    begin(true, PRODUCER_PRODUCING);
+    if (cluster.sim->failed)
+        return;
+    ledger_decide(producer.txn, false, "the recovery");
+
+    sim_broker_wipe(SPARE);
+    UNTIL(sim_broker(COORDINATOR)->controller->image.admission.recovery_epoch > 0)
+    {
+        sim_propose(LEADER, &(struct metadata_record){.type = METADATA_NODE_LOST, .node = SPARE});
+    }
+    release_calls();
+    run_to(&producer, PRODUCER_IDLE);
+
+    sim_producer_stop(&producer);
+    start(PROTOCOL_V1, false);
+    begin(true, PRODUCER_IDLE);
+    SIM_MUST(producer.state == PRODUCER_IDLE, "T2: a producer from after the recovery is fenced");
+}
+
 /* ---- a run ----------------------------------------------------------------------------------- */
 
 static const struct race {
@@ -596,6 +623,7 @@ static const struct race {
     {"forgotten-transaction", forget_transaction},
     {"stuck-connection", commit_behind_records},
     {"late-commit-after-move", delay_commit_past_coordinator},
+    {"recovery", recover_during_chain},
 };
 
 enum { RACES = sizeof races / sizeof races[0] };
