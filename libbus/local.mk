@@ -70,6 +70,7 @@ libbase_la_SOURCES += \
 	libbus/text/topic_name.h \
 	libbus/text/topic_pattern.c \
 	libbus/text/topic_pattern.h \
+	libbus/text/two_brokers.h \
 	libbus/text/units.c \
 	libbus/text/units.h
 libbase_la_SOURCES += \

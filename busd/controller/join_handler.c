@@ -13,6 +13,7 @@
 #include "metastore/metastore.h"
 #include "protocol/messages.h"
 #include "runtime/clock_source.h"
+#include "text/two_brokers.h"
 #include "transport/key.h"
 
 #include <stdio.h>
@@ -79,6 +80,8 @@ send_members(const struct controller *controller, uint64_t connection, const str
         .members_count = (int32_t)image->node_count};
     trace(TRACE_INFO, "admitted broker %d at %s:%d", node->id, node->addresses.host,
         node->addresses.port);
+    if (controller->image.node_count == 2)
+        trace(TRACE_NOTICE, TWO_BROKERS_ADVICE);
     transport_send(controller->transport, connection, PEER_JOIN_RESPONSE, &response);
 }
 

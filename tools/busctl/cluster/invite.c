@@ -2,6 +2,7 @@
  * `cluster invite`, `cluster tokens` and `cluster revoke`: the tokens with which brokers join.
  */
 #include "busctl/cli/command.h"
+#include "text/two_brokers.h"
 
 #include <bus/cluster.h>
 #include <errno.h>
@@ -47,6 +48,20 @@ protect_output(struct ctl *ctl)
         strerror(errno));
 }
 
+/** Returns true if this broker is known to be the only one. */
+static bool
+is_single_broker(struct ctl *ctl)
+{
+    struct bus_cluster *cluster;
+    struct bus_cluster_state state;
+
+    if (bus_cluster_fetch(ctl->bus, &cluster) < 0)
+        return false;
+    bus_cluster_summary(cluster, &state);
+    bus_cluster_free(&cluster);
+    return state.brokers == 1;
+}
+
 static int
 print(struct ctl *ctl, const struct bus_invitation *invitation, int64_t uses)
 {
@@ -56,6 +71,8 @@ print(struct ctl *ctl, const struct bus_invitation *invitation, int64_t uses)
             "the token admits %d broker%s within an hour; keep it secret, and run on %s: "
             "busd --set cluster.listener=HOST:PORT --join FILE",
             (int)uses, uses == 1 ? "" : "s", uses == 1 ? "the new host" : "each new host");
+        if (uses == 1 && is_single_broker(ctl))
+            ctl_note(ctl, TWO_BROKERS_ADVICE);
         return ctl_flush(ctl);
     }
     out_object(ctl->out, NULL);
