@@ -70,6 +70,9 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
     case METADATA_TOPIC_CREATE:
         if (origin_has_dependents(delta->image, delta->topic->name))
             api_reauthorize(broker->api);
+        /* The second topic of a service makes the first one, which may be open, expect leases. */
+        if (origin_belongs_to_service(delta->image, delta->topic))
+            log_cache_configure(&broker->cache, NULL);
         return;
     case METADATA_TOPIC_DELETE:
         log_cache_delete_topic(&broker->cache, delta->topic);

@@ -36,6 +36,12 @@ origin_find_service(const struct metadata_image *image, const struct topic_image
 }
 
 bool
+origin_belongs_to_service(const struct metadata_image *image, const struct topic_image *topic)
+{
+    return origin_is_service(image, topic) || origin_find_service(image, topic);
+}
+
+bool
 origin_is_queue_of(const char *name, const char *group)
 {
     size_t length = strlen(group);

@@ -53,6 +53,9 @@ size_t origin_queue_length(const char *name);
 /** Returns true if the topic has a default reply topic. */
 bool origin_is_service(const struct metadata_image *image, const struct topic_image *topic);
 
+/** Returns true if the topic has the requests or the replies of a service. */
+bool origin_belongs_to_service(const struct metadata_image *image, const struct topic_image *topic);
+
 /** Returns the existing service whose replies the topic has, or NULL. */
 const struct topic_image *origin_find_service(
     const struct metadata_image *image, const struct topic_image *topic);

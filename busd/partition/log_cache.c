@@ -141,12 +141,6 @@ retention_config_of(const struct settings *settings)
     };
 }
 
-static bool
-belongs_to_service(const struct metadata_image *image, const struct topic_image *topic)
-{
-    return origin_is_service(image, topic) || origin_find_service(image, topic);
-}
-
 enum { RETENTION_ROLL_MS_MIN = 60000 };
 enum { INDEX_INTERVAL_BYTES_MAX = 1 << 20 }; /* each lookup scans this much on the event loop */
 
@@ -173,7 +167,7 @@ options_of(const struct log_cache *cache, const struct topic_image *topic, int32
         .is_state_log = strcmp(topic->name, OFFSETS_TOPIC) == 0,
     };
     options.cleanup = retention_config_of(settings);
-    options.cleanup.expects_leases = belongs_to_service(cache->image, topic);
+    options.cleanup.expects_leases = origin_belongs_to_service(cache->image, topic);
     /* Roll segments early enough for them to be compacted within the maximum lag. */
     if (options.cleanup.compact && options.cleanup.max_lag_ms < options.segment_ms)
         options.segment_ms = options.cleanup.max_lag_ms;

@@ -115,8 +115,9 @@ void bus_request_cancel(struct bus_requester *requester, int64_t id);
 struct bus_responder;
 
 /**
- * Opens a responder, and creates those of the service's topics that do not exist, as memory topics
- * on the local broker. `config` may be NULL and is copied; it holds the settings of a producer.
+ * Opens a responder, and creates those of the service's topics that do not exist, as memory topics.
+ * They get three replicas if that many brokers hold replicas, and otherwise one, on the local
+ * broker. `config` may be NULL and is copied; it holds the settings of a producer.
  *
  * Open it before the consumer subscribes to the service or assigns it by name. Every consumer of
  * this process that does so afterwards is a server: its polls skip answered and expired requests.

@@ -36,6 +36,14 @@ struct cached_topic {
     struct partition_route routes[];
 };
 
+/* The receiver of a routed call: the coordinator of `key`, or else the leader of a partition. */
+struct target {
+    const char *key, *topic;
+    enum coordinator_type type;
+    int32_t partition;
+    enum conn_use use; /* for the lookup of the leader */
+};
+
 struct router {
     pthread_mutex_t lock; /* a leaf lock; protects the members below */
     struct routed_conn *conns;
@@ -90,7 +98,7 @@ static int
 get_conn(struct bus *bus, int32_t node, enum conn_use use, struct conn **conn)
 {
     struct router *router = bus->router;
-    if (!router_is_cluster(bus) || node == router_local_node(bus)) {
+    if (!router_is_cluster(bus) || (use == USE_SHARED && node == router_local_node(bus))) {
         *conn = bus->conn;
         return 0;
     }
@@ -114,6 +122,21 @@ get_conn(struct bus *bus, int32_t node, enum conn_use use, struct conn **conn)
     }
     pthread_mutex_unlock(&router->lock);
     return rc;
+}
+
+/* Like get_conn(), but waits for the attempt to connect. */
+static int
+await_conn(
+    struct bus *bus, int32_t node, enum conn_use use, int64_t deadline_ns, struct conn **conn)
+{
+    int rc = get_conn(bus, node, use, conn);
+    return rc == 0 && *conn != bus->conn ? conn_await_attempt(*conn, deadline_ns) : rc;
+}
+
+static enum conn_use
+use_of(const struct routed_call *call)
+{
+    return call->flags & ROUTER_FOR_LEASE ? USE_LEASES : USE_SHARED;
 }
 
 int
@@ -198,10 +221,13 @@ router_is_routed(const struct bus *bus, const char *topic)
     return router_is_cluster(bus) || strcmp(topic, "__cluster_metadata") == 0;
 }
 
-int
-router_find_leader(struct bus *bus, const char *name, int32_t partition, bool refresh,
-    int64_t deadline_ns, struct partition_route *route)
+static int
+find_leader(struct bus *bus, const struct target *target, bool refresh, int64_t deadline_ns,
+    struct partition_route *route)
 {
+    const char *name = target->topic;
+    int32_t partition = target->partition;
+
     if (!router_is_routed(bus, name)) {
         *route = (struct partition_route){
             .leader = router_local_node(bus), .leader_epoch = -1, .is_local_in_sync = true};
@@ -215,9 +241,11 @@ router_find_leader(struct bus *bus, const char *name, int32_t partition, bool re
     struct metadata_request_topic request_topic = {.name = name};
     struct metadata_request request = {.topics = &request_topic, .topics_count = 1};
     struct conn_response *response;
-    int rc = conn_call(bus->conn, API_METADATA, &request, 0, deadline_ns, &response);
-    if (rc < 0)
+    struct conn *conn;
+    int rc = await_conn(bus, router_local_node(bus), target->use, deadline_ns, &conn);
+    if (rc < 0 || (rc = conn_call(conn, API_METADATA, &request, 0, deadline_ns, &response)) < 0)
         return rc;
+
     const struct metadata_response *body = response->message;
     struct cached_topic *topic = NULL;
     if (body->topics_count != 1 || body->topics[0].error_code == BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
@@ -236,6 +264,14 @@ router_find_leader(struct bus *bus, const char *name, int32_t partition, bool re
             BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "topic %s has no partition %d", name, partition);
     replace_cached(bus->router, name, topic);
     return rc;
+}
+
+int
+router_find_leader(struct bus *bus, const char *name, int32_t partition, bool refresh,
+    int64_t deadline_ns, struct partition_route *route)
+{
+    const struct target target = {.topic = name, .partition = partition};
+    return find_leader(bus, &target, refresh, deadline_ns, route);
 }
 
 int
@@ -329,22 +365,13 @@ router_call_node(struct bus *bus, int32_t node, const struct routed_call *call, 
     struct conn_response **response)
 {
     struct conn *conn;
-    int rc = get_conn(bus, node, call->flags & ROUTER_FOR_LEASE ? USE_LEASES : USE_SHARED, &conn);
-    if (rc == 0 && conn != bus->conn)
-        rc = conn_await_attempt(conn, deadline_ns);
+    int rc = await_conn(bus, node, use_of(call), deadline_ns, &conn);
     if (rc < 0)
         return rc;
     /* In a cluster, waiting for this broker is pointless, since another one may take over. */
     unsigned flags = router_is_cluster(bus) ? call->flags & CONN_NOT_IDEMPOTENT : call->flags;
     return conn_call(conn, call->api_key, call->request, flags, deadline_ns, response);
 }
-
-/* The receiver of a routed call: the coordinator of `key`, or else the leader of a partition. */
-struct target {
-    const char *key, *topic;
-    enum coordinator_type type;
-    int32_t partition;
-};
 
 static int
 find_target(
@@ -353,8 +380,7 @@ find_target(
     if (target->key)
         return router_find_coordinator_of(bus, target->type, target->key, deadline_ns, node);
     struct partition_route route;
-    int rc =
-        router_find_leader(bus, target->topic, target->partition, refresh, deadline_ns, &route);
+    int rc = find_leader(bus, target, refresh, deadline_ns, &route);
     if (rc < 0)
         return rc;
     *node = route.leader;
@@ -395,7 +421,7 @@ int
 router_call_leader(struct bus *bus, const char *topic, int32_t partition,
     const struct routed_call *call, int64_t deadline_ns, struct conn_response **response)
 {
-    const struct target target = {.topic = topic, .partition = partition};
+    const struct target target = {.topic = topic, .partition = partition, .use = use_of(call)};
     return call_target(bus, &target, call, deadline_ns, response);
 }
 

@@ -94,7 +94,7 @@ int64_t router_retry_deadline_ns(const struct bus *bus, unsigned flags, int64_t 
 int64_t router_wait_ms(const struct bus *bus, int64_t usual_ms);
 
 /**
- * A flag of routed calls, beside those of conn_call(). The call goes to another broker on a second
+ * A flag of routed calls, beside those of conn_call(). In a cluster, the call uses a second
  * connection, where it does not wait for the records that producers have queued.
  */
 enum { ROUTER_FOR_LEASE = 256 };

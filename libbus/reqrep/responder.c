@@ -20,6 +20,7 @@
 #define REPLY_RETENTION "20m"
 
 enum {
+    SERVICE_REPLICAS = 3,
     CORRELATION_ID_BYTES_MAX = 256,
     ERROR_BYTES_MAX = 500,
     PRIVATE_TOPICS_MAX = 64, /* that stay open; each keeps descriptors and mappings */
@@ -38,19 +39,34 @@ struct bus_responder {
 };
 
 static int
-create_if_missing(struct bus *bus, const char *topic, const char *retention)
+create_topic(struct bus *bus, const char *topic, const char *retention)
 {
     const struct bus_setting settings[] = {{BUS_SETTING_MEMORY, "4m"},
         {"segment.preallocate.bytes", "256k"}, {"segment.ms", REQUEST_RETENTION},
         {"retention.ms", retention}};
-    const struct bus_topic_options options = {
-        .partitions = 1, .settings = settings, .setting_count = sizeof settings / sizeof *settings};
+    struct bus_topic_options options = {.partitions = 1,
+        .replication_factor = SERVICE_REPLICAS,
+        .settings = settings,
+        .setting_count = sizeof settings / sizeof *settings};
+
+    int rc = bus_topic_create(bus, topic, &options);
+    if (rc != -BUS_ERR_INVALID_REPLICATION_FACTOR)
+        return rc;
+
+    /* Too few brokers hold replicas. The default of a memory topic is one, on the local broker. */
+    options.replication_factor = 0;
+    return bus_topic_create(bus, topic, &options);
+}
+
+static int
+create_if_missing(struct bus *bus, const char *topic, const char *retention)
+{
     struct metadata_topic found;
     /* The user may lack the right to create a topic that exists. */
     int rc = metadata_find(bus, topic, false, bus_request_deadline_ns(bus), &found);
     /* An existing reply topic has the ACLs of its service only once that exists too. */
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION || rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
-        rc = bus_topic_create(bus, topic, &options);
+        rc = create_topic(bus, topic, retention);
     return rc >= 0 || rc == -BUS_ERR_TOPIC_ALREADY_EXISTS ? 0 : rc;
 }
 

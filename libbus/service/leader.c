@@ -7,7 +7,7 @@
 #include "base/math.h"
 #include "client/router.h"
 
-enum { REMOTE_CALL_MS = 1000 };
+enum { CLUSTER_CALL_MS = 1000 };
 
 static int16_t
 retain_error(const void *response)
@@ -39,14 +39,10 @@ int
 service_call_leader(
     struct bus *bus, const struct retain_records_request *request, struct leader_status *status)
 {
-    struct partition_route route;
-    int64_t deadline_ns = clock_mono_ns() + SERVICE_CALL_MS * NS_PER_MS;
-    int rc =
-        router_find_leader(bus, request->topic, request->partition, false, deadline_ns, &route);
-    if (rc < 0)
-        return rc;
-    if (route.leader != router_local_node(bus))
-        deadline_ns = clock_mono_ns() + router_wait_ms(bus, REMOTE_CALL_MS) * NS_PER_MS;
+    int64_t wait_ms =
+        router_is_cluster(bus) ? router_wait_ms(bus, CLUSTER_CALL_MS) : SERVICE_CALL_MS;
+    int64_t deadline_ns = clock_mono_ns() + wait_ms * NS_PER_MS;
+
     return call_leader(bus, request, ROUTER_FOR_LEASE, deadline_ns, status);
 }
 

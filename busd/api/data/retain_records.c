@@ -9,6 +9,7 @@
 #include "metadata/origin.h"
 #include "partition/log_cache.h"
 #include "protocol/retain.h"
+#include "replication/replica.h"
 #include "storage/log/retention_lease.h"
 
 /** A lease can stop the writers of a topic, so only the requesters of a service get one. */
@@ -49,7 +50,13 @@ retain_records(struct api_request *r)
         lease.offset = request->offset == RETAIN_FROM_END ? out->end_offset : request->offset;
         lease.end_ms = clock_mono_ms() + RETAIN_LEASE_MS;
     }
-    return log_set_retention_lease(log->log, &lease);
+    rc = log_set_retention_lease(log->log, &lease);
+
+    /* A new leader's high watermark may be below its predecessor's. The requester would take that
+     * for a truncation, and give up requests that are still running. */
+    if (rc == 0 && !ends_lease && !replica_is_hw_current(log))
+        return err_set(BUS_ERR_OFFSET_NOT_AVAILABLE, "the followers have not caught up yet");
+    return rc;
 }
 
 int

@@ -229,6 +229,7 @@ struct log {
 
     struct epoch_table epochs;
 
+    int64_t promoted_ms; /* monotonic; when it last took over from another leader, or 0 */
     struct retention_lease *leases; /* owned; see retention_lease.h */
     size_t lease_count, lease_capacity;
 

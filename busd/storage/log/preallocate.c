@@ -14,6 +14,7 @@
 #include "storage/log/log_internal.h"
 #include "storage/log/missing.h"
 #include "storage/log/reserve.h"
+#include "storage/log/retention_lease.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/txn/state.h"
@@ -679,11 +680,17 @@ prealloc_rename_spares(struct log *log)
 bool
 prealloc_awaits_retention(const struct log *log)
 {
-    /* A follower must not wait for the high watermark, which may depend on its own progress. The
-     * leader's bound limits how far it can get ahead. */
-    return !log->spare && segments_over_bound(log) > 0 &&
-           (log->options.role != LOG_ROLE_FOLLOWER ||
-               log->segments[0]->next_offset <= log->high_watermark);
+    if (log->spare || segments_over_bound(log) == 0)
+        return false;
+    if (log->options.role != LOG_ROLE_FOLLOWER)
+        return true;
+
+    /* A follower must not wait for the high watermark or for the leader's leases, which may depend
+     * on its own progress. The leader's bound limits how far it can get ahead. */
+    int64_t deletable_end = log->high_watermark;
+    if (log_follows_leases(log))
+        deletable_end = min_i64(deletable_end, log->leader_start_offset);
+    return log->segments[0]->next_offset <= deletable_end;
 }
 
 int

@@ -56,6 +56,8 @@ change_role(struct log *log, enum log_role role, int32_t leader_epoch, bool ends
     rc = epochs_note_role(log);
     if (rc < 0) /* a leader must not append in an epoch that it has not noted */
         log_assign_role(log, old_role, old_epoch);
+    else if (old_role == LOG_ROLE_FOLLOWER && role != LOG_ROLE_FOLLOWER)
+        log->promoted_ms = clock_mono_ms();
     int rolled = ends_generation ? generation_roll(log, false, durable_offset) : 0;
     if (rolled == 0)
         log_publish_settings(log);

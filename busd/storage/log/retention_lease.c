@@ -14,14 +14,37 @@
 
 enum { LEASES_MAX = 4096 };
 
+bool
+log_follows_leases(const struct log *log)
+{
+    return log->options.role == LOG_ROLE_FOLLOWER && log->options.cleanup.expects_leases &&
+           log_is_recycling(log);
+}
+
+/*
+ * Leases are neither stored nor replicated. After a restart or a change of the leader, they are
+ * unknown until they are renewed, or would have ended.
+ */
+static bool
+may_lack_leases(const struct log *log, int64_t now_ms)
+{
+    bool has_restarted =
+        !log->recovery.is_new && now_ms - log->manager->opened_ms < RETAIN_LEASE_MS;
+    bool is_new_leader = log->promoted_ms > 0 && now_ms - log->promoted_ms < RETAIN_LEASE_MS;
+
+    return log->options.cleanup.expects_leases && (has_restarted || is_new_leader);
+}
+
 int64_t
 log_leased_offset(const struct log *log)
 {
     int64_t offset = INT64_MAX, now_ms = clock_mono_ms();
-    /* The leases from before a restart are unknown until they are renewed, or would have ended. */
-    if (log->options.cleanup.expects_leases && !log->recovery.is_new &&
-        now_ms - log->manager->opened_ms < RETAIN_LEASE_MS)
+
+    if (log_follows_leases(log))
+        return log->leader_start_offset;
+    if (may_lack_leases(log, now_ms))
         return 0;
+
     for (size_t i = 0; i < log->lease_count; i++)
         if (log->leases[i].end_ms > now_ms)
             offset = min_i64(offset, log->leases[i].offset);

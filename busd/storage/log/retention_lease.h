@@ -24,6 +24,12 @@ int log_set_retention_lease(struct log *log, const struct retention_lease *lease
 /** Returns true if the log can get no further segment until a lease advances or ends. */
 bool log_is_blocked_by_lease(struct log *log);
 
+/**
+ * Returns true for a follower whose leader may have leases. It deletes only what the leader has
+ * deleted, because it may have to take over. Requires log->mutex.
+ */
+bool log_follows_leases(const struct log *log);
+
 /** Returns the first offset that a lease covers, or INT64_MAX. Requires log->mutex. */
 int64_t log_leased_offset(const struct log *log);
 

@@ -402,6 +402,51 @@ bursts(void)
         bus_requester_close(&requesters[i]);
 }
 
+/* Serves and collects until `count` more requests of fail_over() have their replies. */
+static void
+finish_requests(bool is_answered[BURST + 1], int count)
+{
+    while (count > 0) {
+        struct bus_record request;
+        int rc = bus_poll(consumer, &request, 1, 10);
+        CHECK(rc >= 0);
+        if (rc == 1) {
+            CHECK(!is_answered[*(const uint8_t *)request.value]);
+            echo(&request);
+            (void)bus_ack(consumer, &request, BUS_ACCEPT); /* the lock ends with its leader */
+        }
+
+        struct bus_request_result result;
+        for (; count > 0 && bus_request_poll(requester, &result, 0) == 1; count--) {
+            CHECK(result.error == 0 && *(const uint8_t *)result.reply.value == result.id);
+            is_answered[result.id] = true;
+        }
+    }
+}
+
+/* services.py makes a leader fail during a burst, and then sends SIGUSR1. */
+static void
+fail_over(void)
+{
+    bool is_answered[BURST + 1] = {0};
+    sigset_t resume;
+    sigemptyset(&resume);
+    sigaddset(&resume, SIGUSR1);
+    CHECK(pthread_sigmask(SIG_BLOCK, &resume, NULL) == 0);
+
+    restart_server(WORKER, "workers");
+    for (int id = 1; id <= BURST; id++) {
+        zeros[0] = (char)id;
+        CHECK(bus_request_start(requester, &large, WAIT_MS) == id);
+    }
+    finish_requests(is_answered, BURST / 6);
+
+    puts("in the burst");
+    fflush(stdout);
+    CHECK(sigwait(&resume, &(int){0}) == 0);
+    finish_requests(is_answered, BURST - BURST / 6);
+}
+
 static bus_delivery_callback *report_delivery;
 static pthread_mutex_t report_lock; /* recursive */
 
@@ -576,6 +621,7 @@ main(int argc, char **argv)
         {"late_reply", late_reply},
         {"late_delivery", late_delivery},
         {"bursts", bursts},
+        {"fail_over", fail_over},
         {"late_acknowledgement", late_acknowledgement},
         {"full_buffer", full_buffer},
         {"stopped", stopped},

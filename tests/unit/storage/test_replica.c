@@ -3,6 +3,7 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
+#include "protocol/retain.h"
 #include "record/batch_header.h"
 #include "storage/manager/manager_internal.h"
 #include "unit/fixture/follower.h"
@@ -543,6 +544,40 @@ test_reboot_of_a_memory_topic(void)
 }
 
 static void
+test_leases_of_another_leader(void)
+{
+    follower_fixture_init(&f);
+    CU_ASSERT_EQUAL(log_delete(&f.storage.log), 0);
+    f.storage.options.flags = SHM_FLAG_MEMORY;
+    f.storage.options.cleanup = (struct cleanup_config){
+        .delete_enabled = true, .retention_ms = -1, .retention_bytes = 1, .expects_leases = true};
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&f.storage), 0);
+    f.storage.manager->opened_ms -= RETAIN_LEASE_MS;
+
+    /* The follower exceeds its own bound, and deletes only what its leader has deleted. */
+    for (int i = 0; i < 10; i++) {
+        follower_fixture_fill(&f, 10);
+        log_set_watermarks(f.storage.log, f.end_offset, f.end_offset);
+        follower_fixture_settle(&f);
+    }
+    log_raise_start_offset(f.storage.log, 10);
+    follower_fixture_settle(&f);
+    CU_ASSERT_EQUAL(bounds().start_offset, 10);
+
+    /* As the leader, it first waits for the leases. The test decides when that time is over. */
+    follower_fixture_set_role(&f, LOG_ROLE_LEADER, 2);
+    CU_ASSERT(f.storage.log->promoted_ms > 0);
+    f.storage.log->promoted_ms = INT64_MAX;
+    follower_fixture_settle(&f);
+    CU_ASSERT_EQUAL(bounds().start_offset, 10);
+
+    f.storage.log->promoted_ms = clock_mono_ms() - RETAIN_LEASE_MS;
+    follower_fixture_settle(&f);
+    CU_ASSERT(bounds().start_offset > 10);
+    follower_fixture_fini(&f);
+}
+
+static void
 test_loss_of_an_unreplicated_log(void)
 {
     for (int i = 0; i < 4; i++) {
@@ -585,6 +620,7 @@ static const struct unit_case cases[] = {
     {"recovery keeps the gaps of a follower that has become the only replica",
         test_gaps_of_former_follower},
     {"a corrupt offset is detected in the last batch before a gap", test_corrupt_offset_before_gap},
+    {"a follower and a new leader keep what leases may cover", test_leases_of_another_leader},
     {NULL, NULL},
 };
 
