@@ -11,6 +11,7 @@
 #include <stdlib.h>
 
 enum { CHAIN_PARTITIONS_MAX = 64 }; /* each decision stores them all, whether it uses them or not */
+enum { EPOCH_ALL_FENCED = -2 };     /* in txn.previous; this value is stored */
 
 static bool
 is_same(struct txn_producer a, struct txn_producer b)
@@ -208,7 +209,7 @@ txn_abandon(struct txn *txn)
 static bool
 is_fenced_for_all(const struct txn *txn)
 {
-    return txn->producer.epoch == TXN_EPOCH_MAX && txn->previous.id < 0;
+    return txn->previous.epoch == EPOCH_ALL_FENCED;
 }
 
 void
@@ -228,7 +229,7 @@ txn_fence_all(struct txn *txn)
     /* The lost state may have given out the next epochs, so one step is not enough. Skip them all;
      * the next producer then gets a new producer id. */
     txn->producer.epoch = TXN_EPOCH_MAX;
-    txn->previous = (struct txn_producer){-1, -1};
+    txn->previous = (struct txn_producer){-1, EPOCH_ALL_FENCED};
     txn->version++;
 }
 
