@@ -15,6 +15,7 @@ INTEROP_TESTS = \
 	tests/interop/pinned.py \
 	tests/interop/segment_read.py \
 	tests/interop/txn/chain.py \
+	tests/interop/txn/recovery.py \
 	tests/interop/txn_clients.py \
 	tests/interop/unsupported.py \
 	tests/interop/wire_bad_data.py \
@@ -27,8 +28,7 @@ INTEROP_TESTS = \
 	tests/interop/wire_share.py \
 	tests/interop/wire_share_cluster.py \
 	tests/interop/wire_topics.py \
-	tests/interop/wire_txn.py \
-	tests/interop/wire_txn_recovery.py
+	tests/interop/wire_txn.py
 TESTS += $(INTEROP_TESTS)
 EXTRA_DIST += $(INTEROP_TESTS)
 

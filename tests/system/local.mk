@@ -47,7 +47,6 @@ SYSTEM_TESTS = \
 	tests/system/cluster/replication.py \
 	tests/system/cluster/reused_offsets.py \
 	tests/system/cluster/routing.py \
-	tests/system/cluster/services.py \
 	tests/system/cluster/shrink.py \
 	tests/system/cluster/stale_rights.py \
 	tests/system/cluster/status.py \

@@ -13,6 +13,7 @@ CLIENT_TESTS = \
 	tests/system/client/queues.py \
 	tests/system/client/realtime.py \
 	tests/system/client/reqrep.py \
+	tests/system/client/services.py \
 	tests/system/client/streams.py \
 	tests/system/client/transactions.py
 TESTS += $(CLIENT_TESTS)

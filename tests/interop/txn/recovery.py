@@ -1,9 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """A forced recovery from a broker that is behind fences the transactional producers (C8)."""
 
+import sys
+
 import cluster
+import harness
 import tap
 
+sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 from wire_client import connection, txn
 
 PRODUCER_FENCED = 90
