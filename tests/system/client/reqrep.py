@@ -23,7 +23,9 @@ def run(scenario, server, client):
     service = f"{scenario}-{client.node}"
     before = topics(server)
     done = client.run(PROGRAM, scenario, service, server.socket, client.socket)
-    assert done.returncode == 0 and not done.stderr, done
+    assert done.returncode == 0, done
+    # Some scenarios end a server that has not accepted its requests, as a crash would.
+    assert all("closes without an answer" in line for line in done.stderr.splitlines()), done
     created = topics(server) - before - {f"{service}.replies.anna", "__consumer_offsets"}
     assert created == {service, f"{service}.replies"}, created
     server.busctl("topic", "delete", *created)
