@@ -171,9 +171,14 @@ def backs_up():
         assert late.commit() == undone.abort() == 0
         assert backup.wait() == 0, backup.tail()
 
+        expected = ["third", "again", "late", "plain"]
+        dump = bus.busctl("log", "dump", "-r", "--json", path / "topics/t-0").stdout
+        bus.busctl("topic", "create", "refilled")
+        bus.busctl("produce", "-J", "refilled", stdin=dump)
+        assert bus.busctl("consume", "-e", "refilled").stdout.split() == expected
+
         new.busctl("restore", path, new.data)
         new.start()
-        expected = ["third", "again", "late", "plain"]
         for options in (), COMMITTED:
             assert new.busctl("consume", "-e", "t", *options).stdout.split() == expected
         assert states(new) == {} and new.json("transaction", "list", "t") == []

@@ -53,10 +53,13 @@ int produce_file(struct ctl *ctl, struct produce *produce, int fd);
  */
 int produce_check_file(struct ctl *ctl, struct produce *produce, int fd);
 
+enum { PRODUCE_SKIP = 1 }; /* the line is the marker of a transaction, and not a record */
+
 /**
  * Parses a line of `consume -J` into `message`. The `extra_count` headers at `extra` are borrowed,
  * and follow the record's own. All other data is in one allocation, which the caller releases by
- * freeing message->headers. Returns 0, or INVALID_FORMAT or NO_MEMORY with nothing to free.
+ * freeing message->headers. Returns 0, or else PRODUCE_SKIP, INVALID_FORMAT or NO_MEMORY with
+ * nothing to free.
  */
 int produce_parse_json(const char *line, size_t size, const struct bus_header *extra,
     size_t extra_count, struct bus_message *message);

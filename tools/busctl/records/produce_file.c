@@ -114,6 +114,8 @@ collect(struct produce *produce, struct run *run, const char *record, size_t siz
     int rc = produce->is_json ? produce_parse_json(
                                     record, size, produce->headers, produce->header_count, message)
                               : parse_plain(produce, run, record, size, message);
+    if (rc == PRODUCE_SKIP)
+        return 0;
     if (rc < 0)
         return rc;
     run->count++;

@@ -157,14 +157,25 @@ check_fields(json_t *record)
     }
     if (!json_object_get(record, "value"))
         return err_set(BUS_ERR_INVALID_FORMAT, "\"value\" is missing; for a tombstone, use null");
-
-    /* The dump of a broker's own log also has markers and aborted records. A backup has neither. */
-    const json_t *transaction = json_object_get(record, "transaction");
-    if (transaction && !json_is_null(transaction))
-        return err_set(BUS_ERR_INVALID_FORMAT,
-            "the record is part of a transaction, which may have been aborted: dump a backup "
-            "instead, or keep only committed records and delete their field \"transaction\"");
     return 0;
+}
+
+/** Returns 0 for an ordinary record, PRODUCE_SKIP for a marker, or INVALID_FORMAT. */
+static int
+check_transaction(const json_t *record)
+{
+    const json_t *field = json_object_get(record, "transaction");
+    if (!field || json_is_null(field))
+        return 0;
+
+    /* A backup has committed records as ordinary ones, but keeps the markers for their offsets. */
+    const char *part = json_is_string(field) ? json_string_value(field) : "";
+    if (strcmp(part, "commit") == 0 || strcmp(part, "abort") == 0 || strcmp(part, "control") == 0)
+        return PRODUCE_SKIP;
+
+    return err_set(BUS_ERR_INVALID_FORMAT,
+        "the record is part of a transaction, which may have been aborted: dump a backup instead "
+        "of a broker's own log, or read the topic with `consume -J`");
 }
 
 int
@@ -179,6 +190,8 @@ produce_parse_json(const char *line, size_t size, const struct bus_header *extra
             make_printable(error.text));
     int64_t partition = -1, timestamp_ms = -1;
     int rc = check_fields(record);
+    if (rc == 0)
+        rc = check_transaction(record);
     if (rc == 0)
         rc = parse_integer(record, "partition", INT32_MAX, &partition);
     if (rc == 0)
