@@ -13,8 +13,6 @@
 #include "protocol/wire.h"
 #include "share/share.h"
 
-#include <string.h>
-
 int
 health_check(
     struct api *api, struct session *session, struct arena *arena, struct health_report *report)
@@ -46,15 +44,6 @@ health_check(
     health_check_unusable(&s);
     health_check_resources(&s);
     return s.is_out_of_memory ? -BUS_ERR_NO_MEMORY : 0;
-}
-
-const struct health_problem *
-health_find_problem(const struct health_report *report, const char *check)
-{
-    for (size_t i = 0; i < report->count; i++)
-        if (strcmp(report->problems[i].check, check) == 0)
-            return &report->problems[i];
-    return NULL;
 }
 
 const char *

@@ -146,3 +146,12 @@ survey_add_subjects(
     if (subjects->count > 0)
         survey_add_problem(s, kind, "%s: %s", what, subjects_text(subjects));
 }
+
+const struct health_problem *
+health_find_problem(const struct health_report *report, const char *check)
+{
+    for (size_t i = 0; i < report->count; i++)
+        if (strcmp(report->problems[i].check, check) == 0)
+            return &report->problems[i];
+    return NULL;
+}

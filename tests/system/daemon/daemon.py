@@ -413,6 +413,7 @@ def one_validation(bus):
 
         bus.busd.signal(signal.SIGHUP)
         bus.wait_problem("config_rejected", text=reason)
+        assert bus.busctl("cluster", "status", check=False).returncode == 1
         assert setting(bus, "num.partitions") == "1"
 
     write(valid)
