@@ -207,7 +207,8 @@ def defaults_are_kept_exactly():
         add("bert -t t -o write --exclusive")
         assert not writes("t")
 
-        bus.busctl("acl", "remove", "anna")
+        (warning,) = bus.busctl("acl", "remove", "anna").stderr.splitlines()
+        assert "topic closed has no ACL left" in warning and writes("closed"), warning
         assert [acl["principal"] for acl in bus.json("acl", "list")] == ["User:bert"]
 
 

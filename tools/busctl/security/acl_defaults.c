@@ -185,3 +185,29 @@ acl_defaults_prune(struct ctl *ctl, const struct acl_resource *resource)
 
     return acl_defaults_end(ctl, resource);
 }
+
+void
+acl_defaults_warn_of_return(struct ctl *ctl, const struct bus_acls *removed)
+{
+    if (fetch_default_clients(ctl) == NO_CLIENTS)
+        return;
+
+    struct bus_acl acl, previous = {.name = ""};
+    for (size_t i = 0; bus_acls_get(removed, i, &acl) == 0; i++, previous = acl) {
+        /* busd lists the ACLs of a resource together. */
+        if (acl.resource == previous.resource && has_pattern(&previous, acl.pattern, acl.name))
+            continue;
+
+        struct resource_state state;
+        const struct acl_resource resource = {acl.resource, acl.pattern, acl.name};
+        if (fetch_state(ctl, &resource, &state) != CTL_OK)
+            return;
+        if (state.is_closed || state.keeps_defaults)
+            continue;
+
+        ctl_note(ctl,
+            "warning: %s %s%s has no ACL left, so clients have their default rights on it; to keep "
+            "it closed, add an ACL for root with --exclusive",
+            acl_resource_word(acl.resource), acl.name, acl.pattern == BUS_ACL_PREFIXED ? "*" : "");
+    }
+}

@@ -24,4 +24,7 @@ int acl_defaults_end(struct ctl *ctl, const struct acl_resource *resource);
  */
 int acl_defaults_prune(struct ctl *ctl, const struct acl_resource *resource);
 
+/** Warns of each resource that is open since these ACLs were removed. Call it before pruning. */
+void acl_defaults_warn_of_return(struct ctl *ctl, const struct bus_acls *removed);
+
 #endif

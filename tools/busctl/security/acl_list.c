@@ -116,16 +116,19 @@ confirmed(void)
 }
 
 /**
- * Removes the entries of --keep-defaults that have no ACL left. Users that have just removed their
- * own right to manage ACLs cannot list them, which is no failure of the command.
+ * Warns of the resources that are open again, and removes the entries of --keep-defaults that have
+ * no ACL left. Users that have just removed their own right to manage ACLs cannot list them, which
+ * is no failure of the command.
  */
 static int
-prune_defaults(struct ctl *ctl)
+update_defaults(struct ctl *ctl, const struct bus_acls *removed)
 {
     struct bus_acls *entries;
     if (bus_acls_fetch(ctl->bus, &(struct bus_acl){.principal = BUS_ACL_KEEP_DEFAULTS}, &entries) <
         0)
         return CTL_OK;
+
+    acl_defaults_warn_of_return(ctl, removed);
 
     int code = CTL_OK;
     struct bus_acl acl;
@@ -157,8 +160,10 @@ run_remove(struct ctl *ctl, struct opts *opts)
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
 
-    print(ctl, &acls);
-    return prune_defaults(ctl);
+    acl_print(ctl->out, acls);
+    code = update_defaults(ctl, acls);
+    bus_acls_free(&acls);
+    return code;
 }
 
 const struct command command_acl_remove = {
