@@ -207,7 +207,8 @@ class AdminClient:
     ) -> None:
         """Changes settings of a topic atomically. None restores a default.
 
-        `memory_bytes`, such as "128m", resizes a memory topic; see create_topic().
+        `memory_bytes`, such as "128m", resizes a memory topic; see create_topic(). busd then
+        replaces its segment in the background, and rejects larger records until that is done.
         """
         changes = dict(config or {})
         if memory_bytes is not None:

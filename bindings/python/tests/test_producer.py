@@ -108,6 +108,14 @@ class ProducerTest(BusTest):
         def lend(producer):
             producer.loan(self.topic, len(frame)).commit()
 
+        def is_accepted():
+            try:
+                write(producer)
+            except shmbus.Error as error:
+                self.assertEqual(error.name, "RECORD_LIST_TOO_LARGE")
+                return False
+            return True
+
         cases = itertools.product((None, "4m"), ("auto", "never"), (send, lend))
         for memory, direct, write in cases:
             with self.subTest(memory=memory, direct=direct, write=write.__name__):
@@ -120,9 +128,10 @@ class ProducerTest(BusTest):
                 advice = re.search(r"max.message.bytes to (\d+) .* memory.bytes to (\d+m)", text)
                 if memory:
                     self.admin.alter_topic(self.topic, memory_bytes=advice[2])
+                    harness.until(is_accepted, "the larger segment, which busd makes afterwards")
                 else:
                     self.admin.alter_topic(self.topic, {"max.message.bytes": advice[1]})
-                write(producer)
+                    write(producer)
                 self.assertEqual([len(each) for each in self.values()], [len(frame)])
                 self.admin.delete_topic(self.topic)
 
