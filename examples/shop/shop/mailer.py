@@ -23,8 +23,10 @@ def confirm(job):
     mail["Message-ID"] = f"<{order['id']}@example.com>"  # identifies the copy from a repeated job
     mail.set_content(f"Thank you for ordering {order['quantity']} x {order['item']}.")
 
+    # Without local_hostname, smtplib would query the DNS for each mail.
+    address = os.environ.get("SHOP_SMTP", "localhost:25")
     try:
-        with smtplib.SMTP(os.environ.get("SHOP_SMTP", "localhost:25"), timeout=120) as server:
+        with smtplib.SMTP(address, local_hostname="shop.example.com", timeout=120) as server:
             server.send_message(mail)
     except smtplib.SMTPRecipientsRefused as error:
         ((code, _),) = error.recipients.values()
