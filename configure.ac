@@ -219,7 +219,8 @@ PKG_CHECK_MODULES([RAFT], [raft >= 0.22.1], [],
      AC_MSG_ERROR([busd needs C-Raft 0.22.1 or later; found: ${raft_version:-none}.
 On Debian 13: apt-get install libraft-dev. On Debian 12, ./quickstart build takes it from
 bookworm-backports. Ubuntu 22.04 and 24.04 have no such version: take busd from the bundle or the
-container image, and build only the client library with --disable-daemon; see docs/installing.md.])])
+container image, and build only the client library with --disable-daemon;
+see docs/how-to/install.md.])])
 SHMBUS_NEED([LMDB], [lmdb], [LMDB], [liblmdb-dev])
 SHMBUS_NEED([UV], [libuv >= 1.40], [libuv], [libuv1-dev])
 SHMBUS_NEED([JANSSON], [jansson >= 2.10], [jansson], [libjansson-dev])

@@ -42,7 +42,7 @@ install_files() {
     # shellcheck disable=SC2016 # pkg-config expands it
     sed -i -e 's,^prefix=.*,prefix=${pcfiledir}/../..,' -e '/\.private:/d' \
         "$bundle/lib/pkgconfig/libbus.pc"
-    cp "$top/LICENSE" "$top/docs/installing.md" "$licenses/.."
+    cp "$top/LICENSE" "$top/docs/how-to/install.md" "$licenses/.."
 }
 
 elf_files() {

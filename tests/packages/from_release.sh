@@ -53,7 +53,7 @@ follow_readme packages ''
 tests/packages/lifecycle.sh "$release" ./build/newer
 
 echo "== the bundle as a service, on the data directory that the packages have left"
-install_bundle=$(commands docs/installing.md '-C /usr/local')
+install_bundle=$(commands docs/how-to/install.md '-C /usr/local')
 env -C "$release" bash -ec "$install_bundle"
 [ "$(/usr/local/bin/shmbusctl consume -c 1 kept)" = first ]
 /usr/local/bin/shmbus-forward --version

@@ -3,7 +3,7 @@
 
 Unprivileged programs and a forwarder run on host-a all week, and nothing restarts a program that
 fails. After each chore they must all work, no request may have been denied, and the health of every
-host must return to OK by itself. The commands of docs/administration.md are taken from that guide."""
+host must return to OK by itself. The commands are taken from docs/how-to/administration.md."""
 
 import contextlib
 import os
@@ -13,7 +13,7 @@ import harness
 import nspawn
 import tap
 
-GUIDE = (harness.SOURCE / "docs/administration.md").read_text()
+GUIDE = (harness.SOURCE / "docs/how-to/administration.md").read_text()
 SECTIONS = dict(re.findall(r"(?ms)^## (.+?)\n(.*?)(?=^## |\Z)", GUIDE))
 
 PROGRAMS = {

@@ -77,7 +77,7 @@ class PackageTest(BusTest):
             process.signal(signal.SIGTERM)
             self.assertEqual(process.wait(), 0, process.tail())
 
-        sender, *workers, server, client = self.programs("docs/queues.md")
+        sender, *workers, server, client = self.programs("docs/how-to/queues.md")
         for command in workers:
             self.run_program(*sender)
             worker = self.bus.spawn(command, "worker", env=self.environment())

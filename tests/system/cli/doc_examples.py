@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The examples in the help texts, the manual and docs/c.md work as written.
+"""The examples in the help texts, the manual and docs/how-to/c.md work as written.
 
 The examples from busctl's help run in bash against a private busd. A wrapper at the front of
 PATH adds --socket, and the test's data directory replaces the default one. The C programs are
@@ -192,7 +192,7 @@ def document(path, printed):
 
 def safe_consumer():
     """The first run cannot print, and so must leave both records of the previous example."""
-    text = (harness.SOURCE / "docs/c.md").read_text()
+    text = (harness.SOURCE / "docs/how-to/c.md").read_text()
     compile_program(re.findall(r"```c\n(.*?)```", text, re.S)[1], "printer")
     extra = {"BUS_SOCKET": str(bus.socket), "LD_LIBRARY_PATH": str(harness.BUILD / ".libs")}
     program, env = bus.directory / "printer", bus.environment(extra=extra)
@@ -275,7 +275,7 @@ with bus:
         tap.run(f"busctl {each}", run_examples, each, paths)
         if each == "produce":
             fill_orders()
-    tap.run("the C example in docs/c.md", document, "docs/c.md", "0 hello\n1 world\n")
+    tap.run("the C example in docs/how-to/c.md", document, "docs/how-to/c.md", "0 hello\n1 world\n")
     tap.run("its consumer loses and repeats nothing", safe_consumer)
     tap.run("the C example in libbus(3)", manual)
     tap.run("the demo", demo)

@@ -146,7 +146,7 @@ def type_command(shell, line):
 def type_tour(shell):
     has_kcat = shutil.which("kcat")
     promised = promised_output(has_kcat)
-    commands = commands_in((harness.SOURCE / "docs/tour.md").read_text())
+    commands = commands_in((harness.SOURCE / "docs/tutorials/first-steps.md").read_text())
     unused = [start for start in promised if not any(c.startswith(start) for c in commands)]
     assert not unused, f"no longer in the tour: {unused}"
     for line in commands:

@@ -74,7 +74,7 @@ def kubernetes_volumes():
     """Kubernetes gives a volume to root, and makes an emptyDir writable for all users."""
     if os.geteuid() != 0:
         raise tap.Skip("changing the owner requires root")
-    step = re.search(r"- (chown .*)", (harness.SOURCE / "docs/containers.md").read_text())[1]
+    step = re.search(r"- (chown .*)", (harness.SOURCE / "docs/how-to/containers.md").read_text())[1]
     step = step.replace("9092", str(harness.NOBODY))
 
     with harness.Bus() as bus:
