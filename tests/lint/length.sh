@@ -1,6 +1,7 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # Limits the lines of functions and files, the booleans of structs, and the conditions of statements.
+# Comments and blank lines do not count, so that no limit discourages an explanation.
 . "$(dirname "$0")/files.sh"
 
 function_lines_max=70
@@ -10,18 +11,39 @@ booleans_max=8
 conditions_max=4
 bad=0
 
-while IFS= read -r file; do
-    lines=$(wc -l <"$file")
+# An awk function. It stores in code[file, n] how many of the first n lines of a file have code, and
+# returns that number for the whole file.
+count_code='
+    function count_code(file,    line, n, total, in_comment) {
+        while ((getline line <file) > 0) {
+            if (file !~ /\.([ch]|[ch]pp|rs|def)$/) {
+                sub(/^ *#.*/, "", line)
+            } else if (in_comment && !sub(/.*\*\//, "", line)) {
+                line = ""
+            } else {
+                gsub(/"([^"\\]|\\.)*"/, "string", line)
+                gsub(/\/\*([^*]|\*+[^*\/])*\*+\/|\/\/.*/, "", line)
+                in_comment = sub(/\/\*.*/, "", line)
+            }
+            total += line ~ /[^ \t]/
+            code[file, ++n] = total
+        }
+        close(file)
+        return total + 0
+    }'
+
+while read -r lines file; do
     case $file in
     libbus/bus/*) limit=$file_lines_max ;;
     libbus/*.h | busd/*.h | tools/*.h) limit=$private_header_lines_max ;;
     *) limit=$file_lines_max ;;
     esac
     if [ "$lines" -gt "$limit" ]; then
-        echo "$file: $lines lines, the limit is $limit"
+        echo "$file: $lines lines of code, the limit is $limit"
         bad=1
     fi
-done < <(files '*.[ch]' '*.[ch]pp' '*.rs' '*.py' '*.sh' '*.def' quickstart)
+done < <(files '*.[ch]' '*.[ch]pp' '*.rs' '*.py' '*.sh' '*.def' quickstart |
+    awk "$count_code"'{ print count_code($0), $0 }')
 
 # The head of an `if` or a loop counts as a statement, and so does each line of an initializer.
 mapfile -t product < <(files 'libbus/*.[ch]' 'busd/*.[ch]' 'tools/*.[ch]' 'bindings/python/*.[ch]')
@@ -51,7 +73,7 @@ if ! ctags --version 2>/dev/null | grep -q Universal; then
 fi
 mapfile -t sources < <(files '*.[ch]' '*.[ch]pp')
 ctags --languages=C,C++ --langmap=C:.c.h --kinds-C=f --kinds-C++=f --fields=ne -o - "${sources[@]}" |
-    awk -F '\t' -v limit="$function_lines_max" '
+    awk -F '\t' -v limit="$function_lines_max" "$count_code"'
         {
             first = last = 0
             for (i = 3; i <= NF; i++) {
@@ -61,8 +83,11 @@ ctags --languages=C,C++ --langmap=C:.c.h --kinds-C=f --kinds-C++=f --fields=ne -
                     last = substr($i, 5) + 0
             }
             measured++
-            if (last - first + 1 > limit) {
-                printf "%s:%d: %s has %d lines, the limit is %d\n", $2, first, $1, last - first + 1, limit
+            if (!(($2, 1) in code))
+                count_code($2)
+            lines = code[$2, last] - code[$2, first - 1]
+            if (lines > limit) {
+                printf "%s:%d: %s has %d lines of code, the limit is %d\n", $2, first, $1, lines, limit
                 bad = 1
             }
         }
