@@ -6,6 +6,9 @@ EXTRA_DIST += \
 	examples/Cargo.lock \
 	examples/Cargo.toml \
 	examples/README.md \
+	examples/camera/camera.py \
+	examples/camera/display.py \
+	examples/camera/tracker.py \
 	examples/frames/camera.cpp \
 	examples/hello/hello.c \
 	examples/hello/hello.cpp \
@@ -16,6 +19,8 @@ EXTRA_DIST += \
 	examples/request_reply/server.rs \
 	examples/shop/README.md \
 	examples/shop/conftest.py \
+	examples/shop/mail_server.py \
+	examples/shop/order.sh \
 	examples/shop/shop/__init__.py \
 	examples/shop/shop/declare.py \
 	examples/shop/shop/ledger.py \

@@ -149,6 +149,7 @@ def all_are_covered():
     tested = {"frames", "hello", "kafkajs", "request_reply", "workers"}
     tested |= {"exactly_once", "latest"}  # by bindings/python/tests
     tested |= {"shop"}  # by shop.py
+    tested |= {"camera"}  # by tests/system/cli/tutorials.py
     present = {path.name for path in EXAMPLES.iterdir() if path.is_dir()} - {"build", "target"}
     assert present == tested, present ^ tested
 

@@ -18,9 +18,16 @@ RECORD = "INSERT OR IGNORE INTO orders VALUES (:id, :item, :quantity)"
 
 
 def record(event):
+    order = json.loads(event.value())
+
     with contextlib.closing(sqlite3.connect("ledger.db")) as database, database:
         database.execute(SCHEMA)
-        database.execute(RECORD, json.loads(event.value()))
+        is_new = database.execute(RECORD, order).rowcount == 1
+
+    if is_new:
+        print(f"ledger: recorded {order['quantity']} x {order['item']}")
+    else:
+        print("ledger: ignored a repeated order")
 
 
 def main():

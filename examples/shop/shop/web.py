@@ -14,6 +14,8 @@ from pydantic import BaseModel, Field
 from . import ORDERS, STOCK
 from .declare import declare_orders
 
+log = logging.getLogger(__name__)
+
 
 class Order(BaseModel):
     email: str = Field(max_length=254)
@@ -47,7 +49,7 @@ async def place_order(order_id: uuid.UUID, order: Order):
         # When this returns, the order is on disk, for both the ledger and the mailer.
         await app.state.producer.send_async(ORDERS, event, key=str(order_id))
     except shmbus.Error as error:
-        logging.warning("cannot take order %s: %s", order_id, error)
+        log.warning("cannot take order %s: %s", order_id, error)
         raise HTTPException(503, "please repeat the request") from error
 
     return {"id": order_id}
