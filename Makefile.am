@@ -4,7 +4,8 @@
 
 ACLOCAL_AMFLAGS = -I m4
 
-AM_CPPFLAGS = -D_GNU_SOURCE -I$(builddir)/libbus -I$(srcdir)/libbus -I$(srcdir)/busd
+# Many headers of busd include <raft.h>, and the system may have an older one than configure found.
+AM_CPPFLAGS = -D_GNU_SOURCE -I$(builddir)/libbus -I$(srcdir)/libbus -I$(srcdir)/busd $(RAFT_CFLAGS)
 AM_CFLAGS = -std=c11 -fvisibility=default $(WARN_CFLAGS) $(HARDENING_CFLAGS) $(MODE_CFLAGS)
 AM_LDFLAGS = $(HARDENING_LDFLAGS) $(MODE_LDFLAGS)
 
@@ -240,7 +241,8 @@ AM_TESTS_ENVIRONMENT = \
 	PYTHONPATH='$(abs_top_srcdir)/tests/system/lib:$(abs_top_srcdir)/tests/lib'; \
 	MAN_PAGES='$(MAN_PAGES)'; FUZZ_TARGETS='$(FUZZERS)'; SANITIZED=$(SANITIZED); \
 	CXX='$(CXX)'; CARGO='$(CARGO)'; HAVE_PYTHON_BINDING=$(HAVE_PYTHON_BINDING); \
-	HARDENED=$(HARDENED); export CXX CARGO HARDENED HAVE_PYTHON_BINDING; \
+	HARDENED=$(HARDENED); RAFT_CFLAGS='$(RAFT_CFLAGS)'; \
+	export CXX CARGO HARDENED HAVE_PYTHON_BINDING RAFT_CFLAGS; \
 	export top_srcdir top_builddir CC PYTHON PYTHONDONTWRITEBYTECODE FUZZ_TARGETS SANITIZED; \
 	export MAN_PAGES MODE_CFLAGS PYTHONPATH;
 if WITH_SANITIZER
@@ -261,6 +263,7 @@ soak: all-for-check
 	$(BASH) $(srcdir)/tests/model/litmus.sh
 	$(MAKE) $(AM_MAKEFLAGS) planted-bugs
 	$(BASH) $(srcdir)/tests/packages/bare.sh
+	$(BASH) $(srcdir)/tests/packages/bare.sh --readme ubuntu no-dpkg
 	@$(AM_TESTS_ENVIRONMENT) $(BASH) $(srcdir)/tests/packages/client_only.sh
 	$(BASH) $(srcdir)/tests/arm64.sh
 	$(MAKE) $(AM_MAKEFLAGS) soak-cluster
@@ -285,7 +288,7 @@ check-TESTS: $(check_PROGRAMS) $(check_LTLIBRARIES) $(CHECK_NEEDS)
 	@$(BASH) $(srcdir)/tests/lib/summary.sh $(TEST_LOGS)
 
 clean-local:
-	rm -rf asan asan-all tsan tsan-all tests/fuzz/broken
+	rm -rf asan asan-all tsan tsan-all tests/fuzz/broken uninstalled
 
 # A variable, because automake warns if .PHONY has both conditional and unconditional rules.
 .PHONY: $(PHONY)

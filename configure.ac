@@ -217,10 +217,9 @@ AS_IF([test "x$enable_daemon" != xno], [
 PKG_CHECK_MODULES([RAFT], [raft >= 0.22.1], [],
     [raft_version=`$PKG_CONFIG --modversion raft 2>/dev/null`
      AC_MSG_ERROR([busd needs C-Raft 0.22.1 or later; found: ${raft_version:-none}.
-On Debian 13: apt-get install libraft-dev. On Debian 12, ./quickstart build takes it from
-bookworm-backports. Ubuntu 22.04 and 24.04 have no such version: take busd from the bundle or the
-container image, and build only the client library with --disable-daemon;
-see docs/how-to/install.md.])])
+On Debian 13: apt-get install libraft-dev. On Debian 12 and Ubuntu, ./quickstart build unpacks it
+into build/raft; add that directory to PKG_CONFIG_PATH. Its source is the project cowsql/raft.
+To build only the client library, use --disable-daemon. See docs/how-to/install.md.])])
 SHMBUS_NEED([LMDB], [lmdb], [LMDB], [liblmdb-dev])
 SHMBUS_NEED([UV], [libuv >= 1.40], [libuv], [libuv1-dev])
 SHMBUS_NEED([JANSSON], [jansson >= 2.10], [jansson], [libjansson-dev])
@@ -238,14 +237,18 @@ AC_COMPILE_IFELSE([AC_LANG_PROGRAM([[#include <nng/nng.h>
     [AC_MSG_RESULT([no])
      AC_MSG_ERROR([nng is missing or has another version: apt-get install libnng-dev])])
 AC_SUBST([NNG_LIBS], [-lnng])
-# busd embeds Chart.js for its web console.
+# busd embeds Chart.js for its web console. The other major versions have another API.
 AC_ARG_WITH([chart-js],
     [AS_HELP_STRING([--with-chart-js=FILE],
-        [chart.min.js of Chart.js 3 @<:@/usr/share/javascript/chart.js/chart.min.js@:>@])],
-    [], [with_chart_js=/usr/share/javascript/chart.js/chart.min.js])
-AS_IF([test ! -f "$with_chart_js"],
-    [AC_MSG_ERROR([Chart.js is missing: apt-get install libjs-chart.js, or use --with-chart-js=FILE])])
-AC_SUBST([CHART_JS], [$(realpath -s "$with_chart_js")])
+        [chart.min.js of Chart.js 3 @<:@/usr/share/javascript/chart.js/chart.min.js@:>@])])
+AS_CASE([$with_chart_js],
+    ["" | yes], [chart_js=/usr/share/javascript/chart.js/chart.min.js], [chart_js=$with_chart_js])
+AS_IF([grep -qs 'Chart\.js v3\.' "$chart_js"], [CHART_JS=$(realpath -s "$chart_js")],
+    [test "${with_chart_js:-no}" != no],
+    [AC_MSG_ERROR([$chart_js is missing, or is not Chart.js 3: apt-get install libjs-chart.js])],
+    [AC_MSG_NOTICE([Chart.js 3 is missing, so the web console has no charts: apt-get install libjs-chart.js])
+     CHART_JS='$(srcdir)/busd/console/no_chart.js'])
+AC_SUBST([CHART_JS])
 ])
 
 SHMBUS_USE([LZ4], [liblz4], [lz4], [liblz4-dev])
@@ -327,5 +330,5 @@ SHMBUS_BINDING([rust], [Rust],
     [Rust 1.63 or newer], [cargo rustc])
 AS_IF([test $have_rust = no], [CARGO=])
 
-AC_CONFIG_FILES([Makefile libbus.pc])
+AC_CONFIG_FILES([Makefile libbus.pc libbus-uninstalled.pc])
 AC_OUTPUT

@@ -3,7 +3,7 @@
 
 noinst_LTLIBRARIES += libbusd.la
 libbusd_la_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS) $(OPENSSL_CFLAGS) \
-	$(RAFT_CFLAGS) $(PCRE2_CFLAGS)
+	$(PCRE2_CFLAGS)
 libbusd_la_LIBADD = $(LMDB_LIBS) $(UV_LIBS) $(INIH_LIBS) $(OPENSSL_LIBS) $(RAFT_LIBS) $(NNG_LIBS) \
 	$(PCRE2_LIBS)
 libbusd_la_SOURCES =
@@ -815,12 +815,13 @@ CONSOLE_FILES = \
 	busd/console/web/pages.js \
 	busd/console/web/records.js \
 	busd/console/web/scan.js
-EXTRA_DIST += $(CONSOLE_FILES)
+EXTRA_DIST += $(CONSOLE_FILES) busd/console/no_chart.js
 noinst_LTLIBRARIES += libconsole.la
 libconsole_la_CPPFLAGS = $(AM_CPPFLAGS) -DWEB_DIR='"$(srcdir)/busd/console/web"' \
 	-DCHART_JS='"$(CHART_JS)"'
 libconsole_la_SOURCES = busd/console/files.c
-$(libconsole_la_OBJECTS): $(CONSOLE_FILES) $(CHART_JS)
+# Chart.js may be installed after a build, with an old time stamp. The Makefile then changes.
+$(libconsole_la_OBJECTS): $(CONSOLE_FILES) $(CHART_JS) Makefile
 
 libbusd_la_SOURCES += \
 	busd/broker.c \

@@ -58,13 +58,26 @@ package_of() {
     echo "${found%%: *}"
 }
 
+# copy_copyright FILE NAME: copies the copyright file of a package, and the licenses that it cites.
+copy_copyright() {
+    local text
+    cp "$1" "$licenses/$2"
+    for text in /usr/share/common-licenses/*; do
+        ! grep -qw "$text" "$1" || cp "$text" "$licenses"
+    done
+}
+
+# Where ./quickstart has unpacked C-Raft, it is inside busd, and dpkg does not know of it.
+add_static_raft_license() {
+    local raft=$top/build/raft source
+    source=$(pkg-config --variable=built_using "$raft/raft.pc")
+    copy_copyright "$raft/copyright" libraft0
+    echo "libraft0: on Debian 13, apt-get source ${source//[ ()]/}" >>"$licenses/SOURCES"
+}
+
 # add_license PACKAGE: copies the license of a package, and records where its source is.
 add_license() {
-    local copyright=/usr/share/doc/${1%:*}/copyright text
-    cp "$copyright" "$licenses/${1%:*}"
-    for text in /usr/share/common-licenses/*; do
-        ! grep -qw "$text" "$copyright" || cp "$text" "$licenses"
-    done
+    copy_copyright "/usr/share/doc/${1%:*}/copyright" "${1%:*}"
     dpkg-query -W -f='${Package}: apt-get source ${source:Package}=${source:Version}\n' "$1" \
         >>"$licenses/SOURCES"
 }
@@ -92,6 +105,7 @@ add_libraries() {
     done <<<"$libraries"
     add_license libjs-chart.js # inside busd
     add_license uthash-dev
+    [[ $libraries == *libraft.so* ]] || add_static_raft_license
 }
 
 # make_relocatable FILE: lets FILE find the libraries relative to its own directory.

@@ -32,6 +32,9 @@ export SHMBUS_TEST_LIMIT_S=${SHMBUS_TEST_LIMIT_S:-1800}
 launcher=(setarch "$(uname -m)" --addr-no-randomize)
 [[ $name == tsan* ]] && "${launcher[@]}" true 2>/dev/null || launcher=()
 
+# ./quickstart may have unpacked C-Raft.
+export PKG_CONFIG_PATH=$top/build/raft${PKG_CONFIG_PATH:+:$PKG_CONFIG_PATH}
+
 mkdir -p "$name"
 cd "$name"
 [ -f Makefile ] || CONFIG_SHELL=/bin/sh "$top/configure" --quiet "${flags[@]}"

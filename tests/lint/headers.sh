@@ -4,7 +4,7 @@
 . "$(dirname "$0")/files.sh"
 
 bad=0
-read -ra compiler <<<"${CC:-cc}"
+read -ra compiler <<<"${CC:-cc} ${RAFT_CFLAGS-}"
 flags=(-D_GNU_SOURCE -Wall -Wextra -Werror -fsyntax-only -Ilibbus -Ibusd)
 [ -z "${top_builddir:-}" ] || flags+=(-I"$top_builddir/libbus" -I"$top_builddir")
 

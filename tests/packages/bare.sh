@@ -4,10 +4,13 @@
 # from_source.sh there on a copy of the last commit. Needs root, 3 GB in /var/tmp, and the packages
 # debootstrap and systemd-container. `make soak` runs it.
 #
-#     tests/packages/bare.sh [--release] [CODENAME...]    by default, bookworm and trixie
+#     tests/packages/bare.sh [--release | --readme] [SYSTEM...]    by default, bookworm and trixie
 #
 # With --release, it runs from_release.sh on the files that `./quickstart check files` has built.
-# SHMBUS_JOBS and DEB_BUILD_OPTIONS are passed on. A system that fails is kept.
+# With --readme, it runs newcomer.sh. SYSTEM is a codename of Debian, or with --readme also one of
+# the imitations "ubuntu" and "no-dpkg".
+#
+# SHMBUS_JOBS, CFLAGS and DEB_BUILD_OPTIONS are passed on. A system that fails is kept.
 set -euo pipefail
 top=$(cd "$(dirname "$0")/../.." && pwd)
 
@@ -60,10 +63,14 @@ sources() {
 }
 
 prove() {
+    local -A base=([ubuntu]=bookworm [no-dpkg]=trixie)
+    local codename=${base[$1]-$1}
+    [[ $codename == "$1" || $script == newcomer.sh ]] || fail "the imitation $1 needs --readme"
+
     root=$(mktemp -d "/var/tmp/shmbus-$1-XXXXXX")
     chmod 755 "$root"
     echo "== bootstrapping $1 in $root"
-    debootstrap --variant=minbase --include=systemd-sysv "$1" "$root" "$mirror" >"$root.log" ||
+    debootstrap --variant=minbase --include=systemd-sysv "$codename" "$root" "$mirror" >"$root.log" ||
         fail "debootstrap failed; see $root.log"
     # The mirror may be behind a proxy, or be a snapshot.
     apt-config dump | sed -nE '/^Acquire::(Check-|https?::Proxy)/p' >"$root/etc/apt/apt.conf.d/50host"
@@ -77,10 +84,10 @@ prove() {
     root=$root unshare --mount bash -euc "$(declare -f boot); boot" >>"$root.log" 2>&1 </dev/null &
     wait_until find_init 2>/dev/null || fail "the container did not boot; see $root.log"
     local settings=() name
-    for name in SHMBUS_JOBS DEB_BUILD_OPTIONS; do
+    for name in SHMBUS_JOBS CFLAGS DEB_BUILD_OPTIONS; do
         [ -z "${!name-}" ] || settings+=("$name=${!name}")
     done
-    inside "${settings[@]}" "/root/shmbus/tests/packages/$script" || fail "$1 failed in $root"
+    inside "${settings[@]}" "/root/shmbus/tests/packages/$script" "$1" || fail "$1 failed in $root"
     shut_down
     rm -rf --one-file-system "$root" "$root.log"
     echo "== $1 passed"
@@ -94,8 +101,11 @@ type debootstrap systemd-nspawn pgrep >/dev/null ||
 mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' 'Label: Debian' | sed -n 1p)
 [ -n "$mirror" ] || fail "apt knows no Debian mirror; run apt-get update"
 script=from_source.sh
-[ "${1-}" != --release ] || { script=from_release.sh && shift; }
+case ${1-} in
+--release) script=from_release.sh && shift ;;
+--readme) script=newcomer.sh && shift ;;
+esac
 [ $# -gt 0 ] || set -- bookworm trixie
-for codename in "$@"; do
-    prove "$codename"
+for system in "$@"; do
+    prove "$system"
 done

@@ -36,7 +36,9 @@ EXTRA_DIST += \
 	tests/packages/image.py \
 	tests/packages/libbus.abi \
 	tests/packages/lifecycle.sh \
+	tests/packages/newcomer.sh \
 	tests/packages/newer.sh \
 	tests/packages/nspawn.py \
+	tests/packages/quickstart.py \
 	tests/packages/week.py
-TESTS += tests/packages/image.py tests/packages/week.py
+TESTS += tests/packages/image.py tests/packages/quickstart.py tests/packages/week.py

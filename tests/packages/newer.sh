@@ -5,7 +5,8 @@
 #     newer.sh TARBALL DIRECTORY    replaces DIRECTORY
 set -euo pipefail
 tarball=$(realpath "$1")
-# ./quickstart may only have unpacked mosquitto-dev, of which dpkg then does not know.
+# ./quickstart may only have unpacked libraft-dev and mosquitto-dev, of which dpkg then does not know.
+export PKG_CONFIG_PATH=${tarball%/*}/raft
 export MOSQUITTO_CPPFLAGS="-isystem ${tarball%/*}/tests/mosquitto/usr/include"
 rm -rf "${2:?usage: newer.sh TARBALL DIRECTORY}"
 mkdir "$2"

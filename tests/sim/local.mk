@@ -4,7 +4,7 @@
 check_PROGRAMS += tests/sim/sim
 TESTS += tests/sim/sim
 tests_sim_sim_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
-tests_sim_sim_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS) $(RAFT_CFLAGS)
+tests_sim_sim_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS)
 tests_sim_sim_LDFLAGS = $(AM_LDFLAGS) \
 	-Wl,--wrap=clock_gettime,--wrap=nanosleep,--wrap=poll,--wrap=sched_yield,--wrap=getrandom \
 	-Wl,--wrap=stat,--wrap=fstat,--wrap=statx,--wrap=shm_boot_id,--wrap=shm_dir_open \

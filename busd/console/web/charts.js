@@ -94,6 +94,8 @@ function draw(element, series, format) {
  * optionally `href`. `format` returns the text for a value.
  */
 export function chart(title, all, format) {
+  if (!window.Chart) return h("p.empty", "No chart: this busd was built without Chart.js 3.");
+
   const peak = ({ points }) => Math.max(0, ...points.map((point) => point.y));
   const series = all
     .map((one) => ({ ...one, peak: peak(one) }))

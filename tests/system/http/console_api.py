@@ -103,7 +103,7 @@ def files(brokers):
         served = page if path.name == "index.html" else None
         served = served or web.get(brokers.node(1), f"/console/{path.name}")
         assert served.body == path.read_bytes(), path
-    assert "Chart.js" in web.get(brokers.node(1), "/console/chart.min.js").text
+    assert "Chart.js v3" in web.get(brokers.node(1), "/console/chart.min.js").text
     assert web.get(brokers.node(1), "/console/../../etc/passwd").status in (400, 404)
 
 
