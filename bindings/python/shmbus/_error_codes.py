@@ -150,3 +150,4 @@ class ErrorCode(enum.IntEnum):
     REMOTE_ERROR = 1020
     UNUSABLE_STATE = 1021
     INTERRUPTED = 1022
+    WOULD_BLOCK = 1023

@@ -213,6 +213,7 @@ pub const BUS_ERR_NO_RESPONDERS: bus_err = 1019;
 pub const BUS_ERR_REMOTE_ERROR: bus_err = 1020;
 pub const BUS_ERR_UNUSABLE_STATE: bus_err = 1021;
 pub const BUS_ERR_INTERRUPTED: bus_err = 1022;
+pub const BUS_ERR_WOULD_BLOCK: bus_err = 1023;
 
 pub type bus_setting_source = c_int;
 pub type bus_compaction_phase = c_int;

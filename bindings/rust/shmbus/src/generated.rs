@@ -288,4 +288,6 @@ impl ErrorCode {
     pub const UNUSABLE_STATE: Self = Self(sys::BUS_ERR_UNUSABLE_STATE);
     /// `a wake-up has ended the call`
     pub const INTERRUPTED: Self = Self(sys::BUS_ERR_INTERRUPTED);
+    /// `the call would have to wait`
+    pub const WOULD_BLOCK: Self = Self(sys::BUS_ERR_WOULD_BLOCK);
 }
