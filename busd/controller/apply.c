@@ -6,7 +6,6 @@
 #include "base/programs.h"
 #include "base/trace.h"
 #include "controller/controller_internal.h"
-#include "metadata/group_settings.h"
 #include "metadata/reassignment.h"
 #include "metadata/shared_static.h"
 #include "protocol/arena.h"
@@ -80,7 +79,23 @@ trace_capped_min_isr(const struct metadata_record *record, const struct metadata
             topic->name, min_isr, factor);
 }
 
-/** Logs the settings that an uncommitted delta changes. */
+/** Returns true if a record only adds a new queue to a topic, or removes a deleted one. */
+static bool
+updates_queue_list(const struct metadata_record *record)
+{
+    if (record->setting_count != 1)
+        return false;
+
+    const struct setting_change *change = &record->settings[0];
+    return (change->op == SETTING_OP_APPEND || change->op == SETTING_OP_SUBTRACT) &&
+           strcmp(change->name, setting_table_topic.defs[TOPIC_RETENTION_QUEUES].name) == 0;
+}
+
+/**
+ * Logs the settings of brokers and topics that an uncommitted delta changes. For a group, the
+ * record does not show whether it is a change or one step in creating a queue, so alter_configs.c
+ * logs it.
+ */
 static void
 trace_settings(const struct metadata_record *record, const struct metadata_delta *delta)
 {
@@ -92,9 +107,7 @@ trace_settings(const struct metadata_record *record, const struct metadata_delta
         settings_log_changes("broker settings", &image->cluster_settings, &delta->settings);
     if (delta->type == METADATA_BROKER_ALTER && named)
         trace_layer("broker", named->name, image_node_layer(image, record->node), &named->settings);
-    if (delta->type == METADATA_GROUP_ALTER)
-        trace_layer("group", named->name, image_group_layer(image, named->name), &named->settings);
-    if (delta->type == METADATA_TOPIC_ALTER)
+    if (delta->type == METADATA_TOPIC_ALTER && !updates_queue_list(record))
         trace_layer("topic", delta->topic->name, delta->topic->settings, &delta->next->settings);
 }
 

@@ -13,10 +13,12 @@
 #include "base/trace.h"
 #include "config/protection.h"
 #include "config/settings.h"
+#include "metadata/group_settings.h"
 #include "metadata/image.h"
 #include "metadata/shared_static.h"
 #include "protocol/wire.h"
 
+#include <stdio.h>
 #include <string.h>
 
 /** The changes to one resource, allocated from the arena. */
@@ -83,18 +85,43 @@ make_record(struct api_request *r, const struct resource *resource,
     return rc < 0 || resource->type != RESOURCE_BROKER ? rc : check_no_paths(changes);
 }
 
-/** Logs the client that has made a change. Every broker logs the values when it applies them. */
+/** Lists the values that users have chosen for a group, as far as `text` has room. */
+static void
+format_group_settings(const struct api_request *r, const char *group, char *text, size_t capacity)
+{
+    struct settings settings = image_group_layer(request_cluster(r), group);
+    size_t used = 0;
+
+    snprintf(text, capacity, "; it now has the default settings");
+    for (unsigned id = 0; id < settings.table->count && used < capacity; id++) {
+        char buffer[SETTING_FORMAT_BYTES];
+        if (settings_is_set(&settings, id) && !settings_is_implicit(&settings, id))
+            used += (size_t)snprintf(text + used, capacity - used, "%s %s=%.100s",
+                used == 0 ? "; it now has" : ",", settings.table->defs[id].name,
+                settings_format(&settings, id, buffer));
+    }
+}
+
+/**
+ * Logs the client that has made a change. Every broker logs the values of a topic or a broker when
+ * it applies them, but those of a group are logged only here.
+ */
 static void
 trace_client(const struct api_request *r, const char *name, const struct metadata_delta *delta)
 {
     if (!delta || !delta->committed)
         return;
-    const char *kind = delta->type == METADATA_TOPIC_ALTER   ? "topic"
-                       : delta->type == METADATA_GROUP_ALTER ? "group"
-                                                             : "broker";
-    trace(TRACE_NOTICE, "%s %s: changed by %s (%s), client id \"%.100s\"", kind,
+
+    const char *kind = delta->type == METADATA_TOPIC_ALTER ? "topic" : "broker";
+    char values[800] = "";
+    if (delta->type == METADATA_GROUP_ALTER) {
+        kind = "group";
+        format_group_settings(r, name, values, sizeof values);
+    }
+
+    trace(TRACE_NOTICE, "%s %s: changed by %s (%s), client id \"%.100s\"%s", kind,
         name[0] ? name : "settings", r->session->name, authorize_principal(r->api, r->session),
-        r->header.client_id ? r->header.client_id : "");
+        r->header.client_id ? r->header.client_id : "", values);
 }
 
 /** Returns the error code for an outcome. The client named a topic that was deleted meanwhile. */
@@ -269,14 +296,21 @@ prepare_declaration(struct api_request *r,
     return changes.count == 0 ? PROPOSAL_NONE : make_record(r, &group, &changes, record);
 }
 
+static bool
+is_declaration(const struct api_request *r, int32_t index)
+{
+    const struct incremental_alter_configs_request *request = r->message;
+    return request->is_declaration && r->session->listener_kind == API_LISTENER_UNIX &&
+           request->resources[index].resource_type == RESOURCE_GROUP;
+}
+
 static int
 prepare_increments(struct api_request *r, int32_t index, struct metadata_record *record)
 {
     const struct incremental_alter_configs_request *request = r->message;
     const struct incremental_alter_configs_request_resource *requested = &request->resources[index];
     struct incremental_alter_configs_response *response = r->response;
-    if (request->is_declaration && r->session->listener_kind == API_LISTENER_UNIX &&
-        requested->resource_type == RESOURCE_GROUP)
+    if (is_declaration(r, index))
         return prepare_declaration(r, requested, record, &response->responses[index].differences);
 
     struct resource resource;
@@ -296,7 +330,12 @@ finish_increments(struct api_request *r, int32_t index, int rc, const struct met
     struct incremental_alter_configs_response *response = r->response;
     struct incremental_alter_configs_response_response *out =
         &response->responses[response->responses_count++];
-    trace_client(r, request->resources[index].resource_name, delta);
+
+    /* A declaration replaces no value that a user has chosen. It is part of creating a queue, which
+     * has its own line in the log. */
+    if (!is_declaration(r, index))
+        trace_client(r, request->resources[index].resource_name, delta);
+
     out->resource_type = request->resources[index].resource_type;
     out->resource_name = request->resources[index].resource_name;
     out->error_code = error_code_of(r, rc, out->resource_name);

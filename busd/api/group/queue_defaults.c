@@ -11,6 +11,7 @@
 #include "api/request/proposal_iter.h"
 #include "api/request/request.h"
 #include "base/err.h"
+#include "base/trace.h"
 #include "metadata/group_settings.h"
 #include "metadata/image.h"
 #include "protocol/arena.h"
@@ -168,4 +169,18 @@ queue_defaults_apply(struct api_request *r)
         if (prepare_item(r, i, &(struct metadata_record){0}) != PROPOSAL_NONE)
             return proposal_iter_run(r, &iter);
     return end_heartbeat(r);
+}
+
+int
+queue_find_or_create(
+    struct api_request *r, const char *kind, const char *id, struct share_group **group)
+{
+    struct share_groups *groups = &r->api->deps.shares->groups;
+    bool is_new = !share_groups_find(groups, id);
+
+    int rc = share_groups_create(groups, id, r->session->account, group);
+    if (rc == 0 && is_new)
+        trace(TRACE_INFO, "%s %.200s: created by %s (%s)", kind, id, r->session->name,
+            authorize_principal(r->api, r->session));
+    return rc;
 }

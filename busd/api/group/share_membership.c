@@ -147,10 +147,10 @@ serve_heartbeat(struct api_request *r)
         topics = consumer_sort_names(
             request->subscribed_topic_names, request->subscribed_topic_names_count);
     struct share_group *group = coordinator_find_share(r, request->group_id);
+    const char *kind = request->purpose == SHARE_PURPOSE_SERVICE ? "service" : "queue";
     int rc = check_heartbeat(r, &topics);
     if (rc == 0 && request->member_epoch == SHARE_EPOCH_OPEN)
-        rc = share_groups_create(
-            &r->api->deps.shares->groups, request->group_id, r->session->account, &group);
+        rc = queue_find_or_create(r, kind, request->group_id, &group);
     if (rc < 0)
         return rc;
     /* Kafka's clients join again after this error, but give up after GROUP_ID_NOT_FOUND. */

@@ -3,6 +3,7 @@
  * and respond once their changes are stored.
  */
 #include "api/group/group_authorize.h"
+#include "api/group/queue_defaults.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "base/err.h"
@@ -149,8 +150,7 @@ handle_alter_share_group_offsets(struct api_request *r)
     if (rc == 0)
         rc = check_group(r, request->group_id, ACL_READ);
     if (rc == 0)
-        rc = share_groups_create(
-            &r->api->deps.shares->groups, request->group_id, r->session->account, &group);
+        rc = queue_find_or_create(r, "queue", request->group_id, &group);
     if (rc < 0)
         return reject(r, rc);
     for (int32_t i = 0; i < request->topics_count; i++)

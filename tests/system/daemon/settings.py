@@ -59,6 +59,30 @@ def alter_configs(bus, name, value, kind=BROKER, resource=""):
         return client.name()
 
 
+def creation_is_one_line(bus):
+    bus.start()
+    bus.busctl("topic", "create", "mail_log", "-c", "retention.ms=1d", "--memory", "4m")
+    for _ in range(2):
+        bus.busctl("queue", "create", "mail", "-c", "share.delivery.count.limit=3")
+    server = bus.spawn([bus.program("busctl"), "--socket", bus.socket, "reply", "mail_status"], "r")
+    bus.busd.wait_for_line("service mail_status: created")
+    bus.busctl("request", "mail_status", "x")
+    server.stop()
+    bus.busctl("config", "set", "--group", "mail", "share.delivery.count.limit=4")
+    bus.busctl("queue", "delete", "mail")
+    assert bus.stop() == 0
+
+    lines = [line for line in bus.busd.err().splitlines() if " mail" in line]
+    expected = (
+        "INFO queue mail: created by uid",
+        "INFO service mail_status: created by uid",
+        "share.delivery.count.limit=4",
+        "it now has the default settings",
+    )
+    assert len(lines) == len(expected), lines
+    assert all(text in line for text, line in zip(expected, lines)), lines
+
+
 def overrides(bus):
     bus.settings.update({"listeners": "127.0.0.1:0", "log.retention.ms": 5000})
     bus.start()
@@ -222,6 +246,7 @@ def acls_without_effect(bus):
 for title, function in (
     ("busd and busctl honour BUS_SOCKET", socket_variable),
     ("a change at run time is logged, shows its source and can be removed", overrides),
+    ("a new queue or service logs one line", creation_is_one_line),
     ("conflicting settings are rejected at start-up and at run time", conflicts),
     ("the extremes of max.message.bytes", batch_size_limits),
     ("a value is accepted only if it survives a restart", stored_forms),

@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * `queue delete`: deletes a share group, its settings, and the topics that are named after it.
  */
+#include "base/err.h"
 #include "busctl/cli/command.h"
 #include "busctl/group/group.h"
 #include "busctl/queue/queue.h"
 #include "text/dead_letter_topic.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 static const struct opt_def options[] = {
@@ -32,12 +34,23 @@ static int
 unset_settings(struct bus *bus, const struct queue *queue)
 {
     struct bus_setting_state setting;
-    int rc = 0;
-    for (size_t i = 0;
-         rc == 0 && queue->settings && bus_settings_get(queue->settings, i, &setting) == 0; i++)
+    size_t total = 0;
+    while (queue->settings && bus_settings_get(queue->settings, total, &setting) == 0)
+        total++;
+    if (total == 0)
+        return 0;
+
+    struct bus_setting *changes = calloc(total, sizeof *changes);
+    if (!changes)
+        return err_no_memory();
+
+    size_t count = 0;
+    for (size_t i = 0; bus_settings_get(queue->settings, i, &setting) == 0; i++)
         if (setting.source == BUS_SETTING_GROUP)
-            rc = bus_group_settings_alter(
-                bus, queue->name, &(struct bus_setting){setting.name, NULL}, 1);
+            changes[count++].name = setting.name;
+
+    int rc = count > 0 ? bus_group_settings_alter(bus, queue->name, changes, count) : 0;
+    free(changes);
     return rc;
 }
 
