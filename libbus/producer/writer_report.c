@@ -50,11 +50,16 @@ writer_set_path(struct partition_writer *writer, int reason)
     bool is_direct = reason == PATH_DIRECT;
     if (reason == before || (!is_direct && producer->settings.direct == SETTING_DIRECT_REQUIRE))
         return; /* the caller reports an error instead */
-    enum bus_log_level level = BUS_LOG_WARNING;
+
+    /* Most reasons follow from how the bus is configured, and a program would log them at each
+     * start. Only those that call for an action are warnings. */
+    enum bus_log_level level = BUS_LOG_INFO;
     if (reason == PATH_NEVER || (is_direct && before == PATH_NOT_ATTACHED))
         level = BUS_LOG_DEBUG;
-    else if (is_direct || reason == PATH_NOT_LEADER)
-        level = BUS_LOG_INFO;
+    else if (reason == PATH_VIA_BROKER + VIA_BROKER_DISK_FULL ||
+             reason == PATH_VIA_BROKER + VIA_BROKER_LAYOUT)
+        level = BUS_LOG_WARNING;
+
     if (is_direct)
         client_log(producer->bus, level, "%s-%d: writing in place", writer->topic->name,
             writer->partition);

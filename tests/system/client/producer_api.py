@@ -38,7 +38,7 @@ def loans(bus):
 def paths(bus):
     lines = run(bus, "paths")
     for start, word in (
-        ("log 4 path-0: writing through busd", "flush.messages"),
+        ("log 6 path-0: writing through busd", "flush.messages"),
         ("log 3 path-0: records have failed: cannot write in place", "flush.messages"),
         ("log 3 path-0: records have failed", "not exist"),
     ):
