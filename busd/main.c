@@ -47,7 +47,7 @@ static const char help[] =
     "                      join with /etc/shmbus/token if that exists\n"
     "  --check-config      validate the configuration and exit\n"
     "  --version           print the version and exit\n"
-    "  --help              print this help and exit\n"
+    "  -h, --help          print this help and exit\n"
     "\n"
     "A variable such as BUSD_LOG_LEVEL sets the setting log.level. Variables\n"
     "override the file, and options override both.\n"

@@ -51,7 +51,7 @@ enum {
     FLAG_SYSTEM,
     FLAG_CHECK,
     FLAG_VERSION,
-    FLAG_HELP,
+    FLAG_HELP = 'h',
 };
 
 static const struct option options[] = {
@@ -113,7 +113,7 @@ config_parse_flags(int argc, char **argv, struct config_flags *flags)
     *flags = (struct config_flags){0};
     enum config_command command = CONFIG_RUN;
     int flag;
-    while ((flag = getopt_long(argc, argv, "", options, NULL)) != -1) {
+    while ((flag = getopt_long(argc, argv, "h", options, NULL)) != -1) {
         enum config_command result = parse_flag(flag, flags);
         if (result == CONFIG_CHECK)
             command = CONFIG_CHECK;

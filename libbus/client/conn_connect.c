@@ -83,7 +83,9 @@ connect_error(const char *path, int errnum)
             "busd at %s is not accepting connections: it is stalled or overloaded", path);
     if (errnum == ENOENT || errnum == ECONNREFUSED || errnum == ENOTDIR)
         return err_set(BUS_ERR_DAEMON_UNAVAILABLE,
-            "busd is not listening at %s: start busd, or set socket.path", path);
+            "busd is not listening at %s: start busd, or if it is already running, put the socket "
+            "from its \"ready\" log line in BUS_SOCKET or socket.path",
+            path);
     if (errnum == EPROTOTYPE || errnum == ENOTSOCK)
         return err_set(
             BUS_ERR_DAEMON_UNAVAILABLE, "%s is not a busd socket: check socket.path", path);

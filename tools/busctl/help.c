@@ -101,24 +101,105 @@ help_command(const struct ctl *ctl, const struct command *command)
         print_example(to, ctl->program, command->examples[i]);
 }
 
-void
-help_program(const struct ctl *ctl, const char *group, bool to_stderr)
+/** Prints the names of a group's commands in the description column. */
+static void
+print_command_names(FILE *to, int at, const char *group)
 {
-    FILE *to = to_stderr ? stderr : stdout;
-    fprintf(to, "usage: %s [option]... %s%scommand [argument]...\n\nCommands:\n", ctl->program,
-        group ? group : "", group ? " " : "");
+    char names[4 * LINE_COLUMNS] = "";
+    size_t used = 0;
+
+    const struct command *command;
+    for (size_t i = 0; (command = command_at(i)) && used < sizeof names; i++)
+        if (command->group && strcmp(command->group, group) == 0)
+            used += (size_t)snprintf(
+                names + used, sizeof names - used, "%s%s", used > 0 ? ", " : "", command->name);
+
+    print_wrapped(to, at, names);
+}
+
+static void
+print_overview(FILE *to)
+{
+    static const struct {
+        const char *heading; /* starts a section; may be NULL */
+        const char *name;
+        const char *summary; /* NULL for a group, whose commands are listed instead */
+    } rows[] = {
+        {"Topics and their records", "topic", NULL},
+        {NULL, "produce", "Send each line of standard input, or of files, as a record"},
+        {NULL, "consume", "Print the records of topics"},
+        {NULL, "group", NULL},
+        {NULL, "transaction", NULL},
+        {NULL, "export", "Write topics to an MCAP file"},
+        {NULL, "replay", "Play topics or an MCAP file back, with the original timing"},
+
+        {"Job queues and services", "queue", NULL},
+        {NULL, "work", "Run a command for each job of a queue"},
+        {NULL, "request", "Send requests to a service, and print the replies"},
+        {NULL, "reply", "Provide a service: run a command for each request"},
+
+        {"Monitoring", "status", "Show the status of busd"},
+        {NULL, "health", "Check busd for problems"},
+        {NULL, "top", "Watch the rates of topics and the lag of consumers"},
+        {NULL, "client", NULL},
+
+        {"Administration", "config", NULL},
+        {NULL, "user", NULL},
+        {NULL, "acl", NULL},
+        {NULL, "cluster", NULL},
+        {NULL, "backup", "Copy a running bus into a directory"},
+        {NULL, "restore", "Make a data directory from a backup"},
+
+        {"Testing and debugging", "sandbox", "Run a command with a temporary bus of its own"},
+        {NULL, "bench", NULL},
+        {NULL, "log", NULL},
+    };
+
+    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {
+        if (rows[i].heading)
+            fprintf(to, "\n%s:\n", rows[i].heading);
+
+        int at = fprintf(to, "  %-13s", rows[i].name);
+        if (rows[i].summary)
+            print_wrapped(to, at, rows[i].summary);
+        else
+            print_command_names(to, at, rows[i].name);
+    }
+}
+
+static void
+print_group(FILE *to, const char *group)
+{
+    fputs("\nCommands:\n", to);
+
     const struct command *command;
     for (size_t i = 0; (command = command_at(i)); i++) {
-        if (group && (!command->group || strcmp(command->group, group) != 0))
+        if (!command->group || strcmp(command->group, group) != 0)
             continue;
-        int at = fprintf(to, "  %s%s%s", command->group ? command->group : "",
-            command->group ? " " : "", command->name);
+
+        int at = fprintf(to, "  %s %s", group, command->name);
         if (command_alias(command))
             at += fprintf(to, ", %s", command_alias(command));
         print_description(to, at, command->text);
     }
+}
+
+void
+help_program(const struct ctl *ctl, const char *group, bool to_stderr)
+{
+    FILE *to = to_stderr ? stderr : stdout;
+    if (group) {
+        fprintf(to, "usage: %s [option]... %s command [argument]...\n", ctl->program, group);
+        print_group(to, group);
+    } else {
+        fprintf(to, "usage: %s [option]... command [subcommand] [argument]...\n", ctl->program);
+        print_overview(to);
+    }
+
     fputs("\nOptions:\n", to);
     print_options(to, opt_global, NULL);
-    fprintf(to, "\nRun '%s %s%scommand --help' for details and examples. See also %s(1).\n",
-        ctl->program, group ? group : "", group ? " " : "", ctl->program);
+
+    fprintf(to, "\nFor details and examples, add --help, as in '%s topic create --help'.\n",
+        ctl->program);
+    fprintf(to, "The manual is %s(1).\n", ctl->program);
 }

@@ -31,9 +31,30 @@ suggest_groups(const struct ctl *ctl, const char *name)
     return at > 0;
 }
 
+/** Returns true for a word with which users try to control the daemon, as with systemctl. */
+static bool
+is_service_action(const char *name)
+{
+    static const char *const actions[] = {"start", "stop", "restart", "reload", "shutdown", "kill"};
+    for (size_t i = 0; i < sizeof actions / sizeof actions[0]; i++)
+        if (strcmp(name, actions[i]) == 0)
+            return true;
+    return false;
+}
+
 static int
 unknown_command(const struct ctl *ctl, const char *group, const char *name)
 {
+    if (!group && is_service_action(name)) {
+        ctl_fail(ctl,
+            "unknown command '%s': run busd to start the daemon, stop it with Ctrl-C or SIGTERM, "
+            "and "
+            "reload it with SIGHUP. For the system service, use systemctl, as in "
+            "'systemctl stop shmbus'",
+            name);
+        return CTL_USAGE;
+    }
+
     const char *nearest = command_suggest(group, name);
     if (!group && suggest_groups(ctl, name))
         return CTL_USAGE;

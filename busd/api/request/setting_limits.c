@@ -244,6 +244,33 @@ check_shrinking(const struct api_request *r, const struct topic_image *next)
     return 0;
 }
 
+/**
+ * A partition whose bound exceeds all of /dev/shm would fill it, and so stop every memory topic,
+ * before it deletes its first record. The sum of the partitions may exceed it: many stay small.
+ */
+static int
+check_partition_fits(const struct api_request *r, const struct topic_image *next)
+{
+    const struct metadata_image *image = request_cluster(r);
+    const struct topic_image *topic = image_find_topic(image, next->name);
+    int64_t bytes = partition_memory(&next->settings);
+
+    bool has_own_bound =
+        bytes != UNBOUNDED && settings_is_set(&next->settings, TOPIC_RETENTION_BYTES);
+    bool grows = bytes > (topic ? partition_memory(&topic->settings) : 0);
+    if (!has_own_bound || !grows)
+        return 0;
+
+    int64_t capacity = capacity_of(image, SETTING_RESOURCE_MEMORY);
+    if (bytes <= capacity)
+        return 0;
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "a partition of memory topic %s would grow to %" PRId64 " MiB, but " SHM_DIR_PARENT
+        " has only %" PRId64 " MiB: choose a smaller size, or enlarge " SHM_DIR_PARENT
+        " (mount -o remount,size=SIZE, or --shm-size for a container)",
+        next->name, bytes >> 20, capacity >> 20);
+}
+
 int
 setting_limits_reserve(const struct api_request *r, const struct metadata_delta *delta,
     struct setting_reservation *reservation)
@@ -254,10 +281,10 @@ setting_limits_reserve(const struct api_request *r, const struct metadata_delta 
     if (!delta->next)
         return 0;
     int rc = check_shrinking(r, delta->next);
-    if (rc < 0)
-        return rc;
-    return reserve_cost(
-        r, SETTING_RESOURCE_MEMORY, delta->next->name, topic_memory(delta->next), reservation);
+    if (rc == 0)
+        rc = reserve_cost(
+            r, SETTING_RESOURCE_MEMORY, delta->next->name, topic_memory(delta->next), reservation);
+    return rc < 0 ? rc : check_partition_fits(r, delta->next);
 }
 
 void

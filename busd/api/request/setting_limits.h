@@ -32,8 +32,9 @@ struct setting_reservation {
 };
 
 /**
- * Charges the client for the growth in any prepared `delta`. Returns 0, POLICY_VIOLATION or
- * NO_MEMORY. In each case, the caller later calls setting_limits_end().
+ * Charges the client for the growth in any prepared `delta`. Returns 0, POLICY_VIOLATION,
+ * NO_MEMORY, or INVALID_CONFIG if one partition would not fit into /dev/shm. In each case, the
+ * caller later calls setting_limits_end().
  */
 int setting_limits_reserve(const struct api_request *r, const struct metadata_delta *delta,
     struct setting_reservation *reservation);

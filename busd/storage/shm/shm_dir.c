@@ -201,6 +201,11 @@ shm_dir_close(struct shm_dir *dir)
     if (is_linked(dir->fd, dir->name)) {
         shm_remove_unused(dir->fd, dir->name);
         is_removed = !is_linked(dir->fd, dir->name);
+        if (!is_removed)
+            trace(TRACE_INFO,
+                "keeping %s for memory topics and running clients; if you delete the data "
+                "directory, delete this too",
+                dir->name);
     }
     close(dir->fd);
     free(dir->origin);

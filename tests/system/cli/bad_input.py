@@ -323,6 +323,8 @@ def configuration():
     ):
         expect_error(["topic", "create", "c", "-c", setting], FAILURE, "topic c", *words)
         expect_error(["topic", "alter", "kept", "-c", setting], FAILURE, "topic kept", *words)
+    expect_error(["topic", "create", "c", "--memory", "9t"], FAILURE, "/dev/shm has only")
+    expect_error(["produce", "kept", "hello"], FAILURE, "cannot open hello", "echo TEXT |")
     expect_error(["topic", "create", "c", "-c", "novalue"], USAGE, "novalue", "name=value", HELP)
     assert topics() == before
     assert bus.json("topic", "describe", "kept")[0]["settings"] == []

@@ -728,6 +728,7 @@ def suggestions():
     """An error quotes the input and suggests what may have been meant."""
     for words, *expected in (
         ["list", "did you mean 'topic list' or 'group list' or '"],
+        ["stop", "SIGTERM", "systemctl stop shmbus"],
         ["topics", "did you mean 'topic'?"],
         ["topic creat", "did you mean 'topic create'?"],
         ["topic xyzzy", "unknown command 'topic xyzzy'", "topic --help'"],
@@ -792,8 +793,13 @@ COMMANDS = [
 
 def help_texts():
     text = bus.busctl("--help").stdout
+    assert len(text.splitlines()) <= 50 and max(map(len, text.splitlines())) <= 80, text
+    rows = dict(re.findall(r"(?m)^  (\w+) +(.*(?:\n {15}.*)*)", text))
+    first_words = bus.run(bus.program("busctl"), "__complete", "").stdout.split()
+    assert set(rows) == set(first_words) - {"help"}, first_words
+
     for words in COMMANDS:
-        assert " ".join(words) in text, words
+        assert all(word in rows[words[0]] for word in words[1:]), words
         one = bus.busctl(*words, "--help")
         assert "Examples:" in one.stdout and f"busctl {' '.join(words)}" in one.stdout, one
         assert one.stderr == "" and bus.busctl("help", *words).stdout == one.stdout

@@ -21,13 +21,14 @@ bus = harness.Bus(settings={**harness.SMALL_SEGMENTS, "log.cleaner.io.max.bytes.
 
 class Terminal:
     """Runs busctl with a terminal as standard input and standard error, unless they are
-    overridden."""
+    overridden. A shell `script` controls the terminal, and runs the command as "$@"."""
 
-    def __init__(self, *arguments, stdin=None, stderr=None, fault=None):
+    def __init__(self, *arguments, stdin=None, stderr=None, fault=None, script=None):
         self.end, other = pty.openpty()
         self.shown = b""
+        shell = ["setsid", "--ctty", "sh", "-c", script, "sh"] if script else []
         self.popen = subprocess.Popen(
-            [str(BUSCTL), "--socket", str(bus.socket), *map(str, arguments)],
+            [*shell, str(BUSCTL), "--socket", str(bus.socket), *map(str, arguments)],
             stdin=other if stdin is None else stdin,
             stdout=subprocess.DEVNULL,
             stderr=other if stderr is None else stderr,
@@ -65,21 +66,32 @@ class Terminal:
 
 
 def progress_of_produce():
-    """With continuous input, the progress line appears, is updated, and is erased on exit."""
+    """The progress of a file is shown, except where it could overwrite what the user types."""
     bus.busctl("topic", "create", "long")
-    source, sink = os.pipe()
-    terminal = Terminal("produce", "long", stdin=source)
-    os.close(source)
-    # The line appears with the first record after one second, so keep writing until it does.
-    while b"sent " not in terminal.shown:
-        os.write(sink, b"record\n")
-        terminal.read(0.01)
-    terminal.until(b"MiB/s")
-    os.close(sink)
-    code, shown = terminal.wait()
-    assert code == 0 and b" records, " in shown and shown.endswith(b"\r\x1b[K"), shown
-    count = len(bus.busctl("consume", "-e", "long").stdout.splitlines())
-    assert count > 0 and "sent" not in bus.busctl("produce", "long", stdin="x\n").stderr
+    path = bus.directory / "input.txt"
+    path.write_text("record\n")
+
+    # The line appears after one second. The first record waits for two requests, so delay those.
+    def start(script):
+        fault = "main:send:1+:delay:600"
+        return Terminal("produce", "-Xdirect=never", "long", fault=fault, script=script)
+
+    foreground = start(f'"$@" {path}')
+    silent = {
+        "background": start(f'set -m; "$@" {path} & wait $!'),
+        "password prompt": start(f'stty -echo; "$@" {path}'),
+        "typing": start('"$@"'),
+        "typing into a pipe": start('cat | "$@"'),
+    }
+    for name in "typing", "typing into a pipe":
+        silent[name].type(b"record\n\x04")
+
+    code, shown = foreground.wait()
+    assert code == 0 and b"sent 1 records, " in shown and shown.endswith(b"\r\x1b[K"), shown
+    for name, terminal in silent.items():
+        code, shown = terminal.wait()
+        assert code == 0 and b"\x1b[K" not in shown, (name, shown)
+    assert bus.busctl("consume", "-e", "long").stdout == "record\n" * 5
 
 
 def progress_of_verify():

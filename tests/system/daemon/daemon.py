@@ -35,6 +35,7 @@ def version_and_help(bus):
     done = bus.run(BUSD, "--version")
     assert done.returncode == 0 and re.search(r"shmbus.* \d+\.\d+\.\d+", done.stdout), done
     done = bus.run(BUSD, "--help")
+    assert bus.run(BUSD, "-h").stdout == done.stdout
     flags = ("--data", "--socket", "--config", "--set", "--check-config", "--version", "--help")
     assert done.returncode == 0 and not done.stderr, done
     assert all(flag in done.stdout for flag in flags) and "Example" in done.stdout, done

@@ -67,15 +67,15 @@ all_words(const char *line, const char *const *words)
 static void
 test_whole(void)
 {
-    struct top_frame_input s = make_input(2, 1, 110, 20);
+    struct top_frame_input s = make_input(2, 1, 80, 20);
     struct top_frame frame;
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     CU_ASSERT_EQUAL(frame.count, 20);
+    CU_ASSERT(all_words(frame.lines[0].text,
+        (const char *const[]){"busd 1.2.3", "up 1m 01s", "memory 3.0 MiB", "/data", NULL}));
     CU_ASSERT(all_words(
-        frame.lines[0].text, (const char *const[]){"busd 1.2.3", "up 1m 01s", "/data", NULL}));
-    CU_ASSERT(all_words(frame.lines[1].text,
-        (const char *const[]){"topics 2", "partitions 90 (open 12)", "groups 1", "connections 4",
-            "memory 3.0 MiB", "disk 5.0 GiB free", NULL}));
+        frame.lines[1].text, (const char *const[]){"topics 2", "partitions 90 (open 12)",
+                                 "groups 1", "connections 4", "disk 5.0 GiB free", NULL}));
     CU_ASSERT(all_words(frame.lines[2].text,
         (const char *const[]){"4000 records/s", "2.0 KiB/s", "3.0 MiB", "lag 987", NULL}));
     CU_ASSERT(all_words(line_with(&frame, "topic-01"),
@@ -136,6 +136,18 @@ test_narrow(void)
     CU_ASSERT(all_words(title, (const char *const[]){"RECORDS/S", "BYTES/S", NULL}));
     CU_ASSERT_PTR_NULL(strstr(title, "PARTITIONS"));
     CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "topic-00"));
+    top_frame_fini(&frame);
+}
+
+static void
+test_long_name(void)
+{
+    struct top_frame_input s = make_input(1, 0, 80, 10);
+    struct top_frame frame;
+    topics[0].name = "warehouse.incoming.orders.dead";
+
+    CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
+    CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "warehouse....rders.dead "));
     top_frame_fini(&frame);
 }
 
@@ -225,6 +237,7 @@ static const struct unit_case cases[] = {
     {"shows leaders and ISRs in a cluster", test_cluster},
     {"fills a window of any size exactly", test_every_size},
     {"a narrow window keeps the most important columns", test_narrow},
+    {"a long name keeps both ends", test_long_name},
     {"scrolling stops at the last row", test_scrolls},
     {"groups remain visible below many topics", test_groups_get_space},
     {"reports that the data is stale", test_unavailable},

@@ -92,7 +92,7 @@ test_no_listener(void)
     struct settings settings = settings_for("/tmp/shmbus-nobody/bus.sock");
     CU_ASSERT_EQUAL(conn_open(&settings, &conn), -BUS_ERR_DAEMON_UNAVAILABLE);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "/tmp/shmbus-nobody/bus.sock"));
-    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "start busd, or set socket.path"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "BUS_SOCKET or socket.path"));
     settings = settings_for("/dev/null");
     CU_ASSERT_EQUAL(conn_open(&settings, &conn), -BUS_ERR_DAEMON_UNAVAILABLE);
 }
@@ -192,7 +192,7 @@ test_restart(void)
     CU_ASSERT_EQUAL(conn_call(conn, API_METADATA, &request, CONN_WAIT_RESTART | CONN_RETRY,
                         clock_mono_ns() + INT64_C(900000000000), &response),
         -BUS_ERR_DAEMON_UNAVAILABLE);
-    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "start busd, or set socket.path"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "BUS_SOCKET or socket.path"));
     fake_busd_stop(&fake);
     fake.hook = NULL;
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);

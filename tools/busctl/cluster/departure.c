@@ -3,6 +3,7 @@
  */
 #include "busctl/cli/command.h"
 #include "busctl/cli/number.h"
+#include "busctl/output/progress.h"
 
 #include <bus/cluster.h>
 #include <time.h>
@@ -90,7 +91,6 @@ fetch_drain(struct bus *bus, int32_t node, struct drain *drain)
 static int
 await_drain(struct ctl *ctl, struct bus *bus, int32_t node)
 {
-    bool shows_progress = isatty(STDERR_FILENO);
     int32_t noted_node = -1;
     struct drain drain;
     int rc;
@@ -99,11 +99,11 @@ await_drain(struct ctl *ctl, struct bus *bus, int32_t node)
         if (drain.down_node >= 0 && drain.down_node != noted_node)
             ctl_note(ctl, "broker %d is down, and the drain may have to wait for it",
                 noted_node = drain.down_node);
-        if (shows_progress)
+        if (progress_may_draw())
             fprintf(stderr, "%d replica%s left; the drain continues if you press Ctrl-C",
                 drain.replicas, drain.replicas == 1 ? "" : "s");
         nanosleep(&(struct timespec){.tv_nsec = POLL_NS}, NULL);
-        if (shows_progress)
+        if (progress_may_draw())
             fputs("\r\033[K", stderr);
     }
     if (rc < 0)

@@ -6,9 +6,23 @@
 #include "base/clock.h"
 
 #include <stdio.h>
+#include <termios.h>
 #include <unistd.h>
 
 enum { FIRST_AFTER_MS = 1000, EVERY_MS = 200, BAR_COLUMNS = 20 };
+
+bool
+progress_may_draw(void)
+{
+    /* A line editor, a pager and a password prompt all turn off the terminal's echo. */
+    struct termios modes;
+    if (tcgetattr(STDERR_FILENO, &modes) < 0 || !(modes.c_lflag & ECHO))
+        return false;
+
+    /* The call fails if this is not the controlling terminal, as under `su -c`. */
+    pid_t foreground = tcgetpgrp(STDERR_FILENO);
+    return foreground < 0 || foreground == getpgrp();
+}
 
 void
 progress_init(struct progress *progress, const char *what, int64_t total_bytes)
@@ -22,9 +36,17 @@ progress_init(struct progress *progress, const char *what, int64_t total_bytes)
 }
 
 bool
-progress_due(const struct progress *progress)
+progress_due(struct progress *progress)
 {
-    return progress->on && clock_mono_ms() >= progress->next_ms;
+    if (!progress->on || clock_mono_ms() < progress->next_ms)
+        return false;
+    if (progress_may_draw())
+        return true;
+
+    /* The cursor's line now belongs to another program. The job may return to the foreground. */
+    progress->shown = false;
+    progress->next_ms = clock_mono_ms() + EVERY_MS;
+    return false;
 }
 
 static void
@@ -86,9 +108,9 @@ progress_show_bar(struct progress *progress, int64_t bytes)
 void
 progress_clear(struct progress *progress)
 {
-    if (!progress->shown)
-        return;
-    fputs("\r\033[K", stderr);
-    fflush(stderr);
+    if (progress->shown && progress_may_draw()) {
+        fputs("\r\033[K", stderr);
+        fflush(stderr);
+    }
     progress->shown = false;
 }

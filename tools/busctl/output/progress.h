@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A progress line on stderr for long operations. It is shown only on a terminal.
+ * A progress line on stderr for long operations. A zeroed struct progress shows nothing.
  */
 #ifndef BUSCTL_OUTPUT_PROGRESS_H
 #define BUSCTL_OUTPUT_PROGRESS_H
@@ -19,11 +19,18 @@ struct progress {
     char note[PROGRESS_NOTE_BYTES]; /* appended to the line; initially "" */
 };
 
+/**
+ * Returns true if stderr is a terminal whose current line may be overwritten now, because the user
+ * is not typing into another program there. Call it before each update: a job can be moved to the
+ * background at any time.
+ */
+bool progress_may_draw(void);
+
 /** Starts tracking progress. The line appears only after one second. */
 void progress_init(struct progress *progress, const char *what, int64_t total_bytes);
 
 /** Returns true if progress_show() would write now, so that it is worth preparing a note. */
-bool progress_due(const struct progress *progress);
+bool progress_due(struct progress *progress);
 
 /**
  * Updates the line with the bytes and records done so far, if an update is due. Cheap otherwise.

@@ -164,6 +164,13 @@ check_path(struct ctl *ctl, struct produce *produce, const char *path)
     bool is_stdin = strcmp(path, "-") == 0;
     struct stat status;
     produce->path = is_stdin ? "standard input" : path;
+
+    if (!is_stdin && !strchr(path, '/') && access(path, F_OK) < 0 && errno == ENOENT)
+        return ctl_fail(ctl,
+            "cannot open %s: %s; nothing was sent. To send a text instead of a file, run: "
+            "echo TEXT | %s produce TOPIC",
+            path, strerror(ENOENT), ctl->program);
+
     if (is_stdin ? fstat(STDIN_FILENO, &status) < 0
                  : stat(path, &status) < 0 || access(path, R_OK) < 0)
         return ctl_fail(
@@ -198,7 +205,11 @@ send_path(struct ctl *ctl, struct produce *produce, const char *path)
     if (fstat(fd, &status) < 0) {
         code = ctl_fail(ctl, "cannot stat %s: %s", path, strerror(errno));
     } else {
-        progress_init(&produce->progress, "sent", S_ISREG(status.st_mode) ? status.st_size : 0);
+        /* Any input but a file may be what the user is typing, also through a pipe. */
+        produce->progress = (struct progress){0};
+        if (S_ISREG(status.st_mode))
+            progress_init(&produce->progress, "sent", status.st_size);
+
         produce->bytes = 0;
         code = produce_file(ctl, produce, fd);
         progress_clear(&produce->progress);

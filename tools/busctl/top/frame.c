@@ -172,6 +172,27 @@ choose_columns(const struct top_table *table, int width, bool shown[CELLS_MAX])
     return width - needed;
 }
 
+/**
+ * Writes a name in exactly `columns` columns, and returns its bytes. Long names tend to differ at
+ * their end, as "orders" and "orders.dead" do, so the middle is omitted.
+ */
+static int
+format_name(const char *name, int columns, char text[LINE_BYTES])
+{
+    static const char mark[] = "...";
+    int length = (int)text_columns(name);
+    if (length <= columns)
+        return snprintf(text, LINE_BYTES, "%s%*s", name, columns - length, "");
+
+    int kept = columns - (int)strlen(mark);
+    if (kept <= 0)
+        return snprintf(text, LINE_BYTES, "%.*s", columns, mark);
+
+    int head_bytes = (int)bytes_for_columns(name, kept - kept / 2);
+    const char *tail = name + bytes_for_columns(name, length - kept / 2);
+    return snprintf(text, LINE_BYTES, "%.*s%s%s", head_bytes, name, mark, tail);
+}
+
 static bool
 add_row(struct top_frame *frame, const struct top_frame_input *input, const struct top_table *table,
     const char *name, char cells[][CELL_BYTES], bool is_title)
@@ -181,9 +202,7 @@ add_row(struct top_frame *frame, const struct top_frame_input *input, const stru
     int width = input->width < LINE_BYTES / 4 ? input->width : LINE_BYTES / 4;
     int name_columns = choose_columns(table, width, shown);
     name_columns = name_columns > 0 ? name_columns : 0;
-    int length = (int)bytes_for_columns(name, name_columns);
-    int pad = name_columns - (int)text_columns(name);
-    int at = snprintf(text, sizeof text, "%.*s%*s", length, name, pad > 0 ? pad : 0, "");
+    int at = format_name(name, name_columns, text);
     for (size_t i = 0; i < table->column_count && at < LINE_BYTES; i++) {
         const struct column *column = &table->columns[i];
         if (shown[i])
@@ -259,16 +278,16 @@ add_header(struct top_frame *frame, const struct top_frame_input *input)
     text_size((double)view->bytes, size);
     text_size(view->bytes_per_s, byte_rate);
     rate_text(view->records_per_s, rate);
-    bool good = input->error ? add_linef(frame, input, TOP_ALERT, "no update since %.8s: %s", clock,
-                                   input->error)
-                             : add_linef(frame, input, TOP_STRONG, "%.8s  busd %s, up %s, %s",
-                                   clock, status->version, span, status->data_dir);
+    bool good =
+        input->error
+            ? add_linef(frame, input, TOP_ALERT, "no update since %.8s: %s", clock, input->error)
+            : add_linef(frame, input, TOP_STRONG, "%.8s  busd %s, up %s, memory %s, %s", clock,
+                  status->version, span, memory, status->data_dir);
     good =
         good && add_linef(frame, input, TOP_PLAIN,
-                    "topics %zu, partitions %d (open %d), groups %zu, connections %d, memory %s, "
-                    "disk %s free",
-                    view->topic_count, status->partitions, status->open_partitions,
-                    view->group_count, status->connections, memory, disk);
+                    "disk %s free, topics %zu, partitions %d (open %d), groups %zu, connections %d",
+                    disk, view->topic_count, status->partitions, status->open_partitions,
+                    view->group_count, status->connections);
     good = good && (!input->cluster || add_cluster_line(frame, input));
     return good && add_linef(frame, input, TOP_PLAIN, "total: %s records/s, %s/s, %s, lag %lld",
                        rate, byte_rate, size, (long long)view->lag);

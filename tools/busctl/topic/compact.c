@@ -4,6 +4,7 @@
 #include "base/clock.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/interrupt.h"
+#include "busctl/output/progress.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -52,9 +53,9 @@ is_finished(const struct compact_job *job)
         done += state.bytes_done;
         total += state.bytes_total;
     }
-    if (isatty(STDERR_FILENO) && finished)
+    if (finished && progress_may_draw())
         fputs("\r\033[K", stderr);
-    else if (isatty(STDERR_FILENO) && total > 0)
+    else if (total > 0 && progress_may_draw())
         fprintf(stderr, "\r\033[Kcompacting, %.1f of %.1f MiB read", (double)done / 1048576,
             (double)total / 1048576);
     return finished;
