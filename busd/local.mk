@@ -797,6 +797,7 @@ libbusd_la_SOURCES += \
 	busd/console/groups.c \
 	busd/console/internal.h \
 	busd/console/records.c \
+	busd/console/settings.c \
 	busd/console/topics.c \
 	busd/console/transactions.c \
 	busd/console/view.c \

@@ -59,6 +59,14 @@ parse_records(struct http_request *r, struct peer_console_request *query, int32_
     return 0;
 }
 
+/** Parses a query for settings. Every broker has them, so this one answers. */
+static int
+parse_name(const struct http_request *r, struct peer_console_request *query)
+{
+    query->topic = http_parameter(r, "name");
+    return query->topic ? 0 : err_set(BUS_ERR_INVALID_ARGUMENT, "the parameter name is missing");
+}
+
 static int
 start(struct http_request *r, struct view_request *v)
 {
@@ -70,8 +78,14 @@ start(struct http_request *r, struct view_request *v)
     view_builder *build = view_find(query->view);
     if (!build)
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "no such endpoint: see busd(8) for the list");
-    int rc = build == view_records ? parse_records(r, query, &node)
-                                   : parse_i32(r, "broker", 0, INT32_MAX, &node);
+
+    int rc;
+    if (build == view_records)
+        rc = parse_records(r, query, &node);
+    else if (build == view_topic_settings || build == view_group_settings)
+        rc = parse_name(r, query);
+    else
+        rc = parse_i32(r, "broker", 0, INT32_MAX, &node);
     if (rc < 0 || (rc = parse_i32(r, "entry", 0, INT32_MAX, &query->entry)) < 0 ||
         (rc = parse_i32(r, "item", 0, INT32_MAX, &query->item)) < 0)
         return rc;
@@ -97,7 +111,9 @@ status_of(int rc)
 {
     switch (-rc) {
     case BUS_ERR_INVALID_ARGUMENT:
+    case BUS_ERR_INVALID_GROUP_ID:
         return HTTP_BAD_REQUEST;
+    case BUS_ERR_GROUP_AUTHORIZATION_FAILED:
     case BUS_ERR_TOPIC_AUTHORIZATION_FAILED:
         return HTTP_FORBIDDEN;
     case BUS_ERR_RESOURCE_NOT_FOUND:

@@ -17,8 +17,9 @@ view_find(const char *name)
         const char *name;
         view_builder *build;
     } views[] = {{"broker", view_broker}, {"clients", view_clients}, {"cluster", view_cluster},
-        {"groups", view_groups}, {"offsets", view_offsets}, {"records", view_records},
-        {"topics", view_topics}, {"transactions", view_transactions}};
+        {"group-settings", view_group_settings}, {"groups", view_groups}, {"offsets", view_offsets},
+        {"records", view_records}, {"topic-settings", view_topic_settings}, {"topics", view_topics},
+        {"transactions", view_transactions}};
     for (size_t i = 0; i < sizeof views / sizeof views[0]; i++)
         if (strcmp(name, views[i].name) == 0)
             return views[i].build;

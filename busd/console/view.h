@@ -114,6 +114,12 @@ int view_offsets(struct view *view);
 /** Lists the groups that this broker coordinates, with their members and committed offsets. */
 int view_groups(struct view *view);
 
+/** Lists the settings of the topic query->topic, with their values and sources. */
+int view_topic_settings(struct view *view);
+
+/** Lists the settings of the group whose id is in query->topic. The group need not exist. */
+int view_group_settings(struct view *view);
+
 /** Lists the transactional ids that this broker coordinates, with their partitions. */
 int view_transactions(struct view *view);
 

@@ -5,7 +5,7 @@ import { freeCharts } from "./charts.js";
 import { address, empty, h, muted, render } from "./dom.js";
 import { timeOfDay } from "./format.js";
 import { model, poll } from "./model.js";
-import { clientsPage, groupPage, groupsPage } from "./pages.js";
+import { clientsPage, groupPage, groupsPage, queuesPage } from "./pages.js";
 import { overviewPage, topicPage, topicsPage, transactionsPage } from "./pages.js";
 import { recordsPage } from "./records.js";
 
@@ -18,11 +18,14 @@ const PAGES = new Map([
   ["topic", ["Topics", topicPage]],
   ["groups", ["Groups", groupsPage]],
   ["group", ["Groups", groupPage]],
+  ["queues", ["Queues", queuesPage]],
+  ["queue", ["Queues", groupPage]],
   ["transactions", ["Transactions", transactionsPage]],
   ["clients", ["Clients", clientsPage]],
   ["records", ["Records", recordsPage]],
 ]);
-const TABS = ["", "topics", "groups", "transactions", "clients", "records"];
+const TABS = ["", "topics", "groups", "queues", "transactions", "clients", "records"];
+const PAGES_WITH_OWN_DATA = ["topic", "group", "queue", "transactions", "clients"];
 
 function route() {
   const [, name, query] = location.hash.match(/^#\/(\w*)\??(.*)/) ?? [];
@@ -97,13 +100,13 @@ let timer = null; // null during a poll
 async function refresh() {
   clearTimeout(timer);
   timer = null;
-  await poll(route().name);
+  await poll(route().name, route().parameters);
   timer = setTimeout(refresh, POLL_MS);
   draw();
 }
 
 addEventListener("hashchange", () => {
-  if (timer && ["clients", "transactions"].includes(route().name)) refresh();
+  if (timer && PAGES_WITH_OWN_DATA.includes(route().name)) refresh();
   draw();
   scrollTo(0, 0);
 });

@@ -7,6 +7,7 @@ import { compare } from "./dom.js";
 
 export const HISTORY_MS = 5 * 60000;
 const TIMEOUT_MS = 15000;
+const FORBIDDEN = 403;
 
 export const model = {
   cluster: null, // until the first poll has succeeded
@@ -14,6 +15,7 @@ export const model = {
   topics: new Map(), // by name
   groups: new Map(),
   total: null, // the rates of all topics that are not internal
+  settings: null, // of the topic or group that is shown: {kind, name}, and `rows` or `error`
   updatedMs: 0,
   error: null, // why the last poll failed; the other members are then out of date
 };
@@ -29,7 +31,7 @@ export async function get(view, parameters = {}) {
   } catch {
     throw new Error("busd does not respond");
   }
-  if (!response.ok) throw new Error(text.trim() || response.statusText);
+  if (!response.ok) throw new Error(text.trim() || response.statusText, { cause: response.status });
   return JSON.parse(text);
 }
 
@@ -195,12 +197,27 @@ function update(cluster, topicList) {
   ageHistories(model.updatedMs);
 }
 
-/** Updates the model. Clients and transactions are listed only for the page of that name. */
-export async function poll(page) {
+async function updateSettings(page, name) {
+  const kind = { topic: "topic", group: "group", queue: "group" }[page];
+  if (model.settings?.kind !== kind || model.settings?.name !== name) model.settings = null;
+
+  // busd logs a denied request, so do not repeat it while the page stays open.
+  if (!kind || model.settings?.error?.cause === FORBIDDEN) return;
+
+  try {
+    model.settings = { kind, name, rows: (await get(`${kind}-settings`, { name })).settings };
+  } catch (error) {
+    model.settings = { kind, name, error };
+  }
+}
+
+/** Updates the model. Clients, transactions and settings are fetched only if `page` shows them. */
+export async function poll(page, parameters) {
   try {
     const cluster = await get("cluster");
     const [topics] = await Promise.all([
       getEntries("topics", {}, "id", ["partitions"]),
+      updateSettings(page, parameters.get("name")),
       ...cluster.brokers.map((broker) => askBroker(broker, page)),
     ]);
     update(cluster, topics);

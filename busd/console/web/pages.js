@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The pages that show the model: the overview, topics, groups, transactions and clients.
+// The pages that show the model: the overview, topics, groups, queues, transactions and clients.
 
 import { chart } from "./charts.js";
 import { address, compare, h, redraw } from "./dom.js";
@@ -68,6 +68,8 @@ const byteChart = (topics, page) =>
   historyCard("Volume", "bytes per second", page, topics, "byteHistory", bytes);
 const lagChart = (groups, page) =>
   historyCard("Consumer lag", "records", page, groups, "lagHistory", compact);
+const jobChart = (queues, page) =>
+  historyCard("Unfinished jobs", "jobs", page, queues, "lagHistory", compact);
 
 const userTopics = () => [...model.topics.values()].filter((topic) => !topic.internal);
 const allTopics = () => [...model.topics.values()].sort((a, b) => a.internal - b.internal);
@@ -193,6 +195,42 @@ export function overviewPage() {
   ];
 }
 
+// ---- settings ----------------------------------------------------------------------------------
+
+let showsDefaults = false;
+
+/** Adds "(7 d)" to a value such as 604800000. */
+function settingValue({ value, unit }) {
+  const formatter = { ms: duration, bytes }[unit];
+  const isLarge = formatter && Number(value) >= 2000;
+  return [h("span.name", value || muted("empty")), isLarge && muted(` (${formatter(+value)})`)];
+}
+
+/** Describes the settings of a "topic" or a "group" that `applies` accepts. */
+function settingsCard(kind, name, applies = () => true) {
+  const { settings } = model;
+  if (settings?.kind !== kind || settings.name !== name)
+    return card("Settings", null, empty("Loading…"));
+  if (settings.error) return card("Settings", null, empty(h("span.name", settings.error.message)));
+
+  const onclick = () => {
+    showsDefaults = !showsDefaults;
+    redraw();
+  };
+  const button = h("button.button", { name: "defaults", onclick },
+    showsDefaults ? "Hide defaults" : "Show defaults");
+
+  const columns = [
+    textColumn("Setting", (s) => s.name),
+    { title: "Value", cell: settingValue },
+    { title: "Source", order: (s) => s.source, cell: (s) => badge(s.source), isMinor: true },
+    { title: "Meaning", cell: (s) => muted(s.description), isMinor: true },
+  ];
+  const rows = settings.rows.filter((s) => applies(s) && (showsDefaults || s.source !== "default"));
+  return card("Settings", button,
+    table("settings", columns, rows, "All settings have their default values."));
+}
+
 // ---- topics ------------------------------------------------------------------------------------
 
 const factor = (topic) => Math.max(...topic.partitions.map((p) => p.replicas.length));
@@ -268,6 +306,7 @@ export function topicPage(parameters) {
     h("div.pair", recordChart([topic]), byteChart([topic])),
     card("Partitions", roleLegend(), table("partitions", columns, topic.partitions)),
     card("Groups", null, table("readers", groupColumns(), groups, "No group reads this topic.")),
+    settingsCard("topic", topic.name),
   ];
 }
 
@@ -278,7 +317,8 @@ const STATIC_LEAVE = -2; // the epoch of a static member that has stopped
 const groupState = ({ state }) => badge(state, { Stable: "good", Empty: "" }[state] ?? "warn");
 
 const groupColumns = () => [
-  { title: "Group", order: (g) => g.name, cell: (g) => link("group", g.name) },
+  { title: "Group", order: (g) => g.name,
+    cell: (g) => link(g.type === "share" ? "queue" : "group", g.name) },
   textColumn("Type", (g) => g.type, true),
   { title: "State", order: (g) => g.state, cell: groupState },
   { title: "Topics", cell: (g) => h("div.list", g.topics.map((name) => link("topic", name))),
@@ -289,7 +329,7 @@ const groupColumns = () => [
 ];
 
 const queueColumns = () => [
-  nameColumn("Queue", "group", (q) => q.name),
+  nameColumn("Queue", "queue", (q) => q.name),
   numberColumn("Workers", (q) => q.members.length, count, true),
   sumColumn("Waiting", "waiting", count),
   sumColumn("Running", "running", count, true),
@@ -332,16 +372,24 @@ const linkColumns = () => [
 
 export function groupsPage() {
   const groups = [...model.groups.values()];
-  const queues = groups.filter((group) => group.type === "share");
   const links = groups.filter((group) => group.link);
   return [
     lagChart(groups, "group"),
     links.length > 0 && card("Links", null, table("links", linkColumns(), links)),
-    queues.length > 0 && card("Queues", null, table("queues", queueColumns(), queues)),
     listCard("Groups", groupColumns(), groups, (g) => g.name, "There are no groups."),
   ];
 }
 
+export function queuesPage() {
+  const queues = [...model.groups.values()].filter((group) => group.type === "share");
+  return [
+    jobChart(queues, "queue"),
+    listCard("Queues", queueColumns(), queues, (q) => q.name, "There are no queues."),
+    h("p.note", "A service is listed too: its requests are the jobs of a queue."),
+  ];
+}
+
+/** Describes a consumer group or a queue. */
 export function groupPage(parameters) {
   const group = model.groups.get(parameters.get("name"));
   if (!group && mayLackGroups())
@@ -381,10 +429,13 @@ export function groupPage(parameters) {
       tile("Members", count(group.members.length), group.assignor && `assignor: ${group.assignor}`),
       tile("Partitions", count(group.offsets.length), `in ${plural(group.topics.length, "topic")}`),
       tile("Coordinator", `broker ${group.coordinator}`)),
-    lagChart([group]),
-    card("Members", null, table("members", members, group.members, "The group has no members.")),
+    isQueue ? jobChart([group]) : lagChart([group]),
+    card(isQueue ? "Workers" : "Members", null,
+      table("members", members, group.members, "None is connected.")),
     card("Offsets", null,
       table(isQueue ? "jobs" : "offsets", offsets, group.offsets, "The group has no offsets.")),
+    group.type !== "classic" &&
+      settingsCard("group", group.name, (s) => s.name.startsWith("consumer.") !== isQueue),
   ];
 }
 

@@ -114,13 +114,21 @@ def queues(page, brokers):
     first = brokers.node(1)
     first.busctl("queue", "create", "jobs", "--topic", "t")
     first.busctl("produce", "jobs.dead", stdin="a\nb\n")
-    page.click("nav a[href='#/groups']")
+    page.click("nav a[href='#/queues']")
     expected = ["jobs", "0", "1,200", "0", "0", "2"]
     page.until(lambda: row(page, "queues", "jobs")[:-1] == expected, "the jobs")
     assert re.fullmatch(r"[\d,]+ d", row(page, "queues", "jobs")[-1])
     page.click("#queues a")
     page.wait_for_text("share group", "oldest unfinished job", "jobs.dead")
     assert len(rows(page, "jobs")) == 3
+    backoff = ["share.retry.backoff.max.ms", "600000 (10 min)", "own"]
+    page.until(lambda: row(page, "settings", backoff[0])[:3] == backoff, "the queue's settings")
+
+    page.click("#jobs a")
+    page.until(lambda: "jobs" in row(page, "settings", "retention.queues"), "the topic's settings")
+    assert not row(page, "settings", "cleanup.policy")
+    page.click("[name=defaults]")
+    assert row(page, "settings", "cleanup.policy")[1:3] == ["delete", "default"]
     first.busctl("queue", "delete", "jobs")
 
 
@@ -287,8 +295,9 @@ def dark_and_narrow(page, _):
     page.until(lambda: brightness() < 128 < light, "the dark colors")
     for name, parameters, text in (
         ("topics", {}, "Volume"),
-        ("topic", {"name": "t"}, "Browse records"),
+        ("topic", {"name": "t"}, "retention.ms"),
         ("groups", {}, HOSTILE),
+        ("queues", {}, "There are no queues"),
         ("transactions", {}, "Ongoing"),
         ("records", {"topic": HOSTILE_TOPIC}, "reversed"),
         ("", {}, "Leaders and replicas"),
@@ -345,7 +354,7 @@ def main():
                 ("the overview shows the controller, leaders and replicas", overview),
                 ("throughput includes partitions that other brokers lead", throughput),
                 ("groups and clients, also with hostile names", groups_and_clients),
-                ("queues show their jobs", queues),
+                ("queues show their jobs and settings", queues),
                 ("links show their status", links),
                 ("transactions, and the last stable offset", open_transactions),
                 ("the record browser seeks by offset and by time", seeking),

@@ -277,6 +277,12 @@ def acls(brokers):
     # A hidden topic is indistinguishable from one that does not exist.
     first.busctl("acl", "add", "-x", "bert", "-t", "absent", "-o", "read")
     assert request(first, "records", topic="absent", login=ANNA).status == 403
+    # Settings need DescribeConfigs, which Describe does not imply.
+    for kind, name in ("topic", "odd"), ("group", "open"):
+        view = f"{kind}-settings"
+        assert request(first, view, name=name, login=ANNA).status == 403
+        first.busctl("acl", "add", "-x", "anna", f"--{kind}", name, "-o", "describe-configs")
+        assert get(first, view, name=name, login=ANNA)["settings"]
     # The leader knows the name of the user.
     first.busctl("topic", "create", "own", "-p", 3, "-r", 3, "-c", "access.read=user:anna")
     for partition in range(3):
@@ -317,6 +323,7 @@ def anonymous_reader(_):
             link.connect()
         shown = set(web.topic_ids(lambda path: web.request(link, path)))
         assert shown == {"open", "writable"}, shown
+        assert web.request(link, "/api/topic-settings?name=closed").status == 403
         for topic, status in (("open", 200), ("writable", 403), ("closed", 403)):
             response = web.request(link, f"/api/records?topic={topic}")
             assert response.status == status, (topic, response)
@@ -329,6 +336,9 @@ def bad_requests(brokers):
         (404, "no broker 9", "offsets", {"broker": 9}),
         (400, "broker", "offsets", {"broker": "one"}),
         (400, "entry", "topics", {"entry": -1}),
+        (400, "name", "topic-settings", {}),
+        (404, "none", "topic-settings", {"name": "none"}),
+        (400, "group", "group-settings", {"name": "g" * 300}),
         (400, "topic", "records", {}),
         (400, "topic", "records", {"topic": "../t"}),
         (404, "no topic", "records", {"topic": "none"}),
