@@ -39,3 +39,10 @@ $(MAN_PAGES) man/busd.conf: man/mangen $(MAN_INPUTS) Makefile
 	mv $@.made $@ && rm -f $@.tables
 CLEANFILES += $(MAN_PAGES) man/busd.conf man/mangen
 EXTRA_DIST += $(MAN_INPUTS) man/mangen.c
+
+# The same text as Markdown, which is committed so that it can be read before a build.
+update-reference: man/mangen
+	$(MAKE) $(AM_MAKEFLAGS) tools/busctl/busctl
+	$(PYTHON) -B $(srcdir)/man/reference.py . $(srcdir)/docs/reference
+PHONY += update-reference
+EXTRA_DIST += man/reference.py man/to_markdown.py

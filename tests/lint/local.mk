@@ -12,6 +12,7 @@ LINTS = \
 	tests/lint/health.sh \
 	tests/lint/layers.sh \
 	tests/lint/length.sh \
+	tests/lint/links.py \
 	tests/lint/losses.sh \
 	tests/lint/man.sh \
 	tests/lint/optional.sh \
@@ -24,6 +25,7 @@ STYLE_LINTS = \
 	tests/lint/format.sh \
 	tests/lint/groff.sh \
 	tests/lint/mypy.sh \
+	tests/lint/reference.sh \
 	tests/lint/shell.sh
 check-style:
 	$(MAKE) $(AM_MAKEFLAGS) check TESTS='$(STYLE_LINTS)' check_PROGRAMS= check_LTLIBRARIES=
