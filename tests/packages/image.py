@@ -15,6 +15,7 @@ import sys
 import cluster
 import forwarding
 import harness
+import how_to
 import tap
 
 SYSTEM_PYTHON = "/usr/bin/python3"  # the interpreter that python3-yaml is installed for
@@ -175,13 +176,17 @@ def newer_glibc(bus):
     harness.expect_failure(done, 1, "needs GLIBC_2.36", "Debian 12")
 
 
-class Compose:
-    """The services of compose.yaml, each with its own network, on a bridge of `host`."""
+def services_of_compose_file():
+    convert = "import json, sys, yaml; print(json.dumps(yaml.safe_load(sys.stdin)))"
+    text = (harness.SOURCE / "compose.yaml").read_text()
+    return json.loads(run(SYSTEM_PYTHON, "-c", convert, input=text))["services"]
 
-    def __init__(self, bus, cleanup):
-        convert = "import json, sys, yaml; print(json.dumps(yaml.safe_load(sys.stdin)))"
-        text = (harness.SOURCE / "compose.yaml").read_text()
-        self.services = json.loads(run(SYSTEM_PYTHON, "-c", convert, input=text))["services"]
+
+class Compose:
+    """Services in the form of compose.yaml, each with its own network, on a bridge of `host`."""
+
+    def __init__(self, bus, cleanup, services):
+        self.services = services
         self.bus, self.root = bus, image_root(bus)
         self.host, self.networks, self.processes = cluster.Network(), {}, {}
         cleanup.callback(self.host.close)
@@ -248,9 +253,28 @@ class Compose:
             return self.bus.run("kcat", *arguments, stdin=stdin)
 
 
+def one_docker_run(bus):
+    text = how_to.sections(how_to.read("containers"))["A broker for Kafka clients"]
+    options = re.search(r"(?s)    docker run (.*?) shmbus\n", text)[1]
+    service = {
+        "ports": re.findall(r"-p (\S+)", options),
+        "volumes": re.findall(r"-v (\S+)", options),
+        "environment": dict(re.findall(r"-e (\w+)=(\S+)", options)),
+    }
+
+    with contextlib.ExitStack() as cleanup:
+        compose = Compose(bus, cleanup, {"bus": service})
+        compose.up()
+        cleanup.callback(compose.processes["bus"].stop)
+        compose.processes["bus"].wait_for_line("listening for Kafka clients")
+
+        with compose.host.entered():
+            how_to.follow(bus, text, bus.environment())
+
+
 def three_brokers(bus):
     with contextlib.ExitStack() as cleanup:
-        compose = Compose(bus, cleanup)
+        compose = Compose(bus, cleanup, services_of_compose_file())
 
         def kcat(port, *arguments, **options):
             return compose.kcat(compose.host, "-b", f"127.0.0.1:{port}", *arguments, **options)
@@ -295,6 +319,7 @@ with harness.Bus() as one_bus:
         ("the bundle's forwarder loads no plug-in of the host", no_sasl_plugins, ["openssl"]),
         ("the image forwards over TLS and SCRAM", forwarder_in_image, ["openssl"]),
         ("a bundle that needs a newer glibc is rejected", newer_glibc, []),
+        ("the guide's docker run serves Kafka clients", one_docker_run, ["ip", "kcat", "nft"]),
         ("compose.yaml forms a cluster, and restarts it", three_brokers, ["ip", "kcat", "nft"]),
     ):
         tap.run(case, function, one_bus, needs=["patchelf", *programs])

@@ -53,6 +53,7 @@ class Host:
             f"""ip netns add {name}
             ip link add {name} up master switch type veth peer name eth0 netns {name}
             ip -n {name} address add {ADDRESSES[name]}/24 dev eth0
+            ip -n {name} link set lo up
             ip -n {name} link set eth0 up"""
         )
 

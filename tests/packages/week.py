@@ -3,18 +3,20 @@
 
 Unprivileged programs and a forwarder run on host-a all week, and nothing restarts a program that
 fails. After each chore they must all work, no request may have been denied, and the health of every
-host must return to OK by itself. The commands are taken from docs/how-to/administration.md."""
+host must return to OK by itself. The commands are taken from the guides in docs/how-to."""
 
 import contextlib
 import os
 import re
 
 import harness
+import how_to
 import nspawn
 import tap
 
-GUIDE = (harness.SOURCE / "docs/how-to/administration.md").read_text()
-SECTIONS = dict(re.findall(r"(?ms)^## (.+?)\n(.*?)(?=^## |\Z)", GUIDE))
+ADMINISTRATION = how_to.sections(how_to.read("administration"))
+REMOTE_CLIENTS = how_to.sections(how_to.read("remote-clients"))
+ONE_BROKER = how_to.sections(how_to.read("one-broker"))
 
 PROGRAMS = {
     "producer": "produce orders <>input",
@@ -31,7 +33,9 @@ ExecStart=/bin/sh -c 'exec shmbusctl {}'
 [Install]
 WantedBy=multi-user.target
 """
-AS_APP = "setpriv --reuid app --regid app --init-groups"
+SCRAPE = """from urllib.request import urlopen
+print(urlopen("http://127.0.0.1:9644/metrics").read())
+"""
 
 
 def install_files(host):
@@ -53,28 +57,39 @@ def install_files(host):
     host.write("/etc/shmbus/busd.conf", "")
 
 
+def install_service(host):
+    install_files(host)
+    host.run("systemd-sysusers; busd --system --check-config")
+    host.run("systemctl enable --now shmbus")
+
+
+def run_as_root(host, text):
+    """Runs the commands that a guide gives to root, and compares their output."""
+    for prompt, line, shown in how_to.commands(text):
+        if prompt == "host-a#":
+            how_to.check_output(host.run(line, stdin="PASSWORD\n"), shown)
+
+
+def as_user(name):
+    return f"setpriv --reuid {name} --regid {name} --init-groups"
+
+
 class Week:
     def __init__(self, center, hosts):
         self.center, self.hosts, self.a = center, hosts, hosts[0]
-        self.orders, self.sections = [], dict(SECTIONS)
+        self.orders, self.sections = [], dict(ADMINISTRATION)
 
     def follow(self, title):
-        """Runs a section of the guide. host-b stands in for the laptop."""
-        for name, line in re.findall(r"(?m)^    (\S+)[#$] (.+)$", self.sections.pop(title)):
-            if name == "host-a":
-                self.a.run(line, stdin="PASSWORD\n")
-            else:
-                self.hosts[1].copy(self.a.path("/etc/shmbus/host.pem"), "/root/host.pem")
-                assert self.hosts[1].run(line).stdout.split() == self.orders[:1]
+        run_as_root(self.a, self.sections.pop(title))
 
     def verify(self):
         order = f"order-{len(self.orders)}"
         self.orders.append(order)
         self.a.run(f"echo {order} 1<>/srv/app/input")
-        self.a.run(f"echo {order} | {AS_APP} shmbusctl produce jobs")
+        self.a.run(f"echo {order} | {as_user('app')} shmbusctl produce jobs")
 
         self.a.until(f"grep -x {order} /srv/app/consumed && grep -x {order} /srv/app/worked")
-        assert order in self.a.run(f"{AS_APP} shmbusctl request -t 60s echo {order}").stdout
+        assert order in self.a.run(f"{as_user('app')} shmbusctl request -t 60s echo {order}").stdout
         assert self.a.run("shmbusctl consume -e orders").stdout.split() == self.orders
         harness.until(
             lambda: order in self.center.busctl("consume", "-e", "orders", check=False).stdout,
@@ -90,9 +105,7 @@ class Week:
 
     def install(self):
         for host in self.hosts:
-            install_files(host)
-            host.run("systemd-sysusers; busd --system --check-config")
-            host.run("systemctl enable --now shmbus")
+            install_service(host)
 
         port = self.center.kafka()[0][1]
         link = f"OPTIONS=--to {nspawn.OUTSIDE}:{port}\nTOPICS=orders\n"
@@ -112,8 +125,43 @@ class Week:
         )
         self.a.until("shmbusctl queue describe echo")
 
+    def run_one_broker(self):
+        """Follows that guide up to the removal, on a host that is not needed yet."""
+        host = self.hosts[2]
+        *life, removal = (text for text in ONE_BROKER.values() if "host-a#" in text)
+        host.run("systemd-sysusers --inline 'u '{anna,bert,carl,prometheus}' -'")
+        run_as_root(host, "".join(life))
+
+        # The restored bus has the topic and its rights.
+        host.run(f"echo 100 | {as_user('bert')} shmbusctl produce -X direct=require salaries")
+        assert host.run(f"{as_user('anna')} shmbusctl consume -e salaries").stdout == "100\n"
+        done = host.run(f"echo 200 | {as_user('anna')} shmbusctl produce salaries", check=False)
+        harness.expect_failure(done, 1, "access.write")
+        host.run(f"{as_user('carl')} shmbusctl topic delete --yes salaries")
+
+        metrics = host.run(f"{as_user('prometheus')} python3", stdin=SCRAPE).stdout
+        assert "shmbus_data_used_bytes" in metrics, metrics
+
+        host.run("echo frame | shmbusctl produce frames")
+        run_as_root(host, removal)
+        assert host.run("find /dev/shm /var/lib -name 'shmbus*'").stdout == ""
+
+        # The journal has the rejection of anna's record, which verify() would take for a fault.
+        host.run("journalctl --rotate --vacuum-size=1")
+        install_service(host)
+
     def admit_a_client(self):
-        self.follow("Admitting a client from another host")
+        *steps, client = (text for title, text in REMOTE_CLIENTS.items() if title[0].isdigit())
+        run_as_root(self.a, "".join(steps))
+
+        laptop = self.hosts[1]
+        laptop.copy(self.a.path("/etc/shmbus/host.pem"), "/root/host.pem")
+        for name, content in how_to.files(client).items():
+            laptop.write(f"/root/{name}", content)
+
+        self.orders.append("tea")
+        printed = [laptop.run(line).stdout.split() for _, line, _ in how_to.commands(client)]
+        assert printed == [[], self.orders, self.orders[:1]], printed
 
     def change_a_setting(self):
         self.follow("Changing a setting")
@@ -172,14 +220,16 @@ class Week:
             shmbusctl queue create old; echo job | shmbusctl produce old
             shmbusctl group delete --yes audit
             shmbusctl queue delete --yes old
-            shmbusctl topic delete --yes invoices
-            shmbusctl acl remove --yes anna
-            shmbusctl user delete anna"""
+            shmbusctl topic delete --yes invoices"""
         )
+        self.follow("Reading records again")
+        self.follow("Deleting records and topics")
+        run_as_root(self.a, REMOTE_CLIENTS["Revoking the access"])
 
 
 CHORES = (
     Week.install,
+    Week.run_one_broker,
     Week.admit_a_client,
     Week.change_a_setting,
     Week.move_the_data,

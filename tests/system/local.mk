@@ -12,6 +12,7 @@ SYSTEM_TESTS = \
 	tests/system/cli/doc_examples.py \
 	tests/system/cli/group_admin.py \
 	tests/system/cli/health.py \
+	tests/system/cli/how_to_guides.py \
 	tests/system/cli/health_classes.py \
 	tests/system/cli/export.py \
 	tests/system/cli/interrupted.py \
@@ -162,6 +163,7 @@ EXTRA_DIST += \
 	tests/system/lib/group_member.py \
 	tests/system/lib/harness.py \
 	tests/system/lib/history.py \
+	tests/system/lib/how_to.py \
 	tests/system/lib/kafka_wire.py \
 	tests/system/lib/queue_checker.py \
 	tests/system/lib/queue_wire_client.py \

@@ -8,7 +8,9 @@ import shutil
 import signal
 import sys
 
-from support import BUILD, SOURCE, BusTest, need, shmbus
+from support import BUILD, SOURCE, BusTest, harness, need, shmbus
+
+import how_to  # on the path that support has set
 
 PROJECT = SOURCE / "bindings/python"
 
@@ -72,23 +74,30 @@ class PackageTest(BusTest):
         done = self.run_program(*self.programs("README.md")[0])
         self.assertEqual((done.stdout, done.stderr), ("b'welcome anna'\n", ""))
 
-    def test_the_guide_to_queues(self):
+    def test_the_guides_to_queues_and_services(self):
         def terminate(process):
             process.signal(signal.SIGTERM)
             self.assertEqual(process.wait(), 0, process.tail())
 
-        sender, *workers, server, client = self.programs("docs/how-to/queues.md")
+        sender, *workers = self.programs("docs/how-to/queues.md")
         for command in workers:
             self.run_program(*sender)
             worker = self.bus.spawn(command, "worker", env=self.environment())
             worker.wait_for_line("mail to anna@example.org")
             terminate(worker)
 
+        server, client = self.programs("docs/how-to/services.md")
         process = self.bus.spawn(server, "server", env=self.environment())
         call = lambda _: self.bus.busctl("request", "shout", stdin="x\n", check=False).stdout
         process.until(call, "the server")
         self.assertEqual(self.run_program(*client).stdout, "b'HELLO'\n")
         terminate(process)
+
+    def test_the_guide_to_transactions(self):
+        text = how_to.read("transactions").replace("$ python3", f"$ {sys.executable}")
+        with harness.Bus() as bus:
+            bus.start()
+            how_to.follow(bus, text, self.environment())
 
     def test_readme(self):
         need("numpy")

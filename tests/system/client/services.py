@@ -9,7 +9,7 @@ import harness
 import tap
 
 PROGRAM = harness.BUILD / "tests/system/client/reqrep"
-GUIDE = (harness.SOURCE / "docs/how-to/queues.md").read_text()
+GUIDE = (harness.SOURCE / "docs/how-to/services.md").read_text()
 
 
 def serve(broker, service, *command):
