@@ -109,7 +109,7 @@ QUICK_TESTS = \
 	tests/system/storage/idempotence.py \
 	tests/system/network/tls.py \
 	tests/torture/torture \
-	tests/system/cli/tour.py \
+	tests/system/cli/tutorials.py \
 	tests/system/client/producer_api.py \
 	tests/system/daemon/admin.py \
 	tests/interop/wire_data.py \

@@ -1,7 +1,7 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # Installs each binary file of build/release on a system without a compiler, by the commands of the
-# documents, and runs the README's tour and Python example with it. bare.sh runs it.
+# documents, and runs the README's commands and program with it. bare.sh runs it.
 . "$(dirname "$0")/container.sh"
 release=/srv/release
 
@@ -10,24 +10,27 @@ commands() {
     awk -v RS= -v text="$2" '/^    / && index($0, text) { print; n++ } END { exit !n }' "$1"
 }
 
-# follow_readme USER SETUP: runs the commands SETUP, the tour and the example, as a new user.
+# follow_readme USER SETUP: runs the commands SETUP and those of the README, as a new user.
 follow_readme() {
-    local tour line output=/tmp/$1.out
-    tour=$(sed -n '/^## A short tour/,/^## /s/^    //p' README.md)
+    local example output=/tmp/$1.out
+    example=$(sed -n 's/^\$ //p' README.md)
     useradd --create-home --skel "$release" "$1"
     # shellcheck disable=SC2016 # the backquotes are Markdown
-    sed -n '/^```python/,/^```$/{/^```/!p}' README.md >/tmp/example.py
-    # The tour waits for a killed busd. Any other command must succeed.
+    sed -n '/^```python/,/^```$/{/^```/!p}' README.md >/tmp/hello.py
+
+    # A script does not wait for busd to start. Without BUS_SOCKET, its next command could therefore
+    # find the system service instead.
     runuser --login "$1" --shell /bin/bash --command "
-        trap '[ \$? = 137 ] || { echo \"failed: \$BASH_COMMAND\"; exit 1; }' ERR
+        set -e
+        export BUS_SOCKET=~/bus.sock
         $2
-        $tour
-        python3 /tmp/example.py
-        shmbusctl sandbox -- python3 /tmp/example.py
+        cp /tmp/hello.py .
+        $example
+        shmbusctl sandbox -- sh -ec 'shmbusctl topic create greetings; python3 hello.py'
         kill \$!; wait \$!" >"$output" 2>&1 || { cat "$output" && false; }
-    for line in 'lag: +1' '[0-9]+ /etc/passwd' 'new: late' "b'welcome anna'"; do
-        grep -qxE "$line" "$output" || { cat "$output" && false; }
-    done
+
+    printf '%s\n' hello hello 'hello from Python' 'hello from Python' |
+        diff - <(grep ^hello "$output") || { cat "$output" && false; }
     echo "== $1: done $SECONDS s after the first command"
 }
 
@@ -37,16 +40,16 @@ apt-get -q update
 apt-get -qy install python3-venv
 
 SECONDS=0
-unpack=$(commands README.md 'tar -xf')
+unpack=$(commands docs/how-to/install.md '&& cd shmbus-')
 follow_readme bundle "$unpack"
 
 SECONDS=0
-install_wheel=$(commands README.md 'pip install')
+install_wheel=$(commands docs/how-to/install.md 'pip install ./shmbus')
 follow_readme wheel "$install_wheel"
 
 SECONDS=0
 echo 'APT::Get::Assume-Yes "true";' >/etc/apt/apt.conf.d/50yes
-install_packages=$(commands README.md 'apt-get install')
+install_packages=$(commands docs/how-to/install.md 'apt-get install ./{')
 env -C "$release" bash -ec "${install_packages/sudo/}"
 follow_readme packages ''
 

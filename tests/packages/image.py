@@ -98,9 +98,10 @@ def wheel(bus):
         assert name.split("-")[0] in licensed, f"the wheel lacks the license of {name}"
     example = re.search(r"(?s)```python\n(.*?)```", (harness.SOURCE / "README.md").read_text())[1]
     bus.start()
+    bus.busctl("topic", "create", "greetings")
     env = bus.environment(extra={"PYTHONPATH": str(site), "BUS_SOCKET": str(bus.socket)})
     done = bus.run(SYSTEM_PYTHON, "-c", example, env=env)
-    assert done.stdout == "b'welcome anna'\n" and done.returncode == bus.stop() == 0, done
+    assert done.stdout == "hello from Python\n" and done.returncode == bus.stop() == 0, done
 
 
 def pip_alone(bus):

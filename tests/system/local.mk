@@ -25,7 +25,8 @@ SYSTEM_TESTS = \
 	tests/system/cli/sandbox.py \
 	tests/system/cli/terminal.py \
 	tests/system/cli/top.py \
-	tests/system/cli/tour.py \
+	tests/system/cli/tutorials.py \
+	tests/system/cli/shop_tutorial.py \
 	tests/system/cli/transactions.py \
 	tests/system/cluster/addresses.py \
 	tests/system/cluster/admin.py \
@@ -171,6 +172,7 @@ EXTRA_DIST += \
 	tests/system/lib/scram.py \
 	tests/system/lib/small_disk.py \
 	tests/system/lib/tap.py \
+	tests/system/lib/tutorial.py \
 	tests/system/lib/txn_checker.py \
 	tests/system/lib/web.py \
 	tests/system/lib/wire_member.py \

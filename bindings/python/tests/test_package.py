@@ -70,10 +70,6 @@ class PackageTest(BusTest):
         blocks = re.findall(r"```python\n(.*?)```", (SOURCE / path).read_text(), re.S)
         return [[sys.executable, "-u", "-c", block] for block in blocks]
 
-    def test_the_program_of_the_main_readme(self):
-        done = self.run_program(*self.programs("README.md")[0])
-        self.assertEqual((done.stdout, done.stderr), ("b'welcome anna'\n", ""))
-
     def test_the_guides_to_queues_and_services(self):
         def terminate(process):
             process.signal(signal.SIGTERM)

@@ -1,0 +1,59 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Follows the README, and the tutorials that need only what `./quickstart check` installs."""
+
+import sys
+
+import harness
+import tap
+import tutorial
+
+
+def readme():
+    stop, data = "kill %busd", "~/.local/state/shmbus"
+    text = (harness.SOURCE / "README.md").read_text()
+    assert f"`{stop}`" in text and f"`{data}`" in text, "the README has another clean-up"
+
+    with tutorial.Reader() as reader:
+        reader.follow("README.md")
+        reader.type(f"{stop}; wait; rm -r {data}", "...\n... shutdown complete\n")
+        reader.expect_clean()
+
+
+def patterns():
+    _, programs = tutorial.parse((harness.SOURCE / "docs/concepts/patterns.md").read_text())
+    *readers, server, caller = [[sys.executable, "-u", "-c", program] for program in programs]
+
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "orders")
+        bus.busctl("produce", "orders", stdin="tea\n")
+        package = harness.BUILD / "uninstalled/python"
+        env = bus.environment(extra={"BUS_SOCKET": bus.socket, "PYTHONPATH": package})
+
+        for command in readers:
+            bus.spawn(command, "reader", env=env).wait_for_line("^b'tea'$")
+
+        process = bus.spawn(server, "server", env=env)
+        process.until(lambda _: bus.run(*caller, env=env).stdout == "b'TEA'\n", "a reply")
+
+
+def comparison():
+    step = tutorial.Step(1, {}, shown="ready in 24.0 ms: ...\nlag  1\n")
+    assert step.matches("ready in 3.5 ms: socket\nlag 1\n")
+
+    for wrong in ("", "lag 2\n", "lag 1\nWARNING\n", "WARNING\nlag 1\n"):
+        assert not step.matches(f"ready in 3.5 ms: socket\n{wrong}"), wrong
+
+
+def all_are_covered():
+    names = {path.stem for path in (harness.SOURCE / "docs/tutorials").glob("*.md")}
+    assert names == {"first-steps", "camera", "shop"}, names  # the last by shop_tutorial.py
+
+
+tap.run("a missing, different or additional line is a failure", comparison)
+tap.run("every tutorial has a test", all_are_covered)
+tutorial.run("the README", readme)
+tutorial.run("first steps", tutorial.follow, "first-steps", needs=["kcat"])
+tutorial.run("the camera", tutorial.follow, "camera")
+tutorial.run("the programs that explain the patterns", patterns)
+tap.done()
