@@ -63,10 +63,22 @@ sequence_add(int32_t sequence, int32_t delta)
 
 /* ---- hash table and list --------------------------------------------------------------------- */
 
+/** Returns the producer with the most recent batch, or NULL. */
+static struct producer *
+newest_of(const struct producer_state *p)
+{
+    return p->oldest ? p->oldest->older : NULL;
+}
+
 static struct producer *
 find_producer(const struct producer_state *p, int64_t id)
 {
-    struct producer *producer;
+    /* A local producer writes a batch for each record, and the hash would cost more than the rest
+     * of the work on that batch. Most batches have the same producer as the one before. */
+    struct producer *producer = newest_of(p);
+    if (producer && producer->id == id)
+        return producer;
+
     HASH_FIND(hh, p->table, &id, sizeof id, producer);
     return producer;
 }
@@ -75,13 +87,6 @@ static const struct recent_batch *
 last_batch(const struct producer *producer)
 {
     return &producer->window[producer->count - 1];
-}
-
-/** Returns the producer with the most recent batch, or NULL. */
-static struct producer *
-newest_of(const struct producer_state *p)
-{
-    return p->oldest ? p->oldest->older : NULL;
 }
 
 /** Returns the previous producer in the order, or NULL for the first. */

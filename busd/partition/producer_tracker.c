@@ -59,8 +59,13 @@ tracker_key(const struct log *log, uint8_t key[TRACKER_KEY_BYTES])
 struct producer_tracker *
 trackers_find(struct producer_trackers *trackers, const uint8_t key[TRACKER_KEY_BYTES])
 {
-    struct producer_tracker *tracker;
+    /* The indexer looks up the same tracker for each batch of a log, so spare it the hash. */
+    struct producer_tracker *tracker = trackers->found;
+    if (tracker && memcmp(tracker->key, key, TRACKER_KEY_BYTES) == 0)
+        return tracker;
+
     HASH_FIND(hh, trackers->table, key, TRACKER_KEY_BYTES, tracker);
+    trackers->found = tracker;
     return tracker;
 }
 
@@ -75,6 +80,7 @@ find_tracker(struct producer_trackers *trackers, const struct log *log)
 static void
 remove_tracker(struct producer_trackers *trackers, struct producer_tracker *tracker)
 {
+    trackers->found = NULL;
     HASH_DEL(trackers->table, tracker);
     producer_state_fini(&tracker->state);
     buf_fini(&tracker->pending);
@@ -255,20 +261,20 @@ batch_of(const struct batch_header *header)
  * snapshot, and its producer may have expired since.
  */
 static int64_t
-estimate_write_ms(const struct producer_trackers *trackers, const struct producer_tracker *tracker,
-    int64_t base_offset)
+estimate_write_ms(const struct producer_tracker *tracker, int64_t base_offset, int64_t now_ms)
 {
-    return base_offset < tracker->saved_offset ? tracker->saved_ms : trackers_now_ms(trackers);
+    return base_offset < tracker->saved_offset ? tracker->saved_ms : now_ms;
 }
 
 static int
 apply_batch(struct producer_trackers *trackers, struct producer_tracker *tracker,
     const struct batch_header *header)
 {
-    int64_t then_ms = estimate_write_ms(trackers, tracker, header->base_offset);
+    int64_t now_ms = trackers_now_ms(trackers);
+    int64_t then_ms = estimate_write_ms(tracker, header->base_offset, now_ms);
     bool counts = header->producer_id >= 0 && header->base_sequence >= 0 &&
                   !(header->attributes & BATCH_ATTR_CONTROL) &&
-                  trackers_now_ms(trackers) - then_ms < trackers->expiration_ms;
+                  now_ms - then_ms < trackers->expiration_ms;
     tracker->next_offset = batch_next_offset(header);
     tracker_mark_dirty(trackers, tracker);
     if (!counts)

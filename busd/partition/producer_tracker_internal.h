@@ -60,6 +60,7 @@ struct producer_trackers {
     pthread_mutex_t save_lock;      /* serializes saves, so that none overwrites a newer one */
     pthread_mutex_t lock;           /* protects the fields below */
     struct producer_tracker *table; /* owned; hash table by key */
+    struct producer_tracker *found; /* the result of the last lookup in it, or NULL */
     int64_t expiration_ms;          /* producer.id.expiration.ms */
     int64_t max_bytes;              /* of all snapshots in LMDB, and of all states */
     size_t producer_bound;          /* at least the number of producers in all trackers */

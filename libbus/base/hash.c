@@ -17,7 +17,7 @@ rotate(uint64_t x, int bits)
     return x << bits | x >> (64 - bits);
 }
 
-static void
+static inline void
 sip_rounds(struct sip *s, int rounds)
 {
     for (int i = 0; i < rounds; i++) {
@@ -34,7 +34,7 @@ sip_rounds(struct sip *s, int rounds)
     }
 }
 
-static void
+static inline void
 absorb(struct sip *s, uint64_t word)
 {
     s->v3 ^= word;
