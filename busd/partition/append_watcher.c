@@ -19,8 +19,9 @@ struct watch_item {
     uint32_t generation;
     struct wait_list *waiters;
     struct wait_item wait;
-    bool is_new;     /* in watcher->new_items */
-    bool has_failed; /* no thread could be started for it */
+    struct watch_item **released_from; /* its owner's pointer, while no reader needs it */
+    bool is_new;                       /* in watcher->new_items */
+    bool has_failed;                   /* no thread could be started for it */
     struct watch_item *prev, *next;
 };
 
@@ -51,8 +52,16 @@ arm_some(struct watcher *w)
     struct watch_item *items[WAIT_WORDS_MAX];
     struct wait_set set;
     wait_init(&set);
-    while (set.count < WAIT_WORDS_MAX && (items[set.count] = take_item(w)))
-        wait_add(&set, items[set.count]->mapping);
+    for (struct watch_item *item; set.count < WAIT_WORDS_MAX && (item = take_item(w));) {
+        /* Arming it again would cost the writer a system call for each append. */
+        if (item->released_from) {
+            watch_item_free(item->released_from);
+            continue;
+        }
+        items[set.count] = item;
+        wait_add(&set, item->mapping);
+    }
+
     wait_begin(&set);
     for (int i = 0; i < set.count; i++) {
         items[i]->has_failed =
@@ -145,9 +154,19 @@ watch_item_generation(const struct watch_item *item)
 bool
 watch_item_renew(struct watch_item *item)
 {
+    item->released_from = NULL;
     if (!item->has_failed)
         wait_renew(item->mapping);
     return !item->has_failed;
+}
+
+void
+watch_item_release(struct watch_item **item)
+{
+    if (*item && !(*item)->has_failed)
+        (*item)->released_from = item;
+    else
+        watch_item_free(item);
 }
 
 void

@@ -41,4 +41,11 @@ bool watch_item_renew(struct watch_item *item);
 /** Ends the watch and clears *item, which may already be NULL. Thread: event loop. Blocks: no. */
 void watch_item_free(struct watch_item **item);
 
+/**
+ * Frees the item, which may be NULL, when its log next changes, unless watch_item_renew() is called
+ * first. A consumer's next request thus finds the watches of its idle partitions still armed. The
+ * pointer must not move, because it is set to NULL then.
+ */
+void watch_item_release(struct watch_item **item);
+
 #endif

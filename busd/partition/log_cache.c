@@ -674,6 +674,6 @@ log_cache_wait_end(struct cached_log *log)
 {
     MUST(log->readers > 0);
     if (--log->readers == 0)
-        watch_item_free(&log->watch);
+        watch_item_release(&log->watch);
     log_cache_unpin(log);
 }

@@ -1,14 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Fetch: reads records for clients that cannot or may not use shared memory.
  *
- * A request that finds fewer than min_bytes is parked. Each attempt reads all of its partitions
- * from scratch, in time slices, and the last attempt becomes the response.
+ * An attempt reads the partitions of the request, in time slices. If it finds fewer than min_bytes,
+ * its records are released and the request is parked. The last attempt becomes the response.
+ *
+ * A consumer may wait on hundreds of partitions, of which one gets a record. So an attempt skips
+ * each idle partition: one that was read to its end, and whose log has not woken the request since.
+ * Its entry in the response stays as it was. No log announces a revoked right or a new leader
+ * epoch, so every FETCH_RECHECK_MS, and when the request expires, an attempt skips nothing.
  */
 #include "api/data/isolation.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/metadata_topic.h"
-#include "api/request/partition_iter.h"
 #include "api/request/placement.h"
 #include "base/backoff.h"
 #include "base/buf.h"
@@ -32,6 +36,7 @@ enum {
     FETCH_RECHECK_MS = 250,     /* retry interval otherwise */
     FETCH_CONFIRM_MS = 25,      /* retry interval until the leadership is confirmed */
     FETCH_BACKOFF_FACTOR = 50,  /* a request spends at most 1/50 of its time reading */
+    EMPTY_READS_PER_MS = 500,   /* about how many partitions without records can be read */
     ERROR_FROM_VERSION = 7,     /* first version with a top-level error code */
     ZSTD_FROM_VERSION = 10,
     FOLLOWER_FROM_VERSION = 11,
@@ -42,31 +47,43 @@ enum {
 
 /** A partition that a parked fetch waits on. */
 struct fetch_wait {
-    struct cached_log *log;      /* pinned */
+    struct cached_log *log;      /* pinned; NULL until the request is parked, or without a pin */
     struct waiter waiter;        /* in log->append_waiters */
     struct waiter commit_waiter; /* in log->commit_waiters, while the fetch awaits a flush */
+    bool is_watched;             /* an append will wake `waiter` */
+    bool is_at_end;              /* the last read succeeded, and was at the high watermark */
+};
+
+/** A topic of the request. The metadata may change between two time slices, so it lasts for one. */
+struct fetch_topic {
+    bool is_resolved;
+    const struct topic_image *image; /* NULL if the topic is missing, or is __cluster_metadata */
+    int rc; /* the error for a missing topic, or one that the client may not read */
 };
 
 struct fetch {
-    struct partition_iter iter; /* opens the logs, in time slices */
-    struct log_slice *slices;   /* one per partition; released before each attempt */
+    struct log_slice *slices; /* one per partition; released before each attempt */
     struct buf aborted;       /* the aborted transactions of all slices, as the response has them */
     size_t partition_count;   /* across all topics */
-    size_t read_count;        /* partitions that this attempt has read; 0 between attempts */
+    size_t read_count;        /* partitions that this attempt has passed; 0 between attempts */
+    size_t visited_count;     /* those of them that it has not skipped */
     int32_t topic, partition; /* indexes of the next one in the request */
     size_t bytes;             /* total of the slices that contain records */
-    struct fetch_wait *waits;
-    size_t wait_count;
+    struct fetch_wait *waits; /* one per partition */
+    size_t pin_count;         /* of the waits that have a log */
+    int64_t recheck_ms;       /* the first attempt from this time on skips no partition */
     int64_t arrived_ms;
     int64_t expires_ms;
-    int64_t began_ms;         /* time of the first attempt */
+    int64_t began_ms;         /* end of the first attempt; 0 before */
     int64_t attempt_ms;       /* time spent in this attempt */
-    int64_t read_time_ms;     /* time spent in all attempts */
+    int64_t read_time_ms;     /* time spent in the later attempts */
     int64_t backoff_until_ms; /* no attempt before this time */
     int64_t flush_poll_ms;    /* the last pause for a flush */
     size_t left;              /* bytes that this attempt may still add */
     size_t check_bytes;       /* bytes it may still verify; 0: verification was cut short */
     int isolation;            /* enum log_isolation */
+    bool skips_idle;          /* this attempt */
+    bool has_yielded;         /* this attempt has taken several time slices */
     bool failed;              /* a partition failed or was redirected in this attempt */
     bool is_unconfirmed;      /* an error of this attempt awaits replica_confirm_leader() */
     bool awaits_flush;        /* a partition has withheld records that are not durable */
@@ -246,10 +263,10 @@ static int
 find_log(struct api_request *r, const struct topic_image *topic,
     const struct fetch_request_topic_partition *requested, struct cached_log **log)
 {
-    int rc = check_topic_read(r, topic);
-    if (rc == 0 && r->header.api_version >= FOLLOWER_FROM_VERSION)
+    int rc;
+    if (r->header.api_version >= FOLLOWER_FROM_VERSION)
         rc = request_get_readable_log(r, topic, requested->partition, log);
-    else if (rc == 0)
+    else
         rc = request_get_log(r, topic, requested->partition, log);
     if (rc == 0 && has_rack(r))
         rc = replica_check_follower_lease(*log);
@@ -306,6 +323,8 @@ read_partition(struct api_request *r, const struct topic_image *topic,
     if (rc < 0)
         return rc;
     f->failed = f->failed || is_redirected;
+    f->waits[f->read_count].is_at_end =
+        !is_redirected && requested->fetch_offset >= bounds.visible_offset;
     out->high_watermark = bounds.visible_offset;
     out->last_stable_offset = f->isolation == LOG_READ_DURABLE
                                   ? isolation_end(f->isolation, &bounds)
@@ -402,38 +421,50 @@ add_current_leader(struct api_request *r, const struct topic_image *topic,
                 .node_id = leader->id, .host = address.host, .port = address.port};
 }
 
+/** Reads the next partition of the attempt, and fills in its entry of the response. */
 static void
-read_entry(struct api_request *r, int32_t topic_index, int32_t partition_index)
+read_entry(struct api_request *r, struct fetch_topic *topic)
 {
+    struct fetch *f = r->state;
     const struct fetch_request *request = r->message;
-    const struct fetch_request_topic *requested = &request->topics[topic_index];
-    const struct fetch_request_topic_partition *partition = &requested->partitions[partition_index];
+    const struct fetch_request_topic *requested = &request->topics[f->topic];
+    const struct fetch_request_topic_partition *partition = &requested->partitions[f->partition];
     struct fetch_response *out = r->response;
     struct fetch_response_topic_partition *entry =
-        &out->responses[topic_index].partitions[partition_index];
-    struct fetch *f = r->state;
-    struct log_slice *slice = &f->slices[f->read_count++];
+        &out->responses[f->topic].partitions[f->partition];
+    struct log_slice *slice = &f->slices[f->read_count];
     size_t aborted_before = f->aborted.length;
-    int rc;
-    const struct topic_image *topic = find_topic(r, requested, &rc);
+
+    if (!topic->is_resolved) {
+        topic->image = find_topic(r, requested, &topic->rc);
+        if (topic->image)
+            topic->rc = check_topic_read(r, topic->image);
+        topic->is_resolved = true;
+    }
+
     init_partition_response(r, partition, entry);
-    if (topic)
-        rc = read_partition(r, topic, partition, slice, entry);
-    if (is_history(r, requested))
+    f->waits[f->read_count].is_at_end = false;
+    int rc = topic->rc;
+    if (rc == 0 && topic->image)
+        rc = read_partition(r, topic->image, partition, slice, entry);
+    else if (rc == 0)
         rc = read_history(r, partition, slice, entry);
+
     f->failed = f->failed || rc < 0;
     entry->error_code = request_error_code(r, rc);
     if (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER)
-        add_current_leader(r, topic, entry);
+        add_current_leader(r, topic->image, entry);
     /* Kafka's Java consumer fails on LEADER_NOT_AVAILABLE in a fetch, so use the code that it
      * retries. */
     if (entry->error_code == BUS_ERR_LEADER_NOT_AVAILABLE)
         entry->error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+
     /* Return no records if an error occurred after the read. */
     if (rc == 0 && slice->bytes > 0)
         entry->records = (struct bytes){(const uint8_t *)slice, (int32_t)slice->bytes};
     if (rc < 0 || !slice->has_records)
         f->aborted.length = aborted_before;
+
     /* The list counts towards max_bytes, because it can be larger than the records. */
     size_t added = f->aborted.length - aborted_before;
     entry->aborted_transactions_count += (int32_t)(added / sizeof *entry->aborted_transactions);
@@ -475,7 +506,7 @@ release_slices(struct fetch *f)
 }
 
 static void
-begin_attempt(struct api_request *r)
+begin_attempt(struct api_request *r, int64_t now_ms)
 {
     const struct fetch_request *request = r->message;
     struct fetch *f = r->state;
@@ -486,7 +517,33 @@ begin_attempt(struct api_request *r)
         f->left = FETCH_BYTES_MAX;
     f->check_bytes = CHECK_BYTES_MAX;
     f->topic = f->partition = 0;
+    f->visited_count = 0;
     f->attempt_ms = 0;
+    f->has_yielded = false;
+
+    f->skips_idle = now_ms < f->recheck_ms;
+    if (!f->skips_idle)
+        f->recheck_ms = min_i64(now_ms + FETCH_RECHECK_MS, f->expires_ms);
+}
+
+/**
+ * Makes the next append to a partition wake the request. Call it in the time slice that has read
+ * the partition, or the wake-up for an append in between may have been delivered already.
+ */
+static void
+watch_partition(struct api_request *r, struct fetch_wait *wait)
+{
+    if (!wait->log)
+        return;
+    wait->is_watched = log_cache_ensure_watched(wait->log);
+    wait_list_add(&wait->log->append_waiters, &wait->waiter, &r->task);
+}
+
+static bool
+is_idle(const struct fetch_wait *wait)
+{
+    /* A wake-up removes the waiter from its list. */
+    return wait->is_at_end && wait->is_watched && wait->waiter.list;
 }
 
 /** Begins or continues an attempt. Returns false if the request has to yield first. */
@@ -496,14 +553,26 @@ read_all_partitions(struct api_request *r, int64_t since_ms)
     const struct fetch_request *request = r->message;
     struct fetch *f = r->state;
     if (f->read_count == 0)
-        begin_attempt(r);
+        begin_attempt(r, since_ms);
+
     for (; f->topic < request->topics_count; f->topic++, f->partition = 0) {
+        struct fetch_topic topic = {0};
         while (f->partition < request->topics[f->topic].partitions_count) {
-            read_entry(r, f->topic, f->partition++);
-            if (f->read_count < f->partition_count && request_yields(r, since_ms))
+            struct fetch_wait *wait = &f->waits[f->read_count];
+            bool is_skipped = f->skips_idle && is_idle(wait);
+            if (!is_skipped) {
+                read_entry(r, &topic);
+                watch_partition(r, wait);
+                f->visited_count++;
+            }
+
+            f->partition++;
+            f->read_count++;
+            if (!is_skipped && f->read_count < f->partition_count && request_yields(r, since_ms))
                 return false;
         }
     }
+
     f->read_count = 0;
     attach_aborted(r);
     return true;
@@ -515,7 +584,9 @@ static void
 end_fetch(struct api_request *r)
 {
     struct fetch *f = r->state;
-    for (size_t i = 0; i < f->wait_count; i++) {
+    for (size_t i = 0; f->pin_count > 0 && i < f->partition_count; i++) {
+        if (!f->waits[i].log)
+            continue;
         wait_list_remove(&f->waits[i].waiter);
         wait_list_remove(&f->waits[i].commit_waiter);
         log_cache_wait_end(f->waits[i].log);
@@ -530,28 +601,29 @@ begin_waits(struct api_request *r)
 {
     const struct fetch_request *request = r->message;
     struct fetch *f = r->state;
+    struct fetch_wait *wait = f->waits;
+
     for (int32_t i = 0; i < request->topics_count; i++) {
         int missing;
         const struct topic_image *topic = find_topic(r, &request->topics[i], &missing);
-        for (int32_t j = 0; topic && j < request->topics[i].partitions_count; j++) {
+        for (int32_t j = 0; j < request->topics[i].partitions_count; j++, wait++) {
+            if (!topic)
+                continue;
             struct cached_log *log = log_cache_find(
                 r->api->deps.cache, topic->id.b, request->topics[i].partitions[j].partition);
             if (!log || partition_limits_charge_pin(r->api, r->session, log) < 0)
                 continue; /* its records are found within FETCH_RECHECK_MS */
+
             log_cache_wait_begin(log);
-            f->waits[f->wait_count++].log = log;
+            wait->log = log;
+            f->pin_count++;
+
+            /* A partition that was read in an earlier time slice may have records by now. Without
+             * a waiter it counts as woken, and is read again. */
+            if (!f->has_yielded)
+                watch_partition(r, wait);
         }
     }
-}
-
-static bool
-watch_all_logs(const struct fetch *f)
-{
-    /* The watch reports appends. A read of durable records also depends on flushes, so it polls. */
-    bool watched = f->isolation != LOG_READ_DURABLE;
-    for (size_t i = 0; i < f->wait_count; i++)
-        watched = log_cache_ensure_watched(f->waits[i].log) && watched;
-    return watched;
 }
 
 /** Registers the request with its logs. Returns the longest pause before the next attempt. */
@@ -559,20 +631,49 @@ static int64_t
 await_records(struct api_request *r)
 {
     struct fetch *f = r->state;
-    if (f->wait_count == 0)
+    if (f->pin_count == 0)
         begin_waits(r);
-    /* If verification was cut short, let other requests run and then continue it. */
-    bool watched = f->check_bytes > 0 && watch_all_logs(f);
-    for (struct fetch_wait *wait = f->waits; wait < f->waits + f->wait_count; wait++) {
-        wait_list_add(&wait->log->append_waiters, &wait->waiter, &r->task);
-        if (f->awaits_flush)
+
+    /* A watch reports only appends. The request must poll to continue a verification that was cut
+     * short, or to read durable records, which also depends on flushes. */
+    bool watched = f->check_bytes > 0 && f->isolation != LOG_READ_DURABLE;
+    for (struct fetch_wait *wait = f->waits; wait < f->waits + f->partition_count; wait++) {
+        if (!wait->log)
+            continue;
+        if (!wait->waiter.list)
+            return 0; /* it was woken while the attempt yielded */
+
+        watched = watched && wait->is_watched;
+        if (f->awaits_flush && !wait->is_at_end)
             wait_list_add(&wait->log->commit_waiters, &wait->commit_waiter, &r->task);
     }
+
     if (!f->awaits_flush)
         return watched ? FETCH_RECHECK_MS : FETCH_POLL_MS;
     /* Nothing announces the end of a direct writer's flush. */
     f->flush_poll_ms = backoff_next(f->flush_poll_ms, 1, FETCH_POLL_MS);
     return f->flush_poll_ms;
+}
+
+/** Adds an attempt that has not found enough to the time from which the backoff is computed. */
+static void
+charge_attempt(struct fetch *f, int64_t now_ms)
+{
+    /* Every request needs one attempt, which may also have had to open its logs. */
+    if (f->began_ms == 0) {
+        f->began_ms = now_ms;
+        return;
+    }
+
+    /* Most attempts are measured as 0 or 1 ms, which is correct on average. But the time includes
+     * any wait for a CPU, which the backoff would multiply on a busy host. The cost of an attempt
+     * that has read no records is known, so it is charged no more than that. */
+    int64_t cost_ms = f->attempt_ms;
+    if (f->bytes == 0 && f->check_bytes == CHECK_BYTES_MAX)
+        cost_ms = min_i64(cost_ms, (int64_t)(f->visited_count / EMPTY_READS_PER_MS));
+
+    f->read_time_ms += cost_ms;
+    f->backoff_until_ms = f->began_ms + FETCH_BACKOFF_FACTOR * f->read_time_ms - FETCH_RECHECK_MS;
 }
 
 static int
@@ -588,24 +689,22 @@ read_or_park(struct api_request *r)
         r->deadline_ms = f->backoff_until_ms < f->expires_ms ? f->backoff_until_ms : f->expires_ms;
         return HANDLED_PARKED;
     }
+
     bool is_complete = read_all_partitions(r, began_ms);
     int64_t now_ms = request_now_ms(r);
     f->attempt_ms += now_ms - began_ms;
-    if (!is_complete)
+    if (!is_complete) {
+        f->has_yielded = true;
         return HANDLED_PARKED;
+    }
+
     r->bytes = f->bytes;
     if (f->is_unconfirmed) {
         release_slices(f);
         r->deadline_ms = now_ms + FETCH_CONFIRM_MS;
         return HANDLED_PARKED;
     }
-    /* Most read attempts take less than 1 ms and are measured as 0 or 1 ms, which is correct on
-     * average. An attempt that finds nothing after a spurious wake-up is not charged to the client.
-     */
-    bool was_spurious = f->bytes == 0 && f->check_bytes == CHECK_BYTES_MAX && f->attempt_ms <= 1;
-    f->began_ms = f->began_ms ? f->began_ms : began_ms;
-    f->read_time_ms += was_spurious ? 0 : f->attempt_ms;
-    f->backoff_until_ms = f->began_ms + FETCH_BACKOFF_FACTOR * f->read_time_ms - FETCH_RECHECK_MS;
+
     /* As in Kafka, min_bytes is capped at max_bytes. Waiting is also pointless if a partition
      * returned less than it has, as it does at the end of a segment. */
     int32_t min_bytes =
@@ -616,60 +715,48 @@ read_or_park(struct api_request *r)
                   (f->bytes > 0 && f->more && f->check_bytes > 0);
     if (enough || f->failed || f->partition_count == 0 || now_ms >= f->expires_ms)
         return HANDLED_DONE;
+
+    charge_attempt(f, now_ms);
     release_slices(f);
-    int64_t pause_ms = await_records(r);
-    r->deadline_ms = f->expires_ms - now_ms < pause_ms ? f->expires_ms : now_ms + pause_ms;
+    r->deadline_ms = min_i64(now_ms + await_records(r), max_i64(f->recheck_ms, now_ms));
     return HANDLED_PARKED;
 }
 
 /* ---- the request ---------------------------------------------------------------------------- */
 
-static int32_t
-count_partitions(const struct api_request *r, int32_t topic)
-{
-    const struct fetch_request *request = r->message;
-    return request->topics[topic].partitions_count;
-}
-
+/** Allocates the response and the state for each partition. Returns 0 or an error. */
 static int
-begin_topic(struct api_request *r, int32_t topic)
+allocate_partitions(struct api_request *r)
 {
     const struct fetch_request *request = r->message;
     struct fetch_response *out = r->response;
-    struct fetch_response_topic *entry = &out->responses[out->responses_count++];
     struct fetch *f = r->state;
-    entry->topic = request->topics[topic].topic;
-    entry->topic_id = request->topics[topic].topic_id;
-    entry->partitions_count = request->topics[topic].partitions_count;
-    entry->partitions = wire_array(
-        &fetch_response_topic_partition_schema, &r->arena, (size_t)entry->partitions_count);
-    f->partition_count += (size_t)entry->partitions_count;
-    return entry->partitions ? 0 : -BUS_ERR_NO_MEMORY;
-}
 
-/**
- * Opens a log in advance, so that no single attempt has to open many. Errors are ignored here; they
- * recur when the partition is read.
- */
-static void
-visit_partition(struct api_request *r, int32_t topic, int32_t partition)
-{
-    const struct fetch_request *request = r->message;
-    const struct fetch_request_topic *requested = &request->topics[topic];
-    struct cached_log *log;
-    int missing;
-    const struct topic_image *found_topic = find_topic(r, requested, &missing);
-    if (found_topic)
-        find_log(r, found_topic, &requested->partitions[partition], &log);
-}
+    for (int32_t i = 0; i < request->topics_count; i++)
+        f->partition_count += (size_t)request->topics[i].partitions_count;
+    int rc = check_partition_count(r, f->partition_count);
+    if (rc < 0)
+        return rc;
 
-static int
-first_read(struct api_request *r)
-{
-    struct fetch *f = r->state;
     f->slices = arena_array(&r->arena, f->partition_count, sizeof *f->slices);
     f->waits = arena_array(&r->arena, f->partition_count, sizeof *f->waits);
-    return f->slices && f->waits ? read_or_park(r) : -BUS_ERR_NO_MEMORY;
+    out->responses =
+        wire_array(&fetch_response_topic_schema, &r->arena, (size_t)request->topics_count);
+    if (!f->slices || !f->waits || !out->responses)
+        return -BUS_ERR_NO_MEMORY;
+
+    for (int32_t i = 0; i < request->topics_count; i++) {
+        struct fetch_response_topic *entry = &out->responses[out->responses_count++];
+        entry->topic = request->topics[i].topic;
+        entry->topic_id = request->topics[i].topic_id;
+        entry->partitions_count = request->topics[i].partitions_count;
+        /* The first attempt initializes each of them. */
+        entry->partitions =
+            arena_array(&r->arena, (size_t)entry->partitions_count, sizeof *entry->partitions);
+        if (!entry->partitions)
+            return -BUS_ERR_NO_MEMORY;
+    }
+    return 0;
 }
 
 /**
@@ -713,11 +800,6 @@ init_fetch(struct api_request *r)
 int
 handle_fetch(struct api_request *r)
 {
-    static const struct partition_iter_ops ops = {.count = count_partitions,
-        .begin = begin_topic,
-        .visit = visit_partition,
-        .end = first_read};
-    const struct fetch_request *request = r->message;
     struct fetch_response *out = r->response;
     r->state = arena_alloc(&r->arena, sizeof(struct fetch));
     if (!r->state)
@@ -730,7 +812,7 @@ handle_fetch(struct api_request *r)
         out->error_code = request_error_code(r, rc);
         return HANDLED_DONE;
     }
-    out->responses =
-        wire_array(&fetch_response_topic_schema, &r->arena, (size_t)request->topics_count);
-    return out->responses ? partition_iter_run(r, &ops, request->topics_count) : -BUS_ERR_NO_MEMORY;
+
+    rc = allocate_partitions(r);
+    return rc < 0 ? rc : read_or_park(r);
 }

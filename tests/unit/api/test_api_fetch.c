@@ -551,24 +551,29 @@ test_backs_off(void)
     struct fetch_args a = from(0);
     a.client = 1;
     a.wait_ms = 100000;
-    f.mono_step_ms = 20;
+    produce(1);
+    a.min_bytes = fetch(&a)->records.len + 1;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
-    api_fixture_advance(&f, 0);
+    f.mono_step_ms = 20;
+    api_fixture_advance(&f, 10);
     f.mono_step_ms = 0;
-    produce(2);
+
+    produce(1);
     api_fixture_advance(&f, 10);
     CU_ASSERT_EQUAL(f.clients[1].response_count, 0);
     api_fixture_advance(&f, 100 * 50);
     CU_ASSERT_EQUAL(f.clients[1].response_count, 1);
 
-    /* A trivial read that happens to span a clock tick causes no backoff. */
+    /* Reads that find nothing are slow only because the host is busy, and cause no backoff. */
     a.offset = 2;
-    f.mono_step_ms = 1;
+    a.min_bytes = 1;
+    f.mono_step_ms = 20;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
-    api_fixture_advance(&f, 0);
+    api_fixture_advance(&f, 10);
     f.mono_step_ms = 0;
+
     produce(1);
-    api_fixture_advance(&f, 1);
+    api_fixture_advance(&f, 10);
     CU_ASSERT_EQUAL(f.clients[1].response_count, 1);
     tear_down();
 }
@@ -890,6 +895,144 @@ test_direct_append_wakes_only_its_partition(void)
     tear_down_idle_fetches();
 }
 
+/* ---- one request with many partitions ------------------------------------------------------- */
+
+enum { WIDE_PARTITIONS = 20 };
+
+static _Thread_local int log_reads;
+
+/* The linker passes busd's calls of log_read() through the wrapper. */
+__typeof__(log_read) __real_log_read, __wrap_log_read;
+
+int
+__wrap_log_read(struct log *log, const struct log_read_options *options, struct log_slice *slice)
+{
+    log_reads++;
+    return __real_log_read(log, options, slice);
+}
+
+/** Parks a fetch of client 1 on all partitions of "t", of which only the first gets records. */
+static void
+park_wide_fetch(int64_t first_offset)
+{
+    struct fetch_request_topic_partition partitions[WIDE_PARTITIONS];
+    for (int i = 0; i < WIDE_PARTITIONS; i++)
+        partitions[i] = (struct fetch_request_topic_partition){.partition = i,
+            .current_leader_epoch = -1,
+            .last_fetched_epoch = -1,
+            .partition_max_bytes = 1 << 20};
+    partitions[0].fetch_offset = first_offset;
+
+    struct fetch_request_topic topic = {
+        .topic = "t", .partitions = partitions, .partitions_count = WIDE_PARTITIONS};
+    struct fetch_request request = {.replica_id = -1,
+        .max_wait_ms = 5000,
+        .min_bytes = 1,
+        .max_bytes = 1 << 20,
+        .session_epoch = -1,
+        .topics = &topic,
+        .topics_count = 1,
+        .rack_id = ""};
+    CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 1, API_FETCH, 12, &request), API_PARKED);
+}
+
+static const struct fetch_response_topic_partition *
+await_wide_fetch(void)
+{
+    api_fixture_await(&f, 1);
+    const struct fetch_response *response = api_fixture_response(&f, 1);
+    CU_ASSERT_EQUAL_FATAL(response->responses[0].partitions_count, WIDE_PARTITIONS);
+    return response->responses[0].partitions;
+}
+
+/** Completes one fetch, which leaves a record in the first partition and a watch on each. */
+static void
+set_up_wide(void)
+{
+    api_fixture_init_threads(&f);
+    api_fixture_create_topic(&f, "t", WIDE_PARTITIONS, NULL);
+    CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
+
+    park_wide_fetch(0);
+    produce(1);
+    await_wide_fetch();
+}
+
+static void
+test_idle_partitions_are_read_once(void)
+{
+    set_up_wide();
+
+    log_reads = 0;
+    park_wide_fetch(1);
+    produce(1);
+    const struct fetch_response_topic_partition *entries = await_wide_fetch();
+
+    CU_ASSERT(log_reads > WIDE_PARTITIONS && log_reads < 2 * WIDE_PARTITIONS);
+    CU_ASSERT(entries[0].records.len > 0);
+    for (int i = 1; i < WIDE_PARTITIONS; i++) {
+        CU_ASSERT_EQUAL(entries[i].partition_index, i);
+        CU_ASSERT_EQUAL(entries[i].error_code, 0);
+        CU_ASSERT_EQUAL(entries[i].high_watermark, 0);
+    }
+    tear_down();
+}
+
+static void
+revoke_while_parked(void)
+{
+    set_up_wide();
+    park_wide_fetch(1);
+
+    struct incremental_alter_configs_request_resource_config config = {"access.read", 0, "self"};
+    struct incremental_alter_configs_request_resource resource = {2, "t", &config, 1};
+    struct incremental_alter_configs_request request = {
+        .resources = &resource, .resources_count = 1};
+    api_fixture_send(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
+    api_fixture_await(&f, 0);
+}
+
+static void
+test_revoked_right_ends_idle_fetch(void)
+{
+    revoke_while_parked();
+
+    api_fixture_advance(&f, 250);
+
+    const struct fetch_response_topic_partition *entries = await_wide_fetch();
+    for (int i = 0; i < WIDE_PARTITIONS; i++)
+        CU_ASSERT_EQUAL(entries[i].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    tear_down();
+}
+
+static void
+test_revoked_right_withholds_record(void)
+{
+    revoke_while_parked();
+
+    produce(1);
+
+    const struct fetch_response_topic_partition *entries = await_wide_fetch();
+    CU_ASSERT_EQUAL(entries[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(entries[0].records.len, 0);
+    tear_down();
+}
+
+static void
+test_unused_watch_ends(void)
+{
+    set_up_wide();
+    struct cached_log *log = log_cache_find(&f.broker.cache, api_fixture_topic_id(&f, "t").b, 0);
+
+    produce(1);
+
+    int64_t deadline_ms = clock_mono_ms() + 60000;
+    while (log->watch && clock_mono_ms() < deadline_ms)
+        loop_run_once(f.loop);
+    CU_ASSERT_PTR_NULL(log->watch);
+    tear_down();
+}
+
 static const struct unit_case cases[] = {
     {"returns records in every version", test_versions},
     {"does not recompute the CRC of produced batches", test_crc_computed_once},
@@ -917,6 +1060,10 @@ static const struct unit_case cases[] = {
         test_produce_wakes_only_its_partition},
     {"a direct append runs no request parked on another partition",
         test_direct_append_wakes_only_its_partition},
+    {"does not read idle partitions again after an append", test_idle_partitions_are_read_once},
+    {"ends when the right to read idle partitions is revoked", test_revoked_right_ends_idle_fetch},
+    {"returns no record after its right was revoked", test_revoked_right_withholds_record},
+    {"stops watching a log that grows without a reader", test_unused_watch_ends},
     {NULL, NULL},
 };
 

@@ -295,7 +295,7 @@ test_fetch_yields(void)
     CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", batch, NULL), 0);
     struct fetch_request request = fetch_of_all_partitions();
     send_slowly(API_FETCH, 11, &request);
-    const struct fetch_response *response = finish_slowly(2 * ITEMS - 1); /* open, then read */
+    const struct fetch_response *response = finish_slowly(ITEMS - 1);
     for (int i = 0; i < ITEMS; i++) {
         const struct fetch_response_topic_partition *entry = &response->responses[0].partitions[i];
         CU_ASSERT_EQUAL(entry->error_code, 0);

@@ -145,7 +145,7 @@ test_fetch(void)
         .topics_count = 1,
         .rack_id = ""};
     topic.partitions_count = MANY;
-    CU_ASSERT_EQUAL(count_time_slices(API_FETCH, 11, &request), 2 * MANY - 1);
+    CU_ASSERT_EQUAL(count_time_slices(API_FETCH, 11, &request), MANY - 1);
     const struct fetch_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_EQUAL_FATAL(response->responses_count, 1);
     CU_ASSERT_EQUAL_FATAL(response->responses[0].partitions_count, MANY);
