@@ -139,6 +139,11 @@ def version_of(program):
     return re.search(r"v=?(\d+\.\d+)", output(program, "--version"))[1]
 
 
+def processor():
+    model = re.search(r"^model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text(), re.M)
+    return model[1] if model else os.uname().machine
+
+
 def free_address():
     with socket.create_server(("127.0.0.1", 0)) as probe:
         return probe.getsockname()
@@ -161,10 +166,9 @@ def measure(build):
     for program in ("redis-server", "nats-server"):
         if not shutil.which(program):
             sys.exit(f"{program} is missing: apt-get install {program}")
-    model = re.search(r"^model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text(), re.M)
     results = {
         "date": datetime.date.today().isoformat(),
-        "processor": model[1] if model else os.uname().machine,
+        "processor": processor(),
         "cpus": len(os.sched_getaffinity(0)),
         "load": round(os.getloadavg()[0], 2),
         "librdkafka": output("pkg-config", "--modversion", "rdkafka").strip(),

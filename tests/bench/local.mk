@@ -104,6 +104,14 @@ EXTRA_DIST += \
 	tests/bench/bench_mqtt.py \
 	tests/bench/bench_partitions.py \
 	tests/bench/bench_start.py \
-	tests/bench/compare.py
-bench-programs: $(EXTRA_PROGRAMS)
+	tests/bench/compare.py \
+	tests/bench/latency/client.py \
+	tests/bench/latency/run.py
+
+# Only `./quickstart bench` installs the libraries of this program, so bench-programs omits it.
+EXTRA_PROGRAMS += tests/bench/latency/client
+tests_bench_latency_client_LDADD = libbus.la -lzmq -lhiredis
+tests_bench_latency_client_SOURCES = tests/bench/latency/client.c
+
+bench-programs: $(filter-out tests/bench/latency/client,$(EXTRA_PROGRAMS))
 PHONY += bench-programs
