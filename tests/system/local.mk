@@ -108,8 +108,8 @@ SYSTEM_TESTS = \
 	tests/system/group/member_commits.py \
 	tests/system/group/members.py \
 	tests/system/group/subscriptions.py \
-	tests/system/lib/checker_test.py \
-	tests/system/lib/queue_checker_test.py \
+	tests/system/checkers/checker_test.py \
+	tests/system/checkers/queue_checker_test.py \
 	tests/system/http/console.py \
 	tests/system/http/console_api.py \
 	tests/system/http/metrics.py \
