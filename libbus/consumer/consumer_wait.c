@@ -19,8 +19,9 @@ enum {
     CHECKS_PER_CLOCK_READ = 16, /* of readers, during a spin */
     SHORT_SLEEP_MS = 2,         /* when not all partitions fit in the wait set */
     FALSE_ALARM_MS = 5,         /* backoff for a reader that seems ready but is empty */
-    UNPARKED_MAX = 120,         /* a consumer with no more partitions than this parks none */
-    AWAKE_MAX = 16,             /* any other parks its readers before it sleeps on more than this */
+    ONE_SET_MAX = 120,          /* this many partitions fit in the consumer's own wait set */
+    AWAKE_MAX = 16,             /* a sleep on this many partitions is cheap */
+    STEADY_SLEEPS = 64,         /* see park_unused_readers() */
     ALL_PARKED_SLEEP_MS = 250,
     FETCHER_READERS_PER_POLL = 64,
 };
@@ -157,6 +158,42 @@ park_readers(struct bus_consumer *consumer, bool only_idle)
     wait_pool_apply(consumer->wait.pool);
 }
 
+/*
+ * A sleep costs about a microsecond for each partition in the wait set. Parking saves that, but a
+ * record for a parked reader costs a thread switch, and a sleep of the pool on all its partitions.
+ * Evenly spread traffic would get slower, at any rate that lets partitions seem idle. So the
+ * consumer parks the unused readers only after many wake-ups in a row have needed none of them.
+ */
+static void
+park_unused_readers(struct bus_consumer *consumer)
+{
+    struct consumer_wait *wait = &consumer->wait;
+    uint64_t records = counter_get(&consumer->context.counters.direct_records);
+    if (records == wait->records)
+        return;
+    wait->records = records;
+
+    size_t unused_count = 0;
+    const struct partition_reader *reader;
+    CDL_FOREACH(wait->awake, reader)
+    {
+        unused_count += reader->position == reader->checked_position;
+    }
+    if (unused_count != wait->unused_count)
+        wait->steady_sleeps = 0;
+    wait->unused_count = unused_count;
+    if (++wait->steady_sleeps < STEADY_SLEEPS)
+        return;
+
+    /* Random traffic leaves out a few partitions by chance. */
+    if (unused_count > wait->awake_count / 4)
+        park_readers(consumer, true);
+
+    wait->steady_sleeps = 0;
+    for (size_t i = 0; i < consumer->count; i++)
+        consumer->readers[i]->checked_position = consumer->readers[i]->position;
+}
+
 /* ---- reading --------------------------------------------------------------------------------- */
 
 static int
@@ -216,11 +253,15 @@ consumer_check_readers(struct bus_consumer *consumer)
     if (second == consumer->wait.check_second)
         return;
     consumer->wait.check_second = second;
-    if (consumer->count > UNPARKED_MAX)
+
+    bool parks_by_time = consumer->count > ONE_SET_MAX;
+    if (parks_by_time)
         park_readers(consumer, true);
+
     for (size_t i = 0; i < consumer->count; i++) {
         struct partition_reader *reader = consumer->readers[i];
-        reader->checked_position = reader->position;
+        if (parks_by_time)
+            reader->checked_position = reader->position;
         reader_release_deleted(reader, reader == consumer->last_read);
         if (!is_parked(reader))
             continue;
@@ -249,13 +290,15 @@ consumer_prefetch(struct bus_consumer *consumer)
 
 /*
  * A caller that does not wait expects every record whose send has returned, and the pool's threads
- * may not have run since. The eventfd, however, becomes readable when they do.
+ * may not have run since. The eventfd, however, becomes readable when they do, so its user is
+ * spared a long scan.
  */
 int
 consumer_read_parked(struct bus_consumer *consumer, struct bus_record *records, int max)
 {
     size_t awake_count = consumer->wait.awake_count;
-    bool is_needed = awake_count < consumer->count && !consumer->watcher.is_started;
+    bool is_needed = awake_count < consumer->count &&
+                     (!consumer->watcher.is_started || consumer->count <= ONE_SET_MAX);
     for (size_t i = 0; is_needed && i < consumer->count; i++)
         if (is_parked(consumer->readers[i]) && reader_ready(consumer->readers[i], 0))
             consumer_unpark(consumer, consumer->readers[i]);
@@ -330,7 +373,7 @@ consumer_wait_begin(
     if (consumer->context.fetcher.is_active)
         wait_add_word(set, &consumer->context.fetcher.word);
     consumer_unpark_reported(consumer);
-    if (consumer->count > UNPARKED_MAX) {
+    if (consumer->count > ONE_SET_MAX) {
         if (any_ready(consumer)) {
             set->max_sleep_ms = 0;
             return;
@@ -339,8 +382,12 @@ consumer_wait_begin(
             park_readers(consumer, false);
         if (consumer->wait.awake_count == 0)
             set->max_sleep_ms = ALL_PARKED_SLEEP_MS;
-        wait_add_word(set, &consumer->wait.pool_word);
+    } else if (consumer->wait.awake_count > AWAKE_MAX) {
+        park_unused_readers(consumer);
     }
+    if (consumer->wait.pool)
+        wait_add_word(set, &consumer->wait.pool_word);
+
     const struct partition_reader *reader;
     CDL_FOREACH(consumer->wait.awake, reader)
     {

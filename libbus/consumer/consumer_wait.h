@@ -4,6 +4,9 @@
  * A consumer whose partitions do not fit in one wait set parks its idle readers. Polls skip a
  * parked reader until the wait pool reports its partition. What wakes no futex, such as a restart
  * of busd or the death of a writer just before its wake-up call, is found by a check once a second.
+ *
+ * A consumer of fewer partitions parks only the readers that its traffic leaves out; see
+ * park_unused_readers().
  */
 #ifndef CONSUMER_CONSUMER_WAIT_H
 #define CONSUMER_CONSUMER_WAIT_H
@@ -23,6 +26,11 @@ struct consumer_wait {
     _Atomic uint32_t pool_word; /* bumped when the pool has a changed item */
     uint32_t pool_seen;
     int64_t check_second; /* wall-clock second of the last consumer_check_readers() */
+
+    /* For park_unused_readers(), as of its last call. */
+    uint64_t records;       /* read in place */
+    size_t unused_count;    /* awake readers that have not moved */
+    unsigned steady_sleeps; /* after records, since `unused_count` has changed */
 };
 
 /** Waits for records until the deadline. Returns what bus_poll() returns. */

@@ -112,7 +112,7 @@ struct partition_reader {
     int64_t sent;                         /* offset in the latest commit while in flight, or -1 */
     uint64_t commit_seq;                  /* sequence number of that commit */
     bool is_match;            /* it is assigned only while its topic exists; see assign.c */
-    int64_t checked_position; /* at the last consumer_check_readers() */
+    int64_t checked_position; /* when the idle readers were last parked */
     int64_t unhandled_offset; /* or NO_UNHANDLED_OFFSET; see consumer/unhandled.h */
 };
 
