@@ -38,6 +38,7 @@ EXTRA_DIST += \
 	bindings/python/tests/test_loops.py \
 	bindings/python/tests/test_memory.py \
 	bindings/python/tests/test_package.py \
+	bindings/python/tests/test_polls.py \
 	bindings/python/tests/test_process.py \
 	bindings/python/tests/test_producer.py \
 	bindings/python/tests/test_queue.py \

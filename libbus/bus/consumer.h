@@ -198,6 +198,18 @@ int bus_poll(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms);
 
 /**
+ * Like bus_poll() with a timeout of 0, for a thread that must not wait for busd, such as that of an
+ * event loop. Now and then a poll needs a response: in a rebalance, after a seek, or for a segment
+ * that is not mapped. This call then fails with WOULD_BLOCK, and the program must call bus_poll()
+ * next, perhaps on another thread. It may also do so if it finds no records and the program does
+ * not use bus_consumer_fd(). It runs commit and reset callbacks, but never the rebalance callback.
+ *
+ * Thread: owner. Blocks: only for pages of the log that are not in memory; a worker also up to 2 ms
+ * for the jobs that it requests.
+ */
+int bus_try_poll(struct bus_consumer *consumer, struct bus_record *records, int max_records);
+
+/**
  * Declares that the program has not handled `first`, a record of the last poll, nor the records
  * after it. Call it before leaving a loop over the records early: libbus otherwise counts them all
  * as handled, and the next poll or the close commits them.

@@ -239,6 +239,9 @@ static int
 request_segment(struct attachment *attachment, int64_t seq, int64_t offset,
     struct shm_segment **segment, uint32_t *position)
 {
+    if (attachment->must_not_wait)
+        return -BUS_ERR_WOULD_BLOCK;
+
     struct conn_response *response;
     int rc = call_open_segment(attachment, seq, offset, &response);
     if (rc < 0)

@@ -44,8 +44,9 @@ struct attachment {
     bool registered;                       /* topic_id is valid and an attachment_ref is held */
     struct shm_partition mapping;
     struct shm_segment_cache recyclable;
-    bool only_flushes; /* the owner never appends, so it needs no writers.lock */
-    int kick_fd;       /* bus->kick_fd, for requesting preallocation; -1 if none */
+    bool only_flushes;  /* the owner never appends, so it needs no writers.lock */
+    bool must_not_wait; /* a read that needs a response from busd fails with WOULD_BLOCK */
+    int kick_fd;        /* bus->kick_fd, for requesting preallocation; -1 if none */
     int lock_fd; /* its flock shows busd that a writer is alive; -1 if only lock_page holds it */
     void *lock_page; /* the mapping of lock_fd, for mapping.ended_generation; NULL if none */
     _Atomic bool lock_page_lost;            /* set by the guard; the word then reads as zero */

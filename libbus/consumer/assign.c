@@ -495,5 +495,8 @@ assignment_poll(struct bus_consumer *consumer, int64_t *until_ns)
     int64_t now_ns = clock_mono_ns(), next_ns = now_ns + METADATA_CHECK_MS * NS_PER_MS;
     if (next_ns < *until_ns)
         *until_ns = next_ns;
-    return assignment_needs_check(consumer, now_ns) ? check_topics(consumer) : 0;
+
+    if (!assignment_needs_check(consumer, now_ns))
+        return 0;
+    return consumer->context.must_not_wait ? -BUS_ERR_WOULD_BLOCK : check_topics(consumer);
 }

@@ -40,12 +40,17 @@ autocommit_start(struct bus_consumer *consumer)
     consumer->autocommit.next_ms = clock_mono_ms() + consumer->settings.auto_commit_interval_ms;
 }
 
-void
+int
 autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns)
 {
     if (!consumer_autocommits(consumer))
-        return;
+        return 0;
+
     if (now_ms >= consumer->autocommit.next_ms) {
+        for (size_t i = 0; consumer->context.must_not_wait && i < consumer->count; i++)
+            if (reader_may_be_deleted(consumer->readers[i]))
+                return -BUS_ERR_WOULD_BLOCK;
+
         consumer->autocommit.next_ms = now_ms + consumer->settings.auto_commit_interval_ms;
         bool each_poll = consumer->settings.auto_commit_interval_ms == 0;
         reader_detect_deletions(
@@ -56,6 +61,7 @@ autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns
     }
     if (consumer_commit_ns(consumer) < *until_ns)
         *until_ns = consumer_commit_ns(consumer);
+    return 0;
 }
 
 int

@@ -32,8 +32,11 @@ void autocommit_init(struct bus_consumer *consumer, const struct bus_config *con
 /** Schedules the first commit for auto.commit.interval.ms from now. Blocks: no. */
 void autocommit_start(struct bus_consumer *consumer);
 
-/** Starts a commit if one is due, and lowers `until_ns` to the time of the next. Blocks: no. */
-void autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns);
+/**
+ * Starts a commit if one is due, and lowers `until_ns` to the time of the next. Returns 0, or
+ * WOULD_BLOCK in bus_try_poll(). Blocks: for busd, if a fetched topic may have been deleted.
+ */
+int autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns);
 
 /**
  * Commits the readers' positions before they are released. Returns 0, or logs and returns an error

@@ -517,7 +517,7 @@ advance_queue(struct bus_consumer *consumer)
 {
     struct commit_queue *commits = &consumer->commits;
     struct commit *pending = check_results(commits);
-    if (commits->retry_ns == 0 || clock_mono_ns() < commits->retry_ns)
+    if (!commit_queue_is_due(commits))
         return pending;
     send_unsent(consumer);
     return check_results(commits);
@@ -692,7 +692,11 @@ bool
 commit_queue_dispatch(struct bus_consumer *consumer)
 {
     bool any = false;
-    advance_queue(consumer);
+    if (consumer->context.must_not_wait)
+        check_results(&consumer->commits);
+    else
+        advance_queue(consumer);
+
     for (; consumer->commits.first && consumer->commits.first->is_final; any = true)
         complete_first(consumer);
     return any;

@@ -53,6 +53,7 @@ void commit_log_failure(struct bus_consumer *consumer, int rc);
 /**
  * Sends the commits that wait for a coordinator, and runs the callbacks of completed ones. Returns
  * true if any commit completed. Thread: owner. Blocks: up to half a second, to find a coordinator.
+ * In bus_try_poll(), it sends nothing and does not block.
  */
 bool commit_queue_dispatch(struct bus_consumer *consumer);
 

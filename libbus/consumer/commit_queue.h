@@ -4,6 +4,7 @@
 #ifndef CONSUMER_COMMIT_QUEUE_H
 #define CONSUMER_COMMIT_QUEUE_H
 
+#include "base/clock.h"
 #include "base/err.h"
 
 #include <stdbool.h>
@@ -22,6 +23,13 @@ struct commit_queue {
     bool logged_failure; /* since the last successful commit */
     struct saved_error last_error; /* see commit_queue_drain() */
 };
+
+/** Returns true if it is time to send the commits that wait for a coordinator. */
+static inline bool
+commit_queue_is_due(const struct commit_queue *commits)
+{
+    return commits->retry_ns != 0 && clock_mono_ns() >= commits->retry_ns;
+}
 
 /** Lowers `until_ns` to when a poll must send the commits that wait for a coordinator. */
 static inline void

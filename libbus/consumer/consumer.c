@@ -3,6 +3,7 @@
  */
 #include "consumer/consumer.h"
 
+#include "base/array.h"
 #include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
@@ -133,6 +134,7 @@ bus_consumer_close(struct bus_consumer **consumer, int timeout_ms)
     if (old->filters) /* so that requesters learn at once that the service has lost a server */
         positions_report_now(&old->bus->positions);
     request_filter_free(&old->filters);
+    free(old->unfiltered.records);
     wait_pool_free(&old->wait.pool);
     pthread_cond_destroy(&old->watcher.changed);
     pthread_mutex_destroy(&old->watcher.lock);
@@ -351,8 +353,8 @@ poll_standalone(struct bus_consumer *consumer, int64_t *until_ns)
 {
     if (consumer_is_notified(consumer))
         consumer_ack_notification(consumer);
-    autocommit_poll(consumer, clock_mono_ms(), until_ns);
-    return assignment_poll(consumer, until_ns);
+    int rc = autocommit_poll(consumer, clock_mono_ms(), until_ns);
+    return rc < 0 ? rc : assignment_poll(consumer, until_ns);
 }
 
 /* Does the group work that precedes reading. Lowers `until_ns` to when more is due. */
@@ -369,6 +371,10 @@ poll_group(struct bus_consumer *consumer, int64_t *until_ns)
             rc = poll_standalone(consumer, until_ns);
     } while (commit_queue_dispatch(consumer) && rc == 0);
     commit_queue_lower_to_retry(&consumer->commits, until_ns);
+
+    if (consumer->context.must_not_wait && rc >= 0 &&
+        (rc > 0 || commit_queue_is_due(&consumer->commits)))
+        return -BUS_ERR_WOULD_BLOCK;
     return rc;
 }
 
@@ -463,12 +469,18 @@ poll_assigned(
     return consume_wakeup(consumer, wait, rc);
 }
 
+static uint64_t
+count_handovers(const struct bus_consumer *consumer)
+{
+    return counter_get(&consumer->counters.rebalances) +
+           counter_get(&consumer->context.lost_sessions);
+}
+
 /* Removes the requests that a server must not run. Returns the number of the other records. */
 static int
 filter_requests(struct bus_consumer *consumer, struct bus_record *records, int count)
 {
-    uint64_t handovers =
-        counter_get(&consumer->counters.rebalances) + counter_get(&consumer->context.lost_sessions);
+    uint64_t handovers = count_handovers(consumer);
     int kept = 0;
     for (const struct bus_record *record = records; record < records + count; record++) {
         enum request_action action = request_filter_check(consumer->filters, record, handovers);
@@ -485,17 +497,67 @@ filter_requests(struct bus_consumer *consumer, struct bus_record *records, int c
     return kept;
 }
 
+/*
+ * Only the requests themselves show whether the filter must query busd. If so, they are kept for
+ * the bus_poll() that follows. If they were released, two servers could pass them back and forth.
+ */
+static int
+try_poll_server(struct bus_consumer *consumer, struct bus_record *records, int max_records)
+{
+    if (!consumer->worker || consumer->unfiltered.count > 0 ||
+        !request_filter_prepare(consumer->filters))
+        return -BUS_ERR_WOULD_BLOCK;
+    if (!ARRAY_RESERVE(
+            consumer->unfiltered.records, consumer->unfiltered.capacity, (size_t)max_records))
+        return -BUS_ERR_NO_MEMORY;
+
+    int count = shared_poll(consumer, records, max_records, 0);
+    if (count <= 0)
+        return count;
+
+    for (int i = 0; i < count; i++) {
+        if (request_filter_may_block(consumer->filters, &records[i], count_handovers(consumer))) {
+            memcpy(consumer->unfiltered.records, records, (size_t)count * sizeof *records);
+            consumer->unfiltered.count = (size_t)count;
+            return -BUS_ERR_WOULD_BLOCK;
+        }
+    }
+
+    /* Many more requests may have to be skipped, and each costs a round trip. */
+    count = filter_requests(consumer, records, count);
+    return count == 0 ? -BUS_ERR_WOULD_BLOCK : count;
+}
+
+/* Gets a server's next requests, before the filter. Returns like bus_poll(). */
+static int
+poll_requests(
+    struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
+{
+    if (!consumer->worker)
+        return poll_assigned(consumer, records, max_records, timeout_ms);
+    if (consumer->unfiltered.count == 0)
+        return shared_poll(consumer, records, max_records, timeout_ms);
+
+    struct bus_record *kept = consumer->unfiltered.records;
+    size_t count = min_size(consumer->unfiltered.count, (size_t)max_records);
+    consumer->unfiltered.count -= count;
+    memcpy(records, kept, count * sizeof *kept);
+    memmove(kept, kept + count, consumer->unfiltered.count * sizeof *kept);
+    return (int)count;
+}
+
 static int
 poll_server(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
 {
     for (int64_t deadline_ns = poll_deadline_ns(timeout_ms);;) {
         if (request_filter_prepare(consumer->filters)) {
-            int rc = consumer->worker ? shared_poll(consumer, records, max_records, timeout_ms)
-                                      : poll_assigned(consumer, records, max_records, timeout_ms);
+            int rc = poll_requests(consumer, records, max_records, timeout_ms);
             if (rc <= 0 || (rc = filter_requests(consumer, records, rc)) != 0)
                 return rc;
         } else if (consumer_is_woken(consumer) || !router_pause(deadline_ns)) {
+            if (consumer->worker)
+                shared_poll_later(consumer);
             return consume_wakeup(consumer, timeout_ms != 0, 0);
         }
         if (timeout_ms > 0)
@@ -514,7 +576,9 @@ poll_in_role(
             CONSUMER_RECORDS_MAX);
     max_records = (int)min_i64(max_records, consumer->poll_records_max);
     int rc;
-    if (consumer->filters)
+    if (consumer->filters && consumer->context.must_not_wait)
+        rc = try_poll_server(consumer, records, max_records);
+    else if (consumer->filters)
         rc = poll_server(consumer, records, max_records, timeout_ms);
     else if (consumer->worker)
         rc = shared_poll(consumer, records, max_records, timeout_ms);
@@ -572,6 +636,18 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_reco
         }
     }
     return poll_in_full(consumer, records, max_records, timeout_ms);
+}
+
+int
+bus_try_poll(struct bus_consumer *consumer, struct bus_record *records, int max_records)
+{
+    consumer->context.must_not_wait = true;
+    int rc = bus_poll(consumer, records, max_records, 0);
+    consumer->context.must_not_wait = false;
+
+    if (rc == -BUS_ERR_WOULD_BLOCK)
+        return err_set(BUS_ERR_WOULD_BLOCK, "the poll may have to wait for busd: call bus_poll()");
+    return rc;
 }
 
 void

@@ -68,6 +68,10 @@ struct bus_consumer {
     struct worker *worker;          /* owned; NULL: not subscribed to a share group */
     int concurrency;                /* of the worker; 0: not declared */
     struct request_filter *filters; /* owned; NULL: not the server of a service */
+    struct { /* the requests that bus_try_poll() has taken, and left for bus_poll() to filter */
+        struct bus_record *records; /* owned */
+        size_t count, capacity;
+    } unfiltered;
     struct commit_queue commits;
     struct autocommit autocommit;
     struct consumer_rewind rewind;

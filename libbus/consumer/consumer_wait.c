@@ -204,10 +204,16 @@ read_round(struct bus_consumer *consumer, struct bus_record *records, int max)
     for (size_t left = consumer->wait.awake_count; left > 0; left--) {
         struct partition_reader *reader = consumer->wait.awake;
         consumer->wait.awake = reader->next;
+
+        reader->attachment.must_not_wait = consumer->context.must_not_wait;
         int rc = reader->paused ? reader_refresh(reader, &consumer->context)
                                 : consumer->read(reader, &consumer->context, records, max);
+        reader->attachment.must_not_wait = false;
+
         if (rc > 0) {
             consumer->last_read = reader;
+        } else if (rc == -BUS_ERR_WOULD_BLOCK) {
+            consumer->wait.awake = reader; /* otherwise a busy reader could always take its turn */
         } else if (rc < 0) {
             consumer->last_failed = reader;
             if (consumer->membership && rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
@@ -299,6 +305,11 @@ consumer_read_parked(struct bus_consumer *consumer, struct bus_record *records, 
     size_t awake_count = consumer->wait.awake_count;
     bool is_needed = awake_count < consumer->count &&
                      (!consumer->watcher.is_started || consumer->count <= ONE_SET_MAX);
+
+    /* This caller will probably sleep in bus_poll() next, which needs no scan. */
+    if (is_needed && consumer->context.must_not_wait && !consumer->watcher.is_started)
+        return -BUS_ERR_WOULD_BLOCK;
+
     for (size_t i = 0; is_needed && i < consumer->count; i++)
         if (is_parked(consumer->readers[i]) && reader_ready(consumer->readers[i], 0))
             consumer_unpark(consumer, consumer->readers[i]);

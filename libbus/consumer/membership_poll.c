@@ -82,14 +82,6 @@ apply_assignment(struct membership *membership)
     return rc;
 }
 
-/* Retries the partitions that could not be opened, without reporting the error again. */
-static void
-retry_missing(struct membership *membership, int64_t now_ms)
-{
-    if (now_ms >= membership_retry_ms(membership))
-        apply_assignment(membership);
-}
-
 static int
 run_pending_action(struct membership *membership, int64_t now_ms)
 {
@@ -101,6 +93,13 @@ run_pending_action(struct membership *membership, int64_t now_ms)
     enum member_action action = member_pending_action(member);
     pthread_cond_signal(&membership->changed);
     pthread_mutex_unlock(&membership->lock);
+
+    /* The notification is acknowledged, so the bus_poll() that follows needs another one. */
+    if (action != MEMBER_ACTION_NONE && membership->consumer->context.must_not_wait) {
+        wait_word_wake(&membership->consumer->group_word);
+        return -BUS_ERR_WOULD_BLOCK;
+    }
+
     if (action == MEMBER_ACTION_LOST)
         return membership_revoke_all(membership, BUS_LOST, 0, &(struct saved_error){0});
     if (action == MEMBER_ACTION_NONE)
@@ -133,8 +132,18 @@ membership_poll(struct membership *membership, int64_t *until_ns)
         rc = rejection_error(membership, membership->failure);
     if (rc < 0)
         return rc;
-    retry_missing(membership, now_ms);
-    autocommit_poll(consumer, now_ms, until_ns);
+
+    /* Retry the partitions that could not be opened, without reporting the error again. */
+    if (now_ms >= membership_retry_ms(membership)) {
+        if (consumer->context.must_not_wait)
+            return -BUS_ERR_WOULD_BLOCK;
+        apply_assignment(membership);
+    }
+
+    rc = autocommit_poll(consumer, now_ms, until_ns);
+    if (rc < 0)
+        return rc;
+
     int64_t lease_ms = atomic_load_explicit(&membership->lease_ms, memory_order_relaxed);
     lower_ms(until_ns, lease_ms);
     lower_ms(until_ns, membership_retry_ms(membership));

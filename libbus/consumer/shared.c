@@ -82,6 +82,14 @@ arm_fd(struct bus_consumer *consumer, uint32_t seen, int64_t due_ns)
     fd_watcher_unlock_and_wake(&consumer->watcher);
 }
 
+void
+shared_poll_later(struct bus_consumer *consumer)
+{
+    /* Acquire: pairs with wait_word_wake(). */
+    arm_fd(consumer, atomic_load_explicit(&consumer->group_word, memory_order_acquire),
+        clock_mono_ns() + settings_retry_ns(&consumer->settings));
+}
+
 int
 shared_poll(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
@@ -98,7 +106,7 @@ shared_poll(
      * that would block an event loop, which learns of the response through the descriptor anyway.
      */
     int64_t response_limit_ns = INT64_MAX;
-    if (consumer->watcher.is_started)
+    if (consumer->watcher.is_started || consumer->context.must_not_wait)
         response_limit_ns = clock_mono_ns() + NS_PER_MS;
 
     for (;;) {
@@ -117,6 +125,11 @@ shared_poll(
             break;
         wait_sleep(&set, min_i64(end_ns, poll.due_ns));
     }
+
+    /* Without a descriptor, the caller would take a result of 0 for an empty queue. */
+    if (consumer->context.must_not_wait && !consumer->watcher.is_started && poll.response_ns != 0)
+        return -BUS_ERR_WOULD_BLOCK;
+
     arm_fd(consumer, set.entries[0].seen, poll.due_ns);
     return 0;
 }

@@ -16,6 +16,9 @@ int shared_start(struct bus_consumer *consumer, const char *const *topics, size_
 int shared_poll(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms);
 
+/** Ends a poll that could not begin. The descriptor is readable again after retry.backoff.ms. */
+void shared_poll_later(struct bus_consumer *consumer);
+
 /** Implements bus_commit_sync() for a worker. */
 int shared_commit(struct bus_consumer *consumer, int64_t deadline_ns);
 

@@ -114,6 +114,9 @@ subscription_end(struct bus_consumer *consumer, int64_t deadline_ns)
         consumer->general_path_records_max =
             consumer->filters || is_under_tsan ? 0 : CONSUMER_RECORDS_MAX;
         consumer->last_read = NULL;
+        for (size_t i = 0; i < consumer->unfiltered.count; i++)
+            (void)bus_ack(consumer, &consumer->unfiltered.records[i], BUS_PUT_BACK);
+        consumer->unfiltered.count = 0;
         return worker_close(&consumer->worker, deadline_ns);
     }
     if (!consumer->membership)

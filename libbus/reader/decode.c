@@ -104,6 +104,9 @@ handle_end(struct partition_reader *reader)
 static int
 handle_failure(struct partition_reader *reader, const struct reader_context *context, int rc)
 {
+    if (reader_must_not_wait(reader))
+        return -BUS_ERR_WOULD_BLOCK;
+
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
         return reader_handle_out_of_range(reader, context);
     if (rc == CURSOR_FENCED || rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER ||

@@ -135,8 +135,20 @@ reader_move(struct partition_reader *reader, int64_t position)
 static inline void
 reader_update_deletion(struct partition_reader *reader, int rc)
 {
+    if (rc == -BUS_ERR_WOULD_BLOCK)
+        return;
     reader->deletion =
         rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION ? DELETION_DETECTED : DELETION_NONE;
+}
+
+/**
+ * Returns true during a read for bus_try_poll(). Each step that may wait for busd then returns
+ * WOULD_BLOCK before it changes anything, so that the next read comes to the same step.
+ */
+static inline bool
+reader_must_not_wait(const struct partition_reader *reader)
+{
+    return reader->attachment.must_not_wait;
 }
 
 /** Sets the reader's source, and nothing else of its state. Thread: owner. */

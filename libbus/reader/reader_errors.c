@@ -19,6 +19,9 @@ enum { PAUSED_RETRY_MS = 1000 }; /* backoff for a paused reader */
 int
 reader_reattach(struct partition_reader *reader, const struct reader_context *context, bool fenced)
 {
+    if (reader_must_not_wait(reader))
+        return -BUS_ERR_WOULD_BLOCK;
+
     int rc = reader_attach(reader, context);
     if (rc == -BUS_ERR_PARTITION_OFFLINE) {
         /* busd is probably replacing the control page. Report it only if it lasts. */
@@ -127,6 +130,13 @@ reader_handle_corruption(struct partition_reader *reader, const struct reader_co
 {
     if (reader_find_fault(reader, RECORDS_FINISHED))
         return reader_handle_fault(reader);
+
+    /* The next read must find the corruption again, so it must not back off. */
+    if (reader_must_not_wait(reader)) {
+        reader->retry_ns = 0;
+        return -BUS_ERR_WOULD_BLOCK;
+    }
+
     /* busd has an index of transactions, and so may not need the marker. */
     if (reader->source != SOURCE_LOCAL || reader->iter_state == ITER_UNDECIDED)
         return leave_corrupt_replica(reader);
@@ -215,6 +225,9 @@ reader_refresh(struct partition_reader *reader, const struct reader_context *con
     if (!is_stale(reader) || reader->deletion != DELETION_NONE || reader->lacks_position ||
         clock_mono_ns() < reader->next_refresh_ns)
         return 0;
+    if (reader_must_not_wait(reader))
+        return -BUS_ERR_WOULD_BLOCK;
+
     int rc = reader->source == SOURCE_LEADER
                  ? reader_update_route(reader, reader_deadline_ns(reader->attachment.bus))
                  : reader_reattach(reader, context, reader_is_fenced(reader));

@@ -96,14 +96,20 @@ reader_update_route(struct partition_reader *reader, int64_t deadline_ns)
     return 0;
 }
 
+bool
+reader_may_be_deleted(const struct partition_reader *reader)
+{
+    bool has_page = reader->source != SOURCE_LEADER && !reader_is_fenced(reader);
+    return reader->source != SOURCE_LOCAL && !has_page && reader->deletion == DELETION_NONE &&
+           reader_route_is_stale(reader);
+}
+
 void
 reader_detect_deletions(struct partition_reader *const *readers, size_t count, int64_t deadline_ns)
 {
     for (size_t i = 0; i < count; i++) {
         struct partition_reader *reader = readers[i];
-        bool has_page = reader->source != SOURCE_LEADER && !reader_is_fenced(reader);
-        if (reader->source == SOURCE_LOCAL || has_page || reader->deletion != DELETION_NONE ||
-            !reader_route_is_stale(reader))
+        if (!reader_may_be_deleted(reader))
             continue;
         struct partition_route route;
         int rc = router_find_leader(
@@ -138,6 +144,9 @@ reader_start_fetching(struct partition_reader *reader)
 int
 reader_check_replica(struct partition_reader *reader)
 {
+    if (reader_must_not_wait(reader))
+        return -BUS_ERR_WOULD_BLOCK;
+
     int rc = reader_update_route(reader, reader_deadline_ns(reader->attachment.bus));
     if (rc < 0)
         return reader_fail(reader, rc);
@@ -536,20 +545,27 @@ handle_fetch_error(struct partition_reader *reader, const struct reader_context 
 }
 
 /*
- * Requests a mirror if the batches just read have reached the leader's end. A reader of old records
- * thus starts no second transfer, and an idle partition costs no requests. The delay also grows
- * after a success, because a mirror may end at once, as it does at each batch that is too large.
+ * Returns true if the batches just read have reached the leader's end. A reader of old records thus
+ * starts no second transfer, and an idle partition costs no requests.
+ */
+static bool
+is_mirror_due(
+    const struct partition_reader *reader, const struct reader_context *context, int64_t now_ns)
+{
+    /* A mirror does not know how far the leader has flushed. */
+    if (reader->route.is_local_in_sync || context->isolation == CURSOR_DURABLE)
+        return false;
+    return reader->position >= reader->known_end && now_ns >= reader->mirror_backoff.due_ns &&
+           reader->jump.end == 0 && !attachment_layout_differs(context->bus);
+}
+
+/*
+ * The delay also grows after a success, because a mirror may end at once, as it does at each batch
+ * that is too large.
  */
 static void
-try_mirror(struct partition_reader *reader, const struct reader_context *context)
+try_mirror(struct partition_reader *reader, const struct reader_context *context, int64_t now_ns)
 {
-    int64_t now_ns = clock_mono_ns();
-    /* A mirror does not know how far the leader has flushed. */
-    if (reader->route.is_local_in_sync || context->isolation == CURSOR_DURABLE ||
-        reader->position < reader->known_end || now_ns < reader->mirror_backoff.due_ns)
-        return;
-    if (attachment_layout_differs(context->bus))
-        return;
     if (now_ns - reader->mirror_backoff.due_ns > MIRROR_RETRY_MS_MAX * NS_PER_MS)
         reader->mirror_backoff.delay_ns = 0;
     backoff_fail(&reader->mirror_backoff, now_ns, MIRROR_RETRY_MS_MIN * NS_PER_MS,
@@ -563,8 +579,8 @@ try_mirror(struct partition_reader *reader, const struct reader_context *context
 static bool
 is_attach_due(const struct partition_reader *reader, int64_t now_ns)
 {
-    return now_ns >= reader->next_attach_ns && reader->jump.end == 0 &&
-           !attachment_layout_differs(reader->attachment.bus);
+    return reader->route.is_local_in_sync && now_ns >= reader->next_attach_ns &&
+           reader->jump.end == 0 && !attachment_layout_differs(reader->attachment.bus);
 }
 
 int
@@ -572,14 +588,20 @@ reader_refill(struct partition_reader *reader, struct reader_context *context)
 {
     struct fetch_state *fetch = &reader->fetch;
     bool has_read = fetch->batches != NULL;
+    bool is_stale = reader_route_is_stale(reader);
+    int64_t now_ns = clock_mono_ns();
+
+    bool may_attach =
+        is_attach_due(reader, now_ns) || (has_read && is_mirror_due(reader, context, now_ns));
+    if (reader_must_not_wait(reader) && (is_stale || may_attach || fetch->status == FETCH_FAILED))
+        return -BUS_ERR_WOULD_BLOCK;
+
     if (has_read) {
         fetch_state_drop_batches(fetch);
         reader->waiting_since_ns = 0;
         fetcher_wake(&context->fetcher);
     }
-    int rc = reader_route_is_stale(reader)
-                 ? reader_update_route(reader, reader_deadline_ns(reader->attachment.bus))
-                 : 0;
+    int rc = is_stale ? reader_update_route(reader, reader_deadline_ns(reader->attachment.bus)) : 0;
     if (rc < 0)
         return reader_fail(reader, rc);
     if (fetch->status == FETCH_FAILED)
@@ -589,13 +611,13 @@ reader_refill(struct partition_reader *reader, struct reader_context *context)
         apply_epoch_end(reader, fetch->divergence, may_rewind(context));
         return 1;
     }
-    if (reader->route.is_local_in_sync && is_attach_due(reader, clock_mono_ns())) {
+    if (is_attach_due(reader, now_ns)) {
         /* If this fails, Fetch either works or reports the same error. */
         (void)reader_attach(reader, context);
         reader->next_attach_ns = clock_mono_ns() + ATTACH_RETRY_MS * NS_PER_MS;
     }
-    if (has_read && reader->source == SOURCE_LEADER && reader->jump.end == 0)
-        try_mirror(reader, context);
+    if (has_read && reader->source == SOURCE_LEADER && is_mirror_due(reader, context, now_ns))
+        try_mirror(reader, context, now_ns);
     if (fetch->status == FETCH_ACTIVE)
         return 0;
     fetcher_wake(&context->fetcher); /* also to close a connection that is no longer needed */
@@ -612,6 +634,5 @@ bool
 reader_fetch_ready(const struct partition_reader *reader, int64_t now_ns)
 {
     return reader->fetch.batches || reader->fetch.status != FETCH_ACTIVE ||
-           reader_route_is_stale(reader) ||
-           (reader->route.is_local_in_sync && is_attach_due(reader, now_ns));
+           reader_route_is_stale(reader) || is_attach_due(reader, now_ns);
 }

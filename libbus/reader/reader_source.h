@@ -41,6 +41,9 @@ bool reader_route_is_stale(const struct partition_reader *reader);
  */
 int reader_update_route(struct partition_reader *reader, int64_t deadline_ns);
 
+/** Returns true if reader_detect_deletions() must query busd for this reader. */
+bool reader_may_be_deleted(const struct partition_reader *reader);
+
 /**
  * Marks the readers whose topic was deleted since they last read, and that have no control page to
  * say so. Call it before a commit. Keeps their records valid. Blocks: until `deadline_ns`.

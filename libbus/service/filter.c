@@ -79,11 +79,17 @@ request_filter_free(struct request_filter **list)
     }
 }
 
+static bool
+has_passed(int64_t since_ms, int64_t now_ms, int64_t interval_ms)
+{
+    return since_ms == 0 || now_ms < since_ms || now_ms - since_ms >= interval_ms;
+}
+
 /* Returns true, and restarts the interval, if it has passed. */
 static bool
 restart_if_due(int64_t *since_ms, int64_t now_ms, int64_t interval_ms)
 {
-    bool is_due = *since_ms == 0 || now_ms < *since_ms || now_ms - *since_ms >= interval_ms;
+    bool is_due = has_passed(*since_ms, now_ms, interval_ms);
     if (is_due)
         *since_ms = now_ms;
     return is_due;
@@ -116,12 +122,26 @@ request_filter_prepare(struct request_filter *list)
 {
     for (struct request_filter *filter = list; filter; filter = filter->next) {
         filter->has_loaded_in_poll = filter->has_updated_in_poll = filter->may_lack_locks = false;
-        if (filter->state == RECEIPTS_UNKNOWN && conn_is_connected(filter->context->bus->conn))
+        if (filter->state == RECEIPTS_UNKNOWN && !filter->context->must_not_wait &&
+            conn_is_connected(filter->context->bus->conn))
             load_receipts(filter, RECEIPTS_BEFORE_DELIVERY);
         if (filter->state == RECEIPTS_UNKNOWN)
             return false;
     }
     return true;
+}
+
+/* Returns true if the leader's clock must be queried before a request's deadline is checked. */
+static bool
+needs_skew(
+    const struct request_filter *filter, const struct envelope_value *deadline, int64_t now_ms)
+{
+    if (deadline->size != sizeof(int64_t))
+        return false;
+
+    bool seems_expired = bytes_get_i64(deadline->bytes) <= now_ms + filter->skew_ms;
+    return has_passed(
+        filter->measured_ms, now_ms, seems_expired ? SKEW_VALID_TO_SKIP_MS : SKEW_VALID_TO_RUN_MS);
 }
 
 static bool
@@ -132,9 +152,7 @@ has_expired(struct request_filter *filter, const struct bus_record *record,
         return false;
     struct bus *bus = filter->context->bus;
     int64_t deadline_ms = bytes_get_i64(deadline->bytes);
-    int64_t valid_ms =
-        deadline_ms <= now_ms + filter->skew_ms ? SKEW_VALID_TO_SKIP_MS : SKEW_VALID_TO_RUN_MS;
-    if (restart_if_due(&filter->measured_ms, now_ms, valid_ms)) {
+    if (needs_skew(filter, deadline, now_ms)) {
         service_measure_skew(bus, filter->service, reader_deadline_ns(bus), &filter->skew_ms);
         filter->measured_ms = now_ms = clock_wall_coarse_ms();
     }
@@ -169,25 +187,55 @@ is_recent(int64_t then_ms, int64_t now_ms)
     return then_ms > now_ms - LATE_MS && then_ms < now_ms + LATE_MS;
 }
 
-/*
- * Reads the new receipts if another server may have had the request, although this is a first
- * delivery. Either the request precedes this server's takeover, or it may have been so long on its
- * way here that the group has delivered it again. Returns true if it may have blocked, and replaced
- * `partition`.
- */
+/* Returns true if a request has been so long on its way that the group may have repeated it. */
 static bool
-update_receipts(struct request_filter *filter, struct answered_partition *partition,
+is_late(const struct request_filter *filter, const struct answered_partition *partition,
     const struct bus_record *record, int64_t now_ms)
 {
-    const struct reader_context *context = filter->context;
-    bool is_late = !is_recent(partition->seen_ms, now_ms) &&
-                   !is_recent(record->timestamp_ms, now_ms + filter->skew_ms);
-    bool is_first = partition->backlog_end == 0;
-    if (!is_first && !is_late &&
-        record->offset >= max_i64(partition->backlog_end, partition->next_offset))
+    return !is_recent(partition->seen_ms, now_ms) &&
+           !is_recent(record->timestamp_ms, now_ms + filter->skew_ms);
+}
+
+/* Returns true if a request may have been delivered before, so that all receipts must be read. */
+static bool
+needs_reload(
+    const struct request_filter *filter, const struct bus_record *record, uint64_t handovers)
+{
+    uint32_t deliveries = record->private_bits; /* 0 unless the consumer is a worker */
+    if (deliveries > 1 || handovers != filter->handovers)
+        return true;
+
+    const struct answered_partition *partition = find_partition(filter, record->partition);
+    if (!partition)
+        return filter->answered.count > 0;
+    return deliveries == 0 && record->offset < partition->next_offset;
+}
+
+/*
+ * Returns true if another server may have had the request, although this is a first delivery.
+ * Either the request precedes this server's takeover, or it is late.
+ */
+static bool
+needs_update(const struct request_filter *filter, const struct bus_record *record, int64_t now_ms)
+{
+    const struct answered_partition *partition = find_partition(filter, record->partition);
+    if (!partition || filter->state == RECEIPTS_UNKNOWN || filter->answered.reply_count == 0)
         return false;
+
+    return partition->backlog_end == 0 || is_late(filter, partition, record, now_ms) ||
+           record->offset < max_i64(partition->backlog_end, partition->next_offset);
+}
+
+/* Reads the new receipts. This may replace the filter's partitions. */
+static void
+update_receipts(struct request_filter *filter, const struct bus_record *record, int64_t now_ms)
+{
+    const struct reader_context *context = filter->context;
+    struct answered_partition *partition = &filter->answered.partitions[record->partition];
+    bool was_late = is_late(filter, partition, record, now_ms);
+
     int rc = 0;
-    if (is_first) { /* the takeover is complete only now */
+    if (partition->backlog_end == 0) { /* the takeover is complete only now */
         rc = answered_find_log_end(&filter->answered, context, filter->service, record->partition);
         partition->backlog_end = partition->log_end;
     }
@@ -195,10 +243,24 @@ update_receipts(struct request_filter *filter, struct answered_partition *partit
         rc = answered_update(
             &filter->answered, context, filter->service, bus_request_deadline_ns(context->bus));
     filter->has_updated_in_poll = true;
-    filter->may_lack_locks |= rc == ANSWERED_GAP && is_late && record->private_bits > 0;
+    filter->may_lack_locks |= rc == ANSWERED_GAP && was_late && record->private_bits > 0;
     if (rc < 0) /* the reply topic may be a new one; the load reports an error that lasts */
         reload_receipts(filter, record);
-    return true;
+}
+
+bool
+request_filter_may_block(
+    struct request_filter *list, const struct bus_record *record, uint64_t handovers)
+{
+    const struct request_filter *filter = find_filter(list, record->topic);
+    if (!filter)
+        return false;
+
+    struct envelope envelope;
+    envelope_from_record(&envelope, record);
+    int64_t now_ms = clock_wall_coarse_ms();
+    return needs_reload(filter, record, handovers) || needs_update(filter, record, now_ms) ||
+           needs_skew(filter, &envelope.fields[ENVELOPE_DEADLINE], now_ms);
 }
 
 enum request_action
@@ -211,24 +273,20 @@ request_filter_check(
     struct envelope envelope;
     envelope_from_record(&envelope, record);
     if (!envelope.fields[ENVELOPE_CORRELATION_ID].bytes)
-        return REQUEST_RUN;                     /* the reply then reports that it is no request */
-    uint32_t deliveries = record->private_bits; /* 0 unless the consumer is a worker */
-    struct answered_partition *partition = find_partition(filter, record->partition);
-    bool may_be_repeated = deliveries > 1 || handovers != filter->handovers ||
-                           (partition ? deliveries == 0 && record->offset < partition->next_offset
-                                      : filter->answered.count > 0);
-    if (may_be_repeated && !filter->has_loaded_in_poll) {
+        return REQUEST_RUN; /* the reply then reports that it is no request */
+
+    if (needs_reload(filter, record, handovers) && !filter->has_loaded_in_poll) {
         filter->handovers = handovers;
         reload_receipts(filter, record);
-        partition = find_partition(filter, record->partition);
     }
     int64_t now_ms = clock_wall_coarse_ms();
-    bool can_update =
-        partition && filter->state != RECEIPTS_UNKNOWN && filter->answered.reply_count > 0;
-    if (can_update && update_receipts(filter, partition, record, now_ms)) {
-        partition = find_partition(filter, record->partition);
+    if (needs_update(filter, record, now_ms)) {
+        update_receipts(filter, record, now_ms);
         now_ms = clock_wall_coarse_ms();
     }
+
+    uint32_t deliveries = record->private_bits;
+    struct answered_partition *partition = find_partition(filter, record->partition);
     /* After a release, the leader delivers the request again only if it is unfinished. */
     if (filter->state == RECEIPTS_UNKNOWN || filter->may_lack_locks)
         return REQUEST_DEFER;

@@ -27,7 +27,8 @@ void request_filter_free(struct request_filter **list);
 
 /**
  * Call it before each poll. Returns false if the consumer must not read, because the receipts are
- * unavailable at present. Blocks: up to `request.timeout.ms` until they have been read.
+ * unavailable at present. Blocks: up to `request.timeout.ms` until they have been read, except
+ * in bus_try_poll().
  */
 bool request_filter_prepare(struct request_filter *list);
 
@@ -43,6 +44,10 @@ enum request_action {
  * and then up to half a second for the leader's clock.
  */
 enum request_action request_filter_check(
+    struct request_filter *list, const struct bus_record *record, uint64_t handovers);
+
+/** Returns true if request_filter_check() may query busd if it is called now. Blocks: no. */
+bool request_filter_may_block(
     struct request_filter *list, const struct bus_record *record, uint64_t handovers);
 
 #endif

@@ -19,7 +19,8 @@ fail_moved(void)
 
 /* Maps the shm generation in which the records were acquired. */
 static int
-attach(struct partition_reader *reader, const struct worker_partition *partition)
+attach(const struct worker_context *context, struct partition_reader *reader,
+    const struct worker_partition *partition)
 {
     struct attachment *attachment = &reader->attachment;
     uint32_t generation = (uint32_t)partition->unread.location.generation;
@@ -27,6 +28,9 @@ attach(struct partition_reader *reader, const struct worker_partition *partition
         !attachment_is_stale(attachment) && !attachment_is_fenced(attachment) &&
         !reader_has_fault(reader))
         return 0;
+    if (context->readers->must_not_wait)
+        return -BUS_ERR_WOULD_BLOCK;
+
     reader->iter_state = ITER_BETWEEN_BATCHES;
     cursor_fini(&reader->cursor);
     cursor_init(&reader->cursor, &attachment->mapping, 0, CURSOR_UNCOMMITTED);
@@ -63,7 +67,6 @@ begin_unread(struct worker_context *context, struct worker_partition *partition)
         partition->reader = reader_new(context->readers, partition->topic, partition->index);
     if (!(reader = partition->reader))
         return -BUS_ERR_NO_MEMORY;
-    unread->is_begun = true;
     if (unread->batches) {
         reader_set_source(reader, SOURCE_LEADER);
         fetch_state_drop_batches(&reader->fetch);
@@ -73,7 +76,7 @@ begin_unread(struct worker_context *context, struct worker_partition *partition)
         unread->batches = NULL;
         return 0;
     }
-    int rc = attach(reader, partition);
+    int rc = attach(context, reader, partition);
     int64_t first = unread->ranges[0].first;
     /* A worker that takes the records of a large batch one at a time decodes it only once. */
     if (rc < 0 || (reader->iter_state == ITER_IN_BATCH && first >= reader->position &&
@@ -309,8 +312,16 @@ unread_read(struct worker_context *context, struct worker_partition *partition,
     struct unread *unread = &partition->unread;
     release_faulty_jobs(context, partition, now_ns);
     int rc = unread->is_begun ? 0 : begin_unread(context, partition);
+    bool is_begun = unread->is_begun = rc == 0;
+    if (is_begun) {
+        partition->reader->attachment.must_not_wait = context->readers->must_not_wait;
+        rc = read_batches(&read);
+    }
+    if (rc == -BUS_ERR_WOULD_BLOCK) /* only the first batch of a read can need busd */
+        return rc;
+
     int64_t failed_end = 0;
-    if (rc == 0 && (rc = read_batches(&read)) < 0 && read.count == 0 &&
+    if (is_begun && read.count == 0 &&
         (rc == -BUS_ERR_CORRUPT_MESSAGE || rc == -BUS_ERR_UNSUPPORTED_CODEC))
         failed_end = max_i64(partition->reader->batch_next, unread->ranges[unread->at].first + 1);
     if (rc < 0) {

@@ -198,10 +198,10 @@ read_unread(struct worker *worker, struct worker_poll *poll, int max_records, in
         struct session *session = find_session(worker, partition->leader);
         rc = unread_read(context, partition, poll->records, max_records, now_ns);
         poll->reader = rc > 0 ? partition->reader : NULL;
-        if (rc < 0)
-            session_back_off(session, now_ns);
-        else
+        if (rc >= 0)
             session->backoff.delay_ns = 0;
+        else if (rc != -BUS_ERR_WOULD_BLOCK)
+            session_back_off(session, now_ns);
         if (err_is_in(rc, ERRS_TRANSIENT | ERRS_UNKNOWN_TOPIC | ERRS_OFFLINE))
             rc = 0;
         worker_wake_thread(context);

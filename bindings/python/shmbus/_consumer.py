@@ -3,9 +3,12 @@
 
 from __future__ import annotations
 
+import contextlib
+import contextvars
 import itertools
 import math
 import os
+import threading
 import time
 from typing import Any, AsyncIterator, Callable, Iterable, Iterator, Mapping, Optional, TypeVar
 
@@ -41,6 +44,8 @@ T = TypeVar("T")
 RebalanceCallback = Callable[["Consumer", list[TopicPartition]], object]
 
 YIELD_INTERVAL = 0.001  # how long a consumer with a backlog keeps the event loop to itself
+BUSD_WAIT = 0.5  # how long a coroutine's poll waits for a response, whatever its timeout
+NO_WAIT = -1  # the timeout of a native poll that returns None instead of waiting for busd
 
 # The native consumer tracks the current message of each loop by an id; see src/unhandled.h.
 NO_LOOP = 0
@@ -98,7 +103,8 @@ class Consumer:
         self._is_rebalancing = False
         self._async_waiters: set[Callable[[], object]] = set()
         self._next_yield = 0.0
-        self._worker = Worker()
+        self._worker = Worker(lingers=True)
+        self._poll_error: BaseException | None = None  # of the worker, for the next coroutine
 
     def __enter__(self) -> Consumer:
         return self
@@ -114,7 +120,7 @@ class Consumer:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        await result_of(self._worker.submit(self.__exit__, kind), "closing a consumer")
+        await self._call_on_worker("closing a consumer", self.__exit__, kind)
 
     @property
     def connected(self) -> bool:
@@ -157,7 +163,7 @@ class Consumer:
 
     async def close_async(self, timeout: float | None = None) -> None:
         """Like close(), but on another thread, which also runs the callbacks."""
-        await result_of(self._worker.submit(self.close, timeout), "closing a consumer")
+        await self._call_on_worker("closing a consumer", self.close, timeout)
 
     # ---- reading --------------------------------------------------------------------------------
 
@@ -175,8 +181,13 @@ class Consumer:
         Returns as soon as there are any. They are from one partition, so ask again even if there
         are fewer than requested.
         """
-        deadline = deadline_of(timeout)
-        wait_ms = WAIT_SLICE_MS if deadline == math.inf else slice_ms(deadline)
+        # deadline_of() and slice_ms() would cost as much as a poll that finds a message.
+        deadline, wait_ms = math.inf, WAIT_SLICE_MS
+        if timeout is not None and timeout >= 0:
+            deadline = time.monotonic() + timeout
+            if timeout * 1000 < wait_ms:
+                wait_ms = math.ceil(timeout * 1000)
+
         while True:
             # Before the poll, because an exception after it would lose the messages.
             forward_logs(self._connection)
@@ -187,7 +198,7 @@ class Consumer:
                 self._native.abandon(NO_LOOP)
                 raise
             if messages or self.stopped or not (wait_ms := slice_ms(deadline)):
-                return messages
+                return messages or []
 
     def __iter__(self) -> Iterator[Message]:
         if self.closed:
@@ -219,7 +230,7 @@ class Consumer:
 
     async def poll_async(self, timeout: float | None = None) -> Message | None:
         """Like poll(), but waits in the asyncio event loop. Cancelling it loses no message."""
-        messages = await self.consume_async(1, timeout)
+        messages = await self._poll_async(1, deadline_of(timeout), NO_LOOP)
         return messages[0] if messages else None
 
     async def consume_async(
@@ -230,19 +241,66 @@ class Consumer:
 
     async def _poll_async(self, count: int, deadline: float, loop_id: int) -> list[Message]:
         self._native.finish(loop_id)  # at once, because the task may be cancelled in any wait
-        if time.monotonic() >= self._next_yield:
+        has_yielded = time.monotonic() >= self._next_yield
+        if has_yielded:
             await self._wait_readable(0)
+
         while True:
-            while self._worker:  # a poll would block the event loop until a commit has returned
+            while self._worker:  # a commit must not cover the messages of a later poll
                 if not await self._worker.wait(deadline):
                     return []
+            self._raise_poll_error()
+            if has_yielded:
+                self._next_yield = time.monotonic() + YIELD_INTERVAL
+
             forward_logs(self._connection)
-            messages = self._native.poll(self._on_event, count, 0, loop_id)
-            if messages or self.stopped or time.monotonic() >= deadline:
+            messages = self._native.poll(self._on_event, count, NO_WAIT, loop_id)
+            if messages:
                 return messages
 
+            has_yielded = True
+            if messages is None and await self._poll_ahead(count, deadline):
+                continue
+            if self.stopped or time.monotonic() >= deadline:
+                return []
+
             forward_logs(self._connection)  # the poll may have logged why it has to wait
-            await self._wait_readable(deadline)
+            if not self._worker:
+                await self._wait_readable(deadline)
+
+    async def _poll_ahead(self, count: int, deadline: float) -> bool:
+        """Has the worker make a poll that needs busd. Returns whether it has kept any messages."""
+        import asyncio
+
+        listener = _LoopListener(self)
+        timeout = None if deadline == math.inf else max(deadline - time.monotonic(), BUSD_WAIT)
+
+        def poll() -> bool:
+            try:
+                return self._native.poll_ahead(listener, count)
+            except BaseException as error:
+                self._poll_error = error
+                return False
+
+        self._next_yield = 0.0
+        future, has_ended = self._worker.submit(poll), False
+        try:
+            await asyncio.wait([asyncio.wrap_future(future)], timeout=timeout)
+            has_ended = future.done()
+        finally:
+            # With more calls queued, the task has to wait again, and may be cancelled then.
+            if not has_ended or self._worker:
+                self._worker.submit(self._native.expire_kept)
+
+        self._raise_poll_error()
+        return has_ended and future.result()
+
+    def _raise_poll_error(self) -> None:
+        if self._poll_error is not None:
+            try:
+                raise self._poll_error
+            finally:
+                self._poll_error = None
 
     def __aiter__(self) -> AsyncIterator[Message]:
         if self.closed:
@@ -265,7 +323,10 @@ class Consumer:
 
             # The event loop needs its own descriptor, since close() may come at any time.
             fd = self._native.duplicate_fd()
-            timer = loop.call_later(min(deadline - time.monotonic(), 3600), ready.set)
+            timer = None
+            if deadline != math.inf:
+                timer = loop.call_later(min(deadline - time.monotonic(), 3600), ready.set)
+
             self._async_waiters.add(wake)
             try:
                 loop.add_reader(fd, ready.set)
@@ -273,10 +334,10 @@ class Consumer:
                     await ready.wait()
             finally:
                 self._async_waiters.discard(wake)
-                timer.cancel()
+                if timer:
+                    timer.cancel()
                 loop.remove_reader(fd)
                 os.close(fd)
-        self._next_yield = time.monotonic() + YIELD_INTERVAL
 
     # ---- choosing partitions --------------------------------------------------------------------
 
@@ -439,7 +500,7 @@ class Consumer:
         Commits take effect in the order in which they started. Cancelling one does not withdraw it;
         a failure is then logged.
         """
-        await result_of(self._worker.submit(self.commit, message, offsets), "a commit")
+        await self._call_on_worker("a commit", self.commit, message, offsets)
 
     def committed(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
         """Returns the group's committed offsets, with OFFSET_INVALID where there is none."""
@@ -492,6 +553,10 @@ class Consumer:
         if self._native.in_callback():
             return function(*arguments)
         return interruptible(function, *arguments)
+
+    async def _call_on_worker(self, what: str, function: Callable[..., T], *arguments: Any) -> T:
+        self._next_yield = 0.0  # so that no `async for` polls before this call
+        return await result_of(self._worker.submit(function, *arguments), what)
 
     def _is_assigned(self, topic: str, partition: int) -> bool:
         try:
@@ -560,6 +625,45 @@ class Consumer:
                     self._assignment -= changed
 
 
+class _LoopListener:
+    """Runs the callbacks of another thread's poll on the event loop, whose objects they may use."""
+
+    def __init__(self, consumer: Consumer) -> None:
+        import asyncio
+
+        self._consumer = consumer
+        self._loop = asyncio.get_running_loop()
+        self._thread = threading.get_ident()
+        self._context = contextvars.copy_context()
+
+    def __call__(self, *event: Any) -> None:
+        native = self._consumer._native
+        claim, has_ended = threading.Lock(), threading.Event()
+        errors: list[BaseException] = []
+
+        def run_once() -> None:
+            if not claim.acquire(blocking=False):
+                return
+            try:
+                native.call_as_owner(lambda: self._consumer._on_event(*event))
+            except BaseException as error:
+                errors.append(error)
+            finally:
+                has_ended.set()
+
+        with contextlib.suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(run_once, context=self._context)
+
+        # The loop may have ended, or be waiting for this poll, as in a close() after a cancellation.
+        # It would then never run the callback, so this thread does.
+        while not has_ended.wait(WAIT_SLICE_MS / 1000):
+            may_be_blocked = native.has_waiters() or threading.get_ident() == self._thread
+            if may_be_blocked or not self._loop.is_running():
+                run_once()
+        if errors:
+            raise errors.pop()
+
+
 class _AsyncLoop:
     """The iterator of `async for`.
 
@@ -582,10 +686,17 @@ class _AsyncLoop:
         return self
 
     async def __anext__(self) -> Message:
+        consumer = self._consumer
         try:
-            if messages := await self._consumer._poll_async(1, math.inf, self._id):
+            # Within a backlog, a second coroutine would cost as much as the poll.
+            if time.monotonic() < consumer._next_yield:
+                forward_logs(consumer._connection)
+                if messages := consumer._native.poll(consumer._on_event, 1, NO_WAIT, self._id):
+                    return messages[0]
+
+            if messages := await consumer._poll_async(1, math.inf, self._id):
                 return messages[0]
         except Error as error:
-            if not (self._consumer.closed and error.code == ErrorCode.WRONG_STATE):
+            if not (consumer.closed and error.code == ErrorCode.WRONG_STATE):
                 raise
         raise StopAsyncIteration

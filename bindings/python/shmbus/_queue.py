@@ -6,10 +6,10 @@ from __future__ import annotations
 import functools
 from typing import Any, AsyncIterator, Callable, Iterator, Mapping
 
-from ._client import keeping_exception, logger
+from ._client import ErrorCode, closed_error, keeping_exception, logger
 from ._consumer import Consumer
 from ._job import Job, UnansweredJobs
-from ._native import Message
+from ._native import Error, Message
 from ._runner import Runner, call_on_thread
 
 
@@ -88,8 +88,15 @@ class Queue:
         return (self._new_job(message) for message in self._consumer)
 
     async def __aiter__(self) -> AsyncIterator[Job]:
-        async for message in self._consumer:
-            yield self._new_job(message)
+        # The consumer's own iterator polls twice before it waits, which for a worker is not cheap.
+        if self._consumer.closed:
+            raise closed_error("queue")
+        try:
+            while messages := await self._consumer.consume_async():
+                yield self._new_job(messages.pop())
+        except Error as error:
+            if not (self._consumer.closed and error.code == ErrorCode.WRONG_STATE):
+                raise
 
     @property
     def connected(self) -> bool:

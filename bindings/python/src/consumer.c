@@ -9,7 +9,12 @@
 #include <setjmp.h>
 #include <unistd.h>
 
-enum { RECORDS_MAX = 100000 }; /* the limit of bus_poll() */
+enum {
+    RECORDS_MAX = 100000, /* the limit of bus_poll() */
+    NO_WAIT = -1,         /* as the timeout of a poll: not even for busd or another thread */
+    KEEP_MS = 500,        /* see consumer_expire_kept() */
+    JOB_WAIT_MS = 20,     /* see consumer_poll_ahead() */
+};
 
 /* Where the owner is. A call that is allowed in one state is also allowed in the later ones. */
 enum state {
@@ -42,7 +47,21 @@ struct consumer {
     struct bus_record *records;
     int capacity; /* of `records` */
     struct unhandled unhandled;
+
+    /* The first `records` that poll_ahead() has kept for the next poll. They are marked as
+     * unhandled, so no position or commit includes them. */
+    int kept_count;
+    int64_t kept_until_ms;
 };
+
+/* Leaves the kept records to be read again. */
+static void
+drop_kept(struct consumer *self)
+{
+    for (int i = 0; self->is_worker && i < self->kept_count; i++)
+        (void)bus_ack(self->handle, &self->records[i], BUS_PUT_BACK);
+    self->kept_count = 0;
+}
 
 /* ---- turns ----------------------------------------------------------------------------------- */
 
@@ -92,6 +111,16 @@ static bool
 enter(struct consumer *self, enum state needed, enum state *outer)
 {
     return check_not_inherited(self->forks) && await_turn(self) && take_turn(self, needed, outer);
+}
+
+/* Like enter(), for a call that may change which records come next. */
+static bool
+enter_to_move(struct consumer *self, enum state needed, enum state *outer)
+{
+    if (!enter(self, needed, outer))
+        return false;
+    drop_kept(self);
+    return true;
 }
 
 static void
@@ -182,9 +211,26 @@ on_reset(void *context, const char *topic, int32_t partition, int64_t from, int6
     finish_callback(self, IN_CALL, args, gil);
 }
 
+/* call_as_owner(function) runs a callback on this thread, while the owner's listener waits. */
+static PyObject *
+consumer_call_as_owner(struct consumer *self, PyObject *function)
+{
+    pthread_t owner = self->owner;
+    self->owner = pthread_self();
+    PyObject *result = PyObject_CallObject(function, NULL);
+    self->owner = owner;
+    return result;
+}
+
+static PyObject *
+consumer_has_waiters(struct consumer *self, PyObject *Py_UNUSED(args))
+{
+    return PyBool_FromLong(self->waiters > 0);
+}
+
 /* A call of libbus that may run callbacks. */
 struct call {
-    enum { POLL, UNSUBSCRIBE, CLOSE } function;
+    enum { TRY_POLL, POLL, UNSUBSCRIBE, CLOSE } function;
     int max_records, timeout_ms;
 };
 
@@ -194,6 +240,8 @@ run_call(struct consumer *self, const struct call *call)
 {
     if (setjmp(self->dispatch->leave_library) != 0)
         return 0;
+    if (call->function == TRY_POLL)
+        return bus_try_poll(self->handle, self->records, call->max_records);
     if (call->function == POLL)
         return bus_poll(self->handle, self->records, call->max_records, call->timeout_ms);
     if (call->function == UNSUBSCRIBE)
@@ -203,7 +251,7 @@ run_call(struct consumer *self, const struct call *call)
     return bus_consumer_close(&handle, call->timeout_ms);
 }
 
-/* Runs a call without the GIL. Sets `*count` to the records polled, even if a callback failed. */
+/* Sets `*count` to the records polled, even if a callback failed, or to -1 after WOULD_BLOCK. */
 static bool
 dispatch_call(struct consumer *self, PyObject *listener, const struct call *call, int *count)
 {
@@ -214,14 +262,25 @@ dispatch_call(struct consumer *self, PyObject *listener, const struct call *call
 
     /* Each of these calls may commit the positions. Only a poll lets running loops continue. */
     unhandled_finish(&self->unhandled, NO_LOOP);
-    unhandled_rewind(
-        &self->unhandled, self->handle, call->function == POLL ? REWIND_ABANDONED : REWIND_LOOPS);
+    bool is_poll = call->function == TRY_POLL || call->function == POLL;
+    unhandled_rewind(&self->unhandled, self->handle, is_poll ? REWIND_ABANDONED : REWIND_LOOPS);
+    drop_kept(self);
 
-    PyThreadState *thread = PyEval_SaveThread();
+    /* Beside a thread that computes, getting the GIL back takes 5 ms. So a call keeps the GIL
+     * unless it may wait, as a worker does for each job. */
+    bool may_wait = call->function != TRY_POLL || self->is_worker;
+    PyThreadState *thread = may_wait ? PyEval_SaveThread() : NULL;
     int rc = run_call(self, call);
-    PyEval_RestoreThread(thread);
+    if (thread)
+        PyEval_RestoreThread(thread);
     self->dispatch = NULL;
+
     *count = rc > 0 ? rc : 0;
+    if (rc == -BUS_ERR_WOULD_BLOCK) {
+        *count = -1;
+        rc = 0;
+    }
+
     if (dispatch.type)
         PyErr_Restore(dispatch.type, dispatch.value, dispatch.traceback);
     else if (rc < 0)
@@ -244,37 +303,133 @@ reserve_records(struct consumer *self, int count)
     return true;
 }
 
-/* poll(listener, max_records, timeout_ms, loop): returns a list, which may be empty early. */
+/* Returns how many of the kept records a poll gets. They no longer count as kept or marked. */
+static int
+take_kept(struct consumer *self, int max_records)
+{
+    if (self->kept_count == 0 || max_records < 1)
+        return 0;
+
+    bool has_moved = unhandled_rewind(&self->unhandled, self->handle, REWIND_ABANDONED);
+    if (has_moved || self->is_stopped || now_ms() >= self->kept_until_ms)
+        return 0;
+
+    int count = self->kept_count < max_records ? self->kept_count : max_records;
+    self->kept_count -= count;
+    (void)bus_mark_unhandled(self->handle, self->kept_count > 0 ? &self->records[count] : NULL);
+    return count;
+}
+
+/* Fills `records` in the cheapest way that finds any. Returns like dispatch_call(). */
+static bool
+poll_records(struct consumer *self, PyObject *listener, int max_records, int timeout_ms, int *count)
+{
+    if (max_records > RECORDS_MAX)
+        max_records = RECORDS_MAX;
+    if (!reserve_records(self, max_records))
+        return false;
+
+    *count = take_kept(self, max_records);
+    if (*count > 0)
+        return true;
+
+    if (timeout_ms == NO_WAIT || !self->is_worker) {
+        if (!dispatch_call(self, listener, &(struct call){TRY_POLL, max_records, 0}, count))
+            return false;
+        if (*count > 0 || timeout_ms == NO_WAIT || (*count == 0 && timeout_ms == 0))
+            return true;
+    }
+    return dispatch_call(self, listener, &(struct call){POLL, max_records, timeout_ms}, count);
+}
+
+/*
+ * poll(listener, max_records, timeout_ms, loop): returns a list, which may be empty early. With
+ * NO_WAIT, returns None if the caller must have another thread call poll_ahead().
+ */
 static PyObject *
 consumer_poll(struct consumer *self, PyObject *args)
 {
     PyObject *listener, *messages = NULL;
-    struct call call = {.function = POLL};
+    int max_records, timeout_ms;
     long long loop;
-    if (!PyArg_ParseTuple(args, "OiiL", &listener, &call.max_records, &call.timeout_ms, &loop))
+    if (!PyArg_ParseTuple(args, "OiiL", &listener, &max_records, &timeout_ms, &loop))
         return NULL;
-    if (call.max_records > RECORDS_MAX)
-        call.max_records = RECORDS_MAX;
 
     enum state outer;
     unhandled_finish(&self->unhandled, loop);
+    if (timeout_ms == NO_WAIT && self->state != IDLE && !is_owner(self))
+        return new_reference(Py_None);
     if (!enter(self, IDLE, &outer))
         return NULL;
 
     int count = 0;
-    bool has_memory =
-        reserve_records(self, call.max_records) && unhandled_reserve(&self->unhandled);
-    if (has_memory && dispatch_call(self, listener, &call, &count))
-        messages = messages_new(self->handle, self->records, count, self->zero_copy);
-    if (self->is_worker && messages && !messages_keep_jobs(messages, self->records))
+    if (unhandled_reserve(&self->unhandled) &&
+        poll_records(self, listener, max_records, timeout_ms, &count))
+        messages = count < 0 ? new_reference(Py_None)
+                             : messages_new(self->handle, self->records, count, self->zero_copy);
+    if (self->is_worker && count > 0 && messages && !messages_keep_jobs(messages, self->records))
         Py_CLEAR(messages);
 
-    if (count > 0 && !messages) /* the application gets an exception instead of the records */
+    if (count > 0 && !messages) { /* the application gets an exception instead of the records */
         (void)bus_mark_unhandled(self->handle, self->records);
-    else if (count > 0 && !self->is_worker)
-        unhandled_add(&self->unhandled, loop, self->records, count);
+        self->kept_count += count;
+        drop_kept(self);
+    } else if (count > 0) {
+        if (!self->is_worker)
+            unhandled_add(&self->unhandled, loop, self->records, count);
+        memmove(
+            self->records, self->records + count, (size_t)self->kept_count * sizeof *self->records);
+    }
     leave(self, outer);
     return messages;
+}
+
+/*
+ * poll_ahead(listener, max_records): waits for busd in place of a coroutine. That may be cancelled
+ * meanwhile, so the records are only kept for the next poll. Returns whether there are any.
+ */
+static PyObject *
+consumer_poll_ahead(struct consumer *self, PyObject *args)
+{
+    PyObject *listener;
+    int max_records, count = 0;
+    enum state outer;
+    if (!PyArg_ParseTuple(args, "Oi", &listener, &max_records) || !enter(self, IDLE, &outer))
+        return NULL;
+
+    /* If this thread has started late, libbus has released the jobs and must request them again. */
+    int timeout_ms = self->is_worker ? JOB_WAIT_MS : 0;
+    bool is_done = poll_records(self, listener, max_records, timeout_ms, &count);
+    if (count > 0) {
+        (void)bus_mark_unhandled(self->handle, self->records);
+        self->kept_count += count;
+        self->kept_until_ms = INT64_MAX;
+    }
+    if (!is_done)
+        drop_kept(self);
+
+    leave(self, outer);
+    return is_done ? PyBool_FromLong(count > 0) : NULL;
+}
+
+/*
+ * expire_kept() follows a poll_ahead() whose coroutine has stopped waiting. The next poll may be
+ * hours away. Jobs therefore go to other workers at once. Records stay only for a prompt poll,
+ * since by a later one they may be superseded, or belong to another member.
+ */
+static PyObject *
+consumer_expire_kept(struct consumer *self, PyObject *Py_UNUSED(args))
+{
+    enum state outer;
+    if (!enter(self, IDLE, &outer))
+        return NULL;
+
+    self->kept_until_ms = now_ms() + KEEP_MS;
+    if (self->is_worker)
+        drop_kept(self);
+
+    leave(self, outer);
+    return new_reference(Py_None);
 }
 
 /* finish(loop) and abandon(loop) need no turn, so a finalizer may call them at any time. */
@@ -384,7 +539,7 @@ consumer_assign(struct consumer *self, PyObject *tuple)
     enum state outer;
     PyObject *result = NULL;
     struct bus_assignment *assignments = offsets_parse(tuple, &count);
-    if (assignments && enter(self, IDLE, &outer)) {
+    if (assignments && enter_to_move(self, IDLE, &outer)) {
         /* If the call fails, its exception may yet abandon the last poll outside a loop. */
         unhandled_rewind(&self->unhandled, self->handle, REWIND_LOOPS);
         PyThreadState *thread = PyEval_SaveThread();
@@ -413,7 +568,7 @@ subscribe(struct consumer *self, PyObject *tuple,
         parsed++;
     enum state outer;
     PyObject *result = NULL;
-    if (parsed == count && enter(self, IDLE, &outer)) {
+    if (parsed == count && enter_to_move(self, IDLE, &outer)) {
         PyThreadState *thread = PyEval_SaveThread();
         int rc = function(self->handle, topics, (size_t)count);
         PyEval_RestoreThread(thread);
@@ -487,8 +642,11 @@ static int
 commit_sync(
     struct consumer *self, const struct bus_assignment *offsets, size_t count, int timeout_ms)
 {
-    return offsets ? bus_commit_offsets(self->handle, offsets, count, timeout_ms)
-                   : bus_commit_sync(self->handle, timeout_ms);
+    PyThreadState *thread = PyEval_SaveThread();
+    int rc = offsets ? bus_commit_offsets(self->handle, offsets, count, timeout_ms)
+                     : bus_commit_sync(self->handle, timeout_ms);
+    PyEval_RestoreThread(thread);
+    return rc;
 }
 
 /* commit(offsets or None, asynchronous, has_callback, timeout_ms) */
@@ -506,11 +664,9 @@ consumer_commit(struct consumer *self, PyObject *args)
     if (enter(self, IN_CALLBACK, &outer)) {
         /* libbus allows no asynchronous commit from a callback. */
         is_async = is_async && outer == IDLE;
-        PyThreadState *thread = PyEval_SaveThread();
         bus_commit_callback *callback = has_callback ? on_commit : NULL;
         int rc = is_async ? bus_commit_async(self->handle, offsets, count, callback, self)
                           : commit_sync(self, offsets, count, timeout_ms);
-        PyEval_RestoreThread(thread);
         if (rc == 0)
             unhandled_commit(&self->unhandled, offsets, count);
         leave(self, outer);
@@ -531,7 +687,7 @@ consumer_end_transaction(PyObject *consumer, struct bus_producer *producer, bool
     enum state outer;
     if (offsets != Py_None && !(list = offsets_parse(offsets, &count)))
         return NULL;
-    if (enter(self, IN_CALLBACK, &outer)) {
+    if (enter_to_move(self, IN_CALLBACK, &outer)) {
         /* If the commit fails, the abort returns to all uncommitted records. */
         unhandled_commit(&self->unhandled, list, count);
         PyThreadState *thread = PyEval_SaveThread();
@@ -558,7 +714,7 @@ set_offset(struct consumer *self, PyObject *args,
     long long offset;
     enum state outer;
     if (!PyArg_ParseTuple(args, "siL", &topic, &partition, &offset) ||
-        !enter(self, IN_ASSIGN_CALLBACK, &outer))
+        !enter_to_move(self, IN_ASSIGN_CALLBACK, &outer))
         return NULL;
     PyThreadState *thread = PyEval_SaveThread();
     int rc = function(self->handle, topic, partition, offset);
@@ -580,9 +736,12 @@ get_offset(struct consumer *self, PyObject *args,
     enum state outer;
     if (!PyArg_ParseTuple(args, "si", &topic, &partition) || !enter(self, IN_CALLBACK, &outer))
         return NULL;
-    PyThreadState *thread = PyEval_SaveThread();
+
+    bool may_wait = function != bus_position;
+    PyThreadState *thread = may_wait ? PyEval_SaveThread() : NULL;
     int rc = function(self->handle, topic, partition, &offset);
-    PyEval_RestoreThread(thread);
+    if (thread)
+        PyEval_RestoreThread(thread);
     leave(self, outer);
     return rc < 0 ? none_or_error(rc) : PyLong_FromLongLong(offset);
 }
@@ -641,7 +800,7 @@ consumer_restore_position(struct consumer *self, PyObject *args)
     int partition;
     enum state outer;
     if (!PyArg_ParseTuple(args, "sis", &topic, &partition, &text) ||
-        !enter(self, IN_ASSIGN_CALLBACK, &outer))
+        !enter_to_move(self, IN_ASSIGN_CALLBACK, &outer))
         return NULL;
     PyThreadState *thread = PyEval_SaveThread();
     int rc = bus_position_restore(self->handle, topic, partition, text);
@@ -664,7 +823,8 @@ consumer_set_paused(struct consumer *self, PyObject *args)
     const char *topic;
     int partition, paused;
     enum state outer;
-    if (!PyArg_ParseTuple(args, "sip", &topic, &partition, &paused) || !enter(self, IDLE, &outer))
+    if (!PyArg_ParseTuple(args, "sip", &topic, &partition, &paused) ||
+        !enter_to_move(self, IDLE, &outer))
         return NULL;
     int rc = (paused ? bus_pause : bus_resume)(self->handle, topic, partition);
     leave(self, outer);
@@ -786,6 +946,10 @@ consumer_dealloc(struct consumer *self)
 
 static PyMethodDef methods[] = {
     METHOD("poll", consumer_poll, METH_VARARGS, NULL),
+    METHOD("poll_ahead", consumer_poll_ahead, METH_VARARGS, NULL),
+    METHOD("expire_kept", consumer_expire_kept, METH_NOARGS, NULL),
+    METHOD("call_as_owner", consumer_call_as_owner, METH_O, NULL),
+    METHOD("has_waiters", consumer_has_waiters, METH_NOARGS, NULL),
     METHOD("finish", consumer_finish, METH_VARARGS, NULL),
     METHOD("abandon", consumer_abandon, METH_VARARGS, NULL),
     METHOD("stop", consumer_stop, METH_NOARGS, NULL),

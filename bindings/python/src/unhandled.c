@@ -92,9 +92,10 @@ unhandled_commit(struct unhandled *self, const struct bus_assignment *offsets, s
         unhandled_forget(self, offsets[i].topic, offsets[i].partition, offsets[i].offset);
 }
 
-void
+bool
 unhandled_rewind(struct unhandled *self, struct bus_consumer *consumer, enum rewind_scope scope)
 {
+    size_t count = self->count;
     for (size_t i = self->count; i-- > 0;) {
         const struct unhandled_range *range = &self->ranges[i];
         if (range->loop == NO_LOOP || (scope == REWIND_ABANDONED && range->loop != ABANDONED))
@@ -108,4 +109,5 @@ unhandled_rewind(struct unhandled *self, struct bus_consumer *consumer, enum rew
             (void)bus_seek(consumer, range->topic, range->partition, range->first);
         remove_range(self, i);
     }
+    return self->count < count;
 }

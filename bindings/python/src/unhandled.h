@@ -52,8 +52,11 @@ enum rewind_scope {
     REWIND_LOOPS, /* also the records of the loops that have not ended */
 };
 
-/** Moves the consumer back to those records, and forgets them. The caller must have its turn. */
-void unhandled_rewind(
+/**
+ * Moves the consumer back to those records, and forgets them. Returns true if there were any. The
+ * caller must have its turn.
+ */
+bool unhandled_rewind(
     struct unhandled *self, struct bus_consumer *consumer, enum rewind_scope scope);
 
 #endif

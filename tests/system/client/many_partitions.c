@@ -3,7 +3,8 @@
  *
  * Usage: many_partitions block|eventfd|calls TOPIC, with BUS_SOCKET set. The first two modes read a
  * number from each input line. They send that many records, each to another partition and only when
- * the consumer's thread has received the previous one, and then print "received".
+ * the consumer's thread has received the previous one, and then print "received". With a negative
+ * number, the records all go to the same partition.
  */
 #include <bus/bus.h>
 
@@ -13,6 +14,7 @@
 #include <semaphore.h>
 #include <stdatomic.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #define CHECK(condition)                                                                           \
@@ -65,8 +67,9 @@ follow_input(void)
     pthread_t thread;
     CHECK(sem_init(&received, 0, 0) == 0 && pthread_create(&thread, NULL, receive_all, NULL) == 0);
     for (int count; scanf("%d", &count) == 1; puts("received")) {
-        while (count-- > 0) {
-            expected = (expected + STRIDE) % bus_topic_partitions(topic);
+        int stride = count < 0 ? 0 : STRIDE;
+        for (int i = 0; i < abs(count); i++) {
+            expected = (expected + stride) % bus_topic_partitions(topic);
             send_to(expected);
             while (sem_wait(&received) < 0)
                 continue;

@@ -27,9 +27,9 @@ def limit_files(count):
     return lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (count, count))
 
 
-def start(bus, mode):
+def start(bus, mode, topic="wide"):
     return bus.spawn(
-        [PROGRAM, mode, "wide"],
+        [PROGRAM, mode, topic],
         mode,
         env=bus.environment(extra={"BUS_SOCKET": str(bus.socket)}),
         stdin=subprocess.PIPE,
@@ -82,6 +82,29 @@ def sleeps(bus, mode):
     exchange(client, RECORDS)
     bus.start()
     exchange(client, RECORDS)
+    client.popen.stdin.close()
+    assert client.wait() == 0, client.tail()
+
+
+def follows_traffic(bus, mode):
+    """With fewer partitions than a wait set holds, only uneven traffic is worth a thread."""
+
+    def has_parked():
+        exchange(client, -200)
+        return wakeups(client, "bus-watcher") > 0
+
+    client = start(bus, mode, "medium")
+    exchange(client, RECORDS)
+    assert wakeups(client, "bus-watcher") == 0
+    harness.until(has_parked, "the idle partitions to be parked")
+    exchange(client, -RECORDS)
+    assert wakeups(client, "bus-watcher") < 10
+
+    # Each partition wakes the thread at most twice before it returns to the consumer.
+    bus.kill()
+    exchange(client, 2 * RECORDS)
+    assert wakeups(client, "bus-watcher") < RECORDS
+    bus.start()
     client.popen.stdin.close()
     assert client.wait() == 0, client.tail()
 
@@ -157,6 +180,9 @@ with harness.Bus(settings={"flush.interval.ms": 3600000}) as one_bus:
     one_bus.busctl("topic", "create", "other", "-c", "storage.type=memory")
     tap.run("a blocking poll sleeps on all partitions", sleeps, one_bus, "block")
     tap.run("so does the eventfd", sleeps, one_bus, "eventfd")
+    one_bus.busctl("topic", "create", "medium", "-p", 40, "-c", "storage.type=memory", *SMALL)
+    tap.run("a poll sleeps only on the partitions in use", follows_traffic, one_bus, "block")
+    tap.run("the eventfd does that too", follows_traffic, one_bus, "eventfd")
     tap.run("tampering with the doorbells delays records only once", hostile_reader, one_bus)
     tap.run("polls, seeks and pauses reach idle partitions at once", calls, one_bus)
     tap.run("busd sleeps on all partitions of a Fetch", parked_fetch, one_bus)

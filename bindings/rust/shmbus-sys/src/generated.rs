@@ -783,6 +783,7 @@ extern "C" {
     pub fn bus_consumer_close(consumer: *mut *mut bus_consumer, timeout_ms: c_int) -> c_int;
     pub fn bus_assign(consumer: *mut bus_consumer, assignments: *const bus_assignment, count: usize) -> c_int;
     pub fn bus_poll(consumer: *mut bus_consumer, records: *mut bus_record, max_records: c_int, timeout_ms: c_int) -> c_int;
+    pub fn bus_try_poll(consumer: *mut bus_consumer, records: *mut bus_record, max_records: c_int) -> c_int;
     pub fn bus_mark_unhandled(consumer: *mut bus_consumer, first: *const bus_record) -> c_int;
     pub fn bus_seek(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, offset: i64) -> c_int;
     pub fn bus_seek_time(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, timestamp_ms: i64) -> c_int;
