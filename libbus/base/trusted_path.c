@@ -59,12 +59,19 @@ check_component(const struct walk *walk, bool allow_sticky)
 {
     const struct stat *status = &walk->status;
     const char *path = walk->resolved[0] ? walk->resolved : "/";
+
+    /* The sandbox and the demonstration use /dev/null as an empty configuration file. A rootless
+     * container gets it from the host, with an unmapped owner, who cannot give it any contents. */
+    if (S_ISCHR(status->st_mode) && strcmp(path, "/dev/null") == 0)
+        return 0;
+
     uid_t owner = status->st_uid;
     if (owner != geteuid() && owner != 0 && owner != walk->root_owner)
         return err_set(BUS_ERR_PERMISSION,
             "%s is owned by uid %u, but this process runs as uid %u and trusts only that user and "
             "root; run it as the owner, change the owner, or choose another path",
             path, (unsigned)owner, (unsigned)geteuid());
+
     bool sticky = S_ISDIR(status->st_mode) && status->st_mode & S_ISVTX;
     if (!(sticky && allow_sticky) && others_can_write(status))
         return err_set(BUS_ERR_PERMISSION,

@@ -9,6 +9,7 @@ import pty
 import shutil
 import signal
 import socket
+import stat
 import subprocess
 import sys
 
@@ -229,6 +230,19 @@ def held(bus):
         assert tool.wait() == 0, tool.tail()
 
 
+def foreign_null_device(bus):
+    if os.geteuid() != 0 or not harness.has_mount_namespaces():
+        raise tap.Skip("mounting requires root")
+    null = bus.directory / "null"
+    os.mknod(null, stat.S_IFCHR | 0o666, os.stat(os.devnull).st_rdev)
+    os.chown(null, harness.unprivileged_uid(), -1)
+
+    # The test's directory may be mounted with nodev, which its bind mount inherits.
+    script = "mount -n -o remount,bind,dev /dev/null && shmbusctl sandbox -- true"
+    enter = harness.bind_mount(null, os.devnull)
+    subprocess.run(["sh", "-c", script], env=environment(bus), preexec_fn=enter, check=True)
+
+
 def leaving_nothing(function):
     with harness.Bus() as bus:
         function(bus)
@@ -240,6 +254,7 @@ for title, case in (
     ("errors name their cause", errors),
     ("an installation works without root, PATH or the host's settings", installation),
     ("an unusable TMPDIR is no obstacle", unusable_tmpdir),
+    ("/dev/null may have another owner, as in a rootless container", foreign_null_device),
     ("a restart keeps the data and the port", restart),
     ("a signal reaches the command once, and the bus outlasts it", signals),
     ("the supervisor removes the sandbox of a killed tool", killed_tool),
