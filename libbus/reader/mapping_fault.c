@@ -95,6 +95,10 @@ held_span_acquire(
     struct partition_reader *reader, const struct bus_record *record, struct held_span **span)
 {
     const struct cursor *cursor = &reader->cursor;
+
+    /* Relaxed: pairs with reader_find_fault(). Passing the record to another thread orders it. */
+    atomic_store_explicit(&reader->has_held, true, memory_order_relaxed);
+
     pthread_mutex_lock(&reader->spans_lock);
     struct held_span *current = *span = lock_current_span(reader);
     pthread_mutex_unlock(&reader->spans_lock);
@@ -180,11 +184,17 @@ bool
 reader_find_fault(struct partition_reader *reader, enum records_use use)
 {
     const struct cursor *cursor = &reader->cursor;
-    pthread_mutex_lock(&reader->spans_lock);
-    check_spans(reader);
-    reader->fault_offset = min_i64(reader->fault_offset, reader->held_fault_offset);
-    reader->held_fault_offset = INT64_MAX;
-    pthread_mutex_unlock(&reader->spans_lock);
+
+    /* This runs for each acknowledged job, and most workers hold no records. Relaxed: pairs with
+     * held_span_acquire(). */
+    if (atomic_load_explicit(&reader->has_held, memory_order_relaxed)) {
+        pthread_mutex_lock(&reader->spans_lock);
+        check_spans(reader);
+        reader->fault_offset = min_i64(reader->fault_offset, reader->held_fault_offset);
+        reader->held_fault_offset = INT64_MAX;
+        pthread_mutex_unlock(&reader->spans_lock);
+    }
+
     if (has_returned_zeros(reader, use)) {
         int64_t offset = cursor_intact_end(cursor->segment, cursor->seek_offset, cursor->position);
         if (offset < reader->position)

@@ -98,6 +98,7 @@ struct partition_reader {
     /* See mapping_fault.h. */
     uint8_t min_last_byte; /* of an unverified batch: 1, or 0 once an intact one has ended in 0 */
     int64_t fault_offset;  /* the first record that may have been read as zeros, or INT64_MAX */
+    _Atomic bool has_held; /* a record was held at some time, so there may be spans */
     pthread_mutex_t spans_lock;   /* guards the next two, since any thread may acknowledge a job */
     struct held_span *held_spans; /* the newest first */
     int64_t held_fault_offset;    /* like `fault_offset`, of the spans that have been removed */
