@@ -34,6 +34,24 @@ is_stalled(struct replica *replica, const struct log_bounds *bounds, int64_t now
     return now_ms - progress->flush_ms >= STALL_MS || now_ms - progress->maintenance_ms >= STALL_MS;
 }
 
+/**
+ * Returns true during a long time without a controller, and while the followers reconnect after it.
+ * When a switch fails, no leader reaches its followers, and each would blame its own host.
+ */
+static bool
+track_outage(struct replication *r, int64_t now_ms)
+{
+    const struct settings *settings = &r->image->settings;
+    int64_t session_ms = settings_int(settings, BROKER_BROKER_SESSION_TIMEOUT_MS);
+    int64_t lease_ms = controller_lease_ms(r->options.controller);
+
+    /* Short gaps do not count, since a host with a bad link has them all the time. */
+    if (lease_ms > 0 && lease_ms < now_ms - session_ms)
+        r->self_check.outage_end_ms =
+            now_ms + settings_int(settings, BROKER_REPLICA_LAG_TIME_MAX_MS) / 2;
+    return now_ms < r->self_check.outage_end_ms;
+}
+
 static enum broker_fault
 find_fault(struct replication *r, int64_t now_ms)
 {
@@ -50,6 +68,9 @@ find_fault(struct replication *r, int64_t now_ms)
             replica->isr.high_watermark < bounds.end_offset)
             is_isolated = true;
     }
+    if (track_outage(r, now_ms))
+        is_isolated = false;
+
     struct log_manager *manager = r->options.cache->manager;
     return has_stall                             ? FAULT_DISK_STALLED
            : log_manager_is_full(manager, false) ? FAULT_DISK_FULL

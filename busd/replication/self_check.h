@@ -13,6 +13,7 @@
 struct self_check {
     struct task task; /* wake it when the cluster may have gained a broker */
     int64_t next_ms;
+    int64_t outage_end_ms; /* until then, an outage explains why the followers get no records */
     struct delay_history commit_delay; /* that this broker causes as a leader */
     /* The last Raft id, and the time and the metadata index at which a check first saw it. */
     int64_t join_raft_id, join_ms, join_index;

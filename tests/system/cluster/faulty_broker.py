@@ -24,6 +24,7 @@ SETTINGS = {
 }
 DISK_STALLED = "broker_storage", "has a disk that does not respond"
 CANNOT_CONNECT = "broker_network", "cannot keep a connection"
+NOT_REPLICATING = "broker_network", "gets no records to its followers"
 BLOCKED = "broker_network", "cannot be reached at a listener for Kafka clients"
 
 
@@ -127,6 +128,22 @@ def network_faults():
         expect_report(others, CANNOT_CONNECT, bad)
 
 
+def switch_outage():
+    settings = {**SETTINGS, "replica.lag.time.max.ms": 2000}
+    with cluster.Cluster(3, hosts=True, settings=settings) as brokers:
+        brokers.node(1).busctl("topic", "create", "t", "-r", 3)
+        brokers.wait_healthy()
+        leader = brokers.leader("t")
+        producer = leader.worker("produce", "t", 1, 0, "acks=1", "worker.pause_us=20000")
+        producer.wait_for_lines("ack", 1)
+        with brokers.isolated(leader), brokers.isolated(brokers.others(leader)[0]):
+            # The leader gives up its followers long after it has found that none gets records.
+            start = len(leader.busd.err())
+            harness.until(lambda: "in-sync replicas" in leader.busd.err()[start:], "a proposal")
+            assert leader.problem("quorum")
+            expect_report([leader], NOT_REPLICATING, None)
+
+
 def block_port(broker, port, action):
     rule = f"iifname eth0 tcp dport {port} tcp flags == syn {action}"
     chain = f"chain input {{ type filter hook input priority 0; {rule}; }}"
@@ -195,6 +212,7 @@ def main():
     tap.run(name, frozen_leader, needs=["fsfreeze", "ip"])
     name = "a broker that is cut off disconnects its Kafka clients; a small MTU is found"
     tap.run(name, network_faults, needs=["ip"])
+    tap.run("a leader is not blamed for a failed switch", switch_outage, needs=["ip"])
     name = "a broker whose Kafka listener is blocked is named, and leads no longer"
     tap.run(name, blocked_listener, needs=["ip", "nft"])
     tap.done()
