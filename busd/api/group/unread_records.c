@@ -6,14 +6,18 @@
 #include "api/request/request.h"
 #include "base/math.h"
 #include "base/trace.h"
+#include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "coordinator/group/summary.h"
 #include "coordinator/offsets/offsets.h"
+#include "coordinator/state_log/state_log.h"
 #include "metadata/image.h"
+#include "metadata/offsets_topic.h"
 #include "partition/log_cache.h"
 #include "partition/loss_marks.h"
 #include "partition/topic_stats.h"
+#include "runtime/clock_source.h"
 #include "text/link_status.h"
 
 #include <inttypes.h>
@@ -93,6 +97,65 @@ unread_records_check_group(const struct api_deps *deps, const char *id)
     /* Consumers that assign their partitions themselves never join, so they may be running. */
     struct group_check check = {deps->cache, id, .includes_memory = group != NULL};
     (void)offsets_each(deps->offsets, id, check_position, &check);
+}
+
+bool
+unread_records_is_reporter(const struct api_deps *deps, const char *group,
+    const struct topic_image *topic, int32_t partition)
+{
+    if (state_log_ready(deps->state_log, group) == 0)
+        return true;
+
+    const struct metadata_image *image = deps->cache->image;
+    const struct topic_image *state_topic = image_find_topic(image, OFFSETS_TOPIC);
+    const struct partition_info *data = image_find_partition(topic, partition);
+    if (!state_topic || !data || data->leader != image->local_node)
+        return false;
+
+    const struct partition_info *state =
+        image_find_partition(state_topic, state_log_partition_for(deps->state_log, group));
+    if (!state || state->leader < 0 ||
+        nodes_contain(data->replicas, data->replica_count, state->leader))
+        return false;
+
+    /* An outdated copy of the offsets would show a loss of records that the group has read. */
+    return nodes_contain(state->isr, state->isr_count, image->local_node) &&
+           controller_lease_ms(deps->controller) > clock_source_mono_ms(deps->clock);
+}
+
+/** The context of check_copied_position(). */
+struct copy_check {
+    const struct api_deps *deps;
+    const char *group;
+};
+
+/** The copy lags by a second, in which a memory topic may turn over. So those are left out. */
+static int
+check_copied_position(
+    void *context, const char *name, int32_t partition, const struct offsets_position *position)
+{
+    const struct copy_check *copy = context;
+    const struct topic_image *topic = image_find_topic(copy->deps->cache->image, name);
+    if (!topic || !unread_records_is_reporter(copy->deps, copy->group, topic, partition))
+        return 0;
+
+    struct group_check check = {.cache = copy->deps->cache, .group = copy->group};
+    return check_position(&check, name, partition, position);
+}
+
+void
+unread_records_check_stored(
+    const struct api_deps *deps, const char *group, const struct group_metadata_value *stored)
+{
+    if (state_log_ready(deps->state_log, group) == 0) {
+        unread_records_check_group(deps, group);
+        return;
+    }
+
+    /* A group of KIP-848 has this record only while it has no members. */
+    if (stored && stored->members_count == 0)
+        (void)offsets_each(
+            deps->offsets, group, check_copied_position, &(struct copy_check){deps, group});
 }
 
 void

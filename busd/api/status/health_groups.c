@@ -145,7 +145,7 @@ add_loss(
     struct loss_check *check = context;
     const struct survey *s = check->survey;
     const struct topic_image *topic = image_find_topic(s->image, name);
-    if (!topic)
+    if (!topic || !unread_records_is_reporter(&s->api->deps, check->id, topic, partition))
         return 0;
 
     const struct loss_key key = {LOSS_MARK_GROUP, &topic->id, partition, check->id};
@@ -157,12 +157,12 @@ add_loss(
 }
 
 static int
-add_group_losses(void *context, const char *id)
+add_group_losses(void *context, const char *id, const struct group_metadata_value *metadata)
 {
     struct loss_check *check = context;
     const struct api_deps *deps = &check->survey->api->deps;
     check->id = id;
-    unread_records_check_group(deps, id);
+    unread_records_check_stored(deps, id, metadata);
     return offsets_each(deps->offsets, id, add_loss, check);
 }
 
@@ -170,7 +170,7 @@ static void
 check_losses(struct survey *s)
 {
     struct loss_check check = {.survey = s};
-    if (offsets_each_name(s->api->deps.offsets, add_group_losses, &check) < 0)
+    if (offsets_each_group(s->api->deps.offsets, add_group_losses, &check) < 0)
         s->is_out_of_memory = true;
     survey_add_subjects(s, &check.subjects, "groups whose unread records were deleted",
         health_warning(CHECK_UNREAD_RECORDS_DELETED));

@@ -107,6 +107,21 @@ def losses_in_a_cluster(brokers):
     brokers.wait_healthy()
 
 
+def losses_on_other_brokers(brokers):
+    """Each broker has the only replica of one topic, and just one is the coordinator."""
+    topics = {broker: f"on{broker.node}" for broker in brokers}
+    for broker, topic in topics.items():
+        start_group(broker, topic, "-r", 1, *SMALL)
+        assert broker.partitions(topic)[0]["leader"] == broker.node
+
+    for broker, topic in topics.items():
+        assert not broker.problem(DELETED)
+        overflow(broker, topic)
+        broker.wait_problem(DELETED, text=f"{topic}.reader in {topic}-0")
+    acknowledge(brokers.node(1))
+    assert not any(broker.problem(DELETED) for broker in brokers)
+
+
 def reinstalled_first_host(brokers):
     a, b, _ = brokers
     assert a.stop() == 0
@@ -166,5 +181,6 @@ tap.run("a memory topic passes a stopped group", stopped_group, "--memory", "4m"
 tap.run("a certificate expires, and is renewed", certificate, needs=["openssl"])
 with cluster.Cluster(3, settings={**SETTINGS, "offsets.topic.num.partitions": 1}) as three:
     tap.run("purges and acknowledgements outlast a fail-over", losses_in_a_cluster, three)
+    tap.run("a loss is found where the coordinator has no replica", losses_on_other_brokers, three)
     tap.run("the first host returns with an empty disk", reinstalled_first_host, three)
 tap.done()
