@@ -50,6 +50,7 @@ struct bus_message {
     int32_t partition;
     bool has_partition;
     bool has_timestamp;   /* needed only to send the timestamp 0 */
+    bool defers_flush;    /* the report need not wait for the disk; see bus_delivery_callback */
     int64_t timestamp_ms; /* 0 or BUS_TIME_NOW: the current time */
     const void *key;      /* NULL for no key */
     size_t key_size;
@@ -64,6 +65,12 @@ struct bus_message {
 /**
  * Called once for each record that bus_send_async() or bus_send_many() accepted, in order within
  * each partition. If the record failed, bus_error() describes the failure.
+ *
+ * With acks=all, the report waits until the record is on the disk, so a slow stream causes a flush
+ * for each record. A record with `defers_flush` avoids that in an unreplicated log that is written
+ * in place: it is reported once it is in the log, and shares a later flush, as all records do
+ * without a callback. bus_flush() and bus_producer_close() still wait for that flush. If it fails,
+ * the callback gets one more report for the partition, with the error and a NULL `opaque`.
  *
  * The callback runs on the producer's thread or within an application's call to the producer, never
  * concurrently for one producer. It must not block. The only producer function that it may call is

@@ -136,6 +136,7 @@ try_add_record(
     if (__builtin_expect(rc != BUILDER_OK, 0))
         return err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
     writer->has_null_key |= !message->key;
+    writer->is_awaited |= has_callback && !message->defers_flush;
     if (has_callback)
         writer->contexts[builder_count(&writer->builder) - 1] =
             (struct record_context){.opaque = message->opaque, .timestamp_ms = timestamp_ms};
@@ -224,9 +225,11 @@ writer_add_similar(struct partition_writer *writer, const struct bus_message *mo
         count = (int)min_i64(count, (int64_t)writer->context_capacity - first);
     int added = model->key ? append_similar(builder, model, timestamp_ms, messages, count, true)
                            : append_similar(builder, model, timestamp_ms, messages, count, false);
-    for (int i = 0; has_callback && i < added; i++)
+    for (int i = 0; has_callback && i < added; i++) {
         writer->contexts[first + i] =
             (struct record_context){.opaque = messages[i].opaque, .timestamp_ms = timestamp_ms};
+        writer->is_awaited |= !messages[i].defers_flush;
+    }
     return added;
 }
 
@@ -300,7 +303,13 @@ report_appended(struct partition_writer *writer, size_t size, const struct appen
     }
     if (!producer->delivered)
         return 0;
+
     bool flush = writer_must_flush(writer);
+    if (flush && !writer->is_awaited) {
+        writer->deferred_end = result->base_offset + records;
+        flush = false;
+    }
+
     int rc = flush ? sender_start(producer) : 0;
     struct producer_batch *batch = rc == 0 ? batch_from_builder(writer, true) : NULL;
     if (!batch)
@@ -422,7 +431,7 @@ dispatch_batch(
         .size_bytes = size,
         .offset_count = (uint32_t)builder_count(&writer->builder),
         .flush = writer_must_flush(writer),
-        .defers_flush = !waiter && !writer->topic->producer->delivered && !writer->is_replicated};
+        .defers_flush = !waiter && !writer->is_awaited && !writer->is_replicated};
     struct append_result result;
     rc = append_with_retry(writer, &batch, &result);
     if (__builtin_expect(rc == APPEND_DONE, 1))
@@ -435,15 +444,21 @@ dispatch_batch(
     return queue_batch(writer, bytes, size, rc, waiter);
 }
 
+static void
+reset_batch(struct partition_writer *writer)
+{
+    writer->linger_deadline_ns = 0;
+    writer->has_null_key = writer->is_awaited = false;
+    builder_reset(&writer->builder, &writer->topic->producer->builder_options);
+}
+
 int
 writer_send_with_waiter(
     struct partition_writer *writer, struct send_waiter *waiter, struct bus_delivery *delivery)
 {
     int rc = dispatch_batch(writer, waiter, delivery);
     writer_move_sticky(writer);
-    writer->linger_deadline_ns = 0;
-    writer->has_null_key = false;
-    builder_reset(&writer->builder, &writer->topic->producer->builder_options);
+    reset_batch(writer);
     return rc;
 }
 
@@ -498,7 +513,7 @@ writer_discard(struct partition_writer *writer)
             producer_batch_complete(batch, rc);
     if (writer->has_builder && builder_count(&writer->builder) > 0) {
         fail_batch(writer, rc, NULL);
-        builder_reset(&writer->builder, &writer->topic->producer->builder_options);
+        reset_batch(writer);
     }
     writer_collect_batches(writer);
     writer_check_invariants(writer);
@@ -507,7 +522,6 @@ writer_discard(struct partition_writer *writer)
 int
 writer_abandon(struct partition_writer *writer)
 {
-    struct bus_producer *producer = writer->topic->producer;
     int rc = 0;
     writer->mode = WRITE_CLOSED;
     replicated_ack_cancel(writer);
@@ -523,7 +537,7 @@ writer_abandon(struct partition_writer *writer)
     /* A callback may have sent more records during the close. */
     if (writer->has_builder && builder_count(&writer->builder) > 0) {
         rc = fail_batch(writer, timeout_rc, NULL);
-        builder_reset(&writer->builder, &producer->builder_options);
+        reset_batch(writer);
     }
     writer_collect_batches(writer);
     writer_check_invariants(writer);

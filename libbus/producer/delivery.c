@@ -21,6 +21,15 @@
 static void
 run_callbacks(struct bus_producer *producer, const struct producer_batch *batch)
 {
+    if (batch->reports_failure && batch->rc < 0) {
+        const struct bus_delivery failure = {.error = batch->rc,
+            .partition = batch->writer->partition,
+            .offset = -1,
+            .timestamp_ms = -1};
+        err_set((enum bus_err) - batch->rc, "%s", producer_batch_error_text(batch));
+        producer->delivered(producer->delivered_context, NULL, &failure);
+    }
+
     for (uint32_t i = 0; i < batch->records; i++) {
         struct bus_delivery delivery = {.error = batch->rc,
             .partition = batch->writer->partition,

@@ -91,12 +91,30 @@ flush_pool_run(struct partition_writer *writer)
         sender_wake(writer, next_ns);
 }
 
+int64_t
+flush_pool_end(const struct partition_writer *writer)
+{
+    return max_i64(writer->flush_end, writer->deferred_end);
+}
+
+static bool
+is_durable(const struct partition_writer *writer, int64_t end)
+{
+    return writer->attachment.mapped && shm_durable_offset(&writer->attachment.mapping) >= end;
+}
+
+bool
+flush_pool_owes_report(const struct partition_writer *writer)
+{
+    return writer->deferred_end > 0 && !is_durable(writer, writer->deferred_end);
+}
+
 bool
 flush_pool_needs_batch(const struct partition_writer *writer)
 {
     int64_t end = writer->flush_end;
-    return end > find_flush_target(writer).end &&
-           !(writer->attachment.mapped && shm_durable_offset(&writer->attachment.mapping) >= end);
+    return flush_pool_owes_report(writer) ||
+           (end > find_flush_target(writer).end && !is_durable(writer, end));
 }
 
 void
@@ -107,9 +125,13 @@ flush_pool_add_batch(struct partition_writer *writer)
         producer_record_error(writer->topic->producer, -BUS_ERR_NO_MEMORY);
         return;
     }
+
+    batch->reports_failure = flush_pool_owes_report(writer);
+    producer_batch_appended(batch,
+        &(struct append_result){.base_offset = flush_pool_end(writer), .log_append_time_ms = -1});
+
     /* Do not clear flush_end: a concurrent bus_flush() may have counted only earlier batches. */
-    producer_batch_appended(
-        batch, &(struct append_result){.base_offset = writer->flush_end, .log_append_time_ms = -1});
+    writer->deferred_end = 0;
 }
 
 /* ---- the threads ----------------------------------------------------------------------------- */

@@ -7,6 +7,7 @@
 
 #include <pthread.h>
 #include <stdbool.h>
+#include <stdint.h>
 
 struct bus_producer;
 struct partition_writer;
@@ -50,9 +51,19 @@ void flush_pool_run(struct partition_writer *writer);
 
 /**
  * Queues an empty batch for the records that await the flush in bus_flush(), since no batch stands
- * for them without a callback. Writer lock held; the caller then has the batch flushed.
+ * for them without a callback or with `defers_flush`. Writer lock held; the caller then has the
+ * batch flushed.
  */
 void flush_pool_add_batch(struct partition_writer *writer);
+
+/** Returns the offset up to which bus_flush() must flush the log, or 0. Writer lock held. */
+int64_t flush_pool_end(const struct partition_writer *writer);
+
+/**
+ * Returns true if records with `defers_flush` were reported and are not flushed yet, so that the
+ * callback must learn of a failed flush. Writer lock held.
+ */
+bool flush_pool_owes_report(const struct partition_writer *writer);
 
 /** Returns true if flush_pool_add_batch() has work to do. Writer lock held. */
 bool flush_pool_needs_batch(const struct partition_writer *writer);

@@ -49,10 +49,14 @@ struct partition_writer {
     _Atomic uint32_t mapping_version;
     int64_t log_full_since_ns; /* 0: the log has preallocated space */
     int64_t flush_end; /* end offset of our records that acks requires to be flushed; 0: none */
+    /* End offset of the records that were reported before their flush, until a batch stands for
+     * that flush; 0: none. */
+    int64_t deferred_end;
 
     /* The batch being filled; see accumulator.h. */
     bool has_builder;  /* `builder` is initialized */
     bool has_null_key; /* a record in `builder` has no key */
+    bool is_awaited;   /* the report of a record in `builder` must wait for the flush */
     struct batch_builder builder;
     struct record_context *contexts; /* for the records in `builder` */
     size_t context_capacity;

@@ -172,6 +172,17 @@ struct flush_call {
     int flush_count; /* writers with records for which no batch stands */
 };
 
+/*
+ * Queues a batch for the flush of the records that were reported early, through which a failure
+ * reaches the callback. Returns false if the caller must run the flush, for lack of threads.
+ */
+static bool
+start_deferred_flush(struct partition_writer *writer)
+{
+    flush_pool_add_batch(writer);
+    return sender_start(writer->topic->producer) == 0 && flush_pool_submit(writer);
+}
+
 /* Starts the flushes of all writers but the first, which the calling thread flushes itself. */
 static int
 send_writer(struct partition_writer *writer, void *context)
@@ -179,9 +190,21 @@ send_writer(struct partition_writer *writer, void *context)
     struct flush_call *call = context;
     writer_lock(writer);
     writer_send(writer);
-    if (flush_pool_needs_batch(writer) && call->flush_count++ > 0 && flush_pool_submit(writer))
+
+    bool lacks_thread = false;
+    if (flush_pool_owes_report(writer))
+        lacks_thread = !start_deferred_flush(writer);
+    else if (flush_pool_needs_batch(writer) && call->flush_count++ > 0 && flush_pool_submit(writer))
         flush_pool_add_batch(writer);
     writer_unlock(writer);
+
+    /* A run gives up after a time slice, and no sender would repeat it. */
+    while (lacks_thread) {
+        flush_pool_run(writer);
+        writer_lock(writer);
+        lacks_thread = writer->unflushed > 0 && clock_mono_ns() < call->deadline_ns;
+        writer_unlock(writer);
+    }
     return 0;
 }
 

@@ -213,7 +213,7 @@ writer_collect_batches(struct partition_writer *writer)
             notify_waiter(batch);
         else
             keep_error(producer, batch->rc, batch->rc < 0 ? producer_batch_error_text(batch) : "");
-        if (batch->contexts) {
+        if (batch->contexts || batch->reports_failure) {
             queue_reports(&producer->delivery, batch);
         } else {
             writer->batches_delivered++;

@@ -58,6 +58,7 @@ struct producer_batch {
     uint64_t call;                  /* conn_start() handle, while in flight */
     bool has_null_key;              /* at least one record has no key */
     bool was_acked_by_broker;       /* in a Produce response; otherwise it was appended in place */
+    bool reports_failure;           /* is empty, and stands for records with `defers_flush` */
     bool is_in_doubt;               /* may already be in the log; only busd knows */
     bool has_response;              /* awaits the sender; set under producer->lock */
     struct conn_response *response; /* owned: the response, until the sender handles it */

@@ -204,13 +204,14 @@ append_record(struct partition_writer *writer, const struct bus_message *message
     if (UNLIKELY(now->tv_nsec != writer->tick.tv_nsec || now->tv_sec != writer->tick.tv_sec) &&
         !begin_tick(writer, now))
         return NOT_SHORT;
-    bool is_awaited = waiter || (extras && extras->delivery);
+    bool has_report = extras && extras->delivery;
+    bool is_awaited = waiter || (has_report && !message->defers_flush);
     if (is_awaited && UNLIKELY(window->is_flushed))
         return NOT_SHORT;
     if (UNLIKELY(window->flags & (SHM_FLAG_COMPACTED | SHM_FLAG_REPLICATED)) &&
         !topic_accepts(writer, message))
         return NOT_SHORT;
-    if (extras && extras->delivery &&
+    if (has_report &&
         UNLIKELY(!(extras->has_claim = delivery_claim(&writer->topic->producer->delivery))))
         return NOT_SHORT;
     int64_t timestamp_ms = send_has_timestamp(message) ? message->timestamp_ms : writer->tick_ms;
@@ -232,8 +233,11 @@ append_record(struct partition_writer *writer, const struct bus_message *message
     if (UNLIKELY(status != APPEND_DONE))
         return status == APPEND_FENCED ? NOT_SHORT
                                        : queue_in_doubt(writer, message, waiter, extras);
-    if (!is_awaited && window->is_flushed)
+    if (!is_awaited && window->is_flushed) {
         writer->flush_end = shm_window_offset(window, &append) + 1;
+        if (has_report)
+            writer->deferred_end = writer->flush_end;
+    }
     writer->last_end = append.bytes + plain.size;
     idempotence_advance(&writer->idempotence, 1);
     writer_count_batch(&writer->counters, true, 1, plain.size);

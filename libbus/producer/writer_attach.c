@@ -114,15 +114,15 @@ attach_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline
         sender_watch(writer, NULL, 0);
     /* After this, only the leader may know that the records are flushed, and it can be down. */
     if (!first && !writer->attachment.mapping.corrupt &&
-        shm_durable_offset(&writer->attachment.mapping) >= writer->flush_end)
-        writer->flush_end = 0;
+        shm_durable_offset(&writer->attachment.mapping) >= flush_pool_end(writer))
+        writer->flush_end = writer->deferred_end = 0;
     int rc = attachment_attach(&writer->attachment, flags, deadline_ns);
     if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && first))
         /* Release: pairs with the load in sync_mapping() in writer_flush.c. */
         atomic_fetch_add_explicit(&writer->mapping_version, 1, memory_order_release);
     bool is_recreated = known && !uuid_equal(&before, &writer->attachment.topic_id);
     if (is_recreated || was_deleted)
-        writer->flush_end = 0; /* unflushed records were deleted with the topic */
+        writer->flush_end = writer->deferred_end = 0; /* the records were deleted with the topic */
     if (is_recreated || (was_deleted && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION))
         topic_refresh(writer->topic, clock_mono_ns());
     if (rc >= 0)

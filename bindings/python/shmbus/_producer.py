@@ -151,7 +151,11 @@ class Producer:
             await self.close_async()
 
     def __len__(self) -> int:
-        """Returns the number of records whose outcome is not known yet."""
+        """Returns the number of records whose outcome is not known yet.
+
+        A record without a callback stops counting once it is in the log. Only flush() and close()
+        wait until it is on the disk too.
+        """
         return self._native.pending()
 
     def __bool__(self) -> bool:
@@ -187,6 +191,9 @@ class Producer:
         poll(), flush() or close() later calls `on_delivery(error, message)`, or its synonym
         `callback`, with an error of None on success. The message has the very objects that were
         passed here. If a record without a callback fails, flush() or close() raises the error.
+
+        With acks=all, a callback waits for a flush of the disk. Records without one share a later
+        flush, which is faster and writes much less.
 
         While `buffer.memory` is full, waits up to `max.block.ms` and then raises QUEUE_FULL. Also
         raises UNKNOWN_TOPIC_OR_PARTITION, MESSAGE_TOO_LARGE and the other errors of
@@ -308,8 +315,8 @@ class Producer:
     def flush(self, timeout: float | None = None) -> int:
         """Waits for the outcome of the queued records, and runs their callbacks.
 
-        Returns 0 or, after the timeout, the number of records that are still pending. Raises the
-        first error of the records without a callback that have failed since the last flush.
+        Returns 0 or, after the timeout, len(self) but at least 1. Raises the first error of the
+        records without a callback that have failed since the last flush.
         """
         deadline = deadline_of(timeout)
         while True:
@@ -321,7 +328,9 @@ class Producer:
                 break
         if error := self._native.take_error():
             raise error
-        return 0 if is_done and not callbacks else len(self)
+        if not is_done:
+            return max(len(self), 1)
+        return len(self) if callbacks else 0
 
     def close(self, timeout: float | None = None) -> None:
         """Aborts an open loan, flushes, and closes the producer. Does nothing if it is closed.
@@ -405,7 +414,7 @@ class Producer:
                 break
         if error := self._native.take_error():
             raise error
-        return 0 if is_queued and is_done else len(self)
+        return 0 if is_queued and is_done else max(len(self), 1)
 
     async def close_async(self, timeout: float | None = None) -> None:
         """Like close(), but waits in the asyncio event loop. Cancelling it loses no record."""

@@ -39,30 +39,53 @@ set_ending(bool is_ending)
 
 /* ---- delivering ------------------------------------------------------------------------------ */
 
+static void
+set_unflushed(struct producer *producer, bool is_unflushed)
+{
+    /* Release: pairs with is_delivered(), after which a failure of the flush must be visible. */
+    atomic_store_explicit(&producer->is_unflushed, is_unflushed, memory_order_release);
+}
+
+static bool
+is_delivered(struct producer *producer)
+{
+    /* Acquire: pairs with set_unflushed(). */
+    return producer_pending_count(producer) == 0 &&
+           !atomic_load_explicit(&producer->is_unflushed, memory_order_acquire);
+}
+
 static void *
 flush_main(void *argument)
 {
     struct producer *producer = argument;
-    bus_flush(producer->handle, UNCLOSED_TIMEOUT_MS);
+    set_unflushed(producer, bus_flush(producer->handle, UNCLOSED_TIMEOUT_MS) == -BUS_ERR_TIMED_OUT);
     producer_leave(producer);
     return NULL;
 }
 
 /* Flushes on other threads, because an open loan blocks a flush beyond its timeout. Lock held. */
 static void
-deliver_all(void)
+deliver_all(bool is_python_stopped)
 {
     int64_t until_ms = now_ms() + UNCLOSED_TIMEOUT_MS;
     for (struct producer *each = first_producer(); each; each = each->next) {
-        if (!each->handle || producer_pending_count(each) == 0)
+        /* A loan that no thread can end any more would block the flush. The earlier records are in
+         * the log then, and busd flushes them. */
+        bool is_blocked = is_python_stopped && each->loan;
+        if (!each->handle || (is_blocked && producer_pending_count(each) == 0))
             continue;
+
+        set_unflushed(each, true);
         /* Relaxed: the lock orders it before a close. */
         atomic_fetch_add_explicit(&each->users, 1, memory_order_relaxed);
-        if (!thread_start(flush_main, each))
+        if (!thread_start(flush_main, each)) {
+            set_unflushed(each, false);
             producer_leave(each);
+        }
     }
+
     for (struct producer *each = first_producer(); each; each = each->next) {
-        while (producer_pending_count(each) > 0 && now_ms() < until_ms)
+        while (!is_delivered(each) && now_ms() < until_ms)
             nanosleep(&(struct timespec){.tv_nsec = POLL_NS}, NULL);
         producer_report_losses(each);
     }
@@ -72,7 +95,7 @@ static void
 lock_and_deliver_all(void)
 {
     pthread_mutex_lock(&lock);
-    deliver_all();
+    deliver_all(true);
     pthread_mutex_unlock(&lock);
 }
 
@@ -126,7 +149,7 @@ sigterm_main(void *Py_UNUSED(argument))
     while (sem_wait(&terminated) != 0)
         continue;
     pthread_mutex_lock(&lock);
-    deliver_all();
+    deliver_all(false);
     terminate(); /* with the lock, so that no handle is closed under a flush */
     return NULL;
 }

@@ -25,6 +25,12 @@ struct report {
     char *error_text; /* owned; may be NULL */
 };
 
+/*
+ * The `opaque` of a record without a report. The program does not await such a record, so it has
+ * `defers_flush`, and libbus reports a failure of its flush with an `opaque` of NULL.
+ */
+static struct report no_report;
+
 /* ---- reports --------------------------------------------------------------------------------- */
 
 static void
@@ -73,7 +79,12 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
 {
     struct producer *self = context;
     struct report *report = opaque;
-    if (report) {
+    if (!report) {
+        keep_first_error(self, delivery->error);
+        return;
+    }
+
+    if (report != &no_report) {
         report->delivery = *delivery;
         report->error_text = delivery->error < 0 ? strdup(bus_error()) : NULL;
         if (report->token != 0)
@@ -198,6 +209,13 @@ producer_report_losses(struct producer *producer)
             "shmbus: a producer that was not closed may have lost records: %" PRId64
             " were not acknowledged within %d s; check that busd is running\n",
             pending, UNCLOSED_TIMEOUT_MS / 1000);
+    /* Acquire: pairs with set_unflushed() in exit.c. */
+    else if (atomic_load_explicit(&producer->is_unflushed, memory_order_acquire))
+        fprintf(stderr,
+            "shmbus: a producer that was not closed could not flush its records within %d s, so a "
+            "power failure may lose them; check the disk, and that no loan stays open\n",
+            UNCLOSED_TIMEOUT_MS / 1000);
+
     int deferred = deferred_count(producer);
     if (deferred > 0)
         fprintf(stderr,
@@ -454,7 +472,8 @@ producer_produce(struct producer *self, PyObject *args)
         return PyErr_NoMemory();
     if (report)
         *report = (struct report){.token = token, .references = 2};
-    struct outgoing outgoing = {.message.opaque = report};
+    struct outgoing outgoing = {
+        .message = {.opaque = report ? report : &no_report, .defers_flush = !report}};
     bool is_queued = outgoing_init(&outgoing, key, value, partition, timestamp, headers) &&
                      queue_messages(self, name, &outgoing.message, 1) == 1;
     outgoing_fini(&outgoing);
@@ -491,6 +510,8 @@ chunk_fill(struct chunk *chunk, PyObject *values, PyObject *keys, Py_ssize_t sta
         }
         chunk->messages[chunk->count++] = (struct bus_message){.partition = partition,
             .has_partition = partition != BUS_PARTITION_ANY,
+            .defers_flush = true,
+            .opaque = &no_report,
             .key = key->buf,
             .key_size = (size_t)key->len,
             .value = value->buf,

@@ -29,17 +29,18 @@ struct producer {
     uint64_t buffer_bytes; /* buffer.memory */
     int64_t credit_bytes;  /* at least this much of it is free */
     int64_t max_block_ms;
-    struct loan *loan;       /* the open loan, or NULL; borrowed */
-    pthread_t borrower;      /* the thread that opened it */
-    _Atomic int users;       /* threads that use `handle` without the GIL */
-    _Atomic int64_t pending; /* records that libbus has not reported yet */
-    _Atomic int deferred;    /* records of send_async() that libbus does not have yet */
-    sem_t has_reports;       /* posted when `reports` stops being empty */
-    pthread_mutex_t lock;    /* for the following fields */
-    struct report *reports;  /* the newest first */
-    int reports_fd;          /* an eventfd that is written with `has_reports`, or -1 */
-    int first_error;         /* of the records without a report of their own, or 0 */
-    char *first_error_text;  /* owned; may be NULL */
+    struct loan *loan;         /* the open loan, or NULL; borrowed */
+    pthread_t borrower;        /* the thread that opened it */
+    _Atomic int users;         /* threads that use `handle` without the GIL */
+    _Atomic int64_t pending;   /* records that libbus has not reported yet */
+    _Atomic int deferred;      /* records of send_async() that libbus does not have yet */
+    _Atomic bool is_unflushed; /* the flush at the end of the process has not finished */
+    sem_t has_reports;         /* posted when `reports` stops being empty */
+    pthread_mutex_t lock;      /* for the following fields */
+    struct report *reports;    /* the newest first */
+    int reports_fd;            /* an eventfd that is written with `has_reports`, or -1 */
+    int first_error;           /* of the records without a report of their own, or 0 */
+    char *first_error_text;    /* owned; may be NULL */
 };
 
 /** A message whose memory is borrowed from Python objects, which cannot resize it meanwhile. */

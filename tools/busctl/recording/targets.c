@@ -8,6 +8,7 @@
 #include "base/hash.h"
 #include "base/math.h"
 #include "busctl/recording/extras.h"
+#include "busctl/records/delivery_count.h"
 
 #include <stdlib.h>
 
@@ -371,6 +372,8 @@ targets_send(struct targets *targets, const struct source_record *record, int64_
         .key_size = record->key.size,
         .value = record->value.data,
         .value_size = record->value.size};
+    delivery_count_prepare(&message);
+
     int rc = convert_headers(targets, record->headers, &message);
     if (rc == 0 && targets->producer)
         rc = bus_send_async(target->handle, &message);

@@ -10,9 +10,13 @@
 #include <stdint.h>
 
 struct delivery_count {
-    _Atomic int64_t count; /* records acknowledged */
-    _Atomic bool failed;   /* a delivery failed; bus_flush() returns the error */
+    _Atomic int64_t count;     /* records in the log */
+    _Atomic bool failed;       /* a delivery failed; bus_flush() returns the error */
+    _Atomic bool is_unflushed; /* the flush of some counted records has failed */
 };
+
+/** Prepares a message for the callback. The command then waits for the disk only in bus_flush(). */
+void delivery_count_prepare(struct bus_message *message);
 
 /** The callback for bus_producer_on_delivery(). Its context is a struct delivery_count. */
 void delivery_count_update(void *deliveries, void *opaque, const struct bus_delivery *delivery);
@@ -20,7 +24,10 @@ void delivery_count_update(void *deliveries, void *opaque, const struct bus_deli
 /** Returns true if a delivery has failed, in which case no further records should be sent. */
 bool delivery_count_failed(const struct delivery_count *deliveries);
 
-/** Returns the number of acknowledged records. It is final once bus_flush() has returned. */
+/**
+ * Returns the number of records that are known to be stored, which is 0 after a failed flush. It is
+ * final once bus_flush() has returned.
+ */
 int64_t delivery_count_get(const struct delivery_count *deliveries);
 
 #endif

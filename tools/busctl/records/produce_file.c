@@ -46,6 +46,9 @@ static int
 send_collected(struct ctl *ctl, struct produce *produce, struct run *run)
 {
     int count = run->only_checks ? 0 : run->count;
+    for (int i = 0; i < count; i++)
+        delivery_count_prepare(&run->messages[i]);
+
     for (int sent = 0; sent < count;) {
         int rc = bus_send_many(produce->topic, run->messages + sent, count - sent);
         if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION && produce->is_json &&
@@ -213,7 +216,8 @@ produce_finish(struct ctl *ctl, struct produce *produce, int code)
     long long delivered = delivery_count_get(&produce->deliveries);
     if (rc < 0) {
         code = ctl_fail_bus(ctl, rc, NULL);
-        ctl_note(ctl, "%lld of %lld records were sent", delivered, (long long)produce->records);
+        ctl_note(ctl, "%lld of %lld records are known to be stored", delivered,
+            (long long)produce->records);
     }
     if (code == CTL_OK)
         report_without_key(ctl, produce);

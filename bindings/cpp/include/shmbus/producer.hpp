@@ -24,6 +24,12 @@ struct Message {
     std::optional<std::int32_t> partition{}; ///< By default, chosen by the key as in Kafka.
     std::optional<Timestamp> timestamp{};    ///< The current time by default.
     std::uintptr_t opaque = 0;               ///< Identifies the record in its DeliveryReport.
+    /**
+     * Lets the DeliveryReport come once the record is in the log, so that records share a flush of
+     * the disk. Producer::flush() still waits for that flush. If it fails, the callback gets one
+     * more report, with the error and an `opaque` of 0.
+     */
+    bool defers_flush = false;
 };
 
 /** Where a record was written. */
@@ -72,6 +78,7 @@ to_c(const Message &message)
         .partition = message.partition.value_or(0),
         .has_partition = message.partition.has_value(),
         .has_timestamp = message.timestamp.has_value(),
+        .defers_flush = message.defers_flush,
         .timestamp_ms = message.timestamp ? to_ms(*message.timestamp) : 0,
         .key = message.key.data(),
         .key_size = message.key.size(),

@@ -587,6 +587,7 @@ pub struct bus_message {
     pub partition: i32,
     pub has_partition: bool,
     pub has_timestamp: bool,
+    pub defers_flush: bool,
     pub timestamp_ms: i64,
     pub key: *const c_void,
     pub key_size: usize,

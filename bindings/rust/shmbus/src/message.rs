@@ -82,6 +82,15 @@ impl<'a> Message<'a> {
         self.0.opaque = opaque as *mut c_void;
         self
     }
+
+    /// Lets the delivery callback run once the record is in the log, so that records share a flush
+    /// of the disk. Flushing the producer still waits for that flush. If it fails, the callback is
+    /// called once more, with the error and the number 0.
+    #[inline]
+    pub fn defer_flush(mut self) -> Self {
+        self.0.defers_flush = true;
+        self
+    }
 }
 
 /// A list of headers to send, which owns its data and may be used for many messages.
