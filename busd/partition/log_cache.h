@@ -38,7 +38,7 @@ struct flush_state {
     int64_t target;           /* next flush must cover all offsets below this; 0: none */
     int64_t offset;           /* end offset of the running flush */
     int64_t started_ms;       /* clock_mono_ms() when that was queued */
-    int64_t hasten_ms;        /* read_wait_hasten() requests no flush before this time */
+    int64_t hasten_ms;        /* when read_wait_hasten() last requested a flush */
     bool running;             /* a flush job is pending; the log must stay open */
     bool is_truncated;        /* the log was truncated since, so it covers no new records */
     bool ended;               /* the job has added the log to `flushed` */

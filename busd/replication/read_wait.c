@@ -16,7 +16,9 @@
 enum {
     RETRY_MS_MIN = 1,
     RETRY_MS_MAX = 20,
-    HASTEN_INTERVAL_MS = 100, /* for each log; every flush wears flash memory */
+    /* Between two flushes of a log for its readers. Every flush wears flash memory. */
+    URGENT_INTERVAL_MS = 2,
+    PATIENT_INTERVAL_MS = 100,
 };
 
 bool
@@ -138,11 +140,14 @@ read_wait_end(struct read_wait *wait)
 }
 
 void
-read_wait_hasten(struct peer_calls *calls, struct cached_log *log, int64_t offset, int64_t now_ms)
+read_wait_hasten(struct peer_calls *calls, struct cached_log *log, int64_t offset,
+    enum read_urgency urgency, int64_t now_ms)
 {
-    if (now_ms < log->flush.hasten_ms)
+    int64_t interval_ms = urgency == READ_URGENT ? URGENT_INTERVAL_MS : PATIENT_INTERVAL_MS;
+    if (now_ms < log->flush.hasten_ms + interval_ms)
         return;
-    log->flush.hasten_ms = now_ms + HASTEN_INTERVAL_MS;
+    log->flush.hasten_ms = now_ms;
+
     struct read_wait wait = {.partition = log->partition, .offset = offset};
     memcpy(wait.topic_id.b, log->topic_id, sizeof wait.topic_id.b);
     (void)read_wait_check(&wait, calls, now_ms);

@@ -45,11 +45,17 @@ void read_wait_end(struct read_wait *wait);
 void read_wait_serve(
     struct peer_calls *calls, struct peer_caller caller, const struct peer_call_request *request);
 
+/** How often a reader may have a log flushed. */
+enum read_urgency {
+    READ_URGENT,  /* it waits for the very next record */
+    READ_PATIENT, /* it collects records, or only queries an offset */
+};
+
 /**
  * Requests the flushes up to `offset` for a consumer that may read only durable records of a leader
  * or a follower. Does nothing if the last such request was too recent, so repeat it while waiting.
  */
-void read_wait_hasten(
-    struct peer_calls *calls, struct cached_log *log, int64_t offset, int64_t now_ms);
+void read_wait_hasten(struct peer_calls *calls, struct cached_log *log, int64_t offset,
+    enum read_urgency urgency, int64_t now_ms);
 
 #endif

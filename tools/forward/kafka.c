@@ -258,6 +258,8 @@ static const struct preset {
     {"isolation.level", "read_committed", true},
     {"enable.partition.eof", "true", true},
     {"check.crcs", "true", false}, /* or a corrupt record would get a new, valid checksum */
+    /* With 1, a remote busd would flush for almost every record, and wear out its flash memory. */
+    {"fetch.min.bytes", "2", false},
     {"client.id", "shmbus-forward", false},
     {"log.thread.name", "false", false},
     {"log.connection.close", "false", false},

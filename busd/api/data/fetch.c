@@ -194,7 +194,9 @@ read_durable_records(struct api_request *r, struct cached_log *log,
         return rc;
     if (bounds.state == SHM_STATE_OPEN) {
         f->awaits_flush = true;
-        read_wait_hasten(r->api->deps.calls, log, bounds.stable_offset, request_now_ms(r));
+        const struct fetch_request *request = r->message;
+        enum read_urgency urgency = request->min_bytes > 1 ? READ_PATIENT : READ_URGENT;
+        read_wait_hasten(r->api->deps.calls, log, bounds.stable_offset, urgency, request_now_ms(r));
     }
     return 0;
 }

@@ -184,7 +184,7 @@ flush_up_to(struct api_request *r, struct cached_log *log, int64_t offset)
         return rc;
     int64_t end_offset = max_i64(replica_durable_end(log, &bounds), bounds.start_offset);
     if (offset > end_offset)
-        read_wait_hasten(r->api->deps.calls, log, offset, request_now_ms(r));
+        read_wait_hasten(r->api->deps.calls, log, offset, READ_PATIENT, request_now_ms(r));
     return min_i64(offset, end_offset);
 }
 
