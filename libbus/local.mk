@@ -119,6 +119,7 @@ librecord_la_SOURCES = \
 	libbus/record/crc32c.c \
 	libbus/record/crc32c.h \
 	libbus/record/crc32c_table.c \
+	libbus/record/gap.h \
 	libbus/record/murmur2.c \
 	libbus/record/murmur2.h \
 	libbus/record/once.h \

@@ -21,6 +21,7 @@
 #include "producer/writer_limits.h"
 #include "producer/writer_report.h"
 #include "record/batch_iter.h"
+#include "record/codec.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -33,6 +34,7 @@ enum {
     UNFLUSHED_BACKLOG = 64,    /* records in a topic; a shorter burst is not delayed */
     UNFLUSHED_HOLD_MS = 1,
     CONTEXTS_MIN = 64,
+    BORROWED_BYTES_MIN = 64 * 1024, /* a smaller value stays in the cache for its second copy */
 };
 
 /* ---- adding records to the batch ------------------------------------------------------------- */
@@ -66,6 +68,26 @@ producer_convert_headers(const struct bus_message *message,
     return 0;
 }
 
+/* Returns true if the value fills a batch by itself, so that the builder need not copy it. */
+static inline bool
+can_borrow(const struct partition_writer *writer, int32_t value_bytes)
+{
+    const struct batch_builder *builder = &writer->builder;
+    if (__builtin_expect(value_bytes < BORROWED_BYTES_MIN, 1))
+        return false;
+    return builder_count(builder) == 0 && builder->options.codec == CODEC_NONE &&
+           (size_t)value_bytes >= builder->capacity_bytes &&
+           (uint32_t)value_bytes >= writer->limits.max_grown;
+}
+
+static inline int
+append_to_builder(struct partition_writer *writer, const struct builder_record *record)
+{
+    if (can_borrow(writer, record->value_bytes))
+        return builder_append_borrowed(&writer->builder, record);
+    return builder_append(&writer->builder, record);
+}
+
 static int
 append_with_headers(struct partition_writer *writer, const struct bus_message *message,
     struct builder_record *record)
@@ -75,7 +97,7 @@ append_with_headers(struct partition_writer *writer, const struct bus_message *m
     record->headers = headers;
     record->header_count = (int32_t)message->header_count;
     if (rc == 0)
-        rc = builder_append(&writer->builder, record);
+        rc = append_to_builder(writer, record);
     if (headers != on_stack)
         free(headers);
     return rc;
@@ -131,7 +153,7 @@ try_add_record(
         grow_contexts(writer) < 0)
         return -BUS_ERR_NO_MEMORY;
     rc = __builtin_expect(message->header_count == 0, 1)
-             ? builder_append(&writer->builder, &record)
+             ? append_to_builder(writer, &record)
              : append_with_headers(writer, message, &record);
     if (__builtin_expect(rc != BUILDER_OK, 0))
         return err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
@@ -340,7 +362,11 @@ queue_copy(struct partition_writer *writer, const void *bytes, size_t size, int 
         free(copy);
         return fail_batch(writer, err_no_memory(), waiter);
     }
-    memcpy(copy, bytes, size);
+
+    batch_gather(copy, bytes, &writer->builder.gap, 0, size);
+    if (writer_borrows_value(writer))
+        batch_seal(copy, size);
+
     idempotence_advance(&writer->idempotence, (uint32_t)builder_count(&writer->builder));
     producer_batch_set_bytes(batch, copy, size);
     batch->has_null_key = writer->has_null_key;
@@ -429,6 +455,7 @@ dispatch_batch(
         return queue_batch(writer, bytes, size, 0, waiter);
     struct append_batch batch = {.bytes = bytes,
         .size_bytes = size,
+        .gap = writer->builder.gap,
         .offset_count = (uint32_t)builder_count(&writer->builder),
         .flush = writer_must_flush(writer),
         .defers_flush = !waiter && !writer->is_awaited && !writer->is_replicated};
@@ -449,7 +476,27 @@ reset_batch(struct partition_writer *writer)
 {
     writer->linger_deadline_ns = 0;
     writer->has_null_key = writer->is_awaited = false;
-    builder_reset(&writer->builder, &writer->topic->producer->builder_options);
+
+    struct batch_builder *builder = &writer->builder;
+    bool is_oversized = builder_capacity(builder) > builder->capacity_bytes;
+    builder_reset(builder, &writer->topic->producer->builder_options);
+    if (__builtin_expect(!is_oversized, 1))
+        return;
+
+    /* The builder keeps its memory for the next large batch. With many partitions, that could add
+     * up to gigabytes, so the other partitions together must fit into buffer.memory. */
+    int64_t others = bus_topic_partitions(writer->topic) - 1;
+    writer->was_oversized = true;
+    if (others * (int64_t)builder->allocated_bytes > writer_settings(writer)->buffer_memory)
+        builder_shrink(builder);
+}
+
+void
+writer_release_memory(struct partition_writer *writer)
+{
+    if (!writer->was_oversized)
+        builder_shrink(&writer->builder);
+    writer->was_oversized = false;
 }
 
 int

@@ -32,9 +32,22 @@ producer_convert_header(const struct bus_header *from, size_t bytes_max, struct 
 int producer_convert_headers(const struct bus_message *message,
     struct builder_header on_stack[HEADERS_ON_STACK], struct builder_header **converted);
 
-/** Adds a record, first sending the batch if it is full. Writer lock held, writer open. */
+/**
+ * Adds a record, first sending the batch if it is full. If writer_borrows_value() is then true, the
+ * caller must send the batch at once. Writer lock held, writer open.
+ */
 int writer_add_record(
     struct partition_writer *writer, const struct bus_message *message, int64_t timestamp_ms);
+
+/** Returns true if the batch is one large record, whose value is still the application's. */
+static inline bool
+writer_borrows_value(const struct partition_writer *writer)
+{
+    return writer->builder.gap.value != NULL;
+}
+
+/** Frees the memory for large batches if there was none since the last call. Writer lock held. */
+void writer_release_memory(struct partition_writer *writer);
 
 /**
  * Adds leading records of `messages`, as long as they fit in the batch, have no headers, and differ

@@ -54,9 +54,10 @@ struct partition_writer {
     int64_t deferred_end;
 
     /* The batch being filled; see accumulator.h. */
-    bool has_builder;  /* `builder` is initialized */
-    bool has_null_key; /* a record in `builder` has no key */
-    bool is_awaited;   /* the report of a record in `builder` must wait for the flush */
+    bool has_builder;   /* `builder` is initialized */
+    bool has_null_key;  /* a record in `builder` has no key */
+    bool is_awaited;    /* the report of a record in `builder` must wait for the flush */
+    bool was_oversized; /* a batch has exceeded batch.size since writer_release_memory() */
     struct batch_builder builder;
     struct record_context *contexts; /* for the records in `builder` */
     size_t context_capacity;

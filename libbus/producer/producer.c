@@ -74,11 +74,12 @@ for_each_writer(struct bus_producer *producer,
 
 /* Skips a writer that is in use, because the connection's thread must not wait for it. */
 static int
-release_writer_segments(struct partition_writer *writer, void *context)
+release_unused_of_writer(struct partition_writer *writer, void *context)
 {
     (void)context;
     if (!writer_trylock(writer))
         return 0;
+    writer_release_memory(writer);
     attachment_release_deleted(&writer->attachment);
     /* Keep the writer lock: writer_flush_prepare() takes a busy flush_lock for a running flush. */
     if (pthread_mutex_trylock(&writer->flush.lock) == 0) {
@@ -91,9 +92,9 @@ release_writer_segments(struct partition_writer *writer, void *context)
 
 /* Runs on the connection's thread, since an idle producer may have no thread of its own. */
 static void
-release_deleted_segments(void *producer)
+release_unused(void *producer)
 {
-    for_each_writer(producer, release_writer_segments, NULL);
+    for_each_writer(producer, release_unused_of_writer, NULL);
 }
 
 int
@@ -138,8 +139,7 @@ bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_p
         new_producer->settings.exclusive = false;
     }
     init_sync(new_producer);
-    new_producer->release_task =
-        (struct conn_task){.run = release_deleted_segments, .context = new_producer};
+    new_producer->release_task = (struct conn_task){.run = release_unused, .context = new_producer};
     conn_task_add(bus->conn, &new_producer->release_task);
     *producer = new_producer;
     return 0;

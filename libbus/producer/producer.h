@@ -67,7 +67,7 @@ struct bus_producer {
     _Atomic int64_t no_append_wait_until_ns; /* set when such a wait has timed out */
     bool batches_for_flush; /* it has a delivery callback, and linger.ms is not set */
     enum short_path short_path;
-    struct conn_task release_task; /* releases the deleted segments of idle writers */
+    struct conn_task release_task; /* frees the deleted segments and the buffers of idle writers */
     _Atomic size_t queued_bytes;   /* total charged to buffer.memory */
     _Atomic bool closing;          /* no writer may open any more */
 

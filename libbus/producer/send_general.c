@@ -295,6 +295,10 @@ put_some(struct bus_topic *topic, const struct bus_message *message, int count,
     rc = writer_add_record(used->held, message, timestamp_ms);
     if (rc < 0)
         return rc;
+    if (writer_borrows_value(used->held)) {
+        writer_send(used->held);
+        return 1;
+    }
     if (count == 1 || message[1].header_count != 0 ||
         message[1].timestamp_ms != message->timestamp_ms ||
         message[1].partition != message->partition || !decides_partition(topic, message, partition))
@@ -337,6 +341,8 @@ send_async_general(struct bus_topic *topic, int32_t partition, const struct bus_
     if (rc < 0)
         return rc;
     rc = writer_add_record(writer, message, timestamp_ms);
+    if (writer_borrows_value(writer))
+        writer_send(writer);
     if (producer->linger_ns == 0)
         send_at_end_of_call(writer);
     writer_unlock(writer);

@@ -10,11 +10,14 @@
 
 #include <stdlib.h>
 
+enum { PAGE_BYTES_MIN = 4096 };
+
 static void
 builder_clear(struct batch_builder *b)
 {
     b->at = b->data + BATCH_HEADER_BYTES;
     b->limit = b->data + b->capacity_bytes;
+    b->gap = (struct batch_gap){0};
     b->count = 0;
     b->base_timestamp = 0;
     b->max_timestamp = 0;
@@ -24,13 +27,17 @@ int
 builder_grow(struct batch_builder *b, size_t bytes)
 {
     MUST(bytes > builder_capacity(b) && bytes <= b->max_bytes);
-    size_t used = builder_bytes(b);
-    uint8_t *data = realloc(b->data, bytes);
-    if (!data)
-        return err_no_memory();
-    b->data = data;
-    b->at = data + used;
-    b->limit = data + bytes;
+    if (bytes > b->allocated_bytes) {
+        size_t used = builder_bytes(b);
+        uint8_t *data = realloc(b->data, bytes);
+        if (!data)
+            return err_no_memory();
+        b->data = data;
+        b->at = data + used;
+        b->allocated_bytes = bytes;
+    }
+
+    b->limit = b->data + bytes;
     return 0;
 }
 
@@ -47,7 +54,7 @@ builder_init(struct batch_builder *b, size_t capacity_bytes, size_t max_bytes)
     b->data = malloc(capacity_bytes);
     if (!b->data)
         return err_no_memory();
-    b->capacity_bytes = capacity_bytes;
+    b->capacity_bytes = b->allocated_bytes = capacity_bytes;
     b->max_bytes = max_bytes;
     b->options = BUILDER_OPTIONS_PLAIN;
     buf_init(&b->compressed);
@@ -66,13 +73,24 @@ builder_fini(struct batch_builder *b)
 void
 builder_reset(struct batch_builder *b, const struct builder_options *options)
 {
-    /* Shrink again after builder_grow(). A failure to shrink is harmless. */
-    if (b->limit > b->data + b->capacity_bytes) {
-        uint8_t *data = realloc(b->data, b->capacity_bytes);
-        if (data)
-            b->data = data;
-    }
     b->options = *options;
+    builder_clear(b);
+}
+
+void
+builder_shrink(struct batch_builder *b)
+{
+    if (b->count > 0 || b->allocated_bytes <= b->capacity_bytes)
+        return;
+
+    buf_fini(&b->compressed);
+    buf_init(&b->compressed);
+
+    uint8_t *data = realloc(b->data, b->capacity_bytes);
+    if (!data)
+        return; /* the larger buffer still works */
+    b->data = data;
+    b->allocated_bytes = b->capacity_bytes;
     builder_clear(b);
 }
 
@@ -150,15 +168,24 @@ builder_put_headers(uint8_t *p, const struct builder_record *r)
     return p;
 }
 
-/* Ensures space for a record of `bytes`. Only the first record may exceed the capacity. */
 static int
-builder_reserve(struct batch_builder *b, size_t bytes)
+check_record_size(const struct batch_builder *b, size_t bytes)
 {
     if (bytes == 0)
         return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "the record is larger than 2 GiB");
     if (bytes > b->max_bytes - BATCH_HEADER_BYTES)
         return batch_size_error(
             BUS_ERR_MESSAGE_TOO_LARGE, BATCH_HEADER_BYTES + bytes, b->max_bytes);
+    return 0;
+}
+
+/* Ensures space for a record of `bytes`. Only the first record may exceed the capacity. */
+static int
+builder_reserve(struct batch_builder *b, size_t bytes)
+{
+    int rc = check_record_size(b, bytes);
+    if (rc < 0)
+        return rc;
     if (bytes <= (size_t)(b->limit - b->at))
         return BUILDER_OK;
     return b->count > 0 ? BUILDER_FULL : builder_grow(b, BATCH_HEADER_BYTES + bytes);
@@ -199,6 +226,49 @@ builder_append_with_headers(struct batch_builder *b, const struct builder_record
     return BUILDER_OK;
 }
 
+/*
+ * A borrowed value is copied while the append lock is held. If it is in a mapped file or swapped
+ * out, the other writers would wait for that disk, so its pages are read once before.
+ */
+static void
+touch_pages(const volatile uint8_t *bytes, size_t size)
+{
+    for (size_t i = 0; i < size; i += PAGE_BYTES_MIN)
+        (void)bytes[i];
+    (void)bytes[size - 1];
+}
+
+int
+builder_append_borrowed(struct batch_builder *b, const struct builder_record *r)
+{
+    MUST(b->count == 0 && b->options.codec == CODEC_NONE && r->value_bytes > 0);
+    size_t headers_bytes = 0, value_bytes = (size_t)r->value_bytes;
+    int rc = headers_measure(r, &headers_bytes);
+    if (rc < 0)
+        return rc;
+
+    b->base_timestamp = b->max_timestamp = r->ts;
+    size_t bytes = record_measure(b, r, headers_bytes);
+    if ((rc = check_record_size(b, bytes)) < 0 ||
+        (rc = builder_reserve(b, bytes - value_bytes)) < 0)
+        return rc;
+
+    static const uint8_t attributes_and_deltas[3] = {0};
+    size_t length = sizeof attributes_and_deltas + field_bytes(r->key_bytes) +
+                    field_bytes(r->value_bytes) + headers_bytes;
+    uint8_t *p = varint_put_i32(b->at, (int32_t)length);
+    memcpy(p, attributes_and_deltas, sizeof attributes_and_deltas);
+    p = put_field(p + sizeof attributes_and_deltas, r->key, r->key_bytes);
+    p = varint_put_i32(p, r->value_bytes);
+
+    b->gap = (struct batch_gap){
+        .value = r->value, .position = (size_t)(p - b->data), .bytes = value_bytes};
+    touch_pages(b->gap.value, value_bytes);
+
+    builder_advance(b, builder_put_headers(varint_put_i32(p, r->header_count), r), r->ts);
+    return BUILDER_OK;
+}
+
 /* Writes the header and CRC of the batch at `p`, whose records are already in place. */
 static void
 builder_seal(const struct batch_builder *b, uint8_t *p, size_t bytes, int codec)
@@ -218,7 +288,8 @@ builder_seal(const struct batch_builder *b, uint8_t *p, size_t bytes, int codec)
         .count = b->count,
     };
     batch_header_write(p, &header);
-    batch_seal(p, bytes);
+    if (!b->gap.value)
+        batch_seal(p, bytes);
 }
 
 /* Fills `compressed` with space for the header, followed by the compressed records. */
@@ -240,7 +311,7 @@ builder_finish(struct batch_builder *b, const void **batch, size_t *bytes)
     MUST(b->at <= b->limit);
     int codec = b->options.codec;
     uint8_t *p = b->data;
-    size_t n = builder_bytes(b);
+    size_t n = builder_bytes(b) + b->gap.bytes;
     if (codec != CODEC_NONE) {
         int rc = builder_compress(b);
         if (rc < 0)

@@ -7,6 +7,7 @@
 
 #include "base/buf.h"
 #include "record/batch_header.h"
+#include "record/gap.h"
 #include "record/varint.h"
 
 #include <stdbool.h>
@@ -69,7 +70,9 @@ struct batch_builder {
     int64_t base_timestamp;
     int64_t max_timestamp;
     struct builder_options options;
-    struct buf compressed; /* the finished batch when it is compressed */
+    struct buf compressed;  /* the finished batch when it is compressed */
+    size_t allocated_bytes; /* of `data` */
+    struct batch_gap gap;   /* see builder_append_borrowed() */
 };
 
 /**
@@ -83,8 +86,14 @@ int builder_init(struct batch_builder *b, size_t capacity_bytes, size_t max_byte
 /** Frees the builder's memory. Safe after a failed builder_init(), and safe to call twice. */
 void builder_fini(struct batch_builder *b);
 
-/** Starts a new, empty batch. Invalidates the result of builder_finish(). */
+/**
+ * Starts a new, empty batch. Invalidates the result of builder_finish(). Keeps the memory of a
+ * large batch, since the next one would otherwise fault on each of its pages.
+ */
 void builder_reset(struct batch_builder *b, const struct builder_options *options);
+
+/** Frees the memory that an empty builder has kept from a batch above its capacity. */
+void builder_shrink(struct batch_builder *b);
 
 /** Sets the producer id, epoch and base sequence. Call it any time before builder_finish(). */
 void builder_set_producer(
@@ -126,6 +135,13 @@ int builder_append_slow(struct batch_builder *b, const struct builder_record *r)
  */
 int builder_append_with_headers(struct batch_builder *b, const struct builder_record *r,
     const void *headers, size_t bytes, int32_t count);
+
+/**
+ * Like builder_append(), for the only record of an uncompressed batch, but leaves a gap for its
+ * value, which must not be empty. The value must stay readable until builder_reset(). Read the
+ * result of builder_finish() only with batch_gather(); see gap.h.
+ */
+int builder_append_borrowed(struct batch_builder *b, const struct builder_record *r);
 
 /** Returns the encoded size of a varint, without arithmetic if it is short. */
 static inline size_t

@@ -10,6 +10,7 @@
 #include "base/math.h"
 #include "process/bias.h"
 #include "record/batch.h"
+#include "record/crc32c.h"
 #include "record/size_error.h"
 #include "record/transactions.h"
 #include "shm/lock.h"
@@ -17,6 +18,7 @@
 #include "shm/window.h"
 
 #include <errno.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/uio.h>
 
@@ -26,6 +28,8 @@ enum {
     TRICKLE_POSITION_MIN = 64 * 1024, /* except at the start of a segment, where folios are small */
     TRICKLE_RECORDS = 2048,           /* with acks=all, fewer records are a trickle at any size */
     WINDOWS_PER_SEGMENT_MIN = 16,
+    CHUNK_BYTES = 256 * 1024,  /* stays in the processor's cache between its copy and its CRC */
+    WHOLE_BYTES_MAX = 2 << 20, /* a larger batch is copied in chunks even without a gap */
 };
 
 /* Internal status: the active segment is not mapped. Map it outside the lock and retry. */
@@ -406,16 +410,15 @@ should_use_pwrite(const struct shm_control *control, const struct append_batch *
 
 /* Sets the fields that the log assigns in the header at `head`. The records are at `body`. */
 static void
-stamp_header(const struct shm_control *control, const struct append_batch *batch, uint8_t *head,
-    const uint8_t *body, struct append_result *result)
+stamp_header(const struct shm_control *control, uint8_t *head, const uint8_t *body,
+    size_t body_bytes, struct append_result *result)
 {
     result->leader_epoch = atomic_load_explicit(&control->leader_epoch, memory_order_relaxed);
     batch_patch(head, result->base_offset, result->leader_epoch);
     if (!(atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_LOG_APPEND_TIME))
         return;
     result->log_append_time_ms = clock_wall_ms();
-    batch_stamp_log_append_parts(
-        head, body, batch->size_bytes - BATCH_HEADER_BYTES, result->log_append_time_ms);
+    batch_stamp_log_append_parts(head, body, body_bytes, result->log_append_time_ms);
 }
 
 static int
@@ -427,28 +430,25 @@ copy_batch(const struct shm_control *control, const struct append_batch *batch,
      * transfer with the copy; otherwise publish() would request it only afterwards. */
     cpu_prefetch_write(point->slot);
     memcpy(bytes, batch->bytes, batch->size_bytes);
-    stamp_header(control, batch, bytes, bytes + BATCH_HEADER_BYTES, result);
+    stamp_header(
+        control, bytes, bytes + BATCH_HEADER_BYTES, batch->size_bytes - BATCH_HEADER_BYTES, result);
     return 0;
 }
 
 /* The space is preallocated, so a short write means a disk failure or a resource limit. */
 static int
-write_batch(struct shm_partition *mapping, const struct append_batch *batch,
-    const struct append_point *point, struct append_result *result)
+write_parts(struct shm_partition *mapping, const struct append_point *point, size_t start,
+    const struct iovec parts[2])
 {
-    uint8_t head[BATCH_HEADER_BYTES];
-    uint8_t *body = (uint8_t *)(uintptr_t)batch->bytes + sizeof head; /* iovec is not const */
-    memcpy(head, batch->bytes, sizeof head);
-    stamp_header(mapping->control, batch, head, body, result);
-    struct iovec parts[] = {{head, sizeof head}, {body, batch->size_bytes - sizeof head}};
+    size_t bytes = parts[0].iov_len + parts[1].iov_len;
     int fd = shm_partition_get_fd(mapping, point->segment);
     if (fd < 0)
         return fd;
     errno = ENOSPC;
-    ssize_t written = pwritev(fd, parts, 2, point->position);
+    ssize_t written = pwritev(fd, parts, 2, (off_t)(point->position + start));
     int errnum = errno;
     shm_segment_put_fd(point->segment, fd);
-    if (written == (ssize_t)batch->size_bytes)
+    if (written == (ssize_t)bytes)
         return 0;
     /* A leader with a broken disk makes way for another replica. Relaxed: the flag never changes.
      */
@@ -456,7 +456,77 @@ write_batch(struct shm_partition *mapping, const struct append_batch *batch,
         (atomic_load_explicit(&mapping->control->flags, memory_order_relaxed) &
             SHM_FLAG_REPLICATED))
         shm_go_offline(mapping);
-    return err_sys(errnum, "write %zu bytes to a segment", batch->size_bytes);
+    return err_sys(errnum, "write %zu bytes to a segment", bytes);
+}
+
+static int
+write_batch(struct shm_partition *mapping, const struct append_batch *batch,
+    const struct append_point *point, struct append_result *result)
+{
+    uint8_t head[BATCH_HEADER_BYTES];
+    uint8_t *body = (uint8_t *)(uintptr_t)batch->bytes + sizeof head; /* iovec is not const */
+    memcpy(head, batch->bytes, sizeof head);
+    stamp_header(mapping->control, head, body, batch->size_bytes - sizeof head, result);
+    struct iovec parts[] = {{head, sizeof head}, {body, batch->size_bytes - sizeof head}};
+    return write_parts(mapping, point, 0, parts);
+}
+
+/*
+ * Copies a large batch into the mapping or, if there is a `buffer` for one chunk, writes it with
+ * pwritev(). The header comes last, because it has the CRC.
+ */
+static int
+copy_in_chunks(struct shm_partition *mapping, const struct append_batch *batch,
+    const struct append_point *point, uint8_t *buffer, struct append_result *result)
+{
+    uint8_t head[BATCH_HEADER_BYTES], *mapped = point->segment->bytes + point->position;
+    memcpy(head, batch->bytes, sizeof head);
+    stamp_header(mapping->control, head, batch->bytes, 0, result);
+    bool needs_crc = batch->gap.value || result->log_append_time_ms >= 0;
+    uint32_t crc = crc32c(head + BATCH_AT_ATTRIBUTES, sizeof head - BATCH_AT_ATTRIBUTES);
+
+    for (size_t start = sizeof head, bytes; start < batch->size_bytes; start += bytes) {
+        /* Chunks are aligned in the file, so that no page is written in two parts. */
+        bytes = min_size(
+            batch->size_bytes - start, CHUNK_BYTES - (point->position + start) % CHUNK_BYTES);
+        uint8_t *chunk = buffer ? buffer : mapped + start;
+        batch_gather(chunk, batch->bytes, &batch->gap, start, start + bytes);
+        if (needs_crc)
+            crc = crc32c_extend(crc, chunk, bytes);
+
+        int rc = buffer ? write_parts(mapping, point, start, (struct iovec[2]){{chunk, bytes}}) : 0;
+        if (rc < 0)
+            return rc;
+
+        /* The copy may outlast append.lock.timeout.ms, and busd must not take that for a stopped
+         * writer. Relaxed: pairs with sample_append_lock() in busd, and publishes no data. */
+        atomic_fetch_add_explicit(&mapping->control->copy_progress, 1, memory_order_relaxed);
+    }
+
+    if (needs_crc)
+        bytes_put_u32(head + BATCH_AT_CRC, crc);
+    if (buffer)
+        return write_parts(mapping, point, 0, (struct iovec[2]){{head, sizeof head}});
+    memcpy(mapped, head, sizeof head);
+    return 0;
+}
+
+/* Puts the batch past the published end. Requires the append lock. */
+static int
+store_batch(struct shm_partition *mapping, const struct append_batch *batch,
+    const struct append_point *point, bool uses_pwrite, struct append_result *result)
+{
+    if (!batch->gap.value && batch->size_bytes <= WHOLE_BYTES_MAX) {
+        if (uses_pwrite)
+            return write_batch(mapping, batch, point, result);
+        return copy_batch(mapping->control, batch, point, result);
+    }
+
+    /* If the allocation fails, the mapping is only slower. */
+    uint8_t *buffer = uses_pwrite ? malloc(min_size(batch->size_bytes, CHUNK_BYTES)) : NULL;
+    int rc = copy_in_chunks(mapping, batch, point, buffer, result);
+    free(buffer);
+    return rc;
 }
 
 int
@@ -472,8 +542,7 @@ shm_append(struct shm_partition *mapping, const struct append_batch *batch, int6
         return rc;
     *result = (struct append_result){.base_offset = point.base_offset, .log_append_time_ms = -1};
     bool write = should_use_pwrite(control, batch, &point);
-    rc = write ? write_batch(mapping, batch, &point, result)
-               : copy_batch(control, batch, &point, result);
+    rc = store_batch(mapping, batch, &point, write, result);
     if (rc == 0) {
         if (batch->flush)
             request_follower_flush(control, point.base_offset + batch->offset_count);

@@ -5,6 +5,7 @@
 #ifndef SHM_APPEND_H
 #define SHM_APPEND_H
 
+#include "record/gap.h"
 #include "shm/partition.h"
 
 /** Statuses of an append. The caller must handle all of them. */
@@ -23,6 +24,7 @@ struct append_batch {
     uint32_t offset_count; /* lastOffsetDelta + 1 */
     bool flush;            /* shm_flush() will follow, and the followers should flush too */
     bool defers_flush;     /* nobody awaits that flush yet */
+    struct batch_gap gap;  /* a part of `size_bytes` that is not in `bytes` */
 };
 
 /** The values that an append assigned to the batch. */
@@ -34,8 +36,8 @@ struct append_result {
 };
 
 /**
- * Appends a batch that has a valid CRC. Sets the base offset and leader epoch in the copy and, with
- * LogAppendTime, also the timestamp and CRC. Rolls to the spare segment if the active one is full.
+ * Appends a batch that has a valid CRC or a gap. Sets the base offset and leader epoch in the copy
+ * and, with LogAppendTime, also the timestamp and CRC. Rolls to the spare segment when necessary.
  * Wakes the readers, unless the page is replicated: they then wait for the high watermark.
  *
  * Returns an enum append_status, or fails with MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE,

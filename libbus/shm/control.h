@@ -96,9 +96,10 @@ struct shm_control {
 
     /* The append lock (lock.h). */
     _Atomic uint32_t append_lock;
-    _Atomic uint32_t bias_holder; /* the thread that has entered the lock through its bias */
-    _Atomic uint32_t bias_count;  /* the number of biases so far */
-    uint8_t unused2[52];
+    _Atomic uint32_t bias_holder;   /* the thread that has entered the lock through its bias */
+    _Atomic uint32_t bias_count;    /* the number of biases so far */
+    _Atomic uint32_t copy_progress; /* changes while the holder copies a large batch */
+    uint8_t unused2[48];
 
     /* The active segment. Written only by the holder of the append lock. */
     _Atomic int64_t active_seq;

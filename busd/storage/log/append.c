@@ -61,7 +61,13 @@ sample_append_lock(struct log *log)
         log->stall_owner = 0;
         return LOG_STALL_CLEARED;
     }
-    if (owner != log->stall_owner || seq != log->stall_seq || published != log->stall_published) {
+
+    /* Relaxed: pairs with copy_in_chunks() in libbus, and publishes no data. */
+    uint32_t copy_progress = atomic_load_explicit(
+        &log->generation->mapping.control->copy_progress, memory_order_relaxed);
+    if (owner != log->stall_owner || seq != log->stall_seq || published != log->stall_published ||
+        copy_progress != log->stall_copy_progress) {
+        log->stall_copy_progress = copy_progress;
         log->stall_owner = owner;
         log->stall_seq = seq;
         log->stall_published = published;

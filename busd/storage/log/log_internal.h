@@ -267,6 +267,7 @@ struct log {
 
     uint32_t stall_owner; /* last sample of the append lock; 0 if none */
     uint64_t stall_published;
+    uint32_t stall_copy_progress;
     int64_t stall_seq;
     int64_t stall_since_ns;
 
