@@ -51,6 +51,7 @@ struct bus_message {
     bool has_partition;
     bool has_timestamp;   /* needed only to send the timestamp 0 */
     bool defers_flush;    /* the report need not wait for the disk; see bus_delivery_callback */
+    bool no_wait;         /* fail with WOULD_BLOCK instead of waiting; see bus_send_async() */
     int64_t timestamp_ms; /* 0 or BUS_TIME_NOW: the current time */
     const void *key;      /* NULL for no key */
     size_t key_size;
@@ -179,6 +180,13 @@ int bus_topic_path(struct bus_topic *topic, int32_t partition, const char **reas
  * UNKNOWN_TOPIC_OR_PARTITION (the topic was deleted; if it is recreated, later records go to the
  * new topic), REQUEST_TIMED_OUT (the record may or may not be in the log; the text names the cause,
  * such as a partition without a leader), NOT_ENOUGH_REPLICAS, or another error from busd.
+ *
+ * With `no_wait`, the call fails with WOULD_BLOCK if it might have to wait for busd, for a lock or
+ * for space. The record was not accepted then. Send it again without `no_wait`, perhaps on another
+ * thread; repeating the same call may never succeed. Such a call still writes to the page cache,
+ * which the kernel delays if the disk is overloaded, and it waits as above if busd replaces the
+ * partition's shared memory during the append. bus_send_many(), bus_send() and loans ignore the
+ * flag.
  *
  * Thread: any. Blocks: as described above.
  */

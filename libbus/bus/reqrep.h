@@ -67,6 +67,10 @@ int bus_request(struct bus_requester *requester, const struct bus_message *reque
  * `buffer.memory` is full), or as bus_send_async() does. The request then never runs, and has no
  * result. Thread: owner. Blocks: after a second without replies, for a few calls to the brokers;
  * up to 200 ms before NO_RESPONDERS; and to attach, like bus_send_async().
+ *
+ * If the request has `no_wait`, the call fails with WOULD_BLOCK instead, as bus_send_async() does,
+ * and so do the functions that reply. It may then run while another thread is in
+ * bus_request_poll(). That poll does not wake for the timeout of the new request.
  */
 int64_t bus_request_start(
     struct bus_requester *requester, const struct bus_message *request, int timeout_ms);

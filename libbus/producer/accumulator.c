@@ -430,7 +430,7 @@ append_with_retry(
     struct partition_writer *writer, const struct append_batch *batch, struct append_result *result)
 {
     int rc = writer_append(writer, batch, writer->has_null_key, result);
-    if (__builtin_expect(rc != APPEND_NO_SPACE, 1) || writer->log_full_since_ns)
+    if (__builtin_expect(rc != APPEND_NO_SPACE, 1) || writer->log_full_since_ns || batch->no_wait)
         return rc;
     int64_t wait_ms = writer_settings(writer)->max_block_ms;
     int64_t until_ns = clock_mono_ns() + min_i64(wait_ms, SPACE_WAIT_MS) * NS_PER_MS;
@@ -441,9 +441,11 @@ append_with_retry(
     return rc;
 }
 
+/* Returns like writer_send_with_waiter(). With `no_wait`, WOULD_BLOCK means that nothing changed.
+ */
 static int
-dispatch_batch(
-    struct partition_writer *writer, struct send_waiter *waiter, struct bus_delivery *delivery)
+dispatch_batch(struct partition_writer *writer, bool no_wait, struct send_waiter *waiter,
+    struct bus_delivery *delivery)
 {
     const void *bytes;
     size_t size;
@@ -456,6 +458,7 @@ dispatch_batch(
     struct append_batch batch = {.bytes = bytes,
         .size_bytes = size,
         .gap = writer->builder.gap,
+        .no_wait = no_wait,
         .offset_count = (uint32_t)builder_count(&writer->builder),
         .flush = writer_must_flush(writer),
         .defers_flush = !waiter && !writer->is_awaited && !writer->is_replicated};
@@ -465,6 +468,8 @@ dispatch_batch(
         return __builtin_expect(writer_must_commit(writer), 0)
                    ? queue_uncommitted(writer, &batch, &result, waiter)
                    : report_appended(writer, size, &result, waiter, delivery);
+    if (no_wait && rc != APPEND_IN_DOUBT)
+        return -BUS_ERR_WOULD_BLOCK;
     if (rc < 0 && is_permanent_error(rc))
         return fail_batch(
             writer, err_prefix(rc, "%s-%d", writer->topic->name, writer->partition), waiter);
@@ -503,7 +508,7 @@ int
 writer_send_with_waiter(
     struct partition_writer *writer, struct send_waiter *waiter, struct bus_delivery *delivery)
 {
-    int rc = dispatch_batch(writer, waiter, delivery);
+    int rc = dispatch_batch(writer, false, waiter, delivery);
     writer_move_sticky(writer);
     reset_batch(writer);
     return rc;
@@ -534,18 +539,66 @@ writer_has_backlog(const struct partition_writer *writer)
            (writer->unsent >= writer_settings(writer)->max_in_flight && route_is_cluster(writer));
 }
 
+static void
+hold_batch(struct partition_writer *writer)
+{
+    if (writer->linger_deadline_ns != 0)
+        return;
+    int64_t hold_ms = writer_is_local_only(writer) ? UNFLUSHED_HOLD_MS : HOLD_MS_MAX;
+    writer->linger_deadline_ns = clock_mono_ns() + hold_ms * NS_PER_MS;
+    sender_wake(writer, writer->linger_deadline_ns);
+}
+
 void
 writer_send_or_hold(struct partition_writer *writer)
 {
     if (!writer->has_builder || builder_count(&writer->builder) == 0)
         return;
-    if (!writer_has_backlog(writer)) {
+    if (writer_has_backlog(writer))
+        hold_batch(writer);
+    else
         (void)writer_send_with_waiter(writer, NULL, NULL);
-    } else if (writer->linger_deadline_ns == 0) {
-        int64_t hold_ms = writer_is_local_only(writer) ? UNFLUSHED_HOLD_MS : HOLD_MS_MAX;
-        writer->linger_deadline_ns = clock_mono_ns() + hold_ms * NS_PER_MS;
-        sender_wake(writer, writer->linger_deadline_ns);
+}
+
+/* Returns true if a send would first attach, request the limits, or wait for earlier batches. */
+static bool
+must_wait(const struct partition_writer *writer)
+{
+    if (writer->mode == WRITE_CLOSED || !writer->has_builder)
+        return true;
+    if (writer->mode == WRITE_VIA_BROKER)
+        return writer_limits_need_request(writer);
+    return writer->unsent > 0 || attachment_is_stale(&writer->attachment) ||
+           attachment_is_deleted(&writer->attachment);
+}
+
+bool
+writer_send_without_wait(
+    struct partition_writer *writer, const struct bus_message *message, int64_t timestamp_ms)
+{
+    if (must_wait(writer))
+        return false;
+
+    /* An append that would wait is undone by dropping the batch, which must therefore have no
+     * records of earlier calls. */
+    bool lingers = writer->topic->producer->linger_ns != 0;
+    bool stays_open = lingers || writer_has_backlog(writer);
+    if (!stays_open && builder_count(&writer->builder) > 0)
+        return false;
+    if (try_add_record(writer, message, timestamp_ms) != 0)
+        return false;
+
+    if (stays_open && !writer_borrows_value(writer)) {
+        if (!lingers)
+            hold_batch(writer);
+        return true;
     }
+
+    bool is_sent = dispatch_batch(writer, true, NULL, NULL) != -BUS_ERR_WOULD_BLOCK;
+    if (is_sent)
+        writer_move_sticky(writer);
+    reset_batch(writer);
+    return is_sent;
 }
 
 void

@@ -80,6 +80,13 @@ int writer_send_with_waiter(
     struct partition_writer *writer, struct send_waiter *waiter, struct bus_delivery *delivery);
 
 /**
+ * Adds a record and sends its batch if that is due, provided that neither step has to wait or
+ * rejects the record. Otherwise returns false, with nothing changed. Writer lock held.
+ */
+bool writer_send_without_wait(
+    struct partition_writer *writer, const struct bus_message *message, int64_t timestamp_ms);
+
+/**
  * Fails the writer's undelivered records with TRANSACTION_ABORTABLE, except those whose response
  * has just arrived. Writer lock held.
  */

@@ -269,8 +269,12 @@ send_short(struct bus_topic *topic, int32_t partition, const struct bus_message 
     struct timespec now;
     clock_gettime(CLOCK_REALTIME_COARSE, &now);
     struct bias_thread *entered = biased_mutex_enter(&writer->lock);
-    if (UNLIKELY(!entered))
-        biased_mutex_lock(&writer->lock); /* writer_lock() would close the window */
+    if (UNLIKELY(!entered)) {
+        if (!message->no_wait)
+            biased_mutex_lock(&writer->lock); /* writer_lock() would close the window */
+        else if (!biased_mutex_trylock(&writer->lock))
+            return NOT_SHORT;
+    }
     int rc = append_record(writer, message, &now, waiter, extras);
     if (UNLIKELY(!entered))
         biased_mutex_unlock(&writer->lock);
@@ -324,7 +328,7 @@ try_short_path(struct bus_topic *topic, int32_t partition, const struct bus_mess
 
 /* Works like send_choose_partition(), but needs no call for a given or the sticky partition. */
 static inline int
-choose_partition(struct bus_topic *topic, const struct bus_message *message)
+choose_partition(struct bus_topic *topic, const struct bus_message *message, bool is_async)
 {
     const struct bus_producer *producer = topic->producer;
     static_assert(sizeof message->reserved == 2 * sizeof(uint64_t), "all words are checked");
@@ -336,6 +340,8 @@ choose_partition(struct bus_topic *topic, const struct bus_message *message)
         if (message->partition >= 0 &&
             message->partition < atomic_load_explicit(&topic->partitions, memory_order_relaxed))
             return message->partition;
+        if (is_async && message->no_wait && message->partition >= 0)
+            return send_would_block(); /* only busd knows whether the topic has grown */
     } else if (message->partition == 0 && !message->key && !producer->partitioner) {
         return atomic_load_explicit(&topic->sticky, memory_order_relaxed);
     }
@@ -345,7 +351,7 @@ choose_partition(struct bus_topic *topic, const struct bus_message *message)
 int
 bus_send_async(struct bus_topic *topic, const struct bus_message *message)
 {
-    int partition = choose_partition(topic, message);
+    int partition = choose_partition(topic, message, true);
     if (UNLIKELY(partition < 0))
         return partition;
     int rc = try_short_path(topic, partition, message, NULL);
@@ -361,7 +367,7 @@ bus_send_async(struct bus_topic *topic, const struct bus_message *message)
 int
 bus_send(struct bus_topic *topic, const struct bus_message *message, struct bus_delivery *delivery)
 {
-    int partition = choose_partition(topic, message);
+    int partition = choose_partition(topic, message, false);
     if (partition < 0)
         return partition;
     struct send_waiter waiter;

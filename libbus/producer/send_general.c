@@ -327,6 +327,31 @@ bus_send_many(struct bus_topic *topic, const struct bus_message *messages, int c
 }
 
 int
+send_would_block(void)
+{
+    return err_set(BUS_ERR_WOULD_BLOCK, "the send may have to wait: repeat it without no_wait");
+}
+
+static int
+send_without_wait(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
+    int64_t timestamp_ms)
+{
+    struct partition_writer *writer = topic_writer(topic, partition);
+    if (!writer || memory_is_full(topic->producer) || !writer_trylock(writer))
+        return send_would_block();
+
+    /* If busd has fenced the log during the append, the record can neither be taken back, nor is it
+     * safe from a crash of the process yet. */
+    bool is_sent = writer_send_without_wait(writer, message, timestamp_ms);
+    if (is_sent && writer->unsent > 0)
+        await_append(writer);
+    writer_unlock(writer);
+
+    producer_deliver(topic->producer);
+    return is_sent ? 0 : send_would_block();
+}
+
+int
 send_async_general(struct bus_topic *topic, int32_t partition, const struct bus_message *message)
 {
     struct bus_producer *producer = topic->producer;
@@ -335,6 +360,9 @@ send_async_general(struct bus_topic *topic, int32_t partition, const struct bus_
     int rc = send_timestamp(message, &now_ms, &timestamp_ms);
     if (rc < 0)
         return rc;
+    if (message->no_wait)
+        return send_without_wait(topic, partition, message, timestamp_ms);
+
     if (__builtin_expect(memory_is_full(producer), 0) && (rc = producer_await_buffer(producer)) < 0)
         return rc;
     rc = send_lock_writer(topic, partition, &writer);

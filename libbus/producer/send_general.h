@@ -33,6 +33,9 @@ int send_lock_writer(struct bus_topic *topic, int32_t partition, struct partitio
 int send_async_general(
     struct bus_topic *topic, int32_t partition, const struct bus_message *message);
 
+/** Sets and returns WOULD_BLOCK, for a message with `no_wait`. */
+int send_would_block(void);
+
 /** Works like bus_send(), for a chosen partition and without the short path. */
 int send_general(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
     struct bus_delivery *delivery);

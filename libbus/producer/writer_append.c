@@ -75,6 +75,12 @@ writer_appended(struct partition_writer *writer, int64_t end, int64_t now_ns)
     writer_prefetch(writer, now_ns);
 }
 
+static int64_t
+lock_deadline_ns(const struct append_batch *batch, int64_t now_ns)
+{
+    return batch->no_wait ? 0 : now_ns + LOCK_WAIT_MS * NS_PER_MS;
+}
+
 /* Works like shm_append(), on a replicated log. */
 static int
 append_replicated(struct partition_writer *writer, const struct append_batch *batch, int64_t now_ns,
@@ -83,7 +89,7 @@ append_replicated(struct partition_writer *writer, const struct append_batch *ba
     struct shm_partition *mapping = &writer->attachment.mapping;
     int rc = replicated_ack_check_append(writer, now_ns);
     if (rc == 0)
-        rc = shm_append(mapping, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS, result);
+        rc = shm_append(mapping, batch, lock_deadline_ns(batch, now_ns), result);
     if (rc == -BUS_ERR_PARTITION_OFFLINE)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
             "the leader's replica is offline because of a failed flush or corrupt data, and no "
@@ -101,7 +107,8 @@ writer_append(struct partition_writer *writer, const struct append_batch *batch,
     struct append_result *result)
 {
     int64_t now_ns = producer_coarse_ns();
-    writer_refresh(writer, now_ns);
+    if (!batch->no_wait)
+        writer_refresh(writer, now_ns);
     if (writer->mode != WRITE_DIRECT)
         return APPEND_FENCED;
     if (has_null_key && writer_is_compacted(writer))
@@ -109,8 +116,8 @@ writer_append(struct partition_writer *writer, const struct append_batch *batch,
     tsan_release_partition(writer->topic->name, writer->partition);
     int rc = __builtin_expect(writer->is_replicated, 0)
                  ? append_replicated(writer, batch, now_ns, result)
-                 : shm_append(&writer->attachment.mapping, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS,
-                       result);
+                 : shm_append(
+                       &writer->attachment.mapping, batch, lock_deadline_ns(batch, now_ns), result);
     if (__builtin_expect(rc == APPEND_DONE, 1))
         writer_appended(writer, result->base_offset + batch->offset_count, now_ns);
     else if (rc == APPEND_NO_SPACE)

@@ -182,13 +182,20 @@ read_mapped_limits(struct partition_writer *writer)
     return writer->has_builder && max == writer->limits.max_batch ? 0 : init_builder(writer, max);
 }
 
+static bool
+is_direct_attempt_due(const struct partition_writer *writer, int64_t now_ns)
+{
+    return writer_settings(writer)->direct != SETTING_DIRECT_NEVER &&
+           now_ns >= writer->try_direct_ns;
+}
+
 /* The reason for denying direct access may no longer apply. */
 void
 writer_try_direct(struct partition_writer *writer)
 {
     const struct settings *settings = &writer->topic->producer->settings;
     int64_t now_ns = producer_coarse_ns();
-    if (settings->direct == SETTING_DIRECT_NEVER || now_ns < writer->try_direct_ns)
+    if (!is_direct_attempt_due(writer, now_ns))
         return;
     writer->try_direct_ns = now_ns + settings->metadata_max_age_ms * NS_PER_MS;
     if (writer_open(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * NS_PER_MS) < 0)
@@ -210,6 +217,15 @@ writer_update_limits(struct partition_writer *writer)
     if (writer->mode != WRITE_VIA_BROKER || !writer->limits.is_stale)
         return 0;
     return writer_fetch_limits(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * NS_PER_MS);
+}
+
+bool
+writer_limits_need_request(const struct partition_writer *writer)
+{
+    if (writer->mode != WRITE_VIA_BROKER)
+        return false;
+    return writer->limits.is_stale ||
+           (writer->unsent == 0 && is_direct_attempt_due(writer, producer_coarse_ns()));
 }
 
 void

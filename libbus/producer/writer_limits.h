@@ -48,6 +48,9 @@ void writer_try_direct(struct partition_writer *writer);
  */
 int writer_update_limits(struct partition_writer *writer);
 
+/** Returns true if writer_update_limits() would wait for busd. Writer lock held. */
+bool writer_limits_need_request(const struct partition_writer *writer);
+
 /**
  * Makes the next writer_update_limits() see current limits. Call when the cached ones rejected a
  * record. Writer lock held.

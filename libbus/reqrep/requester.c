@@ -13,6 +13,7 @@
 #include "client/router.h"
 #include "process/fork.h"
 #include "producer/producer.h"
+#include "producer/send_general.h"
 #include "reqrep/find_readers.h"
 #include "reqrep/leases.h"
 #include "reqrep/replies.h"
@@ -267,6 +268,20 @@ deadline_after(int64_t now_ns, int timeout_ms)
     return timeout_ms < 0 ? INT64_MAX : now_ns + timeout_ms * NS_PER_MS;
 }
 
+static void
+set_served_until(struct bus_requester *self, int64_t until_ns)
+{
+    /* Relaxed: pairs with is_served(), which a request with `no_wait` calls during a poll. */
+    atomic_store_explicit(&self->served_until_ns, until_ns, memory_order_relaxed);
+}
+
+static bool
+is_served(const struct bus_requester *self, int64_t now_ns)
+{
+    /* Relaxed: pairs with set_served_until(), and publishes no data. */
+    return now_ns < atomic_load_explicit(&self->served_until_ns, memory_order_relaxed);
+}
+
 static int
 check_servers(struct bus_requester *self, int64_t now_ns, int64_t deadline_ns)
 {
@@ -292,7 +307,7 @@ check_servers(struct bus_requester *self, int64_t now_ns, int64_t deadline_ns)
                 self->service);
     }
     self->missed_ns = 0;
-    self->served_until_ns = clock_mono_ns() + RECHECK_MS * NS_PER_MS;
+    set_served_until(self, clock_mono_ns() + RECHECK_MS * NS_PER_MS);
     return 0;
 }
 
@@ -312,12 +327,15 @@ check_buffer(const struct bus_requester *self)
 
 /* Takes `lock` once the requester can receive a reply. Returns 0, or an error without the lock. */
 static int
-lock_when_ready(struct bus_requester *self)
+lock_when_ready(struct bus_requester *self, bool no_wait)
 {
     pthread_mutex_lock(&self->lock);
     while (!self->has_leases || self->must_assign_replies) {
         bool must_assign = self->must_assign_replies;
         pthread_mutex_unlock(&self->lock);
+        if (no_wait)
+            return send_would_block();
+
         int rc = must_assign ? assign_replies(self) : 0;
         if (rc < 0)
             return rc;
@@ -336,8 +354,11 @@ send_request(struct bus_requester *self, const struct bus_message *request, int 
     if (fork_is_inherited(self->fork_depth)) /* it would repeat the ids of its parent */
         return fork_error();
     int64_t now_ns = clock_mono_ns(), deadline_ns = deadline_after(now_ns, timeout_ms);
-    int rc = now_ns < self->served_until_ns ? 0 : check_servers(self, now_ns, deadline_ns);
-    if (rc < 0 || (rc = check_buffer(self)) < 0 || (rc = lock_when_ready(self)) < 0)
+    int rc = 0;
+    if (!is_served(self, now_ns))
+        rc = request->no_wait ? send_would_block() : check_servers(self, now_ns, deadline_ns);
+    if (rc < 0 || (rc = check_buffer(self)) < 0 ||
+        (rc = lock_when_ready(self, request->no_wait)) < 0)
         return rc;
     bool is_busy = concurrency == ALONE && (in_flight_oldest(&self->table) || self->table.results);
     struct pending *pending = is_busy ? NULL : in_flight_add(&self->table, deadline_ns);
@@ -421,7 +442,7 @@ take_result(struct bus_requester *self, int64_t expired_ns, struct bus_request_r
                 self->service, late->timeout_ms);
         *result = (struct bus_request_result){.id = late->id, .error = error};
         in_flight_remove(&self->table, late);
-        self->served_until_ns = 0;
+        set_served_until(self, 0);
     } else if (first) {
         *until_ns = min_i64(*until_ns, first->key);
     }
@@ -466,7 +487,7 @@ await_result(struct bus_requester *self, struct bus_request_result *result, int 
             return 1;
         rc = replies_read(self, result, wait_ms(now_ns, due_ns));
         if (rc == REPLIES_OWN)
-            self->served_until_ns = now_ns + RECHECK_MS * NS_PER_MS;
+            set_served_until(self, now_ns + RECHECK_MS * NS_PER_MS);
         if (rc < 0 || rc == REPLIES_OWN)
             return rc;
         checks_timers = rc == REPLIES_NONE || self->reads % READS_PER_TIMER_CHECK == 0;

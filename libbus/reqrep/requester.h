@@ -43,10 +43,10 @@ struct bus_requester {
     bool has_thread;
 
     /* The application's. */
-    struct bus_topic *requests;    /* NULL until the service exists */
-    struct saved_result *returned; /* owned: the last result, if it was a saved one */
-    int64_t served_until_ns;       /* requests need no check for servers before this time */
-    int64_t missed_ns;             /* when the last check found no server, or 0 */
+    struct bus_topic *requests;      /* NULL until the service exists */
+    struct saved_result *returned;   /* owned: the last result, if it was a saved one */
+    _Atomic int64_t served_until_ns; /* until then, requests need no check for servers */
+    int64_t missed_ns;               /* when the last check found no server, or 0 */
     unsigned reads;
     bool has_fd;
     _Atomic bool is_woken;

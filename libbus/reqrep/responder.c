@@ -8,6 +8,7 @@
 #include "client/reserved.h"
 #include "process/fork.h"
 #include "producer/producer.h"
+#include "producer/send_general.h"
 #include "reqrep/send.h"
 #include "service/registry.h"
 
@@ -152,6 +153,9 @@ send_to_topic(struct bus_responder *self, const char *name, const struct envelop
 {
     if (strcmp(name, self->default_name) == 0)
         return envelope_send(envelope, self->default_topic, message);
+    if (message->no_wait) /* opening the topic or sending the receipt may wait */
+        return send_would_block();
+
     struct bus_topic *topic;
     int rc = bus_producer_topic(self->producer, name, &topic);
     if (rc < 0)

@@ -224,9 +224,12 @@ find_space(struct shm_partition *mapping, size_t bytes, bool roll_only, struct a
     return 0;
 }
 
-/* Takes the append lock and finds space. The lock is held if and only if 0 is returned. */
+/*
+ * Takes the append lock and finds space for `batch`, or only rolls if that is NULL. The lock is
+ * held if and only if 0 is returned.
+ */
 static int
-lock_and_find_space(struct shm_partition *mapping, size_t bytes, bool roll_only,
+lock_and_find_space(struct shm_partition *mapping, const struct append_batch *batch,
     int64_t deadline_ns, struct append_point *point)
 {
     shm_partition_unbias(mapping);
@@ -241,12 +244,15 @@ lock_and_find_space(struct shm_partition *mapping, size_t bytes, bool roll_only,
                 "this thread has an open loan: commit or abort it before the next append");
         /* A dead owner either published its batch or did not. Only a roll can be left half done,
          * and find_space() completes it. */
-        int rc = find_space(mapping, bytes, roll_only, point);
+        int rc = find_space(mapping, batch ? batch->size_bytes : 0, !batch, point);
         if (rc == 0)
             return 0;
         shm_unlock(&mapping->control->append_lock);
         if (rc != NEED_SEGMENT)
             return rc;
+        if (batch && batch->no_wait)
+            return APPEND_BUSY;
+
         struct shm_segment *segment,
             **mapped = &mapping->segments[(uint64_t)point->seq % SHM_SLOTS];
         rc = *mapped && (*mapped)->seq == point->seq
@@ -537,7 +543,7 @@ shm_append(struct shm_partition *mapping, const struct append_batch *batch, int6
     struct append_point point;
     int rc = check_batch(control, batch);
     if (rc == 0)
-        rc = lock_and_find_space(mapping, batch->size_bytes, false, deadline_ns, &point);
+        rc = lock_and_find_space(mapping, batch, deadline_ns, &point);
     if (rc != 0)
         return rc;
     *result = (struct append_result){.base_offset = point.base_offset, .log_append_time_ms = -1};
@@ -564,9 +570,10 @@ shm_loan_begin(
 {
     struct shm_control *control = mapping->control;
     struct append_point point;
-    int rc = check_batch(control, &(struct append_batch){.size_bytes = size_bytes});
+    const struct append_batch batch = {.size_bytes = size_bytes};
+    int rc = check_batch(control, &batch);
     if (rc == 0)
-        rc = lock_and_find_space(mapping, size_bytes, false, deadline_ns, &point);
+        rc = lock_and_find_space(mapping, &batch, deadline_ns, &point);
     if (rc != 0)
         return rc;
     *loan = (struct append_loan){
@@ -622,7 +629,7 @@ int
 shm_roll(struct shm_partition *mapping, int64_t deadline_ns)
 {
     struct append_point point;
-    int rc = lock_and_find_space(mapping, 0, true, deadline_ns, &point);
+    int rc = lock_and_find_space(mapping, NULL, deadline_ns, &point);
     if (rc == 0)
         shm_unlock(&mapping->control->append_lock);
     return rc;

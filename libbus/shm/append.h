@@ -24,6 +24,7 @@ struct append_batch {
     uint32_t offset_count; /* lastOffsetDelta + 1 */
     bool flush;            /* shm_flush() will follow, and the followers should flush too */
     bool defers_flush;     /* nobody awaits that flush yet */
+    bool no_wait;          /* return APPEND_BUSY instead of requesting a segment from the source */
     struct batch_gap gap;  /* a part of `size_bytes` that is not in `bytes` */
 };
 

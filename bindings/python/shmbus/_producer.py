@@ -8,6 +8,7 @@ import contextlib
 import dataclasses
 import itertools
 import os
+import time
 from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping, Optional, Union
 
 from . import _native
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
     Partitioner = Callable[[str, Optional[bytes], int], int]
 
 NO_REPORT, AWAIT_REPORT = -1, 0  # tokens of the native produce()
+YIELD_INTERVAL = 0.001  # seconds for which sends that need no wait may keep the event loop
 
 
 def _exit(status: int, _original: Any = os._exit) -> None:
@@ -125,6 +127,7 @@ class Producer:
         self._reports: collections.deque[_native._Report] = collections.deque()
         self._worker = Worker(lingers=True)
         self._awaiting: dict[asyncio.AbstractEventLoop, int] = {}  # the tasks in send_async()
+        self._yield_time = 0.0  # when send_async() must next let the other tasks run
         self._max_block = int(connection.setting("max.block.ms") or 0) / 1000
         self._input: Consumer | None = None  # of the open transaction
         self._offsets: dict[tuple[str, int], int] | None = None  # None: the positions of `_input`
@@ -306,6 +309,10 @@ class Producer:
         If there are none, waits up to `timeout` for one. An exception of a callback propagates, and
         the next call continues with the following one.
         """
+        if timeout == 0 and not self._callbacks:  # many programs call it after each produce()
+            forward_logs(self._connection)
+            return 0
+
         deadline = deadline_of(timeout)
         count = self._run_callbacks(0)
         while count == 0 and not self.closed and (wait_ms := slice_ms(deadline)):
@@ -364,18 +371,60 @@ class Producer:
 
         Concurrent sends keep the order in which they started, and share batches for `linger.ms`. Do
         not change the value before the call returns. Cancelling it does not withdraw the record; a
-        failure is then logged. A thread of the producer queues the record, and calls any partitioner.
+        failure is then logged. If queueing the record has to wait, a thread of the producer does
+        that. This thread also calls any partitioner.
         """
         import asyncio
 
-        loop, fd = asyncio.get_running_loop(), self._native.reports_fd()
+        loop, pairs = asyncio.get_running_loop(), header_pairs(headers)
         delivery: LoopResult[Delivery] = LoopResult(loop, f"a send to {topic}")
 
         def on_delivery(error: Error | None, message: Message) -> None:
             position = message.partition(), message.offset(), message.timestamp()[1]
             delivery.set(error or Delivery(*position))
 
-        def produce_deferred() -> None:
+        # The record must not overtake those that are waiting for the thread.
+        fd = self._native.reports_fd()
+        sent: _native._Report | bool = False
+        if not self._worker and not self._partitioner:
+            token = next(self._tokens)
+            self._callbacks[token] = on_delivery, topic, key, value, pairs
+            try:
+                sent = self._native.try_send(topic, value, key, partition, timestamp, pairs, token)
+            finally:
+                if sent is not True:
+                    self._callbacks.pop(token, None)
+
+        if isinstance(sent, bool):
+            if not sent:
+                self._defer(delivery, topic, value, key, partition, on_delivery, timestamp, pairs)
+            return await self._await_report(loop, fd, delivery)
+
+        # The record is acknowledged already. A loop of such sends would starve the other tasks.
+        if sent[1] is not None:
+            raise sent[1]
+        if self._callbacks or time.monotonic() >= self._yield_time:
+            await self._yield_to_loop(loop, fd)
+        return Delivery(*sent[2:])
+
+    async def _yield_to_loop(self, loop: asyncio.AbstractEventLoop, fd: int) -> None:
+        import asyncio
+
+        forward_logs(self._connection)
+        if self._callbacks:
+            loop.call_soon(self._poll_in_loop, loop, fd)
+
+        # Only the first task that continues starts a new interval. With one for each, a hundred
+        # sending tasks would delay the others by a hundred intervals.
+        expired = self._yield_time
+        await asyncio.sleep(0)
+        if self._yield_time == expired:
+            self._yield_time = time.monotonic() + YIELD_INTERVAL
+
+    def _defer(self, delivery: LoopResult[Delivery], *record: Any) -> None:
+        """Has the thread call produce(), which can wait for busd, for a lock or for space."""
+
+        def produce() -> None:
             try:
                 self.produce(*record)
             except BaseException as error:
@@ -383,12 +432,12 @@ class Producer:
             finally:
                 self._native.count_deferred(-1)
 
-        # Queueing a record can wait for busd: to attach a partition, or for space in the log or in
-        # the buffer. That cannot be foreseen, so the event loop never does it.
-        record = topic, value, key, partition, on_delivery, timestamp, headers
         self._native.count_deferred(1)
-        self._worker.post(produce_deferred)
+        self._worker.post(produce)
 
+    async def _await_report(
+        self, loop: asyncio.AbstractEventLoop, fd: int, delivery: LoopResult[Delivery]
+    ) -> Delivery:
         if loop not in self._awaiting:
             loop.add_reader(fd, self._poll_in_loop, loop, fd)
         self._awaiting[loop] = self._awaiting.get(loop, 0) + 1

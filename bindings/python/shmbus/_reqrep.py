@@ -137,29 +137,51 @@ class Requester:
 
         if to_timeout_ms(timeout) < 0:
             timeout = None
-        deadline, future = deadline_of(timeout), new_future()
+        deadline, future, pairs = deadline_of(timeout), new_future(), header_pairs(headers)
 
-        # Starting a request can wait for busd or for a server, so a thread does it.
         def start() -> None:
             try:
                 remaining = deadline - time.monotonic()
                 if remaining < 0:
                     raise self._overdue_error("has not run")
-                self._complete_later(self._start(value, key, headers, remaining), future)
+                self._complete_later(self._start(value, key, pairs, remaining), future)
             except BaseException as error:
                 future.set_exception(error)
 
-        self._starter.post(start)
-        reply: asyncio.Future[Message] = asyncio.wrap_future(future)
+        # If starting the request has to wait for busd or for a server, a thread does it. Later
+        # requests must not overtake it.
+        number = 0
+        if not self._starter:
+            number = self._native.start(value, key, pairs, to_timeout_ms(timeout), False)
+        if number:
+            self._complete_later(number, future)
+        else:
+            self._starter.post(start)
+
+        loop = asyncio.get_running_loop()
+        is_finished = asyncio.Event()
+
+        def on_done(_: object) -> None:
+            try:
+                loop.call_soon_threadsafe(is_finished.set)
+            except RuntimeError:  # the loop was closed after this task was cancelled
+                pass
 
         # While a start is waiting for busd, libbus cannot report any timeout.
+        future.add_done_callback(on_done)
+        timer = None
+        if timeout is not None:
+            timer = loop.call_later(timeout + REPORT_DELAY, is_finished.set)
         try:
-            await asyncio.wait([reply], timeout=None if timeout is None else timeout + REPORT_DELAY)
-            if not reply.done():
-                raise self._overdue_error("may or may not have run")
-            return reply.result()
+            await is_finished.wait()
         finally:
-            reply.cancel()
+            if timer:
+                timer.cancel()
+
+        if not future.done():
+            raise self._overdue_error("may or may not have run")
+        reply: Message = future.result()
+        return reply
 
     def _overdue_error(self, status: str) -> Error:
         return TimedOutError(
@@ -178,7 +200,7 @@ class Requester:
             self._complete(number, result)  # the thread has passed over it, and is polling again
 
     def _start(self, value: Data, key: Data, headers: Headers, timeout: float | None) -> int:
-        return self._native.start(value, key, header_pairs(headers), to_timeout_ms(timeout))
+        return self._native.start(value, key, header_pairs(headers), to_timeout_ms(timeout), True)
 
     def _poll_until(self, is_done: Callable[[], object]) -> None:
         while True:

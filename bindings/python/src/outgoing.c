@@ -3,6 +3,8 @@
  */
 #include "producer.h"
 
+enum { SMALL_BYTES_MAX = 256 * 1024 };
+
 bool
 buffer_borrow(PyObject *object, const char *what, struct py_buffer *view)
 {
@@ -71,6 +73,21 @@ outgoing_init(struct outgoing *outgoing, PyObject *key, PyObject *value, int par
         message->timestamp_ms = timestamp_ms;
     }
     return headers == Py_None || borrow_headers(outgoing, headers);
+}
+
+size_t
+outgoing_bytes(const struct bus_message *message)
+{
+    size_t bytes = message->key_size + message->value_size;
+    for (size_t i = 0; i < message->header_count; i++)
+        bytes += strlen(message->headers[i].key) + message->headers[i].value_size;
+    return bytes;
+}
+
+bool
+outgoing_is_small(const struct bus_message *message)
+{
+    return outgoing_bytes(message) <= SMALL_BYTES_MAX;
 }
 
 void

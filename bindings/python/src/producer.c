@@ -31,6 +31,9 @@ struct report {
  */
 static struct report no_report;
 
+/* The report that try_send() returns itself if libbus makes it within the send, or NULL. */
+static _Thread_local struct report *expected_report;
+
 /* ---- reports --------------------------------------------------------------------------------- */
 
 static void
@@ -87,7 +90,9 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
     if (report != &no_report) {
         report->delivery = *delivery;
         report->error_text = delivery->error < 0 ? strdup(bus_error()) : NULL;
-        if (report->token != 0)
+        if (report == expected_report)
+            expected_report = NULL;
+        else if (report->token != 0)
             queue_report(self, report);
         else
             report_release(report);
@@ -369,10 +374,7 @@ has_space(struct producer *self)
 static int64_t
 message_cost(const struct bus_message *message)
 {
-    size_t bytes = RECORD_OVERHEAD_BYTES + message->key_size + message->value_size;
-    for (size_t i = 0; i < message->header_count; i++)
-        bytes += strlen(message->headers[i].key) + message->headers[i].value_size;
-    return (int64_t)bytes;
+    return RECORD_OVERHEAD_BYTES + (int64_t)outgoing_bytes(message);
 }
 
 /* Like producer_enter_topic(), but first waits up to max.block.ms for space in the buffer. */
@@ -408,6 +410,49 @@ send_messages(struct bus_topic *topic, const struct bus_message *messages, int c
         return bus_send_many(topic, messages, count);
     int rc = bus_send_async(topic, messages);
     return rc < 0 ? rc : 1;
+}
+
+/* Returns the handle of a topic if enter_with_space() would neither wait nor fail, or else NULL. */
+static struct bus_topic *
+find_ready_topic(struct producer *self, PyObject *name)
+{
+    /* Relaxed: pairs with set_ending(). */
+    if (atomic_load_explicit(&process_is_ending, memory_order_relaxed) ||
+        self->forks != fork_count || self->state != PRODUCER_OPEN || self->loan)
+        return NULL;
+
+    /* A subclass of str, such as a member of an enum, could run Python code in the lookup. */
+    PyObject *exact = PyUnicode_FromObject(name);
+    if (!exact) {
+        PyErr_Clear();
+        return NULL;
+    }
+    PyObject *address = PyDict_GetItem(self->topics, exact);
+    Py_DECREF(exact);
+    return address && has_space(self) ? PyLong_AsVoidPtr(address) : NULL;
+}
+
+/*
+ * Queues a message if that needs no wait. It keeps the GIL, so no thread can close the handle. If
+ * it returns false, it has raised nothing, and queue_messages() will wait or report the error.
+ */
+static bool
+try_queue(struct producer *self, PyObject *name, struct bus_message *message)
+{
+    struct bus_topic *topic = find_ready_topic(self, name);
+    if (!topic || !outgoing_is_small(message))
+        return false;
+
+    /* Relaxed, both: libbus orders the first before the delivery callback. */
+    atomic_fetch_add_explicit(&self->pending, 1, memory_order_relaxed);
+    message->no_wait = true;
+    bool is_queued = bus_send_async(topic, message) == 0;
+    message->no_wait = false;
+    if (is_queued)
+        self->credit_bytes -= message_cost(message);
+    else
+        atomic_fetch_sub_explicit(&self->pending, 1, memory_order_relaxed);
+    return is_queued;
 }
 
 /* Queues messages in order. Returns how many libbus has accepted; if not all, raises an error. */
@@ -454,37 +499,85 @@ await_report(struct producer *self, struct report *report)
     return report_to_tuple(report);
 }
 
+/* The arguments (topic, value, key, partition, timestamp, headers, token) of one send. */
+struct send_call {
+    PyObject *name; /* borrowed */
+    long long token;
+    struct report *report; /* NULL for a negative token; libbus owns it once the record is queued */
+    struct outgoing outgoing;
+};
+
+/* Fills a zeroed struct. Even after a failure, the caller must release `outgoing` and `report`. */
+static bool
+parse_send(PyObject *args, struct send_call *call)
+{
+    PyObject *value, *key, *timestamp, *headers;
+    int partition;
+    if (!PyArg_ParseTuple(args, "UOOiOOL", &call->name, &value, &key, &partition, &timestamp,
+            &headers, &call->token))
+        return false;
+
+    if (call->token >= 0) {
+        call->report = malloc(sizeof *call->report);
+        if (!call->report)
+            return PyErr_NoMemory();
+        *call->report = (struct report){.token = call->token, .references = 2};
+    }
+
+    call->outgoing.message.opaque = call->report ? call->report : &no_report;
+    call->outgoing.message.defers_flush = !call->report;
+    return outgoing_init(&call->outgoing, key, value, partition, timestamp, headers);
+}
+
 /*
- * produce(topic, value, key, partition, timestamp, headers, token). With a positive token, the
- * record gets a report. With 0, the call waits and returns that report. With -1, there is none.
+ * produce(the arguments of struct send_call). With a positive token, the record gets a report. With
+ * 0, the call waits and returns that report. With -1, there is none.
  */
 static PyObject *
 producer_produce(struct producer *self, PyObject *args)
 {
-    PyObject *name, *value, *key, *timestamp, *headers;
-    int partition;
-    long long token;
-    if (!PyArg_ParseTuple(
-            args, "UOOiOOL", &name, &value, &key, &partition, &timestamp, &headers, &token))
-        return NULL;
-    struct report *report = token < 0 ? NULL : malloc(sizeof *report);
-    if (token >= 0 && !report)
-        return PyErr_NoMemory();
-    if (report)
-        *report = (struct report){.token = token, .references = 2};
-    struct outgoing outgoing = {
-        .message = {.opaque = report ? report : &no_report, .defers_flush = !report}};
-    bool is_queued = outgoing_init(&outgoing, key, value, partition, timestamp, headers) &&
-                     queue_messages(self, name, &outgoing.message, 1) == 1;
-    outgoing_fini(&outgoing);
+    struct send_call call = {0};
+    struct bus_message *message = &call.outgoing.message;
+    bool is_queued =
+        parse_send(args, &call) &&
+        (try_queue(self, call.name, message) || queue_messages(self, call.name, message, 1) == 1);
+    outgoing_fini(&call.outgoing);
     if (!is_queued) {
-        report_free(report);
+        report_free(call.report);
         return NULL;
     }
-    if (token != 0)
+
+    if (call.token != 0)
         return new_reference(Py_None);
-    PyObject *result = await_report(self, report);
-    report_release(report);
+    PyObject *result = await_report(self, call.report);
+    report_release(call.report);
+    return result;
+}
+
+/*
+ * try_send(the arguments of struct send_call, with a positive token) never waits. Returns False if
+ * the record was not queued, its report if that is known already, and True if reports() will have
+ * it.
+ */
+static PyObject *
+producer_try_send(struct producer *self, PyObject *args)
+{
+    struct send_call call = {0};
+    bool is_valid = parse_send(args, &call);
+
+    expected_report = call.report;
+    bool is_queued = is_valid && try_queue(self, call.name, &call.outgoing.message);
+    bool is_reported = expected_report != call.report;
+    expected_report = NULL;
+
+    outgoing_fini(&call.outgoing);
+    if (is_queued && !is_reported)
+        return PyBool_FromLong(true);
+
+    PyObject *result = NULL;
+    if (is_valid)
+        result = is_reported ? report_to_tuple(call.report) : PyBool_FromLong(false);
+    report_free(call.report);
     return result;
 }
 
@@ -775,6 +868,7 @@ producer_dealloc(struct producer *self)
 
 static PyMethodDef methods[] = {
     METHOD("produce", producer_produce, METH_VARARGS, NULL),
+    METHOD("try_send", producer_try_send, METH_VARARGS, NULL),
     METHOD("produce_many", producer_produce_many, METH_VARARGS, NULL),
     METHOD("loan", producer_loan, METH_VARARGS, NULL),
     METHOD("init_transactions", producer_init_transactions, METH_VARARGS, NULL),

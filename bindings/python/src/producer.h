@@ -62,6 +62,15 @@ bool outgoing_init(struct outgoing *outgoing, PyObject *key, PyObject *value, in
 /** Releases what outgoing_init() has borrowed. */
 void outgoing_fini(struct outgoing *outgoing);
 
+/** Returns the size of a message's key, value and headers. Thread: any. */
+size_t outgoing_bytes(const struct bus_message *message);
+
+/**
+ * Returns true if a send should first be tried with `no_wait` and with the GIL. Beside a thread
+ * that computes, getting the GIL back takes 5 ms. Only a large copy is worth that.
+ */
+bool outgoing_is_small(const struct bus_message *message);
+
 /** Borrows the bytes of None, a str or a bytes-like object. `what` names it in a TypeError. */
 bool buffer_borrow(PyObject *object, const char *what, struct py_buffer *view);
 

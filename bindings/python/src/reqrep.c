@@ -14,6 +14,7 @@ struct endpoint {
     };
     int users;   /* threads that use the handle without the GIL; at most one for a requester */
     int waiters; /* threads that wait to use a requester */
+    int64_t poll_end_ms; /* if the user of a requester is polling: when that ends; otherwise 0 */
 };
 
 /* Parses (connection, service). */
@@ -82,21 +83,50 @@ await_open_requester(struct endpoint *self)
            (self->requester || error_raise(BUS_ERR_WRONG_STATE, "the requester is closed"));
 }
 
-/* start(value, key, headers, timeout_ms): returns the id. */
+/* Starts a request with the GIL, even during another thread's poll. Returns the id, or else 0. */
+static int64_t
+try_start(struct endpoint *self, struct bus_message message, int timeout_ms)
+{
+    bool is_polling = self->poll_end_ms != 0;
+    if (!self->requester || (self->users > 0 && !is_polling) || !outgoing_is_small(&message))
+        return 0;
+
+    message.no_wait = true;
+    int64_t id = bus_request_start(self->requester, &message, timeout_ms);
+    if (id < 0)
+        return 0;
+
+    /* The poll would sleep past the timeout of this request. */
+    if (is_polling && timeout_ms >= 0 && now_ms() + timeout_ms < self->poll_end_ms)
+        bus_requester_wakeup(self->requester);
+    return id;
+}
+
+static PyObject *
+start_request(
+    struct endpoint *self, const struct bus_message *message, int timeout_ms, bool may_wait)
+{
+    int64_t id = try_start(self, *message, timeout_ms);
+    if (id == 0 && may_wait) {
+        if (!await_open_requester(self))
+            return NULL;
+        PyThreadState *thread = begin_use(self);
+        id = bus_request_start(self->requester, message, timeout_ms);
+        end_use(self, thread);
+    }
+    return id < 0 ? none_or_error((int)id) : PyLong_FromLongLong(id);
+}
+
+/* start(value, key, headers, timeout_ms, may_wait): returns the id, or 0 if it has to wait. */
 static PyObject *
 requester_start(struct endpoint *self, PyObject *args)
 {
     PyObject *value, *key, *headers, *result = NULL;
-    int timeout_ms;
+    int timeout_ms, may_wait;
     struct outgoing request = {0};
-    if (PyArg_ParseTuple(args, "OOOi", &value, &key, &headers, &timeout_ms) &&
-        outgoing_init(&request, key, value, BUS_PARTITION_ANY, Py_None, headers) &&
-        await_open_requester(self)) {
-        PyThreadState *thread = begin_use(self);
-        int64_t id = bus_request_start(self->requester, &request.message, timeout_ms);
-        end_use(self, thread);
-        result = id < 0 ? none_or_error((int)id) : PyLong_FromLongLong(id);
-    }
+    if (PyArg_ParseTuple(args, "OOOip", &value, &key, &headers, &timeout_ms, &may_wait) &&
+        outgoing_init(&request, key, value, BUS_PARTITION_ANY, Py_None, headers))
+        result = start_request(self, &request.message, timeout_ms, may_wait);
     outgoing_fini(&request);
     return result;
 }
@@ -130,9 +160,11 @@ requester_poll(struct endpoint *self, PyObject *args)
     if (!await_open_requester(self))
         return NULL;
     struct bus_request_result result;
+    self->poll_end_ms = now_ms() + timeout_ms;
     PyThreadState *thread = begin_use(self);
     int rc = bus_request_poll(self->requester, &result, timeout_ms);
     PyEval_RestoreThread(thread);
+    self->poll_end_ms = 0;
     /* The use lasts until the reply is copied, because a finalizer may release the GIL. */
     PyObject *object = rc > 0 ? result_new(&result) : NULL;
     self->users--;
@@ -209,6 +241,24 @@ PyType_Spec requester_spec = {
 
 /* ---- responders ------------------------------------------------------------------------------ */
 
+/* Works like bus_reply_to(), and releases the GIL unless the reply needs no wait. */
+static int
+send_reply(struct endpoint *self, const struct bus_request_copy *request, struct bus_message reply,
+    const char *error)
+{
+    /* With an error, libbus ignores the message and its flag. */
+    struct bus_responder *handle = self->responder;
+    reply.no_wait = !error && outgoing_is_small(&reply);
+    if (reply.no_wait && bus_reply_to(handle, request, &reply, NULL) == 0)
+        return 0;
+
+    reply.no_wait = false;
+    PyThreadState *thread = begin_use(self);
+    int rc = bus_reply_to(handle, request, &reply, error);
+    end_use(self, thread);
+    return rc;
+}
+
 /* reply((partition, offset, headers), value, key, headers, error); `error` is a str or None. */
 static PyObject *
 responder_reply(struct endpoint *self, PyObject *args)
@@ -224,15 +274,11 @@ responder_reply(struct endpoint *self, PyObject *args)
         outgoing_init(&reply, key, value, BUS_PARTITION_ANY, Py_None, headers) &&
         check_not_inherited(self->forks) &&
         (self->responder || error_raise(BUS_ERR_WRONG_STATE, "the responder is closed"))) {
-        struct bus_responder *handle = self->responder;
-        PyThreadState *thread = begin_use(self);
         const struct bus_request_copy copy = {.partition = partition,
             .offset = offset,
             .headers = request.headers,
             .header_count = request.message.header_count};
-        int rc = bus_reply_to(handle, &copy, &reply.message, error);
-        end_use(self, thread);
-        result = none_or_error(rc);
+        result = none_or_error(send_reply(self, &copy, reply.message, error));
     }
     outgoing_fini(&request);
     outgoing_fini(&reply);

@@ -79,6 +79,7 @@ to_c(const Message &message)
         .has_partition = message.partition.has_value(),
         .has_timestamp = message.timestamp.has_value(),
         .defers_flush = message.defers_flush,
+        .no_wait = false,
         .timestamp_ms = message.timestamp ? to_ms(*message.timestamp) : 0,
         .key = message.key.data(),
         .key_size = message.key.size(),

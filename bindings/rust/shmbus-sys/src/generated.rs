@@ -588,6 +588,7 @@ pub struct bus_message {
     pub has_partition: bool,
     pub has_timestamp: bool,
     pub defers_flush: bool,
+    pub no_wait: bool,
     pub timestamp_ms: i64,
     pub key: *const c_void,
     pub key_size: usize,
