@@ -44,6 +44,7 @@ EXTRA_DIST += \
 	bindings/python/tests/test_queue.py \
 	bindings/python/tests/test_reqrep.py \
 	bindings/python/tests/test_run.py \
+	bindings/python/tests/test_send_cost.py \
 	bindings/python/tests/test_testing.py \
 	bindings/python/tests/test_transaction.py \
 	bindings/python/tests/test_types.py

@@ -46,9 +46,11 @@ def in_thread(function, *arguments):
 class BusTest(unittest.TestCase):
     """A test with a busd, an AdminClient and a new topic of one partition."""
 
+    settings = {}  # of busd, besides SETTINGS
+
     @classmethod
     def setUpClass(cls):
-        cls.bus = harness.Bus(settings=SETTINGS)
+        cls.bus = harness.Bus(settings={**SETTINGS, **cls.settings})
         cls.addClassCleanup(cls.bus.__exit__)
         cls.bus.start()
         cls.admin = shmbus.AdminClient(cls.config())

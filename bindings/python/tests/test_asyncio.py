@@ -57,12 +57,35 @@ class AsyncioTest(BusTest):
 
     @in_loop
     async def test_attaching_a_partition_does_not_block_the_loop(self):
-        topic, producer = self.create_topic(2), self.producer()
+        topic, producer = self.create_topic(17), self.producer()  # too many to attach beforehand
         await producer.send_async(topic, partition=0)
         with self.bus.paused():
             (task,) = await start(producer.send_async(topic, partition=1))
             self.assertFalse(task.done())
         self.assertEqual((await task).partition, 1)
+
+    @in_loop
+    async def test_a_full_log_does_not_block_the_loop(self):
+        producer, tasks = self.producer(), []
+        await producer.send_async(self.topic)
+        with self.bus.paused():
+            while not producer._worker:  # until a record has to wait for space
+                self.assertLess(len(tasks), 300)
+                tasks += await start(producer.send_async(self.topic, bytes(50000)))
+            tasks += await start(producer.send_async(self.topic))  # would fit, but must not overtake
+        offsets = [each.offset for each in await asyncio.gather(*tasks)]
+        self.assertEqual(offsets, list(range(1, len(tasks) + 1)))
+
+    @in_loop
+    async def test_a_busy_sender_lets_other_tasks_run(self):
+        """The topic needs no new segment for these records, so no send waits."""
+        producer = self.producer()
+        producer.send(self.topic)
+        for _ in range(3):
+            has_run = asyncio.Event()
+            asyncio.get_running_loop().call_soon(has_run.set)
+            while not has_run.is_set():
+                self.assertLess((await producer.send_async(self.topic)).offset, 10000)
 
     @in_loop
     async def test_a_request_neither_blocks_the_loop_nor_outlasts_its_timeout(self):

@@ -40,11 +40,10 @@ def failing_producer():
     """With input that arrives line by line, the first failure is reported without waiting for
     EOF."""
     with harness.Bus() as bus:
-        bus.start()
+        fault = "before:fdatasync@t-0/0:1+:EIO"
+        bus.start(env=bus.environment(fault=fault))
         bus.busctl("topic", "create", "t")
-        process = start(
-            bus, "produce", "t", fault="before:fdatasync@t-0/0:1+:EIO", stdin=subprocess.PIPE
-        )
+        process = start(bus, "produce", "t", fault=fault, stdin=subprocess.PIPE)
 
         def has_ended():
             try:

@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "lib/fake_busd.h"
+#include "producer/partition_writer.h"
 #include "shm/append.h"
 #include "shm/flush.h"
 #include "shm/lock.h"
@@ -816,6 +817,73 @@ test_flushes_after_fallback(void)
     tear_down();
 }
 
+/* ---- waits and memory ------------------------------------------------------------------------ */
+
+static void *
+send_expecting_no_wait(void *message)
+{
+    CU_ASSERT_EQUAL(bus_send_async(topic, message), -BUS_ERR_WOULD_BLOCK);
+    return NULL;
+}
+
+/* The send runs on another thread, because this one may hold a lock. */
+static void
+expect_would_block(int32_t partition)
+{
+    struct bus_message message = message_to(partition);
+    message.no_wait = true;
+    pthread_t thread;
+    CU_ASSERT_EQUAL_FATAL(pthread_create(&thread, NULL, send_expecting_no_wait, &message), 0);
+    pthread_join(thread, NULL);
+}
+
+static void
+test_no_wait(void)
+{
+    set_up(NULL);
+    CU_ASSERT_EQUAL(send_to(0, NULL), 0);
+    expect_would_block(100); /* for a lookup */
+
+    CU_ASSERT_EQUAL(shm_lock_append(fake.mapping.control, test_deadline()), SHM_LOCK_TAKEN);
+    expect_would_block(0);
+    shm_unlock(&fake.mapping.control->append_lock);
+
+    struct bus_loan loan;
+    const struct bus_message lent = {.has_partition = true, .value_size = 1};
+    CU_ASSERT_EQUAL_FATAL(bus_loan_begin(topic, &lent, &loan), 0);
+    expect_would_block(0);
+    bus_loan_abort(&loan);
+
+    /* The failed sends have left neither a record nor an error. */
+    int64_t offset;
+    CU_ASSERT_EQUAL(send_to(0, &offset), 0);
+    CU_ASSERT_EQUAL(offset, 1);
+    CU_ASSERT_EQUAL(bus_flush(producer, -1), 0);
+    tear_down();
+}
+
+static void
+test_releases_large_buffer(void)
+{
+    static const char value[200000];
+    set_up((const char *const[]){"compression.type", "zstd", NULL});
+    const struct bus_message message = {
+        .has_partition = true, .value = value, .value_size = sizeof value};
+    struct partition_writer *writer = topic_writer(topic, 0);
+
+    /* The test runs the periodic task itself. */
+    conn_task_remove(bus->conn, &producer->release_task);
+    CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
+    producer->release_task.run(producer);
+    CU_ASSERT(writer->builder.allocated_bytes > sizeof value);
+    producer->release_task.run(producer);
+    CU_ASSERT_EQUAL(writer->builder.allocated_bytes, writer->builder.capacity_bytes);
+    conn_task_add(bus->conn, &producer->release_task);
+
+    CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
+    tear_down();
+}
+
 static const struct unit_case cases[] = {
     {"writes to a recreated topic", test_recreated},
     {"loans work in a recreated topic", test_recreated_for_loans},
@@ -839,6 +907,8 @@ static const struct unit_case cases[] = {
     {"learns a new request limit and keeps a known one", test_keeps_limit},
     {"stays via the broker when it gets no flush mapping", test_stays_with_busd},
     {"flushes direct appends made before a fallback to the broker", test_flushes_after_fallback},
+    {"with no_wait, fails instead of waiting", test_no_wait},
+    {"frees a large buffer once it is idle", test_releases_large_buffer},
     {NULL, NULL},
 };
 
