@@ -106,7 +106,11 @@ is_durable(const struct partition_writer *writer, int64_t end)
 bool
 flush_pool_owes_report(const struct partition_writer *writer)
 {
-    return writer->deferred_end > 0 && !is_durable(writer, writer->deferred_end);
+    if (writer->deferred_end == 0 || is_durable(writer, writer->deferred_end))
+        return false;
+
+    /* Deleting the topic would have removed the records even after their flush. */
+    return !writer->attachment.mapped || !attachment_is_deleted(&writer->attachment);
 }
 
 bool

@@ -72,7 +72,7 @@ class AsyncioTest(BusTest):
             while not producer._worker:  # until a record has to wait for space
                 self.assertLess(len(tasks), 300)
                 tasks += await start(producer.send_async(self.topic, bytes(50000)))
-            tasks += await start(producer.send_async(self.topic))  # would fit, but must not overtake
+            tasks += await start(producer.send_async(self.topic))  # fits, but must not overtake
         offsets = [each.offset for each in await asyncio.gather(*tasks)]
         self.assertEqual(offsets, list(range(1, len(tasks) + 1)))
 

@@ -92,6 +92,10 @@ class FlushTest(ChildTest):
                 said = self.run_child(self.STREAM + ending, FAIL_FLUSHES, status).stderr
                 self.assertRegex(said, rf"(Error|has lost records).*{self.topic}-0")
 
+    def test_deleting_the_topic_fails_no_record_that_was_in_it(self):
+        ending = "shmbus.AdminClient().delete_topic(topic); producer.close()"
+        self.assertEqual(self.run_child(self.STREAM + ending).stderr, "")
+
     def test_a_flush_times_out_while_the_disk_hangs(self):
         ending = "assert producer.flush(0.01) > 0; os.kill(os.getpid(), 9)"
         self.run_child(self.STREAM + ending, "before:fdatasync:1:delay:60000", -signal.SIGKILL)
