@@ -190,7 +190,7 @@ append(int32_t partition, int codec)
             value, sizeof value, "%d %d", (int)fake.leader_epoch, log->count * BATCH_RECORDS + i);
         CU_ASSERT_EQUAL_FATAL(builder_append(&builder, &record), BUILDER_OK);
     }
-    struct append_batch batch;
+    struct append_batch batch = {0};
     CU_ASSERT_EQUAL_FATAL(builder_finish(&builder, &batch.bytes, &batch.size_bytes), 0);
     pthread_mutex_lock(&lock);
     memcpy(log->batches[log->count].bytes, batch.bytes, batch.size_bytes);
