@@ -164,6 +164,7 @@ class Responder:
         key: object,
         headers: object,
         error: str | None,
+        may_wait: bool = ...,
         /,
     ) -> None: ...
     def close(self, timeout_ms: int, /) -> None: ...

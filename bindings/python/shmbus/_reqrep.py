@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
 from typing import TYPE_CHECKING, Any, Awaitable, Callable, Mapping
@@ -326,6 +327,14 @@ class _RequestRunner(Runner):
             pass
 
     async def finish_async(self, job: Job, result: Data, error: BaseException | None) -> None:
+        # Most replies need no wait, and so no thread. finish() repeats and reports any failure.
+        if error is None:
+            responder = self._responder
+            forward_logs(responder._connection)
+            with contextlib.suppress(Exception):
+                responder._native.reply(_envelope(job.message), result, None, None, None, False)
+                return
+
         await call_on_thread(self.finish, job, result, error)
 
     def close_clients(self, timeout: float | None) -> None:

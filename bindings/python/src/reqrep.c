@@ -244,13 +244,15 @@ PyType_Spec requester_spec = {
 /* Works like bus_reply_to(), and releases the GIL unless the reply needs no wait. */
 static int
 send_reply(struct endpoint *self, const struct bus_request_copy *request, struct bus_message reply,
-    const char *error)
+    const char *error, bool may_wait)
 {
     /* With an error, libbus ignores the message and its flag. */
     struct bus_responder *handle = self->responder;
     reply.no_wait = !error && outgoing_is_small(&reply);
     if (reply.no_wait && bus_reply_to(handle, request, &reply, NULL) == 0)
         return 0;
+    if (!may_wait)
+        return -BUS_ERR_WOULD_BLOCK;
 
     reply.no_wait = false;
     PyThreadState *thread = begin_use(self);
@@ -259,17 +261,20 @@ send_reply(struct endpoint *self, const struct bus_request_copy *request, struct
     return rc;
 }
 
-/* reply((partition, offset, headers), value, key, headers, error); `error` is a str or None. */
+/*
+ * reply((partition, offset, headers), value, key, headers, error, may_wait=True); `error` is a str
+ * or None.
+ */
 static PyObject *
 responder_reply(struct endpoint *self, PyObject *args)
 {
     PyObject *request_headers, *value, *key, *headers, *result = NULL;
     const char *error;
-    int partition;
+    int partition, may_wait = true;
     long long offset;
     struct outgoing request = {0}, reply = {0};
-    if (PyArg_ParseTuple(args, "(iLO)OOOz", &partition, &offset, &request_headers, &value, &key,
-            &headers, &error) &&
+    if (PyArg_ParseTuple(args, "(iLO)OOOz|p", &partition, &offset, &request_headers, &value, &key,
+            &headers, &error, &may_wait) &&
         outgoing_init(&request, Py_None, Py_None, BUS_PARTITION_ANY, Py_None, request_headers) &&
         outgoing_init(&reply, key, value, BUS_PARTITION_ANY, Py_None, headers) &&
         check_not_inherited(self->forks) &&
@@ -278,7 +283,7 @@ responder_reply(struct endpoint *self, PyObject *args)
             .offset = offset,
             .headers = request.headers,
             .header_count = request.message.header_count};
-        result = none_or_error(send_reply(self, &copy, reply.message, error));
+        result = none_or_error(send_reply(self, &copy, reply.message, error, may_wait));
     }
     outgoing_fini(&request);
     outgoing_fini(&reply);

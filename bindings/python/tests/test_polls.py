@@ -183,10 +183,12 @@ class PollTest(BusTest):
         with self.bus.paused():
             task = await start_on_thread(server.run_async(echo))
 
-        with shmbus.Requester("echo", self.config()) as requester, thread_polls() as polls:
+        requester = shmbus.Requester("echo", self.config())
+        counter = mock.patch("shmbus._reqrep.call_on_thread", wraps=shmbus._runner.call_on_thread)
+        with requester, thread_polls() as polls, counter as replies:
             for _ in range(100):
                 reply = await requester.request_async(b"x", timeout=TIMEOUT)
                 self.assertEqual(reply.value(), b"x")
         server.stop()
         await task
-        self.assertLess(polls.qsize(), 20)
+        self.assertLess(polls.qsize() + replies.call_count, 30)
