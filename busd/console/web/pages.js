@@ -314,7 +314,11 @@ export function topicPage(parameters) {
 
 const STATIC_LEAVE = -2; // the epoch of a static member that has stopped
 
-const groupState = ({ state }) => badge(state, { Stable: "good", Empty: "" }[state] ?? "warn");
+function groupState({ type, state }) {
+  // In Kafka, a group without members is "Empty". For a queue, that would suggest that no job waits.
+  if (type === "share" && state === "Empty") return badge("no workers");
+  return badge(state, { Stable: "good", Empty: "" }[state] ?? "warn");
+}
 
 const groupColumns = () => [
   { title: "Group", order: (g) => g.name,
