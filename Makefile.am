@@ -53,6 +53,7 @@ include tools/forward/local.mk
 include tools/mosquitto/local.mk
 include man/local.mk
 include bindings/local.mk
+include docs/site/local.mk
 include examples/local.mk
 include packaging/local.mk
 
@@ -288,7 +289,7 @@ check-TESTS: $(check_PROGRAMS) $(check_LTLIBRARIES) $(CHECK_NEEDS)
 	@$(BASH) $(srcdir)/tests/lib/summary.sh $(TEST_LOGS)
 
 clean-local:
-	rm -rf asan asan-all tsan tsan-all tests/fuzz/broken uninstalled
+	rm -rf site site.work asan asan-all tsan tsan-all tests/fuzz/broken uninstalled
 
 # A variable, because automake warns if .PHONY has both conditional and unconditional rules.
 .PHONY: $(PHONY)
