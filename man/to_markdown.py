@@ -20,6 +20,7 @@ def parse(mdoc):
 
     # Markdown shows a literal as code, so it needs no quotation marks.
     html = re.sub(r"&#x2018;(<code[^>]*>[^<]*</code>)&#x2019;", r"\1", html)
+    html = html.replace("</code>()", "()</code>")
     return ElementTree.fromstring(f"<body>{html}</body>").find("div")
 
 
