@@ -51,9 +51,9 @@ static struct setting_def broker_defs[] = {
 };
 
 const struct setting_table setting_table_topic = {
-    "topic", topic_defs, TOPIC_SETTINGS, BROKER_SETTINGS - TOPIC_SETTINGS};
+    "topic", topic_defs, TOPIC_SETTINGS, (int)BROKER_SETTINGS - TOPIC_SETTINGS};
 const struct setting_table setting_table_group = {
-    "group", group_defs, GROUP_SETTINGS, BROKER_SETTINGS - TOPIC_SETTINGS - GROUP_SETTINGS};
+    "group", group_defs, GROUP_SETTINGS, (int)BROKER_SETTINGS - TOPIC_SETTINGS - GROUP_SETTINGS};
 const struct setting_table setting_table_broker = {"busd", broker_defs, BROKER_SETTINGS, 0};
 
 bool

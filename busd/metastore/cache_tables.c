@@ -11,7 +11,7 @@ static enum table
 table_of(enum metastore_table table)
 {
     MUST(table == METASTORE_OFFSETS || table == METASTORE_PRODUCERS);
-    return TABLE_OFFSETS + table;
+    return TABLE_OFFSETS + (unsigned)table;
 }
 
 static bool

@@ -20,17 +20,17 @@ static const char *const path_reasons[] = {
     [PATH_NOT_LEADER] = "the local broker does not lead the partition",
     [PATH_TIME_NAMESPACE] =
         "the partition is replicated, and the process is in another time namespace than busd",
-    [PATH_VIA_BROKER + VIA_BROKER_NONE] = "busd does not permit direct writes",
-    [PATH_VIA_BROKER + VIA_BROKER_ACCESS] =
+    [PATH_VIA_BROKER + (int) VIA_BROKER_NONE] = "busd does not permit direct writes",
+    [PATH_VIA_BROKER + (int) VIA_BROKER_ACCESS] =
         "the topic's access.direct setting or an ACL does not let this user write directly",
-    [PATH_VIA_BROKER + VIA_BROKER_PID_NAMESPACE] =
+    [PATH_VIA_BROKER + (int) VIA_BROKER_PID_NAMESPACE] =
         "the process is in another PID namespace than busd, as in a container",
-    [PATH_VIA_BROKER + VIA_BROKER_TIMESTAMP_BOUNDS] =
+    [PATH_VIA_BROKER + (int) VIA_BROKER_TIMESTAMP_BOUNDS] =
         "the topic limits the timestamps of records, which only busd can enforce",
-    [PATH_VIA_BROKER + VIA_BROKER_FLUSH_MESSAGES] =
+    [PATH_VIA_BROKER + (int) VIA_BROKER_FLUSH_MESSAGES] =
         "the topic sets flush.messages, which only busd can enforce",
-    [PATH_VIA_BROKER + VIA_BROKER_DISK_FULL] = "busd's disk is full",
-    [PATH_VIA_BROKER + VIA_BROKER_LAYOUT] = OTHER_LAYOUT_TEXT,
+    [PATH_VIA_BROKER + (int) VIA_BROKER_DISK_FULL] = "busd's disk is full",
+    [PATH_VIA_BROKER + (int) VIA_BROKER_LAYOUT] = OTHER_LAYOUT_TEXT,
 };
 
 const char *
@@ -56,8 +56,8 @@ writer_set_path(struct partition_writer *writer, int reason)
     enum bus_log_level level = BUS_LOG_INFO;
     if (reason == PATH_NEVER || (is_direct && before == PATH_NOT_ATTACHED))
         level = BUS_LOG_DEBUG;
-    else if (reason == PATH_VIA_BROKER + VIA_BROKER_DISK_FULL ||
-             reason == PATH_VIA_BROKER + VIA_BROKER_LAYOUT)
+    else if (reason == PATH_VIA_BROKER + (int)VIA_BROKER_DISK_FULL ||
+             reason == PATH_VIA_BROKER + (int)VIA_BROKER_LAYOUT)
         level = BUS_LOG_WARNING;
 
     if (is_direct)

@@ -51,7 +51,7 @@ fill_status(struct api_request *r, struct log *log, struct compact_topic_respons
     log_compaction_status(log, &status);
     out->state = (int8_t)status.state;
     out->clean_offset = status.clean_offset;
-    out->dirty_permille = (int32_t)(status.dirty_ratio * PERMILLE);
+    out->dirty_permille = (int32_t)(status.dirty_ratio * (double)PERMILLE);
     out->bytes_done = status.bytes_done;
     out->bytes_total = status.bytes_total;
     out->runs = status.runs;

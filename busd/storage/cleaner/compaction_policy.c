@@ -35,9 +35,9 @@ decide(const struct compaction_policy *policy, bool overdue, bool any,
     else
         decision->due = decision->dirty_bytes > 0 && (ratio > policy->dirty_ratio || overdue);
     if (policy->requested)
-        decision->priority += PRIORITY_REQUESTED;
+        decision->priority += (double)PRIORITY_REQUESTED;
     else if (overdue)
-        decision->priority += PRIORITY_OVERDUE;
+        decision->priority += (double)PRIORITY_OVERDUE;
 }
 
 void

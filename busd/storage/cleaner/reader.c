@@ -81,8 +81,9 @@ enforce_max_rate(struct cleaner_job *job, size_t bytes)
         double left_ns = due_ns - (double)elapsed_ns;
         if (left_ns < 1)
             return;
-        struct timespec pause = {
-            .tv_nsec = left_ns < RATE_SLEEP_MS * 1e6 ? (long)left_ns : RATE_SLEEP_MS * 1000000L};
+        struct timespec pause = {.tv_nsec = left_ns < RATE_SLEEP_MS * 1000000
+                                                ? (long)left_ns
+                                                : RATE_SLEEP_MS * 1000000L};
         nanosleep(&pause, NULL);
     }
 }

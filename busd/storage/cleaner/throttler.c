@@ -51,11 +51,11 @@ throttler_delay_ms(
         throttler->committed = throttler->peak = 0;
         return 0;
     }
-    double per_ms =
-        max_double((double)rate / 1000, THROTTLER_APPEND_FACTOR * throttler->appended_per_ms);
-    double peak_per_ms = THROTTLER_PEAK_FACTOR * per_ms;
-    throttler->committed =
-        max_double(throttler->committed - per_ms * elapsed_ms, -per_ms * THROTTLER_CREDIT_MS);
+    double per_ms = max_double(
+        (double)rate / 1000, (double)THROTTLER_APPEND_FACTOR * throttler->appended_per_ms);
+    double peak_per_ms = (double)THROTTLER_PEAK_FACTOR * per_ms;
+    throttler->committed = max_double(
+        throttler->committed - per_ms * elapsed_ms, -per_ms * (double)THROTTLER_CREDIT_MS);
     throttler->peak = max_double(throttler->peak - peak_per_ms * elapsed_ms, 0);
     return (int64_t)max_double(throttler->committed / per_ms, throttler->peak / peak_per_ms);
 }

@@ -78,7 +78,7 @@ begin_bar(double share)
 {
     fputs("\r\033[K[", stderr);
     for (int i = 0; i < BAR_COLUMNS; i++)
-        fputc(i < (int)(share * BAR_COLUMNS) ? '#' : '-', stderr);
+        fputc(i < (int)(share * (double)BAR_COLUMNS) ? '#' : '-', stderr);
 }
 
 void
