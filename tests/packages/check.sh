@@ -23,7 +23,8 @@ root=$work/root
 for package in ./*.deb; do
     dpkg-deb --extract "$package" "$root"
 done
-expect_empty "a package has a file of systemd" "$(find "$root" -name 'busctl*' -o -name _busctl)"
+expect_empty "a package has a file of systemd" \
+    "$(find "$root" ! -path '*/doc/shmbus/*' \( -name 'busctl*' -o -name _busctl \))"
 libraries=$root/usr/lib/$(dpkg-architecture -q DEB_HOST_MULTIARCH)
 mkdir "$work/test"
 (cd "$source" && AUTOPKGTEST_TMP=$work/test PATH=$root/usr/bin:$root/usr/sbin:$PATH \
