@@ -159,15 +159,12 @@ libbusctl_la_SOURCES += \
 	tools/busctl/log/dump.c \
 	tools/busctl/log/index_file.c \
 	tools/busctl/log/index_file.h \
-	tools/busctl/log/recovery_checkpoint.c \
-	tools/busctl/log/recovery_checkpoint.h \
 	tools/busctl/log/segment_file.c \
 	tools/busctl/log/segment_file.h \
 	tools/busctl/log/segment_list.c \
 	tools/busctl/log/segment_list.h \
 	tools/busctl/log/verify.c \
 	tools/busctl/log/verify.h \
-	tools/busctl/log/verify_bounds.c \
 	tools/busctl/log/verify_command.c \
 	tools/busctl/log/verify_index.c \
 	tools/busctl/log/verify_transactions.c

@@ -163,8 +163,9 @@ def apply_faults(bus, state, topics):
         bus.kill()
     lost = {topic: change_files(bus, topic) for topic in topics}
     for topic in topics:
-        # After a crash, the checkpoint may be older than the last segment.
-        if state == "stopped" and lost[topic] and not topic.startswith("memory"):
+        # Only busd knows where a log starts and ends.
+        is_inside = lost[topic] and topic.split(".")[1] == "middle"
+        if state == "stopped" and is_inside and not topic.startswith("memory"):
             tap.run(f"log verify without busd: {topic}", check_verify, bus, topic, lost[topic])
     bus.start()
     return lost

@@ -11,6 +11,8 @@
 #include <string.h>
 #include <unistd.h>
 
+#define MISSING_FORMAT "offsets %lld to %lld are missing: their file was deleted or truncated"
+
 /** The progress of the check of one segment. */
 struct segment_check {
     struct verify *verify;
@@ -128,7 +130,7 @@ check_batch(struct segment_check *check, const uint8_t *bytes, const struct batc
         report_problem(check, header->base_offset, bus_error());
     } else if (batch_is_loss(header)) {
         char problem[160];
-        snprintf(problem, sizeof problem, VERIFY_MISSING_FORMAT, (long long)base,
+        snprintf(problem, sizeof problem, MISSING_FORMAT, (long long)base,
             (long long)base + header->last_offset_delta);
         report_problem(check, base, problem);
     } else {
@@ -189,8 +191,8 @@ check_end(struct segment_check *check)
         return;
     char problem[160];
     if (check->offset < next)
-        snprintf(problem, sizeof problem, VERIFY_MISSING_FORMAT, (long long)check->offset,
-            (long long)next - 1);
+        snprintf(
+            problem, sizeof problem, MISSING_FORMAT, (long long)check->offset, (long long)next - 1);
     else
         snprintf(problem, sizeof problem,
             "the segment ends here, but the next one starts at offset %lld", (long long)next);

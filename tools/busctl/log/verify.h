@@ -11,9 +11,6 @@
 
 #include <limits.h>
 
-#define VERIFY_MISSING_FORMAT                                                                      \
-    "offsets %lld to %lld are missing: their file was deleted or truncated"
-
 struct verify {
     struct ctl *ctl;
     bool compacted; /* allow offset gaps everywhere */
@@ -39,9 +36,6 @@ struct verify_corruption {
 
 /** Counts a problem and reports it on stderr; with --json, also on stdout. */
 void verify_report(struct verify *verify, const struct verify_corruption *corruption);
-
-/** Checks that the partitions under `path` have the first and last offsets of their checkpoints. */
-void verify_bounds(struct verify *verify, const char *path);
 
 /** Checks one segment and its indexes. Returns 0 or a read error. */
 int verify_segment(struct verify *verify, const struct segment_entry *entry);

@@ -55,7 +55,6 @@ verify_path(struct ctl *ctl, struct verify *verify, const char *path)
         path = dirname(segment);
     else if (index_file_kind(path) != INDEX_FILE_NONE && index_file_sibling(path, ".log", segment))
         path = segment;
-    verify_bounds(verify, path);
     if (segment_list_init(&list, path) < 0)
         code = ctl_fail(ctl, "%s", bus_error());
     for (size_t i = 0; i < list.count; i++)
