@@ -5,18 +5,16 @@
 #include "api/request/handlers.h"
 #include "base/err.h"
 #include "controller/controller.h"
-#include "controller/version.h"
 #include "protocol/wire.h"
 
-/** Kafka's features. Each has its level from a metadata.version on, and level 0 before. */
+/** Kafka's features, and their levels. */
 static const struct feature {
     const char *name;
-    int32_t since;
     int16_t level;
 } features[] = {
-    {"group.version", METADATA_VERSION_STATE_LOG, 1},
-    {"share.version", METADATA_VERSION_SHARE, 1},
-    {"transaction.version", METADATA_VERSION_TXN, 2},
+    {"group.version", 1},
+    {"share.version", 1},
+    {"transaction.version", 2},
 };
 
 enum {
@@ -54,13 +52,12 @@ list_features(struct api_request *r, struct api_versions_response *response)
         return -BUS_ERR_NO_MEMORY;
     response->finalized_features_epoch = image->version;
     for (const struct feature *f = features; f < features + FEATURE_COUNT; f++) {
-        if (f->since <= version_max(image) && r->header.api_version >= LEVEL_ZERO_FROM_VERSION)
+        if (r->header.api_version >= LEVEL_ZERO_FROM_VERSION)
             response->supported_features[response->supported_features_count++] =
                 (struct api_versions_response_supported_feature){
                     .name = f->name, .max_version = f->level};
-        if (f->since <= image->version)
-            response->finalized_features[response->finalized_features_count++] =
-                (struct api_versions_response_finalized_feature){f->name, f->level, f->level};
+        response->finalized_features[response->finalized_features_count++] =
+            (struct api_versions_response_finalized_feature){f->name, f->level, f->level};
     }
     return 0;
 }

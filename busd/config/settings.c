@@ -170,14 +170,6 @@ nearest_name(const struct setting_table *table, const char *name)
     return suggest.best;
 }
 
-bool
-setting_is_removed(const char *name)
-{
-    return strcmp(name, "max.in.flight.requests.per.user") == 0 ||
-           strcmp(name, "producer.id.expiration.check.interval.ms") == 0 ||
-           strcmp(name, "queued.max.requests") == 0;
-}
-
 int
 settings_find(const struct setting_table *table, const char *name)
 {

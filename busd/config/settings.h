@@ -156,9 +156,6 @@ int settings_copy(struct settings *to, const struct settings *from);
 /** Swaps the values of two layers of the same table. Cannot fail. */
 void settings_swap(struct settings *a, struct settings *b);
 
-/** Returns true for a setting that only earlier versions have. A stored value is ignored. */
-bool setting_is_removed(const char *name);
-
 /** Returns the id of a setting, or INVALID_CONFIG with a message that suggests a similar name. */
 int settings_find(const struct setting_table *table, const char *name);
 

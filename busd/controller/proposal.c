@@ -8,7 +8,6 @@
 #include "base/programs.h"
 #include "controller/controller_internal.h"
 #include "controller/version.h"
-#include "metadata/shared_static.h"
 #include "metastore/metastore.h"
 #include "raft/consensus.h"
 
@@ -61,9 +60,6 @@ encode(const struct controller *controller, const struct metadata_record *record
     struct quorum_item **item)
 {
     struct metadata_record limited = with_limit(controller, record);
-    struct static_report storage;
-    if (record->type == METADATA_UPGRADE && record->upgrade.version >= METADATA_VERSION_LAYERS)
-        shared_static_fill_record(&controller->image, &storage, &limited);
     struct buf bytes = {0};
     int rc = metadata_record_encode(&limited, &bytes);
     if (rc == 0)

@@ -12,7 +12,6 @@ quorum_view_init(struct quorum_view *view, const struct metadata_image *image, b
         .session_timeout_ms = settings_int(&image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS),
         .restart_grace_ms = settings_int(&image->settings, BROKER_BROKER_RESTART_GRACE_MS),
         .voters = settings_int(&image->settings, BROKER_CLUSTER_VOTERS),
-        .can_store_late = image->version >= METADATA_VERSION_LAYERS,
     };
     for (size_t i = 0; i < image->node_count; i++) {
         const struct node_info *node = &image->nodes[i];

@@ -7,11 +7,7 @@
 #include "base/err.h"
 #include "base/programs.h"
 
-#include <errno.h>
-#include <float.h>
-#include <stdlib.h>
 #include <string.h>
-#include <strings.h>
 
 /** The first metadata.version with each record type. A released value must never change. */
 static const uint8_t type_since[METADATA_TYPE_LAST + 1] = {
@@ -38,14 +34,12 @@ static const uint8_t type_since[METADATA_TYPE_LAST + 1] = {
     [METADATA_PARTITION_ELECT] = 1,
     [METADATA_NODE_BALANCED] = 1,
     [METADATA_UPGRADE] = 1,
-    [METADATA_TOKEN_REVOKE] = 2,
+    [METADATA_TOKEN_REVOKE] = 1,
     [METADATA_REPLICA_REPORT] = 1,
     [METADATA_NODE_FAULT] = 1,
     [METADATA_NODE_DEPOSE] = 1,
-    [METADATA_GROUP_ALTER] = 3,
+    [METADATA_GROUP_ALTER] = 1,
 };
-
-enum { NODE_SETTINGS_SINCE = 3 };
 
 int32_t
 version_max(const struct metadata_image *image)
@@ -62,19 +56,6 @@ version_check_local(const struct metadata_image *image)
     return err_set(BUS_ERR_INVALID_CONFIG,
         "metadata.version is %d and cannot be lowered: remove metadata.version.max=%d",
         image->version, version_max(image));
-}
-
-/** Returns true for a value that a busd before METADATA_VERSION_LAYERS rejects or cannot load. */
-static bool
-is_new_value(const struct setting_def *def, const char *value)
-{
-    if (def == &setting_table_broker.defs[BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND])
-        return strcasecmp(value, "true") != 0 && strcasecmp(value, "false") != 0;
-    if (def->type != SETTING_DOUBLE)
-        return false;
-    errno = 0;
-    double real = strtod(value, NULL);
-    return errno == ERANGE || (real > 0 && real < DBL_MIN);
 }
 
 /** Returns NULL for an unknown name, which every version rejects when it applies the record. */
@@ -109,18 +90,10 @@ version_check_record(const struct metadata_image *image, const struct metadata_r
     if (record->type > METADATA_TYPE_LAST) /* image_prepare() rejects it */
         return 0;
     int rc = version_require(image, "this operation", type_since[record->type]);
-    if (rc == 0 && record->type == METADATA_BROKER_ALTER && record->node != -1)
-        rc = version_require(image, "a setting of one broker", NODE_SETTINGS_SINCE);
     for (size_t i = 0; rc == 0 && i < record->setting_count; i++) {
-        const struct setting_change *change = &record->settings[i];
-        const struct setting_def *def = find_setting(record, change->name);
-        if (!def)
-            continue;
-        rc = version_require(image, def->name, def->since);
-        bool sets_value = change->op == SETTING_OP_SET && change->value;
-        if (rc == 0 && sets_value && is_new_value(def, change->value) &&
-            (rc = version_require(image, "this value", METADATA_VERSION_LAYERS)) < 0)
-            return err_prefix(rc, "%s=%.40s", def->name, change->value);
+        const struct setting_def *def = find_setting(record, record->settings[i].name);
+        if (def)
+            rc = version_require(image, def->name, def->since);
     }
     return rc;
 }

@@ -122,8 +122,7 @@ check_partition_limit(
 }
 
 static int
-apply_setting_change(const struct metadata_image *image, struct settings *settings,
-    const struct setting_change *change, bool is_create)
+apply_setting_change(struct settings *settings, const struct setting_change *change, bool is_create)
 {
     int id = settings_find(settings->table, change->name);
     if (id < 0)
@@ -136,19 +135,18 @@ apply_setting_change(const struct metadata_image *image, struct settings *settin
             "%s cannot be changed while busd is running: set it in busd.conf and restart",
             change->name);
     int rc = settings_alter(settings, (unsigned)id, change->op, change->value);
-    /* An older broker loads only canonical text from a snapshot. */
-    if (rc == 0 && change->op == SETTING_OP_SET && image->version >= METADATA_VERSION_LAYERS)
+    if (rc == 0 && change->op == SETTING_OP_SET)
         rc = settings_keep_spelling(settings, (unsigned)id, change->value);
     return rc;
 }
 
 static int
-apply_setting_changes(const struct metadata_image *image, struct settings *settings,
-    const struct metadata_record *record, bool is_create)
+apply_setting_changes(
+    struct settings *settings, const struct metadata_record *record, bool is_create)
 {
     int rc = 0;
     for (size_t i = 0; rc == 0 && i < record->setting_count; i++)
-        rc = apply_setting_change(image, settings, &record->settings[i], is_create);
+        rc = apply_setting_change(settings, &record->settings[i], is_create);
     return rc == 0 && settings->table == &setting_table_topic ? settings_check_topic(settings) : rc;
 }
 
@@ -214,16 +212,6 @@ assign_replicas(const struct metadata_image *image, const struct metadata_record
     return rc;
 }
 
-int
-topic_store_default_min_isr(struct metadata_delta *delta, int32_t factor)
-{
-    struct settings *settings = &delta->next->settings;
-    if (delta->image->version >= METADATA_VERSION_LAYERS || factor < 3 ||
-        settings_source(settings, TOPIC_MIN_INSYNC_REPLICAS) != SETTING_FROM_DEFAULT)
-        return 0;
-    return settings_set(settings, TOPIC_MIN_INSYNC_REPLICAS, "2");
-}
-
 static int
 prepare_create(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
@@ -247,11 +235,9 @@ prepare_create(struct metadata_image *image, const struct metadata_record *recor
     delta->next->id = record->id;
     rc = assign_replicas(image, record, delta->next, 0);
     if (rc == 0)
-        rc = apply_setting_changes(image, &delta->next->settings, record, true);
+        rc = apply_setting_changes(&delta->next->settings, record, true);
     if (rc == 0)
         rc = offsets_topic_fix_settings(delta->next);
-    if (rc == 0)
-        rc = topic_store_default_min_isr(delta, delta->next->partitions[0].replica_count);
     return rc;
 }
 
@@ -332,7 +318,7 @@ prepare_alter(struct metadata_image *image, const struct metadata_record *record
     if (rc == 0)
         rc = copy_topic(image, delta, delta->topic->partition_count);
     if (rc == 0)
-        rc = apply_setting_changes(image, &delta->next->settings, record, false);
+        rc = apply_setting_changes(&delta->next->settings, record, false);
     if (rc == 0)
         rc = offsets_topic_fix_settings(delta->next);
     return rc < 0 ? rc : election_settle(image, delta);
@@ -348,7 +334,7 @@ prepare_group(struct metadata_image *image, const struct metadata_record *record
         return rc;
     if (!(delta->named = settings_map_edit(groups, record->name, &setting_table_group, NULL)))
         return err_no_memory();
-    rc = apply_setting_changes(image, &delta->named->settings, record, false);
+    rc = apply_setting_changes(&delta->named->settings, record, false);
     bool is_added =
         !settings_map_find(groups, record->name) && !settings_is_empty(&delta->named->settings);
     if (rc == 0 && is_added && record->limit > 0 && (int64_t)groups->count + 1 >= record->limit)
@@ -372,14 +358,14 @@ apply_node_changes(struct metadata_image *image, const struct metadata_record *r
         if (id < 0)
             rc = id;
         else if (image_alters_all_brokers(image, (unsigned)id))
-            rc = apply_setting_change(image, &delta->settings, change, false);
+            rc = apply_setting_change(&delta->settings, change, false);
         else if (setting_is_shared((unsigned)id) && change->op != SETTING_OP_DELETE)
             rc = err_set(BUS_ERR_INVALID_CONFIG,
                 "%s cannot be set for broker %" PRId32 " alone, because all brokers must agree on "
                 "it: set it without naming a broker (--entity-default in Kafka's tools)",
                 change->name, record->node);
         else
-            rc = apply_setting_change(image, &delta->named->settings, change, false);
+            rc = apply_setting_change(&delta->named->settings, change, false);
     }
     return rc;
 }
@@ -409,7 +395,7 @@ prepare_broker(struct metadata_image *image, const struct metadata_record *recor
     if (rc == 0 && record->broker.layer == LAYER_STATIC)
         rc = shared_static_prepare_report(image, record, delta);
     else if (rc == 0 && (rc = shared_static_prepare_alter(image, record, delta)) == 0)
-        rc = record->node == -1 ? apply_setting_changes(image, &delta->settings, record, false)
+        rc = record->node == -1 ? apply_setting_changes(&delta->settings, record, false)
                                 : apply_node_changes(image, record, delta);
     if (rc == 0)
         rc = node_revoke_tokens_of_former_admins(image, delta);
@@ -436,11 +422,7 @@ prepare_upgrade(struct metadata_image *image, const struct metadata_record *reco
         return err_set(
             BUS_ERR_INVALID_REQUEST, "unknown metadata.version %" PRId32, record->upgrade.version);
     delta->version = record->upgrade.version > image->version ? record->upgrade.version : 0;
-    if (image->version >= METADATA_VERSION_LAYERS || delta->version < METADATA_VERSION_LAYERS ||
-        !image->shared_static.ends_shared)
-        return 0;
-    int rc = edit_cluster_settings(image, delta);
-    return rc < 0 ? rc : shared_static_prepare_upgrade(image, record, delta);
+    return 0;
 }
 
 static int

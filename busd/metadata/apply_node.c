@@ -277,7 +277,7 @@ prepare_lost(struct metadata_image *image, const struct node_info *old, int32_t 
     /* Only the recovery of a quorum names no Raft id. The lost brokers may then have gone on alone,
      * so a survivor can be behind although this image has it in every ISR. */
     bool may_lose_state = raft_id == 0 || state_log_depends_on(image, old->id);
-    if (may_lose_state && image->version >= METADATA_VERSION_LAYERS)
+    if (may_lose_state)
         delta->admission->recovery_epoch++;
 
     /* A quorum that was lost may have given Raft ids to further brokers. */

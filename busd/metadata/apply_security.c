@@ -105,8 +105,7 @@ security_changes_rights(const struct metadata_image *image, const struct metadat
         for (size_t i = 0; i < record->setting_count; i++)
             if (setting_controls_rights(record->settings[i].name))
                 return record->type != METADATA_TOPIC_CREATE ||
-                       (image->version >= METADATA_VERSION_LAYERS &&
-                           origin_has_dependents(image, record->name));
+                       origin_has_dependents(image, record->name);
         return false;
     }
 }

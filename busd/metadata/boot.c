@@ -14,7 +14,7 @@ struct uuid
 boot_stamp(const struct metadata_image *image)
 {
     struct uuid stamp = {0};
-    if (image->version < METADATA_VERSION_BOOTS || !boot_is_known(&image->local_boot))
+    if (!boot_is_known(&image->local_boot))
         return stamp;
     bytes_put_i32(stamp.b, image->local_node);
     bytes_put_i32(stamp.b + AT_BOOTS, image->local_boots);

@@ -97,7 +97,7 @@ set_isr(const struct election *e, struct partition_info *p, replica_set isr, rep
     end_recovery(p, ~(isr | eligible));
     p->isr_count = store_set(p, isr, p->isr);
     p->adding_count = store_set(p, set_of(p, p->adding, p->adding_count) & ~isr, p->adding);
-    if (p->isr_count >= partition_min_isr(e->image, &e->settings, p) && !p->comparison.recovering)
+    if (p->isr_count >= partition_min_isr(&e->settings, p) && !p->comparison.recovering)
         eligible = 0;
     p->eligible_count = store_set(p, eligible, p->eligible);
 }
@@ -106,10 +106,6 @@ static bool
 flushes(const struct election *e)
 {
     int64_t storage = settings_int(&e->settings, TOPIC_STORAGE_TYPE);
-    /* An older busd applies the default to existing topics, and must elect the same leader. */
-    if (e->image->version < METADATA_VERSION_LAYERS &&
-        !settings_is_set(&e->settings, TOPIC_STORAGE_TYPE))
-        storage = settings_int(e->settings.parent, BROKER_TOPIC_STORAGE_TYPE);
     return settings_bool(&e->settings, TOPIC_FLUSH_ON_ACK) && storage == TOPIC_STORAGE_DISK;
 }
 
@@ -189,7 +185,7 @@ elect(const struct election *e, struct partition_info *p)
     int32_t node = leader ? p->replicas[__builtin_ctz(leader)] : -1;
     p->leader_epoch += node != p->leader;
     p->leader = node;
-    if (leader && p->isr_count >= partition_min_isr(e->image, &e->settings, p))
+    if (leader && p->isr_count >= partition_min_isr(&e->settings, p))
         comparison_end(p);
 }
 
@@ -246,7 +242,7 @@ has_eligible_successor(const struct election *e, const struct partition_info *p)
     replica_set healthy = healthy_of(e, p);
     replica_set complete = eligible_of(p) & ~(replica_set)p->comparison.incomplete;
     return __builtin_popcount(healthy & complete) >= (flushes(e) ? 1 : 2) &&
-           __builtin_popcount(healthy) >= partition_min_isr(e->image, &e->settings, p);
+           __builtin_popcount(healthy) >= partition_min_isr(&e->settings, p);
 }
 
 /** A faulty broker is better than none: it stays wherever the healthy ones do not suffice. */
@@ -265,7 +261,7 @@ depose(const struct election *e, struct partition_info *p)
         return;
     enum fault_isr_rule rule = fault_info(e->node->fault)->isr_rule;
     if ((rule == FAULT_LEAVES_ALL || (rule == FAULT_LEAVES_LED && leads)) &&
-        __builtin_popcount(healthy) >= partition_min_isr(e->image, &e->settings, p))
+        __builtin_popcount(healthy) >= partition_min_isr(&e->settings, p))
         set_isr(e, p, isr_of(p) & ~node, 0);
     if (leads) {
         p->leader = p->replicas[__builtin_ctz(healthy)];
@@ -375,12 +371,12 @@ change_isr(const struct election *e, struct partition_info *p, const struct part
         if (!nodes_contain(p->isr, p->isr_count, c->isr.nodes[i]) &&
             image_find_node(e->image, c->isr.nodes[i])->epoch != c->node_epochs[i])
             return;
-    int32_t min_isr = partition_min_isr(e->image, &e->settings, p);
+    int32_t min_isr = partition_min_isr(&e->settings, p);
     bool completes = isr == isr_of(p) && (p->eligible_count == 0 || p->isr_count < min_isr) &&
                      c->leader == reassignment_next_leader(p, min_isr);
     end_recovery(p, isr);
     set_isr(e, p, isr, 0);
-    bool commits = completes || p->isr_count >= partition_min_isr(e->image, &e->settings, p);
+    bool commits = completes || p->isr_count >= partition_min_isr(&e->settings, p);
     if (commits)
         set_isr(e, p, isr, ~isr);
     if (commits || c->leader != p->leader)

@@ -388,12 +388,6 @@ topic_default_value(const struct topic_image *topic, unsigned id)
     return "2";
 }
 
-enum setting_op
-image_implicit_op(const struct metadata_image *image)
-{
-    return image->version >= METADATA_VERSION_LAYERS ? SETTING_OP_SET_IMPLICIT : SETTING_OP_SET;
-}
-
 const char *
 topic_format_setting(
     const struct topic_image *topic, unsigned id, char buffer[SETTING_FORMAT_BYTES])
@@ -403,8 +397,8 @@ topic_format_setting(
     return settings_format(&topic->settings, id, buffer);
 }
 
-static int32_t
-effective_min_isr(const struct settings *settings, const struct partition_info *partition)
+int32_t
+partition_min_isr(const struct settings *settings, const struct partition_info *partition)
 {
     int32_t configured = partition_min_insync_replicas(settings, partition);
     int32_t possible = partition->replica_count - partition->adding_count;
@@ -413,19 +407,9 @@ effective_min_isr(const struct settings *settings, const struct partition_info *
 }
 
 int32_t
-partition_min_isr(const struct metadata_image *image, const struct settings *settings,
-    const struct partition_info *partition)
-{
-    bool is_default = settings_source(settings, TOPIC_MIN_INSYNC_REPLICAS) == SETTING_FROM_DEFAULT;
-    if (is_default && image->version < METADATA_VERSION_LAYERS)
-        return 1;
-    return effective_min_isr(settings, partition);
-}
-
-int32_t
 image_min_isr(const struct topic_image *topic, const struct partition_info *partition)
 {
-    return effective_min_isr(&topic->settings, partition);
+    return partition_min_isr(&topic->settings, partition);
 }
 
 bool

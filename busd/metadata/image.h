@@ -229,9 +229,6 @@ int32_t image_truncation_epoch(
 /** Returns the default (static) of a setting of a topic, which may depend on its replicas. */
 const char *topic_default_value(const struct topic_image *topic, unsigned id);
 
-/** Returns the operation with which busd stores a value that no user has given. */
-enum setting_op image_implicit_op(const struct metadata_image *image);
-
 /** Returns settings_format() for a setting of a topic, with topic_default_value() as its default.
  */
 const char *topic_format_setting(

@@ -388,8 +388,6 @@ get_settings(struct unpack *in, struct settings *settings, struct arena *arena)
             break;
         bool is_implicit = name[0] == IMPLICIT_MARK[0];
         name += is_implicit;
-        if (setting_is_removed(name))
-            continue;
         /* An unknown setting may be a protection, for which this busd knows no safe value. */
         int id = settings_find(settings->table, name);
         if (id < 0)

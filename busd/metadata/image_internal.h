@@ -52,17 +52,7 @@ void image_set_admission(struct metadata_image *image, const struct admission *a
 /** Checks that the brokers suffice for a factor. Returns 0 or INVALID_REPLICATION_FACTOR. */
 int image_check_factor(const struct metadata_image *image, int32_t factor);
 
-/**
- * Before METADATA_VERSION_LAYERS, stores the default min.insync.replicas of a topic with three or
- * more replicas in delta->next, as an older busd does. Returns 0 or NO_MEMORY.
- */
-int topic_store_default_min_isr(struct metadata_delta *delta, int32_t factor);
-
-/**
- * Like image_min_isr(), for applying a record to a topic with these settings. Before
- * METADATA_VERSION_LAYERS the default is 1, with which an older busd elects leaders and commits.
- */
-int32_t partition_min_isr(const struct metadata_image *image, const struct settings *settings,
-    const struct partition_info *partition);
+/** Like image_min_isr(), for applying a record to a topic with these settings. */
+int32_t partition_min_isr(const struct settings *settings, const struct partition_info *partition);
 
 #endif

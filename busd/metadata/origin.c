@@ -224,14 +224,13 @@ plan_change(
 }
 
 static bool
-can_record(const struct metadata_image *image, const struct topic_image *topic, const char *name)
+can_record(const struct topic_image *topic, const char *name)
 {
     const char *sources = own_text(topic, TOPIC_ACCESS_SOURCES);
     int64_t count = *sources != '\0';
     for (const char *at = sources; *at; at++)
         count += *at == ',';
-    return image->version >= METADATA_VERSION_LAYERS &&
-           count < setting_table_topic.defs[TOPIC_ACCESS_SOURCES].max &&
+    return count < setting_table_topic.defs[TOPIC_ACCESS_SOURCES].max &&
            strlen(sources) + strlen(",") + strlen(name) < SETTING_TEXT_BYTES_MAX;
 }
 
@@ -250,13 +249,12 @@ plan_closing(const struct topic_image *topic, struct setting_change *change)
 
 /** Keeps the rights of the origin `name` on `topic`. Returns false if that needs no change. */
 static bool
-plan_source(const struct metadata_image *image, const struct topic_image *topic, const char *name,
-    struct origin_change *change)
+plan_source(const struct topic_image *topic, const char *name, struct origin_change *change)
 {
     const struct setting_def *defs = setting_table_topic.defs;
     if (origin_is_recorded(topic, name))
         return false;
-    if (!can_record(image, topic, name))
+    if (!can_record(topic, name))
         return plan_closing(topic, &change->setting);
     snprintf(change->source, sizeof change->source, "%.*s", (int)sizeof change->source - 1, name);
     change->setting =
@@ -272,11 +270,10 @@ plan_sources(const struct metadata_image *image, const struct topic_image *topic
     struct origin_iter iter = origins_of(image, deleted);
     for (struct origin origin; origin_next(&iter, &origin);) {
         bool has_rights = origin.topic || has_acls(image, origin.name);
-        if (origin.kind != ORIGIN_SERVICE && has_rights &&
-            plan_source(image, topic, origin.name, change))
+        if (origin.kind != ORIGIN_SERVICE && has_rights && plan_source(topic, origin.name, change))
             return true;
     }
-    return has_acls(image, deleted->name) && plan_source(image, topic, deleted->name, change);
+    return has_acls(image, deleted->name) && plan_source(topic, deleted->name, change);
 }
 
 const struct topic_image *

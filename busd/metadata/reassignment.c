@@ -196,8 +196,7 @@ reassign(const struct metadata_delta *delta, struct partition_info *p,
     p->original_count = origin.count;
     update_leader(delta->image, &old, p);
     /* The leader is needed only to add or remove a replica, or to hand over. */
-    int32_t leader =
-        reassignment_next_leader(p, partition_min_isr(delta->image, &delta->topic->settings, p));
+    int32_t leader = reassignment_next_leader(p, partition_min_isr(&delta->topic->settings, p));
     if (all.count == origin.count && all.count == target->count &&
         (is_cancel || leader < 0 || leader == p->leader))
         adopt_target(p);
@@ -214,32 +213,21 @@ lowest_factor(const struct partition_info *partitions, int32_t count)
     return factor;
 }
 
-/**
- * Lowers the minimum of an internal topic, which follows the size of the cluster. Before
- * METADATA_VERSION_LAYERS, also rejects a factor below the min.insync.replicas of another topic.
- */
+/** Lowers the minimum of an internal topic, which follows the size of the cluster. */
 static int
 adjust_min_isr(struct metadata_delta *delta, int32_t old_factor, int32_t factor)
 {
-    const struct topic_image *topic = delta->next;
+    if (factor >= old_factor || !topic_name_is_internal(delta->next->name))
+        return 0;
+
     struct settings *settings = &delta->next->settings;
     int64_t min_isr = settings_int(settings, TOPIC_MIN_INSYNC_REPLICAS);
-    if (factor >= old_factor)
-        return old_factor < 3 ? topic_store_default_min_isr(delta, factor) : 0;
-    if (topic_name_is_internal(topic->name) && min_isr > 1 && min_isr >= factor)
-        return settings_alter(settings, TOPIC_MIN_INSYNC_REPLICAS,
-            min_isr == 2 && settings_is_set(settings, TOPIC_MIN_INSYNC_REPLICAS) ? SETTING_OP_DELETE
-                                                                                 : SETTING_OP_SET,
-            "1");
-    if (min_isr == 2 && factor == 1 && delta->image->version < METADATA_VERSION_LAYERS)
-        settings_alter(settings, TOPIC_MIN_INSYNC_REPLICAS, SETTING_OP_DELETE, NULL);
-    min_isr = settings_int(settings, TOPIC_MIN_INSYNC_REPLICAS);
-    if (min_isr <= factor || delta->image->version >= METADATA_VERSION_LAYERS)
+    if (min_isr <= 1 || min_isr < factor)
         return 0;
-    return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
-        "topic %s has min.insync.replicas=%" PRId64 ", which a replication factor of %" PRId32
-        " cannot meet: first run `" BUSCTL " topic alter %s -c min.insync.replicas=%" PRId32 "`",
-        topic->name, min_isr, factor, topic->name, factor);
+
+    bool restores_default = min_isr == 2 && settings_is_set(settings, TOPIC_MIN_INSYNC_REPLICAS);
+    return settings_alter(settings, TOPIC_MIN_INSYNC_REPLICAS,
+        restores_default ? SETTING_OP_DELETE : SETTING_OP_SET, "1");
 }
 
 int
@@ -264,7 +252,7 @@ reassignment_prepare(const struct metadata_record *record, struct metadata_delta
     /* With a lower minimum, an ISR may commit records that the eligible replicas lack. */
     for (struct partition_info *p = partitions; p < partitions + topic->partition_count; p++) {
         if (p->eligible_count == 0 || p->comparison.recovering ||
-            p->isr_count < partition_min_isr(delta->image, &delta->next->settings, p))
+            p->isr_count < partition_min_isr(&delta->next->settings, p))
             continue;
         comparison_end(p);
         memset(p->eligible, 0, sizeof p->eligible);

@@ -269,7 +269,7 @@ get_settings(struct unpack *in, struct metadata_record *record, struct arena *ar
         if (!change->name || change->op > SETTING_OP_SET_IMPLICIT ||
             (!change->value && change->op != SETTING_OP_DELETE))
             in->bad = true;
-        else if (!setting_is_removed(change->name))
+        else
             record->setting_count++;
     }
     record->settings = settings;

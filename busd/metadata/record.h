@@ -53,16 +53,7 @@ enum metadata_record_type {
  */
 enum {
     METADATA_VERSION_FIRST = 1,
-    METADATA_VERSION_STATE_LOG = 3, /* entries in __consumer_offsets, and KIP-848 */
-    METADATA_VERSION_SHARE = 4,     /* share groups */
-    METADATA_VERSION_TXN = 5,       /* transactions */
-    METADATA_VERSION_LAYERS = 6,    /* static and derived values are not stored as dynamic ones */
-    METADATA_VERSION_LOG_FLUSH = 6, /* LOG_CALL_FLUSH */
-    METADATA_VERSION_DELTAS = 6,    /* a share-partition has more than one layer */
-    METADATA_VERSION_BOOTS = 6,     /* boot stamps */
-    METADATA_VERSION_RENEW = 6,     /* STATE_CALL_RENEW */
-    METADATA_VERSION_QUEUES = 6,    /* retention.queues */
-    METADATA_VERSION_NEWEST = 6,
+    METADATA_VERSION_NEWEST = 1,
 };
 
 enum {

@@ -69,7 +69,7 @@ bool
 shared_static_needs_report(const struct metadata_image *image)
 {
     const struct settings *file = image->shared_static.parent;
-    if (!file || !image->shared_static.ends_shared || image->version < METADATA_VERSION_LAYERS)
+    if (!file || !image->shared_static.ends_shared)
         return false;
     struct settings reported = image_node_static(image, image->local_node);
     for (unsigned id = 0; id < BROKER_SETTINGS; id++)
@@ -117,8 +117,6 @@ int
 shared_static_prepare_first(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
 {
-    if (image->version < METADATA_VERSION_LAYERS)
-        return add_settings(record, &delta->settings);
     int rc = record_file(image, record, delta);
     return rc < 0 ? rc : add_settings(record, &delta->shared_static);
 }
@@ -137,22 +135,6 @@ shared_static_prepare_report(struct metadata_image *image, const struct metadata
             continue;
         delta->changes_rights |= setting_controls_rights(file->table->defs[id].name);
         rc = copy_setting(&delta->shared_static, file, id);
-    }
-    return rc;
-}
-
-int
-shared_static_prepare_upgrade(struct metadata_image *image, const struct metadata_record *record,
-    struct metadata_delta *delta)
-{
-    int rc = add_settings(record, &delta->shared_static);
-    if (rc == 0)
-        rc = image_clear_node_static(image, COPIES_NODE, delta);
-    for (unsigned id = 0; rc == 0 && id < BROKER_SETTINGS; id++) {
-        bool is_copy = layers_agree(&delta->settings, &delta->shared_static, id);
-        settings_unset(is_copy ? &delta->settings : &delta->shared_static, id);
-        if (setting_is_shared(id))
-            rc = copy_setting(&delta->node_static->settings, &delta->settings, id);
     }
     return rc;
 }

@@ -6,9 +6,8 @@
  * - A value, or its absence, stays until the last broker whose file has it reports another.
  * - A value that all files have applies, and so does allow.everyone.if.no.acl.found=false in any.
  *
- * A backup, and a cluster before METADATA_VERSION_LAYERS, copy static values into the dynamic
- * layer. Such a value may be a protection, so it stays, but is marked as a copy until it is set or
- * unset.
+ * A backup copies static values into the dynamic layer. Such a value may be a protection, so it
+ * stays, but is marked as a copy until it is set or unset.
  *
  * Thread: event loop. No function blocks.
  */
@@ -54,14 +53,6 @@ int shared_static_prepare_first(struct metadata_image *image, const struct metad
  */
 int shared_static_prepare_report(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta);
-
-/**
- * Applies the UPGRADE to METADATA_VERSION_LAYERS. Dynamic values that equal those of the proposer's
- * file are taken for copies that the first invitation has made, and become static. The other shared
- * ones are marked as copies. No effective value changes. Returns 0, INVALID_CONFIG or NO_MEMORY.
- */
-int shared_static_prepare_upgrade(struct metadata_image *image,
-    const struct metadata_record *record, struct metadata_delta *delta);
 
 /** Unmarks the copies that a BROKER_ALTER of LAYER_DYNAMIC names. Returns 0 or NO_MEMORY. */
 int shared_static_prepare_alter(struct metadata_image *image, const struct metadata_record *record,

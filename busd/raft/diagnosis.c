@@ -157,7 +157,7 @@ find_slow_node(const struct quorum *q)
 static bool
 is_too_late(const struct quorum *q, int32_t node)
 {
-    return q->view.can_store_late && lateness_ms(q, node) >= q->view.session_timeout_ms / 4;
+    return lateness_ms(q, node) >= q->view.session_timeout_ms / 4;
 }
 
 /* ---- broken links ---------------------------------------------------------------------------- */

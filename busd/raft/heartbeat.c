@@ -336,9 +336,7 @@ receive_echo(struct quorum *q, struct quorum_peer *peer, const struct peer_heart
         if (is_current && in->role != ROLE_FOLLOWER)
             peer->led_real_ms = q->real_ms;
     }
-    int64_t start_ms = in->echo_ms;
-    if (in->lease_start_ms != 0) /* which an older busd does not send */
-        start_ms = min_i64(start_ms, in->lease_start_ms);
+    int64_t start_ms = min_i64(in->echo_ms, in->lease_start_ms);
     peer->contact_ms = max_i64(peer->contact_ms, start_ms);
     if (is_current && in->role == ROLE_CONTROLLER) {
         lease_offer(

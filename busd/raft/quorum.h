@@ -110,7 +110,6 @@ struct quorum_view {
     int64_t session_timeout_ms, restart_grace_ms, voters; /* the settings */
     int64_t wall_offset_ms; /* the wall clock minus the monotonic clock */
     bool is_registered, is_leaving;
-    bool can_store_late;          /* metadata.version allows FAULT_LATE */
     int16_t max_metadata_version; /* that this broker supports */
     size_t node_count;
     struct quorum_node {

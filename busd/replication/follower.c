@@ -251,7 +251,6 @@ fill_entry(struct replica *replica, struct peer_replica_fetch_partition *entry)
         fetcher->report = report_of(replica, &bounds);
         entry->last_epoch = log_last_epoch(replica->log->log);
         entry->wants_copy = replica->health.wants_copy;
-        entry->may_be_stale = true; /* an older leader then checks the age of what the log lacks */
     }
     if (rc < 0 || !role_is(replica, REPLICA_FOLLOWING)) {
         back_off(replica);

@@ -66,8 +66,6 @@ call_leader(struct read_wait *wait, struct peer_calls *calls, const struct parti
     int64_t now_ms)
 {
     const struct metadata_image *image = &calls->controller->image;
-    if (image->version < METADATA_VERSION_LOG_FLUSH)
-        return 0;
     int32_t leader = image_leader(image, p);
     struct peer_call_request request = {.call = LOG_CALL_FLUSH,
         .group_id = "",

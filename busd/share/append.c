@@ -73,8 +73,7 @@ check_rights_apply(const struct share_deps *deps, const struct topic_image *targ
         first.value_bytes > 0 && first.value_bytes <= CLUSTER_TOPIC_NAME_MAX)
         memcpy(source, first.value, (size_t)first.value_bytes);
     buf_fini(&scratch);
-    bool needs_source = deps->controller->image.version >= METADATA_VERSION_LAYERS;
-    if ((!needs_source || (*source && origin_is_recorded(target, source))) &&
+    if (*source && origin_is_recorded(target, source) &&
         !replication_is_revoking(deps->replication))
         return 0;
     return err_set(BUS_ERR_REQUEST_TIMED_OUT,

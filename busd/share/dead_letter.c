@@ -270,10 +270,6 @@ record_source(struct dead_letters *letters, const char *source, const struct top
     if (origins_are_unknown(target))
         return err_set(BUS_ERR_INVALID_CONFIG,
             "access.parent or access.sources of topic %s is unusable: set it again", target->name);
-    struct controller *controller = letters->deps->controller;
-    /* Until the upgrade, only the target's own rights and its name protect the letters. */
-    if (controller->image.version < METADATA_VERSION_LAYERS)
-        return 0;
     struct setting_change change = {
         setting_table_topic.defs[TOPIC_ACCESS_SOURCES].name, source, SETTING_OP_APPEND};
     return alter_target(letters, target, change);
@@ -322,7 +318,7 @@ raise_target_limit(struct dead_letters *letters, const struct letter_job *job)
     snprintf(value, sizeof value, "%zu", min_size(2 * job->needed_bytes, job->raised_max_bytes));
     return alter_target(letters, target,
         (struct setting_change){setting_table_topic.defs[TOPIC_MAX_MESSAGE_BYTES].name, value,
-            image_implicit_op(&letters->deps->controller->image)});
+            SETTING_OP_SET_IMPLICIT});
 }
 
 static bool

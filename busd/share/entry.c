@@ -251,8 +251,7 @@ serve_store(
     int rc = reserve_store(entry, request);
     if (rc < 0 || (rc = push_layer(entry, request->kept_layers, request->data)) < 0)
         return rc;
-    bool is_inline =
-        request->data.len <= INLINE_BYTES_MAX || image_of(group)->version < METADATA_VERSION_DELTAS;
+    bool is_inline = request->data.len <= INLINE_BYTES_MAX;
     while (entry->separate_count < entry->layers.count - is_inline)
         entry->unstored_mask |= 1U << entry->separate_count++;
     entry->serial = request->serial;

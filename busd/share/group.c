@@ -8,7 +8,6 @@
 #include "base/list.h"
 #include "base/math.h"
 #include "controller/controller.h"
-#include "controller/version.h"
 #include "coordinator/group/group.h"
 #include "coordinator/state_log/job.h"
 #include "metadata/boot.h"
@@ -345,8 +344,6 @@ share_groups_create(
         return (*group)->is_deleted ? err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
                                           "share group %.200s is being deleted", id)
                                     : 0;
-    if (version_require(&groups->deps->controller->image, "a share group", METADATA_VERSION_SHARE))
-        return -BUS_ERR_UNSUPPORTED_VERSION;
     if (!fair_share_allows(&limits->slots, user, 1, limits->config.groups_max))
         return fail_limit("groups.max");
     int rc = add_group(groups, id, user, group);

@@ -54,8 +54,8 @@ share_leader_config(const struct share_leader *l)
     struct settings s = image_group_layer(image_of(l), l->key.group);
     return (struct share_config){
         .acquired_max = settings_int(&s, GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS),
-        .unfinished_max =
-            min_i64(share_unfinished_max(image_of(l), &s), share_leader_unfinished_quota(l)),
+        .unfinished_max = min_i64(settings_int(&s, GROUP_SHARE_PARTITION_MAX_UNFINISHED),
+            share_leader_unfinished_quota(l)),
         .deliveries_max = (int32_t)settings_int(&s, GROUP_SHARE_DELIVERY_COUNT_LIMIT),
         .lock_ms = settings_int(&s, GROUP_SHARE_RECORD_LOCK_DURATION_MS),
         .backoff_ms = settings_int(&s, GROUP_SHARE_RETRY_BACKOFF_MS),
@@ -248,8 +248,6 @@ complete_load(struct share_leader *l)
 static int
 encode_state(struct share_leader *l, struct buf *out)
 {
-    if (image_of(l)->version < METADATA_VERSION_DELTAS)
-        l->state.layer_count = 0;
     /* Only another replica can have records that this log has dropped. */
     const struct cached_log *log =
         log_cache_find(l->table->deps->cache, l->key.topic_id.b, l->key.partition);

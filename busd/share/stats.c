@@ -31,15 +31,6 @@ share_find_dead_letter_topic(const struct metadata_image *image, const char *gro
     return image_find_topic(image, settings_text(&settings, GROUP_DEAD_LETTER_TOPIC_NAME));
 }
 
-/* Without layers, each Store has all of them. */
-int64_t
-share_unfinished_max(const struct metadata_image *image, const struct settings *group)
-{
-    return settings_int(group, image->version < METADATA_VERSION_DELTAS
-                                   ? GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS
-                                   : GROUP_SHARE_PARTITION_MAX_UNFINISHED);
-}
-
 int
 share_stats_count(const struct share_monitor *m, const struct peer_call_response *leader,
     struct share_stats *stats)

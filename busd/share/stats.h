@@ -17,7 +17,6 @@
 #include "share/layers.h"
 
 struct metadata_image;
-struct settings;
 struct state_log_object;
 struct topic_image;
 
@@ -67,9 +66,6 @@ int64_t share_monitor_age_ms(const struct share_monitor *monitor);
 
 /** Returns the leader of the key's partition, or -1. */
 int32_t share_find_leader(const struct share_deps *deps, const struct share_key *key);
-
-/** Returns the number of records that a group may have unfinished in one partition. */
-int64_t share_unfinished_max(const struct metadata_image *image, const struct settings *group);
 
 /** Returns the dead-letter topic of a group (borrowed), or NULL. */
 const struct topic_image *share_find_dead_letter_topic(

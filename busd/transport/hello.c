@@ -14,8 +14,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* The range of versions of the protocol between brokers that this busd speaks. */
-enum { PROTOCOL_VERSION_MIN = 1, PROTOCOL_VERSION_MAX = 1 };
+/* The range of versions of the protocol between brokers that this busd speaks. Version 1 was
+ * never released. */
+enum { PROTOCOL_VERSION_MIN = 2, PROTOCOL_VERSION_MAX = 2 };
 
 void
 hello_send(struct peer_connection *connection, const char *refusal)

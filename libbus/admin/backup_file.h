@@ -12,7 +12,7 @@
 #define BACKUP_METADATA "metadata"
 #define BACKUP_COPY ".copy" /* no topic can be restored without those two, so each exists twice */
 #define BACKUP_OMITTED "omitted "
-#define BACKUP_MAGIC "shmbus-backup 1\n"
+#define BACKUP_MAGIC "shmbus-backup 2\n"
 
 /** A file that is being written, with its size and CRC-32C so far. */
 struct backup_file {

@@ -272,9 +272,8 @@ apply_all(struct bus *bus, const char *group, struct bus_commit_change *changes,
         chunk.changes = changes + chunk.first;
         chunk.count = min_size(count - chunk.first, PARTITIONS_PER_REQUEST);
         int rc = send(&chunk);
-        if (rc == 0 && send_shared && chunk.changes[0].error == -BUS_ERR_GROUP_ID_NOT_FOUND &&
-            (rc = send_shared(&chunk)) == -BUS_ERR_UNSUPPORTED_VERSION)
-            rc = 0; /* an older broker has no share groups */
+        if (rc == 0 && send_shared && chunk.changes[0].error == -BUS_ERR_GROUP_ID_NOT_FOUND)
+            rc = send_shared(&chunk);
         if (rc < 0)
             return err_prefix(rc, "group %.200s", group);
     }

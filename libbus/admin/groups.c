@@ -254,8 +254,7 @@ describe_type(const struct describing *describing, const struct group_type *type
         describing->deadline_ns, &response);
     for (int32_t i = 0; rc == 0 && i < n; i++)
         rc = type->read(&groups->arena, response, i, missing[i]);
-    /* An older broker has no groups of a type that it cannot describe. */
-    return rc == -BUS_ERR_UNSUPPORTED_VERSION ? 0 : rc;
+    return rc;
 }
 
 static int

@@ -131,7 +131,9 @@ read_manifest(const struct restore *restore, const char *name, struct buf *text)
     text->data[text->length] = '\0';
     if (memcmp(text->data, BACKUP_MAGIC, strlen(BACKUP_MAGIC)) != 0)
         return err_set(BUS_ERR_DATA_VERSION,
-            "the backup in %s was made by a newer version: restore it with that", restore->dir);
+            "the backup in %s has the format of another version of shmbus: restore it with the "
+            "version that made it",
+            restore->dir);
     return 0;
 }
 

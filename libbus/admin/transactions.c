@@ -376,7 +376,6 @@ int
 bus_open_transaction_resolve(
     struct bus *bus, const char *topic, int32_t partition, int64_t first_offset, bool commits)
 {
-    /* An older busd ignores the offset, and rejects this producer id. */
     const struct write_txn_markers_request_marker marker = {
         .producer_id = -1, .transaction_result = commits, .resolved_offset = first_offset};
     return write_marker(bus, topic, partition, marker);

@@ -422,8 +422,7 @@ void bus_consumer_on_rebalance(
  * `auto.offset.reset`. bus_poll() fails if an assigned partition cannot be opened or if the group
  * rejects the member: with INVALID_REGULAR_EXPRESSION, UNSUPPORTED_ASSIGNOR,
  * INVALID_SESSION_TIMEOUT, GROUP_MAX_SIZE_REACHED, FENCED_INSTANCE_ID, GROUP_AUTHORIZATION_FAILED,
- * TOPIC_AUTHORIZATION_FAILED, GROUP_ID_NOT_FOUND (its members use a custom assignor or protocol) or
- * UNSUPPORTED_VERSION (the cluster has yet to be upgraded).
+ * TOPIC_AUTHORIZATION_FAILED or GROUP_ID_NOT_FOUND (its members use a custom assignor or protocol).
  *
  * With `enable.auto.commit`, positions are committed every `auto.commit.interval.ms` and before a
  * partition is revoked. The records of a poll count as handled at the next poll or at the close;
@@ -539,8 +538,8 @@ int32_t bus_consumer_member(struct bus_consumer *consumer, char *member_id, size
  * does not exist or busd is down. While records keep coming, a poll waits for the leader's response
  * even beyond its timeout, for at most half a second. bus_poll() fails if the group rejects the
  * worker: with GROUP_ID_NOT_FOUND (it is not a share group), GROUP_AUTHORIZATION_FAILED,
- * TOPIC_AUTHORIZATION_FAILED, GROUP_MAX_SIZE_REACHED, SHARE_SESSION_LIMIT_REACHED or
- * UNSUPPORTED_VERSION. A batch that cannot be decoded fails the poll, and counts as delivered.
+ * TOPIC_AUTHORIZATION_FAILED, GROUP_MAX_SIZE_REACHED or SHARE_SESSION_LIMIT_REACHED.
+ * A batch that cannot be decoded fails the poll, and counts as delivered.
  * Functions for positions and offsets fail with WRONG_STATE.
  *
  * Fails with INVALID_GROUP_ID (no group.id), INVALID_ARGUMENT (not 1 to 1000 topics, a pattern, or

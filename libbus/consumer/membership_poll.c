@@ -39,11 +39,6 @@ rejection_error(struct membership *membership, int rc)
     const struct settings *settings = &membership->settings;
     const char *group = settings->group_id;
     switch (-rc) {
-    case BUS_ERR_UNSUPPORTED_VERSION:
-        return err_set(BUS_ERR_UNSUPPORTED_VERSION,
-            "cannot join group %s: the cluster's metadata.version is too old for the consumer "
-            "group protocol: upgrade all brokers, then run " BUSCTL " cluster upgrade",
-            group);
     case BUS_ERR_INVALID_SESSION_TIMEOUT:
         return err_set(BUS_ERR_INVALID_SESSION_TIMEOUT,
             "group %s: session.timeout.ms=%lld must be between busd's group.min.session.timeout.ms "

@@ -130,10 +130,6 @@ call_coordinator(struct share_member *member, int32_t epoch, int64_t deadline_ns
 static void
 report_rejection(struct share_member *member, int rc)
 {
-    if (rc == -BUS_ERR_UNSUPPORTED_VERSION)
-        err_set(BUS_ERR_UNSUPPORTED_VERSION,
-            "the cluster's metadata.version is too old: upgrade all brokers, then run " BUSCTL
-            " cluster upgrade");
     member->ops.on_error(member->ops.context,
         err_prefix(rc, "cannot join share group %s", member->settings->group_id));
 }

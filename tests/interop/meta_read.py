@@ -130,7 +130,7 @@ def log():
     assert fixture.meta.rows[b"x"] == {"applied": state["last"], "raft id": 1}, state
     assert state["first"] == 2 and snapshot["index"] == snapshot["term"] == 1, (state, snapshot)
     assert snapshot["members"] == [{"raft id": 1, "node": node["node"], "voter": 1}], snapshot
-    assert sorted(key[:1] for key in snapshot["rows"]) == [b"V", b"i", b"n", b"s"], snapshot
+    assert sorted(key[:1] for key in snapshot["rows"]) == [b"i", b"n", b"s"], snapshot
     actual = [(row["type"], row["name"]) for row in fixture.records]
     assert (CREATE, "t") in actual and (DELETE, None) in actual and (REGISTER, None) in actual, actual
     create = next(row for row in fixture.records if row["name"] == "t")

@@ -207,7 +207,7 @@ def manual_example():
 def format_file():
     """The format file has the version that the manual page describes."""
     text = (fixture.bus.data / "format").read_text()
-    assert re.fullmatch(r"shmbus-data 2\ninstance [0-9a-f]{32}\n", text), text
+    assert re.fullmatch(r"shmbus-data 3\ninstance [0-9a-f]{32}\n", text), text
 
 
 def compare(topic, partition):

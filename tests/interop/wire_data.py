@@ -46,7 +46,7 @@ def api_versions(bus, _):
             {
                 "ErrorCode": 0,
                 **since(version, 1, ThrottleTimeMs=0),
-                **since(version, 3, FinalizedFeaturesEpoch=6, FinalizedFeatures=finalized),
+                **since(version, 3, FinalizedFeaturesEpoch=1, FinalizedFeatures=finalized),
                 **since(version, 4, SupportedFeatures=supported),
                 **own,
             },

@@ -385,17 +385,6 @@ def backup(bus, client):
             expect_equal(ben.take(), [(0, b"a", 1), (2, b"c", 1)])
 
 
-@with_bus(**{"metadata.version.max": 3})
-def old_version(_, client):
-    """An older broker would close its connection at the first call of a share group."""
-    worker = share.Worker(client, "g", fixture.create(client, "t"))
-    join, reset = heartbeat(client, "g", "m", topics=["t"]), share.reset(client, "g", "t", 0)
-    for response in (join, reset, worker.fetch()):
-        assert response["ErrorCode"] == UNSUPPORTED_VERSION, response
-        assert "cluster upgrade" in response["ErrorMessage"], response
-    assert 76 in [row["ApiKey"] for row in client.call("ApiVersions", 0)["ApiKeys"]]
-
-
 @with_bus()
 def retention(bus, client):
     queue = Queue(bus, client, "t")
@@ -586,7 +575,6 @@ tap.run("confirmed acknowledgements and delays survive a crash", crash, "unix")
 tap.run("no other worker ends the wait for a claim", uncounted_worker, "unix")
 tap.run("new records at the offsets of lost ones are delivered", power_loss, "unix")
 tap.run("a backup has the state of a queue", backup, "unix")
-tap.run("share groups need metadata.version 4", old_version, "unix")
 tap.run("retention finishes records, and health reports it", retention, "unix")
 tap.run("a corrupt batch does not stop its partition", corruption, "unix")
 tap.run("a state that cannot be stored is reported", state_too_large, "unix")

@@ -644,20 +644,6 @@ def last_epoch(bus, client):
         expect_equal(stable_offset(client, t, t), 1)
 
 
-@with_bus(**{"metadata.version.max": 4})
-def old_version(bus, client):
-    t = new_topic(client)
-    software = {"ClientSoftwareName": "wire", "ClientSoftwareVersion": "1"}
-    features = client.call("ApiVersions", 4, **software)["FinalizedFeatures"]
-    assert "transaction.version" not in [row["Name"] for row in features], features
-    producer = txn.Producer(client, t, V2)
-    producer.id = producer.epoch = 0
-    found = [producer.init(), producer.add(t), producer.add_group(t), producer.produce(t, "early")]
-    found += [producer.offset_commit(t, t, 1), producer.commit(), write_marker(client, producer, t)]
-    expect_equal(found, [UNSUPPORTED_VERSION] * len(found))
-    bus.busd.wait_for_line("a transaction needs metadata.version 5.*cluster upgrade")
-
-
 fixture.run("InitProducerId: every version", init_producer_id)
 fixture.run("AddPartitionsToTxn and AddOffsetsToTxn: every version", add_to_txn)
 fixture.run("Produce: every version", produce)
@@ -683,7 +669,6 @@ tap.run("an id expires unless its transaction is open", expiry, "unix")
 tap.run("a batch in an epoch that is issued again is no duplicate", reused_epoch, "unix")
 tap.run("an orphan is aborted", orphan, "unix")
 tap.run("a marker that cannot be written does not prevent the next abort", stalled_chain, "unix")
-tap.run("transactions need metadata.version 5", old_version, "unix")
 if os.environ.get("SHMBUS_ALL_EPOCHS") == "yes":
     tap.run("the producer id changes after the last epoch", last_epoch, "unix")
 fixture.done(wire_client.TRANSACTIONS)

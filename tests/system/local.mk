@@ -206,6 +206,20 @@ tests_system_versions_busd_other_layout_SOURCES = \
 	libbus/shm/control.c \
 	tests/system/versions/other_layout.h
 
+# The files that use METADATA_VERSION_NEWEST take the place of those in the libraries.
+check_PROGRAMS += tests/system/versions/busd_next
+tests_system_versions_busd_next_CFLAGS = $(busd_busd_CFLAGS) \
+	-include $(srcdir)/tests/system/versions/next_version.h
+tests_system_versions_busd_next_LDADD = $(BUSD_LAYERS)
+tests_system_versions_busd_next_SOURCES = \
+	busd/controller/version.c \
+	busd/main.c \
+	busd/metadata/apply.c \
+	busd/metadata/apply_node.c \
+	busd/metadata/image_codec.c \
+	busd/metadata/record.c \
+	tests/system/versions/next_version.h
+
 check_PROGRAMS += tests/system/fault/single_step
 TESTS += tests/system/fault/single_step
 tests_system_fault_single_step_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests

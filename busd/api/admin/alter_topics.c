@@ -54,7 +54,7 @@ prepare_dependent(struct api_request *r, const struct topic_image *dependent,
     *copy = *change;
     copy->value = value;
     if (copy->op == SETTING_OP_SET)
-        copy->op = image_implicit_op(request_cluster(r));
+        copy->op = SETTING_OP_SET_IMPLICIT;
     *record = (struct metadata_record){
         .type = METADATA_TOPIC_ALTER, .id = dependent->id, .settings = copy, .setting_count = 1};
     return 0;

@@ -51,37 +51,7 @@ departure_give_up(const struct api_request *r, int32_t node, struct metadata_rec
 
 /* ---- DrainBroker ----------------------------------------------------------------------------- */
 
-enum { DRAIN_GIVE_UP, DRAIN_LOWER_MIN_ISR, DRAIN_COMMIT, DRAIN_STEPS };
-
-/**
- * Makes `record` lower the min.insync.replicas of a topic that will be left with fewer replicas
- * than that, which brokers reject before METADATA_VERSION_LAYERS. Returns PROPOSAL_NONE if none is
- * left.
- */
-static int
-lower_min_isr(struct api_request *r, int32_t node, struct metadata_record *record)
-{
-    const struct metadata_image *image = request_cluster(r);
-    if (image->version >= METADATA_VERSION_LAYERS)
-        return PROPOSAL_NONE;
-    int32_t others =
-        image_replica_node_count(image) - node_accepts_replicas(image_find_node(image, node));
-    for (size_t i = 0; i < image->topic_count; i++) {
-        const struct topic_image *topic = image_topic_at(image, i);
-        if (topic->partitions[0].replica_count <= others ||
-            settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS) <= others)
-            continue;
-        struct setting_change *change = arena_alloc(&r->arena, sizeof *change);
-        const char *value = arena_format(&r->arena, "%d", others);
-        if (!change || !value)
-            return -BUS_ERR_NO_MEMORY;
-        *change = (struct setting_change){"min.insync.replicas", value, SETTING_OP_SET};
-        *record = (struct metadata_record){
-            .type = METADATA_TOPIC_ALTER, .id = topic->id, .settings = change, .setting_count = 1};
-        return 0;
-    }
-    return PROPOSAL_NONE;
-}
+enum { DRAIN_GIVE_UP, DRAIN_COMMIT, DRAIN_STEPS };
 
 static int
 prepare_drain(struct api_request *r, int32_t step, struct metadata_record *record)
@@ -99,21 +69,20 @@ prepare_drain(struct api_request *r, int32_t step, struct metadata_record *recor
     int rc = check_cluster_admin(r, "drain brokers");
     if (rc < 0 || step == DRAIN_COMMIT)
         return rc;
-    if (step == DRAIN_GIVE_UP)
-        return departure_give_up(r, request->node_id, record);
-    rc = controller_check(r->api->deps.controller, record);
-    return rc < 0 ? rc : lower_min_isr(r, request->node_id, record);
+    return departure_give_up(r, request->node_id, record);
 }
 
 static int
 finish_drain(struct api_request *r, int32_t step, int rc, const struct metadata_delta *delta)
 {
+    (void)step;
+    (void)delta;
     struct drain_broker_response *out = r->response;
     if (rc < 0 && out->error_code == 0) {
         out->error_code = request_error_code(r, rc);
         out->error_message = request_error_text(r);
     }
-    return step == DRAIN_LOWER_MIN_ISR && delta ? PROPOSAL_AGAIN : 0;
+    return 0;
 }
 
 int

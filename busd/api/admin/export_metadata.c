@@ -147,7 +147,7 @@ export_image(struct api_request *r, struct buf *entries)
     int rc = topics && image.by_id ? export_topics(r, &image, topics) : err_no_memory();
     if (rc == 0)
         rc = export_settings(&from->cluster_settings, &image.cluster_settings);
-    if (rc == 0 && from->version >= METADATA_VERSION_LAYERS)
+    if (rc == 0)
         rc = mark_copies(from, &image);
     if (rc == 0)
         rc = image_store_export(&image, entries);

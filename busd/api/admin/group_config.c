@@ -267,7 +267,7 @@ record_user(
     for (size_t i = 0; i < record->setting_count; i++)
         if (&record->settings[i] != given)
             changes[count++] = record->settings[i];
-    if (target && request_cluster(r)->version >= METADATA_VERSION_LAYERS)
+    if (target)
         changes[count++] =
             (struct setting_change){name, user, user ? SETTING_OP_SET : SETTING_OP_DELETE};
     record->settings = changes;

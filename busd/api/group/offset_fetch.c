@@ -93,7 +93,7 @@ waits_for_commits(struct api_request *r, const char *group)
     const struct offset_fetch_request *request = r->message;
     struct offset_fetch *f = r->state;
     struct state_log *log = r->api->deps.state_log;
-    if (request->require_stable && !f->barrier.task && check_transactions_enabled(r) == 0)
+    if (request->require_stable && !f->barrier.task)
         state_log_barrier_start(log, state_log_partition_for(log, group), &f->barrier, &r->task);
     r->deadline_ms = -1;
     return f->barrier.job ||

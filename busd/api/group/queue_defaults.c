@@ -32,7 +32,6 @@ struct defaults {
     struct settings group;
     struct setting_change items[GROUP_SETTINGS];
     size_t count;
-    enum setting_op op;
     char dead_letter_topic[DEAD_LETTER_TOPIC_BYTES];
 };
 
@@ -42,7 +41,8 @@ add_default(struct defaults *d, enum group_setting id, const char *value)
 {
     if (settings_source(&d->group, id) != SETTING_FROM_DEFAULT)
         return false;
-    d->items[d->count++] = (struct setting_change){setting_table_group.defs[id].name, value, d->op};
+    d->items[d->count++] =
+        (struct setting_change){setting_table_group.defs[id].name, value, SETTING_OP_SET_IMPLICIT};
     return true;
 }
 
@@ -57,7 +57,7 @@ add_queue_defaults(struct api_request *r, const char *group, struct defaults *d)
     if (!add_default(d, GROUP_DEAD_LETTER_TOPIC_NAME, d->dead_letter_topic))
         return 0;
     add_default(d, GROUP_DEAD_LETTER_COPY_RECORD_ENABLE, "true");
-    if (request_is_admin(r) || request_cluster(r)->version < METADATA_VERSION_LAYERS)
+    if (request_is_admin(r))
         return 0;
     const char *user = dead_letter_format_user(r);
     d->items[d->count++] = (struct setting_change){
@@ -75,7 +75,6 @@ prepare_group(struct api_request *r, struct metadata_record *record)
     if (!d)
         return -BUS_ERR_NO_MEMORY;
     d->group = image_group_layer(request_cluster(r), request->group_id);
-    d->op = image_implicit_op(request_cluster(r));
     add_default(d, GROUP_SHARE_ISOLATION_LEVEL, "read_committed");
     int rc =
         request->purpose == SHARE_PURPOSE_QUEUE ? add_queue_defaults(r, request->group_id, d) : 0;
@@ -94,8 +93,7 @@ prepare_topic(
     struct api_request *r, const struct topic_image *topic, struct metadata_record *record)
 {
     const struct share_group_heartbeat_request *request = r->message;
-    bool can_be_listed = request_cluster(r)->version >= METADATA_VERSION_QUEUES &&
-                         !strpbrk(request->group_id, ", \t\r\n");
+    bool can_be_listed = !strpbrk(request->group_id, ", \t\r\n");
     if (!topic || !can_be_listed || topic_name_is_internal(topic->name) ||
         settings_list_has(&topic->settings, TOPIC_RETENTION_QUEUES, request->group_id) ||
         !request_access(r, topic).via_broker)

@@ -143,9 +143,8 @@ authorize_is_super(const struct api *api, struct session *session)
 }
 
 enum {
-    FEW_GROUPS = 32,               /* they fit wherever a client's groups are sent or stored */
-    DESCRIBED_GROUPS_MAX = 1024,   /* the lookup of each name blocks the event loop */
-    OLD_DESCRIBED_GROUPS_MAX = 64, /* a broker before METADATA_VERSION_LAYERS rejects more */
+    FEW_GROUPS = 32,             /* they fit wherever a client's groups are sent or stored */
+    DESCRIBED_GROUPS_MAX = 1024, /* the lookup of each name blocks the event loop */
 };
 
 struct group_selection {
@@ -199,9 +198,7 @@ authorize_describe(
 {
     const struct user_resolver *names = api->deps.names;
     uint32_t gids[DESCRIBED_GROUPS_MAX];
-    bool is_upgraded = api->deps.controller->image.version >= METADATA_VERSION_LAYERS;
-    int count = authorize_select_groups(
-        api, session, NULL, gids, is_upgraded ? DESCRIBED_GROUPS_MAX : OLD_DESCRIBED_GROUPS_MAX);
+    int count = authorize_select_groups(api, session, NULL, gids, DESCRIBED_GROUPS_MAX);
     *client = (struct remote_client){.is_self = is_root_or_self(api, session),
         .is_admin = authorize_is_member(api, session, ADMIN_GROUP),
         .group_count = count,

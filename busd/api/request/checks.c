@@ -13,7 +13,6 @@
 #include "config/protection.h"
 #include "config/settings.h"
 #include "controller/controller.h"
-#include "controller/version.h"
 #include "coordinator/txn/deps.h"
 #include "metadata/image.h"
 #include "metadata/origin.h"
@@ -297,13 +296,6 @@ check_producer_id(const struct api_request *r, int64_t id)
 }
 
 int
-check_transactions_enabled(const struct api_request *r)
-{
-    int rc = version_require(request_cluster(r), "a transaction", METADATA_VERSION_TXN);
-    return rc < 0 ? -BUS_ERR_UNSUPPORTED_VERSION : 0;
-}
-
-int
 check_transactional_id(const struct api_request *r, enum acl_operation operation, const char *id)
 {
     r->session->is_transactional = true;
@@ -315,7 +307,7 @@ check_transactional_id(const struct api_request *r, enum acl_operation operation
             "%s (%s) is not authorized to use transactional id %.100s: close the producer, and add "
             "an ACL",
             r->session->name, authorize_principal(r->api, r->session), id);
-    return operation == ACL_WRITE ? check_transactions_enabled(r) : 0;
+    return 0;
 }
 
 /** Checks that a new topic would not impose its rights on one that ACLs reserve for others. */

@@ -101,13 +101,9 @@ int64_t request_producer_id_owner(const struct api_request *r);
  */
 int check_producer_id(const struct api_request *r, int64_t id);
 
-/** Returns 0, or UNSUPPORTED_VERSION if metadata.version is too low for transactions. */
-int check_transactions_enabled(const struct api_request *r);
-
 /**
- * Checks a transactional id, and its ACLs for an operation. Returns 0, INVALID_REQUEST,
- * TRANSACTIONAL_ID_AUTHORIZATION_FAILED or, for ACL_WRITE, an error of
- * check_transactions_enabled(). Marks the session as transactional.
+ * Checks a transactional id, and its ACLs for an operation. Returns 0, INVALID_REQUEST or
+ * TRANSACTIONAL_ID_AUTHORIZATION_FAILED. Marks the session as transactional.
  */
 int check_transactional_id(
     const struct api_request *r, enum acl_operation operation, const char *id);

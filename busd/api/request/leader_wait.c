@@ -52,7 +52,7 @@ add_probe(struct leader_wait *wait, int32_t node, int32_t partition)
 {
     struct api_request *r = wait->request;
     const struct metadata_image *image = request_cluster(r);
-    if (!r->session->listener || image->node_count == 1 || image->version < METADATA_VERSION_LAYERS)
+    if (!r->session->listener || image->node_count == 1)
         return;
     int count = 0;
     struct probe *probe = wait->probes;

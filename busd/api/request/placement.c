@@ -37,8 +37,7 @@ placement_add_storage_type(struct api_request *r, struct metadata_record *record
         if (all[i].op == SETTING_OP_SET && strcmp(all[i].name, name) == 0)
             return 0;
     }
-    all[record->setting_count++] =
-        (struct setting_change){name, "memory", image_implicit_op(request_cluster(r))};
+    all[record->setting_count++] = (struct setting_change){name, "memory", SETTING_OP_SET_IMPLICIT};
     record->settings = all;
     return 0;
 }

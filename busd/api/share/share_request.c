@@ -10,8 +10,8 @@
 #include "api/request/placement.h"
 #include "api/request/request.h"
 #include "base/err.h"
-#include "controller/version.h"
 #include "metadata/group_settings.h"
+#include "metadata/image.h"
 #include "protocol/wire.h"
 #include "share/share.h"
 
@@ -225,8 +225,6 @@ is_valid_id(const char *id, size_t max_bytes)
 static int
 check_request(const struct api_request *r, const struct share_acknowledge_request *request)
 {
-    if (version_require(request_cluster(r), "a share group", METADATA_VERSION_SHARE) < 0)
-        return -BUS_ERR_UNSUPPORTED_VERSION;
     if (!is_valid_id(request->group_id, SHARE_GROUP_ID_BYTES_MAX) ||
         !is_valid_id(request->member_id, SHARE_MEMBER_ID_BYTES_MAX))
         return err_set(BUS_ERR_INVALID_REQUEST, "GroupId needs 1 to %d bytes, and MemberId 1 to %d",

@@ -75,7 +75,8 @@ check_monitor(
         add_problem(found, &m->key, SHARE_PROBLEM_DEAD_LETTERS, "its leader does not load it");
     const struct metadata_image *image = found->survey->image;
     const struct settings settings = image_group_layer(image, group->id);
-    if (m->stats.waiting > 0 && blocked >= share_unfinished_max(image, &settings))
+    if (m->stats.waiting > 0 &&
+        blocked >= settings_int(&settings, GROUP_SHARE_PARTITION_MAX_UNFINISHED))
         add_problem(found, &m->key, SHARE_PROBLEM_FULL, NULL);
     const struct topic_image *topic = image_find_topic_by_id(image, &m->key.topic_id);
     bool retains = topic &&

@@ -101,20 +101,6 @@ check_files(struct survey *s, const struct settings *own)
         s, &found, "settings that all brokers share", health_warning(CHECK_CONFIG_DIFFERS));
 }
 
-/** Before METADATA_VERSION_LAYERS, any dynamic value may be a copy from a file. */
-static void
-check_unreported_file(struct survey *s, const struct settings *file)
-{
-    struct subjects found = {0};
-    for (unsigned id = 0; id < BROKER_SETTINGS; id++)
-        if (setting_is_shared(id) && differs(file, &s->image->cluster_settings, id))
-            subjects_add(&found, "%s", file->table->defs[id].name);
-    survey_add_subjects(s, &found,
-        "until '" BUSCTL " cluster upgrade' has run on the first broker, there are shared settings "
-        "in which the cluster does not follow this broker's configuration",
-        health_warning(CHECK_CONFIG_DIFFERS));
-}
-
 static void
 check_overridden_rights(struct survey *s, const struct settings *file)
 {
@@ -137,7 +123,7 @@ check_copies(struct survey *s, const struct settings *file)
         if (shared_static_is_copy(s->image, id) && differs(file, &s->image->cluster_settings, id))
             subjects_add(&found, "%s", file->table->defs[id].name);
     survey_add_subjects(s, &found,
-        "settings from before a restore or an upgrade that override this broker's configuration",
+        "settings from before a restore that override this broker's configuration",
         health_warning(CHECK_CONFIG_DIFFERS));
 }
 
@@ -168,8 +154,6 @@ health_check_settings(struct survey *s)
         return;
     check_overridden_rights(s, file);
     check_copies(s, file);
-    if (s->image->shared_static.ends_shared && s->image->version < METADATA_VERSION_LAYERS)
-        check_unreported_file(s, file);
-    else if (s->image->shared_static.ends_shared)
+    if (s->image->shared_static.ends_shared)
         check_files(s, file);
 }

@@ -99,8 +99,7 @@ send_names(struct api *api, const struct buf *names)
     for (size_t i = 0; i < image->node_count; i++) {
         struct peer_call call = {0};
         int32_t node = image->nodes[i].id;
-        if (node == image->local_node || image->version >= METADATA_VERSION_RENEW)
-            (void)peer_call_start(api->deps.calls, &call, node, &request, &api->renewal_task);
+        (void)peer_call_start(api->deps.calls, &call, node, &request, &api->renewal_task);
         peer_call_end(&call);
     }
 }

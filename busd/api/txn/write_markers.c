@@ -52,8 +52,6 @@ find_log(struct api_request *r, const struct abort_item *item, struct txn_partit
     *partition = (struct txn_partition){topic->id, item->out->partition_index};
     if (!has_acl || !authorize_by_settings(r->api, r->session, topic).via_broker)
         rc = check_topic_write(r, topic);
-    if (rc == 0)
-        rc = check_transactions_enabled(r);
     return rc < 0 ? rc : request_get_log(r, topic, partition->index, log);
 }
 

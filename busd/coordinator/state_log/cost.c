@@ -32,8 +32,7 @@ state_log_summarize(struct bytes key, struct bytes value, struct arena *arena)
     if (type == STATE_LOG_TRANSACTION &&
         state_log_decode(&transaction_format, value, &transaction, arena) == 0) {
         summary.partition_count = (size_t)transaction.partitions_count;
-        /* An older broker stored only the principal. */
-        summary.user = transaction.user ? transaction.user : transaction.owner;
+        summary.user = transaction.user;
     } else if (type == STATE_LOG_PENDING_OFFSETS &&
                state_log_decode(&pending_format, value, &pending, arena) == 0) {
         summary.partition_count = (size_t)pending.offsets_count;

@@ -9,7 +9,6 @@
 #include "base/math.h"
 #include "base/programs.h"
 #include "base/trace.h"
-#include "controller/version.h"
 #include "coordinator/state_log/cost.h"
 #include "coordinator/state_log/entry.h"
 #include "coordinator/state_log/object_internal.h"
@@ -160,12 +159,6 @@ add_object(struct state_log_object *object)
     const struct state_log_entry *entry = state_log_entry_find(partition, key_of(object));
     if (entry && state_log_entry_is_unusable(entry))
         return err_set(BUS_ERR_UNUSABLE_STATE, "%s", bus_err_text(BUS_ERR_UNUSABLE_STATE));
-    /* An existing entry is loaded in any case: this broker may have yet to apply the upgrade. */
-    int rc = entry ? 0
-                   : version_require(&partition->state_log->options.controller->image,
-                         "this operation", METADATA_VERSION_STATE_LOG);
-    if (rc < 0)
-        return -BUS_ERR_UNSUPPORTED_VERSION;
     struct state_log_object *deleted;
     HASH_FIND(hh, partition->objects, object->key.data, object->key.length, deleted);
     MUST(!deleted || !deleted->owner);

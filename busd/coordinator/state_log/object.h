@@ -98,8 +98,7 @@ void state_log_remove_owner(struct state_log *log, struct state_log_owner *owner
  * Writes nothing: a new entry exists once the object has been touched and stored. `state` is passed
  * to `encode`. On a single broker, the first call creates __consumer_offsets, and blocks.
  *
- * Returns 0, NO_MEMORY, an error of state_log_ready(), UNUSABLE_STATE if the entry is unusable, or
- * UNSUPPORTED_VERSION if metadata.version is below METADATA_VERSION_STATE_LOG.
+ * Returns 0, NO_MEMORY, an error of state_log_ready(), or UNUSABLE_STATE if the entry is unusable.
  */
 int state_log_open(struct state_log *log, const struct state_log_key *key, void *state,
     struct state_log_object **object);

@@ -512,8 +512,7 @@ txn_coordinator_serve_admit(
         .done = on_admit_done};
     call->coordinator = c;
     call->is_open = request->flags & TXN_FLAG_OPEN;
-    if (c->deps->controller->image.version >= METADATA_VERSION_LAYERS)
-        call->admitted_end = txn_history_decode(request->data).admitted_end;
+    call->admitted_end = txn_history_decode(request->data).admitted_end;
     call->caller = caller;
     call->partition = partition;
     txn_coordinator_submit(c, request->transactional_id, &call->op);

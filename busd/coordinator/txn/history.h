@@ -39,7 +39,7 @@ bool txn_history_has_commit(const struct txn_history *history, struct txn_positi
 /** Encodes a history into `out`, and returns those bytes. */
 struct bytes txn_history_encode(const struct txn_history *history, uint8_t out[TXN_HISTORY_BYTES]);
 
-/** Decodes a history. Returns a zeroed one if the size is wrong, as from an older broker. */
+/** Decodes a history. Returns a zeroed one if the size is wrong, as for a forgotten one. */
 struct txn_history txn_history_decode(struct bytes encoded);
 
 /**

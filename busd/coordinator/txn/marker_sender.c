@@ -85,9 +85,7 @@ record_history(const struct marker_sender *s)
     bool commits = txn->state == TXN_PREPARE_COMMIT && txn->ending != TXN_ENDING_FORCED;
     if (!commits)
         ended.committed_end = (struct txn_position){0};
-    /* An older coordinator would drop the table, which leaders would take for lost state. */
-    if (s->senders->deps->controller->image.version >= METADATA_VERSION_LAYERS &&
-        (ended.end.offset > 0 || !commits))
+    if (ended.end.offset > 0 || !commits)
         txn_history_add(&txn->history, &s->registration->partition, &ended);
 }
 

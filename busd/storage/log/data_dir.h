@@ -13,7 +13,7 @@
 
 enum {
     STORAGE_ID_BYTES = 16,   /* size of a topic id or instance id */
-    DATA_FORMAT_VERSION = 2, /* stored in <data>/format */
+    DATA_FORMAT_VERSION = 3, /* stored in <data>/format; 1 and 2 were never released */
 };
 
 struct log;

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests a rolling upgrade under load, with metadata.version.max in the place of an older busd,
+"""Tests a rolling upgrade under load, to a busd that has a second metadata.version,
 and a backup of the same cluster."""
 
 import cluster
@@ -8,15 +8,11 @@ import harness
 import tap
 
 LIMIT = "metadata.version.max"
-NEWEST = 6
+THIS, NEXT = harness.Bus.daemon, harness.BUILD / "tests/system/versions/busd_next"
+NEWEST = 2
 RAISED = f"raised to {NEWEST}"
 TOPIC = cluster_load.TOPIC
-LOADING, NOT_AVAILABLE, NOT_COORDINATOR, UNSUPPORTED_VERSION = 14, 15, 16, 35
-SINCE_3 = (
-    ("config", "set", "--group", "g", "consumer.session.timeout.ms=1m"),
-    ("config", "set", "--broker", 2, "num.partitions=2"),
-    ("config", "set", "leader.replication.throttled.rate=1g"),
-)
+LOADING, NOT_AVAILABLE, NOT_COORDINATOR = 14, 15, 16
 
 
 def fails(broker, words, *arguments):
@@ -28,10 +24,10 @@ def versions(broker):
     return status["metadata_version"], [row["max_metadata_version"] for row in status["brokers"]]
 
 
-def restart(load, broker, limit):
+def restart(load, broker, program):
     load.down.add(broker)
     assert broker.stop() == 0, broker.busd.tail()
-    broker.settings[LIMIT] = limit
+    broker.daemon = program
     broker.start()
     load.down.remove(broker)
     load.wait_recovered()
@@ -40,38 +36,30 @@ def restart(load, broker, limit):
 def mixed(brokers, load):
     a, b, c = brokers
     assert versions(a) == (1, [1, 1, 1])
-    restart(load, a, None)
+    restart(load, a, NEXT)
     assert versions(b) == (1, [NEWEST, 1, 1])
     fails(a, f"broker 2 does not support metadata.version {NEWEST}", "cluster", "upgrade")
     a.busctl("topic", "create", "old", "-r", 2, "-c", "retention.ms=1h")
-    for arguments in (
-        ("cluster", "revoke", "all"),
-        ("config", "set", "cluster.auto.rebalance=false"),
-    ):
-        fails(a, "needs metadata.version 2", *arguments)
-    for broker in (a, b):
-        fails(broker, "busctl cluster upgrade", "consume", "-G", "early", TOPIC)
-    for arguments in SINCE_3:
-        fails(a, "needs metadata.version 3", *arguments)
+    restart(load, a, THIS)
+    assert versions(b) == (1, [1, 1, 1])
+    restart(load, a, NEXT)
 
 
 def rolling(brokers, load):
     a, b, c = brokers
-    restart(load, b, None)
+    restart(load, b, NEXT)
     load.down.add(c)
     c.stop()
     brokers.until(lambda: versions(a) == (1, [NEWEST, NEWEST, None]), "broker 3 to be down")
     fails(a, "broker 3 is down", "cluster", "upgrade")
-    c.settings[LIMIT] = None
+    c.daemon = NEXT
     c.start()
     load.down.remove(c)
     load.wait_recovered()
     assert "cluster upgrade" in a.busctl("cluster", "status", check=False).stdout
     for broker in (b, c):
         assert broker.json("cluster", "upgrade") == [{"metadata_version": NEWEST}]
-    a.busctl("config", "set", "cluster.auto.rebalance=false")
-    for arguments in SINCE_3:
-        a.busctl(*arguments)
+    a.busctl("config", "set", "--group", "g", "consumer.session.timeout.ms=1m")
     assert versions(a) == (NEWEST, [NEWEST] * 3)
     for broker in brokers:
         load.start_member(broker)
@@ -96,6 +84,7 @@ def backup(brokers, load):
     acknowledged = load.acked_ends()
     b.busctl("backup", b.directory / "backup")
     with harness.Bus() as new:
+        new.daemon = NEXT
         new.busctl("restore", b.directory / "backup", new.data)
         new.start()
         assert "60000" in str(new.json("config", "list", "--group", "g"))
@@ -116,6 +105,8 @@ def too_old(brokers):
     c.stop()
     c.launch("--set", f"{LIMIT}=1")
     assert c.busd.wait() == 78 and "cannot be lowered" in c.busd.err(), c.busd.tail()
+    c.daemon = THIS
+    harness.expect_failure(c.run(*c.command()), 1, "metadata.version 2; start a newer busd")
     new = brokers.prepare()
     new.token = new.directory / "token"
     new.token.write_text(brokers.node(1).busctl("cluster", "invite").stdout)
@@ -124,11 +115,11 @@ def too_old(brokers):
 
 
 def forced():
-    with cluster.Cluster(3, settings={LIMIT: 1}) as brokers:
+    with cluster.Cluster(3) as brokers:
         a, b, c = brokers
         for broker in (a, b):
             assert broker.stop() == 0, broker.busd.tail()
-            broker.settings[LIMIT] = None
+            broker.daemon = NEXT
             broker.start()
             brokers.wait_healthy()
         fails(a, "broker 3 does not support", "cluster", "upgrade", "--force")
@@ -136,19 +127,11 @@ def forced():
         brokers.until(lambda: versions(a) == (1, [NEWEST, NEWEST, None]), "broker 3 to be down")
         assert a.json("cluster", "upgrade", "--force") == [{"metadata_version": NEWEST}]
         c.launch()
-        assert c.busd.wait() == 78 and "cannot be lowered" in c.busd.err(), c.busd.tail()
-        c.settings[LIMIT] = None
+        assert c.busd.wait() == 1 and "start a newer busd" in c.busd.err(), c.busd.tail()
+        c.daemon = NEXT
         c.start()
         brokers.wait_healthy()
         brokers.until(lambda: versions(c) == (NEWEST, [NEWEST] * 3), "broker 3 to catch up")
-
-
-def offers_consumer_groups(broker):
-    software = {"ClientSoftwareName": "wire", "ClientSoftwareVersion": "1"}
-    response = cluster_load.call(broker, "ApiVersions", 4, **software)
-    # Clients keep this list, also one from a broker that has yet to catch up with the metadata.
-    assert {68, 76} <= {row["ApiKey"] for row in response["ApiKeys"]}, response
-    return "group.version" in [row["Name"] for row in response.get("FinalizedFeatures", [])]
 
 
 def heartbeat(brokers, epoch, **values):
@@ -168,20 +151,9 @@ def heartbeat(brokers, epoch, **values):
 
 def consumer_groups():
     join = {"RebalanceTimeoutMs": 60000, "SubscribedTopicNames": [TOPIC], "TopicPartitions": []}
-    with cluster.Cluster(2, settings={LIMIT: 2}) as brokers:
+    with cluster.Cluster(2) as brokers:
         a = brokers.node(1)
         a.busctl("topic", "create", TOPIC)
-        for broker in brokers:
-            assert broker.stop() == 0, broker.busd.tail()
-            broker.settings[LIMIT] = None
-            broker.start()
-            brokers.wait_healthy()
-        assert not any(map(offers_consumer_groups, brokers))
-        response = heartbeat(brokers, 0, **join)
-        assert response["ErrorCode"] == UNSUPPORTED_VERSION, response
-        assert "cluster upgrade" in response["ErrorMessage"], response
-        a.busctl("cluster", "upgrade")
-        brokers.until(lambda: all(map(offers_consumer_groups, brokers)), "the new feature")
         joined = heartbeat(brokers, 0, **join)
         assert joined["ErrorCode"] == 0 and joined["Assignment"]["TopicPartitions"], joined
         a.busctl("backup", a.directory / "backup")
@@ -194,6 +166,7 @@ def consumer_groups():
 
 def single():
     with harness.Bus(settings={LIMIT: 1}) as bus:
+        bus.daemon = NEXT
         bus.start()
         assert bus.json("cluster", "status", check=False)[0]["metadata_version"] == 1
         bus.stop()
@@ -202,19 +175,19 @@ def single():
         harness.until(lambda: RAISED in bus.busctl("cluster", "log").stdout, "the upgrade")
 
 
-with cluster.Cluster(3, settings={**cluster_load.SETTINGS, LIMIT: 1}) as three:
+with cluster.Cluster(3, settings=cluster_load.SETTINGS) as three:
     clients = cluster_load.Load(three)
     for host in three:
         clients.start_clients(host, member=False)
     cluster_load.call(three.node(1), "FindCoordinator", 0, Key="g")  # creates __consumer_offsets
     clients.wait_recovered()
-    tap.run("mixed versions use only what the oldest knows", mixed, three, clients)
+    tap.run("versions can be mixed, and a broker can go back", mixed, three, clients)
     tap.run("the version rises once all brokers support it", rolling, three, clients)
     tap.run("cluster log explains the restarts", history, three)
     tap.run("a backup of a cluster under load is consistent", backup, three, clients)
     tap.run("no record is lost, duplicated or reordered", clients.finish)
     tap.run("an older broker can neither start nor join", too_old, three)
 tap.run("--force excludes a broker that is down until it is upgraded", forced)
-tap.run("consumer groups work after the upgrade, and after a restore", consumer_groups)
+tap.run("a member of a consumer group outlasts a restore", consumer_groups)
 tap.run("a single broker upgrades itself", single)
 tap.done()

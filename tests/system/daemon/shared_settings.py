@@ -95,36 +95,6 @@ def first_file():
         expect_problem(brokers, a, "super.users applies, but is not in")
 
 
-def older_version():
-    with cluster.Cluster(0) as brokers:
-        a = brokers.add({"metadata.version.max": 5, "super.users": "User:anna", RETENTION: 5000})
-        b = brokers.add()
-        a.busctl("config", "set", f"{RETENTION}=-1")
-        expect(brokers, "super.users", "User:anna", "dynamic")
-        expect_problem(brokers, b, "does not follow this broker's configuration: super.users")
-        restart(a, {"metadata.version.max": None})
-        brokers.wait_healthy()
-        a.busctl("cluster", "upgrade")
-        expect(brokers, "super.users", "User:anna", "static")
-        expect(brokers, RETENTION, "-1", "dynamic")
-        brokers.until(lambda: "broker 1 reported" in a.busctl("cluster", "log").stdout, "a report")
-        restart(a, {"super.users": None})
-        expect(brokers, "super.users", "", "default")
-
-
-def deleted_before_upgrade():
-    with cluster.Cluster(0) as brokers:
-        a = brokers.add({"metadata.version.max": 5, "super.users": "User:anna"})
-        b = brokers.add()
-        restart(a, {"metadata.version.max": None, "super.users": None})
-        brokers.wait_healthy()
-        a.busctl("cluster", "upgrade")
-        expect_problem(brokers, b, "override this broker's configuration: super.users")
-        a.busctl("config", "unset", "super.users")
-        expect(brokers, "super.users", "", "default")
-        b.wait_problem("config_differs", present=False, text="before a restore")
-
-
 def restored():
     file = {RETENTION: -1, EVERYONE: "false", "super.users": "User:ANONYMOUS", **LISTENER}
     with harness.Bus(settings=file) as old, harness.Bus(settings=file) as new:
@@ -143,30 +113,6 @@ def restored():
         new.busctl("config", "set", f"{RETENTION}=-1")
         restart(new, {})
         new.wait_problem("config_differs", present=False, text="before a restore")
-
-
-def queue_before_upgrade():
-    with harness.Bus(settings={"metadata.version.max": 5}) as bus:
-        bus.start()
-        own = ("-c", "access.read=self", "-c", "share.delivery.count.limit=1")
-        for _ in range(2):
-            bus.busctl("queue", "create", "q", *own)
-        assert state(bus, "access.read", "-t", "q.dead")[0] == "self"
-        bus.busctl("produce", "q", stdin="job\n")
-        bus.busctl("work", "q", "-c", 1, "--", "false", check=False)
-        assert bus.busctl("consume", "q.dead", "-o", "beginning", "-c", 1).stdout == "job\n"
-        history = bus.busctl("cluster", "log").stdout
-        for name in ("access.parent", "access.sources", "deadletterqueue.user"):
-            assert name not in history, history
-        for arguments in (
-            [f"{EVERYONE}=auto"],
-            ["-t", "q.dead", "access.parent=q"],
-            ["-t", "q.dead", "access.sources=q"],
-            ["-t", "q", "min.cleanable.dirty.ratio=1e-320"],
-        ):
-            done = bus.busctl("config", "set", *arguments, check=False)
-            harness.expect_failure(done, 1, "needs metadata.version 6")
-        bus.busctl("topic", "delete", "q")
 
 
 def one_file_differs():
@@ -210,10 +156,7 @@ def short_timeout():
 
 tap.run("the cluster follows the files, and health names their differences", edited_files)
 tap.run("the first broker's values outlast AlterConfigs and that broker", first_file)
-tap.run("an upgrade turns the copies of static values into static ones", older_version)
-tap.run("health names a value that left the files before the upgrade", deleted_before_upgrade)
 tap.run("a restore keeps static values, and health names those that the file lacks", restored)
-tap.run("version 5 stores nothing that an older busd rejects", queue_before_upgrade)
 tap.run("a short request.timeout.ms leaves the time to undo it", short_timeout)
 tap.run("each broker decides on a group's settings as its coordinator does", group_settings)
 tap.run("one file changes neither the session timeout nor automatic creation", one_file_differs)

@@ -511,7 +511,7 @@ def expect_startup_error(bus, *words):
 def formats(template):
     cases = (
         (b"", ("format file is corrupt",)),
-        (b"shmbus-data 3\ninstance 00\n", ("upgrade busd", "format version 3")),
+        (b"shmbus-data 4\ninstance 00\n", ("upgrade busd", "format version 4")),
         (b"shmbus-data 99\n", ("upgrade busd", "format version 99")),
         (b"shmbus-data 0\ninstance " + b"0" * 32 + b"\n", ("format",)),
         (b"shmbus-data 1\ninstance " + b"0" * 32 + b"\n", ("format version 1", "new data")),

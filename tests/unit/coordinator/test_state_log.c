@@ -295,20 +295,6 @@ test_space(void)
     offsets_fx_tear_down();
 }
 
-static void
-test_old_version(void)
-{
-    set_up();
-    offsets_fx.controller.image.version = METADATA_VERSION_STATE_LOG - 1;
-    CU_ASSERT_EQUAL(open_thing(1), -BUS_ERR_UNSUPPORTED_VERSION);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "cluster upgrade"));
-    store(0, "a");
-    state_log_close(&things[0].object);
-    CU_ASSERT_EQUAL(open_thing(0), 0); /* only the image of this broker can be behind */
-    offsets_fx.controller.image.version = METADATA_VERSION_NEWEST;
-    offsets_fx_tear_down();
-}
-
 /* ---- loading --------------------------------------------------------------------------------- */
 
 static void
@@ -500,7 +486,6 @@ static const struct unit_case cases[] = {
     {"a closed object gets no callback", test_close},
     {"a tombstone deletes the entry, but not its successor", test_tombstones},
     {"an entry is charged to its user", test_space},
-    {"a new entry needs metadata.version 3", test_old_version},
     {"entries survive a restart, whatever the snapshot has", test_restart},
     {"a takeover loads what is stored, and is retried if it fails", test_takeover},
     {"the entries are deleted with their topic", test_topic_deleted},

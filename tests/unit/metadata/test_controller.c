@@ -96,6 +96,23 @@ create(struct fixture *fixture, const char *name, struct uuid *id)
     return controller_propose_and_wait(&fixture->controller, &record);
 }
 
+/* Every record exists since version 1, so only an image without a version is too old for one. */
+static void
+test_version_too_low(void)
+{
+    struct fixture fixture;
+    struct uuid id;
+    begin(&fixture);
+
+    fixture.controller.image.version = 0;
+    CU_ASSERT_EQUAL(create(&fixture, "t", &id), -BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "needs metadata.version 1"));
+
+    fixture.controller.image.version = 1;
+    CU_ASSERT_EQUAL(create(&fixture, "t", &id), 0);
+    end(&fixture);
+}
+
 static void
 on_change_first(void *context, const struct metadata_delta *delta)
 {
@@ -339,6 +356,7 @@ static const struct unit_case cases[] = {
     {"an old image catches up from a snapshot", test_snapshot},
     {"only a single broker may lose its log", test_lost_log},
     {"a broker that joins gets a new identity", test_join},
+    {"a record needs its metadata.version", test_version_too_low},
     {NULL, NULL},
 };
 

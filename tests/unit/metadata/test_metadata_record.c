@@ -167,32 +167,11 @@ test_limits(void)
     buf_fini(&bytes);
 }
 
-static void
-test_removed_setting(void)
-{
-    const struct setting_change changes[] = {
-        {"queued.max.requests", "1", SETTING_OP_SET}, {"num.partitions", "2", SETTING_OP_SET}};
-    struct metadata_record record = full_record(), decoded;
-    struct arena arena;
-    struct buf bytes = {0};
-    record.settings = changes;
-    record.setting_count = 2;
-    arena_init(&arena, 1 << 20);
-    CU_ASSERT_EQUAL_FATAL(metadata_record_encode(&record, &bytes), 0);
-    CU_ASSERT_EQUAL_FATAL(metadata_record_decode(bytes.data, bytes.length, &decoded, &arena), 0);
-    record.settings++;
-    record.setting_count--;
-    check_same(&record, &decoded);
-    arena_fini(&arena);
-    buf_fini(&bytes);
-}
-
 static const struct unit_case cases[] = {
     {"a record survives a round trip", test_round_trip},
     {"a truncated or overlong record is rejected", test_wrong_length},
     {"corrupt bytes are handled safely", test_hostile_bytes},
     {"a record that exceeds the limits is rejected", test_limits},
-    {"a setting that has been removed is omitted", test_removed_setting},
     {NULL, NULL},
 };
 

@@ -825,12 +825,12 @@ test_data_dir(void)
     static const struct {
         const char *text;
         int rc;
-    } cases[] = {{"shmbus-data 3\ninstance ", -BUS_ERR_DATA_VERSION},
+    } cases[] = {{"shmbus-data 4\ninstance ", -BUS_ERR_DATA_VERSION},
         {"shmbus-data 1\ninstance 12", -BUS_ERR_INVALID_FORMAT},
         {"shmbus-data 1\n", -BUS_ERR_INVALID_FORMAT}, {"", -BUS_ERR_INVALID_FORMAT},
         {"shmbus-data 0\ninstance 0123456789abcdef0123456789abcdef", -BUS_ERR_INVALID_FORMAT},
         {"shmbus-data 1\ninstance 0123456789abcdef0123456789abcdef\n", -BUS_ERR_DATA_VERSION},
-        {"shmbus-data 2\ninstance 0123456789abcdef0123456789abcdef\n", 0}};
+        {"shmbus-data 3\ninstance 0123456789abcdef0123456789abcdef\n", 0}};
     char path[128];
     snprintf(path, sizeof path, "%s/format", fixture.data_dir);
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {

@@ -45,8 +45,7 @@ run(struct ctl *ctl, struct opts *opts)
     int rc = bus_status_fetch(ctl->bus, &status);
     if (rc == 0)
         rc = bus_health_fetch(ctl->bus, &health);
-    /* An older busd, which still runs after an upgrade, has no health checks. */
-    if (rc < 0 && rc != -BUS_ERR_UNSUPPORTED_VERSION)
+    if (rc < 0)
         code = ctl_fail_bus(ctl, rc, NULL);
     else
         print(ctl, &status, health);

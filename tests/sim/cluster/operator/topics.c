@@ -190,9 +190,6 @@ sim_topics_operate(int32_t via)
         create_offsets_topic(via);
     else if (!topic)
         create(via, t);
-    else if (sim_metadata()->version < METADATA_VERSION_LAYERS &&
-             settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS) > goal)
-        set_min_isr(via, topic, goal); /* as the handler of a drain does */
     else if (factor < goal && (cluster.is_calm || random_chance(3)))
         run_planner(via, topic->name, goal);
     else if (!cluster.is_calm && random_below(200) == 0)
