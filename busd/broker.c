@@ -3,11 +3,9 @@
  */
 #include "broker.h"
 
-#include "api/admin/group_config.h"
 #include "api/api.h"
 #include "api/group/membership.h"
 #include "api/request/dead_letter_rights.h"
-#include "api/request/leader_wait.h"
 #include "api/request/partition_limits.h"
 #include "api/request/request.h"
 #include "api/status/renewal.h"
@@ -17,7 +15,6 @@
 #include "metrics/metrics.h"
 #include "partition/append_watcher.h"
 #include "partition/producer_tracker.h"
-#include "replication/read_wait.h"
 #include "replication/replica.h"
 #include "replication/replication.h"
 #include "share/share.h"
@@ -183,24 +180,6 @@ open_partitions(struct broker *broker, const struct broker_options *options)
     return rc < 0 ? rc : log_cache_init(&broker->cache);
 }
 
-static void
-serve_call(void *context, struct peer_caller caller, const struct peer_call_request *request)
-{
-    struct broker *broker = context;
-    if (request->call == LOG_CALL_FLUSH)
-        read_wait_serve(&broker->calls, caller, request);
-    else if (request->call == STATE_CALL_RENEW)
-        renewal_serve(broker->api, request->data);
-    else if (request->call == BROKER_CALL_PROBE)
-        leader_wait_serve(broker->api, caller, request);
-    else if (request->call == GROUP_CALL_TOPICS)
-        group_config_serve_topics(broker->api, caller, request);
-    else if (request->call >= TXN_CALL_ADMIT)
-        txn_component_serve(broker->txns, caller, request);
-    else
-        shares_serve(broker->shares, caller, request);
-}
-
 static bool
 prepare_handover(void *context, const struct uuid *topic_id, int32_t partition)
 {
@@ -226,8 +205,8 @@ open_replication(struct broker *broker, const struct broker_options *options)
     if (getrandom(&call_id, sizeof call_id, 0) != (ssize_t)sizeof call_id)
         return err_sys(errno, "getrandom");
     int rc = replication_new(&replication, &broker->replication);
-    broker->calls = (struct peer_calls){
-        broker->controller, broker->replication, serve_call, broker, NULL, (int64_t)(call_id >> 2)};
+    broker->calls = (struct peer_calls){broker->controller, broker->replication, broker_serve_call,
+        broker, NULL, (int64_t)(call_id >> 2)};
     return rc;
 }
 

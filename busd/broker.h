@@ -56,4 +56,7 @@ int broker_open(struct broker *broker, const struct broker_options *options);
  */
 void broker_close(struct broker *broker);
 
+/** The peer_call_handler of a struct broker. Thread: event loop. */
+void broker_serve_call(void *broker, struct peer_caller caller, const struct call_request *request);
+
 #endif

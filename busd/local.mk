@@ -386,6 +386,7 @@ libbusd_la_SOURCES += \
 	busd/replication/broker_page.h \
 	busd/replication/call.c \
 	busd/replication/call.h \
+	busd/replication/calls.def \
 	busd/replication/commit_timer.c \
 	busd/replication/commit_timer.h \
 	busd/replication/commit_wait.c \
@@ -826,6 +827,7 @@ $(libconsole_la_OBJECTS): $(CONSOLE_FILES) $(CHART_JS) Makefile
 
 libbusd_la_SOURCES += \
 	busd/broker.c \
+	busd/broker_calls.c \
 	busd/broker.h \
 	busd/daemon.c \
 	busd/daemon.h \

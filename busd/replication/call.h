@@ -12,6 +12,7 @@
 
 #include "base/buf.h"
 #include "base/hash.h"
+#include "protocol/arena.h"
 #include "protocol/messages.h"
 
 struct controller;
@@ -19,22 +20,28 @@ struct replication;
 struct task;
 struct transport_event;
 
-/** PeerCallRequest.Call; kafka.messages describes each. */
+/** PeerCallRequest.Call. */
 enum peer_call_type {
-    SHARE_CALL_LOAD = 1,
-    SHARE_CALL_STORE = 2,
-    SHARE_CALL_APPEND = 3,
-    SHARE_CALL_DESCRIBE = 4,
-    SHARE_CALL_FIND_START = 5,
-    SHARE_CALL_FIND_UNREAD = 6, /* FIND_START for all groups in the state log's partition Serial */
-    LOG_CALL_FLUSH = 8,
-    STATE_CALL_RENEW = 12,  /* the only call without a response */
-    BROKER_CALL_PROBE = 14, /* see api/request/leader_wait.h */
-    GROUP_CALL_TOPICS = 15, /* see api/admin/group_config.h */
-    TXN_CALL_ADMIT = 16,
-    TXN_CALL_QUERY = 17,
-    TXN_CALL_MARK = 18,
-    TXN_CALL_FLUSH = 19,
+#define X(number, type, name, result) type = number,
+#include "replication/calls.def"
+#undef X
+};
+
+/** A request. `type` selects the member, such as `share_load` for SHARE_CALL_LOAD. */
+struct call_request {
+    enum peer_call_type type;
+    union call_arguments {
+#define X(number, type, name, result) struct name##_call name;
+#include "replication/calls.def"
+#undef X
+    } as;
+};
+
+/** A response. The member has the same name as in the request. */
+union call_response {
+#define X(number, type, name, result) struct result name;
+#include "replication/calls.def"
+#undef X
 };
 
 enum {
@@ -46,12 +53,13 @@ enum {
 struct peer_caller {
     uint64_t connection; /* 0 for this broker */
     int64_t id;          /* never 0 */
+    enum peer_call_type type;
 };
 
 /** Serves a request, which is valid during the call. Must call peer_call_respond(), now or later.
  */
 typedef void peer_call_handler(
-    void *context, struct peer_caller caller, const struct peer_call_request *request);
+    void *context, struct peer_caller caller, const struct call_request *request);
 
 /** The calls of a broker. The owner sets the borrowed members, and zeroes the rest. */
 struct peer_calls {
@@ -70,17 +78,19 @@ struct peer_call {
     int32_t node;
     struct peer_caller caller;
     bool has_response;
-    struct peer_call_response response; /* points into `copy` */
-    struct buf copy;
+    int rc;                       /* of the response */
+    union call_response response; /* points into `copy` and `arena` */
+    struct buf copy;              /* the encoded response, or the text of its error */
+    struct arena arena;
     UT_hash_handle hh;
 };
 
 /**
- * Starts an idle call to broker `node`, and sets request->id. `task` is woken by the response.
+ * Starts an idle call to broker `node`. `task` is woken by the response.
  * Returns 0, NO_MEMORY, or BROKER_NOT_AVAILABLE if there is no connection.
  */
 int peer_call_start(struct peer_calls *calls, struct peer_call *call, int32_t node,
-    struct peer_call_request *request, struct task *task);
+    const struct call_request *request, struct task *task);
 
 /**
  * Checks a call whose server should now be `node`. Returns PEER_CALL_PENDING, after which the
@@ -92,9 +102,12 @@ int peer_call_check(const struct peer_call *call, int32_t node);
 /** Makes a call idle. A response that is still to come is ignored. */
 void peer_call_end(struct peer_call *call);
 
-/** Sends `response`, which may be NULL, or else the error `rc` with this thread's error text. */
-void peer_call_respond(struct peer_calls *calls, struct peer_caller caller, int rc,
-    const struct peer_call_response *response);
+/**
+ * Sends the error `rc` with this thread's error text, or else `response`. That is the struct which
+ * calls.def names for the call, or NULL if it has no fields.
+ */
+void peer_call_respond(
+    struct peer_calls *calls, struct peer_caller caller, int rc, const void *response);
 
 /** Handles a PEER_CALL_REQUEST or PEER_CALL_RESPONSE. The context is the struct peer_calls. */
 void peer_calls_on_message(void *context, const struct transport_event *event);

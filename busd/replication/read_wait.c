@@ -46,7 +46,7 @@ check_as_leader(struct read_wait *wait, struct peer_calls *calls, const struct t
 
 void
 read_wait_serve(
-    struct peer_calls *calls, struct peer_caller caller, const struct peer_call_request *request)
+    struct peer_calls *calls, struct peer_caller caller, const struct log_flush_call *request)
 {
     const struct metadata_image *image = &calls->controller->image;
     const struct topic_image *topic = image_find_topic_by_id(image, &request->topic_id);
@@ -57,7 +57,7 @@ read_wait_serve(
     if (!p || image_leader_epoch(image, p) != request->leader_epoch)
         rc = err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition's leader is changing");
     peer_call_respond(calls, caller, rc < 0 ? rc : 0,
-        &(struct peer_call_response){.end_offset = wait.offset, .is_durable = rc == 0});
+        &(struct log_flush_result){.end_offset = wait.offset, .is_durable = rc == 0});
 }
 
 /** Starts or checks the call to another broker. Returns like read_wait_check(). */
@@ -67,13 +67,11 @@ call_leader(struct read_wait *wait, struct peer_calls *calls, const struct parti
 {
     const struct metadata_image *image = &calls->controller->image;
     int32_t leader = image_leader(image, p);
-    struct peer_call_request request = {.call = LOG_CALL_FLUSH,
-        .group_id = "",
-        .user = "",
-        .topic_id = wait->topic_id,
-        .partition = wait->partition,
-        .leader_epoch = image_leader_epoch(image, p),
-        .offset = wait->offset};
+    const struct call_request request = {.type = LOG_CALL_FLUSH,
+        .as.log_flush = {.topic_id = wait->topic_id,
+            .partition = wait->partition,
+            .leader_epoch = image_leader_epoch(image, p),
+            .offset = wait->offset}};
     if (!wait->call.calls)
         wait->overdue_ms =
             now_ms + settings_int(&image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS);
@@ -86,8 +84,8 @@ call_leader(struct read_wait *wait, struct peer_calls *calls, const struct parti
         return err_set(BUS_ERR_BROKER_NOT_AVAILABLE, "broker %d does not respond", leader);
     }
     if (rc == 0) {
-        wait->offset = min_i64(wait->offset, wait->call.response.end_offset);
-        rc = wait->call.response.is_durable ? 0 : REPLICA_PENDING;
+        wait->offset = min_i64(wait->offset, wait->call.response.log_flush.end_offset);
+        rc = wait->call.response.log_flush.is_durable ? 0 : REPLICA_PENDING;
     }
     peer_call_end(&wait->call);
     return rc;

@@ -43,7 +43,7 @@ void read_wait_end(struct read_wait *wait);
 
 /** Serves LOG_CALL_FLUSH. It responds at once, so that a hung disk collects no calls. */
 void read_wait_serve(
-    struct peer_calls *calls, struct peer_caller caller, const struct peer_call_request *request);
+    struct peer_calls *calls, struct peer_caller caller, const struct log_flush_call *request);
 
 /** How often a reader may have a log flushed. */
 enum read_urgency {

@@ -81,17 +81,17 @@ check_rights_apply(const struct share_deps *deps, const struct topic_image *targ
 }
 
 static int
-append_batch(struct share_append *a, const struct peer_call_request *request)
+append_batch(struct share_append *a, const struct share_append_call *request)
 {
     const struct share_deps *deps = a->table->deps;
     const struct share_key key = {.topic_id = request->topic_id, .partition = request->partition};
-    size_t bytes = request->data.len > 0 ? (size_t)request->data.len : 0;
+    size_t bytes = request->batch.len > 0 ? (size_t)request->batch.len : 0;
     struct batch_header header;
     struct cached_log *log;
     struct log_bounds bounds;
     struct append_result result;
-    if (batch_header_read(request->data.data, bytes, &header) != BATCH_OK ||
-        batch_bytes(&header) != bytes || !batch_crc_ok(request->data.data, bytes))
+    if (batch_header_read(request->batch.data, bytes, &header) != BATCH_OK ||
+        batch_bytes(&header) != bytes || !batch_crc_ok(request->batch.data, bytes))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the batch of dead letters is corrupt");
     int rc = share_open_log(deps, &key, &log, &bounds);
     const struct topic_image *target =
@@ -99,8 +99,8 @@ append_batch(struct share_append *a, const struct peer_call_request *request)
     if (rc == 0)
         rc = dead_letters_check_topic(target);
     if (rc == 0)
-        rc = check_rights_apply(deps, target, request->data.data, &header);
-    const struct append_batch batch = {.bytes = request->data.data,
+        rc = check_rights_apply(deps, target, request->batch.data, &header);
+    const struct append_batch batch = {.bytes = request->batch.data,
         .size_bytes = bytes,
         .offset_count = (uint32_t)header.last_offset_delta + 1,
         .flush = true};
@@ -112,7 +112,7 @@ append_batch(struct share_append *a, const struct peer_call_request *request)
 
 void
 share_appends_serve(struct share_appends *appends, struct peer_caller caller,
-    const struct peer_call_request *request)
+    const struct share_append_call *request)
 {
     const struct share_deps *deps = appends->deps;
     struct share_append *a = calloc(1, sizeof *a);

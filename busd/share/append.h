@@ -20,7 +20,7 @@ struct share_appends {
 
 /** Serves SHARE_CALL_APPEND. */
 void share_appends_serve(struct share_appends *appends, struct peer_caller caller,
-    const struct peer_call_request *request);
+    const struct share_append_call *request);
 
 /** Frees the appends that still wait for their commit, without responses. */
 void share_appends_fini(struct share_appends *appends);

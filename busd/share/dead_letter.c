@@ -427,11 +427,10 @@ start_append(struct dead_letters *letters)
                          : builder_finish(&job->builder, &batch, &bytes);
     if (job->rc < 0 || rc < 0)
         return rc;
-    struct peer_call_request request = {.call = SHARE_CALL_APPEND,
-        .group_id = letters->source->group,
-        .topic_id = job->target_id,
-        .partition = job->target_partition,
-        .data = {batch, (int32_t)bytes}};
+    const struct call_request request = {.type = SHARE_CALL_APPEND,
+        .as.share_append = {.topic_id = job->target_id,
+            .partition = job->target_partition,
+            .batch = {batch, (int32_t)bytes}}};
     return peer_call_start(
         letters->calls, &letters->call, target_leader(letters), &request, letters->task);
 }

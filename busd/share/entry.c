@@ -184,7 +184,7 @@ inline_layer(const struct share_entry *entry)
 
 static int
 serve_load(
-    struct share_group *group, const struct peer_call_request *request, struct share_entry **out)
+    struct share_group *group, const struct share_load_call *request, struct share_entry **out)
 {
     const struct topic_image *topic = image_find_topic_by_id(image_of(group), &request->topic_id);
     if (!topic || !image_find_partition(topic, request->partition))
@@ -214,15 +214,15 @@ serve_load(
 
 /** Admits a Store. One that frees space only needs to fit in a batch. */
 static int
-reserve_store(struct share_entry *entry, const struct peer_call_request *request)
+reserve_store(struct share_entry *entry, const struct share_store_call *request)
 {
-    size_t bytes = VALUE_BYTES + (size_t)request->data.len;
-    int64_t growth = request->data.len;
+    size_t bytes = VALUE_BYTES + (size_t)request->layer.len;
+    int64_t growth = request->layer.len;
     for (int32_t i = request->kept_layers; i < entry->layers.count; i++)
         growth -= entry->layers.items[i].len;
     if (request->kept_layers > entry->separate_count)
         bytes += (size_t)inline_layer(entry).len;
-    if (request->data.len > INLINE_BYTES_MAX)
+    if (request->layer.len > INLINE_BYTES_MAX)
         bytes += SHARE_LAYERS_MAX * (LAYER_RECORD_BYTES + strlen(request->group_id));
     return growth > 0 || bytes > state_log_value_bytes_max(entry->object)
                ? state_log_reserve(entry->object, request->user, bytes)
@@ -230,7 +230,7 @@ reserve_store(struct share_entry *entry, const struct peer_call_request *request
 }
 
 static bool
-has_base(const struct share_entry *entry, const struct peer_call_request *request)
+has_base(const struct share_entry *entry, const struct share_store_call *request)
 {
     return request->kept_layers == 0 ||
            (request->base_serial == entry->serial && request->kept_layers <= entry->layers.count);
@@ -238,46 +238,77 @@ has_base(const struct share_entry *entry, const struct peer_call_request *reques
 
 static int
 serve_store(
-    struct share_group *group, const struct peer_call_request *request, struct share_entry **out)
+    struct share_group *group, const struct share_store_call *request, struct share_entry **out)
 {
     struct share_entry *entry = *out =
         share_entry_find(share_topic_find(group, &request->topic_id), request->partition);
     if (!entry || entry->token == 0 || request->token != entry->token ||
         request->serial <= entry->serial || !has_base(entry, request))
         return err_set(BUS_ERR_FENCED_STATE_EPOCH, "%s", bus_err_text(BUS_ERR_FENCED_STATE_EPOCH));
-    if (request->data.len <= 0 || request->kept_layers < 0 ||
+    if (request->layer.len <= 0 || request->kept_layers < 0 ||
         request->kept_layers >= SHARE_LAYERS_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST, "a Store has no valid layer");
     int rc = reserve_store(entry, request);
-    if (rc < 0 || (rc = push_layer(entry, request->kept_layers, request->data)) < 0)
+    if (rc < 0 || (rc = push_layer(entry, request->kept_layers, request->layer)) < 0)
         return rc;
-    bool is_inline = request->data.len <= INLINE_BYTES_MAX;
+    bool is_inline = request->layer.len <= INLINE_BYTES_MAX;
     while (entry->separate_count < entry->layers.count - is_inline)
         entry->unstored_mask |= 1U << entry->separate_count++;
     entry->serial = request->serial;
     return 0;
 }
 
-void
-share_entries_serve(struct share_entries *entries, struct peer_caller caller,
-    const struct peer_call_request *request)
+/** Finds the group of a Load or a Store. Returns 0, `if_missing`, or an error of the state log. */
+static int
+find_called_group(const struct share_entries *entries, const char *id, enum bus_err if_missing,
+    struct share_group **group)
 {
-    bool is_load = request->call == SHARE_CALL_LOAD;
-    struct share_entry *entry = NULL;
-    int rc = state_log_ready(entries->groups->deps->state_log, request->group_id);
-    struct share_group *group = share_groups_find(entries->groups, request->group_id);
-    if (rc == 0 && (!group || group->is_deleted))
-        rc = err_set(is_load ? BUS_ERR_GROUP_ID_NOT_FOUND : BUS_ERR_FENCED_STATE_EPOCH,
-            "share group %.200s does not exist: join it first", request->group_id);
-    else if (rc == 0)
-        rc = is_load ? serve_load(group, request, &entry) : serve_store(group, request, &entry);
-    if (rc < 0) {
+    int rc = state_log_ready(entries->groups->deps->state_log, id);
+    *group = share_groups_find(entries->groups, id);
+    if (rc == 0 && (!*group || (*group)->is_deleted))
+        return err_set(if_missing, "share group %.200s does not exist: join it first", id);
+    return rc;
+}
+
+/** Responds at once if `rc` is an error, and otherwise when the entry has been stored. */
+static void
+respond_when_stored(
+    struct share_entries *entries, struct peer_caller caller, int rc, struct share_entry *entry)
+{
+    if (rc != 0) {
         peer_call_respond(entries->calls, caller, rc, NULL);
         return;
     }
+
     fail_caller(entries, entry, BUS_ERR_FENCED_STATE_EPOCH);
     entry->caller = caller;
     state_log_touch(entry->object);
+}
+
+void
+share_entries_serve_load(
+    struct share_entries *entries, struct peer_caller caller, const struct share_load_call *request)
+{
+    struct share_group *group;
+    struct share_entry *entry = NULL;
+
+    int rc = find_called_group(entries, request->group_id, BUS_ERR_GROUP_ID_NOT_FOUND, &group);
+    if (rc == 0)
+        rc = serve_load(group, request, &entry);
+    respond_when_stored(entries, caller, rc, entry);
+}
+
+void
+share_entries_serve_store(struct share_entries *entries, struct peer_caller caller,
+    const struct share_store_call *request)
+{
+    struct share_group *group;
+    struct share_entry *entry = NULL;
+
+    int rc = find_called_group(entries, request->group_id, BUS_ERR_FENCED_STATE_EPOCH, &group);
+    if (rc == 0)
+        rc = serve_store(group, request, &entry);
+    respond_when_stored(entries, caller, rc, entry);
 }
 
 /* ---- changes by administrators --------------------------------------------------------------- */
@@ -385,15 +416,13 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
 }
 
 static void
-respond_to_load(struct share_entries *entries, const struct share_entry *entry)
+respond_to_load(struct share_entries *entries, struct share_entry *entry)
 {
-    struct buf data = {0};
-    int rc = share_layers_pack(&entry->layers, &data);
-    const struct peer_call_response loaded = {.token = entry->token,
+    const struct share_load_result loaded = {.token = entry->token,
         .is_added = entry->partition >= entry->topic->first_count,
-        .data = {data.data, (int32_t)data.length}};
-    peer_call_respond(entries->calls, entry->caller, rc, rc == 0 ? &loaded : NULL);
-    buf_fini(&data);
+        .layers = entry->layers.items,
+        .layers_count = entry->layers.count};
+    peer_call_respond(entries->calls, entry->caller, 0, &loaded);
 }
 
 static void
@@ -405,7 +434,7 @@ on_entry_stored(void *context, void *state)
     if (!state_log_is_stored(entry->object))
         return;
     entry->unstored_mask = 0;
-    if (entry->caller.id != 0 && entry->serial == 0)
+    if (entry->caller.id != 0 && entry->caller.type == SHARE_CALL_LOAD)
         respond_to_load(entries, entry);
     else if (entry->caller.id != 0)
         peer_call_respond(entries->calls, entry->caller, 0, NULL);

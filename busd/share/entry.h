@@ -58,9 +58,13 @@ void share_entries_init(
 /** Frees all groups and their entries, without storing anything. */
 void share_entries_fini(struct share_entries *entries);
 
-/** Serves SHARE_CALL_LOAD or SHARE_CALL_STORE. */
-void share_entries_serve(struct share_entries *entries, struct peer_caller caller,
-    const struct peer_call_request *request);
+/** Serves SHARE_CALL_LOAD. */
+void share_entries_serve_load(struct share_entries *entries, struct peer_caller caller,
+    const struct share_load_call *request);
+
+/** Serves SHARE_CALL_STORE. */
+void share_entries_serve_store(struct share_entries *entries, struct peer_caller caller,
+    const struct share_store_call *request);
 
 /** Deletes the entries of a topic that was deleted, in all groups. */
 void share_entries_on_topic_deleted(struct share_entries *entries, const struct uuid *topic_id);

@@ -5,7 +5,6 @@
 
 #include "base/array.h"
 #include "base/buf.h"
-#include "base/bytes.h"
 #include "base/err.h"
 #include "base/math.h"
 #include "coordinator/state_log/format.h"
@@ -17,7 +16,6 @@
 enum {
     INHERITED = -1,       /* the State of a span that is as in the layers below */
     LAYER_RANGES_MIN = 4, /* a layer with no more ranges is cheaper to repeat than to keep */
-    LENGTH_BYTES = 4,
 };
 
 #define TIME_MS_MAX (INT64_C(1) << 60) /* so that no sum overflows */
@@ -256,36 +254,4 @@ share_layers_add_downtime(struct share_partition *p, struct share_time now)
     }
     p->restored_age_offset_ms = 0;
     p->has_changed |= p->counts[SHARE_DELAYED] > 0; /* the last layer has no age */
-}
-
-/* ---- the Data of a Load ---------------------------------------------------------------------- */
-
-/* A layer starts with its version, which is not negative. All but the last follow the complement
- * of their length, which is. An older broker can therefore read a single layer. */
-int
-share_layers_pack(const struct share_layers *layers, struct buf *out)
-{
-    for (int32_t i = 0; i < layers->count; i++) {
-        uint8_t length[LENGTH_BYTES];
-        bytes_put_i32(length, ~layers->items[i].len);
-        if (i + 1 < layers->count)
-            buf_put(out, length, sizeof length);
-        buf_put(out, layers->items[i].data, (size_t)layers->items[i].len);
-    }
-    return buf_failed(out) ? err_no_memory() : 0;
-}
-
-int
-share_layers_unpack(struct bytes data, struct share_layers *layers)
-{
-    layers->count = 0;
-    while (data.len >= LENGTH_BYTES && bytes_get_i32(data.data) < 0) {
-        const struct bytes layer = {data.data + LENGTH_BYTES, ~bytes_get_i32(data.data)};
-        if (layer.len > data.len - LENGTH_BYTES || layers->count == SHARE_LAYERS_MAX - 1)
-            return fail_invalid();
-        layers->items[layers->count++] = layer;
-        data = (struct bytes){layer.data + layer.len, data.len - LENGTH_BYTES - layer.len};
-    }
-    layers->items[layers->count++] = data;
-    return 0;
 }

@@ -56,10 +56,4 @@ int share_layers_decode(struct share_partition *p, struct share_time now,
  */
 void share_layers_add_downtime(struct share_partition *p, struct share_time now);
 
-/** Appends the layers to `out` as the Data of a Load. Fails with NO_MEMORY. */
-int share_layers_pack(const struct share_layers *layers, struct buf *out);
-
-/** Reverses share_layers_pack(). `layers` then points into `data`. Fails with CORRUPT_MESSAGE. */
-int share_layers_unpack(struct bytes data, struct share_layers *layers);
-
 #endif

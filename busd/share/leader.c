@@ -169,7 +169,7 @@ starts_at_earliest(const struct share_leader *l)
     int64_t start = settings_source(&s, GROUP_SHARE_AUTO_OFFSET_RESET) == SETTING_FROM_DEFAULT
                         ? l->start
                         : settings_int(&s, GROUP_SHARE_AUTO_OFFSET_RESET);
-    return start == SHARE_START_EARLIEST || l->call.response.is_added;
+    return start == SHARE_START_EARLIEST || l->call.response.share_load.is_added;
 }
 
 static void
@@ -193,11 +193,14 @@ deleted_offset(const struct share_deps *deps, const struct share_key *key, int64
 static int
 restore(struct share_leader *l, struct log *log, const struct log_bounds *bounds)
 {
-    struct share_layers layers;
+    const struct share_load_result *loaded = &l->call.response.share_load;
+    if (loaded->layers_count > SHARE_LAYERS_MAX)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the stored state has too many layers");
+    struct share_layers layers = {.count = loaded->layers_count};
+    memcpy(layers.items, loaded->layers, (size_t)layers.count * sizeof *layers.items);
+
     int32_t epoch;
-    int rc = share_layers_unpack(l->call.response.data, &layers);
-    if (rc == 0)
-        rc = share_layers_decode(&l->state, share_now(l->table->deps), &layers, &epoch);
+    int rc = share_layers_decode(&l->state, share_now(l->table->deps), &layers, &epoch);
     if (rc == 0)
         rc = share_epochs_truncate(&l->state, epoch, log, bounds->start_offset);
     if (rc == SHARE_EPOCHS_NONE_COMMON) {
@@ -221,25 +224,26 @@ complete_load(struct share_leader *l)
     int rc = share_open_log(l->table->deps, &l->key, &log, &bounds);
     if (rc < 0)
         return rc;
-    if (l->is_for_letters && l->call.response.data.len <= 0) /* a worker chooses the new start */
+    bool is_new = l->call.response.share_load.layers_count == 0;
+    if (l->is_for_letters && is_new) /* a worker chooses the new start */
         return err_set(BUS_ERR_GROUP_ID_NOT_FOUND, "the offsets of the group were deleted");
     l->awaits_age_clock = age_now(l->table->deps->age_clock).may_leap;
-    if (l->call.response.data.len <= 0)
+    if (is_new)
         l->state.next = starts_at_earliest(l) ? bounds.start_offset
                                               : share_visible_end(l->table->deps, &l->key, &bounds);
     else if ((rc = restore(l, log->log, &bounds)) < 0)
         return rc;
     int64_t missed =
         bounds.start_offset - deleted_offset(l->table->deps, &l->key, bounds.start_offset);
-    bool has_missed_jobs = l->call.response.data.len <= 0 && missed > 0 && starts_at_earliest(l) &&
-                           share_leader_config(l).keeps_dead;
+    bool has_missed_jobs =
+        is_new && missed > 0 && starts_at_earliest(l) && share_leader_config(l).keeps_dead;
     if (has_missed_jobs)
         report_expiry(l, missed);
     l->state.has_changed |= l->is_for_letters; /* S2 may have removed the dead records */
     l->awaited_workers = l->state.workers;
     l->awaited_sum = l->state.worker_sum;
     l->grace_end_ms = l->awaited_workers > 0 ? now_ms(l) + SHARE_GRACE_MS : 0;
-    l->token = l->call.response.token;
+    l->token = l->call.response.share_load.token;
     l->progress_ms = now_ms(l);
     l->log_start_offset = 0; /* the state is not trimmed yet */
     return 0;
@@ -274,33 +278,47 @@ start_flush(struct share_leader *l)
 }
 
 static int
-start_call(struct share_leader *l)
+call_store(struct share_leader *l, int32_t node)
 {
-    struct peer_call_request request = {
-        .call = l->phase == LOADED ? SHARE_CALL_STORE : SHARE_CALL_LOAD,
-        .group_id = l->key.group,
-        .topic_id = l->key.topic_id,
-        .partition = l->key.partition,
-        .leader_epoch = l->leader_epoch,
-        .user = l->user,
-    };
-    struct buf state = {0};
-    l->calling_since_ms = min_i64(l->calling_since_ms, now_ms(l));
-    int32_t node = find_coordinator(l);
-    int rc = node < 0 ? node : l->phase == LOADED ? encode_state(l, &state) : 0;
-    if (rc == 0 && l->phase == LOADED) {
-        request.token = l->token;
-        request.kept_layers = l->state.layer_count - 1;
-        request.base_serial = l->base_serial;
-        request.serial = ++l->sent_serial;
-        request.data = (struct bytes){state.data, (int32_t)state.length};
+    struct buf layer = {0};
+    int rc = encode_state(l, &layer);
+    if (rc == 0) {
+        const struct call_request request = {.type = SHARE_CALL_STORE,
+            .as.share_store = {.group_id = l->key.group,
+                .topic_id = l->key.topic_id,
+                .partition = l->key.partition,
+                .user = l->user,
+                .token = l->token,
+                .serial = ++l->sent_serial,
+                .base_serial = l->base_serial,
+                .kept_layers = l->state.layer_count - 1,
+                .layer = {layer.data, (int32_t)layer.length}}};
         l->store_ms = INT64_MAX;
         start_flush(l);
-    }
-    if (rc == 0)
         rc = peer_call_start(l->table->calls, &l->call, node, &request, &l->task);
-    buf_fini(&state);
+    }
+
+    buf_fini(&layer);
     return rc;
+}
+
+static int
+start_call(struct share_leader *l)
+{
+    l->calling_since_ms = min_i64(l->calling_since_ms, now_ms(l));
+    int32_t node = find_coordinator(l);
+    if (node < 0)
+        return node;
+    if (l->phase == LOADED)
+        return call_store(l, node);
+
+    const struct call_request request = {.type = SHARE_CALL_LOAD,
+        .as.share_load = {.group_id = l->key.group,
+            .topic_id = l->key.topic_id,
+            .partition = l->key.partition,
+            .leader_epoch = l->leader_epoch,
+            .user = l->user}};
+    return peer_call_start(l->table->calls, &l->call, node, &request, &l->task);
 }
 
 /** Returns true for the errors that a client should see, since they may last. */
@@ -672,15 +690,15 @@ load_for_letters(struct share_leaders *leaders, const struct share_key *key, con
 
 void
 share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
-    const struct peer_call_request *request)
+    const struct share_describe_call *request)
 {
     const struct share_key key = {request->group_id, request->topic_id, request->partition};
-    if (request->flags & SHARE_DESCRIBE_HAS_DEAD)
+    if (request->has_dead)
         load_for_letters(leaders, &key, request->user);
     struct share_leader *l = find_leader(leaders, &key);
     struct partition_stats log = {0};
     int rc = share_read_offsets(leaders->deps, &key, &log);
-    struct peer_call_response response = {.start_offset = log.start_offset,
+    struct share_describe_result response = {.start_offset = log.start_offset,
         .end_offset = log.high_watermark,
         .deleted_offset = deleted_offset(leaders->deps, &key, log.start_offset),
         .is_loaded = l && l->phase == LOADED,

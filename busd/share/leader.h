@@ -59,7 +59,7 @@ bool share_leaders_prepare_handover(
 
 /** Serves SHARE_CALL_DESCRIBE. Loads the share-partition if it has dead letters to write. */
 void share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
-    const struct peer_call_request *request);
+    const struct share_describe_call *request);
 
 /** Ends the reports of SHARE_PROBLEM_EXPIRED and SHARE_PROBLEM_DROPPED. */
 void share_leaders_acknowledge_losses(struct share_leaders *leaders);

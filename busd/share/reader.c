@@ -97,7 +97,7 @@ stop_at_records(void *last, const struct batch_header *batch)
 
 void
 share_describe_log(const struct share_deps *deps, const struct share_key *key, int64_t offset,
-    struct peer_call_response *response)
+    struct share_describe_result *response)
 {
     struct cached_log *log = log_cache_find(deps->cache, key->topic_id.b, key->partition);
     struct log_bounds bounds;

@@ -10,7 +10,7 @@
 #include "share/deps.h"
 #include "storage/log/log.h"
 
-struct peer_call_response;
+struct share_describe_result;
 
 /** Returns the offset up to which the group may read. */
 int64_t share_visible_end(
@@ -30,7 +30,7 @@ int share_read(const struct share_deps *deps, const struct share_key *key, struc
  * group. Sets `response->timestamp` to that of the first record, unless it is known.
  */
 void share_describe_log(const struct share_deps *deps, const struct share_key *key, int64_t offset,
-    struct peer_call_response *response);
+    struct share_describe_result *response);
 
 struct partition_stats;
 

@@ -23,14 +23,13 @@ enum { INTERVAL_MS_MIN = 500, PROPOSAL_TIMEOUT_MS = 30000 };
 /* ---- the coordinator ------------------------------------------------------------------------- */
 
 static int
-find_start(const struct share_group *group, const struct peer_call_request *request,
-    struct peer_call_response *response)
+find_start(const struct share_group *group, const struct uuid *topic_id, int32_t partition,
+    struct share_start_result *response)
 {
     const struct share_deps *deps = group->table->deps;
-    const struct topic_image *of =
-        image_find_topic_by_id(&deps->controller->image, &request->topic_id);
-    const struct share_topic *topic = share_topic_find(group, &request->topic_id);
-    const struct share_entry *entry = share_entry_find(topic, request->partition);
+    const struct topic_image *of = image_find_topic_by_id(&deps->controller->image, topic_id);
+    const struct share_topic *topic = share_topic_find(group, topic_id);
+    const struct share_entry *entry = share_entry_find(topic, partition);
     if (!entry || entry->layers.count == 0) {
         bool will_start = topic || !group->topics || !of || share_group_subscribes(group, of->name);
         response->start_offset = will_start ? 0 : INT64_MAX;
@@ -45,24 +44,24 @@ find_start(const struct share_group *group, const struct peer_call_request *requ
 
 void
 share_retention_serve(const struct share_groups *groups, struct peer_caller caller,
-    const struct peer_call_request *request)
+    const struct share_find_start_call *request)
 {
     const struct share_deps *deps = groups->deps;
     const struct share_group *group = share_groups_find(groups, request->group_id);
     struct settings settings = image_group_layer(&deps->controller->image, request->group_id);
-    struct peer_call_response response = {.start_offset = INT64_MAX};
+    struct share_start_result response = {.start_offset = INT64_MAX};
     int rc = state_log_ready(deps->state_log, request->group_id);
     if (rc == 0 && group && settings_bool(&settings, GROUP_SHARE_RETAIN_UNFINISHED))
-        rc = find_start(group, request, &response);
+        rc = find_start(group, &request->topic_id, request->partition, &response);
     peer_call_respond(deps->calls, caller, rc, &response);
 }
 
 /** The lowest offset and the lowest leader epoch that the groups have reached in a partition. */
 struct unread {
     const struct share_deps *deps;
-    const struct peer_call_request *request;
+    const struct share_find_unread_call *request;
     const char *topic;
-    struct peer_call_response lowest;
+    struct share_start_result lowest;
 };
 
 static void
@@ -77,7 +76,7 @@ add_consumer_group(void *context, const char *group)
 {
     struct unread *u = context;
     struct offsets_position position;
-    if (state_log_partition_for(u->deps->state_log, group) == u->request->serial &&
+    if (state_log_partition_for(u->deps->state_log, group) == u->request->state_log_partition &&
         offsets_find(u->deps->offsets, group, u->topic, u->request->partition, &position))
         add_position(u, position.offset, position.read_epoch);
     return 0;
@@ -86,28 +85,30 @@ add_consumer_group(void *context, const char *group)
 static int
 add_share_group(struct unread *u, const struct share_group *group)
 {
-    if (state_log_partition_for(u->deps->state_log, group->id) != u->request->serial ||
+    if (state_log_partition_for(u->deps->state_log, group->id) != u->request->state_log_partition ||
         !share_topic_find(group, &u->request->topic_id))
         return 0;
     struct settings settings = image_group_layer(&u->deps->controller->image, group->id);
     bool letters_need_originals = *settings_text(&settings, GROUP_DEAD_LETTER_TOPIC_NAME) &&
                                   !settings_bool(&settings, GROUP_DEAD_LETTER_COPY_RECORD_ENABLE);
-    struct peer_call_response start = {0};
-    int rc = letters_need_originals ? 0 : find_start(group, u->request, &start);
+    struct share_start_result start = {0};
+    int rc = letters_need_originals
+                 ? 0
+                 : find_start(group, &u->request->topic_id, u->request->partition, &start);
     add_position(u, start.start_offset, start.leader_epoch);
     return rc;
 }
 
 void
 share_retention_serve_unread(const struct share_groups *groups, struct peer_caller caller,
-    const struct peer_call_request *request)
+    const struct share_find_unread_call *request)
 {
     const struct share_deps *deps = groups->deps;
     const struct topic_image *topic =
         image_find_topic_by_id(&deps->controller->image, &request->topic_id);
     struct unread u = {deps, request, topic ? topic->name : "",
         {.start_offset = topic ? INT64_MAX : 0, .leader_epoch = INT32_MAX}};
-    int rc = state_log_partition_ready(deps->state_log, (int32_t)request->serial);
+    int rc = state_log_partition_ready(deps->state_log, request->state_log_partition);
     if (rc == 0)
         rc = offsets_each_name(deps->offsets, add_consumer_group, &u);
     for (const struct share_group *group = groups->by_id; group && rc == 0; group = group->hh.next)
@@ -133,29 +134,46 @@ share_retention_remove_group(const struct share_deps *deps, const char *group)
 
 /* ---- the leader ------------------------------------------------------------------------------ */
 
+static int
+start_query(struct share_retention *r, int32_t node)
+{
+    const struct share_key *key = &r->key;
+    struct call_request request;
+    if (key->group) {
+        request.type = SHARE_CALL_FIND_START;
+        request.as.share_find_start = (struct share_find_start_call){
+            .group_id = key->group, .topic_id = key->topic_id, .partition = key->partition};
+    } else {
+        request.type = SHARE_CALL_FIND_UNREAD;
+        request.as.share_find_unread =
+            (struct share_find_unread_call){.state_log_partition = r->state_partition,
+                .topic_id = key->topic_id,
+                .partition = key->partition};
+    }
+
+    return peer_call_start(r->deps->calls, &r->call, node, &request, &r->task);
+}
+
 /** Returns 0 once the response of `node` has lowered *lowest, PEER_CALL_PENDING or an error. */
 static int
 query_coordinator(struct share_retention *r, int32_t node, int64_t *lowest)
 {
-    struct peer_call_request request = {
-        .call = r->key.group ? SHARE_CALL_FIND_START : SHARE_CALL_FIND_UNREAD,
-        .group_id = r->key.group ? r->key.group : "",
-        .serial = r->state_partition,
-        .topic_id = r->key.topic_id,
-        .partition = r->key.partition,
-        .user = ""};
-    int rc = node < 0        ? node
-             : r->call.calls ? 0
-                             : peer_call_start(r->deps->calls, &r->call, node, &request, &r->task);
+    if (node < 0)
+        return node;
+
+    int rc = r->call.calls ? 0 : start_query(r, node);
     if (rc < 0 || (rc = peer_call_check(&r->call, node)) != 0)
         return rc;
-    int64_t offset = r->call.response.start_offset;
+
+    const struct share_start_result *start =
+        r->key.group ? &r->call.response.share_find_start : &r->call.response.share_find_unread;
+    int64_t offset = start->start_offset;
     struct cached_log *log;
     struct log_bounds bounds;
     struct log_epoch_end end = {.end_offset = INT64_MAX};
     /* S2: the state says nothing of the records after the end of its epoch. */
     if (offset != INT64_MAX && (rc = share_open_log(r->deps, &r->key, &log, &bounds)) == 0)
-        rc = log_find_epoch_end(log->log, r->call.response.leader_epoch, &end);
+        rc = log_find_epoch_end(log->log, start->leader_epoch, &end);
     *lowest = min_i64(*lowest, min_i64(offset, end.end_offset));
     peer_call_end(&r->call);
     return rc;
@@ -286,7 +304,7 @@ run_retention(void *context)
 }
 
 void
-share_retention_reschedule(struct share_retention *r, const struct peer_call_request *request)
+share_retention_reschedule(struct share_retention *r, const struct share_describe_call *request)
 {
     const struct cached_log *log =
         log_cache_find(r->deps->cache, request->topic_id.b, request->partition);

@@ -47,15 +47,15 @@ void share_retention_stop(struct share_retention *retention);
  * the interval has changed. Each queue causes that call every few seconds, so this needs no timer.
  */
 void share_retention_reschedule(
-    struct share_retention *retention, const struct peer_call_request *request);
+    struct share_retention *retention, const struct share_describe_call *request);
 
 /** Serves SHARE_CALL_FIND_START at the coordinator. */
 void share_retention_serve(const struct share_groups *groups, struct peer_caller caller,
-    const struct peer_call_request *request);
+    const struct share_find_start_call *request);
 
 /** Serves SHARE_CALL_FIND_UNREAD at the leader of a partition of the state log. */
 void share_retention_serve_unread(const struct share_groups *groups, struct peer_caller caller,
-    const struct peer_call_request *request);
+    const struct share_find_unread_call *request);
 
 /** Starts to remove a deleted group from retention.queues of all topics. A failure is harmless. */
 void share_retention_remove_group(const struct share_deps *deps, const char *group);

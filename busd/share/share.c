@@ -10,27 +10,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-void
-shares_serve(struct shares *s, struct peer_caller caller, const struct peer_call_request *request)
-{
-    bool is_valid = strlen(request->group_id) <= SHARE_GROUP_ID_BYTES_MAX;
-    if (request->call == SHARE_CALL_DESCRIBE)
-        share_retention_reschedule(&s->retention, request);
-    if (is_valid && (request->call == SHARE_CALL_LOAD || request->call == SHARE_CALL_STORE))
-        share_entries_serve(&s->entries, caller, request);
-    else if (is_valid && request->call == SHARE_CALL_APPEND)
-        share_appends_serve(&s->appends, caller, request);
-    else if (is_valid && request->call == SHARE_CALL_DESCRIBE)
-        share_leaders_describe(&s->leaders, caller, request);
-    else if (is_valid && request->call == SHARE_CALL_FIND_START)
-        share_retention_serve(&s->groups, caller, request);
-    else if (request->call == SHARE_CALL_FIND_UNREAD)
-        share_retention_serve_unread(&s->groups, caller, request);
-    else
-        peer_call_respond(
-            s->deps.calls, caller, err_set(BUS_ERR_INVALID_REQUEST, "invalid call"), NULL);
-}
-
 int
 shares_new(const struct share_deps *deps, struct shares **shares)
 {

@@ -29,8 +29,4 @@ int shares_new(const struct share_deps *deps, struct shares **shares);
 /** Frees `*shares`, which may be NULL, without storing anything. All sessions must have ended. */
 void shares_free(struct shares **shares);
 
-/** Serves a call below TXN_CALL_ADMIT; see peer_call_handler. */
-void shares_serve(
-    struct shares *shares, struct peer_caller caller, const struct peer_call_request *request);
-
 #endif

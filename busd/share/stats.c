@@ -32,7 +32,7 @@ share_find_dead_letter_topic(const struct metadata_image *image, const char *gro
 }
 
 int
-share_stats_count(const struct share_monitor *m, const struct peer_call_response *leader,
+share_stats_count(const struct share_monitor *m, const struct share_describe_result *leader,
     struct share_stats *stats)
 {
     struct share_partition p = {0};
@@ -78,16 +78,17 @@ share_stats_start_call(const struct share_monitor *m, struct peer_call *call, st
     if (share_stats_count(m, NULL, &stored) < 0 || stored.start_offset < 0)
         return;
     const char *user = stored.dead > 0 ? state_log_user(m->object) : NULL;
-    struct peer_call_request request = {.call = SHARE_CALL_DESCRIBE,
-        .group_id = m->key.group,
-        .topic_id = m->key.topic_id,
-        .partition = m->key.partition,
-        .token = *m->token,
-        .interval_ms = interval_ms(m),
-        .offset = stored.start_offset,
-        .timestamp = stored.start_offset == m->stats.start_offset ? m->stats.oldest_timestamp : -1,
-        .flags = stored.dead > 0 ? SHARE_DESCRIBE_HAS_DEAD : 0,
-        .user = user ? user : ""};
+    const struct call_request request = {.type = SHARE_CALL_DESCRIBE,
+        .as.share_describe = {.group_id = m->key.group,
+            .topic_id = m->key.topic_id,
+            .partition = m->key.partition,
+            .token = *m->token,
+            .interval_ms = interval_ms(m),
+            .offset = stored.start_offset,
+            .timestamp =
+                stored.start_offset == m->stats.start_offset ? m->stats.oldest_timestamp : -1,
+            .has_dead = stored.dead > 0,
+            .user = user ? user : ""}};
     (void)peer_call_start(
         m->all->calls, call, share_find_leader(m->all->deps, &m->key), &request, task);
 }
@@ -96,8 +97,9 @@ static void
 complete_call(struct share_monitor *m)
 {
     bool has_succeeded = m->call.calls && peer_call_check(&m->call, m->call.node) == 0;
-    (void)share_stats_count(m, has_succeeded ? &m->call.response : NULL, &m->stats);
-    bool is_unloaded = has_succeeded && m->stats.dead > 0 && !m->call.response.is_loaded;
+    (void)share_stats_count(m, has_succeeded ? &m->call.response.share_describe : NULL, &m->stats);
+    bool is_unloaded =
+        has_succeeded && m->stats.dead > 0 && !m->call.response.share_describe.is_loaded;
     m->unloaded_count = is_unloaded ? m->unloaded_count + 1 : 0;
     peer_call_end(&m->call);
 }

@@ -20,9 +20,6 @@ struct metadata_image;
 struct state_log_object;
 struct topic_image;
 
-/** Flags of SHARE_CALL_DESCRIBE. A load for the dead letters is charged to User. */
-enum { SHARE_DESCRIBE_HAS_DEAD = 1 };
-
 /** The counts other than `dead` are valid only if `lag` is not negative. */
 struct share_stats {
     int64_t start_offset; /* -1 if there is no valid state */
@@ -82,7 +79,7 @@ void share_stats_start_call(
  * Counts the records. `leader` is the response to that call, or NULL. Returns 0, CORRUPT_MESSAGE or
  * NO_MEMORY.
  */
-int share_stats_count(const struct share_monitor *monitor, const struct peer_call_response *leader,
-    struct share_stats *stats);
+int share_stats_count(const struct share_monitor *monitor,
+    const struct share_describe_result *leader, struct share_stats *stats);
 
 #endif

@@ -321,7 +321,8 @@ plant "queues: confirm what an unload has dropped" busd/share/leader.c \
     'Q2: '
 plant "queues: answer a Store before it is committed" busd/share/entry.c \
     'entry->caller = caller;' \
-    'if (is_load) entry->caller = caller; else peer_call_respond(entries->calls, caller, 0, NULL);' \
+    'if (caller.type == SHARE_CALL_LOAD) entry->caller = caller;
+    else peer_call_respond(entries->calls, caller, 0, NULL);' \
     'Q2: '
 plant "queues: store the state without the acquired ranges" busd/share/layers.c \
     'struct share_range *range = &p->ranges[i];' \
@@ -435,7 +436,7 @@ plant "transactions: P6: accept an outdated marker as a new leader" $txn/partici
     'history.admitted_end > 0' 'false' \
     'T2: ' outdated-marker-new-leader
 plant "transactions: P6: join a transaction that the coordinator has forgotten" $txn/participant.c \
-    'q->call.response.is_orphan ||' '' \
+    'q->call.response.txn_admit.is_orphan ||' '' \
     'T2: ' forgotten-transaction
 plant "transactions: C8: keep the producers after a recovery" $txn/coordinator.c \
     'txn_fence_all(&e->txn);' '' \

@@ -93,14 +93,21 @@ list_topics(const struct api_deps *deps, const char *id, struct buf *ids)
     return buf_failed(ids) ? err_no_memory() : rc;
 }
 
+static struct group_topics_result
+as_result(const struct buf *ids)
+{
+    return (struct group_topics_result){
+        (struct uuid *)ids->data, (int32_t)(ids->length / sizeof(struct uuid))};
+}
+
 void
 group_config_serve_topics(
-    struct api *api, struct peer_caller caller, const struct peer_call_request *request)
+    struct api *api, struct peer_caller caller, const struct group_topics_call *request)
 {
     struct buf ids = {0};
     int rc = list_topics(&api->deps, request->group_id, &ids);
 
-    const struct peer_call_response response = {.data = {ids.data, (int32_t)ids.length}};
+    const struct group_topics_result response = as_result(&ids);
     peer_call_respond(api->deps.calls, caller, rc, &response);
     buf_fini(&ids);
 }
@@ -126,14 +133,11 @@ may_read_queue(const struct api_request *r, const char *id)
 }
 
 static int
-check_topic_ids(const struct api_request *r, struct bytes ids)
+check_topic_ids(const struct api_request *r, struct group_topics_result topics)
 {
-    struct uuid id;
-    for (int32_t i = 0; i < ids.len / (int32_t)sizeof id; i++) {
-        memcpy(&id, ids.data + (size_t)i * sizeof id, sizeof id);
-        if (is_unreadable(r, image_find_topic_by_id(request_cluster(r), &id)))
+    for (int32_t i = 0; i < topics.topic_ids_count; i++)
+        if (is_unreadable(r, image_find_topic_by_id(request_cluster(r), &topics.topic_ids[i])))
             return -BUS_ERR_GROUP_AUTHORIZATION_FAILED;
-    }
     return 0;
 }
 
@@ -143,7 +147,7 @@ check_local_group(const struct api_request *r, const char *id)
     struct buf ids = {0};
     int rc = list_topics(&r->api->deps, id, &ids);
     if (rc == 0)
-        rc = check_topic_ids(r, (struct bytes){ids.data, (int32_t)ids.length});
+        rc = check_topic_ids(r, as_result(&ids));
 
     buf_fini(&ids);
     return rc;
@@ -154,14 +158,14 @@ static int
 check_remote_group(struct api_request *r, const char *id, int32_t node)
 {
     struct peer_call *call = proposal_iter_call(r);
-    struct peer_call_request request = {
-        .call = GROUP_CALL_TOPICS, .group_id = id, .user = "", .transactional_id = ""};
+    const struct call_request request = {
+        .type = GROUP_CALL_TOPICS, .as.group_topics = {.group_id = id}};
 
     int rc = call->calls ? 0 : peer_call_start(r->api->deps.calls, call, node, &request, &r->task);
     if (rc == 0)
         rc = peer_call_check(call, node);
     if (rc == 0)
-        rc = check_topic_ids(r, call->response.data);
+        rc = check_topic_ids(r, call->response.group_topics);
 
     if (rc != PEER_CALL_PENDING)
         peer_call_end(call);

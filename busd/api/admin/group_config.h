@@ -21,11 +21,11 @@ struct metadata_record;
 int group_config_authorize(struct api_request *r, struct metadata_record *record);
 
 /**
- * Serves GROUP_CALL_TOPICS at the coordinator of GroupId. The response's Data has the ids of the
+ * Serves GROUP_CALL_TOPICS at the coordinator of GroupId. The response has the ids of the
  * topics that the group reads or has read, some of them repeatedly. The call fails with
  * GROUP_AUTHORIZATION_FAILED if the group's state is unusable, so that its topics are unknown.
  */
 void group_config_serve_topics(
-    struct api *api, struct peer_caller caller, const struct peer_call_request *request);
+    struct api *api, struct peer_caller caller, const struct group_topics_call *request);
 
 #endif

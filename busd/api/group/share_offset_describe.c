@@ -129,7 +129,7 @@ list_group(struct api_request *r,
 
 /** `log` is the leader's response, or NULL. */
 static void
-describe(struct api_request *r, const struct query *query, const struct peer_call_response *log)
+describe(struct api_request *r, const struct query *query, const struct share_describe_result *log)
 {
     struct describe_share_group_offsets_response_group_topic_partition *out = query->out;
     const struct share_entry *entry = find_entry(r, &query->key);
@@ -175,7 +175,7 @@ complete_call(struct api_request *r)
     r->deadline_ms = d->expires_ms[d->done % CALLS_MAX];
     if (rc == PEER_CALL_PENDING && request_now_ms(r) < r->deadline_ms)
         return false;
-    describe(r, query, rc == 0 ? &call->response : NULL);
+    describe(r, query, rc == 0 ? &call->response.share_describe : NULL);
     peer_call_end(call);
     d->done++;
     return true;

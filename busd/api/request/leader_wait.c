@@ -99,12 +99,9 @@ advance_probe(struct leader_wait *wait, struct probe *probe)
     if (!probe->call.calls) {
         if (request_now_ms(r) < probe->retry_ms)
             return;
-        struct peer_call_request request = {.call = BROKER_CALL_PROBE,
-            .group_id = "",
-            .partition = probe->partition,
-            .serial = wait->index,
-            .user = "",
-            .transactional_id = ""};
+        const struct call_request request = {.type = BROKER_CALL_PROBE,
+            .as.broker_probe = {
+                .metadata_index = wait->index, .state_log_partition = probe->partition}};
         rc = peer_call_start(r->api->deps.calls, &probe->call, probe->node, &request, &r->task);
     }
     if (rc == 0 && (rc = peer_call_check(&probe->call, probe->node)) == PEER_CALL_PENDING)
@@ -204,14 +201,14 @@ leader_wait_run(struct api_request *r, leader_wait_collect *collect, request_han
 
 /** Returns 0, or an error from which wait_limit_ms() derives how long to wait. */
 static int
-check_ready(const struct api_deps *deps, const struct peer_call_request *request)
+check_ready(const struct api_deps *deps, const struct broker_probe_call *request)
 {
     if (replication_is_stopping(deps->replication))
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the broker is stopping");
-    if (deps->controller->applied_index != request->serial)
+    if (deps->controller->applied_index != request->metadata_index)
         return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, "the metadata is changing");
-    if (request->partition != NO_PARTITION)
-        return state_log_partition_ready(deps->state_log, request->partition);
+    if (request->state_log_partition != NO_PARTITION)
+        return state_log_partition_ready(deps->state_log, request->state_log_partition);
     if (clock_source_mono_ms(deps->clock) >= controller_lease_ms(deps->controller))
         return err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE, "the broker has no lease");
     return 0;
@@ -219,7 +216,7 @@ check_ready(const struct api_deps *deps, const struct peer_call_request *request
 
 void
 leader_wait_serve(
-    struct api *api, struct peer_caller caller, const struct peer_call_request *request)
+    struct api *api, struct peer_caller caller, const struct broker_probe_call *request)
 {
     peer_call_respond(api->deps.calls, caller, check_ready(&api->deps, request), NULL);
 }

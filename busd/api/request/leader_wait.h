@@ -37,11 +37,10 @@ void leader_wait_add_change(struct leader_wait *wait);
 bool leader_wait_is_failing_over(const struct api_request *r, int32_t node);
 
 /**
- * Serves BROKER_CALL_PROBE. Serial is the caller's metadata index, and Partition is a partition of
- * __consumer_offsets or -1. The call succeeds if this broker has the same image, is not stopping,
- * has its lease, and has loaded that partition.
+ * Serves BROKER_CALL_PROBE. The call succeeds if this broker has the caller's metadata index, is
+ * not stopping, has its lease, and has loaded the partition of the state log, if one is named.
  */
 void leader_wait_serve(
-    struct api *api, struct peer_caller caller, const struct peer_call_request *request);
+    struct api *api, struct peer_caller caller, const struct broker_probe_call *request);
 
 #endif

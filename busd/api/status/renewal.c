@@ -91,11 +91,8 @@ static void
 send_names(struct api *api, const struct buf *names)
 {
     const struct metadata_image *image = &api->deps.controller->image;
-    struct peer_call_request request = {.call = STATE_CALL_RENEW,
-        .group_id = "",
-        .user = "",
-        .transactional_id = "",
-        .data = {names->data, (int32_t)names->length}};
+    const struct call_request request = {.type = STATE_CALL_RENEW,
+        .as.state_renew = {.names = {names->data, (int32_t)names->length}}};
     for (size_t i = 0; i < image->node_count; i++) {
         struct peer_call call = {0};
         int32_t node = image->nodes[i].id;

@@ -459,7 +459,7 @@ struct admit_call {
     struct txn_coordinator *coordinator;
     struct peer_caller caller;
     struct txn_partition partition;
-    bool is_open; /* TXN_FLAG_OPEN */
+    bool is_open; /* the producer has an open transaction in the partition */
     int64_t admitted_end;
     char account[];
 };
@@ -469,7 +469,7 @@ on_admit_done(struct txn_op *op, int rc)
 {
     struct admit_call *call = (struct admit_call *)op;
     const struct txn_deps *deps = call->coordinator->deps;
-    struct peer_call_response response = {
+    struct txn_admit_result response = {
         .coordinator_epoch = txn_route_of(deps, op->producer.id).epoch};
     struct txn_entry *e = rc == 0 ? find_active(call->coordinator, op->producer.id) : NULL;
     struct txn_registration *p = e ? txn_find(&e->txn, &call->partition) : NULL;
@@ -479,7 +479,7 @@ on_admit_done(struct txn_op *op, int rc)
         if (p->version > 0 && call->admitted_end > p->admitted_end)
             p->admitted_end = call->admitted_end;
         response.is_orphan = p->is_unwritten = p->is_unwritten && call->is_open;
-        response.data = txn_history_find(&e->txn.history, &call->partition);
+        response.history = txn_history_find(&e->txn.history, &call->partition);
     }
     peer_call_respond(deps->calls, call->caller, rc, &response);
     free(call);
@@ -487,7 +487,7 @@ on_admit_done(struct txn_op *op, int rc)
 
 void
 txn_coordinator_serve_admit(
-    struct txn_coordinator *c, struct peer_caller caller, const struct peer_call_request *request)
+    struct txn_coordinator *c, struct peer_caller caller, const struct txn_admit_call *request)
 {
     const struct txn_partition partition = {request->topic_id, request->partition};
     size_t length = strlen(request->user);
@@ -508,11 +508,11 @@ txn_coordinator_serve_admit(
         .account = memcpy(call->account, request->user, length),
         .partitions = &call->partition,
         .partition_count = 1,
-        .may_add = request->flags & TXN_FLAG_ADD,
+        .may_add = request->may_add,
         .done = on_admit_done};
     call->coordinator = c;
-    call->is_open = request->flags & TXN_FLAG_OPEN;
-    call->admitted_end = txn_history_decode(request->data).admitted_end;
+    call->is_open = request->is_open;
+    call->admitted_end = request->admitted_end;
     call->caller = caller;
     call->partition = partition;
     txn_coordinator_submit(c, request->transactional_id, &call->op);
@@ -520,12 +520,12 @@ txn_coordinator_serve_admit(
 
 /** Returns 1 if the transaction of a TXN_CALL_QUERY will get a marker, 0 if not, or an error. */
 static int
-query_entry(struct txn_entry *e, const struct peer_call_request *request)
+query_entry(struct txn_entry *e, const struct txn_query_call *request)
 {
     const struct txn *txn = &e->txn;
     const struct txn_registration *p =
         txn_find(txn, &(struct txn_partition){request->topic_id, request->partition});
-    bool aborts = request->flags & TXN_FLAG_ABORT;
+    bool aborts = request->aborts;
     if (p && p->marker != TXN_MARKER_NONE && txn->decided.id == request->producer_id) {
         if (aborts && txn->state == TXN_PREPARE_COMMIT &&
             txn->decided.epoch == request->producer_epoch)
@@ -544,7 +544,7 @@ query_entry(struct txn_entry *e, const struct peer_call_request *request)
 
 /** Searches all entries, which only an orphan makes necessary. Returns like txn_history_find(). */
 static struct bytes
-find_history(const struct txn_coordinator *c, const struct peer_call_request *request)
+find_history(const struct txn_coordinator *c, const struct txn_query_call *request)
 {
     for (const struct txn_entry *e = c->entries; e; e = e->hh.next)
         if (e->txn.producer.id == request->producer_id ||
@@ -556,7 +556,7 @@ find_history(const struct txn_coordinator *c, const struct peer_call_request *re
 
 void
 txn_coordinator_serve_query(
-    struct txn_coordinator *c, struct peer_caller caller, const struct peer_call_request *request)
+    struct txn_coordinator *c, struct peer_caller caller, const struct txn_query_call *request)
 {
     int64_t id = request->producer_id;
     int32_t count = state_log_partition_count(c->deps->state_log);
@@ -567,13 +567,11 @@ txn_coordinator_serve_query(
         e = find_active(c, id + count);
     if (e && rc == 0)
         rc = query_entry(e, request);
-    else if (rc == 0 &&
-             !(request->flags & TXN_FLAG_ABORT)) /* an unusable id may have committed it */
+    else if (rc == 0 && !request->aborts) /* an unusable id may have committed it */
         rc = state_log_has_unusable(c->deps->state_log, STATE_LOG_TRANSACTIONAL_ID, partition);
-    const struct peer_call_response response = {
-        .coordinator_epoch = txn_route_of(c->deps, id).epoch,
+    const struct txn_query_result response = {.coordinator_epoch = txn_route_of(c->deps, id).epoch,
         .is_orphan = rc == 0,
-        .data = rc == 0 ? find_history(c, request) : (struct bytes){0}};
+        .history = rc == 0 ? find_history(c, request) : (struct bytes){0}};
     peer_call_respond(c->deps->calls, caller, rc < 0 ? rc : 0, &response);
 }
 

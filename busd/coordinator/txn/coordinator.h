@@ -116,10 +116,10 @@ void txn_coordinator_check_producers(struct txn_coordinator *coordinator);
 
 /** Serves TXN_CALL_ADMIT. */
 void txn_coordinator_serve_admit(struct txn_coordinator *coordinator, struct peer_caller caller,
-    const struct peer_call_request *request);
+    const struct txn_admit_call *request);
 
 /** Serves TXN_CALL_QUERY. */
 void txn_coordinator_serve_query(struct txn_coordinator *coordinator, struct peer_caller caller,
-    const struct peer_call_request *request);
+    const struct txn_query_call *request);
 
 #endif

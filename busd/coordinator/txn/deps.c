@@ -71,20 +71,6 @@ txn_partition_of_group(const struct txn_deps *deps, const char *group)
     return partition;
 }
 
-struct peer_call_request
-txn_call_request(
-    enum peer_call_type type, const struct txn_partition *partition, struct txn_producer producer)
-{
-    return (struct peer_call_request){.call = (int8_t)type,
-        .group_id = "",
-        .topic_id = partition->topic_id,
-        .partition = partition->index,
-        .user = "",
-        .transactional_id = "",
-        .producer_id = producer.id,
-        .producer_epoch = producer.epoch};
-}
-
 size_t
 txn_bucket_of(int64_t producer_id)
 {

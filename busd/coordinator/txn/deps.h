@@ -1,15 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * What the modules of transactions have in common: the components that they use, and their calls.
- * Each call names a partition, and a transaction by the producer id and epoch of its batches.
+ * kafka.messages describes the calls, from TxnAdmitCall on.
  *
- * - TXN_CALL_ADMIT, from a leader to the coordinator: may the transaction write to the partition?
- *   Also sends TransactionalId, and the User that pays for a registration.
- * - TXN_CALL_QUERY, likewise: is the transaction an orphan, for which no marker will come?
- * - TXN_CALL_MARK, from the coordinator to the leader in LeaderEpoch: appends a marker, and
- *   responds when that is committed. HasNext: a later transaction of the producer is open there.
- * - TXN_CALL_FLUSH, likewise: withdraws TXN_FLAG_LAZY from that call.
- *
- * All that a coordinator sends has its CoordinatorEpoch. Thread: event loop.
+ * Thread: event loop.
  */
 #ifndef COORDINATOR_TXN_DEPS_H
 #define COORDINATOR_TXN_DEPS_H
@@ -30,10 +23,7 @@ enum {
     TXN_PARK_MS = 1000, /* how long a request waits where Kafka has the client back off */
 };
 
-/**
- * The bits of PeerCallRequest.Flags. Whatever a coordinator sends has its history of the partition
- * as Data, and the response to MARK has that of the ended transaction; see history.h.
- */
+/** The options of a leader's questions and markers. Each stands for a boolean of the named call. */
 enum {
     TXN_FLAG_ADD = 1,    /* ADMIT: register the partition if necessary (V2) */
     TXN_FLAG_ABORT = 2,  /* QUERY: abort the transaction if it is undecided */
@@ -88,10 +78,6 @@ bool txn_partition_has_offsets(const struct txn_deps *deps, const struct txn_par
 
 /** Returns the partition of the state log for a group. Its topic id is zero if there is none. */
 struct txn_partition txn_partition_of_group(const struct txn_deps *deps, const char *group);
-
-/** Returns a request with the fields that all calls have. */
-struct peer_call_request txn_call_request(
-    enum peer_call_type type, const struct txn_partition *partition, struct txn_producer producer);
 
 /** Returns the monotonic time in milliseconds. */
 int64_t txn_now_ms(const struct txn_deps *deps);

@@ -51,15 +51,20 @@ start_call(struct marker_sender *s, int32_t node, int32_t leader_epoch)
     int rc = state_log_ready(deps->state_log, s->senders->transactional_id);
     if (rc < 0)
         return rc;
-    struct peer_call_request request =
-        txn_call_request(TXN_CALL_MARK, &s->registration->partition, txn->decided);
-    request.leader_epoch = leader_epoch;
-    request.coordinator_epoch = txn_route_of(deps, txn->decided.id).epoch;
-    request.flags = (int8_t)((txn->state == TXN_PREPARE_COMMIT ? TXN_FLAG_COMMIT : 0) |
-                             (txn->ending != TXN_ENDING_V1 ? TXN_FLAG_RAISE : 0) |
-                             (txn->decision_version == 0 ? TXN_FLAG_LOADED : 0) |
-                             (is_lazy(s->senders) ? TXN_FLAG_LAZY : 0));
-    request.data = txn_history_find(&txn->history, &s->registration->partition);
+
+    const struct txn_partition *partition = &s->registration->partition;
+    const struct call_request request = {.type = TXN_CALL_MARK,
+        .as.txn_mark = {.topic_id = partition->topic_id,
+            .partition = partition->index,
+            .producer_id = txn->decided.id,
+            .producer_epoch = txn->decided.epoch,
+            .leader_epoch = leader_epoch,
+            .coordinator_epoch = txn_route_of(deps, txn->decided.id).epoch,
+            .commits = txn->state == TXN_PREPARE_COMMIT,
+            .raises_epoch = txn->ending != TXN_ENDING_V1,
+            .is_lazy = is_lazy(s->senders),
+            .is_loaded = txn->decision_version == 0,
+            .history = txn_history_find(&txn->history, partition)}};
     return peer_call_start(deps->calls, &s->call, node, &request, &s->task);
 }
 
@@ -80,7 +85,7 @@ static void
 record_history(const struct marker_sender *s)
 {
     struct txn *txn = s->senders->txn;
-    struct txn_history ended = txn_history_decode(s->call.response.data);
+    struct txn_history ended = txn_history_decode(s->call.response.txn_mark.history);
     /* After txn_abandon(), an abort follows this commit. */
     bool commits = txn->state == TXN_PREPARE_COMMIT && txn->ending != TXN_ENDING_FORCED;
     if (!commits)
@@ -97,7 +102,8 @@ run_sender(void *context)
     int64_t now_ms = txn_now_ms(senders->deps);
     int rc = now_ms < s->retry_ms ? PEER_CALL_PENDING : send_marker(s);
     if (rc == 0) {
-        bool has_next = s->call.response.has_next; /* that transaction needs its time-out */
+        bool has_next =
+            s->call.response.txn_mark.has_next; /* that transaction needs its time-out */
         record_history(s);
         txn_on_marker_committed(senders->txn, s->registration, has_next);
         free_sender(s);
@@ -147,8 +153,8 @@ marker_senders_request_flush(struct marker_senders *senders)
         return;
     senders->urgent_version = senders->txn->decision_version;
     for (struct marker_sender *s = senders->list; s; s = s->next) {
-        struct peer_call_request request =
-            txn_call_request(TXN_CALL_FLUSH, &s->registration->partition, senders->txn->decided);
+        const struct call_request request = {
+            .type = TXN_CALL_FLUSH, .as.txn_flush = {.producer_id = senders->txn->decided.id}};
         struct peer_call call = {0};
         /* If this fails, the leader flushes a little later. */
         if (s->call.calls)

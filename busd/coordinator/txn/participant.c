@@ -62,6 +62,29 @@ void_answers(struct txn_question *list, const struct txn_partition *partition, i
     }
 }
 
+static struct call_request
+make_request(const struct txn_question *q, enum peer_call_type type)
+{
+    struct call_request request = {.type = type};
+    if (type == TXN_CALL_ADMIT)
+        request.as.txn_admit = (struct txn_admit_call){.topic_id = q->partition.topic_id,
+            .partition = q->partition.index,
+            .producer_id = q->producer.id,
+            .producer_epoch = q->producer.epoch,
+            .transactional_id = q->transactional_id,
+            .user = q->account,
+            .may_add = q->flags & TXN_FLAG_ADD,
+            .is_open = q->flags & TXN_FLAG_OPEN,
+            .admitted_end = q->admitted_end};
+    else
+        request.as.txn_query = (struct txn_query_call){.topic_id = q->partition.topic_id,
+            .partition = q->partition.index,
+            .producer_id = q->producer.id,
+            .producer_epoch = q->producer.epoch,
+            .aborts = q->flags & TXN_FLAG_ABORT};
+    return request;
+}
+
 /** Starts or checks the call to the coordinator on `node`. Returns like peer_call_check(). */
 static int
 call_coordinator(
@@ -72,24 +95,19 @@ call_coordinator(
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition's leader has changed");
     int rc = 0;
     if (!q->call.calls) {
-        struct peer_call_request request = txn_call_request(type, &q->partition, q->producer);
-        request.flags = (int8_t)q->flags;
-        if (type == TXN_CALL_ADMIT) {
-            request.transactional_id = q->transactional_id;
-            request.user = q->account;
-        }
-        uint8_t data[TXN_HISTORY_BYTES];
-        if (q->admitted_end > 0)
-            request.data =
-                txn_history_encode(&(struct txn_history){.admitted_end = q->admitted_end}, data);
+        const struct call_request request = make_request(q, type);
         q->leader_epoch = info->leader_epoch;
         rc = peer_call_start(deps->calls, &q->call, node, &request, q->task);
     }
     if (rc == 0)
         rc = peer_call_check(&q->call, node);
-    return rc != 0
-               ? rc
-               : txn_check_coordinator(deps, q->producer.id, q->call.response.coordinator_epoch);
+    if (rc != 0)
+        return rc;
+
+    const union call_response *response = &q->call.response;
+    int32_t epoch = type == TXN_CALL_ADMIT ? response->txn_admit.coordinator_epoch
+                                           : response->txn_query.coordinator_epoch;
+    return txn_check_coordinator(deps, q->producer.id, epoch);
 }
 
 /* ---- lost markers ---------------------------------------------------------------------------- */
@@ -199,11 +217,11 @@ admit_v1(struct txn_participant *p, struct txn_question *q, struct cached_log *l
     int rc = request_admission(p->deps, q);
     if (rc != 0)
         return rc;
-    struct txn_history history = txn_history_decode(q->call.response.data);
-    if (open && (q->call.response.is_orphan || has_ended(log, open, &history))) {
+    struct txn_history history = txn_history_decode(q->call.response.txn_admit.history);
+    if (open && (q->call.response.txn_admit.is_orphan || has_ended(log, open, &history))) {
         /* The marker voids this admission, and the next one is that of a first batch. */
-        rc = write_marker(
-            p, (struct peer_caller){0}, &q->partition, q->producer, 0, q->call.response.data);
+        rc = write_marker(p, (struct peer_caller){0}, &q->partition, q->producer, 0,
+            q->call.response.txn_admit.history);
         return rc < 0 ? wait_or_fail(p->deps, q) : TXN_WAIT;
     }
     last->leader_epoch = leader_epoch;
@@ -223,8 +241,8 @@ admit_offsets(struct txn_participant *p, struct txn_question *q)
     int rc = request_admission(p->deps, q);
     if (rc != 0)
         return rc;
-    const struct peer_call_response *response = &q->call.response;
-    q->number = txn_history_decode(response->data).end.offset;
+    const struct txn_admit_result *response = &q->call.response.txn_admit;
+    q->number = txn_history_decode(response->history).end.offset;
     bool has_earlier = response->is_orphan || (pending >= 0 && pending < q->number);
     if (!has_earlier) {
         if ((q->flags & TXN_FLAG_ADD) ||
@@ -234,7 +252,7 @@ admit_offsets(struct txn_participant *p, struct txn_question *q)
         err_set(BUS_ERR_CONCURRENT_TRANSACTIONS, "the previous offsets are still being written");
         return wait_or_fail(p->deps, q);
     }
-    rc = write_marker(p, (struct peer_caller){0}, &q->partition, q->producer, 0, response->data);
+    rc = write_marker(p, (struct peer_caller){0}, &q->partition, q->producer, 0, response->history);
     return rc < 0 ? wait_or_fail(p->deps, q) : TXN_WAIT;
 }
 
@@ -465,8 +483,8 @@ await_commit(void *context)
     uint8_t ended[TXN_HISTORY_BYTES];
     if (w->caller.id != 0)
         peer_call_respond(deps->calls, w->caller, rc,
-            &(struct peer_call_response){
-                .has_next = w->has_next, .data = txn_history_encode(&w->ended, ended)});
+            &(struct txn_mark_result){
+                .has_next = w->has_next, .history = txn_history_encode(&w->ended, ended)});
     free_write(w);
 }
 
@@ -504,9 +522,16 @@ write_marker(struct txn_participant *p, struct peer_caller caller,
     return 0;
 }
 
+static int
+marker_flags(const struct txn_mark_call *request)
+{
+    return (request->commits ? TXN_FLAG_COMMIT : 0) | (request->raises_epoch ? TXN_FLAG_RAISE : 0) |
+           (request->is_lazy ? TXN_FLAG_LAZY : 0) | (request->is_loaded ? TXN_FLAG_LOADED : 0);
+}
+
 void
 txn_participant_serve_mark(
-    struct txn_participant *p, struct peer_caller caller, const struct peer_call_request *request)
+    struct txn_participant *p, struct peer_caller caller, const struct txn_mark_call *request)
 {
     const struct txn_partition partition = {request->topic_id, request->partition};
     const struct txn_producer producer = {request->producer_id, request->producer_epoch};
@@ -517,14 +542,14 @@ txn_participant_serve_mark(
     else if (!info || info->leader_epoch != request->leader_epoch)
         rc = err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition's leader is changing");
     if (rc == 0)
-        rc = write_marker(p, caller, &partition, producer, request->flags, request->data);
+        rc = write_marker(p, caller, &partition, producer, marker_flags(request), request->history);
     if (rc < 0)
         peer_call_respond(p->deps->calls, caller, rc, NULL);
 }
 
 void
 txn_participant_serve_flush(
-    struct txn_participant *p, struct peer_caller caller, const struct peer_call_request *request)
+    struct txn_participant *p, struct peer_caller caller, const struct txn_flush_call *request)
 {
     for (struct marker_write *w = p->writes; w; w = w->next) {
         if (w->marker.producer_id != request->producer_id || w->flush_ms == 0)
@@ -552,11 +577,11 @@ txn_participant_abort_orphan(struct txn_participant *p, struct txn_question *q)
                              : txn_check_image(p->deps);
     if (rc == PEER_CALL_PENDING)
         return TXN_WAIT;
-    if (rc == 0 && has_coordinator && !q->call.response.is_orphan)
+    if (rc == 0 && has_coordinator && !q->call.response.txn_query.is_orphan)
         rc = TXN_NOT_ORPHAN;
     if (rc == 0)
         rc = write_marker(p, (struct peer_caller){0}, &q->partition, q->producer, 0,
-            has_coordinator ? q->call.response.data : (struct bytes){0});
+            has_coordinator ? q->call.response.txn_query.history : (struct bytes){0});
     txn_question_end(q);
     q->retry_ms = txn_now_ms(p->deps) + TXN_RETRY_MS;
     return rc;

@@ -49,7 +49,7 @@ struct txn_question {
     struct txn_question **list, *prev, *next;
     struct peer_call call;
     int32_t leader_epoch; /* when the call started */
-    int64_t admitted_end; /* for a batch of V1, sent as a history in Data */
+    int64_t admitted_end; /* for a batch of V1 */
     int64_t retry_ms, expires_ms;
 };
 
@@ -83,11 +83,11 @@ int txn_participant_abort_orphan(
 
 /** Serves TXN_CALL_MARK (P4, P5). */
 void txn_participant_serve_mark(struct txn_participant *participant, struct peer_caller caller,
-    const struct peer_call_request *request);
+    const struct txn_mark_call *request);
 
 /** Serves TXN_CALL_FLUSH. */
 void txn_participant_serve_flush(struct txn_participant *participant, struct peer_caller caller,
-    const struct peer_call_request *request);
+    const struct txn_flush_call *request);
 
 /** Frees the markers that wait for their commit, without responses. No question may remain. */
 void txn_participant_fini(struct txn_participant *participant);

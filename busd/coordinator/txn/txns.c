@@ -5,23 +5,6 @@
 
 #include <stdlib.h>
 
-void
-txn_component_serve(
-    struct txns *t, struct peer_caller caller, const struct peer_call_request *request)
-{
-    if (request->call == TXN_CALL_ADMIT)
-        txn_coordinator_serve_admit(&t->coordinator, caller, request);
-    else if (request->call == TXN_CALL_QUERY)
-        txn_coordinator_serve_query(&t->coordinator, caller, request);
-    else if (request->call == TXN_CALL_MARK)
-        txn_participant_serve_mark(&t->participant, caller, request);
-    else if (request->call == TXN_CALL_FLUSH)
-        txn_participant_serve_flush(&t->participant, caller, request);
-    else
-        peer_call_respond(
-            t->deps.calls, caller, err_set(BUS_ERR_INVALID_REQUEST, "invalid call"), NULL);
-}
-
 int
 txn_component_new(const struct txn_deps *deps, struct txns **txns)
 {

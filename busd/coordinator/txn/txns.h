@@ -25,8 +25,4 @@ int txn_component_new(const struct txn_deps *deps, struct txns **txns);
 /** Frees `*txns`, which may be NULL, without storing anything. All sessions must have ended. */
 void txn_component_free(struct txns **txns);
 
-/** Serves a call from TXN_CALL_ADMIT on; see peer_call_handler. */
-void txn_component_serve(
-    struct txns *txns, struct peer_caller caller, const struct peer_call_request *request);
-
 #endif

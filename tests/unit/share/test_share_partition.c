@@ -232,16 +232,9 @@ store(struct share_time now)
 static int
 load(struct share_partition *into, struct share_time now)
 {
-    struct buf data = {0};
-    struct share_layers unpacked;
     int32_t epoch;
     share_partition_fini(into);
-    CU_ASSERT_FATAL(share_layers_pack(&layers, &data) == 0);
-    CU_ASSERT_FATAL(
-        share_layers_unpack((struct bytes){data.data, (int32_t)data.length}, &unpacked) == 0);
-    int rc = share_layers_decode(into, now, &unpacked, &epoch);
-    buf_fini(&data);
-    return rc;
+    return share_layers_decode(into, now, &layers, &epoch);
 }
 
 static struct share_time

@@ -25,7 +25,7 @@ static struct observed_queue {
         bool has_loaded, has_stored; /* in this step; the Store follows the Load */
         int32_t leader_epoch;
     } nodes[NODES];
-    struct peer_call_request copy; /* of an earlier Load or Store; its id is 0 if there is none */
+    struct call_request copy; /* of an earlier Load or Store; its type is 0 if there is none */
     struct buf state;
 } observed[SHARE_GROUPS][JOB_TOPICS];
 
@@ -51,34 +51,51 @@ calls_threaten(int32_t node)
 }
 
 static void
-observe(int32_t node, int group, int topic, const struct peer_call_request *request)
+observe_load(struct share_load_call call)
 {
-    struct observed_queue *q = &observed[group][topic];
-    q->nodes[node].has_stored = request->call == SHARE_CALL_STORE;
-    q->nodes[node].has_loaded |= request->call == SHARE_CALL_LOAD;
-    q->nodes[node].leader_epoch = request->leader_epoch;
+    int32_t node = sim_host_current()->node;
+    int group = share_plan_find(call.group_id);
+    struct observed_queue *q = &observed[group][share_topic_index(&call.topic_id)];
+    q->nodes[node].has_loaded = true;
+    q->nodes[node].has_stored = false;
+    q->nodes[node].leader_epoch = call.leader_epoch;
     if (sim_host_current()->is_dying || !random_chance(COPY_PERCENT))
         return;
+
+    call.group_id = share_plans[group].id;
+    call.user = "User:root";
+    q->copy = (struct call_request){.type = SHARE_CALL_LOAD, .as.share_load = call};
+}
+
+static void
+observe_store(struct share_store_call call)
+{
+    int32_t node = sim_host_current()->node;
+    int group = share_plan_find(call.group_id);
+    struct observed_queue *q = &observed[group][share_topic_index(&call.topic_id)];
+    q->nodes[node].has_stored = true;
+    if (sim_host_current()->is_dying || !random_chance(COPY_PERCENT))
+        return;
+
     buf_clear(&q->state);
-    if (request->data.len > 0)
-        buf_put(&q->state, request->data.data, (size_t)request->data.len);
-    q->copy = *request;
-    q->copy.id = -1;
-    q->copy.group_id = share_plans[group].id;
-    q->copy.user = "User:root";
-    q->copy.data.data = q->state.data;
+    buf_put(&q->state, call.layer.data, (size_t)call.layer.len);
+    call.layer.data = q->state.data;
+    call.group_id = share_plans[group].id;
+    call.user = "User:root";
+    q->copy = (struct call_request){.type = SHARE_CALL_STORE, .as.share_store = call};
 }
 
 int
 __wrap_peer_call_start(struct peer_calls *calls, struct peer_call *call, int32_t node,
-    struct peer_call_request *request, struct task *task)
+    const struct call_request *request, struct task *task)
 {
     int rc = __real_peer_call_start(calls, call, node, request, task);
-    if (rc == 0 && request->call == SHARE_CALL_APPEND)
+    if (rc == 0 && request->type == SHARE_CALL_APPEND)
         calls_threaten(node);
-    if (rc == 0 && (request->call == SHARE_CALL_LOAD || request->call == SHARE_CALL_STORE))
-        observe(sim_host_current()->node, share_plan_find(request->group_id),
-            share_topic_index(&request->topic_id), request);
+    if (rc == 0 && request->type == SHARE_CALL_LOAD)
+        observe_load(request->as.share_load);
+    if (rc == 0 && request->type == SHARE_CALL_STORE)
+        observe_store(request->as.share_store);
     return rc;
 }
 
@@ -116,10 +133,16 @@ repeat_call(struct observed_queue *q, int topic)
     int32_t coordinator = sim_partition(OFFSETS_TOPIC)->leader;
     if (coordinator <= 0 || !sim_broker_is_serving(coordinator))
         return;
-    SIM_TRACE("fault: node %d gets a late copy of call %d of %s/%s, serial %" PRId64, coordinator,
-        q->copy.call, q->copy.group_id, sim_topic_name(topic), q->copy.serial);
+    const union call_arguments *copy = &q->copy.as;
+    if (q->copy.type == SHARE_CALL_LOAD)
+        SIM_TRACE("fault: node %d gets a late copy of a Load of %s/%s", coordinator,
+            copy->share_load.group_id, sim_topic_name(topic));
+    else
+        SIM_TRACE("fault: node %d gets a late copy of Store %" PRId64 " of %s/%s", coordinator,
+            copy->share_store.serial, copy->share_store.group_id, sim_topic_name(topic));
+
     struct peer_calls *calls = &sim_broker_enter(coordinator)->calls;
-    calls->serve(calls->context, (struct peer_caller){.id = q->copy.id}, &q->copy);
+    calls->serve(calls->context, (struct peer_caller){.id = -1, .type = q->copy.type}, &q->copy);
     sim_broker_leave();
     int32_t leader = sim_partition(sim_topic_name(topic))->leader;
     if (leader > 0 && leader != coordinator && random_chance(30))
@@ -139,6 +162,6 @@ calls_inject_faults(void)
     }
     int topic = (int)random_below(JOB_TOPICS);
     struct observed_queue *q = &observed[random_below(SHARE_GROUPS)][topic];
-    if (steps_per_copy > 0 && q->copy.id != 0 && random_below(steps_per_copy) == 0)
+    if (steps_per_copy > 0 && q->copy.type != 0 && random_below(steps_per_copy) == 0)
         repeat_call(q, topic);
 }
