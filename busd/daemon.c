@@ -26,6 +26,7 @@
 #include "network/server.h"
 #include "network/tcp_listener.h"
 #include "network/unix_listener.h"
+#include "partition/checkpoint_store.h"
 #include "partition/idle_scan.h"
 #include "runtime/clock_source.h"
 #include "runtime/loop.h"
@@ -120,33 +121,15 @@ load_checkpoint(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t
     struct log_checkpoint *checkpoint)
 {
     struct daemon *d = context;
-    int rc = metastore_checkpoint_load(
-        d->metastore, topic_id, partition, checkpoint, sizeof *checkpoint);
-    return rc == METASTORE_CHECKPOINT_NONE ? CHECKPOINT_NONE : rc;
+    return checkpoint_store_load(d->metastore, topic_id, partition, checkpoint);
 }
-
-enum { CHECKPOINTS_PER_TXN = 256 };
 
 static int
 save_checkpoints(void *context, const struct log_checkpoint *checkpoints, size_t count)
 {
     struct daemon *d = context;
-    struct metastore_checkpoint entries[CHECKPOINTS_PER_TXN];
     clock_monitor_record_write(&d->clock_monitor);
-    int rc = 0;
-    while (rc == 0 && count > 0) {
-        size_t n = count < CHECKPOINTS_PER_TXN ? count : CHECKPOINTS_PER_TXN;
-        for (size_t i = 0; i < n; i++) {
-            entries[i] = (struct metastore_checkpoint){.bytes = &checkpoints[i],
-                .byte_count = sizeof checkpoints[i],
-                .partition = checkpoints[i].partition};
-            memcpy(entries[i].topic_id, checkpoints[i].topic_id, sizeof entries[i].topic_id);
-        }
-        rc = metastore_checkpoints_save(d->metastore, entries, n);
-        checkpoints += n;
-        count -= n;
-    }
-    return rc;
+    return checkpoint_store_save(d->metastore, checkpoints, count);
 }
 
 static int
@@ -261,7 +244,13 @@ start_metastore(struct daemon *d)
     /* The default follows the memory, but the file may have grown while busd had more of it. */
     if (!settings_is_set(&d->config->settings, BROKER_METADATA_MAP_BYTES))
         options.map_bytes = DEFAULT_MAP_BYTES;
-    return metastore_open(&options, &d->metastore);
+
+    int rc = metastore_open(&options, &d->metastore);
+    if (rc == 0)
+        rc = checkpoint_store_check_versions(d->metastore);
+    if (rc < 0)
+        metastore_close(&d->metastore);
+    return rc;
 }
 
 static void

@@ -111,6 +111,8 @@ libbusd_la_SOURCES += \
 	busd/storage/segment/range_set.h \
 	busd/storage/segment/space.c \
 	busd/storage/segment/space.h \
+	busd/storage/segment/stored_file.c \
+	busd/storage/segment/stored_file.h \
 	busd/storage/shm/grants.c \
 	busd/storage/shm/grants.h \
 	busd/storage/shm/reclaim.c \
@@ -362,6 +364,8 @@ libbusd_la_SOURCES += \
 	busd/partition/append_watcher.h \
 	busd/partition/data_loss.c \
 	busd/partition/data_loss.h \
+	busd/partition/checkpoint_store.c \
+	busd/partition/checkpoint_store.h \
 	busd/partition/idle_scan.c \
 	busd/partition/idle_scan.h \
 	busd/partition/aborted_list.c \

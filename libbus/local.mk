@@ -152,6 +152,8 @@ libprotocol_la_SOURCES = \
 	libbus/protocol/schema.h \
 	libbus/protocol/retain.h \
 	libbus/protocol/share.h \
+	libbus/protocol/stored.c \
+	libbus/protocol/stored.h \
 	libbus/protocol/uvarint.h \
 	libbus/protocol/wire.c \
 	libbus/protocol/wire.h \

@@ -3,6 +3,7 @@
  */
 #include "metastore/metastore.h"
 
+#include "base/buf.h"
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
@@ -307,8 +308,8 @@ checkpoint_key(uint8_t key[CHECKPOINT_KEY_BYTES], const uint8_t topic_id[16], in
 }
 
 int
-metastore_checkpoint_load(struct metastore *metastore, const uint8_t topic_id[16],
-    int32_t partition, void *bytes, size_t byte_count)
+metastore_checkpoint_load(
+    struct metastore *metastore, const uint8_t topic_id[16], int32_t partition, struct buf *out)
 {
     MDB_txn *txn;
     int rc = env_begin(&metastore->env, false, &txn);
@@ -318,18 +319,20 @@ metastore_checkpoint_load(struct metastore *metastore, const uint8_t topic_id[16
     checkpoint_key(key, topic_id, partition);
     struct metastore_entry entry = {.key = key, .key_bytes = sizeof key};
     rc = env_get(&metastore->env, txn, TABLE_CHECKPOINTS, &entry);
-    if (rc == ENV_FOUND && entry.value_bytes == byte_count) {
-        memcpy(bytes, entry.value, entry.value_bytes);
-    } else if (rc == ENV_FOUND || rc == -BUS_ERR_CORRUPT_MESSAGE) {
-        trace(TRACE_WARNING,
-            "the checkpoint of partition %" PRId32 " is corrupt; its log will be scanned",
-            partition);
-        rc = METASTORE_CHECKPOINT_NONE;
-    } else if (rc == ENV_NONE) {
-        rc = METASTORE_CHECKPOINT_NONE;
-    }
+    if (rc == ENV_FOUND)
+        buf_put(out, entry.value, entry.value_bytes);
     env_end_read(&metastore->env, txn);
-    return rc;
+
+    if (rc == ENV_NONE)
+        return METASTORE_CHECKPOINT_NONE;
+    return buf_failed(out) ? err_no_memory() : rc;
+}
+
+int
+metastore_each_checkpoint(struct metastore *metastore,
+    int (*each)(void *context, const struct metastore_entry *entry), void *context)
+{
+    return env_each(&metastore->env, TABLE_CHECKPOINTS, each, context);
 }
 
 int

@@ -108,12 +108,15 @@ struct metastore_checkpoint {
 enum { METASTORE_CHECKPOINT_NONE = 1 };
 
 /**
- * Copies the checkpoint of a partition, which must be exactly `byte_count` long, into `bytes`.
- * Returns 0, METASTORE_CHECKPOINT_NONE if there is none, or an error. A checkpoint with a wrong CRC
- * or size is logged and treated as missing, so the log will be scanned. Thread: any.
+ * Appends the checkpoint of a partition to `out`. Returns 0, METASTORE_CHECKPOINT_NONE if there is
+ * none, CORRUPT_MESSAGE for a wrong CRC, or another error. Thread: any.
  */
-int metastore_checkpoint_load(struct metastore *metastore, const uint8_t topic_id[16],
-    int32_t partition, void *bytes, size_t byte_count);
+int metastore_checkpoint_load(
+    struct metastore *metastore, const uint8_t topic_id[16], int32_t partition, struct buf *out);
+
+/** Calls `each` for every checkpoint, like metastore_each_entry(). */
+int metastore_each_checkpoint(struct metastore *metastore,
+    int (*each)(void *context, const struct metastore_entry *entry), void *context);
 
 /**
  * Stores or deletes checkpoints in one durable transaction. Fails like metastore_commit(). Thread:

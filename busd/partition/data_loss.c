@@ -5,7 +5,6 @@
 
 #include "base/bytes.h"
 #include "base/err.h"
-#include "base/file.h"
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
@@ -13,6 +12,8 @@
 #include "metrics/metrics.h"
 #include "partition/log_cache.h"
 #include "partition/loss_marks.h"
+#include "protocol/messages.h"
+#include "storage/segment/stored_file.h"
 
 #include <errno.h>
 #include <limits.h>
@@ -74,16 +75,59 @@ static int
 read_file(const struct log_cache *cache, struct buf *rows)
 {
     char path[PATH_MAX];
-    FILE *file = fopen(path_of(cache, path), "re");
-    if (!file)
-        return errno == ENOENT ? 0 : err_sys(errno, "cannot open %s", path);
-    int64_t now = data_loss_now_ms(cache);
-    for (struct row row; fread(&row, sizeof row, 1, file) == 1;)
-        if (is_current(cache, &row, now))
+    struct stored_losses stored;
+    struct arena arena;
+    arena_init(&arena, STORED_FILE_ARENA_BYTES);
+    int rc = stored_file_read(path_of(cache, path), &stored_losses_schema, &stored, &arena);
+
+    for (int32_t i = 0; rc == 0 && i < stored.rows_count; i++) {
+        const struct stored_losses_row *from = &stored.rows[i];
+        struct row row = {.topic_id = from->topic_id, .cause = (uint8_t)from->cause};
+        bytes_put_i32(row.partition, from->partition);
+        bytes_put_i64(row.time_ms, from->time_ms);
+        if (is_current(cache, &row, data_loss_now_ms(cache)))
             buf_put(rows, &row, sizeof row);
-    int rc = ferror(file) ? err_sys(errno, "cannot read %s", path) : 0;
-    fclose(file);
+    }
+    arena_fini(&arena);
+
+    /* The file is not flushed, so a power loss may have left it incomplete. */
+    return rc == -BUS_ERR_RESOURCE_NOT_FOUND || rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
+}
+
+static int
+write_file(const struct log_cache *cache, const struct buf *rows)
+{
+    const struct row *from = (const struct row *)rows->data;
+    size_t count = rows->length / sizeof *from;
+    struct stored_losses stored = {
+        .rows = calloc(count + 1, sizeof *stored.rows), .rows_count = (int32_t)count};
+    if (!stored.rows)
+        return err_no_memory();
+
+    for (size_t i = 0; i < count; i++)
+        stored.rows[i] = (struct stored_losses_row){.topic_id = from[i].topic_id,
+            .partition = bytes_get_i32(from[i].partition),
+            .cause = (int8_t)from[i].cause,
+            .time_ms = bytes_get_i64(from[i].time_ms)};
+
+    char path[PATH_MAX];
+    int rc = stored_file_write(path_of(cache, path), &stored_losses_schema, 0, &stored);
+    free(stored.rows);
     return rc;
+}
+
+/** Returns DATA_VERSION if a newer busd has written the file, and otherwise 0. */
+static int
+check_file_version(const struct log_cache *cache)
+{
+    const struct controller *controller = cache->losses.controller;
+    if (!controller || !controller->metastore) /* network tests have no storage */
+        return 0;
+
+    struct buf rows = {0};
+    int rc = read_file(cache, &rows);
+    buf_fini(&rows);
+    return rc == -BUS_ERR_DATA_VERSION ? rc : 0;
 }
 
 static int
@@ -121,7 +165,6 @@ static void
 save_locked(struct log_cache *cache)
 {
     struct buf stored = {0}, *rows = &cache->losses.unsaved;
-    char path[PATH_MAX];
     if (rows->length == 0)
         return;
     /* A file that cannot be opened now, as for lack of descriptors, may have other losses. */
@@ -131,7 +174,7 @@ save_locked(struct log_cache *cache)
     bool has_changed = rows->length != stored.length ||
                        (rows->length > 0 && memcmp(rows->data, stored.data, rows->length) != 0);
     if (rc == 0 && has_changed)
-        rc = file_replace(path_of(cache, path), rows->data, rows->length, FILE_SYNC_NONE);
+        rc = write_file(cache, rows);
     if (rc < 0)
         trace(TRACE_ERROR, "after a restart, health will not report a loss: %s", err_text());
     else
@@ -163,6 +206,8 @@ data_loss_init(struct log_cache *cache)
     if (cache->manager) /* network tests have no storage */
         log_manager_set_loss_handler(cache->manager, on_storage_loss, cache);
     int rc = task_init(&cache->losses.save_task, cache->tasks, TASK_SYSTEM, save, cache);
+    if (rc == 0)
+        rc = check_file_version(cache);
     return rc < 0 ? rc : loss_marks_init(cache);
 }
 

@@ -1,18 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The marks of losses, as a sorted array of the rows of their file; see shmbus-format(7).
+ * The marks of losses, as a sorted array. shmbus-format(7) describes their file.
  */
 #include "partition/loss_marks.h"
 
 #include "base/bytes.h"
 #include "base/err.h"
-#include "base/file.h"
 #include "base/math.h"
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
 #include "metastore/metastore.h"
 #include "partition/log_cache.h"
+#include "protocol/messages.h"
 #include "record/crc32c.h"
+#include "storage/segment/stored_file.h"
 
 #include <limits.h>
 #include <stddef.h>
@@ -93,6 +94,30 @@ insert_row(struct loss_marks *marks, const struct row *row)
 }
 
 static int
+write_file(const struct loss_marks *marks)
+{
+    struct stored_loss_marks stored = {
+        .rows = calloc(marks->count + 1, sizeof *stored.rows), .rows_count = (int32_t)marks->count};
+    if (!stored.rows)
+        return err_no_memory();
+
+    for (size_t i = 0; i < marks->count; i++) {
+        const struct row *from = &marks->rows[i];
+        stored.rows[i] = (struct stored_loss_marks_row){.topic_id = from->topic_id,
+            .partition = bytes_get_i32(from->partition),
+            .kind = (int8_t)from->kind,
+            .group_hash = bytes_get_i32(from->group_hash),
+            .mark = bytes_get_i64(from->mark),
+            .time_ms = bytes_get_i64(from->time_ms),
+            .is_acknowledged = from->is_acknowledged};
+    }
+
+    int rc = stored_file_write(marks->path, &stored_loss_marks_schema, 0, &stored);
+    free(stored.rows);
+    return rc;
+}
+
+static int
 save_rows(struct log_cache *cache)
 {
     struct loss_marks *marks = cache->losses.marks;
@@ -105,7 +130,7 @@ save_rows(struct log_cache *cache)
             marks->rows[kept++] = marks->rows[i];
     marks->count = kept;
 
-    int rc = file_replace(marks->path, marks->rows, kept * sizeof *marks->rows, FILE_SYNC_NONE);
+    int rc = write_file(marks);
     marks->has_changed = rc < 0;
     return rc;
 }
@@ -117,17 +142,30 @@ run_save_task(void *cache)
         trace(TRACE_WARNING, "after a restart, health may repeat an old report: %s", err_text());
 }
 
-static void
+/** Returns 0 or DATA_VERSION. After any other failure, health only repeats old reports. */
+static int
 load_rows(struct loss_marks *marks, const char *dir)
 {
+    struct stored_loss_marks stored;
+    struct arena arena;
+    arena_init(&arena, STORED_FILE_ARENA_BYTES);
     snprintf(marks->path, sizeof marks->path, "%s/loss-marks", dir);
-    FILE *file = fopen(marks->path, "re");
-    if (!file)
-        return;
+    int rc = stored_file_read(marks->path, &stored_loss_marks_schema, &stored, &arena);
 
-    for (struct row row; marks->count < ROWS_MAX && fread(&row, sizeof row, 1, file) == 1;)
+    for (int32_t i = 0; rc == 0 && i < min_i32(stored.rows_count, ROWS_MAX); i++) {
+        const struct stored_loss_marks_row *from = &stored.rows[i];
+        struct row row = {.topic_id = from->topic_id,
+            .kind = (uint8_t)from->kind,
+            .is_acknowledged = from->is_acknowledged};
+        bytes_put_i32(row.partition, from->partition);
+        bytes_put_i32(row.group_hash, from->group_hash);
+        bytes_put_i64(row.mark, from->mark);
+        bytes_put_i64(row.time_ms, from->time_ms);
         insert_row(marks, &row);
-    fclose(file);
+    }
+
+    arena_fini(&arena);
+    return rc == -BUS_ERR_DATA_VERSION ? rc : 0;
 }
 
 int
@@ -138,9 +176,10 @@ loss_marks_init(struct log_cache *cache)
         return err_no_memory();
 
     const struct controller *controller = cache->losses.controller;
-    if (controller && controller->metastore) /* network tests have no storage */
-        load_rows(marks, metastore_dir(controller->metastore));
-    return task_init(&marks->save_task, cache->tasks, TASK_SYSTEM, run_save_task, cache);
+    int rc = task_init(&marks->save_task, cache->tasks, TASK_SYSTEM, run_save_task, cache);
+    if (rc == 0 && controller && controller->metastore) /* network tests have no storage */
+        rc = load_rows(marks, metastore_dir(controller->metastore));
+    return rc;
 }
 
 void

@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/list.h"
+#include "protocol/stored.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -426,6 +427,9 @@ unpack_producer(
 int
 producer_state_unpack(struct producer_state *state, const uint8_t *bytes, size_t n, int64_t now_ms)
 {
+    if (n > 0 && bytes[0] > FORMAT_VERSION)
+        return stored_fail_too_new("the snapshot of the producers", bytes[0], FORMAT_VERSION);
+
     const uint8_t *at = bytes + HEADER_BYTES;
     const uint8_t *end = bytes + n;
     bool valid = n >= HEADER_BYTES && bytes[0] == FORMAT_VERSION;

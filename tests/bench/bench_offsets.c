@@ -14,6 +14,7 @@
 #include "coordinator/offsets/offsets.h"
 #include "lib/offsets_count.h"
 #include "metastore/metastore.h"
+#include "partition/checkpoint_store.h"
 #include "partition/log_cache.h"
 #include "runtime/clock_source.h"
 #include "runtime/worker.h"
@@ -68,24 +69,14 @@ load_checkpoint(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t
     struct log_checkpoint *checkpoint)
 {
     struct bench *b = context;
-    int rc = metastore_checkpoint_load(
-        b->metastore, topic_id, partition, checkpoint, sizeof *checkpoint);
-    return rc == METASTORE_CHECKPOINT_NONE ? CHECKPOINT_NONE : rc;
+    return checkpoint_store_load(b->metastore, topic_id, partition, checkpoint);
 }
 
 static int
 save_checkpoints(void *context, const struct log_checkpoint *checkpoints, size_t count)
 {
     struct bench *b = context;
-    int rc = 0;
-    for (size_t i = 0; i < count && rc == 0; i++) {
-        struct metastore_checkpoint entry = {.bytes = &checkpoints[i],
-            .byte_count = sizeof checkpoints[i],
-            .partition = checkpoints[i].partition};
-        memcpy(entry.topic_id, checkpoints[i].topic_id, sizeof entry.topic_id);
-        rc = metastore_checkpoints_save(b->metastore, &entry, 1);
-    }
-    return rc;
+    return checkpoint_store_save(b->metastore, checkpoints, count);
 }
 
 static int

@@ -221,14 +221,26 @@ def state_entry(key, f):
     raise CorruptError(f"invalid key {key.hex()}")
 
 
-def checkpoint(data):
-    names = ("topic", "partition", "generation", "base", "position", "durable", "start")
-    names += ("high_watermark", "truncate", "boot", "flags", "sequence")
-    names += ("clock", "arrival_count")
-    expect(len(data) == 488, "wrong checkpoint size")
-    row = dict(zip(names, struct.unpack_from("=16siIqqqqqq16sIIII", data)))
-    row["arrivals"] = list(struct.iter_unpack("=qq", data[104:]))[: row["arrival_count"]]
+def stored(data, read):
+    """Parses a stored message."""
+    f = FlexibleFields(data)
+    expect(f.number("h") == 0, "unknown version")
+    row = read(f)
+    f.tags()
+    f.end()
     return row
+
+
+def arrival(f):
+    return (f.number("q"), f.number("q"), f.tags())[:2]
+
+
+def checkpoint(f):
+    row = {"topic": f.uuid(), "partition": f.number("i"), "generation": f.number("I")}
+    names = ("base", "position", "durable", "start", "high_watermark", "truncate")
+    row.update({name: f.number("q") for name in names}, boot=f.uuid())
+    row.update({name: f.number("I") for name in ("flags", "sequence", "clock")})
+    return {**row, "arrivals": f.array("i", lambda: arrival(f))}
 
 
 def pending_deletion(f):
@@ -280,15 +292,15 @@ def offsets_entry(key, f):
     if kind == b"1":
         return {"topic": f.uuid(), "end": f.number("q")}
     if kind == b"2":
-        return {"topic": f.uuid(), "name": f.rest().decode()}
+        return {"topic": f.uuid(), "name": f.text()}
     if kind == b"3":
-        row = {"since": f.number("q"), "name": f.take(f.number("I")).decode()}
-        metadata = f.rest()
+        row = {"since": f.number("q"), "name": f.text()}
+        metadata = f.take(f.length("i"))
         return {**row, "metadata": parse_all(metadata, group_metadata) if metadata else None}
     expect(kind == b"4", f"invalid key {key.hex()}")
     row = {"offset": f.number("q"), "leader epoch": f.number("i")}
     row.update({name: f.number("q") for name in ("committed", "age", "retention")})
-    return {**row, "read epoch": f.number("i"), "metadata": f.rest().decode()}
+    return {**row, "read epoch": f.number("i"), "metadata": f.text()}
 
 
 def producer(f):
@@ -319,9 +331,9 @@ class Metadata:
         decode = {
             "identity": lambda _, data: parse_all(data, identity),
             "rows": lambda key, data: parse_all(data, lambda f: state_entry(key, f)),
-            "checkpoints": lambda _, data: checkpoint(data),
+            "checkpoints": lambda _, data: stored(data, checkpoint),
             "removals": lambda _, data: parse_all(data, pending_deletion),
-            "offsets": lambda key, data: parse_all(data, lambda f: offsets_entry(key, f)),
+            "offsets": lambda key, data: stored(data, lambda f: offsets_entry(key, f)),
             "producers": lambda _, data: parse_all(data, producers),
         }
         expect(set(self.raw) == set(decode), f"unexpected tables {sorted(self.raw)}")

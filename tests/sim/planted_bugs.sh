@@ -198,7 +198,7 @@ plant "return a committed offset that the log has lost" busd/api/group/committed
     'position->offset = end.end_offset;' '' \
     'the group skips'
 plant "forget the epoch in which a committed offset was read" busd/coordinator/offsets/node.c \
-    'bytes_put_i32(at + 36, entry->read_epoch);' 'bytes_put_i32(at + 36, 0);' \
+    '.read_epoch = entry->read_epoch,' '.read_epoch = 0,' \
     'the group reads offset'
 plant "ignore the leader epoch of a commit" busd/coordinator/offsets/record.c \
     'item->leader_epoch >= 0 && item->leader_epoch < current' 'false' \

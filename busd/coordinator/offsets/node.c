@@ -11,14 +11,11 @@
 #include "coordinator/offsets/cache.h"
 #include "coordinator/offsets/offsets_internal.h"
 #include "metastore/metastore.h"
+#include "protocol/messages.h"
 
 #include <string.h>
 
-enum {
-    ID_BYTES = 16,
-    ENTRY_KEY_BYTES = 1 + 4 + 4 + 4,
-    ENTRY_BYTES = 8 + 4 + 8 + 8 + 8 + 4, /* excluding the metadata string */
-};
+enum { ENTRY_KEY_BYTES = 1 + 4 + 4 + 4 };
 
 /* ---- saving ---------------------------------------------------------------------------------- */
 
@@ -37,46 +34,39 @@ offsets_node_key(const struct snapshot_node *node)
     return key;
 }
 
+static struct bytes
+bytes_of(const char *text)
+{
+    return (struct bytes){(const uint8_t *)text, text ? (int32_t)strlen(text) : 0};
+}
+
 static void
 put_topic(struct buf *out, const struct offsets_topic *topic)
 {
-    size_t n = strlen(topic->name);
-    uint8_t *at = buf_extend(out, ID_BYTES + n);
-    if (!at)
-        return;
-    memcpy(at, topic->id.b, ID_BYTES);
-    memcpy(at + ID_BYTES, topic->name, n);
+    const struct stored_topic value = {.topic_id = topic->id, .name = bytes_of(topic->name)};
+    snapshot_value_encode(&stored_topic_schema, &value, out);
 }
 
 static void
 put_group(struct buf *out, const struct offsets_group *group)
 {
-    size_t n = strlen(group->name);
-    uint8_t *at = buf_extend(out, 8 + 4 + n + group->metadata_bytes);
-    if (!at)
-        return;
-    bytes_put_i64(at, group->metadata_uptime_ms);
-    bytes_put_u32(at + 8, (uint32_t)n);
-    memcpy(at + 12, group->name, n);
-    if (group->metadata_bytes > 0)
-        memcpy(at + 12 + n, group->metadata, group->metadata_bytes);
+    const struct stored_group value = {.uptime_ms = group->metadata_uptime_ms,
+        .name = bytes_of(group->name),
+        .metadata = {group->metadata, (int32_t)group->metadata_bytes}};
+    snapshot_value_encode(&stored_group_schema, &value, out);
 }
 
 static void
 put_entry(struct buf *out, const struct offsets_entry *entry)
 {
-    size_t n = entry->metadata ? strlen(entry->metadata) : 0;
-    uint8_t *at = buf_extend(out, ENTRY_BYTES + n);
-    if (!at)
-        return;
-    bytes_put_i64(at, entry->offset);
-    bytes_put_i32(at + 8, entry->leader_epoch);
-    bytes_put_i64(at + 12, entry->commit_ms);
-    bytes_put_i64(at + 20, entry->uptime_ms);
-    bytes_put_i64(at + 28, entry->retention_ms);
-    bytes_put_i32(at + 36, entry->read_epoch);
-    if (n > 0)
-        memcpy(at + ENTRY_BYTES, entry->metadata, n);
+    const struct stored_offset value = {.offset = entry->offset,
+        .leader_epoch = entry->leader_epoch,
+        .commit_ms = entry->commit_ms,
+        .uptime_ms = entry->uptime_ms,
+        .retention_ms = entry->retention_ms,
+        .read_epoch = entry->read_epoch,
+        .metadata = bytes_of(entry->metadata)};
+    snapshot_value_encode(&stored_offset_schema, &value, out);
 }
 
 void
@@ -126,10 +116,10 @@ find_node(struct snapshot_node *const *list, size_t count, uint32_t number)
 
 /** Returns a NUL-terminated copy, valid until the next call, or NULL if out of memory. */
 static const char *
-text_of(struct offsets *o, const uint8_t *bytes, size_t n)
+text_of(struct offsets *o, struct bytes text)
 {
     buf_clear(&o->scratch);
-    buf_put(&o->scratch, bytes, n);
+    buf_put(&o->scratch, text.data, (size_t)text.len);
     buf_put(&o->scratch, "", 1);
     return buf_failed(&o->scratch) ? NULL : (const char *)o->scratch.data;
 }
@@ -145,14 +135,16 @@ static int
 load_topic(struct offsets *o, const struct metastore_entry *stored)
 {
     struct offsets_loader *loader = &o->loader;
-    const uint8_t *value = stored->value;
-    if (stored->value_bytes <= ID_BYTES)
+    struct stored_topic value;
+    int rc = snapshot_value_decode(&stored_topic_schema, stored, &value);
+    if (rc < 0)
+        return rc;
+    if (value.name.len == 0)
         return snapshot_fail_malformed(stored);
-    struct uuid id;
-    memcpy(id.b, value, ID_BYTES);
-    const char *name = text_of(o, value + ID_BYTES, stored->value_bytes - ID_BYTES);
+
+    const char *name = text_of(o, value.name);
     uint32_t number = bytes_get_u32((const uint8_t *)stored->key + 1);
-    struct offsets_topic *topic = name ? offsets_topic_add(o, name, &id, number) : NULL;
+    struct offsets_topic *topic = name ? offsets_topic_add(o, name, &value.topic_id, number) : NULL;
     if (!topic)
         return err_no_memory();
     snapshot_mark_loaded(o->log, &topic->node);
@@ -165,11 +157,12 @@ static int
 load_group(struct offsets *o, const struct metastore_entry *stored)
 {
     struct offsets_loader *loader = &o->loader;
-    const uint8_t *value = stored->value;
-    if (stored->value_bytes < 12 || bytes_get_u32(value + 8) > stored->value_bytes - 12)
-        return snapshot_fail_malformed(stored);
-    size_t name_bytes = bytes_get_u32(value + 8);
-    const char *name = text_of(o, value + 12, name_bytes);
+    struct stored_group value;
+    int rc = snapshot_value_decode(&stored_group_schema, stored, &value);
+    if (rc < 0)
+        return rc;
+
+    const char *name = text_of(o, value.name);
     if (name && offsets_group_find(o, name))
         return snapshot_fail_malformed(stored);
     struct offsets_group *group = name ? offsets_group_get(o, name) : NULL;
@@ -177,12 +170,11 @@ load_group(struct offsets *o, const struct metastore_entry *stored)
         return err_no_memory();
     group->number = bytes_get_u32((const uint8_t *)stored->key + 1);
     reserve_number(o, group->number);
-    size_t metadata_bytes = stored->value_bytes - 12 - name_bytes;
-    group->metadata_uptime_ms = bytes_get_i64(value);
-    int rc = 0;
-    if (metadata_bytes > 0)
+
+    group->metadata_uptime_ms = value.uptime_ms;
+    if (value.metadata.len > 0)
         rc = offsets_group_set_metadata(
-            o, group, value + 12 + name_bytes, metadata_bytes, bytes_get_i64(value));
+            o, group, value.metadata.data, (size_t)value.metadata.len, value.uptime_ms);
     snapshot_mark_loaded(o->log, &group->node);
     return rc < 0 ? rc
                   : append_node(&loader->groups, &loader->group_count, &loader->group_capacity,
@@ -190,18 +182,17 @@ load_group(struct offsets *o, const struct metastore_entry *stored)
 }
 
 static int
-fill_entry(struct offsets *o, struct offsets_entry *entry, const struct metastore_entry *stored)
+fill_entry(struct offsets *o, struct offsets_entry *entry, const struct stored_offset *value)
 {
-    const uint8_t *value = stored->value;
-    size_t n = stored->value_bytes - ENTRY_BYTES;
     snapshot_mark_loaded(o->log, &entry->node);
-    entry->offset = bytes_get_i64(value);
-    entry->leader_epoch = bytes_get_i32(value + 8);
-    entry->commit_ms = bytes_get_i64(value + 12);
-    entry->uptime_ms = bytes_get_i64(value + 20);
-    entry->retention_ms = bytes_get_i64(value + 28);
-    entry->read_epoch = (int32_t)max_i64(bytes_get_i32(value + 36), 0);
-    return offsets_entry_set_metadata(o, entry, (const char *)value + ENTRY_BYTES, n);
+    entry->offset = value->offset;
+    entry->leader_epoch = value->leader_epoch;
+    entry->commit_ms = value->commit_ms;
+    entry->uptime_ms = value->uptime_ms;
+    entry->retention_ms = value->retention_ms;
+    entry->read_epoch = (int32_t)max_i64(value->read_epoch, 0);
+    return offsets_entry_set_metadata(
+        o, entry, (const char *)value->metadata.data, (size_t)value->metadata.len);
 }
 
 static int
@@ -209,8 +200,13 @@ load_entry(struct offsets *o, const struct metastore_entry *stored)
 {
     struct offsets_loader *loader = &o->loader;
     const uint8_t *key = stored->key;
-    if (stored->key_bytes != ENTRY_KEY_BYTES || stored->value_bytes < ENTRY_BYTES)
+    struct stored_offset value;
+    int rc = snapshot_value_decode(&stored_offset_schema, stored, &value);
+    if (rc < 0)
+        return rc;
+    if (stored->key_bytes != ENTRY_KEY_BYTES)
         return snapshot_fail_malformed(stored);
+
     struct snapshot_node *group =
         find_node(loader->groups, loader->group_count, bytes_get_u32(key + 1));
     struct snapshot_node *topic =
@@ -219,7 +215,7 @@ load_entry(struct offsets *o, const struct metastore_entry *stored)
         return snapshot_fail_malformed(stored);
     struct offsets_entry *entry = offsets_entry_get(
         o, (struct offsets_group *)group, (struct offsets_topic *)topic, bytes_get_i32(key + 9));
-    return entry ? fill_entry(o, entry, stored) : -BUS_ERR_NO_MEMORY;
+    return entry ? fill_entry(o, entry, &value) : -BUS_ERR_NO_MEMORY;
 }
 
 int

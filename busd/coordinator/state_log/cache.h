@@ -7,6 +7,7 @@
 #define COORDINATOR_STATE_LOG_CACHE_H
 
 #include "coordinator/state_log/job.h"
+#include "protocol/schema.h"
 
 struct fair_share;
 struct metadata_delta;
@@ -51,6 +52,13 @@ void snapshot_mark_loaded(struct state_log *log, struct snapshot_node *node);
 /** Schedules a node's key to be deleted from the snapshot. Call it before freeing the node. */
 void snapshot_mark_deleted(struct state_log *log, struct snapshot_node *node);
 
+/** Appends the value of a node. The caller checks buf_failed(). */
+void snapshot_value_encode(const struct schema *schema, const void *value, struct buf *out);
+
+/** Decodes the value of a node, which has no string and no array. Fails like stored_decode(). */
+int snapshot_value_decode(
+    const struct schema *schema, const struct metastore_entry *stored, void *value);
+
 /** Sets the error for a key or a value that cannot be loaded, and returns CORRUPT_MESSAGE. */
 int snapshot_fail_malformed(const struct metastore_entry *stored);
 
@@ -71,7 +79,7 @@ struct state_log_cache_ops {
     struct snapshot_key (*key_of)(const struct snapshot_node *node);
     /** Appends the value of a node, which must not be empty. The caller checks buf_failed(). */
     void (*pack)(const struct snapshot_node *node, struct buf *out);
-    /** Loads a node from the snapshot, in key order. Returns 0, NO_MEMORY or CORRUPT_MESSAGE. */
+    /** Loads a node from the snapshot, in key order. Fails like stored_decode(). */
     int (*unpack)(void *context, const struct metastore_entry *stored);
     /** Called when a partition has become ready. */
     void (*on_ready)(void *context);

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The cache of entries. In the snapshot, an entry is `~uptime:i64 key length:u32 key value`. The
- * complement is negative, which distinguishes it from an older entry that begins with the length.
+ * The cache of entries. In the snapshot, an entry is a StoredEntry.
  */
 #include "coordinator/state_log/entry.h"
 
@@ -12,14 +11,13 @@
 #include "coordinator/state_log/cost.h"
 #include "metastore/metastore.h"
 #include "protocol/arena.h"
+#include "protocol/messages.h"
 
 #include <stdlib.h>
 #include <string.h>
 
 enum {
     KEY_HEAD_BYTES = 2 + 2, /* the type and the length of the name */
-    PACKED_HEAD_BYTES = 4,
-    UPTIME_BYTES = 8,
     SNAPSHOT_KEY_BYTES = 1 + 8,
     SUMMARY_ARENA_BYTES_MAX = 64 << 20,
 };
@@ -194,46 +192,35 @@ state_log_entry_snapshot_key(const struct state_log_entry *entry)
 void
 state_log_entry_pack(const struct state_log_entry *entry, struct buf *out)
 {
-    uint8_t head[UPTIME_BYTES + PACKED_HEAD_BYTES];
-    bytes_put_i64(head, ~entry->uptime_ms);
-    bytes_put_i32(head + UPTIME_BYTES, entry->encoded_key.len);
-    buf_put(out, head, sizeof head);
-    buf_put(out, entry->encoded_key.data, (size_t)entry->encoded_key.len);
-    buf_put(out, entry->value.data, (size_t)entry->value.len);
+    const struct stored_entry value = {
+        .uptime_ms = entry->uptime_ms, .key = entry->encoded_key, .value = entry->value};
+    snapshot_value_encode(&stored_entry_schema, &value, out);
 }
 
 int
 state_log_entry_unpack(struct state_log *log, const struct metastore_entry *stored)
 {
-    if (stored->key_bytes != SNAPSHOT_KEY_BYTES || stored->value_bytes < PACKED_HEAD_BYTES)
+    struct stored_entry value;
+    int rc = snapshot_value_decode(&stored_entry_schema, stored, &value);
+    if (rc < 0)
+        return rc;
+    if (stored->key_bytes != SNAPSHOT_KEY_BYTES || value.uptime_ms < 0)
         return snapshot_fail_malformed(stored);
-    const uint8_t *packed = stored->value;
-    int32_t remaining = (int32_t)(stored->value_bytes - PACKED_HEAD_BYTES);
-    bool is_dated = remaining >= UPTIME_BYTES && bytes_get_i64(packed) < 0;
-    if (is_dated) {
-        packed += UPTIME_BYTES;
-        remaining -= UPTIME_BYTES;
-    }
-    struct bytes key = {packed + PACKED_HEAD_BYTES, bytes_get_i32(packed)};
-    if (key.len > remaining)
-        return snapshot_fail_malformed(stored);
+
     struct state_log_entry *entry = NULL;
-    int rc = new_entry(key, &entry);
+    rc = new_entry(value.key, &entry);
     if (!entry)
         return rc;
-    if (state_log_entry_find(partition_of(log, entry), key)) {
+    if (state_log_entry_find(partition_of(log, entry), value.key)) {
         free(entry);
         return snapshot_fail_malformed(stored);
     }
     entry->number = bytes_get_u64((const uint8_t *)stored->key + 1);
-    rc = add_entry(log, entry, (struct bytes){key.data + key.len, remaining - key.len}, NULL);
+    rc = add_entry(log, entry, value.value, NULL);
     if (rc < 0)
         return rc;
     snapshot_mark_loaded(log, &entry->node);
-    if (is_dated)
-        entry->uptime_ms = ~bytes_get_i64(stored->value);
-    else
-        snapshot_mark_dirty(log, &entry->node);
+    entry->uptime_ms = value.uptime_ms;
     return 0;
 }
 

@@ -5,7 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/err.h"
-#include "protocol/wire.h"
+#include "protocol/stored.h"
 
 enum { VERSION_BYTES = 2 };
 
@@ -19,15 +19,12 @@ int
 state_log_decode(
     const struct state_log_format *format, struct bytes encoded, void *content, struct arena *arena)
 {
-    const struct schema *schema = format->schema;
-    int16_t version = state_log_version_of(encoded);
-    if (version < 0 || version > schema->max)
-        return err_set(
-            BUS_ERR_CORRUPT_MESSAGE, "a %s has the unsupported version %d", schema->name, version);
-    int rc = wire_decode(schema, version, encoded.data + VERSION_BYTES,
-        (size_t)encoded.len - VERSION_BYTES, content, arena);
+    int rc = stored_decode(format->schema, encoded, content, arena);
     if (rc == 0 && format->check)
         rc = format->check(content);
+
+    /* A value that is too new must not stop the other groups of its partition. The callers keep it,
+     * and mark its owner as unusable. The text of the error still names the version. */
     return rc == 0 || rc == -BUS_ERR_NO_MEMORY ? rc : -BUS_ERR_CORRUPT_MESSAGE;
 }
 
@@ -52,11 +49,7 @@ int
 state_log_encode(const struct state_log_message *message, struct buf *out)
 {
     size_t at = out->length;
-    uint8_t *version = buf_extend(out, VERSION_BYTES);
-    if (!version)
-        return err_no_memory();
-    bytes_put_i16(version, message->version);
-    int rc = wire_encode(message->format->schema, message->version, message->content, out);
+    int rc = stored_encode(message->format->schema, message->version, message->content, out);
     if (rc < 0)
         return rc;
     size_t n = out->length - at;

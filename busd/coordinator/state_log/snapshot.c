@@ -19,6 +19,8 @@
 #include "coordinator/state_log/state_log_internal.h"
 #include "metastore/metastore.h"
 #include "partition/log_cache.h"
+#include "protocol/messages.h"
+#include "protocol/stored.h"
 #include "runtime/clock_source.h"
 #include "runtime/worker.h"
 #include "storage/log/data_dir.h"
@@ -32,11 +34,10 @@ enum {
     NODES_PER_TXN = 8192,
     SAVING = 1, /* snapshot.rc while the worker is running */
 
-    ID_BYTES = 16,
     NODE_OVERHEAD_BYTES = 80, /* key, fixed fields and B-tree overhead */
     NODE_MEMORY_BYTES = 240,  /* the struct of an offset, group or entry, in a hash table */
     PAGE_BYTES = 4096,
-    PAGE_HEAD_BYTES = 64, /* page header plus the fields before the text */
+    PAGE_HEAD_BYTES = 72, /* page header plus the fields before the text */
     HEAD_BYTES = 1 + 4,   /* the two lengths before each entry in struct snapshot_buffer */
 };
 
@@ -75,18 +76,47 @@ key_of_node(const struct state_log *log, const struct snapshot_node *node)
     return log->cache->key_of(node);
 }
 
-/** Appends a key. Returns the space for its `n`-byte value, or NULL if out of memory. */
-static uint8_t *
-put_key(struct snapshot_buffer *batch, const struct snapshot_key *key, size_t n)
+void
+snapshot_value_encode(const struct schema *schema, const void *value, struct buf *out)
 {
-    uint8_t *at = buf_extend(&batch->bytes, HEAD_BYTES + key->n + n);
+    if (stored_encode(schema, 0, value, out) < 0)
+        out->failed = true;
+}
+
+/** Appends a key with an empty value, which deletes it. Returns the position of the entry. */
+static size_t
+put_key(struct snapshot_buffer *batch, const struct snapshot_key *key)
+{
+    size_t position = batch->bytes.length;
+    uint8_t *at = buf_extend(&batch->bytes, HEAD_BYTES + key->n);
     if (!at)
-        return NULL;
+        return position;
+
     at[0] = (uint8_t)key->n;
-    bytes_put_u32(at + 1, (uint32_t)n);
+    bytes_put_u32(at + 1, 0);
     memcpy(at + HEAD_BYTES, key->bytes, key->n);
     batch->count++;
-    return at + HEAD_BYTES + key->n;
+    return position;
+}
+
+/** Makes all that follows the key of the entry at `position` its value. */
+static void
+end_value(struct snapshot_buffer *batch, size_t position)
+{
+    if (buf_failed(&batch->bytes))
+        return;
+
+    uint8_t *head = batch->bytes.data + position;
+    bytes_put_u32(head + 1, (uint32_t)(batch->bytes.length - position - HEAD_BYTES - head[0]));
+}
+
+static void
+put_message(struct snapshot_buffer *batch, struct snapshot_key key, const struct schema *schema,
+    const void *value)
+{
+    size_t position = put_key(batch, &key);
+    snapshot_value_encode(schema, value, &batch->bytes);
+    end_value(batch, position);
 }
 
 static void
@@ -94,15 +124,12 @@ put_node(
     const struct state_log *log, struct snapshot_buffer *batch, const struct snapshot_node *node)
 {
     struct snapshot_key key = key_of_node(log, node);
-    size_t head = batch->bytes.length;
-    put_key(batch, &key, 0);
-    size_t value = batch->bytes.length;
+    size_t position = put_key(batch, &key);
     if (node->kind == SNAPSHOT_ENTRY)
         state_log_entry_pack((const struct state_log_entry *)node, &batch->bytes);
     else
         log->cache->pack(node, &batch->bytes);
-    if (!buf_failed(&batch->bytes))
-        bytes_put_u32(batch->bytes.data + head + 1, (uint32_t)(batch->bytes.length - value));
+    end_value(batch, position);
 }
 
 static int64_t
@@ -116,19 +143,15 @@ static void
 put_positions(const struct state_log *log, struct snapshot_buffer *batch)
 {
     for (int32_t i = 0; i < log->partition_count; i++) {
-        struct snapshot_key key = snapshot_key_of(SNAPSHOT_PARTITION, (uint32_t)i);
-        uint8_t *at = put_key(batch, &key, ID_BYTES + 8);
-        if (!at)
-            return;
-        memcpy(at, log->topic_id.b, ID_BYTES);
-        bytes_put_i64(at + ID_BYTES, log->partitions[i].round_applied);
+        const struct stored_progress progress = {
+            .topic_id = log->topic_id, .applied_offset = log->partitions[i].round_applied};
+        put_message(batch, snapshot_key_of(SNAPSHOT_PARTITION, (uint32_t)i),
+            &stored_progress_schema, &progress);
     }
-    struct snapshot_key key = snapshot_key_of(SNAPSHOT_UPTIME, 0);
-    uint8_t *at = put_key(batch, &key, 16);
-    if (!at)
-        return;
-    bytes_put_i64(at, state_log_uptime_ms(log));
-    bytes_put_i64(at + 8, clock_uptime_ms(log));
+
+    const struct stored_uptime uptime = {
+        .uptime_ms = state_log_uptime_ms(log), .clock_uptime_ms = clock_uptime_ms(log)};
+    put_message(batch, snapshot_key_of(SNAPSHOT_UPTIME, 0), &stored_uptime_schema, &uptime);
 }
 
 static void
@@ -201,7 +224,7 @@ snapshot_mark_loaded(struct state_log *log, struct snapshot_node *node)
 static void
 queue_key_deletion(struct state_log *log, const struct snapshot_key *key)
 {
-    put_key(&log->snapshot.deletions, key, 0);
+    put_key(&log->snapshot.deletions, key);
     if (buf_failed(&log->snapshot.deletions.bytes))
         log->snapshot.broken = true;
     schedule_save(log);
@@ -396,15 +419,28 @@ snapshot_fail_malformed(const struct metastore_entry *stored)
         stored->key_bytes, stored->value_bytes);
 }
 
+int
+snapshot_value_decode(
+    const struct schema *schema, const struct metastore_entry *stored, void *value)
+{
+    struct arena unused;
+    arena_init(&unused, 0);
+    int rc = stored_decode(
+        schema, (struct bytes){stored->value, (int32_t)stored->value_bytes}, value, &unused);
+    return err_prefix(rc, "the snapshot of " OFFSETS_TOPIC);
+}
+
 static int
 load_partition(struct state_log *log, const struct metastore_entry *stored)
 {
-    const uint8_t *value = stored->value;
+    struct stored_progress value;
+    int rc = snapshot_value_decode(&stored_progress_schema, stored, &value);
+    if (rc < 0)
+        return rc;
+
     uint32_t index = bytes_get_u32((const uint8_t *)stored->key + 1);
-    if (stored->value_bytes != ID_BYTES + 8)
-        return snapshot_fail_malformed(stored);
-    if (index < (uint32_t)log->partition_count && memcmp(value, log->topic_id.b, ID_BYTES) == 0)
-        log->partitions[index].applied = bytes_get_i64(value + ID_BYTES);
+    if (index < (uint32_t)log->partition_count && uuid_equal(&value.topic_id, &log->topic_id))
+        log->partitions[index].applied = value.applied_offset;
     return 0;
 }
 
@@ -412,11 +448,12 @@ load_partition(struct state_log *log, const struct metastore_entry *stored)
 static int
 load_uptime(struct state_log *log, const struct metastore_entry *stored)
 {
-    const uint8_t *value = stored->value;
-    if (stored->value_bytes != 8 && stored->value_bytes != 16)
-        return snapshot_fail_malformed(stored);
-    int64_t uptime_ms = bytes_get_i64(value);
-    int64_t then_ms = stored->value_bytes == 16 ? bytes_get_i64(value + 8) : 0;
+    struct stored_uptime value;
+    int rc = snapshot_value_decode(&stored_uptime_schema, stored, &value);
+    if (rc < 0)
+        return rc;
+
+    int64_t uptime_ms = value.uptime_ms, then_ms = value.clock_uptime_ms;
     if (uptime_ms < 0 || uptime_ms > INT64_MAX / 2 || then_ms < 0)
         return snapshot_fail_malformed(stored);
     log->uptime_base_ms = uptime_ms + max_i64(clock_uptime_ms(log) - then_ms, 0);

@@ -3,27 +3,104 @@
  */
 #include "storage/log/checkpoint.h"
 
+#include "base/check.h"
 #include "base/err.h"
-#include "base/file.h"
-#include "record/crc32c.h"
+#include "protocol/messages.h"
 #include "storage/log/age.h"
 #include "storage/log/directory.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/replica.h"
+#include "storage/segment/stored_file.h"
 
-#include <fcntl.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
-#include <unistd.h>
 
 static const char memory_file_name[] = "recovery-checkpoint";
 
-/* The content of that file. */
-struct memory_checkpoint {
-    struct log_checkpoint checkpoint;
-    uint64_t crc;
-};
+/* ---- the stored form ------------------------------------------------------------------------- */
+
+/* Returns a message that borrows `arrivals`. */
+static struct stored_checkpoint
+to_stored(
+    const struct log_checkpoint *from, struct stored_checkpoint_arrival arrivals[ARRIVALS_MAX])
+{
+    struct stored_checkpoint to = {
+        .partition = from->partition,
+        .generation = (int32_t)from->generation,
+        .segment_base = from->segment_base,
+        .position = from->position,
+        .durable_offset = from->durable_offset,
+        .log_start_offset = from->log_start_offset,
+        .high_watermark = from->high_watermark,
+        .truncate_offset = from->truncate_offset,
+        .flags = (int32_t)from->flags,
+        .sequence = (int32_t)from->sequence,
+        .clock_id = (int32_t)from->arrivals.clock_id,
+        .arrivals = arrivals,
+        .arrivals_count = (int32_t)from->arrivals.count,
+    };
+    memcpy(to.topic_id.b, from->topic_id, STORAGE_ID_BYTES);
+    memcpy(to.boot_id.b, from->boot_id, STORAGE_ID_BYTES);
+
+    MUST(from->arrivals.count <= ARRIVALS_MAX);
+    for (uint32_t i = 0; i < from->arrivals.count; i++) {
+        const struct arrival *entry = &from->arrivals.entries[i];
+        arrivals[i] = (struct stored_checkpoint_arrival){
+            .end_offset = entry->end_offset, .time_ms = entry->time_ms};
+    }
+    return to;
+}
+
+static struct log_checkpoint
+from_stored(const struct stored_checkpoint *from)
+{
+    struct log_checkpoint to = {
+        .partition = from->partition,
+        .generation = (uint32_t)from->generation,
+        .segment_base = from->segment_base,
+        .position = from->position,
+        .durable_offset = from->durable_offset,
+        .log_start_offset = from->log_start_offset,
+        .high_watermark = from->high_watermark,
+        .truncate_offset = from->truncate_offset,
+        .flags = (uint32_t)from->flags,
+        .sequence = (uint32_t)from->sequence,
+        .arrivals.clock_id = (uint32_t)from->clock_id,
+    };
+    memcpy(to.topic_id, from->topic_id.b, STORAGE_ID_BYTES);
+    memcpy(to.boot_id, from->boot_id.b, STORAGE_ID_BYTES);
+
+    /* A later version may keep more arrivals. Dropping some only makes records look younger. */
+    for (int32_t i = 0; i < from->arrivals_count && i < ARRIVALS_MAX; i++)
+        to.arrivals.entries[to.arrivals.count++] =
+            (struct arrival){from->arrivals[i].end_offset, from->arrivals[i].time_ms};
+    return to;
+}
+
+int
+log_checkpoint_encode(const struct log_checkpoint *checkpoint, struct buf *out)
+{
+    struct stored_checkpoint_arrival arrivals[ARRIVALS_MAX];
+    const struct stored_checkpoint stored = to_stored(checkpoint, arrivals);
+    return stored_encode(&stored_checkpoint_schema, 0, &stored, out);
+}
+
+int
+log_checkpoint_decode(struct bytes encoded, struct log_checkpoint *checkpoint)
+{
+    struct stored_checkpoint stored;
+    struct arena arena;
+    arena_init(&arena, STORED_FILE_ARENA_BYTES);
+
+    int rc = stored_decode(&stored_checkpoint_schema, encoded, &stored, &arena);
+    if (rc == 0)
+        *checkpoint = from_stored(&stored);
+    arena_fini(&arena);
+    return rc;
+}
+
+/* ---- loading and saving ---------------------------------------------------------------------- */
 
 /* Returns true if `next` differs from `saved` only in what a reboot discards with the records. */
 static bool
@@ -34,23 +111,31 @@ is_volatile_change(const struct log_checkpoint *saved, const struct log_checkpoi
            memcmp(next->topic_id, saved->topic_id, STORAGE_ID_BYTES) == 0;
 }
 
-/* Replaces the checkpoint from the disk, and returns true, if `dir` has a later one. */
-static bool
+/*
+ * Replaces the checkpoint from the disk, and returns 1, if `dir` has a later one. Otherwise returns
+ * 0, NO_MEMORY or DATA_VERSION.
+ */
+static int
 read_memory_checkpoint(const char *dir, struct log_checkpoint *checkpoint)
 {
-    struct memory_checkpoint file;
     char *path = files_path(dir, memory_file_name);
-    int fd = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    if (!path)
+        return err_no_memory();
+
+    struct stored_checkpoint stored;
+    struct arena arena;
+    arena_init(&arena, STORED_FILE_ARENA_BYTES);
+    int rc = stored_file_read(path, &stored_checkpoint_schema, &stored, &arena);
+    const struct log_checkpoint later = rc == 0 ? from_stored(&stored) : *checkpoint;
+    arena_fini(&arena);
     free(path);
-    if (fd < 0)
-        return false;
-    bool applies = read(fd, &file, sizeof file) == (ssize_t)sizeof file &&
-                   file.crc == crc32c_extend(0, &file.checkpoint, sizeof file.checkpoint) &&
-                   is_volatile_change(checkpoint, &file.checkpoint);
-    close(fd);
-    if (applies)
-        *checkpoint = file.checkpoint;
-    return applies;
+
+    if (rc == -BUS_ERR_DATA_VERSION || rc == -BUS_ERR_NO_MEMORY)
+        return rc;
+    if (rc < 0 || !is_volatile_change(checkpoint, &later))
+        return 0;
+    *checkpoint = later;
+    return 1;
 }
 
 int
@@ -61,10 +146,9 @@ log_read_checkpoint(const struct log_manager *manager, const struct log_options 
     int rc =
         checkpoints->load(checkpoints->context, options->topic_id, options->partition, checkpoint);
     char *dir = rc == 0 && options->flags & SHM_FLAG_MEMORY ? log_dir(manager, options) : NULL;
-    if (dir)
-        (void)read_memory_checkpoint(dir, checkpoint);
+    int found = dir ? read_memory_checkpoint(dir, checkpoint) : 0;
     free(dir);
-    return rc;
+    return found < 0 ? found : rc;
 }
 
 static enum log_loss
@@ -85,8 +169,12 @@ log_load_checkpoint(struct log *log)
         return rc;
     if (rc == CHECKPOINT_NONE)
         log->checkpoint = (struct log_checkpoint){0};
-    else if (log->in_memory)
-        log->is_checkpoint_in_memory = read_memory_checkpoint(log->dir, &log->checkpoint);
+
+    int found = rc == 0 && log->in_memory ? read_memory_checkpoint(log->dir, &log->checkpoint) : 0;
+    if (found < 0)
+        return found;
+    log->is_checkpoint_in_memory = found == 1;
+
     memcpy(log->checkpoint.topic_id, log->options.topic_id, STORAGE_ID_BYTES);
     log->checkpoint.partition = log->options.partition;
     log->start_offset = log->checkpoint.log_start_offset;
@@ -171,10 +259,11 @@ log_write_memory_checkpoint(struct log *log, const struct log_checkpoint *checkp
 {
     if (!log->in_memory || !is_volatile_change(&log->checkpoint, checkpoint))
         return false;
-    const struct memory_checkpoint file = {
-        *checkpoint, crc32c_extend(0, checkpoint, sizeof *checkpoint)};
+
+    struct stored_checkpoint_arrival arrivals[ARRIVALS_MAX];
+    const struct stored_checkpoint stored = to_stored(checkpoint, arrivals);
     char *path = files_path(log->dir, memory_file_name);
-    bool is_written = path && file_replace(path, &file, sizeof file, FILE_SYNC_NONE) == 0;
+    bool is_written = path && stored_file_write(path, &stored_checkpoint_schema, 0, &stored) == 0;
     free(path);
     if (is_written)
         set_checkpoint(log, checkpoint, true);

@@ -5,6 +5,7 @@
 #ifndef STORAGE_LOG_CHECKPOINT_H
 #define STORAGE_LOG_CHECKPOINT_H
 
+#include "protocol/schema.h"
 #include "storage/log/log_internal.h"
 
 /** Sets the high watermark, boot id, flags and arrivals of a checkpoint. Requires log->mutex. */
@@ -52,5 +53,13 @@ struct log_checkpoint log_first_checkpoint(struct log *log);
 
 /** Loads log->checkpoint and initializes the fields derived from it. Returns 0 or an error. */
 int log_load_checkpoint(struct log *log);
+
+struct buf;
+
+/** Appends the stored form of a checkpoint to `out`. Returns 0 or NO_MEMORY. Thread: any. */
+int log_checkpoint_encode(const struct log_checkpoint *checkpoint, struct buf *out);
+
+/** Reverses log_checkpoint_encode(). Fails like stored_decode(). Thread: any. */
+int log_checkpoint_decode(struct bytes encoded, struct log_checkpoint *checkpoint);
 
 #endif

@@ -19,6 +19,7 @@
 #include "base/file.h"
 #include "base/math.h"
 #include "base/trace.h"
+#include "protocol/stored.h"
 #include "storage/cleaner/job.h"
 #include "storage/cleaner/reader.h"
 #include "storage/log/checkpoint.h"
@@ -65,6 +66,16 @@ parse_checkpoint(const char *text, struct cleaner_state *state)
     return true;
 }
 
+/* The file has no CRC, so only a first line that is just a small number counts as a version. */
+static int
+check_version(const char *path, const char *text)
+{
+    char *end;
+    long version = strtol(text, &end, 10);
+    bool is_newer = version > 0 && version <= STORED_VERSION_MAX && *end == '\n';
+    return is_newer ? stored_fail_too_new(path, version, 0) : 0;
+}
+
 int
 cleaner_state_load(struct log *log)
 {
@@ -82,6 +93,8 @@ cleaner_state_load(struct log *log)
         rc = err_sys(errno, "cannot read %s", path);
     if (fd >= 0)
         close(fd);
+    if (rc == 0)
+        rc = check_version(path, text);
     if (rc == 0 && fd >= 0 && !parse_checkpoint(text, state)) {
         trace(TRACE_WARNING, "%s is corrupt; the log will be compacted again from the beginning",
             path);

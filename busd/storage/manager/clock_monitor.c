@@ -10,6 +10,7 @@
 #include "base/math.h"
 #include "base/trace.h"
 #include "config/settings.h"
+#include "protocol/stored.h"
 #include "record/crc32c.h"
 #include "runtime/clock_source.h"
 #include "shm/control.h"
@@ -27,7 +28,7 @@
 #include <unistd.h>
 
 enum {
-    FILE_BYTES = 192,
+    FILE_BYTES = 1024,
     FILE_VERSION = 2,
     WAIT_MS_MAX = 60000, /* for the other brokers, after a reboot */
     SAVE_INTERVAL_MS_MIN = 60000,
@@ -53,21 +54,31 @@ struct saved_clock {
     uint32_t id;
     char boot_id[HEX_BYTES(BOOT_ID_BYTES)];
     int64_t boot_ms, age_ms, lag_ms;
-    int64_t uptime_ms; /* since version 2 */
+    int64_t uptime_ms;
 };
 
 /* Returns the length. The CRC matters: one wrong digit could expire every record. */
 static size_t
 format_file(const struct saved_clock *saved, char text[FILE_BYTES])
 {
-    char uptime[24] = "";
-    if (saved->version > 1)
-        snprintf(uptime, sizeof uptime, " %" PRId64, saved->uptime_ms);
     size_t n = (size_t)snprintf(text, FILE_BYTES,
-        "%d\n%08" PRIx32 " %s %" PRId64 " %" PRId64 " %" PRId64 "%s\n", saved->version, saved->id,
-        saved->boot_id, saved->boot_ms, saved->age_ms, saved->lag_ms, uptime);
+        "%d\n%08" PRIx32 " %s %" PRId64 " %" PRId64 " %" PRId64 " %" PRId64 "\n", saved->version,
+        saved->id, saved->boot_id, saved->boot_ms, saved->age_ms, saved->lag_ms, saved->uptime_ms);
     uint32_t crc = crc32c_extend(0, text, n);
     return n + (size_t)snprintf(text + n, FILE_BYTES - n, "%08" PRIx32 "\n", crc);
+}
+
+/* Every version ends with a line that has the CRC of the others. */
+static bool
+ends_with_crc(const char *text)
+{
+    char line[sizeof "01234567\n"];
+    if (strlen(text) < sizeof line)
+        return false;
+
+    size_t covered = strlen(text) - (sizeof line - 1);
+    snprintf(line, sizeof line, "%08" PRIx32 "\n", crc32c_extend(0, text, covered));
+    return strcmp(text + covered, line) == 0;
 }
 
 /* Returns 1, 0 if the file is missing or corrupt, or an error. */
@@ -81,14 +92,15 @@ load_file(const char *path, struct saved_clock *saved)
     ssize_t n = read(fd, text, sizeof text - 1);
     close(fd);
     *saved = (struct saved_clock){0};
-    if (sscanf(text, "%d %" SCNx32 " %32s %" SCNd64 " %" SCNd64 " %" SCNd64 "%*[ ]%" SCNd64,
+    if (sscanf(text, "%d %" SCNx32 " %32s %" SCNd64 " %" SCNd64 " %" SCNd64 " %" SCNd64,
             &saved->version, &saved->id, saved->boot_id, &saved->boot_ms, &saved->age_ms,
-            &saved->lag_ms, &saved->uptime_ms) >= 6 &&
-        (ssize_t)format_file(saved, expected) == n && strcmp(text, expected) == 0) {
-        if (saved->version == 1) /* its wall clock may not have been synchronized */
-            saved->lag_ms = INT64_MIN;
+            &saved->lag_ms, &saved->uptime_ms) == 7 &&
+        saved->version == FILE_VERSION && (ssize_t)format_file(saved, expected) == n &&
+        strcmp(text, expected) == 0)
         return 1;
-    }
+
+    if (saved->version > FILE_VERSION && ends_with_crc(text))
+        return stored_fail_too_new(path, saved->version, FILE_VERSION);
     trace(TRACE_WARNING, "%s is corrupt; the age of all records counts from now", path);
     return 0;
 }

@@ -22,6 +22,7 @@
 #include "storage/log/transactions_internal.h"
 #include "storage/recovery/recovery.h"
 #include "storage/segment/batch_reader.h"
+#include "storage/txn/checkpoint.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -485,6 +486,16 @@ check_was_ended(struct generation **previous)
     return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is older than the log");
 }
 
+/* The files of transactions are rebuilt if they are unreadable. Those of a newer busd must stay. */
+static int
+check_txn_version(const struct log *log)
+{
+    struct txn_checkpoint checkpoint;
+    int rc = txn_checkpoint_read(log->dir, &checkpoint);
+    open_txns_clear(&checkpoint.open);
+    return rc == -BUS_ERR_DATA_VERSION ? rc : 0;
+}
+
 /*
  * Tries the shm generation in the checkpoint and then the previous one, because the checkpoint is
  * saved before the new pages are created.
@@ -498,6 +509,8 @@ log_recover(struct log *log)
         rc = cleaner_state_load(log);
     if (rc == 0)
         rc = txns_detect(log);
+    if (rc == 0 && log->txns)
+        rc = check_txn_version(log);
     if (rc < 0)
         return rc;
     uint32_t newest = log->generation_number > 0 ? log->generation_number : 1;

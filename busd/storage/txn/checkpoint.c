@@ -7,6 +7,7 @@
 #include "base/buf.h"
 #include "base/bytes.h"
 #include "base/err.h"
+#include "protocol/stored.h"
 #include "record/crc32c.h"
 #include "storage/segment/batch_reader.h"
 #include "storage/segment/files.h"
@@ -18,23 +19,23 @@
 
 enum {
     FORMAT_VERSION = 0,
-    FIELD_BYTES = 8,
-    FIXED_BYTES = 8 * FIELD_BYTES, /* including the CRC */
-    TXN_BYTES = 4 * FIELD_BYTES,
+    NUMBER_BYTES = 8,
+    FIXED_BYTES = 8 * NUMBER_BYTES, /* including the CRC */
+    TXN_BYTES = 4 * NUMBER_BYTES,
     FILE_BYTES_MAX = 1 << 28,
 };
 
 static int64_t
 take_field(const uint8_t **p)
 {
-    *p += FIELD_BYTES;
-    return bytes_get_i64(*p - FIELD_BYTES);
+    *p += NUMBER_BYTES;
+    return bytes_get_i64(*p - NUMBER_BYTES);
 }
 
 static void
 put_field(struct buf *out, int64_t value)
 {
-    uint8_t field[FIELD_BYTES];
+    uint8_t field[NUMBER_BYTES];
     bytes_put_i64(field, value);
     buf_put(out, field, sizeof field);
 }
@@ -48,9 +49,16 @@ corrupt_checkpoint_error(void)
 static int
 decode_checkpoint(const uint8_t *p, size_t bytes, struct txn_checkpoint *checkpoint)
 {
-    const uint8_t *end = p + bytes - FIELD_BYTES;
-    if (bytes_get_i64(end) != crc32c(p, bytes - FIELD_BYTES) || take_field(&p) != FORMAT_VERSION)
+    const uint8_t *end = p + bytes - NUMBER_BYTES;
+    if (bytes_get_i64(end) != crc32c(p, bytes - NUMBER_BYTES))
         return corrupt_checkpoint_error();
+
+    int64_t version = take_field(&p);
+    if (version > FORMAT_VERSION)
+        return stored_fail_too_new(TXN_CHECKPOINT_FILE, version, FORMAT_VERSION);
+    if (version < 0 || (bytes - FIXED_BYTES) % TXN_BYTES != 0)
+        return corrupt_checkpoint_error();
+
     checkpoint->offset = take_field(&p);
     checkpoint->index_count = take_field(&p);
     checkpoint->index_crc = (uint32_t)take_field(&p);
@@ -72,7 +80,7 @@ static int
 read_file(int fd, struct txn_checkpoint *checkpoint)
 {
     int64_t bytes = lseek(fd, 0, SEEK_END);
-    if (bytes < FIXED_BYTES || bytes > FILE_BYTES_MAX || (bytes - FIXED_BYTES) % TXN_BYTES != 0)
+    if (bytes < FIXED_BYTES || bytes > FILE_BYTES_MAX)
         return corrupt_checkpoint_error();
     uint8_t *content = malloc((size_t)bytes);
     if (!content)

@@ -11,6 +11,7 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "metastore/metastore.h"
+#include "partition/checkpoint_store.h"
 #include "protocol/apis.h"
 #include "replication/replication.h"
 #include "runtime/clock_source.h"
@@ -85,24 +86,14 @@ load_checkpoint(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t
     struct log_checkpoint *checkpoint)
 {
     struct process *p = context;
-    int rc = metastore_checkpoint_load(
-        p->metastore, topic_id, partition, checkpoint, sizeof *checkpoint);
-    return rc == METASTORE_CHECKPOINT_NONE ? CHECKPOINT_NONE : rc;
+    return checkpoint_store_load(p->metastore, topic_id, partition, checkpoint);
 }
 
 static int
 save_checkpoints(void *context, const struct log_checkpoint *checkpoints, size_t count)
 {
     struct process *p = context;
-    struct metastore_checkpoint entries[LOGS_MAX];
-    MUST(count <= sizeof entries / sizeof entries[0]);
-    for (size_t i = 0; i < count; i++) {
-        entries[i] = (struct metastore_checkpoint){.bytes = &checkpoints[i],
-            .byte_count = sizeof checkpoints[i],
-            .partition = checkpoints[i].partition};
-        memcpy(entries[i].topic_id, checkpoints[i].topic_id, STORAGE_ID_BYTES);
-    }
-    return count > 0 ? metastore_checkpoints_save(p->metastore, entries, count) : 0;
+    return checkpoint_store_save(p->metastore, checkpoints, count);
 }
 
 static int

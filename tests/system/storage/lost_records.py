@@ -11,10 +11,11 @@ import harness
 import tap
 import web
 
+import reader
 from wire_client import batches, connection, fixture
 
 DAY_MS = 24 * 3600 * 1000
-ROW = struct.Struct(">16siBq")
+ROW = struct.Struct(">16siBqx")  # of StoredLosses, after a version and a count of one byte
 
 
 def report(broker):
@@ -122,12 +123,16 @@ def duration():
     a.busctl("topic", "delete", "--yes", "only")
     expect("all")
     path = a.data / "meta" / "data-loss"
-    stored = list(ROW.iter_unpack(path.read_bytes()))
+    stored = list(ROW.iter_unpack(path.read_bytes()[3:-5]))
     time_ms = stored[0][-1]
 
     def write(*rows):
-        path.write_bytes(b"".join(ROW.pack(s[0], *row) for s in stored for row in rows) + b"torn")
+        packed = [ROW.pack(s[0], *row) for s in stored for row in rows]
+        message = struct.pack(">hB", 0, len(packed) + 1) + b"".join(packed) + b"\0"
+        path.write_bytes(message + struct.pack(">I", reader.crc32c(message)))
 
+    path.write_bytes(path.read_bytes()[:-1])
+    assert report(a) == ""
     too_far = [(0, 0, ms) for ms in (time_ms - DAY_MS, -(2**63), 2**63 - 1)]
     write(*too_far, (-1, 0, time_ms), (1, 0, time_ms), (0, 255, time_ms))
     assert report(a) == ""

@@ -123,7 +123,7 @@ static int
 add_applied(void *context, const struct metastore_entry *stored)
 {
     if (*(const char *)stored->key == '1')
-        *(int64_t *)context += bytes_get_i64((const uint8_t *)stored->value + 16);
+        *(int64_t *)context += bytes_get_i64((const uint8_t *)stored->value + 2 + 16);
     return 0;
 }
 
@@ -246,10 +246,10 @@ test_snapshot_ahead(void)
     offsets_fx_commit("g", "t", 0, 1);
     int32_t index = state_log_partition_for(offsets_fx_state_log(), "g");
     uint8_t key[5] = {'1', 0, 0, 0, (uint8_t)index};
-    uint8_t value[24];
+    uint8_t value[2 + 16 + 8 + 1] = {0}; /* a StoredProgress */
     struct uuid id = api_fixture_topic_id(&offsets_fx, OFFSETS_TOPIC);
-    memcpy(value, id.b, sizeof id.b);
-    bytes_put_i64(value + 16, 1000);
+    memcpy(value + 2, id.b, sizeof id.b);
+    bytes_put_i64(value + 2 + 16, 1000);
     offsets_fx_freeze_lmdb();
     offsets_fx_commit("g", "t", 0, 2);
     struct metastore_entry stored = {key, value, sizeof key, sizeof value};

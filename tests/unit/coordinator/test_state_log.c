@@ -379,18 +379,24 @@ test_invalid_keys(void)
     offsets_fx_tear_down();
 }
 
+/* A StoredEntry with an uptime of 0. A length in `fields` is one too high. */
+#define NODE(key_length, fields)                                                                   \
+    {                                                                                              \
+        key, "\0\0\0\0\0\0\0\0\0\0" fields, key_length, 10 + sizeof fields                         \
+    }
+
 static void
 test_invalid_snapshot(void)
 {
     static const char key[] = "5\0\0\0\0\0\0\0\7";
     static const struct metastore_entry nodes[] = {
-        {.key = key, .key_bytes = 5, .value = "\0\0\0\6\7\317\0\1g\1", .value_bytes = 10},
-        {.key = key, .key_bytes = 9, .value = "\0\0\0", .value_bytes = 3},
-        {.key = key, .key_bytes = 9, .value = "\0\0\0\7\7\317\0\1g\1", .value_bytes = 10},
-        {.key = key, .key_bytes = 9, .value = "\377\0\0\6\7\317\0\1g\1", .value_bytes = 10},
-        {.key = key, .key_bytes = 9, .value = "\0\0\0\6\7\317\0\3g\1", .value_bytes = 10},
+        NODE(5, "\7\7\317\0\1g\1\1"),
+        NODE(9, ""),
+        NODE(9, "\77\7\317\0\1g\1\1"),
+        NODE(9, "\0\1"),
+        NODE(9, "\7\7\317\0\3g\1\1"),
         /* A second node for the key of things[0]. */
-        {.key = key, .key_bytes = 9, .value = "\0\0\0\6\7\317\0\1g\0z", .value_bytes = 11},
+        NODE(9, "\7\7\317\0\1g\0\2z"),
     };
     for (size_t i = 0; i < sizeof nodes / sizeof nodes[0]; i++) {
         set_up();

@@ -3,6 +3,7 @@
  */
 #include "metastore/metastore.h"
 
+#include "base/buf.h"
 #include "base/err.h"
 #include "base/math.h"
 #include "unit/unit.h"
@@ -138,25 +139,22 @@ test_checkpoints(void)
 {
     static const uint8_t id[16] = {1, 2, 3};
     struct metastore *metastore;
-    char bytes[8] = "";
+    struct buf bytes = {0};
     make_dir();
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
-    CU_ASSERT_EQUAL(
-        metastore_checkpoint_load(metastore, id, 3, bytes, 8), METASTORE_CHECKPOINT_NONE);
+    CU_ASSERT_EQUAL(metastore_checkpoint_load(metastore, id, 3, &bytes), METASTORE_CHECKPOINT_NONE);
     struct metastore_checkpoint two[2] = {{"12345678", 8, {0}, 3}, {"abcdefgh", 8, {0}, 4}};
     memcpy(two[0].topic_id, id, 16);
     memcpy(two[1].topic_id, id, 16);
     CU_ASSERT_EQUAL(metastore_checkpoints_save(metastore, two, 2), 0);
-    CU_ASSERT_EQUAL(metastore_checkpoint_load(metastore, id, 3, bytes, 8), 0);
-    CU_ASSERT_EQUAL(memcmp(bytes, "12345678", 8), 0);
-    CU_ASSERT_EQUAL(
-        metastore_checkpoint_load(metastore, id, 4, bytes, 7), METASTORE_CHECKPOINT_NONE);
+    CU_ASSERT_EQUAL(metastore_checkpoint_load(metastore, id, 3, &bytes), 0);
+    CU_ASSERT(bytes.length == 8 && memcmp(bytes.data, "12345678", 8) == 0);
     two[0].bytes = NULL;
     CU_ASSERT_EQUAL(metastore_checkpoints_save(metastore, two, 1), 0);
     CU_ASSERT_EQUAL(metastore_checkpoints_save(metastore, two, 1), 0);
-    CU_ASSERT_EQUAL(
-        metastore_checkpoint_load(metastore, id, 3, bytes, 8), METASTORE_CHECKPOINT_NONE);
-    CU_ASSERT_EQUAL(metastore_checkpoint_load(metastore, id, 4, bytes, 8), 0);
+    CU_ASSERT_EQUAL(metastore_checkpoint_load(metastore, id, 3, &bytes), METASTORE_CHECKPOINT_NONE);
+    CU_ASSERT_EQUAL(metastore_checkpoint_load(metastore, id, 4, &bytes), 0);
+    buf_fini(&bytes);
     metastore_close(&metastore);
     remove_dir();
 }
@@ -340,14 +338,15 @@ try_corrupt(unsigned *rejected)
     struct metastore *metastore;
     static char text[1024];
     uint8_t id[16] = {0};
-    char bytes[8];
+    struct buf bytes = {0};
     if (open_metastore(&metastore) < 0) {
         ++*rejected;
         return;
     }
     text[0] = '\0';
     metastore_each_entry(metastore, join, text);
-    metastore_checkpoint_load(metastore, id, 0, bytes, sizeof bytes);
+    metastore_checkpoint_load(metastore, id, 0, &bytes);
+    buf_fini(&bytes);
     for (int i = 0; i < 8; i++)
         if (commit(metastore, "key-1", "other") < 0)
             break;
