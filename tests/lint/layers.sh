@@ -119,6 +119,8 @@ awk '
             report("the directory of " header " has no layer")
         else if (other == own || (own ~ /^tools/ && header ~ /\.def$/))
             next # busctl prints the tables of settings
+        else if (FILENAME == "tools/forward/store.c" && header ~ /^protocol\/(messages|stored)\.h$/)
+            next # the forwarder stores its positions with the generated codec
         else if (part_of[own] == other || part_of[other] == own)
             next
         else if (layer[other] >= layer[own])

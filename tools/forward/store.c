@@ -1,20 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The positions of a link; see store.h. A record's key is "TOPIC-PARTITION". Its value has the
- * position, the number of dead letters, the time of the last loss, and any transaction in doubt.
- * After a semicolon follow the link's identity, or 0 for an outdated position, and the other stored
- * members of struct partition.
+ * The positions of a link; see store.h. A record's key is "TOPIC-PARTITION", and its value is a
+ * StoredLink of kafka.messages.
  */
 #include "forward/store.h"
 
 #include "base/programs.h"
 #include "forward/local.h"
+#include "protocol/messages.h"
+#include "protocol/stored.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-enum { POSITION_BYTES = 200, VALUE_BYTES = 768, STANDBY_LOG_MS = 2000 };
+enum { VALUE_BYTES_MAX = 1 << 16, ARENA_BYTES_MAX = 16 << 20, STANDBY_LOG_MS = 2000 };
 
 struct store {
     struct bus_consumer *member;
@@ -108,74 +108,93 @@ store_is_owner(struct link *link)
 
 /* ---- loading --------------------------------------------------------------------------------- */
 
-/* Returns the text after the position, or NULL if it is invalid. */
-static const char *
-parse_position(const char *text, struct position *at)
+/* Any user with the right to write to the topic can store a value, and sums must not overflow. */
+static bool
+are_in_range(const int64_t *numbers, size_t count)
 {
-    int length = 0;
-    *at = (struct position){0};
-    int count = sscanf(text,
-        "%19" SCNd64 " %19" SCNd64 " %10" SCNd64 " %19" SCNd64 " %18" SCNd64 " %18" SCNd64
-        " %39s %19" SCNd64 "%n",
-        &at->offset, &at->last_offset, &at->mark, &at->newest_ms, &at->skipped, &at->looped,
-        at->topic_id, &at->reset_offset, &length);
-    return count == 8 && at->offset >= 0 ? text + length : NULL;
+    const int64_t limit = INT64_C(1000000000000000000);
+    for (size_t i = 0; i < count; i++)
+        if (numbers[i] <= -limit || numbers[i] >= limit)
+            return false;
+    return true;
+}
+
+/* Returns false if the position is invalid. */
+static bool
+load_position(const struct stored_link_position *from, struct position *to)
+{
+    *to = (struct position){
+        .offset = from->offset,
+        .last_offset = from->last_offset,
+        .mark = from->mark,
+        .newest_ms = from->newest_ms,
+        .skipped = from->skipped,
+        .looped = from->looped,
+        .reset_offset = from->reset_offset,
+        .records = from->records,
+    };
+    int length = snprintf(to->topic_id, sizeof to->topic_id, "%s", from->topic_id);
+
+    const int64_t counts[] = {to->skipped, to->looped, to->records};
+    return to->offset >= 0 && (size_t)length < sizeof to->topic_id &&
+           are_in_range(counts, sizeof counts / sizeof *counts);
 }
 
 static bool
-parse_value(const char *text, struct partition *p)
+is_valid_value(const struct stored_link *value, int32_t index)
 {
-    int length = 0;
-    int64_t last;
-    /* Earlier versions stored only the offset and the timestamp of the last record. */
-    if (sscanf(text, "%18" SCNd64 " %*[-0-9]%n", &last, &length) == 1 && !text[length]) {
-        p->position =
-            (struct position){last + 1, -1, -1, -1, .topic_id = "-", .reset_offset = last + 1};
-        return last >= 0;
-    }
-    text = parse_position(text, &p->position);
-    if (!text ||
-        sscanf(text, "%18" SCNd64 " %18" SCNd64 " %18" SCNd64 " %9" SCNd32 "%n", &p->dead_letters,
-            &p->loss_ms, &p->doubt.target_offset, &p->doubt.target_index, &length) != 4)
+    const int64_t numbers[] = {value->dead_letters, value->loss_ms, value->doubt_target_offset,
+        value->incident_ms, value->target_end};
+    if (!are_in_range(numbers, sizeof numbers / sizeof *numbers) || value->incident < 0 ||
+        value->incident >= INCIDENTS)
         return false;
-    bool is_valid_index = p->doubt.target_index >= 0 && p->doubt.target_index <= p->index;
-    return p->doubt.target_offset < 0 ||
-           (is_valid_index && parse_position(text + length, &p->doubt.after));
+
+    if (value->doubt_target_offset < 0)
+        return value->positions_count == 1;
+    return value->positions_count == 2 && value->doubt_target_index >= 0 &&
+           value->doubt_target_index <= index;
 }
 
-/* Parses the text from the semicolon on, which earlier versions did not store. */
+/* Returns false if the value is invalid. */
 static bool
-parse_history(struct link *link, const char *text, struct partition *p)
+load_value(struct link *link, const struct stored_link *value, struct partition *p)
 {
-    uint32_t identity;
-    unsigned incident, is_deleted, has_commit = 0, has_gaps = 0;
-    if (!text)
-        return true;
-    int count = sscanf(text,
-        "; %8" SCNx32 " %8" SCNx32 " %18" SCNd64 " %10" SCNd32 " %1u %1u %18" SCNd64 " %18" SCNd64
-        " %19" SCNd64 " %19" SCNd64 " %10" SCNd64 " %1u %1u %19" SCNd64 " %8" SCNx32,
-        &identity, &p->remote_hash, &p->position.records, &p->checked_epoch, &is_deleted, &incident,
-        &p->incident_ms, &p->target_end, &p->backlog_end, &p->sample.offset, &p->sample.checksum,
-        &has_commit, &has_gaps, &p->receipt, &p->topic_hash);
-    if (count < 7 || incident >= INCIDENTS)
+    if (!is_valid_value(value, p->index) || !load_position(&value->positions[0], &p->position))
         return false;
-    p->incident = (enum incident)incident;
-    p->is_deleted = is_deleted;
-    p->has_commit = has_commit;
-    p->has_gaps = has_gaps;
+    if (value->positions_count == 2 && !load_position(&value->positions[1], &p->doubt.after))
+        return false;
+
+    p->doubt.target_offset = value->doubt_target_offset;
+    p->doubt.target_index = value->doubt_target_index;
+    p->is_deleted = value->is_deleted;
+    p->has_commit = value->has_commit;
+    p->has_gaps = value->has_gaps;
+    p->dead_letters = value->dead_letters;
+    p->loss_ms = value->loss_ms;
+    p->target_end = value->target_end;
+    p->receipt = value->receipt;
+    p->backlog_end = value->backlog_end;
+    p->sample.offset = value->sample_offset;
+    p->sample.checksum = value->sample_checksum;
+    p->incident = (enum incident)value->incident;
+    p->incident_ms = value->incident_ms;
+    p->remote_hash = (uint32_t)value->remote_hash;
+    p->topic_hash = (uint32_t)value->topic_hash;
+    p->checked_epoch = value->checked_epoch;
+
+    uint32_t identity = (uint32_t)value->link_identity;
     p->is_outdated = identity != link_identity(link);
     link->has_lost_positions = p->is_outdated && identity != 0; /* the last record decides */
     return true;
 }
 
+/* `value` is NULL if that of the record is corrupt. */
 static void
-load_record(struct link *link, const struct bus_record *record)
+load_partition(struct link *link, const struct bus_record *record, const struct stored_link *value)
 {
-    char key[NAME_BYTES] = "", value[VALUE_BYTES] = "";
+    char key[NAME_BYTES] = "";
     if (record->key && record->key_size < sizeof key)
         memcpy(key, record->key, record->key_size);
-    if (record->value && record->value_size < sizeof value)
-        memcpy(value, record->value, record->value_size);
     char *dash = strrchr(key, '-');
     int32_t index = -1;
     if (dash && sscanf(dash + 1, "%9" SCNd32, &index) == 1)
@@ -191,12 +210,35 @@ load_record(struct link *link, const struct bus_record *record)
             link->name);
         return;
     }
-    if (!parse_value(value, p) || !parse_history(link, strchr(value, ';'), p)) {
+    if (!value || !load_value(link, value, p)) {
         p->position = (struct position){.offset = -1, .topic_id = "-"};
         p->doubt.target_offset = -1;
     }
     p->read = p->position;
     p->is_dirty = p->is_new = false;
+}
+
+static int
+load_record(struct link *link, const struct bus_record *record)
+{
+    struct bytes encoded = {0};
+    if (record->value && record->value_size <= VALUE_BYTES_MAX)
+        encoded = (struct bytes){record->value, (int32_t)record->value_size};
+
+    struct stored_link value;
+    struct arena arena;
+    arena_init(&arena, ARENA_BYTES_MAX);
+    int rc = stored_decode(&stored_link_schema, encoded, &value, &arena);
+    if (rc == 0 || rc == -BUS_ERR_CORRUPT_MESSAGE) {
+        load_partition(link, record, rc == 0 ? &value : NULL);
+        rc = 0;
+    }
+    arena_fini(&arena);
+
+    /* No retry can read what a newer forwarder has stored. This error ends the program. */
+    if (rc == -BUS_ERR_DATA_VERSION)
+        return err_prefix(-BUS_ERR_INVALID_ARGUMENT, "topic %s", link->name);
+    return rc;
 }
 
 static int
@@ -217,7 +259,7 @@ read_topic(struct link *link)
         struct bus_record record;
         rc = bus_poll(reader, &record, 1, 50);
         if (rc > 0)
-            load_record(link, &record);
+            rc = load_record(link, &record);
         else if (rc == 0 && clock_mono_ms() > deadline_ms)
             rc = err_set(BUS_ERR_TIMED_OUT, "cannot read topic %s to its end", topic);
     }
@@ -263,39 +305,70 @@ store_load(struct link *link)
 
 /* ---- saving ---------------------------------------------------------------------------------- */
 
-static const char *
-format_position(const struct position *at, char *text)
+static struct stored_link_position
+to_stored(const struct position *from)
 {
-    snprintf(text, POSITION_BYTES,
-        "%" PRId64 " %" PRId64 " %" PRId64 " %" PRId64 " %" PRId64 " %" PRId64 " %s %" PRId64,
-        at->offset, at->last_offset, at->mark, at->newest_ms, at->skipped, at->looped, at->topic_id,
-        at->reset_offset);
-    return text;
+    return (struct stored_link_position){
+        .offset = from->offset,
+        .last_offset = from->last_offset,
+        .mark = from->mark,
+        .newest_ms = from->newest_ms,
+        .skipped = from->skipped,
+        .looped = from->looped,
+        .reset_offset = from->reset_offset,
+        .records = from->records,
+        .topic_id = from->topic_id,
+    };
+}
+
+static int
+encode_value(const struct link *link, const struct partition *p, const struct position *position,
+    struct buf *out)
+{
+    struct stored_link_position positions[] = {to_stored(position), to_stored(&p->doubt.after)};
+    const struct stored_link value = {
+        .link_identity = p->is_outdated ? 0 : (int32_t)link_identity(link),
+        .doubt_target_offset = p->doubt.target_offset,
+        .doubt_target_index = p->doubt.target_index,
+        .is_deleted = p->is_deleted,
+        .has_commit = p->has_commit,
+        .has_gaps = p->has_gaps,
+        .dead_letters = p->dead_letters,
+        .loss_ms = p->loss_ms,
+        .target_end = p->target_end,
+        .receipt = p->receipt,
+        .backlog_end = p->backlog_end,
+        .sample_offset = p->sample.offset,
+        .sample_checksum = p->sample.checksum,
+        .incident = (int8_t)p->incident,
+        .incident_ms = p->incident_ms,
+        .remote_hash = (int32_t)p->remote_hash,
+        .topic_hash = (int32_t)p->topic_hash,
+        .checked_epoch = p->checked_epoch,
+        .positions = positions,
+        .positions_count = p->doubt.target_offset < 0 ? 1 : 2,
+    };
+    return stored_encode(&stored_link_schema, 0, &value, out);
 }
 
 int
 store_put(const struct link *link, struct bus_topic *topic, const struct partition *p,
     const struct position *position)
 {
-    char key[NAME_BYTES], value[VALUE_BYTES], certain[POSITION_BYTES], doubtful[POSITION_BYTES];
+    char key[NAME_BYTES];
     snprintf(key, sizeof key, "%s-%d", p->topic->name, p->index);
-    snprintf(value, sizeof value,
-        "%s %" PRId64 " %" PRId64 " %" PRId64 " %d %s; %" PRIx32 " %" PRIx32 " %" PRId64
-        " %d %d %d %" PRId64 " %" PRId64 " %" PRId64 " %" PRId64 " %" PRId64 " %d %d %" PRId64
-        " %" PRIx32,
-        format_position(position, certain), p->dead_letters, p->loss_ms, p->doubt.target_offset,
-        p->doubt.target_index,
-        p->doubt.target_offset < 0 ? "-" : format_position(&p->doubt.after, doubtful),
-        p->is_outdated ? 0 : link_identity(link), p->remote_hash, position->records,
-        p->checked_epoch, p->is_deleted, (int)p->incident, p->incident_ms, p->target_end,
-        p->backlog_end, p->sample.offset, p->sample.checksum, p->has_commit, p->has_gaps,
-        p->receipt, p->topic_hash);
+    struct buf value = {0};
+    int rc = encode_value(link, p, position, &value);
+
     const struct bus_message message = {.has_partition = true,
         .key = key,
         .key_size = strlen(key),
-        .value = value,
-        .value_size = strlen(value)};
-    return bus_send_async(topic, &message);
+        .value = value.data,
+        .value_size = value.length};
+    if (rc == 0)
+        rc = bus_send_async(topic, &message);
+    buf_fini(&value);
+    return rc;
 }
 
 static int

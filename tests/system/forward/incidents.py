@@ -337,7 +337,8 @@ def resumed_snapshot(direction):
         forwarder.signal(signal.SIGSTOP)
         assert "may have" not in forwarder.err(), forwarder.tail()
         if direction == "--from":  # or the copy would wait for a reset
-            send(later.edge, GROUP, values(link.edge, GROUP)[-1:], "--key", "t-0")
+            last = forwarding.stored_positions(link.edge)[-1]
+            forwarding.store_position(later.edge, "t-0", last.value)
         other = later.forward(direction, "t", properties=REFRESH)
         pass_record(later, "Xabcd" if direction == "--to" else "Xad")
         assert other.stop() == 0
@@ -476,9 +477,9 @@ def recreated_before_first_record(direction):
         source = link.ends(direction)[0]
         create(source, "t")
         forwarder = link.forward(direction, "t", properties=REFRESH)
-        has_commit = "1" if direction == "--from" else "0"
+        has_commit = direction == "--from"
         harness.until(
-            lambda: any(value.split()[-4] == has_commit for value in values(link.edge, GROUP)),
+            lambda: any(s.has_commit == has_commit for s in forwarding.stored_positions(link.edge)),
             "a position",
         )
         assert forwarder.stop() == 0 and LOST not in forwarder.err()
@@ -542,8 +543,7 @@ def leave_in_doubt(link):
     forwarder = link.forward("--to", ONCE, "t")
     expect(link.center, "t", "a")
     assert forwarder.stop() == 0
-    doubts = [row["value"] for row in records(link.edge, GROUP) if " -;" not in row["value"]]
-    send(link.edge, GROUP, [doubts[0]], "--key", "t-0")
+    forwarding.restore_doubt(link.edge, "t-0")
 
 
 def compacted_doubt():

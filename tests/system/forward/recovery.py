@@ -9,7 +9,7 @@ import forwarding
 import harness
 import tap
 import wire_member
-from forwarding import GROUP, ONCE, REFRESH, create, expect, noise, records, send
+from forwarding import ONCE, REFRESH, create, expect, noise, send
 
 
 def corrupt_record(direction):
@@ -91,8 +91,7 @@ def doubt_of_deleted_partition():
         expect(link.center, "t", "a")
         assert forwarder.stop() == 0
         # This is what a crash during the commit leaves.
-        doubts = [row["value"] for row in records(link.edge, GROUP) if " -;" not in row["value"]]
-        send(link.edge, GROUP, [doubts[0]], "--key", "t-1")
+        forwarding.restore_doubt(link.edge, "t-1")
         link.edge.busctl("topic", "delete", "t")
         create(link.edge, "t")
         send(link.edge, "t", "b")

@@ -2,6 +2,7 @@
 """Two clusters and shmbus-forward between them. The center is behind TLS and SASL."""
 
 import base64
+import collections
 import contextlib
 import json
 import os
@@ -9,6 +10,7 @@ import queue
 import re
 import shutil
 import socket
+import struct
 import threading
 import time
 
@@ -263,6 +265,27 @@ def records(bus, topic):
 
 def values(bus, topic):
     return [row["value"] for row in records(bus, topic)]
+
+
+# An encoded StoredLink of kafka.messages, and its first fields.
+Stored = collections.namedtuple("Stored", "value doubt_offset doubt_index is_deleted has_commit")
+
+
+def stored_positions(bus):
+    """Returns all that the link has stored, oldest first."""
+    done = bus.busctl("consume", "-e", "-X", COMMITTED, "-f", "%{hex}s\n", GROUP, check=False)
+    found = map(bytes.fromhex, done.stdout.split())
+    return [Stored(value, *struct.unpack_from(">6xqi??", value)) for value in found]
+
+
+def store_position(bus, key, value):
+    record = {"key": key, "value": {"base64": base64.b64encode(value).decode()}}
+    send(bus, GROUP, [json.dumps(record)], "-J")
+
+
+def restore_doubt(bus, key):
+    """Stores the first position with a transaction in doubt again."""
+    store_position(bus, key, next(s.value for s in stored_positions(bus) if s.doubt_offset >= 0))
 
 
 def expect(bus, topic, expected, repeats=False):
