@@ -141,7 +141,8 @@ SYSTEM_TESTS = \
 	tests/system/storage/parallel_flush.py \
 	tests/system/storage/recycle.py \
 	tests/system/storage/space.py
-SYSTEM_TESTS += tests/system/versions/data_directory.py tests/system/versions/layout.py
+SYSTEM_TESTS += tests/system/versions/data_directory.py tests/system/versions/forwarder.py \
+	tests/system/versions/layout.py
 EXTRA_DIST += tests/system/versions/data
 
 TESTS += $(SYSTEM_TESTS)
@@ -219,6 +220,23 @@ tests_system_versions_busd_next_SOURCES = \
 	busd/metadata/image_codec.c \
 	busd/metadata/record.c \
 	tests/system/versions/next_version.h
+
+# So do the tables of the codec, in which each stored record has more fields.
+nodist_tests_system_versions_busd_next_SOURCES = tests/system/versions/next_messages.c
+EXTRA_DIST += tests/system/versions/next_messages.py
+CLEANFILES += tests/system/versions/next_messages.c
+tests/system/versions/next_messages.c: tests/system/versions/next_messages.py \
+		libbus/protocol/messages.h
+	$(AM_V_GEN)$(MKDIR_P) tests/system/versions && \
+	$(PYTHON) $(srcdir)/tests/system/versions/next_messages.py $(srcdir) >$@.made && mv $@.made $@
+
+if HAVE_RDKAFKA
+check_PROGRAMS += tests/system/versions/forward_next
+endif
+nodist_tests_system_versions_forward_next_SOURCES = tests/system/versions/next_messages.c
+tests_system_versions_forward_next_DEPENDENCIES = tools/forward/shmbus-forward$(EXEEXT)
+tests_system_versions_forward_next_LDADD = $(tools_forward_shmbus_forward_OBJECTS) \
+	$(tools_forward_shmbus_forward_LDADD)
 
 check_PROGRAMS += tests/system/fault/single_step
 TESTS += tests/system/fault/single_step

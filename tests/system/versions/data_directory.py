@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""busd opens the data directory of each release, in data/, and does not touch a newer one.
+"""busd opens the data directory of each release, in data/, and does not touch a newer one. So does
+busd_next, whose stored records have more fields; see next_messages.py.
 
 With SHMBUS_ARCHIVE=FILE, writes the archive of this version instead. Never replace the archive of a
 release, and keep the checks true for all of them."""
@@ -16,13 +17,29 @@ import harness
 import tap
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
-from wire_client import connection, txn  # noqa: E402
+import meta_reader  # noqa: E402
+import reader  # noqa: E402
+from wire_client import batches, connection, fixture, txn  # noqa: E402
 
 ARCHIVES = sorted((harness.SOURCE / "tests/system/versions/data").glob("*.tar.xz"))
+THIS, NEXT = harness.Bus.daemon, harness.BUILD / "tests/system/versions/busd_next"
+NEWER = 9  # a version that no format has
+
+
+def produce_once(bus, value):
+    """Sends the first batch of an idempotent producer, and returns its offset."""
+    batch = batches.build([(0, None, value, [])], ProducerId=7, ProducerEpoch=0, BaseSequence=0)
+    with connection.Client(bus.socket) as client:
+        return fixture.produce(client, "once", batch, acks=-1)["BaseOffset"]
 
 
 def fill(bus):
-    bus.busctl("topic", "create", "events", "ledger", "-c", "retention.ms=30d")
+    bus.busctl("topic", "create", "events", "ledger", "trimmed", "once", "-c", "retention.ms=30d")
+    bus.busctl("produce", "trimmed", stdin="".join(f"{n}\n" for n in range(100)))
+    bus.busctl("consume", "-G", "slow", "-c", 1, "trimmed")
+    bus.busctl("topic", "delete-records", "-y", "trimmed", "--before", "offset", 60)
+    assert produce_once(bus, b"first") == produce_once(bus, b"a false duplicate") == 0
+    bus.wait_problem("data_loss")
     bus.busctl("produce", "events", stdin="a\nb\n")
     bus.busctl("consume", "-G", "billing", "-e", "events")
     bus.busctl("produce", "--compression", "zstd", "events", stdin="c" * 1000 + "\n")
@@ -60,24 +77,50 @@ def unpacked(archive):
         yield bus
 
 
-def opens(archive):
+def archive_environment(bus):
+    """The clocks show two minutes after the archive was begun, so that nothing ever expires."""
+    clock, made_s = bus.directory / "clock", (bus.data / "format").stat().st_mtime
+    clock.write_bytes(struct.pack("=q", int(made_s + 120 - time.time())))
+    env = bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)})
+    env["ASAN_OPTIONS"] = env.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
+    return env
+
+
+def tables(bus):
+    return meta_reader.Environment(bus.data / "meta/data.mdb").tables
+
+
+def opens(archive, program):
+    """Runs `program` on the archive, and then this version on what that has stored."""
     with unpacked(archive) as bus:
-        # The clocks show two minutes after the archive was begun, so that nothing ever expires.
-        clock, made_s = bus.directory / "clock", (bus.data / "format").stat().st_mtime
-        clock.write_bytes(struct.pack("=q", int(made_s + 120 - time.time())))
-        env = bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)})
-        env["ASAN_OPTIONS"] = env.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
+        env = archive_environment(bus)
+        bus.settings["metadata.version.max"] = 1
 
         def words(*arguments, stdin=None):
             return bus.busctl(*arguments, stdin=stdin, env=env).stdout.split()
 
-        bus.start(env=env)
-        assert words("consume", "-e", "events") == ["a", "b", "c" * 1000]
+        def start(daemon):
+            bus.daemon = daemon
+            bus.start(env=env)
+            assert words("consume", "-e", "events") == ["a", "b", "c" * 1000]
+            assert words("consume", "-e", "trimmed") == [str(n) for n in range(60, 100)]
+            assert words("consume", "-e", "-f", "%o:%k:%s\n", "prices") == ["1:cake:4", "2:tea:3"]
+            assert words("consume", "-e", "jobs.dead") == ["dead"]
+            assert "anna" in words("user", "list") and "events" in words("acl", "list")
+            assert "once-0" in bus.problem("data_loss")
+            assert produce_once(bus, b"first") == 0
+
+        def stop():
+            problems = bus.json("status")[0]["problems"]
+            assert not any(harness.NOT_LOADED.search(each["check"]) for each in problems), problems
+            assert "trimmed" not in str(problems), problems
+            assert bus.stop() == 0, bus.busd.tail()
+            assert not re.search("corrupt|rebuild", bus.busd.err()), bus.busd.tail()
+            bus.remove_shared_memory()
+
+        start(program)
         assert words("consume", "-G", "billing", "-e", "events") == ["c" * 1000]
-        assert words("consume", "-e", "-f", "%o:%k:%s\n", "prices") == ["1:cake:4", "2:tea:3"]
         assert words("work", "-c", 1, "jobs", "--", "cat") == ["waiting"]
-        assert words("consume", "-e", "jobs.dead") == ["dead"]
-        assert "anna" in words("user", "list") and "events" in words("acl", "list")
         states = {row["transactional_id"]: row["state"] for row in bus.json("transaction", "list")}
         expected = {"committed": "CompleteCommit", "aborted": "CompleteAbort", "open": "Ongoing"}
         assert states == expected, states
@@ -85,9 +128,18 @@ def opens(archive):
             txn.start(client, "open", txn.V2)  # aborts the open transaction
         words("produce", "ledger", stdin="new\n")
         assert words("consume", "-c", 2, "ledger") == ["committed", "new"]
-        checks = [problem["check"] for problem in bus.json("status")[0]["problems"]]
-        assert not any(harness.NOT_LOADED.search(check) for check in checks), checks
-        assert bus.stop() == 0, bus.busd.tail()
+        words("produce", "jobs", stdin="later\n")
+        stop()
+
+        # The field that busd_next adds to a checkpoint repeats the topic id.
+        copies = [value.count(key[:16]) for key, value in tables(bus)["checkpoints"].items()]
+        assert max(copies) == (2 if program == NEXT else 1), copies
+
+        start(THIS)
+        assert words("consume", "-G", "billing", "-e", "events") == []
+        assert words("work", "-c", 1, "jobs", "--", "cat") == ["later"]
+        assert words("consume", "-c", 2, "ledger") == ["committed", "new"]
+        stop()
 
 
 def snapshot(directory):
@@ -95,20 +147,99 @@ def snapshot(directory):
     return {path: (path.stat().st_ctime_ns, path.is_file() and path.read_bytes()) for path in paths}
 
 
-def rejects_newer_format():
+def rejects_format(version, hint):
     with unpacked(ARCHIVES[-1]) as bus:
         path = bus.data / "format"
-        path.write_text(re.sub(r"\d+", "999", path.read_text(), count=1) + "an unknown line\n")
+        path.write_text(re.sub(r"\d+", version, path.read_text(), count=1) + "an unknown line\n")
         before = snapshot(bus.data)
-        harness.expect_failure(bus.run(*bus.command()), 1, str(bus.data), "999", "upgrade busd")
+        harness.expect_failure(bus.run(*bus.command()), 1, str(bus.data), version, hint)
         changed = {path for path, _ in before.items() ^ snapshot(bus.data).items()}
         assert not changed, changed
+
+
+def make_newer(content, at):
+    """Returns `content` with another version in the byte `at`, and with one more field."""
+    return content[:at] + bytes([NEWER]) + content[at + 1 :] + b"7\n"
+
+
+def expect_too_new(bus, topic):
+    """Expects that busd does not start or, with a topic, that it does not write to that."""
+    env, words = archive_environment(bus), f"format version {NEWER}"
+    if topic:
+        bus.start(env=env)
+        batch = batches.build([(0, b"k", b"v", [])], ProducerId=7, ProducerEpoch=0, BaseSequence=1)
+        with connection.Client(bus.socket) as client:
+            response = fixture.produce(client, topic, batch, acks=-1)
+        assert response["ErrorCode"] != 0 and words in response["ErrorMessage"], response
+        assert bus.stop() == 0, bus.busd.tail()
+    else:
+        assert bus.launch(env=env).wait() == 1 and words in bus.busd.err(), bus.busd.tail()
+    assert "corrupt" not in bus.busd.err(), bus.busd.tail()
+
+
+def rejects_newer_value(table, prefix=b"", at=1, topic=None):
+    with unpacked(ARCHIVES[-1]) as bus:
+        path = bus.data / "meta/data.mdb"
+        data = path.read_bytes()
+        for key, value in tables(bus)[table].items():
+            if key.startswith(prefix):
+                content = make_newer(value[4:], at)[: len(value) - 4]  # the page has no more room
+                crc = struct.pack(">I", reader.crc32c(key + content))
+                data = data.replace(value, crc + content)
+        path.write_bytes(data)
+
+        before = tables(bus)[table]
+        expect_too_new(bus, topic)
+        assert tables(bus)[table] == before
+
+
+def rejects_newer_file(name, change, topic=None):
+    with unpacked(ARCHIVES[-1]) as bus:
+        path = bus.data / name
+        content = change(path.read_bytes())
+        path.write_bytes(content)
+        expect_too_new(bus, topic)
+        assert path.read_bytes() == content
+
+
+def newer_binary(content, at=1, crc_bytes=4):
+    content = make_newer(content[:-crc_bytes], at)
+    return content + reader.crc32c(content).to_bytes(crc_bytes, "big")
+
+
+def newer_text(content):
+    return b"%d%smore 1\n" % (NEWER, content[1:])
+
+
+def newer_clock(content):
+    content = newer_text(content[:-9])
+    return content + b"%08x\n" % reader.crc32c(content)
+
+
+def rejects_newer_records():
+    rejects_newer_value("identity", at=0)
+    rejects_newer_value("rows", b"t", at=0)
+    rejects_newer_value("checkpoints")
+    for kind in b"012345":
+        rejects_newer_value("offsets", bytes([kind]))
+    rejects_newer_value("producers", at=24, topic="once")
+
+    rejects_newer_file("clock", newer_clock)
+    rejects_newer_file("meta/data-loss", newer_binary)
+    rejects_newer_file("meta/loss-marks", newer_binary)
+    rejects_newer_file("topics/prices-0/cleaner-checkpoint", newer_text, "prices")
+    rejects_newer_file(
+        "topics/ledger-0/transaction-checkpoint", lambda old: newer_binary(old, 7, 8), "ledger"
+    )
 
 
 if "SHMBUS_ARCHIVE" in os.environ:
     tap.run("write the archive", write_archive, os.environ["SHMBUS_ARCHIVE"])
 else:
     for each in ARCHIVES:
-        tap.run(f"busd opens {each.name}", opens, each)
-    tap.run("a newer format is rejected, and left unchanged", rejects_newer_format)
+        tap.run(f"busd opens {each.name}", opens, each, THIS)
+    tap.run("so does a busd with more fields, and it can go back", opens, ARCHIVES[-1], NEXT)
+    tap.run("a newer format is rejected, and left unchanged", rejects_format, "999", "upgrade busd")
+    tap.run("so is that of a development version", rejects_format, "2", "new data directory")
+    tap.run("a newer record of any kind is an error, and is kept", rejects_newer_records)
 tap.done()
