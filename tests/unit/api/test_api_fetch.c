@@ -625,6 +625,39 @@ test_durable(void)
     tear_down();
 }
 
+/** Returns the simulated time that a Kafka consumer waits for the second of two unflushed records.
+ */
+static int
+wait_for_second_flush_ms(int32_t min_bytes)
+{
+    set_up();
+    f.clients[1].session.listener_kind = API_LISTENER_TCP;
+    struct fetch_args a = from(0);
+    a.client = 1;
+    a.isolation = 1;
+    a.min_bytes = min_bytes;
+    a.wait_ms = 5000;
+
+    int waited_ms = 0;
+    for (; a.offset < 2; a.offset++) {
+        produce(1);
+        CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+        for (waited_ms = 0; f.clients[1].response_count == 0; waited_ms++)
+            api_fixture_advance(&f, 1);
+        CU_ASSERT(partition_result(1)->records.len > 0);
+    }
+
+    tear_down();
+    return waited_ms;
+}
+
+static void
+test_requests_flushes(void)
+{
+    CU_ASSERT(wait_for_second_flush_ms(1) < 10);
+    CU_ASSERT(wait_for_second_flush_ms(2) > 90);
+}
+
 static void
 test_ends_early(void)
 {
@@ -1052,6 +1085,7 @@ static const struct unit_case cases[] = {
     {"backs off when reading is slow", test_backs_off},
     {"waits for min.bytes", test_min_bytes},
     {"waits for stable storage with read_durable", test_durable},
+    {"has records flushed at once, unless it collects them", test_requests_flushes},
     {"stops waiting on disconnect or topic deletion", test_ends_early},
     {"is woken by direct appends", test_direct_producer_wakes},
     {"acks=all completes after the flush", test_flusher_responses},
