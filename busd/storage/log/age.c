@@ -27,16 +27,23 @@ log_trim_arrivals(struct log *log)
         arrivals_trim(&log->arrivals, log->segments[0]->base_offset, log->end_offset);
 }
 
+/* Records that every record below the end of the log is at least `age_ms` old. */
 static void
 add_arrival(struct log *log, int64_t age_ms)
 {
     const struct cleanup_config *rules = &log->options.cleanup;
     struct age_time now = age_now(&log->manager->options.clock);
     struct arrival added = {.end_offset = log->end_offset};
+
+    /* After a reboot, the age clock may still leap forward by the downtime. A record that was dated
+     * before the leap would seem older than it is, so it stays undated for now. */
     if (now.may_leap || log->count == 0 ||
         __builtin_sub_overflow(now.now_ms, age_ms, &added.time_ms))
         return;
-    /* Compaction has limits of several sizes, but retention needs precision at only one age. */
+
+    /* The table is small, so it merges entries, and the scale says how coarse the result may be.
+     * Retention needs precision only at the age of retention.ms. Compaction has limits of several
+     * sizes, so it gets the finest scale. */
     int64_t scale_ms =
         !rules->compact && rules->retention_ms > SCALE_MS_MIN ? rules->retention_ms : SCALE_MS_MIN;
     arrivals_add(&log->arrivals, added, segments_active(log)->base_offset, scale_ms);
@@ -55,6 +62,7 @@ log_min_age_ms(struct log *log, int64_t offset)
     pthread_mutex_lock(&log->mutex);
     int64_t age_ms, time_ms = arrivals_time_ms(&log->arrivals, offset);
     pthread_mutex_unlock(&log->mutex);
+
     int64_t now_ms = age_now(&log->manager->options.clock).now_ms;
     return time_ms < now_ms && !__builtin_sub_overflow(now_ms, time_ms, &age_ms) ? age_ms : 0;
 }

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Appends on behalf of clients, and eviction of a writer that stalls while holding the append lock.
+ *
+ * busd appends with the same code and under the same lock as a direct writer. The kernel releases
+ * that lock if its holder dies, but not if the holder is stopped. A holder that makes no progress
+ * is therefore evicted by ending its shm generation. See docs/design/shared-memory.md.
  */
 #include "storage/log/append.h"
 
@@ -30,25 +34,30 @@ enum { PREALLOC_ATTEMPTS_MAX = 3 }; /* per append */
 
 /* ---- stalled lock holders -------------------------------------------------------------------- */
 
-/*
- * Returns the thread that holds the append lock, or 0. Ends a bias, for the writers that cannot:
- * those with an older libbus, or without membarrier().
- */
+/* Returns the thread that holds the append lock, or 0. */
 static uint32_t
 append_lock_owner(struct shm_control *control)
 {
     if (!shm_is_biased(control))
         return shm_lock_owner(&control->append_lock);
+
+    /* The lock is biased towards an exclusive producer, and looks held even between its appends. A
+     * writer with an older libbus, or without membarrier(), cannot end the bias, and reports a
+     * stall instead. Taking the lock here ends it for them. */
     enum shm_lock_status lock = shm_lock_append(control, 0);
     if (lock == SHM_LOCK_TAKEN || lock == SHM_LOCK_OWNER_DIED) {
         shm_unlock(&control->append_lock);
         return 0;
     }
+
     uint32_t holder = shm_lock_owner(&control->bias_holder);
     return holder != 0 ? holder : shm_lock_owner(&control->append_lock);
 }
 
-/* Samples the append lock. Here, LOG_STALL_EVICTED means that the holder is due for eviction. */
+/*
+ * Samples the append lock. Any change since the last sample counts as progress, and restarts the
+ * timeout. Here, LOG_STALL_EVICTED only means that the holder is due for eviction.
+ */
 static enum log_stall_status
 sample_append_lock(struct log *log)
 {
@@ -57,6 +66,7 @@ sample_append_lock(struct log *log)
     int64_t seq = segments_active(log)->seq;
     uint64_t published = SHM_PUBLISHED((uint64_t)log->end_position,
         (uint64_t)(log->end_offset - segments_active(log)->base_offset));
+
     if (owner == 0) {
         log->stall_owner = 0;
         return LOG_STALL_CLEARED;
@@ -74,6 +84,7 @@ sample_append_lock(struct log *log)
         log->stall_since_ns = now_ns;
         return LOG_STALL_WAIT;
     }
+
     int64_t held_ms = (now_ns - log->stall_since_ns) / NS_PER_MS;
     return held_ms < log->manager->options.append_lock_timeout_ms ? LOG_STALL_WAIT
                                                                   : LOG_STALL_EVICTED;
@@ -86,6 +97,7 @@ check_stall(struct log *log, uint32_t generation)
     struct shm_tail tail;
     if (generation != log->generation_number)
         return LOG_STALL_CLEARED;
+
     int rc = log_tail(log, &tail);
     if (rc < 0)
         return rc;
@@ -108,10 +120,12 @@ log_evict_if_stalled(struct log *log)
     int rc = check_stall(log, log->generation_number);
     if (rc != LOG_STALL_EVICTED)
         return rc;
+
     uint32_t owner = log->stall_owner;
     rc = log_evict(log);
     if (rc < 0)
         return rc;
+
     report_eviction(log, owner);
     metrics_add(METRIC_WRITER_EVICTIONS, 1);
     return LOG_STALL_EVICTED;
@@ -123,6 +137,7 @@ evict_lock_holder(struct log *log, uint32_t generation)
 {
     if (!log_maintenance_trylock(log))
         return LOG_STALL_WAIT;
+
     pthread_mutex_lock(&log->mutex);
     int rc = generation == log->generation_number ? log_evict_if_stalled(log) : LOG_STALL_CLEARED;
     pthread_mutex_unlock(&log->mutex);
@@ -144,10 +159,13 @@ log_revoke(struct log *log)
 {
     if (!log_maintenance_trylock(log))
         return LOG_REVOKE_BUSY;
+
     pthread_mutex_lock(&log->mutex);
     log->access.active_exposed = true; /* if this fails, a rebuild must not keep the segment */
     int rc = log_evict(log);
-    /* A former writer could lock the old file, or set its word, and so stop all later writers. */
+
+    /* A revoked writer still has writers.lock open. It could lock that file, or set its word, and
+     * so stop all later writers. Those get a new file instead. */
     if (rc == 0 && unlink(log->writers_lock_path) < 0 && errno != ENOENT)
         rc = err_sys(errno, "cannot delete %s", log->writers_lock_path);
     if (rc == 0)
@@ -155,6 +173,7 @@ log_revoke(struct log *log)
             "%s: direct access was revoked for a client; fenced its shared memory and "
             "started shm generation %" PRIu32 " at offset %" PRId64,
             log->name, log->generation_number, log->end_offset);
+
     pthread_mutex_unlock(&log->mutex);
     pthread_mutex_unlock(&log->maintenance_lock);
     return rc < 0 ? rc : LOG_REVOKED;
@@ -167,15 +186,18 @@ log_check_writable(const struct log *log)
 {
     if (log->options.role == LOG_ROLE_FOLLOWER)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "this replica is not the leader");
-    /* A rebuild can find the loss at any time, and an append would reuse offsets in this epoch. */
+
+    /* Maintenance can rebuild the log, and find records missing, after a request handler has
+     * checked the role. An append would then reuse offsets in the same leader epoch. */
     if (log->options.role == LOG_ROLE_LEADER && log->loss != LOG_LOSS_NONE)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "this replica has lost records");
     return 0;
 }
 
 /*
- * The caller has verified the CRC, so readers need not verify it again. This applies only if the
- * batch was written exactly at the previous end of the log.
+ * Marks the batch that was just appended as verified, since the caller has checked its CRC. Its
+ * position is known only if the log has grown by exactly this batch since `before`, with no roll
+ * and no direct append in between.
  */
 static void
 mark_verified(struct log *log, const struct shm_tail *before, const struct append_batch *batch)
@@ -184,13 +206,17 @@ mark_verified(struct log *log, const struct shm_tail *before, const struct appen
     if (log_tail(log, &tail) < 0 || tail.seq != before->seq ||
         tail.position - before->position != (int64_t)batch->size_bytes)
         return;
+
     struct segment *active = segments_active(log);
     int16_t attributes = bytes_get_i16((const uint8_t *)batch->bytes + BATCH_AT_ATTRIBUTES);
     range_set_add(&active->verified, before->position, tail.position);
     active->codecs |= 1u << (attributes & BATCH_ATTR_CODEC);
 }
 
-/* Returns like shm_append(). Requires log->mutex, so that no reader sees an unrecorded batch. */
+/*
+ * Appends a batch, and applies it to the log's transactions. Returns like shm_append(). Requires
+ * log->mutex, so that no reader sees the batch before its transaction is known.
+ */
 static int
 append_and_record(struct log *log, const struct append_batch *batch, int64_t deadline_ns,
     struct append_result *result)
@@ -199,15 +225,19 @@ append_and_record(struct log *log, const struct append_batch *batch, int64_t dea
     int16_t attributes = bytes_get_i16((const uint8_t *)batch->bytes + BATCH_AT_ATTRIBUTES);
     if (!(attributes & BATCH_ATTR_TRANSACTIONAL))
         return shm_append(&log->generation->mapping, batch, deadline_ns, result);
+
     int rc = batch_header_read(batch->bytes, batch->size_bytes, &header);
     MUST(rc == BATCH_OK);
     if (batch_has_txn_records(&header) && (rc = txns_enable(log, log->end_offset)) < 0)
         return rc;
+
     rc = shm_append(&log->generation->mapping, batch, deadline_ns, result);
+    /* If the batch may or may not be in the file, only reading the file gives the right state. */
     if (rc == APPEND_IN_DOUBT)
         txns_invalidate(log);
     if (rc != APPEND_DONE)
         return rc;
+
     header.base_offset = result->base_offset;
     if (result->log_append_time_ms >= 0)
         header.max_timestamp = result->log_append_time_ms;
@@ -224,6 +254,7 @@ append_once(struct log *log, const struct append_batch *batch, int64_t deadline_
     int rc = log_tail(log, &tail);
     *generation = log->generation_number;
     log->prealloc.writers_seen = true;
+
     if (rc == 0)
         rc = log_check_writable(log);
     if (rc == 0) {
@@ -233,8 +264,12 @@ append_once(struct log *log, const struct append_batch *batch, int64_t deadline_
             producer_scan_expect_retries(log);
         rc = append_and_record(log, batch, deadline_ns, result);
     }
+
     if (rc == APPEND_DONE)
         mark_verified(log, &tail, batch);
+
+    /* busd fences a page only under log->mutex, so a fence here means that a client has overwritten
+     * the page. */
     if (rc == APPEND_FENCED || rc == APPEND_IN_DOUBT)
         rc = log_mark_corrupt(log, "unexpected partition state");
     else if (rc == -BUS_ERR_CORRUPT_MESSAGE)
@@ -265,20 +300,24 @@ log_append(struct log *log, const struct append_batch *batch, int64_t timeout_ms
     for (int attempts = 0; attempts < PREALLOC_ATTEMPTS_MAX;) {
         uint32_t generation;
         int rc = append_once(log, batch, deadline_ns, result, &generation);
+
         if (rc == APPEND_BUSY) {
             rc = log_check_stall(log, generation);
             if (rc == LOG_STALL_EVICTED)
                 continue;
             return rc < 0 ? rc : LOG_APPEND_BUSY;
         }
+
         if (rc != APPEND_NO_SPACE)
             return rc < 0 ? check_missing_files(log, err_prefix(rc, "%s", log->name))
                           : LOG_APPENDED;
+
         attempts++;
         rc = log_try_preallocate(log, (int64_t)batch->size_bytes);
         if (rc != 0)
             return rc < 0 ? check_missing_files(log, rc) : LOG_APPEND_BUSY;
     }
+
     return err_set(BUS_ERR_DISK_FULL,
         "%s: cannot preallocate log space in %s; check that the disk is not full", log->name,
         log_location(log));

@@ -41,8 +41,9 @@ log_attachment_close(struct log_attachment *attachment)
 }
 
 /*
- * Allocates the word in writers.lock, so that recovery can set it on a full disk. It cannot have
- * reached the current shm generation, unless a writer overwrote it or the checkpoint was lost.
+ * Prepares the word in writers.lock that names the last ended shm generation. Recovery sets that
+ * word to stop the writers of a lost control page, possibly on a full disk, so its block must be
+ * allocated before any client may write.
  */
 static int
 prepare_ended_generation(const struct log *log, int fd)
@@ -51,6 +52,9 @@ prepare_ended_generation(const struct log *log, int fd)
     ssize_t n = pread(fd, &ended, sizeof ended, 0);
     if (n == sizeof ended && ended <= previous)
         return 0;
+
+    /* The file is new, or its word would stop the writers of the current generation. The latter
+     * happens only if a writer has overwritten the word, or the checkpoint was lost. */
     errno = ENOSPC; /* for a short write */
     if (pwrite(fd, &previous, sizeof previous, 0) != sizeof previous)
         return err_sys(errno, "cannot initialize %s", log->writers_lock_path);
@@ -66,6 +70,7 @@ lock_writers_file(const struct log *log, int *fd)
     *fd = open(log->writers_lock_path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (*fd < 0)
         return err_sys(errno, "cannot open %s", log->writers_lock_path);
+
     int rc = prepare_ended_generation(log, *fd);
     if (rc == 0 && flock(*fd, LOCK_SH | LOCK_NB) < 0)
         rc = err_sys(errno, "cannot lock %s", log->writers_lock_path);
@@ -84,6 +89,7 @@ open_control(struct log *log, bool writable, int *fd)
         return log_mark_corrupt(log, "a shared-memory object was deleted");
     if (rc < 0)
         return rc;
+
     *fd = rc;
     return 0;
 }
@@ -95,6 +101,7 @@ check_file_size(struct log *log, const struct segment *segment, int fd)
     struct stat status;
     if (fstat(fd, &status) < 0)
         return err_sys(errno, "cannot stat a segment file");
+
     bool active = segment->seq >= 0 && segment->next_offset < 0;
     return active && status.st_size < segment->allocated
                ? log_mark_corrupt(log, "a segment file was truncated")
@@ -114,9 +121,14 @@ open_segment(
         .writable = access == LOG_ACCESS_WRITE && segment->seq >= 0 &&
                     log->options.role != LOG_ROLE_FOLLOWER};
     log->access.has_direct_writer |= out->writable;
+
+    /* The control page has the end of the active segment, but a closed one needs it from busd. */
     int rc = 0;
     if (segment->next_offset >= 0)
         rc = segment_end(log, segment, &out->end);
+
+    /* Writers append to the active segment and the spare, so the loss of either file ends the shm
+     * generation. The caller handles the loss of a closed segment. */
     char *path = segment_path(log, segment);
     if (rc == 0 && !path)
         rc = err_no_memory();
@@ -129,13 +141,20 @@ open_segment(
         else
             rc = err_sys(errno, "cannot open %s", path);
     }
+
+    /* Pin the file before the client gets it, or it could be recycled while being read. */
     if (rc == 0)
         segment_pin(segment, out->fd);
+
+    /* A writer may flush through this descriptor, which does not report a writeback error that an
+     * earlier flush has consumed. Check for such an error now, and keep a descriptor of busd's own
+     * for the next check. */
     if (rc == 0 && out->writable) {
         segment_check_writeback(log, segment);
         if (!log->in_memory && files_may_keep(out->fd))
             segment_watch_writeback(log, segment);
     }
+
     out->is_recyclable = segment->file_id > 0;
     free(path);
     if (rc < 0)
@@ -163,17 +182,21 @@ attach_locked(struct log *log, enum log_access access, struct log_attachment *at
     int rc = log_tail(log, &tail);
     if (rc < 0)
         return rc;
+
     if (writes && (rc = log_check_writable(log)) < 0)
         return rc;
     if (writes)
         prealloc_add_writer(log);
     log->access.has_direct_writer |= writes;
+
     attachment->generation = log->generation_number;
     rc = open_control(log, writes, &attachment->control);
     if (rc == 0 && (attachment->doorbell = generation_open_doorbell(log->generation)) < 0)
         rc = attachment->doorbell;
     if (rc == 0 && writes)
         rc = lock_writers_file(log, &attachment->writers);
+
+    /* A writer also gets the spare, so that it can roll without busd. */
     if (rc == 0)
         rc = attach_segment(log, segments_active(log), access, attachment);
     if (rc == 0 && writes && log->spare)
@@ -201,12 +224,14 @@ find_by_seq(struct log *log, const struct log_segment_query *query, struct segme
     if (query->generation != log->generation_number)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
             "%s: shm generation %" PRIu32 " has ended; attach again", log->name, query->generation);
+
     *segment = NULL;
     if (log->spare && log->spare->seq == query->seq)
         *segment = log->spare;
     for (size_t i = 0; i < log->count; i++)
         if (log->segments[i]->seq == query->seq)
             *segment = log->segments[i];
+
     if (!*segment)
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "%s: no segment with sequence number %" PRId64,
             log->name, query->seq);
@@ -222,9 +247,13 @@ static int
 find_position(struct log *log, struct segment *segment, int64_t offset, int64_t *position)
 {
     struct batch_reader reader;
-    /* This is also how a client reports a corrupt batch, which must then be read again. */
+
+    /* A client that meets a corrupt batch reports it by requesting its offset. If the file has
+     * changed, or if busd could repair the batch (from another replica, or as a marker), forget the
+     * earlier verifications, so that the lookup reads the batch again. */
     if (!segment_check_file(log, segment) || log_is_replicated(log) || log->txns)
         segment->verified = (struct range_set){0};
+
     int rc = log_locate(log, segment, offset, &reader);
     *position = rc == READER_BATCH ? reader.batch_position : reader.position;
     batch_reader_fini(&reader);
@@ -239,25 +268,35 @@ open_segment_locked(
     struct shm_tail tail;
     struct segment *found = NULL;
     int rc = log_tail(log, &tail);
+
+    /* A query by offset may name an shm generation too. If that generation has ended, find_by_seq()
+     * is called only for its error. */
     if (rc == 0 && query->seq < 0 && query->generation != 0 &&
         query->generation != log->generation_number)
         rc = find_by_seq(log, query, &found);
+
     if (rc == 0 && query->seq < 0)
         rc = log_check_range(log, &tail, query->offset);
     else if (rc == 0)
         rc = find_by_seq(log, query, &found);
     if (rc < 0)
         return rc;
+
     if (query->seq < 0)
         found = log->segments[segments_find(log, query->offset)];
     if (query->seq < 0)
         rc = find_position(log, found, query->offset, &segment->position);
     int64_t position = segment->position;
+
+    /* open_segment() overwrites all of *segment, so the position is restored afterwards. */
     if (rc == 0 && log->corrupt)
         rc = log_tail(log, &tail); /* the lookup has found that a file has changed */
     if (rc == 0)
         rc = open_segment(log, found, query->access, segment);
     segment->position = position;
+
+    /* If the cause of a failure is a deleted or truncated file, start its repair or the recording
+     * of the loss, and have the client retry. */
     if (rc < 0)
         (void)segment_check_file(log, found);
     return log_defer_read(log, found, rc);
@@ -278,7 +317,8 @@ int
 log_add_grant(struct log *log, const struct grant *grant)
 {
     pthread_mutex_lock(&log->mutex);
-    /* Recreating the file would hide the loss of the earlier grants. */
+    /* If the file of grants has been deleted, grants_add() would create a new one, and a revocation
+     * would then miss the earlier clients. End their shm generation instead. */
     int rc = generation_is_lost(log) ? log_mark_corrupt(log, "a shared-memory object was deleted")
                                      : grants_add(&log->manager->shm, log_grants_key(log), grant);
     log->access.has_grants |= rc == 0;

@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The recovery checkpoint of a log: the position up to which it is known to be on stable storage.
+ *
+ * The checkpoint also holds whatever else must survive a crash: the start offset, the number of the
+ * shm generation, a committed truncation, and a loss. The background flush computes a checkpoint
+ * some time before it saves that, and must not undo a save in between. Most immediate saves
+ * therefore raise `sequence`; see is_stale() in manager/background_flush.c, and
+ * docs/design/storage.md.
  */
 #include "storage/log/checkpoint.h"
 
@@ -132,6 +138,7 @@ read_memory_checkpoint(const char *dir, struct log_checkpoint *checkpoint)
 
     if (rc == -BUS_ERR_DATA_VERSION || rc == -BUS_ERR_NO_MEMORY)
         return rc;
+    /* A file that is unreadable, or that a later save to the disk has superseded, is ignored. */
     if (rc < 0 || !is_volatile_change(checkpoint, &later))
         return 0;
     *checkpoint = later;
@@ -145,6 +152,7 @@ log_read_checkpoint(const struct log_manager *manager, const struct log_options 
     const struct checkpoint_ops *checkpoints = &manager->options.checkpoints;
     int rc =
         checkpoints->load(checkpoints->context, options->topic_id, options->partition, checkpoint);
+
     char *dir = rc == 0 && options->flags & SHM_FLAG_MEMORY ? log_dir(manager, options) : NULL;
     int found = dir ? read_memory_checkpoint(dir, checkpoint) : 0;
     free(dir);
@@ -183,15 +191,19 @@ log_load_checkpoint(struct log *log)
     log->arrivals = log_saved_arrivals(log->manager, &log->checkpoint);
     log->loss = loss_of(&log->checkpoint);
     log->recovery.has_lost_start = log->checkpoint.flags & CHECKPOINT_LOST_START;
-    /* All records of a log that was unreplicated are visible. Recovery clamps the value. */
+
+    /* If a log was unreplicated until now, all of its records were visible, and must remain so. The
+     * end is not known yet, so recovery clamps this value to it. */
     if (log->checkpoint.flags & CHECKPOINT_REPLICATED)
         log->high_watermark = log->checkpoint.high_watermark;
     else if (log_is_replicated(log) && log->checkpoint.generation > 0)
         log->high_watermark = INT64_MAX;
+
     if (rc == CHECKPOINT_NONE) {
         log_stamp_checkpoint(log, &log->checkpoint);
         log_mark_directory_new(log); /* the busd that created it may not have flushed it */
     }
+
     log->epochs.dirty = log_is_replicated(log); /* until epochs_load() */
     return 0;
 }
@@ -201,6 +213,7 @@ log_stamp_checkpoint(const struct log *log, struct log_checkpoint *checkpoint)
 {
     checkpoint->flags &= ~(uint32_t)(CHECKPOINT_REPLICATED | CHECKPOINT_LOSS |
                                      CHECKPOINT_EVIDENT_LOSS | CHECKPOINT_LOST_START);
+    /* A restart of the log ends the lost start, but clears the field only after this save. */
     if (log->recovery.has_lost_start && !(checkpoint->flags & CHECKPOINT_RESTARTING))
         checkpoint->flags |= CHECKPOINT_LOST_START;
     if (log_is_replicated(log))
@@ -211,6 +224,7 @@ log_stamp_checkpoint(const struct log *log, struct log_checkpoint *checkpoint)
         checkpoint->flags |= CHECKPOINT_LOSS;
     if (log->loss == LOG_LOSS_EVIDENT)
         checkpoint->flags |= CHECKPOINT_EVIDENT_LOSS;
+
     checkpoint->high_watermark = log_is_replicated(log) ? log->high_watermark : 0;
     checkpoint->arrivals = log->arrivals;
     memcpy(checkpoint->boot_id, log->manager->boot_id, STORAGE_ID_BYTES);
@@ -276,7 +290,9 @@ log_write_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
     const struct checkpoint_ops *checkpoints = &log->manager->options.checkpoints;
     if (log_write_memory_checkpoint(log, checkpoint))
         return 0;
-    /* A checkpoint without its directory would be evidence of a loss. */
+
+    /* If a power loss took a new log's directory but left its checkpoint, recovery would take that
+     * for evidence of a loss. So the directory must be durable first. */
     int rc = log_flush_directory(log);
     if (rc == 0)
         rc = checkpoints->save(checkpoints->context, checkpoint, 1);
@@ -309,6 +325,7 @@ log_note_loss(struct log *log, enum log_loss loss)
     struct log_checkpoint checkpoint = log_get_checkpoint(log);
     if (log->loss < loss)
         log->loss = loss;
+
     uint32_t saved_flags = checkpoint.flags;
     log_stamp_checkpoint(log, &checkpoint);
     return checkpoint.flags == saved_flags ? 0 : log_save_checkpoint(log, &checkpoint);
@@ -360,7 +377,8 @@ int
 log_clear_loss(struct log *log)
 {
     int rc = 0;
-    /* The saved start offset must not go back to a copy that maintenance has superseded. */
+    /* Maintenance saves a new start offset without log->mutex. Without the maintenance lock, the
+     * copy of the checkpoint below could overwrite that with the older offset. */
     pthread_mutex_lock(&log->maintenance_lock);
     pthread_mutex_lock(&log->mutex);
     enum log_loss loss = log->loss;

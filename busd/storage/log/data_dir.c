@@ -39,6 +39,7 @@ lock_data_dir(struct log_manager *manager)
     char *path = files_path(manager->data_dir, "lock");
     if (!path)
         return err_no_memory();
+
     int rc = 0;
     manager->lock_fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (manager->lock_fd < 0)
@@ -50,6 +51,7 @@ lock_data_dir(struct log_manager *manager)
                                         manager->data_dir)
                                   : err_hint(err_sys(errno, "cannot lock %s", path),
                                         "choose a directory that supports flock() with --data");
+
     free(path);
     return rc;
 }
@@ -70,11 +72,14 @@ parse_format(struct log_manager *manager, const char *text)
     int version, at = 0;
     if (sscanf(text, "shmbus-data %d\ninstance %n", &version, &at) < 1)
         return corrupt_format_error(manager, "the format version is missing");
+
+    /* Check for a newer version first, because the remainder of its file may have another form. */
     if (version > DATA_FORMAT_VERSION)
         return err_set(BUS_ERR_DATA_VERSION,
             "data directory %s has format version %d, but this busd supports only up to %d; "
             "upgrade busd",
             manager->data_dir, version, DATA_FORMAT_VERSION);
+
     if (version < 1 || at == 0 || !hex_parse(manager->instance, text + at, STORAGE_ID_BYTES))
         return corrupt_format_error(manager, "the instance id is missing or invalid");
     if (version < DATA_FORMAT_VERSION)
@@ -90,11 +95,13 @@ create_format(struct log_manager *manager, const char *path)
 {
     char text[FORMAT_TEXT_BYTES];
     char hex[HEX_BYTES(STORAGE_ID_BYTES)];
+
     /* The start that created the data directory may have ended before it flushed the parent. A
      * parent that is not readable, or on a read-only file system, cannot be flushed. */
     int rc = file_sync_parent(manager->data_dir);
     if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR)
         return rc;
+
     if (getrandom(manager->instance, STORAGE_ID_BYTES, 0) != STORAGE_ID_BYTES)
         return err_sys(errno, "cannot generate an instance id");
     snprintf(text, sizeof text, "shmbus-data %d\ninstance %s\n", DATA_FORMAT_VERSION,
@@ -108,6 +115,7 @@ load_format(struct log_manager *manager)
     char *path = files_path(manager->data_dir, "format");
     if (!path)
         return err_no_memory();
+
     char text[FORMAT_TEXT_BYTES] = {0};
     int rc = 0;
     int fd = open(path, O_RDONLY | O_CLOEXEC);
@@ -117,6 +125,7 @@ load_format(struct log_manager *manager)
         rc = err_sys(errno, "cannot read %s", path);
     else
         rc = parse_format(manager, text);
+
     if (fd >= 0)
         close(fd);
     free(path);
@@ -145,6 +154,8 @@ log_manager_has_lost_shm(struct log_manager *manager)
     size_t length = format_lock_text(manager, current);
     if (pread(manager->lock_fd, saved, sizeof saved, 0) < 0)
         return true;
+
+    /* Every reboot empties /dev/shm, so another name shows a loss only within the same boot. */
     bool is_same_boot = memcmp(saved, current, 2 * STORAGE_ID_BYTES) == 0;
     return is_same_boot && memcmp(saved, current, length) != 0;
 }
@@ -159,7 +170,11 @@ log_manager_record_shm(struct log_manager *manager)
             strerror(errno));
 }
 
-/* A directory that busd removes itself is not lost, but an earlier loss must remain visible. */
+/*
+ * Closes the shm directory. If that removes the directory, its name is also cleared from the lock
+ * file, or the next start would take it for lost. The name of an earlier directory that really was
+ * lost stays, so that the next start still sees that loss.
+ */
 static void
 close_shm_dir(struct log_manager *manager)
 {
@@ -177,6 +192,7 @@ remove_dir_contents(const char *path)
     DIR *stream = opendir(path);
     if (!stream)
         return errno == ENOENT ? 0 : err_sys(errno, "cannot open directory %s", path);
+
     int rc = 0;
     struct dirent *entry;
     while (rc == 0 && (entry = readdir(stream))) {
@@ -186,6 +202,7 @@ remove_dir_contents(const char *path)
         rc = dir ? files_remove_dir(dir) : err_no_memory();
         free(dir);
     }
+
     closedir(stream);
     return rc;
 }
@@ -233,6 +250,7 @@ disable_copy_on_write(const char *dir)
     int flags, fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0)
         return;
+
     struct statfs disk;
     if (fstatfs(fd, &disk) == 0 && (uint32_t)disk.f_type == BTRFS_SUPER_MAGIC &&
         ioctl(fd, FS_IOC_GETFLAGS, &flags) == 0 && !(flags & FS_NOCOW_FL))
@@ -243,13 +261,16 @@ disable_copy_on_write(const char *dir)
 static int
 open_data_dir(struct log_manager *manager)
 {
-    /* The parent of an existing one cannot always be flushed; see create_format(). */
+    /* files_make_dir() flushes the parent, which is not always possible for a data directory that
+     * already exists; see create_format(). */
     int rc = access(manager->data_dir, X_OK) == 0 ? 0 : files_make_dir(manager->data_dir);
     disable_copy_on_write(manager->data_dir);
+
     if (rc == 0)
         rc = lock_data_dir(manager);
     if (rc == 0)
         rc = load_format(manager);
+
     if (rc == 0)
         rc = build_paths(manager);
     if (rc == 0)
@@ -260,6 +281,7 @@ open_data_dir(struct log_manager *manager)
         rc = space_init(&manager->space, manager->data_dir, manager->topics_dir);
     if (rc == 0)
         rc = open_shm_dir(manager);
+
     if (rc == 0)
         finish_deletions(manager);
     if (rc == 0)
@@ -276,6 +298,7 @@ log_manager_open(const struct log_manager_options *options, struct log_manager *
     struct log_manager *new_manager = calloc(1, sizeof *new_manager);
     if (!new_manager)
         return err_no_memory();
+
     new_manager->options = *options;
     new_manager->lock_fd = new_manager->shm.fd = -1;
     new_manager->opened_ms = clock_mono_ms();
@@ -284,6 +307,7 @@ log_manager_open(const struct log_manager_options *options, struct log_manager *
     pthread_mutex_init(&new_manager->checkpoint_lock, NULL);
     pthread_mutex_init(&new_manager->job_lock, NULL);
     pthread_cond_init(&new_manager->log_unpinned, NULL);
+
     new_manager->data_dir = strdup(options->data_dir);
     new_manager->options.data_dir = new_manager->data_dir;
     int rc = new_manager->data_dir ? open_data_dir(new_manager) : err_no_memory();
@@ -329,17 +353,20 @@ log_manager_close(struct log_manager **manager)
     *manager = NULL;
     if (!old)
         return;
+
     if (old->shm.fd >= 0)
         close_shm_dir(old);
     if (old->lock_fd >= 0)
         close(old->lock_fd);
     cleaner_job_free(&old->job);
     space_fini(&old->space);
+
     pthread_mutex_destroy(&old->mutex);
     pthread_mutex_destroy(&old->flushes.pass_lock);
     pthread_mutex_destroy(&old->job_lock);
     pthread_mutex_destroy(&old->checkpoint_lock);
     pthread_cond_destroy(&old->log_unpinned);
+
     free(old->data_dir);
     free(old->topics_dir);
     free(old->deleted_dir);

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Runs deferred work on the flusher. A job searches the open logs for queued work, so that a log
  * can be closed while the job waits for a thread.
+ *
+ *     WORK_NONE    -> WORK_QUEUED   log_defer()
+ *     WORK_QUEUED  -> WORK_RUNNING  a job has pinned the log
+ *     WORK_RUNNING -> WORK_NONE     the work is done, or must be requested again
+ *     WORK_RUNNING -> WORK_FAILED   the error is kept for the caller's next attempt
+ *     WORK_FAILED  -> WORK_NONE     log_defer() has returned that error
+ *     WORK_FAILED  -> WORK_QUEUED   log_defer() for other work, or after FAILURE_MS
  */
 #include "storage/log/deferred.h"
 
@@ -17,11 +24,14 @@ enum { FAILURE_MS = 1000 }; /* an older failure belongs to a caller that has sto
 static int
 run_work(struct log *log, log_work *run, int64_t argument)
 {
+    /* The flusher may wait for the lock. It still tries first, because a failed attempt makes
+     * maintenance yield. */
     if (!log_maintenance_trylock(log)) {
         pthread_mutex_lock(&log->maintenance_lock);
         /* Relaxed: see log_maintenance_trylock(). */
         atomic_store_explicit(&log->maintenance.contended, false, memory_order_relaxed);
     }
+
     int rc = run(log, argument);
     pthread_mutex_unlock(&log->maintenance_lock);
     return rc;
@@ -35,12 +45,15 @@ run_job(void *context)
     struct log *log = manager->logs;
     while (log && log->deferred.state != WORK_QUEUED)
         log = log->next;
+
     if (log) {
         struct deferred_work *work = &log->deferred;
         work->state = WORK_RUNNING;
         log->pin_count++;
         pthread_mutex_unlock(&manager->mutex);
+
         int rc = run_work(log, work->run, work->argument);
+
         pthread_mutex_lock(&manager->mutex);
         work->state = rc < 0 ? WORK_FAILED : WORK_NONE;
         work->rc = rc;
@@ -66,10 +79,14 @@ log_defer(struct log *log, log_work *run, int64_t argument)
 {
     struct log_manager *manager = log->manager;
     struct deferred_work *work = &log->deferred;
+
     if (!manager->options.flusher)
         return log_run_now(log, run, argument);
     if (log_has_pending_work(log))
         return LOG_WORK_PENDING;
+
+    /* A caller retries until its work is done. If the last attempt has failed, return that error
+     * once instead of queueing the work again, or the caller would retry for ever. */
     int rc = 0;
     pthread_mutex_lock(&manager->mutex);
     if (work->state == WORK_FAILED && work->run == run &&
@@ -81,6 +98,7 @@ log_defer(struct log *log, log_work *run, int64_t argument)
     pthread_mutex_unlock(&manager->mutex);
     if (rc < 0)
         return rc;
+
     if (worker_post(manager->options.flusher, run_job, manager) < 0)
         run_job(manager); /* all queued work needs its job */
     return LOG_WORK_PENDING;

@@ -37,7 +37,11 @@ log_writers_await_directory(struct log *log)
     return awaits;
 }
 
-/* An I/O error is final, also if a checkpoint met it: the kernel reports it only once. */
+/*
+ * Flushes the entries of `dir`. The kernel reports an I/O error only once, so a later flush would
+ * succeed although the log's files may have no durable names. The error is therefore remembered,
+ * also if a checkpoint met it and no producer was waiting.
+ */
 static int
 flush_entries(struct log *log, const char *dir)
 {
@@ -57,15 +61,20 @@ log_flush_directory(struct log *log)
     struct log_manager *manager = log->manager;
     if (!log_has_new_directory(log))
         return 0;
+
     int rc = flush_entries(log, log->dir);
     if (rc < 0)
         return rc;
+
+    /* The flush of the parent covers only the directories that exist when it begins, so read the
+     * last number beforehand. */
     pthread_mutex_lock(&manager->mutex);
     int64_t last_number = manager->last_dir_number;
     bool needs_parent = log->new_dir.number > manager->durable_dir_number;
     pthread_mutex_unlock(&manager->mutex);
     if (needs_parent && (rc = flush_entries(log, manager->topics_dir)) < 0)
         return rc;
+
     pthread_mutex_lock(&manager->mutex);
     if (needs_parent && last_number > manager->durable_dir_number)
         manager->durable_dir_number = last_number;

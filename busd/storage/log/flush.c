@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Flushes a log to stable storage and computes its next checkpoint.
+ *
+ * A checkpoint promises that everything before it is durable and indexed. It is therefore computed
+ * before the flush, and saved only after that flush has succeeded. A failed flush takes the log
+ * offline, and is never retried. See docs/design/storage.md.
  */
 #include "storage/log/flush.h"
 
@@ -86,6 +90,7 @@ unmap_closed_segments(struct generation *generation)
     for (int i = 0; i < SHM_SLOTS; i++)
         if (segments[i] && segments[i]->seq > newest)
             newest = segments[i]->seq;
+
     for (int i = 0; i < SHM_SLOTS; i++)
         if (segments[i] && segments[i]->seq < newest)
             shm_segment_unref(&segments[i]);
@@ -96,18 +101,23 @@ static int
 flush_generation(
     struct log *log, struct generation *generation, int64_t offset, int64_t deadline_ns)
 {
+    /* The records of a new log are durable only if its files have durable names. Direct writers
+     * cannot flush the directory, and wait for the word in the control page. */
     int rc = log_flush_directory(log);
     if (rc < 0)
         return rc;
     shm_set_directory_durable(&generation->mapping);
+
     if (shm_durable_offset(&generation->mapping) >= offset)
         return FLUSH_DONE;
     if (!acquire_flush_mapping(generation, deadline_ns))
         return FLUSH_TIMED_OUT;
+
     int64_t start_ns = clock_mono_ns();
     rc = shm_flush_nowait(&generation->flush_mapping, offset);
     if (!log->in_memory)
         metrics_record_flush(clock_mono_ns() - start_ns);
+
     unmap_closed_segments(generation);
     release_flush_mapping(generation);
     return rc;
@@ -150,21 +160,29 @@ log_flush(struct log *log, int64_t offset, int64_t deadline_ns)
 {
     int64_t offline_deadline_ns = clock_mono_ns() + OFFLINE_TIMEOUT_MS * NS_PER_MS;
     for (;;) {
+        /* PARTITION_OFFLINE here means that the control page is corrupt. Maintenance will replace
+         * it, but may fail to, so this wait has a shorter deadline. */
         struct generation *generation;
         int rc = begin_flush(log, &offset, &generation);
         bool retry = rc == -BUS_ERR_PARTITION_OFFLINE;
         int64_t until_ns =
             retry && offline_deadline_ns < deadline_ns ? offline_deadline_ns : deadline_ns;
+
         if (rc == 0) {
             rc = flush_generation(log, generation, offset, deadline_ns);
+
             /* The kernel reports a writeback error only once, so a later flush would succeed and
              * prove nothing. Take the log offline even if its shm generation has changed since. */
             bool failed = rc == -BUS_ERR_KAFKA_STORAGE_ERROR;
             if (failed)
                 log_set_offline(log);
+
+            /* If the shm generation has ended during the attempt, its successor has taken over the
+             * unflushed segments, so flush that one. */
             retry = rc == FLUSH_FENCED || (rc < 0 && !failed && is_superseded(log, generation));
             generation_unref(&generation);
         }
+
         if (!retry)
             return err_prefix(rc, "%s", log->name);
         if (clock_mono_ns() >= until_ns)
@@ -201,16 +219,22 @@ compute_checkpoint(struct log *log, struct log_checkpoint *checkpoint)
     checkpoint->log_start_offset = log->start_offset;
     log_record_arrivals(log);
     log_stamp_checkpoint(log, checkpoint);
+
+    /* Opening a log finds unsaved leader epochs only in the batches after the checkpoint. While
+     * there are such epochs, the position stays, and only the fields above change. */
     if (!epochs_allow_checkpoint(log))
         return;
+
     const struct segment *indexed = last_indexed_segment(log, checkpoint->durable_offset);
     if (indexed) {
         checkpoint->segment_base = indexed->base_offset;
         checkpoint->position = indexed->index.position;
-        /* The two offsets differ if the segment ends before a gap. */
+        /* If a closed segment ends before a gap, the log continues at the base offset of the next
+         * segment, and not after the last indexed batch. */
         checkpoint->durable_offset =
             indexed->index.complete ? indexed->next_offset : indexed->index.offset;
     }
+
     /* The active segment is empty just after a roll, and everything before it is indexed. */
     bool empty = active->index.loaded && active->index.offset < 0 && log->end_position == 0;
     if (empty && active->base_offset >= checkpoint->durable_offset) {
@@ -230,8 +254,9 @@ checkpoints_differ(const struct log_checkpoint *a, const struct log_checkpoint *
 }
 
 /*
- * Returns true if the save does more than shorten a recovery. Compaction, for one, takes only the
- * segments before both checkpoints. Requires log->mutex.
+ * Returns true if saving `next` does more than shorten a recovery, and so must not wait for the
+ * schedule. For example, compaction takes only the segments that lie before both the recovery
+ * checkpoint and the transaction checkpoint. Requires log->mutex.
  */
 static bool
 is_save_urgent(
@@ -250,11 +275,13 @@ is_save_due(struct log *log, const struct log_checkpoint *next, const struct log
     struct log_manager *manager = log->manager;
     struct background_flush *flush = &log->background;
     int64_t now_ms = clock_mono_ms();
+
     pthread_mutex_lock(&manager->mutex);
     if (checkpoints_differ(next, saved) || txns_need_save(log, log->end_offset)) {
         save_schedule_change(&flush->schedule, now_ms, log->growth_bytes - flush->scheduled_bytes);
         flush->scheduled_bytes = log->growth_bytes;
     }
+
     bool is_due =
         manager->flushes.is_final ||
         now_ms >= save_schedule_due_ms(&flush->schedule, manager->config.checkpoint_interval_ms, 0);
@@ -262,7 +289,10 @@ is_save_due(struct log *log, const struct log_checkpoint *next, const struct log
     return is_due || is_save_urgent(log, next, saved);
 }
 
-/* After a clean stop and a reboot, the offsets of a memory topic continue where they ended. */
+/*
+ * Returns true if busd is stopping while the latest checkpoint is only in /dev/shm. That checkpoint
+ * must reach the disk, so that the offsets of a memory topic continue after a reboot.
+ */
 static bool
 must_move_to_disk(struct log *log)
 {
@@ -279,6 +309,7 @@ log_background_flush(struct log *log, struct log_checkpoint *checkpoint, bool *a
     *advanced = false;
     struct log_checkpoint saved = log_get_checkpoint(log);
     *checkpoint = saved;
+
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     if (rc == 0)
@@ -287,9 +318,12 @@ log_background_flush(struct log *log, struct log_checkpoint *checkpoint, bool *a
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0 || tail.state != SHM_STATE_OPEN)
         return 0;
+
+    /* Records are flushed in every pass, even if no checkpoint is due. */
     rc = log_flush(log, tail.end_offset, clock_mono_ns() + BACKGROUND_FLUSH_TIMEOUT_MS * NS_PER_MS);
     if (rc != LOG_FLUSHED || !is_due)
         return rc < 0 ? rc : 0;
+
     txns_save(log);
     *advanced = checkpoints_differ(checkpoint, &saved) || must_move_to_disk(log);
     return 0;

@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Shm generations: creating, opening, fencing and unlinking the control and doorbell pages.
+ *
+ * An shm generation is the lifetime of one control page. The page has one of these states:
+ *
+ *     OPEN     the normal state, in which writers may append
+ *     OFFLINE  a flush or write has failed; successors start OFFLINE until the log is reopened
+ *     FENCED   busd has ended the generation, and clients must attach again
+ *     DELETED  the topic has been deleted
+ *
+ * No page returns to OPEN. generation_roll.c starts the successor of a fenced page. See
+ * docs/design/shared-memory.md.
  */
 #include "storage/log/generation.h"
 
@@ -29,11 +39,13 @@
 void
 generation_name(const struct log *log, uint32_t number, char name[GENERATION_NAME_BYTES])
 {
+    /* A page that was created while /dev/shm was full has no name; see create_in_memfd(). */
     const struct generation *current = log->generation;
     if (current && current->number == number && current->memfds.control >= 0) {
         snprintf(name, GENERATION_NAME_BYTES, "/proc/self/fd/%d", current->memfds.control);
         return;
     }
+
     char topic[HEX_BYTES(STORAGE_ID_BYTES)];
     hex_format(topic, log->options.topic_id, STORAGE_ID_BYTES);
     int n = snprintf(name, GENERATION_NAME_BYTES, "%s/%s-%" PRId32 "-%" PRIu32 ".ctl",
@@ -50,6 +62,7 @@ generation_new(uint32_t number)
     atomic_init(&generation->references, 1);
     generation->number = number;
     generation->memfds = (struct shm_partition_fds){-1, -1};
+
     pthread_condattr_t attributes;
     pthread_condattr_init(&attributes);
     pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
@@ -94,13 +107,17 @@ generation_unref(struct generation **generation)
     /* Acq_rel: pairs with the decrements of other threads, so that their use precedes the unmap. */
     if (!old || atomic_fetch_sub_explicit(&old->references, 1, memory_order_acq_rel) > 1)
         return;
+
     for (int i = 0; i < SHM_SLOTS; i++)
         shm_segment_unref(&old->flush_mapping.segments[i]);
     shm_partition_fini(&old->mapping);
     generation_free(old);
 }
 
-/* With a duplicate, a client's file locks would last as long as busd's descriptor. */
+/*
+ * Returns a new open file description of a memfd, or an error. If a client got a duplicate instead,
+ * its file locks would last as long as busd's own descriptor.
+ */
 static int
 reopen_memfd(int fd)
 {
@@ -115,10 +132,13 @@ generation_open_doorbell(const struct generation *generation)
 {
     if (generation->memfds.doorbell >= 0)
         return reopen_memfd(generation->memfds.doorbell);
-    /* An empty file makes its one recipient use a private page. */
+
+    /* This generation has no shared doorbell, because descriptors were scarce. Return an empty file
+     * that cannot grow, which makes the recipient use a private page. */
     int fd = memfd_create("shmbus-empty", MFD_CLOEXEC | MFD_ALLOW_SEALING);
     if (fd >= 0 && fcntl(fd, F_ADD_SEALS, F_SEAL_GROW | F_SEAL_SEAL) == 0)
         return fd;
+
     int rc = err_sys(errno, "cannot create a shared-memory object");
     if (fd >= 0)
         close(fd);
@@ -134,6 +154,9 @@ generation_map(struct log *log, uint32_t number, int control_fd, struct generati
         close(control_fd);
         return err_no_memory();
     }
+
+    /* To share the doorbell, busd must keep a descriptor of it. While descriptors are scarce, the
+     * log does without, and its writers make the wake-up call after every append. */
     int rc = shm_doorbell_create();
     if (rc >= 0 && files_may_keep(rc))
         mapped->memfds.doorbell = rc;
@@ -141,6 +164,7 @@ generation_map(struct log *log, uint32_t number, int control_fd, struct generati
         close(rc);
     if (rc >= 0)
         rc = generation_open_doorbell(mapped);
+
     if (rc >= 0)
         rc = shm_partition_init(&mapped->mapping, (struct shm_partition_fds){control_fd, rc}, true,
             log->options.topic_id, log->options.partition, log_source_locked(log));
@@ -150,6 +174,8 @@ generation_map(struct log *log, uint32_t number, int control_fd, struct generati
         generation_free(mapped);
         return rc;
     }
+
+    /* Flushes run without log->mutex, so they need segment mappings of their own. */
     mapped->flush_mapping = (struct shm_partition){.control = mapped->mapping.control,
         .doorbell = mapped->mapping.doorbell,
         .has_private_doorbell = mapped->memfds.doorbell < 0,
@@ -180,10 +206,13 @@ generation_open(struct log *log, uint32_t number, struct generation **generation
     int fd = shm_object_open(name, true);
     if (fd < 0)
         return fd == SHM_OBJECT_NONE ? GENERATION_NONE : fd;
+
+    /* A page of another layout, as after an upgrade, is replaced like a corrupt one. */
     struct generation *found;
     int rc = generation_map(log, number, fd, &found);
     if (rc < 0)
         return rc == -BUS_ERR_LAYOUT_VERSION ? -BUS_ERR_CORRUPT_MESSAGE : rc;
+
     rc = check_identity(log, found);
     if (rc < 0)
         generation_unref(&found);
@@ -201,6 +230,7 @@ prepare_slot(struct log *log, struct shm_control *control, size_t at, int64_t se
     int64_t end = active ? log->end_position : segment->end;
     int64_t next = active ? log->end_offset : segment->next_offset;
     int64_t limit = segment->allocated > end ? segment->allocated : end;
+
     segment->seq = seq;
     shm_slot_prepare(control, seq, segment->base_offset, (uint32_t)end,
         (uint32_t)(next - segment->base_offset), (uint32_t)limit);
@@ -243,6 +273,7 @@ create_control(struct log *log, const struct generation_options *options)
         rc = generation_unlink(log, options->number);
     if (rc < 0)
         return rc;
+
     char name[GENERATION_NAME_BYTES];
     struct shm_control_options control;
     fill_options(log, options, &control);
@@ -251,8 +282,8 @@ create_control(struct log *log, const struct generation_options *options)
 }
 
 /*
- * Creates the page outside /dev/shm, so that filling it takes no partition offline. The next busd
- * cannot find it, and recovers the log as if it had been deleted.
+ * Creates the control page outside /dev/shm, so that a full /dev/shm takes no partition offline.
+ * The next busd cannot find this page, and recovers the log as if the page had been deleted.
  */
 static int
 create_in_memfd(
@@ -263,6 +294,7 @@ create_in_memfd(
     int fd = shm_control_create(NULL, &control);
     if (fd < 0)
         return fd;
+
     int copy = reopen_memfd(fd);
     int rc = copy < 0 ? copy : generation_map(log, options->number, copy, generation);
     if (rc < 0)
@@ -277,6 +309,7 @@ generation_create(
     struct log *log, const struct generation_options *options, struct generation **generation)
 {
     MUST(options->first < log->count && log->count - options->first <= SHM_SLOTS);
+
     int fd = create_control(log, options);
     int rc = fd < 0 ? fd : generation_map(log, options->number, fd, generation);
     if (rc < 0)
@@ -285,18 +318,25 @@ generation_create(
         rc = create_in_memfd(log, options, generation);
     if (rc < 0)
         return rc;
+
+    /* Sequence numbers start at 0 in each generation. Older segments have none. */
     for (size_t i = 0; i < log->count; i++)
         log->segments[i]->seq = -1;
     for (size_t i = options->first; i < log->count; i++)
         prepare_slot(log, (*generation)->mapping.control, i, (int64_t)(i - options->first));
+
     struct shm_control *control = (*generation)->mapping.control;
     /* Relaxed: the page is not shared yet. */
     atomic_store_explicit(&control->high_watermark, log->high_watermark, memory_order_relaxed);
+
     if (!log_is_replicated(log))
         return 0;
     atomic_store_explicit(
         &control->replicated_offset, log->replicated_offset, memory_order_relaxed);
-    /* The requests in the previous page are lost, so assume that they were made. */
+
+    /* The previous page may have held two requests: that the next writer kick busd, and that the
+     * log be flushed for an acks=all producer. Those requests are lost with that page, so assume
+     * that both were made. */
     atomic_store_explicit(&control->armed, 1, memory_order_relaxed);
     if (log->options.role == LOG_ROLE_LEADER && (log->options.flags & SHM_FLAG_FLUSH_ON_ACK) &&
         !log->in_memory)
@@ -310,11 +350,12 @@ generation_fence_current(struct log *log)
     MUST(log->generation);
     struct shm_partition *mapping = &log->generation->mapping;
     uint32_t found = SHM_STATE_OPEN;
-    /* A client whose flush fails stores OFFLINE in this word. Relaxed: shm_fence() orders the rest.
-     */
+    /* A client whose flush fails stores OFFLINE in this word, which a plain store would erase.
+     * Relaxed: shm_fence() orders the remaining accesses. */
     atomic_compare_exchange_strong_explicit(&mapping->control->state, &found, SHM_STATE_FENCED,
         memory_order_relaxed, memory_order_relaxed);
     log->flush_failed |= found == SHM_STATE_OFFLINE;
+
     /* Keep OFFLINE in this page until its successor records it, in case busd is killed. */
     shm_fence(mapping, found == SHM_STATE_OFFLINE ? SHM_STATE_OFFLINE : SHM_STATE_FENCED);
 }
@@ -358,6 +399,7 @@ static void
 fence_page(void *page, enum shm_state state)
 {
     struct shm_partition mapping = {.control = page, .writable = true};
+    /* A writer can truncate the page at any time. The guard keeps the SIGBUS from killing busd. */
     if (guard_add(page, SHM_PAGE_BYTES, &mapping.corrupt) < 0)
         return;
     shm_fence(&mapping, state);
@@ -372,6 +414,7 @@ generation_fence(struct log *log, uint32_t number, enum shm_state state)
     int fd = shm_object_open(name, true);
     if (fd < 0)
         return;
+
     struct stat status;
     if (fstat(fd, &status) == 0 && status.st_size >= SHM_PAGE_BYTES) {
         void *page = mmap(NULL, SHM_PAGE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);

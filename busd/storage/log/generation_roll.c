@@ -1,5 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Replaces a log's shm generation with a new one after an eviction or a recovery.
+ *
+ * A fenced writer may be stopped in the middle of an append, and may later store into the files
+ * that it has mapped. The steps are therefore:
+ *
+ * 1. Fence the control page. Its published end is then final.
+ * 2. Close the active segment at that end, and durably create the next one. A segment ends where
+ *    the name of its successor begins, so a late write reaches no reader. The caller may omit this
+ *    step if no earlier client can have the file.
+ * 3. Save the number of the new generation in the checkpoint.
+ * 4. Create the new control page, and unlink the old one.
+ *
+ * After a failure, log->corrupt is set, and maintenance rebuilds the log. After a crash,
+ * recovery/recover.c does. See docs/design/shared-memory.md.
  */
 #include "storage/log/generation_roll.h"
 
@@ -41,6 +54,7 @@ log_delete_unused_spares(struct log *log)
         const struct files_entry *entry = &list.entries[i];
         if (!entry->spare || (log->spare && log->spare->spare_number == entry->number))
             continue;
+
         bool activated = false;
         for (size_t s = 0; s < log->count; s++)
             activated |= log->segments[s]->spare_number == entry->number;
@@ -49,6 +63,7 @@ log_delete_unused_spares(struct log *log)
         if (!activated)
             rc = files_remove(log->dir, name);
     }
+
     files_list_fini(&list);
     return rc;
 }
@@ -61,6 +76,7 @@ log_delete_old_segments(struct log *log)
         old++;
     if (old == 0)
         return 0;
+
     int rc = 0;
     size_t dropped = 0;
     while (rc == 0 && dropped < old) {
@@ -69,6 +85,7 @@ log_delete_old_segments(struct log *log)
         if (rc == 0)
             segment_free(&log->segments[dropped++]);
     }
+
     for (size_t i = dropped; i < log->count; i++)
         log->segments[i - dropped] = log->segments[i];
     log->count -= dropped;
@@ -88,26 +105,38 @@ close_active_segment(struct log *log)
     struct segment *active = segments_active(log);
     if (!active)
         return 0;
+
+    /* Without a checkpoint, recovery verifies and flushes only the last segment. The first one
+     * would count as durable once it has a successor, so save a checkpoint at its start. */
     if (log->count == 1 && log->end_position > 0 && log_get_checkpoint(log).generation == 0) {
         int rc = log_save_stamped_checkpoint(log, log_first_checkpoint(log));
         if (rc < 0)
             return rc;
     }
+
+    /* The numbers of spares start again in the new generation, so an activated spare with records
+     * needs its final name now. */
     if (active->spare_number >= 0 && log->end_position > 0) {
         int rc = segment_rename(log, active);
         if (rc < 0)
             return rc;
     }
+
     if (log->end_position > 0) {
         active->end = log->end_position;
         active->next_offset = log->end_offset;
         log_request_size_check(log);
         return 0;
     }
+
+    /* The segment is empty. If it still has a spare name, log_delete_unused_spares() deletes it. If
+     * it has the name of the next segment, segment_create_active() replaces it atomically. Only a
+     * file with another name, before a gap, must be deleted here. */
     bool must_delete = active->spare_number < 0 && active->base_offset != log->end_offset;
     int rc = must_delete ? files_remove_segment(log->dir, active->base_offset) : 0;
     if (rc < 0)
         return rc;
+
     log->count--;
     segment_free(&active);
     log_hints_clear(log);
@@ -134,6 +163,7 @@ sync_segment(struct log *log, struct segment *segment)
     char *path = segment_path(log, segment);
     if (!path)
         return err_no_memory();
+
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     int rc = fd < 0 ? err_sys(errno, "cannot open %s", path) : 0;
     segment_check_writeback(log, segment);
@@ -141,6 +171,7 @@ sync_segment(struct log *log, struct segment *segment)
         rc = err_sys(errno, "cannot sync %s", path);
         log->flush_failed = true;
     }
+
     if (fd >= 0)
         close(fd);
     free(path);
@@ -158,17 +189,22 @@ choose_first_segment(struct log *log, int64_t durable_offset, size_t *first)
     *first = log->count - 1;
     if (log->in_memory || durable_offset >= log->end_offset)
         return 0;
+
+    /* `dirty` becomes the oldest segment with unflushed records. */
     size_t dirty = *first;
     while (dirty > 0 && log->segments[dirty - 1]->next_offset > durable_offset)
         dirty--;
     *first = *first > CARRIED_MAX ? *first - CARRIED_MAX : 0;
     if (*first < dirty)
         *first = dirty;
+
     for (size_t i = dirty; i < *first; i++) {
         int rc = sync_segment(log, log->segments[i]);
         if (rc < 0)
             return rc;
     }
+
+    /* The slot of a carried segment holds its size, which may not be known yet. */
     for (size_t i = *first; i + 1 < log->count; i++) {
         int64_t end;
         int rc = segment_end(log, log->segments[i], &end);
@@ -185,9 +221,14 @@ save_generation_number(struct log *log, uint32_t number, int64_t durable_offset)
     struct log_checkpoint checkpoint = log_get_checkpoint(log);
     checkpoint.generation = number;
     checkpoint.log_start_offset = log->start_offset;
+    /* This save also completes a truncation, whose files have been changed by now. */
     checkpoint.flags &= ~(uint32_t)(CHECKPOINT_TRUNCATING | CHECKPOINT_RESTARTING);
     checkpoint.truncate_offset = 0;
-    /* An unreplicated log cannot wait: it may continue after a gap, which no scan would pass. */
+
+    /* If the whole log is durable, move the checkpoint to its end. A checkpoint must not pass an
+     * unsaved leader epoch, so a replica may have to leave that to the background flush. An
+     * unreplicated log saves its epochs now instead: it may continue after a gap, which the scan of
+     * a later recovery would not pass. */
     if (durable_offset >= log->end_offset && !log->flush_failed &&
         (!log_is_replicated(log) || epochs_allow_checkpoint(log))) {
         int rc = log_is_replicated(log) ? 0 : epochs_save_unreplicated(log);
@@ -197,6 +238,7 @@ save_generation_number(struct log *log, uint32_t number, int64_t durable_offset)
         checkpoint.position = log->end_position;
         checkpoint.durable_offset = log->end_offset;
     }
+
     return log_save_checkpoint(log, &checkpoint);
 }
 
@@ -206,9 +248,13 @@ start_generation(struct log *log, int64_t durable_offset)
     MUST(durable_offset <= log->end_offset);
     struct generation_options options = {
         .number = log->generation_number + 1, .durable_offset = durable_offset};
+
+    /* A failed flush does not prevent the new generation. Its page starts OFFLINE, so the log can
+     * still be read. */
     int rc = choose_first_segment(log, durable_offset, &options.first);
     if (rc < 0 && !log->flush_failed)
         return rc;
+
     /* The first number need not be saved: a missing checkpoint implies it. */
     rc = log->generation_number > 0 ? save_generation_number(log, options.number, durable_offset)
                                     : 0;
@@ -217,10 +263,14 @@ start_generation(struct log *log, int64_t durable_offset)
         rc = generation_create(log, &options, &generation);
     if (rc < 0)
         return rc;
+
     if (log->flush_failed && log->generation)
         shm_fence(&log->generation->mapping, SHM_STATE_FENCED); /* see generation_fence_current() */
     generation_unref(&log->generation);
     log->generation = generation;
+
+    /* The previous page has the last saved number, or the one before it if an earlier attempt ended
+     * between the save and the creation. */
     for (uint32_t old = log->generation_number; old > 0 && old + 1 >= log->generation_number; old--)
         if (generation_unlink(log, old) < 0)
             trace(TRACE_WARNING, "%s: %s", log->name, err_text());
@@ -234,33 +284,49 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
 {
     MUST(!reuse || log->count > 0);
     int rc = 0;
-    /* A direct writer can forge batches that span more offsets than a slot can count. */
+
+    /* The active segment cannot stay if a client without a grant may have it open, since that
+     * client would see the new records. Nor can it stay if a direct writer has forged batches that
+     * span more offsets than a slot can count: the new page would be invalid at once. */
     reuse = reuse && !log->access.active_exposed &&
             log->end_offset - segments_active(log)->base_offset <= INT32_MAX;
+
+    /* Clients of the old generation may have the spare and the recyclable files mapped, so none of
+     * those files may get new records. */
     segment_free(&log->spare);
     segments_forget_file_ids(log);
     file_pool_clear(&log->retired, log->in_memory ? log->dir : NULL);
+
     if (!reuse)
         rc = close_active_segment(log);
     if (rc == 0)
         rc = log_delete_unused_spares(log);
     if (rc == 0 && !reuse)
         rc = create_next_segment(log);
+
+    /* All clients map the segment again, so it can now grow to the configured size. */
     if (rc == 0 && reuse && segments_active(log)->capacity < log->options.segment_bytes)
         segments_active(log)->capacity = log->options.segment_bytes;
+
+    /* A truncation or a recovery may have lowered the end. Drop whatever refers to the offsets past
+     * it, because new records will reuse them. */
     if (durable_offset > log->end_offset)
         durable_offset = log->end_offset;
     log_clamp_watermarks(log);
     log_trim_arrivals(log); /* the new generation saves them before an offset can be used again */
     if (rc == 0)
         rc = txns_truncate(log);
+
     if (rc == 0)
         rc = start_generation(log, durable_offset);
+
+    /* No earlier client has the new page or the new file, so no grant remains to be revoked. */
     if (rc == 0 && !reuse) {
         grants_clear(&log->manager->shm, log_grants_key(log));
         log->access.active_exposed = log->access.has_grants = false;
         segment_assign_file_id(log, segments_active(log));
     }
+
     log_check_invariants(log);
     log->corrupt = rc < 0;
     log->stall_owner = 0;
@@ -275,12 +341,16 @@ log_end_generation(struct log *log, int64_t *durable_offset)
     int rc = log_tail(log, &tail);
     if (rc < 0)
         return rc;
+
+    /* Writers may publish until the fence, so read the tail again afterwards. */
     generation_fence_current(log);
     log->fencing = true;
     rc = log_tail(log, &tail);
     log->fencing = false;
     if (rc < 0)
         return rc;
+
+    /* A writer can overwrite the durable offset in the page, but not that of the checkpoint. */
     int64_t durable = shm_durable_offset(&log->generation->mapping);
     int64_t saved = log_get_checkpoint(log).durable_offset;
     *durable_offset = durable > saved ? durable : saved;

@@ -9,6 +9,10 @@
  * Replicas find where they diverge by these epochs, and any log can get replicas later, so every
  * log keeps them exact. The file is written in the background and trusted only below the
  * checkpoint.
+ *
+ * Invariant: the checkpoint never passes the start of an epoch that an existing file lacks. Opening
+ * a log can therefore find the missing epochs in the batches after the checkpoint. Without a file,
+ * it rebuilds all epochs from the segments. See docs/design/replication.md.
  */
 #include "storage/log/leader_epochs.h"
 
@@ -40,16 +44,20 @@ static const char file_name[] = "leader-epoch-checkpoint";
 int
 epochs_assign(struct log *log, int32_t epoch, int64_t offset)
 {
-    /* A direct writer can put any epoch in a batch; accepting all of them would use unbounded
-     * memory. A replica does not index epochs, and its log may be ahead of its metadata. */
+    /* In an unreplicated log, the indexer takes the epochs from batches, in which a direct writer
+     * can put any value. Accepting all of them would use unbounded memory. A replica has no such
+     * limit: the indexer adds none of its epochs, and its log may be ahead of its metadata. */
     if (epoch < 0 || (epoch > log->options.leader_epoch && !log_is_replicated(log)))
         return 0;
+
     size_t n = log->epochs.count;
     if (n > 0 && log->epochs.entries[n - 1].epoch >= epoch)
         return 0;
+
     /* Replace the previous epoch if it has no records. */
     if (n > 0 && log->epochs.entries[n - 1].start_offset >= offset)
         n--;
+
     if (!ARRAY_RESERVE(log->epochs.entries, log->epochs.capacity, n + 1))
         return err_no_memory();
     log->epochs.entries[n] = (struct epoch_entry){.epoch = epoch, .start_offset = offset};
@@ -119,7 +127,10 @@ log_epoch_of(struct log *log, int64_t offset, int64_t *end_offset)
     return epoch;
 }
 
-/* A wrong digit would make this log or its followers truncate records that they have in common. */
+/*
+ * Returns the checksum of the entries. Without one, a wrong digit in the file would make this log
+ * or its followers truncate records that they have in common.
+ */
 static uint32_t
 checksum(const struct epoch_entry *epochs, size_t count)
 {
@@ -140,6 +151,8 @@ parse_file(struct log *log, FILE *file)
     int version, count;
     if (fscanf(file, "%d %d", &version, &count) != 2 || version != 0 || count < 0)
         return false;
+
+    /* epochs_assign() ignores or merges an entry that is out of order, which shows in the count. */
     for (int i = 0; i < count; i++) {
         int32_t epoch;
         int64_t start;
@@ -148,6 +161,7 @@ parse_file(struct log *log, FILE *file)
             epochs_assign(log, epoch, start) < 0 || log->epochs.count != before + 1)
             return false;
     }
+
     uint32_t crc;
     int found = fscanf(file, " crc32c %" SCNx32, &crc);
     return found == EOF || (found == 1 && crc == checksum(log->epochs.entries, log->epochs.count));
@@ -160,6 +174,7 @@ load_file(struct log *log)
     char *path = files_path(log->dir, file_name);
     if (!path)
         return err_no_memory();
+
     log->epochs.count = 0;
     FILE *file = fopen(path, "re");
     int rc = file ? parse_file(log, file) : 0;
@@ -168,6 +183,7 @@ load_file(struct log *log)
     free(path);
     if (rc == 0)
         log->epochs.count = 0;
+
     /* The last busd may have replaced the file and failed to flush its name. Only the checkpoint
      * shows which entries are durable, so it must not pass the others before they are saved again.
      */
@@ -191,6 +207,10 @@ skip_corrupt_range(struct log *log, struct segment *segment, struct batch_reader
     if (status < 0 || offset >= reader->end_offset ||
         pread_exact(reader->fd, header, sizeof header, reader->corrupt_position) < 0)
         return status;
+
+    /* No CRC vouches for these bytes. They count as a header if either the magic byte, or the base
+     * offset and the length, are intact. Without its epoch, the batch would count for the previous
+     * one, and its repair would be rejected as a mismatch. */
     int32_t epoch = bytes_get_i32(header + BATCH_AT_LEADER_EPOCH);
     int32_t limit = status == READER_BATCH ? reader->batch.leader_epoch : log->options.leader_epoch;
     bool is_header = header[BATCH_AT_MAGIC] == BATCH_MAGIC ||
@@ -215,17 +235,21 @@ scan_segment(struct log *log, struct segment *segment, int64_t position, int64_t
         rc = batch_reader_init(&reader, file->fd, position, end);
     if (rc < 0)
         return rc;
+
     reader.allow_gaps = log_has_gaps(log);
     reader.expected_offset = position == 0 ? segment->base_offset : offset;
     reader.end_offset = segment_end_offset(log, segment);
+
     while (rc == 0) {
         rc = batch_reader_next(&reader);
+        /* Zeros before the end of the segment are corruption too. */
         if (rc == -BUS_ERR_CORRUPT_MESSAGE || (rc == READER_END && reader.position < end))
             rc = skip_corrupt_range(log, segment, &reader);
         if (rc != READER_BATCH)
             break;
         rc = epochs_assign(log, reader.batch.leader_epoch, reader.batch.base_offset);
     }
+
     batch_reader_fini(&reader);
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
 }
@@ -264,6 +288,7 @@ rebuild_from_segments(struct log *log)
         segment_close_file(log, log->segments[i]);
         epoch = next;
     }
+
     return log->count > 0 ? scan_segment(log, segments_active(log), 0, -1) : 0;
 }
 
@@ -276,6 +301,7 @@ scan_after_checkpoint(struct log *log)
                          ? checkpoint.durable_offset
                          : log->segments[0]->base_offset;
     epochs_truncate(log, offset - 1);
+
     int rc = 0;
     for (size_t i = segments_find(log, offset); rc == 0 && i < log->count; i++) {
         struct segment *segment = log->segments[i];
@@ -301,10 +327,15 @@ epochs_load(struct log *log)
     int rc = load_file(log);
     if (rc < 0)
         return rc;
+
+    /* Without a usable file, read the whole log. Otherwise only the epochs after the checkpoint are
+     * in doubt. A replica always reads those. An unreplicated log need not if the file already has
+     * its current epoch, since no batch can have a later one. */
     if (rc == 0 && log->end_offset > 0)
         rc = rebuild_from_segments(log);
     else if (log_is_replicated(log) || (rc > 0 && may_lack_epochs(log)))
         rc = scan_after_checkpoint(log);
+
     epochs_truncate(log, log->end_offset);
     return rc < 0 ? rc : epochs_note_role(log);
 }
@@ -319,6 +350,7 @@ replace_file(struct log *log, const struct epoch_entry *epochs, size_t count)
         buf_printf(&text, "%" PRId32 " %" PRId64 "\n", epochs[i].epoch, epochs[i].start_offset);
     if (count > 0)
         buf_printf(&text, "crc32c %08" PRIx32 "\n", checksum(epochs, count));
+
     char *path = files_path(log->dir, file_name);
     enum file_sync sync = log->in_memory ? FILE_SYNC_NONE : FILE_SYNC_ALL;
     int rc = path && !buf_failed(&text) ? file_replace(path, text.data, text.length, sync)
@@ -331,17 +363,25 @@ replace_file(struct log *log, const struct epoch_entry *epochs, size_t count)
 int
 epochs_save_unreplicated(struct log *log)
 {
+    /* During recovery, the table has not been loaded yet. Complete it from the batches that the
+     * checkpoint is about to pass. */
     int rc = log->epochs.count == 0 ? load_file(log) : 0;
     if (rc > 0 && may_lack_epochs(log)) {
         rc = scan_after_checkpoint(log);
-        log_file_unref(&segments_active(log)->file); /* a new one has yet to get its file id */
+        /* The scan has opened the active segment. A new segment has yet to get its file id, and
+         * segment_assign_file_id() requires that the file is not open. */
+        log_file_unref(&segments_active(log)->file);
     }
+
+    /* Only an outdated file does harm, so a log that has none need not write one. */
     if (rc >= 0 && log->epochs.dirty && !log->epochs.saving && log->epochs.has_file)
         rc = replace_file(log, log->epochs.entries, log->epochs.count);
     if (rc >= 0)
         return 0;
+
     trace(TRACE_WARNING, "%s: cannot save the leader epochs: %s", log->name, err_text());
-    /* This works on a full disk. Without the file, the epochs are rebuilt from the segments. */
+    /* Deleting the file works even on a full disk. The next open then rebuilds the epochs from the
+     * segments. */
     return remove_file(log);
 }
 
@@ -351,6 +391,7 @@ epochs_save(struct log *log)
     pthread_mutex_lock(&log->mutex);
     size_t count = log->epochs.count;
     struct epoch_entry *copy = NULL;
+
     /* The first epoch need not be saved until it has records. A later one is saved at once; its
      * start offset would be lost if busd were killed between its first record and the next save. */
     bool dirty = log->epochs.dirty && count > 0 &&
@@ -363,12 +404,15 @@ epochs_save(struct log *log)
         log->epochs.saving = log->epochs.has_file = true;
     }
     pthread_mutex_unlock(&log->mutex);
+
     if (!dirty)
         return 0;
     if (!copy)
         return err_no_memory();
+
     int rc = replace_file(log, copy, count);
     free(copy);
+
     pthread_mutex_lock(&log->mutex);
     log->epochs.dirty |= rc < 0;
     log->epochs.saving = false;
@@ -379,6 +423,7 @@ epochs_save(struct log *log)
 bool
 epochs_allow_checkpoint(const struct log *log)
 {
+    /* An unreplicated log without a file has no outdated one, and would rebuild all epochs. */
     return !(log->epochs.dirty || log->epochs.saving) ||
            (!log_is_replicated(log) && !log->epochs.has_file);
 }

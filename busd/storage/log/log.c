@@ -49,13 +49,17 @@ log_publish_settings(struct log *log)
     /* There is no active segment while a rebuild is incomplete. */
     if (!log->generation || !active)
         return;
+
     struct shm_control *control = log->generation->mapping.control;
     int64_t bytes = log_roll_bytes(log);
     if (bytes > active->capacity)
         bytes = active->capacity;
-    /* Recovery needs the role for which the page was created, also while that role changes. */
+
+    /* Recovery needs to know whether the page was created for a replica. That flag therefore keeps
+     * its first value, even while the log's role is changing. */
     uint32_t flags = (log_flags(log) & ~(uint32_t)SHM_FLAG_REPLICATED) |
                      (log->generation->mapping.is_replicated ? SHM_FLAG_REPLICATED : 0);
+
     /* Relaxed: every append reloads these fields, and they are independent of each other. */
     atomic_store_explicit(&control->flags, flags, memory_order_relaxed);
     atomic_store_explicit(
@@ -64,6 +68,7 @@ log_publish_settings(struct log *log)
     atomic_store_explicit(&control->leader_epoch, log->options.leader_epoch, memory_order_relaxed);
     atomic_store_explicit(
         &control->log_start_offset, log_readable_start(log), memory_order_relaxed);
+
     prealloc_publish_threshold(log);
     /* Release: pairs with visible_end() in cursor.c. */
     atomic_store_explicit(&control->high_watermark, log->high_watermark, memory_order_release);
@@ -95,10 +100,12 @@ change_epoch(struct log *log, int32_t leader_epoch)
     struct shm_tail tail;
     int64_t deadline_ns = clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * NS_PER_MS;
     enum shm_lock_status lock = shm_lock_append(control, deadline_ns);
+
     /* Release: gives the same ordering as the append lock, which may not be held. */
     atomic_store_explicit(&control->leader_epoch, leader_epoch, memory_order_release);
     if (log_tail(log, &tail) == 0)
         (void)epochs_assign(log, leader_epoch, tail.end_offset);
+
     if (lock == SHM_LOCK_TAKEN || lock == SHM_LOCK_OWNER_DIED)
         shm_unlock(&control->append_lock);
 }
@@ -117,7 +124,11 @@ log_set_leader_epoch(struct log *log, int32_t leader_epoch)
     pthread_mutex_unlock(&log->mutex);
 }
 
-/* Call it after log_tail(), because a writer raises the word before it publishes. */
+/*
+ * Returns the offset up to which producers wait for a flush, clamped because writers control the
+ * word. Call it after log_tail(): a writer raises the word before it publishes its batch, so the
+ * result then covers every batch up to that tail.
+ */
 static int64_t
 flush_wanted(const struct log *log)
 {
@@ -158,6 +169,8 @@ log_bounds(struct log *log, struct log_bounds *bounds)
             .leader_epoch = log->options.leader_epoch,
             .generation = log->generation_number,
             .state = tail.state};
+
+        /* A memory topic is never flushed, so all of its records count as durable. */
         int64_t durable = shm_durable_offset(&log->generation->mapping);
         if (!log->in_memory && durable < bounds->durable_offset)
             bounds->durable_offset = durable;
@@ -172,6 +185,7 @@ log_watch(struct log *log, struct wait_set *set, struct log_watch **handle)
     struct log_watch *watch = malloc(sizeof *watch);
     if (!watch)
         return err_no_memory();
+
     pthread_mutex_lock(&log->mutex);
     int rc = 0;
     if (!log->generation || log->corrupt)
@@ -182,6 +196,7 @@ log_watch(struct log *log, struct wait_set *set, struct log_watch **handle)
     else
         watch->generation = generation_ref(log->generation);
     pthread_mutex_unlock(&log->mutex);
+
     if (rc < 0)
         free(watch);
     else
@@ -240,6 +255,7 @@ log_segment_ms(const struct log_options *options, int64_t base_offset)
                                 : options->segment_ms;
     if (max_jitter_ms <= 0)
         return options->segment_ms;
+
     memcpy(key, options->topic_id, STORAGE_ID_BYTES);
     bytes_put_i32(key + STORAGE_ID_BYTES, options->partition);
     bytes_put_i64(key + STORAGE_ID_BYTES + 4, base_offset);

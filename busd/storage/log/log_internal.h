@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Internal structures and functions of the storage layer.
  *
+ * An open log is a table of segments (segments.c) and the control page of its current shm
+ * generation (generation.c). Direct writers change that page without busd, so the end of the log
+ * and the table are only as recent as the last log_tail() (tail.c). A log is in one of these
+ * states:
+ *
+ *     usable         log_tail() succeeds. After `flush_failed`, the log can only be read.
+ *     corrupt        The page or the files are not what busd expects. Requests fail, and the table
+ *                    may be empty, until maintenance has rebuilt the log and it is usable again.
+ *     unrecoverable  Several rebuilds in a row have left it corrupt. It stays so until reopened.
+ *     deleted        The topic or this replica is being deleted.
+ *
+ * docs/design/storage.md explains the design.
+ *
  * Lock order, outermost first: log->maintenance_lock, log->mutex, manager->checkpoint_lock,
  * manager->mutex.
  *

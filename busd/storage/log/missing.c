@@ -51,6 +51,9 @@ segment_request_check(struct log *log, struct segment *segment)
 {
     if (segment->check != SEGMENT_UNCHECKED || segment->next_offset < 0)
         return;
+
+    /* A replica's scrubber acts on the report. In an unreplicated log, maintenance does the
+     * check. */
     segment->check = SEGMENT_CHECK_DUE;
     log->missing.is_check_due = true;
     log_report_corruption(log, segment, INT64_MAX);
@@ -61,12 +64,18 @@ segment_request_check(struct log *log, struct segment *segment)
 bool
 segment_check_file(struct log *log, struct segment *segment)
 {
+    /* The table still has the size of the loss segment, with which the restored file would seem
+     * corrupt. A rebuild lists the files again. */
     if (!log->deleted && is_restored(log, segment)) {
         (void)log_mark_corrupt(log, "a missing segment file is back");
         return false;
     }
+
     if (log->deleted || !segment_file_is_short(log, segment))
         return true;
+
+    /* Writers use the active segment and the spare, so their shm generation must end. A closed
+     * segment needs a check, even if it passed one before its file became short. */
     if (segment->next_offset < 0)
         (void)log_mark_corrupt(log, "a segment file was truncated or deleted");
     else if (segment->check == SEGMENT_CHECKED)
@@ -80,12 +89,16 @@ log_poll_files(struct log *log)
 {
     if (log->count == 0 || log->corrupt)
         return;
+
     (void)segment_check_file(log, segments_active(log));
     if (log->spare)
         (void)segment_check_file(log, log->spare);
+
     size_t closed = log->count - 1;
     for (size_t i = 0; i < closed && i < POLLED_SEGMENTS; i++) {
         struct segment *segment = log->segments[log->missing.next_segment++ % closed];
+        /* An append after a truncation extends the file again, and leaves a hole. The size then
+         * shows nothing, and only a known corrupt range reveals the loss. */
         bool has_hole = segment->lost_end_offset > 0 && segment_may_have_hole(log, segment);
         if (segment_check_file(log, segment) && has_hole)
             segment_request_check(log, segment);
@@ -105,6 +118,9 @@ log_defer_read(struct log *log, const struct segment *segment, int rc)
     bool is_pending = log->corrupt || segment->check == SEGMENT_CHECK_DUE;
     if (rc == -BUS_ERR_SYSTEM && is_pending && log_is_replicated(log))
         return -BUS_ERR_PARTITION_OFFLINE;
+
+    /* If the last attempt to record the loss has failed, the client could retry for a long time, so
+     * it gets the real error. */
     if (rc >= 0 || !is_pending || log_is_replicated(log) || log->missing.retry_ms != 0)
         return rc;
     return err_set(BUS_ERR_LEADER_NOT_AVAILABLE,
@@ -116,6 +132,7 @@ log_readable_start(const struct log *log)
 {
     if (log_is_replicated(log) || log->count == 0)
         return log->start_offset;
+
     size_t at = segments_find(log, log->start_offset);
     while (at + 1 < log->count && log->segments[at]->is_loss)
         at++;

@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Finds the batch that contains an offset, using cached positions and the offset index.
+ *
+ * Every read starts here, so this is also where corruption is handled. A lookup skips a corrupt
+ * range before its offset, and fails only if the offset is inside one. A corrupt transaction marker
+ * would block read_committed consumers, so it is written again if possible: restore_marker()
+ * corrects one wrong byte by the CRC, and rebuild_marker() derives the marker from the log's
+ * transactions. See docs/design/storage.md.
  */
 #include "storage/log/offset_lookup.h"
 
@@ -59,16 +65,19 @@ find_start(struct log *log, struct segment *segment, int64_t offset, struct scan
 {
     if (find_hint(log, segment, offset, start))
         return 0;
+
     *start = (struct scan_start){.expected_offset = segment->base_offset, .next_offset = -1};
     /* The index is only an optimization; without it, scan from the start of the segment. */
     if (segment_load_index(log, segment) < 0)
         return 0;
+
     struct index_files files = segment_index_files(log, segment);
     struct index_entry entry;
     if (index_find_offset(&segment->index, &files, offset, &entry) < 0) {
         index_reset(&segment->index);
         entry.offset = -1;
     }
+
     if (entry.offset >= 0)
         *start = (struct scan_start){
             .position = entry.position, .expected_offset = -1, .next_offset = entry.offset + 1};
@@ -118,10 +127,12 @@ log_verify_batch(struct segment *segment, struct batch_reader *reader)
     int64_t from = reader->batch_position, to = reader->position;
     if (log_batch_is_verified(segment, reader))
         return 1;
+
     int rc = batch_reader_crc_ok(reader);
     reader->checked_bytes += (size_t)(to - from);
     if (rc != 1)
         return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
+
     /* A read skips verified batches, but must stop at an empty one, such as a loss batch. */
     if (reader->batch.count > 0)
         range_set_add(&segment->verified, from, to);
@@ -134,6 +145,7 @@ log_build_marker(
     const struct log *log, const struct txn_marker *marker, int64_t offset, uint8_t *batch)
 {
     batch_write_marker(batch, marker, -1);
+
     size_t n = log->epochs.count;
     while (n > 0 && log->epochs.entries[n - 1].start_offset > offset)
         n--;
@@ -150,6 +162,8 @@ log_rewrite_marker(struct log *log, struct segment *segment, int64_t position, c
     if (fd >= 0)
         close(fd);
     free(path);
+
+    /* Health should no longer report this offset as corrupt. */
     if (is_written && segment->lost_offset == bytes_get_i64(batch + BATCH_AT_BASE_OFFSET))
         segment->lost_end_offset = 0;
     if (is_written)
@@ -173,16 +187,22 @@ restore_marker(
 {
     uint8_t batch[BATCH_MARKER_BYTES];
     int64_t end = reader->corrupt_position + BATCH_MARKER_BYTES;
-    /* While its last batch is corrupt, a closed segment extends to the end of its file. */
+
+    /* A marker is one offset of a fixed size, which the next valid batch normally shows. None
+     * follows the last batch of a closed segment. While that batch is corrupt, the segment extends
+     * to the end of its file, so only the offsets can show that one record is missing. */
     bool is_last = segment->next_offset == offset + 1 && reader->batch_position == reader->end &&
                    end <= reader->end;
     if (!(is_last || log_skipped_marker_size(reader, offset)) ||
         pread_exact(reader->fd, batch, sizeof batch, reader->corrupt_position) < 0)
         return false;
+
+    /* The CRC does not cover the base offset, but the position in the log determines it. */
     bytes_put_i64(batch + BATCH_AT_BASE_OFFSET, offset);
     if (!batch_correct_marker(batch) ||
         !log_rewrite_marker(log, segment, reader->corrupt_position, batch))
         return false;
+
     if (is_last)
         segment->end = reader->end = end;
     return true;
@@ -201,7 +221,9 @@ advance_toward(
     int rc = batch_reader_next(reader);
     bool valid = rc == READER_BATCH || (rc == READER_END && reader->position >= reader->end);
     if (rc == READER_BATCH && batch_next_offset(&reader->batch) > offset) {
-        /* A header that was overwritten after its verification could claim all later offsets. */
+        /* A header that was overwritten after its verification could claim all later offsets, and
+         * every lookup would end here. So verify a batch again if it starts before the requested
+         * offset and spans more offsets than it has records. */
         if (reader->batch.base_offset < offset &&
             reader->batch.count <= reader->batch.last_offset_delta)
             segment->verified = (struct range_set){0};
@@ -210,16 +232,23 @@ advance_toward(
     }
     if (valid || (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE))
         return rc;
+
+    /* Find the end of the corrupt range: the next valid batch, or the end of the segment. */
     rc = log_skip_corrupt(log, segment, reader, &from);
     if (rc < 0)
         return rc;
     if (rc == READER_END)
         reader->batch.base_offset = segment_end_offset(log, segment);
+
+    /* If the range is at the requested offset and is a marker that can be corrected, read it again.
+     * The reader's buffer still has the corrupt bytes, so discard it. */
     if (from >= offset && restore_marker(log, segment, reader, from)) {
         batch_reader_seek(reader, reader->corrupt_position, from);
         reader->window_bytes = 0;
         return batch_reader_next(reader);
     }
+
+    /* A range that ends before the requested offset does not concern this lookup. */
     if (rc == READER_END || reader->batch.base_offset > offset)
         return corrupt_range_error(log, segment, from, reader->batch.base_offset);
     return READER_BATCH;
@@ -235,11 +264,13 @@ seek_to_start(struct segment *segment, const struct scan_start *start, struct ba
     batch_reader_seek(reader, start->position, start->expected_offset);
     if (start->next_offset < 0)
         return;
+
     bool matches = batch_reader_next(reader) == READER_BATCH &&
                    batch_next_offset(&reader->batch) == start->next_offset;
     batch_reader_seek(reader, start->position, matches ? reader->batch.base_offset : -1);
     if (matches)
         return;
+
     index_reset(&segment->index);
     batch_reader_seek(reader, 0, segment->base_offset);
 }
@@ -255,6 +286,7 @@ check_segment_end(
 {
     if (offset < segment->base_offset || offset >= segment->next_offset)
         return READER_END;
+
     batch_reader_seek(reader, reader->end, -1);
     reader->batch.base_offset = segment->next_offset; /* as for any corrupt range */
     return err_set(BUS_ERR_CORRUPT_MESSAGE,
@@ -279,9 +311,11 @@ locate(struct log *log, struct segment *segment, int64_t offset, struct batch_re
         rc = batch_reader_init(reader, file->fd, 0, end);
     if (rc < 0)
         return rc;
+
     reader->allow_gaps = log_has_gaps(log);
     reader->end_offset = segment_end_offset(log, segment);
     seek_to_start(segment, &start, reader);
+
     do
         rc = advance_toward(log, segment, offset, reader);
     while (rc == READER_BATCH && batch_next_offset(&reader->batch) <= offset);
@@ -317,6 +351,10 @@ find_producer(struct log *log, int64_t end_offset, int64_t id)
     int64_t found = -1;
     int limit = WRONG_ID_BYTES_MAX;
     int64_t offset = max_i64(end_offset - PRODUCER_SEARCH_OFFSETS, log->segments[0]->base_offset);
+
+    /* Each iteration reads one run of valid batches, or skips a corrupt range. `limit` is the
+     * distance of the best id so far, so the search ends after an exact match. It also ends if an
+     * iteration makes no progress. */
     for (int64_t from = -1; offset > from && offset < end_offset && limit > 0;) {
         struct batch_reader reader;
         const struct batch_header *batch = &reader.batch;
@@ -325,6 +363,7 @@ find_producer(struct log *log, int64_t end_offset, int64_t id)
         int rc = locate(log, segment, from, &reader);
         if (rc == -BUS_ERR_CORRUPT_MESSAGE)
             offset = batch->base_offset;
+
         for (; rc == READER_BATCH && batch->base_offset < end_offset;
              rc = batch_reader_next(&reader)) {
             int count = count_different_bytes(batch->producer_id, id);
@@ -351,6 +390,9 @@ rebuild_marker(
 {
     uint8_t batch[BATCH_MARKER_BYTES];
     struct txn_marker marker = {0};
+
+    /* Recent markers are in memory. For an older one, the remaining bytes must show that it was a
+     * marker and identify its producer. The index of aborted transactions then has the status. */
     if (!txns_recall_marker(log, offset, &marker)) {
         if (pread_exact(reader->fd, batch, sizeof batch, reader->corrupt_position) < 0 ||
             !resembles_marker(batch))
@@ -360,6 +402,7 @@ rebuild_marker(
         if (marker.producer_id < 0 || !txns_infer_marker(log, offset, &marker))
             return;
     }
+
     log_build_marker(log, &marker, offset, batch);
     (void)log_rewrite_marker(log, segment, reader->corrupt_position, batch);
 }
@@ -368,13 +411,17 @@ int
 log_locate(struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
 {
     int rc = locate(log, segment, offset, reader);
-    /* A replica gets the original by a repair. */
+
+    /* A replica gets the original of a corrupt batch by a repair. An unreplicated log has lost it,
+     * unless the batch was a marker that can be rebuilt. */
     bool is_lost = rc == -BUS_ERR_CORRUPT_MESSAGE && !log_is_replicated(log);
     if (is_lost && log->txns && log_skipped_marker_size(reader, offset)) {
         rebuild_marker(log, segment, reader, offset);
         batch_reader_fini(reader);
         rc = locate(log, segment, offset, reader);
     }
+
+    /* Remember the highest lost range of the segment for health, until it is readable again. */
     if (is_lost && rc < 0 &&
         reader->batch.base_offset > max_i64(offset, segment->lost_end_offset)) {
         segment->lost_offset = offset;
@@ -382,8 +429,13 @@ log_locate(struct log *log, struct segment *segment, int64_t offset, struct batc
     } else if (rc == READER_BATCH && offset == segment->lost_offset) {
         segment->lost_end_offset = 0;
     }
+
     if (rc >= 0)
         return rc;
+
+    /* The records may be missing instead of corrupt. segment_check_file() handles a file that is
+     * too short. A range that reaches the end of the segment, or may be a hole, needs a search by
+     * maintenance, which then writes a loss segment. */
     log_report_corruption(log, segment, offset);
     bool may_be_missing =
         reader->batch.base_offset == segment->next_offset || segment_may_have_hole(log, segment);

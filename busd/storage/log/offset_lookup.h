@@ -31,8 +31,8 @@ int log_skip_corrupt(
 
 /**
  * Verifies the CRC of the current batch. Returns 1 if it matches, 0 if not, or a read error.
- * Batches are immutable, so verified ranges are remembered and not read again: while busd runs or,
- * in a replica, until the next maintenance pass.
+ * Verified ranges are remembered and not read again, until the next maintenance pass. Only an
+ * unreplicated memory topic without transactions remembers them for longer.
  */
 int log_verify_batch(struct segment *segment, struct batch_reader *reader);
 
@@ -56,8 +56,8 @@ void log_add_hint(struct log *log, const struct segment *segment, int64_t offset
 bool log_skipped_marker_size(const struct batch_reader *reader, int64_t offset);
 
 /**
- * Overwrites such a range with the marker `batch`, without a flush: after a crash, it may be
- * corrupt as before. Returns false if it cannot write.
+ * Overwrites the corrupt marker at `position` with the marker `batch`, without a flush: after a
+ * crash, it may be corrupt as before. Returns false if it cannot write.
  */
 bool log_rewrite_marker(
     struct log *log, struct segment *segment, int64_t position, const uint8_t *batch);

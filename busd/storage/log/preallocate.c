@@ -1,5 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Preallocates disk space ahead of the tail, and creates the spare segment for the next roll.
+ *
+ * A store into a mapping cannot return an error, so writers may append only below a limit up to
+ * which the file has blocks. The *step* is how far ahead of the tail that limit is set. It follows
+ * the rate of writes. Writers request more when half of it is used, or when a batch does not fit.
+ *
+ * A log whose preallocation fails goes through these states:
+ *
+ *     normal     `disk_full` is clear.
+ *     waiting    `disk_full` is set, and prealloc_awaits_space(): retention, compaction or the
+ *                reclaim pass may still free space. Writers retry.
+ *     rejecting  An attempt has failed although no more space is expected. Writers get DISK_FULL.
+ *
+ * Only a successful preallocation returns to normal. Invariant: the limit in the control page never
+ * exceeds segment->allocated. See docs/design/storage.md.
  */
 #include "storage/log/preallocate.h"
 
@@ -43,6 +57,8 @@ enum {
 int64_t
 prealloc_next_step(int64_t step, int64_t lasted_ms, int64_t min, int64_t configured)
 {
+    /* In order: an idle log shrinks its step, and a slow log keeps it, up to the configured size. A
+     * faster log grows to that size, and only the fastest grows beyond it. */
     if (lasted_ms > PREALLOC_IDLE_MS)
         step = min_i64(step, configured) / 4;
     else if (lasted_ms > GROW_MS)
@@ -51,6 +67,7 @@ prealloc_next_step(int64_t step, int64_t lasted_ms, int64_t min, int64_t configu
         step = min_i64(4 * step, configured);
     else if (lasted_ms < FAST_MS && step <= STEP_BYTES_MAX / 2)
         step = 2 * step;
+
     return max_i64(step, min);
 }
 
@@ -71,13 +88,17 @@ prealloc_update_share(struct log *log)
 {
     if (!log->space)
         return;
+
     int64_t logs, closed = 0;
     for (size_t i = 0; i + 1 < log->count; i++)
         closed += max_i64(log->segments[i]->end, 0);
+
     int64_t capacity = max_i64(space_capacity(log->space, &logs), 1);
-    /* The capacity varies with every file on the disk, but the size of segments should not. */
+    /* The capacity varies with every file on the disk, but the size of segments should not. So keep
+     * a value slightly below it, until the capacity falls below that or grows by an eighth. */
     if (capacity < log->capacity_bytes || capacity - log->capacity_bytes > capacity / 8)
         log->capacity_bytes = capacity - capacity / 64;
+
     log->prealloc.share_bytes =
         max_i64(max_i64(log->capacity_bytes / logs, closed) / 4, SHARE_BYTES_MIN);
 }
@@ -110,21 +131,28 @@ base_step(const struct log *log)
     return min_i64(unlimited_base_step(&log->options), prealloc_max_step(log));
 }
 
-/*
- * A small log among many gets its part of a fixed amount, or twice its size: half a step then holds
- * any batch that the log has. The state log must outlast a disk that another program fills.
- */
 int64_t
 prealloc_min_step(const struct log *log)
 {
     int64_t base = base_step(log), size = log->end_position, logs;
+
+    /* Only the logs on the data directory's disk share a budget. Consumers must still be able to
+     * commit after another program has filled that disk, so the state log always gets a base
+     * step. */
     if (!log->space || log->options.is_state_log)
         return base;
+
     for (size_t i = 0; i + 1 < log->count && size < base; i++)
         size += max_i64(log->segments[i]->end, 0);
+
+    /* A base step for each of a thousand quiet partitions would reserve gigabytes. Instead, the
+     * logs of a disk divide SMALL_LOG_STEPS base steps among themselves. */
     (void)space_capacity(log->space, &logs);
     int64_t part = unlimited_base_step(&log->options) * SMALL_LOG_STEPS / logs;
     part = max_i64(part, SMALL_LOG_STEP_BYTES_MIN);
+
+    /* Half a step is kept free, and the next batch should fit there. No batch so far was larger
+     * than the whole log, so twice the log's size is enough. */
     return min_i64(files_round_up(max_i64(part, 2 * size)), base);
 }
 
@@ -236,9 +264,14 @@ static int64_t
 spare_threshold(const struct log *log)
 {
     int64_t bytes = prealloc_roll_position(log);
-    /* The file that a roll has retired would otherwise be freed. */
+
+    /* A recycling log takes its next spare right after a roll. Maintenance would otherwise free the
+     * file that the roll has retired, instead of reusing it. */
     if (log_is_recycling(log) && log->count > 1)
         return -1;
+
+    /* Half of the segment normally leaves enough time. If one step or one batch is larger than
+     * that, the spare is needed earlier. */
     return min_i64(
         bytes / 2, bytes - max_i64(log->prealloc.step, expected_batch_bytes(&log->options)));
 }
@@ -248,7 +281,10 @@ needs_spare(const struct log *log, const struct shm_tail *tail)
 {
     if (log->spare || !(log->prealloc.writers_seen || requested_bytes(log) > 0))
         return false;
-    /* Small records can exhaust a segment's offset range first; see must_roll() in shm/append.c. */
+
+    /* A roll is near if the tail has passed the threshold, a writer has already sealed the segment,
+     * or a waiting batch does not fit. Small records can also exhaust the segment's range of
+     * offsets before its bytes; see must_roll() in shm/append.c. */
     return tail->position > spare_threshold(log) || tail->sealed ||
            tail->position + requested_bytes(log) > prealloc_roll_position(log) ||
            tail->end_offset - tail->base_offset > INT32_MAX / 4;
@@ -267,11 +303,14 @@ prealloc_publish_threshold(struct log *log)
     MUST(log->generation && log->count > 0);
     const struct segment *active = segments_active(log);
     int64_t at = active->capacity;
-    /* On a full disk, writers need not ask until they have run out of space. */
+
+    /* Writers request an extension or a spare, whichever is due first. On a full disk, they make no
+     * request until they have run out of space. */
     if (active->allocated < prealloc_roll_position(log) && !log->prealloc.disk_full)
         at = active->allocated - log->prealloc.step / 2;
     if (!log->spare && !log->prealloc.disk_full)
         at = min_i64(at, spare_threshold(log));
+
     atomic_store_explicit(&log->generation->mapping.control->prealloc_trigger,
         (uint32_t)max_i64(at, 0), memory_order_relaxed);
 }
@@ -308,7 +347,10 @@ prealloc_expect_space(struct log *log)
         clock_mono_ms() + FREEING_MS, memory_order_relaxed);
 }
 
-/* Other logs may keep taking what data.full.policy frees, so this wait has no limit of its own. */
+/*
+ * Returns true while data.full.policy is deleting records. Other logs may keep taking the space
+ * that it frees, so a writer waits for as long as the deletions go on, even past WAIT_MS_MAX.
+ */
 static bool
 is_deleting_early(const struct log *log)
 {
@@ -322,10 +364,12 @@ bool
 prealloc_awaits_space(const struct log *log)
 {
     const struct log_manager *manager = log->manager;
-    /* Compare with the last failure: if it preceded the end of the wait, another attempt is due. */
+    /* Compare the end of the freeing with the last failure, and not with the current time. If that
+     * failure came earlier, space may have been freed since, so another attempt is due. */
     bool is_freeing =
         log->prealloc.full_ms <
         atomic_load_explicit(&manager->freeing_until_ms[log->in_memory], memory_order_relaxed);
+
     bool expects_space = clock_mono_ms() - log->prealloc.full_since_ms < WAIT_MS_MAX &&
                          (is_freeing || log->prealloc.awaited_pass > 0);
     return log->prealloc.disk_full && (expects_space || is_deleting_early(log));
@@ -349,7 +393,7 @@ completed_pass(const struct log *log)
     return atomic_load_explicit(&log->manager->reclaim.completed, memory_order_relaxed);
 }
 
-/* Requires log->mutex. */
+/* Starts whatever may free space, after the first failure in a row. Requires log->mutex. */
 static void
 begin_shortage(struct log *log)
 {
@@ -358,6 +402,10 @@ begin_shortage(struct log *log)
     log->prealloc.disk_full = true;
     log->prealloc.full_since_ms = clock_mono_ms();
     log_request_size_check(log);
+
+    /* The measured use is too high between scans, so writers are rejected only after a reclaim pass
+     * that starts after this failure. There is none to wait for if the log is on another file
+     * system, or if no pass has ever run. */
     if (!log->space || started == 0)
         return;
     log->prealloc.awaited_pass = started + 1;
@@ -374,10 +422,15 @@ set_disk_full(struct log *log, int64_t bytes, int64_t pass)
 {
     struct log_manager *manager = log->manager;
     int64_t now_ms = clock_mono_ms();
+
+    /* The next reclaim pass tries to free enough for the largest failed request. */
     if (log->space &&
         bytes > atomic_load_explicit(&manager->reclaim.needed_bytes, memory_order_relaxed))
         atomic_store_explicit(&manager->reclaim.needed_bytes, bytes, memory_order_relaxed);
+
     pthread_mutex_lock(&log->mutex);
+    /* A failure long after the previous one begins a new wait. Within a wait, an attempt that
+     * followed the awaited pass shows that the pass has not freed enough. */
     if (!log->prealloc.disk_full || now_ms - log->prealloc.full_ms > SHORTAGE_MS)
         begin_shortage(log);
     else if (pass >= log->prealloc.awaited_pass)
@@ -385,10 +438,15 @@ set_disk_full(struct log *log, int64_t bytes, int64_t pass)
     log->prealloc.full_ms = now_ms;
     bool is_final = log->prealloc.logged_full || !prealloc_awaits_space(log);
     pthread_mutex_unlock(&log->mutex);
+
     if (!is_final)
         return;
+
+    /* Writers are now rejected. Until this deadline, health reports the shortage, and the other
+     * logs give up space that they can spare. */
     atomic_store_explicit(
         &manager->full_until_ms[log->in_memory], now_ms + SHORTAGE_MS, memory_order_relaxed);
+
     if (!log->prealloc.logged_full) {
         (void)prealloc_full_error(log);
         trace(TRACE_ERROR, "%s; writes fail until then", err_text());
@@ -416,6 +474,7 @@ prealloc_set_limit(struct log *log, struct segment *segment, int64_t allocated)
     segment->allocated = allocated;
     if (segment->seq < 0 || !log->generation)
         return;
+
     struct shm_slot *slot = &log->generation->mapping.control->slots[segment->seq % SHM_SLOTS];
     /* Relaxed: the limit refers to disk blocks, which need no memory ordering. */
     if (atomic_load_explicit(&slot->seq, memory_order_relaxed) == segment->seq)
@@ -441,14 +500,17 @@ prealloc_add_writer(struct log *log)
     struct segment *active = segments_active(log);
     bool first = !log->prealloc.has_writer, full;
     log->prealloc.has_writer = true;
+
     char *path = first && active->allocated == 0 ? segment_path(log, active) : NULL;
     if (!path)
         return;
+
     struct prealloc_request request = {
         .target = min_i64(prealloc_initial_bytes(log), active->capacity)};
     int64_t allocated = 0;
     (void)extend_file(log, SPACE_RECORDS, path, &request, &allocated, &full);
     free(path);
+
     log->prealloc.step_ns = clock_mono_ns();
     prealloc_set_limit(log, active, allocated);
     prealloc_publish_threshold(log);
@@ -464,6 +526,7 @@ extend_segment(struct log *log, struct segment *segment, const struct prealloc_r
     pthread_mutex_unlock(&log->mutex);
     if (!is_intact)
         return err_set(BUS_ERR_PARTITION_OFFLINE, "a segment file was truncated or deleted");
+
     char *path = segment_path(log, segment);
     if (!path)
         return err_no_memory();
@@ -473,15 +536,18 @@ extend_segment(struct log *log, struct segment *segment, const struct prealloc_r
     enum space_use use = log->options.is_state_log ? SPACE_PROGRESS : SPACE_RECORDS;
     int rc = extend_file(log, use, path, request, &allocated, &full);
     free(path);
+
     pthread_mutex_lock(&log->mutex);
     if (allocated > segment->allocated)
         prealloc_set_limit(log, segment, allocated);
     if (full && segment == segments_active(log))
-        /* Shrink the step, so that writers ask again at half of what is left, not on every append.
-         */
+        /* The disk had less than a step. Shrink the step, so that writers request more at half of
+         * what is left, and not on every append. */
         log->prealloc.step =
             max_i64(min_i64(log->prealloc.step, allocated - log->end_position), min_extension(log));
     pthread_mutex_unlock(&log->mutex);
+
+    /* Getting less than the target is a failure only if it is also less than the minimum. */
     if (rc == 0 && full && allocated < request->min)
         set_disk_full(log, request->min - allocated, pass);
     else if (rc == 0)
@@ -489,7 +555,11 @@ extend_segment(struct log *log, struct segment *segment, const struct prealloc_r
     return rc;
 }
 
-/* A marker without records before it frees nothing, and a producer can cause any number of them. */
+/*
+ * Returns how much of the reserve a batch may take. A marker that ends an open transaction may take
+ * the most. A marker without records before it frees nothing, and a producer can cause any number
+ * of them, so it gets no more than other batches.
+ */
 static enum space_use
 use_of_batch(const struct log *log, const struct batch_header *header)
 {
@@ -508,10 +578,13 @@ log_use_reserve(struct log *log, const void *batch, size_t bytes)
         return LOG_RESERVE_UNUSED;
     if (!log_maintenance_trylock(log))
         return LOG_RESERVE_BUSY;
+
     pthread_mutex_lock(&log->mutex);
     if (log->prealloc.disk_full && log_tail(log, &tail) == 0 && is_open(&tail) && !tail.sealed) {
         struct segment *active = segments_active(log);
-        /* Not a byte more, or producers would take it. */
+
+        /* Extend the file by exactly this batch, or producers would take the remainder. The reserve
+         * is of no use to a batch that fits already, or that needs the next segment. */
         int64_t end = log->end_position + (int64_t)batch_bytes(&header), allocated = 0;
         struct prealloc_request request = {.current = active->allocated, .target = end, .min = end};
         bool extends = end > active->allocated && end <= prealloc_roll_position(log);
@@ -523,6 +596,7 @@ log_use_reserve(struct log *log, const void *batch, size_t bytes)
         if (fits)
             prealloc_set_limit(log, active, allocated);
     }
+
     pthread_mutex_unlock(&log->mutex);
     pthread_mutex_unlock(&log->maintenance_lock);
     return fits ? LOG_RESERVE_USED : LOG_RESERVE_UNUSED;
@@ -540,7 +614,10 @@ active_request(const struct log *log, int64_t min)
         .min = min_i64(min, prealloc_roll_position(log))};
 }
 
-/* The spare may have been created when the log was slower. Requires log->mutex. */
+/*
+ * Returns the request that brings the spare up to the current step, or an empty one. The spare may
+ * have been created when the log was slower. Requires log->mutex.
+ */
 static struct prealloc_request
 spare_request(const struct log *log)
 {
@@ -562,17 +639,20 @@ prealloc_extend(struct log *log, int64_t min)
     int rc = log_tail(log, &tail);
     struct segment *active = segments_active(log), *spare = log->spare;
     struct prealloc_request request = {0}, spare_req = {0};
+
     if (rc == 0)
         min = max_i64(min, requested_bytes(log));
     if (rc == 0 && is_open(&tail) && needs_extension(log, min)) {
         prealloc_adjust_step(log);
-        /* A writer has run out of space. It should not wait again at each size of a small step. */
+        /* A writer has run out of space and is waiting. The step of a small log would grow in
+         * several stages, with a wait at each, so go to the base step at once. */
         if (requested_bytes(log) > 0)
             log->prealloc.step = max_i64(log->prealloc.step, base_step(log));
         request = active_request(log, min);
         spare_req = spare_request(log);
     }
     pthread_mutex_unlock(&log->mutex);
+
     if (rc == 0 && request.target > request.current)
         rc = extend_segment(log, active, &request);
     /* If the disk is nearly full, leave the remaining space to the active segment. */
@@ -592,6 +672,7 @@ install_spare(struct log *log, struct segment *spare)
         segment_free(&spare);
         return;
     }
+
     spare->seq = spare->spare_number;
     segment_assign_file_id(log, spare);
     shm_slot_prepare(
@@ -608,6 +689,7 @@ recycle_spare(struct log *log, const struct segment_spec *spec)
     pthread_mutex_lock(&log->mutex);
     struct retired_file file = {.allocated = segment_memory_max(log), .capacity = spec->capacity};
     pthread_mutex_unlock(&log->mutex);
+
     struct segment *spare = segment_new(-1, spec->spare_number);
     char *path = spare ? segment_path(log, spare) : NULL;
     if (path && file_pool_take(&log->retired, log->dir, path, &file)) {
@@ -617,6 +699,7 @@ recycle_spare(struct log *log, const struct segment_spec *spec)
     } else {
         segment_free(&spare);
     }
+
     free(path);
     return spare;
 }
@@ -625,9 +708,11 @@ static int
 create_spare(struct log *log, const struct segment_spec *spec)
 {
     int64_t pass = completed_pass(log);
+    /* A file of this name may remain from an attempt that did not install it. */
     char name[FILES_NAME_BYTES_MAX];
     files_spare_name(name, spec->spare_number);
     int rc = files_remove(log->dir, name);
+
     struct segment *spare = rc == 0 ? recycle_spare(log, spec) : NULL;
     if (rc == 0 && !spare)
         rc = segment_create(log, spec, &spare);
@@ -637,6 +722,8 @@ create_spare(struct log *log, const struct segment_spec *spec)
     }
     if (rc < 0)
         return rc;
+
+    /* Space for the spare ends a shortage only if the active segment has enough too. */
     bool has_space = spare->allocated > 0;
     pthread_mutex_lock(&log->mutex);
     install_spare(log, spare);
@@ -647,6 +734,7 @@ create_spare(struct log *log, const struct segment_spec *spec)
     return 0;
 }
 
+/* Saves the checkpoint that a log needs before its second segment; see log_first_checkpoint(). */
 static int
 ensure_first_checkpoint(struct log *log)
 {
@@ -672,6 +760,7 @@ prealloc_rename_spares(struct log *log)
     }
     log_publish_settings(log);
     pthread_mutex_unlock(&log->mutex);
+
     if (rc == 0 && renamed && !log->in_memory)
         rc = file_sync_dir(log->dir);
     return rc;
@@ -700,19 +789,24 @@ prealloc_ensure_spare(struct log *log, enum spare_urgency urgency)
     struct segment_spec spec = {.base_offset = -1};
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
-    /* The log rolls before it is full, so it no longer needs the memory of its last burst. */
+
+    /* The caller wants to roll now, normally before the segment is full. A memory topic then no
+     * longer needs the memory of its last burst. */
     if (urgency != SPARE_IF_NEEDED && log->in_memory)
         log->prealloc.step = min_i64(log->prealloc.step, log->options.preallocate_bytes);
+
     bool needed = rc == 0 && is_open(&tail) && !log->spare &&
                   (urgency != SPARE_IF_NEEDED || needs_spare(log, &tail)) &&
                   !prealloc_awaits_retention(log);
     if (needed) {
         spec.spare_number = tail.seq + 1;
         spec.capacity = log->options.segment_bytes;
+        /* A log without writers that maintenance rolls, as for its age, gets an empty file. */
         if (log->prealloc.has_writer || log->prealloc.writers_seen || urgency == SPARE_IF_NEEDED)
             spec.bytes = min_i64(log->prealloc.step, prealloc_max_step(log));
     }
     pthread_mutex_unlock(&log->mutex);
+
     if (needed)
         rc = ensure_first_checkpoint(log);
     if (needed && rc == 0)
@@ -735,15 +829,21 @@ check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
     if (tail.state != SHM_STATE_OPEN)
         return err_set(BUS_ERR_PARTITION_OFFLINE,
             "%s is offline after a failed flush; see the busd log", log->name);
+
     if (prealloc_fits(log, &tail, bytes))
         return 0;
+
+    /* The active segment cannot grow, but the spare has space. Maintenance will roll early. */
     if (prealloc_prefers_spare(log)) {
         log_wake_maintenance(log);
         return LOG_PREALLOC_BUSY;
     }
-    /* The records appended since the last check may have made the oldest segment deletable. */
+
+    /* A writer must not be rejected while retention.bytes could still free space. The records that
+     * were appended since the last check may have made the oldest segment deletable. */
     if (log->prealloc.disk_full && log->maintenance.size_checked_offset != log->end_offset)
         log_request_size_check(log);
+
     if (log->maintenance.size_check_due || prealloc_awaits_retention(log) ||
         prealloc_awaits_space(log))
         return LOG_PREALLOC_BUSY;
@@ -753,6 +853,7 @@ check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
 int
 prealloc_defer_spare(struct log *log, log_work *run, int64_t argument)
 {
+    /* A spare on disk takes a flush of the directory. In memory, only the first checkpoint does. */
     bool takes_flush = !log->in_memory || log_get_checkpoint(log).generation == 0;
     return takes_flush ? log_defer(log, run, argument) : log_run_now(log, run, argument);
 }
@@ -762,12 +863,14 @@ static int
 add_space(struct log *log, int64_t bytes)
 {
     int rc = prealloc_extend(log, bytes);
+
     /* Withholding the next segment keeps writers from outrunning retention.bytes. */
     pthread_mutex_lock(&log->mutex);
     bool withhold = log->maintenance.size_check_due;
     pthread_mutex_unlock(&log->mutex);
     if (rc == 0 && !withhold)
         rc = prealloc_ensure_spare(log, SPARE_IF_NEEDED);
+
     pthread_mutex_lock(&log->mutex);
     rc = check_prealloc_result(log, bytes, rc);
     pthread_mutex_unlock(&log->mutex);
@@ -781,6 +884,9 @@ log_try_preallocate(struct log *log, int64_t bytes)
     int rc = log_run_now(log, prealloc_extend, bytes);
     if (rc == LOG_PREALLOC_BUSY)
         return rc;
+
+    /* An extension takes no flush, but a spare may. Create one only if this batch cannot be
+     * appended without it, and otherwise leave that to maintenance. */
     pthread_mutex_lock(&log->mutex);
     bool adds_spare = rc == 0 && log_tail(log, &tail) == 0 && needs_spare(log, &tail) &&
                       !prealloc_fits(log, &tail, bytes);
@@ -794,13 +900,15 @@ int
 log_preallocate(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    /* A batch that may never come must not enlarge a small log, take from the reserve, or count as
-     * a failure. */
+    /* Make room for the batch that a writer has reported, and normally also for the largest one to
+     * be expected. The latter may never come, so it must not enlarge a small log, nor take scarce
+     * space or count as a failure while space is short. */
     bool is_small = prealloc_min_step(log) < base_step(log);
     int64_t bytes =
         is_small || (log_space_is_short(log) && log->space) ? 0 : log->prealloc.share_bytes / 4;
     bytes = max_i64(min_i64(bytes, expected_batch_bytes(&log->options)), requested_bytes(log));
     pthread_mutex_unlock(&log->mutex);
+
     int rc = log_run_now(log, add_space, bytes);
     return rc < 0 ? rc : 0;
 }

@@ -1,5 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Replays batch headers into the producer state, and catches up on batches that indexing missed.
+ *
+ * The producer state recognizes the retry of a batch as a duplicate. It is derived from the log, in
+ * the order of offsets and without gaps. The indexer normally feeds it on the way. If the state is
+ * behind the indexer, as after a restart or corruption, catch_up() reads the batches in between.
+ *
+ * Invariant: a batch that may be retried is neither deleted nor compacted before a saved state
+ * covers it. Where waiting for that would never end, as on a full disk, the deletion proceeds and
+ * DATA_LOSS_PRODUCER_STATE is reported. See docs/design/storage.md.
  */
 #include "storage/log/producer_scan.h"
 
@@ -56,11 +64,13 @@ producer_scan_expect_retries(struct log *log)
     log->expects_retries = true;
     if (!log->in_memory)
         return;
+
     int fd = open_snapshot(log, O_WRONLY | O_CREAT);
     if (fd >= 0) {
         close(fd);
         return;
     }
+
     (void)err_sys(errno, "cannot create %s", snapshot_name);
     trace(TRACE_WARNING, "%s: after a restart, retries may not be recognized as duplicates: %s",
         log->name, err_text());
@@ -72,6 +82,7 @@ producer_scan_recover(struct log *log)
 {
     if (!log->in_memory)
         return;
+
     int fd = open_snapshot(log, O_RDONLY);
     log->expects_retries = fd >= 0 || errno != ENOENT;
     if (fd >= 0)
@@ -93,9 +104,11 @@ log_read_producer_snapshot(const struct log *log, struct buf *out)
 {
     if (!log->in_memory)
         return 0;
+
     int rc = 0, fd = open_snapshot(log, O_RDONLY);
     if (fd < 0)
         return errno == ENOENT ? 0 : err_sys(errno, "cannot open %s/%s", log->dir, snapshot_name);
+
     off_t bytes = lseek(fd, 0, SEEK_END);
     if (bytes > 0) {
         uint8_t *to = buf_extend(out, (size_t)bytes);
@@ -122,10 +135,13 @@ producer_scan_batch(struct producer_scan *scan, struct batch_reader *reader)
 {
     const struct batch_header *batch = &reader->batch;
     int64_t next_offset = batch_next_offset(batch);
-    /* Batches without a producer id are covered by the range of the next batch that has one. Any
-     * other negative id may be a corrupt one. */
+
+    /* A batch without a producer id (-1) needs no report, because the range of the next batch with
+     * an id covers it. Any other negative id may be a corrupt one, so it goes on to the check of
+     * the CRC. */
     if (scan->from < 0 || batch->producer_id == -1 || next_offset <= scan->from)
         return true;
+
     if (scan->verifies && batch_reader_crc_ok(reader) != 1)
         return false;
     if (batch->producer_id >= 0)
@@ -181,9 +197,12 @@ scan_segment(struct producer_scan *scan, int64_t offset, int64_t *bytes, int64_t
     struct batch_reader *reader = &cursor.reader;
     int rc = open_cursor(scan->log, scan->from, &cursor);
     int64_t from = scan->from, at = from, start_position = reader->batch_position;
+
+    /* If the first batch is corrupt, the lookup has left the reader at the end of that range. */
     *end_offset = cursor.range.end_offset;
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && reader->batch.base_offset > from)
         *end_offset = reader->batch.base_offset;
+
     while (rc == READER_BATCH) {
         if (batch_next_offset(&reader->batch) > cursor.range.end_offset ||
             !producer_scan_batch(scan, reader)) {
@@ -195,15 +214,23 @@ scan_segment(struct producer_scan *scan, int64_t offset, int64_t *bytes, int64_t
             break;
         rc = batch_reader_next(reader);
     }
+
     *bytes -= reader->position - start_position;
     batch_reader_fini(reader);
     log_file_unref(&cursor.file);
-    /* Only log_locate() tells the end of a segment from missing batches, in the next call. */
+
+    /* If the reader has ended after some batches, the remaining offsets of the segment may be
+     * missing from its file. Only log_locate() can tell, so stop at the last batch and leave them
+     * to the next call. Skip to the end of the segment only if log_locate() itself has found no
+     * batch. */
     producer_scan_end(scan, rc == READER_END && at == from ? cursor.range.end_offset : at);
     return rc < 0 && scan->from == from ? rc : 0;
 }
 
-/* A read error may be transient, so it is retried once. Returns true to skip the segment. */
+/*
+ * Handles a read error, and returns true if the scan must skip the segment. The error may be
+ * transient, so the first one only schedules a retry, unless a deletion is waiting.
+ */
 static bool
 should_skip_segment(const struct producer_scan *scan, bool before_delete)
 {
@@ -216,6 +243,7 @@ should_skip_segment(const struct producer_scan *scan, bool before_delete)
         log_report_data_loss(scan->log, DATA_LOSS_PRODUCER_STATE);
         return true;
     }
+
     state->failed_offset = scan->from;
     state->retry_ns = clock_mono_ns() + RETRY_S * INT64_C(1000000000);
     return false;
@@ -229,17 +257,23 @@ catch_up(struct producer_scan *scan, int64_t offset, int64_t bytes, bool before_
     int64_t end_offset;
     if (!before_delete && clock_mono_ns() < log->producer_scan.retry_ns)
         return 0;
+
     pthread_mutex_lock(&log->mutex);
     if (scan->from < log->segments[0]->base_offset)
         scan->from = log->segments[0]->base_offset;
     bool is_replicated = log_is_replicated(log);
     pthread_mutex_unlock(&log->mutex);
+
     while (scan->from < offset && bytes > 0) {
         int rc = scan_segment(scan, offset, &bytes, &end_offset);
-        /* A replica waits for the repair. If none comes, the leader's next check skips the range.
-         */
+
+        /* A replica waits for the repair, because skipping the batch would let its retry through as
+         * a new one. If no repair comes, the leader's next check skips the range. */
         if (rc < 0 && is_replicated && !before_delete)
             return rc;
+
+        /* Otherwise nothing will bring a corrupt range back, or it is about to be deleted, so skip
+         * it. Only a read error may be worth another attempt. */
         if (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE && !should_skip_segment(scan, before_delete))
             return rc;
         if (rc < 0)
@@ -256,7 +290,8 @@ init_scan(struct producer_scan *scan, struct log *log)
 {
     const struct producer_state_ops *ops = &log->manager->producer_ops;
     pthread_mutex_lock(&log->mutex);
-    /* An unreplicated memory topic has no disk to distrust, and no time for a second copy. */
+    /* Checking a CRC means copying the whole batch. An unreplicated memory topic has no time for
+     * that, and no disk that could have corrupted it. */
     *scan = (struct producer_scan){
         .log = log, .from = -1, .verifies = !log->in_memory || log_is_replicated(log)};
     pthread_mutex_unlock(&log->mutex);
@@ -294,8 +329,10 @@ producer_scan_catch_up(struct log *log)
     pthread_mutex_lock(&log->mutex);
     int64_t end_offset = log->end_offset;
     pthread_mutex_unlock(&log->mutex);
+
     if (log->producer_scan.offset >= end_offset || !init_scan(&scan, log))
         return false;
+
     int64_t before = scan.from;
     int rc = catch_up(&scan, end_offset, CHUNK_BYTES, false);
     log->producer_scan.offset = scan.from;
@@ -319,17 +356,23 @@ producer_scan_before_delete(struct log *log, int64_t offset)
     struct producer_scan scan;
     if (!ops->apply)
         return 0;
+
     int rc = init_scan(&scan, log) ? catch_up(&scan, offset, DELETE_CHUNK_BYTES, true) : -1;
     if (rc == 0 && scan.from < offset)
         return PRODUCER_SCAN_MORE;
+
     bool has_state = rc == 0;
     if (has_state && !needs_snapshot(log))
         return 0;
     if (has_state && (rc = ops->persist(ops->context, log, offset)) >= 0)
         return 0;
+
+    /* Keep the records until the save succeeds, or a crash would let their retries through. */
     if (has_state && rc != -BUS_ERR_DISK_FULL && !log_space_is_short(log))
         return err_prefix(rc, "%s: cannot save producer state before deleting records", log->name);
-    /* Waiting would never end: only the deletion frees space, or removes an unreadable segment. */
+
+    /* The disk is full, or the state cannot be read. Waiting would never end, because only the
+     * deletion frees space or removes an unreadable segment. */
     trace(TRACE_WARNING,
         "%s: cannot save producer state before deleting segments; retries of old "
         "batches may not be recognized as duplicates: %s",
@@ -345,6 +388,9 @@ producer_scan_before_compaction(struct log *log, int64_t offset)
     pthread_mutex_lock(&log->mutex);
     bool is_replicated = log_is_replicated(log);
     pthread_mutex_unlock(&log->mutex);
+
+    /* producer_scan_before_delete() would skip a corrupt batch for good, although another replica
+     * has it. So catch up here, and save the state only up to the corruption. */
     if (is_replicated && init_scan(&scan, log)) {
         int64_t before = scan.from;
         if (catch_up(&scan, offset, DELETE_CHUNK_BYTES, false) < 0)
@@ -352,6 +398,7 @@ producer_scan_before_compaction(struct log *log, int64_t offset)
         else if (scan.from > before && scan.from < offset)
             return PRODUCER_SCAN_MORE;
     }
+
     return producer_scan_before_delete(log, offset);
 }
 
@@ -359,7 +406,8 @@ bool
 producer_scan_before_recycle(struct log *log, int64_t offset)
 {
     int rc = needs_snapshot(log) ? producer_scan_before_delete(log, offset) : 0;
-    /* Writers are waiting for the segment. */
+
+    /* Writers are waiting for the segment, so it is recycled even if the save has failed. */
     if (rc < 0) {
         trace(TRACE_WARNING, "%s; after a crash, retries may not be recognized as duplicates",
             err_text());

@@ -55,7 +55,10 @@ void log_manager_set_producer_ops(
  */
 int log_write_producer_snapshot(const struct log *log, const void *snapshot, size_t bytes);
 
-/** Appends that snapshot, if there is one, to `out`. Returns 0 or an error. Thread: any. */
+/**
+ * Appends the snapshot of log_write_producer_snapshot(), if there is one, to `out`. Returns 0 or an
+ * error. Thread: any.
+ */
 int log_read_producer_snapshot(const struct log *log, struct buf *out);
 
 #endif

@@ -78,6 +78,7 @@ may_verify(const struct read_state *state, size_t bytes, bool first)
     bool needed = state->options->at_least_one && first;
     if (!left || log_batch_is_verified(state->segment, &state->reader))
         return true;
+
     bool fits = bytes <= *left;
     charge_verify_budget(state->options, bytes);
     return fits || needed;
@@ -88,26 +89,32 @@ static int
 add_batch(struct read_state *state)
 {
     struct log_slice *slice = state->slice;
+    /* With skip_empty, a slice that has only an empty batch so far starts again at this batch. */
     struct batch_reader *reader = &state->reader;
     bool first = slice->bytes == 0 || (state->options->skip_empty && !slice->has_records);
     size_t before = first ? 0 : slice->bytes;
     size_t bytes = (size_t)(reader->position - reader->batch_position);
+
     if (batch_next_offset(&reader->batch) > state->limit_offset)
         return 0;
     if (before + bytes > state->options->max_bytes && !(first && state->options->at_least_one))
         return 0;
+
     /* A loss batch is a slice of its own. It may stand for an ABORT marker, without which a client
      * discards the producer's later records in the same response. */
     if (slice->is_loss || (batch_is_loss(&reader->batch) && !first))
         return 0;
+
     /* kafka-go panics on empty batches after records. The next read begins here, and skips them. */
     if (state->options->skip_empty && reader->batch.count == 0 && !first)
         return 0;
+
     if (!may_verify(state, bytes, first))
         return 0;
     int rc = log_verify_batch(state->segment, reader);
     if (rc != 1)
         return rc;
+
     if (first) {
         slice->position = reader->batch_position;
         slice->first_offset = reader->batch.base_offset;
@@ -115,11 +122,13 @@ add_batch(struct read_state *state)
         slice->is_loss = batch_is_loss(&reader->batch);
         slice->may_lack_markers = batch_may_lack_markers(&reader->batch);
     }
+
     slice->bytes = before + bytes;
     if (state->options->unsupported_codecs & 1u << batch_codec(&reader->batch))
         slice->has_unsupported_codec = true;
     slice->has_records = slice->has_records || reader->batch.count > 0;
     slice->next_offset = batch_next_offset(&reader->batch);
+
     return !state->options->on_batch ||
            state->options->on_batch(state->options->context, &reader->batch);
 }
@@ -154,6 +163,8 @@ skip_by_index(struct read_state *state, int64_t verified_end)
         index_find_within(&state->segment->index, &files, limit, &entry) < 0 ||
         entry.position <= from)
         return;
+
+    /* The index may be corrupt. If the batch does not match, return to where the slice ended. */
     batch_reader_seek(reader, entry.position, -1);
     if (batch_reader_next(reader) == READER_BATCH &&
         batch_next_offset(&reader->batch) == entry.offset + 1 &&
@@ -184,6 +195,9 @@ skip_verified(struct read_state *state)
     int64_t verified_end = range_set_covered_end(&state->segment->verified, reader->position);
     if ((size_t)(verified_end - state->slice->position) > state->options->max_bytes)
         verified_end = state->slice->position + (int64_t)state->options->max_bytes;
+
+    /* The slice can end only at a known batch boundary: the end of the segment, or an index
+     * entry. */
     if (verified_end >= reader->end && end_offset <= state->limit_offset && file_is_intact(reader))
         extend_slice_to(state, reader->end, end_offset);
     else if (verified_end - reader->position >= SKIP_BYTES_MIN)
@@ -191,6 +205,11 @@ skip_verified(struct read_state *state)
     state->skip_tried = true;
 }
 
+/*
+ * Returns true if skip_verified() is allowed and worthwhile. It is not if the caller must see each
+ * header, for on_batch or to find an unsupported codec, nor for large batches, whose headers are
+ * cheap to read.
+ */
 static bool
 may_skip(const struct read_state *state)
 {
@@ -206,19 +225,27 @@ fill_slice(struct read_state *state)
     struct log_slice *slice = state->slice;
     bool visible = batch_next_offset(&state->reader.batch) <= state->limit_offset;
     int rc;
+    /* A corrupt batch after the first only ends the slice. The next read starts there, and reports
+     * it. */
     while ((rc = add_batch(state)) == 1 && !slice_is_full(state)) {
         if (may_skip(state))
             skip_verified(state);
         if (batch_reader_next(&state->reader) != READER_BATCH)
             break;
     }
+
+    /* Not even the first batch was taken. If it lies past the read limit, the caller must wait.
+     * Otherwise it was too large. */
     if (slice->bytes == 0)
         return rc < 0 ? rc : visible ? LOG_READ_TOO_SMALL : LOG_READ_OK;
+
     MUST(state->segment->file);
     slice->file = log_file_ref(state->segment->file);
     slice->fd = slice->file->fd;
     slice->segment_offset = state->segment->base_offset;
     slice->is_recyclable = state->segment->file_id > 0;
+
+    /* A sequential reader continues here, and then needs no lookup in the index. */
     log_add_hint(
         state->log, state->segment, slice->next_offset, slice->position + (int64_t)slice->bytes);
     return LOG_READ_OK;
@@ -232,7 +259,10 @@ budget_is_exhausted(const struct log_read_options *options)
            (options->verify_budget && *options->verify_budget == 0);
 }
 
-/* Empties the slice if it is not known which of its records are aborted. */
+/*
+ * Passes the aborted transactions that overlap the slice to on_aborted. Returns 0, or empties the
+ * slice and returns an error if it is not known which of its records are aborted.
+ */
 static int
 report_aborted(struct log *log, const struct log_read_options *options, struct log_slice *slice)
 {
@@ -241,6 +271,9 @@ report_aborted(struct log *log, const struct log_read_options *options, struct l
     int rc = txns_search(log, &search);
     if (rc < 0)
         log_slice_release(slice);
+
+    /* Give the caller the end of the range whose status is unknown, so that it can skip that. While
+     * the index is being rebuilt, there is no such range to go by. */
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         slice->next_offset = log->txns->unknown.end_offset;
     if (rc < 0 && !log->txns->needs_rebuild)
@@ -258,14 +291,18 @@ read_locked(struct log *log, const struct log_read_options *options, struct log_
         rc = log_check_range(log, &tail, options->offset);
     if (rc < 0)
         return rc;
+
     state.limit_offset = log_read_limit(log, &tail, options->isolation);
     if (options->end_offset)
         state.limit_offset = min_i64(state.limit_offset, *options->end_offset);
-    /* The records before an unknown range remain readable. */
+
+    /* A slice that overlaps records of unknown status would fail as a whole. End it before them, so
+     * that the earlier records remain readable. */
     if (options->on_aborted && log->txns && options->offset < log->txns->unknown.first_offset)
         state.limit_offset = min_i64(state.limit_offset, log->txns->unknown.first_offset);
     if (options->offset >= state.limit_offset || budget_is_exhausted(options))
         return LOG_READ_OK;
+
     rc = log_locate_any(log, options->offset, &state.segment, &state.reader);
     charge_verify_budget(options, state.reader.checked_bytes);
     if (rc == READER_BATCH)
@@ -275,14 +312,20 @@ read_locked(struct log *log, const struct log_read_options *options, struct log_
     batch_reader_fini(&state.reader);
     if (state.segment)
         segment_close_surplus_file(log, state.segment);
+
     if (rc == LOG_READ_OK && options->on_aborted && slice->has_records)
         rc = report_aborted(log, options, slice);
+
+    /* After an error, a caller that skips what it cannot read continues after the corrupt range, or
+     * after the segment if the extent is unknown. */
     bool has_range = rc == -BUS_ERR_CORRUPT_MESSAGE && slice->next_offset > options->offset;
     if (rc < 0 && state.segment && slice->resume_offset == 0)
         slice->resume_offset =
             has_range ? slice->next_offset : segment_end_offset(log, state.segment);
     slice->has_more = slice->next_offset < state.limit_offset;
-    /* busd's own readers cannot wait, and skip the range like a corrupt one. */
+
+    /* A client retries while busd repairs a missing file or records its loss. busd's own readers,
+     * which use LOG_READ_END, cannot wait, and skip the range like a corrupt one. */
     bool may_wait = state.segment && options->isolation != LOG_READ_END;
     return may_wait ? log_defer_read(log, state.segment, rc) : rc;
 }
@@ -305,6 +348,7 @@ log_slice_copy(const struct log_slice *slice, struct buf *out)
     uint8_t *to = slice->bytes > 0 ? buf_extend(out, slice->bytes) : out->data;
     if (slice->bytes > 0 && !to)
         return err_no_memory();
+
     int rc = pread_exact(slice->fd, to, slice->bytes, slice->position);
     if (rc < 0)
         out->length = before;

@@ -1,5 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The role and the watermarks of a replica, and appends of the leader's batches to a follower.
+ *
+ * A log is unreplicated, a leader or a follower, and may change from any role to any other.
+ * Invariants:
+ *
+ * - No direct writer outlasts the role and the epoch in which it has attached.
+ * - replicated_offset <= high_watermark <= end_offset, and none falls within an shm generation.
+ * - A follower stores the leader's bytes unchanged, and records a gap on disk before it writes the
+ *   batch after that gap.
+ *
+ * An append to a follower first checks all batches. It then repeats choose_step(), which names what
+ * the next batch still needs, until all are written. See docs/design/replication.md.
  */
 #include "storage/log/replica.h"
 
@@ -48,8 +59,11 @@ change_role(struct log *log, enum log_role role, int32_t leader_epoch, bool ends
     int rc = ends_generation ? log_end_generation(log, &durable_offset) : log_tail(log, &tail);
     if (rc < 0)
         return rc;
+
+    /* Consumers could read all records of an unreplicated log, so those must remain visible. */
     if (!log_is_replicated(log))
         log->high_watermark = log->end_offset;
+
     enum log_role old_role = log->options.role;
     int32_t old_epoch = log->options.leader_epoch;
     log_assign_role(log, role, leader_epoch);
@@ -58,6 +72,8 @@ change_role(struct log *log, enum log_role role, int32_t leader_epoch, bool ends
         log_assign_role(log, old_role, old_epoch);
     else if (old_role == LOG_ROLE_FOLLOWER && role != LOG_ROLE_FOLLOWER)
         log->promoted_ms = clock_mono_ms();
+
+    /* A fenced generation needs its successor, even if the role could not be changed. */
     int rolled = ends_generation ? generation_roll(log, false, durable_offset) : 0;
     if (rolled == 0)
         log_publish_settings(log);
@@ -70,7 +86,11 @@ log_set_role(struct log *log, enum log_role role, int32_t leader_epoch)
     int rc = 0;
     pthread_mutex_lock(&log->mutex);
     bool changes = role != log->options.role || leader_epoch != log->options.leader_epoch;
-    /* SHM_FLAG_REPLICATED is fixed for a control page. */
+
+    /* Only the end of the shm generation stops a direct writer that is suspended inside an append.
+     * A change to or from an unreplicated log needs a new control page too, because
+     * SHM_FLAG_REPLICATED is fixed for a page. Any other change touches no file, and so does not
+     * have to wait for maintenance. */
     bool ends_generation =
         log->access.has_direct_writer || log_is_replicated(log) != (role != LOG_ROLE_UNREPLICATED);
     if (changes && !ends_generation)
@@ -78,6 +98,7 @@ log_set_role(struct log *log, enum log_role role, int32_t leader_epoch)
     pthread_mutex_unlock(&log->mutex);
     if (!changes || !ends_generation)
         return rc;
+
     if (!log_maintenance_trylock(log))
         return LOG_REPLICA_BUSY;
     pthread_mutex_lock(&log->mutex);
@@ -101,7 +122,7 @@ log_fence_writers(struct log *log)
 
 /* ---- watermarks ------------------------------------------------------------------------------ */
 
-/* Saves the system call if no writer can be waiting. Requires log->mutex. */
+/* Wakes the direct writers that wait for replication, if there can be any. Requires log->mutex. */
 static void
 wake_writers(struct log *log)
 {
@@ -122,6 +143,7 @@ raise_watermarks(struct log *log, int64_t high_watermark, int64_t replicated_off
         atomic_store_explicit(
             &mapping->control->high_watermark, high_watermark, memory_order_seq_cst);
     }
+
     replicated_offset = min_i64(replicated_offset, log->high_watermark);
     if (replicated_offset > log->replicated_offset) {
         log->replicated_offset = replicated_offset;
@@ -132,6 +154,7 @@ raise_watermarks(struct log *log, int64_t high_watermark, int64_t replicated_off
         wake_writers(log);
         has_moved = true;
     }
+
     if (has_moved)
         shm_wake(mapping);
 }
@@ -170,6 +193,7 @@ log_arm(struct log *log)
         atomic_store_explicit(&log->generation->mapping.control->armed, 1, memory_order_seq_cst);
         atomic_thread_fence(memory_order_seq_cst);
     }
+
     (void)log_tail(log, &tail);
     int64_t end_offset = log->end_offset;
     pthread_mutex_unlock(&log->mutex);
@@ -200,7 +224,10 @@ log_limit_purge(struct log *log, int64_t offset)
     return purged;
 }
 
-/* Requires log->maintenance_lock. */
+/*
+ * Durably raises the purged offset. `is_pending` keeps log_inherit_purge() from relying on the new
+ * value while it is being saved. Requires log->maintenance_lock.
+ */
 static int
 save_purged_offset(struct log *log, int64_t offset)
 {
@@ -210,7 +237,9 @@ save_purged_offset(struct log *log, int64_t offset)
     purged->offset = max_i64(old_offset, offset);
     purged->is_pending = true;
     pthread_mutex_unlock(&log->mutex);
+
     int rc = cleaner_state_save(log);
+
     pthread_mutex_lock(&log->mutex);
     if (rc < 0)
         purged->offset = old_offset;
@@ -281,15 +310,21 @@ check_batches(struct log *log, const struct log_bounds *bounds, struct follower_
     for (size_t at = 0; at < append->n; at += batch_bytes(&header)) {
         if (batch_header_read(append->bytes + at, append->n - at, &header) != BATCH_OK)
             return invalid_batch_error(log, offset, "it is incomplete or has an invalid header");
+
+        /* The caller repeats a call that has appended only some of the batches. */
         bool is_first = at == skipped;
         if (is_first && batch_next_offset(&header) <= offset) {
             skipped += batch_bytes(&header);
             continue;
         }
+
+        /* Only an empty log accepts an overlap, with its first batch; see log_append_replica(). */
         if (header.base_offset < offset && !(is_first && bounds->start_offset == offset))
             return invalid_batch_error(log, header.base_offset, "it overlaps the previous batch");
         if (header.leader_epoch < epoch || header.leader_epoch > bounds->leader_epoch)
             return invalid_batch_error(log, header.base_offset, "its leader epoch is out of order");
+        /* A segment counts its offsets in 32 bits, so not even an empty one could hold this
+         * batch. */
         if (batch_next_offset(&header) - 1 - offset > INT32_MAX)
             return invalid_batch_error(log, header.base_offset, "it follows too large a gap");
         if (header.base_offset > offset && !batch_may_follow_gap(header.attributes, header.count))
@@ -297,11 +332,13 @@ check_batches(struct log *log, const struct log_bounds *bounds, struct follower_
                 log, header.base_offset, "it follows a gap, but its offset has no checksum");
         if (!batch_crc_ok(append->bytes + at, batch_bytes(&header)))
             return invalid_batch_error(log, header.base_offset, "its CRC is wrong");
+
         if (header.base_offset > offset)
             append->last_gap_offset = header.base_offset;
         offset = batch_next_offset(&header);
         epoch = header.leader_epoch;
     }
+
     append->bytes += skipped;
     append->n -= skipped;
     return 0;
@@ -326,15 +363,22 @@ choose_step(struct log *log, const struct follower_append *append)
     if (tail.state != SHM_STATE_OPEN)
         return err_set(BUS_ERR_PARTITION_OFFLINE,
             "%s is offline after a failed flush; see the busd log", log->name);
-    /* A rebuild can truncate the log at any time, and the batches would then follow a false gap. */
+
+    /* Maintenance can rebuild the log at any time, and find it shorter. The leader's next batches
+     * would then look as if they followed a gap from compaction, and this replica would never fetch
+     * the missing records. */
     if (log->loss != LOG_LOSS_NONE)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "%s has lost records", log->name);
+
     log->prealloc.writers_seen = true;
     prealloc_add_writer(log);
     const struct segment *active = segments_active(log);
     struct batch_header first = header_at(append, 0);
     int64_t bytes = (int64_t)batch_bytes(&first);
     log->replica_batch_bytes = bytes;
+
+    /* An empty segment takes a batch of any size, since a roll would not help. A bounded memory
+     * topic must delete its oldest segment before it gets another. */
     bool must_roll =
         tail.sealed || (tail.position > 0 && !fits_segment(log, &first, tail.position));
     if (must_roll && prealloc_awaits_retention(log)) {
@@ -343,15 +387,20 @@ choose_step(struct log *log, const struct follower_append *append)
     }
     if (must_roll)
         return log->spare ? STEP_ROLL : STEP_ADD_SPARE;
+
     if (bytes > active->capacity)
         return STEP_ENLARGE;
     if (tail.position + bytes > active->allocated)
         return STEP_EXTEND;
-    /* Recovery cannot tell a gap at the start of a file with a spare name from lost records. */
+
+    /* Readers and recovery accept gaps only up to the saved rewritten offset. A gap at the start of
+     * a segment also needs the file's final name: under a spare name, recovery could not tell that
+     * gap from lost records. */
     bool starts_with_gap = tail.position == 0 && first.base_offset > tail.end_offset;
     if (append->last_gap_offset > log->cleaner.rewritten_offset ||
         (starts_with_gap && !active->may_start_with_gap))
         return STEP_ALLOW_GAP;
+
     return STEP_WRITE;
 }
 
@@ -368,19 +417,22 @@ write_and_publish(struct log *log, const uint8_t *batches, size_t bytes, int64_t
     int fd = shm_partition_get_fd(mapping, mapped);
     if (fd < 0)
         return fd;
+
     errno = ENOSPC; /* for a short write */
     ssize_t written = pwrite(fd, batches, bytes, log->end_position);
     int errnum = errno;
     shm_segment_put_fd(mapped, fd);
     if (written != (ssize_t)bytes) {
-        /* Whole batches may lie past the end now. The rebuild publishes or erases them; after a
-         * failure of the disk, the next start does. */
+        /* After a failure of the disk, go offline: a rebuild would fail in a loop, and hold up the
+         * leader's commits. Whole batches may lie past the end now. The rebuild publishes or erases
+         * them, or the next start does if the log is offline. */
         if (errnum == EIO || errnum == EROFS)
             shm_go_offline(mapping);
         else
             (void)log_mark_corrupt(log, "a write to the active segment failed");
         return err_sys(errnum, "%s: cannot write %zu bytes to a segment", log->name, bytes);
     }
+
     uint64_t seen = SHM_PUBLISHED(log->end_position, log->end_offset - active->base_offset);
     uint64_t next =
         SHM_PUBLISHED(log->end_position + (int64_t)bytes, next_offset - active->base_offset);
@@ -401,12 +453,16 @@ write_batches(struct log *log, struct follower_append *append)
     size_t bytes = 0;
     bool has_empty = false;
     int rc = 0;
+
+    /* choose_step() has made room for the first batch. Take the next ones while they fit, and
+     * record what must be known before they are in the file. */
     while (rc == 0 && bytes < append->n) {
         struct batch_header header = header_at(append, bytes);
         int64_t at = position + (int64_t)bytes;
         if (bytes > 0 && (!fits_segment(log, &header, at) ||
                              at + (int64_t)batch_bytes(&header) > active->allocated))
             break;
+
         rc = epochs_assign(log, header.leader_epoch, header.base_offset);
         if (rc == 0 && batch_has_txn_records(&header))
             rc = txns_enable(log, log->end_offset);
@@ -415,22 +471,28 @@ write_batches(struct log *log, struct follower_append *append)
         next_offset = batch_next_offset(&header);
         bytes += batch_bytes(&header);
     }
+
     if (rc == 0)
         rc = write_and_publish(log, append->bytes, bytes, next_offset);
     if (rc < 0) {
+        /* Forget the epochs of the batches that were not written. */
         epochs_truncate(log, log->end_offset - 1);
         return rc;
     }
+
     for (size_t at = 0; log->txns && at < bytes;) {
         struct batch_header header = header_at(append, at);
         txns_apply(log, append->bytes + at, &header);
         at += batch_bytes(&header);
     }
+
+    /* check_batches() has verified the CRCs, so a read need not do so again. */
     if (!has_empty) /* see log_verify_batch() */
         range_set_add(&active->verified, position, position + (int64_t)bytes);
     log->replica_batch_bytes = 0;
     append->bytes += bytes;
     append->n -= bytes;
+
     struct shm_tail tail;
     rc = log_tail(log, &tail);
     if (rc == 0 && prealloc_is_needed(log, &tail))
@@ -451,11 +513,13 @@ allow_gap(struct log *log, int64_t gap)
     if (gap > offset)
         offset = gap + min_i64(max_i64(gap - log->start_offset, 0), INT64_MAX - gap);
     pthread_mutex_unlock(&log->mutex);
+
     int rc = prealloc_rename_spares(log);
     if (rc == 0)
         rc = cleaner_state_save_rewritten(log, offset);
     if (rc < 0)
         return rc;
+
     pthread_mutex_lock(&log->mutex);
     log->cleaner.rewritten_offset = offset;
     if (active)
@@ -470,10 +534,12 @@ allow_gap(struct log *log, int64_t gap)
 static int
 handle_full_disk(struct log *log, const struct follower_append *append)
 {
-    /* Equal disks fill together, and the leader must be the first to reject records. */
+    /* Equal disks fill together, and a follower that rejected what its leader has accepted would
+     * leave the ISR. So a follower may take a part of the reserve. */
     enum log_reserve_status reserve = log_use_reserve(log, append->bytes, append->n);
     if (reserve == LOG_RESERVE_USED)
         return 0;
+
     pthread_mutex_lock(&log->mutex);
     bool waits = reserve == LOG_RESERVE_BUSY || prealloc_awaits_space(log);
     pthread_mutex_unlock(&log->mutex);
@@ -505,6 +571,9 @@ prepare_files(struct log *log, const struct follower_append *append, enum follow
         return prealloc_defer_spare(log, add_spare, 0);
     if (step == STEP_ALLOW_GAP)
         return log_defer(log, allow_gap, append->last_gap_offset);
+
+    /* Readers have mapped the segment with its current capacity. A new shm generation creates one
+     * that is large enough for log->replica_batch_bytes. */
     MUST(step == STEP_ENLARGE);
     if (!log_maintenance_trylock(log))
         return LOG_REPLICA_BUSY;
@@ -529,6 +598,9 @@ append_batches(struct log *log, struct follower_append *append)
         pthread_mutex_unlock(&log->mutex);
         if (step < 0 || step == LOG_REPLICA_BUSY)
             return step;
+
+        /* A preallocation returns 0 even on a full disk. The failure shows only in that the same
+         * step is needed again. */
         if (step == previous && (step == STEP_EXTEND || step == STEP_ADD_SPARE))
             rc = handle_full_disk(log, append);
         else if (step != STEP_WRITE && step != STEP_ROLL)
@@ -549,10 +621,13 @@ log_append_replica(struct log *log, const uint8_t *batches, size_t n)
     if (bounds.role != LOG_ROLE_FOLLOWER)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
             "%s: cannot append the leader's batches, because this is not a follower", log->name);
+
     rc = check_batches(log, &bounds, &append);
     if (rc < 0 || append.n == 0)
         return rc;
-    /* After DeleteRecords, the leader's log may start inside a batch. */
+
+    /* After DeleteRecords, the leader's log may start inside a batch. This log is then empty and
+     * ends at that start offset, so it must go back to the start of the batch. */
     int64_t base_offset = header_at(&append, 0).base_offset;
     if (base_offset < bounds.end_offset)
         rc = log_restart_at(log, base_offset, NULL);

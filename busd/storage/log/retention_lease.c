@@ -51,6 +51,7 @@ log_leased_offset(const struct log *log)
     return offset;
 }
 
+/* Returns true if a lease covers a segment that the log must delete to stay within its bound. */
 static bool
 is_blocked(const struct log *log)
 {
@@ -70,12 +71,14 @@ log_is_blocked_by_lease(struct log *log)
 static int
 replace_lease(struct log *log, const struct retention_lease *lease)
 {
+    /* Drop the previous version of this lease, and all leases that have ended. */
     int64_t now_ms = clock_mono_ms();
     size_t kept = 0;
     for (size_t i = 0; i < log->lease_count; i++)
         if (log->leases[i].id != lease->id && log->leases[i].end_ms > now_ms)
             log->leases[kept++] = log->leases[i];
     log->lease_count = kept;
+
     if (lease->end_ms <= now_ms || !log_is_recycling(log))
         return 0;
     if (kept == LEASES_MAX)

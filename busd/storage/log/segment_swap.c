@@ -11,6 +11,15 @@
  *
  * A swap commits when a checkpoint with its "swap" line is in place. After a crash, recovery
  * deletes the new segment of an uncommitted swap and completes a committed one.
+ *
+ * The steps, after the cleaner has written and flushed <base>.log.clean, are:
+ *
+ * 1. Save the checkpoint with the "swap" line.
+ * 2. Rename the new segment over the first old one, and change the table.
+ * 3. Delete the other old segments.
+ * 4. Save the checkpoint without that line.
+ *
+ * No file is overwritten, so readers keep what they have mapped. See docs/design/storage.md.
  */
 #include "storage/log/segment_swap.h"
 
@@ -52,14 +61,18 @@ parse_checkpoint(const char *text, struct cleaner_state *state)
             &state->rewritten_offset, &used) != 3 ||
         version != 0 || state->clean_offset < 0 || state->rewritten_offset < 0)
         return false;
+
+    /* The remaining lines are optional. */
     int more = 0;
     if (sscanf(text + used, " left %" SCNd64 "%n", &state->skipped_offset, &more) == 1)
         used += more;
+
     struct segment_swap swap;
     if (sscanf(text + used, " swap %" SCNd64 " %" SCNd64 " %" SCNd64, &swap.base_offset,
             &swap.end_offset, &swap.bytes) == 3 &&
         swap.base_offset >= 0 && swap.end_offset > swap.base_offset && swap.bytes >= 0)
         state->swap = swap;
+
     const char *purged = strstr(text, "purged");
     if (purged && sscanf(purged, "purged %" SCNd64, &state->purged.offset) != 1)
         return false;
@@ -84,17 +97,22 @@ cleaner_state_load(struct log *log)
     char *path = files_path(log->dir, file_name);
     if (!path)
         return err_no_memory();
+
     state->clean_offset = state->rewritten_offset = 0;
     state->swap.base_offset = state->skipped_offset = state->purged.offset = -1;
     state->purge_limit = INT64_MAX;
+
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     int rc = fd < 0 && errno != ENOENT ? err_sys(errno, "cannot open %s", path) : 0;
     if (fd >= 0 && read(fd, text, sizeof text - 1) < 0)
         rc = err_sys(errno, "cannot read %s", path);
     if (fd >= 0)
         close(fd);
+
     if (rc == 0)
         rc = check_version(path, text);
+
+    /* Without the file's contents, assume that nothing is clean, and that gaps can be anywhere. */
     if (rc == 0 && fd >= 0 && !parse_checkpoint(text, state)) {
         trace(TRACE_WARNING, "%s is corrupt; the log will be compacted again from the beginning",
             path);
@@ -105,7 +123,10 @@ cleaner_state_load(struct log *log)
     return rc;
 }
 
-/* The callers flush the directory: committing a swap must know whether the rename took place. */
+/*
+ * Replaces cleaner-checkpoint, but leaves the flush of the directory to the caller. A swap is
+ * committed by the rename, so its caller must be able to tell the two failures apart.
+ */
 static int
 replace_file(struct log *log, const char *text)
 {
@@ -124,6 +145,7 @@ write_checkpoint(struct log *log, int64_t rewritten_offset)
     char text[TEXT_BYTES];
     int n = snprintf(text, sizeof text, "0\nclean %" PRId64 "\nrewritten %" PRId64 "\n",
         state->clean_offset, rewritten_offset);
+
     if (state->skipped_offset >= 0)
         n += snprintf(
             text + n, sizeof text - (size_t)n, "left %" PRId64 "\n", state->skipped_offset);
@@ -133,6 +155,7 @@ write_checkpoint(struct log *log, int64_t rewritten_offset)
             swap->bytes);
     if (state->purged.offset >= 0)
         snprintf(text + n, sizeof text - (size_t)n, "purged %" PRId64 "\n", state->purged.offset);
+
     return replace_file(log, text);
 }
 
@@ -180,6 +203,7 @@ rename_cleaned_file(const struct log *log, int64_t base_offset, const char *suff
     snprintf(tmp_suffix, sizeof tmp_suffix, "%s.clean", suffix);
     cleaner_file_name(name, base_offset, tmp_suffix);
     char *from = files_path(log->dir, name);
+
     int rc = 0;
     if (!from || !to)
         rc = err_no_memory();
@@ -219,6 +243,7 @@ for_each_file(struct log *log, int (*visit)(struct log *log, const char *name))
     return rc;
 }
 
+/* Deletes `name` if it is one of the swap's old segments after the first. */
 static int
 remove_covered(struct log *log, const char *name)
 {
@@ -228,6 +253,7 @@ remove_covered(struct log *log, const char *name)
                    number < swap->end_offset;
     if (!covered)
         return 0;
+
     trash_add(log, number);
     return files_remove_segment(log->dir, number);
 }
@@ -238,6 +264,7 @@ remove_unfinished(struct log *log, const char *name)
     size_t n = strlen(name);
     if (n <= 6 || strcmp(name + n - 6, ".clean") != 0)
         return 0;
+
     trash_add_file(log, name);
     int rc = files_remove(log->dir, name);
     trash_wake_deleter(log);
@@ -290,6 +317,7 @@ covers_swap_range(int fd, const struct segment_swap *swap)
         while ((rc = batch_reader_next(&reader)) == READER_BATCH)
             continue;
     batch_reader_fini(&reader);
+
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         return 0;
     return rc < 0 ? rc : reader.expected_offset == swap->end_offset;
@@ -306,6 +334,7 @@ is_installed(const struct log *log, const struct segment_swap *swap)
     struct log_file *file;
     if (file_size(log, swap->base_offset, ".log") != swap->bytes)
         return 0;
+
     files_name(name, swap->base_offset, ".log");
     char *path = files_path(log->dir, name);
     int rc = path ? log_file_open(path, &file) : err_no_memory();
@@ -317,7 +346,10 @@ is_installed(const struct log *log, const struct segment_swap *swap)
     return rc;
 }
 
-/* The end of a swap can be recorded later. The log must open, so that retention can free space. */
+/*
+ * Returns `rc`, or 0 for DISK_FULL. A log must open even on a full disk, so that retention can free
+ * space. The end of its swap can be recorded later.
+ */
 static int
 ignore_disk_full(int rc)
 {
@@ -334,13 +366,17 @@ redo_swap(struct log *log)
     MUST(log->cleaner.swap.base_offset >= 0);
     struct segment_swap *swap = &log->cleaner.swap;
     int rc = 0;
+
+    /* The crash may have come before or after the rename. */
     if (file_size(log, swap->base_offset, ".log.clean") == swap->bytes) {
         trash_add(log, swap->base_offset);
         rc = install_segment_file(log, swap->base_offset);
     }
+
     int installed = rc < 0 ? rc : is_installed(log, swap);
     if (installed < 0)
         return installed;
+
     if (!installed) {
         trace(TRACE_ERROR,
             "%s/%020" PRId64 ".log: cannot complete an interrupted compaction because the "
@@ -349,6 +385,7 @@ redo_swap(struct log *log)
         swap->base_offset = -1;
         return ignore_disk_full(cleaner_state_save(log));
     }
+
     rc = install_indexes(log, swap->base_offset);
     if (rc == 0)
         rc = remove_replaced(log);
@@ -375,10 +412,14 @@ find_sources(struct log *log, const struct cleaner_job *job, size_t *at)
     *at = log->count > 0 ? segments_find(log, sources[0].base_offset) : 0;
     if (*at + n >= log->count)
         return false;
+
     for (size_t i = 0; i < n; i++)
         if (log->segments[*at + i]->base_offset != sources[i].base_offset ||
             log->segments[*at + i]->next_offset != sources[i].next_offset)
             return false;
+
+    /* Recovery must never scan a rewritten segment, and a rebuild may have lowered the
+     * checkpoint. */
     return log_get_checkpoint(log).segment_base >= sources[n - 1].next_offset;
 }
 
@@ -402,11 +443,14 @@ replace_segments_locked(struct log *log, const struct cleaner_job *job, struct s
     size_t at, n = job->group.end - job->group.first;
     if (!find_sources(log, job, &at))
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "the segments were deleted during compaction");
+
     int rc = install_segment_file(log, cleaned->base_offset);
     if (rc < 0)
         return rc;
+    /* The segment is in place, so the swap goes on. The indexer rebuilds what is missing. */
     if (install_indexes(log, cleaned->base_offset) < 0)
         index_reset(&cleaned->index);
+
     for (size_t i = 0; i < n; i++)
         segment_free(&log->segments[at + i]);
     log->segments[at] = cleaned;
@@ -414,6 +458,7 @@ replace_segments_locked(struct log *log, const struct cleaner_job *job, struct s
         (log->count - at - n) * sizeof log->segments[0]);
     log->count -= n - 1;
     MUST(at + 1 < log->count);
+
     log_hints_clear(log);
     log_publish_settings(log);
     return 0;
@@ -428,6 +473,8 @@ commit_swap(struct log *log, const struct cleaner_job *job, const struct segment
 {
     struct cleaner_state *state = &log->cleaner;
     size_t at;
+
+    /* The cleaner has worked without a lock, so check that its result may still be used. */
     pthread_mutex_lock(&log->mutex);
     const char *obstacle = NULL;
     if (!log->options.cleanup.compact)
@@ -437,6 +484,9 @@ commit_swap(struct log *log, const struct cleaner_job *job, const struct segment
         obstacle = "the segments were deleted during compaction";
     else if (job->filter.purged_offset > state->purge_limit)
         obstacle = "a replica began to copy the log during compaction; try again";
+
+    /* The commit also records where the log has gaps, and up to where it lacks tombstones and
+     * markers. A follower whose log ends below the latter may have to copy the log again. */
     if (!obstacle && state->rewritten_offset < swap->end_offset)
         state->rewritten_offset = swap->end_offset;
     if (!obstacle && job->filter.purged_offset > swap->base_offset)
@@ -444,11 +494,13 @@ commit_swap(struct log *log, const struct cleaner_job *job, const struct segment
             (struct purge_state){.offset = max_i64(state->purged.offset, job->filter.purged_offset),
                 .count = state->purged.count + 1,
                 .is_pending = true};
+
     /* From now on, readers must accept offset gaps. */
     log_publish_settings(log);
     pthread_mutex_unlock(&log->mutex);
     if (obstacle)
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "%s", obstacle);
+
     state->swap = *swap;
     int rc = write_checkpoint(log, log->cleaner.rewritten_offset);
     if (rc < 0)
@@ -467,9 +519,11 @@ replace_segments(struct log *log, const struct cleaner_job *job, struct segment 
     cleaner_file_name(name, cleaned->base_offset, ".log");
     int old = openat(job->dir_fd, name, O_RDONLY | O_CLOEXEC);
     trash_add(log, cleaned->base_offset);
+
     pthread_mutex_lock(&log->mutex);
     int rc = replace_segments_locked(log, job, cleaned);
     pthread_mutex_unlock(&log->mutex);
+
     if (old >= 0)
         close(old);
     trash_wake_deleter(log);
@@ -484,6 +538,7 @@ install_swap(struct log *log, struct cleaner_job *job)
     struct segment_swap swap = {.base_offset = job->sources[group->first].base_offset,
         .end_offset = job->sources[group->end - 1].next_offset,
         .bytes = group->position};
+
     struct segment *cleaned = new_segment(job, &swap);
     int rc = cleaned ? commit_swap(log, job, &swap) : err_no_memory();
     if (rc < 0) {
@@ -491,11 +546,13 @@ install_swap(struct log *log, struct cleaner_job *job)
         segment_swap_discard(log);
         return rc;
     }
+
     rc = sync_dir(log);
     if (rc == 0)
         rc = replace_segments(log, job, cleaned);
     if (rc == 0)
         return segment_swap_finish(log);
+
     segment_free(&cleaned);
     /* The swap is committed, so the next log_open() completes it. */
     log->cleaner.swap_failed = true;
@@ -524,6 +581,7 @@ compaction_detach(struct log *log)
         atomic_store_explicit(&manager->job->cancelled, true, memory_order_relaxed);
     }
     pthread_mutex_unlock(&manager->job_lock);
+
     if (owns_job && manager->options.wake_cleaner)
         manager->options.wake_cleaner(manager->options.context);
 }

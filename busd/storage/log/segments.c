@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The segment table of a log, lazy loading of each segment's file, index and end position, and the
  * rules for recycling files.
+ *
+ * A segment normally begins as the *spare*, with the name spare-<n>.log. A roll makes it *active*,
+ * and busd later renames it after its base offset. The next roll makes it *closed*.
+ *
+ * A closed segment ends at the base offset of its successor, whatever else its file contains. Its
+ * size in bytes is stored nowhere, so after a restart segment_end() finds it by a scan. See
+ * docs/design/storage.md.
  */
 #include "storage/log/segments.h"
 
@@ -161,10 +168,12 @@ segment_file(struct log *log, struct segment *segment, struct log_file **file)
         free(path);
         if (rc < 0)
             return rc;
+
         segment_pin(segment, segment->file->fd);
         if (!files_may_keep(segment->file->fd))
             count_surplus_file(log);
     }
+
     *file = segment->file;
     return 0;
 }
@@ -188,6 +197,7 @@ segment_rewrite_range(int fd, int64_t from, int64_t to)
 {
     uint8_t *bytes = malloc(READER_WINDOW_BYTES);
     int rc = bytes ? 0 : err_no_memory();
+
     while (rc == 0 && from < to) {
         size_t n = to - from < READER_WINDOW_BYTES ? (size_t)(to - from) : READER_WINDOW_BYTES;
         rc = pread_exact(fd, bytes, n, from);
@@ -208,6 +218,7 @@ segment_rewrite_unflushed(struct log *log, const struct segment *segment, int64_
     pthread_mutex_unlock(&log->manager->mutex);
     if (log->in_memory || from >= end)
         return;
+
     char *path = segment_path(log, segment);
     int fd = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
     int rc =
@@ -217,6 +228,7 @@ segment_rewrite_unflushed(struct log *log, const struct segment *segment, int64_
             "%s: cannot rewrite the records after the checkpoint; if their last flush has failed, "
             "a power loss can destroy them: %s",
             log->name, err_text());
+
     if (fd >= 0)
         close(fd);
     free(path);
@@ -228,6 +240,9 @@ segment_rewrite_published(struct log *log, struct segment *segment)
     const struct shm_partition *mapping = &log->generation->mapping;
     struct shm_tail slot;
     int64_t end, durable = shm_durable_offset(mapping);
+
+    /* The table may not have seen the latest appends and rolls, so take the end of an active
+     * segment or a spare from its slot. */
     if (segment->next_offset >= 0) {
         if (segment->next_offset > durable && segment_end(log, segment, &end) == 0)
             segment_rewrite_unflushed(log, segment, end);
@@ -236,7 +251,10 @@ segment_rewrite_published(struct log *log, struct segment *segment)
     }
 }
 
-/* overlayfs does not pass sync_file_range() on to the file that has the data. */
+/*
+ * Returns true if busd's descriptor of the segment would report a writeback error. On overlayfs it
+ * does not, because sync_file_range() is not passed on to the file that has the data.
+ */
 static bool
 reports_writeback(const struct segment *segment)
 {
@@ -248,14 +266,20 @@ reports_writeback(const struct segment *segment)
 void
 segment_check_writeback(struct log *log, struct segment *segment)
 {
+    /* The client's flush may have failed, and the client may die before it records that. If the
+     * error cannot be detected below, make the pages dirty again, so that the next flush either
+     * stores them or fails too. */
     if (log->generation && shm_has_unfinished_client_flush(&log->generation->mapping) &&
         !reports_writeback(segment))
         segment_rewrite_published(log, segment);
-    /* No segment has this range, so the call only returns the error. A sandbox may forbid it. */
+
+    /* No segment extends to this range, so the call waits for nothing, and only returns an earlier
+     * writeback error. A sandbox may forbid the call, which says nothing about the disk. */
     if (!segment->watches_writeback || !segment->file ||
         sync_file_range(segment->file->fd, INT64_C(1) << 32, 1, SYNC_FILE_RANGE_WAIT_BEFORE) == 0 ||
         errno == ENOSYS || errno == EPERM)
         return;
+
     trace(TRACE_ERROR, "%s: taking the partition offline, because a write to the disk failed: %s",
         log->name, strerror(errno));
     log->flush_failed = true;
@@ -286,6 +310,7 @@ last_entry_matches(const struct index *index, int fd, int64_t size)
     struct batch_reader reader;
     if (index->entries == 0 || batch_reader_init(&reader, fd, index->last.position, size) < 0)
         return true;
+
     bool valid = batch_reader_next(&reader) == READER_BATCH && batch_reader_crc_ok(&reader) == 1;
     bool matches =
         !valid ||
@@ -310,11 +335,14 @@ max_timestamp_matches(const struct log *log, const struct segment *segment, int 
         index_find_offset(index, &files, index->max_offset, &entry) < 0 ||
         batch_reader_init(&reader, fd, entry.offset >= 0 ? entry.position : 0, size) < 0)
         return true;
+
     int rc;
     reader.allow_gaps = log_has_gaps(log);
     do
         rc = batch_reader_next(&reader);
     while (rc == READER_BATCH && batch_next_offset(&reader.batch) <= index->max_offset);
+
+    /* As above, only a batch with a valid CRC can prove the index wrong. */
     bool matches =
         rc != READER_BATCH || batch_reader_crc_ok(&reader) != 1 ||
         (reader.batch.count > 0 && batch_next_offset(&reader.batch) == index->max_offset + 1 &&
@@ -339,15 +367,19 @@ segment_load_index(struct log *log, struct segment *segment)
 {
     if (segment->index.loaded)
         return 0;
+
+    /* The end of a closed segment may be unknown, since find_end() needs the index to find it. */
     int64_t end = segment->end;
     if (segment == segments_active(log))
         end = log->end_position;
     else if (end < 0)
         end = INT32_MAX;
+
     struct index_files files = segment_index_files(log, segment);
     int rc = index_load(&segment->index, &files, segment_end_offset(log, segment), end);
     if (rc < 0 || index_matches_segment(log, segment))
         return rc;
+
     trace(TRACE_NOTICE,
         "%s/%020" PRId64 ".index does not match its segment; rebuilding the indexes", log->dir,
         segment->base_offset);
@@ -370,9 +402,13 @@ scan_to_end(const struct segment *segment, int fd, int64_t position, int64_t siz
     struct offset_bounds range = {
         .min_offset = segment->base_offset, .end_offset = segment->next_offset};
     int64_t offset = segment->base_offset, from;
+
     while (rc >= 0 && offset < segment->next_offset) {
         rc = batch_reader_next(&reader);
-        /* A corrupt header must not end the segment before the batches that follow it. */
+
+        /* A corrupt header can claim the segment's last offset, which would hide the batches after
+         * it. So check the CRC of the batch that seems to be the last, unless the file ends
+         * there. */
         bool is_false_end = rc == READER_BATCH && reader.position < size &&
                             batch_next_offset(&reader.batch) >= segment->next_offset &&
                             batch_reader_crc_ok(&reader) == 0;
@@ -382,6 +418,7 @@ scan_to_end(const struct segment *segment, int fd, int64_t position, int64_t siz
             break;
         offset = batch_next_offset(&reader.batch);
     }
+
     *end = reader.position;
     batch_reader_fini(&reader);
     return rc < 0 ? rc : offset >= segment->next_offset ? READER_BATCH : READER_END;
@@ -399,9 +436,12 @@ find_end(struct segment *segment, int fd)
     struct stat status;
     if (fstat(fd, &status) < 0)
         return err_sys(errno, "cannot stat a segment file");
+
     int64_t position = segment->index.last.position, end;
     int64_t size = status.st_size < segment->allocated ? status.st_size : segment->allocated;
     int rc = scan_to_end(segment, fd, position, size, &end);
+
+    /* If a scan from the start reaches the end, the index entry was wrong, and not the batches. */
     if (rc == READER_END && position > 0) {
         rc = scan_to_end(segment, fd, 0, size, &end);
         if (rc == READER_BATCH)
@@ -409,6 +449,7 @@ find_end(struct segment *segment, int fd)
     }
     if (rc < 0)
         return rc;
+
     segment->end = rc == READER_BATCH ? end : size;
     return 0;
 }
@@ -431,6 +472,7 @@ segment_end(struct log *log, struct segment *segment, int64_t *end)
         if (rc < 0)
             return rc;
     }
+
     *end = segment->end;
     return 0;
 }
@@ -457,14 +499,19 @@ prepare_file(struct log *log, struct segment *segment, const char *path, int64_t
     int fd = open(path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (fd < 0)
         return err_sys(errno, "cannot create %s", path);
+
     bool full;
     struct prealloc_request request = {.target = bytes};
     int rc = space_preallocate(log->space, SPACE_RECORDS, fd, &request, &segment->allocated, &full);
     close(fd);
-    /* No other thread has a log before its first shm generation, so its first flush comes later. */
+
+    /* The event loop creates a new log without a flush; see directory.h. No other thread has the
+     * log before its first shm generation, so the deferred flush of the directory is certain to
+     * come later, and to cover this file. */
     bool is_deferred = log->generation_number == 0 && log_has_new_directory(log);
     if (rc == 0 && !log->in_memory && !is_deferred)
         rc = file_sync_dir(log->dir);
+
     if (rc < 0)
         unlink(path);
     return err_prefix(rc, "%s", path);
@@ -481,6 +528,7 @@ segment_create(struct log *log, const struct segment_spec *spec, struct segment 
         new_segment->capacity = spec->capacity;
         rc = prepare_file(log, new_segment, path, spec->bytes);
     }
+
     free(path);
     if (rc < 0)
         segment_free(&new_segment);
@@ -496,14 +544,18 @@ segment_create_active(struct log *log, int64_t base_offset, int64_t bytes, struc
         .spare_number = -1,
         .bytes = bytes,
         .capacity = log->options.segment_bytes};
+    /* A follower must store any batch of its leader, even one that exceeds segment.bytes. */
     if (spec.capacity < log->replica_batch_bytes)
         spec.capacity = log->replica_batch_bytes;
+
     char name[FILES_NAME_BYTES_MAX];
     files_name(name, base_offset, ".log");
     char *to = files_path(log->dir, name), *from = NULL;
     int rc = to ? files_remove_indexes(log->dir, base_offset) : err_no_memory();
-    /* The old file must not be deleted first: only its name hides the batches that a truncation has
-     * left in the previous segment. No real spare has the number 0. */
+
+    /* If a file of this name exists, it must not be deleted first: only its name hides the batches
+     * that a truncation has left in the previous segment, and a crash would bring them back. So
+     * create the new file as spare 0, a number that no real spare has, and rename it. */
     bool replaces = rc == 0 && !(access(to, F_OK) < 0 && errno == ENOENT);
     if (replaces) {
         spec.base_offset = -1;
@@ -512,8 +564,10 @@ segment_create_active(struct log *log, int64_t base_offset, int64_t bytes, struc
         from = files_path(log->dir, name);
         rc = from ? files_remove(log->dir, name) : err_no_memory();
     }
+
     if (rc == 0)
         rc = segment_create(log, &spec, segment);
+
     if (rc == 0 && replaces) {
         (*segment)->base_offset = base_offset;
         (*segment)->spare_number = -1;
@@ -524,12 +578,16 @@ segment_create_active(struct log *log, int64_t base_offset, int64_t bytes, struc
         if (rc < 0)
             segment_free(segment);
     }
+
     free(from);
     free(to);
     return rc;
 }
 
-/* Some file systems reject the flag. Only busd creates files here, so checking first is as good. */
+/*
+ * Works like rename(), but fails if `to` exists. Some file systems reject RENAME_NOREPLACE. Only
+ * busd creates files in this directory, so checking first is as good there.
+ */
 static int
 rename_no_replace(const char *from, const char *to)
 {
@@ -537,6 +595,7 @@ rename_no_replace(const char *from, const char *to)
         return 0;
     if (errno != EINVAL && errno != ENOSYS && errno != EOPNOTSUPP && errno != EPERM)
         return -1;
+
     if (access(to, F_OK) == 0)
         errno = EEXIST;
     return errno == ENOENT ? rename(from, to) : -1;
@@ -549,11 +608,13 @@ segment_rename(struct log *log, struct segment *segment)
     int64_t spare = segment->spare_number;
     segment->spare_number = -1;
     char *to = segment_path(log, segment);
+
     int rc = 0;
     if (!from || !to)
         rc = err_no_memory();
     else if (rename_no_replace(from, to) < 0)
         rc = err_sys(errno, "cannot rename %s to %s", from, to);
+
     if (rc < 0)
         segment->spare_number = spare;
     free(from);
@@ -602,7 +663,10 @@ segment_memory_max(const struct log *log)
     return files_round_up(log_roll_bytes(log));
 }
 
-/* A whole segment counts as full in any case, so that each roll retires exactly one file. */
+/*
+ * Returns what a closed segment counts towards the bound. A segment that is kept whole counts as
+ * `full` even if its last batch left some room, so that each roll retires exactly one file.
+ */
 static int64_t
 closed_memory(const struct segment *segment, int64_t full)
 {
@@ -616,6 +680,7 @@ segments_over_bound(const struct log *log)
 {
     if (!log_is_recycling(log))
         return 0;
+
     /* Count in whole segments, because retention.bytes may be close to INT64_MAX. */
     int64_t full = segment_memory_max(log), bytes = 0;
     int64_t allowed = (log->options.cleanup.retention_bytes - 1) / log_roll_bytes(log) + 1;
@@ -632,13 +697,18 @@ log_roll_bytes(const struct log *log)
 {
     const struct log_options *options = &log->options;
     int64_t bytes = options->segment_bytes;
-    /* The output of the cleaner must fit into half of the reserve. */
+
+    /* A compacted log has segments of half the size, because the output of the cleaner must fit
+     * into half of the reserve of the disk. */
     int64_t segments = SEGMENTS_PER_FILE_SYSTEM * (options->cleanup.compact ? 2 : 1);
     if (log->capacity_bytes > 0 && log->capacity_bytes / segments < bytes)
         bytes = log->capacity_bytes / segments;
+
     if (log_has_size_limit(log) &&
         options->cleanup.retention_bytes / SEGMENTS_PER_RETENTION < bytes)
         bytes = options->cleanup.retention_bytes / SEGMENTS_PER_RETENTION;
+
+    /* However small the limits are, the largest batch must fit into one segment. */
     if (bytes < ROLL_BYTES_MIN)
         bytes = ROLL_BYTES_MIN;
     if (bytes < options->max_message_bytes)

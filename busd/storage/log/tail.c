@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Reads the tail of a log from its control page. Clients can write to that page, so every value is
  * validated against busd's own state.
+ *
+ * Direct writers report neither their appends nor their rolls. Nearly every operation on a log
+ * therefore begins with log_tail(), which brings the segment table and the end of the log up to
+ * date. Within an shm generation, the tail only moves forward, stays within the preallocated space,
+ * and rolls only into the spare that busd has prepared. Anything else sets log->corrupt. The
+ * partition is then offline until maintenance has rebuilt it. See docs/design/shared-memory.md.
  */
 #include "storage/log/tail.h"
 
@@ -34,6 +40,7 @@ log_mark_corrupt(struct log *log, const char *what)
     if (log_is_unrecoverable(log))
         return err_set(BUS_ERR_PARTITION_OFFLINE,
             "%s is offline because its files cannot be recovered; see the busd log", log->name);
+
     if (!log->corrupt) {
         trace(TRACE_ERROR,
             "%s: the control page of shm generation %" PRIu32
@@ -42,6 +49,7 @@ log_mark_corrupt(struct log *log, const char *what)
         log->corrupt = true;
         log_wake_maintenance(log);
     }
+
     return err_set(BUS_ERR_PARTITION_OFFLINE,
         "%s: shared memory is corrupt and is being replaced; try again", log->name);
 }
@@ -65,23 +73,30 @@ log_apply_roll(struct log *log, const struct shm_tail *tail)
     struct segment *active = segments_active(log);
     struct segment *spare = log->spare;
     struct shm_tail old;
+
+    /* The new tail must be in the spare. The previous slot must be sealed, describe the active
+     * segment, and end between the last known tail and the end of the preallocated space. The new
+     * segment must start where that one ends. */
     if (!spare || spare->seq != tail->seq ||
         !shm_slot_read(log->generation->mapping.control, active->seq, &old) || !old.sealed ||
         old.base_offset != active->base_offset || old.position > active->allocated ||
         old.position < log->end_position || old.end_offset < log->end_offset ||
         tail->base_offset != old.end_offset)
         return log_mark_corrupt(log, "inconsistent segment roll");
+
     spare->base_offset = tail->base_offset;
     log->spare = NULL;
     int rc = segments_push(log, spare);
     if (rc < 0)
         return log_mark_corrupt(log, "out of memory");
+
     active->end = old.position;
     active->next_offset = old.end_offset;
     shm_segment_unref(&log->generation->mapping.segments[active->seq % SHM_SLOTS]);
     advance_end(log, &old);
     log->end_position = 0;
     log->rolled_ms = clock_mono_ms();
+
     log_request_size_check(log);
     log_check_invariants(log);
     return 0;
@@ -92,17 +107,22 @@ check_tail(struct log *log, const struct shm_tail *tail)
 {
     MUST(log->count > 0);
     struct segment *active = segments_active(log);
+
     /* Remember a failed flush outside the page, so that the next shm generation also starts
      * OFFLINE. */
     log->flush_failed |= tail->state == SHM_STATE_OFFLINE;
+
+    /* Only busd sets these two states, and it has not, so a client has overwritten the word. */
     if ((tail->state == SHM_STATE_FENCED && !log->fencing) || tail->state == SHM_STATE_DELETED)
         return log_mark_corrupt(log, "unexpected partition state");
+
     if (tail->seq != active->seq) {
         int rc = log_apply_roll(log, tail);
         if (rc < 0)
             return rc;
         active = segments_active(log);
     }
+
     if (tail->base_offset != active->base_offset || tail->position < log->end_position ||
         tail->end_offset < log->end_offset)
         return log_mark_corrupt(log, "the tail moved backward");
@@ -120,17 +140,20 @@ log_tail(struct log *log, struct shm_tail *tail)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
     if (log->corrupt || !log->generation)
         return log_mark_corrupt(log, "no shm generation has been started");
-    /* Load this before the tail: a concurrent flush could otherwise advance it past the tail we
-     * read. */
+
+    /* Load the durable offset before the tail. Otherwise an append and a flush in between could
+     * advance it past the tail that was read, which would look like corruption. */
     int64_t durable = shm_durable_offset(&log->generation->mapping);
     int rc = shm_partition_tail(&log->generation->mapping, tail);
     if (rc < 0)
         return log_mark_corrupt(log, err_text());
+
     if (durable < 0 || durable > tail->end_offset)
         return log_mark_corrupt(log, "the durable offset is out of range");
     rc = check_tail(log, tail);
     if (rc < 0)
         return rc;
+
     log->prealloc.writers_seen |= tail->end_offset > log->end_offset;
     advance_end(log, tail);
     return 0;
@@ -148,10 +171,14 @@ log_read_limit(struct log *log, const struct shm_tail *tail, enum log_isolation 
     int64_t end = tail->end_offset;
     if (isolation == LOG_READ_END)
         return end;
+
     if ((log->options.flags & SHM_FLAG_REPLICATED) && log->high_watermark < end)
         end = log->high_watermark;
+
+    /* Retention ignores transactions, so an open one may start before the log does. */
     if (isolation == LOG_READ_STABLE)
         return min_i64(end, max_i64(txns_stable_offset(log->txns, end), log_readable_start(log)));
+
     if (isolation == LOG_READ_DURABLE && !log->in_memory) {
         /* Acquire: pairs with raise_durable() in shm/flush.c. */
         int64_t durable = atomic_load_explicit(
@@ -185,6 +212,7 @@ open_by_seq(struct log *log, int64_t seq)
     char *path = segment_path(log, segment);
     if (!path)
         return err_no_memory();
+
     int fd = open(path, O_RDWR | O_CLOEXEC);
     int rc = fd < 0 ? err_sys(errno, "cannot open %s", path) : fd;
     segment_check_writeback(log, segment);
@@ -199,6 +227,7 @@ map_segment(struct log *log, int64_t seq, struct shm_segment **mapped)
     int fd = open_by_seq(log, seq);
     if (fd < 0)
         return fd;
+
     const struct segment *segment = find_segment_by_seq(log, seq);
     MUST(segment);
     int rc = shm_segment_open(fd, (size_t)segment->capacity, true, mapped);
@@ -206,6 +235,7 @@ map_segment(struct log *log, int64_t seq, struct shm_segment **mapped)
         return rc;
     if (!files_may_keep(fd))
         shm_segment_close_fd(*mapped);
+
     (*mapped)->seq = seq;
     (*mapped)->base_offset = segment->base_offset;
     (*mapped)->next_offset = segment->next_offset;

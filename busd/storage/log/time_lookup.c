@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Lookups by timestamp and by leader epoch, for ListOffsets and OffsetForLeaderEpoch.
+ *
+ * A lookup by timestamp visits the segments in order. Under log->mutex, a step uses the time index
+ * to choose where to read. It then searches without the lock, and with a small budget, because it
+ * runs on the event loop. Whatever exceeds that budget is left to time_lookup_scan(), which another
+ * thread calls. The search for the largest timestamp takes two rounds: FIND_MAX_TIMESTAMP finds the
+ * value, and FIND_RECORD the first record that has it.
  */
 #include "base/buf.h"
 #include "base/check.h"
@@ -60,6 +66,7 @@ close_segment(struct time_lookup *lookup)
     log_file_unref(&lookup->file);
 }
 
+/* Searches the records of one batch, which is decompressed into `scratch`, up to `bytes_max`. */
 static int
 search_records(
     struct time_lookup *lookup, const struct buf *bytes, struct buf *scratch, size_t bytes_max)
@@ -72,6 +79,7 @@ search_records(
         rc = batch_iter_init(&iter, bytes->data, bytes->length, &header, scratch, bytes_max);
     if (rc != 0)
         return rc < 0 ? rc : 0;
+
     while (lookup->found.offset < 0 && (rc = batch_iter_next(&iter, &record)) == 1) {
         if (record.timestamp < lookup->timestamp || record.offset < lookup->start_offset ||
             record.offset >= lookup->limit_offset)
@@ -94,6 +102,7 @@ read_batch(struct time_lookup *lookup, struct budget *budget)
     int64_t size = reader->position - reader->batch_position;
     if (size > budget->bytes && !budget->may_overdraw)
         return TIME_LOOKUP_NEEDS_SCAN;
+
     struct buf bytes = {0}, scratch = {0};
     int rc = batch_reader_crc_ok(reader);
     if (rc == 0)
@@ -106,13 +115,16 @@ read_batch(struct time_lookup *lookup, struct budget *budget)
             rc = search_records(lookup, &bytes, &scratch,
                 budget->may_overdraw ? DECOMPRESSED_BYTES_MAX : STEP_BYTES);
     }
+
     /* The capacity also counts the output of a decompression that has failed. */
     budget->bytes -= size + (int64_t)scratch.capacity;
     buf_fini(&bytes);
     buf_fini(&scratch);
+
     if (rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
-    /* A batch that decompresses to more than the limit is also reported as corrupt. */
+    /* A batch that decompresses to more than the limit is also reported as corrupt. So a step,
+     * which has the small limit, leaves the batch to a scan, and only a scan skips it. */
     return budget->may_overdraw ? 0 : TIME_LOOKUP_NEEDS_SCAN;
 }
 
@@ -122,7 +134,9 @@ search_batch(struct time_lookup *lookup, struct budget *budget)
     const struct batch_header *batch = &lookup->reader.batch;
     if (batch->count == 0 || batch->max_timestamp < lookup->timestamp)
         return 0;
-    /* If the log starts inside the batch, the header's timestamp may belong to a deleted record. */
+
+    /* The header is enough to find the largest timestamp, unless the log starts inside the batch:
+     * the header's timestamp may then belong to a deleted record. */
     if (lookup->goal == FIND_RECORD || batch->base_offset < lookup->start_offset)
         return read_batch(lookup, budget);
     lookup->timestamp = batch->max_timestamp;
@@ -137,10 +151,13 @@ next_batch(struct time_lookup *lookup, struct budget *budget)
     int64_t from = reader->position;
     int rc = batch_reader_next(reader);
     if (rc != -BUS_ERR_CORRUPT_MESSAGE && !(rc == READER_END && reader->position < reader->end)) {
+        /* Of a large batch, only the header has been read. */
         int64_t size = reader->position - from;
         budget->bytes -= size < READER_LARGE_BATCH_BYTES ? size : READER_LARGE_BATCH_BYTES;
         return rc;
     }
+
+    /* The search for the next valid batch may read the whole segment, which a step must not. */
     if (!budget->may_overdraw)
         return TIME_LOOKUP_NEEDS_SCAN;
     budget->bytes = 0;
@@ -155,16 +172,20 @@ search_segment(struct time_lookup *lookup, struct budget budget)
     while (lookup->found.offset < 0) {
         if (budget.bytes <= 0)
             return TIME_LOOKUP_NEEDS_SCAN;
+
         int rc = lookup->has_batch ? READER_BATCH : next_batch(lookup, &budget);
         if (rc != READER_BATCH && rc != READER_END)
             return rc;
         if (rc == READER_END || lookup->reader.batch.base_offset >= lookup->limit_offset)
             break;
+
+        /* If the budget ends at this batch, the scan must begin with the same one. */
         rc = search_batch(lookup, &budget);
         lookup->has_batch = rc != 0;
         if (rc != 0)
             return rc;
     }
+
     close_segment(lookup);
     return 0;
 }
@@ -214,12 +235,15 @@ first_candidate(const struct time_lookup *lookup, struct log *log, struct segmen
     const struct index *index = &segment->index;
     struct index_files files = segment_index_files(log, segment);
     struct index_time_entry entry;
+
+    /* No indexed batch is late enough, so only the part that is not indexed yet can match. */
     if (index->max_timestamp < lookup->timestamp) {
         int64_t covered = covered_offset(index);
         return index->complete                  ? -1
                : covered > segment->base_offset ? covered
                                                 : segment->base_offset;
     }
+
     if (index_find_time(index, &files, lookup->timestamp, &entry) == 0 && entry.offset >= 0 &&
         time_entry_is_valid(log, segment, &entry))
         return entry.offset + 1;
@@ -232,9 +256,12 @@ use_indexed_max(struct time_lookup *lookup, const struct segment *segment)
 {
     const struct index *index = &segment->index;
     int64_t covered = covered_offset(index);
+    /* The maximum of the index is of no use if it may belong to an invisible or a deleted
+     * record. */
     if (covered < 0 || covered > lookup->limit_offset ||
         segment->base_offset < lookup->start_offset)
         return segment->base_offset;
+
     if (index->max_timestamp > lookup->timestamp)
         lookup->timestamp = index->max_timestamp;
     return index->complete ? -1 : covered;
@@ -253,10 +280,12 @@ open_segment(struct time_lookup *lookup, struct log *log)
         lookup->next_offset = next < log->count ? log->segments[next]->base_offset : INT64_MAX;
         return 0;
     }
+
     int rc = segment_load_index(log, segment);
     int64_t offset = rc < 0                        ? -1
                      : lookup->goal == FIND_RECORD ? first_candidate(lookup, log, segment)
                                                    : use_indexed_max(lookup, segment);
+
     if (offset >= 0) {
         struct batch_reader *reader = &lookup->reader;
         rc = log_locate(log, segment, offset > from ? offset : from, reader);
@@ -269,6 +298,7 @@ open_segment(struct time_lookup *lookup, struct log *log)
         else
             batch_reader_fini(reader);
     }
+
     segment_close_file(log, segment);
     return rc < 0 ? rc : 0;
 }
@@ -281,16 +311,21 @@ prepare_step(struct time_lookup *lookup, struct log *log)
     int rc = log_tail(log, &tail);
     if (rc < 0)
         return rc;
+
+    /* Between two steps, the topic may have been deleted and created again under the same name. */
     if (lookup->next_offset < 0)
         memcpy(lookup->topic_id, log->options.topic_id, sizeof lookup->topic_id);
     if (memcmp(lookup->topic_id, log->options.topic_id, sizeof lookup->topic_id) != 0)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
+
+    /* The range only shrinks, so that the lookup ends even while producers keep appending. */
     int64_t limit_offset = log_read_limit(log, &tail, lookup->isolation);
     if (limit_offset < lookup->limit_offset)
         lookup->limit_offset = limit_offset;
     lookup->start_offset = log->start_offset;
     if (lookup->next_offset < log->start_offset)
         lookup->next_offset = log->start_offset;
+
     bool needs_segment =
         !lookup->file && lookup->found.offset < 0 && lookup->next_offset < lookup->limit_offset;
     return needs_segment ? open_segment(lookup, log) : 0;
@@ -314,21 +349,26 @@ time_lookup_step(struct time_lookup *lookup, struct log *log, struct timestamp_o
 {
     if (lookup->rc < 0)
         return err_set((enum bus_err) - lookup->rc, "%s", lookup->error);
+
     pthread_mutex_lock(&log->mutex);
     int rc = prepare_step(lookup, log);
     pthread_mutex_unlock(&log->mutex);
+
     if (rc == 0 && lookup->file)
         rc = search_segment(lookup, (struct budget){STEP_BYTES, false});
     report_corruption(lookup, log);
     if (rc != 0)
         return rc;
+
     if (lookup->found.offset < 0 && lookup->next_offset < lookup->limit_offset)
         return TIME_LOOKUP_MORE;
+
     if (lookup->goal == FIND_MAX_TIMESTAMP) {
         lookup->goal = FIND_RECORD;
         lookup->next_offset = 0;
         return TIME_LOOKUP_MORE;
     }
+
     *found = lookup->found;
     return TIME_LOOKUP_DONE;
 }
@@ -377,10 +417,12 @@ log_find_epoch(struct log *log, int64_t offset, int32_t *leader_epoch)
     int rc = log_tail(log, &tail);
     if (rc == 0)
         rc = log_check_range(log, &tail, offset);
+
     if (rc == 0 && offset < tail.end_offset)
         rc = log_locate_any(log, offset, &segment, &reader);
     if (rc == READER_BATCH)
         *leader_epoch = reader.batch.leader_epoch;
+
     batch_reader_fini(&reader);
     pthread_mutex_unlock(&log->mutex);
     return rc < 0 ? rc : 0;
@@ -395,10 +437,13 @@ find_epoch_end(const struct log *log, int32_t leader_epoch, struct log_epoch_end
         last = log->epochs.count > 0 ? log->epochs.entries[log->epochs.count - 1].epoch : -1;
     if (leader_epoch < 0 || leader_epoch > last)
         return;
+
     if (leader_epoch == last || log->epochs.count == 0) {
         *end = (struct log_epoch_end){.leader_epoch = leader_epoch, .end_offset = log->end_offset};
         return;
     }
+
+    /* An epoch ends where the first later one starts. */
     size_t next = 0;
     while (next < log->epochs.count && log->epochs.entries[next].epoch <= leader_epoch)
         next++;

@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Derives the state of a log's transactions from its batches. An append changes only memory. The
  * background flush saves the state at a committed offset, and opening the log reads on from there.
+ *
+ * Below the transaction checkpoint, the index file lists the aborted transactions, and every other
+ * transaction that has ended is committed. From the checkpoint on, txns->recent has them all.
+ *
+ * A corrupt or lost batch that the state has never seen may have been a marker. The status of a
+ * transaction is never guessed, so the state then has:
+ *
+ * - an *unknown range* of offsets, for which read_committed reads fail;
+ * - an *unresolved* transaction, the oldest that was open at that batch.
+ *
+ * A repair, a *resolution* (the decision of an administrator or of the leader), or the deletion of
+ * the records ends that. They set `needs_rebuild`, as a corrupt index does. Searches then fail with
+ * a retriable error until maintenance has read the whole log again. See docs/design/storage.md.
  */
 #include "storage/log/transactions.h"
 
@@ -39,6 +52,7 @@ create_state(struct log *log, int64_t first_offset)
         return err_no_memory();
     log->txns->first_offset = first_offset;
     pthread_mutex_init(&log->txns->file_lock, NULL);
+
     /* Relaxed: the append of the first transactional batch releases it. */
     if (log->generation)
         atomic_fetch_and_explicit(&log->generation->mapping.control->flags,
@@ -75,6 +89,7 @@ resize_index_file(const struct log *log, int64_t count)
     char *path = files_path(log->dir, TXN_INDEX_FILE);
     if (!path)
         return err_no_memory();
+
     int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
     int rc = fd >= 0 && ftruncate(fd, count * ABORTED_TXN_BYTES) == 0
                  ? 0
@@ -90,6 +105,9 @@ txns_detect(struct log *log)
 {
     if (log->checkpoint.flags & CHECKPOINT_TRANSACTIONS)
         return create_state(log, 0);
+
+    /* Without the flag, no transactional batch precedes the checkpoint. The index file shows
+     * whether one has been appended since. */
     char *path = files_path(log->dir, TXN_INDEX_FILE);
     if (!path)
         return err_no_memory();
@@ -99,8 +117,9 @@ txns_detect(struct log *log)
 }
 
 /*
- * The file need not survive a power loss. Recovery reads the batches after the recovery checkpoint,
- * and a checkpoint past this batch has CHECKPOINT_TRANSACTIONS.
+ * The index file is not flushed, because it need not survive a power loss. Recovery then meets the
+ * batch if that lies after the recovery checkpoint, and a checkpoint past the batch has
+ * CHECKPOINT_TRANSACTIONS.
  */
 int
 txns_enable(struct log *log, int64_t offset)
@@ -111,7 +130,10 @@ txns_enable(struct log *log, int64_t offset)
     return rc < 0 ? rc : create_state(log, offset);
 }
 
-/* A follower stores a loss batch among other batches, and not as a loss segment. */
+/*
+ * Applies one batch to the state. A follower stores a loss batch among other batches, and not as a
+ * loss segment, so that case is handled here as well as in scan_run().
+ */
 static int
 apply_batch(struct log *log, const void *batch, const struct batch_header *header)
 {
@@ -125,6 +147,7 @@ txns_apply(struct log *log, const void *batch, const struct batch_header *header
 {
     if (!log->txns)
         return;
+
     log->txns->applied_offset = max_i64(log->txns->applied_offset, batch_next_offset(header));
     if (apply_batch(log, batch, header) < 0) {
         txns_invalidate(log);
@@ -174,6 +197,7 @@ log_summarize_txns(struct log *log, struct txn_summary *out)
     const struct log_txns *txns = log->txns;
     *out = (struct txn_summary){.end_offset = log->end_offset,
         .is_incomplete = txns && txns->unknown.end_offset > log->start_offset};
+
     const struct open_txn *txn = txns ? open_txns_first(&txns->recent.open) : NULL;
     for (; txn && rc == 0; txn = open_txns_next(txn))
         rc = open_txns_add(&out->open, txn);
@@ -197,11 +221,15 @@ txns_search(struct log *log, const struct txn_search *search)
     struct log_txns *txns = log->txns;
     if (!txns || search->from_offset >= search->to_offset)
         return 0;
+
+    /* The list would be incomplete within the unknown range. Report the corruption, so that a
+     * replica repairs it. A pending rebuild may remove the range, and has its own error. */
     const struct txn_unknown_range *unknown = &txns->unknown;
     if (!txns->needs_rebuild && search->from_offset < unknown->end_offset &&
         search->to_offset > unknown->first_offset) {
         int64_t offset = max_i64(unknown->corrupt_offset, log->segments[0]->base_offset);
         log_report_corruption(log, log->segments[segments_find(log, offset)], offset);
+
         /* Clients retry after a storage error, and a replica is repaired or replaced. */
         return err_set(
             log_is_replicated(log) ? BUS_ERR_KAFKA_STORAGE_ERROR : BUS_ERR_CORRUPT_MESSAGE,
@@ -210,6 +238,7 @@ txns_search(struct log *log, const struct txn_search *search)
             log->name, unknown->first_offset, unknown->end_offset - 1, unknown->corrupt_offset,
             unknown->end_offset);
     }
+
     return txns_search_index(log, search);
 }
 
@@ -222,6 +251,7 @@ txns_search_index(struct log *log, const struct txn_search *search)
     if (txns->needs_rebuild)
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
             "%s: the transaction index is being rebuilt; try again", log->name);
+
     recent_txns_search(&txns->recent, search);
     return 0;
 }
@@ -310,6 +340,10 @@ txns_recall_marker(const struct log *log, int64_t offset, struct txn_marker *mar
     return query.is_known;
 }
 
+/*
+ * If the marker's producer has an aborted transaction at this offset, the marker can only be the
+ * ABORT that ends it. If that transaction ends elsewhere, the batch was no marker.
+ */
 static void
 match_aborted(void *context, const struct aborted_txn *txn)
 {
@@ -324,8 +358,11 @@ bool
 txns_infer_marker(struct log *log, int64_t offset, struct txn_marker *marker)
 {
     const struct log_txns *txns = log->txns;
+    /* The index proves a commit only by omission, so it must be complete up to the offset. */
     if (!txns || offset >= txns->saved_offset || txns->unknown.end_offset > log->start_offset)
         return false;
+
+    /* A transaction that began earlier and is still open cannot have had a marker here. */
     const struct open_txn *open = open_txns_find(&txns->recent.open, marker->producer_id);
     struct marker_query query = {offset, marker, !open || open->first_offset > offset};
     const struct txn_search search = {offset, offset + 1, match_aborted, &query};
@@ -348,14 +385,18 @@ add_resolution(struct log *log, struct txn_resolution resolution)
     struct log_txns *txns = log->txns;
     const struct txn_resolution *earlier =
         txns ? find_resolution(txns, resolution.first_offset) : NULL;
+
+    /* A request may be repeated, but cannot change a decision. */
     if (earlier && earlier->commits == resolution.commits)
         return 0;
+
     if (earlier || !txns_has_unresolved(log) ||
         txns->unresolved.first_offset != resolution.first_offset)
         return err_set(BUS_ERR_INVALID_TXN_STATE,
             "no unresolved transaction starts at offset %" PRId64
             ": use the offset in the leader's health report",
             resolution.first_offset);
+
     if (!ARRAY_RESERVE(txns->resolutions, txns->resolution_capacity, txns->resolution_count + 1))
         return err_no_memory();
     txns->resolutions[txns->resolution_count++] = resolution;
@@ -405,7 +446,11 @@ apply_resolutions(struct log *log, int64_t offset)
     return rc;
 }
 
-/* Spares readers a seek, if one resolved marker fits exactly. A replica gets it by a repair. */
+/*
+ * Overwrites a corrupt range with the marker of a resolved transaction, so that readers need not
+ * seek past it. That is possible only if one transaction is open, and the range has the size of one
+ * marker. A replica gets the marker by a repair instead.
+ */
 static void
 write_resolution(
     struct log *log, struct segment *segment, const struct batch_reader *reader, int64_t offset)
@@ -425,22 +470,32 @@ extend_range(struct txn_unknown_range *range, int64_t offset, int64_t end_offset
     range->end_offset = end_offset;
 }
 
-/* Records that batches cannot be read. */
+/* Records that the batches from `offset` to `end_offset` cannot be read. Returns 0 or an error. */
 static int
 add_unknown_range(struct log *log, int64_t offset, int64_t end_offset, enum unknown_cause cause)
 {
     struct log_txns *txns = log->txns;
+
+    /* If the range may have had markers, every transaction that is open here is in doubt, unless it
+     * has been resolved. */
     bool may_end = cause != UNKNOWN_DATA;
     int rc = may_end ? apply_resolutions(log, offset) : 0;
     const struct open_txn *oldest = may_end ? open_txns_first(&txns->recent.open) : NULL;
+
+    /* With no transaction in doubt, the range matters only if a repair may bring its records back:
+     * they would be readable, but the state would not know their status. */
     bool is_repairable = log_is_replicated(log) && cause != UNKNOWN_LOST;
     if (rc < 0 || (!oldest && !is_repairable))
         return rc; /* no repair can bring their records back */
+
     if (oldest && txns->unresolved.corrupt_offset == 0)
         txns->unresolved =
             (struct unresolved_txn){oldest->producer_id, oldest->first_offset, offset};
+
     if (cause != UNKNOWN_LOST) /* an unreplicated log may get replicas */
         extend_range(&txns->repairable, offset, end_offset);
+
+    /* The doubt begins with the first record of the oldest open transaction. */
     extend_range(&txns->unknown, offset, end_offset);
     if (oldest)
         txns->unknown.first_offset = min_i64(txns->unknown.first_offset, oldest->first_offset);
@@ -458,10 +513,15 @@ is_data_batch(const struct batch_reader *reader, int64_t offset_count)
     if (!reader->window || reader->corrupt_position < 0 ||
         pread_exact(reader->fd, header, sizeof header, reader->corrupt_position) < 0)
         return false;
+
+    /* The length says that one batch fills the range, and no marker has that size. */
     int64_t size = reader->batch_position - reader->corrupt_position;
     if (size != BATCH_MARKER_BYTES &&
         bytes_get_i32(header + BATCH_AT_LENGTH) == size - BATCH_OVERHEAD_BYTES)
         return true;
+
+    /* Or the header spans all offsets of the range, and differs from a marker's in two ways: it has
+     * no control flag, and it has either a sequence number or no producer. */
     int64_t producer_id = bytes_get_i64(header + BATCH_AT_PRODUCER_ID);
     bool has_sequence = producer_id > 0 && bytes_get_i32(header + BATCH_AT_BASE_SEQUENCE) >= 0;
     return !(bytes_get_i16(header + BATCH_AT_ATTRIBUTES) & BATCH_ATTR_CONTROL) &&
@@ -477,17 +537,23 @@ scan_batch(struct log *log, struct segment *segment, struct batch_reader *reader
 {
     const struct batch_header *header = &reader->batch;
     bool is_control = header->attributes & BATCH_ATTR_CONTROL;
-    /* Corruption would have to hit two fields to make a transactional batch look plain. */
+
+    /* A plain batch does not affect the state, so its CRC need not be read. Corruption would have
+     * to hit both the producer id and the attributes to make a transactional batch look plain. */
     if (header->producer_id == -1 && !is_control && !batch_has_txn_records(header) &&
         !batch_may_lack_markers(header))
         return 1;
+
     int rc = log_verify_batch(segment, reader);
     if (rc != 1)
         return rc;
+
+    /* The decision of a marker is in its record. For any other batch, the header is enough. */
     void *batch = is_control ? malloc(batch_bytes(header)) : NULL;
     if (is_control)
         rc = batch ? pread_exact(reader->fd, batch, batch_bytes(header), reader->batch_position)
                    : err_no_memory();
+
     if (rc >= 0)
         rc = apply_batch(log, batch, header);
     free(batch);
@@ -502,27 +568,35 @@ scan_run(struct log *log, int64_t *offset)
     struct segment *segment = log->segments[segments_find(log, *offset)];
     int64_t from = *offset, end_offset = segment_end_offset(log, segment);
     segment->verified = (struct range_set){0};
+
     if (segment->is_loss) {
         *offset = end_offset;
         return add_unknown_range(log, from, end_offset, UNKNOWN_LOST);
     }
+
+    /* If the first batch is corrupt, the lookup leaves the reader at the end of that range. */
     int rc = log_locate(log, segment, from, &reader);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && reader.batch.base_offset > from)
         end_offset = min_i64(end_offset, reader.batch.base_offset);
     bool is_data = rc == -BUS_ERR_CORRUPT_MESSAGE && is_data_batch(&reader, end_offset - from);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && !is_data)
         write_resolution(log, segment, &reader, from);
+
     while (rc == READER_BATCH && batch_next_offset(&reader.batch) <= end_offset &&
            (rc = scan_batch(log, segment, &reader)) == 1) {
         *offset = batch_next_offset(&reader.batch);
         rc = batch_reader_next(&reader);
     }
+
     batch_reader_fini(&reader);
     segment_close_file(log, segment);
     if (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
+
+    /* If corruption has ended a run, the next call starts there and finds its extent. */
     if (*offset > from)
         return 0;
+
     *offset = end_offset;
     return add_unknown_range(log, from, end_offset, is_data ? UNKNOWN_DATA : UNKNOWN_CORRUPT);
 }
@@ -535,16 +609,20 @@ load_files(struct log *log, int64_t start_offset)
     struct txn_checkpoint checkpoint;
     char *path = files_path(log->dir, TXN_INDEX_FILE);
     int rc = txn_checkpoint_read(log->dir, &checkpoint);
-    /* Deleted records may include the markers of the checkpoint's open transactions. An
-     * unknown range is read again, since it may have been repaired. */
+
+    /* The checkpoint must lie within the log: if records after it have been deleted, those may
+     * include the markers of its open transactions. A checkpoint with an unknown range is not used
+     * either, since that range may have been repaired. */
     bool applies = rc == 0 && path && !txns->needs_rebuild && checkpoint.offset > start_offset &&
                    checkpoint.offset <= log->end_offset &&
                    checkpoint.unknown.end_offset <= start_offset;
     if (applies)
         rc = txn_index_load(&txns->index, path, checkpoint.index_count, checkpoint.index_crc);
     free(path);
+
     if (rc < 0 && rc != -BUS_ERR_RESOURCE_NOT_FOUND)
         trace(TRACE_WARNING, "%s: rebuilding the transaction index: %s", log->name, err_text());
+
     if (applies && rc == 0) {
         txns->recent.open = checkpoint.open;
         txns->saved_offset = checkpoint.offset;
@@ -553,11 +631,15 @@ load_files(struct log *log, int64_t start_offset)
         open_txns_clear(&checkpoint.open);
         (void)files_remove(log->dir, TXN_CHECKPOINT_FILE);
     }
+
     /* A failure is harmless, because only the entries that a checkpoint counts are read. */
     (void)resize_index_file(log, txns->index.count);
 }
 
-/* Requires file_lock, and releases it. */
+/*
+ * Replaces the state with that of the files and of the batches after them. Requires file_lock, and
+ * releases it.
+ */
 static int
 load_and_unlock(struct log *log)
 {
@@ -567,14 +649,17 @@ load_and_unlock(struct log *log)
     clear_state(txns);
     load_files(log, offset);
     pthread_mutex_unlock(&txns->file_lock);
+
     txns->needs_rebuild = txns->lacks_repaired = false;
     txns->first_offset = min_i64(txns->first_offset, log->end_offset);
     txns->recent.min_offset =
         max_i64(txns->saved_offset, log_is_replicated(log) ? log->high_watermark : log->end_offset);
+
     offset = max_i64(offset, max_i64(txns->saved_offset, txns->first_offset));
     int rc = 0;
     while (rc == 0 && offset < log->end_offset)
         rc = scan_run(log, &offset);
+
     txns->applied_offset = rc == 0 ? log->end_offset : INT64_MAX;
     return err_prefix(rc, "cannot read the transactions at offset %" PRId64, offset);
 }
@@ -592,21 +677,27 @@ int
 txns_recover(struct log *log)
 {
     const struct log_txns *txns = log->txns;
-    /* A replica gets lost markers by a repair. An unknown range may be readable again. */
+    /* Only an unreplicated log depends on the state in memory, since a replica gets lost markers by
+     * a repair. The state must have been loaded, and must describe no batch past the new end. It
+     * must have no unknown range, because that may be readable again. */
     bool is_current = txns && !log_is_replicated(log) && txns->applied_offset > 0 &&
                       txns->applied_offset <= log->end_offset &&
                       txns->unknown.end_offset <= log->start_offset;
     return is_current ? 0 : txns_load(log);
 }
 
-/* A save holds file_lock across flushes, and the event loop may be waiting for log->mutex. */
 int
 txns_maintain(struct log *log)
 {
     struct log_txns *txns = log->txns;
-    /* It would stay open, and hold back the last stable offset without a report. */
+
+    /* Health no longer reports an unresolved transaction whose records have been deleted. Without a
+     * rebuild it would stay open, and hold back the last stable offset unnoticed. */
     if (txns && txns->unresolved.corrupt_offset > 0 && !txns_has_unresolved(log))
         request_rebuild(log, "the records of an unresolved transaction have been deleted");
+
+    /* A save holds file_lock across flushes. Waiting for that lock here, with log->mutex held,
+     * would block the event loop, so a later pass tries again. */
     if (!txns || !txns->needs_rebuild || pthread_mutex_trylock(&txns->file_lock) != 0)
         return 0;
     return load_and_unlock(log);
@@ -618,12 +709,16 @@ txns_truncate(struct log *log)
     struct txn_checkpoint checkpoint;
     if (!log->txns)
         return 0;
+
     pthread_mutex_lock(&log->txns->file_lock);
     int rc = txn_checkpoint_read(log->dir, &checkpoint);
     open_txns_clear(&checkpoint.open);
     log->txns->resolution_count = 0; /* their offsets may be used again */
     log->txns->version++;
-    /* If the file is missing, an interrupted call may not have flushed its deletion. */
+
+    /* A checkpoint past the end would seem valid again once new records have those offsets. An
+     * unreadable one is deleted too. If the file is missing, an interrupted call may not have
+     * flushed its deletion, so flush the directory in that case as well. */
     if (rc < 0 || max_i64(checkpoint.offset, checkpoint.unknown.end_offset) > log->end_offset) {
         if (log->txns->saved_offset > 0)
             txns_invalidate(log);
@@ -669,6 +764,11 @@ txns_cleanable_offset(const struct log *log)
     return min_i64(txns->saved_stable_offset, has_unknown ? txns->unknown.first_offset : INT64_MAX);
 }
 
+/*
+ * Returns true if the index should be rewritten. An entry whose records were compacted must go at
+ * once, because its marker cannot be removed before. The entries of deleted segments only take
+ * space, so they wait until they are half of the file.
+ */
 static bool
 has_obsolete_entries(const struct log *log)
 {
@@ -702,14 +802,22 @@ prepare_save(struct log *log, struct txn_save *save)
     struct shm_tail tail;
     if (!txns || txns->needs_rebuild || log_tail(log, &tail) < 0)
         return SAVE_SKIPPED;
-    /* The start offset of a memory topic is not saved, and can fall back to its first segment. */
+
+    /* Entries are dropped by the first segment, and not by the start offset. The start offset of a
+     * memory topic is not saved, and can fall back to its first segment after a crash. */
     int64_t deleted_offset = log->segments[0]->base_offset;
     recent_txns_forget(&txns->recent, deleted_offset); /* even if every save fails */
+
+    /* Save the state at the committed end, which an ordinary truncation does not go below. */
     int64_t offset = max_i64(log_read_limit(log, &tail, LOG_READ_DURABLE), txns->saved_offset);
     if (has_obsolete_entries(log))
         save->min_offset = max_i64(txns->compacted_offset, deleted_offset);
+
+    /* The state below recent.min_offset cannot be derived. Nor is a save needed if nothing would
+     * change. */
     if (offset < txns->recent.min_offset || (offset == txns->saved_offset && save->min_offset == 0))
         return SAVE_SKIPPED;
+
     save->version = txns->version;
     save->checkpoint = (struct txn_checkpoint){.offset = offset, .unknown = txns->unknown};
     return recent_txns_export(&txns->recent, offset, &save->checkpoint.open, &save->entries);
@@ -729,16 +837,22 @@ write_files(struct log *log, struct txn_save *save)
     free(path);
     if (rc < 0)
         return rc;
+
     save->checkpoint.index_count = save->index.count;
     save->checkpoint.index_crc = save->index.crc;
-    /* A power loss may bring an older checkpoint back, but not a removed entry: compaction will
-     * remove its marker, and clients would then discard the producer's later records. */
+
+    /* It is harmless if a power loss brings an older checkpoint back, so the directory is normally
+     * not flushed. But a removed entry must not return: compaction will remove its marker, and
+     * clients that got the entry would then discard the producer's later records. */
     enum file_sync sync = save->min_offset > 0 ? FILE_SYNC_ALL : FILE_SYNC_CONTENT;
     return txn_checkpoint_write(
         log->dir, &save->checkpoint, log->in_memory ? FILE_SYNC_NONE : sync);
 }
 
-/* Exchanges the indexes, so that the old file is closed without log->mutex. */
+/*
+ * Applies the result of a save. The old index moves to `save`, so that the caller closes its file
+ * without log->mutex.
+ */
 static void
 finish_save(struct log *log, struct txn_save *save, int rc)
 {
@@ -751,6 +865,7 @@ finish_save(struct log *log, struct txn_save *save, int rc)
     txns->save_failed = rc < 0;
     if (rc < 0)
         return;
+
     struct txn_index old = txns->index;
     txns->index = save->index;
     save->index = old;
@@ -768,14 +883,19 @@ txns_save(struct log *log)
     pthread_mutex_unlock(&log->mutex);
     if (rc == SAVE_SKIPPED)
         return;
+
+    /* The files are written without log->mutex. A load or a truncation in the meantime changes the
+     * version, and what was prepared then no longer describes the log. */
     pthread_mutex_lock(&log->txns->file_lock);
     if (rc == 0 && save.version == log->txns->version)
         rc = write_files(log, &save);
     pthread_mutex_unlock(&log->txns->file_lock);
+
     pthread_mutex_lock(&log->mutex);
     if (save.version == log->txns->version)
         finish_save(log, &save, rc);
     pthread_mutex_unlock(&log->mutex);
+
     open_txns_clear(&save.checkpoint.open);
     buf_fini(&save.entries);
     txn_index_clear(&save.index);

@@ -39,6 +39,7 @@ link_into_trash(int trash, const char *path)
     char name[FILES_NAME_BYTES_MAX];
     if (lstat(path, &status) < 0)
         return false;
+
     snprintf(name, sizeof name, "%ju", (uintmax_t)status.st_ino);
     return linkat(AT_FDCWD, path, trash, name, 0) == 0 || errno == EEXIST;
 }
@@ -50,6 +51,7 @@ try_add(const struct log_manager *manager, const char *path)
     int trash = open(manager->trash_dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (trash < 0)
         return false;
+
     bool added = has_free_space(trash) && link_into_trash(trash, path);
     close(trash);
     return added;
@@ -60,6 +62,7 @@ is_near_limit(const struct log *log)
 {
     if (!log->space)
         return false;
+
     struct space_status status = space_read(log->space);
     return space_is_short(&status) ||
            (status.is_limited && status.available < (int64_t)FREE_GIB_MIN << 30);
@@ -93,13 +96,21 @@ trash_wake_deleter(const struct log *log)
 
 /* ---- freeing files --------------------------------------------------------------------------- */
 
+/*
+ * Works like files_check_use(). A file with another name counts as open: it may still be in its
+ * log.
+ */
 static enum files_use
 check_file_use(int fd, const struct stat *status)
 {
     return status->st_nlink > 1 ? FILES_USE_OPEN : files_check_use(fd);
 }
 
-/* Unlinking the original name updated the inode's ctime. A wrong clock harms no reader. */
+/*
+ * Returns true if the file entered the trash less than the timeout ago; unlinking its original name
+ * has set its ctime. A wrong wall clock harms no reader, since an open file is only unlinked, and
+ * never truncated.
+ */
 static bool
 is_recent(const struct log_manager *manager, const struct stat *status)
 {
@@ -151,6 +162,10 @@ release_file(const struct log_manager *manager, int trash, const char *name)
     int fd = openat(trash, name, O_WRONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     if (fd < 0)
         return true;
+
+    /* Truncating a file would destroy the records that a reader has mapped, so it needs proof that
+     * the file is unused. Unlinking is always safe, but makes the last reader free the file, so an
+     * open file gets some time to be closed. */
     enum files_use use = fstat(fd, &status) == 0 ? check_file_use(fd, &status) : FILES_USE_UNKNOWN;
     bool unlink_now = use != FILES_USE_OPEN || !is_recent(manager, &status);
     if (use == FILES_USE_NONE)
@@ -176,6 +191,7 @@ visit_trash_file(void *context, int trash, const char *name)
         pass->files_remain = true;
         return 0;
     }
+
     int rc = files_remove(pass->manager->trash_dir, name);
     if (rc < 0)
         pass->error = rc;
@@ -189,6 +205,7 @@ log_manager_empty_trash(struct log_manager *manager, int64_t *retry_ms)
     int rc = access(manager->trash_dir, F_OK) == 0
                  ? files_for_each(manager->trash_dir, visit_trash_file, &pass)
                  : 0;
+
     if (rc == PASS_TIMED_OUT)
         *retry_ms = 0;
     else if (pass.files_remain)

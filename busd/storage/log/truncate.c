@@ -7,6 +7,7 @@
  *
  * A truncation commits when the checkpoint names it. The files are changed after that, in steps
  * that recovery repeats. The checkpoint of the next shm generation completes it.
+ * See docs/design/replication.md.
  */
 #include "storage/log/truncate.h"
 
@@ -56,9 +57,11 @@ scan_for_truncation(
         rc = batch_reader_init(&reader, file->fd, 0, end);
     if (rc < 0)
         return rc;
+
     reader.allow_gaps = log_has_gaps(log);
     reader.expected_offset = segment->base_offset;
     reader.end_offset = segment_end_offset(log, segment);
+
     for (;;) {
         rc = batch_reader_next(&reader);
         if (rc == -BUS_ERR_CORRUPT_MESSAGE || (rc == READER_END && reader.position < end))
@@ -68,6 +71,7 @@ scan_for_truncation(
         truncation->offset = batch_next_offset(&reader.batch);
         truncation->position = reader.position;
     }
+
     batch_reader_fini(&reader);
     return rc < 0 ? rc : 0;
 }
@@ -79,6 +83,7 @@ find_truncation(struct log *log, int64_t offset, struct truncation *truncation)
     *truncation = (struct truncation){.offset = offset, .restarts = true};
     if (offset < log->start_offset || offset <= log->segments[0]->base_offset)
         return 0;
+
     struct segment *segment = log->segments[segments_find(log, offset)];
     int rc = 0;
     truncation->offset = segment->base_offset;
@@ -92,6 +97,8 @@ find_truncation(struct log *log, int64_t offset, struct truncation *truncation)
             rc = scan_for_truncation(log, segment, offset, truncation);
         batch_reader_fini(&reader);
     }
+
+    /* The last whole batch may end before `offset`, so check again whether any record remains. */
     truncation->restarts = truncation->offset < log->start_offset ||
                            truncation->offset == log->segments[0]->base_offset;
     return rc;
@@ -109,6 +116,7 @@ remove_files(struct log *log, int64_t offset, bool restarts, bool *has_remainder
     struct files_list list;
     int rc = files_list_read(log->dir, &list);
     *has_remainder = false;
+
     for (size_t i = list.count; rc == 0 && i > 0 && !*has_remainder; i--) {
         const struct files_entry *entry = &list.entries[i - 1];
         char name[FILES_NAME_BYTES_MAX];
@@ -124,11 +132,15 @@ remove_files(struct log *log, int64_t offset, bool restarts, bool *has_remainder
                 rc = files_remove_segment(log->dir, entry->number);
         }
     }
+
     files_list_fini(&list);
     return rc;
 }
 
-/* The records that will take the place of the removed ones have not been compacted. */
+/*
+ * Lowers the cleaner's offsets to `offset`, because the records that will take the place of the
+ * removed ones have not been compacted. Returns 0 or an error.
+ */
 static int
 truncate_cleaner_state(struct log *log, int64_t offset)
 {
@@ -136,11 +148,14 @@ truncate_cleaner_state(struct log *log, int64_t offset)
     int64_t clean_offset = state->clean_offset, skipped_offset = state->skipped_offset;
     if (state->requested_offset > offset)
         state->requested_offset = offset;
+
     if (clean_offset <= offset && skipped_offset < offset)
         return 0;
+
     state->clean_offset = clean_offset < offset ? clean_offset : offset;
     state->skipped_offset = skipped_offset < offset ? skipped_offset : -1;
     int rc = cleaner_state_save(log);
+    /* Restore the old values after a failure, or the next attempt would find nothing to save. */
     if (rc < 0) {
         state->clean_offset = clean_offset;
         state->skipped_offset = skipped_offset;
@@ -156,9 +171,11 @@ log_truncate_files(struct log *log, struct segment **active)
     int64_t offset = checkpoint.truncate_offset;
     bool restarts = checkpoint.flags & CHECKPOINT_RESTARTING, has_remainder = false;
     *active = NULL;
+
     /* Recovery must not find the old end of the log in the last control page. */
     bool has_name = !log->generation || log->generation->memfds.control < 0;
     int rc = has_name ? generation_unlink(log, log->generation_number) : 0;
+
     if (rc == 0)
         rc = remove_files(log, offset, restarts, &has_remainder);
     if (rc == 0)
@@ -166,7 +183,9 @@ log_truncate_files(struct log *log, struct segment **active)
     if (rc == 0 && restarts)
         rc = epochs_discard(log);
     epochs_truncate(log, offset - 1);
-    /* Without the earlier records, as in a memory topic after a reboot, the log is empty. */
+
+    /* If the earlier segments are missing, as in a memory topic after a reboot, the log is empty.
+     * It then gets no segment at `offset`. */
     if (rc == 0)
         rc = restarts || has_remainder
                  ? segment_create_active(log, offset, prealloc_initial_bytes(log), active)
@@ -176,7 +195,10 @@ log_truncate_files(struct log *log, struct segment **active)
 
 /* ---- truncating an open log ------------------------------------------------------------------ */
 
-/* Recovery takes a log that ends before its checkpoint for corrupt, so that is lowered too. */
+/*
+ * Saves the checkpoint that names the truncation. Recovery takes a log that ends before its
+ * checkpoint for corrupt, so the position of the checkpoint is lowered too.
+ */
 static int
 commit_truncation(struct log *log, const struct truncation *truncation)
 {
@@ -185,6 +207,7 @@ commit_truncation(struct log *log, const struct truncation *truncation)
     checkpoint.generation = log->generation_number;
     checkpoint.flags |= CHECKPOINT_TRUNCATING | (truncation->restarts ? CHECKPOINT_RESTARTING : 0);
     checkpoint.truncate_offset = truncation->offset;
+
     if (truncation->restarts || checkpoint.durable_offset > truncation->offset) {
         checkpoint.segment_base = checkpoint.durable_offset = truncation->offset;
         checkpoint.position = 0;
@@ -193,6 +216,7 @@ commit_truncation(struct log *log, const struct truncation *truncation)
         checkpoint.log_start_offset = truncation->offset;
     if (truncation->restarts || high_watermark > truncation->offset)
         log->high_watermark = truncation->offset;
+
     int rc = log_save_checkpoint(log, &checkpoint);
     if (rc < 0)
         log->high_watermark = high_watermark;
@@ -206,6 +230,7 @@ truncate_table(struct log *log, const struct truncation *truncation)
     while (log->count > 0 &&
            (truncation->restarts || segments_active(log)->base_offset >= truncation->offset))
         segment_free(&log->segments[--log->count]);
+
     struct segment *last = segments_active(log);
     if (last) {
         if (truncation->position > 0)
@@ -214,10 +239,12 @@ truncate_table(struct log *log, const struct truncation *truncation)
         last->index = (struct index){0};
         last->retry_ns = 0;
     }
+
     if (truncation->restarts) {
         log->start_offset = log->replicated_offset = truncation->offset;
         log->recovery.has_lost_start = false;
     }
+
     log->end_offset = truncation->offset;
     log->end_position = 0;
     log->leader_start_offset = 0;
@@ -232,6 +259,7 @@ apply_truncation(struct log *log, const struct truncation *truncation)
     int rc = log_end_generation(log, &durable_offset);
     if (rc < 0)
         return rc;
+
     rc = commit_truncation(log, truncation);
     if (rc == 0) {
         struct segment *active;
@@ -242,26 +270,34 @@ apply_truncation(struct log *log, const struct truncation *truncation)
         if (rc == 0)
             rc = segments_push(log, active);
     }
+
+    /* The active segment is new, and no client has it, so the next generation can use it. */
     if (rc == 0)
         rc = generation_roll(log, true, truncation->restarts ? truncation->offset : durable_offset);
     if (rc == 0)
         rc = txns_load(log);
+
     /* After a failure, maintenance recovers the log as a restart of busd would. */
     log->corrupt = rc < 0;
     log_wake_maintenance(log);
     return rc;
 }
 
-/* Settles the files and the producer state, while the log is still unchanged. */
+/*
+ * Completes pending changes to the files, and truncates the producer state, while the log is still
+ * unchanged.
+ */
 static int
 prepare_truncation(struct log *log, int64_t offset, const struct buf *producer_state)
 {
-    /* A running compaction may take a removed record for the latest one of its key. */
+    /* A running compaction may take a removed record for the latest one of its key, and would then
+     * drop the record that remains. */
     compaction_detach(log);
     int rc = segment_swap_finish(log);
     if (rc == 0 && log->cleaner.swap_failed)
         rc = err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
             "an earlier compaction could not be completed; restart busd to finish it");
+
     if (rc == 0)
         rc = prealloc_rename_spares(log);
     return rc < 0 ? rc : producer_scan_truncate(log, offset, producer_state);
@@ -280,13 +316,16 @@ truncate_log(struct log *log, int64_t offset, bool restarts, const struct buf *p
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0 || (!restarts && offset >= tail.end_offset))
         return rc;
+
     rc = prepare_truncation(log, truncation.offset, producer_state);
     if (rc < 0)
         return rc;
+
     pthread_mutex_lock(&log->mutex);
     rc = apply_truncation(log, &truncation);
     pthread_mutex_unlock(&log->mutex);
     trash_wake_deleter(log);
+
     if (rc == 0)
         trace(TRACE_DEBUG, "%s: %s the log at offset %" PRId64 "; it ended at offset %" PRId64,
             log->name, truncation.restarts ? "restarted" : "truncated", truncation.offset,
@@ -301,16 +340,19 @@ truncate_follower(struct log *log, int64_t offset, bool restarts, const struct b
     int rc = log_bounds(log, &bounds);
     if (rc < 0 || (!restarts && offset >= bounds.end_offset))
         return rc;
+
     if (bounds.role != LOG_ROLE_FOLLOWER)
         rc = err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "this is not a follower");
     else if (offset < 0 || offset > INT64_MAX / 2)
         rc = err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "the offset is invalid");
+
     if (rc == 0) {
         if (!log_maintenance_trylock(log))
             return LOG_REPLICA_BUSY;
         rc = truncate_log(log, offset, restarts, producer_state);
         pthread_mutex_unlock(&log->maintenance_lock);
     }
+
     return err_prefix(rc, "cannot truncate %s at offset %" PRId64, log->name, offset);
 }
 
