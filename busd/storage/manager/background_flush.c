@@ -4,6 +4,7 @@
  * A pass puts every log in a queue, and posts a few jobs to the flusher that empty it. The job that
  * ends last saves all checkpoints in one transaction. The pass does not wait for the jobs, so a
  * slow flush delays no other log's: the next pass saves the checkpoints that are ready by then.
+ * See docs/design/storage.md.
  */
 #include "base/array.h"
 #include "base/check.h"
@@ -58,6 +59,8 @@ collect_checkpoints(struct log_manager *manager, struct checkpoint_batch *batch)
     batch->is_final = manager->flushes.is_final;
     for (struct log *log = manager->logs; log; log = log->next) {
         struct background_flush *flush = &log->background;
+        /* A checkpoint that is stale, or for which memory is short, is dropped. The next flush of
+         * its log computes another. */
         if (flush->has_checkpoint && !is_stale(&flush->checkpoint, &log->checkpoint) &&
             ARRAY_RESERVE(batch->checkpoints, batch->checkpoint_capacity, batch->count + 1) &&
             ARRAY_RESERVE(batch->logs, batch->log_capacity, batch->count + 1)) {
@@ -92,18 +95,23 @@ save_checkpoints(struct log_manager *manager)
 {
     const struct checkpoint_ops *checkpoints = &manager->options.checkpoints;
     struct checkpoint_batch batch = {0};
+
     pthread_mutex_lock(&manager->checkpoint_lock);
     collect_checkpoints(manager, &batch);
+
+    /* At shutdown, the checkpoints of memory topics go to the disk too, to survive a reboot. */
     size_t disk_count = batch.is_final ? batch.count : save_memory_checkpoints(&batch);
     int rc = 0;
     if (disk_count > 0)
         rc = checkpoints->save(checkpoints->context, batch.checkpoints, disk_count);
     for (size_t i = 0; rc == 0 && i < disk_count; i++)
         log_set_checkpoint(batch.logs[i], &batch.checkpoints[i]);
+
     /* Relaxed: it publishes no other data. Pairs with log_manager_checkpoints_fail(). */
     if (!atomic_exchange_explicit(&manager->save_failed, rc < 0, memory_order_relaxed) && rc < 0)
         trace(TRACE_ERROR, "cannot save checkpoints: %s", err_text());
     pthread_mutex_unlock(&manager->checkpoint_lock);
+
     pthread_mutex_lock(&manager->mutex);
     for (size_t i = 0; i < batch.count; i++) {
         if (rc == 0)
@@ -113,6 +121,7 @@ save_checkpoints(struct log_manager *manager)
     pthread_mutex_unlock(&manager->mutex);
     free(batch.checkpoints);
     free(batch.logs);
+
     /* A compaction may be waiting for this flush. Relaxed: the maintenance thread checks again. */
     if (atomic_load_explicit(&manager->compaction_requested, memory_order_relaxed) &&
         manager->options.wake_maintenance)
@@ -137,7 +146,10 @@ background_flush_cancel(struct log *log)
     log->background.prev = NULL;
 }
 
-/* Skips the logs that are still being flushed; their jobs will find them. */
+/*
+ * Returns the first queued log that is not being flushed, or NULL. A log whose previous flush still
+ * runs stays in the queue, where its job finds it afterwards.
+ */
 static struct log *
 find_due_log(const struct log_manager *manager)
 {
@@ -154,12 +166,15 @@ flush_due_logs(struct log_manager *manager)
     for (struct log *log; (log = find_due_log(manager));) {
         bool advanced;
         struct log_checkpoint checkpoint;
+
         background_flush_cancel(log);
         log->background.started_ms = clock_mono_ms();
         log->pin_count++;
         pthread_mutex_unlock(&manager->mutex);
+
         if (log_is_maintenance_error(log_background_flush(log, &checkpoint, &advanced)))
             trace(TRACE_ERROR, "background flush failed: %s", err_text());
+
         pthread_mutex_lock(&manager->mutex);
         log->background.started_ms = 0;
         log->background.has_checkpoint = advanced;
@@ -176,6 +191,7 @@ flush_job(void *context)
     flush_due_logs(manager);
     bool is_last = --manager->flushes.users == 0;
     pthread_mutex_unlock(&manager->mutex);
+
     if (is_last)
         (void)save_checkpoints(manager); /* the next pass tries again */
 }
@@ -191,6 +207,7 @@ schedule_log(void *context, struct log *log)
     struct log_bounds bounds;
     bool is_unflushed = !log->in_memory && log_bounds(log, &bounds) == 0 &&
                         bounds.state == SHM_STATE_OPEN && bounds.durable_offset < bounds.end_offset;
+
     pthread_mutex_lock(&manager->mutex);
     if (!log->background.prev)
         DL_APPEND2(manager->flushes.due, log, background.prev, background.next);
@@ -204,12 +221,16 @@ add_job(struct log_manager *manager)
 {
     if (!manager->options.flusher)
         return false;
+
     pthread_mutex_lock(&manager->mutex);
+    /* `users` also counts the pass itself. */
     bool is_needed = manager->flushes.users < 1 + JOBS_MAX;
     manager->flushes.users += is_needed;
     pthread_mutex_unlock(&manager->mutex);
+
     if (!is_needed || worker_post(manager->options.flusher, flush_job, manager) == 0)
         return true;
+
     pthread_mutex_lock(&manager->mutex);
     manager->flushes.users--;
     pthread_mutex_unlock(&manager->mutex);
@@ -225,12 +246,17 @@ begin_pass(struct log_manager *manager)
     manager->flushes.pass_started_ms = clock_mono_ms();
     bool is_overdue = manager->flushes.users++ > 0;
     pthread_mutex_unlock(&manager->mutex);
+
+    /* A job of an earlier pass is still running, so that pass has saved nothing. Save what is
+     * ready, or one slow flush would delay the checkpoints of all logs. */
     if (is_overdue)
         (void)save_checkpoints(manager); /* this pass tries again */
+
     int unflushed_count = 0, job_count = 0;
     log_manager_for_each(manager, schedule_log, &unflushed_count);
     while (job_count < unflushed_count && job_count < JOBS_MAX && add_job(manager))
         job_count++;
+
     pthread_mutex_lock(&manager->mutex);
     if (job_count == 0)
         flush_due_logs(manager);
@@ -243,7 +269,9 @@ end_pass(struct log_manager *manager)
     pthread_mutex_lock(&manager->mutex);
     bool is_last = --manager->flushes.users == 0;
     pthread_mutex_unlock(&manager->mutex);
+
     int rc = is_last ? save_checkpoints(manager) : 0;
+
     pthread_mutex_lock(&manager->mutex);
     manager->flushes.pass_started_ms = 0;
     pthread_mutex_unlock(&manager->mutex);
@@ -269,9 +297,11 @@ set_final(struct log_manager *manager, bool is_final)
 int
 log_manager_final_flush(struct log_manager *manager, int64_t timeout_ms)
 {
+    /* A checkpoint cannot pass the indexed position, so index the logs first. */
     int64_t until_ms = clock_mono_ms() + timeout_ms;
     while (log_manager_maintain(manager, true) > 0 && clock_mono_ms() < until_ms)
         continue;
+
     set_final(manager, true);
     begin_pass(manager);
     if (manager->options.flusher)

@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Keeps the age clock across restarts and reboots.
+ *
+ * The file has the age clock and its *lag*: how far the wall clock was ahead of it at most. After a
+ * reboot, the wall clock less that lag shows how much downtime may be added. The phases are then:
+ *
+ *     CLOCK_AWAITS_WALL -> CLOCK_AWAITS_SAVE  the brokers agree on the time, or the wait has ended
+ *     CLOCK_AWAITS_SAVE -> CLOCK_RUNNING      the old file has been replaced or deleted
+ *
+ * Any other start begins in CLOCK_RUNNING. Records are dated only in that phase, since downtime
+ * that was added later would make them seem older than they are. See docs/design/storage.md.
  */
 #include "storage/manager/clock_monitor.h"
 
@@ -57,7 +66,10 @@ struct saved_clock {
     int64_t uptime_ms;
 };
 
-/* Returns the length. The CRC matters: one wrong digit could expire every record. */
+/*
+ * Formats the file, and returns its length. It has a CRC, because one wrong digit could expire
+ * every record.
+ */
 static size_t
 format_file(const struct saved_clock *saved, char text[FILE_BYTES])
 {
@@ -91,6 +103,8 @@ load_file(const char *path, struct saved_clock *saved)
         return errno == ENOENT ? 0 : err_sys(errno, "cannot open %s", path);
     ssize_t n = read(fd, text, sizeof text - 1);
     close(fd);
+
+    /* Formatting the values again, and comparing the text, checks the CRC. */
     *saved = (struct saved_clock){0};
     if (sscanf(text, "%d %" SCNx32 " %32s %" SCNd64 " %" SCNd64 " %" SCNd64 " %" SCNd64,
             &saved->version, &saved->id, saved->boot_id, &saved->boot_ms, &saved->age_ms,
@@ -118,11 +132,13 @@ save_file(struct clock_monitor *monitor)
         .lag_ms = monitor->lag_ms,
         .uptime_ms = clock_mono_ms() + monitor->uptime_offset_ms};
     hex_format(saved.boot_id, monitor->boot_id, BOOT_ID_BYTES);
+
     bool is_saved =
         file_replace(monitor->path, text, format_file(&saved, text), FILE_SYNC_ALL) == 0;
     if (!is_saved)
         trace(TRACE_WARNING, "cannot save the age clock; a restart may delay retention: %s",
             err_text());
+
     monitor->has_saved |= is_saved;
     monitor->saved_lag_ms = monitor->lag_ms;
     monitor->saved_ms = now_ms;
@@ -130,9 +146,10 @@ save_file(struct clock_monitor *monitor)
 }
 
 /*
- * A power cut loses the time since the last save. That must be at most half of the boot, or nothing
- * would expire on a host that is never shut down. An idle broker adds no records that could fill
- * the disk meanwhile, so its interval keeps doubling.
+ * Returns true if the periodic save is due. A power loss takes the time since the last save from
+ * the clock. That must be at most half of the time since the boot, or nothing would expire on a
+ * host that is never shut down cleanly. An idle broker adds no records that could fill the disk
+ * meanwhile, so its interval keeps doubling.
  */
 static bool
 is_save_due(const struct clock_monitor *monitor, int64_t now_ms)
@@ -155,15 +172,22 @@ resume_clock(struct clock_monitor *monitor, const struct saved_clock *saved)
     monitor->id = saved->id;
     monitor->uptime_offset_ms += saved->uptime_ms;
     monitor->lag_ms = monitor->saved_lag_ms = saved->lag_ms;
+
+    /* Within one boot, the boot time has kept counting while busd was down. */
     if (strcmp(boot_id, saved->boot_id) == 0 && saved->boot_ms <= monitor->started_ms) {
         monitor->offset_ms = saved->age_ms - saved->boot_ms;
         monitor->saved_ms = saved->boot_ms;
         return;
     }
+
+    /* After a reboot, continue at the saved time. Without a lag, the downtime cannot be
+     * measured. */
     monitor->offset_ms = saved->age_ms - monitor->started_ms;
     if (saved->lag_ms == INT64_MIN)
         return;
-    /* New records do not age during the wait, so it should not exceed what it can gain. */
+
+    /* New records do not age during the wait for the other brokers. So wait no longer than the
+     * downtime that this host's own clock suggests. */
     int64_t downtime_ms = clock_wall_ms() - saved->lag_ms - saved->age_ms;
     monitor->phase = CLOCK_AWAITS_WALL;
     monitor->wait_until_ms = monitor->started_ms + min_i64(llabs(downtime_ms), WAIT_MS_MAX);
@@ -182,19 +206,23 @@ clock_monitor_init(struct clock_monitor *monitor, const char *data_dir)
         .saved_ms = -1,
         .written_ms = boot_ms()};
     pthread_mutex_init(&monitor->mutex, NULL);
+
     if (asprintf(&monitor->path, "%s/clock", data_dir) < 0) {
         monitor->path = NULL;
         return err_no_memory();
     }
+
     int rc = shm_boot_id(monitor->boot_id);
     if (rc == 0)
         rc = load_file(monitor->path, &saved);
     if (rc < 0)
         return rc;
+
     if (rc == 1) {
         resume_clock(monitor, &saved);
         return 0;
     }
+
     monitor->offset_ms = clock_wall_ms() - monitor->started_ms;
     if (getrandom(&monitor->id, sizeof monitor->id, 0) != (ssize_t)sizeof monitor->id)
         return err_sys(errno, "getrandom");
@@ -231,11 +259,15 @@ add_downtime(struct clock_monitor *monitor, const struct wall_range *wall, int64
     bool is_agreed = wall && wall->latest_ms - wall->earliest_ms <= WALL_CLOCK_TOLERANCE_MS;
     if (!is_agreed && now_ms < monitor->wait_until_ms)
         return;
+
+    /* The lag was measured against the latest plausible time, and this uses the earliest, so that
+     * one wrong clock adds nothing. */
     int64_t downtime_ms =
         wall ? wall->earliest_ms - monitor->lag_ms - (now_ms + monitor->offset_ms) : 0;
     if (downtime_ms >= WALL_CLOCK_TOLERANCE_MS)
         trace(TRACE_INFO, "adding %" PRId64 " minutes of downtime to the age of the records",
             downtime_ms / 60000);
+
     set_phase(monitor, CLOCK_AWAITS_SAVE, max_i64(downtime_ms, 0));
     monitor->lag_ms = INT64_MIN;
 }
@@ -246,18 +278,26 @@ clock_monitor_poll(struct clock_monitor *monitor, const struct wall_range *wall)
     int64_t now_ms = boot_ms();
     if (wall && wall->latest_ms < WALL_MS_MIN)
         wall = NULL;
+
     if (monitor->phase == CLOCK_AWAITS_WALL)
         add_downtime(monitor, wall, now_ms);
     if (monitor->phase == CLOCK_AWAITS_WALL)
         return;
-    /* It never falls within a boot: if the clocks were set back, they may be wrong now. */
+
+    /* The lag never falls within a boot. If the wall clocks were set back, they may be wrong now,
+     * and their correction would later count as downtime. */
     if (wall)
         monitor->lag_ms = max_i64(monitor->lag_ms, wall->latest_ms - (now_ms + monitor->offset_ms));
+
+    /* A rise of the lag is saved at once, or a reboot would take it for downtime too. */
     if (!is_save_due(monitor, now_ms) && monitor->phase == CLOCK_RUNNING &&
         monitor->lag_ms <= monitor->saved_lag_ms + LAG_TOLERANCE_MS)
         return;
+
     bool is_saved = save_file(monitor);
-    /* Deleting the old file takes no space, and retention must run on a full disk. */
+    /* With the old file, a later boot could add the downtime differently, so no record is dated
+     * while it exists. If it cannot be replaced, delete it: that takes no space, and retention must
+     * run on a full disk. */
     if (monitor->phase == CLOCK_AWAITS_SAVE && (is_saved || unlink(monitor->path) == 0))
         set_phase(monitor, CLOCK_RUNNING, 0);
 }

@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The maintenance thread's side of compaction: selects a log, hands the job to the cleaner,
  * installs the new segments and records the result.
+ *
+ * A broker has at most one job, and its phase says which thread owns it (cleaner/job.h):
+ *
+ *     SELECTED             -> READING     no other log is a better candidate
+ *     READING, REWRITING   -> INSTALLING  the cleaner has written a new segment
+ *     INSTALLING           -> REWRITING   maintenance has swapped that segment in
+ *     READING, REWRITING   -> FINISHED    nothing is left, or the cleaner has failed
+ *
+ * Maintenance frees a job that is FINISHED, or whose swap has failed. A job that was detached from
+ * its log, as by a close or a truncation, is freed without a result. See docs/design/storage.md.
  */
 #include "base/check.h"
 #include "base/clock.h"
@@ -38,10 +48,14 @@ copy_sources(struct cleaner_job *job, const struct cleanup_snapshot *snapshot)
     size_t count = 0;
     while (count < snapshot->log.count && segments[count].next_offset <= job->dirty_offset)
         count++;
+
     job->sources = calloc(count > 0 ? count : 1, sizeof *job->sources);
     if (!job->sources)
         return err_no_memory();
     job->source_count = count;
+
+    /* The job reads the dirty segments for the offset map, and then all segments to rewrite
+     * them. */
     for (size_t i = 0; i < count; i++) {
         job->sources[i] = (struct cleaner_source){.base_offset = segments[i].base_offset,
             .next_offset = segments[i].next_offset,
@@ -103,6 +117,7 @@ job_new(struct log *log, const struct cleanup_snapshot *snapshot,
     struct cleaner_job *new_job = calloc(1, sizeof *new_job);
     if (!new_job)
         return err_no_memory();
+
     new_job->log = log;
     new_job->dir_fd = -1;
     new_job->clean_offset = snapshot->log.clean_offset;
@@ -112,12 +127,14 @@ job_new(struct log *log, const struct cleanup_snapshot *snapshot,
     new_job->dirty_offset = cleanable->end_offset;
     cleaner_filter_init(&new_job->filter);
     new_job->filter.txns.start_offset = snapshot->log.log_start_offset;
+
     int rc = copy_sources(new_job, snapshot);
     if (rc == 0)
         rc = open_dir(new_job, log);
     if (rc == 0)
         rc = log_each_aborted_txn(log, snapshot->log.log_start_offset, new_job->dirty_offset,
             txn_filter_add, &new_job->filter.txns);
+
     if (rc < 0)
         cleaner_job_free(&new_job);
     else
@@ -140,28 +157,33 @@ struct selection {
 };
 
 /*
- * Only segments before the checkpoint may be rewritten, since recovery never verifies them again.
- * On a replica, only a committed record may replace an older one: a record that is merely below the
- * high watermark can be lost when all replicas lose power.
+ * Returns the offset up to which segments may be rewritten. They must lie before the checkpoint, so
+ * that recovery never scans them. On a replica, only a committed record may replace an older one: a
+ * record that is merely below the high watermark can be lost when all replicas lose power.
  */
 static int64_t
 cleanable_limit(struct log *log)
 {
     struct log_checkpoint checkpoint = log_get_checkpoint(log);
     int64_t limit = checkpoint.generation > 0 ? checkpoint.segment_base : 0;
+
     pthread_mutex_lock(&log->mutex);
     if (log_is_replicated(log) && log->replicated_offset < limit)
         limit = log->replicated_offset;
-    /* A request waits for the next transaction checkpoint, unless that cannot be saved. */
+
+    /* Compaction also stops at the transaction checkpoint. Counting that here makes a requested
+     * compaction wait for the next save. If saves fail, the request would wait for ever, so it then
+     * goes ahead as far as txns_cleanable_offset() allows. */
     if (log->txns && !log->txns->save_failed)
         limit = min_i64(limit, log->txns->saved_offset);
+
     pthread_mutex_unlock(&log->mutex);
     return limit;
 }
 
 /*
- * A log that failed recently ranks below all others. The cause may persist, and the log would
- * otherwise starve the rest.
+ * Returns true if the log's last compaction has failed recently, and none is requested. Such a log
+ * ranks below all others, because the cause may persist, and it would then starve them.
  */
 static bool
 is_in_backoff(struct log *log, const struct cleanup_snapshot *snapshot)
@@ -184,13 +206,18 @@ select_log(struct selection *selection, struct log *log, const struct cleanup_sn
         trace(TRACE_ERROR, "%s: cannot start compaction: %s", log->name, err_text());
         return;
     }
+
     fill_settings(job, log, &selection->config);
     fill_ages(&job->filter, &manager->options.clock, snapshot, &selection->config);
+
+    /* A follower that is copying this log must still get the tombstones and markers it lacks. */
     pthread_mutex_lock(&log->mutex);
     job->filter.tombstone_offset = min_i64(job->filter.tombstone_offset, log->cleaner.purge_limit);
     pthread_mutex_unlock(&log->mutex);
+
     selection->in_backoff = is_in_backoff(log, snapshot);
     selection->priority = cleanable->priority;
+
     pthread_mutex_lock(&manager->job_lock);
     cleaner_job_free(&manager->job);
     manager->job = job;
@@ -214,8 +241,9 @@ indexed_offset(const struct cleanup_snapshot *snapshot)
 }
 
 /*
- * Retries on the next pass. Wakes the flusher, so that a client need not wait for the flush
- * interval.
+ * Has the next maintenance pass select again. Once the requested range is `indexed`, only the
+ * checkpoint is missing. The flusher is then woken, once for each request, so that the client need
+ * not wait for the flush interval.
  */
 static void
 retry_selection(struct log *log, bool indexed)
@@ -225,6 +253,7 @@ retry_selection(struct log *log, bool indexed)
     bool wake_flusher = indexed && log->cleaner.needs_flush;
     log->cleaner.needs_flush = log->cleaner.needs_flush && !wake_flusher;
     pthread_mutex_unlock(&log->mutex);
+
     /* Release: pairs with compaction_schedule(). */
     atomic_store_explicit(&log->manager->compaction_requested, true, memory_order_release);
     if (wake_flusher && options->wake_flusher)
@@ -238,6 +267,8 @@ record_evaluation(struct log *log, const struct cleanup_snapshot *snapshot,
     int64_t all = cleanable->clean_bytes + cleanable->dirty_bytes;
     pthread_mutex_lock(&log->mutex);
     log->cleaner.dirty_ratio = all > 0 ? (double)cleanable->dirty_bytes / (double)all : 0;
+
+    /* If nothing can be compacted, a request is complete without a job. */
     if (!cleanable->due && snapshot->requested)
         log->cleaner.requested = false;
     if (!cleanable->due)
@@ -277,17 +308,23 @@ evaluate_log(struct selection *selection, struct log *log)
     struct cleanable_range cleanable = {0};
     if (log_cleanup_snapshot(log, &snapshot) < 0)
         return;
+
     snapshot.log.limit_offset = cleanable_limit(log);
     if (log_space_is_short(log) && snapshot.cleanup.dirty_ratio > short_dirty_ratio)
         snapshot.cleanup.dirty_ratio = short_dirty_ratio;
+
+    /* A requested compaction must cover all records up to the request, so it waits until those are
+     * in closed, indexed segments before the checkpoints. */
     bool indexed = covers_request(&snapshot, indexed_offset(&snapshot));
     if (indexed && covers_request(&snapshot, snapshot.log.limit_offset)) {
-        /* A request does not wait for open transactions. */
+        /* An open transaction limits the range too. That limit is applied only here, so that a
+         * request does not wait for the transaction to end. */
         pthread_mutex_lock(&log->mutex);
         snapshot.log.limit_offset = min_i64(snapshot.log.limit_offset, txns_cleanable_offset(log));
         pthread_mutex_unlock(&log->mutex);
         cleanable = find_range(&log->manager->options.clock, &snapshot.cleanup, &snapshot.log);
         record_evaluation(log, &snapshot, &cleanable);
+
         if (cleanable.due && is_better(selection, &cleanable, is_in_backoff(log, &snapshot))) {
             /* Compaction keeps only a producer's last batch, so save the producer state first. */
             int rc = producer_scan_before_compaction(log, cleanable.end_offset);
@@ -299,6 +336,7 @@ evaluate_log(struct selection *selection, struct log *log)
     } else {
         retry_selection(log, indexed);
     }
+
     free(snapshot.segments);
 }
 
@@ -319,12 +357,14 @@ check_can_compact(struct log *log)
     if (log->cleaner.swap_failed)
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
             "an earlier compaction could not be completed; restart busd to finish it");
+
     int rc = log_tail(log, &tail);
     if (rc < 0)
         return rc;
     if (tail.state == SHM_STATE_OFFLINE)
         return err_set(BUS_ERR_PARTITION_OFFLINE,
             "the partition is offline after a failed flush; see the busd log");
+
     /* The active segment cannot be rolled without a spare. */
     bool closed = segments_active(log)->base_offset >= log->cleaner.requested_offset;
     if (!closed && log->prealloc.disk_full && !log->spare)
@@ -339,6 +379,7 @@ fail_impossible_request(struct log *log)
     struct cleaner_state *state = &log->cleaner;
     if (!state->requested || check_can_compact(log) == 0)
         return;
+
     state->requested = false;
     state->ended_ms = clock_wall_ms();
     err_save(state->failure, sizeof state->failure);
@@ -351,6 +392,7 @@ set_urgent(struct log_manager *manager, bool urgent)
     atomic_store_explicit(&manager->cleaner_signals.urgent, urgent, memory_order_relaxed);
 }
 
+/* Makes the log the selection if its compaction is due, and ranks above the best so far. */
 static void
 visit_log(void *context, struct log *log)
 {
@@ -358,11 +400,14 @@ visit_log(void *context, struct log *log)
     pthread_mutex_lock(&log->maintenance_lock);
     pthread_mutex_lock(&log->mutex);
     fail_impossible_request(log);
+    /* A client waits for whichever job runs first, so that job must not be throttled. */
     if (log->cleaner.requested)
         set_urgent(log->manager, true);
+
     bool candidate = log->options.cleanup.compact && log->cleaner.swap.base_offset < 0 &&
                      log->generation && !log->corrupt;
     pthread_mutex_unlock(&log->mutex);
+
     if (candidate)
         evaluate_log(selection, log);
     pthread_mutex_unlock(&log->maintenance_lock);
@@ -375,11 +420,13 @@ start_selected_job(struct log_manager *manager)
     const struct log_manager_options *options = &manager->options;
     pthread_mutex_lock(&manager->job_lock);
     struct cleaner_job *job = manager->job;
+    /* The log may have been closed since it was selected. */
     if (job && !job->log)
         cleaner_job_free(&manager->job);
     else if (job)
         job->phase = CLEANER_READING;
     pthread_mutex_unlock(&manager->job_lock);
+
     if (job && options->wake_cleaner)
         options->wake_cleaner(options->context);
 }
@@ -387,17 +434,21 @@ start_selected_job(struct log_manager *manager)
 void
 compaction_schedule(struct log_manager *manager)
 {
+    /* Start with the lowest rank, so that any log that is due is better. */
     struct selection selection = {.manager = manager, .in_backoff = true, .priority = -1};
     int64_t now_ms = clock_mono_ms();
+
     pthread_mutex_lock(&manager->mutex);
     selection.config = manager->config;
     pthread_mutex_unlock(&manager->mutex);
     pthread_mutex_lock(&manager->job_lock);
     bool busy = manager->job != NULL;
     pthread_mutex_unlock(&manager->job_lock);
+
     if (busy || !selection.config.cleaner_enabled ||
         atomic_load_explicit(&manager->stopping, memory_order_relaxed))
         return;
+
     /* Acq_rel: pairs with the release stores to compaction_requested in this file. */
     bool requested =
         atomic_exchange_explicit(&manager->compaction_requested, false, memory_order_acq_rel);
@@ -405,6 +456,7 @@ compaction_schedule(struct log_manager *manager)
         return;
     if (__builtin_add_overflow(now_ms, selection.config.backoff_ms, &manager->next_selection_ms))
         manager->next_selection_ms = INT64_MAX;
+
     set_urgent(manager, false);
     log_manager_for_each(manager, visit_log, &selection);
     start_selected_job(manager);
@@ -447,11 +499,13 @@ compaction_cancel(struct log *log)
 static void
 report_result(const struct cleaner_job *job)
 {
+    /* A job that retention has overtaken, or that was interrupted, has not failed. */
     bool quiet =
         job->result == -BUS_ERR_RESOURCE_NOT_FOUND || job->result == -BUS_ERR_DAEMON_UNAVAILABLE;
     if (job->result < 0 && !quiet)
         trace(TRACE_ERROR, "%s: compaction failed; the original segments are kept: %s", job->name,
             job->error_text);
+
     if (job->result == 0)
         trace(TRACE_INFO,
             "%s: compacted up to offset %" PRId64 " in %" PRId64 " ms: %" PRId64 " -> %" PRId64
@@ -480,6 +534,7 @@ report_skipped_segments(struct log *log, const struct cleaner_job *job)
         if (!job->sources[i].skipped || log->count == 0 ||
             base_offset < log->segments[0]->base_offset)
             continue;
+
         struct segment *segment = log->segments[segments_find(log, base_offset)];
         segment->verified = (struct range_set){0};
         log_report_corruption(log, segment, INT64_MAX);
@@ -497,6 +552,8 @@ update_skipped_offset(struct cleaner_state *state, const struct cleaner_job *job
     MUST(job->result == 0);
     int64_t previous = state->skipped_offset, skipped = -1;
     const struct cleaner_source *recovered = NULL;
+    /* Going backwards, find the oldest source that this run has skipped, and the source that now
+     * holds the previously skipped offset. */
     for (size_t i = job->source_count; i > 0; i--) {
         const struct cleaner_source *source = &job->sources[i - 1];
         if (source->skipped)
@@ -504,15 +561,18 @@ update_skipped_offset(struct cleaner_state *state, const struct cleaner_job *job
         if (previous >= 0 && source->next_offset > previous)
             recovered = source;
     }
+
     state->skipped_offset = skipped;
     if (!recovered || recovered->skipped)
         return;
+
     if (previous < recovered->base_offset)
         previous = recovered->base_offset;
     if (previous >= job->map_end_offset) { /* this run did not get that far */
         state->skipped_offset = skipped >= 0 && skipped < previous ? skipped : previous;
         return;
     }
+
     state->clean_offset = previous;
     state->needs_another_pass = true;
 }
@@ -532,22 +592,27 @@ record_result(struct log *log, struct cleaner_job *job)
 {
     struct cleaner_state *state = &log->cleaner;
     pthread_mutex_lock(&log->mutex);
+
     /* The request stays open if the keys did not fit in the map, or if a later request covers more.
      */
     bool is_done =
         job->result < 0 || (!job->map_full && state->requested_offset <= job->requested_offset);
     state->requested = state->requested && !(job->requested && is_done);
+
     job->bytes_after = bytes_up_to(log, job->dirty_offset);
     report_skipped_segments(log, job);
+
     if (job->result == 0) {
         state->clean_offset = job->map_end_offset;
         state->runs++;
         update_totals(state, job);
         state->needs_another_pass = job->map_full;
         update_skipped_offset(state, job);
+        /* A skipped segment still has its aborted records, so their index entries must stay. */
         int64_t skipped_offset = state->skipped_offset >= 0 ? state->skipped_offset : INT64_MAX;
         txns_compacted(log, min_i64(job->map_end_offset, skipped_offset));
     }
+
     state->failed_ms = job->result < 0 ? clock_mono_ms() : 0;
     state->ended_ms = clock_wall_ms();
     memcpy(state->failure, job->error_text, sizeof state->failure);
@@ -561,10 +626,12 @@ finish_job(struct log *log, struct cleaner_job *job)
     record_result(log, job);
     int rc = job->result == 0 ? cleaner_state_save(log) : 0;
     report_result(job);
+
     /* Check for more work at once. A failed background job is retried only after a backoff. */
     if (job->requested || job->result == 0)
         /* Release: pairs with compaction_schedule(). */
         atomic_store_explicit(&manager->compaction_requested, true, memory_order_release);
+
     pthread_mutex_lock(&manager->job_lock);
     cleaner_job_free(&manager->job);
     pthread_mutex_unlock(&manager->job_lock);
@@ -583,11 +650,13 @@ skip_deleted_sources(struct log *log, struct cleaner_job *job)
     pthread_mutex_lock(&log->mutex);
     int64_t oldest = log->count > 0 ? log->segments[0]->base_offset : 0;
     pthread_mutex_unlock(&log->mutex);
+
     size_t at = group->first;
     while (at < job->source_count && job->sources[at].base_offset < oldest)
         at++;
     if (at == group->first)
         return false;
+
     segment_swap_discard(log);
     job->group.end = at;
     return true;
@@ -604,8 +673,11 @@ install_and_resume(struct log *log, struct cleaner_job *job)
         err_save(job->error_text, sizeof job->error_text);
         return finish_job(log, job);
     }
+
+    /* The swap has freed space, and the next one may too, so writers should keep waiting. */
     if (log_space_is_short(log))
         prealloc_expect_space(log);
+
     pthread_mutex_lock(&manager->job_lock);
     job->next_source = job->group.end;
     job->phase = CLEANER_REWRITING;
@@ -621,6 +693,7 @@ compaction_maintain(struct log *log)
     int rc = segment_swap_finish(log);
     if (rc < 0 || !compaction_needs_maintenance(log))
         return rc;
+
     /* The maintenance thread owns the job in this phase, and the log is pinned. */
     struct cleaner_job *job = log->manager->job;
     return job->phase == CLEANER_INSTALLING ? install_and_resume(log, job) : finish_job(log, job);
@@ -650,12 +723,16 @@ log_manager_compact(struct log_manager *manager)
     pthread_mutex_unlock(&manager->job_lock);
     if (!runs)
         return dropped;
+
     enum cleaner_phase next = cleaner_job_run(job);
+
+    /* The cleaner has held no lock, so the log may have been closed in the meantime. */
     pthread_mutex_lock(&manager->job_lock);
     job->phase = next;
     if (!job->log)
         cleaner_job_free(&manager->job);
     pthread_mutex_unlock(&manager->job_lock);
+
     if (manager->options.wake_maintenance)
         manager->options.wake_maintenance(manager->options.context);
     return true;
@@ -681,6 +758,7 @@ log_request_compaction(struct log *log)
     pthread_mutex_unlock(&log->mutex);
     if (!compact)
         return not_compacted_error(log);
+
     set_urgent(log->manager, true);
     /* Release: pairs with compaction_schedule(). */
     atomic_store_explicit(&log->manager->compaction_requested, true, memory_order_release);
@@ -720,5 +798,6 @@ log_compaction_status(struct log *log, struct log_compaction_status *status)
         .records_dropped = state->dropped};
     memcpy(status->failure, state->failure, sizeof status->failure);
     pthread_mutex_unlock(&log->mutex);
+
     add_progress(log, status);
 }

@@ -32,19 +32,25 @@ remove_files(struct log *log)
         memory ? manager->memory_deleted_dir : manager->deleted_dir, log->name);
     if (n < 0)
         return err_no_memory();
+
     bool mismatch = false;
     uint8_t topic_id[STORAGE_ID_BYTES];
     int rc = memory ? files_make_dir(manager->memory_deleted_dir) : 0;
     if (rc == 0)
         rc = partition_metadata_check(log, &mismatch, topic_id);
+
+    /* A directory with another topic id belongs to another topic of the same name, and must stay.
+     * Otherwise, first remove what an interrupted deletion has left at the target. */
     if (rc == 0 && !mismatch)
         rc = files_remove_dir(deleted_path);
     if (rc == 0 && !mismatch && rename(log->dir, deleted_path) < 0 && errno != ENOENT)
         rc = err_sys(errno, "cannot rename %s", log->dir);
+
     if (rc == 0 && !memory)
         rc = file_sync_dir(manager->topics_dir);
     if (rc == 0)
         rc = files_remove_dir(deleted_path);
+
     free(deleted_path);
     return rc;
 }
@@ -56,6 +62,9 @@ fence_generations(struct log *log, bool unlinks)
     int rc = shm_dir_ensure(&log->manager->shm);
     if (rc == 0)
         rc = log_load_checkpoint(log);
+
+    /* The number 1 is never saved, and every later one is saved before its page is created. So
+     * clients may have the page with the saved number, or the one before it. */
     uint32_t newest = log->generation_number > 0 ? log->generation_number : 1;
     for (uint32_t number = newest; rc == 0 && number > 0 && number + 1 >= newest; number--) {
         generation_fence(log, number, log->has_moved ? SHM_STATE_FENCED : SHM_STATE_DELETED);
@@ -71,6 +80,7 @@ remove_all(struct log *log)
     int rc = fence_generations(log, true);
     if (rc < 0)
         return rc;
+
     grants_clear(&log->manager->shm, log_grants_key(log));
     rc = remove_files(log);
     if (rc == 0)
@@ -84,6 +94,7 @@ remove_log(struct log_manager *manager, const struct log_options *options, bool 
     struct log *log = log_new(manager, options);
     if (!log)
         return err_no_memory();
+
     log->has_moved = has_moved;
     int rc = remove_all(log);
     log_free(log);
@@ -143,8 +154,10 @@ log_delete(struct log **log)
     struct log_options options = old->options;
     char *topic = strdup(options.topic);
     bool has_moved = old->has_moved;
+
     log_mark_deleted(old, has_moved);
     log_close(log);
+
     if (!topic)
         return err_no_memory();
     options.topic = topic;
@@ -166,6 +179,7 @@ check_start_offset(struct log *log, int64_t *offset)
         rc = err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
             "%s: offset %" PRId64 " is out of range (%" PRId64 " to %" PRId64 ")", log->name,
             *offset, log->start_offset, tail.end_offset);
+
     if (rc == 0)
         rc = *offset > log->start_offset;
     pthread_mutex_unlock(&log->mutex);
@@ -179,10 +193,12 @@ delete_records(struct log *log, int64_t offset)
     int rc = check_start_offset(log, &offset); /* the log may have been truncated since */
     if (rc <= 0)
         return rc;
+
     if ((rc = producer_scan_before_delete(log, offset)) >= 0)
         rc = rc == 0 ? log_advance_start(log, offset) : LOG_DELETE_RECORDS_BUSY;
     if (rc != 0)
         return rc;
+
     /* Maintenance deletes the files. Relaxed: as in log_maintain(). */
     atomic_store_explicit(&log->maintenance.pending, true, memory_order_relaxed);
     log_wake_maintenance(log);
@@ -195,6 +211,7 @@ log_delete_records(struct log *log, int64_t offset, int64_t *start)
     int rc = check_start_offset(log, &offset);
     if (rc > 0)
         rc = log_defer(log, delete_records, offset);
+
     pthread_mutex_lock(&log->mutex);
     *start = rc == LOG_DELETE_RECORDS_BUSY ? offset : log->start_offset;
     pthread_mutex_unlock(&log->mutex);

@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Indexes newly appended batches in the background, and feeds their headers to the leader epochs
  * and the producer state.
+ *
+ * Each call handles one chunk of one segment. It copies the segment's index under log->mutex, reads
+ * the batch headers and extends the index files without that lock, and then publishes the copy.
+ * The checkpoint, retention and compaction all wait for the indexer, so it skips and reports
+ * corruption instead of stopping there. See docs/design/storage.md.
  */
 #include "base/check.h"
 #include "base/clock.h"
@@ -72,6 +77,7 @@ choose_segment(const struct log *log)
     MUST(log->count > 0);
     struct segment *active = segments_active(log);
     int64_t now_ns = clock_mono_ns();
+
     for (size_t i = log->count - 1; i > 0; i--) {
         struct segment *segment = log->segments[i - 1];
         if (segment->index.loaded && needs_indexing(segment, now_ns))
@@ -79,9 +85,11 @@ choose_segment(const struct log *log)
         if (!segment->index.loaded)
             break;
     }
+
     bool active_lags = !active->index.loaded || active->index.position < log->end_position;
     if (active_lags && !log->maintenance.active_index_failed)
         return active;
+
     for (size_t i = 0; i + 1 < log->count; i++)
         if (needs_indexing(log->segments[i], now_ns))
             return log->segments[i];
@@ -113,28 +121,37 @@ prepare_indexer(struct indexer *indexer)
         rc = segment_file(log, segment, &file);
     if (rc < 0)
         return rc;
+
     indexer->file = log_file_ref(file);
     segment_close_surplus_file(log, segment);
     indexer->end_offset = segment_end_offset(log, segment);
     indexer->closed = segment != segments_active(log);
     indexer->allow_gaps = log_has_gaps(log);
     indexer->interval = (int64_t)log->options.index_interval_bytes;
+
+    /* An invalid last batch at or after `flushed` makes handle_corruption() request a rebuild. That
+     * can help only in the active segment of an unreplicated log, after the checkpoint. A replica
+     * is repaired instead. */
     struct log_checkpoint checkpoint = log_get_checkpoint(log);
     if (indexer->closed || log_is_replicated(log))
         indexer->flushed = INT64_MAX;
     else if (checkpoint.generation > 0 && checkpoint.segment_base == segment->base_offset)
         indexer->flushed = checkpoint.position;
-    /* Another recovery would accept the same bytes, and this indexer would request the next. */
+
+    /* Also exclude the bytes that a recovery has already accepted. Another would accept them again,
+     * and the two would trigger each other for ever. */
     if (indexer->flushed < segment->recovered)
         indexer->flushed = segment->recovered;
+
     MUST(segment->index.loaded);
     indexer->index = segment->index;
     return 0;
 }
 
 /*
- * The CRC does not cover the base offset. A gap is valid only in a compacted log, or if the
- * expected offset is unknown.
+ * Returns true if the offsets of a batch follow those indexed so far, and stay within the segment.
+ * The CRC does not cover the base offset, so it needs this check. A gap is valid only in a
+ * compacted log, or if the expected offset is unknown.
  */
 static bool
 batch_continues_index(const struct indexer *indexer, const struct batch_header *batch)
@@ -152,6 +169,7 @@ record_epoch(struct indexer *indexer, const struct batch_header *batch)
     struct log *log = indexer->log;
     if (indexer->closed)
         return 0;
+
     pthread_mutex_lock(&log->mutex);
     int rc =
         log_is_replicated(log) ? 0 : epochs_assign(log, batch->leader_epoch, batch->base_offset);
@@ -168,8 +186,9 @@ report_corruption(struct indexer *indexer, int64_t offset)
 }
 
 /*
- * Skips an invalid batch, so that it costs no other. If none follows it in an unreplicated log, a
- * client has probably overwritten the published end, and recovery must find the real one.
+ * Skips an invalid batch, so that the batches after it are still indexed. If none follows it at the
+ * end of an unreplicated log, a client has probably overwritten the published end, and a rebuild
+ * must find the real one. Returns like batch_reader_resync().
  */
 static int
 handle_corruption(struct indexer *indexer, struct batch_reader *reader)
@@ -178,16 +197,19 @@ handle_corruption(struct indexer *indexer, struct batch_reader *reader)
     struct offset_bounds range = {
         .min_offset = indexer->segment->base_offset, .end_offset = indexer->end_offset};
     int64_t from;
+
     producer_scan_stop(&indexer->producer_scan);
     int rc = batch_reader_resync(reader, &range, &from);
     if (rc == READER_END && index->position >= indexer->flushed) {
         indexer->corrupt = true;
         return rc;
     }
+
     trace(TRACE_ERROR, "%s: segment %020" PRId64 ".log is corrupt on disk at position %" PRId64,
         indexer->log->name, indexer->segment->base_offset, index->position);
     indexer->has_skipped = true;
     report_corruption(indexer, from);
+
     if (rc == READER_END) {
         index->position = indexer->end;
         index->offset = indexer->end_offset;
@@ -204,6 +226,8 @@ next_batch(struct indexer *indexer, struct batch_reader *reader)
         return rc;
     if (rc == READER_END && reader->position >= indexer->end)
         return rc;
+
+    /* A batch with wrong offsets can have a valid CRC. Move back, so that it counts as corrupt. */
     if (rc == READER_BATCH)
         batch_reader_seek(reader, reader->batch_position, indexer->index.offset);
     return rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE ? rc : handle_corruption(indexer, reader);
@@ -230,20 +254,27 @@ index_batches(struct indexer *indexer)
     reader.allow_gaps = indexer->allow_gaps;
     batch_reader_seek(&reader, indexer->index.position,
         indexer->index.position == 0 ? indexer->segment->base_offset : indexer->index.offset);
+
+    /* Leave room for the final time entry of a closed segment. */
     while (rc >= 0 && reader.position < stop && indexer->batch->count < INDEX_BATCH_MAX - 1) {
         rc = next_batch(indexer, &reader);
         if (rc != READER_BATCH)
             break;
+
         if (reader.batch.leader_epoch != epoch)
             rc = record_epoch(indexer, &reader.batch);
         epoch = reader.batch.leader_epoch;
-        /* An entry has a 32-bit relative offset, which forged batches can exceed. */
+
+        /* An entry has a 32-bit relative offset, which forged batches can exceed. An infinite
+         * interval gives those batches no entry. */
         bool fits = batch_next_offset(&reader.batch) - indexer->segment->base_offset <= INT32_MAX;
         index_add_batch(&indexer->index, indexer->batch, &reader.batch, reader.batch_position,
             fits ? indexer->interval : INT64_MAX);
+
         if (!producer_scan_batch(&indexer->producer_scan, &reader))
             producer_scan_stop(&indexer->producer_scan);
     }
+
     batch_reader_fini(&reader);
     return rc < 0 ? rc : 0;
 }
@@ -256,15 +287,21 @@ publish_index(struct indexer *indexer)
     struct index *index = &indexer->index;
     bool same = segment->index.loaded && segment->index.position <= index->position &&
                 segment->index.entries == index->entries;
+
     if (!indexer->closed)
         indexer->log->maintenance.active_index_failed = false;
     if (!same)
         return;
+
+    /* Direct writers do not report their appends, so the cleaner's throttler learns of them here. A
+     * segment from an earlier run is no new traffic. */
     if (!segment->preexisting && index->position > segment->index.position)
         compaction_record_append(indexer->log, index->position - segment->index.position);
+
     index->entries += (uint32_t)indexer->batch->count;
     index->time_entries += (uint32_t)indexer->batch->time_count;
     segment->index = *index;
+
     if (indexer->corrupt)
         log_mark_corrupt(indexer->log, "invalid batch in the active segment");
 }
@@ -279,11 +316,16 @@ index_chunk(struct indexer *indexer)
         report_corruption(indexer, INT64_MAX);
         return rc;
     }
+
     if (indexer->closed && !indexer->corrupt && indexer->index.position >= indexer->end) {
         index_add_time_entry(&indexer->index, indexer->batch);
         indexer->index.complete = true;
     }
+
     producer_scan_end(&indexer->producer_scan, indexer->index.offset);
+
+    /* Recovery rebuilds the indexes from the checkpoint's segment on, so only a complete index
+     * needs a flush. */
     struct index_files files = segment_index_files(log, indexer->segment);
     rc = index_append(&indexer->index, &files, indexer->batch);
     if (rc == 0 && indexer->index.complete && !log->in_memory)
@@ -317,6 +359,7 @@ trim_segment(struct log *log, struct segment *segment, int fd)
     pthread_mutex_lock(&log->mutex);
     bool is_replicated = log_is_replicated(log), is_kept = segment_is_kept_whole(segment);
     pthread_mutex_unlock(&log->mutex);
+
     if (is_kept)
         return 0;
     int rc = is_replicated ? skip_truncated_batches(segment, fd, &end) : 0;
@@ -324,7 +367,8 @@ trim_segment(struct log *log, struct segment *segment, int fd)
 }
 
 /*
- * An unreadable segment must not block the indexing of newer segments, which checkpoints depend on.
+ * Postpones a segment whose indexing has failed with `rc`. An unreadable segment must not block the
+ * others, because checkpoints depend on the newer ones, and retention on the older.
  */
 static void
 defer_segment(struct indexer *indexer, int rc)
@@ -342,28 +386,37 @@ log_index_tail(struct log *log, bool *more)
     struct indexer indexer = {.log = log};
     struct shm_tail tail;
     *more = false;
+
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     if (rc == 0 && (indexer.segment = choose_segment(log)) && (rc = prepare_indexer(&indexer)) < 0)
         defer_segment(&indexer, rc);
     pthread_mutex_unlock(&log->mutex);
+
     if (rc == 0 && !indexer.segment)
         *more = producer_scan_catch_up(log);
     if (rc < 0 || !indexer.segment)
         return rc;
+
     indexer.batch = calloc(1, sizeof *indexer.batch);
     rc = indexer.batch ? index_chunk(&indexer) : err_no_memory();
+
     pthread_mutex_lock(&log->mutex);
     if (rc == 0)
         publish_index(&indexer);
     else
         defer_segment(&indexer, rc);
+
+    /* A closed segment that lacks its last offsets, or has an invalid range, may have been
+     * truncated by another program; see log/missing.h. */
     bool ends_early = indexer.index.complete && indexer.index.offset < indexer.end_offset;
     if (ends_early || (indexer.has_skipped && !log_is_replicated(log)))
         segment_request_check(log, indexer.segment);
+
     /* After a closed segment, the producer scan may have work even if nothing is left to index. */
     *more = indexer.closed || (rc == 0 && choose_segment(log) != NULL);
     pthread_mutex_unlock(&log->mutex);
+
     free(indexer.batch);
     if (rc == 0 && indexer.index.complete && !indexer.segment->trimmed)
         rc = trim_segment(log, indexer.segment, indexer.file->fd);

@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * One maintenance pass over a log: rebuild, compaction, retention, preallocation, roll, indexing.
+ *
+ * One thread maintains all logs, and the writers of every log wait for it. So each step does a
+ * bounded amount of work, and sets *more for the remainder. A pass holds log->maintenance_lock.
+ * Once the log has a valid control page, a step that fails does not prevent the others that could
+ * free space; the pass returns the first error. See docs/design/storage.md.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -37,8 +42,9 @@ enum {
 enum { ROLLING_MS = 250 }; /* a recycling log that has rolled within this time is not indexed */
 
 /*
- * Replaces a corrupt shm generation and reads the new tail. An error, such as a full disk, may
- * pass, so the next periodic pass tries again. An invalid result does not, and ends the attempts.
+ * Replaces a corrupt shm generation and reads the new tail. An error, such as a full disk, may be
+ * temporary, so the next periodic pass tries again. A rebuild that succeeds but leaves an invalid
+ * log would do so again, so a few of those in a row end the attempts.
  */
 static int
 rebuild_generation(struct log *log, struct shm_tail *tail)
@@ -50,6 +56,7 @@ rebuild_generation(struct log *log, struct shm_tail *tail)
     log->recovery.rebuild_failed = rc < 0;
     if (rc < 0)
         return rc;
+
     rc = log_tail(log, tail);
     log->recovery.invalid_rebuilds =
         rc < 0 && log->corrupt ? log->recovery.invalid_rebuilds + 1 : 0;
@@ -79,8 +86,13 @@ should_roll(struct log *log, const struct shm_tail *tail)
     int64_t segment_ms = log_segment_ms(&log->options, base_offset);
     if (tail->position == 0 || tail->state != SHM_STATE_OPEN)
         return false;
+
+    /* Compaction takes only closed segments. */
     if (log->cleaner.requested && base_offset < log->cleaner.requested_offset)
         return true;
+
+    /* Space is freed only in whole, closed segments. So a segment also ends early if its records
+     * are deleted, or if it exceeds the log's share of the disk. */
     return active_is_deleted(log, tail) || prealloc_prefers_spare(log) ||
            tail->position > log->prealloc.share_bytes ||
            (segment_ms > 0 && arrivals_time_ms(&log->arrivals, base_offset) <
@@ -98,9 +110,12 @@ roll_if_due(struct log *log, bool *more)
     pthread_mutex_unlock(&log->mutex);
     if (!due)
         return rc;
+
     rc = prealloc_ensure_spare(log, SPARE_NOW);
     if (rc < 0)
         return rc;
+
+    /* A writer may have rolled while the spare was being created, so check again. */
     pthread_mutex_lock(&log->mutex);
     rc = log_tail(log, &tail);
     /* Without a spare, shm_roll() would only request one. */
@@ -109,14 +124,17 @@ roll_if_due(struct log *log, bool *more)
             &log->generation->mapping, clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * NS_PER_MS);
         segments_active(log)->rolled_early |= rc == APPEND_DONE;
     }
+
     /* If no other writer waits for the lock, a stopped holder would block retention and compaction
      * for ever. An eviction also closes the segment. */
     if (rc == APPEND_BUSY)
         rc = log_evict_if_stalled(log);
+
     if (rc >= 0)
         rc = log_tail(log, &tail);
     *more = rc == 0 && deleted && !active_is_deleted(log, &tail); /* the next pass deletes it */
     pthread_mutex_unlock(&log->mutex);
+
     return rc < 0 ? rc : prealloc_rename_spares(log);
 }
 
@@ -132,15 +150,20 @@ close_idle_files(struct log *log)
     pthread_mutex_lock(&log->mutex);
     for (size_t i = 0; i < log->count; i++) {
         struct segment *segment = log->segments[i];
+
+        /* No client flushes a closed segment once it is durable. */
         if (log->generation && segment->next_offset >= 0 &&
             segment->next_offset <= shm_durable_offset(&log->generation->mapping))
             segment->watches_writeback = false;
+
         if (!segment->recently_used && !segment->watches_writeback)
             log_file_unref(&segment->file);
         segment->recently_used = false;
+
         if (!log->in_memory || log_is_replicated(log) || log->txns)
             segment->verified = (struct range_set){0};
     }
+
     if (log->generation && log->idle_offset == log->end_offset)
         generation_unmap_segments(log->generation);
     log->idle_offset = log->end_offset;
@@ -202,18 +225,24 @@ maintain_tail(struct log *log, bool *more)
     int rc = prealloc_extend(log, 0);
     if (rc == 0)
         rc = prealloc_ensure_spare(log, SPARE_IF_NEEDED);
+
+    /* The spare has had its chance to reuse a retired file. Free the others. */
     file_pool_shrink(&log->retired, log->dir);
+
     if (rc == 0)
         rc = prealloc_trim_idle(log);
     if (rc == 0)
         rc = prealloc_rename_spares(log);
+
     bool zero_filling = rc == 0 && log_zero_fill(log);
     if (rc == 0)
         rc = roll_if_due(log, &rolled);
+
     /* Retention waits for the indexer, so it runs even after an error. */
     int indexed = index_within_budget(log, more);
     rc = rc < 0 ? rc : indexed;
     *more |= zero_filling || rolled;
+
     return rc == 0 ? epochs_save(log) : rc;
 }
 
@@ -238,7 +267,10 @@ update_share(struct log *log)
         log_publish_settings(log);
 }
 
-/* Follows compaction_maintain(), because a finished job may have a copy of a missing segment. */
+/*
+ * Writes loss segments for missing records, if there are any. That cancels the log's compaction, so
+ * call it after compaction_maintain(): a finished job may have a copy of a missing segment.
+ */
 static int
 record_losses(struct log *log)
 {
@@ -247,6 +279,7 @@ record_losses(struct log *log)
     pthread_mutex_unlock(&log->mutex);
     if (!has_loss)
         return 0;
+
     compaction_detach(log);
     return log_record_losses(log);
 }
@@ -257,34 +290,45 @@ run_maintenance(struct log *log, bool *more)
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
+
+    /* Clients cannot enlarge their mappings, so a segment that is too small for the largest batch
+     * takes a new shm generation, like a corrupt control page. */
     bool rebuilds = rc < 0 && log->corrupt && !log_is_unrecoverable(log);
     if (rebuilds)
         rc = rebuild_generation(log, &tail);
     else if (rc == 0 && tail.state == SHM_STATE_OPEN && capacity_is_too_small(log))
         rc = log_evict(log);
+
     if (rc == 0 && txns_maintain(log) < 0)
         rc = log_mark_corrupt(log, err_text());
+
     if (rc == 0) {
         log_record_arrivals(log);
         update_share(log);
         report_offline(log, &tail);
     }
+
+    /* The rebuild of a replica may have removed batches, which the producer state must forget. */
     bool may_be_truncated = rebuilds && log_is_replicated(log);
     pthread_mutex_unlock(&log->mutex);
     if (rc == 0 && may_be_truncated)
         rc = producer_scan_truncate(log, tail.end_offset, NULL);
+
     if (rc < 0) {
         compaction_detach(log); /* do not hold up the compaction of other partitions */
         return rc;
     }
+
     /* Compaction and retention come first: they free space, which the later steps need on a full
      * disk. */
     rc = compaction_maintain(log);
     int next = record_losses(log);
     rc = rc < 0 ? rc : next;
+
     bool more_to_delete;
     next = log_apply_retention(log, &more_to_delete);
     rc = rc < 0 ? rc : next;
+
     next = maintain_tail(log, more);
     *more |= more_to_delete;
     return rc < 0 ? rc : next;
@@ -297,11 +341,13 @@ prune_quarantine(struct log *log)
     int64_t now_ms = clock_mono_ms();
     if (now_ms < log->maintenance.prune_due_ms)
         return;
+
     int64_t recent_ms;
     if (quarantine_prune(log->dir, &log->manager->options.clock, &recent_ms) < 0)
         trace(TRACE_WARNING, "%s: %s", log->name, err_text());
     else /* Relaxed: it publishes no other data. Pairs with log_faults(). */
         atomic_store_explicit(&log->maintenance.quarantined_ms, recent_ms, memory_order_relaxed);
+
     log->maintenance.prune_due_ms =
         now_ms + (recent_ms != 0 ? RECOUNT_INTERVAL_S : PRUNE_INTERVAL_S) * 1000;
 }
@@ -314,10 +360,13 @@ log_maintain(struct log *log, bool *more)
     int rc = run_maintenance(log, more);
     close_idle_files(log);
     prune_quarantine(log);
+
+    /* An offline partition has been logged already, and health reports it separately. */
     bool failed = log_is_maintenance_error(rc) && rc != -BUS_ERR_PARTITION_OFFLINE;
     /* Relaxed: it publishes no other data. Pairs with log_faults(). */
     if (!atomic_exchange_explicit(&log->maintenance.failed, failed, memory_order_relaxed) && failed)
         trace(TRACE_ERROR, "%s: %s", log->name, err_text());
+
     /* Relaxed: hints for the next pass, which finds the work under the locks. A waiting thread
      * either finds the lock free now, or does not retry because this pass preallocated its space.
      */
@@ -332,26 +381,33 @@ log_needs_maintenance(struct log *log)
 {
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
+    /* A failed rebuild is left to the periodic pass, or every wake-up would repeat it. */
     if (log->recovery.rebuild_failed || log_is_unrecoverable(log)) {
         pthread_mutex_unlock(&log->mutex);
         return false;
     }
+
     bool needed = log_tail(log, &tail) < 0 || segments_active(log)->spare_number >= 0 ||
                   prealloc_is_needed(log, &tail);
     needed = needed || log->cleaner.requested || log->maintenance.size_check_due ||
              log_has_unrecorded_loss(log) || log->leader_start_offset > log->start_offset ||
              (log->txns && log->txns->needs_rebuild);
     pthread_mutex_unlock(&log->mutex);
+
     return needed || compaction_needs_maintenance(log);
 }
 
-/* Requires log->mutex. */
+/*
+ * Counts the ranges of missing offsets, and finds the last. Adjacent loss segments form one range.
+ * Requires log->mutex.
+ */
 static void
 find_missing_offsets(const struct log *log, struct log_faults *faults)
 {
     faults->missing_offset = log->start_offset;
     faults->missing_end_offset = log_lacks_first_segment(log) ? log->segments[0]->base_offset : 0;
     faults->missing_ranges = faults->missing_end_offset > 0;
+
     for (size_t i = 0; i < log->count; i++) {
         const struct segment *segment = log->segments[i];
         if (!segment->is_loss || segment->next_offset <= log->start_offset)
@@ -372,16 +428,20 @@ log_faults(struct log *log, struct log_faults *faults)
     /* Relaxed: pairs with log_maintain(). */
     faults->maintenance_fails =
         atomic_load_explicit(&log->maintenance.failed, memory_order_relaxed);
+
     pthread_mutex_lock(&log->mutex);
     faults->stays_offline =
         log->flush_failed || log->recovery.rebuild_failed || log_is_unrecoverable(log);
     faults->lacks_space = log_lacks_space(log);
     find_missing_offsets(log, faults);
+
     /* Relaxed: pairs with prune_quarantine(). A replica fetches the records again. */
     int64_t quarantined_ms =
         atomic_load_explicit(&log->maintenance.quarantined_ms, memory_order_relaxed);
     faults->quarantined_ms = log_is_replicated(log) ? 0 : quarantined_ms;
     faults->maintenance_fails |= log->missing.retry_ms != 0 && !log_is_replicated(log);
+
+    /* Report the last corrupt range that still has records. A replica is repaired instead. */
     faults->lost_offset = faults->lost_end_offset = 0;
     for (size_t i = 0; i < log->count && !log_is_replicated(log); i++) {
         if (log->segments[i]->lost_end_offset <= log->start_offset)
@@ -389,6 +449,7 @@ log_faults(struct log *log, struct log_faults *faults)
         faults->lost_offset = log->segments[i]->lost_offset;
         faults->lost_end_offset = log->segments[i]->lost_end_offset;
     }
+
     faults->compaction_fails = log->options.cleanup.compact && log->cleaner.failure[0] != '\0';
     pthread_mutex_unlock(&log->mutex);
 }

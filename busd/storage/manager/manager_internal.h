@@ -26,7 +26,9 @@ int log_maintain(struct log *log, bool *more);
  */
 int prealloc_trim_idle(struct log *log);
 
-/** Releases nearly all preallocated space, for a log that has none. Requires log->maintenance_lock.
+/**
+ * Releases nearly all of the log's preallocated space, because another log has run out. Requires
+ * log->maintenance_lock.
  */
 int prealloc_trim_to_minimum(struct log *log);
 

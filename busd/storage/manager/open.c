@@ -30,6 +30,7 @@ log_free(struct log *log)
     segments_clear(log);
     generation_unref(&log->generation);
     file_pool_clear(&log->retired, log->retired.count > 0 && !log->deleted ? log->dir : NULL);
+
     pthread_mutex_destroy(&log->maintenance_lock);
     pthread_mutex_destroy(&log->mutex);
     free(log->deferred.error_text);
@@ -65,19 +66,23 @@ log_new(struct log_manager *manager, const struct log_options *options)
     struct log *log = calloc(1, sizeof *log);
     if (!log)
         return NULL;
+
     log->manager = manager;
     log->options = *options;
     log->in_memory = options->flags & SHM_FLAG_MEMORY;
     copy_settings(&log->options, options);
     log_assign_role(log, options->role, options->leader_epoch);
+
     log->prealloc.share_bytes = INT64_MAX;
     log->prealloc.step = prealloc_min_step(log);
     log->prealloc.step_ns = clock_mono_ns();
     log->maintenance.retention_checked_ms = -1;
     log->cleaner.swap.base_offset = log->cleaner.skipped_offset = -1;
+
     pthread_mutex_init(&log->maintenance_lock, NULL);
     pthread_mutex_init(&log->mutex, NULL);
     log_hints_clear(log);
+
     log->topic = strdup(options->topic);
     log->options.topic = log->topic;
     log->dir = log_dir(manager, options);
@@ -97,12 +102,18 @@ finish_open(struct log *log)
 {
     if (log->in_memory)
         file_pool_clear(&log->retired, log->dir);
-    /* See enforce_memory_bound() in retention.c. */
+
+    /* An unreplicated memory topic deletes segments without saving its start offset, so its first
+     * file shows where it starts; see enforce_memory_bound() in retention.c. */
     if (log->in_memory && !log_is_replicated(log) &&
         log->start_offset < log->segments[0]->base_offset)
         log->start_offset = log->segments[0]->base_offset;
-    if (log->cleaner.purged.offset < 0) /* cleaner-checkpoint lacks it */
+
+    /* If cleaner-checkpoint lacks the purged offset, assume the worst: that compaction has purged
+     * wherever it has rewritten. */
+    if (log->cleaner.purged.offset < 0)
         log->cleaner.purged.offset = min_i64(log->cleaner.rewritten_offset, log->end_offset);
+
     int rc = epochs_load(log);
     if (rc == 0)
         rc = log_delete_old_segments(log);
@@ -110,12 +121,17 @@ finish_open(struct log *log)
         rc = txns_load(log);
     if (rc < 0)
         return rc;
+
     struct shm_control *control = log->generation->mapping.control;
     /* Relaxed: the page holds only a copy of log->start_offset. */
     atomic_store_explicit(&control->log_start_offset, log->start_offset, memory_order_relaxed);
     return 0;
 }
 
+/*
+ * Makes the log share the space of the data directory. A log in memory or on another file system
+ * only gets the size of that file system as its capacity.
+ */
 static void
 join_space(struct log *log)
 {
@@ -124,6 +140,7 @@ join_space(struct log *log)
         log->space = &log->manager->space;
     else if (statvfs(log->dir, &disk) == 0)
         log->capacity_bytes = (int64_t)disk.f_blocks * (int64_t)disk.f_frsize;
+
     prealloc_update_share(log);
     log->prealloc.step = prealloc_min_step(log);
 }
@@ -143,9 +160,11 @@ log_open(struct log_manager *manager, const struct log_options *options, struct 
     struct log *new_log = log_new(manager, options);
     if (!new_log)
         return err_no_memory();
+
     int rc = shm_dir_ensure(&manager->shm);
     if (rc == 0)
         rc = partition_metadata_ensure(new_log);
+
     pthread_mutex_lock(&new_log->maintenance_lock);
     pthread_mutex_lock(&new_log->mutex);
     if (rc == 0) {
@@ -154,23 +173,29 @@ log_open(struct log_manager *manager, const struct log_options *options, struct 
     }
     if (rc == 0)
         rc = finish_open(new_log);
+
     /* An empty log needs no retention check before the next interval. */
     if (rc == 0 && new_log->end_offset == new_log->start_offset)
         new_log->maintenance.retention_checked_ms = clock_mono_ms();
     pthread_mutex_unlock(&new_log->mutex);
     pthread_mutex_unlock(&new_log->maintenance_lock);
+
     if (rc == -BUS_ERR_DISK_FULL && !new_log->in_memory)
         /* Relaxed: a hint for the next reclaim pass. */
         atomic_store_explicit(
             &manager->reclaim.needed_bytes, PREALLOC_STEP_BYTES_FULL, memory_order_relaxed);
+
     if (rc < 0) {
         err_prefix(rc, "%s", new_log->name);
         log_free(new_log);
         return rc;
     }
+
     log_configure(new_log, options);
     register_log(new_log);
-    /* A pass looks at every open log, so it must not follow each of thousands of opens. */
+
+    /* A maintenance pass visits every open log. Waking it after each of thousands of opens would
+     * take quadratic time, so do that only if this log has work. */
     if (log_needs_maintenance(new_log))
         log_wake_maintenance(new_log);
     *log = new_log;
@@ -197,14 +222,17 @@ log_close(struct log **log)
     *log = NULL;
     if (!old)
         return;
+
     unregister_log(old);
     compaction_detach(old);
-    /* The page can be saved only if the active segment has its name. A replica that has to do
-     * without the page reports a loss. */
+
+    /* The control page can be saved only if the active segment has its final name. That is worth a
+     * flush for a replica, which reports a possible loss if it is opened without the page. */
     if (log_is_replicated(old) && !old->deleted && !old->corrupt)
         (void)prealloc_rename_spares(old);
     prealloc_trim_on_close(old);
     saved_page_store(old);
+
     log_free(old);
 }
 
@@ -214,13 +242,16 @@ log_configure(struct log *log, const struct log_options *options)
     pthread_mutex_lock(&log->mutex);
     int64_t retention_bytes = log->options.cleanup.retention_bytes;
     copy_settings(&log->options, options);
+
     if (log->options.cleanup.retention_bytes != retention_bytes)
         log_request_size_check(log);
     if (!log_is_recycling(log))
         segments_forget_file_ids(log);
+
     log_publish_settings(log);
     bool compact = log->options.cleanup.compact;
     pthread_mutex_unlock(&log->mutex);
+
     if (!compact)
         compaction_cancel(log);
     if (options->role == LOG_ROLE_UNREPLICATED)

@@ -22,13 +22,18 @@ struct excess_range {
     int64_t from, to; /* empty if `to` is 0 */
 };
 
-/* Requires log->mutex and the append lock, so that no writer is using the range. */
+/*
+ * Lowers the write limit of a segment, which may be NULL, to `keep`. Returns the range that can
+ * then be deallocated. Requires log->mutex and the append lock, so that no writer is using that
+ * range.
+ */
 static struct excess_range
 lower_limit(struct log *log, struct segment *segment, int64_t keep)
 {
     struct excess_range excess = {.segment = segment, .from = files_round_up(keep)};
     if (!segment || segment->allocated <= excess.from)
         return excess;
+
     excess.to = segment->allocated;
     prealloc_set_limit(log, segment, excess.from);
     return excess;
@@ -41,11 +46,14 @@ lower_limits(struct log *log, struct excess_range excess[2])
     struct shm_tail tail;
     if (log_tail(log, &tail) < 0)
         return;
+
     struct shm_control *control = log->generation->mapping.control;
     enum shm_lock_status taken = shm_lock_append(control, 0);
-    /* A writer is appending, so the log is not idle. */
+    /* If the lock is held, a writer is appending, and the log is not idle after all. */
     if (taken != SHM_LOCK_TAKEN && taken != SHM_LOCK_OWNER_DIED)
         return;
+
+    /* The tail may have moved before the lock was taken. */
     if (log_tail(log, &tail) == 0 && tail.state == SHM_STATE_OPEN && !tail.sealed) {
         struct segment *active = segments_active(log);
         excess[0] = lower_limit(log, active, log->end_position + log->prealloc.step);
@@ -64,6 +72,7 @@ release_excess(struct log *log)
     pthread_mutex_lock(&log->mutex);
     lower_limits(log, excess);
     pthread_mutex_unlock(&log->mutex);
+
     int rc = 0;
     for (int i = 0; rc == 0 && i < 2; i++)
         if (excess[i].to > 0)
@@ -83,19 +92,23 @@ release_unwritten(struct log *log)
     if (log_tail(log, &tail) < 0 || log->prealloc.writers_seen || tail.position > 0 ||
         tail.limit == 0)
         return 0;
+
     int rc = log_writers_alive(log, &alive);
     if (rc < 0 || alive)
         return rc;
+
     struct shm_control *control = log->generation->mapping.control;
     enum shm_lock_status taken = shm_lock_append(control, 0);
     if (taken != SHM_LOCK_TAKEN && taken != SHM_LOCK_OWNER_DIED)
         return 0;
+
     struct excess_range excess = {0};
     if (log_tail(log, &tail) == 0 && tail.position == 0) {
         excess = lower_limit(log, segments_active(log), 0);
         log->prealloc.has_writer = false;
     }
     shm_unlock(&control->append_lock);
+
     return excess.to > 0 ? segment_punch_hole(log, excess.segment, 0, excess.to) : 0;
 }
 
@@ -104,20 +117,28 @@ prealloc_trim_idle(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
     int rc = release_unwritten(log);
+
     int64_t idle_ms = (clock_mono_ns() - log->prealloc.step_ns) / NS_PER_MS;
     int64_t step = log->prealloc.step, min = prealloc_min_step(log);
     if (idle_ms > PREALLOC_IDLE_MS)
         prealloc_adjust_step(log);
+
+    /* While space is short, a log goes to the minimum step after a much shorter pause. */
     if (idle_ms > SHORTAGE_IDLE_MS && log->prealloc.step > min && log_space_is_short(log))
         log->prealloc.step = min;
-    /* retention.bytes or the share was lowered. A small change is not worth a hole. */
+
+    /* The maximum falls with retention.bytes and with the log's share of the disk. The share varies
+     * a little all the time, so an excess of up to an eighth is not worth a hole. */
     if (log->prealloc.step - (log->space ? log->prealloc.step / 8 : 0) > prealloc_max_step(log))
         log->prealloc.step = prealloc_max_step(log);
-    /* A log that has wrapped keeps the pages that its clients have mapped. */
+
+    /* A memory topic that is reusing its files keeps their pages, which its clients have mapped. A
+     * file is reused if its id comes from an earlier sequence number. */
     const struct segment *newest = log->spare ? log->spare : segments_active(log);
     bool has_wrapped = newest->file_id > 0 && newest->file_id <= newest->seq;
     bool release = !has_wrapped && (idle_ms > PREALLOC_IDLE_MS || log->prealloc.step < step);
     pthread_mutex_unlock(&log->mutex);
+
     return rc == 0 && release ? release_excess(log) : rc;
 }
 
@@ -138,16 +159,21 @@ prealloc_trim_on_close(struct log *log)
     log->prealloc.step = prealloc_min_step(log);
     if (log->deleted || !active)
         return;
+
     pthread_mutex_lock(&log->mutex);
     if (log->generation && !log->corrupt && release_unwritten(log) < 0)
         trace(TRACE_WARNING, "%s: %s", log->name, err_text());
     pthread_mutex_unlock(&log->mutex);
+
     active = segments_active(log);
     int64_t ahead =
         active->allocated - log->end_position + (log->spare ? log->spare->allocated : 0);
-    /* One step ahead of the tail and one in the spare are kept in any case. */
+    /* One step ahead of the tail and one in the spare are kept in any case, so less than three
+     * steps are not worth trimming. */
     if (ahead < 3 * log->prealloc.step)
         return;
+
+    /* A writer that outlasts the open log needs its space, since no maintenance will add more. */
     int rc = log_writers_alive(log, &alive);
     if (rc == 0 && !alive)
         rc = release_excess(log);

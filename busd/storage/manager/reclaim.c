@@ -2,6 +2,11 @@
  * The pass that frees disk space. In this order, it applies retention, compacts, deletes the oldest
  * records if data.full.policy allows it, and takes preallocated space back.
  *
+ * Each pass first measures the data directory, because only a scan shows what has been freed.
+ * Passes are numbered. A log whose preallocation fails sets `awaited` to the next number, and
+ * rejects no writer before that pass is `completed`; see log/preallocate.c. A pass that leaves work
+ * does not count as completed. See docs/design/storage.md.
+ *
  * All accesses to the atomic members of struct reclaim_state are relaxed: they publish no other
  * data, and a writer whose request is missed repeats it.
  */
@@ -43,11 +48,15 @@ is_worth_compacting(const struct log *log)
     int64_t offset = max_i64(log->cleaner.clean_offset, log->cleaner.requested_offset);
     if (!log->options.cleanup.compact || log->cleaner.requested || log->end_offset <= offset)
         return false;
+
     int64_t dirty = log->end_position;
     for (size_t i = 0; i + 1 < log->count; i++)
         if (log->segments[i]->next_offset > offset)
             dirty += max_i64(log->segments[i]->end, 0);
-    /* The share is at least a quarter of the log, which limits how often a record is rewritten. */
+
+    /* The share is at least a quarter of the log, so this threshold grows with the log, which
+     * limits how often a record is rewritten. A log that cannot be written to does not wait for
+     * that. */
     return dirty >=
            max_i64(log->prealloc.disk_full ? 0 : log->prealloc.share_bytes / 4, DIRTY_BYTES_MIN);
 }
@@ -65,6 +74,7 @@ struct cleaning {
     bool has_waiting_writer; /* it lacks space, and has not been rejected yet */
 };
 
+/* Requests a compaction if that is worthwhile, and runs maintenance, which applies retention. */
 static void
 clean_log(void *context, struct log *log)
 {
@@ -73,6 +83,7 @@ clean_log(void *context, struct log *log)
     bool more;
     if (!log->space)
         return;
+
     pthread_mutex_lock(&log->mutex);
     bool is_usable = log_tail(log, &tail) == 0;
     bool compacts = is_usable && pass->has_cleaner && is_worth_compacting(log);
@@ -80,9 +91,12 @@ clean_log(void *context, struct log *log)
     if (pass->has_waiting_writer && may_have_finished_jobs(log))
         prealloc_expect_space(log);
     pthread_mutex_unlock(&log->mutex);
-    /* The cleaner has a low priority, and can take long on a busy host. */
+
+    /* Make writers wait for a new compaction instead of failing. The cleaner has a low priority,
+     * and can take long on a busy host, so renew that wait while the compaction runs. */
     if (compacts ? log_request_compaction(log) == 0 : is_compacting && pass->has_waiting_writer)
         prealloc_expect_space(log);
+
     if (is_usable)
         (void)log_maintain(log, &more);
 }
@@ -109,12 +123,17 @@ find_candidate(struct log *log, struct candidate *found)
 {
     const struct cleanup_config *rules = &log->options.cleanup;
     struct shm_tail tail;
+    /* The policy only deletes records earlier than retention would. It spares compacted topics, and
+     * those that keep their records for ever. */
     if (!log->space || !rules->delete_enabled || rules->compact || rules->retention_ms < 0 ||
         log_tail(log, &tail) < 0 || log->start_offset >= log->end_offset)
         return false;
+
+    /* Skip the segments that are deleted already, but whose files have yet to be removed. */
     size_t at = 0;
     while (at + 1 < log->count && log->segments[at]->next_offset <= log->start_offset)
         at++;
+
     const struct segment *segment = log->segments[at];
     *found = (struct candidate){.log = log, .is_active = segment == segments_active(log)};
     found->end_offset = found->is_active ? log->end_offset : segment->next_offset;
@@ -122,6 +141,7 @@ find_candidate(struct log *log, struct candidate *found)
                    : segment->end >= 0 ? segment->end
                                        : segment->allocated;
     found->arrival_ms = arrivals_time_ms(&log->arrivals, found->end_offset - 1);
+
     bool frees_space = !found->is_active || found->bytes >= ACTIVE_BYTES_MIN;
     return frees_space && found->end_offset <= log_read_limit(log, &tail, LOG_READ_STABLE);
 }
@@ -137,6 +157,7 @@ compare_candidate(void *context, struct log *log)
     pthread_mutex_unlock(&log->mutex);
     if (!is_found)
         return;
+
     deletion->has_closed |= !next.is_active;
     if (!oldest->log || next.arrival_ms < oldest->arrival_ms ||
         (next.arrival_ms == oldest->arrival_ms && oldest->is_active))
@@ -163,17 +184,22 @@ delete_candidate(void *context, struct log *log)
     bool more;
     if (log != deletion->oldest.log)
         return;
+
+    /* No lock was held since the comparison, so check that the candidate is still the same. */
     pthread_mutex_lock(&log->maintenance_lock);
     pthread_mutex_lock(&log->mutex);
     bool is_unchanged = find_candidate(log, &now) && now.end_offset == deletion->oldest.end_offset;
     pthread_mutex_unlock(&log->mutex);
+
     if (is_unchanged)
         deletion->rc = producer_scan_before_delete(log, now.end_offset);
     if (is_unchanged && deletion->rc == 0)
         deletion->rc = log_advance_start(log, now.end_offset);
     pthread_mutex_unlock(&log->maintenance_lock);
+
     if (is_unchanged && deletion->rc == 0)
         count_deletion(log, &now);
+
     /* An active segment takes one pass to be rolled, and another to be removed. */
     if (log_maintain(log, &more) == 0 && more)
         (void)log_maintain(log, &more);
@@ -187,9 +213,12 @@ delete_oldest(struct log_manager *manager, int64_t bytes)
     while (bytes > 0 && clock_mono_ms() < until_ms) {
         struct deletion deletion = {.rc = PRODUCER_SCAN_MORE};
         log_manager_for_each(manager, compare_candidate, &deletion);
-        /* Otherwise something else fills the disk, and each record would be deleted on arrival. */
+
+        /* If only active segments are left, something else fills the disk. Going on would delete
+         * each record on its arrival. */
         if (!deletion.has_closed)
             return false;
+
         log_manager_for_each(manager, delete_candidate, &deletion);
         if (deletion.rc < 0)
             return false;
@@ -220,6 +249,7 @@ static void
 trim_log(void *context, struct log *log)
 {
     (void)context;
+    /* The state log keeps its space, so that consumers can still commit. */
     if (!log->space || log->options.is_state_log)
         return;
     pthread_mutex_lock(&log->maintenance_lock);
@@ -239,13 +269,19 @@ free_space(struct log_manager *manager, int64_t needed, bool has_grown)
     bool rejects =
         clock_mono_ms() < atomic_load_explicit(&manager->full_until_ms[0], memory_order_relaxed);
     struct cleaning cleaning = {config.cleaner_enabled, needed > 0 && !rejects};
+
     space_update_reserve_file(&manager->space, needed > 0);
     log_manager_for_each(manager, clean_log, &cleaning);
+
+    /* The closed logs may have expired or older records, so wait until they have been opened. */
     if (!has_all_logs)
         return true;
+
     struct space_status status = measure(manager);
     int64_t target = status.reserve / 2 + min_i64(needed, status.capacity / 4);
-    /* Records are deleted for newer ones or for the limit, but not for another program alone. */
+
+    /* Records are deleted to make room for newer ones, or to meet data.max.bytes. Another program
+     * that fills the disk while no producer writes must not cost any. */
     bool has_demand = has_grown || needed > 0 || status.is_limited;
     if (config.deletes_oldest && has_demand && status.available < target) {
         bool has_deleted = delete_oldest(manager, target - status.available);
@@ -254,6 +290,8 @@ free_space(struct log_manager *manager, int64_t needed, bool has_grown)
         if (has_deleted)
             return status.available < target;
     }
+
+    /* The last resort for a waiting writer is the space that the other logs have preallocated. */
     if (needed > 0 && status.available < needed) {
         log_manager_for_each(manager, trim_log, NULL);
         (void)measure(manager);
@@ -268,12 +306,15 @@ run_pass(struct log_manager *manager, bool has_grown)
     int64_t start_ms = clock_mono_ms();
     int64_t number = atomic_fetch_add_explicit(&state->started, 1, memory_order_relaxed) + 1;
     int64_t needed = atomic_exchange_explicit(&state->needed_bytes, 0, memory_order_relaxed);
+
     struct space_status status = measure(manager);
     space_add_sample(&manager->space, &status, start_ms);
+
     bool is_short = space_is_short(&status) || status.available < needed;
     atomic_store_explicit(&state->is_short, is_short, memory_order_relaxed);
     if (!is_short)
         atomic_store_explicit(&state->cannot_delete, false, memory_order_relaxed);
+
     state->has_work = is_short && free_space(manager, needed, has_grown || state->has_work);
     if (!state->has_work)
         atomic_store_explicit(&state->completed, number, memory_order_relaxed);
@@ -285,24 +326,35 @@ log_manager_reclaim(struct log_manager *manager)
 {
     struct reclaim_state *state = &manager->reclaim;
     int64_t now_ms = clock_mono_ms(), idle_ms = now_ms - state->ended_ms;
-    /* Maintenance runs a thousand times a second for a memory topic. */
+
+    /* Maintenance runs a thousand times a second for a memory topic. Unless space is short, do not
+     * call statfs() that often. */
     if (now_ms - state->polled_ms < LOG_RETRY_MS && !log_manager_needs_all_logs(manager))
         return atomic_load_explicit(&state->needed_bytes, memory_order_relaxed) > 0;
     state->polled_ms = now_ms;
+
     struct space_status status = space_read(&manager->space);
     bool is_short = space_is_short(&status) || log_manager_needs_all_logs(manager);
     bool is_awaited = atomic_load_explicit(&state->awaited, memory_order_relaxed) >
                       atomic_load_explicit(&state->completed, memory_order_relaxed);
     bool is_freeing = is_short && now_ms < atomic_load_explicit(
                                                &manager->freeing_until_ms[0], memory_order_relaxed);
+
+    /* A pass is urgent if a writer awaits it, or the last one has left work. It is also urgent if
+     * so much was preallocated since the last scan that the figures are unreliable, or if a writer
+     * needs space that is being freed, which only a scan can show. */
     bool is_urgent =
         is_awaited || state->has_work || status.unscanned > status.reserve / (is_short ? 16 : 2) ||
         (is_freeing && atomic_load_explicit(&state->needed_bytes, memory_order_relaxed) > 0);
+
+    /* A scan visits every file. The pause grows with its duration, so that scans take only a
+     * bounded part of this thread's time. */
     int64_t pause_ms = is_urgent ? BUSY_PAUSE_FACTOR * state->scan_ms
                                  : max_i64(is_short ? SHORT_SCAN_INTERVAL_MS : SCAN_INTERVAL_MS,
                                        IDLE_PAUSE_FACTOR * state->scan_ms);
     if (state->ended_ms == 0 || idle_ms >= pause_ms)
         run_pass(manager, status.unscanned > 0);
+
     return is_urgent || is_freeing || state->has_work;
 }
 
@@ -328,6 +380,7 @@ log_manager_disk_report(struct log_manager *manager)
     report.deletes_oldest = manager->config.deletes_oldest &&
                             !atomic_load_explicit(&state->cannot_delete, memory_order_relaxed);
     pthread_mutex_unlock(&manager->mutex);
+
     if (report.deletes_oldest)
         report.space.full_in_ms = -1;
     return report;

@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Applies retention, and collects the segment statistics for retention and compaction.
+ *
+ * Records are deleted in this order, so that a crash between two steps does no harm:
+ *
+ * 1. The producer state is saved, so that a retry of a deleted batch is still recognized.
+ * 2. The new start offset is saved in the checkpoint; enforce_memory_bound() has the exception.
+ * 3. The start offset is published to readers.
+ * 4. The segments below it are removed, a few in each pass.
+ *
+ * The start offset never passes the high watermark of a replica. See docs/design/storage.md.
  */
 #include "base/bytes.h"
 #include "base/check.h"
@@ -38,8 +47,8 @@ stats_are_final(const struct segment *segment)
 }
 
 /*
- * An unknown size counts as 0, which never deletes too much. Reading it here would block requests
- * that wait for log->mutex.
+ * Returns the size of a closed segment, or 0 if it is not known yet, which never deletes too much.
+ * Finding it here would block the requests that wait for log->mutex.
  */
 static int64_t
 known_bytes(const struct segment *segment)
@@ -65,12 +74,14 @@ collect_snapshot(struct log *log, struct cleanup_snapshot *snapshot)
     snapshot->segments = calloc(closed > 0 ? closed : 1, sizeof *snapshot->segments);
     if (!snapshot->segments)
         return err_no_memory();
+
     log_record_arrivals(log);
     snapshot->arrivals = log->arrivals;
     snapshot->cleanup = log->options.cleanup;
     snapshot->requested = log->cleaner.requested;
     snapshot->requested_offset = log->cleaner.requested_offset;
     snapshot->left_offset = log->cleaner.skipped_offset;
+
     size_t known = 0;
     int64_t total = log->end_position;
     for (; known < closed && stats_are_final(log->segments[known]); known++)
@@ -78,6 +89,7 @@ collect_snapshot(struct log *log, struct cleanup_snapshot *snapshot)
     for (size_t i = 0; i < closed; i++)
         total += known_bytes(log->segments[i]);
     snapshot->unindexed = known < closed;
+
     snapshot->log = (struct log_stats){.segments = snapshot->segments,
         .count = known,
         .total_bytes = total,
@@ -98,6 +110,7 @@ log_cleanup_snapshot(struct log *log, struct cleanup_snapshot *snapshot)
     if (rc == 0)
         rc = collect_snapshot(log, snapshot);
     pthread_mutex_unlock(&log->mutex);
+
     if (rc < 0) {
         free(snapshot->segments);
         snapshot->segments = NULL;
@@ -108,8 +121,8 @@ log_cleanup_snapshot(struct log *log, struct cleanup_snapshot *snapshot)
 /* ---- the log start offset -------------------------------------------------------------------- */
 
 /*
- * Saved before any segment is deleted. A crash can then leave extra segments, but never a start
- * offset that refers to deleted records.
+ * Saves the start offset in the checkpoint, before any segment is deleted. A crash can then leave
+ * extra segments, but never a start offset that refers to deleted records.
  */
 static int
 save_start_offset(struct log *log, int64_t offset)
@@ -148,6 +161,7 @@ detach_old_segments(struct log *log, struct segment *detached[DELETE_BATCH_SEGME
     size_t old = 0;
     while (old < DELETE_BATCH_SEGMENTS && is_below_start(log, old))
         old++;
+
     memcpy(detached, log->segments, old * sizeof detached[0]);
     log->count -= old;
     memmove(log->segments, log->segments + old, log->count * sizeof log->segments[0]);
@@ -156,7 +170,10 @@ detach_old_segments(struct log *log, struct segment *detached[DELETE_BATCH_SEGME
     return old;
 }
 
-/* Readers can keep using the files that they have mapped or opened. */
+/*
+ * Unlinks and frees detached segments. Their files go to the pool for recycling, or to the trash.
+ * Readers can keep using the files that they have mapped or opened.
+ */
 static int
 remove_segments(struct log *log, struct segment **detached, size_t count)
 {
@@ -167,10 +184,12 @@ remove_segments(struct log *log, struct segment **detached, size_t count)
         struct retired_file file = {.id = segment->file_id,
             .allocated = segment_is_kept_whole(segment) ? segment->allocated : 0,
             .capacity = segment->capacity};
+
         if (file.id > 0)
             file_pool_add(&log->retired, log->dir, segment->base_offset, &file);
         else
             trash_add(log, segment->base_offset);
+
         int removed = files_remove_segment(log->dir, segment->base_offset);
         rc = rc < 0 ? rc : removed;
         segment_free(&detached[i]);
@@ -207,12 +226,15 @@ delete_old_segments(struct log *log, bool *more)
     pthread_mutex_lock(&log->mutex);
     size_t count = detach_old_segments(log, detached);
     *more |= is_below_start(log, 0);
-    /* A deleted file occupies the disk until busd and the clients have unmapped it. */
+
+    /* A deleted file occupies the disk until busd and the clients have unmapped it. If the space is
+     * needed, unmap it now, and make the writers wait for the clients to follow. */
     if (count > 0 && (log->prealloc.disk_full || log_space_is_short(log)) && log->generation) {
         generation_unmap_segments(log->generation);
         prealloc_expect_space(log);
     }
     pthread_mutex_unlock(&log->mutex);
+
     return remove_segments(log, detached, count);
 }
 
@@ -227,6 +249,8 @@ log_expiring_offset(struct log *log)
     if (rules->delete_enabled && log->count > 0 && log->start_offset < log->end_offset) {
         int64_t age_ms = rules->retention_ms < 0 ? -1 : rules->retention_ms / 2;
         offset = arrivals_offset(&log->arrivals, age_cutoff(&log->manager->options.clock, age_ms));
+
+        /* Go back from the end until the segments hold half of retention.bytes. */
         size_t first = rules->retention_bytes < 0 ? 0 : log->count - 1;
         for (int64_t bytes = log->end_position; first > 0 && bytes < rules->retention_bytes / 2;)
             bytes += known_bytes(log->segments[--first]);
@@ -241,12 +265,15 @@ log_permit_expiry(struct log *log, int64_t offset, int64_t finished_offset)
 {
     pthread_mutex_lock(&log->mutex);
     log->expiry = (struct expiry_permission){offset, finished_offset};
+    /* The queues have not finished even the oldest segment. Until the next roll, a writer that
+     * lacks space need not wait for them; see may_have_finished_jobs() in reclaim.c. */
     if (log_space_is_short(log) && log->count > 1 &&
         finished_offset < log->segments[1]->base_offset)
         log->unfinished_at_offset = segments_active(log)->base_offset;
     pthread_mutex_unlock(&log->mutex);
 }
 
+/* Returns true, and starts the next interval, if the periodic check of retention is due. */
 static bool
 retention_check_is_due(struct log *log)
 {
@@ -256,13 +283,16 @@ retention_check_is_due(struct log *log)
     int64_t interval_ms = manager->config.retention_check_ms;
     int64_t delay_ms = manager->config.retention_delay_ms;
     pthread_mutex_unlock(&manager->mutex);
+
     if (interval_ms > SHORTAGE_CHECK_MS && log_space_is_short(log))
         interval_ms = SHORTAGE_CHECK_MS;
+
     bool early = now_ms - manager->opened_ms < (delay_ms < interval_ms ? delay_ms : interval_ms);
     if (interval_ms <= 0 || early ||
         (log->maintenance.retention_checked_ms >= 0 &&
             now_ms - log->maintenance.retention_checked_ms < interval_ms))
         return false;
+
     log->maintenance.retention_checked_ms = now_ms;
     return true;
 }
@@ -294,6 +324,7 @@ current_policy(struct log *log, const struct cleanup_snapshot *snapshot, bool by
         .retention_bytes = rules->retention_bytes,
         .log_start_offset = snapshot->log.log_start_offset,
         .limit_offset = snapshot->log.limit_offset};
+
     pthread_mutex_lock(&log->mutex);
     if (log_is_replicated(log))
         policy.limit_offset = log->high_watermark;
@@ -317,29 +348,39 @@ enforce_retention(
     int rc = log_cleanup_snapshot(log, &snapshot);
     if (rc < 0)
         return rc;
+
     struct retention_policy policy = current_policy(log, &snapshot, by_age);
+    /* A topic with queues must not lose unfinished jobs for their age, so retention.ms applies only
+     * up to the permitted offset. Finished jobs may go at any age, as if they were below the
+     * start. */
     if (permission) {
         policy.limit_offset = min_i64(policy.limit_offset, permission->offset);
         policy.log_start_offset = max_i64(policy.log_start_offset, permission->finished_offset);
     } else if (snapshot.cleanup.has_queues) {
         policy.cutoff_ms = INT64_MIN;
     }
+
     size_t count = retention_count_deletable(
         &policy, snapshot.segments, snapshot.log.count, snapshot.log.total_bytes);
+    /* If every indexed segment can go, the next one may too, once it has been indexed. */
     *unfinished = count == snapshot.log.count && snapshot.unindexed;
+
     int64_t offset = deletable_active_end(log, &policy, count);
     if (offset >= 0)
         count++;
     else if (count > 0)
         offset = snapshot.segments[count - 1].next_offset;
     free(snapshot.segments);
+
     if (offset <= snapshot.log.log_start_offset)
         return 0;
+
     rc = producer_scan_before_delete(log, offset);
     if (rc != 0) {
         *unfinished = rc == PRODUCER_SCAN_MORE;
         return rc < 0 ? rc : 0;
     }
+
     rc = log_advance_start(log, offset);
     if (rc == 0)
         trace(by_age ? TRACE_INFO : TRACE_DEBUG,
@@ -369,15 +410,19 @@ enforce_memory_bound(struct log *log, bool *more)
     pthread_mutex_lock(&log->mutex);
     bool is_replicated = log_is_replicated(log);
     size_t count = segments_over_bound(log);
+
+    /* Keep the segments that a lease covers, or that the followers may still need. */
     int64_t limit =
         min_i64(log_leased_offset(log), is_replicated ? log->high_watermark : INT64_MAX);
     while (count > 0 && log->segments[count]->base_offset > limit)
         count--;
+
     int64_t offset = log->segments[count]->base_offset;
     bool advances = count > 0 && offset > log->start_offset;
     pthread_mutex_unlock(&log->mutex);
     if (!advances)
         return 0;
+
     if (is_replicated)
         return save_producers_and_advance(log, offset, more);
     if (producer_scan_before_recycle(log, offset))
@@ -400,7 +445,10 @@ follow_leader_start(struct log *log, bool *more)
     return advances ? save_producers_and_advance(log, offset, more) : 0;
 }
 
-/* The permission is not kept, because a group may be reset or added before a later check. */
+/*
+ * Applies log_permit_expiry() once. The permission is not kept for later checks, because a group
+ * may be reset or added in the meantime, and then needs the records again.
+ */
 static int
 apply_permitted_expiry(struct log *log)
 {
@@ -409,8 +457,10 @@ apply_permitted_expiry(struct log *log)
     pthread_mutex_unlock(&log->mutex);
     if (permission.offset <= 0)
         return 0;
+
     bool unfinished = false;
     int rc = enforce_retention(log, true, &permission, &unfinished);
+
     pthread_mutex_lock(&log->mutex);
     if (!unfinished)
         log->expiry = (struct expiry_permission){0};
@@ -422,6 +472,7 @@ int
 log_apply_retention(struct log *log, bool *more)
 {
     bool by_age = retention_check_is_due(log), unfinished = false;
+    /* Take the request for a size check. A recycling log has its own rule for the size, below. */
     pthread_mutex_lock(&log->mutex);
     bool is_recycling = log_is_recycling(log),
          by_size = log->maintenance.size_check_due && !is_recycling;
@@ -429,23 +480,32 @@ log_apply_retention(struct log *log, bool *more)
         log->maintenance.size_checked_offset = log->end_offset;
     log->maintenance.size_check_due = false;
     pthread_mutex_unlock(&log->mutex);
+
+    /* An unfinished check by age is due again in the next pass. Writers may be waiting for a check
+     * by size, so that one also requests the next pass at once. */
     int rc = by_age || by_size ? enforce_retention(log, by_age, NULL, &unfinished) : 0;
     if (unfinished && by_age)
         log->maintenance.retention_checked_ms = -1;
     *more = unfinished && by_size;
+
     int next = is_recycling ? enforce_memory_bound(log, more) : 0;
     rc = rc < 0 ? rc : next;
+
     pthread_mutex_lock(&log->mutex);
     log->maintenance.size_check_due |= *more;
+    /* The last closed segment cannot be deleted while its successor has a spare name; see
+     * is_below_start(). */
     const struct segment *active = segments_active(log);
     bool awaits_rename = active->spare_number >= 0 && active->base_offset <= log->start_offset;
     pthread_mutex_unlock(&log->mutex);
     next = awaits_rename ? prealloc_rename_spares(log) : 0;
     rc = rc < 0 ? rc : next;
+
     next = apply_permitted_expiry(log);
     rc = rc < 0 ? rc : next;
     next = follow_leader_start(log, more);
     rc = rc < 0 ? rc : next;
+
     next = delete_old_segments(log, more);
     return rc < 0 ? rc : next;
 }
@@ -462,6 +522,7 @@ is_due_by_age(
     struct log_checkpoint saved;
     if (log_read_checkpoint(manager, options, &saved) != 0)
         return true;
+
     const struct arrivals arrivals = log_saved_arrivals(manager, &saved);
     int64_t first_ms = arrivals_time_ms(&arrivals, base_offset);
     int64_t segment_ms = log_segment_ms(options, base_offset);
@@ -484,6 +545,7 @@ only_segment_is_due(const struct log_manager *manager, const struct log_options 
         free(path);
         return false;
     }
+
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     free(path);
     bool has_records = fd >= 0 && pread(fd, head, sizeof head, 0) == (ssize_t)sizeof head &&

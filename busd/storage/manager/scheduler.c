@@ -65,6 +65,7 @@ log_manager_serve_writers(struct log_manager *manager)
     if (clock_mono_ms() - last_ms < PREALLOC_INTERVAL_MS ||
         !atomic_exchange_explicit(&manager->prealloc_urgent, false, memory_order_relaxed))
         return;
+
     log_manager_for_each(manager, preallocate_if_needed, NULL);
     atomic_store_explicit(&manager->last_prealloc_ms, clock_mono_ms(), memory_order_relaxed);
 }
@@ -77,6 +78,7 @@ static void
 detect_lost_objects(struct log *log, bool shm_dir_changed)
 {
     pthread_mutex_lock(&log->mutex);
+    /* The files of a memory topic are in a subdirectory, whose changes the poll does not see. */
     if (!log->deleted && (shm_dir_changed || log->in_memory) && generation_is_lost(log))
         (void)log_mark_corrupt(log, "its files in " SHM_DIR_PARENT " were deleted");
     log_poll_files(log);
@@ -89,6 +91,7 @@ log_manager_maintain(struct log_manager *manager, bool all)
     size_t waiting = 0;
     bool shm_dir_changed = all && shm_dir_poll(&manager->shm);
     log_manager_serve_writers(manager);
+
     for (struct log *log = next_log(manager, NULL); log; log = next_log(manager, log)) {
         bool more = false;
         bool pending = atomic_load_explicit(&log->maintenance.pending, memory_order_relaxed);
@@ -99,6 +102,7 @@ log_manager_maintain(struct log_manager *manager, bool all)
         waiting += more;
         log_manager_serve_writers(manager);
     }
+
     compaction_schedule(manager);
     return waiting;
 }
@@ -108,16 +112,21 @@ log_manager_is_full(struct log_manager *manager, bool in_memory)
 {
     enum { FREE_BYTES_MIN = 2 << 20 };
     struct statvfs fs;
-    /* This also finds a quota. Relaxed: pairs with the store in set_disk_full(). */
+
+    /* A preallocation has just failed. That also reveals an exhausted quota, which statvfs() does
+     * not show. Relaxed: pairs with the store in set_disk_full(). */
     if (clock_mono_ms() <
         atomic_load_explicit(&manager->full_until_ms[in_memory], memory_order_relaxed))
         return true;
+
+    /* Producers cannot take the reserve, so the disk is full for them before the file system is. */
     if (!in_memory) {
         struct disk_report report = log_manager_disk_report(manager);
         if (!report.deletes_oldest &&
             report.space.available < min_i64(FREE_BYTES_MIN, report.space.reserve / 8))
             return true;
     }
+
     /* A tmpfs without a limit has no blocks. */
     if (statvfs(in_memory ? SHM_DIR_PARENT : manager->data_dir, &fs) < 0 || fs.f_blocks == 0)
         return false;

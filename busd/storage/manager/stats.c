@@ -21,6 +21,7 @@ log_take_stats(struct log *log, struct partition_stats *stats, struct log_append
     struct log_bounds bounds;
     struct log_usage usage;
     int rc = log_bounds(log, &bounds);
+
     pthread_mutex_lock(&log->mutex);
     total->records += log->appended_records;
     total->bytes += log->appended_bytes;
@@ -29,6 +30,7 @@ log_take_stats(struct log *log, struct partition_stats *stats, struct log_append
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0)
         return rc;
+
     log_usage(log, &usage);
     *stats = (struct partition_stats){.start_offset = bounds.start_offset,
         .stable_offset = has_transactions ? bounds.stable_offset : -1,
@@ -48,11 +50,13 @@ may_continue(const char *dir, const struct files_entry *entry, int64_t position,
         files_spare_name(name, entry->number);
     else
         files_name(name, entry->number, ".log");
+
     char *path = files_path(dir, name);
     int fd = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     free(path);
     if (fd < 0)
         return true;
+
     bool failed = pread(fd, head, sizeof head, position) < 0;
     close(fd);
     return failed || (bytes_get_i64(head) == offset && bytes_get_i32(head + BATCH_AT_LENGTH) > 0);
@@ -67,6 +71,9 @@ ends_at_checkpoint(const char *dir, const struct log_checkpoint *checkpoint, int
         return errno == ENOENT && checkpoint->durable_offset == 0;
     if (files_list_read(dir, &list) < 0)
         return false;
+
+    /* Direct writers may have appended after the checkpoint: in its segment, in a later one, or in
+     * a spare that they have activated. */
     bool has_end = checkpoint->durable_offset == 0, continues = false;
     for (size_t i = 0; i < list.count; i++) {
         const struct files_entry *entry = &list.entries[i];
@@ -82,6 +89,7 @@ ends_at_checkpoint(const char *dir, const struct log_checkpoint *checkpoint, int
             continues = true;
         }
     }
+
     files_list_fini(&list);
     return has_end && !continues;
 }
@@ -94,10 +102,14 @@ log_peek_stats(
     int rc = log_read_checkpoint(manager, options, &checkpoint);
     if (rc != 0)
         checkpoint = (struct log_checkpoint){0};
+
     *stats = (struct partition_stats){.start_offset = checkpoint.log_start_offset,
         .stable_offset = -1,
         .high_watermark = checkpoint.durable_offset,
         .end_offset = checkpoint.durable_offset};
+
+    /* With any flag, the checkpoint alone does not describe the log: it is a replica, has
+     * transactions, or is in the middle of a loss or a truncation. */
     char *dir = log_dir(manager, options);
     bool is_known = rc >= 0 && dir && checkpoint.flags == 0 &&
                     stats->start_offset <= stats->end_offset &&
@@ -113,8 +125,12 @@ log_peek_missing(struct log_manager *manager, const struct log_options *options)
     struct files_list list;
     if (log_read_checkpoint(manager, options, &saved) != 0)
         return false;
+
+    /* A log on disk that has records needs a file at or below its start offset. A loss segment
+     * shows by its size, which is that of one batch header. */
     bool has_loss = false, lacks_start = !(options->flags & SHM_FLAG_MEMORY) &&
                                          saved.durable_offset > saved.log_start_offset;
+
     char *dir = log_dir(manager, options);
     if (dir && files_list_read(dir, &list) == 0) {
         for (size_t i = 0; i < list.count && !list.entries[i].spare; i++) {
@@ -124,6 +140,7 @@ log_peek_missing(struct log_manager *manager, const struct log_options *options)
         files_list_fini(&list);
         has_loss |= quarantine_has_files(dir);
     }
+
     free(dir);
     return has_loss || lacks_start;
 }

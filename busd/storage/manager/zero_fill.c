@@ -35,12 +35,14 @@ count_flushes(struct log *log, int64_t now_ns, int64_t appended_bytes)
     fill->appended_bytes += appended_bytes;
     if (ms < FLUSH_SAMPLE_MS)
         return;
+
     /* Relaxed: the counter is used only as a statistic. */
     uint32_t flush_seq =
         atomic_load_explicit(&log->generation->mapping.control->flush_seq, memory_order_relaxed);
     int32_t count = (int32_t)(flush_seq - fill->flush_seq);
     fill->frequent_flushes = INT64_C(1000) * count >= ms * FLUSHES_PER_S &&
                              fill->appended_bytes <= count * (int64_t)FLUSH_BYTES_MAX;
+
     fill->appended_bytes = 0;
     fill->flush_seq = flush_seq;
     fill->flush_seq_ns = now_ns;
@@ -54,6 +56,7 @@ needs_fill(struct log *log, const struct shm_tail *tail)
     int64_t appended_bytes = fill->seq == tail->seq ? tail->position - fill->position : 0;
     if (fill->seq != tail->seq)
         fill->until = 0;
+
     count_flushes(log, clock_mono_ns(), appended_bytes);
     fill->seq = tail->seq;
     fill->position = tail->position;
@@ -73,15 +76,18 @@ plan_fill(struct log *log, struct zero_fill_range *range, char **path)
         return false;
     if (!needs_fill(log, &tail))
         return false;
+
     struct segment *active = segments_active(log);
     int64_t from = log->zero_fill.until > tail.position ? log->zero_fill.until : tail.position;
     int64_t until = tail.position + FLUSH_AHEAD_BYTES;
     if (until > active->allocated)
         until = active->allocated;
     until &= -(int64_t)FILL_ALIGN_BYTES;
+
     /* Refill only when half is used up, because each fill delays a flush. */
     if (log->zero_fill.until - tail.position >= FLUSH_AHEAD_BYTES / 2 || from >= until)
         return true;
+
     *range = (struct zero_fill_range){
         .seq = tail.seq, .from = (size_t)from, .until = (size_t)until, .fd = -1};
     *path = segment_path(log, active);
@@ -100,6 +106,7 @@ fill_chunk(struct log *log, const struct zero_fill_range *all, size_t at)
     size_t end = (at / FLUSH_CHUNK_BYTES + 1) * FLUSH_CHUNK_BYTES;
     range.from = at;
     range.until = end < all->until ? end : all->until;
+
     int rc = ZERO_FILL_SKIPPED;
     pthread_mutex_lock(&log->mutex);
     if (log->generation && log->zero_fill.seq == all->seq)
@@ -108,6 +115,7 @@ fill_chunk(struct log *log, const struct zero_fill_range *all, size_t at)
     if (rc == ZERO_FILL_DONE)
         log->zero_fill.until = (int64_t)range.until;
     pthread_mutex_unlock(&log->mutex);
+
     if (rc == ZERO_FILL_DONE)
         return (int)(range.until - at);
     return rc < 0 ? rc : 0;
@@ -136,10 +144,12 @@ log_zero_fill(struct log *log)
     pthread_mutex_unlock(&log->mutex);
     if (!path)
         return again;
+
     range.fd = open(path, O_RDWR | O_CLOEXEC);
     free(path);
     if (range.fd < 0)
         return again;
+
     fill_range(log, &range);
     close(range.fd);
     return again;
