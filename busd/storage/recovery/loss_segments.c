@@ -2,6 +2,9 @@
  * Finds the offsets that a segment file lacks, and writes loss segments; see loss_segments.h.
  *
  * No file that has a valid batch is changed. Its segment just ends where the next one begins.
+ * Missing offsets at the end of a file therefore take one new file, the loss segment. A hole in the
+ * middle takes two rounds: the batches after the hole are copied into a segment of their own, which
+ * leaves the hole at the end of the original. See docs/design/storage.md.
  */
 #include "storage/recovery/loss_segments.h"
 
@@ -55,11 +58,15 @@ file_ends_at(const struct batch_reader *reader, int64_t position)
     int64_t left = reader->end - position;
     if (left < BATCH_HEADER_BYTES)
         return true;
+
     if (pread_exact(reader->fd, bytes, sizeof bytes, position) < 0)
         return false;
-    /* A lookup corrects a marker whose length is wrong. */
+
+    /* A marker has a fixed size. If its length is wrong, it may seem to pass the end of the file,
+     * but a lookup will correct that, so do not go by the length. */
     if (bytes_get_i16(bytes + BATCH_AT_ATTRIBUTES) & BATCH_ATTR_CONTROL)
         return left < BATCH_MARKER_BYTES;
+
     return memcmp(bytes, zeros, sizeof zeros) == 0 ||
            batch_header_read(bytes, (size_t)left, &header) == BATCH_SHORT;
 }
@@ -77,19 +84,25 @@ find_loss(struct batch_reader *reader, bool may_have_hole, struct loss *loss)
         int rc = batch_reader_next(reader);
         if (rc == READER_BATCH)
             rc = batch_reader_crc_ok(reader);
+
         if (rc == 0 || rc == -BUS_ERR_CORRUPT_MESSAGE) {
             const struct offset_bounds range = {loss->offset, loss->end_offset};
             int64_t from;
             batch_reader_seek(reader, loss->position, loss->offset);
             rc = batch_reader_resync(reader, &range, &from);
+            /* No valid batch follows. If the remaining bytes are corrupt, and not absent, nothing
+             * is missing: readers report them as a corrupt range. */
             if (rc == READER_END && !may_have_hole && !file_ends_at(reader, loss->position))
                 loss->end_offset = loss->offset;
+            /* A valid batch follows. It ends the hole if there can be one. Otherwise the range was
+             * only corrupt, and the search goes on. */
             if (rc == READER_BATCH && may_have_hole) {
                 loss->end_offset = reader->batch.base_offset;
                 loss->end_position = reader->batch_position;
                 return 0;
             }
         }
+
         if (rc != READER_BATCH)
             return rc;
         loss->offset = batch_next_offset(&reader->batch);
@@ -132,17 +145,23 @@ insert_segment(struct log *log, int64_t offset, int64_t position, int64_t bytes)
         segment_free(&segment);
         return err_no_memory();
     }
+
     size_t at = segments_find(log, offset);
     if (log->segments[at]->base_offset < offset)
         reset_segment(log, log->segments[at++], offset, position);
+
+    /* If the new file has replaced one of the same name, it also takes that entry. */
     if (log->segments[at]->base_offset == offset)
         segment_free(&log->segments[at]);
     else
         memmove(log->segments + at + 1, log->segments + at, (log->count++ - at) * sizeof segment);
     log->segments[at] = segment;
+
     reset_segment(log, segment, log->segments[at + 1]->base_offset, bytes);
     segment_detect_loss(log, segment);
-    /* Readers must go on waiting until the whole range is recorded. */
+
+    /* Readers must go on waiting until the whole range is recorded. A loss segment may cover only a
+     * part of it, and after a split, the segment before still lacks its end. */
     segment_request_check(log, segment);
     if (at > 0 && !segment->is_loss)
         segment_request_check(log, log->segments[at - 1]);
@@ -174,6 +193,7 @@ split_segment(struct log *log, struct batch_reader *reader, const struct loss *l
         unlink(tmp_path);
     free(path);
     free(tmp_path);
+
     if (rc == 0)
         rc = file_sync_dir(log->dir);
     return rc < 0 ? rc
@@ -181,7 +201,10 @@ split_segment(struct log *log, struct batch_reader *reader, const struct loss *l
                         log, loss->end_offset, loss->position, reader->end - loss->end_position);
 }
 
-/* A batch spans at most INT32_MAX offsets. The check of the new segment finds any further ones. */
+/*
+ * Writes the loss segment for a range. A batch spans at most INT32_MAX offsets. If the range has
+ * more, the check of the new segment finds the remainder missing.
+ */
 static int
 write_loss_segment(struct log *log, const struct loss *loss)
 {
@@ -190,16 +213,19 @@ write_loss_segment(struct log *log, const struct loss *loss)
     if (count / INT32_MAX > LOSS_SEGMENTS_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "segment %020" PRId64 ".log has an implausible name", loss->end_offset);
+
     count = min_i64(count, INT32_MAX);
     int32_t epoch = log_epoch_of(log, loss->offset, &epoch_end);
     batch_write_placeholder(
         batch, PLACEHOLDER_LOST_BATCHES, loss->offset, (int32_t)count, epoch < 0 ? 0 : epoch);
+
     char *path = file_path(log, loss->offset, ".log");
     int rc = path ? file_replace(path, batch, sizeof batch, FILE_SYNC_ALL) : err_no_memory();
     free(path);
     if (rc < 0)
         return err_prefix(rc, "cannot record that offsets %" PRId64 " to %" PRId64 " are missing",
             loss->offset, loss->end_offset - 1);
+
     trace(TRACE_ERROR,
         "%s: data loss: offsets %" PRId64 " to %" PRId64
         " are missing, because a segment file was deleted or truncated; consumers skip them",
@@ -207,7 +233,11 @@ write_loss_segment(struct log *log, const struct loss *loss)
     return insert_segment(log, loss->offset, loss->position, sizeof batch);
 }
 
-/* Flushes and the control page still refer to a segment that the checkpoint has not passed. */
+/*
+ * Returns 0 if a segment's entry may be replaced, or an error. Flushes and the control page still
+ * refer to a segment that the checkpoint has not passed. A rebuild moves the checkpoint to the end
+ * of the log, so this requests one, unless a failed flush holds the checkpoint back.
+ */
 static int
 check_is_replaceable(struct log *log, const struct segment *segment)
 {
@@ -218,6 +248,9 @@ check_is_replaceable(struct log *log, const struct segment *segment)
     return log_mark_corrupt(log, "a segment file was truncated or deleted");
 }
 
+/*
+ * Searches a closed segment for missing offsets, and records them. A deleted file counts as empty.
+ */
 static int
 check_segment(struct log *log, struct segment *segment)
 {
@@ -226,9 +259,11 @@ check_segment(struct log *log, struct segment *segment)
     char *path = segment_path(log, segment);
     if (!path)
         return err_no_memory();
+
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     int rc = fd < 0 && errno != ENOENT ? err_sys(errno, "cannot open %s", path) : 0;
     free(path);
+
     int64_t size = fd < 0 ? 0 : lseek(fd, 0, SEEK_END);
     pthread_mutex_lock(&log->mutex);
     size = min_i64(size, segment->end >= 0 ? segment->end : SHM_SEGMENT_BYTES_MAX);
@@ -237,20 +272,25 @@ check_segment(struct log *log, struct segment *segment)
     reader.allow_gaps = log_has_gaps(log);
     bool may_have_hole = segment_may_have_hole(log, segment);
     pthread_mutex_unlock(&log->mutex);
+
     if (rc == 0)
         rc = find_loss(&reader, may_have_hole, &loss);
     bool has_loss = loss.offset < loss.end_offset;
+
     pthread_mutex_lock(&log->mutex);
     if (rc == 0 && has_loss) {
         rc = check_is_replaceable(log, segment);
     } else if (rc == 0) {
         segment->check = SEGMENT_CHECKED;
+        /* A file that has lost only bytes after its batches must not count as short again. */
         segment->end = min_i64(segment->end, size);
     }
     pthread_mutex_unlock(&log->mutex);
+
     if (rc == 0 && has_loss)
         rc = loss.end_position > 0 ? split_segment(log, &reader, &loss)
                                    : write_loss_segment(log, &loss);
+
     batch_reader_fini(&reader);
     if (fd >= 0)
         close(fd);
@@ -269,7 +309,8 @@ next_due_segment(const struct log *log)
 bool
 log_has_unrecorded_loss(const struct log *log)
 {
-    /* After a failure, one more run clears the report even if the segment is gone. */
+    /* Health reports a failure while `retry_ms` is set. One more run is needed to clear it, even if
+     * retention has deleted the segment since. */
     bool is_due = log->missing.retry_ms != 0 || log_lacks_first_segment(log) ||
                   (log->missing.is_check_due && log->count > 0 && next_due_segment(log));
     return !log_is_replicated(log) && is_due && clock_mono_ms() >= log->missing.retry_ms;
@@ -278,8 +319,10 @@ log_has_unrecorded_loss(const struct log *log)
 int
 log_record_losses(struct log *log)
 {
-    /* The end of a swap deletes every other segment file in its range. */
+    /* The end of a swap deletes every other segment file in its range. Finish a pending one first,
+     * or it could delete a new loss segment. */
     int rc = segment_swap_finish(log);
+
     pthread_mutex_lock(&log->mutex);
     while (rc == 0 && (next_due_segment(log) || log_lacks_first_segment(log))) {
         struct segment *segment = next_due_segment(log);
@@ -289,6 +332,8 @@ log_record_losses(struct log *log)
         rc = segment ? check_segment(log, segment) : write_loss_segment(log, &first);
         pthread_mutex_lock(&log->mutex);
     }
+
+    /* A request for a rebuild is no failure, and the next attempt follows it without a delay. */
     log->missing.is_check_due = rc < 0;
     log->missing.retry_ms = rc < 0 && !log->corrupt ? clock_mono_ms() + RETRY_MS : 0;
     pthread_mutex_unlock(&log->mutex);

@@ -1,9 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0
+ * Finds the markers that a follower (the *copy*) needs in place of a range that no replica has.
+ *
  * A log knows the offsets of its ABORT markers and of its recent COMMIT markers. Of other
  * transactions it knows only the status: one that is neither open nor in the index is committed.
  * Each of those that is open in the copy gets a COMMIT, unless the log shows that it needs none
  * in this range. The search reads no further than the next corruption, because the copy may get
  * either the originals of that range or replacements.
+ *
+ * A search has up to four stages. search_memory() is enough for a recent range. Otherwise
+ * list_candidates() lists the transactions that may have ended in the range, read_step() finds
+ * which of them need a marker, and assign_offsets() places the markers. A status is never guessed:
+ * the search ends as ambiguous instead. See docs/design/storage.md.
  */
 #include "storage/recovery/lost_markers.h"
 
@@ -105,8 +112,9 @@ read_batches(struct log *log, int64_t *offset, size_t max_bytes, struct buf *byt
 }
 
 /*
- * Returns 1 if the index would have a transaction of the copy, had that been aborted; 0; or an
- * error. Compaction removes an entry after its records, and a rebuild misses corrupt records.
+ * Returns 1 if the index would list a transaction of the copy, had that been aborted; 0 if it might
+ * not; or an error. Only with 1 does a missing entry prove a commit. Compaction removes an entry
+ * after its records, and a rebuild of the index misses corrupt records.
  */
 static int
 is_covered_by_index(struct log *log, const struct open_txn *txn)
@@ -115,13 +123,17 @@ is_covered_by_index(struct log *log, const struct open_txn *txn)
     struct batch_header first;
     int rc = read_batches(log, &(int64_t){txn->first_offset}, 1, &bytes);
     if (rc == 0) {
+        /* The log still has the first records, so compaction has not removed an entry. */
         rc = batch_header_read(bytes.data, bytes.length, &first) == BATCH_OK &&
              first.base_offset <= txn->first_offset && batch_has_txn_records(&first);
     } else if (rc == -BUS_ERR_CORRUPT_MESSAGE || rc == -BUS_ERR_OFFSET_OUT_OF_RANGE) {
+        /* The records cannot be read. The index is still complete if the log was never compacted,
+         * and has no unknown range from there on. */
         pthread_mutex_lock(&log->mutex);
         rc = !log_has_gaps(log) && log->txns->unknown.end_offset <= txn->first_offset;
         pthread_mutex_unlock(&log->mutex);
     }
+
     buf_fini(&bytes);
     return rc;
 }
@@ -133,10 +145,13 @@ find_status_in_copy(struct log *log, const struct open_txn *txn, int64_t offset)
     int status = find_status(log, txn->producer_id, offset - 1);
     if (status != STATUS_COMMITTED)
         return status;
-    /* The copy may have had no offset for an administrator's ABORT. */
+
+    /* The transaction may have been aborted earlier here, by an administrator, with no offset at
+     * which the copy could get that marker. So its first record must be committed too. */
     status = find_status(log, txn->producer_id, txn->first_offset);
     if (status != STATUS_COMMITTED)
         return status < 0 ? status : STATUS_UNKNOWN;
+
     int rc = is_covered_by_index(log, txn);
     return rc < 0 ? rc : rc ? STATUS_COMMITTED : STATUS_UNKNOWN;
 }
@@ -146,11 +161,15 @@ marker_find_resolution(struct log *log, const struct unresolved_txn *txn)
 {
     if (txn->first_offset < 0 || txn->first_offset >= txn->corrupt_offset)
         return TXN_EVENT_NONE;
+
+    /* This log can answer only if it extends past the follower's corrupt batch, and has no unknown
+     * range of its own within the transaction. */
     pthread_mutex_lock(&log->mutex);
     bool is_known = log->txns && txn->corrupt_offset < log->end_offset &&
                     (log->txns->unknown.end_offset <= txn->first_offset ||
                         log->txns->unknown.first_offset >= txn->corrupt_offset);
     pthread_mutex_unlock(&log->mutex);
+
     const struct open_txn open = {
         .producer_id = txn->producer_id, .first_offset = txn->first_offset};
     int status = is_known ? find_status_in_copy(log, &open, txn->corrupt_offset) : STATUS_UNKNOWN;
@@ -177,18 +196,23 @@ add_candidate(struct marker_search *s, struct lost_marker marker)
         s->lacks_memory = true;
 }
 
+/* Adds a candidate for a transaction whose marker is known to lie in the range. */
 static void
 add_ended(void *context, const struct aborted_txn *range, bool commits)
 {
     struct marker_search *s = context;
     if (range->last_offset < s->offset || range->last_offset >= s->end_offset)
         return;
-    /* Several resolutions can share an offset. */
+
+    /* Several resolutions can share an offset. assign_offsets() places all but the first. */
     int64_t offset = is_taken(s, range->last_offset) ? -1 : range->last_offset;
     add_candidate(s, (struct lost_marker){offset, range->producer_id, commits});
 }
 
-/* A large range can contain millions of whole transactions, which need no marker. */
+/*
+ * Adds an aborted transaction only if it has records before the range. A large range can contain
+ * millions of whole transactions, of which the copy gets no record, and so needs no marker.
+ */
 static void
 add_aborted(void *context, const struct aborted_txn *range)
 {
@@ -197,20 +221,29 @@ add_aborted(void *context, const struct aborted_txn *range)
         add_ended(s, range, false);
 }
 
-/* Returns MARKER_SEARCH_MORE, MARKER_SEARCH_AMBIGUOUS or an error. */
+/*
+ * Lists the ABORT markers that the index has in the range, and a COMMIT for each committed
+ * transaction that is open in the copy. Returns MARKER_SEARCH_MORE, MARKER_SEARCH_AMBIGUOUS or an
+ * error.
+ */
 static int
 list_candidates(struct marker_search *s, const struct txn_summary *copy)
 {
+    /* Only the follower knows which batches it got before they became corrupt here. Its report must
+     * be complete, and must be for the start of the range. */
     if (copy->end_offset != s->offset)
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
             "offset %" PRId64 " is corrupt, and the follower has yet to report its transactions",
             s->offset);
+
     if (copy->is_incomplete)
         return MARKER_SEARCH_AMBIGUOUS;
+
     pthread_mutex_lock(&s->log->mutex);
     int rc =
         txns_search_index(s->log, &(struct txn_search){s->offset, s->end_offset, add_aborted, s});
     pthread_mutex_unlock(&s->log->mutex);
+
     for (const struct open_txn *t = open_txns_first(&copy->open); t && rc >= 0;
          t = open_txns_next(t)) {
         rc = find_status_in_copy(s->log, t, s->offset);
@@ -219,6 +252,7 @@ list_candidates(struct marker_search *s, const struct txn_summary *copy)
         if (rc == STATUS_COMMITTED)
             add_candidate(s, (struct lost_marker){-1, t->producer_id, true});
     }
+
     s->read_offset = s->end_offset;
     return rc < 0 ? rc : MARKER_SEARCH_MORE;
 }
@@ -242,23 +276,33 @@ remove_candidates(struct marker_search *s, bool commits, enum need need)
     s->count = kept;
 }
 
-/* Returns 0 or MARKER_SEARCH_AMBIGUOUS. */
+/*
+ * Chooses the markers to send, and gives each an offset of its own in the range. Returns 0, or
+ * MARKER_SEARCH_AMBIGUOUS if they do not fit.
+ */
 static int
 assign_offsets(struct marker_search *s)
 {
     pthread_mutex_lock(&s->log->mutex);
     bool has_resolutions = s->log->txns->resolution_count > 0;
     pthread_mutex_unlock(&s->log->mutex);
+
+    /* A COMMIT is not needed if the producer's next transaction commits too. An ABORT stays even if
+     * it is not needed, because a later repair must still match the index. */
     remove_candidates(s, true, NEED_NO);
     int64_t size = s->end_offset - s->offset;
     int64_t certain_count = (int64_t)s->count - count_candidates(s, true, NEED_UNKNOWN);
-    /* If those markers fill the range, it had no other. Only resolutions can exceed it. */
+
+    /* If the certain markers fill the range, it had no other, so the doubtful commits lie
+     * elsewhere. That does not follow for resolutions, which had no offset in the original. Only
+     * they can exceed the range, and then the unneeded aborts make room. */
     if (certain_count == size && !has_resolutions)
         remove_candidates(s, true, NEED_UNKNOWN);
     else if (certain_count > size)
         remove_candidates(s, false, NEED_NO);
     if ((int64_t)s->count > size)
         return MARKER_SEARCH_AMBIGUOUS;
+
     int64_t offset = s->offset;
     for (size_t i = 0; i < s->count; i++) {
         while (is_taken(s, offset))
@@ -282,12 +326,15 @@ apply_batch(struct marker_search *s, const uint8_t *batch, const struct batch_he
         int next;
         if (c->marker.producer_id != header->producer_id || c->need != NEED_UNKNOWN)
             continue;
+
         if (batch_read_marker(batch, header, &marker) == 1)
             next = marker.commits ? STATUS_COMMITTED : STATUS_ABORTED;
         else if (!batch_has_txn_records(header))
             return 0;
         else if ((next = find_status(s->log, header->producer_id, header->base_offset)) < 0)
             return next;
+
+        /* Without a marker, the earlier records would take the status of this batch. */
         int status = c->marker.commits ? STATUS_COMMITTED : STATUS_ABORTED;
         c->need = next == status ? NEED_NO : NEED_YES;
     }
@@ -302,6 +349,7 @@ read_step(struct marker_search *s)
     struct batch_header header;
     int64_t offset = s->read_offset;
     int rc = read_batches(s->log, &s->read_offset, STEP_BYTES, &bytes);
+
     for (size_t at = 0; rc == 0 && at < bytes.length; at += batch_bytes(&header)) {
         if (batch_header_read(bytes.data + at, bytes.length - at, &header) != BATCH_OK) {
             rc = -BUS_ERR_CORRUPT_MESSAGE;
@@ -312,6 +360,8 @@ read_step(struct marker_search *s)
     buf_fini(&bytes);
     if (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
+
+    /* Stop at the next corruption, when every need is known, or at the end of the log. */
     bool is_decided = count_candidates(s, true, NEED_UNKNOWN) == 0 &&
                       count_candidates(s, false, NEED_UNKNOWN) == 0;
     return rc < 0 || is_decided || s->read_offset <= offset ? assign_offsets(s)
@@ -320,31 +370,44 @@ read_step(struct marker_search *s)
 
 /* ---- the search ------------------------------------------------------------------------------ */
 
-/* Returns MARKER_SEARCH_MORE if the log must be read. Requires log->mutex. */
+/*
+ * Completes the search if the log remembers all markers of the range. Returns 0 then,
+ * MARKER_SEARCH_MORE if the log must be read, or an error. Requires log->mutex.
+ */
 static int
 search_memory(struct marker_search *s)
 {
     const struct log_txns *txns = s->log->txns;
     if (!txns)
         return 0;
+
+    /* If a part of the unknown range has been repaired, the index is outdated, and is rebuilt
+     * first. */
     txns_end_repair(s->log);
     bool is_recent = s->offset >= max_i64(txns->recent.min_offset, txns->unknown.end_offset) &&
                      txns->resolution_count == 0;
-    /* In the log, whether a marker is needed also depends on the status of later transactions.
-     * Recent markers must not wait for older corruption, whose repair may need this follower. */
+
+    /* A search of the log depends on the status of other transactions, so it must wait while one is
+     * unresolved. Recent markers must not wait for that: the repair of the older corruption may
+     * need this follower to stay in sync. */
     if (txns->needs_rebuild || (txns_has_unresolved(s->log) && !is_recent))
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
             "offset %" PRId64 " is corrupt, and may be the marker of a transaction whose status is "
             "unknown: check the health of this broker",
             s->offset);
+
     if (!is_recent)
         return MARKER_SEARCH_MORE;
+
     s->count = 0;
     recent_txns_each_ended(&txns->recent, add_ended, s);
     return 0;
 }
 
-/* An administrator needs these results if the follower takes over before it has asked for them. */
+/*
+ * Logs the status of each transaction that is open in the copy. An administrator needs those if the
+ * follower becomes the leader before it has queried them.
+ */
 static void
 trace_statuses(const struct marker_search *s, const struct txn_summary *copy)
 {
@@ -374,9 +437,11 @@ marker_search_run(struct marker_search **search, struct log *log, const struct t
             return err_no_memory();
         *s = (struct marker_search){.log = log, .offset = offset, .end_offset = end_offset};
     }
+
     pthread_mutex_lock(&log->mutex);
     int rc = search_memory(s);
     pthread_mutex_unlock(&log->mutex);
+
     if (rc == MARKER_SEARCH_MORE)
         rc = s->read_offset == 0 ? list_candidates(s, copy) : read_step(s);
     if (rc == MARKER_SEARCH_AMBIGUOUS)

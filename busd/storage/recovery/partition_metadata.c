@@ -66,12 +66,14 @@ read_topic_id(const struct log *log, uint8_t topic_id[STORAGE_ID_BYTES])
     char *path = files_path(log->dir, file_name);
     if (!path)
         return err_no_memory();
+
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     int rc = fd < 0 && errno != ENOENT ? err_sys(errno, "cannot open %s", path) : 0;
     if (fd >= 0 && read(fd, text, sizeof text - 1) > 0 &&
         sscanf(text, "version: %d topic_id: %22s", &version, id) == 2 &&
         strlen(id) == ID_TEXT_BYTES)
         rc = decode_id(id, topic_id);
+
     if (fd >= 0)
         close(fd);
     free(path);
@@ -88,10 +90,12 @@ write_topic_id(const struct log *log)
     char *path = files_path(log->dir, file_name);
     if (!path)
         return err_no_memory();
+
     int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     int rc = 0;
     if (fd < 0 || write(fd, text, (size_t)n) != n)
         rc = err_sys(errno, "cannot write %s", path);
+
     if (fd >= 0)
         close(fd);
     free(path);
@@ -117,9 +121,11 @@ move_to_stray(const struct log *log, const uint8_t topic_id[STORAGE_ID_BYTES])
     char *to;
     if (log->in_memory)
         return files_remove_dir(log->dir);
+
     hex_format(hex, topic_id, STORAGE_ID_BYTES);
     if (asprintf(&to, "%s/%s-%" PRId32, manager->stray_dir, hex, log->options.partition) < 0)
         return err_no_memory();
+
     int rc = files_make_dir(manager->stray_dir);
     if (rc == 0 && rename(log->dir, to) < 0)
         rc = err_sys(errno, "cannot rename %s to %s", log->dir, to);
@@ -128,6 +134,7 @@ move_to_stray(const struct log *log, const uint8_t topic_id[STORAGE_ID_BYTES])
             "%s belongs to a deleted or lost topic with the same name; moved it to %s, which you "
             "can delete if the data is not needed",
             log->dir, to);
+
     free(to);
     return rc < 0 ? rc : file_sync_dir(manager->topics_dir);
 }
@@ -142,6 +149,7 @@ partition_metadata_ensure(struct log *log)
     } else if (rc == 1) {
         return 0;
     }
+
     if (rc == 0)
         rc = files_create_dir(log->dir);
     if (rc == 0)

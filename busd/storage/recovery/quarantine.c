@@ -58,6 +58,7 @@ quarantine_path(const char *dir, int64_t base_offset, char **path)
         free(*path);
         *path = NULL;
     }
+
     return err_set(BUS_ERR_LIMIT_REACHED,
         "too many quarantined files in %s; move the files that end in %s elsewhere", dir, suffix);
 }
@@ -90,6 +91,7 @@ quarantine_segment(const struct log *log, int64_t base_offset)
     files_name(name, base_offset, ".log");
     char *to = NULL, *from = files_path(dir, name);
     int rc = from ? 0 : err_no_memory();
+
     if (rc == 0 && !is_empty(from)) {
         rc = quarantine_path(dir, base_offset, &to);
         if (rc == 0 && rename(from, to) < 0)
@@ -97,6 +99,7 @@ quarantine_segment(const struct log *log, int64_t base_offset)
         if (rc == 0)
             rc = quarantine_set_time(log, to);
     }
+
     free(from);
     free(to);
     return rc < 0 ? rc : files_remove_segment(dir, base_offset);
@@ -125,6 +128,7 @@ collect_file(void *context, int dir_fd, const char *name)
         strcmp(name + length - end, suffix) != 0 ||
         fstatat(dir_fd, name, &status, AT_SYMLINK_NOFOLLOW) < 0 || !S_ISREG(status.st_mode))
         return 0;
+
     if (!ARRAY_RESERVE(files->items, files->capacity, files->count + 1))
         return err_no_memory();
     struct quarantined_file *file = &files->items[files->count++];
@@ -155,6 +159,7 @@ struct age_cutoffs {
     int64_t max_ms, min_ms; /* for DAYS_MAX and DAYS_MIN */
 };
 
+/* Returns true if a file must go, given the number and the total size of the newer files. */
 static bool
 should_delete(const struct quarantined_file *file, size_t newer, int64_t newer_bytes,
     const struct age_cutoffs *cutoffs)
@@ -170,9 +175,11 @@ quarantine_prune(const char *dir, const struct age_clock *clock, int64_t *recent
     struct quarantined_files files = {0};
     const struct age_cutoffs cutoffs = {
         age_cutoff(clock, DAYS_MAX * DAY_MS), age_cutoff(clock, DAYS_MIN * DAY_MS)};
+
     int rc = files_for_each(dir, collect_file, &files);
     if (files.count > 1)
         qsort(files.items, files.count, sizeof *files.items, newest_first);
+
     int64_t bytes = 0;
     *recent_ms = 0;
     for (size_t i = 0; rc == 0 && i < files.count; i++) {
@@ -183,10 +190,12 @@ quarantine_prune(const char *dir, const struct age_clock *clock, int64_t *recent
                 trace(TRACE_NOTICE, "deleted quarantined file %s/%s (age or size limit reached)",
                     dir, file->name);
         }
+
         bytes += file->bytes;
         if (i == 0 && file->time_ms >= cutoffs.min_ms)
             *recent_ms = file->time_ms;
     }
+
     free(files.items);
     return rc;
 }

@@ -1,6 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Recovers a log when it is opened: resumes the existing shm generation if its control page is
  * consistent with the files, and otherwise verifies the tail and starts a new one.
+ *
+ * Direct clients go on while busd is down, and their control page shows exactly where the log ends.
+ * To *adopt* the page is to build the segment table from it, without a scan. What happens depends
+ * on the page that log_recover() finds:
+ *
+ *     OPEN          adopted; its clients continue, unless the role or the epoch rules that out
+ *     FENCED        adopted and replaced, since the last busd died while replacing it
+ *     OFFLINE       the tail is verified and written again, since a flush has failed
+ *     inconsistent  fenced, and the tail is verified (verify_tail.c)
+ *     none          its writers are stopped through writers.lock, and the tail is verified
+ *
+ * log_rebuild() verifies the tail of a log that is already open. Invariant: all writers are stopped
+ * before a scan, or they could publish past the end that it finds. See docs/design/storage.md and
+ * docs/design/shared-memory.md.
  */
 #include "base/check.h"
 #include "base/err.h"
@@ -66,8 +80,8 @@ quarantine_segments_after(struct log *log, int64_t base_offset)
 }
 
 /*
- * The previous segment must be sealed at the base offset of the active one. Its slot cannot have
- * been reused yet.
+ * Checks the base offset of the active segment against the previous slot, which must be sealed at
+ * that offset. That slot cannot have been reused yet.
  */
 static int
 check_roll(const struct shm_control *control, const struct shm_tail *tail)
@@ -90,30 +104,39 @@ keep_end_offset(struct log *log, int64_t base_offset, int64_t end_offset)
 {
     if (log_is_replicated(log))
         return;
+
     log->missing.truncated_offset = base_offset;
     log->lost_end_offset = end_offset;
     log->access.active_exposed = true;
 }
 
-/* The active segment may still have its spare name. */
+/*
+ * Adds the active segment to the table if no file has its base offset as a name. Writers may have
+ * rolled while busd was down, and the file then still has its spare name.
+ */
 static int
 add_activated_spare(struct log *log, const struct files_list *list, const struct shm_tail *tail)
 {
     const struct files_entry *entry = find_file(list, true, tail->seq);
-    /* The previous slot or the checkpoint shows that the base offset is not just corrupt. */
+
+    /* Either the file was deleted, or the page is corrupt. Trust the page's offsets only if the
+     * previous slot or the checkpoint confirms its base offset. */
     if (!entry && (tail->seq > 0 || tail->base_offset == log->checkpoint.segment_base))
         keep_end_offset(log, tail->base_offset, tail->end_offset);
     if (!entry)
         return inconsistent_error("the active segment is missing");
+
     struct segment *segment = segment_new(tail->base_offset, entry->number);
     if (!segment)
         return err_no_memory();
     segment->allocated = segment_usable_bytes(entry);
+
     int rc = segment_rename(log, segment);
     if (rc < 0) {
         segment_free(&segment);
         return rc;
     }
+
     if (log->count > 0)
         segments_active(log)->next_offset = tail->base_offset;
     return segments_push(log, segment);
@@ -124,17 +147,21 @@ adopt_active(struct log *log, const struct shm_control *control, const struct sh
 {
     struct segment *active = segments_active(log);
     MUST(active && active->base_offset == tail->base_offset);
+
+    /* busd never shortens a file, so another program has truncated this one. */
     if (tail->limit > active->allocated) {
         keep_end_offset(log, tail->base_offset, tail->end_offset);
         return inconsistent_error("the active segment is smaller than its write limit");
     }
     if (tail->end_offset < log->checkpoint.durable_offset)
         return inconsistent_error("the log ends before its checkpoint");
+
     /* Relaxed: only a hint, validated below. Clients have mapped at least this much of the segment.
      */
     uint32_t bytes = atomic_load_explicit(&control->segment_bytes, memory_order_relaxed);
     if (bytes == 0 || bytes > SHM_SEGMENT_BYTES_MAX)
         return inconsistent_error("segment.bytes is out of range");
+
     active->seq = tail->seq;
     active->next_offset = active->end = -1;
     active->allocated = tail->limit;
@@ -150,12 +177,18 @@ adopt_closed(struct log *log, const struct shm_control *control, const struct sh
 {
     MUST(log->count > 0);
     int64_t seq = tail->seq;
-    /* A follower has gaps in segments that it has not compacted itself, and has yet to flush. */
+
+    /* The slot of a segment that compaction has rewritten has an outdated size, and must not be
+     * used. But a follower also raises the rewritten offset for the gaps that it copies, in
+     * segments that it has yet to flush, and which need their slots. The cleaner takes only durable
+     * segments, so the durable offset tells the two apart. */
     int64_t rewritten = log->cleaner.rewritten_offset;
     /* Relaxed: an older value is still above all that the cleaner has rewritten. */
     int64_t durable = atomic_load_explicit(&control->durable_offset, memory_order_relaxed);
     if (!log->in_memory && durable < rewritten)
         rewritten = durable;
+
+    /* Go back until a slot has been reused, or does not match its file. */
     for (size_t i = log->count - 1; i > 0 && seq > 0; i--) {
         struct segment *segment = log->segments[i - 1];
         struct shm_tail closed;
@@ -176,9 +209,11 @@ adopt_spare(struct log *log, const struct files_list *list, const struct shm_con
     struct shm_tail slot;
     if (!tail->has_spare || !shm_slot_read(control, tail->seq + 1, &slot))
         return 0;
+
     const struct files_entry *entry = find_file(list, true, tail->seq + 1);
     if (!entry || entry->bytes < slot.limit)
         return inconsistent_error("the spare segment is missing");
+
     struct segment *spare = segment_new(-1, entry->number);
     if (!spare)
         return err_no_memory();
@@ -196,25 +231,30 @@ adopt_files(struct log *log, struct generation *generation, const struct files_l
 {
     const struct shm_control *control = generation->mapping.control;
     struct shm_tail tail;
-    /* Load this before the tail, which may advance concurrently. */
+
+    /* Load the durable offset before the tail. Writers are still running, so a later value could be
+     * past the tail, which would look like corruption. */
     int64_t durable = shm_durable_offset(&generation->mapping);
     int rc = shm_partition_tail(&generation->mapping, &tail);
     if (rc == 0 && (durable < 0 || durable > tail.end_offset))
         rc = inconsistent_error("the durable offset is out of range");
     if (rc == 0)
         rc = check_roll(control, &tail);
+
     if (rc == 0)
         rc = log_load_segments(log, list);
     if (rc == 0)
         rc = quarantine_segments_after(log, tail.base_offset);
     if (rc < 0)
         return rc;
+
     if (log->count == 0 || segments_active(log)->base_offset != tail.base_offset)
         rc = add_activated_spare(log, list, &tail);
     if (rc == 0)
         rc = adopt_active(log, control, &tail);
     if (rc < 0)
         return rc;
+
     adopt_closed(log, control, &tail);
     return adopt_spare(log, list, control, &tail);
 }
@@ -234,12 +274,14 @@ log_adopt(struct log *log, struct generation *generation)
         rc = files_list_read(log->dir, &list);
     if (rc < 0)
         return rc;
+
     rc = adopt_files(log, generation, &list);
     files_list_fini(&list);
     if (rc < 0) {
         segments_clear(log);
         return rc;
     }
+
     log->generation = generation;
     log->generation_number = generation->number;
     prealloc_resume(log);
@@ -254,6 +296,7 @@ log_writers_alive(struct log *log, bool *alive)
     int fd = open(log->writers_lock_path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (fd < 0)
         return err_sys(errno, "cannot open %s", log->writers_lock_path);
+
     int rc = 0;
     *alive = false;
     if (flock(fd, LOCK_EX | LOCK_NB) < 0) {
@@ -265,13 +308,17 @@ log_writers_alive(struct log *log, bool *alive)
     return rc;
 }
 
-/* Segments are deleted only after the start offset has passed them. */
+/*
+ * Records the loss of a replica's oldest segments. busd deletes a segment only after the saved
+ * start offset has passed it, so a first file that starts later is evidence of a loss.
+ */
 static int
 check_first_segment(struct log *log)
 {
     int64_t base_offset = log->count > 0 ? log->segments[0]->base_offset : 0;
     if (!log_is_replicated(log) || base_offset <= log->start_offset)
         return 0;
+
     trace(TRACE_ERROR, "%s: offsets %" PRId64 " to %" PRId64 " are missing from the segment files",
         log->name, log->start_offset, base_offset - 1);
     log->start_offset = base_offset;
@@ -291,12 +338,17 @@ verify_and_roll(struct log *log, bool alive, bool rewrite)
         rc = check_first_segment(log);
     if (rc < 0)
         return rc;
-    /* A direct writer sends a batch whose append is in doubt again, via the broker. */
+
+    /* A direct writer whose append was in doubt at the fence sends that batch again, via the
+     * broker. If retries were expected before, the file that says so may have been deleted. */
     if (alive || log->expects_retries)
         producer_scan_expect_retries(log);
-    /* The grants may have been deleted with the control page. */
+
+    /* The grants may have been deleted with the control page. A client that still has the active
+     * segment open could then never be revoked, so the log must continue in a new file. */
     if (!log->generation)
         log->access.active_exposed |= log_active_segment_in_use(log);
+
     /* Verification flushed everything, but that proves nothing after a failed flush. */
     int64_t durable_offset =
         log->flush_failed ? log_get_checkpoint(log).durable_offset : end.offset;
@@ -335,6 +387,8 @@ adopt_role(struct log *log, bool *must_end)
     int32_t epoch = atomic_load_explicit(&control->leader_epoch, memory_order_relaxed);
     int64_t high_watermark = atomic_load_explicit(&control->high_watermark, memory_order_relaxed);
     int64_t replicated = atomic_load_explicit(&control->replicated_offset, memory_order_relaxed);
+
+    /* Whether a log is replicated is fixed for a control page. */
     bool was_replicated = flags & SHM_FLAG_REPLICATED;
     *must_end = was_replicated != log_is_replicated(log);
     if (!log_is_replicated(log))
@@ -343,21 +397,28 @@ adopt_role(struct log *log, bool *must_end)
         log->high_watermark = INT64_MAX; /* all records were visible; the roll clamps it */
         return 0;
     }
+
+    /* The page is more recent than the checkpoint. */
     if (high_watermark > log->high_watermark)
         log->high_watermark = high_watermark;
     if (replicated > log->replicated_offset)
         log->replicated_offset = replicated;
+
     int rc = check_first_segment(log);
     log_clamp_watermarks(log);
     if (rc == 0)
         rc = log_writers_alive(log, &log->access.has_direct_writer);
+
     bool continues =
         epoch == log->options.leader_epoch && !((flags ^ log->options.flags) & SHM_FLAG_FOLLOWER);
     if (continues)
         log->options.flags |= flags & SHM_FLAG_BELOW_MIN_ISR;
+
+    /* A follower's page has no writers, and can serve any role, unless an append was interrupted. A
+     * leader's direct writers must not go on in another role or epoch. */
     if (flags & SHM_FLAG_FOLLOWER) {
-        log->access.has_direct_writer =
-            false; /* the lock is held by writers of earlier generations */
+        /* Any holder of writers.lock belongs to an earlier generation. */
+        log->access.has_direct_writer = false;
         *must_end = has_unpublished_batches(log);
     } else {
         *must_end = log->access.has_direct_writer && !continues;
@@ -365,20 +426,27 @@ adopt_role(struct log *log, bool *must_end)
     return rc;
 }
 
-/* Watches the segment first, so that an error is either rewritten here or reported later. */
+/*
+ * Starts the watch before it checks for an unfinished flush. A flush that fails in between is then
+ * either covered by the rewrite, or reported to the watch.
+ */
 static void
 adopt_unflushed_segment(struct log *log, struct segment *segment, bool writers_alive)
 {
     const struct shm_partition *mapping = &log->generation->mapping;
     if (segment->next_offset >= 0 && segment->next_offset <= shm_durable_offset(mapping))
         return;
+
     if (writers_alive)
         segment_watch_writeback(log, segment);
     if (shm_has_unfinished_flush(mapping))
         segment_rewrite_published(log, segment);
 }
 
-/* No file description of this busd reports a writeback error that a flush has already consumed. */
+/*
+ * Guards the unflushed segments against a flush that has failed unnoticed. The descriptors of this
+ * busd are new, and do not report a writeback error that an earlier flush has consumed.
+ */
 static int
 adopt_unflushed_segments(struct log *log)
 {
@@ -401,7 +469,8 @@ resume_generation(struct log *log, uint32_t state)
         rc = adopt_unflushed_segments(log);
     if (rc < 0 || (state == SHM_STATE_OPEN && !must_end))
         return rc;
-    /* With FENCED, busd died while replacing this shm generation. */
+
+    /* Replace the generation. If it is FENCED already, the last busd died while doing that. */
     int64_t durable_offset = log->checkpoint.durable_offset;
     if (state == SHM_STATE_OPEN)
         rc = log_end_generation(log, &durable_offset);
@@ -414,14 +483,18 @@ recover_with_control_page(struct log *log, struct generation *found)
 {
     /* Acquire: pairs with shm_fence(). */
     uint32_t state = atomic_load_explicit(&found->mapping.control->state, memory_order_acquire);
+
     /* busd may have died before sealing the slots, so a writer could still publish. */
     if (state == SHM_STATE_FENCED)
         shm_fence(&found->mapping, SHM_STATE_FENCED);
+
     int rc = state == SHM_STATE_OPEN || state == SHM_STATE_FENCED
                  ? log_adopt(log, found)
                  : err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is in state %" PRIu32, state);
     if (rc == 0)
         return resume_generation(log, state);
+
+    /* Any other error, such as a lack of memory, is no reason to give up the page. */
     if (rc != -BUS_ERR_CORRUPT_MESSAGE) {
         generation_unref(&found);
         return rc;
@@ -429,6 +502,7 @@ recover_with_control_page(struct log *log, struct generation *found)
     trace(state == SHM_STATE_OFFLINE ? TRACE_NOTICE : TRACE_WARNING,
         "%s: cannot resume shm generation %" PRIu32 ", recovering from the segment files: %s",
         log->name, found->number, err_text());
+
     /* Data that failed to flush is rewritten. The page stays OFFLINE until then, so that the next
      * start repeats this if busd is killed. */
     bool failed = state == SHM_STATE_OFFLINE, alive;
@@ -438,6 +512,7 @@ recover_with_control_page(struct log *log, struct generation *found)
         rc = verify_and_roll(log, alive, failed);
     if (rc == 0)
         shm_fence(&found->mapping, SHM_STATE_FENCED);
+
     generation_unref(&found);
     return rc;
 }
@@ -455,6 +530,7 @@ end_lost_generation(struct log *log, uint32_t number)
                  : err_sys(errno, "cannot write %s", log->writers_lock_path);
     if (fd >= 0)
         close(fd);
+
     /* Seq_cst: pairs with has_ended() in shm/append.c, and orders the write before the scan. */
     atomic_thread_fence(memory_order_seq_cst);
     (void)bias_barrier(); /* an exclusive producer has no fence of its own */
@@ -513,13 +589,17 @@ log_recover(struct log *log)
         rc = check_txn_version(log);
     if (rc < 0)
         return rc;
+
     uint32_t newest = log->generation_number > 0 ? log->generation_number : 1;
     rc = saved_page_restore(log, newest);
     if (rc < 0)
         return rc;
-    /* The control page was fenced before the truncation began, and shows the old end. */
+
+    /* A truncation was interrupted. Any control page was fenced before that began, and still shows
+     * the old end. */
     if (log->checkpoint.flags & CHECKPOINT_TRUNCATING)
         return recover_without_control_page(log);
+
     bool corrupt = false;
     for (uint32_t number = newest; number + 1 >= newest && number > 0; number--) {
         struct generation *found;
@@ -527,17 +607,20 @@ log_recover(struct log *log)
         if (rc == GENERATION_NONE)
             continue;
         log->generation_number = newest;
+
         if (rc == 0 && number < newest)
             rc = check_was_ended(&found);
         if (rc == 0)
             return recover_with_control_page(log, found);
         if (rc != -BUS_ERR_CORRUPT_MESSAGE)
             return rc;
+
         trace(TRACE_WARNING, "%s: cannot resume shm generation %" PRIu32 ": %s", log->name, number,
             err_text());
         generation_fence(log, number, SHM_STATE_FENCED);
         corrupt = true;
     }
+
     /* A new partition starts with number 1. If any file or page exists, that number has been used.
      */
     log->generation_number = newest;
@@ -551,6 +634,7 @@ log_recover(struct log *log)
             log->generation_number = 0;
         files_list_fini(&list);
     }
+
     return recover_without_control_page(log);
 }
 
@@ -559,12 +643,16 @@ static int
 restore_dir(struct log *log, int64_t published_end)
 {
     struct files_list list;
+    /* A replica needs nothing more, since it fetches its records again. */
     int rc = partition_metadata_ensure(log);
     if (rc < 0 || log_is_replicated(log))
         return rc;
+
     rc = files_list_read(log->dir, &list);
     if (rc < 0)
         return rc;
+
+    /* If a file that writers were using is missing or short, the scan cannot find the real end. */
     const struct segment *active = segments_active(log);
     bool all_deleted = list.count == 0 || list.entries[0].spare;
     if (all_deleted || (active && segment_file_is_short(log, active)) ||
@@ -573,6 +661,7 @@ restore_dir(struct log *log, int64_t published_end)
             log->end_offset = published_end;
         keep_end_offset(log, active ? active->base_offset : log->end_offset, log->end_offset);
     }
+
     if (all_deleted && log->in_memory && log->start_offset < log->end_offset) {
         trace(TRACE_ERROR,
             "%s: data loss: offsets %" PRId64 " to %" PRId64 " were deleted from " SHM_DIR_PARENT,
@@ -580,19 +669,22 @@ restore_dir(struct log *log, int64_t published_end)
         log_report_data_loss(log, DATA_LOSS_SHARED_MEMORY);
         log->start_offset = log->end_offset;
     }
+
     files_list_fini(&list);
     return 0;
 }
 
 /*
- * Names the segments that writers have activated. The scan accepts a spare only after an intact
- * segment, and an unreplicated log has the only copy of its records. `tail` may be NULL.
+ * Gives the spares that writers have activated their final names. The scan could otherwise drop one
+ * whose predecessor is not intact, and an unreplicated log has the only copy of its records. `tail`
+ * may be NULL.
  */
 static void
 name_activated_spares(struct log *log, const struct shm_tail *tail)
 {
     if (tail && log->spare && log->spare->seq == tail->seq)
         (void)log_apply_roll(log, tail);
+
     for (size_t i = 1; i < log->count; i++) {
         struct segment *segment = log->segments[i];
         if (segment->spare_number >= 0 && segment_rename(log, segment) < 0)
@@ -608,14 +700,19 @@ log_rebuild(struct log *log)
         generation_fence_current(log);
     else
         generation_fence(log, log->generation_number, SHM_STATE_FENCED);
-    /* The end is final after the fence, and cannot be read from an invalidated page. */
+
+    /* Read the end between the fence, which makes it final, and the invalidation, which erases
+     * it. */
     struct shm_tail tail;
     bool has_tail = log->generation && shm_partition_tail(&log->generation->mapping, &tail) == 0;
     if (!log_is_replicated(log))
         name_activated_spares(log, has_tail ? &tail : NULL);
+
+    /* A client that overwrites the page could undo the fence, but not this. */
     generation_invalidate(log, log->generation_number);
+
     int rc = shm_dir_ensure(&log->manager->shm);
-    /* The grants may have been deleted too. */
+    /* If the grants were deleted too, it is unknown which clients have the active segment. */
     log->access.active_exposed |= generation_is_lost(log);
     if (rc == 0)
         rc = restore_dir(log, has_tail ? tail.end_offset : 0);
@@ -623,8 +720,11 @@ log_rebuild(struct log *log)
         rc = log_writers_alive(log, &alive);
     if (rc < 0)
         return rc;
+
     log->rebuilds++;
     metrics_add(METRIC_SHM_REBUILDS, 1);
+
+    /* The scan may shorten a replica, so its leader epochs are loaded again afterwards. */
     if (log_is_replicated(log))
         log->epochs.dirty = true; /* holds the checkpoint back until they are loaded again */
     rc = verify_and_roll(log, alive, false);
@@ -632,6 +732,7 @@ log_rebuild(struct log *log)
         rc = epochs_load(log);
     if (rc == 0)
         rc = txns_recover(log);
+
     log->corrupt = rc < 0;
     return rc;
 }

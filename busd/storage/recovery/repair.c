@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The steps of a scrub, and the repair of a range in place. Replicas store the same bytes for a
  * batch, so a repair restores what was there. If it is interrupted, the range is still corrupt.
+ *
+ * A scrub advances a cursor until it meets corruption, and measures that up to the next valid
+ * batch. Replication then fetches the range from another replica, and calls log_repair() for each
+ * part. A repair writes no byte outside the range. See docs/design/replication.md.
  */
 #include "storage/recovery/repair.h"
 
@@ -47,14 +51,19 @@ open_step(struct log *log, struct segment *segment, struct scrub_step *step)
     char *path = segment_path(log, segment);
     if (!path)
         return err_no_memory();
+
+    /* A missing closed segment is corruption that a repair can fill. The loss of the active one
+     * needs a rebuild instead. */
     step->fd = open(path, O_RDONLY | O_CLOEXEC);
     bool is_missing = step->fd < 0 && errno == ENOENT && step->is_closed;
     int rc = is_missing || (step->fd >= 0 && fstat(step->fd, &status) == 0)
                  ? 0
                  : err_sys(errno, "cannot open %s", path);
     free(path);
+
     if (step->fd >= 0)
         segment_pin(segment, step->fd);
+
     step->end_position = step->is_closed ? segment->end : log->end_position;
     if (step->end_position < 0)
         step->end_position = min_i64(status.st_size, SHM_SEGMENT_BYTES_MAX);
@@ -70,19 +79,25 @@ begin_locked(struct log *log, int64_t end_offset, struct scrub_step *step)
     int rc = log_tail(log, &tail);
     if (rc < 0)
         return rc;
+
     int64_t offset = max_i64(step->cursor.offset, log->start_offset);
     end_offset = min_i64(end_offset, log->end_offset);
     if (offset >= end_offset)
         return SCRUB_FINISHED;
+
+    /* The position is valid only in the file for which it was found. In the next segment, or in one
+     * that compaction has replaced, start at the beginning. */
     struct segment *segment = log->segments[segments_find(log, offset)];
     if (segment->scrub_id == 0)
         segment->scrub_id = ++log->scrub.last_id;
     if (step->cursor.segment_id != segment->scrub_id)
         step->cursor = (struct scrub_cursor){segment->base_offset, segment->scrub_id, 0};
+
     step->end_offset = segment_end_offset(log, segment);
     step->stop_offset = min_i64(end_offset, step->end_offset);
     if (step->cursor.offset >= step->stop_offset)
         return SCRUB_FINISHED; /* the first segment starts after the start offset */
+
     step->allows_gaps = log_has_gaps(log);
     step->is_closed = segment != segments_active(log);
     return open_step(log, segment, step);
@@ -109,10 +124,7 @@ scrub_step_fini(struct scrub_step *step)
     step->fd = -1;
 }
 
-/*
- * Advances the cursor past the valid batches. Returns false if it has stopped at corruption. No CRC
- * covers the epoch, which also exposes truncated batches once the next segment has been lost.
- */
+/* Advances the cursor past the valid batches. Returns false if it has stopped at corruption. */
 static bool
 verify_batches(struct scrub_step *step, struct batch_reader *reader)
 {
@@ -121,12 +133,18 @@ verify_batches(struct scrub_step *step, struct batch_reader *reader)
         if (batch_reader_next(reader) != READER_BATCH ||
             batch_next_offset(batch) > step->end_offset || batch_reader_crc_ok(reader) != 1)
             return false;
+
+        /* A step knows only one leader epoch. The next step continues with this batch. */
         if (batch->base_offset >= step->epoch_end_offset) {
             step->cursor.offset = batch->base_offset;
             break;
         }
+
+        /* No CRC covers the epoch, so compare it with the table. That also exposes the batches that
+         * a truncation has removed, if the segment whose name hid them has been lost. */
         if (step->epoch >= 0 && batch->leader_epoch != step->epoch)
             return false;
+
         step->bytes += reader->position - step->cursor.position;
         step->cursor.position = reader->position;
         step->cursor.offset = batch_next_offset(batch);
@@ -134,13 +152,17 @@ verify_batches(struct scrub_step *step, struct batch_reader *reader)
     return true;
 }
 
-/* After a read error, as for a bad sector, the corruption includes the rest of the segment. */
+/*
+ * Finds the end of the corruption at the cursor: the next valid batch. If there is none, or a read
+ * fails, as for a bad sector, the corruption includes the remainder of the segment.
+ */
 static void
 measure_corruption(struct scrub_step *step, struct batch_reader *reader)
 {
     const struct offset_bounds range = {step->cursor.offset, step->end_offset};
     int64_t first_lost;
     step->corruption = (struct log_corruption){step->cursor, step->end_offset, step->end_position};
+
     batch_reader_seek(reader, step->cursor.position, step->cursor.offset + 1);
     if (batch_reader_resync(reader, &range, &first_lost) == READER_BATCH) {
         step->corruption.end_offset = reader->batch.base_offset;
@@ -157,12 +179,14 @@ scrub_step_run(struct scrub_step *step)
     int rc = batch_reader_init(&reader, step->fd, from, min_i64(size, step->end_position));
     if (rc < 0)
         return rc;
+
     reader.allow_gaps = step->allows_gaps;
     reader.expected_offset = step->cursor.offset;
     step->has_corruption = !verify_batches(step, &reader);
     if (step->has_corruption)
         measure_corruption(step, &reader);
     batch_reader_fini(&reader);
+
     /* Old records must not displace new ones from the page cache. */
     if (step->is_closed && step->bytes > 0)
         (void)posix_fadvise(step->fd, from, step->bytes, POSIX_FADV_DONTNEED);
@@ -191,44 +215,55 @@ check_batches(
         if (batch_header_read(batch, n - (size_t)patch->n, &header) != BATCH_OK ||
             !batch_crc_ok(batch, batch_bytes(&header)))
             break;
+
+        /* The other replica has no further batch in the range, as after a compaction. */
         if (header.base_offset >= corruption->end_offset) {
             patch->has_gap = true;
             patch->next_offset = corruption->end_offset;
             break;
         }
+
+        /* A batch that crosses a boundary of the range, or has another epoch, was not stored
+         * here. */
         int64_t epoch_end;
         int32_t epoch = log_epoch_of(log, header.base_offset, &epoch_end);
         if (header.base_offset < patch->next_offset ||
             batch_next_offset(&header) > corruption->end_offset ||
             (epoch >= 0 && header.leader_epoch != epoch))
             return LOG_REPAIR_MISMATCH;
+
         patch->has_gap |= header.base_offset > patch->next_offset;
         patch->next_offset = batch_next_offset(&header);
         patch->n += (int64_t)batch_bytes(&header);
     }
+
     if (patch->n > 0)
         return 0;
     return patch->has_gap ? LOG_REPAIR_MISMATCH
                           : err_set(BUS_ERR_CORRUPT_MESSAGE, "its copy is corrupt too");
 }
 
-/*
- * Replicas compact at different times, and a mixture of two could bring a deleted key back. With
- * gaps, only the same number of bytes shows that the batches are the same. Requires log->mutex.
- */
+/* Returns true if the patch can take the place of the corrupt bytes. Requires log->mutex. */
 static bool
 patch_fits(const struct log *log, const struct segment *segment,
     const struct log_corruption *corruption, const struct patch *patch)
 {
     int64_t end = corruption->start.position + patch->n;
     bool is_last = patch->next_offset == corruption->end_offset;
+
     if (patch->next_offset - segment->base_offset > INT32_MAX)
         return false;
+
+    /* Replicas compact at different times, and a mixture of two could bring a deleted key back. In
+     * a log with gaps, only an exact fit of the whole range shows that the batches are the same. A
+     * log without gaps takes no compacted batches at all. */
     if (log_has_gaps(log))
         return is_last && end == corruption->end_position;
     if (patch->has_gap)
         return false;
-    /* Nothing records the size of a closed segment whose last batches are lost. */
+
+    /* Nothing records the size of a closed segment whose last batches are lost, so any size will do
+     * there. Elsewhere, the last part must end exactly at the next valid batch. */
     if (corruption->end_offset == segment->next_offset)
         return end <= SHM_SEGMENT_BYTES_MAX;
     return is_last ? end == corruption->end_position : end < corruption->end_position;
@@ -241,11 +276,13 @@ write_patch(const struct log *log, const struct segment *segment, bool is_closed
     char *path = segment_path(log, segment);
     if (!path)
         return err_no_memory();
+
     int fd = open(path, O_WRONLY | O_CLOEXEC | (is_closed ? O_CREAT : 0), 0600);
     int rc = fd < 0 ? err_sys(errno, "cannot open %s", path) : 0;
     errno = ENOSPC; /* for a short write */
     if (rc == 0 && pwrite(fd, patch->bytes, (size_t)patch->n, position) != patch->n)
         rc = err_sys(errno, "cannot write %s", path);
+
     if (fd >= 0)
         close(fd);
     free(path);
@@ -260,8 +297,10 @@ flush_patch(struct log *log, int64_t offset)
     char *path =
         log->count > 0 ? segment_path(log, log->segments[segments_find(log, offset)]) : NULL;
     pthread_mutex_unlock(&log->mutex);
+
     int fd = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
-    /* If the patch is lost after another error, a scrub finds the corruption again. */
+    /* A failed flush takes the log offline, as everywhere. Any other error is ignored: if the patch
+     * is then lost, a scrub finds the corruption again. */
     if (fd >= 0 && (fdatasync(fd) < 0 || file_sync_dir(log->dir) == -BUS_ERR_KAFKA_STORAGE_ERROR))
         log_set_offline(log);
     if (fd >= 0)
@@ -276,16 +315,21 @@ update_segment(struct log *log, struct segment *segment, const struct log_corrup
 {
     int64_t end = rest->start.position;
     bool is_last = rest->start.offset == rest->end_offset;
+    /* A repair at the end of a closed segment determines its size, and may have extended the
+     * file. */
     if (rest->end_offset == segment->next_offset) {
         if (is_last || (segment->end >= 0 && segment->end < end))
             segment->end = end;
         segment->allocated = max_i64(segment->allocated, end);
         segment->capacity = max_i64(segment->capacity, end);
     }
+
+    /* The repair may have created the file again, so a cached descriptor may be of the old one. */
     segment_close_file(log, segment);
     log_hints_clear(log);
     if (!is_last)
         return;
+
     /* The indexer has skipped the corruption, and so may lack its timestamps. */
     (void)files_remove_indexes(log->dir, segment->base_offset);
     index_reset(&segment->index);
@@ -303,6 +347,8 @@ apply_patch(struct log *log, struct log_corruption *corruption, const struct pat
     int rc = log_tail(log, &tail);
     struct segment *segment =
         rc == 0 ? log->segments[segments_find(log, corruption->start.offset)] : NULL;
+
+    /* Since the scrub, the segment may have been deleted, compacted or truncated. */
     if (rc == 0 && (segment->scrub_id != corruption->start.segment_id ||
                        corruption->end_offset > segment_end_offset(log, segment)))
         rc = LOG_REPAIR_OBSOLETE;
@@ -310,18 +356,22 @@ apply_patch(struct log *log, struct log_corruption *corruption, const struct pat
         rc = LOG_REPAIR_MISMATCH;
     bool is_closed = segment != segments_active(log);
     pthread_mutex_unlock(&log->mutex);
+
     if (rc == 0)
         rc = write_patch(log, segment, is_closed, corruption->start.position, patch);
     if (rc != 0)
         return rc;
+
     corruption->start.offset = patch->next_offset;
     corruption->start.position += patch->n;
+
     pthread_mutex_lock(&log->mutex);
     update_segment(log, segment, corruption);
     txns_repaired(log, segment->base_offset, corruption->end_offset);
     if (corruption->start.offset == corruption->end_offset)
         txns_end_repair(log);
     pthread_mutex_unlock(&log->mutex);
+
     return corruption->start.offset == corruption->end_offset ? LOG_REPAIRED : LOG_REPAIR_PARTIAL;
 }
 
@@ -332,11 +382,14 @@ log_repair(struct log *log, struct log_corruption *corruption, const uint8_t *ba
     int rc = check_batches(log, corruption, n, &patch);
     if (rc != 0)
         return rc;
+
     int64_t offset = corruption->start.offset;
+    /* A log has one piece of deferred work at a time, and the flush below needs that place. */
     if (log_has_pending_work(log) || !log_maintenance_trylock(log))
         return LOG_REPAIR_BUSY;
     rc = apply_patch(log, corruption, &patch);
     pthread_mutex_unlock(&log->maintenance_lock);
+
     if ((rc == LOG_REPAIRED || rc == LOG_REPAIR_PARTIAL) && !log->in_memory)
         (void)log_defer(log, flush_patch, offset);
     return rc;

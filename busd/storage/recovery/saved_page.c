@@ -42,6 +42,7 @@ read_stamp(const struct log *log, int64_t base_offset, struct segment_stamp *sta
     char *path = files_path(log->dir, name);
     bool found = path && stat(path, &status) == 0;
     free(path);
+
     if (found)
         *stamp = (struct segment_stamp){.base_offset = base_offset,
             .device = status.st_dev,
@@ -70,6 +71,7 @@ segment_in_use(const struct log *log, struct segment *segment)
 {
     if (!segment)
         return false;
+    /* busd's own descriptor would count as a use. */
     log_file_unref(&segment->file);
     char *path = segment_path(log, segment);
     bool in_use = !path || files_in_use(AT_FDCWD, path);
@@ -99,16 +101,21 @@ saved_page_store(struct log *log)
     struct saved_page saved;
     if (log->deleted || log->corrupt || !log->generation)
         return;
+
+    /* Unmap the page first, because busd's own mapping would count as a client. */
     generation_unref(&log->generation);
     generation_name(log, log->generation_number, control_path);
     if (has_clients(log, control_path))
         return;
     grants_clear(&log->manager->shm, log_grants_key(log));
-    /* Relaxed: this is a private copy. */
+
+    /* A page that is not OPEN stays in /dev/shm, for recovery to act on. Relaxed: this is a private
+     * copy. */
     if (!read_start(control_path, &saved.control, sizeof saved.control) ||
         atomic_load_explicit(&saved.control.state, memory_order_relaxed) != SHM_STATE_OPEN ||
         !read_stamp(log, segments_active(log)->base_offset, &saved.active))
         return;
+
     char *path = files_path(log->dir, file_name);
     if (path && file_replace(path, &saved, sizeof saved, FILE_SYNC_NONE) == 0)
         generation_unlink(log, log->generation_number);
@@ -135,6 +142,7 @@ create_control(struct log *log, const struct shm_control *control, uint32_t numb
     generation_name(log, number, control_path);
     if (access(control_path, F_OK) == 0)
         return 0;
+
     int fd = shm_control_restore(control_path, control);
     if (fd < 0)
         return fd;
@@ -149,11 +157,14 @@ saved_page_restore(struct log *log, uint32_t number)
     char *path = files_path(log->dir, file_name);
     if (!path)
         return err_no_memory();
+
     int rc = 0;
     if (read_start(path, &saved, sizeof saved) && is_current(log, &saved, number))
         rc = create_control(log, &saved.control, number);
     if (rc == -BUS_ERR_DISK_FULL)
         rc = 0; /* recovery starts a shm generation that needs no space in /dev/shm */
+
+    /* The saved page is outdated as soon as the log is used, so it must not remain. */
     if (rc == 0 && unlink(path) < 0 && errno != ENOENT)
         rc = err_sys(errno, "cannot delete %s", path);
     free(path);

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Examines an invalid batch for unwritten sectors, and for a single wrong bit.
+ *
+ * Recovery must remove a torn write, which would otherwise stop every consumer after an ordinary
+ * power loss. It must not end the log at other corruption, because acknowledged records may follow.
+ * A torn write has a sector of zeros, or is the last write. See docs/design/storage.md.
  */
 #include "storage/recovery/torn_write.h"
 
@@ -21,7 +25,10 @@ remaining_bytes(const struct invalid_batch *batch)
     return batch->reader->end - batch->position;
 }
 
-/* Returns 1 if a sector of the file is zero from the batch on, before `end`; 0, or an error. */
+/*
+ * Returns 1 if a sector that overlaps [batch->position, end) has only zeros; 0 if none has; or an
+ * error. The bytes of the first sector that precede the batch are ignored.
+ */
 static int
 has_unwritten_sector(const struct invalid_batch *batch, int64_t end)
 {
@@ -33,7 +40,9 @@ has_unwritten_sector(const struct invalid_batch *batch, int64_t end)
         int rc = pread_exact(batch->reader->fd, bytes, n, from);
         if (rc < 0)
             return rc;
-        /* A batch starts with the high bytes of its offset, which may be zero anyway. */
+
+        /* If a batch starts in the last few bytes of a sector, those hold the high bytes of its
+         * offset, which may be zero although they were written. */
         bool is_expected =
             from == batch->position && n <= sizeof offset && !memcmp(bytes, offset, n);
         if (!is_expected && memcmp(bytes, zeros, n) == 0)
@@ -59,10 +68,12 @@ compare_crc(const struct invalid_batch *batch, int64_t end, uint32_t *difference
 static int64_t
 find_wrong_bit(const struct invalid_batch *batch, int64_t end, uint32_t difference)
 {
+    /* If the CRCs differ in one bit, the wrong bit is in the stored CRC itself. */
     if (__builtin_popcount(difference) == 1) {
         int bit = __builtin_ctz(difference);
         return (BATCH_AT_ATTRIBUTES - 1 - bit / 8) * 8 + bit % 8; /* the CRC is big-endian */
     }
+
     int64_t bit =
         crc32c_find_wrong_bit(difference, (size_t)(end - batch->position - BATCH_AT_ATTRIBUTES));
     return bit < 0 ? -1 : BATCH_AT_ATTRIBUTES * 8 + bit;
@@ -79,10 +90,12 @@ correct_marker(const struct invalid_batch *batch, struct byte_correction *out)
     int rc = pread_exact(batch->reader->fd, stored, sizeof stored, batch->position);
     if (rc < 0)
         return rc;
+
     memcpy(marker, stored, sizeof marker);
     bytes_put_i64(marker + BATCH_AT_BASE_OFFSET, batch->offset);
     if (!batch_correct_marker(marker))
         return 0;
+
     int wrong_bytes = 0;
     for (int i = 0; i < BATCH_MARKER_BYTES; i++) {
         if (marker[i] == stored[i])
@@ -104,6 +117,10 @@ end_by_header(const struct invalid_batch *batch, const uint8_t *header)
     return is_valid ? batch->position + bytes : -1;
 }
 
+/*
+ * Tries each bit of the base offset, the length and the magic byte, until the header is valid and
+ * the CRC matches. The leader epoch is skipped, since nothing here could confirm its value.
+ */
 static int
 correct_before_crc(const struct invalid_batch *batch, uint8_t *header, struct byte_correction *out)
 {
@@ -111,11 +128,13 @@ correct_before_crc(const struct invalid_batch *batch, uint8_t *header, struct by
         int at = bit / 8;
         if (at >= BATCH_AT_LEADER_EPOCH && at < BATCH_AT_MAGIC)
             continue;
+
         uint8_t stored = header[at];
         *out = (struct byte_correction){batch->position + at, (uint8_t)(stored ^ 1 << bit % 8)};
         header[at] = out->value;
         int64_t end = end_by_header(batch, header);
         header[at] = stored;
+
         uint32_t difference = 1;
         int rc = end < 0 ? 0 : compare_crc(batch, end, &difference);
         if (rc < 0 || difference == 0)
@@ -130,9 +149,11 @@ torn_write_find_correction(const struct invalid_batch *batch, struct byte_correc
     uint8_t header[BATCH_HEADER_BYTES];
     if (remaining_bytes(batch) < BATCH_HEADER_BYTES)
         return 0;
+
     int rc = pread_exact(batch->reader->fd, header, sizeof header, batch->position);
     if (rc < 0 || memcmp(header, zeros, sizeof header) == 0)
         return rc;
+
     rc = correct_marker(batch, out);
     return rc != 0 ? rc : correct_before_crc(batch, header, out);
 }
@@ -153,14 +174,18 @@ has_one_wrong_bit(const struct invalid_batch *batch, struct batch_boundary *next
     int64_t end = rc < 0 ? -1 : end_by_header(batch, bytes);
     if (end < 0 || (rc = compare_crc(batch, end, &difference)) < 0)
         return rc;
+
     int64_t bit = find_wrong_bit(batch, end, difference);
     if (bit < 0)
         return 0;
+
+    /* Correct the bit in this copy of the header, to learn which offsets the batch had. */
     if (bit < BATCH_HEADER_BYTES * 8)
         bytes[bit / 8] ^= (uint8_t)(1 << bit % 8);
     if (batch_header_read(bytes, (size_t)remaining_bytes(batch), &header) != BATCH_OK)
         return 0;
     *next = (struct batch_boundary){end, batch_next_offset(&header)};
+
     /* If the bit is in a sector of zeros, it may be all that a torn write lacks. */
     int64_t sector = (batch->position + bit / 8) / SECTOR_BYTES * SECTOR_BYTES;
     const struct invalid_batch rest = {batch->reader, max_i64(sector, batch->position), -1};
@@ -168,7 +193,10 @@ has_one_wrong_bit(const struct invalid_batch *batch, struct batch_boundary *next
     return rc < 0 ? rc : !rc;
 }
 
-/* Segments are preallocated, so a file that ends within a batch is no sign of a torn write. */
+/*
+ * Classifies a batch after which the log does not continue, by its sectors up to `end`. Segments
+ * are preallocated, so a file that ends within a batch is no sign of a torn write.
+ */
 static int
 classify_last_batch(const struct invalid_batch *batch, int64_t end)
 {
@@ -185,24 +213,35 @@ torn_write_classify(
         return TORN_WRITE_POSSIBLE;
     if (remaining_bytes(batch) < BATCH_HEADER_BYTES)
         return classify_last_batch(batch, reader->end);
+
+    /* One wrong bit is no torn write, even in the last batch. */
     int rc = has_one_wrong_bit(batch, next);
     if (rc < 0 || (rc == 1 && next->offset <= end_offset))
         return rc < 0 ? rc : TORN_WRITE_CORRUPT_RANGE;
+
+    /* Find where the batch claims to end. With an invalid header, it has at least that header. */
     struct batch_boundary claimed = {batch->position + BATCH_HEADER_BYTES, -1};
     batch_reader_seek(reader, batch->position, -1);
     if (batch_reader_next(reader) == READER_BATCH)
         claimed = (struct batch_boundary){reader->position, batch_next_offset(&reader->batch)};
+
+    /* Search for the next valid batch. */
     int64_t first_lost;
     batch_reader_seek(reader, batch->position, batch->offset + 1);
     rc = batch_reader_resync(reader, &(struct offset_bounds){0, end_offset}, &first_lost);
     if (rc < 0)
         return rc;
     *next = (struct batch_boundary){reader->batch_position, reader->batch.base_offset};
-    /* The value of a record may look like a batch, so its offset must be plausible too. */
+
+    /* The value of a record may look like a batch. So the match must either lie after the claimed
+     * end, with no more offsets than bytes in between, or have exactly the claimed next offset. */
     bool is_after = rc == READER_BATCH && next->position >= claimed.position &&
                     next->offset - batch->offset <= next->position - batch->position;
     bool continues = is_after || (rc == READER_BATCH && next->offset == claimed.offset);
+
+    /* A disk may write later sectors first, so a valid batch can also follow a torn write. */
     if (continues && (rc = has_unwritten_sector(batch, next->position)) <= 0)
         return rc < 0 ? rc : TORN_WRITE_CORRUPT_RANGE;
+
     return classify_last_batch(batch, claimed.position);
 }

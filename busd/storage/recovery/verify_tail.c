@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Crash recovery: verifies the batches after the checkpoint and truncates the log at the first
  * invalid one that it can neither correct nor skip.
+ *
+ * The scan runs when a log is opened without a usable control page (log->generation is NULL), and
+ * when an open log is rebuilt. Its steps are:
+ *
+ * 1. Complete an interrupted compaction swap or truncation.
+ * 2. Verify the segments from the checkpoint on, and then any spare that writers have activated.
+ * 3. Record whether records may have been lost, before step 4 erases the evidence.
+ * 4. Zero what follows the end, unless a fenced writer is alive, and flush the scanned segments.
+ *
+ * The role decides what happens at corruption. A replica ends there, and fetches the records again.
+ * An unreplicated log has their only copy, so it keeps all that is not a possible torn write, and
+ * continues after the highest offset that it is known to have flushed. See docs/design/storage.md.
  */
 #include "base/bytes.h"
 #include "base/check.h"
@@ -62,11 +74,13 @@ log_load_segments(struct log *log, const struct files_list *list)
         if (!segment)
             return err_no_memory();
         segment->allocated = segment->capacity = segment_usable_bytes(&list->entries[i]);
+
         if (log->count > 0) {
             segments_active(log)->next_offset = segment->base_offset;
             segments_active(log)->preexisting = true;
             segment_detect_loss(log, segments_active(log));
         }
+
         int rc = segments_push(log, segment);
         if (rc < 0)
             return rc;
@@ -89,15 +103,21 @@ find_checkpoint(struct scan *scan)
         size_t at = 0;
         while (at + 1 < log->count && log->segments[at]->base_offset < checkpoint->segment_base)
             at++;
-        /* A replica must not continue after a missing segment. */
+
+        /* If the checkpoint's segment is missing, a replica must not continue after the gap. Start
+         * at the segment before it, so that the scan ends there. */
         if (log_is_replicated(log) && at > 0 &&
             log->segments[at]->base_offset > checkpoint->segment_base)
             at--;
-        /* Deleted segments are not flushed, and a power loss may bring them back incomplete. */
+
+        /* Skip the segments below the start offset. They were deleted, possibly without ever being
+         * flushed, and a power loss may have brought them back incomplete. */
         while (at + 1 < log->count && log->segments[at + 1]->base_offset <= log->start_offset)
             at++;
         scan->at = at;
     }
+
+    /* If the checkpoint's position is not in this file, verify the file from its start. */
     const struct segment *segment = log->segments[scan->at];
     scan->offset = segment->base_offset;
     scan->position = 0;
@@ -109,16 +129,21 @@ find_checkpoint(struct scan *scan)
     scan->first = scan->at;
 }
 
+/* Returns true if a batch starts at the expected offset, or after a gap that the log may have. */
 static bool
 batch_continues_log(
     const struct scan *scan, const struct segment *segment, const struct batch_header *batch)
 {
     const struct log *log = scan->log;
-    /* Only a follower appends batches with gaps, and records that before it does. It may since have
-     * become the only replica. INT64_MAX means that the record is unreadable. */
+
+    /* A closed segment may have gaps from compaction. In the last segment, only a follower appends
+     * after a gap, and it first raises the rewritten offset. That offset also counts for an
+     * unreplicated log, which may have been a follower until recently. The exception is INT64_MAX,
+     * which only means that the cleaner's checkpoint is unreadable. */
     int64_t last_gap = log->cleaner.rewritten_offset;
     if (last_gap == INT64_MAX && !log_is_replicated(log))
         last_gap = 0;
+
     bool gaps = segment->next_offset >= 0 ? log_has_gaps(log) : batch->base_offset <= last_gap;
     if (segment->next_offset >= 0 && batch_next_offset(batch) > segment->next_offset)
         return false;
@@ -145,9 +170,12 @@ resume_scan(struct scan *scan, struct segment *segment, struct batch_reader *rea
         "%s: offsets %" PRId64 " to %" PRId64 " are corrupt (segment %020" PRId64
         ".log); keeping the records after them",
         scan->log->name, scan->offset, reader->batch.base_offset - 1, segment->base_offset);
+
+    /* Record the range for health, joined with the previous one if they touch. */
     if (segment->lost_end_offset != scan->offset)
         segment->lost_offset = scan->offset;
     segment->lost_end_offset = scan->offset = reader->batch.base_offset;
+
     scan->is_truncated = false;
     batch_reader_seek(reader, scan->position, scan->offset);
     return READER_BATCH;
@@ -164,18 +192,24 @@ skip_invalid_batch(struct scan *scan, struct segment *segment, struct batch_read
 {
     if (scan->log->flush_failed || log_is_replicated(scan->log))
         return READER_END;
-    /* The value of an unpublished record may look like a batch, so the offset must be expected. */
+
+    /* The value of an unpublished record may look like a batch. So the next batch may start no
+     * later than the known end of the segment or the log, or than the invalid batch claims to
+     * end. */
     int64_t max_offset = segment->next_offset >= 0 ? segment->next_offset : scan->known_end;
     batch_reader_seek(reader, scan->position, scan->offset);
     if (batch_reader_next(reader) == READER_BATCH && batch_next_offset(&reader->batch) > max_offset)
         max_offset = batch_next_offset(&reader->batch);
     if (max_offset <= scan->offset)
         return READER_END;
+
     struct offset_bounds range = {
         .end_offset = segment->next_offset >= 0 ? segment->next_offset : INT64_MAX};
     int64_t from;
     batch_reader_seek(reader, scan->position, scan->offset + 1);
     int rc = batch_reader_resync(reader, &range, &from);
+
+    /* If nothing valid remains in a closed segment, the log continues with the next segment. */
     if (rc == READER_END && segment->next_offset >= 0)
         reader->batch.base_offset = segment->next_offset;
     else if (rc != READER_BATCH || reader->batch.base_offset > max_offset)
@@ -190,12 +224,17 @@ static int
 correct_batch(struct scan *scan, struct segment *segment, const struct invalid_batch *batch)
 {
     struct byte_correction correction;
-    /* A writer that still runs stores the base offset last, and sends that batch again. */
+
+    /* Try each batch only once. Correct nothing while a writer is alive: it stores the base offset
+     * last, so its unfinished batch can look like one with a wrong bit. It will send that batch
+     * again, and a correction would duplicate it. */
     if (scan->restored_offset == scan->offset || scan->options->writers_alive)
         return READER_END;
+
     int rc = torn_write_find_correction(batch, &correction);
     if (rc <= 0)
         return rc;
+
     char *path = segment_path(scan->log, segment);
     if (!path)
         return err_no_memory();
@@ -206,10 +245,13 @@ correct_batch(struct scan *scan, struct segment *segment, const struct invalid_b
     if (fd >= 0)
         close(fd);
     free(path);
+
     if (rc > 0)
         trace(TRACE_WARNING,
             "%s: corrected the corrupt batch at offset %" PRId64 "; check the disk",
             scan->log->name, scan->offset);
+
+    /* Read the batch again, from the file and not from the reader's buffer. */
     scan->restored_offset = scan->offset;
     batch_reader_seek(batch->reader, scan->position, scan->offset);
     batch->reader->window_bytes = 0;
@@ -223,10 +265,13 @@ skip_corrupt_range(struct scan *scan, struct segment *segment, const struct inva
     bool is_closed = segment->next_offset >= 0;
     struct batch_boundary next;
     int rc = torn_write_classify(batch, is_closed ? segment->next_offset : INT64_MAX, &next);
+
+    /* Corruption up to the end of a closed segment has a known end after all: the next segment. */
     if (rc == TORN_WRITE_CORRUPT_END && is_closed)
         next = (struct batch_boundary){scan->position, segment->next_offset};
     else if (rc != TORN_WRITE_CORRUPT_RANGE)
         return rc < 0 ? rc : READER_END;
+
     batch->reader->batch.base_offset = next.offset;
     scan->position = next.position;
     return resume_scan(scan, segment, batch->reader);
@@ -237,6 +282,7 @@ static bool
 has_lost_its_end(const struct scan *scan, const struct segment *segment)
 {
     bool was_flushed = segment->base_offset < scan->checkpoint.segment_base;
+
     /* A power loss leaves a size that the file has had, and files grow by whole blocks. */
     bool is_file_truncated = segment->allocated - scan->position < BATCH_HEADER_BYTES &&
                              segment->allocated % FILES_BLOCK_BYTES != 0;
@@ -244,24 +290,34 @@ has_lost_its_end(const struct scan *scan, const struct segment *segment)
 }
 
 /*
- * The checkpoint lags behind the flushes, so acknowledged records may follow an invalid batch, and
- * an unreplicated log has their only copy. Returns like skip_invalid_batch().
+ * Tries to continue the scan where no valid batch follows, which includes the zeros at the normal
+ * end. The checkpoint lags behind the flushes, so acknowledged records may follow an invalid batch,
+ * and an unreplicated log has their only copy. Returns like skip_invalid_batch().
  */
 static int
 handle_invalid_batch(struct scan *scan, struct segment *segment, struct batch_reader *reader)
 {
     const struct log *log = scan->log;
+    /* No write is torn if the log is open, if a control page has shown its end, or if the
+     * checkpoint covers the batch. */
     bool was_flushed = segment->next_offset >= 0 && scan->offset < scan->checkpoint.durable_offset;
     if (log->generation || log->lost_end_offset > 0 || was_flushed)
         return skip_invalid_batch(scan, segment, reader);
+
+    /* A replica fetches the records again. The tests for a torn write hold only on disk, where a
+     * log is written into zeros. */
     if (log->in_memory || log_is_replicated(log))
         return READER_END;
+
+    /* Try what loses the least first: a correction, then skipping one corrupt range, then skipping
+     * the lost end of a closed segment. If none applies, the log ends here. */
     const struct invalid_batch batch = {reader, scan->position, scan->offset};
     int rc = correct_batch(scan, segment, &batch);
     if (rc == READER_END && scan->is_truncated)
         rc = skip_corrupt_range(scan, segment, &batch);
     if (rc == READER_END && has_lost_its_end(scan, segment))
         rc = skip_invalid_batch(scan, segment, reader);
+
     if (rc == READER_END && scan->is_truncated)
         trace(TRACE_WARNING, "%s: removing the incomplete batch at offset %" PRId64, log->name,
             scan->offset);
@@ -277,16 +333,20 @@ verify_segment(struct scan *scan, struct segment *segment)
     int rc = segment_file(scan->log, segment, &file);
     if (rc < 0)
         return rc;
+
     rc = batch_reader_init(&reader, file->fd, scan->position, segment->allocated);
-    /* batch_continues_log() decides. */
+    /* The reader only has to let possible gaps through; batch_continues_log() checks each one. */
     reader.allow_gaps =
         log_is_replicated(scan->log) || scan->offset < scan->log->cleaner.rewritten_offset;
+
     while (rc >= 0 && scan->offset != segment->next_offset) {
         rc = batch_reader_next(&reader);
         scan->is_truncated = rc != READER_END;
         if (rc == READER_BATCH)
             rc = batch_continues_log(scan, segment, &reader.batch) ? batch_reader_crc_ok(&reader)
                                                                    : 0;
+
+        /* Here 1 is a valid batch, and 0 is either the end of the data or an invalid batch. */
         if (rc != 1) {
             if (rc == 0 || rc == -BUS_ERR_CORRUPT_MESSAGE)
                 rc = handle_invalid_batch(scan, segment, &reader);
@@ -294,6 +354,8 @@ verify_segment(struct scan *scan, struct segment *segment)
                 continue;
             break;
         }
+
+        /* A power loss may have taken the file that shows that the log has transactions. */
         if (batch_has_txn_records(&reader.batch))
             rc = txns_enable(scan->log, scan->checkpoint.durable_offset);
         scan->is_truncated = false;
@@ -301,11 +363,16 @@ verify_segment(struct scan *scan, struct segment *segment)
         scan->position = reader.position;
         scan->offset = batch_next_offset(&reader.batch);
     }
+
     segment->recovered = scan->position;
-    /* In a log that is in use, a direct writer can have left anything after the end. */
+
+    /* A replica with evidence of a loss ranks lower in an election, so find out whether the invalid
+     * batch is more than a torn write. It proves nothing in a log that is in use, where a direct
+     * writer can have left anything after the end. */
     if (scan->is_truncated && rc == READER_END && log_is_replicated(scan->log) &&
         !scan->log->generation && !scan->options->writers_alive)
         rc = check_invalid_batch(scan, &reader);
+
     batch_reader_fini(&reader);
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc < 0 ? rc : 0;
 }
@@ -318,9 +385,11 @@ static int
 quarantine_later_segments(struct scan *scan)
 {
     struct log *log = scan->log;
-    /* The next shm generation saves it in any case. */
+    /* After a reboot, unflushed data explains the gap. Otherwise record a loss. A failure to
+     * save that is ignored, because the next shm generation saves it in any case. */
     if (!scan->rebooted)
         (void)log_note_loss(log, log->generation ? LOG_LOSS_POSSIBLE : LOG_LOSS_EVIDENT);
+
     while (log->count > scan->at + 1) {
         struct segment *last = log->segments[--log->count];
         trace(TRACE_ERROR,
@@ -333,6 +402,7 @@ quarantine_later_segments(struct scan *scan)
         if (rc < 0)
             return rc;
     }
+
     MUST(log->count == scan->at + 1);
     log->segments[scan->at]->next_offset = -1;
     log->segments[scan->at]->preexisting = false;
@@ -349,10 +419,12 @@ verify_segments(struct scan *scan)
         int rc = verify_segment(scan, segment);
         if (rc < 0)
             return rc;
+
         if (segment->next_offset < 0)
             return 0;
         if (scan->offset != segment->next_offset)
             return quarantine_later_segments(scan);
+
         segment->end = scan->position;
         segment_close_file(log, segment);
         scan->at++;
@@ -371,7 +443,7 @@ stored_base_offset(const struct batch_reader *reader, int64_t position)
 /*
  * Sets *base_offset to that of a spare that writers have activated, and otherwise leaves it. An
  * unreplicated log has the only copy of the records in it, so neither a corrupt first batch nor a
- * gap before it rules the spare out. The scan then judges it like any other segment.
+ * gap before it rules the spare out. The scan then verifies it like any other segment.
  */
 static int
 read_spare_base(const struct scan *scan, struct batch_reader *reader, int64_t *base_offset)
@@ -381,17 +453,24 @@ read_spare_base(const struct scan *scan, struct batch_reader *reader, int64_t *b
         rc = batch_reader_crc_ok(reader);
     if (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
+
     bool is_valid = rc == 1;
     bool is_only_copy = !scan->log->in_memory && !log_is_replicated(scan->log);
     int64_t base = is_valid || is_only_copy ? stored_base_offset(reader, 0) : -1;
+
     /* No CRC covers the base offset, but the second batch can show that it is corrupt. */
     if (is_valid && is_only_copy &&
         stored_base_offset(reader, reader->position) ==
             scan->offset + reader->batch.last_offset_delta + 1)
         base = scan->offset;
-    /* A segment spans no more offsets than this, so a larger gap is not the loss of one. */
+
+    /* A gap may come from the loss of the previous segment. A segment spans at most INT32_MAX
+     * offsets, so a larger gap means that the base offset is corrupt. */
     int64_t known_end = max_i64(scan->offset, scan->checkpoint.durable_offset);
     bool follows_gap = base > scan->offset && base - known_end <= INT32_MAX;
+
+    /* A spare that starts exactly at the end counts unless the last segment is empty, which no
+     * writer rolls. A spare after a gap needs a valid first batch. */
     if (base == scan->offset ? scan->position > 0 : follows_gap && is_valid && is_only_copy)
         *base_offset = base;
     return 0;
@@ -405,6 +484,7 @@ find_spare_base(struct scan *scan, const struct files_entry *entry, int64_t *bas
     struct segment *probe = segment_new(scan->offset, entry->number);
     if (!probe)
         return err_no_memory();
+
     struct log_file *file;
     struct batch_reader reader = {0};
     int rc = segment_file(scan->log, probe, &file);
@@ -412,6 +492,7 @@ find_spare_base(struct scan *scan, const struct files_entry *entry, int64_t *bas
         rc = batch_reader_init(&reader, file->fd, 0, entry->bytes);
     if (rc == 0)
         rc = read_spare_base(scan, &reader, base_offset);
+
     batch_reader_fini(&reader);
     segment_free(&probe);
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
@@ -426,11 +507,13 @@ activate_spare(struct scan *scan, const struct files_entry *entry, int64_t base_
     if (!spare)
         return err_no_memory();
     spare->allocated = spare->capacity = segment_usable_bytes(entry);
+
     int rc = segment_rename(log, spare);
     if (rc < 0) {
         segment_free(&spare);
         return rc;
     }
+
     if (log->count > 0)
         segments_active(log)->next_offset = base_offset;
     else
@@ -466,6 +549,7 @@ zero_after_end(struct log *log, struct segment *segment, int fd, int64_t end)
     int rc = files_punch_hole(fd, end, segment->allocated);
     if (rc < 0)
         return rc;
+
     bool full;
     int64_t first = end + prealloc_min_step(log);
     struct prealloc_request request = {.current = end, .target = log->options.segment_bytes};
@@ -473,6 +557,7 @@ zero_after_end(struct log *log, struct segment *segment, int fd, int64_t end)
         request.target = files_round_up(first);
     if (request.target > segment->allocated)
         request.target = segment->allocated;
+
     rc = space_preallocate(log->space, SPACE_RECORDS, fd, &request, &segment->allocated, &full);
     if (rc == 0 && full && segment->allocated == end)
         trace(TRACE_WARNING,
@@ -488,6 +573,7 @@ copy_file_part(int fd, int64_t from, int64_t to, const char *path)
     uint8_t *bytes = malloc(READER_WINDOW_BYTES);
     if (rc == 0 && !bytes)
         rc = err_no_memory();
+
     while (rc == 0 && from < to) {
         size_t n = to - from < READER_WINDOW_BYTES ? (size_t)(to - from) : READER_WINDOW_BYTES;
         rc = pread_exact(fd, bytes, n, from);
@@ -495,6 +581,7 @@ copy_file_part(int fd, int64_t from, int64_t to, const char *path)
             rc = err_sys(errno, "cannot write %s", path);
         from += (int64_t)n;
     }
+
     if (rc == 0 && fdatasync(out) < 0)
         rc = err_sys(errno, "cannot sync %s", path);
     free(bytes);
@@ -514,9 +601,11 @@ find_valid_remainder(struct scan *scan, int fd, int64_t *to)
     *to = lseek(fd, scan->position, SEEK_HOLE);
     if (*to <= scan->position)
         return READER_END;
+
     int rc = batch_reader_init(&reader, fd, scan->position, *to);
     if (rc == 0)
         rc = batch_reader_next(&reader);
+
     /* Zeros mark the normal end of the log. */
     if (rc == READER_BATCH || rc == -BUS_ERR_CORRUPT_MESSAGE) {
         struct offset_bounds range = {.min_offset = scan->offset, .end_offset = INT64_MAX};
@@ -540,6 +629,7 @@ quarantine_remainder(struct scan *scan, const struct segment *segment, int fd)
     int rc = find_valid_remainder(scan, fd, &to);
     if (rc != READER_BATCH)
         return rc;
+
     char *path;
     rc = quarantine_path(log->dir, segment->base_offset, &path);
     if (rc == 0)
@@ -548,9 +638,11 @@ quarantine_remainder(struct scan *scan, const struct segment *segment, int fd)
         rc = quarantine_set_time(log, path);
     if (rc < 0 && path)
         unlink(path);
+
     /* The copy must be durable before the original is zeroed. */
     if (rc == 0 && !log->in_memory)
         rc = file_sync_dir(log->dir);
+
     if (rc == 0)
         trace(TRACE_ERROR,
             "%s: segment %020" PRId64 ".log is corrupt at position %" PRId64
@@ -571,22 +663,32 @@ sync_segment(struct scan *scan, size_t at)
     int fd = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
     int rc = fd < 0 ? path ? err_sys(errno, "cannot open %s", path) : err_no_memory() : 0;
     free(path);
+
     int64_t from = at == scan->first && scan->checkpoint.segment_base == segment->base_offset
                        ? scan->checkpoint.position
                        : 0;
     int64_t to = last ? scan->position : segment->end;
+
+    /* After a failed flush, the kernel may consider pages clean that never reached the disk, so
+     * they must be written again. Only a valid control page could show that no flush has failed, so
+     * this is also tried without a known failure. After a reboot, the pages came from the disk. */
     if (rc == 0 && scan->options->rewrite)
         rc = segment_rewrite_range(fd, from, to);
-    else if (rc == 0 && !scan->rebooted) /* only a valid control page shows that no flush failed */
+    else if (rc == 0 && !scan->rebooted)
         segment_rewrite_unflushed(log, segment, to);
+
+    /* A fenced writer that is alive may still store after the end. The file is then left as it is,
+     * and the log continues in a new segment. */
     if (rc == 0 && last && !scan->options->writers_alive)
         rc = quarantine_remainder(scan, segment, fd);
     if (rc == 0 && last && !scan->options->writers_alive)
         rc = zero_after_end(log, segment, fd, scan->position);
+
     if (rc == 0 && !log->in_memory && fdatasync(fd) < 0) {
         rc = err_sys(errno, "cannot sync segment %020" PRId64 ".log", segment->base_offset);
         log->flush_failed = true;
     }
+
     if (fd >= 0)
         close(fd);
     return rc;
@@ -603,10 +705,13 @@ sync_segments(struct scan *scan)
         if (rc == 0)
             rc = sync_segment(scan, at);
     }
+
+    /* A failed flush does not fail the recovery. The log starts offline, and can still be read. */
     if (rc < 0 && log->flush_failed) {
         trace(TRACE_ERROR, "%s: %s; the partition is offline", log->name, err_text());
         rc = 0;
     }
+
     if (rc == 0 && !log->in_memory)
         rc = file_sync_dir(log->dir);
     return rc;
@@ -627,34 +732,43 @@ set_log_end(struct scan *scan, struct recovery_result *end)
         min_end_offset = log->lost_end_offset;
     if (log_is_replicated(log))
         min_end_offset = log->start_offset;
-    /* If the checkpoint names an empty segment that is missing, that is created again. */
+
+    /* The last segment can stay active unless a fenced writer may still store into it. Nor can it
+     * if a replica's checkpoint names a later, empty segment that is missing: that segment is
+     * created again. */
     end->reusable = log->count > 0 && !scan->options->writers_alive &&
                     !(log_is_replicated(log) &&
                         segments_active(log)->base_offset < scan->checkpoint.segment_base);
+
     end->offset = scan->offset;
     if (min_end_offset > scan->offset) {
         end->offset = min_end_offset;
         end->reusable = false;
+        /* A memory topic without files is normal after a reboot. */
         if (log->count > 0 || !log->in_memory)
             trace(TRACE_ERROR,
                 "%s: data loss: offsets %" PRId64 " to %" PRId64
                 " are missing from the segment files",
                 log->name, scan->offset, min_end_offset - 1);
     }
+
     if (log->count == 0 && (log->in_memory || log_is_replicated(log)))
         log->start_offset = end->offset; /* so that readers skip the lost range */
+
     /* Without a checkpoint, as after a restore, only the files tell where the log starts. */
     if (log->count > 0 && scan->checkpoint.generation == 0 && !log->generation &&
         !log_is_replicated(log) && log->start_offset < log->segments[0]->base_offset)
         log->start_offset = log->segments[0]->base_offset;
+
     log->end_offset = end->offset;
     log->end_position = scan->position;
 }
 
 /*
- * Handles a replica that has lost flushed records. The name of a missing segment may have hidden
- * truncated batches, which are back now. So the epochs are read from the batches again, and none is
- * visible until the leader has confirmed it.
+ * Handles a replica that has lost flushed records: moves the checkpoint back to the start of the
+ * last segment, and records the loss. The name of a missing segment may have hidden truncated
+ * batches, which are back now. So the epochs are read from the batches again, and the high
+ * watermark falls, so that no such batch is visible before the leader has confirmed it.
  */
 static int
 lower_checkpoint(struct scan *scan)
@@ -665,16 +779,21 @@ lower_checkpoint(struct scan *scan)
         trace(TRACE_ERROR,
             "%s: flushed records are missing; this replica now ends at offset %" PRId64, log->name,
             scan->offset);
+
     checkpoint.segment_base =
         log->count > 0 ? segments_active(log)->base_offset : log->start_offset;
     if (checkpoint.segment_base != scan->checkpoint.segment_base &&
         log->high_watermark > checkpoint.segment_base)
         log->high_watermark = checkpoint.segment_base;
+
     checkpoint.durable_offset = checkpoint.segment_base;
     checkpoint.position = 0;
     checkpoint.flags &= ~(uint32_t)(CHECKPOINT_TRUNCATING | CHECKPOINT_RESTARTING);
+
+    /* Every reboot empties a memory topic, so that is no evidence against this replica. */
     bool is_expected = log->in_memory && scan->rebooted;
     log->loss = is_expected ? LOG_LOSS_POSSIBLE : LOG_LOSS_EVIDENT;
+
     int rc = epochs_discard(log);
     return rc < 0 ? rc : log_save_checkpoint(log, &checkpoint);
 }
@@ -687,20 +806,32 @@ check_for_loss(struct scan *scan)
     const struct log_checkpoint *checkpoint = &scan->checkpoint;
     int64_t offset = scan->offset > log->start_offset ? scan->offset : log->start_offset;
     bool is_short = offset < checkpoint->durable_offset;
+
+    /* An unreplicated log that may reuse offsets needs a new leader epoch. A reboot starts one
+     * anyway, and explains a torn tail or an empty memory topic, so then only missing flushed
+     * records count. */
     if (!log_is_replicated(log)) {
-        /* Without the control page, nothing shows where the log ended. */
+        /* Within one boot, any sign of a shorter log counts. So does a missing control page of a
+         * log that has had one, since nothing else shows where the log ended. */
         bool is_truncated = scan->is_truncated || is_short || offset < scan->known_end ||
                             (!log->generation && log->generation_number > 0);
         if (scan->rebooted ? is_short && !log->in_memory : is_truncated)
             (void)log_note_loss(log, LOG_LOSS_POSSIBLE); /* the next shm generation saves it */
         return 0;
     }
+
+    /* A replica has lost flushed records if it ends before its checkpoint, or lacks the
+     * checkpoint's segment. That segment was empty if the log ends exactly at its base offset. */
     bool misses_segment =
         log->count == 0 || (segments_active(log)->base_offset < checkpoint->segment_base &&
                                offset != checkpoint->segment_base);
     if (checkpoint->generation > 0 && (is_short || misses_segment))
         return lower_checkpoint(scan);
-    /* Without the control page, only a follower that was open or truncating knows its end. */
+
+    /* The replica may still have lost records after the checkpoint. The cluster expects that after
+     * a reboot, and a new log had none. Otherwise the scan must have reached a known end. Only a
+     * follower that was open or truncating has one, since a leader's direct writers append without
+     * busd. */
     bool knows_end = (log->generation && log->options.role == LOG_ROLE_FOLLOWER) ||
                      (checkpoint->flags & CHECKPOINT_TRUNCATING);
     bool is_new = log->generation_number == 0;
@@ -716,12 +847,14 @@ scan_all(struct scan *scan, struct recovery_result *end)
     int rc = log_load_segments(log, scan->list);
     if (rc < 0)
         return rc;
+
     if (log->count > 0) {
         find_checkpoint(scan);
         rc = verify_segments(scan);
     }
     if (rc == 0)
         rc = scan_spares(scan);
+
     if (rc == 0)
         rc = check_for_loss(scan);
     if (rc == 0 && log->count > 0)
@@ -745,6 +878,7 @@ log_verify_tail(
         .known_end = max_i64(log->end_offset, log->lost_end_offset)};
     scan.rebooted = !log->generation &&
                     memcmp(scan.checkpoint.boot_id, log->manager->boot_id, STORAGE_ID_BYTES) != 0;
+
     int rc = segment_swap_recover(log);
     if (rc == 0 && (scan.checkpoint.flags & CHECKPOINT_TRUNCATING)) {
         struct segment *active;
@@ -752,12 +886,15 @@ log_verify_tail(
         segment_free(&active);
         scan.known_end = scan.checkpoint.truncate_offset;
     }
+
     if (rc == 0)
         rc = files_list_read(log->dir, &list);
     if (rc < 0)
         return rc;
+
     rc = scan_all(&scan, end);
     files_list_fini(&list);
+
     log->maintenance.prune_due_ms = 0; /* so that health learns of quarantined files */
     if (rc == 0 && log->count > 0)
         trace(TRACE_NOTICE,
