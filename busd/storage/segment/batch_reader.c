@@ -94,9 +94,11 @@ window_fill(struct batch_reader *reader, int64_t position, size_t bytes)
         bytes = READER_WINDOW_BYTES;
     if ((int64_t)bytes > reader->end - position)
         bytes = (size_t)(reader->end - position);
+
     int rc = pread_exact(reader->fd, reader->window, bytes, position);
     if (rc < 0)
         return rc;
+
     reader->window_position = position;
     reader->window_bytes = bytes;
     return 0;
@@ -111,6 +113,7 @@ load_header(struct batch_reader *reader)
         want = (size_t)(reader->end - reader->position);
     if (window_available(reader, reader->position) >= want)
         return 0;
+
     /* The size of the first batch is unknown and most scans are short. Reading too much costs more
      * than an extra system call, so the window grows gradually. */
     bool large = reader->batch.length == 0 || reader->batch.length >= READER_LARGE_BATCH_BYTES;
@@ -129,6 +132,7 @@ peek_base_offset(const struct batch_reader *reader, int64_t position)
     if (reader->end - position < BATCH_HEADER_BYTES ||
         (!is_buffered && pread_exact(reader->fd, copy, sizeof copy, position) < 0))
         return -1;
+
     const uint8_t *bytes = is_buffered ? window_at(reader, position) : copy;
     int rc = batch_header_read(bytes, (size_t)(reader->end - position), &header);
     return rc == BATCH_OK ? header.base_offset : -1;
@@ -146,16 +150,22 @@ overlaps_next(const struct batch_reader *reader, const struct batch_header *head
     return next < batch_next_offset(header) && next - header->last_offset_delta > min_offset;
 }
 
-/* The CRC does not cover the base offset, so check it against the neighbors. */
+/* Returns true if a batch's base offset, which the CRC does not cover, fits its neighbors. */
 static bool
 offset_is_valid(const struct batch_reader *reader, const struct batch_header *header)
 {
     if (reader->expected_offset < 0 || header->base_offset == reader->expected_offset)
         return true;
+
+    /* Only compaction and backups leave gaps, and they mark the batch after each one. That batch
+     * must also lie between its predecessor and the end of the segment. */
     if (!reader->allow_gaps || !batch_may_follow_gap(header->attributes, header->count) ||
         header->base_offset < reader->expected_offset ||
         batch_next_offset(header) > reader->end_offset)
         return false;
+
+    /* A flipped bit that raises the offset looks like a gap, but may collide with the next
+     * batch. */
     return !overlaps_next(
         reader, header, reader->position + (int64_t)batch_bytes(header), reader->expected_offset);
 }
@@ -165,9 +175,11 @@ batch_reader_next(struct batch_reader *reader)
 {
     if (reader->position >= reader->end)
         return READER_END;
+
     int rc = load_header(reader);
     if (rc < 0)
         return rc;
+
     struct batch_header header;
     size_t left = (size_t)(reader->end - reader->position);
     rc = batch_header_read(window_at(reader, reader->position), left, &header);
@@ -179,10 +191,12 @@ batch_reader_next(struct batch_reader *reader)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "position %" PRId64 ": batch is truncated at position %" PRId64, reader->position,
             reader->end);
+
     if (!offset_is_valid(reader, &header))
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "position %" PRId64 ": found base offset %" PRId64 ", expected %" PRId64,
             reader->position, header.base_offset, reader->expected_offset);
+
     reader->batch = header;
     reader->expected_offset = batch_next_offset(&header);
     reader->batch_position = reader->position;
@@ -200,6 +214,7 @@ batch_reader_crc(struct batch_reader *reader, int64_t position, int64_t end, uin
             if (rc < 0)
                 return rc;
         }
+
         size_t bytes = window_available(reader, position);
         if ((int64_t)bytes > end - position)
             bytes = (size_t)(end - position);
@@ -241,7 +256,9 @@ try_batch(struct batch_reader *reader, int64_t position, int64_t min_offset, int
     int rc = batch_reader_next(reader);
     if (rc != READER_BATCH || batch_next_offset(&reader->batch) > end_offset)
         return rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE ? rc : 0;
-    /* Its base offset may be corrupt too. The corruption before it has at least one offset. */
+
+    /* A valid CRC does not vouch for the base offset, so check that against the next batch. The
+     * corrupt range has at least one offset, so this batch cannot start before min_offset + 1. */
     return overlaps_next(reader, &reader->batch, reader->position, min_offset + 1)
                ? 0
                : batch_reader_crc_ok(reader);
@@ -261,6 +278,10 @@ next_magic(const struct batch_reader *reader, int64_t position)
     return position + (at ? at - from : (int64_t)candidates);
 }
 
+/*
+ * Searches from `position` for a valid batch within the offsets. Returns like
+ * batch_reader_resync().
+ */
 static int
 find_valid_batch(
     struct batch_reader *reader, int64_t position, int64_t min_offset, int64_t end_offset)
@@ -272,15 +293,19 @@ find_valid_batch(
             rc = window_fill(reader, position, READER_WINDOW_BYTES);
         if (rc < 0)
             break;
+
         position = next_magic(reader, position);
         if (window_available(reader, position) < BATCH_HEADER_BYTES)
             continue;
+
+        /* Each candidate costs a CRC over its claimed length, so their total is limited. */
         if (header_is_plausible(reader, position, min_offset, end_offset)) {
             rc = try_batch(reader, position, min_offset, end_offset);
             tried += reader->position - position;
         }
         position++;
     }
+
     if (rc == 1)
         return READER_BATCH;
     batch_reader_seek(reader, reader->end, -1);
@@ -293,6 +318,9 @@ batch_reader_resync(
 {
     int64_t position = reader->position;
     *first_lost = reader->expected_offset >= 0 ? reader->expected_offset : range->min_offset;
+
+    /* The reader got here by the length and the offsets of the current batch. If that batch fails
+     * its CRC, the corruption begins there. */
     if (reader->batch.length > 0) {
         int rc = batch_reader_crc_ok(reader);
         if (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE)
@@ -302,6 +330,7 @@ batch_reader_resync(
             *first_lost = reader->batch.base_offset;
         }
     }
+
     reader->corrupt_position = position;
     return find_valid_batch(reader, position + 1, *first_lost, range->end_offset);
 }
@@ -316,12 +345,15 @@ is_valid_marker(const uint8_t *batch)
            header.last_offset_delta == 0 && batch_read_marker(batch, &header, &marker) == 1;
 }
 
-/* A marker is so short that its CRC identifies one wrong byte. */
 bool
 batch_correct_marker(uint8_t *batch)
 {
+    /* The CRC does not cover these two fields, but they are the same in every marker. */
     bytes_put_i32(batch + BATCH_AT_LENGTH, BATCH_MARKER_BYTES - BATCH_OVERHEAD_BYTES);
     batch[BATCH_AT_MAGIC] = BATCH_MAGIC;
+
+    /* A marker is so short that its CRC identifies one wrong byte, so try every value of every
+     * byte. After 256 increments, a byte has its original value again. */
     for (size_t at = BATCH_AT_CRC; at < BATCH_MARKER_BYTES; at++)
         for (int i = 0; i <= UINT8_MAX; i++, batch[at]++)
             if (is_valid_marker(batch))

@@ -38,15 +38,21 @@ file_pool_add(
     char name[FILES_NAME_BYTES_MAX];
     files_name(name, base_offset, ".log");
     char *from = files_path(dir, name), *to = retired_path(dir, file->id);
-    /* Not rename(): idle clients release a segment when they find its name unlinked. */
+
+    /* Link the file instead of renaming it. Idle clients release a segment when they find its name
+     * unlinked, which the caller does next. */
     if (from && to && ARRAY_RESERVE(pool->files, pool->capacity, pool->count + 1) &&
         link(from, to) == 0)
         pool->files[pool->count++] = *file;
+
     free(from);
     free(to);
 }
 
-/* Tells `busctl log` that old batches may follow the end of a segment; see shmbus-format(7). */
+/*
+ * Creates the file by which `busctl log` knows that old batches may follow the end of a segment;
+ * see shmbus-format(7).
+ */
 static bool
 mark_directory(const char *dir)
 {
@@ -56,7 +62,11 @@ mark_directory(const char *dir)
     return fd >= 0 && close(fd) == 0;
 }
 
-/* A writer may have changed the size. Recovery takes a spare that starts with zeros as unused. */
+/*
+ * Returns true if the file matches *wanted, and has been made ready to be a spare. Its size is
+ * checked, because a writer may have changed it. Its first header is zeroed, because recovery takes
+ * only a spare that starts with zeros as unused.
+ */
 static bool
 prepare_for_reuse(int fd, const struct retired_file *file, const struct retired_file *wanted)
 {
@@ -77,9 +87,13 @@ examine_first(struct file_pool *pool, const char *dir, const char *to, struct re
 {
     struct retired_file file = pool->files[0];
     memmove(pool->files, pool->files + 1, --pool->count * sizeof file);
+
     char *path = retired_path(dir, file.id);
     int fd = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
     bool moved = false;
+
+    /* A file that exists but cannot be opened now is kept for later, like a pinned one. To free a
+     * file takes a truncation, because clients without a pin still have it mapped. */
     if (fd < 0 ? !path || access(path, F_OK) == 0 : shm_is_pinned(fd)) {
         pool->files[pool->count++] = file;
     } else if (fd >= 0) {
@@ -90,6 +104,7 @@ examine_first(struct file_pool *pool, const char *dir, const char *to, struct re
         else if (unlink(path) < 0 || ftruncate(fd, 0) < 0)
             trace(TRACE_WARNING, "cannot free %s: %s", path, strerror(errno));
     }
+
     if (fd >= 0)
         close(fd);
     free(path);

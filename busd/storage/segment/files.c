@@ -37,7 +37,7 @@ files_limit(void)
     return files.rlim_cur < INT32_MAX ? (int)files.rlim_cur : INT32_MAX;
 }
 
-/* The kernel allocates the lowest free number, so nothing has to be counted. */
+/* The kernel allocates the lowest free number, so `fd` shows how many descriptors are in use. */
 bool
 files_may_keep(int fd)
 {
@@ -50,6 +50,8 @@ files_are_scarce(int fd)
     int threshold = files_limit() / 4 * 3;
     if (fd < threshold)
         return false;
+
+    /* Descriptors may have been closed since `fd` was opened, so find the lowest free one now. */
     int lowest_free = fcntl(fd, F_DUPFD_CLOEXEC, 0);
     if (lowest_free >= 0)
         close(lowest_free);
@@ -62,6 +64,7 @@ log_file_open(const char *path, struct log_file **file)
     struct log_file *new_file = malloc(sizeof *new_file);
     if (!new_file)
         return err_no_memory();
+
     atomic_init(&new_file->references, 1);
     new_file->fd = open(path, O_RDONLY | O_CLOEXEC);
     if (new_file->fd < 0) {
@@ -69,6 +72,7 @@ log_file_open(const char *path, struct log_file **file)
         free(new_file);
         return rc;
     }
+
     *file = new_file;
     return 0;
 }
@@ -124,6 +128,7 @@ files_create_dir(const char *path)
         return 0;
     if (errno != EEXIST)
         return err_sys(errno, "cannot create directory %s", path);
+
     struct stat status;
     if (stat(path, &status) < 0)
         return err_sys(errno, "cannot stat %s", path);
@@ -152,6 +157,7 @@ parse_number(const char *text, int digits, const char *suffix, int64_t *number)
             return false;
         value = value * 10 + digit;
     }
+
     if (count == 0 || (digits > 0 && count != digits) || strcmp(text, suffix) != 0)
         return false;
     *number = value;
@@ -188,10 +194,12 @@ list_add(struct files_list *list, int dir_fd, const char *name)
     struct stat status;
     if (kind != FILES_LOG && kind != FILES_SPARE)
         return 0;
+
     if (fstatat(dir_fd, name, &status, AT_SYMLINK_NOFOLLOW) < 0)
         return err_sys(errno, "cannot stat %s", name);
     if (!S_ISREG(status.st_mode))
         return err_set(BUS_ERR_SYSTEM, "%s is not a regular file", name);
+
     if (!ARRAY_RESERVE(list->entries, list->capacity, list->count + 1))
         return err_no_memory();
     list->entries[list->count++] = (struct files_entry){
@@ -206,6 +214,7 @@ files_for_each(
     DIR *stream = opendir(dir);
     if (!stream)
         return err_sys(errno, "cannot open directory %s", dir);
+
     int rc = 0;
     while (rc == 0) {
         errno = 0;
@@ -218,6 +227,7 @@ files_for_each(
         if (strcmp(entry->d_name, ".") != 0 && strcmp(entry->d_name, "..") != 0)
             rc = visit(context, dirfd(stream), entry->d_name);
     }
+
     closedir(stream);
     return rc;
 }
@@ -259,6 +269,7 @@ files_list_read(const char *dir, struct files_list *list)
         files_list_fini(list);
         return err_prefix(rc, "%s", dir);
     }
+
     if (list->count > 1)
         qsort(list->entries, list->count, sizeof *list->entries, compare_entries);
     return 0;
@@ -294,6 +305,7 @@ allocate_pages(int fd, int64_t from, int64_t to)
     struct stat status;
     if (fstat(fd, &status) < 0)
         return -1;
+
     to = max_i64(to, min_i64(round_up_to_page(to), status.st_size));
     return fallocate(fd, 0, from, to - from);
 }
@@ -310,6 +322,7 @@ next_smaller_size(const struct prealloc_request *request, int64_t bytes)
     int64_t min = files_round_up(request->min - request->current);
     if (min < FILES_PREALLOC_MIN)
         min = FILES_PREALLOC_MIN;
+
     if (bytes <= min)
         return 0;
     return half > min ? half : min;
@@ -321,11 +334,13 @@ preallocate(int fd, const struct prealloc_request *request, int64_t *allocated, 
     int64_t bytes = request->target - request->current;
     *allocated = request->current;
     *full = false;
+
     while (bytes > 0) {
         if (allocate_pages(fd, request->current, request->current + bytes) == 0) {
             *allocated = request->current + bytes;
             return 0;
         }
+
         if (errno == EINTR)
             continue;
         if (errno != ENOSPC && errno != EDQUOT)
@@ -368,6 +383,7 @@ files_remove(const char *dir, const char *name)
     char *path = files_path(dir, name);
     if (!path)
         return err_no_memory();
+
     int rc = 0;
     if (unlink(path) < 0 && errno != ENOENT)
         rc = err_sys(errno, "cannot delete %s", path);
@@ -411,6 +427,7 @@ files_remove_dir(const char *path)
         return errno == ENOENT ? 0 : err_sys(errno, "cannot stat %s", path);
     if (!S_ISDIR(status.st_mode))
         return unlink(path) < 0 ? err_sys(errno, "cannot delete %s", path) : 0;
+
     int rc = files_for_each(path, visit_unlink, NULL);
     if (rc == 0 && rmdir(path) < 0 && errno != ENOENT)
         rc = err_sys(errno, "cannot delete the directory");
@@ -455,6 +472,7 @@ files_in_use(int dir_fd, const char *name)
     int fd = openat(dir_fd, name, O_RDONLY | O_CLOEXEC);
     if (fd < 0)
         return errno != ENOENT;
+
     bool in_use = files_check_use(fd) != FILES_USE_NONE;
     close(fd);
     return in_use;

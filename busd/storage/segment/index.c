@@ -48,6 +48,7 @@ open_file(const struct index_files *files, const char *suffix, int flags, int *r
         *rc = err_no_memory();
         return -1;
     }
+
     int fd = open(path, flags | O_CLOEXEC, 0600);
     if (fd < 0 && !(errno == ENOENT && !(flags & O_CREAT)))
         *rc = err_sys(errno, "cannot open %s", path);
@@ -90,6 +91,7 @@ accept_entry(struct index_loader *loader, const uint8_t *p)
         entry.offset >= loader->end_offset || entry.position <= index->last.position ||
         entry.position >= loader->end_position)
         return false;
+
     index->last = entry;
     index->entries++;
     return true;
@@ -103,6 +105,7 @@ accept_time_entry(struct index_loader *loader, const uint8_t *p)
     if (entry.timestamp <= index->indexed_timestamp || entry.offset < loader->base_offset ||
         entry.offset <= loader->time_offset || entry.offset >= loader->end_offset)
         return false;
+
     index->indexed_timestamp = entry.timestamp;
     index->time_entries++;
     loader->time_offset = entry.offset;
@@ -117,10 +120,12 @@ load_entries(struct index_loader *loader, int fd, size_t entry_bytes,
     struct stat status;
     if (fstat(fd, &status) < 0)
         return err_sys(errno, "cannot stat the file");
+
     int64_t count = status.st_size / (int64_t)entry_bytes;
     uint8_t *chunk = malloc(CHUNK_ENTRIES * entry_bytes);
     if (!chunk)
         return err_no_memory();
+
     int64_t accepted = 0;
     int rc = 0;
     bool good = true;
@@ -133,6 +138,7 @@ load_entries(struct index_loader *loader, int fd, size_t entry_bytes,
         }
     }
     free(chunk);
+
     loader->incomplete = rc == 0 && accepted * (int64_t)entry_bytes < status.st_size;
     loader->truncated |= loader->incomplete;
     if (loader->incomplete && ftruncate(fd, accepted * (int64_t)entry_bytes) < 0)
@@ -149,6 +155,7 @@ load_file(struct index_loader *loader, const struct index_files *files, const ch
     loader->incomplete = fd < 0;
     if (fd < 0)
         return rc;
+
     rc = load_entries(loader, fd, entry_bytes, accept_fn);
     close(fd);
     return err_prefix(rc, "index of segment %lld", (long long)files->base_offset);
@@ -165,21 +172,28 @@ index_load(
         .end_offset = end_offset,
         .end_position = end_position,
         .time_offset = -1};
+
     int rc = load_file(&loader, files, ".timeindex", INDEX_TIME_ENTRY_BYTES, accept_time_entry);
+
     /* Discard offset entries past the end of a truncated time index, since they would imply that it
      * is complete. An empty time index means that the records have no timestamps or that the file
      * was emptied; rebuilding both indexes is cheap either way. */
     if ((loader.incomplete || loaded.time_entries == 0) &&
         loader.time_offset + 1 < loader.end_offset)
         loader.end_offset = loader.time_offset + 1;
+
     if (rc == 0)
         rc = load_file(&loader, files, ".index", INDEX_ENTRY_BYTES, accept_entry);
     if (rc < 0)
         return rc;
+
     if (loader.truncated)
         trace(TRACE_NOTICE,
             "%s/%020lld.index or .timeindex does not match its segment; rebuilding the indexes",
             files->dir, (long long)files->base_offset);
+
+    /* The files do not say how far indexing had got, so it resumes at the batch of the last
+     * entry. */
     loaded.position = loaded.last.position;
     loaded.max_timestamp = loaded.indexed_timestamp;
     loaded.max_offset = loader.time_offset;
@@ -213,11 +227,13 @@ append_bytes(const struct index_files *files, const char *suffix, const uint8_t 
     int fd = open_file(files, suffix, O_WRONLY | O_CREAT, &rc);
     if (fd < 0)
         return rc;
+
     /* After index_reset(), the file may still contain the invalid entries. */
     if (position == 0 && ftruncate(fd, 0) < 0)
         rc = err_sys(errno, "cannot truncate the file");
     if (rc == 0)
         rc = write_all(fd, bytes, n, position);
+
     close(fd);
     return err_prefix(rc, "index of segment %lld", (long long)files->base_offset);
 }
@@ -248,6 +264,7 @@ index_append(
 {
     MUST(batch->count <= INDEX_BATCH_MAX && batch->time_count <= INDEX_BATCH_MAX);
     uint8_t bytes[INDEX_BATCH_MAX * INDEX_TIME_ENTRY_BYTES];
+
     for (size_t i = 0; i < batch->time_count; i++) {
         uint8_t *p = bytes + i * INDEX_TIME_ENTRY_BYTES;
         bytes_put_i64(p, batch->time_entries[i].timestamp);
@@ -255,6 +272,7 @@ index_append(
     }
     int rc = append_bytes(files, ".timeindex", bytes, batch->time_count * INDEX_TIME_ENTRY_BYTES,
         (int64_t)index->time_entries * INDEX_TIME_ENTRY_BYTES);
+
     for (size_t i = 0; i < batch->count; i++) {
         uint8_t *p = bytes + i * INDEX_ENTRY_BYTES;
         bytes_put_i32(p, (int32_t)(batch->entries[i].offset - files->base_offset));
@@ -271,6 +289,7 @@ index_add_time_entry(struct index *index, struct index_batch *batch)
 {
     if (index->max_timestamp <= index->indexed_timestamp)
         return;
+
     MUST(batch->time_count < INDEX_BATCH_MAX);
     batch->time_entries[batch->time_count++] =
         (struct index_time_entry){.timestamp = index->max_timestamp, .offset = index->max_offset};
@@ -287,12 +306,14 @@ index_add_batch(struct index *index, struct index_batch *batch, const struct bat
         index->max_timestamp = header->max_timestamp;
         index->max_offset = last_offset;
     }
+
     if (position - index->last.position > interval) {
         index_add_time_entry(index, batch);
         index->last = (struct index_entry){.offset = last_offset, .position = position};
         MUST(batch->count < INDEX_BATCH_MAX);
         batch->entries[batch->count++] = index->last;
     }
+
     index->position = position + (int64_t)batch_bytes(header);
     index->offset = last_offset + 1;
 }
@@ -322,6 +343,7 @@ binary_search(const struct search *search, uint32_t *boundary)
             search->fd, p, search->entry_bytes, (int64_t)middle * (int64_t)search->entry_bytes);
         if (rc < 0)
             return rc;
+
         if (search->precedes(search, p))
             low = middle + 1;
         else
@@ -356,9 +378,11 @@ find_last_match(const struct index_files *files, const char *suffix, struct sear
     *found = false;
     if (search->count == 0)
         return 0;
+
     search->fd = open_file(files, suffix, O_RDONLY, &rc);
     if (search->fd < 0)
         return rc;
+
     uint32_t boundary = 0;
     rc = binary_search(search, &boundary);
     if (rc == 0 && boundary > 0) {
@@ -366,6 +390,7 @@ find_last_match(const struct index_files *files, const char *suffix, struct sear
         rc = pread_exact(search->fd, p, search->entry_bytes,
             (int64_t)(boundary - 1) * (int64_t)search->entry_bytes);
     }
+
     close(search->fd);
     return err_prefix(rc, "index of segment %lld", (long long)files->base_offset);
 }
@@ -383,6 +408,7 @@ index_find_within(const struct index *index, const struct index_files *files,
         .key = max.offset,
         .position = max.position,
         .precedes = entry_not_above};
+
     int rc = find_last_match(files, ".index", &search, p, &found);
     *entry =
         rc == 0 && found ? decode_entry(p, files->base_offset) : (struct index_entry){.offset = -1};
@@ -408,6 +434,7 @@ index_find_time(const struct index *index, const struct index_files *files, int6
         .base_offset = files->base_offset,
         .key = timestamp,
         .precedes = time_below};
+
     int rc = find_last_match(files, ".timeindex", &search, p, &found);
     *entry = rc == 0 && found ? decode_time_entry(p, files->base_offset)
                               : (struct index_time_entry){.timestamp = -1, .offset = -1};

@@ -25,6 +25,9 @@ void
 range_set_add(struct range_set *set, int64_t from, int64_t to)
 {
     MUST(from <= to);
+
+    /* Absorb every range that touches the new one. That frees its slot, which is then the shortest,
+     * so a range is dropped only if none was absorbed and no slot is free. */
     struct byte_range *shortest = set->ranges;
     for (struct byte_range *range = set->ranges; range < set->ranges + RANGE_SET_CAPACITY;
          range++) {
@@ -36,5 +39,6 @@ range_set_add(struct range_set *set, int64_t from, int64_t to)
         if (range->to - range->from < shortest->to - shortest->from)
             shortest = range;
     }
+
     *shortest = (struct byte_range){from, to};
 }

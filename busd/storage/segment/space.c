@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Measures the data directory, and grants preallocations.
+ *
+ * The use is measured, not counted. A preallocation is added at once, but only a scan subtracts, so
+ * no code that deletes a file can forget to report it. See docs/design/storage.md.
  */
 #include "storage/segment/space.h"
 
@@ -35,11 +38,13 @@ space_init(struct space *space, const char *data_dir, const char *topics_dir)
     struct stat status;
     if (stat(topics_dir, &status) < 0)
         return err_sys(errno, "cannot access %s", topics_dir);
+
     *space = (struct space){.data_dir = data_dir,
         .topics_dir = topics_dir,
         .device = status.st_dev,
         .scanned_bytes = -1};
     pthread_mutex_init(&space->mutex, NULL);
+
     /* Until the first scan, the capacity is the whole file system. That is good enough to start
      * with, unless the reserve for it would reject writers. */
     struct space_status first = space_read(space);
@@ -61,12 +66,15 @@ void
 space_set_limit(struct space *space, int64_t max_bytes)
 {
     max_bytes = max_bytes > 0 ? max_i64(max_bytes, LIMIT_BYTES_MIN) : 0;
+
     pthread_mutex_lock(&space->mutex);
+    /* Samples from before a change of the limit would distort the rate of growth. */
     if (max_bytes != space->max_bytes)
         space->older = space->newer = (struct space_sample){0};
     space->max_bytes = max_bytes;
     bool needs_scan = max_bytes > 0 && space->scanned_bytes < 0;
     pthread_mutex_unlock(&space->mutex);
+
     if (needs_scan)
         space_scan(space, NULL, NULL);
     (void)space_read(space);
@@ -78,6 +86,7 @@ space_add_log(struct space *space, const char *dir)
     struct stat status;
     if (stat(dir, &status) == 0 && status.st_dev != space->device)
         return false;
+
     pthread_mutex_lock(&space->mutex);
     space->open_logs++;
     pthread_mutex_unlock(&space->mutex);
@@ -109,6 +118,7 @@ open_directory(int parent, const char *name)
     int fd = openat(parent, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOATIME);
     if (fd < 0 && errno == EPERM)
         fd = openat(parent, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+
     DIR *dir = fd < 0 ? NULL : fdopendir(fd);
     if (fd >= 0 && !dir)
         close(fd);
@@ -124,17 +134,20 @@ scan_directory(struct scan *scan, int parent, const char *name, int depth)
         scan->is_incomplete |= errno != ENOENT && errno != EACCES;
         return;
     }
+
     scan->logs += depth == PARTITION_DEPTH;
     for (const struct dirent *entry; (entry = readdir(dir));) {
         struct stat status;
         if (strcmp(entry->d_name, ".") == 0 || strcmp(entry->d_name, "..") == 0 ||
             fstatat(dirfd(dir), entry->d_name, &status, 0) < 0)
             continue;
+
         scan->bytes += (int64_t)status.st_blocks * 512;
         if (S_ISDIR(status.st_mode) && status.st_dev == scan->device && depth < SCAN_DEPTH_MAX)
             scan_directory(scan, dirfd(dir), entry->d_name, depth + 1);
     }
     closedir(dir);
+
     if (scan->yield)
         scan->yield(scan->context);
 }
@@ -143,12 +156,18 @@ void
 space_scan(struct space *space, void (*yield)(void *context), void *context)
 {
     struct scan scan = {.device = space->device, .yield = yield, .context = context};
+
+    /* The scan may miss what is preallocated while it runs, so only the bytes up to now count as
+     * covered. */
     pthread_mutex_lock(&space->mutex);
     int64_t covered = space->unscanned_bytes;
     pthread_mutex_unlock(&space->mutex);
+
     scan_directory(&scan, AT_FDCWD, space->data_dir, 0);
+
     pthread_mutex_lock(&space->mutex);
-    /* An incomplete scan, as without descriptors, must not lift the limit. */
+    /* An incomplete scan, as when descriptors have run out, finds too little. Accepting it would
+     * let writers pass data.max.bytes, so it may only raise the figure. */
     if (!scan.is_incomplete || scan.bytes > space->scanned_bytes + covered) {
         space->scanned_bytes = scan.bytes;
         space->unscanned_bytes = max_i64(space->unscanned_bytes - covered, 0);
@@ -157,7 +176,10 @@ space_scan(struct space *space, void (*yield)(void *context), void *context)
     pthread_mutex_unlock(&space->mutex);
 }
 
-/* A small disk keeps a larger part, because segments do not get smaller than 1 MiB. */
+/*
+ * Returns the size of the reserve. A small disk keeps a larger part, because segments do not get
+ * smaller than 1 MiB.
+ */
 static int64_t
 reserve_of(int64_t capacity)
 {
@@ -173,6 +195,7 @@ time_until_full_ms(struct space_sample sample, int64_t available)
         return 0;
     if (sample.time_ms == 0 || age_ms < SAMPLE_AGE_MS_MIN || sample.available <= available)
         return -1;
+
     double ms = (double)available / (double)(sample.available - available) * (double)age_ms;
     return ms < (double)(INT64_MAX / 2) ? (int64_t)ms : -1;
 }
@@ -187,9 +210,11 @@ space_read(struct space *space)
         status.free = (int64_t)fs.f_bavail * (int64_t)fs.f_frsize;
         status.capacity = (int64_t)fs.f_blocks * (int64_t)fs.f_frsize;
     }
+
     pthread_mutex_lock(&space->mutex);
     status.unscanned = space->unscanned_bytes;
     status.used = max_i64(space->scanned_bytes, 0) + status.unscanned;
+    /* What other programs occupy is not part of the capacity. */
     if (space->scanned_bytes >= 0)
         status.capacity = min_i64(status.capacity, status.used + status.free);
     status.is_limited = space->max_bytes > 0 && space->max_bytes <= status.capacity;
@@ -198,6 +223,7 @@ space_read(struct space *space)
     space->capacity = status.capacity;
     struct space_sample sample = space->older;
     pthread_mutex_unlock(&space->mutex);
+
     status.reserve = reserve_of(status.capacity);
     status.available =
         (status.is_limited ? status.capacity - status.used : status.free) - status.reserve;
@@ -234,8 +260,9 @@ space_capacity(struct space *space, int64_t *logs)
 static int64_t
 available_for(const struct space_status *status, enum space_use use)
 {
-    /* A lowered limit or another program may have taken the reserve. Compaction keeps the state log
-     * small, so progress needs to leave only what that compaction takes. */
+    /* A lowered limit or another program may have taken the reserve, and consumers must still
+     * commit. So progress may use whatever the file system has free. Compaction keeps the state log
+     * small, and only the space for that compaction must remain. */
     if (use == SPACE_PROGRESS)
         return status->free - min_i64(status->reserve / 16, MIB);
     return status->available + (use == SPACE_DERIVED ? status->reserve / 4 : 0);
@@ -247,6 +274,9 @@ space_update_reserve_file(struct space *space, bool is_needed)
     struct space_status status = space_read(space);
     int64_t bytes = min_i64(status.reserve / 8, 2 * MIB);
     char *path = files_path(space->data_dir, "reserve");
+
+    /* Free the file when a writer needs its space. Create it only while the reserve is almost
+     * untouched, so that it does not take that space right back. */
     if (path && is_needed && status.free < bytes) {
         (void)unlink(path);
     } else if (path && status.available > -bytes / 4) {
@@ -256,6 +286,7 @@ space_update_reserve_file(struct space *space, bool is_needed)
         if (fd >= 0)
             close(fd);
     }
+
     free(path);
 }
 
@@ -265,7 +296,9 @@ space_grant(
 {
     if (request->min - request->current > available_for(status, use))
         return request->current;
-    /* Space that is not needed yet never comes from the reserve, and leaves some for other logs. */
+
+    /* Only the minimum may come from the reserve. The remainder is not needed yet, so it gets at
+     * most half of what is available, which leaves some for the other logs. */
     int64_t size = (request->current + max_i64(status->available, 0) / 2) & -FILES_BLOCK_BYTES;
     return max_i64(min_i64(max_i64(size, request->min), request->target), request->current);
 }
@@ -276,11 +309,14 @@ space_preallocate(struct space *space, enum space_use use, int fd,
 {
     if (!space || request->target <= request->current)
         return files_preallocate(fd, request, allocated, full);
+
     struct space_status status = space_read(space);
     struct prealloc_request granted = *request;
     granted.target = space_grant(&status, use, request);
+
     int rc = files_preallocate(fd, &granted, allocated, full);
     *full |= granted.target < request->target;
+
     pthread_mutex_lock(&space->mutex);
     space->unscanned_bytes += *allocated - request->current;
     pthread_mutex_unlock(&space->mutex);
