@@ -15,8 +15,10 @@ drop_entry(struct arrivals *arrivals, uint32_t at)
 }
 
 /*
- * Spares the first entry, or the oldest records could become younger again and again, and the last
- * two, which may be those of the active segment.
+ * Returns the entry to drop from a full table. Its records then get the time of the next entry, so
+ * the error is the span between its neighbors, in relation to their age. The first entry is never
+ * chosen, or the oldest records could become younger again and again. Nor are the last two, which
+ * may be those of the active segment.
  */
 static uint32_t
 find_least_useful(const struct arrivals *arrivals, int64_t now_ms, int64_t scale_ms)
@@ -41,10 +43,16 @@ arrivals_add(
 {
     struct arrival *entries = arrivals->entries;
     MUST(scale_ms > 0 && arrivals->count <= ARRIVALS_MAX);
+
+    /* An entry with the same or a later time says nothing that the new one does not. */
     while (arrivals->count > 0 && entries[arrivals->count - 1].time_ms >= added.time_ms)
         drop_entry(arrivals, arrivals->count - 1);
+
+    /* If no record was appended since the last entry, that has the better time. */
     if (arrivals->count > 0 && entries[arrivals->count - 1].end_offset >= added.end_offset)
         return;
+
+    /* Make room. If the active segment has its two entries, the new one replaces the second. */
     if (arrivals->count >= 2 && entries[arrivals->count - 2].end_offset > active_offset)
         drop_entry(arrivals, arrivals->count - 1);
     else if (arrivals->count == ARRIVALS_MAX)
@@ -60,6 +68,7 @@ arrivals_trim(struct arrivals *arrivals, int64_t start_offset, int64_t end_offse
         drop_entry(arrivals, arrivals->count - 1);
     if (arrivals->count > 0 && entries[arrivals->count - 1].end_offset > end_offset)
         entries[arrivals->count - 1].end_offset = end_offset;
+
     while (arrivals->count > 0 && entries[0].end_offset <= start_offset)
         drop_entry(arrivals, 0);
 }

@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Runs a compaction job on the cleaner thread: builds the offset map, then rewrites the segments in
  * groups.
+ *
+ * The map has the latest offset of each key in the dirty range. If it fills up, the job covers only
+ * the offsets below `map_end_offset`, and another job continues. A *group* is a run of source
+ * segments whose remaining records fit into one new segment. After each group, the job goes back to
+ * the maintenance thread, which installs the result; see job.h.
+ *
+ * A corrupt source is *skipped*: it stays as it is, and the job goes on. Invariant: no tombstone or
+ * marker after a skipped segment expires, because that segment may still have the records to which
+ * it applies. See docs/design/storage.md.
  */
 #include "base/check.h"
 #include "storage/cleaner/job.h"
@@ -26,6 +35,7 @@ cleaner_job_free(struct cleaner_job **job)
     *job = NULL;
     if (!old)
         return;
+
     if (old->dir_fd >= 0)
         close(old->dir_fd);
     offset_map_fini(&old->map);
@@ -56,6 +66,7 @@ skip_source(struct cleaner_job *job, struct cleaner_source *source)
 {
     if (source->skipped)
         return;
+
     trace(TRACE_ERROR, "%s: compaction skipped segment %020" PRId64 ".log: %s", job->name,
         source->base_offset, err_text());
     if (job->error_text[0] == '\0')
@@ -96,6 +107,7 @@ map_records(struct cleaner_job *job, const struct cleaner_batch *batch)
         CLEANER_BATCH_BYTES_MAX);
     if (rc < 0)
         return rc;
+
     key_prefetcher_init(&keys, &iter, &job->map);
     while ((rc = key_prefetcher_next(&keys, &entry)) == 1) {
         if (entry->record.offset < job->clean_offset || entry->record.key_bytes < 0)
@@ -114,8 +126,12 @@ map_batch(struct cleaner_job *job, const struct cleaner_batch *batch)
     const struct batch_header *header = &batch->header;
     if (batch_next_offset(header) <= job->clean_offset || header->attributes & BATCH_ATTR_CONTROL)
         return MAP_DONE;
+
+    /* An aborted record must not replace the committed value of its key. */
     int rc = txn_filter_is_aborted(&job->filter.txns, header) ? MAP_DONE : map_records(job, batch);
-    /* If the map is full, the producer's older empty batches are kept, which is harmless. */
+
+    /* Also map the producer to its last batch, whose header must stay. If the map is full, the
+     * producer's older empty batches are kept too, which is harmless. */
     if (rc == MAP_DONE && header->producer_id >= 0)
         (void)offset_map_put(&job->map, offset_map_hash_producer(&job->map, header->producer_id),
             header->base_offset);
@@ -127,6 +143,7 @@ map_source(struct cleaner_job *job, const struct cleaner_source *source)
 {
     struct cleaner_reader reader;
     struct cleaner_batch batch;
+
     int rc = open_source(&reader, job, source);
     while (rc == 0 && (rc = cleaner_reader_next(&reader, &batch)) == CLEANER_READER_BATCH) {
         rc = cleaner_should_stop(job) ? interrupted_error() : map_batch(job, &batch);
@@ -143,10 +160,12 @@ build_offset_map(struct cleaner_job *job)
     MUST(!job->map.slots);
     int rc = offset_map_init(&job->map, job->map_bytes);
     job->map_end_offset = job->dirty_offset;
+
     for (size_t i = 0; rc == 0 && i < job->source_count; i++) {
         struct cleaner_source *source = &job->sources[i];
         if (source->next_offset <= job->clean_offset)
             continue;
+
         rc = map_source(job, source);
         if (is_segment_error(rc)) {
             skip_source(job, source);
@@ -155,6 +174,7 @@ build_offset_map(struct cleaner_job *job)
         if (rc == -BUS_ERR_RESOURCE_NOT_FOUND)
             rc = 0;
     }
+
     job->map_full = rc == MAP_FULL;
     return rc < 0 ? rc : 0;
 }
@@ -165,6 +185,8 @@ prepare_filter(struct cleaner_job *job)
     struct cleaner_filter *filter = &job->filter;
     filter->map = &job->map;
     filter->end_offset = job->map_end_offset;
+
+    /* Now that the extent of the map is known, correct the total for progress reports. */
     int64_t total = atomic_load_explicit(&job->bytes_done, memory_order_relaxed);
     for (size_t i = 0; i < job->source_count && job->sources[i].base_offset < job->map_end_offset;
          i++)
@@ -183,10 +205,12 @@ write_batch(
     job->group.read_failed = result < 0;
     if (result < 0)
         return result;
+
     if (result == FILTER_DROPPED)
         return 0;
     if (result == FILTER_UNCHANGED)
         return cleaner_writer_put(writer, &batch->header, batch->bytes, batch->size);
+
     struct batch_header header;
     int rc = batch_header_read(filter->out.data, filter->out.length, &header);
     return rc != BATCH_OK
@@ -212,6 +236,7 @@ write_source(
     struct cleaner_batch batch;
     int rc = open_source_for_filter(&reader, job, source);
     job->group.read_failed = rc < 0;
+
     while (rc == 0) {
         rc = cleaner_reader_next(&reader, &batch);
         job->group.read_failed = rc < 0;
@@ -220,6 +245,7 @@ write_source(
         rc = cleaner_should_stop(job) ? interrupted_error() : write_batch(job, writer, &batch);
         add_progress(job, (int64_t)batch.size);
     }
+
     cleaner_reader_close(&reader);
     cleaner_filter_shrink(&job->filter);
     return rc;
@@ -234,9 +260,9 @@ free_bytes(const struct cleaner_job *job)
 }
 
 /*
- * Fails if what remains of `source` would not fit on the disk. Finding that out by writing would
- * wear the disk, and take the reserve from the state log, at every attempt. Other errors are left
- * to build_group().
+ * Returns DISK_FULL if what remains of `source` after filtering would not fit on the disk. Finding
+ * that out by writing would wear the disk, and take the reserve from the state log, at every
+ * attempt. Errors in reading are left to build_group().
  */
 static int
 check_space(struct cleaner_job *job, const struct cleaner_source *source)
@@ -248,9 +274,12 @@ check_space(struct cleaner_job *job, const struct cleaner_source *source)
             kept = filter->kept;
     if (source->bytes <= available)
         return 0;
+
     int rc = txn_filter_rewind(&filter->txns);
     if (rc < 0)
         return rc;
+
+    /* Filter the source without writing, and undo the effect on the counters afterwards. */
     rc = open_source_for_filter(&reader, job, source);
     while (rc >= 0 && bytes <= available && !cleaner_should_stop(job) &&
            cleaner_reader_next(&reader, &batch) == CLEANER_READER_BATCH) {
@@ -258,9 +287,11 @@ check_space(struct cleaner_job *job, const struct cleaner_source *source)
         if (rc >= 0 && rc != FILTER_DROPPED)
             bytes += (int64_t)(rc == FILTER_UNCHANGED ? batch.size : filter->out.length);
     }
+
     cleaner_reader_close(&reader);
     filter->dropped = dropped;
     filter->kept = kept;
+
     if (bytes <= available)
         return 0;
     return err_set(BUS_ERR_DISK_FULL,
@@ -276,8 +307,12 @@ fits_in_group(const struct cleaner_job *job, int64_t bytes, size_t at)
     const struct cleaner_source *source = &job->sources[at];
     if (at == job->group.first)
         return true;
+
+    /* A loss segment is recognized as a file with one batch, so it is never merged. */
     if (source->is_loss || job->sources[job->group.first].is_loss)
         return false;
+
+    /* Assume that the source does not shrink. The index counts offsets in 32 bits. */
     return !source->skipped && source->base_offset < job->map_end_offset &&
            bytes + source->bytes <= job->segment_bytes &&
            bytes + source->bytes <= job->group.free_bytes &&
@@ -295,10 +330,12 @@ build_group(struct cleaner_job *job, size_t limit)
     struct cleaner_group *group = &job->group;
     struct cleaner_writer writer;
     int64_t dropped = job->filter.dropped, kept = job->filter.kept;
+
     int rc = cleaner_writer_open(&writer, job, job->sources[group->first].base_offset);
     group->end = group->first;
     if (rc == 0)
         rc = txn_filter_rewind(&job->filter.txns);
+
     while (rc == 0 && group->end < limit && fits_in_group(job, writer.position, group->end)) {
         rc = write_source(job, &writer, &job->sources[group->end]);
         if (rc == 0)
@@ -306,11 +343,13 @@ build_group(struct cleaner_job *job, size_t limit)
     }
     if (rc == 0)
         rc = cleaner_writer_finish(&writer, &job->sources[group->end - 1]);
+
     group->position = writer.position;
     group->index = writer.index;
     cleaner_writer_close(&writer);
     if (rc == 0)
         return 0;
+
     job->filter.dropped = dropped;
     job->filter.kept = kept;
     cleaner_writer_discard(job, job->sources[group->first].base_offset);
@@ -326,6 +365,7 @@ is_unchanged(struct cleaner_job *job, const struct cleaner_source *source)
     struct cleaner_reader reader;
     struct cleaner_batch batch;
     int64_t dropped = job->filter.dropped, kept = job->filter.kept;
+
     int rc = open_source_for_filter(&reader, job, source);
     bool unchanged = rc == 0;
     while (unchanged && (rc = cleaner_reader_next(&reader, &batch)) != CLEANER_READER_END)
@@ -333,6 +373,7 @@ is_unchanged(struct cleaner_job *job, const struct cleaner_source *source)
                     cleaner_filter_batch(&job->filter, &batch) == FILTER_UNCHANGED;
     cleaner_reader_close(&reader);
     cleaner_filter_shrink(&job->filter);
+
     if (!unchanged) {
         job->filter.dropped = dropped;
         job->filter.kept = kept;
@@ -361,28 +402,37 @@ try_group(struct cleaner_job *job)
     struct cleaner_group *group = &job->group;
     group->first = job->next_source;
     group->free_bytes = free_bytes(job);
+
+    /* The first source may be read several times below, each time from this state. */
     int rc = txn_filter_mark(&job->filter.txns);
     if (rc < 0)
         return rc;
+
     if (can_keep_segment(job)) {
         add_progress(job, job->sources[job->next_source++].bytes);
         return GROUP_NONE;
     }
+
     rc = check_space(job, &job->sources[group->first]);
     if (rc < 0)
         return rc;
+
     rc = build_group(job, job->source_count);
     if (rc == -BUS_ERR_RESOURCE_NOT_FOUND) {
         /* Retention deletes the oldest segments first, so the earlier sources are gone too. */
         job->next_source = group->end + 1;
         return GROUP_NONE;
     }
+
+    /* The output may have a part of the corrupt source, and has been discarded. Build the group
+     * again from the sources before it, if there are any. */
     if (group->read_failed && is_segment_error(rc)) {
         skip_source(job, &job->sources[group->end]);
         rc = group->end > group->first ? build_group(job, group->end) : GROUP_NONE;
         if (job->sources[group->first].skipped)
             return rc;
     }
+
     return rc < 0 ? rc : GROUP_READY;
 }
 
@@ -397,6 +447,7 @@ next_group(struct cleaner_job *job)
             job->next_source++;
             continue;
         }
+
         int rc = try_group(job);
         if (rc != GROUP_NONE)
             return rc;
@@ -416,10 +467,12 @@ cleaner_job_run(struct cleaner_job *job)
             rc = build_offset_map(job);
         prepare_filter(job);
     }
+
     if (rc == 0)
         rc = next_group(job);
     if (rc == GROUP_READY)
         return CLEANER_INSTALLING;
+
     job->result = rc;
     if (rc < 0)
         err_save(job->error_text, sizeof job->error_text);

@@ -22,6 +22,7 @@ is_overdue(const struct compaction_policy *policy, const struct segment_stats *f
     return first && first->first_arrival_ms < policy->max_lag_cutoff_ms;
 }
 
+/* Sets `due` and the priority. `any` means that the log has a clean or a cleanable segment. */
 static void
 decide(const struct compaction_policy *policy, bool overdue, bool any,
     struct cleanable_range *decision)
@@ -29,11 +30,13 @@ decide(const struct compaction_policy *policy, bool overdue, bool any,
     int64_t all = decision->clean_bytes + decision->dirty_bytes;
     double ratio = all > 0 ? (double)decision->dirty_bytes / (double)all : 0;
     decision->priority = ratio;
+
     /* A request is honored even if nothing is dirty, because tombstones may have expired. */
     if (policy->requested)
         decision->due = any;
     else
         decision->due = decision->dirty_bytes > 0 && (ratio > policy->dirty_ratio || overdue);
+
     if (policy->requested)
         decision->priority += (double)PRIORITY_REQUESTED;
     else if (overdue)
@@ -49,15 +52,18 @@ compaction_evaluate(const struct compaction_policy *policy, const struct segment
     size_t i = 0;
     if (!policy->compact)
         return;
+
     for (; i < count && segments[i].next_offset <= policy->clean_offset; i++)
         decision->clean_bytes += segments[i].bytes;
     bool any = i > 0;
+
     for (; i < count && is_cleanable(policy, &segments[i]); i++) {
         if (!first)
             first = &segments[i];
         decision->dirty_bytes += segments[i].bytes;
         decision->end_offset = segments[i].next_offset;
     }
+
     decide(policy, is_overdue(policy, first), any || first, decision);
 }
 

@@ -72,12 +72,18 @@ should_keep(const struct batch_filter *state, const struct hashed_record *entry)
 {
     const struct record *record = &entry->record;
     const struct cleaner_filter *filter = state->filter;
+
+    /* The map says nothing about the records after its end. */
     if (record->offset >= filter->end_offset)
         return true;
+
     if (record->key_bytes < 0)
         return false;
+
     if (offset_map_get(filter->map, entry->hash) > record->offset)
         return false;
+
+    /* This is the latest record of its key, so it stays unless it is an expired tombstone. */
     return record->value_bytes >= 0 || !state->horizon_passed || filter->keep_tombstones;
 }
 
@@ -87,6 +93,7 @@ count_record(struct batch_filter *state, const struct record *record, bool keep)
     state->dropped |= !keep;
     if (!keep)
         return;
+
     state->max_timestamp = state->kept == 0 || record->timestamp > state->max_timestamp
                                ? record->timestamp
                                : state->max_timestamp;
@@ -101,6 +108,7 @@ select_records(struct batch_filter *state)
     struct key_prefetcher keys;
     const struct hashed_record *entry;
     int rc;
+
     buf_clear(keep_flags);
     key_prefetcher_init(&keys, &state->first, state->filter->map);
     while ((rc = key_prefetcher_next(&keys, &entry)) == 1) {
@@ -135,14 +143,17 @@ rebase_record(struct batch_filter *state, const uint8_t *from, const uint8_t *to
     uint8_t attributes = *p++;
     if (!varint_get_i64(&p, to, &delta))
         return;
+
     /* Overflow wraps around, as it does in decoders. */
     delta = (int64_t)((uint64_t)delta + (uint64_t)state->old_base_timestamp -
                       (uint64_t)state->new_base_timestamp);
+
     size_t remaining = (size_t)(to - p);
     uint8_t *end =
         varint_put_i32(head, (int32_t)(1 + varint_size_u64(varint_zigzag_64(delta)) + remaining));
     *end++ = attributes;
     end = varint_put_i64(end, delta);
+
     buf_put(&state->filter->records, head, (size_t)(end - head));
     buf_put(&state->filter->records, p, remaining);
 }
@@ -157,6 +168,7 @@ copy_kept_records(struct batch_filter *state)
         int rc = batch_iter_next(&iter, &record);
         if (rc <= 0)
             return rc;
+
         if (!state->filter->keep_flags.data[i])
             continue;
         if (state->old_base_timestamp == state->new_base_timestamp)
@@ -179,6 +191,7 @@ build_empty_batch(struct batch_filter *state)
     header.attributes &= (int16_t) ~(BATCH_ATTR_CODEC | BATCH_ATTR_DELETE_HORIZON);
     header.base_timestamp = -1;
     header.count = 0;
+
     uint8_t *p = buf_extend(out, BATCH_HEADER_BYTES);
     if (!p)
         return err_no_memory();
@@ -196,6 +209,7 @@ seal_batch(struct batch_filter *state)
         return err_no_memory();
     if (out->length > INT32_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the compacted batch would exceed 2 GiB");
+
     MUST(out->length >= BATCH_HEADER_BYTES);
     header.length = (int32_t)(out->length - BATCH_OVERHEAD_BYTES);
     header.count = state->kept;
@@ -204,6 +218,7 @@ seal_batch(struct batch_filter *state)
         header.attributes |= BATCH_ATTR_DELETE_HORIZON;
     if (!(header.attributes & BATCH_ATTR_LOG_APPEND))
         header.max_timestamp = state->max_timestamp;
+
     batch_header_write(out->data, &header);
     batch_seal(out->data, out->length);
     return FILTER_REWRITTEN;
@@ -216,10 +231,12 @@ build_batch(struct batch_filter *state)
     MUST(state->kept > 0);
     struct cleaner_filter *filter = state->filter;
     int codec = batch_codec(&state->batch->header);
+
     buf_clear(&filter->records);
     int rc = copy_kept_records(state);
     if (rc < 0)
         return rc;
+
     if (!buf_extend(&filter->out, BATCH_HEADER_BYTES) || buf_failed(&filter->records))
         return err_no_memory();
     rc = codec_compress(codec, 0, filter->records.data, filter->records.length, &filter->out);
@@ -240,6 +257,10 @@ is_last_of_active_producer(const struct batch_filter *state)
                offset_map_hash_producer(filter->map, header->producer_id)) <= header->base_offset;
 }
 
+/*
+ * Returns true if this run must set the batch's delete horizon: the batch has none, or one that is
+ * too far ahead, as from another broker's clock.
+ */
 static bool
 needs_horizon(const struct batch_filter *state)
 {
@@ -248,7 +269,11 @@ needs_horizon(const struct batch_filter *state)
                                          header->base_timestamp > state->filter->horizon_ms);
 }
 
-/* A marker whose header is needed stays whole, so that no client meets an empty control batch. */
+/*
+ * Filters a marker whose transaction has neither records nor an index entry left. It expires like a
+ * tombstone. If its header is still needed, it stays whole, so that no client meets an empty
+ * control batch.
+ */
 static int
 filter_unused_marker(struct batch_filter *state)
 {
@@ -259,13 +284,18 @@ filter_unused_marker(struct batch_filter *state)
         record_purge(filter, header.base_offset);
         return FILTER_DROPPED;
     }
+
     filter->kept += header.count;
     if (!needs_horizon(state))
         return FILTER_UNCHANGED;
+
     buf_put(&filter->out, state->batch->bytes, state->batch->size);
     if (buf_failed(&filter->out))
         return err_no_memory();
-    /* With LogAppendTime, the record keeps its timestamp and its size despite the new base. */
+
+    /* The horizon takes the place of the base timestamp. With LogAppendTime, readers take the
+     * record's time from the maximum timestamp, so the record need not be encoded again, and the
+     * marker keeps its size. */
     header.attributes |= BATCH_ATTR_DELETE_HORIZON | BATCH_ATTR_LOG_APPEND;
     header.base_timestamp = filter->horizon_ms;
     batch_header_write(filter->out.data, &header);
@@ -273,6 +303,10 @@ filter_unused_marker(struct batch_filter *state)
     return FILTER_REWRITTEN;
 }
 
+/*
+ * Returns the enum filter_result for the selected records, or an error. Builds the new batch if
+ * needed.
+ */
 static int
 finish_batch(struct batch_filter *state)
 {
@@ -281,14 +315,19 @@ finish_batch(struct batch_filter *state)
     state->set_horizon = state->has_tombstones && needs_horizon(state);
     filter->kept += state->kept;
     filter->dropped += header->count - state->kept;
+
+    /* A header without records stays if it marks the end of its segment, has the last sequence
+     * number of an active producer, or is a loss batch that may stand for markers. */
     if (state->kept == 0) {
         if (!state->batch->last && !is_last_of_active_producer(state) &&
             !batch_may_lack_markers(header))
             return FILTER_DROPPED;
         return header->count == 0 ? FILTER_UNCHANGED : build_empty_batch(state);
     }
+
     if (!state->dropped && !state->set_horizon)
         return FILTER_UNCHANGED;
+    /* The horizon is stored in place of the base timestamp. */
     if (state->set_horizon)
         state->new_base_timestamp = filter->horizon_ms;
     return build_batch(state);
@@ -307,18 +346,25 @@ cleaner_filter_batch(struct cleaner_filter *filter, const struct cleaner_batch *
         .old_base_timestamp = header->base_timestamp,
         .new_base_timestamp = header->base_timestamp};
     buf_clear(&filter->out);
+
     int rc = txn_filter_next(&filter->txns, batch->bytes, header);
     if (rc < 0)
         return rc;
-    /* A segment that was skipped may hold records of the marker's transaction. */
+
+    /* 1 means a marker that no record needs any more. That cannot be trusted after a skipped
+     * segment, which may hold records of the marker's transaction. */
     if (rc == 1 && header->base_offset < filter->end_offset && !filter->keep_tombstones)
         return filter_unused_marker(&state);
+
     if (header->base_offset >= filter->end_offset || header->attributes & BATCH_ATTR_CONTROL) {
         filter->kept += header->count;
         return FILTER_UNCHANGED;
     }
+
+    /* No record of an aborted batch is selected. */
     if (txn_filter_is_aborted(&filter->txns, header))
         return finish_batch(&state);
+
     rc = batch_iter_init(
         &state.first, batch->bytes, batch->size, header, &filter->scratch, CLEANER_BATCH_BYTES_MAX);
     if (rc >= 0)

@@ -44,6 +44,7 @@ offset_map_init(struct offset_map *map, size_t max_bytes)
     if (map->max_capacity < SLOTS_MIN)
         map->max_capacity = SLOTS_MIN;
     map->capacity = min_size(map->max_capacity, SLOTS_INITIAL);
+
     if (getrandom(map->secret, sizeof map->secret, 0) != (ssize_t)sizeof map->secret)
         return err_sys(errno, "cannot generate a secret for the offset map");
     map->slots = allocate_slots(map->capacity);
@@ -58,7 +59,10 @@ offset_map_fini(struct offset_map *map)
     *map = (struct offset_map){0};
 }
 
-/* Keys have the same order at every capacity; see grow_map(). */
+/*
+ * Returns the slot at which the probing for a key starts. Scaling the hash, unlike a remainder,
+ * gives the keys the same order at every capacity, on which grow_map() relies.
+ */
 static size_t
 home_slot(const struct offset_map *map, struct key_hash key)
 {
@@ -71,6 +75,7 @@ offset_map_hash(
 {
     struct key_hash hash;
     offset_map_siphash(map->secret, kind, key, bytes, hash.words);
+
     /* Most lookups end within three slots, which span two cache lines. */
     const struct offset_map_slot *home = &map->slots[home_slot(map, hash)];
     __builtin_prefetch(home);
@@ -102,6 +107,7 @@ grow_map(struct offset_map *map)
         map->max_capacity = old_capacity; /* the compaction takes more passes */
         return;
     }
+
     map->slots = slots;
     map->capacity = capacity;
     for (size_t first = 0; first < old_capacity; first += CHUNK_SLOTS) {
@@ -118,6 +124,7 @@ offset_map_put(struct offset_map *map, struct key_hash key, int64_t offset)
 {
     if (map->used >= map->capacity / 4 * 3 && map->capacity < map->max_capacity)
         grow_map(map);
+
     struct offset_map_slot *slot = find_slot(map, key);
     if (slot->offset == 0) {
         if (map->used >= map->capacity / 10 * 9) /* keeps probe sequences short */
@@ -125,6 +132,7 @@ offset_map_put(struct offset_map *map, struct key_hash key, int64_t offset)
         map->used++;
         slot->hash = key;
     }
+
     slot->offset = offset + 1;
     return true;
 }

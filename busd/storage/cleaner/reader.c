@@ -51,6 +51,7 @@ throttle_delay_ms(struct cleaner_job *job)
     const struct append_traffic traffic = {
         .appended_ms = atomic_load_explicit(&signals->appended_ms, memory_order_relaxed),
         .compacted_bytes = atomic_load_explicit(&signals->compacted_bytes, memory_order_relaxed)};
+
     /* If the keys do not fit in the map, each pass rewrites the whole log to clean only part of the
      * dirty range. Throttled, it might never catch up. */
     bool urgent = job->map_full || cleaner_should_stop(job) ||
@@ -75,12 +76,14 @@ enforce_max_rate(struct cleaner_job *job, size_t bytes)
     int64_t io_bytes =
         atomic_fetch_add_explicit(&job->io_bytes, (int64_t)bytes, memory_order_relaxed) +
         (int64_t)bytes;
+
     while (!cleaner_should_stop(job)) {
         int64_t elapsed_ns = clock_mono_ns() - job->start_ns;
         double due_ns = (double)io_bytes / (double)job->max_rate * 1e9;
         double left_ns = due_ns - (double)elapsed_ns;
         if (left_ns < 1)
             return;
+
         struct timespec pause = {.tv_nsec = left_ns < RATE_SLEEP_MS * 1000000
                                                 ? (long)left_ns
                                                 : RATE_SLEEP_MS * 1000000L};
@@ -103,10 +106,12 @@ cleaner_reader_open(
     *reader = (struct cleaner_reader){
         .job = job, .source = source, .fd = -1, .min_offset = source->base_offset};
     cleaner_file_name(name, source->base_offset, ".log");
+
     reader->window = malloc(WINDOW_BYTES);
     reader->capacity = WINDOW_BYTES;
     if (!reader->window)
         return err_no_memory();
+
     reader->fd = openat(job->dir_fd, name, O_RDONLY | O_CLOEXEC);
     if (reader->fd < 0)
         return err_sys(errno, "cannot open %s", name);
@@ -133,6 +138,7 @@ grow_window(struct cleaner_reader *reader, size_t bytes)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "position %" PRId64 ": a batch of %zu bytes is too large to compact", reader->position,
             bytes);
+
     uint8_t *window = realloc(reader->window, bytes);
     if (!window)
         return err_no_memory();
@@ -157,19 +163,22 @@ fill_window(struct cleaner_reader *reader, size_t bytes, const uint8_t **p)
         reader->window_bytes = 0;
         if (rc == 0)
             rc = pread_exact(reader->fd, reader->window, fill, reader->position);
-        /* Report a read error as corruption of this segment, to distinguish it from a write error.
-         */
+
+        /* Report a read error as corruption, so that the job only skips this segment. The original
+         * code would look like a write error, which ends the job. */
         if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR)
             rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "position %" PRId64 ": I/O error while reading",
                 reader->position);
         if (rc < 0)
             return rc;
+
         MUST(fill >= bytes);
         cleaner_throttle(reader->job, fill);
         reader->window_position = reader->position;
         reader->window_bytes = fill;
         skip = 0;
     }
+
     *p = reader->window + skip;
     return 0;
 }
@@ -180,7 +189,7 @@ corrupt_error(const struct cleaner_reader *reader, const char *what)
     return err_set(BUS_ERR_CORRUPT_MESSAGE, "position %" PRId64 ": %s", reader->position, what);
 }
 
-/* The CRC does not cover the base offset. */
+/* Checks the CRC of a batch, and its offsets, because the CRC does not cover the base offset. */
 static int
 check_batch(const struct cleaner_reader *reader, const struct cleaner_batch *batch)
 {
@@ -199,6 +208,7 @@ read_batch(struct cleaner_reader *reader, struct cleaner_batch *batch)
     int64_t left = reader->source->bytes - reader->position;
     if (left < BATCH_HEADER_BYTES)
         return corrupt_error(reader, "the segment is truncated before its last offset");
+
     int rc = fill_window(reader, BATCH_HEADER_BYTES, &batch->bytes);
     if (rc < 0)
         return rc;
@@ -207,6 +217,7 @@ read_batch(struct cleaner_reader *reader, struct cleaner_batch *batch)
         return err_prefix(rc, "position %" PRId64, reader->position);
     if (rc == BATCH_END || (int64_t)batch_bytes(&batch->header) > left)
         return corrupt_error(reader, "the segment is truncated before its last offset");
+
     batch->size = batch_bytes(&batch->header);
     rc = fill_window(reader, batch->size, &batch->bytes);
     return rc < 0 ? rc : check_batch(reader, batch);
@@ -221,6 +232,7 @@ correct_marker(struct cleaner_reader *reader)
     if (reader->source->bytes - reader->position < BATCH_MARKER_BYTES ||
         fill_window(reader, sizeof marker, &stored) < 0)
         return false;
+
     uint8_t *buffered = reader->window + (reader->position - reader->window_position);
     memcpy(marker, buffered, sizeof marker);
     if (!batch_correct_marker(marker))
@@ -232,13 +244,16 @@ correct_marker(struct cleaner_reader *reader)
 int
 cleaner_reader_next(struct cleaner_reader *reader, struct cleaner_batch *batch)
 {
+    /* A segment ends at its last offset. Its file may have other bytes after that. */
     if (reader->min_offset >= reader->source->next_offset)
         return CLEANER_READER_END;
+
     int rc = read_batch(reader, batch);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && correct_marker(reader))
         rc = read_batch(reader, batch);
     if (rc < 0)
         return rc;
+
     reader->min_offset = batch_next_offset(&batch->header);
     reader->position += (int64_t)batch->size;
     batch->last = reader->min_offset >= reader->source->next_offset;

@@ -39,7 +39,7 @@ void cleaner_reader_close(struct cleaner_reader *reader);
  */
 int cleaner_reader_next(struct cleaner_reader *reader, struct cleaner_batch *batch);
 
-/** Yields the CPU, charges `bytes` to both rate limits, and sleeps if either is exceeded. */
+/** Charges `bytes` to both rate limits, and sleeps if either is exceeded. */
 void cleaner_throttle(struct cleaner_job *job, size_t bytes);
 
 /** Returns true if the job was cancelled or busd is shutting down. */

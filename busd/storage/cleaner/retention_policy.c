@@ -13,6 +13,7 @@ is_deletable(
         return false;
     if (segment->next_offset <= policy->log_start_offset)
         return true;
+
     if (!policy->delete_enabled)
         return false;
     if (segment->last_arrival_ms < policy->cutoff_ms)

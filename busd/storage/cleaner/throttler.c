@@ -25,6 +25,7 @@ measure_appends(struct throttler *throttler, const struct append_traffic *traffi
     int64_t span_ms = now_ms - throttler->window_ms;
     if (throttler->window_ms > 0 && span_ms < THROTTLER_WINDOW_MS)
         return;
+
     if (throttler->window_ms > 0)
         throttler->appended_per_ms =
             (double)(traffic->compacted_bytes - throttler->window_bytes) / (double)span_ms;
@@ -47,13 +48,18 @@ throttler_delay_ms(
     double elapsed_ms = (double)(now_ms - throttler->updated_ms);
     throttler->updated_ms = now_ms;
     measure_appends(throttler, traffic, now_ms);
+
     if (rate == 0 || is_idle(traffic, now_ms)) {
         throttler->committed = throttler->peak = 0;
         return 0;
     }
+
     double per_ms = max_double(
         (double)rate / 1000, (double)THROTTLER_APPEND_FACTOR * throttler->appended_per_ms);
     double peak_per_ms = (double)THROTTLER_PEAK_FACTOR * per_ms;
+
+    /* Both buckets drain with time. Only the committed one can go below zero, which is the credit
+     * for lost time; the peak bucket limits how fast that credit is spent. */
     throttler->committed = max_double(
         throttler->committed - per_ms * elapsed_ms, -per_ms * (double)THROTTLER_CREDIT_MS);
     throttler->peak = max_double(throttler->peak - peak_per_ms * elapsed_ms, 0);

@@ -45,8 +45,13 @@ txn_filter_is_aborted(const struct txn_filter *filter, const struct batch_header
 {
     if (!(header->attributes & (BATCH_ATTR_TRANSACTIONAL | BATCH_ATTR_CONTROL)))
         return false;
+
+    /* Below the start offset, the index may have lost the entry. No client can read those records,
+     * so they count as aborted. */
     if (batch_next_offset(header) <= filter->start_offset)
         return true;
+
+    /* Find the producer's first ABORT marker at or after the batch. */
     const struct aborted_txn *txns = (const void *)filter->aborted.data;
     const struct aborted_txn key = {
         .producer_id = header->producer_id, .last_offset = header->base_offset};
@@ -64,6 +69,8 @@ txn_filter_next(struct txn_filter *filter, const void *p, const struct batch_hea
     int event = open_txns_apply(&filter->open, p, header, &ended);
     if (event == -BUS_ERR_NO_MEMORY)
         return event;
+
+    /* A marker that ends no open transaction has no records before it. */
     return event == TXN_EVENT_NONE && batch_read_marker(p, header, &marker) == 1 &&
            !txn_filter_is_aborted(filter, header);
 }

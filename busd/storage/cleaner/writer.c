@@ -49,12 +49,15 @@ cleaner_writer_open(struct cleaner_writer *writer, struct cleaner_job *job, int6
     char name[CLEANER_FILE_NAME_BYTES];
     *writer = (struct cleaner_writer){.job = job, .base_offset = base_offset, .fd = -1};
     index_reset(&writer->index);
+
     cleaner_writer_discard(job, base_offset);
     cleaner_file_name(name, base_offset, ".log.clean");
+
     writer->buffer = malloc(BUFFER_BYTES);
     writer->entries = calloc(1, sizeof *writer->entries);
     if (!writer->buffer || !writer->entries)
         return err_no_memory();
+
     writer->fd = openat(job->dir_fd, name, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     return writer->fd < 0 ? err_sys(errno, "cannot create %s", name) : 0;
 }
@@ -77,6 +80,7 @@ static int
 write_out(struct cleaner_writer *writer, const uint8_t *bytes, size_t n)
 {
     cleaner_throttle(writer->job, n);
+
     while (n > 0) {
         ssize_t put = pwrite(writer->fd, bytes, n, writer->written);
         if (put < 0 && errno == EINTR)
@@ -87,7 +91,9 @@ write_out(struct cleaner_writer *writer, const uint8_t *bytes, size_t n)
         n -= (size_t)put;
         writer->written += put;
     }
-    /* Only a hint; the final sync reports errors. */
+
+    /* Start the writeback in small steps. The result is ignored, because the final sync reports
+     * errors. */
     if (writer->job->sync && writer->written - writer->writeback_position >= WRITEBACK_STEP_BYTES) {
         (void)sync_file_range(writer->fd, writer->writeback_position,
             writer->written - writer->writeback_position, SYNC_FILE_RANGE_WRITE);
@@ -131,6 +137,7 @@ put_batch(struct cleaner_writer *writer, const struct batch_header *header, cons
 {
     if (header->attributes & BATCH_ATTR_OFFSET_CHECK)
         return put_bytes(writer, bytes, size);
+
     uint8_t head[BATCH_HEADER_BYTES];
     const uint8_t *body = bytes + sizeof head;
     memcpy(head, bytes, sizeof head);
@@ -138,6 +145,7 @@ put_batch(struct cleaner_writer *writer, const struct batch_header *header, cons
         (uint16_t)(header->attributes | batch_offset_check(header->base_offset)));
     uint32_t crc = crc32c(head + BATCH_AT_ATTRIBUTES, sizeof head - BATCH_AT_ATTRIBUTES);
     bytes_put_u32(head + BATCH_AT_CRC, crc32c_extend(crc, body, size - sizeof head));
+
     int rc = put_bytes(writer, head, sizeof head);
     return rc < 0 ? rc : put_bytes(writer, body, size - sizeof head);
 }
@@ -170,6 +178,7 @@ cleaner_writer_put(struct cleaner_writer *writer, const struct batch_header *hea
     MUST(!writer->index.complete);
     if (writer->position > INT32_MAX - (int64_t)size)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the compacted segment would exceed 2 GiB");
+
     int rc = put_batch(writer, header, bytes, size);
     if (rc == 0)
         rc = index_batch(writer, header);
@@ -183,12 +192,14 @@ cleaner_writer_finish(struct cleaner_writer *writer, const struct cleaner_source
     MUST(writer->written + (int64_t)writer->buffered == writer->position);
     struct index_files files = writer_index_files(writer);
     int rc = flush_buffer(writer);
+
     index_add_time_entry(&writer->index, writer->entries);
     writer->index.position = writer->position;
     writer->index.offset = last->next_offset;
     if (rc == 0)
         rc = write_entries(writer);
     writer->index.complete = true;
+
     if (rc == 0 && writer->job->sync && fdatasync(writer->fd) < 0)
         rc = err_sys(errno, "cannot sync the compacted segment");
     if (rc == 0 && writer->job->sync)
