@@ -65,6 +65,7 @@ decode_checkpoint(const uint8_t *p, size_t bytes, struct txn_checkpoint *checkpo
     checkpoint->unknown.first_offset = take_field(&p);
     checkpoint->unknown.corrupt_offset = take_field(&p);
     checkpoint->unknown.end_offset = take_field(&p);
+
     int rc = 0;
     while (rc == 0 && p < end) {
         struct open_txn txn = {.producer_id = take_field(&p)};
@@ -82,12 +83,14 @@ read_file(int fd, struct txn_checkpoint *checkpoint)
     int64_t bytes = lseek(fd, 0, SEEK_END);
     if (bytes < FIXED_BYTES || bytes > FILE_BYTES_MAX)
         return corrupt_checkpoint_error();
+
     uint8_t *content = malloc((size_t)bytes);
     if (!content)
         return err_no_memory();
     int rc = pread_exact(fd, content, (size_t)bytes, 0);
     if (rc == 0)
         rc = decode_checkpoint(content, (size_t)bytes, checkpoint);
+
     free(content);
     return rc;
 }
@@ -99,10 +102,12 @@ txn_checkpoint_read(const char *dir, struct txn_checkpoint *checkpoint)
     char *path = files_path(dir, TXN_CHECKPOINT_FILE);
     if (!path)
         return err_no_memory();
+
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     int rc = fd >= 0           ? read_file(fd, checkpoint)
              : errno == ENOENT ? err_set(BUS_ERR_RESOURCE_NOT_FOUND, "%s does not exist", path)
                                : err_sys(errno, "cannot open %s", path);
+
     if (fd >= 0)
         close(fd);
     free(path);
@@ -121,13 +126,16 @@ txn_checkpoint_write(const char *dir, const struct txn_checkpoint *checkpoint, e
     put_field(&out, checkpoint->unknown.first_offset);
     put_field(&out, checkpoint->unknown.corrupt_offset);
     put_field(&out, checkpoint->unknown.end_offset);
+
     for (const struct open_txn *t = open_txns_first(&checkpoint->open); t; t = open_txns_next(t)) {
         put_field(&out, t->producer_id);
         put_field(&out, t->producer_epoch);
         put_field(&out, t->first_offset);
         put_field(&out, t->timestamp_ms);
     }
+
     put_field(&out, crc32c(out.data, out.length));
+
     char *path = buf_failed(&out) ? NULL : files_path(dir, TXN_CHECKPOINT_FILE);
     int rc = path ? file_replace(path, out.data, out.length, sync) : err_no_memory();
     free(path);

@@ -63,11 +63,13 @@ add_entries(struct txn_index *index, const uint8_t *entries, size_t bytes)
             return corrupt_index_error();
         if (!ARRAY_RESERVE(index->blocks, index->capacity, at + 1))
             return err_no_memory();
+
         struct txn_block *block = &index->blocks[at];
         if (index->count == 0)
             index->first_marker_offset = txn.last_offset;
         if (index->count++ % BLOCK_ENTRIES == 0)
             *block = (struct txn_block){.first_offset = txn.first_offset};
+
         block->first_offset = min_i64(block->first_offset, txn.first_offset);
         block->last_offset = txn.last_offset;
         block->stable_offset = txn.stable_offset;
@@ -88,6 +90,7 @@ txn_index_load(struct txn_index *index, const char *path, int64_t count, uint32_
         if (rc == 0)
             rc = add_entries(index, entries, bytes);
     }
+
     if (rc == -BUS_ERR_CORRUPT_MESSAGE || (rc == 0 && index->crc != crc))
         rc = corrupt_index_error();
     if (rc < 0)
@@ -128,15 +131,20 @@ txn_index_search(const struct txn_index *index, const struct txn_search *search)
     uint8_t entries[BLOCK_BYTES];
     for (size_t at = find_block(index, search->from_offset); at < block_count(index->count); at++) {
         const struct txn_block *block = &index->blocks[at];
+        /* A block need not be read if all of its transactions start after the range. */
         int bytes = block->first_offset < search->to_offset ? read_block(index, at, entries) : 0;
         if (bytes < 0)
             return bytes;
+
         for (int position = 0; position < bytes; position += ABORTED_TXN_BYTES) {
             struct aborted_txn txn;
             if (aborted_txn_read(entries + position, &txn) &&
                 txn.last_offset >= search->from_offset && txn.first_offset < search->to_offset)
                 search->visit(search->context, &txn);
         }
+
+        /* Every transaction that began below this stable offset had ended by then, so no later
+         * block can overlap the range. */
         if (block->stable_offset >= search->to_offset)
             break;
     }
@@ -178,12 +186,17 @@ copy_entries(const struct txn_index *from, int64_t offset, struct txn_index *to,
         while (skipped < bytes && aborted_txn_read(entries + skipped, &txn) &&
                txn.last_offset < offset)
             skipped += ABORTED_TXN_BYTES;
+
         rc = bytes < 0 ? bytes
                        : append_entries(to, fd, entries + skipped, (size_t)(bytes - skipped));
     }
     return rc;
 }
 
+/*
+ * Writes the update to `path`, after the entries that `updated` already counts. For a replacement,
+ * the entries that remain of `index` come first.
+ */
 static int
 write_file(const char *path, const struct txn_index *index, const struct txn_index_update *update,
     struct txn_index *updated)
@@ -191,12 +204,14 @@ write_file(const char *path, const struct txn_index *index, const struct txn_ind
     int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC | (updated->count == 0 ? O_TRUNC : 0), 0600);
     if (fd < 0)
         return err_sys(errno, "cannot open %s", path);
+
     int rc = update->min_offset > 0 ? copy_entries(index, update->min_offset, updated, fd) : 0;
     if (rc == 0)
         rc = append_entries(updated, fd, update->entries, update->bytes);
     if (rc == 0 && update->flushes && fdatasync(fd) < 0)
         rc = err_sys(errno, "cannot flush %s", path);
     close(fd);
+
     return rc == 0 && updated->count > 0 && !updated->file ? log_file_open(path, &updated->file)
                                                            : rc;
 }
@@ -208,6 +223,7 @@ replace_file(
     char *temporary;
     if (asprintf(&temporary, "%s.new", update->path) < 0)
         return err_no_memory();
+
     int rc = write_file(temporary, index, update, updated);
     if (rc == 0 && rename(temporary, update->path) < 0)
         rc = err_sys(errno, "cannot rename %s", temporary);
@@ -223,6 +239,9 @@ txn_index_write(
 {
     if (update->min_offset > 0)
         return replace_file(index, update, updated);
+
+    /* Searches go on using `index` during the write, so extend a copy of it. Both share the file,
+     * of which each reads only the entries that it counts. */
     if (index->count > 0) {
         *updated = (struct txn_index){.count = index->count,
             .crc = index->crc,
@@ -232,5 +251,6 @@ txn_index_write(
             return err_no_memory();
         memcpy(updated->blocks, index->blocks, block_count(index->count) * sizeof *index->blocks);
     }
+
     return update->bytes > 0 ? write_file(update->path, index, update, updated) : 0;
 }

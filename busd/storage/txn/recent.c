@@ -29,6 +29,8 @@ int
 recent_txns_apply(struct recent_txns *recent, const void *p, const struct batch_header *header)
 {
     struct ended_txn txn = {0};
+    /* A marker removes its transaction from the open set. Copy that first, and reserve the room for
+     * it, so that a lack of memory changes nothing. */
     if (header->attributes & BATCH_ATTR_CONTROL) {
         const struct open_txn *start = open_txns_find(&recent->open, header->producer_id);
         if (!start)
@@ -37,8 +39,10 @@ recent_txns_apply(struct recent_txns *recent, const void *p, const struct batch_
         if (!ARRAY_RESERVE(recent->ended, recent->capacity, recent->count + 1))
             return err_no_memory();
     }
+
     int event = open_txns_apply(&recent->open, p, header, &txn.range);
     txn.is_aborted = event == TXN_EVENT_ABORTED;
+    /* An abort is always kept, because the index has yet to get it. */
     if (txn.is_aborted ||
         (event == TXN_EVENT_COMMITTED && header->base_offset >= recent->min_offset))
         recent->ended[recent->count++] = txn;
@@ -61,11 +65,15 @@ count_ended_below(const struct recent_txns *recent, int64_t offset)
 int64_t
 recent_txns_stable_offset(const struct recent_txns *recent, int64_t offset)
 {
+    /* Take the first marker at or after `offset`. The oldest transaction that was open just before
+     * it is either the one that it ended, or the one at the stable offset that it left. If that
+     * transaction began after `offset`, none was open there. */
     size_t at = count_ended_below(recent, offset);
     if (at < recent->count) {
         const struct aborted_txn *next = &recent->ended[at].range;
         return min_i64(offset, min_i64(next->first_offset, next->stable_offset));
     }
+
     const struct open_txn *oldest = open_txns_first(&recent->open);
     return oldest ? min_i64(offset, oldest->first_offset) : offset;
 }
@@ -77,6 +85,8 @@ recent_txns_search(const struct recent_txns *recent, const struct txn_search *se
         const struct ended_txn *txn = &recent->ended[at];
         if (txn->is_aborted && txn->range.first_offset < search->to_offset)
             search->visit(search->context, &txn->range);
+
+        /* Every transaction that ends later began at or after this stable offset. */
         if (txn->range.stable_offset >= search->to_offset)
             break;
     }
@@ -104,6 +114,9 @@ recent_txns_export(
     MUST(offset >= recent->min_offset);
     struct buf found;
     buf_init(&found);
+
+    /* A transaction was open at `offset` if it began earlier, and either has ended since or is
+     * still open. */
     for (size_t at = 0; at < recent->count; at++) {
         const struct ended_txn *txn = &recent->ended[at];
         uint8_t entry[ABORTED_TXN_BYTES];
@@ -117,6 +130,8 @@ recent_txns_export(
     for (const struct open_txn *txn = open_txns_first(&recent->open);
          txn && txn->first_offset < offset; txn = open_txns_next(txn))
         buf_put(&found, txn, sizeof *txn);
+
+    /* The set keeps the order of insertion, and must have the oldest transaction first. */
     struct open_txn *txns = (void *)found.data;
     size_t count = found.length / sizeof *txns;
     if (count > 0)
@@ -124,6 +139,7 @@ recent_txns_export(
     int rc = buf_failed(&found) || buf_failed(entries) ? err_no_memory() : 0;
     for (size_t i = 0; rc == 0 && i < count; i++)
         rc = open_txns_add(open, &txns[i]);
+
     buf_fini(&found);
     return rc;
 }
@@ -138,6 +154,7 @@ recent_txns_forget(struct recent_txns *recent, int64_t offset)
         memmove(recent->ended, recent->ended + forgotten, recent->count * sizeof *recent->ended);
         return;
     }
+
     free(recent->ended);
     recent->ended = NULL;
     recent->capacity = 0;

@@ -15,7 +15,7 @@ struct unresolved_txn {
     int64_t corrupt_offset; /* 0 if there is no such transaction */
 };
 
-/** The decision of an administrator, or of the leader, about such a transaction. */
+/** The decision of an administrator, or of the leader, about an unresolved transaction. */
 struct txn_resolution {
     int64_t first_offset;
     bool commits;
