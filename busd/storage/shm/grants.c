@@ -50,10 +50,14 @@ append_if_new(int fd, const struct grant *grant)
             return 0;
     if (rc < 0)
         return rc;
+
     off_t end = count * (off_t)sizeof *grant;
     if (count < GRANTS_MAX && pwrite(fd, grant, sizeof *grant, end) == sizeof *grant)
         return 0;
-    /* A hole needs no space, and reads as a grant to GRANT_UID_UNKNOWN. */
+
+    /* The file has too many grants, or /dev/shm is full. Drop any partial write, and append a hole
+     * instead. A hole needs no space, and reads as a grant to GRANT_UID_UNKNOWN, which stands for
+     * this and all later clients. */
     if (ftruncate(fd, end) < 0 || ftruncate(fd, end + (off_t)sizeof *grant) < 0)
         return err_sys(errno, "cannot record the client's access in " SHM_DIR_PARENT);
     return 0;
@@ -66,6 +70,7 @@ grants_add(const struct shm_dir *dir, struct grants_key key, const struct grant 
     int fd = openat(dir->fd, format_name(key, name), O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (fd < 0)
         return err_sys(errno, "cannot record the client's access in " SHM_DIR_PARENT);
+
     int rc = append_if_new(fd, grant);
     close(fd);
     return rc;
@@ -103,12 +108,14 @@ visit_file(void *context, int dir_fd, const char *name)
     struct grants_key key = {topic_id, (int32_t)strtol(name + 2 * sizeof topic_id + 1, &end, 10)};
     if (strcmp(end, ".grants") != 0)
         return 0;
+
     int fd = openat(dir_fd, name, O_RDONLY | O_CLOEXEC);
     if (fd < 0) {
         if (errno != ENOENT)
             iteration->rc = err_sys(errno, "cannot open %s in " SHM_DIR_PARENT, name);
         return 0;
     }
+
     struct grant grant;
     int index = 0, rc;
     do
@@ -116,6 +123,7 @@ visit_file(void *context, int dir_fd, const char *name)
     while (rc == 1 && iteration->visit(iteration->context, key, &grant));
     if (rc < 0)
         iteration->rc = rc;
+
     close(fd);
     return 0;
 }
@@ -128,6 +136,7 @@ grants_for_each(const struct shm_dir *dir,
     struct stat status;
     if (fstatat(dir->fd, ".", &status, 0) < 0 && (errno == ENOTDIR || errno == ENOENT))
         return 0; /* there is no shm directory */
+
     int rc = files_for_each(dir->path, visit_file, &iteration);
     return rc < 0 ? rc : iteration.rc;
 }

@@ -43,12 +43,18 @@ adopt(struct shm_dir *dir, int fd, const char *name)
                          "process, or choose another directory with --data",
                          name)
                    : err_sys(errno, "cannot lock %s", name);
+
+    /* Another busd may have reclaimed the directory before the lock was taken. */
     if (!is_linked(fd, name))
         return 0;
-    /* The data directory may have moved. Without an origin, the directory is never reclaimed. */
+
+    /* Write the origin again, because the data directory may have moved. A failure only means that
+     * this directory is never reclaimed. */
     unlinkat(fd, SHM_DIR_ORIGIN, 0);
     if (symlinkat(dir->origin, fd, SHM_DIR_ORIGIN) < 0)
         trace(TRACE_WARNING, "cannot create %s/" SHM_DIR_ORIGIN ": %s", name, strerror(errno));
+
+    /* The descriptor keeps its number, so that all paths through dir->path remain valid. */
     if (dup3(fd, dir->fd, O_CLOEXEC) < 0)
         return err_sys(errno, "cannot duplicate the descriptor of %s", name);
     snprintf(dir->name, sizeof dir->name, "%s", name);
@@ -63,6 +69,7 @@ adopt_if_ours(void *context, int parent_fd, const char *entry)
     if (strncmp(entry, dir->prefix, strlen(dir->prefix)) != 0 ||
         snprintf(name, sizeof name, SHM_DIR_PARENT "/%s", entry) >= (int)sizeof name)
         return 0;
+
     int fd = shm_open_private_dir(parent_fd, entry);
     if (fd < 0)
         return errno == ENOENT ? 0 : err_sys(errno, "cannot open directory %s", name);
@@ -80,12 +87,15 @@ create_once(struct shm_dir *dir)
         return err_sys(errno, "cannot generate a name in " SHM_DIR_PARENT);
     snprintf(name, sizeof name, SHM_DIR_PARENT "/%.120s%s", dir->prefix,
         hex_format(hex, random, sizeof random));
+
     if (mkdir(name, 0700) < 0)
         return err_sys(errno, "cannot create a directory in " SHM_DIR_PARENT);
+
     int fd = shm_open_private_dir(AT_FDCWD, name);
     int rc = fd >= 0           ? adopt(dir, fd, name)
              : errno == ENOENT ? 0
                                : err_sys(errno, "cannot open directory %s", name);
+
     if (rc < 0 && fd >= 0)
         shm_remove_dir(fd, name);
     else if (rc < 0)
@@ -95,13 +105,17 @@ create_once(struct shm_dir *dir)
     return rc;
 }
 
-/* Another busd may reclaim the new directory while it is still empty and unlocked. */
+/*
+ * Creates and adopts a new directory. Another busd may reclaim that while it is still empty and
+ * unlocked, so this takes up to CREATE_TRIES attempts.
+ */
 static int
 create(struct shm_dir *dir)
 {
     int rc = 0;
     for (int tries = 0; rc == 0 && tries < CREATE_TRIES; tries++)
         rc = create_once(dir);
+
     if (rc == 0)
         return err_set(BUS_ERR_SYSTEM,
             "a new directory in " SHM_DIR_PARENT " was deleted at once, or is not private; check "
@@ -142,6 +156,7 @@ shm_dir_poll(struct shm_dir *dir)
     struct stat status;
     if (shm_dir_ensure(dir) < 0 || fstat(dir->fd, &status) < 0)
         return true;
+
     pthread_mutex_lock(&dir->mutex);
     if (status.st_mtim.tv_sec != dir->modified.tv_sec ||
         status.st_mtim.tv_nsec != dir->modified.tv_nsec)
@@ -149,7 +164,9 @@ shm_dir_poll(struct shm_dir *dir)
     else if (dir->unchanged_polls < 2)
         dir->unchanged_polls++;
     dir->modified = status.st_mtim;
-    /* File times are coarse, so a deletion just after the previous poll may not have changed it. */
+
+    /* File times are coarse, so a deletion just after the previous poll may have left the time as
+     * it was. One more poll after each change therefore reports a change too. */
     bool changed = dir->unchanged_polls < 2;
     pthread_mutex_unlock(&dir->mutex);
     return changed;
@@ -160,8 +177,11 @@ find_or_create(struct shm_dir *dir)
 {
     int rc =
         access(SHM_DIR_PARENT, R_OK) == 0 ? files_for_each(SHM_DIR_PARENT, adopt_if_ours, dir) : 0;
-    /* Until it is adopted, the directory of a moved data directory looks abandoned. */
+
+    /* Reclaim only after the search. Until it is adopted, the directory of a moved data directory
+     * looks abandoned. */
     shm_reclaim_abandoned();
+
     if (rc == 0 && (rc = create(dir)) < 0)
         return err_hint(rc, "busd needs a writable tmpfs there");
     return rc < 0 ? rc : 0;
@@ -172,13 +192,16 @@ shm_dir_open(struct shm_dir *dir, const char *topics_dir, const uint8_t instance
 {
     char hex[HEX_BYTES(SHM_DIR_ID_BYTES)], id[SHM_FILE_ID_BYTES];
     *dir = (struct shm_dir){.fd = -1};
+
     if (!shm_file_id(topics_dir, id))
         return err_sys(errno, "cannot stat %s", topics_dir);
     snprintf(dir->prefix, sizeof dir->prefix, "shmbus-%s-%s-",
         hex_format(hex, instance, SHM_DIR_ID_BYTES), id);
+
     int rc = shm_origin_new(topics_dir, &dir->origin);
     if (rc < 0)
         return rc;
+
     /* Reserve the descriptor number with a file through which no path can be resolved. */
     dir->fd = open("/dev/null", O_RDONLY | O_CLOEXEC);
     snprintf(dir->path, sizeof dir->path, "/proc/self/fd/%d", dir->fd);
@@ -187,6 +210,7 @@ shm_dir_open(struct shm_dir *dir, const char *topics_dir, const uint8_t instance
         pthread_mutex_init(&dir->mutex, NULL);
         return 0;
     }
+
     if (dir->fd >= 0)
         close(dir->fd);
     free(dir->origin);
@@ -207,6 +231,7 @@ shm_dir_close(struct shm_dir *dir)
                 "directory, delete this too",
                 dir->name);
     }
+
     close(dir->fd);
     free(dir->origin);
     pthread_mutex_destroy(&dir->mutex);

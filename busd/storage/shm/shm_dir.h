@@ -35,9 +35,9 @@ struct shm_dir {
 
 /**
  * Locks the shm directory of the data directory whose partitions are in `topics_dir`, creating it
- * if necessary, and reclaims the directories of deleted data directories. If /dev/shm is unusable,
- * logs a warning and leaves the creation to shm_dir_ensure(). Returns 0, DATA_LOCKED if another
- * busd uses the directory, or another error. Call shm_dir_close() only after success.
+ * if necessary, and reclaims the directories of deleted data directories. Returns 0, DATA_LOCKED if
+ * another busd uses the directory, or another error, as when /dev/shm is unusable. Call
+ * shm_dir_close() only after success.
  */
 int shm_dir_open(
     struct shm_dir *dir, const char *topics_dir, const uint8_t instance[SHM_DIR_ID_BYTES]);
