@@ -33,7 +33,10 @@ struct kafka_topic {
 
 /* ---- errors ---------------------------------------------------------------------------------- */
 
-/* A duration would make each repetition of a problem look new. */
+/*
+ * Returns the length of a message of librdkafka without its "(after 12ms ...)". Repeated failures
+ * are recognized by their text, and the duration would make each one look new.
+ */
 static int
 length_without_duration(const char *text)
 {
@@ -46,10 +49,13 @@ kafka_code(rd_kafka_resp_err_t code, const char *text)
 {
     if (!code)
         return 0;
+
     text = text && *text ? text : rd_kafka_err2str(code);
+    /* The codes below UNKNOWN are librdkafka's own, so the cluster has not rejected anything. */
     int rc = err_set(
         code < RD_KAFKA_RESP_ERR_UNKNOWN ? BUS_ERR_NETWORK_EXCEPTION : BUS_ERR_INVALID_REQUEST,
         "%.*s", length_without_duration(text), text);
+
     switch (code) {
     case RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED:
     case RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED:
@@ -77,9 +83,11 @@ static void
 on_log(const rd_kafka_t *client, int level, const char *facility, const char *text)
 {
     (void)client;
+    /* Debug lines exist only if the settings request them, so they are always shown. */
     if (level >= TRACE_DEBUG)
         trace(TRACE_INFO, "%s: %s", facility, text);
-    /* Producers and consumers share the settings, and replacing a client is no failure. */
+    /* Omit harmless warnings: about settings for the other type of client, since producers and
+     * consumers share one file, and about a client that we have replaced. */
     else if (level <= TRACE_WARNING && strcmp(facility, "CONFWARN") != 0 &&
              strcmp(facility, "TERMINATE") != 0 && !strstr(text, "handle destroyed"))
         trace(TRACE_WARNING, "%.*s", length_without_duration(text), text);
@@ -91,9 +99,13 @@ on_error(rd_kafka_t *client, int code, const char *text, void *context)
     struct kafka *k = context;
     if (code == RD_KAFKA_RESP_ERR__ALL_BROKERS_DOWN) /* another error names the cause */
         return;
+
     on_log(client, TRACE_ERROR, "", text);
     snprintf(k->error, sizeof k->error, "%.*s", length_without_duration(text), text);
-    /* A connection that breaks during the login or the handshake has these codes too. */
+
+    /* A rejection needs an operator, and an outage does not. A connection that breaks during the
+     * login or the handshake has the same code as a rejection, so only the text distinguishes
+     * them. */
     k->is_rejected = (code == RD_KAFKA_RESP_ERR__AUTHENTICATION && !strstr(text, "Local:")) ||
                      strstr(text, "certificate");
 }
@@ -136,12 +148,16 @@ open_socket(int domain, int type, int protocol, void *context)
     int fd = socket(domain, type | SOCK_CLOEXEC, protocol);
     if (fd < 0)
         return fd;
-    /* An abandoned batch must neither occupy the link nor arrive after its successors. */
+
+    /* By default, the kernel goes on sending after close(). An abandoned batch would occupy the
+     * link, and could arrive after its successors, so make close() discard it. */
     setsockopt(fd, SOL_SOCKET, SO_LINGER, &(struct linger){.l_onoff = 1}, sizeof(struct linger));
     setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &(int){KEEPALIVE_S}, sizeof(int));
+
     int rate = (int)min_i64(max_i64(k->rate, PACING_RATE_MIN), INT32_MAX);
     if (k->rate > 0)
         setsockopt(fd, SOL_SOCKET, SO_MAX_PACING_RATE, &rate, sizeof rate);
+
     struct open_socket *s = link_alloc(1, sizeof *s);
     pthread_mutex_lock(&sockets.lock);
     *s = (struct open_socket){.next = sockets.open, .owner = k, .fd = fd};
@@ -166,11 +182,15 @@ close_socket(int fd, void *context)
         sockets.changes++;
     }
     pthread_mutex_unlock(&sockets.lock);
+
     free(s);
     return close(fd);
 }
 
-/* Other connections end routinely, such as the one to the bootstrap address. */
+/*
+ * Marks a connection that is used for records or offsets. Only the loss of such a one suggests that
+ * a leader has restarted. Others end routinely, such as the one to the bootstrap address.
+ */
 static rd_kafka_resp_err_t
 on_request_sent(rd_kafka_t *client, int fd, const char *broker, int32_t broker_id, int16_t api_key,
     int16_t version, int32_t correlation_id, size_t size, void *context)
@@ -179,6 +199,7 @@ on_request_sent(rd_kafka_t *client, int fd, const char *broker, int32_t broker_i
     (void)correlation_id, (void)size, (void)context;
     enum { FETCH = 1, LIST_OFFSETS = 2 };
     struct open_socket *s;
+
     pthread_mutex_lock(&sockets.lock);
     LL_SEARCH_SCALAR(sockets.open, s, fd, fd);
     if (s && (api_key == FETCH || api_key == LIST_OFFSETS))
@@ -232,9 +253,13 @@ kafka_transfer_bytes(struct kafka *k)
     for (struct open_socket *s = sockets.open; s; s = s->next) {
         if (s->owner != k)
             continue;
+
         struct tcp_info info = socket_info(s->fd);
         int64_t acked = (int64_t)(info.tcpi_bytes_acked - s->acked);
         int64_t received = (int64_t)(info.tcpi_bytes_received - s->received);
+
+        /* A little traffic in one direction may be a small request whose response is still to come.
+         * Leave it for the next call, which sees either that response or more of a transfer. */
         bool is_one_way = acked == 0 || received == 0;
         if (is_one_way && acked + received < TRANSFER_BYTES_MIN)
             continue;
@@ -298,6 +323,7 @@ apply_line(const struct link *link, rd_kafka_conf_t *conf, char *line)
         return 0;
     if (!line)
         return err_set(BUS_ERR_INVALID_CONFIG, "expected NAME=VALUE");
+
     const char *value = trim(line);
     for (const struct preset *p = presets; p < presets + sizeof presets / sizeof *p; p++)
         if (p->is_required && strcmp(name, p->name) == 0 && strcmp(value, p->value) != 0)
@@ -317,6 +343,7 @@ apply_file(const struct link *link, rd_kafka_conf_t *conf)
     int rc = 0;
     for (int number = 1; file && rc == 0 && getline(&line, &capacity, file) >= 0; number++)
         rc = err_prefix(apply_line(link, conf, line), "%s:%d", link->properties, number);
+
     if (!file || ferror(file))
         rc = err_set(
             BUS_ERR_INVALID_CONFIG, "cannot read %s: %s", link->properties, strerror(errno));
@@ -342,9 +369,11 @@ kafka_configure(const struct link *link, const char *const *defaults, const char
     *conf = rd_kafka_conf_new();
     for (size_t i = 0; i < sizeof presets / sizeof *presets; i++)
         kafka_set(*conf, presets[i].name, "%s", presets[i].value);
+
     /* Older versions lack these. The first costs traffic, and the second would idle the link. */
     set(*conf, "enable.metrics.push", "false");
     set(*conf, "fetch.queue.backoff.ms", "10");
+
     int rc = set_all(*conf, defaults);
     if (rc == 0 && link->properties)
         rc = apply_file(link, *conf);
@@ -398,21 +427,24 @@ kafka_open(struct kafka *k, const struct link *link, rd_kafka_type_t type, rd_ka
     char text[ERR_TEXT_BYTES_MAX];
     *k = (struct kafka){.rate = link->rate};
     kafka_set(conf, "bootstrap.servers", "%s%s", link->address, link->brokers);
-    /* The forwarder refreshes what it needs. An age above 35 minutes overflows in librdkafka 2.0.
-     */
+    /* The forwarder refreshes the metadata that it needs, so librdkafka should do so rarely. An age
+     * above 35 minutes overflows in librdkafka 2.0. */
     kafka_set(conf, "topic.metadata.refresh.interval.ms", "1500000");
     kafka_set(conf, "metadata.max.age.ms", "2000000");
+
     rd_kafka_conf_set_opaque(conf, k);
     rd_kafka_conf_set_log_cb(conf, on_log);
     rd_kafka_conf_set_error_cb(conf, on_error);
     rd_kafka_conf_set_socket_cb(conf, open_socket);
     rd_kafka_conf_set_closesocket_cb(conf, close_socket);
     rd_kafka_conf_interceptor_add_on_new(conf, "sockets", on_new_client, NULL);
+
     k->client = rd_kafka_new(type, conf, text, sizeof text);
     if (!k->client) {
         rd_kafka_conf_destroy(conf);
         return err_set(BUS_ERR_INVALID_CONFIG, "invalid settings for librdkafka: %s", text);
     }
+
     rd_kafka_queue_t *queue = rd_kafka_queue_get_main(k->client);
     kafka_watch_queue(queue);
     rd_kafka_queue_destroy(queue);
@@ -422,9 +454,11 @@ kafka_open(struct kafka *k, const struct link *link, rd_kafka_type_t type, rd_ka
 void
 kafka_close(struct kafka *k)
 {
+    /* The sockets that close from now on do not count as lost leaders. */
     pthread_mutex_lock(&sockets.lock);
     k->is_closing = true;
     pthread_mutex_unlock(&sockets.lock);
+
     kafka_release_topics(k);
     if (k->client)
         rd_kafka_destroy_flags(k->client, RD_KAFKA_DESTROY_F_NO_CONSUMER_CLOSE);
@@ -477,6 +511,7 @@ kafka_read_commits(rd_kafka_t *client, rd_kafka_topic_partition_list_t *list, in
 void
 kafka_commit(rd_kafka_t *client, const rd_kafka_topic_partition_list_t *list)
 {
+    /* A commit is normally not waited for. At a stop, closing the client would discard it. */
     if (list->cnt > 0 && link_is_stopping()) {
         rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
         rd_kafka_commit_queue(client, list, queue, NULL, NULL);
@@ -500,6 +535,7 @@ kafka_parse(
         rd_kafka_header_get_all(all, i, &h->key, &h->value, &h->value_size);
         h->key_size = strlen(h->key);
     }
+
     *record = (struct bus_record){.offset = m->offset,
         .timestamp_ms = rd_kafka_message_timestamp(m, NULL),
         .header_count = (int32_t)count,
@@ -507,5 +543,7 @@ kafka_parse(
         .key_size = (uint32_t)m->key_len,
         .value = m->payload,
         .value_size = (uint32_t)m->len};
+
+    /* NOENT only means that the record has no headers. */
     return code == RD_KAFKA_RESP_ERR__NOENT ? 0 : kafka_code(code, NULL);
 }

@@ -72,11 +72,13 @@ link_open_producer(
     const char *const settings[] = {"direct", *suffix ? "auto" : "never", "linger.ms", "2",
         "compression.type", "zstd", "max.block.ms", "5000",
         link->is_exactly_once ? "transactional.id" : NULL, id, NULL};
+
     struct bus_config *config;
     int rc = build_config(settings, &config);
     if (rc == 0)
         rc = bus_producer_open(link->bus, config, producer);
     bus_config_free(&config);
+
     if (rc == 0 && link->is_exactly_once && (rc = bus_transaction_init(*producer, timeout_ms)) < 0)
         bus_producer_close(producer, 0);
     return rc;
@@ -90,12 +92,16 @@ on_log(void *context, enum bus_log_level level, const char *message)
         trace((enum trace_level)level, "%s", message);
 }
 
-/* Covers what is forwarded and where to. The order of the selectors does not matter. */
+/*
+ * Returns a checksum of what is forwarded and where to, whatever the order of the selectors. It is
+ * part of the client id, by which the owner distinguishes a standby from a different link.
+ */
 static unsigned
 hash_arguments(const struct link *link)
 {
     uint32_t route = crc32c_extend(link->is_inbound, link->address, strlen(link->address) + 1);
     route = crc32c_extend(route, link->prefix, strlen(link->prefix) + 1);
+
     uint32_t sum = 0;
     for (size_t i = 0; i < link->selector_count; i++)
         sum += crc32c_extend(route, link->selectors[i], strlen(link->selectors[i]));
@@ -117,16 +123,19 @@ link_connect(struct link *link, const char *socket)
     struct bus_status status = {0};
     int rc = build_config(
         (const char *[]){"client.id", link->client_id, "socket.path", socket, NULL}, &config);
+
     while (rc == 0 && !link_is_stopping()) {
         rc = link->bus ? 0 : bus_open(config, &link->bus);
         if (rc == 0)
             rc = bus_status_fetch(link->bus, &status);
         if (rc != -BUS_ERR_DAEMON_UNAVAILABLE && !bus_err_retriable(rc))
             break;
+
         trace(TRACE_WARNING, "waiting for busd: %s", err_text());
         link_wait(-1, RETRY_MS_MIN);
         rc = 0;
     }
+
     bus_config_free(&config);
     snprintf(link->local_id, sizeof link->local_id, "%s", status.cluster_id);
     if (link->bus)
@@ -137,9 +146,11 @@ link_connect(struct link *link, const char *socket)
 static void
 on_signal(int number)
 {
-    /* librdkafka's calls cannot be interrupted, and ending at any point loses nothing. */
+    /* A call of librdkafka cannot be interrupted, and may outlast the stop. Exit at the alarm or at
+     * a second signal. That loses nothing, since the next start uses the stored positions. */
     if (number == SIGALRM || is_stopping)
         _exit(0);
+
     is_stopping = true;
     alarm(STOP_TIMEOUT_S);
 }
@@ -152,6 +163,7 @@ link_init_process(void)
     sigaction(SIGINT, &action, NULL);
     sigaction(SIGALRM, &action, NULL);
     signal(SIGPIPE, SIG_IGN);
+
     wake_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
     return wake_fd < 0 ? err_sys(errno, "cannot create an eventfd") : 0;
 }

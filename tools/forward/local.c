@@ -13,6 +13,7 @@ local_send(struct bus_topic *topic, struct bus_message message, const struct que
     size_t count = 0;
     while (extra[2 * count])
         count++;
+
     struct bus_header *headers = link_alloc(count + record->header_count, sizeof *headers);
     for (size_t i = 0; i < count; i++, extra += 2)
         headers[i] = (struct bus_header){extra[0], extra[1], strlen(extra[1])};
@@ -20,6 +21,7 @@ local_send(struct bus_topic *topic, struct bus_message message, const struct que
         const struct bus_record_header *h = &record->headers[i];
         headers[count++] = (struct bus_header){h->key, h->value, h->value_size};
     }
+
     message.key = record->key;
     message.key_size = record->key_size;
     message.value = record->value;
@@ -49,6 +51,9 @@ visit_topics(struct link *link, const char *name, topic_visitor *visit)
         free(leaders);
     }
     bus_topics_free(&topics);
+
+    /* A failure of the whole list or of busd fails the lookup. Any other error concerns only the
+     * named topic, and goes to the visitor. */
     if (rc == 0 || !name || !bus_connected(link->bus) || rc == -BUS_ERR_TIMED_OUT)
         return rc;
     visit(link, name, rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION ? 0 : rc, NULL);
@@ -74,6 +79,8 @@ describe_topics(struct link *link, const char **names, size_t count, setting_vis
         for (size_t k = 0; rc == 0 && bus_settings_get(all, k, &setting) == 0; k++)
             visit(link, names[i], setting.name, setting.value);
         bus_settings_free(&all);
+
+        /* A topic whose settings cannot be read is left out, unless busd itself is unavailable. */
         if (rc < 0 && !bus_connected(link->bus))
             return rc;
     }

@@ -45,6 +45,7 @@ static void
 on_delivery(void *context, void *partition, const struct bus_delivery *delivery)
 {
     (void)context;
+    /* The records that store the positions belong to no batch. */
     if (partition)
         partition_report(partition, 1, classify(delivery->error));
 }
@@ -55,6 +56,7 @@ close_sink(void *sink)
     struct sink *s = sink;
     if (s->producer)
         bus_producer_close(&s->producer, 0);
+
     while (s->targets) {
         struct target *target = s->targets;
         HASH_DEL(s->targets, target);
@@ -68,6 +70,8 @@ open_sink(struct link *link, enum channel_kind kind, void **sink)
 {
     struct sink *s = link_alloc(1, sizeof *s);
     s->link = link;
+
+    /* An id is blocked while its last transaction cannot end. Try the spare ones; see ends.h. */
     int rc = -BUS_ERR_TIMED_OUT;
     for (int i = 0; i < IDS_PER_CHANNEL && rc == -BUS_ERR_TIMED_OUT; i++) {
         char suffix[16];
@@ -75,12 +79,14 @@ open_sink(struct link *link, enum channel_kind kind, void **sink)
         rc = link_open_producer(link, suffix, ID_WAIT_MS, &s->producer);
         s->has_spare_id = i > 0;
     }
+
     if (rc == 0) {
         bus_producer_on_delivery(s->producer, on_delivery, NULL);
         rc = bus_producer_topic(s->producer, link->name, &s->positions);
     }
     if (rc == 0)
         rc = bus_transaction_begin(s->producer);
+
     if (rc == 0)
         *sink = s;
     else
@@ -107,6 +113,7 @@ send_batch(void *sink, struct partition *p)
         HASH_ADD_PTR(s->targets, topic, target);
         link_check_memory(hash_added(&target->hh));
     }
+
     int rc =
         target->handle ? 0 : bus_producer_topic(s->producer, p->topic->target, &target->handle);
     int left = p->batch.count;
@@ -119,6 +126,8 @@ send_batch(void *sink, struct partition *p)
         rc = local_send(target->handle, message, r, (const char *[]){NULL});
         left -= rc == 0;
     }
+
+    /* No delivery report will come for the records that the producer has not taken. */
     if (rc < 0)
         partition_report(p, left, classify(rc));
 }
@@ -131,10 +140,14 @@ commit(void *sink, const struct channel *channel)
     for (const struct partition *p = s->link->partitions; p && rc == 0; p = p->next)
         if (p->batch.channel == channel)
             rc = store_put(s->link, s->positions, p, &p->batch.after);
-    /* A successor may not fence a spare id, but it waits for the positions that are in the log. */
+
+    /* A successor stops at the first id that works, so it might never fence our spare one, and both
+     * forwarders could commit the same records. But it does wait for the result of positions that
+     * are already in the log. So write those first, and then check that we still own the link. */
     if (rc == 0 && s->has_spare_id && (rc = bus_flush(s->producer, LOCAL_TIMEOUT_MS)) == 0 &&
         !store_is_owner(s->link))
         rc = err_set(BUS_ERR_PRODUCER_FENCED, "another forwarder may run this link");
+
     if (rc == 0)
         rc = bus_transaction_commit(s->producer, NULL, LOCAL_TIMEOUT_MS);
     return rc < 0 ? rc : bus_transaction_begin(s->producer);

@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The source of --to: one consumer. A partition is paused as soon as its queue has a record, and is
- * read further only for a batch, so a backlog stays in the log.
+ * read further only for a batch, so a backlog stays in the log. See docs/design/forwarding.md.
+ *
+ * Each partition has a cursor:
+ *
+ *     CLOSED   not read; update_assignment() opens it as soon as partition_may_read() allows
+ *     READING  polled, because its queue is empty or is being filled for a batch
+ *     PAUSED   its queue has a record
+ *
+ * Opening a cursor compares p->read with the log, by topic id and leader epoch. To have a position
+ * checked again, as after an error, it is therefore enough to close the cursor.
  */
 #include "base/topic_id.h"
 #include "forward/ends.h"
@@ -44,7 +53,10 @@ close_cursor(struct reader *r, struct partition *p)
 
 /* ---- positions ------------------------------------------------------------------------------- */
 
-/* Copies a consumer's position to `at`. A batch may end within a poll, so the parts are needed. */
+/*
+ * Copies a consumer's position to `at`. Its text is taken apart because a batch may end in the
+ * middle of a poll, so each record needs the epoch and the topic id with an offset of its own.
+ */
 static void
 get_position(struct bus_consumer *consumer, const struct partition *p, struct position *at)
 {
@@ -60,7 +72,11 @@ rewind_log(struct partition *p, int64_t offset)
     p->end_offset = offset;
 }
 
-/* The log is older than the position, and its epochs do not say where the two part. */
+/*
+ * Handles a log to which the position does not belong, although the topic's id is the same, as
+ * after a restore. The epochs do not say where the two logs diverge, so continue at the first
+ * record that is newer than all forwarded ones, but not past the position.
+ */
 static int
 seek_by_time(struct bus_consumer *consumer, struct partition *p, int64_t start_offset)
 {
@@ -68,6 +84,7 @@ seek_by_time(struct bus_consumer *consumer, struct partition *p, int64_t start_o
     int rc = bus_seek_time(consumer, p->topic->name, p->index, position_next_time(&p->read));
     if (rc < 0 || (rc = bus_position(consumer, p->topic->name, p->index, &offset)) < 0)
         return rc;
+
     offset = min_i64(offset, p->read.offset);
     partition_count_loss(p, start_offset, offset, OLDER_RECORDS);
     return bus_seek(consumer, p->topic->name, p->index, offset);
@@ -79,10 +96,14 @@ restore_position(struct bus_consumer *consumer, struct partition *p)
 {
     struct position start = {0}, *at = &p->read;
     get_position(consumer, p, &start);
+
+    /* The topic was recreated. Start at its beginning, and keep only the counters. */
     if (strcmp(at->topic_id, "-") != 0 && strcmp(at->topic_id, start.topic_id) != 0) {
         rewind_log(p, 0);
         *at = (struct position){0, -1, -1, -1, at->skipped, at->looped, "-", 0, 0};
     }
+
+    /* The consumer is already in the right place if no record before the position remains. */
     char text[BUS_POSITION_BYTES];
     snprintf(text, sizeof text, "%" PRId64 ":%" PRId64 ":%s", at->offset, at->mark, start.topic_id);
     int rc = at->offset <= start.offset
@@ -90,6 +111,9 @@ restore_position(struct bus_consumer *consumer, struct partition *p)
                  : bus_position_restore(consumer, p->topic->name, p->index, text);
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
         rc = seek_by_time(consumer, p, start.offset);
+
+    /* Report how that differs from the position: an earlier offset means that the log has lost its
+     * end, and a later start that retention has passed the link. */
     int64_t offset;
     if (rc < 0 || (rc = bus_position(consumer, p->topic->name, p->index, &offset)) < 0)
         return rc;
@@ -100,6 +124,9 @@ restore_position(struct bus_consumer *consumer, struct partition *p)
     return 0;
 }
 
+/*
+ * Called by libbus when the log no longer has the offset `from`, so that reading continues at `to`.
+ */
 static void
 on_reset(void *link, const char *topic, int32_t index, int64_t from, int64_t to)
 {
@@ -119,6 +146,7 @@ assignment_of(const struct partition *p)
         .topic = p->topic->name, .partition = p->index, .offset = BUS_OFFSET_BEGINNING};
 }
 
+/* Replaces the assignment with all open cursors, of which there are at most `count`. */
 static void
 assign_open_cursors(struct link *link, size_t count)
 {
@@ -128,15 +156,20 @@ assign_open_cursors(struct link *link, size_t count)
     for (struct partition *p = link->partitions; p; p = p->next)
         if (cursor_of(p)->state != CURSOR_CLOSED)
             list[count++] = assignment_of(p);
-    /* Both assignments together could exceed the limit on file descriptors. */
+
+    /* Release the old assignments first. Together with the new one, they could exceed the limit on
+     * file descriptors. */
     bus_assign(r->trial, NULL, 0);
     bus_assign(r->consumer, NULL, 0);
     int rc = bus_assign(r->consumer, list, count);
     free(list);
+
+    /* Every partition is now at the start of its log, even one that was open before. */
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct cursor *c = p->cursor;
         if (c->state == CURSOR_CLOSED)
             continue;
+
         c->state = rc < 0 ? CURSOR_CLOSED : CURSOR_READING;
         if (rc < 0 || restore_position(r->consumer, p) < 0) {
             partition_fail_read(p);
@@ -146,6 +179,7 @@ assign_open_cursors(struct link *link, size_t count)
     }
 }
 
+/* Opens the cursors that may read now, and closes those that may not. */
 static void
 update_assignment(struct link *link)
 {
@@ -153,10 +187,14 @@ update_assignment(struct link *link)
     int64_t now_ms = clock_mono_ms();
     bool has_changed = false;
     size_t count = 0;
+
     for (struct partition *p = link->partitions; p; p = p->next, count++) {
         struct cursor *c = cursor_of(p);
         if (partition_may_read(p, now_ms) == (c->state != CURSOR_CLOSED))
             continue;
+
+        /* One unreadable partition would fail the assignment of all, so try each by itself
+         * first. */
         const struct bus_assignment one = assignment_of(p);
         if (c->state == CURSOR_CLOSED && bus_assign(r->trial, &one, 1) < 0) {
             partition_fail_read(p);
@@ -165,6 +203,7 @@ update_assignment(struct link *link)
         c->state = c->state == CURSOR_CLOSED ? CURSOR_READING : CURSOR_CLOSED;
         has_changed = true;
     }
+
     if (has_changed)
         assign_open_cursors(link, count);
 }
@@ -185,7 +224,10 @@ static void
 append_records(struct link *link, struct partition *p, const struct bus_record *records, int count)
 {
     struct cursor *c = p->cursor;
+
+    /* This takes the epoch and the topic id. partition_append() then sets each record's offset. */
     get_position(((struct reader *)link->reader)->consumer, p, &p->read);
+
     for (int i = 0; i < count; i++) {
         struct bus_record copy = records[i];
         struct bus_record_header *headers =
@@ -198,7 +240,10 @@ append_records(struct link *link, struct partition *p, const struct bus_record *
     }
 }
 
-/* bus_poll() names the partition of an error only in the text, and does not fail again at once. */
+/*
+ * Returns the partition for which bus_poll() has failed, or NULL. Only the text of the error names
+ * it. Polling each partition again would not find it, because its reader is backing off.
+ */
 static const struct partition *
 find_failed_partition(const struct link *link)
 {
@@ -229,6 +274,7 @@ read_records(struct link *link, struct partition *filled, int64_t bytes)
     struct reader *r = link->reader;
     struct bus_record records[POLL_RECORDS];
     for (int polls = 0; polls < POLLS_MAX; polls++) {
+        /* Estimate how many records still fit, so that large ones do not overfill the queue. */
         int64_t room =
             filled ? (bytes - filled->queued_bytes) / (cursor_of(filled)->record_bytes + 1) : 0;
         int rc = bus_poll(r->consumer, records, (int)min_i64(max_i64(room, 1), POLL_RECORDS), 0);
@@ -236,6 +282,7 @@ read_records(struct link *link, struct partition *filled, int64_t bytes)
             fail_cursors(link, find_failed_partition(link));
         if (rc <= 0)
             return;
+
         struct partition *p = partition_find(link, records->topic, records->partition);
         append_records(link, p, records, rc);
         set_paused(r, p, p->queued_bytes > (p == filled ? bytes : 0));
@@ -248,13 +295,16 @@ poll_source(struct link *link, int *fd)
     struct reader *r = link->reader;
     if (!r->has_applied_resets)
         return 0;
+
     if (bus_connected(link->bus))
         update_assignment(link);
     if (!*link->remote_id) /* without it, a loop cannot be recognized */
         return 0;
+
     for (struct partition *p = link->partitions; p; p = p->next)
         set_paused(r, p, p->first);
     read_records(link, NULL, 0);
+
     *fd = bus_consumer_fd(r->consumer);
     return *fd < 0 ? *fd : 0;
 }
@@ -266,7 +316,10 @@ fill_queue(struct link *link, struct partition *p, int64_t bytes)
     set_paused(r, p, p->queued_bytes > bytes);
     read_records(link, p, bytes);
     set_paused(r, p, true);
-    /* After a power loss, the producer of a record that is not durable would send it again. */
+
+    /* A power loss could take records that the target has already committed. Their producer would
+     * send them again, and the target would have them twice. So make them durable before they are
+     * sent, and drop the queue if that fails. */
     if (link->is_exactly_once && partition_exists(p) &&
         bus_position_flush(r->consumer, p->topic->name, p->index) < 0) {
         partition_truncate(p, NULL, p->position);
@@ -283,6 +336,7 @@ commit_positions(struct link *link)
     size_t count = 0;
     for (const struct partition *p = link->partitions; p; p = p->next)
         count++;
+
     struct bus_commit_change *changes = link_alloc(count + 1, sizeof *changes);
     count = 0;
     for (const struct partition *p = link->partitions; p; p = p->next)
@@ -291,6 +345,7 @@ commit_positions(struct link *link)
                 .partition = p->index,
                 .offset = p->position.offset,
                 .metadata = OWN_COMMIT};
+
     int rc = count > 0 ? bus_commits_set(link->bus, link->name, changes, count) : 0;
     for (const struct bus_commit_change *c = changes; c < changes + count; c++)
         if (!c->error)
@@ -302,10 +357,12 @@ commit_positions(struct link *link)
 static void
 publish(struct link *link)
 {
+    /* Until the group has been read, a commit could overwrite an operator's reset. */
     if (((struct reader *)link->reader)->has_applied_resets && commit_positions(link) < 0)
         trace(TRACE_WARNING, "cannot show the lag: %s", err_text());
 }
 
+/* Adopts the offsets that an operator has set in the link's group. Runs once in each session. */
 static int
 apply_resets(struct link *link)
 {
@@ -316,20 +373,25 @@ apply_resets(struct link *link)
         struct partition *p = partition_find(link, commit.topic, commit.partition);
         if (!p || commit.offset < 0 || commit.offset == p->position.offset)
             continue;
-        /* Our own commit is the best substitute for a position that was deleted. */
+
+        /* Only our own commits have metadata. They normally just trail the position, and are
+         * ignored. But if the position was deleted, our commit is the best substitute for it. */
         bool is_own = *commit.metadata != '\0';
         if (!is_own || p->is_new) {
             partition_reset(p, commit.offset);
             p->is_outdated = is_own;
         }
     }
-    /* A restore repeats only what was unsent at the time of the backup, so the link continues. */
+
+    /* An outdated position repeats only what was unsent at the time of the backup, whereas waiting
+     * for an operator would risk new records. Report it, and continue. */
     for (struct partition *p = link->partitions; p && rc == 0; p = p->next) {
         if (p->is_outdated)
             partition_record_incident(p, INCIDENT_POSITION_LOST);
         p->is_outdated = false;
     }
     bus_commits_free(&commits);
+
     if (rc == 0)
         rc = store_save(link);
     ((struct reader *)link->reader)->has_applied_resets = rc == 0;
@@ -366,7 +428,9 @@ is_on_disk(const struct link *link, const struct topic *t)
     return is_disk;
 }
 
-/* After a reboot, a memory topic may start again just at the position. Only its epoch shows that.
+/*
+ * Detects that a reboot has emptied a memory topic. Its new log may start exactly at our position,
+ * so that no read fails. The only sign is then a new leader epoch.
  */
 static void
 check_epoch(struct link *link, struct partition *p)
@@ -374,6 +438,8 @@ check_epoch(struct link *link, struct partition *p)
     struct cursor *c = cursor_of(p);
     if (p->checked_epoch >= 0 && p->checked_epoch != p->leader_epoch &&
         !is_on_disk(link, p->topic)) {
+        /* The epoch also changes without a loss. The log has survived if it still has a record that
+         * we had read by the last refresh. */
         int64_t start;
         int rc = bus_offset_find(
             link->bus, p->topic->name, p->index, BUS_OFFSET_BEGINNING, &start, NULL);
@@ -381,33 +447,46 @@ check_epoch(struct link *link, struct partition *p)
             partition_record_unread(p, INCIDENT_LOG_LOST, p->end_offset);
         close_cursor(link->reader, p); /* a paused one would not notice a truncation */
     }
+
     p->is_dirty |= p->checked_epoch != p->leader_epoch;
     p->checked_epoch = p->leader_epoch;
     c->refreshed_offset = p->read.offset;
 }
 
-/* A paused partition notices neither its new end nor the deletion of the record that it waits at.
+/*
+ * Updates the end offset of an open cursor, and checks that the record at which it waits still
+ * exists. The consumer notices neither change while the partition is paused.
  */
 static void
 refresh_cursor(struct link *link, struct partition *p)
 {
     struct reader *r = link->reader;
     int64_t offset;
+
     if (partition_is_held(p) && is_recreated(link, p)) {
         close_cursor(r, p);
         return;
     }
+
     /* A position also moves without a record: past markers and aborted records. */
     if (bus_position(r->consumer, p->topic->name, p->index, &offset) == 0 &&
         offset > p->read.offset)
         get_position(r->consumer, p, &p->read);
+
+    /* A cursor that is being polled and has nothing left is at the end, which saves a query. It is
+     * not polled before the remote id is known, and proves nothing after a failed read. */
     bool has_caught_up = !p->first && p->read.offset >= max_i64(p->end_offset, p->listed_end);
     if (has_caught_up && *link->remote_id && p->read_hold.failures == 0)
         p->end_offset = p->read.offset;
     else if (bus_end_offset(r->consumer, p->topic->name, p->index, &offset) == 0)
         partition_set_end(p, offset);
+
+    /* The next record would end a hold, but an idle partition has none. */
     if (p->read.offset >= p->end_offset)
         p->read_hold = (struct hold){0};
+
+    /* If retention has deleted the record that cannot be written, give it up. Reopening the cursor
+     * counts the loss. */
     if (partition_is_held(p) &&
         bus_offset_find(link->bus, p->topic->name, p->index, BUS_OFFSET_BEGINNING, &offset, NULL) ==
             0 &&
@@ -426,6 +505,7 @@ refresh_source(struct link *link)
         if (cursor_of(p)->state != CURSOR_CLOSED && partition_may_read(p, clock_mono_ms()))
             refresh_cursor(link, p);
     }
+
     return ((struct reader *)link->reader)->has_applied_resets ? 0 : apply_resets(link);
 }
 
@@ -438,6 +518,7 @@ open_source(struct link *link)
     int rc = link_open_consumer(link, settings, &r->consumer);
     if (rc < 0)
         return rc;
+
     bus_consumer_on_reset(r->consumer, on_reset, link);
     return link_open_consumer(link, settings, &r->trial);
 }
@@ -446,9 +527,11 @@ static void
 close_source(struct link *link)
 {
     struct reader *r = link->reader;
+
     /* If the topic of positions was deleted, the next session has only the group. */
     if (bus_connected(link->bus))
         publish(link);
+
     bus_consumer_close(&r->trial, -1);
     bus_consumer_close(&r->consumer, -1);
     free(r);

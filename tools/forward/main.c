@@ -54,6 +54,7 @@ check_word(const char *option, const char *text)
         WORD_LENGTH_MAX);
 }
 
+/* Validates the arguments as a whole, and derives the link's name and its two ends from them. */
 static int
 complete_link(struct arguments *a)
 {
@@ -63,6 +64,8 @@ complete_link(struct arguments *a)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "expected either --to or --from, with an address");
     if (link->selector_count == 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "expected a topic or a pattern");
+
+    /* The name is also that of a topic, so the characters that a topic cannot have are replaced. */
     if (a->name)
         snprintf(link->name, sizeof link->name, "shmbus-forward.%s", a->name);
     else
@@ -70,12 +73,14 @@ complete_link(struct arguments *a)
             a->to ? "to" : "from", link->address);
     for (char *c = link->name; *(c += strspn(c, TOPIC_CHARACTERS));)
         *c = '-';
+
     link->is_inbound = a->from != NULL;
     link->is_exactly_once |= link->is_inbound;
     link->source_cluster = a->from ? &remote_cluster : &local_cluster;
     link->target_cluster = a->from ? &local_cluster : &remote_cluster;
     link->source = a->from ? &remote_source : &local_source;
     link->sink = a->from ? &local_sink : &remote_sink;
+
     int rc = check_word("--prefix", link->prefix);
     if (rc == 0)
         rc = topics_check_selectors(link);
@@ -91,6 +96,7 @@ parse_arguments(int argc, char **argv, struct arguments *a)
         {"exactly-once", 0, NULL, 'e'}, {"rate", 1, NULL, 'r'}, {"socket", 1, NULL, 's'},
         {"dead-letters", 1, NULL, 'd'}, {"max-outage", 1, NULL, 'o'}, {"help", 0, NULL, 'h'},
         {"version", 0, NULL, 'v'}, {0}};
+
     for (int key; (key = getopt_long(argc, argv, ":F:h", options, NULL)) != -1;) {
         switch (key) {
         case 't':
@@ -140,6 +146,7 @@ parse_arguments(int argc, char **argv, struct arguments *a)
                 key == ':' ? "missing value for" : "unknown", argv[optind - 1]);
         }
     }
+
     a->link.selectors = (const char *const *)argv + optind;
     a->link.selector_count = (size_t)(argc - optind);
     return complete_link(a);
@@ -150,14 +157,18 @@ main(int argc, char **argv)
 {
     static struct arguments a = {
         .link = {.prefix = "", .max_outage_ms = MAX_OUTAGE_MS}, .socket = ""};
+
+    /* The settings are built here only so that a mistake in their file ends the program at once. */
     rd_kafka_conf_t *conf;
     if (parse_arguments(argc, argv, &a) < 0 || kafka_configure(&a.link, NULL, NULL, &conf) < 0) {
         fprintf(stderr, "shmbus-forward: %s\n", err_text());
         return EXIT_USAGE;
     }
     rd_kafka_conf_destroy(conf);
+
     trace_open(TRACE_INFO);
     trace_limit_repeats();
+
     int rc = link_init_process();
     if (rc == 0)
         rc = link_connect(&a.link, a.socket);
@@ -165,6 +176,7 @@ main(int argc, char **argv)
         rc = session_run_all(&a.link);
     if (rc < 0)
         trace(TRACE_ERROR, "%s", err_text());
+
     bus_close(&a.link.bus);
     trace_flush_repeats(true);
     return rc == 0 ? EXIT_SUCCESS : rc == -BUS_ERR_INVALID_ARGUMENT ? EXIT_USAGE : EXIT_FAILURE;

@@ -50,6 +50,7 @@ topic_get(struct link *link, const char *name)
     size_t length = strspn(name, TOPIC_CHARACTERS);
     if (t || length == 0 || length >= sizeof t->name || name[length])
         return t;
+
     t = link_alloc(1, sizeof *t);
     memcpy(t->name, name, length);
     snprintf(t->target, sizeof t->target, "%s%s", link->prefix, name);
@@ -70,6 +71,7 @@ partition_get(struct link *link, struct topic *t, int32_t index)
 {
     if (index < 0 || index >= PARTITIONS_MAX)
         return NULL;
+
     if (index >= t->capacity) {
         t->partitions = realloc(t->partitions, (size_t)(index + 1) * sizeof *t->partitions);
         link_check_memory(t->partitions);
@@ -78,6 +80,7 @@ partition_get(struct link *link, struct topic *t, int32_t index)
     }
     if (t->partitions[index])
         return t->partitions[index];
+
     struct partition *p = t->partitions[index] = link_alloc(1, sizeof *p);
     p->topic = t;
     p->index = index;
@@ -89,10 +92,14 @@ partition_get(struct link *link, struct topic *t, int32_t index)
     p->is_new = link->is_new;
     p->is_outdated = link->has_lost_positions;
     p->is_dirty = true;
+
+    /* A restart of busd can both shorten the log and end our ownership of the link. Keep the end
+     * from before that, so that partition_set_end() still notices the loss. */
     const struct topic *former;
     HASH_FIND(hh, link->former_topics, t->name, (unsigned)strlen(t->name), former);
     if (former && index < former->capacity && former->partitions[index])
         p->listed_end = former->partitions[index]->listed_end;
+
     DL_APPEND(link->partitions, p);
     return p;
 }
@@ -119,6 +126,7 @@ partitions_retire(struct link *link)
 {
     if (!link->partitions)
         return;
+
     free_topics(&link->former_topics);
     link->former_topics = link->topics;
     link->topics = NULL;
@@ -143,6 +151,7 @@ hold_set(struct hold *hold, int64_t bytes, const char *format, ...)
     vsnprintf(hold->problem, sizeof hold->problem, format, arguments);
     va_end(arguments);
     trace(TRACE_ERROR, "%s", hold->problem);
+
     hold->failures++;
     hold->backoff_ms =
         backoff_next(hold->backoff_ms, HOLD_MS_MIN, HOLD_MS_MAX + min_i64(bytes, HOLD_BYTES_MAX));
@@ -152,7 +161,8 @@ hold_set(struct hold *hold, int64_t bytes, const char *format, ...)
 void
 topic_fail_write(struct topic *t)
 {
-    /* The batches that were sent together count as one attempt. */
+    /* Several batches of the topic may fail together. They count as one attempt, or each would
+     * lengthen the backoff. */
     if (clock_mono_ms() >= t->write_hold.retry_ms)
         hold_set(
             &t->write_hold, 0, "%s waits: cannot write to %s: %s", t->name, t->target, err_text());
@@ -226,7 +236,9 @@ void
 partition_report(struct partition *p, int count, enum batch_status status)
 {
     struct sent_batch *b = &p->batch;
-    /* The first failure with a cause of its own counts. Relaxed: `pending` publishes it. */
+
+    /* The records of a batch are reported one by one. Keep the first error that names a cause,
+     * which BATCH_CANCELLED does not. Relaxed: `pending` publishes the status. */
     enum batch_status old = atomic_load_explicit(&b->status, memory_order_relaxed);
     while (old <= BATCH_CANCELLED && status > old)
         if (atomic_compare_exchange_weak_explicit(
@@ -235,6 +247,7 @@ partition_report(struct partition *p, int count, enum batch_status status)
                 err_save(b->error, sizeof b->error);
             break;
         }
+
     /* Release: pairs with the load in collect_answers(). */
     if (atomic_fetch_sub_explicit(&b->pending, count, memory_order_release) == count)
         link_wake();
@@ -254,6 +267,7 @@ is_origin(const struct bus_record_header *h)
     return h->value && equals(h->key, h->key_size, ORIGIN_HEADER);
 }
 
+/* Returns the length of the cluster's id, with which the value of an origin header starts. */
 static size_t
 cluster_length(const struct bus_record_header *origin)
 {
@@ -261,7 +275,11 @@ cluster_length(const struct bus_record_header *origin)
     return slash ? (size_t)(slash - (const char *)origin->value) : origin->value_size;
 }
 
-/* Returns false if a program has copied the headers from a record of another topic. */
+/*
+ * Returns true if the last origin header names `topic`, or no topic at all. If it names another
+ * one, a program has copied the headers, as for a dead letter. That copy is a new record, which
+ * must not be taken for a loop.
+ */
 static bool
 was_forwarded_to(const struct bus_record_header *headers, size_t count, const char *topic)
 {
@@ -269,6 +287,7 @@ was_forwarded_to(const struct bus_record_header *headers, size_t count, const ch
         count--;
     if (count == 0)
         return false;
+
     const struct bus_record_header *h = &headers[count - 1];
     size_t at = cluster_length(h) + 1;
     return at > h->value_size || equals((const char *)h->value + at, h->value_size - at, topic);
@@ -285,6 +304,7 @@ origin_includes(const struct bus_record_header *headers, size_t count, const cha
     return false;
 }
 
+/* Returns a checksum of the clusters in the origin headers, which is 0 only if there are none. */
 static uint32_t
 hash_route(const struct bus_record_header *headers, size_t count)
 {
@@ -315,6 +335,9 @@ put_header(struct queued_record *r, char **at, struct bus_record_header h)
     r->headers[r->header_count++] = h;
 }
 
+/*
+ * Copies a record into one allocation, and adds an origin header for this hop as its last header.
+ */
 static struct queued_record *
 copy_record(const struct topic *t, const char *source_id, const struct bus_record *record,
     const struct bus_record_header *headers)
@@ -323,6 +346,7 @@ copy_record(const struct topic *t, const char *source_id, const struct bus_recor
     int length = snprintf(text, sizeof text, "%s/%s", source_id, t->target);
     const struct bus_record_header origin = {
         ORIGIN_HEADER, strlen(ORIGIN_HEADER), text, (size_t)length};
+
     size_t count = (size_t)record->header_count;
     size_t bytes = RECORD_FRAMING_BYTES + origin.key_size + origin.value_size + record->key_size +
                    record->value_size;
@@ -337,7 +361,9 @@ copy_record(const struct topic *t, const char *source_id, const struct bus_recor
     r->key = put_bytes(&at, record->key, r->key_size);
     r->value_size = record->value_size;
     r->value = put_bytes(&at, record->value, r->value_size);
-    /* Before the new origin, copied ones would count again. */
+
+    /* Origin headers that a program has copied from another topic do not count. Drop them: only the
+     * last one's topic is checked, so our new header would make them valid again. */
     bool keeps_origins = was_forwarded_to(headers, count, t->name);
     for (size_t i = 0; i < count; i++)
         if (keeps_origins || !is_origin(&headers[i]))
@@ -352,20 +378,28 @@ partition_append(const struct link *link, struct partition *p, const struct bus_
 {
     const char *source_id = link->is_inbound ? link->remote_id : link->local_id;
     const char *target_id = link->is_inbound ? link->local_id : link->remote_id;
+
     p->read.last_offset = record->offset;
     p->read.offset = record->offset + 1;
     p->read.newest_ms = max_i64(p->read.newest_ms, record->timestamp_ms);
     if (p->read_hold.failures > 0)
         p->read_hold = (struct hold){0};
+
     if (origin_includes(headers, (size_t)record->header_count, p->topic->name, target_id)) {
         p->read.looped++;
         return;
     }
+
     struct queued_record *r = copy_record(p->topic, source_id, record, headers);
     r->after = p->read;
+
+    /* The route shows remote_confirm_id() whether the record depends on the remote id. With --from,
+     * every record does, since its new header has that id. With --to, only one that came through
+     * other clusters does, since one of those might be the target. */
     const struct bus_record_header *added = &r->headers[r->header_count - 1];
     r->route =
         link->is_inbound ? hash_route(added, 1) : hash_route(r->headers, r->header_count - 1);
+
     *(p->last ? &p->last->next : &p->first) = r;
     p->last = r;
     p->queued_bytes += r->bytes;
@@ -398,29 +432,37 @@ partition_advance(struct partition *p, int count)
     }
     if (!p->first)
         p->last = NULL;
+
     p->suspect_records = p->suspect_records > count ? p->suspect_records - count : 0;
     p->write_hold = (struct hold){0};
     p->is_dirty = true;
 }
 
+/* Gives up the first records of the queue, as far as partition_rewind() has marked them. */
 static void
 skip_deleted_records(struct partition *p)
 {
     int count = 0;
     for (const struct queued_record *r = p->first; r && r->is_deleted; r = r->next)
         count++;
+
     int64_t offset = p->first->after.last_offset;
     partition_count_loss(p, offset, offset + count, LOST_RECORDS);
+    /* The position will be copied from these records, so they must have the new count too. */
     for (struct queued_record *r = p->first; r; r = r->next)
         r->after.skipped += count;
     partition_advance(p, count);
 }
 
-/* As with retention, records that wait are given up when the source deletes them. */
+/*
+ * Gives up the queue of a held partition whose topic was deleted at the source. Otherwise a
+ * rejected record that no longer exists would keep the link stuck for ever.
+ */
 static void
 drop_queue_of_deleted(struct partition *p)
 {
     partition_count_loss(p, p->position.offset, p->read.offset, "were deleted with their topic");
+
     struct position read = p->position;
     read.skipped = p->read.skipped;
     partition_truncate(p, NULL, read);
@@ -434,6 +476,9 @@ partition_catch_up(struct partition *p)
         drop_queue_of_deleted(p);
     if (partition_is_held(p) && p->first->is_deleted)
         skip_deleted_records(p);
+
+    /* `read` also moves without queuing a record: past loops, markers and deleted records. No batch
+     * will carry the position there. A hold concerned the record at the old position. */
     if (p->first || memcmp(&p->position, &p->read, sizeof p->read) == 0)
         return;
     if (p->read.offset != p->position.offset)
@@ -444,7 +489,10 @@ partition_catch_up(struct partition *p)
 
 /* ---- records that are not forwarded ---------------------------------------------------------- */
 
-/* The remote cluster chooses the offsets from which `count` results. */
+/*
+ * Returns the new number of skipped offsets. `count` may come from offsets that the remote cluster
+ * has chosen, and an overflow would make the stored position invalid, so the sum is capped.
+ */
 static int64_t
 add_skipped(const struct position *at, int64_t count)
 {
@@ -456,6 +504,7 @@ partition_count_loss(struct partition *p, int64_t from, int64_t to, const char *
 {
     if (to <= from)
         return;
+
     trace(TRACE_ERROR, "%s-%d: skipped %" PRId64 " records from offset %" PRId64 ", which %s",
         p->topic->name, p->index, to - from, from, why);
     p->read.skipped = add_skipped(&p->read, to - from);
@@ -494,6 +543,8 @@ partition_record_incident(struct partition *p, enum incident incident)
 void
 partition_record_unread(struct partition *p, enum incident incident, int64_t old_end)
 {
+    /* The true end of a lost log is unknown, so go by the last end that was seen. A warning after
+     * each reboot of a link that had caught up would make operators ignore the real ones. */
     if (p->first || max_i64(old_end, p->backlog_end) > p->read.offset)
         partition_record_incident(p, incident);
     else
@@ -512,7 +563,8 @@ partition_record_backlog(struct partition *p, bool is_waiting)
     if (end <= p->position.offset)
         return;
 
-    /* A link that makes progress stores its position soon anyway, and each write wears the disk. */
+    /* Each write wears the disk, so the backlog is normally stored along with another change. Force
+     * a write only if none may follow for long, and the stored state shows no backlog. */
     if (p->is_dirty || (is_waiting && p->backlog_end <= p->position.offset)) {
         p->backlog_end = end;
         p->is_dirty = true;
@@ -526,10 +578,13 @@ partition_rewind(struct partition *p, int64_t offset, int64_t old_end)
         p->topic->name, p->index, offset);
     partition_count_loss(p, p->read.offset, old_end, LOST_RECORDS);
     partition_record_unread(p, INCIDENT_LOG_LOST, old_end);
+
+    /* Queued records of the lost log are still sent. They are given up only if a write fails. */
     for (struct queued_record *r = p->first; r; r = r->next)
         r->is_deleted |= r->after.last_offset >= offset;
     if (!p->first)
         p->write_hold = (struct hold){0};
+
     p->read.offset = offset;
     p->published_offset = p->sample.offset = -1;
     p->listed_end = 0;
@@ -539,7 +594,8 @@ partition_rewind(struct partition *p, int64_t offset, int64_t old_end)
 void
 partition_set_end(struct partition *p, int64_t offset)
 {
-    /* An end before `read` leads to partition_rewind(). */
+    /* The end of one log never falls, so unread records were lost. If it has fallen below `read`,
+     * the source will call partition_rewind(), which reports the loss. */
     if (offset < p->listed_end && offset >= p->read.offset)
         partition_record_incident(p, INCIDENT_LOG_LOST);
     p->end_offset = p->listed_end = offset;
@@ -561,10 +617,14 @@ partition_reset(struct partition *p, int64_t offset)
     struct position *at = &p->position;
     trace(TRACE_WARNING, "%s-%d: moving from offset %" PRId64 " to %" PRId64 ", as its group has",
         p->topic->name, p->index, at->offset, offset);
+
+    /* Without an earlier position, the reset only chooses a start, and skips nothing. In any case,
+     * the record before the new offset is unknown, so nothing identifies the log yet. */
     int64_t skipped = p->is_new || at->offset < 0 ? 0 : max_i64(offset - at->offset, 0);
     *at = (struct position){
         offset, -1, -1, -1, add_skipped(at, skipped), at->looped, "-", offset, at->records};
     partition_truncate(p, NULL, *at);
+
     p->read_hold = p->write_hold = (struct hold){0};
     p->doubt.target_offset = p->published_offset = -1;
     p->is_new = false;

@@ -1,7 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The state of each source topic and partition, which is the same in both directions. The source
  * appends records to a partition's queue, a channel sends the start of the queue as a batch, and
- * the position advances when the target has that batch.
+ * the position advances when the target has that batch. See docs/design/forwarding.md.
+ *
+ *           position        batch.after           read          end_offset
+ *     ---------|-----------------|------------------|----------------|
+ *     forwarded| on their way    | waiting          | not read yet   |
+ *              |<------------ the queue ----------->|
+ *
+ * A partition that cannot simply proceed is in one or more of these states:
+ *
+ *     suspect   its next batch may fail, and is sent alone; ends when the records have arrived
+ *     held      a write has failed; it is reported, and repeated with a backoff
+ *     in doubt  a remote commit has an unknown result; it is not read until the verifier knows
+ *     outdated  its position was restored or deleted; --from waits for a reset, --to reports it
+ *     deleted   the source no longer has it; its position stays, in case the topic returns
+ *
+ * Invariants:
+ * - Each record before `position` is at the target, or is a loop, a dead letter or skipped.
+ * - Only `position` outlasts a session. The next one reads the queue's records again.
+ * - The records of a batch stay in the queue while it is on its way, since the sink points to them.
  */
 #ifndef FORWARD_PARTITION_H
 #define FORWARD_PARTITION_H
@@ -62,6 +80,7 @@ struct queued_record {
     struct bus_record_header headers[]; /* each key is followed by a NUL */
 };
 
+/* The order matters: each status says more about the cause than the one before. */
 enum batch_status {
     BATCH_OK,
     BATCH_CANCELLED,    /* its transaction has failed, possibly because of another batch */

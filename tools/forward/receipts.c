@@ -25,10 +25,17 @@ receipts_check_batch(struct link *link, const struct partition *p)
     const struct sent_batch *b = &p->batch;
     if (b->target_offset < 0 || b->target_offset == INT64_MAX)
         return;
+
+    /* Several source partitions may share a target partition. The one with the target's index keeps
+     * the end for all. The commit marker of our last transaction has taken one offset. */
     struct partition *target = partition_get(link, p->topic, b->target_index);
     int64_t start = b->target_offset + 1 - b->count, markers = link->is_exactly_once ? 1 : 0;
     bool is_gap = start - markers > target->target_end;
     uint32_t socket_changes = kafka_socket_changes();
+
+    /* A batch before the end of its predecessor shows that the target has lost records. A gap is
+     * normal if other producers write there, so it is logged only after a change of the
+     * connections, which any restore involves. */
     if (start < target->target_end)
         partition_record_incident(target, INCIDENT_TARGET_LOST);
     else if (is_gap && socket_changes != target->socket_changes)
@@ -36,6 +43,7 @@ receipts_check_batch(struct link *link, const struct partition *p)
             "the target %s-%d has unknown records from offset %" PRId64
             ": they are from another producer, a failed attempt, or before a restore of this host",
             p->topic->target, b->target_index, target->target_end);
+
     target->target_end = b->target_offset + 1;
     target->socket_changes = socket_changes;
     target->has_gaps |= is_gap;
@@ -49,8 +57,9 @@ needs_receipt(const struct partition *p)
 }
 
 /*
- * The group.id of the link's file may be that of --from, or of a whole fleet. And busd would warn
- * of the lag if the name started like that of a link.
+ * Writes the name of the remote group that has the receipts. The group.id of the link's file will
+ * not do, since --from or a whole fleet may use it. Nor may the name start like that of a link, or
+ * a remote busd would warn of the group's lag.
  */
 static const char *
 format_group(const struct link *link, char *id)
@@ -71,6 +80,7 @@ open_consumer(struct link *link)
     return rc < 0 ? rc : kafka_open(&link->receipts->consumer, link, RD_KAFKA_CONSUMER, conf);
 }
 
+/* Logs err_text(), closes the client, and delays the next exchange. */
 static void
 postpone(struct link *link)
 {
@@ -80,6 +90,7 @@ postpone(struct link *link)
         "cannot read the remote group %s, so health would not report a restore: %s: check that the "
         "link has Read on it",
         format_group(link, id), err_text());
+
     kafka_close(&r->consumer);
     r->failures = 0;
     r->backoff_ms = backoff_next(
@@ -97,13 +108,19 @@ replace_commits(struct link *link, rd_kafka_topic_partition_list_t *list)
             rd_kafka_topic_partition_list_find(list, p->topic->target, p->index);
         if (!e)
             continue;
+
+        /* Each receipt is stored before it is committed. A later commit than our receipt thus means
+         * that the store has gone back in time. */
         if (!e->err && e->offset > p->receipt)
             partition_record_incident(p, INCIDENT_POSITION_LOST);
         e->offset = p->receipt = p->target_end;
         p->is_dirty = true;
     }
+
     r->backoff_ms = r->failures = 0;
     r->next_ms = clock_mono_ms() + remote_refresh_ms(link);
+
+    /* In the other order, a crash between the two steps would look like a restore. */
     int rc = store_save(link);
     if (rc == 0)
         kafka_commit(r->consumer.client, list);
@@ -116,26 +133,33 @@ receipts_exchange(struct link *link)
     const struct partition *p = link->partitions;
     while (p && !needs_receipt(p))
         p = p->next;
+
     if (!link->receipts)
         link->receipts = link_alloc(1, sizeof *link->receipts);
     struct receipts *r = link->receipts;
     if (r->consumer.client)
         rd_kafka_poll(r->consumer.client, 0);
+
     bool is_due = link_is_stopping() || clock_mono_ms() >= r->next_ms;
     if (!p || !is_due || !*link->remote_id || *link->outage)
         return 0;
+
     if (!r->consumer.client && open_consumer(link) < 0) {
         postpone(link);
         return 0;
     }
-    /* No record waits while the client connects. */
+
+    /* The query blocks the loop, so records would wait while the client connects. Try again at the
+     * next save instead, unless this is the last one. */
     char id[sizeof link->remote_id];
     if (!link_is_stopping() && !kafka_find_cluster(&r->consumer, id, sizeof id))
         return 0;
+
     rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
     for (; p; p = p->next)
         if (needs_receipt(p))
             rd_kafka_topic_partition_list_add(list, p->topic->target, p->index);
+
     int rc = 0;
     if (kafka_read_commits(r->consumer.client, list, remote_query_ms(link)) == 0)
         rc = replace_commits(link, list);

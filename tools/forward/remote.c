@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The remote cluster; see remote.h.
+ * The remote cluster; see remote.h and docs/design/forwarding.md.
+ *
+ * Within a session, the link is in one of three states:
+ *
+ *     connecting  link->remote_id is "". No record is read, since loops are recognized by that id.
+ *     connected   The id is known, and link->outage is "". A probe is sent now and then.
+ *     outage      A request for metadata has failed. Probes continue, and any response ends it.
+ *
+ * The id never changes within a session. A new session, with new clients, follows if another
+ * cluster responds, a login is rejected, an outage lasts too long, or a file of the settings or
+ * the credentials changes. An outage outlasts its session, so a connecting link may have one too.
  */
 #include "forward/remote.h"
 
@@ -85,6 +95,7 @@ remote_exceeds_rate(struct link *link)
 {
     if (link->rate == 0)
         return false;
+
     /* Allowance that was not used lapses, except for one burst. */
     int64_t now_ms = clock_mono_ms(), bytes = kafka_bytes(NULL);
     int64_t gained = link->rate * min_i64(now_ms - link->allowed_ms, CALL_MS_MAX) / 1000;
@@ -113,7 +124,7 @@ close_control(struct remote *r)
     free(r->control);
 }
 
-/* Keeps the old client if it fails. */
+/* Replaces the client for requests. Keeps the old one if the new one cannot be created. */
 static int
 replace_control(struct link *link, rd_kafka_conf_t *conf)
 {
@@ -123,6 +134,7 @@ replace_control(struct link *link, rd_kafka_conf_t *conf)
         free(k);
         return rc;
     }
+
     close_control(link->remote);
     link->remote->control = k;
     return 0;
@@ -148,9 +160,12 @@ static void
 record_outage(struct link *link)
 {
     const struct kafka *k = link->remote->control;
-    /* The first cause stays, since each change is a report to busd. */
+
+    /* Each change of the text is a report that busd writes to its disk, so keep the first cause.
+     * Only a rejected login or certificate replaces it, because an operator must act on that. */
     if (*link->outage && (link->needs_operator || !k->is_rejected))
         return;
+
     snprintf(link->outage, sizeof link->outage, "cannot connect to %.100s: %.380s", link->address,
         *k->error
             ? k->error
@@ -166,7 +181,10 @@ call_timeout_ms(const struct link *link)
     return (int)min_i64(remote_response_ms(link) + r->slow_ms, r->silence_ms);
 }
 
-/* New clients must also connect while the brokers of the link's address are down. */
+/*
+ * Keeps the cluster's brokers as further bootstrap addresses. A new client can then connect even
+ * while the brokers of the link's own address are down.
+ */
 static void
 remember_brokers(struct link *link, const struct rd_kafka_metadata *metadata)
 {
@@ -183,6 +201,10 @@ remember_brokers(struct link *link, const struct rd_kafka_metadata *metadata)
     link->brokers[at] = '\0';
 }
 
+/*
+ * Requests the metadata of all topics, of `only`, or else of the topics that have a handle. The
+ * result also measures the round trip, and begins or ends an outage.
+ */
 static int
 request_metadata(struct link *link, bool lists_all, rd_kafka_topic_t *only,
     const struct rd_kafka_metadata **metadata)
@@ -193,9 +215,11 @@ request_metadata(struct link *link, bool lists_all, rd_kafka_topic_t *only,
         rd_kafka_metadata(r->control->client, lists_all, only, metadata, call_timeout_ms(link));
     kafka_release_topics(r->control);
     rd_kafka_poll(r->control->client, 0);
+
     r->called_ms = clock_mono_ms();
     r->slow_ms = 2 * (r->called_ms - start_ms);
     r->needs_probe = false;
+
     if (!code) {
         if (r->round_trip_ms < 0 || r->called_ms - start_ms < r->round_trip_ms)
             r->round_trip_ms = min_i64(r->called_ms - start_ms, ROUND_TRIP_MS_MAX);
@@ -205,9 +229,12 @@ request_metadata(struct link *link, bool lists_all, rd_kafka_topic_t *only,
         remember_brokers(link, *metadata);
         return 0;
     }
+
     record_outage(link);
     r->must_reconnect |= r->control->is_rejected;
-    /* Only this connection may be broken, or only its broker. */
+
+    /* The cluster may be sound, and only this connection or its broker broken. A new client lets
+     * the next request take another way. */
     rd_kafka_conf_t *conf;
     if (configure_control(link, &conf) == 0)
         replace_control(link, conf);
@@ -234,7 +261,9 @@ static bool
 probe(struct link *link)
 {
     const struct rd_kafka_metadata *metadata;
-    /* Without a topic, librdkafka would request all cached ones, and allow their creation. */
+
+    /* Without a topic, librdkafka would request all cached ones, and allow their creation. So name
+     * the topic with the smallest response, or list all topics if none may be named. */
     const struct topic *smallest = NULL;
     for (const struct topic *t = link->topics; t; t = t->hh.next)
         if (may_probe(link, t) && (!smallest || t->capacity < smallest->capacity))
@@ -242,6 +271,7 @@ probe(struct link *link)
     rd_kafka_topic_t *only = smallest ? kafka_topic(link->remote->control,
                                             link->is_inbound ? smallest->name : smallest->target)
                                       : NULL;
+
     if (request_metadata(link, !only, only, &metadata) < 0)
         return false;
     rd_kafka_metadata_destroy(metadata);
@@ -250,6 +280,7 @@ probe(struct link *link)
 
 /* ---- connecting again ------------------------------------------------------------------------ */
 
+/* Extends a hash with the attributes that show a change of the file. Ignores a missing file. */
 static uint64_t
 hash_file(uint64_t previous, const char *path)
 {
@@ -278,19 +309,23 @@ remote_open(struct link *link)
     int rc = configure_control(link, &conf);
     if (rc < 0)
         return rc;
+
     for (size_t i = 0; i < sizeof r->paths / sizeof *r->paths; i++) {
         char path[PATH_MAX] = "";
         rd_kafka_conf_get(conf, file_settings[i], path, &(size_t){sizeof path});
         link_check_memory((r->paths[i] = strdup(path)) != NULL);
     }
     r->files_hash = hash_credentials(r, hash);
+
     r->opened_ms = r->called_ms = clock_mono_ms();
     r->round_trip_ms = -1;
+
     r->refresh_ms = kafka_get(conf, "topic.metadata.refresh.interval.ms");
     r->silence_ms = kafka_get(conf, "message.timeout.ms");
     r->linger_ms = kafka_get(conf, "linger.ms");
     r->refresh_ms = r->refresh_ms > 0 ? r->refresh_ms : CALL_MS_MAX;
     r->silence_ms = r->silence_ms > 0 ? min_i64(r->silence_ms, TRANSFER_MS_MAX) : CALL_MS_MAX;
+
     return replace_control(link, conf);
 }
 
@@ -308,7 +343,11 @@ remote_close(struct link *link)
     link->remote_id[0] = '\0';
 }
 
-/* librdkafka continues with a new cluster at the same address, but loops are recognized by id. */
+/*
+ * Runs a client's callbacks, and checks which cluster it has reached. librdkafka silently continues
+ * with a new cluster at the same address. With the old id, we would not recognize that cluster's
+ * own records, and would send them back to it.
+ */
 static void
 serve_client(struct link *link, struct kafka *k)
 {
@@ -343,9 +382,14 @@ bool
 remote_confirm_id(struct link *link, const struct partition *p)
 {
     struct remote *r = link->remote;
+
+    /* Find a record whose route has not been confirmed since the connections last changed. */
     const struct queued_record *record = p->first;
     while (record && (record->route == 0 || r->routes[record->route % ROUTES] == record->route))
         record = record->next;
+
+    /* The probe makes the client learn the current id, which serve_client() compares with ours.
+     * During an outage, the records wait for the probes of remote_serve() instead. */
     if (record && !r->must_reconnect) {
         if (*link->outage || !probe(link))
             return false;
@@ -356,7 +400,10 @@ remote_confirm_id(struct link *link, const struct partition *p)
     return !r->must_reconnect;
 }
 
-/* The new cluster may be a restored copy, whose records carry the old id or are missing. */
+/*
+ * Reports the partitions whose position was reached with another remote cluster. The new one may be
+ * a restored copy, whose records carry the old id or are missing.
+ */
 static void
 compare_stored_id(struct link *link)
 {
@@ -364,6 +411,7 @@ compare_stored_id(struct link *link)
     for (struct partition *p = link->partitions; p; p = p->next) {
         if (p->remote_hash == hash || !partition_exists(p))
             continue;
+
         if (p->remote_hash != 0) {
             partition_record_incident(p, INCIDENT_CLUSTER_REPLACED);
             p->target_end = 0;
@@ -373,6 +421,7 @@ compare_stored_id(struct link *link)
     }
 }
 
+/* Checks whether the session's first connection has been made. Returns like remote_serve(). */
 static int
 await_cluster(struct link *link)
 {
@@ -382,18 +431,24 @@ await_cluster(struct link *link)
     if (strcmp(link->remote_id, link->local_id) == 0)
         return err_set(
             BUS_ERR_INVALID_ARGUMENT, "%s is the local cluster: name another one", link->address);
+
     if (*link->remote_id) {
         remote_record_contact(link);
         trace(TRACE_INFO, "forwarding %s %s", link->is_inbound ? "from" : "to", link->address);
         return 0;
     }
+
     bool is_late = clock_mono_ms() - r->opened_ms >= max_i64(r->silence_ms, RESPONSE_MS);
     if (*r->control->error || is_late)
         record_outage(link);
     return is_late || r->control->is_rejected ? REMOTE_RECONNECT : 0;
 }
 
-/* One large transfer can keep every response out of a slow link. */
+/*
+ * Returns true if an outage has lasted so long that all clients must be replaced. One large
+ * transfer can keep every response out of a slow link, and replacing the clients would abort it. So
+ * traffic counts as contact, but only up to TRANSFER_MS_MAX.
+ */
 static bool
 has_lost_contact(const struct link *link, int64_t now_ms)
 {
@@ -403,6 +458,7 @@ has_lost_contact(const struct link *link, int64_t now_ms)
         r->progress_bytes = bytes;
         r->progress_ms = now_ms;
     }
+
     return *link->outage && (now_ms - max_i64(link->contact_ms, r->progress_ms) >= r->silence_ms ||
                                 now_ms - link->contact_ms >= TRANSFER_MS_MAX);
 }
@@ -412,6 +468,8 @@ remote_serve(struct link *link)
 {
     struct remote *r = link->remote;
     int64_t now_ms = clock_mono_ms();
+
+    /* librdkafka reads these files only when a client is created. */
     if (now_ms - r->files_checked_ms >= FILES_CHECK_MS) {
         r->files_checked_ms = now_ms;
         if (hash_credentials(r, hash_file(0, link->properties)) != r->files_hash) {
@@ -419,13 +477,17 @@ remote_serve(struct link *link)
             return REMOTE_RECONNECT;
         }
     }
+
     if (!*link->remote_id)
         return await_cluster(link);
+
     compare_stored_id(link);
     serve_client(link, r->control);
     if (r->must_reconnect || has_lost_contact(link, now_ms))
         return REMOTE_RECONNECT;
-    /* With --from, the refresh of the topics comes first, and serves as the probe. */
+
+    /* Probe often during an outage, and soon after a client's error. Otherwise wait a little longer
+     * than a refresh: with --from, the refresh then comes first, and serves as the probe. */
     int64_t interval_ms = *link->outage                          ? RETRY_MS_MIN
                           : r->needs_probe || *r->control->error ? PROBE_MS_MIN
                                                                  : r->refresh_ms + PROBE_MS_MIN;
@@ -444,6 +506,7 @@ visit_topic(struct link *link, const struct rd_kafka_metadata_topic *t, topic_vi
         visit(link, t->topic, is_missing ? 0 : kafka_code(t->err, NULL), NULL);
         return;
     }
+
     struct leader *leaders = link_alloc((size_t)t->partition_cnt + 1, sizeof *leaders);
     for (int i = 0; i < t->partition_cnt; i++)
         if (t->partitions[i].id >= 0 && t->partitions[i].id < t->partition_cnt)
@@ -461,6 +524,7 @@ look_up_topics(struct link *link, const char **names, size_t count, topic_visito
     int rc = request_metadata(link, !names, NULL, &metadata);
     if (rc < 0)
         return rc;
+
     for (int i = 0; i < metadata->topic_cnt; i++)
         if (metadata->topics[i].topic)
             visit_topic(link, &metadata->topics[i], visit);
@@ -480,6 +544,7 @@ begin_call(const struct link *link, size_t topics)
     char text[ERR_TEXT_BYTES_MAX];
     struct admin_call call = {rd_kafka_queue_new(remote_client(link)),
         rd_kafka_AdminOptions_new(remote_client(link), RD_KAFKA_ADMIN_OP_ANY)};
+
     int64_t timeout_ms =
         min_i64(call_timeout_ms(link) + (int64_t)topics * TOPIC_MS, TRANSFER_MS_MAX);
     rd_kafka_AdminOptions_set_request_timeout(call.options, (int)timeout_ms, text, sizeof text);
@@ -490,6 +555,7 @@ begin_call(const struct link *link, size_t topics)
 static int
 finish_call(struct admin_call call, rd_kafka_event_t **result)
 {
+    /* The request has a timeout of its own, so a result always arrives. */
     do
         *result = rd_kafka_queue_poll(call.queue, CALL_MS_MAX);
     while (!*result);
@@ -534,6 +600,8 @@ compare_topic_id(struct link *link, const rd_kafka_TopicDescription_t *descripti
     int64_t bits = rd_kafka_Uuid_least_significant_bits(id); /* random; 0 before Kafka 2.8 */
     if (!t || bits == 0 || rd_kafka_error_code(rd_kafka_TopicDescription_error(description)))
         return;
+
+    /* The hash is made odd, because 0 stands for an id that is not known yet. */
     uint32_t hash = (uint32_t)bits | 1;
     for (int32_t i = 0; i < t->capacity; i++) {
         struct partition *p = t->partitions[i];
@@ -579,7 +647,10 @@ remote_compare_topic_ids(struct link *link)
 }
 #endif
 
-/* Returns 1 if it should be repeated without the optional settings. */
+/*
+ * Creates the targets, without the last `omitted` settings of each. Returns 1 if the request should
+ * be repeated without the optional settings.
+ */
 static int
 request_topics(struct link *link, const struct new_target *targets, size_t count, size_t omitted)
 {
@@ -591,6 +662,7 @@ request_topics(struct link *link, const struct new_target *targets, size_t count
         for (size_t k = 0; k < t->setting_count - omitted; k++)
             rd_kafka_NewTopic_set_config(requests[i], t->settings[k].name, t->settings[k].value);
     }
+
     struct admin_call call = begin_call(link, count);
     rd_kafka_CreateTopics(remote_client(link), requests, count, call.options, call.queue);
     rd_kafka_NewTopic_destroy_array(requests, count);
@@ -607,6 +679,8 @@ request_topics(struct link *link, const struct new_target *targets, size_t count
             trace(TRACE_INFO, "created topic %s at %s", targets[i].topic->target, link->address);
         } else if (omitted == 0 && (code == RD_KAFKA_RESP_ERR_INVALID_CONFIG ||
                                        code == RD_KAFKA_RESP_ERR_POLICY_VIOLATION)) {
+            /* Kafka before 3.6 does not know the optional settings, and a policy may forbid
+             * them. */
             rc = 1;
         } else if (code != RD_KAFKA_RESP_ERR_TOPIC_ALREADY_EXISTS) {
             err_prefix(kafka_code(code, rd_kafka_topic_result_error_string(topics[i])),

@@ -1,5 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Where --from continues in a remote log; see remote_log.h.
+ * Where --from continues in a remote log; see remote_log.h and docs/design/forwarding.md.
+ *
+ * The log may have been truncated, restored or recreated since we read it. Its offsets then name
+ * other records, and continuing at the position would silently skip some. A cursor therefore
+ * begins by reading the last forwarded record again:
+ *
+ *     from       to         when
+ *     CLOSED     VERIFYING  the position has a last record
+ *     CLOSED     LOCATING   it has only an offset, as after a reset
+ *     CLOSED     READING    it is at offset 0
+ *     VERIFYING  READING    the last record is unchanged
+ *     VERIFYING  LOCATING   it is different or missing
+ *     LOCATING   SEARCHING  the log's start, its end and its first newer offset are known
+ *     SEARCHING  READING    a newer record, the position or the end of the log is reached
+ *     any        LOCATING   a fetch is out of range
+ *     any        CLOSED     an error, or an alarm
+ *
+ * Reading the last record with each fetch would transfer every batch twice. While a cursor reads,
+ * cheaper queries by timestamp watch the log instead. A suspicious result is an alarm. It only
+ * closes the cursor, so the checksum decides, and a false alarm costs no more than a fetch.
+ *
+ * Invariant: records are read and checked in the same pass, so no unchecked record is in a batch.
  */
 #include "forward/remote_log.h"
 
@@ -8,7 +29,10 @@
 
 #include <stdlib.h>
 
-/* A link whose connections last for only one batch must still make progress. */
+/*
+ * Each lost connection causes a verification. If connections last for only one batch, no new record
+ * would ever count. After this many in a row, the link reports that, and continues.
+ */
 enum { VERIFICATIONS_MAX = 5 };
 
 struct remote_cursor *
@@ -51,11 +75,13 @@ checksum(const struct bus_record *r)
     return r->value ? crc32c_extend(crc, r->value, r->value_size) : crc;
 }
 
+/* Continues reading at `offset`, but not past `search_end`, and reports what that loses. */
 static void
 finish_search(struct partition *p, int64_t offset)
 {
     struct remote_cursor *c = p->cursor;
     offset = min_i64(offset, c->search_end);
+
     if (c->is_different || offset < p->read.offset) {
         /* The earlier records of the new log are passed over, even if the link was caught up. */
         if (offset > c->start_offset)
@@ -64,6 +90,8 @@ finish_search(struct partition *p, int64_t offset)
         partition_count_loss(p, c->start_offset, offset, OLDER_RECORDS);
         c->alarm_end = c->checked_end = 0;
     }
+
+    /* No record of this log is known to precede the new position. */
     p->read.offset = offset;
     p->read.last_offset = -1;
     p->read.reset_offset = min_i64(p->read.reset_offset, offset);
@@ -71,6 +99,7 @@ finish_search(struct partition *p, int64_t offset)
     c->state = LOG_READING;
 }
 
+/* Before the first new record of a pass, saves the state to which reject_unchecked() returns. */
 static void
 begin_unchecked(struct partition *p)
 {
@@ -82,7 +111,11 @@ begin_unchecked(struct partition *p)
     c->checked_last = p->last;
 }
 
-/* A log can lose its end only if its leader restarts or changes. */
+/*
+ * Returns true if the last record must be read again before a new one from `broker` counts. A log
+ * can lose its end only if its leader restarts or changes, which shows as a lost connection or as
+ * another broker. The check by timestamps would miss that if they are equal.
+ */
 static bool
 must_verify(struct partition *p, int32_t broker)
 {
@@ -93,6 +126,7 @@ must_verify(struct partition *p, int32_t broker)
             return true;
         partition_record_incident(p, INCIDENT_LOG_UNVERIFIED);
     }
+
     c->broker = broker;
     c->lost_leaders = lost_leaders;
     c->verifications = 0;
@@ -104,6 +138,9 @@ handle_record(struct link *link, struct partition *p, int32_t broker,
     const struct bus_record *record, const struct bus_record_header *headers)
 {
     struct remote_cursor *c = p->cursor;
+
+    /* This record is only compared. If it is a later one than requested, compaction may have
+     * removed ours, so the log is not yet known to be different. */
     if (c->state == LOG_VERIFYING) {
         bool is_present = record->offset == p->read.last_offset;
         c->is_different = is_present && checksum(record) != p->read.mark;
@@ -113,19 +150,27 @@ handle_record(struct link *link, struct partition *p, int32_t broker,
             p->sample = (struct sample){record->offset, p->read.mark};
         return;
     }
+
+    /* A restored log still has records that were forwarded. Pass them, up to the first newer
+     * one. */
     if (c->state == LOG_SEARCHING) {
         c->fetch_offset = record->offset;
         if (record->offset < c->search_end && record->timestamp_ms <= p->read.newest_ms)
             return;
         finish_search(p, record->offset);
     }
-    /* Only markers were between the last record and the position, unless the log was truncated. */
+
+    /* Drop a record that was already read, since both fetchers may deliver it. Compare with the
+     * last record, not with the position. Only markers and aborted records were between the two, so
+     * a record there is new: it was written after a truncation. */
     if (record->offset < (p->read.last_offset >= 0 ? p->read.last_offset + 1 : p->read.offset))
         return;
+
     if (must_verify(p, broker)) {
         c->state = LOG_CLOSED;
         return;
     }
+
     begin_unchecked(p);
     p->read.mark = checksum(record);
     if (p->sample.offset < 0)
@@ -135,19 +180,25 @@ handle_record(struct link *link, struct partition *p, int32_t broker,
     partition_append(link, p, record, headers);
 }
 
+/* Handles a fetch that has reached the log's last stable offset. */
 static void
 handle_end(struct partition *p, int64_t offset)
 {
     struct remote_cursor *c = p->cursor;
+
+    /* The log has ended before the last forwarded record came. */
     if (c->state == LOG_VERIFYING) {
         c->state = LOG_LOCATING;
         return;
     }
-    /* An open transaction ends the log early. */
+
+    /* A consumer of committed records stops at an open transaction. More records may follow when
+     * that ends, so the search must wait. */
     if (c->state == LOG_SEARCHING && offset < c->search_end)
         return;
     if (c->state == LOG_SEARCHING)
         finish_search(p, offset);
+
     p->read.offset = max_i64(p->read.offset, offset); /* past markers and aborted records */
     p->read_hold = (struct hold){0};
     p->is_new = false;
@@ -160,6 +211,7 @@ remote_log_handle(struct link *link, struct partition *p, const rd_kafka_message
     struct bus_record record;
     struct bus_record_header *headers = NULL;
     int rc = 0;
+
     if (m->err == RD_KAFKA_RESP_ERR__PARTITION_EOF)
         handle_end(p, m->offset);
     else if (m->err == RD_KAFKA_RESP_ERR__AUTO_OFFSET_RESET)
@@ -169,6 +221,7 @@ remote_log_handle(struct link *link, struct partition *p, const rd_kafka_message
     else if ((rc = kafka_parse(m, &record, &headers)) == 0)
         handle_record(link, p, rd_kafka_message_broker_id(m), &record, headers);
     free(headers);
+
     if (rc < 0) {
         partition_fail_read(p);
         c->state = LOG_CLOSED;
@@ -182,6 +235,7 @@ remote_log_audit(
     bool is_deleted = m->err == RD_KAFKA_RESP_ERR__AUTO_OFFSET_RESET, is_different = false;
     if (m->err && m->err != RD_KAFKA_RESP_ERR__PARTITION_EOF && !is_deleted)
         return kafka_code(m->err, rd_kafka_message_errstr(m));
+
     if (!m->err && m->offset == p->sample.offset) {
         struct bus_record record;
         struct bus_record_header *headers;
@@ -189,13 +243,17 @@ remote_log_audit(
             kafka_parse(m, &record, &headers) < 0 || checksum(&record) != p->sample.checksum;
         free(headers);
     } else if (!is_deleted) {
+        /* The sample's offset is within the log, but has no record. Only compaction explains that.
+         * An offset out of range proves nothing, since retention causes it too. */
         is_different = !topics_is_compacted(link, p->topic);
     }
+
     if (is_different) {
         partition_record_incident(p, INCIDENT_LOG_LOST);
         remote_cursor(p)->state = LOG_CLOSED;
         next.offset = -1;
     }
+
     p->is_dirty |= next.offset != p->sample.offset;
     p->sample = next;
     return 0;
@@ -203,7 +261,10 @@ remote_log_audit(
 
 /* ---- queries --------------------------------------------------------------------------------- */
 
-/* Queries the partitions of one leader, or of all for -1. A failure of all changes no cursor. */
+/*
+ * Queries the partitions of one leader, or of all leaders for -1. Returns false if the call fails.
+ * With -1, that changes no cursor, so that the caller can try each leader by itself.
+ */
 static bool
 query_leader(struct link *link, int32_t leader, int timeout_ms)
 {
@@ -212,6 +273,7 @@ query_leader(struct link *link, int32_t leader, int timeout_ms)
         if (remote_cursor(p)->is_queried && (leader < 0 || p->leader == leader))
             rd_kafka_topic_partition_list_add(list, p->topic->name, p->index)->offset =
                 remote_cursor(p)->query;
+
     rd_kafka_resp_err_t code =
         list->cnt > 0 ? rd_kafka_offsets_for_times(remote_client(link), list, timeout_ms) : 0;
     for (int i = 0; (!code || leader >= 0) && i < list->cnt; i++) {
@@ -240,7 +302,9 @@ remote_log_query(struct link *link, int timeout_ms)
 {
     for (struct partition *p = link->partitions; p; p = p->next)
         remote_cursor(p)->is_queried &= p->leader >= 0;
-    /* librdkafka returns no offset at all if one leader fails. */
+
+    /* With several leaders, try all in one round trip. But librdkafka returns no offset at all if
+     * one leader fails, and that must not stop the partitions of the others. */
     int32_t leader = next_leader(link, -1);
     if (next_leader(link, leader) >= 0 && query_leader(link, -1, timeout_ms))
         return;
@@ -251,6 +315,8 @@ remote_log_query(struct link *link, int timeout_ms)
 void
 remote_log_locate(struct link *link)
 {
+    /* First query the start of each log. The queries block the whole link, so they get the long
+     * timeout only if one of the partitions has not failed before. */
     int timeout_ms = remote_query_ms(link);
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = remote_cursor(p);
@@ -262,6 +328,8 @@ remote_log_locate(struct link *link)
     if (next_leader(link, -1) < 0)
         return;
     remote_log_query(link, timeout_ms);
+
+    /* Then its end. A cursor whose query fails takes no part in the later ones. */
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
         if (c->is_queried)
@@ -269,6 +337,8 @@ remote_log_locate(struct link *link)
         c->query = RD_KAFKA_OFFSET_END;
     }
     remote_log_query(link, timeout_ms);
+
+    /* Then its first offset that is newer than all forwarded records. */
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
         if (c->is_queried)
@@ -276,6 +346,7 @@ remote_log_locate(struct link *link)
         c->query = position_next_time(&p->read);
     }
     remote_log_query(link, timeout_ms);
+
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
         if (c->state != LOG_LOCATING)
@@ -286,17 +357,25 @@ remote_log_locate(struct link *link)
             c->state = LOG_CLOSED;
             continue;
         }
-        /* A marker can be newer than the records after it, so the search goes on from there. */
+
+        /* The first newer offset may have a marker, which can be followed by older records. So it
+         * is only the start of a search, which ends at the position or at the end of the log. */
         c->search_end = min_i64(p->read.offset, p->end_offset);
-        /* A record that an operator has skipped may be newer than all forwarded ones. */
         bool is_replaced = c->is_different || p->end_offset < p->read.offset;
-        /* Only compaction removes the last record from the middle of the same log. */
+
+        /* The last record is missing although the log covers its offset. Only compaction does that
+         * to the same log. */
         if (!is_replaced && p->read.last_offset >= c->start_offset &&
             !topics_is_compacted(link, p->topic))
             partition_record_incident(p, INCIDENT_LOG_LOST);
+
+        /* A record that an operator has skipped may be newer than all forwarded ones, and must not
+         * be delivered after all. So the search starts after the last reset, unless even the first
+         * record of a replaced log is newer. */
         bool is_recreated = is_replaced && c->query == c->start_offset;
         c->fetch_offset = is_recreated ? c->query : max_i64(c->query, p->read.reset_offset);
         c->state = LOG_SEARCHING;
+        /* There is nothing to search if no newer offset precedes the position. */
         if (c->query < 0 || c->fetch_offset >= c->search_end)
             finish_search(p, c->search_end);
     }
@@ -309,7 +388,10 @@ is_already_read(const struct position *at, int64_t offset)
     return offset >= 0 && offset <= (at->last_offset >= 0 ? at->last_offset : at->offset - 1);
 }
 
-/* Removes the unchecked records. The checksum of the last checked one then decides. */
+/*
+ * Removes the unchecked records, and closes the cursor. Reopening it reads the last checked record
+ * again, whose checksum shows whether the log has really changed.
+ */
 static void
 reject_unchecked(struct partition *p)
 {
@@ -320,8 +402,10 @@ reject_unchecked(struct partition *p)
 }
 
 /*
- * Markers can be newer than the records after them, and each alarm costs a fetch. After one alarm,
- * the result therefore counts only if it has decreased, which it cannot do within one log.
+ * Returns true if the query has failed, or has found a newer timestamp among the offsets that were
+ * already read. A marker can be newer than the records after it, and would raise that alarm in
+ * every pass, so that no record could be sent. After one alarm, the result therefore counts only if
+ * it has decreased, which it cannot do within one log.
  */
 static bool
 has_failed_check(const struct remote_cursor *c)
@@ -332,7 +416,11 @@ has_failed_check(const struct remote_cursor *c)
            (!c->has_unordered_time || c->query < c->newer_offset);
 }
 
-/* A log with older timestamps lacks the newest record that was read. */
+/*
+ * Detects a new log with older timestamps, which passes the first check. In the same log, an offset
+ * that was already read still has the largest timestamp. Retention or compaction may have removed
+ * that record, so each missing timestamp raises only one alarm.
+ */
 static void
 check_newest_record(struct link *link)
 {
@@ -343,6 +431,7 @@ check_newest_record(struct link *link)
                         c->query != c->missing_ms;
     }
     remote_log_query(link, remote_response_ms(link));
+
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
         if (c->is_queried && !is_already_read(&c->checked, c->query)) {
@@ -355,7 +444,9 @@ check_newest_record(struct link *link)
 void
 remote_log_check(struct link *link)
 {
-    /* librdkafka keeps its fetch offset when a log is replaced by one that is at least as long. */
+    /* If a log is replaced by one that is at least as long, librdkafka just continues at its
+     * offset. But such a log usually has newer timestamps before that offset, so query the first
+     * one. Records that were read from offset 0 on have no predecessors, and need no check. */
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = remote_cursor(p);
         if (c->is_unchecked && c->checked.offset == 0)
@@ -365,6 +456,7 @@ remote_log_check(struct link *link)
         c->query = position_next_time(&c->checked);
     }
     remote_log_query(link, remote_response_ms(link));
+
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
         if (!c->is_unchecked)
@@ -377,7 +469,10 @@ remote_log_check(struct link *link)
             c->newer_offset =
                 c->query >= 0 ? min_i64(c->query, c->checked.offset) : c->checked.offset;
     }
+
     check_newest_record(link);
+
+    /* The cursors that are still unchecked have passed both checks. */
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
         if (c->is_unchecked)
@@ -389,6 +484,7 @@ remote_log_check(struct link *link)
 void
 remote_log_check_idle(struct link *link)
 {
+    /* Each `query` still has the end offset that the caller has requested. */
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
         bool is_idle = c->query == p->read.offset || p->write_hold.failures > 0 ||
@@ -397,16 +493,21 @@ remote_log_check_idle(struct link *link)
         c->query = position_next_time(&p->read);
     }
     remote_log_query(link, remote_query_ms(link));
+
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
         if (!c->is_queried)
             continue;
+
+        /* Raise an alarm if the log ends before the position, or has a newer timestamp before
+         * it. */
         if (p->end_offset < p->read.offset) {
             c->state = LOG_CLOSED;
         } else if (!is_already_read(&p->read, c->query)) {
             c->checked_end = p->end_offset;
         } else if (c->query + 1 != c->alarm_end) {
-            /* A marker or a skipped record can be newer too, and each alarm costs a fetch. */
+            /* A marker or a skipped record can be newer too, and would cost a fetch at each
+             * refresh. So the same offset raises only one alarm. */
             c->alarm_end = c->query + 1;
             c->state = LOG_CLOSED;
         }

@@ -82,12 +82,15 @@ static int
 configure_producer(
     const struct link *link, enum channel_kind kind, int spare, rd_kafka_conf_t **conf)
 {
-    /* Few retries, since each costs a transfer, and only the last one reports its error. */
+    /* The limits on sizes are beyond ours, so that librdkafka never splits a batch, and the channel
+     * decides when one has timed out. There are few retries, since each costs a transfer, and only
+     * the last one reports its error. */
     static const char *const fixed[] = {"request.required.acks", "all", "message.timeout.ms", "0",
         "retries", "2", "linger.ms", "0", "batch.size", "1000000000", "message.max.bytes",
         "1000000000", "batch.num.messages", "1000000", "queue.buffering.max.messages", "1000000",
         "queue.buffering.max.kbytes", "2097151", "delivery.report.only.error", "false",
         "sticky.partitioning.linger.ms", "0", NULL};
+
     char id[NAME_BYTES];
     /* An open transaction delays the target's consumers, so only large records get much time. */
     const char *const defaults[] = {"compression.type", "zstd", "transaction.timeout.ms",
@@ -96,11 +99,15 @@ configure_producer(
     int rc = kafka_configure(link, defaults, fixed, conf);
     if (rc < 0)
         return rc;
+
     rd_kafka_conf_set_dr_msg_cb(*conf, on_delivery);
     rd_kafka_topic_conf_set_partitioner_cb(
         rd_kafka_conf_get_default_topic_conf(*conf), assign_record);
+
     if (!link->is_exactly_once)
         return 0;
+
+    /* Each channel and each spare has its own id, or they would fence each other. */
     rd_kafka_conf_get(*conf, "transactional.id", id, &(size_t){sizeof id});
     kafka_set(*conf, "transactional.id", "%s:%d", id, (int)kind + spare * CHANNELS);
     kafka_set(*conf, "socket.timeout.ms", "%" PRId64,
@@ -141,6 +148,7 @@ open_sink(struct link *link, enum channel_kind kind, void **sink)
     return rc;
 }
 
+/* Continues to start the producer. Returns 1 once it can send, 0 until then, or an error. */
 static int
 poll_start(struct sink *s)
 {
@@ -150,19 +158,26 @@ poll_start(struct sink *s)
         return 0;
     if (!s->link->is_exactly_once)
         return 1;
+
     /* This fences the previous producer. After a timeout, the next call continues. */
     rd_kafka_error_t *error = rd_kafka_init_transactions(client, 1);
     if (error && rd_kafka_error_is_retriable(error)) {
         rd_kafka_error_destroy(error);
+
+        /* The id is blocked while its last transaction cannot end. Take a spare one then, unless an
+         * outage explains the delay. Each spare gets more time, in case the link is just slow. */
         if (s->connected_ms == 0)
             s->connected_ms = clock_mono_ms();
         int64_t wait_ms = s->count * max_i64(ID_WAIT_MS, 2 * remote_query_ms(s->link));
         bool is_blocked = clock_mono_ms() - s->connected_ms >= wait_ms && !*s->link->outage;
         return is_blocked && s->count < IDS_PER_CHANNEL ? open_next_producer(s) : 0;
     }
+
     for (struct kafka *k = s->all; k < s->producer; k++)
         kafka_close(k);
-    /* The target learns of a transaction only with its first record, so this cannot time out. */
+
+    /* The transaction may stay empty for long. It cannot time out meanwhile, because the target
+     * learns of it only with its first record. */
     int rc = kafka_error(error ? error : rd_kafka_begin_transaction(client));
     return rc < 0 ? rc : 1;
 }
@@ -180,7 +195,10 @@ set_paused(struct sink *s, struct partition *p, bool is_paused)
     return code;
 }
 
-/* librdkafka's main thread does the resuming too, so it has finished with the last record by then.
+/*
+ * Resumes the target partition once the partitioner has seen the batch's last record. At that
+ * moment, librdkafka's main thread may not have queued the record yet. But the same thread does the
+ * resuming, so it will have by then.
  */
 static void
 resume_target(struct sink *s, struct partition *p)
@@ -189,6 +207,7 @@ resume_target(struct sink *s, struct partition *p)
     if (!p->batch.channel || p->batch.paused_sink != s ||
         atomic_load_explicit(&p->batch.unassigned, memory_order_relaxed) > 0)
         return;
+
     (void)set_paused(s, p, false); /* otherwise the batch becomes overdue */
     s->has_queued = true;
 }
@@ -198,15 +217,18 @@ poll_sink(void *sink)
 {
     struct sink *s = sink;
     char text[ERR_TEXT_BYTES_MAX];
+
     for (struct partition *p = s->link->partitions; p; p = p->next)
         resume_target(s, p);
     if (s->has_queued)
         rd_kafka_flush(s->producer->client, 1); /* resuming does not wake the threads that send */
     s->has_queued = false;
+
     rd_kafka_poll(s->producer->client, 0);
     if (!s->is_ready && s->producer->is_rejected)
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "%s", s->producer->error);
     remote_poll(s->link, s->producer);
+
     rd_kafka_resp_err_t code = rd_kafka_fatal_error(s->producer->client, text, sizeof text);
     int rc = code ? kafka_code(code, text) : s->is_ready ? 1 : poll_start(s);
     s->is_ready |= rc > 0;
@@ -220,6 +242,7 @@ produce(struct sink *s, rd_kafka_topic_t *topic, struct partition *p, const stru
     for (const struct bus_record_header *h = r->headers; h < r->headers + r->header_count; h++)
         rd_kafka_header_add(
             headers, h->key, (ssize_t)h->key_size, h->value, (ssize_t)h->value_size);
+
     /* The value is not copied: it stays in the queue until its report, or until close_sink(). */
     rd_kafka_resp_err_t code = rd_kafka_producev(s->producer->client, RD_KAFKA_V_RKT(topic),
         RD_KAFKA_V_KEY(r->key, r->key_size), RD_KAFKA_V_VALUE((void *)r->value, r->value_size),
@@ -236,15 +259,19 @@ send_batch(void *sink, struct partition *p)
     struct sink *s = sink;
     rd_kafka_topic_t *topic = kafka_topic(s->producer, p->topic->target);
     rd_kafka_resp_err_t code = set_paused(s, p, true);
+
     int left = p->batch.count;
     atomic_init(&p->batch.unassigned, left);
     for (const struct queued_record *r = p->first; !code && left > 0; r = r->next) {
         code = produce(s, topic, p, r);
         left -= !code;
     }
-    /* Relaxed: pairs with resume_target(). */
+
+    /* The partitioner will not see the records that the producer has not taken. Relaxed: pairs with
+     * resume_target(). */
     atomic_fetch_sub_explicit(&p->batch.unassigned, left, memory_order_relaxed);
     resume_target(s, p);
+
     if (kafka_code(code, NULL) < 0)
         partition_report(p, left, classify(code));
 }
@@ -254,6 +281,9 @@ commit(void *sink, const struct channel *channel)
 {
     struct sink *s = sink;
     struct link *link = s->link;
+
+    /* A crash or an outage during the commit leaves its result unknown. So first store the offset
+     * of each batch at the target, where the next session's verifier can find the result. */
     for (struct partition *p = link->partitions; p; p = p->next) {
         const struct sent_batch *b = &p->batch;
         if (b->channel != channel)
@@ -264,10 +294,12 @@ commit(void *sink, const struct channel *channel)
         p->is_dirty = true;
     }
     int rc = store_save(link);
+
     if (rc == 0)
         rc = kafka_error(rd_kafka_commit_transaction(s->producer->client, remote_silence_ms(link)));
     if (rc == 0)
         rc = kafka_error(rd_kafka_begin_transaction(s->producer->client));
+
     for (struct partition *p = link->partitions; p && rc == 0; p = p->next)
         if (p->batch.channel == channel)
             p->doubt.target_offset = -1;
@@ -280,6 +312,7 @@ explain(void *sink)
     struct sink *s = sink;
     char text[ERR_TEXT_BYTES_MAX] = "the producer has failed";
     rd_kafka_resp_err_t code = rd_kafka_fatal_error(s->producer->client, text, sizeof text);
+
     /* A transaction that has failed cannot commit, and the attempt returns the cause. */
     rd_kafka_error_t *error =
         code ? NULL : rd_kafka_commit_transaction(s->producer->client, remote_query_ms(s->link));

@@ -2,6 +2,15 @@
  * The source of --from: two consumers without a group. The backlog fetcher has short waits, and
  * responses that follow the speed of the link. The tail fetcher has the partitions that have caught
  * up, and waits long, so an idle link costs little and a new record waits for no backlog.
+ *
+ * A partition starts on the backlog fetcher. Once it has caught up, it is on both, until the tail
+ * fetcher has responded for it; remote_log.c drops the duplicates. A new backlog moves it back.
+ * While the sink does not take its records, it is on neither.
+ *
+ * The positions are stored locally, but are also committed to a remote group. That group shows the
+ * lag, takes an operator's resets, and reveals that the local positions were restored. No record is
+ * fetched before an attempt to read the group, and each commit is read before it is replaced.
+ * See docs/design/forwarding.md.
  */
 #include "forward/remote_log.h"
 
@@ -47,7 +56,10 @@ struct reader {
 
 /* ---- fetchers -------------------------------------------------------------------------------- */
 
-/* Empty fetches may use a quarter of --rate. */
+/*
+ * Returns how long a fetch waits for records. With --rate, that is long enough for empty fetches to
+ * use at most a quarter of the rate.
+ */
 static int
 fetch_wait_ms(const struct link *link, enum fetcher_kind kind)
 {
@@ -55,6 +67,7 @@ fetch_wait_ms(const struct link *link, enum fetcher_kind kind)
     int64_t bytes = FETCH_BYTES;
     for (const struct partition *p = link->partitions; p; p = p->next)
         bytes += PARTITION_BYTES;
+
     int64_t wait_ms = link->rate > 0 ? min_i64(4 * 1000 * bytes / link->rate, WAIT_MS_MAX) : 0;
     return (int)max_i64(wait_ms, kind == FETCHER_TAIL ? TAIL_WAIT_MS : BACKLOG_WAIT_MS);
 }
@@ -68,19 +81,22 @@ open_fetcher(struct link *link, enum fetcher_kind kind)
     int rc = kafka_configure(link, NULL, KAFKA_NO_GROUP, &conf);
     if (rc < 0)
         return rc;
+
     int64_t bytes = kind == FETCHER_TAIL ? FETCH_BYTES_MIN : r->fetch_bytes;
     if (link->rate > 0)
         bytes = min_i64(bytes, link->rate);
-    /* A broker returns a larger batch all the same. */
+    /* These limits block no large record, since a broker always returns at least one batch. */
     kafka_set(conf, "message.max.bytes", "%" PRId64, bytes);
     kafka_set(conf, "fetch.max.bytes", "%" PRId64, bytes);
     kafka_set(conf, "max.partition.fetch.bytes", "%" PRId64, bytes);
     kafka_set(conf, "queued.max.messages.kbytes", "%" PRId64, link->rate > 0 ? bytes / 1000 : 4096);
     kafka_set(conf, "queued.min.messages", "%" PRId64, link->rate > 0 ? bytes / 32 : 50000);
     kafka_set(conf, "fetch.wait.max.ms", "%d", fetch_wait_ms(link, kind));
+
     rc = kafka_open(&f->consumer, link, RD_KAFKA_CONSUMER, conf);
     if (rc < 0)
         return rc;
+
     f->queue = rd_kafka_queue_new(f->consumer.client);
     f->progress_ms = clock_mono_ms();
     kafka_watch_queue(f->queue);
@@ -116,6 +132,7 @@ close_fetcher(struct link *link, enum fetcher_kind kind)
     struct fetcher *f = &r->fetchers[kind];
     if (!f->queue)
         return;
+
     for (struct partition *p = link->partitions; p; p = p->next)
         stop_fetching(r, p, kind);
     rd_kafka_queue_destroy(f->queue);
@@ -125,6 +142,10 @@ close_fetcher(struct link *link, enum fetcher_kind kind)
         r->measured_ms = 0;
 }
 
+/*
+ * Closes a fetcher that has gone silent. Its broker may have restarted, but our own closing does
+ * not count as a lost connection, so make its partitions verify their last record.
+ */
 static void
 close_broken_fetcher(struct link *link, enum fetcher_kind kind)
 {
@@ -134,20 +155,25 @@ close_broken_fetcher(struct link *link, enum fetcher_kind kind)
     close_fetcher(link, kind);
 }
 
-/* librdkafka's settings are fixed, so another size needs another client. */
+/* Sizes the responses of the backlog fetcher so that one takes remote_transfer_ms(). */
 static void
 adapt_fetch_size(struct link *link, int64_t now_ms)
 {
     struct reader *r = link->reader;
     const struct fetcher *f = &r->fetchers[FETCHER_BACKLOG];
     int64_t elapsed_ms = now_ms - r->measured_ms, bytes = f->bytes - r->measured_bytes;
+    /* A measurement must span some time, and at least one full response. */
     if (r->measured_ms > 0 && (elapsed_ms < MEASURE_MS || bytes < r->fetch_bytes))
         return;
+
     int64_t size =
         r->measured_ms > 0 ? bytes * remote_transfer_ms(link) / elapsed_ms : r->fetch_bytes;
     size = min_i64(max_i64(size, FETCH_BYTES_MIN), FETCH_BYTES_MAX);
     r->measured_ms = now_ms;
     r->measured_bytes = f->bytes;
+
+    /* A client's settings are fixed, so another size needs a new client and new connections. Only a
+     * large difference is worth that. */
     if (size >= 2 * r->fetch_bytes || size <= r->fetch_bytes / 4) {
         r->fetch_bytes = size;
         close_fetcher(link, FETCHER_BACKLOG);
@@ -156,20 +182,28 @@ adapt_fetch_size(struct link *link, int64_t now_ms)
 
 /* ---- the assignment -------------------------------------------------------------------------- */
 
+/* Returns true if the queue has records that the sink may not take for a long time. */
 static bool
 is_blocked(const struct partition *p)
 {
     return p->first && (partition_is_suspect(p) || p->needs_lookup);
 }
 
-/* A blocked partition still fetches what identifies its log. */
+/*
+ * Returns true if the partition must not be fetched, because its queue would only grow. A blocked
+ * partition still fetches the records that identify its log.
+ */
 static bool
 is_paused(struct partition *p)
 {
     return is_blocked(p) && remote_cursor(p)->state == LOG_READING;
 }
 
-/* A partition stays with the backlog fetcher until the tail fetcher's current wait has ended. */
+/*
+ * Returns true if this fetcher should have the partition. The tail fetcher includes a new partition
+ * only after its current fetch, which may wait for long. So the partition also stays with the
+ * backlog fetcher until the tail fetcher has responded for it.
+ */
 static bool
 belongs_to(struct partition *p, enum fetcher_kind kind, int64_t now_ms)
 {
@@ -181,6 +215,7 @@ belongs_to(struct partition *p, enum fetcher_kind kind, int64_t now_ms)
     return kind == FETCHER_TAIL ? is_calm : !is_calm || !c->is_on_tail;
 }
 
+/* Closes, opens and locates the cursors, according to which partitions may be read. */
 static void
 update_cursors(struct link *link, int64_t now_ms)
 {
@@ -192,15 +227,20 @@ update_cursors(struct link *link, int64_t now_ms)
             c->broker = -1;
         if (remote_log_fetch_offset(p) >= 0)
             continue;
+
+        /* A closed or locating cursor continues at another offset, so both fetchers must drop
+         * it. */
         for (enum fetcher_kind kind = 0; kind < FETCHERS; kind++)
             stop_fetching(link->reader, p, kind);
         c->is_heard = false;
         if (c->state == LOG_CLOSED && partition_may_read(p, now_ms))
             remote_log_open(p);
     }
+
     remote_log_locate(link);
 }
 
+/* Starts and stops the partitions of a fetcher, and closes the fetcher if it has none. */
 static int
 update_fetcher(struct link *link, enum fetcher_kind kind, int64_t now_ms)
 {
@@ -210,12 +250,15 @@ update_fetcher(struct link *link, enum fetcher_kind kind, int64_t now_ms)
     for (struct partition *p = link->partitions; p && rc == 0; p = p->next) {
         const struct remote_cursor *c = p->cursor;
         bool belongs = belongs_to(p, kind, now_ms);
+        /* Stopping a partition discards its records that have arrived, which would have to cross
+         * the link again. One that merely changes fetchers waits until they have been taken. */
         if (belongs && !c->is_fetched[kind])
             rc = start_fetching(link, p, kind);
         else if (!belongs && (r->fetchers[kind].is_drained || is_paused(p)))
             stop_fetching(r, p, kind);
         is_used |= c->is_fetched[kind];
     }
+
     if (rc == 0 && !is_used)
         close_fetcher(link, kind);
     return rc;
@@ -223,7 +266,10 @@ update_fetcher(struct link *link, enum fetcher_kind kind, int64_t now_ms)
 
 /* ---- reading --------------------------------------------------------------------------------- */
 
-/* Returns the bytes by which the queue has grown. */
+/*
+ * Passes a message to its cursor, and updates whether the partition has a backlog. Returns the
+ * bytes by which the queue has grown.
+ */
 static int64_t
 handle_message(
     struct link *link, enum fetcher_kind kind, const rd_kafka_message_t *m, int64_t now_ms)
@@ -231,29 +277,42 @@ handle_message(
     const struct fetcher *f = &((struct reader *)link->reader)->fetchers[kind];
     struct partition *p =
         m->rkt ? partition_find(link, rd_kafka_topic_name(m->rkt), m->partition) : NULL;
+    /* Ignore what was fetched before the partition was deleted, closed or stopped. */
     if (!p || !partition_exists(p) || remote_log_fetch_offset(p) < 0 ||
         !remote_cursor(p)->is_fetched[kind])
         return 0;
+
     struct remote_cursor *c = p->cursor;
     int64_t start, end = -1, bytes = p->queued_bytes;
     remote_log_handle(link, p, m);
     bytes = p->queued_bytes - bytes;
     if (m->err && m->err != RD_KAFKA_RESP_ERR__PARTITION_EOF)
         return 0;
+
+    /* Take the end of the log from the client's last response. That is needed only for the first
+     * message, and when the known end is reached. */
     if (m->err || !c->is_heard || m->offset >= p->end_offset - 1)
         rd_kafka_get_watermark_offsets(f->consumer.client, p->topic->name, p->index, &start, &end);
     if (end >= 0)
         p->end_offset = end;
+
+    /* The partition has a backlog if its remaining records, at the size of this one, would not fit
+     * into one response of the tail fetcher. */
     int64_t record_bytes = max_i64(bytes, (int64_t)m->len + 1);
     c->is_behind = !m->err && p->end_offset - m->offset - 1 > FETCH_BYTES_MIN / record_bytes + 1;
     if (c->is_behind)
         c->behind_ms = now_ms;
+
     c->is_heard = true;
     c->is_on_tail |= kind == FETCHER_TAIL;
     c->silent_refreshes = 0;
     return bytes;
 }
 
+/*
+ * Moves up to about `room` bytes of fetched records to the queues, and checks the fetcher's
+ * progress.
+ */
 static void
 drain_fetcher(struct link *link, enum fetcher_kind kind, int64_t room)
 {
@@ -262,12 +321,15 @@ drain_fetcher(struct link *link, enum fetcher_kind kind, int64_t room)
     if (!f->queue)
         return;
     remote_poll(link, &f->consumer);
+
     int64_t now_ms = clock_mono_ms(), bytes = kafka_bytes(&f->consumer);
-    /* Taking records makes room for the next fetch, so with --rate only those that are there. */
+    /* Taking records makes room for the next fetch. Take only those that are there now, or the loop
+     * could go on downloading without a check of --rate. */
     size_t count = min_size(rd_kafka_queue_length(f->queue), MESSAGES_MAX), taken = 0;
     if (bytes > f->bytes || count > 0)
         f->progress_ms = now_ms;
     f->bytes = bytes;
+
     for (rd_kafka_message_t *m;
          taken < count && room > 0 && (m = rd_kafka_consume_queue(f->queue, 0)); taken++) {
         room -= handle_message(link, kind, m, now_ms);
@@ -278,6 +340,9 @@ drain_fetcher(struct link *link, enum fetcher_kind kind, int64_t room)
     f->is_drained = rd_kafka_queue_length(f->queue) == 0;
     if (taken > 0)
         link_wake();
+
+    /* Even an idle fetcher gets a response after each wait, so a much longer silence means a broken
+     * connection. The link's speed can be measured only while a backlog keeps it busy. */
     bool is_behind = false;
     for (struct partition *p = link->partitions; p; p = p->next)
         is_behind |= remote_cursor(p)->is_behind && remote_cursor(p)->is_fetched[kind];
@@ -296,13 +361,18 @@ poll_source(struct link *link, int *fd)
     (void)fd;
     if (!((struct reader *)link->reader)->has_read_group || link_is_stopping())
         return 0;
+
+    /* A blocked queue does not count, or one failing partition could stop all the others. */
     int64_t room = QUEUED_BYTES_MAX;
     for (const struct partition *p = link->partitions; p; p = p->next)
         room -= is_blocked(p) ? 0 : p->queued_bytes;
+
+    /* The tail fetcher has room of its own, so that a backlog does not keep new records out. */
     bool may_read = !remote_exceeds_rate(link);
     drain_fetcher(link, FETCHER_TAIL, may_read ? room + QUEUED_BYTES_MAX : 0);
     drain_fetcher(link, FETCHER_BACKLOG, may_read ? room : 0);
     remote_log_check(link);
+
     int64_t now_ms = clock_mono_ms();
     update_cursors(link, now_ms);
     int rc = update_fetcher(link, FETCHER_TAIL, now_ms);
@@ -318,6 +388,7 @@ parse_commit(const struct link *link, const rd_kafka_topic_partition_t *e)
     char text[METADATA_BYTES] = "";
     if (!e->err && e->metadata_size > 0)
         memcpy(text, e->metadata, min_size(e->metadata_size, sizeof text - 1));
+
     uint32_t identity;
     int64_t records;
     bool is_own = sscanf(text, OWN_COMMIT " %8" SCNx32 " %18" SCNd64, &identity, &records) == 2 &&
@@ -326,9 +397,8 @@ parse_commit(const struct link *link, const rd_kafka_topic_partition_t *e)
 }
 
 /*
- * Reads the commits that are to be replaced, and returns true once the result is stored. A later
- * one than we have sent shows that this process was resumed from a snapshot. A missing one shows
- * that its topic was recreated, which matters if no record identifies the log.
+ * Reads the commits that are about to be replaced, since they may be the only evidence of a loss.
+ * Returns true once the findings are stored, so that the commits may be replaced.
  */
 static bool
 check_commits(struct link *link)
@@ -336,58 +406,78 @@ check_commits(struct link *link)
     struct reader *r = link->reader;
     if (!link_is_stopping() && clock_mono_ms() < r->commits_retry_ms)
         return false;
+
     rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
     for (const struct partition *p = link->partitions; p; p = p->next)
         if (partition_needs_publishing(p))
             rd_kafka_topic_partition_list_add(list, p->topic->name, p->index);
     int rc = kafka_read_commits(remote_client(link), list, remote_query_ms(link));
+
     for (int i = 0; rc == 0 && i < list->cnt; i++) {
         const rd_kafka_topic_partition_t *e = &list->elems[i];
         struct partition *p = partition_find(link, e->topic, e->partition);
         if (!p)
             continue;
+
+        /* If no record identifies the log, our commit does, because it is deleted with its topic. A
+         * commit that has vanished thus suggests that the topic was recreated. */
         bool is_present = !e->err && e->offset >= 0, had_commit = p->has_commit;
         if (had_commit && !is_present)
             partition_record_unread(p, INCIDENT_LOG_UNVERIFIED, p->listed_end);
         p->has_commit = is_present && p->read.last_offset < 0;
         p->is_dirty |= p->has_commit != had_commit;
+
+        /* A commit with more records than we have ever published shows that this process was
+         * resumed from a snapshot. */
         int64_t records = parse_commit(link, e);
         if (records > p->published_records)
             partition_record_incident(p, INCIDENT_POSITION_LOST);
         p->published_records = max_i64(p->published_records, max_i64(records, p->position.records));
     }
     rd_kafka_topic_partition_list_destroy(list);
+
     r->commits_backoff_ms =
         rc < 0 ? backoff_next(r->commits_backoff_ms, RENEWAL_MS_MIN, RETRY_MS_MAX) : 0;
     r->commits_retry_ms = clock_mono_ms() + r->commits_backoff_ms;
+
     /* If the store fails, the session's next store_save() reports that. */
     return rc == 0 && store_save(link) == 0;
 }
 
-/* The commit of an idle partition would expire. That of one that waits may be an operator's. */
+/*
+ * Has the commits of idle partitions repeated now and then, or they would expire. A partition that
+ * waits is left out, because an operator may just have reset its offset.
+ */
 static void
 renew_commits(struct link *link)
 {
     struct reader *r = link->reader;
     if (clock_mono_ms() < r->renewal_ms)
         return;
+
     for (struct partition *p = link->partitions; p; p = p->next)
         if (!p->first && p->read_hold.failures == 0)
             p->published_offset = -1;
+
     /* The first intervals are short, so that check_commits() soon finds a new commit. */
     r->renewal_interval_ms = backoff_next(r->renewal_interval_ms, RENEWAL_MS_MIN, RENEWAL_MS_MAX);
     r->renewal_ms = clock_mono_ms() + r->renewal_interval_ms;
 }
 
-/* The group shows the lag to the remote cluster's operators, and outlasts a local restore. */
+/*
+ * Commits the positions to the remote group, which shows the lag to that cluster's operators. The
+ * metadata has the link's identity and its count of records, for compare_commit().
+ */
 static void
 publish(struct link *link)
 {
     if (!((struct reader *)link->reader)->has_read_group || *link->outage)
         return;
+
     renew_commits(link);
     if (!check_commits(link))
         return;
+
     rd_kafka_t *client = remote_client(link);
     rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
     for (struct partition *p = link->partitions; p; p = p->next) {
@@ -400,6 +490,7 @@ publish(struct link *link)
         e->metadata_size = (size_t)snprintf(e->metadata, METADATA_BYTES,
             OWN_COMMIT " %" PRIx32 " %" PRId64, link_identity(link), p->position.records);
     }
+
     kafka_commit(client, list);
     rd_kafka_topic_partition_list_destroy(list);
 }
@@ -411,14 +502,22 @@ compare_commit(const struct link *link, struct partition *p, const rd_kafka_topi
     int64_t records = parse_commit(link, e);
     bool is_own = records >= 0;
     p->published_offset = is_own ? e->offset : -1;
+
+    /* Unlike the offset, the count of records never decreases. If our own commit has more than a
+     * valid position, that position was restored. */
     if (is_own && records > p->position.records && p->position.offset >= 0 && !p->is_outdated)
         p->is_outdated = p->is_dirty = true;
-    /* This gateway may replace that one, or only share its group, which must not stop it. */
+    /* We have no position, but another forwarder has committed here. This gateway may replace that
+     * one, and repeat its records. It may also just share the group, so report this, but do not
+     * wait. */
     else if (!is_own && p->is_new && e->offset > 0)
         partition_record_incident(p, INCIDENT_POSITION_LOST);
 }
 
-/* A backup copies one topic after another, so even a position at the end may not fit its target. */
+/*
+ * Lets an outdated partition continue. That is always reported: a backup copies one topic after
+ * another, so even a position at the end of the log may not match the restored target.
+ */
 static void
 accept_position(struct partition *p)
 {
@@ -428,7 +527,10 @@ accept_position(struct partition *p)
     p->published_offset = -1;
 }
 
-/* An outdated position waits for a reset, unless no record follows it. */
+/*
+ * Makes each outdated position wait for an operator's reset, since continuing would repeat all
+ * records since the backup. A position at the end of its log has nothing to repeat, and continues.
+ */
 static void
 hold_outdated(struct link *link)
 {
@@ -437,13 +539,16 @@ hold_outdated(struct link *link)
         remote_cursor(p)->query = RD_KAFKA_OFFSET_END;
     }
     remote_log_query(link, remote_query_ms(link));
+
     char group[NAME_BYTES] = "";
     rd_kafka_conf_get(
         rd_kafka_conf(remote_client(link)), "group.id", group, &(size_t){sizeof group});
+
     for (struct partition *p = link->partitions; p; p = p->next) {
         const struct remote_cursor *c = p->cursor;
         if (!p->is_outdated || !partition_exists(p))
             continue;
+
         p->is_new = false; /* so that it is stored, since the group may expire */
         if (c->is_queried)
             p->end_offset = c->query;
@@ -458,11 +563,15 @@ hold_outdated(struct link *link)
     }
 }
 
-/* An operator of the remote cluster may skip records, but cannot make old ones arrive again. */
+/* Reads the remote group, for resets by an operator and for signs of a restore. */
 static void
 apply_resets(struct link *link)
 {
     struct reader *r = link->reader;
+
+    /* At first, read all partitions. Later, read only those that have not been published, or that
+     * wait, which is when an operator would reset them. A reset empties the queue, so it cannot be
+     * applied while a batch is on its way. */
     rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
     for (struct partition *p = link->partitions; p; p = p->next)
         if (partition_exists(p) && !p->batch.channel &&
@@ -472,19 +581,27 @@ apply_resets(struct link *link)
     int timeout_ms = r->has_read_group ? remote_query_ms(link) : remote_response_ms(link);
     rd_kafka_resp_err_t code =
         list->cnt > 0 ? rd_kafka_committed(remote_client(link), list, timeout_ms) : 0;
-    /* Without its coordinator the link continues, but an outage must not hide a reset. */
+
+    /* If only the coordinator is unavailable, the link continues without the group. If the whole
+     * cluster is, try again before fetching, or an outage at the start would hide a reset. */
     if (kafka_code(code, NULL) < 0)
         trace(TRACE_WARNING, "cannot read the group that shows the lag: %s", err_text());
     r->has_read_group = r->has_read_group || !code || remote_cluster.probe(link);
+
     for (int i = 0; !code && i < list->cnt; i++) {
         const rd_kafka_topic_partition_t *e = &list->elems[i];
         struct partition *p = partition_find(link, e->topic, e->partition);
         if (!p || e->err || p->batch.channel)
             continue;
+
         if (e->metadata_size > 0) {
             compare_commit(link, p, e);
             continue;
         }
+
+        /* Without metadata, this is an operator's reset, or there is no commit. Any reset releases
+         * an outdated position. But it can only move the position forward: the remote cluster must
+         * not be able to make old records arrive again. */
         p->published_offset = -1;
         if (p->is_outdated && e->offset >= 0)
             accept_position(p);
@@ -498,7 +615,10 @@ apply_resets(struct link *link)
 
 /* ---- refreshing ------------------------------------------------------------------------------ */
 
-/* The record at which a partition waits is given up when the source deletes it. */
+/*
+ * Gives up the record at which a partition is held, once the source has deleted it. Reopening the
+ * cursor counts the loss.
+ */
 static void
 release_deleted(struct link *link)
 {
@@ -507,6 +627,7 @@ release_deleted(struct link *link)
         remote_cursor(p)->query = RD_KAFKA_OFFSET_BEGINNING;
     }
     remote_log_query(link, remote_query_ms(link));
+
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
         if (c->is_queried && c->query >= p->first->after.offset) {
@@ -516,7 +637,10 @@ release_deleted(struct link *link)
     }
 }
 
-/* librdkafka reports nothing about a partition whose leader it cannot find or reach. */
+/*
+ * Updates the end offsets, and reports the partitions from which no records arrive although they
+ * should. librdkafka itself reports nothing about a leader that it cannot find or reach.
+ */
 static void
 check_progress(struct link *link)
 {
@@ -524,7 +648,10 @@ check_progress(struct link *link)
     int64_t now_ms = clock_mono_ms(), bytes = kafka_bytes(NULL);
     if (now_ms - r->checked_ms < remote_response_ms(link))
         return;
-    /* While records arrive or wait, a partition may only be waiting for its turn. */
+
+    /* While the link is busy, or fetched records wait to be taken, a silent partition may only be
+     * waiting for its turn. Traffic that yields no record for longer than any transfer can take is
+     * no such excuse. */
     bool is_busy = (bytes - r->checked_bytes) * 1000 / (now_ms - r->checked_ms) >= BUSY_BYTES_PER_S;
     if (!is_busy)
         r->arrival_ms = now_ms;
@@ -533,31 +660,41 @@ check_progress(struct link *link)
         is_busy |= f->queue && !f->is_drained;
     r->checked_ms = now_ms;
     r->checked_bytes = bytes;
+
     for (struct partition *p = link->partitions; p; p = p->next) {
         remote_cursor(p)->is_queried = remote_log_fetch_offset(p) >= 0 && partition_exists(p);
         remote_cursor(p)->query = RD_KAFKA_OFFSET_END;
     }
     remote_log_query(link, remote_query_ms(link));
+
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
         c->has_unordered_time = false;
         if (c->is_queried)
             partition_set_end(p, c->query);
+        /* The next record would end a hold, but a partition that has caught up has none. */
         if (c->is_queried && c->query == p->read.offset && c->is_heard)
             p->read_hold = (struct hold){0};
+
+        /* A partition is silent if its leader does not respond, or if it has unread records on an
+         * idle link. Those may only just have been written, so it takes two checks in a row. */
         bool is_silent = remote_log_fetch_offset(p) >= 0 && !is_blocked(p) &&
                          (!c->is_queried || (c->query != p->read.offset && !is_busy));
         c->silent_refreshes = is_silent ? c->silent_refreshes + 1 : 0;
         if (c->silent_refreshes < 2)
             continue;
+
         err_set(BUS_ERR_TIMED_OUT,
             "no records arrive from broker %d: check it, and the speed of the link", p->leader);
         partition_fail_read(p);
         p->read_hold.retry_ms = 0; /* a transfer may be under way */
         c->silent_refreshes = 0;
+
+        /* If the leader has responded to the query, the fault must be with the fetchers. */
         for (enum fetcher_kind kind = 0; c->is_queried && kind < FETCHERS; kind++)
             close_broken_fetcher(link, kind);
     }
+
     remote_log_check_idle(link);
 }
 
@@ -568,6 +705,7 @@ refresh_source(struct link *link)
     hold_outdated(link);
     release_deleted(link);
     check_progress(link);
+
     if (!((struct reader *)link->reader)->has_read_group)
         return -BUS_ERR_NETWORK_EXCEPTION;
     remote_compare_topic_ids(link);
@@ -582,7 +720,8 @@ open_source(struct link *link)
     for (struct partition *p = link->partitions; p; p = p->next)
         if (p->published_records == 0)
             p->published_records = p->position.records;
-    /* It connects while the topics are being listed. */
+
+    /* Open the fetcher now, so that it connects while the topics are being listed. */
     return *link->outage ? 0 : open_fetcher(link, FETCHER_BACKLOG);
 }
 

@@ -1,5 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The main loop; see session.h.
+ * The main loop; see session.h and docs/design/forwarding.md. There are three nested loops:
+ *
+ *     session_run_all()  joins the link's group, and waits until this process owns the link
+ *     run_owner()        opens one session after another, with a backoff, while it is the owner
+ *     run_session()      runs passes, each of which reads and sends, and saves the state at times
+ *
+ * The ownership is checked before each pass. Clients, cursors and queues end with their session.
+ * The failure of a partition or a topic ends no session. INVALID_ARGUMENT ends the program.
  */
 #include "forward/session.h"
 
@@ -30,6 +37,7 @@ struct session {
     bool was_busy; /* since the last save */
 };
 
+/* Returns true if a source topic is missing or unreadable, or a partition has no leader. */
 static bool
 is_source_incomplete(const struct link *link)
 {
@@ -49,9 +57,14 @@ refresh_source(struct session *s)
     bool is_reachable = link->is_inbound ? *link->remote_id != '\0' : bus_connected(link->bus);
     if (!is_reachable || clock_mono_ms() < s->refresh_ms)
         return 0;
+
     int rc = topics_refresh(link);
     if (rc == 0)
         rc = link->source->refresh(link);
+
+    /* Only a refresh notices that a topic or a leader has returned, so the next one comes early
+     * while one is missing. An outage does not end the session here; remote_serve() decides
+     * that. */
     bool is_outage = rc == -BUS_ERR_NETWORK_EXCEPTION;
     int64_t interval_ms = link->is_inbound ? remote_refresh_ms(link) : LOCAL_REFRESH_MS;
     if (is_outage || is_source_incomplete(link))
@@ -63,6 +76,7 @@ refresh_source(struct session *s)
     return is_outage ? 0 : rc;
 }
 
+/* Stores the positions, and publishes the lag and the status. */
 static int
 save_state(struct session *s)
 {
@@ -80,11 +94,14 @@ save_state(struct session *s)
         rc = receipts_exchange(link);
     if (rc < 0 && link->is_exactly_once)
         return rc;
-    /* Forwarding continues, since it may be what saves the records of a full disk. */
+
+    /* Without transactions, an unsaved position can only cause duplicates. Report the failure, but
+     * continue: if the disk is full, forwarding may be what saves its records. */
     if (rc < 0)
         hold_set(&link->hold, 0, "%s", err_text());
     else if (clock_mono_ms() - s->started_ms >= STABLE_MS)
         link->hold = (struct hold){0};
+
     link->source->publish(link);
     status_report(s->reporter, link);
     s->save_ms = rc < 0 ? link->hold.retry_ms : clock_mono_ms() + SAVE_MS;
@@ -101,8 +118,11 @@ run_pass(struct session *s, int *fd)
         return rc;
     for (struct partition *p = link->partitions; p; p = p->next)
         partition_catch_up(p);
+
+    /* Nothing can be sent yet. Count as busy while the first response is expected soon. */
     if (!*link->remote_id)
         return !*link->outage && !link_is_stopping();
+
     if ((rc = verifier_serve(link)) < 0)
         return rc;
     topics_prepare_targets(link);
@@ -132,13 +152,17 @@ run_session(struct session *s)
             return save_state(s);
         if (rc < 0 || (rc = run_pass(s, &fd)) < 0)
             return rc;
+
         bool is_busy = rc > 0;
         int64_t now_ms = clock_mono_ms();
+        /* At a stop, give the batches on their way a moment, or the next start would repeat
+         * them. */
         if (link_is_stopping()) {
             stop_ms = min_i64(stop_ms, now_ms + STOP_MS);
             if (!is_busy || now_ms >= stop_ms)
                 return save_state(s);
         }
+
         s->was_busy |= is_busy;
         if (now_ms >= s->save_ms) {
             if ((rc = save_state(s)) < 0)
@@ -147,6 +171,7 @@ run_session(struct session *s)
                 link_release_memory();
             s->was_busy = is_busy;
         }
+
         link_wait(fd, is_busy ? BUSY_WAIT_MS : idle_wait_ms(link));
     }
     return 0;
@@ -155,6 +180,8 @@ run_session(struct session *s)
 static int
 open_session(struct link *link)
 {
+    /* With --from, the channels write positions too. Their predecessors must be fenced first, or
+     * one could still commit after the positions were loaded. */
     int rc = channels_open(link);
     if (rc == 0)
         rc = store_load(link);
@@ -173,6 +200,7 @@ close_session(struct link *link)
         link->source->close(link);
     link->reader = NULL;
     remote_close(link);
+
     for (struct partition *p = link->partitions; p; p = p->next) {
         partition_truncate(p, NULL, p->position);
         link->had_positions |= p->position.offset > 0;
@@ -183,12 +211,15 @@ close_session(struct link *link)
     link_release_memory();
 }
 
-/* Runs sessions for as long as this process owns the link. */
+/*
+ * Runs sessions for as long as this process owns the link. Saves the last error's text in `error`.
+ */
 static int
 run_owner(struct link *link, char *error)
 {
     struct reporter reporter;
     status_init(&reporter, link);
+
     for (int64_t backoff_ms = 0; !link_is_stopping() && store_is_owner(link);) {
         int64_t now_ms = clock_mono_ms();
         struct session s = {
@@ -196,18 +227,22 @@ run_owner(struct link *link, char *error)
         int rc = open_session(link);
         if (rc == 0)
             rc = run_session(&s);
+
         err_save(error, ERR_TEXT_BYTES_MAX);
         if (rc < 0 && rc != -BUS_ERR_INVALID_ARGUMENT) {
-            /* A call that an outage interrupts is no problem of its own. */
+            /* If an outage has interrupted a call, the link is not stuck and gets no hold. The
+             * outage itself is reported once it exceeds --max-outage. */
             if (rc == -BUS_ERR_NETWORK_EXCEPTION && link->remote && !remote_cluster.probe(link))
                 trace(TRACE_WARNING, "starting again: %s", error);
             else
                 hold_set(&link->hold, 0, "%s", error);
             status_report(&reporter, link);
         }
+
         close_session(link);
         if (rc == -BUS_ERR_INVALID_ARGUMENT)
             return rc;
+
         now_ms = clock_mono_ms();
         backoff_ms = backoff_next(
             now_ms - s.started_ms >= STABLE_MS ? 0 : backoff_ms, RETRY_MS_MIN, RETRY_MS_MAX);
@@ -223,6 +258,7 @@ session_run_all(struct link *link)
     char error[ERR_TEXT_BYTES_MAX] = "";
     int rc = 0;
     link->audit_ms = clock_mono_ms();
+
     while (rc == 0 && !link_is_stopping()) {
         if (store_open(link) >= 0) {
             rc = run_owner(link, error);
@@ -230,9 +266,12 @@ session_run_all(struct link *link)
             trace(TRACE_ERROR, "cannot join group %s: %s", link->name, err_text());
             link_wait(-1, SAVE_MS);
         }
+
+        /* Another forwarder may now advance the positions, so those in memory are worthless. */
         store_close(link);
         partitions_retire(link);
     }
+
     partitions_free(link);
     return rc < 0 ? err_set(BUS_ERR_INVALID_ARGUMENT, "%s", error) : 0;
 }

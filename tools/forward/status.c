@@ -24,6 +24,7 @@ status_init(struct reporter *reporter, const struct link *link)
     struct bus_commit_state commit;
     struct link_status stored;
     *reporter = (struct reporter){.started_ms = clock_mono_ms()};
+
     int rc = bus_commits_fetch(link->bus, (const char *[]){link->name}, 1, &commits);
     for (size_t i = 0; rc == 0 && bus_commits_get(commits, i, &commit) == 0; i++)
         if (strcmp(commit.topic, link->name) == 0 && link_status_parse(commit.metadata, &stored))
@@ -31,6 +32,7 @@ status_init(struct reporter *reporter, const struct link *link)
     bus_commits_free(&commits);
 }
 
+/* Counts a hold if it is active. The status has room only for the text of the first one. */
 static void
 add_hold(struct link_status *s, const struct hold *hold)
 {
@@ -38,7 +40,10 @@ add_hold(struct link_status *s, const struct hold *hold)
         snprintf(s->problems[LINK_STUCK], LINK_PROBLEM_BYTES, "%s", hold->problem);
 }
 
-/* A forwarder that waits for the link cannot report, so the owner does it. */
+/*
+ * Reports a different link that has the same name. Its forwarder waits like a standby, so its
+ * topics are never forwarded. It cannot report that, because only the owner writes the status.
+ */
 static void
 add_other_forwarders(struct link_status *s, const struct link *link)
 {
@@ -59,6 +64,7 @@ is_recent(int64_t wall_ms)
     return llabs(clock_wall_ms() - wall_ms) < LOSS_SHOWN_MS;
 }
 
+/* Adds the counters, the lag and the holds of all partitions, and names the latest loss. */
 static void
 add_topics(struct link_status *s, const struct link *link)
 {
@@ -69,23 +75,30 @@ add_topics(struct link_status *s, const struct link *link)
             const struct partition *p = t->partitions[i];
             if (!p)
                 continue;
+
             s->skipped += p->read.skipped;
             s->looped += p->position.looped;
             s->dead_letters += p->dead_letters;
             s->loss_ms = max_i64(s->loss_ms, max_i64(p->loss_ms, p->incident_ms));
             if (p->loss_ms > (lossy ? lossy->loss_ms : 0))
                 lossy = p;
+
+            /* A deleted partition keeps its counters, but has no lag once its queue is empty. */
             if (!partition_exists(p) && !p->first)
                 continue;
             int64_t lag = max_i64(max_i64(p->end_offset, p->read.offset) - p->position.offset, 0);
             s->lag += min_i64(lag, COUNT_MAX);
             has_records |= lag > 0;
+
             /* A failure of the whole topic explains an earlier one of its partition. */
             const struct hold *cause = t->write_hold.failures > 0 ? &t->write_hold : &p->write_hold;
             add_hold(s, p->write_hold.failures > 0 ? cause : &p->read_hold);
         }
+
+        /* A target that cannot be written is a problem only while records wait for it. */
         add_hold(s, has_records && t->write_hold.failures > 0 ? &t->write_hold : &t->read_hold);
     }
+
     if (lossy && is_recent(lossy->loss_ms))
         snprintf(s->problems[LINK_SKIPPED], LINK_PROBLEM_BYTES,
             "%s-%d has %" PRId64 " skipped records and %" PRId64 " dead letters",
@@ -96,13 +109,15 @@ static void
 add_last_incident(struct link_status *s, const struct link *link)
 {
     const struct partition *last = NULL;
-    /* The order of link->partitions changes, and each change of the text is a report. */
+    /* Go by topic, because the order of link->partitions changes with each batch. Incidents with
+     * the same time would take turns in the text, and each change of the text is a report. */
     for (const struct topic *t = link->topics; t; t = t->hh.next)
         for (int32_t i = 0; i < t->capacity; i++) {
             const struct partition *p = t->partitions[i];
             if (p && is_recent(p->incident_ms) && p->incident_ms > (last ? last->incident_ms : 0))
                 last = p;
         }
+
     char *text = s->problems[LINK_SKIPPED];
     size_t length = strlen(text);
     if (last)
@@ -117,11 +132,14 @@ build_status(const struct reporter *reporter, const struct link *link, struct li
     *s = (struct link_status){.is_connected = *link->remote_id && !*link->outage,
         .contact_ms = link->contact_ms > 0 ? wall_ms - (now_ms - link->contact_ms)
                                            : reporter->last.contact_ms};
-    /* A restart does not end an outage. The wall clock may have been set back, though. */
+
+    /* A restart must not end an outage, so measure from the stored contact, on the wall clock. That
+     * clock may have been set back, so take at least what this process has seen itself. */
     int64_t outage_ms = max_i64(now_ms - max_i64(link->contact_ms, reporter->started_ms),
         s->contact_ms > 0 ? wall_ms - s->contact_ms : 0);
     if (*link->outage && (link->needs_operator || outage_ms >= link->max_outage_ms))
         snprintf(s->problems[LINK_DOWN], LINK_PROBLEM_BYTES, "%s", link->outage);
+
     add_hold(s, &link->hold);
     for (enum channel_kind kind = 0; link->channels && kind < CHANNELS; kind++)
         add_hold(s, channels_hold(link, kind));
@@ -129,16 +147,22 @@ build_status(const struct reporter *reporter, const struct link *link, struct li
     add_last_incident(s, link);
 }
 
+/*
+ * Returns true if the status is worth a write to busd's disk. A change that the health checks
+ * depend on is reported at once, and others only from time to time.
+ */
 static bool
 is_due(const struct reporter *reporter, const struct link_status *s, int64_t offset)
 {
     const struct link_status *last = &reporter->last;
     int64_t age_ms = clock_mono_ms() - reporter->reported_ms;
+
     if (reporter->reported_ms == 0 || link_is_stopping() || s->is_connected != last->is_connected ||
         s->waiting != last->waiting || memcmp(s->problems, last->problems, sizeof s->problems) != 0)
         return true;
     if (s->loss_ms != last->loss_ms)
         return true;
+
     if (s->lag != last->lag || offset != reporter->offset)
         return age_ms >= COUNTERS_MS;
     return age_ms >= CONTACT_MS;
@@ -149,21 +173,26 @@ status_report(struct reporter *reporter, const struct link *link)
 {
     struct link_status status;
     build_status(reporter, link, &status);
+
     char text[LINK_STATUS_BYTES];
     struct bus_commit_change change = {.topic = link->name, .metadata = text};
     if (!bus_connected(link->bus))
         return;
     add_other_forwarders(&status, link);
-    /* At the end of the topic, the offset adds nothing to the group's lag. */
+
+    /* The status is the metadata of a commit for the topic of positions. Commit the end of that
+     * topic, so that it adds nothing to the group's lag. */
     if (bus_offset_find(link->bus, link->name, 0, BUS_OFFSET_END, &change.offset, NULL) < 0)
         change.offset = reporter->offset;
     if (!is_due(reporter, &status, change.offset))
         return;
+
     link_status_format(&status, text);
     if (bus_commits_set(link->bus, link->name, &change, 1) < 0) {
         trace(TRACE_WARNING, "cannot report the link's status: %s", err_text());
         return;
     }
+
     reporter->last = status;
     reporter->offset = change.offset;
     reporter->reported_ms = clock_mono_ms();

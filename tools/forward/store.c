@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The positions of a link; see store.h. A record's key is "TOPIC-PARTITION", and its value is a
- * StoredLink of kafka.messages.
+ * StoredLink of kafka.messages. See docs/design/forwarding.md.
+ *
+ * The ownership goes from NOT_YET to NOW when the group assigns the topic to this process, and to
+ * NO_LONGER at any later change. It never returns: another forwarder may have advanced the
+ * positions meanwhile, so the store must be opened and loaded again.
+ *
+ * If the link is exactly once, each save is a transaction. The next owner's producer has the same
+ * transactional id, and so fences a forwarder that has not noticed its replacement.
  */
 #include "forward/store.h"
 
@@ -44,11 +51,13 @@ ensure_topic(const struct link *link)
         {"segment.bytes", "1048576"}, {"storage.type", "disk"}, {"flush.on.ack", "true"}};
     const struct bus_topic_options options = {
         .partitions = 1, .settings = settings, .setting_count = sizeof settings / sizeof *settings};
+
     struct bus_topics *topics = NULL;
     int rc = bus_topics_fetch(link->bus, link->name, &topics);
     bus_topics_free(&topics);
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         rc = bus_topic_create(link->bus, link->name, &options);
+
     if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
             "not authorized: run \"" BUSCTL
@@ -72,6 +81,8 @@ store_open(struct link *link)
      * its topic, a member lets the health checks know of the link. The loop reports a failure. */
     (void)ensure_topic(link);
     rc = bus_subscribe(s->member, (const char *[]){link->name}, 1);
+
+    /* Wait for the assignment. It normally comes at once; a standby waits here indefinitely. */
     int64_t log_ms = clock_mono_ms() + STANDBY_LOG_MS;
     for (int wait_ms = 10; rc >= 0 && s->ownership == OWNER_NOT_YET && !link_is_stopping();) {
         if (ensure_topic(link) < 0) {
@@ -85,6 +96,8 @@ store_open(struct link *link)
         }
         rc = bus_poll(s->member, &(struct bus_record){0}, 1, wait_ms);
     }
+
+    /* The member serves only as a lock. read_topic() has a consumer of its own. */
     return rc < 0 || link_is_stopping() ? rc : bus_pause(s->member, link->name, 0);
 }
 
@@ -149,6 +162,8 @@ is_valid_value(const struct stored_link *value, int32_t index)
         value->incident >= INCIDENTS)
         return false;
 
+    /* A transaction in doubt adds the position that follows it. Its target partition is the
+     * source's index modulo some count, and so is never larger than that index. */
     if (value->doubt_target_offset < 0)
         return value->positions_count == 1;
     return value->positions_count == 2 && value->doubt_target_index >= 0 &&
@@ -182,13 +197,16 @@ load_value(struct link *link, const struct stored_link *value, struct partition 
     p->topic_hash = (uint32_t)value->topic_hash;
     p->checked_epoch = value->checked_epoch;
 
+    /* Another identity means that the position was restored into a new cluster, or copied from
+     * another link. Partitions without a position may then have lost theirs. 0 marks a position
+     * that this link has already found to be outdated, which says nothing about the others. */
     uint32_t identity = (uint32_t)value->link_identity;
     p->is_outdated = identity != link_identity(link);
     link->has_lost_positions = p->is_outdated && identity != 0; /* the last record decides */
     return true;
 }
 
-/* `value` is NULL if that of the record is corrupt. */
+/* Applies a record to the partition that its key names. `value` is NULL if it is corrupt. */
 static void
 load_partition(struct link *link, const struct bus_record *record, const struct stored_link *value)
 {
@@ -200,16 +218,22 @@ load_partition(struct link *link, const struct bus_record *record, const struct 
     if (dash && sscanf(dash + 1, "%9" SCNd32, &index) == 1)
         *dash = '\0';
     struct topic *t = index >= 0 ? topic_get(link, key) : NULL;
-    /* Without transactions, a position that could not be saved is still the best one. */
+
+    /* Without transactions, the last session may have forwarded more than it could save. The
+     * position in memory is then the better one, since the stored one would repeat those
+     * records. */
     const struct partition *known = partition_find(link, key, index);
     if (known && known->is_dirty && !link->is_exactly_once)
         return;
+
     struct partition *p = t ? partition_get(link, t, index) : NULL;
     if (!p) {
         trace(TRACE_WARNING, "topic %s: ignoring a record whose key is not TOPIC-PARTITION",
             link->name);
         return;
     }
+
+    /* Guessing a position could lose or repeat records, so an invalid one waits for a reset. */
     if (!value || !load_value(link, value, p)) {
         p->position = (struct position){.offset = -1, .topic_id = "-"};
         p->doubt.target_offset = -1;
@@ -252,9 +276,12 @@ read_topic(struct link *link)
         (const char *[]){"isolation.level", "read_committed", "check.crcs", "true", NULL}, &reader);
     if (rc == 0)
         rc = bus_assign(reader, &all, 1);
-    /* Not the stable end: the result of the previous forwarder's last transaction counts. */
+
+    /* Read to the end of the log, not just to its last stable offset. The previous forwarder's last
+     * transaction may still be open, and its positions count if it commits. */
     if (rc == 0)
         rc = bus_offset_find(link->bus, topic, 0, BUS_OFFSET_END, &end, NULL);
+
     while (rc >= 0 && (rc = bus_position(reader, topic, 0, &position)) == 0 && position < end) {
         struct bus_record record;
         rc = bus_poll(reader, &record, 1, 50);
@@ -263,11 +290,12 @@ read_topic(struct link *link)
         else if (rc == 0 && clock_mono_ms() > deadline_ms)
             rc = err_set(BUS_ERR_TIMED_OUT, "cannot read topic %s to its end", topic);
     }
+
     bus_consumer_close(&reader, -1);
     return rc;
 }
 
-/* busd may have been restored while this process ran. */
+/* Updates the local cluster's id, since busd may have been restored while this process ran. */
 static int
 identify_daemon(struct link *link)
 {
@@ -285,6 +313,8 @@ store_load(struct link *link)
     struct store *s = link->store;
     if (s->producer)
         bus_producer_close(&s->producer, 0);
+
+    /* Fence the earlier writers before reading, so that none can store a position afterwards. */
     int rc = identify_daemon(link);
     if (rc == 0)
         rc = link_open_producer(link, "", LOCAL_TIMEOUT_MS, &s->producer);
@@ -292,8 +322,11 @@ store_load(struct link *link)
         rc = bus_producer_topic(s->producer, link->name, &s->topic);
     if (rc == 0)
         rc = read_topic(link);
+
+    /* Without any position, the link is new. If this process has had some, they were deleted. */
     link->is_new = !link->partitions;
     link->has_lost_positions |= rc == 0 && link->is_new && link->had_positions;
+
     for (struct partition *p = link->partitions; p && rc == 0; p = p->next)
         if (p->position.offset < 0)
             hold_set(&p->read_hold, 0,
@@ -384,6 +417,7 @@ needs_saving(const struct partition *p)
     return p->is_dirty && !p->is_new;
 }
 
+/* Writes the partitions that have changed, and commits or flushes. Follows begin_save(). */
 static int
 finish_save(struct link *link)
 {
@@ -394,6 +428,8 @@ finish_save(struct link *link)
     if (rc == 0)
         rc = link->is_exactly_once ? bus_transaction_commit(s->producer, NULL, LOCAL_TIMEOUT_MS)
                                    : bus_flush(s->producer, LOCAL_TIMEOUT_MS);
+
+    /* A new partition was not written, and so stays dirty. */
     for (struct partition *p = link->partitions; p && rc == 0; p = p->next)
         p->is_dirty = p->is_new;
     return err_prefix(rc, "cannot store the positions");
@@ -405,6 +441,7 @@ store_save(struct link *link)
     const struct partition *p = link->partitions;
     while (p && !needs_saving(p))
         p = p->next;
+
     int rc = p ? begin_save(link) : 0;
     return !p || rc < 0 ? rc : finish_save(link);
 }
@@ -419,6 +456,7 @@ write_letter(const struct link *link, const struct partition *p, const char *rea
     const char *const headers[] = {"__dlq.errors.topic", p->topic->name, "__dlq.errors.partition",
         index, "__dlq.errors.offset", offset, "__dlq.errors.timestamp", timestamp,
         "__dlq.errors.group", link->name, "__dlq.errors.message", reason, NULL};
+
     struct bus_topic *topic;
     int rc = bus_producer_topic(link->store->producer, link->dead_letters, &topic);
     if (rc < 0)
@@ -434,6 +472,9 @@ store_dead_letter(struct link *link, struct partition *p, const char *reason)
     int rc = begin_save(link);
     if (rc < 0)
         return rc;
+
+    /* If the letter cannot be written, the record stays in its queue, and the error gives both
+     * causes. The abort keeps the producer usable for the positions. */
     if (write_letter(link, p, reason) < 0) {
         char cause[ERR_TEXT_BYTES_MAX];
         err_save(cause, sizeof cause);
@@ -443,6 +484,8 @@ store_dead_letter(struct link *link, struct partition *p, const char *reason)
         err_set(BUS_ERR_INVALID_RECORD, "%.150s; cannot write its dead letter: %s", reason, cause);
         return 0;
     }
+
+    /* If the link is exactly once, the letter and the position past its record commit together. */
     trace(TRACE_ERROR, "%s-%d: moved the record at offset %" PRId64 " to %s: %s", p->topic->name,
         p->index, p->first->after.last_offset, link->dead_letters, reason);
     partition_advance(p, 1);

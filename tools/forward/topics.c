@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The source topics of a link and their targets; see topics.h.
+ * The source topics of a link and their targets; see topics.h and docs/design/forwarding.md.
+ *
+ * On a slow link, round trips are costly, so each step is taken for all topics at once. A topic's
+ * `lookup` says which step it needs next:
+ *
+ *     PENDING  it is part of the next lookup; then DONE, or MISSING for a target
+ *     MISSING  its target must be created; then CREATED
+ *     CREATED  its target is looked up again; then DONE
+ *
+ * Between the calls of this module, every topic is DONE.
  */
 #include "forward/topics.h"
 
@@ -22,7 +31,10 @@ enum {
     LOCAL_MESSAGE_BYTES_MAX = 16 << 20,
 };
 
-/* Those before MESSAGE_BYTES are copied. Those from there to STORAGE_TYPE are limits. */
+/*
+ * Indexes of setting_names. A new target copies the settings before MESSAGE_BYTES from its source.
+ * Those from there up to STORAGE_TYPE are limits, which should be no lower at the target.
+ */
 enum { CLEANUP_POLICY, MESSAGE_BYTES = 3, RETENTION, BEFORE_MAX, AFTER_MAX, STORAGE_TYPE };
 static const char *const setting_names[INHERITED_SETTINGS] = {"cleanup.policy",
     "delete.retention.ms", "min.compaction.lag.ms", "max.message.bytes", "retention.ms",
@@ -72,6 +84,10 @@ is_reserved(const char *name)
            strcmp(name, "__transaction_state") == 0 || strcmp(name, "__share_group_state") == 0;
 }
 
+/*
+ * Returns true if the link forwards a source topic. Whatever the selectors say, it neither reads
+ * nor writes internal topics, those of links, or its own dead letters.
+ */
 static bool
 is_selected(const struct link *link, const char *name)
 {
@@ -80,6 +96,7 @@ is_selected(const struct link *link, const char *name)
     bool is_own = link->dead_letters && strcmp(local, link->dead_letters) == 0;
     if (is_own || is_reserved(name) || is_reserved(local))
         return false;
+
     for (size_t i = 0; i < link->selector_count; i++)
         if (topic_is_pattern(link->selectors[i]) &&
             regexec(&link->patterns[i], name, 0, NULL, 0) == 0)
@@ -95,6 +112,7 @@ topics_check_selectors(struct link *link)
     for (size_t i = 0; i < link->selector_count && rc == 0; i++)
         if (topic_is_pattern(link->selectors[i]))
             rc = topic_pattern_compile(&link->patterns[i], link->selectors[i]);
+
     for (size_t i = 0; i < link->selector_count && rc == 0; i++) {
         const char *name = link->selectors[i];
         if (!topic_is_pattern(name) && (!is_selected(link, name) || !topic_get(link, name)))
@@ -104,29 +122,40 @@ topics_check_selectors(struct link *link)
     return rc;
 }
 
+/*
+ * Applies the source's metadata of a topic, which has `count` partitions now; 0 if it is missing.
+ */
 static void
 update_partitions(struct link *link, struct topic *t, int32_t count, const struct leader *leaders)
 {
     if (count > t->source_partitions)
         t->target_partitions = 0; /* the target may have grown too */
     t->source_partitions = count;
+
     for (int32_t i = 0; i < count; i++) {
         struct partition *p = partition_get(link, t, i);
         if (!p) {
             hold_set(&t->read_hold, 0, "%s: only %d partitions are forwarded", t->name, i);
             return;
         }
+
         if (leaders[i].id < 0) {
             err_set(BUS_ERR_LEADER_NOT_AVAILABLE, "the partition has no leader");
             partition_fail_read(p);
         } else if (p->leader < 0) {
+            /* The partition has a leader again, so it need not wait for the end of its backoff. */
             p->read_hold.retry_ms = 0;
         }
+
         p->leader = leaders[i].id;
         p->leader_epoch = leaders[i].epoch;
         p->is_dirty |= p->is_deleted;
         p->is_deleted = false;
     }
+
+    /* We know more partitions than the source has, so the topic was deleted, and perhaps recreated
+     * with fewer. Report their unread records once. Forget what identified the old topic, or its
+     * successor would be reported as another loss. */
     for (int32_t i = count; i < t->capacity; i++) {
         struct partition *p = t->partitions[i];
         if (p && !p->is_deleted)
@@ -149,6 +178,7 @@ visit_source(struct link *link, const char *name, int32_t partitions, const stru
     struct topic *t = is_selected(link, name) ? topic_get(link, name) : NULL;
     if (!t)
         return;
+
     t->lookup = LOOKUP_DONE;
     if (partitions < 0) {
         t->source_partitions = 0;
@@ -176,24 +206,31 @@ topics_refresh(struct link *link)
         else
             topic_get(link, name);
     }
-    /* A list omits a topic that was closed to the link, just like one that was deleted. */
+
+    /* The list of all topics omits one that the link may no longer read, just like one that was
+     * deleted. Only a lookup by name distinguishes the two, so each known topic gets one unless the
+     * list has it. That ends once a pattern's topic is known to be deleted. */
     for (struct topic *t = link->topics; t; t = t->hh.next) {
         bool is_deleted = t->is_listed && t->source_partitions == 0 && t->read_hold.failures == 0;
         bool is_expected = !is_deleted || is_named(link, t->name);
         t->lookup = is_expected && is_selected(link, t->name) ? LOOKUP_PENDING : LOOKUP_DONE;
     }
+
     int rc = has_pattern ? link->source_cluster->lookup(link, NULL, 0, visit_source) : 0;
     struct names names = collect_names(link, is_queried);
     if (rc == 0 && names.count > 0)
         rc = link->source_cluster->lookup(link, names.sources, names.count, visit_source);
     free(names.sources);
+
     for (struct topic *t = link->topics; t; t = t->hh.next) {
         t->is_listed |= t->lookup == LOOKUP_DONE;
         t->lookup = LOOKUP_DONE;
     }
     if (rc < 0)
         return rc;
-    /* Only now is it known which partitions have lost their position altogether. */
+
+    /* If positions were lost, this listing has added the partitions that have none, as outdated.
+     * Store that for all of them. Partitions that appear from now on are really new. */
     for (struct partition *p = link->partitions; p && link->has_lost_positions; p = p->next)
         p->is_dirty = true;
     link->is_new = link->has_lost_positions = false;
@@ -233,7 +270,10 @@ parse_limit(const char *text)
     return limit < 0 ? INT64_MAX : limit;
 }
 
-/* The size of a memory topic decides how long it keeps a record. */
+/*
+ * Returns a limit of the source, or 0 if it is unknown. The retention.ms of a memory topic counts
+ * as unknown, because the topic's size decides how long it keeps a record.
+ */
 static int64_t
 source_limit(const struct topic *t, int setting)
 {
@@ -241,6 +281,7 @@ source_limit(const struct topic *t, int setting)
     return is_unused ? 0 : parse_limit(t->settings[setting]);
 }
 
+/* Warns of a limit that is lower at the target than at its source. */
 static void
 visit_target_setting(struct link *link, const char *topic, const char *name, const char *value)
 {
@@ -259,6 +300,9 @@ add_setting(struct new_target *target, const char *name, const char *value)
         target->settings[target->setting_count++] = (struct bus_setting){name, value};
 }
 
+/*
+ * Chooses the partitions and the settings of a new target, so that it accepts what its source did.
+ */
 static void
 plan_target(const struct link *link, struct topic *t, struct new_target *target)
 {
@@ -266,21 +310,29 @@ plan_target(const struct link *link, struct topic *t, struct new_target *target)
     int64_t bytes = max_i64(source_limit(t, MESSAGE_BYTES), DEFAULT_MESSAGE_BYTES);
     bytes =
         min_i64(bytes, link->is_inbound ? LOCAL_MESSAGE_BYTES_MAX : INT32_MAX - ORIGIN_BYTES_MAX);
+
     target->topic = t;
+    /* A source that was deleted may still have queued records. Use the partitions that it had. */
     target->partitions =
         (int32_t)min_i64(t->source_partitions > 0 ? t->source_partitions : t->capacity,
             link->is_inbound ? LOCAL_PARTITIONS_MAX : INT32_MAX);
     snprintf(
         target->message_bytes, sizeof target->message_bytes, "%" PRId64, bytes + ORIGIN_BYTES_MAX);
+
     for (int i = 0; i < MESSAGE_BYTES; i++)
         add_setting(target, setting_names[i], t->settings[i]);
     add_setting(target, setting_names[MESSAGE_BYTES], target->message_bytes);
+
+    /* A short retention only reflects the source's disk, so just a long one is inherited. */
     int64_t retention_ms = source_limit(t, RETENTION);
     bool would_fill_gateway = link->is_inbound && retention_ms == INT64_MAX;
     if (retention_ms > DEFAULT_RETENTION_MS && !would_fill_gateway)
         add_setting(target, setting_names[RETENTION], t->settings[RETENTION]);
+
     add_setting(target, "message.timestamp.type", "CreateTime");
-    /* The source has applied its limits already, by its own clock and before any outage. */
+    /* The source has applied its limits on timestamps already, by its own clock and before any
+     * outage. The target must not reject a record because it was delayed. These two settings come
+     * last, as OPTIONAL_SETTINGS. */
     add_setting(target, setting_names[BEFORE_MAX], UNLIMITED);
     add_setting(target, setting_names[AFTER_MAX], UNLIMITED);
 }
@@ -293,17 +345,23 @@ visit_target(struct link *link, const char *name, int32_t partitions, const stru
     struct topic *t = find_by_target(link, name);
     if (!t || !is_queried(t))
         return;
-    /* A topic that was just created may take a moment to reach this broker. */
+
+    /* A topic that was just created may take a moment to reach this broker. The first time, leave
+     * the lookup unfinished, so that it is soon repeated without a report. */
     if (partitions <= 0 && t->lookup == LOOKUP_CREATED && !t->was_created) {
         t->was_created = true;
         return;
     }
     if (partitions == 0 && t->lookup == LOOKUP_CREATED)
         partitions = err_set(BUS_ERR_LEADER_NOT_AVAILABLE, "the new topic is not ready");
+
     t->lookup = partitions == 0 ? LOOKUP_MISSING : LOOKUP_DONE;
     t->target_partitions = partitions;
     if (partitions < 0)
         topic_fail_write(t);
+
+    /* A batch for a partition without a leader would stall its channel until the timeout, so hold
+     * it back. That is reported only if the partition has records to send. */
     for (int32_t i = 0; partitions > 0 && i < t->capacity; i++) {
         struct partition *p = t->partitions[i];
         if (!p || p->batch.channel)
@@ -327,6 +385,7 @@ look_up_targets(struct link *link)
     return rc;
 }
 
+/* Creates the missing targets, of which there are at most `max`, and looks them up. */
 static int
 create_targets(struct link *link, size_t max)
 {
@@ -335,6 +394,8 @@ create_targets(struct link *link, size_t max)
     for (struct topic *t = link->topics; t; t = t->hh.next) {
         if (t->lookup != LOOKUP_MISSING)
             continue;
+
+        /* Every topic has a cleanup.policy, so an empty one means that its settings are unknown. */
         if (*t->settings[CLEANUP_POLICY]) {
             plan_target(link, t, &targets[count++]);
         } else {
@@ -343,11 +404,13 @@ create_targets(struct link *link, size_t max)
             topic_fail_write(t);
         }
     }
+
     int rc = count > 0 ? link->target_cluster->create(link, targets, count) : 0;
     for (size_t i = 0; i < count; i++) {
         struct topic *t = targets[i].topic;
         if (rc < 0)
             topic_fail_write(t);
+        /* A topic that could not be created has just got a hold. */
         if (clock_mono_ms() >= t->write_hold.retry_ms)
             t->lookup = LOOKUP_CREATED;
     }
@@ -364,6 +427,8 @@ needs_settings(const struct topic *t)
 void
 topics_prepare_targets(struct link *link)
 {
+    /* Only a record that waits causes a lookup. If targets were created in advance, two links with
+     * prefixes would create topics for each other for ever. */
     int64_t now_ms = clock_mono_ms();
     bool is_needed = false;
     for (struct partition *p = link->partitions; p; p = p->next)
@@ -373,7 +438,11 @@ topics_prepare_targets(struct link *link)
         }
     if (!is_needed)
         return;
+
     int rc = look_up_targets(link);
+
+    /* The source's settings are needed to create a target, and once to compare an existing one
+     * with. The comparison only logs warnings, so its failure is ignored. */
     struct names names = collect_names(link, needs_settings);
     if (rc == 0 && names.count > 0) {
         rc = link->source_cluster->describe(link, names.sources, names.count, visit_source_setting);
@@ -383,6 +452,9 @@ topics_prepare_targets(struct link *link)
             link->target_cluster->describe(link, names.targets, names.count, visit_target_setting);
     }
     free(names.sources);
+
+    /* An unfinished topic gets a hold only if both clusters respond. During an outage, or while a
+     * new target is not visible yet, it is just tried again soon. */
     char cause[ERR_TEXT_BYTES_MAX];
     err_save(cause, sizeof cause);
     bool is_fault =

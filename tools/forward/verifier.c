@@ -1,5 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Resolves transactions that are in doubt, and audits remote logs; see verifier.h.
+ * Resolves transactions that are in doubt, and audits remote logs; see verifier.h and
+ * docs/design/forwarding.md. --to needs only the former, and --from only the latter.
+ *
+ * Both read one record of each partition in question, which is called a query here. The verifier
+ * and its consumers exist only until all queries have ended. For a transaction, the results are:
+ *
+ *     read_committed            read_uncommitted    result
+ *     returns our record                            committed: the position advances
+ *     returns another record                        not committed: the batch is sent again
+ *     passes the offset         returns the record  aborted: the batch is sent again
+ *     passes the offset         passes it too       unknown: sent again, and reported
+ *     finds no such offset                          unknown: sent again, and reported
  */
 #include "forward/verifier.h"
 
@@ -41,10 +52,14 @@ verifier_close(struct link *link)
     struct verifier *v = link->verifier;
     if (!v)
         return;
+
     for (size_t i = 0; i < v->count; i++)
         end_query(&v->queries[i]);
+
+    /* The next audit waits until the link has transferred a multiple of what this one has cost. */
     link->audit_ms = clock_mono_ms();
     link->audit_bytes = kafka_bytes(NULL) + AUDIT_TRAFFIC_RATIO * kafka_bytes(&v->committed);
+
     kafka_close(&v->committed);
     kafka_close(&v->uncommitted);
     free(v->queries);
@@ -86,42 +101,52 @@ start_query(struct link *link, struct query *q, struct kafka *consumer)
     int rc = consumer->client ? 0 : open_consumer(link, consumer);
     if (rc < 0)
         return rc;
+
     rd_kafka_topic_t *topic =
         kafka_topic(consumer, link->is_inbound ? p->topic->name : p->topic->target);
     if (rd_kafka_consume_start(topic, q->index, q->offset) < 0)
         return kafka_code(rd_kafka_last_error(), NULL);
+
     q->consumer = consumer;
     q->topic = topic;
     link->verifier->progress_ms = clock_mono_ms();
     return 0;
 }
 
+/* Starts a query for each partition that needs one. Leaves link->verifier NULL if none does. */
 static int
 open_verifier(struct link *link)
 {
     int64_t now_ms = clock_mono_ms();
     if (link->is_inbound && !is_audit_due(link, now_ms))
         return 0;
+
     size_t count = 0;
     for (const struct partition *p = link->partitions; p; p = p->next)
         count += is_due(link, p, now_ms);
     if (count == 0)
         return 0;
+
     struct verifier *v = link->verifier = link_alloc(1, sizeof *v);
     v->queries = link_alloc(count, sizeof *v->queries);
     int rc = 0;
     for (struct partition *p = link->partitions; p && rc == 0; p = p->next) {
         if (!is_due(link, p, now_ms))
             continue;
+
         struct query next = {p, .index = p->doubt.target_index, .offset = p->doubt.target_offset};
         if (link->is_inbound)
             next = (struct query){p, .index = p->index, .offset = p->sample.offset,
                 .next_sample = {p->read.last_offset, p->read.mark}, .incident_ms = p->incident_ms};
+
+        /* Source partitions may share a target partition, which a consumer can read at only one
+         * offset. The others wait for the next verifier. */
         bool is_taken = false;
         for (const struct query *q = v->queries; q < v->queries + v->count; q++)
             is_taken |= q->partition->topic == p->topic && q->index == next.index;
         if (is_taken)
             continue;
+
         v->queries[v->count] = next;
         rc = start_query(link, &v->queries[v->count++], &v->committed);
     }
@@ -174,7 +199,11 @@ resolve_as_deleted(struct query *q)
     resolve(q, false);
 }
 
-/* A consumer of committed records passes both an aborted record and one that compaction took. */
+/*
+ * Handles a consumer that has passed the offset in doubt without returning its record. A consumer
+ * of committed records passes both an aborted record and a committed one that compaction has
+ * removed. One of uncommitted records passes only the latter, so it repeats the query.
+ */
 static void
 handle_passed_record(struct link *link, struct query *q)
 {
@@ -193,6 +222,7 @@ handle_message(struct link *link, struct query *q, const rd_kafka_message_t *m)
     int64_t start = -1, end = -1;
     switch (m->err) {
     case RD_KAFKA_RESP_ERR_NO_ERROR:
+        /* If the target has lost its log, another producer's record may have this offset. */
         if (m->offset > p->doubt.target_offset)
             handle_passed_record(link, q);
         else
@@ -200,7 +230,9 @@ handle_message(struct link *link, struct query *q, const rd_kafka_message_t *m)
                            is_own_record(link, p, m));
         break;
     case RD_KAFKA_RESP_ERR__PARTITION_EOF:
-        /* Otherwise this is the last stable offset, and the transaction is still open. */
+        /* The consumer has reached the last stable offset. If that is not past our record, and the
+         * log ends there, the target lacks the record. If the log goes on, a transaction is still
+         * open, and the query waits for its result. */
         rd_kafka_get_watermark_offsets(
             q->consumer->client, p->topic->target, m->partition, &start, &end);
         if (m->offset > p->doubt.target_offset)
@@ -237,15 +269,19 @@ verifier_serve(struct link *link)
     struct verifier *v = link->verifier;
     if (!v)
         return open_verifier(link);
+
     remote_poll(link, &v->committed);
     if (v->uncommitted.client)
         remote_poll(link, &v->uncommitted);
+
+    /* The timeout runs neither during a long transfer nor during an outage. */
     int64_t now_ms = clock_mono_ms();
     int64_t bytes = kafka_transfer_bytes(&v->committed) + kafka_transfer_bytes(&v->uncommitted);
     if (bytes > v->bytes || *link->outage) {
         v->bytes = bytes;
         v->progress_ms = now_ms;
     }
+
     bool is_done = true;
     for (struct query *q = v->queries; q < v->queries + v->count; q++) {
         rd_kafka_message_t *m = q->topic ? rd_kafka_consume(q->topic, q->index, 0) : NULL;
@@ -261,6 +297,7 @@ verifier_serve(struct link *link)
         }
         is_done &= !q->topic;
     }
+
     if (is_done)
         verifier_close(link);
     return 0;
