@@ -25,6 +25,7 @@ add_copy(struct message *m, const char *prefix, const char *name, const void *va
     char *key = malloc(key_size + size);
     if (!key)
         return false;
+
     snprintf(key, key_size, "%s%s", prefix, name);
     if (size > 0)
         memcpy(key + key_size, value, size);
@@ -49,6 +50,7 @@ add_property(struct message *m, const mosquitto_property *property)
     uint16_t size = 0;
     uint8_t format = 0;
     bool is_done = true;
+
     switch (id) {
     case MQTT_PROP_PAYLOAD_FORMAT_INDICATOR:
         is_done = mosquitto_property_read_byte(property, id, &format, false) &&
@@ -74,6 +76,7 @@ add_property(struct message *m, const mosquitto_property *property)
     default:
         break;
     }
+
     free(name);
     free(text);
     free(bytes);
@@ -88,7 +91,8 @@ message_init(struct message *m, const struct mosquitto_evt_message *event)
         .key_size = strlen(event->topic),
         .value = event->payload,
         .value_size = event->payloadlen};
-    /* Only with the retain flag does an empty payload delete the last value in MQTT. */
+    /* In MQTT, an empty payload deletes the last value only if it has the retain flag. So only that
+     * message becomes a tombstone. */
     if (event->payloadlen == 0)
         m->record.value = event->retain ? NULL : "";
     m->first_property = 0;
@@ -100,10 +104,12 @@ message_init(struct message *m, const struct mosquitto_evt_message *event)
     if (!m->headers)
         return err_no_memory();
     m->record.headers = m->headers;
+
     add_text(m, "mqtt.client_id", mosquitto_client_id(event->client));
     add_text(m, "mqtt.user", mosquitto_client_username(event->client));
     add_text(m, "mqtt.qos", digits[event->qos]);
     add_text(m, "mqtt.retain", digits[event->retain]);
+
     m->first_property = m->record.header_count;
     for (const mosquitto_property *p = event->properties; p; p = mosquitto_property_next(p))
         if (!add_property(m, p))

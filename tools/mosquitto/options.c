@@ -26,6 +26,9 @@ check_name(const char *name, size_t max)
         "invalid name '%.100s': expected 1 to %zu letters, digits, '.', '_' or '-'", name, max);
 }
 
+/*
+ * Adds a pattern to the rule of `topic`, which is created if necessary. Ignores a repeated pattern.
+ */
 static int
 add_rule(struct rule **rules, const char *topic, const char *text)
 {
@@ -35,6 +38,7 @@ add_rule(struct rule **rules, const char *topic, const char *text)
         return rc;
     if (mosquitto_validate_utf8(text, (int)length) != MOSQ_ERR_SUCCESS)
         return err_set(BUS_ERR_INVALID_CONFIG, "an MQTT topic must be printable UTF-8");
+
     struct rule *rule = *rules;
     while (rule && strcmp(rule->topic, topic) != 0)
         rule = rule->next;
@@ -44,9 +48,11 @@ add_rule(struct rule **rules, const char *topic, const char *text)
         memcpy(rule->topic, topic, strlen(topic));
         LL_APPEND(*rules, rule);
     }
+
     for (const struct pattern *known = rule->patterns; known; known = known->next)
         if (strcmp(known->text, text) == 0)
             return 0;
+
     struct pattern *pattern = malloc(sizeof *pattern + length + 1);
     if (!pattern)
         return err_no_memory();
@@ -55,7 +61,10 @@ add_rule(struct rule **rules, const char *topic, const char *text)
     return 0;
 }
 
-/* A blank within a filter or a prefix is more likely a mistake, such as a list of topics. */
+/*
+ * Returns true if `value` has exactly two words. MQTT allows a blank within a filter or a prefix,
+ * but a third word is more likely a mistake, such as a list of topics.
+ */
 static bool
 split_in_two(char *value, char **first, char **second)
 {
@@ -163,6 +172,7 @@ options_parse(struct options *options, const struct mosquitto_opt *lines, int co
         if (rc < 0)
             return err_prefix(rc, "plugin_opt_%.50s %.150s", lines[i].key, lines[i].value);
     }
+
     if (!options->stores && !options->publishes)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "expected plugin_opt_store or plugin_opt_publish after the plugin line");

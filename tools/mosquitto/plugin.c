@@ -63,13 +63,16 @@ close_plugin(struct plugin *plugin)
     struct tasks *tasks = &plugin->tasks;
     mosquitto_callback_unregister(plugin->id, MOSQ_EVT_MESSAGE, on_message, NULL);
     mosquitto_callback_unregister(plugin->id, MOSQ_EVT_TICK, on_tick, NULL);
+
     bool have_ended = tasks_stop(tasks, clock_mono_ms() + STOP_MS + tasks->options.timeout_ms);
     report_log(&tasks->report, true);
     if (!have_ended) {
-        /* Mosquitto is about to exit. Until then, -z nodelete keeps the threads' code mapped. */
+        /* A task is still in a call that cannot be interrupted, so nothing may be freed. Mosquitto
+         * is about to exit. Until then, -z nodelete keeps the threads' code mapped. */
         mosquitto_log_printf(MOSQ_LOG_WARNING, "shmbus: stopping without a response from busd");
         return;
     }
+
     publisher_fini(&plugin->publisher);
     store_fini(&plugin->store);
     tasks_fini(tasks);
@@ -93,6 +96,7 @@ mosquitto_plugin_init(
     *context = NULL;
     if (!plugin)
         return MOSQ_ERR_NOMEM;
+
     plugin->id = id;
     tasks_init(&plugin->tasks);
     int rc = options_parse(&plugin->tasks.options, options, count);
@@ -106,11 +110,13 @@ mosquitto_plugin_init(
         rc = publisher_start(&plugin->publisher, &plugin->tasks);
     if (rc == 0)
         rc = status_start(&plugin->status, &plugin->tasks, &plugin->publisher);
+
     if (rc < 0) {
         mosquitto_log_printf(MOSQ_LOG_ERR, "shmbus: %s; see shmbus-mosquitto(8)", bus_error());
         close_plugin(plugin);
         return MOSQ_ERR_INVAL;
     }
+
     report_log(&plugin->tasks.report, false);
     *context = plugin;
     return MOSQ_ERR_SUCCESS;

@@ -37,6 +37,7 @@ publisher_start(struct publisher *p, struct tasks *tasks)
 {
     p->report = &tasks->report;
     atomic_init(&p->tick_ms, clock_mono_ms());
+
     for (const struct rule *rule = tasks->options.publishes; rule; rule = rule->next) {
         struct feed *feed = calloc(1, sizeof *feed);
         if (!feed)
@@ -58,7 +59,9 @@ publisher_fini(struct publisher *p)
         p->feeds = feed->next;
 }
 
-/* Mosquitto checks nothing that a plug-in publishes. Returns why the command is invalid, or NULL.
+/*
+ * Writes a command's MQTT topic to p->topic. Returns why the command is invalid, or NULL. Mosquitto
+ * itself checks nothing that a plug-in publishes.
  */
 static const char *
 build_topic(struct publisher *p, const char *prefix, const struct command *command)
@@ -70,9 +73,11 @@ build_topic(struct publisher *p, const char *prefix, const struct command *comma
         return "it has no key";
     if (length >= sizeof p->topic)
         return "its key is too long for an MQTT topic";
+
     memcpy(p->topic, prefix, prefix_length);
     memcpy(p->topic + prefix_length, command->bytes, command->key_size);
     p->topic[length] = '\0';
+
     if (mosquitto_validate_utf8(p->topic, (int)length) != MOSQ_ERR_SUCCESS)
         return "its key is not printable UTF-8";
     if (mosquitto_pub_topic_check(p->topic) != MOSQ_ERR_SUCCESS)
@@ -80,7 +85,7 @@ build_topic(struct publisher *p, const char *prefix, const struct command *comma
     return NULL;
 }
 
-/* Returns false if the same message must be tried again. */
+/* Publishes or skips the feed's next message. Returns false if it must be tried again. */
 static bool
 publish_next(struct publisher *p, struct feed *feed)
 {
@@ -92,7 +97,9 @@ publish_next(struct publisher *p, struct feed *feed)
             c->offset, fault);
         return true;
     }
-    /* A message that is addressed to a client id would bypass the ACLs. */
+
+    /* Publish to all subscribers. A message that is addressed to a client id would bypass the
+     * ACLs. */
     int rc = mosquitto_broker_publish_copy(
         NULL, p->topic, (int)c->value_size, c->bytes + c->key_size, 1, false, NULL);
     if (rc != MOSQ_ERR_SUCCESS)
@@ -104,13 +111,16 @@ publish_next(struct publisher *p, struct feed *feed)
     return rc == MOSQ_ERR_SUCCESS;
 }
 
+/* Publishes each command of a source's batch under each prefix, as far as the budget allows. */
 static void
 advance_feed(struct publisher *p, struct feed *feed)
 {
-    /* Mosquitto passes a message to the sessions only in the next iteration of its loop. */
+    /* Mosquitto passes a message to the sessions only in the next iteration of its loop. A stop
+     * before then would lose it, so the batch may be committed only one tick after its end. */
     if (feed->is_batch_queued)
         source_finish_batch(&feed->source);
     feed->is_batch_queued = false;
+
     if (!feed->command)
         feed->command = source_get_batch(&feed->source);
     while (feed->command && p->budget > 0 && publish_next(p, feed)) {
@@ -130,15 +140,18 @@ publisher_tick(struct publisher *p)
     struct feed *first = p->feeds;
     if (!first)
         return;
+
     int64_t now_ms = clock_mono_ms();
     atomic_store_explicit(&p->tick_ms, now_ms, memory_order_relaxed);
     if (now_ms >= p->period_end_ms) {
         p->period_end_ms = now_ms + PERIOD_MS;
         p->budget = PERIOD_MESSAGES;
-        /* The backlog of one topic must not take every budget. */
+        /* Rotate the feeds, or a backlog of the first topic would take the budget of every
+         * period. */
         p->feeds = first->next;
         LL_APPEND(p->feeds, first);
     }
+
     for (struct feed *feed = p->feeds; feed; feed = feed->next)
         advance_feed(p, feed);
 }

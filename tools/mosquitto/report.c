@@ -37,10 +37,13 @@ report_set(
         notice->allowed_ms = INT64_MIN;
         LL_APPEND(report->notices, notice);
     }
+
+    /* An event is logged whenever it occurs, but a state only when it changes. */
     if (!notice->is_unlogged && (is_event(kind) || strcmp(text, notice->text) != 0)) {
         notice->is_unlogged = true;
         report->unlogged++;
     }
+
     memcpy(notice->text, text, sizeof text);
     notice->kind = kind;
     notice->count++;
@@ -84,11 +87,13 @@ report_log(struct report *report, bool is_final)
     for (struct notice *n = report->notices; n && report->unlogged > 0; n = n->next) {
         if (!n->is_unlogged)
             continue;
+
         int64_t now_ms = clock_mono_ms();
         if (now_ms < n->allowed_ms && !is_final)
             continue;
         int64_t saved_since_ms = now_ms - (BURST_LINES - 1) * LINE_INTERVAL_MS;
         n->allowed_ms = max_i64(n->allowed_ms, saved_since_ms) + LINE_INTERVAL_MS;
+
         n->is_unlogged = false;
         report->unlogged--;
         log_notice(n);

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Reading and committing the commands of one topic; see source.h.
+ * Reading and committing the commands of one topic; see source.h and docs/design/mqtt.md.
+ *
+ * The task joins its group, and then repeats a round: read a batch, wait until Mosquitto's thread
+ * has published it, and commit. A commit covers all that was polled. If a polled command cannot be
+ * handed over, the consumer is therefore closed without a commit, and its successor reads it again.
  */
 #include "mosquitto/source.h"
 
@@ -59,7 +63,11 @@ skip_old_commands(
     return bus_seek(s->consumer, s->topic, partition, start->offset);
 }
 
-/* If only some partitions lack an offset, they were added later, and all their records are new. */
+/*
+ * Skips the old commands if none of the newly assigned partitions has a committed offset, which is
+ * taken to mean that the group is new or has expired. If only some lack an offset, they were added
+ * later, and all their records are new.
+ */
 static int
 start_if_new(struct source *s, const struct bus_assignment *list, size_t count)
 {
@@ -77,7 +85,9 @@ start_if_new(struct source *s, const struct bus_assignment *list, size_t count)
         return err_no_memory();
     for (size_t i = 0; i < count && rc == 0; i++)
         rc = skip_old_commands(s, list[i].partition, &starts[i], &skipped);
-    /* Otherwise the next start of Mosquitto would skip what this one has not published. */
+
+    /* Commit the starts at once. Otherwise the next start of Mosquitto would take the group for a
+     * new one again, and could skip what this one has not published. */
     if (rc == 0)
         rc = bus_commit_offsets(s->consumer, starts, count, COMMIT_TIMEOUT_MS);
     free(starts);
@@ -100,8 +110,12 @@ on_rebalance(void *context, struct bus_consumer *consumer, enum bus_rebalance ev
     struct source *s = context;
     if (count == 0)
         return;
+
     s->assigned_ms = clock_mono_ms();
     s->partitions = event == BUS_ASSIGNED ? s->partitions + count : s->partitions - count;
+
+    /* This callback cannot fail, so the poll may go on to return old commands. `lacks_start` makes
+     * read_batch() discard them. */
     if (event == BUS_ASSIGNED && start_if_new(s, list, count) < 0) {
         report_problem(s);
         s->lacks_start = true;
@@ -115,6 +129,7 @@ on_reset(void *context, const char *topic, int32_t partition, int64_t from, int6
     s->needs_commit = true;
     if (to <= from)
         return;
+
     report_add_losses(&s->task.all->report, &s->skipped, to - from - 1);
     report_set(&s->task.all->report, &s->skipped, NOTICE_LOSS,
         "%s-%d: offsets %" PRId64 " to %" PRId64 " were deleted before they were published", topic,
@@ -129,6 +144,7 @@ add_command(struct command **batch, const struct bus_record *record)
     struct command *command = malloc(sizeof *command + record->key_size + record->value_size);
     if (!command)
         return false;
+
     *command = (struct command){.offset = record->offset,
         .timestamp_ms = record->timestamp_ms,
         .partition = record->partition,
@@ -168,7 +184,7 @@ enum read_result {
     READ_INVALID, /* the consumer's positions must not be committed */
 };
 
-/* Reports its failures. */
+/* Reads the commands that are available, and waits only for the first. Reports any failure. */
 static enum read_result
 read_batch(struct source *s, struct command **batch)
 {
@@ -230,7 +246,8 @@ run_round(struct source *s)
     /* A failure must not delay commands, and the next round tries again. */
     (void)cutoff_save(&s->cutoff, s->task.bus);
 
-    /* After a failure, the next round commits. A new consumer would repeat the commands. */
+    /* If the commit fails, keep the consumer, and try again in the next round. A new consumer would
+     * start at the old offsets, and on a full disk would repeat the same commands for ever. */
     if (s->needs_commit && s->partitions > 0) {
         s->needs_commit = bus_commit_sync(s->consumer, COMMIT_TIMEOUT_MS) < 0;
         if (s->needs_commit && result == READ_DONE)
@@ -238,6 +255,8 @@ run_round(struct source *s)
                 "cannot commit for group %s, so commands may be repeated: %s", s->group,
                 bus_error());
     }
+
+    /* A predecessor keeps the partitions until its session ends. A longer wait is a problem. */
     if (result == READ_DONE && s->partitions == 0 &&
         clock_mono_ms() - s->assigned_ms > UNASSIGNED_MAX_MS) {
         err_set(BUS_ERR_TIMED_OUT, "group %s assigns no partition to this Mosquitto", s->group);
@@ -287,11 +306,14 @@ run_source(void *context)
         bool is_subscribed = join_group(s) == 0;
         if (!is_subscribed)
             report_problem(s);
+
         while (is_subscribed && !tasks_are_stopping(all) && run_round(s))
             if (s->partitions > 0 && !s->needs_commit)
                 report_set(&all->report, &s->notice, NOTICE_OK, "publishing topic %s as group %s",
                     s->topic, s->group);
         (void)bus_consumer_close(&s->consumer, TASK_RETRY_MS);
+
+        /* The backoff grows only while members fail soon after they have joined. */
         if (!is_subscribed || clock_mono_ms() - joined_ms > REJOIN_MAX_MS)
             backoff_ms = TASK_RETRY_MS;
         tasks_pause(all, backoff_ms);

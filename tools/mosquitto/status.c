@@ -46,6 +46,7 @@ keep_membership(struct status *s)
         (void)ensure_topic(s);
         rc = task_subscribe(&s->task, s->link, s->link, &s->member);
     }
+
     if (rc == 0)
         rc = bus_poll(s->member, &(struct bus_record){0}, 1, 0);
     return rc < 0 ? rc : 0;
@@ -67,7 +68,10 @@ check_conflict(struct status *s)
     bus_groups_free(&groups);
 }
 
-/* Gets the status that busd has, or zeroes. The first one has the losses of earlier processes. */
+/*
+ * Gets the status that busd has, or zeroes. The first result becomes the current status, so that
+ * the losses of earlier processes stay counted.
+ */
 static int
 fetch_stored(struct status *s, struct link_status *stored)
 {
@@ -90,6 +94,7 @@ fetch_stored(struct status *s, struct link_status *stored)
     return rc;
 }
 
+/* Takes the present problems from the report, and adds its new losses to the total. */
 static void
 update_current(struct status *s)
 {
@@ -98,6 +103,8 @@ update_current(struct status *s)
     s->counted = next.skipped;
     next.skipped = s->current.skipped + new_losses;
     next.contact_ms = clock_wall_ms();
+
+    /* The text of the last loss stays for a day, even if an earlier process has reported it. */
     next.loss_ms = s->current.loss_ms;
     if (new_losses > 0)
         next.loss_ms = next.contact_ms;
@@ -108,6 +115,10 @@ update_current(struct status *s)
     s->current = next;
 }
 
+/*
+ * Each commit is a write to busd's disk. It is due at once if busd has no status, or if a problem
+ * has begun or ended. Other changes wait for an interval, and the time of contact is no change.
+ */
 static bool
 is_commit_due(const struct status *s, struct link_status stored, bool is_final)
 {
@@ -116,6 +127,7 @@ is_commit_due(const struct status *s, struct link_status stored, bool is_final)
     for (int i = 0; i < LINK_PROBLEMS; i++)
         if (!*stored.problems[i] != !*s->current.problems[i])
             return true;
+
     char old_text[LINK_STATUS_BYTES], new_text[LINK_STATUS_BYTES];
     stored.contact_ms = s->current.contact_ms;
     link_status_format(&stored, old_text);
@@ -132,12 +144,15 @@ commit_changes(struct status *s, bool is_final)
     int rc = fetch_stored(s, &stored);
     if (rc < 0)
         return rc;
+
     update_current(s);
     if (!is_commit_due(s, stored, is_final))
         return 0;
+
     rc = ensure_topic(s);
     if (rc < 0)
         return rc;
+
     char text[LINK_STATUS_BYTES];
     link_status_format(&s->current, text);
     s->committed_ms = clock_mono_ms();
@@ -145,7 +160,10 @@ commit_changes(struct status *s, bool is_final)
         s->task.bus, s->link, &(struct bus_commit_change){.topic = s->link, .metadata = text}, 1);
 }
 
-/* A failure is no NOTICE_PROBLEM: it has ended by the time that a status can be committed. */
+/*
+ * Logs whether the status could be reported. A failure is only a warning: as a NOTICE_PROBLEM, it
+ * would reach busd only when it has already ended.
+ */
 static void
 report_result(struct status *s, int rc)
 {
@@ -165,7 +183,9 @@ run_status(void *context)
     while (!tasks_are_stopping(all)) {
         if (all->options.publishes)
             publisher_check_ticks(s->publisher);
-        /* The member comes first: if the topic cannot be created, it makes busd warn of that. */
+
+        /* Join the group even if the topic cannot be created. No status can be committed then, but
+         * busd sees the member, and warns of a link without a status. */
         int rc = keep_membership(s);
         if (rc < 0) {
             report_result(s, rc);
@@ -176,6 +196,7 @@ run_status(void *context)
         }
         tasks_pause(all, TASK_RETRY_MS);
     }
+
     if (s->member)
         report_result(s, commit_changes(s, true));
     (void)bus_consumer_close(&s->member, TASK_RETRY_MS);

@@ -33,7 +33,9 @@ store_start(struct store *store, struct tasks *tasks)
         if (rc < 0)
             return rc;
     }
-    /* Otherwise each start would lose the first messages with QoS 0. */
+
+    /* A target is unavailable until its task has connected. Wait for that, or each start of
+     * Mosquitto would lose the first messages with QoS 0. */
     for (struct route *route = store->routes; route; route = route->next)
         target_await_start(&route->target, tasks->started_ms + tasks->options.timeout_ms);
     return 0;
@@ -55,7 +57,11 @@ rule_matches(const struct rule *rule, const char *topic)
     return matches;
 }
 
-/* Failing targets come first, so that a sender's retries add no copies to the others. */
+/*
+ * Returns the routes that match an MQTT topic, with the failing ones first. A sender repeats its
+ * message until all targets have it, and each attempt would add a copy to the targets that come
+ * before the failing one.
+ */
 static struct route *
 find_matches(struct store *store, const char *topic)
 {
@@ -72,8 +78,9 @@ find_matches(struct store *store, const char *topic)
 }
 
 /*
- * Only a closed connection makes every client send the message again. With QoS 0, any error would
- * also withhold the message from the subscribers.
+ * Returns Mosquitto's result for a message that cannot be stored now. With QoS 1 or 2, the
+ * connection is closed, since only that makes every client send the message again. With QoS 0, no
+ * client repeats it, and an error would only withhold it from the subscribers too.
  */
 static int
 handle_unavailable(struct store *store, struct route *route, const struct mosquitto_evt_message *e)
@@ -90,7 +97,11 @@ handle_unavailable(struct store *store, struct route *route, const struct mosqui
     return MOSQ_ERR_CONN_LOST;
 }
 
-/* Before MQTT 5, an acknowledgement has no result, and a sender without one would never give up. */
+/*
+ * Returns Mosquitto's result for a message that can never be stored. Only MQTT 5 can report that in
+ * the acknowledgement. An older sender would retry for ever without an acknowledgement, so its
+ * message is accepted and counted as lost.
+ */
 static int
 handle_rejected(struct store *store, struct route *route, const struct mosquitto_evt_message *e)
 {
@@ -107,8 +118,10 @@ store_message(struct store *store, const struct mosquitto_evt_message *event)
     struct route *route = find_matches(store, event->topic);
     if (!route)
         return MOSQ_ERR_SUCCESS;
+
     struct message message;
     bool is_built = message_init(&message, event) == 0;
+
     int rc = MOSQ_ERR_SUCCESS;
     for (; route && rc != MOSQ_ERR_CONN_LOST; route = route->next_match) {
         enum target_result result =
@@ -118,6 +131,7 @@ store_message(struct store *store, const struct mosquitto_evt_message *event)
         else if (result == TARGET_REJECTED)
             rc = handle_rejected(store, route, event);
     }
+
     message_fini(&message);
     return rc;
 }

@@ -3,6 +3,18 @@
  *
  * A record that times out stays in the producer, and the task continues to wait for it. So that
  * record finds the end of an outage, and Mosquitto's thread is delayed only once.
+ *
+ *     from               to        when
+ *     STARTING, WAITING  READY     no record is pending, and busd has the topic
+ *     READY, RETRYING    WAITING   an append takes too long
+ *     READY, RETRYING    FAILED    an append fails, as on a full disk
+ *     WAITING            FAILED    the pending record fails
+ *     FAILED             RETRYING  a second has passed, and busd has the topic
+ *     STARTING, FAILED   WAITING   busd or the topic is missing
+ *     RETRYING           READY     a record is stored
+ *
+ * In READY and RETRYING, only Mosquitto's thread sends, flushes and changes the state. In the other
+ * states, only the task does. See docs/design/mqtt.md.
  */
 #include "mosquitto/target.h"
 
@@ -41,9 +53,13 @@ is_fault_of_record(int rc)
 
 /* ---- the task -------------------------------------------------------------------------------- */
 
+/* Makes one attempt to get the target working, and enters the state `next` if that succeeds. */
 static void
 recover(struct target *t, enum target_state next)
 {
+    /* Wait for the record that has timed out, if any. It tests the real write path, whereas busd
+     * can answer a query while a partition has no leader. A rejection of that record is no failure
+     * of the target. */
     int rc = t->producer ? bus_flush(t->producer, TASK_POLL_MS) : 0;
     if (rc == -BUS_ERR_TIMED_OUT)
         return;
@@ -51,11 +67,13 @@ recover(struct target *t, enum target_state next)
         set_state(t, TARGET_FAILED, bus_error());
         return;
     }
+
     rc = task_find_topic(&t->task, t->name);
     if (rc == 0 && !t->producer)
         rc = task_open_producer(&t->task, &t->producer);
     if (rc == 0 && !t->topic)
         rc = bus_producer_topic(t->producer, t->name, &t->topic);
+
     if (rc == 0) {
         set_state(t, next, NULL);
     } else {
@@ -64,7 +82,10 @@ recover(struct target *t, enum target_state next)
     }
 }
 
-/* Reports the path of a ready target, which can change, and waits for a while for another state. */
+/*
+ * Logs whether a ready target appends in place or through busd, which can change. Then waits up to
+ * a second for Mosquitto's thread to leave `state`.
+ */
 static void
 watch(struct target *t, enum target_state state)
 {
@@ -82,6 +103,7 @@ watch(struct target *t, enum target_state state)
     else if (t->state == TARGET_READY)
         report_set(&all->report, &t->notice, NOTICE_OK, "storing in topic %s%s", t->name,
             path == BUS_PATH_DIRECT ? " in place" : "");
+
     while (t->state == state && tasks_wait(all, deadline_ms))
         continue;
     pthread_mutex_unlock(&all->lock);
@@ -141,17 +163,21 @@ target_send(struct target *t, const struct bus_message *record)
     enum target_state state = get_state(t);
     if (state != TARGET_READY && state != TARGET_RETRYING)
         return TARGET_UNAVAILABLE;
+
+    /* bus_send() has no timeout, so send and flush separately. */
     int64_t deadline_ms = clock_mono_ms() + t->task.all->options.timeout_ms;
     int rc = bus_send_async(t->topic, record);
     int64_t remaining_ms = deadline_ms - clock_mono_ms();
     if (rc == 0)
         rc = bus_flush(t->producer, (int)max_i64(remaining_ms, 0));
+
     enum target_result result = rc == 0                  ? TARGET_STORED
                                 : is_fault_of_record(rc) ? TARGET_REJECTED
                                                          : TARGET_UNAVAILABLE;
     if (result == TARGET_UNAVAILABLE && rc != -BUS_ERR_TIMED_OUT)
         set_state(t, TARGET_FAILED, bus_error());
-    /* A send can also wait for a hung busd and then continue with the metadata that it has. */
+    /* A send can also wait for a hung busd, and then succeed with the metadata that it has. Treat
+     * that as a timeout too, or each further message could delay Mosquitto as long. */
     else if (result == TARGET_UNAVAILABLE || remaining_ms <= 0)
         set_state(t, TARGET_WAITING,
             "an append took longer than plugin_opt_timeout_ms: check busd and its disk");

@@ -21,6 +21,7 @@ tasks_init(struct tasks *tasks)
     pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
     pthread_cond_init(&tasks->changed, &attributes);
     pthread_condattr_destroy(&attributes);
+
     pthread_mutex_init(&tasks->lock, NULL);
     pthread_mutex_init(&tasks->report.lock, NULL);
     tasks->started_ms = clock_mono_ms();
@@ -41,6 +42,7 @@ run_task(void *argument)
     struct task *task = argument;
     task->run(task->context);
     bus_close(&task->bus);
+
     pthread_mutex_lock(&task->all->lock);
     task->all->running--;
     pthread_cond_broadcast(&task->all->changed);
@@ -55,6 +57,7 @@ tasks_start(struct tasks *tasks, struct task *task, void (*run)(void *), void *c
     int error = thread_start(&task->thread, THREAD_STACK_DEFAULT, run_task, task);
     if (error)
         return err_set(BUS_ERR_SYSTEM, "cannot start a thread: %s", strerror(error));
+
     LL_PREPEND(tasks->list, task);
     pthread_mutex_lock(&tasks->lock);
     tasks->running++;
@@ -79,6 +82,7 @@ tasks_stop(struct tasks *tasks, int64_t deadline_ms)
         continue;
     bool have_ended = tasks->running == 0;
     pthread_mutex_unlock(&tasks->lock);
+
     for (struct task *task = tasks->list; task; task = task->next)
         if (have_ended)
             pthread_join(task->thread, NULL);
@@ -139,6 +143,7 @@ task_connect(struct task *task)
 {
     if (task->bus)
         return 0;
+
     const struct bus_setting settings[] = {
         {"socket.path", task->all->options.socket}, {"client.id", "shmbus-mosquitto"}, {0}};
     struct bus_config *config;
@@ -162,7 +167,10 @@ task_find_topic(struct task *task, const char *topic)
     return rc;
 }
 
-/* The node id differs between the gateways of a cluster. Unlike a host name, it never changes. */
+/*
+ * The default name is the node id, which differs between the gateways of a cluster. Unlike a host
+ * name, it never changes.
+ */
 int
 task_get_name(struct task *task, char *name)
 {
@@ -170,6 +178,7 @@ task_get_name(struct task *task, char *name)
     int rc = task_connect(task);
     if (rc < 0 || *name)
         return rc;
+
     struct bus_status status;
     rc = bus_status_fetch(task->bus, &status);
     if (rc == 0)
@@ -184,6 +193,7 @@ task_open_producer(struct task *task, struct bus_producer **producer)
     snprintf(timeout, sizeof timeout, "%d", task->all->options.timeout_ms);
     const struct bus_setting settings[] = {{"acks", task->all->options.acks},
         {"max.block.ms", timeout}, {"delivery.timeout.ms", "2147483647"}, {0}};
+
     struct bus_config *config;
     int rc = make_config(settings, &config);
     if (rc == 0)
@@ -196,11 +206,13 @@ int
 task_subscribe(
     struct task *task, const char *group, const char *topic, struct bus_consumer **consumer)
 {
-    /* With check.crcs, a truncation of the file cannot change a command while it is copied. If
-     * Mosquitto has ended while busd was down, its successor waits for the session's timeout. */
+    /* With check.crcs, a truncation of the file cannot change a command while it is copied. The
+     * session is short because a new Mosquitto must wait for its timeout if the previous one has
+     * ended while busd was down. */
     const struct bus_setting settings[] = {{"group.id", group}, {"enable.auto.commit", "false"},
         {"isolation.level", "read_committed"}, {"check.crcs", "true"},
         {"session.timeout.ms", "10000"}, {0}};
+
     struct bus_config *config;
     int rc = make_config(settings, &config);
     if (rc == 0)
