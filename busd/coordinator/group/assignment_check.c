@@ -96,6 +96,7 @@ check_assignment(const struct topics *all, const struct topics *subscribed, stru
     const uint8_t *at = assignment.data, *end = at + (assignment.len > 0 ? assignment.len : 0);
     if (assignment.len <= 0)
         return COMPLETE;
+
     int32_t topics = assignment.len < HEAD_BYTES ? -1 : bytes_get_i32(at + 2);
     enum status status = topics < 0 ? UNREADABLE : COMPLETE;
     for (at += HEAD_BYTES; topics > 0 && status == COMPLETE; topics--) {
@@ -104,10 +105,13 @@ check_assignment(const struct topics *all, const struct topics *subscribed, stru
             return UNREADABLE;
         const char *name = (const char *)at + 2;
         at += 2 + n;
+
         int32_t count = bytes_get_i32(at);
         at += 4;
         if (count < 0 || (end - at) / 4 < count)
             return UNREADABLE;
+
+        /* The member has a topic to which it no longer subscribes. */
         struct topic *topic = find_topic(all, name, (size_t)n);
         if (!topic || !find_topic(subscribed, name, (size_t)n))
             return INCOMPLETE;
@@ -137,22 +141,29 @@ assignment_is_complete(const struct group *group,
 {
     struct topics all = {0};
     enum status status = COMPLETE;
+
+    /* The check runs on the event loop, so its size is limited. */
     int64_t size = 0;
     for (const struct group_member *m = group->first; m; m = m->next)
         size += m->subscription.topic_count + m->assignment.len / ASSIGNED_BYTES_PER_ITEM;
     if (size > CHECKED_ITEMS_MAX)
         return false;
+
+    /* List the subscribed topics, with all their partitions unassigned. */
     if (subscription_each_topic(group, add_topic, &all) != SUBSCRIPTION_ALL || all.failed)
         status = UNREADABLE;
     sort_topics(&all);
     for (size_t i = 0; i < all.count; i++)
         all.items[i].unassigned = all.items[i].partitions =
             partitions(context, all.items[i].name, all.items[i].n);
+
+    /* Subtract each member's assignment. Nothing may remain. */
     for (const struct group_member *m = group->first; m && status == COMPLETE; m = m->next)
         status = check_member(&all, m);
     for (size_t i = 0; i < all.count && status == COMPLETE; i++)
         if (all.items[i].unassigned != 0)
             status = INCOMPLETE;
+
     free(all.items);
     return status != INCOMPLETE;
 }

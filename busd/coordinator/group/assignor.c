@@ -4,6 +4,11 @@
  *
  * Topics with the same subscribers form a pool, whose partitions are interchangeable. A pass over
  * all pools takes O(n log n) for n partitions and subscribed names, and most groups need one.
+ *
+ * "uniform" takes three steps. It leaves each partition with its owner where it can, gives the
+ * other partitions to the members with the fewest, and then moves partitions until no member has
+ * two more than another one that could take them. "range" ignores the owners.
+ * See docs/design/metadata.md.
  */
 #include "coordinator/group/consumer_internal.h"
 #include "protocol/arena.h"
@@ -87,6 +92,9 @@ join_pool(struct work *w, struct consumer_topic *topic, struct subscribers *subs
     struct pool *pool = &w->pools[topic->pool];
     if (pool->subscribers == subscribers)
         return;
+
+    /* Subscriptions are resolved one after another. If another topic has already gone from this
+     * pool to one with this subscription, that is the pool's last child. */
     if (w->pools[pool->child].subscribers != subscribers) {
         pool->child = w->pool_count++;
         w->pools[pool->child] = (struct pool){.subscribers = subscribers, .parent = topic->pool};
@@ -94,16 +102,22 @@ join_pool(struct work *w, struct consumer_topic *topic, struct subscribers *subs
     topic->pool = pool->child;
 }
 
+/** Adds a subscription's topics to the group, and to its pools. Returns false if out of memory. */
 static bool
 resolve_subscription(struct work *w, struct consumer_subscription *s)
 {
     const struct group_ops *ops = &w->group->groups->ops;
+
+    /* Topics can appear or grow after a join has passed the limits. If the entry became too large
+     * to store, the whole group would stop. So such a subscription keeps only the partitions that
+     * the group already has, and only its own members fail. */
     s->is_oversized = !consumer_admits_topics(w->group, s);
     for (int32_t i = 0; i < consumer_interest_count(&s->interest); i++) {
         const char *name = consumer_interest_name(&s->interest, i);
         struct group_topic found;
         if (!ops->find_topic(ops->context, name, &found))
             continue;
+
         struct consumer_topic *topic = s->is_oversized ? consumer_find_topic(w->group, &found.id)
                                                        : consumer_add_topic(w->group, name, &found,
                                                              fair_share_user(&s->memory));
@@ -133,12 +147,16 @@ resolve_topics(struct work *w)
         s->index = -1;
         names += (size_t)consumer_interest_count(&s->interest);
     }
+
     w->subscribers = arena_array(&w->arena, (size_t)w->group->member_count, sizeof *w->subscribers);
     w->pools = arena_array(&w->arena, names + 1, sizeof *w->pools);
     if (!w->subscribers || !w->pools)
         return false;
     w->pool_count = 1;
-    /* Unlike the order of the subscriptions, that of the members survives a takeover. */
+
+    /* Number the subscriptions in the order of their first members. The order decides ties, and a
+     * new coordinator must find the same target. It restores the members in the same order, but not
+     * the list of subscriptions. */
     for (const struct consumer_member *m = w->group->first; m; m = m->next) {
         if (m->subscription->index >= 0)
             continue;
@@ -147,6 +165,8 @@ resolve_topics(struct work *w)
         if (!resolve_subscription(w, m->subscription))
             return false;
     }
+
+    /* A topic without a subscriber stays until its last partition has been revoked. */
     for (struct consumer_topic *topic = w->group->topics, *next; topic; topic = next) {
         next = topic->hh.next;
         if (topic->pool == 0 && !has_owner(topic))
@@ -164,12 +184,17 @@ compare_pools(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
+/**
+ * Lists the partitions of each pool, and the pools that have any. Returns false if out of memory.
+ */
 static bool
 fill_pools(struct work *w)
 {
     w->used = arena_array(&w->arena, (size_t)w->pool_count, sizeof(struct pool *));
     if (!w->used)
         return false;
+
+    /* Count the partitions, to allocate the lists. Pool 0 has no member to assign them to. */
     for (const struct consumer_topic *topic = w->group->topics; topic; topic = topic->hh.next)
         w->pools[topic->pool].partition_count += topic->partition_count;
     for (struct pool *pool = w->pools + 1; pool < w->pools + w->pool_count; pool++) {
@@ -184,11 +209,14 @@ fill_pools(struct work *w)
             pool->member_count += p->subscribers->member_count;
         w->used[w->used_count++] = pool;
     }
+
     for (struct consumer_topic *topic = w->group->topics; topic; topic = topic->hh.next) {
         struct pool *pool = &w->pools[topic->pool];
         for (int32_t i = 0; topic->pool != 0 && i < topic->partition_count; i++)
             pool->partitions[pool->partition_count++] = &topic->partitions[i];
     }
+
+    /* The partitions with the fewest possible owners are assigned first. */
     qsort(w->used, (size_t)w->used_count, sizeof(struct pool *), compare_pools);
     return true;
 }
@@ -202,6 +230,8 @@ list_candidates(struct work *w)
     if (!w->candidates || !w->selected || !heap_reserve(&w->takers, count) ||
         !heap_reserve(&w->givers, count))
         return false;
+
+    /* Go backwards, so that prepending leaves each subscription's members in join order. */
     struct consumer_member *m = w->group->first;
     for (int32_t index = w->group->member_count - 1; index >= 0; index--) {
         m = m->prev; /* that of the first member is the last one */
@@ -229,6 +259,7 @@ assign_range(struct work *w, struct pool *pool)
         for (struct candidate *c = p->subscribers->members; c && count < pool->partition_count;
              c = c->next)
             w->selected[count++] = c;
+
     for (int32_t i = 0; i < pool->partition_count; i++) {
         struct consumer_partition *p = pool->partitions[i];
         int32_t each = p->topic->partition_count / pool->member_count;
@@ -280,6 +311,10 @@ least_loaded(const struct work *w)
     return HEAP_OWNER(heap_first(&s->by_load), struct candidate, by_load);
 }
 
+/**
+ * Leaves each partition with its owner, unless that is revoking it or no longer subscribes to it.
+ * The subscriptions of the current pool are those that are queued as takers.
+ */
 static void
 keep_assigned(struct work *w, struct pool *pool)
 {
@@ -347,6 +382,9 @@ balance(struct work *w, struct pool *pool)
         compare_cost);
     for (int32_t i = 0; i < pool->partition_count; i++)
         push_movable(w, pool->partitions[i]);
+
+    /* Compare the most loaded member with the least loaded one. With a difference of one, a move
+     * would only swap their roles, so that giver is finished. */
     while (heap_first(&w->givers)) {
         struct candidate *giver = HEAP_OWNER(heap_first(&w->givers), struct candidate, giver);
         struct candidate *taker = least_loaded(w);
@@ -372,7 +410,9 @@ assign_uniform(struct work *w)
         keep_assigned(w, w->used[i]);
     for (int32_t i = 0; i < w->used_count; i++)
         assign_remaining(w, w->used[i]);
-    /* A move in one pool can unbalance another. Each lowers the sum of the squared loads. */
+
+    /* A move in one pool can unbalance another, so go round until all pools in a row are balanced.
+     * That ends, because each move lowers the sum of the squared loads. */
     for (int32_t i = 0, balanced = 0; balanced < w->used_count; i = (i + 1) % w->used_count)
         balanced = balance(w, w->used[i]) ? 1 : balanced + 1;
 }
@@ -396,20 +436,26 @@ assignor_run(struct consumer_group *group)
 {
     struct work w = {.group = group};
     arena_init(&w.arena, SIZE_MAX / 2); /* the limits of the group bound it */
+
     for (struct consumer_topic *topic = group->topics; topic; topic = topic->hh.next) {
         topic->pool = 0;
         for (int32_t i = 0; i < topic->partition_count; i++)
             topic->partitions[i].target = NULL;
     }
+
     group->assignor = vote(group);
     group->topics_hash = assignor_hash_topics(group);
+
     bool is_ready = resolve_topics(&w) && list_candidates(&w) && fill_pools(&w);
     if (is_ready && group->assignor == CONSUMER_ASSIGNOR_UNIFORM)
         assign_uniform(&w);
     else if (is_ready)
         for (int32_t i = 0; i < w.used_count; i++)
             assign_range(&w, w.used[i]);
+
+    /* Rebuild the lists even after a failure, since partitions may have moved in memory. */
     consumer_link_partitions(group);
+
     for (int32_t i = 0; i < w.subscription_count; i++)
         heap_fini(&w.subscribers[i].by_load);
     heap_fini(&w.takers);

@@ -3,7 +3,7 @@
  *
  * JoinGroup is the only request in which such a member is reconciled. Its epoch is its generation,
  * and no member leads. Heartbeat asks it to join again only if one of its partitions has to move,
- * because an eager client stops reading all of them to do that.
+ * because an eager client stops reading all of them to do that. See docs/design/metadata.md.
  */
 #include "base/bytes.h"
 #include "base/err.h"
@@ -56,6 +56,7 @@ read_subscription(struct bytes data, struct arena *arena, struct consumer_intere
         rc = decode(schema, 0, data, &s, arena);
     if (rc < 0)
         return rc;
+
     *interest = (struct consumer_interest){.named = consumer_sort_names(s.topics, s.topics_count)};
     size_t count = 0;
     for (int32_t i = 0; i < s.owned_partitions_count; i++)
@@ -63,6 +64,7 @@ read_subscription(struct bytes data, struct arena *arena, struct consumer_intere
     *owned = (struct consumer_report){arena_array(arena, count, sizeof *owned->items), 0};
     if (!owned->items)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < s.owned_partitions_count; i++)
         for (int32_t j = 0; j < s.owned_partitions[i].partitions_count; j++)
             owned->items[owned->count++] = (struct consumer_report_item){
@@ -73,7 +75,12 @@ read_subscription(struct bytes data, struct arena *arena, struct consumer_intere
 
 /* ---- conversion ------------------------------------------------------------------------------ */
 
-/** Returns 0 if an unknown partition was deleted. The group's leader may have newer metadata. */
+/**
+ * Handles an assigned partition that this broker does not know. Either it was deleted, or the
+ * group's leader had newer metadata. In the latter case, dropping its owner would later let a
+ * second member read it too. Returns 0 if our metadata is newer than the assignment, which proves a
+ * deletion, and otherwise an error that makes the client retry.
+ */
 static int
 check_deleted(const struct group_ops *ops, const struct group *base)
 {
@@ -92,10 +99,12 @@ claim(struct consumer_member *member, const char *name, int32_t index, bool is_r
     struct group_topic found;
     if (!ops->find_topic(ops->context, name, &found) || index < 0 || index >= found.partition_count)
         return check_deleted(ops, member->group->base);
+
     struct consumer_topic *topic =
         consumer_add_topic(member->group, name, &found, fair_share_user(&member->memory));
     if (!topic)
         return err_no_memory();
+
     struct consumer_partition *p = &topic->partitions[index];
     if (!p->owner) {
         p->owner = member;
@@ -123,6 +132,7 @@ convert_member(struct consumer_group *group, const struct group_member *from, st
         rc = assignment_decode(from->assignment, &assignment, arena);
     if (rc < 0)
         return rc;
+
     struct consumer_member *member =
         consumer_add(group, &identity, &interest, fair_share_user(&from->memory));
     if (!member)
@@ -132,6 +142,7 @@ convert_member(struct consumer_group *group, const struct group_member *from, st
     member->session_timeout_ms = from->session_timeout_ms;
     member->rebalance_timeout_ms = from->rebalance_timeout_ms;
     member->credentials = from->credentials;
+
     for (int32_t i = 0; i < assignment.assigned_partitions_count; i++) {
         const struct consumer_protocol_assignment_assigned_partition *topic =
             &assignment.assigned_partitions[i];
@@ -149,10 +160,14 @@ convert_members(struct consumer_group *group, struct arena *arena)
     int rc = owned ? 0 : -BUS_ERR_NO_MEMORY, i = 0;
     for (const struct group_member *m = group->base->first; m && rc == 0; m = m->next)
         rc = convert_member(group, m, arena, &owned[i++]);
-    /* A cooperative member may still be reading what its last assignment has taken from it. */
+
+    /* A cooperative member may still be reading a partition that its last assignment has taken from
+     * it. The classic leader leaves such a partition unassigned. Make the member its owner until it
+     * has revoked it, or another member would get it at once. */
     for (struct consumer_member *m = group->first; m && rc == 0; m = m->next, owned++)
         for (size_t j = 0; rc == 0 && j < owned->count; j++)
             rc = claim(m, owned->items[j].name, owned->items[j].index, true);
+
     consumer_link_partitions(group);
     return rc;
 }
@@ -162,6 +177,7 @@ check_convertible(const struct group *base)
 {
     if (base->state == GROUP_EMPTY)
         return 0;
+
     bool is_custom = strcmp(base->protocol_type, SUBSCRIPTION_CONSUMER) != 0 ||
                      (base->protocol && !is_stock_assignor(base->protocol));
     if (is_custom)
@@ -169,7 +185,9 @@ check_convertible(const struct group *base)
             "group %.200s is a classic group with the protocol type %.64s and the assignor %.64s, "
             "which busd cannot take over: use another group id, or the classic protocol",
             base->id, base->protocol_type, base->protocol ? base->protocol : "(none)");
-    /* During a rebalance, the assignments do not say which member is reading what. */
+
+    /* During a rebalance, the assignments do not say which member is reading what. A parked join in
+     * a stable group is a static member whose replacement is still being saved. */
     if (base->state != GROUP_STABLE || base->joined_count > 0)
         return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
             "classic group %.200s is rebalancing, and can be joined after that", base->id);
@@ -182,6 +200,7 @@ consumer_convert(struct groups *groups, struct group *base, int64_t time_ms, con
     int rc = check_convertible(base);
     if (rc < 0 || (rc = consumer_attach(groups, base)) < 0)
         return rc;
+
     struct consumer_group *group = base->consumer;
     struct arena arena;
     arena_init(&arena, ARENA_BYTES_MAX);
@@ -189,6 +208,9 @@ consumer_convert(struct groups *groups, struct group *base, int64_t time_ms, con
     arena_fini(&arena);
     if (rc == 0)
         rc = consumer_reserve_entry(group, user, 0);
+
+    /* The classic members are still intact, so detaching undoes the conversion. Any error other
+     * than these three has come from decoding what a client has sent. */
     if (rc < 0) {
         consumer_detach(group);
         if (rc == -BUS_ERR_NO_MEMORY || rc == -BUS_ERR_GROUP_MAX_SIZE_REACHED ||
@@ -199,6 +221,7 @@ consumer_convert(struct groups *groups, struct group *base, int64_t time_ms, con
             "cannot take it over: use another group id, or the classic protocol",
             base->id);
     }
+
     if (base->first)
         consumer_mark_stale(group, time_ms);
     group_clear(groups, base);
@@ -228,6 +251,7 @@ translate_join(const struct group_join *join, struct arena *arena, struct consum
             "busd assigns the partitions of consumer group %.200s, so it rejects a member with a "
             "custom protocol type or assignor: give that member another group id",
             join->group_id);
+
     struct consumer_interest *interest = arena_alloc(arena, sizeof *interest);
     struct consumer_report *owned = arena_alloc(arena, sizeof *owned);
     if (!interest || !owned)
@@ -248,7 +272,9 @@ translate_join(const struct group_join *join, struct arena *arena, struct consum
         .credentials = {.principal_hash = join->principal_hash},
         .replaces = true,
     };
-    /* The caller has authorized the topics of the first protocol, and all have the same. */
+
+    /* Take the topics from the first protocol, because those are the ones that the caller has
+     * authorized. The owned partitions come from the protocol that the member will use. */
     struct consumer_interest ignored;
     int rc = read_subscription(join->protocols[0].metadata, arena, interest, owned);
     if (rc == 0 && protocol != join->protocols)
@@ -275,28 +301,36 @@ consumer_join_classic(struct consumer_group *group, int64_t now_ms, const struct
 {
     struct groups *groups = group->groups;
     int64_t time_ms = groups_time(groups, now_ms);
+
     if (!group->first)
         return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
             "group %.200s becomes classic when the leave of its last member is stored",
             join->group_id);
+
     enum bus_err error = group_prepare_join(groups, now_ms, join);
     if (error)
         return -(int)error;
     int rc = translate_join(join, arena, &waiter->request);
     if (rc < 0)
         return rc;
+
+    /* As in a classic group, a new dynamic member first gets only its id, so that its retries do
+     * not create further members. */
     bool is_new = join->member_id[0] == '\0';
     if (is_new && join->needs_known_id && !join->instance_id) {
         error = group_issue_id(groups, group->base, time_ms, join);
         consumer_finish(group);
         return -(int)error;
     }
+
+    /* Any id in the request must be one that was issued so, or that of a classic member. */
     struct group_pending_id *pending = group_pending_find(group->base, join->member_id);
     struct consumer_member *member;
     if (pending)
         group_pending_drop(groups, pending);
     else if (!is_new && (rc = identify_classic(group, join->member_id, join->instance_id, &member)))
         return rc;
+
     waiter->request.identity.id = is_new ? join->new_id : join->member_id;
     return consumer_join(group, time_ms, waiter);
 }
@@ -324,13 +358,17 @@ consumer_sync_classic(struct consumer_group *group, int64_t now_ms, const struct
     int rc = continue_session(group, groups_time(group->groups, now_ms), &sync->ref, &member);
     if (rc < 0)
         return rc;
+
     if ((sync->protocol_type && strcmp(sync->protocol_type, SUBSCRIPTION_CONSUMER) != 0) ||
         (sync->protocol && strcmp(sync->protocol, member->identity.classic_protocol) != 0))
         return err_set(BUS_ERR_INCONSISTENT_GROUP_PROTOCOL,
             "member %.200s has joined with another protocol", member->identity.id);
+
+    /* A member may receive only a stored assignment, which a new coordinator would know too. */
     if (member->changed_in > group->stored_version)
         return err_set(BUS_ERR_REBALANCE_IN_PROGRESS, "member %.200s has an unfinished join",
             member->identity.id);
+
     *out = member;
     return 0;
 }
@@ -343,16 +381,22 @@ consumer_heartbeat_classic(
     int rc = continue_session(group, time_ms, ref, &member);
     if (rc < 0)
         return (enum bus_err) - rc;
+
     uint64_t version = group->version;
     consumer_check_topics(group, time_ms);
     if (group->version != version)
         consumer_finish(group);
+
+    /* The member need not join while the target is unknown, or if none of its partitions moves. If
+     * its subscription has outgrown the limits, it joins so that they are checked again. */
     if (group->assign_ms != INT64_MAX)
         return BUS_ERR_NONE;
     if (!consumer_has_work(member) && !member->subscription->is_oversized) {
         member->revoke_by_ms = INT64_MAX;
         return BUS_ERR_NONE;
     }
+
+    /* Other members may wait for its partitions, so it is removed unless it joins in time. */
     if (member->revoke_by_ms == INT64_MAX) {
         member->revoke_by_ms = time_ms + member->rebalance_timeout_ms;
         consumer_finish(group);
@@ -371,6 +415,7 @@ consumer_leave_classic(
     int rc = member ? 0 : consumer_identify(group, ref->member_id, ref->instance_id, &member);
     if (rc < 0)
         return (enum bus_err) - rc;
+
     consumer_remove(member, time_ms);
     consumer_finish(group);
     return BUS_ERR_NONE;

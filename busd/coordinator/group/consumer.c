@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * ConsumerGroupHeartbeat: joining, leaving, and the checks of a member's epoch.
+ *
+ * This file validates a heartbeat, applies what it says about the member, and parks it. reconcile.c
+ * then moves partitions, and decides when to respond. See consumer.h and docs/design/metadata.md.
+ *
+ * Every join creates a new struct consumer_member. If the group has a member with the same id or
+ * instance id, the new one inherits its partitions, so that they need not move.
  */
 #include "base/err.h"
 #include "base/list.h"
@@ -59,6 +65,7 @@ update_member(
         consumer_mark_stale(member->group, time_ms);
         consumer_mark_changed(member);
     }
+
     int32_t rebalance_ms = request->rebalance_timeout_ms >= 0 ? request->rebalance_timeout_ms
                                                               : member->rebalance_timeout_ms;
     if (rebalance_ms != member->rebalance_timeout_ms ||
@@ -66,6 +73,7 @@ update_member(
         consumer_mark_changed(member);
     member->rebalance_timeout_ms = rebalance_ms;
     member->session_timeout_ms = request->session_timeout_ms;
+
     member->credentials = request->credentials;
     session_timer_start(&member->session, time_ms, member->session_timeout_ms);
 }
@@ -82,9 +90,14 @@ find_predecessor(const struct consumer_group *group, const struct consumer_heart
     struct consumer_member *old =
         identity->instance_id ? consumer_find_instance(group, identity->instance_id) : same;
     *out = old;
+
+    /* A member id stays with the instance id that it has joined with, or without one. */
     if (same && (same != old || (same->identity.instance_id && !identity->instance_id)))
         return fail_fenced_instance(identity->id, identity->instance_id);
-    /* A classic static member does not leave when it stops. */
+
+    /* Normally, an instance's previous member must have left, or two processes could read its
+     * partitions. A classic static member never leaves when it stops, so it can always be replaced.
+     * A request may also ask to fence its predecessor. */
     if (!old || old == same || old->has_left || old->identity.classic_protocol || request->replaces)
         return 0;
     return err_set(BUS_ERR_UNRELEASED_INSTANCE_ID,
@@ -98,9 +111,13 @@ static void
 inherit(struct consumer_member *member, struct consumer_member *old, int64_t time_ms)
 {
     struct consumer_group *group = member->group;
+
+    /* The target remains valid only if the assignor's input is the same. An oversized subscription
+     * has just passed the limits with this join, so its other partitions can now be assigned. */
     if (member->subscription != old->subscription || member->assignor != old->assignor ||
         member->subscription->is_oversized)
         consumer_mark_stale(group, time_ms);
+
     member->epoch = old->epoch;
     member->revoke_by_ms = old->revoke_by_ms;
     member->owned = old->owned;
@@ -110,8 +127,12 @@ inherit(struct consumer_member *member, struct consumer_member *old, int64_t tim
         p->owner = member;
     for (struct consumer_partition *p = member->target; p; p = p->next_target)
         p->target = member;
+
+    /* The target also depends on the order of the members. */
     DL_DELETE(group->first, member);
     DL_PREPEND_ELEM(group->first, old, member);
+
+    /* A parked heartbeat with the same id is the client's own, which must not see itself fenced. */
     if (strcmp(member->identity.id, old->identity.id) == 0)
         supersede_heartbeat(old);
     consumer_drop(old, BUS_ERR_FENCED_INSTANCE_ID);
@@ -125,21 +146,25 @@ consumer_join(struct consumer_group *group, int64_t time_ms, struct consumer_wai
     int rc = find_predecessor(group, request, &old);
     if (rc < 0)
         return rc;
+
     if (!old && group->member_count >= group->groups->config.size_max)
         return -(int)group_limit_error("group.max.size");
     if ((rc = consumer_check_limits(group, request, old)) < 0)
         return rc;
+
     struct consumer_member *member =
         consumer_add(group, &request->identity, request->interest, request->user);
     if (!member)
         return err_no_memory();
     member->assignor = request->assignor;
+
     if (old)
         inherit(member, old, time_ms);
     else
         consumer_mark_stale(group, time_ms);
     update_member(member, request, time_ms);
     consumer_mark_changed(member);
+
     consumer_check_topics(group, time_ms);
     park(group, member, waiter, time_ms);
     consumer_finish(group);
@@ -152,15 +177,22 @@ join_first(
     struct groups *groups, struct group *base, int64_t time_ms, struct consumer_waiter *waiter)
 {
     const struct consumer_heartbeat *request = &waiter->request;
+
+    /* Check the limits first, so that a join which must fail converts no group. A static member may
+     * replace another one, so consumer_join() checks the size for it. */
     if (!base && !fair_share_allows(&groups->slots, request->user, 1, groups->config.groups_max))
         return -(int)group_limit_error("groups.max");
     if (base && base->member_count >= groups->config.size_max && !request->identity.instance_id)
         return -(int)group_limit_error("group.max.size");
+
     if (!base && !(base = groups_add(groups, request->group_id, request->user)))
         return err_no_memory();
     int rc = consumer_convert(groups, base, time_ms, request->user);
     if (rc == 0)
         rc = consumer_join(base->consumer, time_ms, waiter);
+
+    /* After a failure, a group without members becomes classic again. The last call frees it if it
+     * was created for this join. */
     if (base->consumer && !base->consumer->first)
         consumer_detach(base->consumer);
     group_try_complete_join(groups, base, time_ms);
@@ -176,6 +208,8 @@ leave(struct consumer_member *member, int64_t time_ms, struct consumer_waiter *w
     if (waiter->request.epoch == CONSUMER_EPOCH_LEAVE) {
         consumer_remove(member, time_ms);
     } else {
+        /* A static member keeps its assignment for one more session, for its successor. It has
+         * stopped reading, so what it was revoking is free now. */
         supersede_heartbeat(member);
         member->has_left = true;
         session_timer_start(&member->session, time_ms, member->session_timeout_ms);
@@ -183,6 +217,8 @@ leave(struct consumer_member *member, int64_t time_ms, struct consumer_waiter *w
         if (consumer_release_revoked(member, &(struct consumer_report){0}))
             consumer_serve_all(group, time_ms);
     }
+
+    /* Respond once the leave is stored. */
     waiter->stage = CONSUMER_STORING;
     waiter->version = group->version;
     park(group, NULL, waiter, time_ms);
@@ -191,7 +227,9 @@ leave(struct consumer_member *member, int64_t time_ms, struct consumer_waiter *w
 static int
 check_epoch(const struct consumer_member *member, const struct consumer_heartbeat *request)
 {
-    /* Without a report, the last one holds, and only a report releases partitions. */
+    /* A member that has missed the response with its new epoch still sends the previous one. That
+     * is safe only if it reads no partition that it has since released. Without a report, its last
+     * one holds, and only a report releases partitions. */
     bool missed_response = request->epoch == member->previous_epoch &&
                            (!request->owned || consumer_owns_all(member, request->owned));
     if (!member->has_left && (request->epoch == member->epoch || missed_response))
@@ -209,11 +247,13 @@ change_subscription(
 {
     if (consumer_find_subscription(member->group, request->interest) == member->subscription)
         return 0;
+
     int rc = consumer_check_limits(member->group, request, member);
     if (rc < 0)
         return rc;
     if (!consumer_subscribe(member, request->interest, request->user))
         return err_no_memory();
+
     consumer_mark_stale(member->group, time_ms);
     consumer_mark_changed(member);
     return 0;
@@ -229,19 +269,25 @@ continue_session(struct consumer_member *member, int64_t time_ms, struct consume
         rc = change_subscription(member, request, time_ms);
     if (rc < 0)
         return rc;
+
     if (member->subscription->is_oversized)
         return err_set(BUS_ERR_GROUP_MAX_SIZE_REACHED,
             "the topics of member %.200s have more partitions than groups.max.bytes, or the "
             "max.message.bytes of __consumer_offsets, allows for group %.200s: raise that limit, "
             "or subscribe to fewer topics",
             member->identity.id, request->group_id);
+
     supersede_heartbeat(member);
     update_member(member, request, time_ms);
-    /* The member will not send its change again, so the response must wait until it is stored. */
+
+    /* After a response, the member omits the fields that it has changed. A new coordinator would
+     * never learn of them, so the response must wait until they are stored. It does that for a full
+     * heartbeat that may not idle. */
     if (member->changed_in != changed_in) {
         request->is_full = true;
         request->may_wait = false;
     }
+
     consumer_check_topics(member->group, time_ms);
     park(member->group, member, waiter, time_ms);
     return 0;
@@ -254,6 +300,7 @@ consumer_heartbeat(struct groups *groups, int64_t now_ms, struct consumer_waiter
     int64_t time_ms = groups_time(groups, now_ms);
     struct group *base = groups_find(groups, request->group_id);
     struct consumer_group *group = base ? base->consumer : NULL;
+
     if (request->epoch == CONSUMER_EPOCH_JOIN)
         return group ? consumer_join(group, time_ms, waiter)
                      : join_first(groups, base, time_ms, waiter);
@@ -261,6 +308,7 @@ consumer_heartbeat(struct groups *groups, int64_t now_ms, struct consumer_waiter
         return err_set(BUS_ERR_GROUP_ID_NOT_FOUND,
             base ? "group %.200s is not a consumer group" : "group %.200s does not exist",
             request->group_id);
+
     struct consumer_member *member;
     int rc = consumer_identify(group, request->identity.id, request->identity.instance_id, &member);
     if (rc < 0)
@@ -268,16 +316,19 @@ consumer_heartbeat(struct groups *groups, int64_t now_ms, struct consumer_waiter
     if (member->identity.classic_protocol)
         return err_set(BUS_ERR_UNKNOWN_MEMBER_ID, "member %.200s uses the classic protocol",
             request->identity.id);
-    /* Another client could change the subscription, which the member's rights would then resolve.
-     */
+
+    /* A member id is no secret. Another user could send a pattern with it, which busd would later
+     * resolve with the member's rights. */
     if (strcmp(member->identity.principal, request->identity.principal) != 0)
         return err_set(BUS_ERR_UNKNOWN_MEMBER_ID, "member %.200s has joined as another user",
             request->identity.id);
+
     uint64_t version = group->version;
     if (request->epoch < 0)
         leave(member, time_ms, waiter);
     else
         rc = continue_session(member, time_ms, waiter);
+
     /* A longer session needs no new timer: when that fires, it finds the later deadline. */
     if (group->version != version)
         consumer_finish(group);

@@ -48,6 +48,7 @@ add_topics(const struct consumer_group *group, const struct consumer_interest *i
         struct group_topic found;
         if (!ops->find_topic(ops->context, name, &found))
             continue;
+
         const struct consumer_topic *topic = consumer_find_topic(group, &found.id);
         int64_t added = max_i64(found.partition_count - (topic ? topic->partition_count : 0), 0);
         growth->memory += added * (int64_t)sizeof(struct consumer_partition);
@@ -70,6 +71,7 @@ consumer_reserve_entry(const struct consumer_group *group, const char *user, int
         bytes += s->memory.amount;
     for (const struct consumer_topic *topic = group->topics; topic; topic = topic->hh.next)
         bytes += topic_entry_bytes(topic->name, topic->partition_count);
+
     if (ops->reserve_entry(group->entry, user, (size_t)bytes) == 0)
         return 0;
     return err_prefix(-BUS_ERR_GROUP_MAX_SIZE_REACHED,
@@ -91,11 +93,16 @@ consumer_check_limits(const struct consumer_group *group, const struct consumer_
     const struct consumer_member *old)
 {
     struct footprint growth = {0, 0};
+
+    /* A join adds a member. If it replaces one, only the difference counts. */
     if (request->epoch == CONSUMER_EPOCH_JOIN) {
         growth.memory = (int64_t)consumer_member_bytes(&request->identity);
         growth.entry = old ? growth.memory - old->memory.amount : member_entry_bytes(growth.memory);
         growth.memory -= old ? old->memory.amount : 0;
     }
+
+    /* Members share equal subscriptions, so a known one costs nothing. If that is oversized,
+     * though, the group still lacks some of its partitions. */
     const struct consumer_subscription *same = consumer_find_subscription(group, request->interest);
     if (!same) {
         growth.memory += (int64_t)consumer_subscription_bytes(request->interest);
@@ -103,10 +110,13 @@ consumer_check_limits(const struct consumer_group *group, const struct consumer_
     }
     if (!same || same->is_oversized)
         add_topics(group, request->interest, &growth);
+
+    /* The previous subscription is freed if no other member has it. */
     if (old && old->subscription != same && old->subscription->member_count == 1) {
         growth.memory -= old->subscription->memory.amount;
         growth.entry -= old->subscription->memory.amount;
     }
+
     return admit(group, request->user, &growth);
 }
 
@@ -150,6 +160,7 @@ encode_topic(
     int32_t *columns = arena_array(arena, (size_t)count, 3 * sizeof *columns);
     if (!columns)
         return false;
+
     *out = (struct consumer_group_value_topic){.topic_id = topic->id,
         .name = topic->name,
         .owners = columns,
@@ -157,6 +168,7 @@ encode_topic(
         .epochs = columns + count,
         .epochs_count = count,
         .revoking = columns + 2 * (size_t)count};
+
     for (int32_t i = 0; i < count; i++) {
         const struct consumer_partition *p = &topic->partitions[i];
         out->owners[i] = p->owner ? p->owner->index : -1;
@@ -180,6 +192,8 @@ consumer_encode(
     };
     if (!value->subscriptions || !value->members || !value->topics)
         return -BUS_ERR_NO_MEMORY;
+
+    /* Members refer to subscriptions, and partitions to members, by their indexes in the entry. */
     for (struct consumer_subscription *s = group->subscriptions; s; s = s->next) {
         s->index = value->subscriptions_count++;
         value->subscriptions[s->index] = (struct consumer_group_value_subscription){
@@ -190,10 +204,12 @@ consumer_encode(
             .matched_topics_count = s->interest.matched.count,
         };
     }
+
     for (struct consumer_member *m = group->first; m; m = m->next) {
         m->index = value->members_count++;
         value->members[m->index] = encode_member(m);
     }
+
     for (const struct consumer_topic *topic = group->topics; topic; topic = topic->hh.next)
         if (!encode_topic(topic, arena, &value->topics[value->topics_count++]))
             return -BUS_ERR_NO_MEMORY;
@@ -212,6 +228,7 @@ static bool
 is_valid_member(
     const struct consumer_group_value *value, const struct consumer_group_value_member *m)
 {
+    /* A member has either a classic protocol or a principal, and never both. */
     return m->subscription >= 0 && m->subscription < value->subscriptions_count &&
            m->assignor >= 0 && m->assignor < CONSUMER_ASSIGNORS && m->epoch >= 0 &&
            m->epoch <= value->epoch && m->session_timeout_ms >= 0 && m->rebalance_timeout_ms >= 0 &&
@@ -255,6 +272,7 @@ check_unique_ids(const struct consumer_group_value *value)
         calloc(2 * (size_t)value->members_count + (size_t)value->topics_count, sizeof *ids);
     if (!ids)
         return err_no_memory();
+
     for (int32_t i = 0; i < value->members_count; i++) {
         ids[count++] = (struct unique_id){MEMBER_ID, value->members[i].member_id};
         if (value->members[i].instance_id)
@@ -262,6 +280,7 @@ check_unique_ids(const struct consumer_group_value *value)
     }
     for (int32_t i = 0; i < value->topics_count; i++)
         ids[count++] = (struct unique_id){TOPIC_ID, &value->topics[i].topic_id};
+
     qsort(ids, count, sizeof *ids, compare_ids);
     while (at < count && compare_ids(&ids[at - 1], &ids[at]) != 0)
         at++;
@@ -275,6 +294,7 @@ check_value(const void *content)
     const struct consumer_group_value *value = content;
     if (value->epoch < 0 || value->members_count == 0)
         return fail_invalid("epoch or member count");
+
     for (int32_t i = 0; i < value->members_count; i++)
         if (!is_valid_member(value, &value->members[i]))
             return fail_invalid("member");
@@ -300,6 +320,7 @@ restore_member(struct consumer_group *group, const struct consumer_group_value *
     struct consumer_member *member = *out = consumer_add(group, &identity, &interest, NULL);
     if (!member)
         return err_no_memory();
+
     member->assignor = (enum consumer_assignor)from->assignor;
     member->epoch = from->epoch;
     member->previous_epoch = from->previous_epoch;
@@ -317,6 +338,7 @@ restore_topic(struct consumer_group *group, const struct consumer_group_value_to
     struct consumer_topic *topic = consumer_add_topic(group, from->name, &found, NULL);
     if (!topic)
         return err_no_memory();
+
     for (int32_t i = 0; i < from->owners_count; i++) {
         topic->partitions[i].owner = from->owners[i] < 0 ? NULL : members[from->owners[i]];
         topic->partitions[i].epoch = from->epochs[i];
@@ -333,11 +355,14 @@ restore_objects(struct consumer_group *group, const struct consumer_group_value 
         calloc((size_t)value->members_count, sizeof(struct consumer_member *));
     int rc = members ? 0 : err_no_memory();
     group->epoch = value->epoch;
+
     for (int32_t i = 0; rc == 0 && i < value->members_count; i++)
         rc = restore_member(group, value, &value->members[i], &members[i]);
     for (int32_t i = 0; rc == 0 && i < value->topics_count; i++)
         rc = restore_topic(group, &value->topics[i], members);
     free(members);
+
+    /* The target is not stored. The assignor finds the same one as the previous coordinator. */
     return rc == 0 && !assignor_run(group) ? err_no_memory() : rc;
 }
 
@@ -349,6 +374,7 @@ consumer_restore(struct groups *groups, int64_t now_ms, int64_t grace_ms, const 
     struct group *base = groups_add(groups, id, NULL);
     if (!base)
         return err_no_memory();
+
     int rc = consumer_attach(groups, base);
     struct consumer_group *group = base->consumer;
     if (rc == 0)
@@ -357,12 +383,15 @@ consumer_restore(struct groups *groups, int64_t now_ms, int64_t grace_ms, const 
         groups_unload(groups, base);
         return rc;
     }
+
     for (struct consumer_member *m = group->first; m; m = m->next) {
         session_timer_start(&m->session, time_ms, m->session_timeout_ms + grace_ms);
-        /* A member without an epoch was stored before the target that includes it. */
+        /* The group was not at its target if a partition has to move, or if a member was stored
+         * before it got its first epoch. Only then is a new epoch needed. */
         if (m->epoch == 0 || consumer_has_work(m) || consumer_awaits_partition(m))
             consumer_mark_stale(group, time_ms);
     }
+
     consumer_finish(group);
     return 0;
 }

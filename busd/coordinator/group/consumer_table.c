@@ -96,6 +96,7 @@ add_subscription(
     struct consumer_subscription *s = calloc(1, bytes);
     if (!s)
         return NULL;
+
     int32_t count = consumer_interest_count(interest);
     const char **names = (const char **)(s + 1);
     char *at = (char *)(names + count);
@@ -106,6 +107,7 @@ add_subscription(
         .pattern = packed_text_copy(&at, interest->pattern),
         .matched = {names + interest->named.count, interest->matched.count},
     };
+
     DL_APPEND(group->subscriptions, s);
     fair_share_charge(&group->groups->memory, &s->memory, user, (int64_t)bytes);
     return s;
@@ -129,6 +131,8 @@ consumer_subscribe(
     struct consumer_subscription *s = consumer_find_subscription(member->group, interest);
     if (!s && !(s = add_subscription(member->group, interest, user)))
         return false;
+
+    /* Count the member first, or subscribing to the same interest again would free it. */
     s->member_count++;
     unsubscribe(member);
     member->subscription = s;
@@ -154,11 +158,13 @@ new_topic(struct consumer_group *group, const char *name, const struct uuid *id,
         return NULL;
     topic->id = *id;
     memcpy(topic->name, name, packed_text_bytes(name));
+
     HASH_ADD(hh, group->topics, id, sizeof topic->id, topic);
     if (!hash_added(&topic->hh)) {
         free(topic);
         return NULL;
     }
+
     fair_share_charge(&group->groups->memory, &topic->memory, user, (int64_t)bytes);
     return topic;
 }
@@ -172,12 +178,14 @@ consumer_add_topic(struct consumer_group *group, const char *name, const struct 
         return NULL;
     if (found->partition_count <= topic->partition_count)
         return topic;
+
     struct consumer_partition *partitions =
         reallocarray(topic->partitions, (size_t)found->partition_count, sizeof *partitions);
     if (!partitions)
         return NULL;
     for (int32_t i = topic->partition_count; i < found->partition_count; i++)
         partitions[i] = (struct consumer_partition){.topic = topic, .index = i};
+
     fair_share_adjust(&group->groups->memory, &topic->memory,
         (found->partition_count - topic->partition_count) * (int64_t)sizeof *partitions);
     topic->partitions = partitions;
@@ -252,13 +260,16 @@ consumer_add(struct consumer_group *group, const struct member_identity *identit
     struct consumer_member *member = calloc(1, bytes);
     if (!member)
         return NULL;
+
     char *at = (char *)(member + 1);
     member_identity_copy(&member->identity, identity, &at);
     member->group = group;
     member->session.deadline_ms = member->revoke_by_ms = INT64_MAX;
+
     DL_APPEND(group->first, member);
     group->member_count++;
     fair_share_charge(&group->groups->memory, &member->memory, user, (int64_t)bytes);
+
     if (index_member(group, member) && consumer_subscribe(member, interest, user))
         return member;
     consumer_drop(member, BUS_ERR_UNKNOWN_MEMBER_ID);
@@ -271,16 +282,19 @@ consumer_drop(struct consumer_member *member, enum bus_err error)
     struct consumer_group *group = member->group;
     if (member->waiter)
         consumer_answer(member->waiter, error);
+
     for (struct consumer_partition *p = member->owned; p; p = p->next_owned) {
         p->owner = NULL;
         p->is_revoking = false;
     }
     for (struct consumer_partition *p = member->target; p; p = p->next_target)
         p->target = NULL;
+
     if (hash_added(&member->id_hh))
         HASH_DELETE(id_hh, group->by_id, member);
     if (hash_added(&member->instance_hh))
         HASH_DELETE(instance_hh, group->by_instance, member);
+
     unsubscribe(member);
     DL_DELETE(group->first, member);
     group->member_count--;
@@ -322,16 +336,19 @@ consumer_attach(struct groups *groups, struct group *base)
     MUST(!base->consumer);
     if (!group)
         return err_no_memory();
+
     group->groups = groups;
     group->base = base;
     group->epoch = base->generation;
     group->assignor = CONSUMER_ASSIGNOR_UNIFORM;
     group->assign_ms = INT64_MAX;
+
     int rc = groups->ops.open_entry(groups->ops.context, group);
     if (rc < 0) {
         free(group);
         return rc;
     }
+
     fair_share_adjust(&groups->memory, &base->memory, sizeof *group + TABLES_BYTES);
     base->consumer = group;
     return 0;
@@ -347,6 +364,7 @@ consumer_detach(struct consumer_group *group)
         consumer_drop(group->first, BUS_ERR_NOT_COORDINATOR);
     while (group->topics)
         consumer_drop_topic(group, group->topics);
+
     groups->ops.close_entry(group->entry);
     fair_share_adjust(
         &groups->memory, &group->base->memory, -(int64_t)(sizeof *group + TABLES_BYTES));

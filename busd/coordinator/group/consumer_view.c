@@ -17,6 +17,8 @@ compare_partitions(const void *a, const void *b)
     const struct consumer_partition *y = *(const struct consumer_partition *const *)b;
     if (x->topic == y->topic)
         return (x->index > y->index) - (x->index < y->index);
+
+    /* A deleted topic that is still being revoked may have the same name as its successor. */
     int order = strcmp(x->topic->name, y->topic->name);
     return order != 0 ? order : memcmp(&x->topic->id, &y->topic->id, sizeof x->topic->id);
 }
@@ -49,13 +51,16 @@ consumer_list_topics(const struct consumer_member *member, enum consumer_list li
     int32_t *indexes = arena_array(arena, count, sizeof *indexes);
     if (!sorted || !indexes)
         return -BUS_ERR_NO_MEMORY;
+
     collect(member, list, sorted);
     qsort(sorted, count, sizeof(struct consumer_partition *), compare_partitions);
+
     for (size_t i = 0; i < count; i++)
         topic_count += i == 0 || sorted[i]->topic != sorted[i - 1]->topic;
     struct consumer_topic_view *view = *out = arena_array(arena, topic_count, sizeof *view);
     if (!view)
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < count; view++) {
         const struct consumer_topic *topic = sorted[i]->topic;
         *view = (struct consumer_topic_view){
@@ -76,6 +81,7 @@ encode(const struct schema *schema, const void *message, struct arena *arena, st
     buf_init(&buf);
     buf_put(&buf, "\0", sizeof(int16_t));
     int rc = wire_encode(schema, 0, message, &buf);
+
     uint8_t *copy = rc == 0 ? arena_alloc(arena, buf.length) : NULL;
     if (copy)
         *out = (struct bytes){memcpy(copy, buf.data, buf.length), (int32_t)buf.length};
@@ -91,6 +97,7 @@ consumer_classic_assignment(const struct consumer_member *member, enum consumer_
     int32_t count = consumer_list_topics(member, list, arena, &topics);
     if (count < 0)
         return count;
+
     struct consumer_protocol_assignment assignment = {.assigned_partitions_count = count};
     assignment.assigned_partitions =
         arena_array(arena, (size_t)count, sizeof *assignment.assigned_partitions);
@@ -113,6 +120,7 @@ consumer_classic_subscription(
         .topics = arena_array(arena, (size_t)count, sizeof(char *))};
     if (!subscription.topics)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < count; i++)
         subscription.topics[i] = consumer_interest_name(interest, i);
     subscription.topics_count = consumer_sort_names(subscription.topics, count).count;

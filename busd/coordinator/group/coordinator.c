@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Saving and restoring groups through the offsets store, and the coordinator's life cycle.
+ * See docs/design/metadata.md.
+ *
+ * A group is stored in one of two forms:
+ * - A classic group, or a consumer group without members, is one of Kafka's group records.
+ *   save_group() or encode_entry() writes it, and restore_one() loads it.
+ * - A consumer group with members is an entry of the state log, which calls encode_entry() to write
+ *   it, and load_entry() to load it.
+ *
+ * A broker has a group in memory only while it is that group's coordinator.
  */
 #include "coordinator/group/coordinator.h"
 
@@ -96,12 +105,15 @@ store_group(struct coordinator *c, const struct group *group, struct pending_sav
     value.members = calloc((size_t)group->member_count + 1, sizeof *value.members);
     if (!value.members)
         return err_no_memory();
-    /* A record without tags keeps the version that older tools of Kafka can read. */
+
+    /* The principals are needed only if a member has a topic that it cannot read. Otherwise omit
+     * them: a record without tags keeps the version that older tools of Kafka can read. */
     bool has_closed_topic = false;
     for (const struct group_member *m = group->first; m; m = m->next)
         has_closed_topic |= m->credentials.has_closed_topic;
     for (const struct group_member *m = group->first; m; m = m->next)
         fill_member(&value.members[value.members_count++], m, has_closed_topic);
+
     int rc = offsets_store_group(c->options.offsets, group->id, &value, &waiter, NULL);
     free(value.members);
     return rc;
@@ -118,6 +130,7 @@ save_group(void *context, const struct group *group, uint64_t number)
     pending_save->coordinator = c;
     pending_save->number = number;
     memcpy(pending_save->group, group->id, bytes);
+
     int rc = store_group(c, group, pending_save);
     if (rc == 0)
         return 0;
@@ -222,6 +235,7 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
         offsets_put_group(c->options.offsets, job, group->base->id, group->first ? NULL : &empty);
     if (rc < 0 || !group->first)
         return rc < 0 ? rc : STATE_LOG_TOMBSTONE;
+
     struct consumer_group_value value;
     struct arena arena;
     arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
@@ -244,10 +258,14 @@ load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
 {
     struct coordinator *c = context;
     const struct metadata_image *image = image_of(c);
-    /* A deposed coordinator extends the sessions of its members until its lease ends. */
+
+    /* A deposed coordinator goes on extending the sessions of its members until its lease ends. Our
+     * first sessions must outlast those, or we could reassign a partition that a member still
+     * reads. */
     int64_t grace_ms = image->node_count > 1
                            ? 2 * settings_int(&image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS)
                            : 0;
+
     struct consumer_group_value value;
     struct arena arena;
     arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
@@ -258,6 +276,7 @@ load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
     else if (rc == 0)
         rc = consumer_restore(&c->groups, now_ms(c), grace_ms, key->name, &value);
     arena_fini(&arena);
+
     coordinator_check_boots(c);
     coordinator_schedule(c);
     return rc;
@@ -294,6 +313,7 @@ restore_group(struct coordinator *c, const char *id, const struct group_metadata
     struct group_image_member *members = calloc((size_t)value->members_count + 1, sizeof *members);
     if (!members)
         return err_no_memory();
+
     for (int32_t i = 0; i < value->members_count; i++) {
         const struct group_metadata_value_member *m = &value->members[i];
         members[i] = (struct group_image_member){m->member_id, m->group_instance_id, m->client_id,
@@ -301,6 +321,7 @@ restore_group(struct coordinator *c, const char *id, const struct group_metadata
             m->assignment, (uint64_t)m->principal_hash, m->boot};
     }
     image.members = members;
+
     int rc = groups_restore(&c->groups, now_ms(c), &image);
     free(members);
     if (value->members_count > 0)
@@ -314,6 +335,7 @@ is_usable(const struct coordinator *c, const char *id)
     return state_log_check_usable(c->options.state_log, STATE_LOG_GROUP_ID, id) == 0;
 }
 
+/** Loads a stored group, unless this broker does not serve it, or has loaded it already. */
 static int
 restore_one(void *context, const char *id, const struct group_metadata_value *value)
 {
@@ -358,6 +380,7 @@ enum bus_err
 coordinator_ready(struct coordinator *c, const char *group)
 {
     int rc = state_log_ready(c->options.state_log, group);
+    /* While the others are still being loaded, load this group now, or it would look new. */
     if (rc == 0 && c->is_loading && !groups_find(&c->groups, group))
         rc = offsets_visit_group(c->options.offsets, group, restore_one, c);
     return rc == 0 ? BUS_ERR_NONE : coordinator_error(rc);
@@ -386,11 +409,13 @@ find_ended_member(const struct coordinator *c, struct group_member_ref *ref)
     const struct group *group = groups_find(&c->groups, ref->group_id);
     if (!group)
         return false;
+
     for (const struct group_member *m = group->first; m; m = m->next)
         if (boot_has_ended(image_of(c), &m->boot)) {
             ref->member_id = m->id;
             return true;
         }
+
     for (const struct consumer_member *m = group->consumer ? group->consumer->first : NULL; m;
          m = m->next)
         if (boot_has_ended(image_of(c), &m->identity.boot)) {
@@ -439,6 +464,7 @@ coordinator_new(const struct coordinator_options *options, struct coordinator **
     if (!c)
         return err_no_memory();
     c->options = *options;
+
     const struct group_ops ops = {
         .joined = options->joined,
         .synced = options->synced,
@@ -454,6 +480,7 @@ coordinator_new(const struct coordinator_options *options, struct coordinator **
         .reserve_entry = reserve_entry,
         .context = c,
     };
+
     c->owner = (struct state_log_owner){
         .type = STATE_LOG_GROUP,
         .load = load_entry,
@@ -462,8 +489,10 @@ coordinator_new(const struct coordinator_options *options, struct coordinator **
         .stored = on_entry_stored,
         .context = c,
     };
+
     const struct group_config config = effective_config(c);
     groups_init(&c->groups, &ops, &config);
+
     int rc = task_init(&c->task, options->tasks, TASK_SYSTEM, coordinator_tick, c);
     if (rc == 0)
         rc = state_log_add_owner(options->state_log, &c->owner);
@@ -473,6 +502,7 @@ coordinator_new(const struct coordinator_options *options, struct coordinator **
         coordinator_free(&c);
         return err_prefix(rc, "cannot load groups");
     }
+
     coordinator_schedule(c);
     *out = c;
     return 0;
@@ -567,6 +597,9 @@ coordinator_usage(struct coordinator *c, const char *id, offsets_topic_read *eac
         return stored_usage(c, id);
     if (group->consumer ? consumer_is_stored_empty(group->consumer) : group->state == GROUP_EMPTY)
         return OFFSETS_UNUSED;
+
+    /* During a rebalance, the subscriptions are not final, so any offset may still be needed. The
+     * same holds until the leave of the last member is stored. */
     bool has_subscriptions =
         group->consumer ? group->consumer->first != NULL : group->state == GROUP_STABLE;
     if (!has_subscriptions || subscription_each_topic(group, each, context) != SUBSCRIPTION_ALL)
@@ -589,6 +622,7 @@ coordinator_on_groups_moved(struct coordinator *c)
         if (state_log_ready(c->options.state_log, group->id) < 0)
             groups_unload(&c->groups, group);
     }
+
     if (restore_all(c) < 0)
         trace(TRACE_ERROR, "cannot load groups: %s", err_text());
     coordinator_schedule(c);

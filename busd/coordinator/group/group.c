@@ -35,6 +35,7 @@ copy_protocols(const struct group_join *join)
         malloc(group_protocols_bytes(join->protocols, join->protocol_count));
     if (!copy)
         return NULL;
+
     uint8_t *at = (uint8_t *)(copy + join->protocol_count);
     for (int32_t i = 0; i < join->protocol_count; i++) {
         const struct group_protocol *p = &join->protocols[i];
@@ -85,6 +86,7 @@ member_new(const struct group_join *join, const char *id)
     struct group_member *member = calloc(1, sizeof *member);
     if (!member)
         return NULL;
+
     member->id = strdup(id);
     member->client_id = strdup(join->client_id);
     member->client_host = strdup(join->client_host);
@@ -95,6 +97,7 @@ member_new(const struct group_join *join, const char *id)
         member_free(member);
         return NULL;
     }
+
     apply_join_params(member, join);
     member->session.deadline_ms = INT64_MAX;
     return member;
@@ -113,7 +116,11 @@ member_free(struct group_member *member)
     free(member);
 }
 
-/** Notes that the memory of a group's members has changed by `delta` bytes. */
+/**
+ * Records that the memory of a group's members has changed by `delta` bytes. What they release
+ * stays charged until the next save, because the saved state still has it. Otherwise a user could
+ * save a large subscription, rejoin with a small one, and repeat that without limit.
+ */
 static void
 count_unsaved(struct groups *groups, struct group *group, int64_t delta)
 {
@@ -137,11 +144,13 @@ member_update(struct groups *groups, struct group_member *member, const struct g
     struct group_protocol *protocols = copy_protocols(join);
     if (!protocols)
         return false;
+
     int64_t bytes = member->memory.amount -
                     (int64_t)group_protocols_bytes(member->protocols, member->protocol_count) +
                     (int64_t)group_protocols_bytes(join->protocols, join->protocol_count);
     count_unsaved(groups, member->group, bytes - member->memory.amount);
     fair_share_charge(&groups->memory, &member->memory, join->user, bytes);
+
     free(member->protocols);
     member->protocols = protocols;
     apply_join_params(member, join);
@@ -172,9 +181,11 @@ member_assign(struct groups *groups, struct group_member *member, struct bytes a
         return false;
     if (copy)
         memcpy(copy, assignment.data, bytes);
+
     const char *user = fair_share_user(&member->group->leader->memory);
     count_unsaved(groups, member->group, (int64_t)bytes - member->assignment_memory.amount);
     fair_share_charge(&groups->memory, &member->assignment_memory, user, (int64_t)bytes);
+
     free((void *)member->assignment.data);
     member->assignment = (struct bytes){copy, (int32_t)bytes};
     return true;
@@ -213,11 +224,13 @@ member_remove(struct groups *groups, struct group_member *member)
         .error = BUS_ERR_UNKNOWN_MEMBER_ID, .member_id = "", .leader = ""};
     member_respond_join(groups, member, &unknown_member);
     member_respond_sync(groups, member, BUS_ERR_UNKNOWN_MEMBER_ID);
+
     group_index_drop(groups, group, member);
     DL_DELETE(group->first, member);
     if (group->leader == member)
         group->leader = group->first;
     group->member_count--;
+
     count_unsaved(groups, group, -member->memory.amount - member->assignment_memory.amount);
     fair_share_release(&groups->memory, &member->memory);
     fair_share_release(&groups->memory, &member->assignment_memory);
@@ -268,6 +281,7 @@ member_respond_sync(struct groups *groups, struct group_member *member, enum bus
         response.group = member->group;
         response.assignment = member->assignment;
     }
+
     member->sync = NULL;
     waiter->member = NULL;
     groups->ops.synced(groups->ops.context, waiter, &response);
@@ -306,6 +320,8 @@ member_touch(struct group_member *member, int64_t time_ms)
 int64_t
 member_deadline_ms(const struct group_member *member)
 {
+    /* A client sends no heartbeats while its request is parked, so its session must not run. The
+     * first join of a new member has a long timeout of its own. */
     bool awaits_response = member->sync || (member->join && !member->is_new);
     return awaits_response ? INT64_MAX : session_timer_next_ms(&member->session);
 }

@@ -6,6 +6,8 @@
  * group_ops, made before the event returns; they may read the group but must not reenter this
  * module. Errors are returned as the error codes of the responses, without a message.
  *
+ * rebalance.c has the transitions between the states. See also docs/design/metadata.md.
+ *
  * Thread: event loop. No function blocks.
  */
 #ifndef COORDINATOR_GROUP_GROUP_H

@@ -72,7 +72,7 @@ bool member_matches(const struct group_member *member, const struct group_join *
  */
 bool member_assign(struct groups *groups, struct group_member *member, struct bytes assignment);
 
-/** Notes that the saved state has the current members, which ends the charge for former ones. */
+/** Records that the saved state has the current members, which ends the charge for former ones. */
 void group_mark_saved(struct groups *groups, struct group *group);
 
 /** Parks a join. A join that was already parked fails with REBALANCE_IN_PROGRESS. */
@@ -102,7 +102,7 @@ bool member_check_expired(struct group_member *member, int64_t time_ms);
 /** Returns the pending member id, or NULL if there is none. */
 struct group_pending_id *group_pending_find(struct group *group, const char *id);
 
-/** Removes and frees the pending id at `*link`. */
+/** Removes a pending id from its group and its connection, and frees it. */
 void group_pending_drop(struct groups *groups, struct group_pending_id *pending);
 
 /* ---- member_index.c -------------------------------------------------------------------------- */

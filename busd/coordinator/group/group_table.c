@@ -58,6 +58,7 @@ groups_add(struct groups *groups, const char *id, const char *user)
 {
     if (!heap_reserve(&groups->timers, groups->count + 1))
         return NULL;
+
     struct group *group = calloc(1, sizeof *group);
     char *copy = strdup(id);
     if (group && copy)
@@ -67,6 +68,7 @@ groups_add(struct groups *groups, const char *id, const char *user)
         free(copy);
         return NULL;
     }
+
     group->id = copy;
     group->sync_ms = group->save_retry_ms = group->unstable_since_ms = INT64_MAX;
     groups->count++;
@@ -83,17 +85,22 @@ groups_remove(struct groups *groups, struct group *group)
         consumer_detach(group->consumer);
     while (group->pending)
         group_pending_drop(groups, group->pending);
+
+    /* The group now has no deadline, so arming it takes it out of the heap. */
     group->save_retry_ms = INT64_MAX;
     groups_arm(groups, group);
     MUST(!heap_node_is_queued(&group->timer));
+
     HASH_DEL(groups->by_id, group);
     groups->count--;
+
     groups_set_string(groups, group, &group->protocol_type, NULL);
     groups_set_string(groups, group, &group->protocol, NULL);
     MUST(group->memory.amount == own_bytes(group));
     fair_share_release(&groups->memory, &group->memory);
     fair_share_release(&groups->memory, &group->released_memory);
     fair_share_release(&groups->slots, &group->slot);
+
     free(group->id);
     free(group);
 }
@@ -104,6 +111,8 @@ groups_delete(struct groups *groups, const char *id)
     struct group *group = groups_find(groups, id);
     if (!group)
         return BUS_ERR_GROUP_ID_NOT_FOUND;
+
+    /* If the leave of the last member is not stored yet, that write would recreate the group. */
     if (group->state != GROUP_EMPTY ||
         (group->consumer && !consumer_is_stored_empty(group->consumer)))
         return BUS_ERR_NON_EMPTY_GROUP;
@@ -134,6 +143,7 @@ groups_unload(struct groups *groups, struct group *group)
         member_respond_sync(groups, member, BUS_ERR_NOT_COORDINATOR);
         member_remove(groups, member);
     }
+
     group_clear(groups, group);
     groups_remove(groups, group);
 }
@@ -200,6 +210,7 @@ groups_report_limits(const struct groups *groups, const struct limit_visitor *vi
     fair_share_report(&groups->slots, config->groups_max, BROKER_GROUPS_MAX, "groups", visitor);
     fair_share_report(
         &groups->memory, config->bytes_max, BROKER_GROUPS_MAX_BYTES, "bytes", visitor);
+
     if (config->size_max == INT32_MAX)
         return; /* the default; there may be 100 000 groups */
     for (const struct group *group = groups->by_id; group; group = group->hh.next)

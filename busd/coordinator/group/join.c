@@ -1,5 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
  * JoinGroup: admitting members, issuing member ids, and deciding whether to rebalance.
+ * rebalance.c has the states of a group; see also docs/design/metadata.md.
+ *
+ *     the request has                     what happens
+ *     no member id, a known instance id   it replaces that member, if possible without a rebalance
+ *     neither id, from version 4 on       it gets a pending id, and must join again with that
+ *     no member id otherwise              it becomes a member, and the group rebalances
+ *     a pending id                        likewise
+ *     the id of a member                  it gets the current generation, or the group rebalances
  */
 #include "base/check.h"
 #include "base/list.h"
@@ -64,6 +72,9 @@ fits_memory(const struct join_context *j)
     const struct group_join *join = j->join;
     const struct group *group = groups_find(j->groups, join->group_id);
     const struct group_member *member = group ? group_existing_member(group, join) : NULL;
+
+    /* What the members have released since the last save is still charged, so a member may use that
+     * again. */
     int64_t growth;
     if (member)
         growth = (int64_t)group_protocols_bytes(join->protocols, join->protocol_count) -
@@ -73,6 +84,7 @@ fits_memory(const struct join_context *j)
         growth = (int64_t)member_bytes(join, join->new_id);
     if (!group)
         growth += (int64_t)(sizeof *group + strlen(join->group_id) + strlen(join->protocol_type));
+
     return growth <= 0 ||
            fair_share_allows(&j->groups->memory, join->user, growth, j->groups->config.bytes_max);
 }
@@ -99,12 +111,14 @@ group_issue_id(
     struct group_pending_id *pending = calloc(1, sizeof *pending + bytes);
     if (!pending)
         return BUS_ERR_COORDINATOR_NOT_AVAILABLE;
+
     memcpy(pending->id, join->new_id, bytes);
     pending->deadline_ms = time_ms + join->session_timeout_ms;
     pending->pending_ids = join->pending_ids;
     LL_PREPEND2(*pending->pending_ids, pending, older);
     pending->group = group;
     DL_PREPEND(group->pending, pending);
+
     fair_share_charge(
         &groups->memory, &pending->memory, join->user, (int64_t)(sizeof *pending + bytes));
     return BUS_ERR_MEMBER_ID_REQUIRED;
@@ -144,12 +158,15 @@ add_member(const struct join_context *j, const char *id, struct group_pending_id
         reject_join(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, "");
         return;
     }
+
     member->is_new = true;
     member->knows_id = pending != NULL;
     if (pending)
         group_pending_drop(j->groups, pending);
+
     j->group->has_new_member = j->group->state == GROUP_PREPARING && j->group->is_initial;
     member_add(j->groups, j->group, member, j->join->user, member_bytes(j->join, member->id));
+
     park_join(j, member);
     group_prepare_rebalance(j->groups, j->group, j->time_ms);
 }
@@ -179,11 +196,16 @@ group_replacement_saved(
         .leader = error ? "" : group->leader->id,
     };
     member->save = 0;
+
+    /* The assignment stays as it is, so a returning leader must not compute one. From version 9 on,
+     * the response can say so (KIP-814). */
     if (!error && leads && member->skips_assignment)
         response.lists_members = response.skips_assignment = true;
-    /* Hide the leadership from an old client, which would compute an assignment in vain. */
+    /* An older client cannot skip it. Name its previous id as the leader, so that it takes itself
+     * for an ordinary member. */
     if (!error && leads && !member->skips_assignment && member->replaced_id)
         response.leader = member->replaced_id;
+
     if (member->join)
         member_touch(member, time_ms);
     member_respond_join(groups, member, &response);
@@ -207,6 +229,7 @@ is_assignment_complete(const struct join_context *j)
     return !ops->is_assignment_complete || ops->is_assignment_complete(ops->context, j->group);
 }
 
+/** Gives a static member a new id for its restarted client, which fences the previous client. */
 static void
 replace_member(const struct join_context *j, struct group_member *member)
 {
@@ -216,6 +239,7 @@ replace_member(const struct join_context *j, struct group_member *member)
         reject_join(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, "");
         return;
     }
+
     fence_member(j, member);
     free(member->replaced_id);
     group_index_drop(j->groups, j->group, member);
@@ -228,8 +252,12 @@ replace_member(const struct join_context *j, struct group_member *member)
         reject_join(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, "");
         return;
     }
+
     member_touch(member, j->time_ms);
     park_join(j, member);
+
+    /* The restart needs no rebalance if the member can continue with its old assignment. That may
+     * no longer fit, as after a change of its subscription; see assignment_check.h. */
     bool same_protocol =
         j->group->protocol && strcmp(group_vote(j->group), j->group->protocol) == 0;
     if (j->group->state == GROUP_STABLE && same_protocol && is_assignment_complete(j))
@@ -300,11 +328,14 @@ join_known(const struct join_context *j)
         reject_join(j, BUS_ERR_INCONSISTENT_GROUP_PROTOCOL, id);
         return;
     }
+
+    /* Ids are issued in advance only to dynamic members. */
     struct group_pending_id *pending = group_pending_find(j->group, id);
     if (pending && !j->join->instance_id) {
         add_member(j, id, pending);
         return;
     }
+
     enum bus_err error = group_check_member(j->group, id, j->join->instance_id);
     if (error)
         reject_join(j, error, id);
@@ -322,17 +353,23 @@ find_group(struct join_context *j)
     MUST(!j->group || !j->group->consumer);
     if (j->group)
         return fits_group_size(j) ? BUS_ERR_NONE : group_limit_error("group.max.size");
+
+    /* The group does not exist. Create it only for a join that can succeed. */
     if (j->join->member_id[0] != '\0')
         return BUS_ERR_UNKNOWN_MEMBER_ID;
     if (j->join->protocol_type[0] == '\0' || j->join->protocol_count == 0)
         return BUS_ERR_INCONSISTENT_GROUP_PROTOCOL;
+
     if (!fair_share_allows(&j->groups->slots, j->join->user, 1, j->groups->config.groups_max))
         return group_limit_error("groups.max");
     j->group = groups_add(j->groups, j->join->group_id, j->join->user);
     return j->group ? BUS_ERR_NONE : BUS_ERR_COORDINATOR_NOT_AVAILABLE;
 }
 
-/** Removes a member whose join was rejected: the last members to rejoin exceed the size limit. */
+/**
+ * Removes the member or the pending id of a join that exceeds group.max.size, so that the rebalance
+ * does not wait for it. A group that is too large thus loses its last members to rejoin.
+ */
 static void
 drop_rejected(const struct join_context *j)
 {
@@ -369,6 +406,7 @@ group_prepare_join(struct groups *groups, int64_t now_ms, const struct group_joi
 {
     if (join->member_id[0] == '\0')
         trim_pending_ids(groups, now_ms, join->pending_ids, GROUP_PENDING_IDS_MAX - 1);
+
     if (join->group_id[0] == '\0')
         return BUS_ERR_INVALID_GROUP_ID;
     if (join->session_timeout_ms < groups->config.session_min_ms ||
@@ -389,7 +427,9 @@ group_join(struct groups *groups, int64_t now_ms, const struct group_join *join,
         error = group_limit_error("groups.max.bytes");
     if (!error)
         error = find_group(&j);
+
     if (error) {
+        /* The only error with a group is that of its size. */
         if (j.group)
             drop_rejected(&j);
         reject_join(&j, error, error == BUS_ERR_GROUP_MAX_SIZE_REACHED ? "" : join->member_id);
@@ -398,6 +438,7 @@ group_join(struct groups *groups, int64_t now_ms, const struct group_join *join,
     } else {
         join_known(&j);
     }
+
     if (j.group)
         group_try_complete_join(groups, j.group, j.time_ms);
 }

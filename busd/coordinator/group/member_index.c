@@ -24,12 +24,14 @@ group_index_add(struct groups *groups, struct group *group, struct group_member 
 {
     const char *instance_id = member->instance_id;
     fair_share_adjust(&groups->memory, &group->memory, -index_bytes(group));
+
     HASH_ADD_KEYPTR(id_hh, group->by_id, member->id, strlen(member->id), member);
     bool added = hash_added(&member->id_hh);
     if (added && instance_id) {
         HASH_ADD_KEYPTR(instance_hh, group->by_instance, instance_id, strlen(instance_id), member);
         added = hash_added(&member->instance_hh);
     }
+
     fair_share_adjust(&groups->memory, &group->memory, index_bytes(group));
     if (!added)
         group_index_drop(groups, group, member);

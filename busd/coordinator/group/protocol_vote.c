@@ -62,8 +62,11 @@ group_vote(const struct group *group)
     int32_t best = 0;
     for (int32_t i = 0; i < first->protocol_count; i++)
         common[i] = all_offer(group, first->protocols[i].name);
+
     for (const struct group_member *m = first; m; m = m->next)
         votes[preferred_protocol(first, common, m)]++;
+
+    /* In a tie, the oldest member's order of preference decides. */
     for (int32_t i = 1; i < first->protocol_count; i++)
         if (votes[i] > votes[best])
             best = i;

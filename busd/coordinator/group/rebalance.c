@@ -1,5 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The join phase of a rebalance, up to the new generation, and the timers of a group.
+ * See docs/design/metadata.md. A classic group has these transitions:
+ *
+ *     from                to          when
+ *     EMPTY               PREPARING   a member joins; the initial delay begins
+ *     PREPARING           COMPLETING  all members have joined, or the rebalance timeout has passed
+ *     PREPARING           EMPTY       no member is left at that point
+ *     COMPLETING          STABLE      the leader's assignment is saved (sync.c)
+ *     COMPLETING          PREPARING   that assignment cannot be saved
+ *     COMPLETING, STABLE  PREPARING   a member is added, changes its metadata, leaves or expires
+ *     STABLE              PREPARING   the leader joins again
+ *
+ * Invariants:
+ * - The generation advances whenever the group leaves PREPARING.
+ * - A group with members has a leader, and a protocol that all of them support.
+ * - A member receives its assignment only in STABLE, so a new coordinator knows that assignment.
  */
 #include "base/math.h"
 #include "coordinator/group/consumer_internal.h"
@@ -57,18 +72,22 @@ group_prepare_rebalance(struct groups *groups, struct group *group, int64_t time
 {
     if (group->state == GROUP_PREPARING)
         return;
+
     if (group->state == GROUP_COMPLETING)
         drop_assignment(groups, group, time_ms);
     stop_sync_timer(group);
+
     group->is_initial = group->state == GROUP_EMPTY;
     group->has_new_member = false;
     if (group->is_initial)
         start_initial_delay(groups, group, time_ms);
     else
         group->rebalance_ms = time_ms + max_rebalance_timeout_ms(group);
+
     /* A static member that waits for its replacement to be saved now counts as having joined. */
     for (struct group_member *m = group->first; m; m = m->next)
         m->save = 0;
+
     group->state = GROUP_PREPARING;
     group->unstable_since_ms = min_i64(group->unstable_since_ms, time_ms);
     group->save_retry_ms = INT64_MAX;
@@ -76,6 +95,7 @@ group_prepare_rebalance(struct groups *groups, struct group *group, int64_t time
 
 /* ---- completing the join phase --------------------------------------------------------------- */
 
+/** Removes the dynamic members that have not joined. Static ones outlast a missed rebalance. */
 static void
 drop_absent(struct groups *groups, struct group *group)
 {
@@ -121,6 +141,8 @@ void
 group_empty_saved(struct group *group, int64_t time_ms, int rc)
 {
     group->empty_save = 0;
+    /* Retry a failed save, unless the group has been joined since, and so will save another
+     * state. */
     if (rc < 0 && group->state == GROUP_EMPTY && !group->consumer)
         group->save_retry_ms = time_ms + GROUP_SAVE_RETRY_MS;
 }
@@ -155,6 +177,7 @@ respond_to_joins(struct groups *groups, struct group *group, int64_t time_ms)
             .leader = group->leader->id,
             .lists_members = m == group->leader,
         };
+
         m->is_unsynced = true;
         m->is_new = false;
         m->knows_id = true;
@@ -183,11 +206,15 @@ complete_join(struct groups *groups, struct group *group, int64_t time_ms)
         become_empty(groups, group, time_ms);
         return;
     }
+
+    /* If only absent static members are left, none can compute an assignment. Wait for one to join,
+     * or for their sessions to expire. A lack of memory is retried in the same way. */
     char *protocol = elect_leader(group) ? strdup(group_vote(group)) : NULL;
     if (!protocol) {
         extend_rebalance(group, time_ms);
         return;
     }
+
     next_generation(groups, group, protocol);
     group->state = GROUP_COMPLETING;
     group->sync_ms = time_ms + max_rebalance_timeout_ms(group);
@@ -227,11 +254,13 @@ group_try_complete_join(struct groups *groups, struct group *group, int64_t time
 {
     if (group->state == GROUP_PREPARING && !in_initial_delay(group, time_ms) &&
         !extend_initial_delay(groups, group)) {
+        /* A client with a pending id is about to join, and would cause another rebalance. */
         bool all_joined = group->joined_count == group->member_count && !group->pending;
         group->is_initial = false;
         if (all_joined || time_ms >= group->rebalance_ms)
             complete_join(groups, group, time_ms);
     }
+
     if (is_unused(group))
         groups_remove(groups, group);
     else
@@ -272,6 +301,11 @@ expire_pending(struct groups *groups, struct group *group, int64_t time_ms)
     }
 }
 
+/**
+ * Removes the members whose session has expired, or that have not sent SyncGroup in time.
+ * Heartbeats alone must not keep a member that never takes its assignment. Returns true if any was
+ * removed.
+ */
 static bool
 expire_members(struct groups *groups, struct group *group, int64_t time_ms)
 {
@@ -285,6 +319,7 @@ expire_members(struct groups *groups, struct group *group, int64_t time_ms)
             any = true;
         }
     }
+
     if (sync_expired)
         group->sync_ms = INT64_MAX;
     return any;
@@ -298,6 +333,7 @@ group_expire(struct groups *groups, struct group *group, int64_t time_ms)
         consumer_expire(group->consumer, time_ms);
         return;
     }
+
     if (expire_members(groups, group, time_ms))
         group_on_member_left(groups, group, time_ms);
     if (group->save_retry_ms <= time_ms)

@@ -1,5 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Moves the members of a consumer group towards their targets, and runs the group's timers.
+ * See consumer.h and docs/design/metadata.md.
+ *
+ * A partition moves from member A to member B in these steps, each in a heartbeat of that member:
+ *
+ *     owner  flag            reached when
+ *     A      is_revoking     its target is no longer A; the response omits it
+ *     none                   A sends a report without it
+ *     B      is_unconfirmed  B has nothing to revoke; the response includes it
+ *     B                      B sends a report with it
+ *
+ * A heartbeat is ARRIVED until the group has a target. If there is then something to send, it is
+ * STORING until that is stored. Otherwise it is IDLE: it is answered at once or, if it may wait,
+ * is reconciled again after each change.
+ *
+ * Invariants:
+ * - A partition is granted only while it has no owner, so no two members read it.
+ * - No response has an epoch or an assignment that is not stored.
+ * - A member's epoch is never above the group's.
  */
 #include "base/list.h"
 #include "base/math.h"
@@ -80,6 +98,9 @@ consumer_mark_changed(struct consumer_member *member)
     member->changed_in = ++member->group->version;
 }
 
+/**
+ * Returns true if the member has a partition to give up, even if its revocation has not begun.
+ */
 static bool
 must_revoke(const struct consumer_member *member)
 {
@@ -135,6 +156,7 @@ must_confirm(const struct consumer_member *member)
 static bool
 must_defer_revocation(const struct consumer_member *member)
 {
+    /* The last report is restored if the partitions that move are exactly the unconfirmed ones. */
     for (const struct consumer_partition *p = member->owned; p; p = p->next_owned) {
         bool moves = p->target != member;
         if (p->is_revoking || moves != p->is_unconfirmed || !p->target)
@@ -145,6 +167,7 @@ must_defer_revocation(const struct consumer_member *member)
     return must_confirm(member);
 }
 
+/** Ends the time of the rebalance, which health watches, once all is reconciled and stored. */
 static void
 check_stable(struct consumer_group *group)
 {
@@ -191,6 +214,7 @@ consumer_release_revoked(struct consumer_member *member, const struct consumer_r
         p->is_revoking = false;
         released = true;
     }
+
     if (!is_revoking(member))
         member->revoke_by_ms = INT64_MAX;
     if (released)
@@ -230,32 +254,46 @@ reconcile(struct consumer_waiter *waiter, int64_t time_ms)
 {
     struct consumer_member *member = waiter->member;
     const struct consumer_report *owned = waiter->request.owned;
-    /* A report counts only for the revocations that were requested before it was sent, since it
-     * may have crossed the response that granted a partition. That cannot happen to a join. */
+
+    /* A report counts only for revocations that were requested before it was sent. It may have
+     * crossed the response that granted a partition, and would omit that partition although the
+     * member is about to read it. That cannot happen to a join, so its revocations start first, and
+     * its report can complete them at once. */
     bool joins = waiter->request.epoch == CONSUMER_EPOCH_JOIN;
     if (joins)
         start_revoking(member, time_ms);
+
+    /* For the same reason, a parked heartbeat's report is used only once. A join releases whatever
+     * it omits; any other heartbeat only when the member has finished its whole revocation. */
     bool released = waiter->stage == CONSUMER_ARRIVED && owned &&
                     (joins || !reports_revoking(member, owned)) &&
                     consumer_release_revoked(member, owned);
     if (waiter->stage == CONSUMER_ARRIVED && owned)
         record_report(member, owned);
+
     if (!released && must_defer_revocation(member))
         return false;
+
     /* As in Kafka, a revocation starts after the last one, so that each has the whole time-out. */
     if (!is_revoking(member))
         start_revoking(member, time_ms);
+
+    /* Only a member with nothing to revoke gets the group's epoch, and new partitions. */
     if (!must_revoke(member)) {
         set_epoch(waiter, member->group->epoch);
         grant_free_partitions(member);
         return released;
     }
-    /* The old epoch must not remain valid for commits to the partitions that it has freed. */
+
+    /* The member has released some partitions, but has more to revoke. Its old epoch must not
+     * remain valid for commits to the released ones, so it gets the next epoch. If that is the
+     * group's, raise the group's too, to leave room for the next release. */
     if (released && member->epoch < member->group->epoch)
         set_epoch(waiter, member->epoch + 1);
     if (released &&
         member->epoch == member->group->epoch) /* its next release needs a new one too */
         consumer_mark_stale(member->group, time_ms);
+
     if (member->revoke_by_ms == INT64_MAX) /* it was restored or converted */
         member->revoke_by_ms = time_ms + member->rebalance_timeout_ms;
     return released;
@@ -263,15 +301,23 @@ reconcile(struct consumer_waiter *waiter, int64_t time_ms)
 
 /* ---- parked heartbeats ----------------------------------------------------------------------- */
 
-/** Returns true if the member may lack its current epoch or assignment. */
+/**
+ * Returns true if the member may lack its current epoch or assignment, which is then sent again.
+ */
 static bool
 is_behind(const struct consumer_waiter *waiter)
 {
     const struct consumer_heartbeat *request = &waiter->request;
     if (request->epoch != waiter->member->epoch)
         return true;
+
+    /* After a lost response, librdkafka just repeats its short heartbeat. So a Kafka client, whose
+     * heartbeats never wait, gets its assignment until it has reported exactly that. */
     if (!request->may_wait && !waiter->member->has_confirmed)
         return true;
+
+    /* A full heartbeat requests the assignment. One that may wait stays parked instead if its
+     * report shows that it has the assignment, and the member has no unstored change. */
     return request->is_full &&
            (!request->may_wait || waiter->member->changed_in > waiter->group->stored_version ||
                !reports_assignment(waiter->member, request->owned));
@@ -284,14 +330,17 @@ serve(struct consumer_waiter *waiter, int64_t time_ms)
     struct consumer_group *group = waiter->group;
     bool released = false;
     if (waiter->stage != CONSUMER_STORING) {
+        /* While the target is stale, the heartbeat waits. assign() serves it again. */
         if (group->assign_ms != INT64_MAX)
             return false;
+
         uint64_t version = group->version;
         released = reconcile(waiter, time_ms);
         bool has_news = group->version != version || is_behind(waiter);
         waiter->stage = has_news ? CONSUMER_STORING : CONSUMER_IDLE;
         waiter->version = waiter->member->changed_in;
     }
+
     if (waiter->stage == CONSUMER_STORING ? waiter->version <= group->stored_version
                                           : !waiter->request.may_wait)
         consumer_answer(waiter, BUS_ERR_NONE);
@@ -301,6 +350,7 @@ serve(struct consumer_waiter *waiter, int64_t time_ms)
 void
 consumer_serve_all(struct consumer_group *group, int64_t time_ms)
 {
+    /* A partition that one heartbeat frees may be awaited by an earlier one in the list. */
     for (bool released = true; released;) {
         released = false;
         for (struct consumer_waiter *waiter = group->waiters, *next; waiter; waiter = next) {
@@ -354,6 +404,7 @@ consumer_check_topics(struct consumer_group *group, int64_t time_ms)
 {
     const struct group_ops *ops = &group->groups->ops;
     uint64_t version = ops->metadata_version(ops->context);
+    /* Hashing looks up every subscribed topic, so it is done only if the metadata has changed. */
     if (version != group->topics_version && assignor_hash_topics(group) != group->topics_hash)
         consumer_mark_stale(group, time_ms);
     group->topics_version = version;
@@ -378,6 +429,7 @@ consumer_remove(struct consumer_member *member, int64_t time_ms)
     consumer_mark_stale(group, time_ms);
 }
 
+/** Computes the target, begins a new epoch, and serves the heartbeats that have waited for it. */
 static void
 assign(struct consumer_group *group, int64_t time_ms)
 {
@@ -386,10 +438,12 @@ assign(struct consumer_group *group, int64_t time_ms)
             consumer_remove(group->first, time_ms);
         group->epoch = 0;
     }
+
     if (!assignor_run(group)) {
         group->assign_ms = time_ms + ASSIGN_RETRY_MS;
         return;
     }
+
     group->assign_ms = INT64_MAX;
     group->epoch++;
     group->version++;
@@ -403,6 +457,7 @@ consumer_find_blocker(const struct consumer_group *group)
     for (const struct consumer_member *m = group->first; m; m = m->next) {
         if (must_revoke(m))
             return m;
+        /* A classic member joins only if its own partitions move, so it may keep an old epoch. */
         if (consumer_awaits_partition(m) || must_confirm(m) ||
             (m->epoch != group->epoch && !m->identity.classic_protocol))
             unfinished = m;
@@ -439,6 +494,7 @@ consumer_expire(struct consumer_group *group, int64_t time_ms)
         if (m->revoke_by_ms <= time_ms || session_timer_check(&m->session, time_ms))
             consumer_remove(m, time_ms);
     }
+
     if (group->assign_ms <= time_ms)
         assign(group, time_ms);
     consumer_finish(group);

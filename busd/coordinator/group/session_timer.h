@@ -76,6 +76,8 @@ session_timer_check(struct session_timer *timer, int64_t time_ms)
         return false;
     if (timer->checks == SESSION_TIMER_LAST_CHECK)
         return true;
+
+    /* Even if the second check runs late, the sockets must be read once before the last one. */
     if (++timer->checks == SESSION_TIMER_LAST_CHECK && timer->deadline_ms < time_ms + GROUP_READ_MS)
         timer->deadline_ms = time_ms + GROUP_READ_MS;
     return false;

@@ -41,6 +41,7 @@ add_member(struct groups *groups, struct group *group, int64_t time_ms,
             member_free(member);
         return false;
     }
+
     member->knows_id = true;
     member_touch(member, time_ms);
     member_add(groups, group, member, NULL, member_bytes(&join, member->id));
@@ -54,9 +55,11 @@ fill_group(
     if (!copy_text(groups, group, &group->protocol_type, image->protocol_type) ||
         !copy_text(groups, group, &group->protocol, image->protocol))
         return false;
+
     for (int32_t i = 0; i < image->member_count; i++)
         if (!add_member(groups, group, time_ms, &image->members[i]))
             return false;
+
     struct group_member *leader = image->leader ? group_member_find(group, image->leader) : NULL;
     if (leader)
         group->leader = leader;
@@ -71,6 +74,7 @@ groups_restore(struct groups *groups, int64_t now_ms, const struct group_image *
     struct group *group = groups_add(groups, image->id, NULL);
     if (!group)
         return err_no_memory();
+
     group->generation = image->generation;
     int rc = fill_group(groups, group, time_ms, image) ? 0 : err_no_memory();
     if (rc == 0 && image->is_consumer_group)
@@ -81,6 +85,8 @@ groups_restore(struct groups *groups, int64_t now_ms, const struct group_image *
         groups_remove(groups, group);
         return rc;
     }
+
+    /* A group with members is saved only with its assignment, so it needs no rebalance. */
     group->state = group->first ? GROUP_STABLE : GROUP_EMPTY;
     group_mark_saved(groups, group);
     groups_arm(groups, group);
@@ -104,6 +110,9 @@ save_error(int rc)
                                                      : BUS_ERR_COORDINATOR_NOT_AVAILABLE;
 }
 
+/**
+ * Continues whatever waits for this save. After a new rebalance, nothing may be waiting any more.
+ */
 static void
 complete_save(struct groups *groups, struct group *group, int64_t time_ms, uint64_t save, int rc)
 {

@@ -25,6 +25,7 @@ subscription_each_topic_in(
 {
     if (metadata.len < HEAD_BYTES || subscription_is_too_long(metadata))
         return SUBSCRIPTION_UNREADABLE;
+
     const uint8_t *at = metadata.data, *end = at + metadata.len;
     int32_t topics = bytes_get_i32(at + 2);
     for (at += HEAD_BYTES; topics > 0; topics--) {
@@ -52,6 +53,8 @@ subscription_digest(struct bytes metadata)
 {
     struct subscription_digest digest = {0};
     enum subscription_status end = subscription_each_topic_in(metadata, add_to_digest, &digest);
+    /* The low bits keep the hash from being 0, and distinguish a list that is only partly
+     * readable. */
     digest.hash = digest.hash << 2 | (end == SUBSCRIPTION_ALL ? 1 : 2);
     return digest;
 }
@@ -90,6 +93,7 @@ subscription_count_topics(const struct group *group, const struct group_join *jo
     int64_t count = joining.topic_count;
     if (!group)
         return count;
+
     const struct group_member *replaced = group_existing_member(group, join);
     struct digest_set seen = digest_set_for(group);
     digest_set_add(&seen, &joining);
@@ -120,10 +124,14 @@ subscription_each_topic(const struct group *group,
     const struct consumer_subscription *s = group->consumer ? group->consumer->subscriptions : NULL;
     for (; s && end == SUBSCRIPTION_ALL; s = s->next)
         end = subscription_each_topic_of(&s->interest, each, context);
+    /* A consumer group has no classic members, so it is finished here. */
     if (!group->first)
         return end;
+
     if (!group->protocol_type || strcmp(group->protocol_type, SUBSCRIPTION_CONSUMER) != 0)
         return SUBSCRIPTION_UNREADABLE;
+
+    /* Continue after an unreadable subscription, so that the topics of the others are visited. */
     struct digest_set seen = digest_set_for(group);
     for (const struct group_member *m = group->first; m && end != SUBSCRIPTION_FOUND; m = m->next) {
         if (!digest_set_add(&seen, &m->subscription))
@@ -171,10 +179,12 @@ subscription_resolve(const struct group *group, struct subscription_query *queri
     struct query_set all = {queries, count};
     if (count == 0)
         return;
+
     qsort(queries, count, sizeof *queries, compare_queries);
     for (size_t i = 0; i < count; i++)
         *queries[i].is_subscribed = false;
     bool unreadable = subscription_each_topic(group, mark_subscribed, &all) != SUBSCRIPTION_ALL;
+
     /* Among duplicate queries, bsearch() always finds the same one; copy its result. */
     for (size_t i = 0; i < count; i++)
         *queries[i].is_subscribed =

@@ -12,6 +12,7 @@ group_summarize(const struct group *group)
     static const struct group only_offsets = {.state = GROUP_EMPTY};
     if (!group)
         group = &only_offsets;
+
     const struct consumer_group *consumer = group->consumer;
     if (consumer)
         return (struct group_summary){.type = "consumer",
@@ -42,6 +43,7 @@ group_find_blocker(const struct group *group)
         const struct consumer_member *member = consumer_find_blocker(group->consumer);
         return member ? member->identity.id : NULL;
     }
+
     if (group->state == GROUP_COMPLETING)
         return group->leader && !group->assignment_save ? group->leader->id : NULL;
     for (const struct group_member *m = group->first; m; m = m->next)
