@@ -1,6 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0
  * A client connection: reads request frames, dispatches them one at a time and sends the responses
- * in request order.
+ * in request order. See docs/design/requests.md.
+ *
+ *     from     to       when
+ *     OPEN     CLOSING  the input is invalid, a response requests it, or the tunnel has ended
+ *     OPEN     freed    the client has ended its input, and all its requests are answered
+ *     CLOSING  freed    the last response is delivered
+ *     any      BROKEN   an I/O error, a timeout or an exceeded limit
+ *     BROKEN   freed    at the next connection_update()
+ *
+ * A request is "parked" from its dispatch until its response, and no other one is handled in that
+ * time. A handler may instead declare its request "pipelined", which lets later Produce requests
+ * begin. A connection that is routed to another broker hands its socket to tunnel.c.
+ *
+ * Invariants:
+ * - At most one request is parked, and it is later than all pipelined ones.
+ * - The callbacks of the API never free a connection, because their caller still uses the session.
+ *   They change its state, and leave the freeing to connection_update().
+ * - A disconnect does not cancel the requests that have arrived, except for queries and long polls.
+ *   A producer with acks=0 may close its socket right after its last request.
  */
 #include "network/connection.h"
 
@@ -114,17 +132,24 @@ void
 connection_respond(struct session *session, struct encoded_response *response)
 {
     struct connection *c = connection_of(session);
+
+    /* Responses come in request order, so those of pipelined requests precede the parked one's. */
     if (c->pipelined > 0)
         c->pipelined--;
     else
         c->parked = false;
     c->active_ms = clock_mono_ms();
+
+    /* This may be the response that completes a SASL login. */
     if (connection_complete_login(c) < 0)
         connection_fail(c, err_text());
     if (response->mute_ms > 0)
         mute(c, response->mute_ms);
+
     if (response->close)
         trace_close_reason(c, err_text());
+    /* An empty frame completes a request without a response. Otherwise, any closing begins when the
+     * frame has been sent. */
     if (response->frame.length == 0) {
         if (response->close)
             connection_begin_close(c);
@@ -133,6 +158,9 @@ connection_respond(struct session *session, struct encoded_response *response)
         encoded_response_fini(response);
         connection_fail(c, err_text());
     }
+
+    /* Within handle_frames(), the responses are sent together at its end. A response that comes
+     * later must also restart the handling of the requests that have waited for it. */
     if (c->busy)
         return;
     send_queue_flush(c);
@@ -182,6 +210,7 @@ start_tunnel_if_ready(struct connection *c)
     if (c->routed_to < 0 || c->tunnel || c->stream.handshaking || c->first || c->parked ||
         c->state != CONNECTION_OPEN)
         return;
+
     int rc = tunnel_start(c, c->routed_to);
     /* Clients poll a broker that is down, which is not worth a log line each time. */
     if (rc < 0 && rc != -BUS_ERR_BROKER_NOT_AVAILABLE)
@@ -216,7 +245,11 @@ must_await_pipeline(const struct connection *c)
            !api_can_pipeline(frame_reader_peek_api_key(&c->reader));
 }
 
-/** Returns true if a request may be handled now. */
+/**
+ * Returns true if a request may be handled now. A client that does not read its responses gets no
+ * more of them. A routed connection leaves its input to the tunnel, but must first receive its TLS
+ * handshake here.
+ */
 static bool
 may_handle(const struct connection *c)
 {
@@ -263,10 +296,13 @@ static void
 handle_frame(struct connection *c, const uint8_t *frame, size_t n)
 {
     c->frame_since_ms = -1;
-    /* Thousands of these may be buffered, and handling them would keep the connection for long. */
+
+    /* The client has disconnected, so a request that changes nothing is pointless. Thousands of
+     * them may be buffered, and handling them would keep the connection for long. */
     if (c->end.discards_responses && c->session.authenticated && n >= 2 &&
         api_is_query(bytes_get_i16(frame)))
         return;
+
     if (!c->session.authenticated && ++c->pre_auth_requests > PRE_AUTH_REQUESTS_MAX) {
         err_set(BUS_ERR_LIMIT_REACHED,
             "more than %d requests before authentication: this listener requires SASL",
@@ -274,12 +310,14 @@ handle_frame(struct connection *c, const uint8_t *frame, size_t n)
         reject_input(c, err_text());
         return;
     }
+
     c->parked = true; /* cleared by the response, possibly during the dispatch */
     int rc = check_admin(c);
     if (rc == 0)
         rc = api_dispatch(c->server->options.api, &c->session, frame, n);
     if (rc >= 0)
         return;
+
     c->parked = false;
     reject_input(c, err_text());
 }
@@ -331,6 +369,7 @@ next_frame(struct connection *c, const uint8_t **frame, size_t *n)
     int rc = frame_reader_next(&c->reader, frame, n);
     if (rc < 0)
         reject_input(c, describe_frame_error(c, rc));
+    /* The timeout for the remainder of a request starts when its first part is found. */
     if (rc == FRAME_INCOMPLETE && c->frame_since_ms < 0 && frame_reader_buffered(&c->reader) > 0)
         c->frame_since_ms = clock_mono_ms();
     return rc == FRAME_READY;
@@ -342,9 +381,11 @@ handle_frames(struct connection *c)
 {
     if (!time_slice_begin(c))
         return;
+
     int64_t began_ms = clock_mono_ms(), took_ms = 0, left_ms = time_slice_remaining_ms(c);
     const uint8_t *frame;
     size_t n;
+
     c->busy = true;
     while (may_handle(c) && has_capacity(c) && next_frame(c, &frame, &n)) {
         handle_frame(c, frame, n);
@@ -354,6 +395,7 @@ handle_frames(struct connection *c)
             break;
         }
     }
+
     time_slice_charge(c, took_ms);
     c->busy = false;
     send_queue_flush(c);
@@ -380,6 +422,7 @@ cancel_abandoned_poll(struct connection *c)
         connection_respond(&c->session, &(struct encoded_response){0});
 }
 
+/** Returns true if the parked request is a long poll that the client's next request ends. */
 static bool
 awaits_input(const struct connection *c)
 {
@@ -395,6 +438,7 @@ receive(struct connection *c)
         connection_fail(c, err_text());
         return;
     }
+
     ssize_t n = c->stream.ops->receive(&c->stream, space, capacity);
     if (n > 0) {
         frame_reader_filled(&c->reader, (size_t)n);
@@ -415,9 +459,14 @@ on_hang_up(struct connection *c)
 {
     c->end.hung_up = true;
     c->events = EVENTS_UNKNOWN;
+
+    /* A client that has closed only its sending side still waits for its responses. */
     if (c->muted || !is_disconnected(c))
         return;
+
     send_queue_flush(c); /* discards the responses */
+    /* Read the remaining requests now, or after the response that is still due. Any other wait,
+     * such as for the client to receive its fds, is given up. */
     if (may_handle(c) && c->fd_wait_since_ms < 0)
         receive(c);
     else if (!awaits_response(c))
@@ -445,6 +494,7 @@ poll_events(const struct connection *c)
         what |= LOOP_BROKEN; /* detect a disconnect even while not reading */
     if (c->first)
         what |= LOOP_WRITABLE;
+    /* A connection in the resume queue reads no more input before its turn. */
     if (may_receive(c) && !c->resuming)
         what |= stream_receive_events(&c->stream);
     return what;
@@ -476,6 +526,9 @@ is_finished(struct connection *c)
         return true;
     if (c->first || awaits_response(c))
         return false;
+
+    /* After the end of input, requests may still be buffered. They wait for their turn, for the end
+     * of a throttling delay, or for a client that is still there to receive its fds. */
     return (c->state == CONNECTION_CLOSING && output_is_delivered(c)) ||
            (c->end.half_closed && !c->resuming && !c->muted &&
                (c->fd_wait_since_ms < 0 || is_disconnected(c)));
@@ -490,7 +543,11 @@ trace_truncated_request(struct connection *c)
         server_log(c->name, "client disconnected in the middle of a request");
 }
 
-/** Returns true if the client has ended a finished connection, after complete requests only. */
+/**
+ * Returns true if the client has ended a finished connection, after complete requests only. That
+ * can remove a member from its group. A tunnel that breaks causes an end of file too, so for a
+ * client of another broker, that broker must have confirmed it.
+ */
 static bool
 is_closed_by_client(const struct connection *c)
 {
@@ -504,12 +561,14 @@ connection_update(struct connection *c)
     start_tunnel_if_ready(c);
     if (is_tunneling(c) && c->state != CONNECTION_BROKEN)
         return;
+
     if (is_finished(c)) {
         trace_truncated_request(c);
         c->session.is_closed_by_client = is_closed_by_client(c);
         connection_free(c);
         return;
     }
+
     unsigned what = poll_events(c);
     if (what != c->events)
         loop_fd_set_events(c->watch, what);
@@ -522,9 +581,13 @@ connection_resume(struct connection *c)
     if (has_pending(c))
         receive(c);
     handle_frames(c);
+
+    /* A long poll ends when the client has sent its next request, or will send no more. */
     if (awaits_input(c) && (frame_reader_ready(&c->reader) || c->end.half_closed))
         api_end_wait(&c->session);
     cancel_abandoned_poll(c);
+
+    /* No event will announce input that TLS has already decrypted. */
     if (has_pending(c))
         connection_resume_later(c);
     connection_update(c);
@@ -538,10 +601,13 @@ on_ready(void *context, unsigned what)
         tunnel_on_ready(c->tunnel, what);
         return;
     }
+
     if (is_unauthenticated(c) && !server_may_serve_unauthenticated(c->server)) {
         c->active_ms = clock_mono_ms(); /* our delay does not count as idle time */
         return;                         /* the next loop iteration reports it again */
     }
+
+    /* TLS may have to send before it can receive, so a writable socket can continue a read. */
     bool writes =
         (what & LOOP_WRITABLE) && c->stream.wait == STREAM_AWAITS_OUTPUT && may_receive(c);
     if ((what & LOOP_READABLE) || writes)
@@ -550,6 +616,7 @@ on_ready(void *context, unsigned what)
         on_hang_up(c);
     if (what & LOOP_WRITABLE)
         send_queue_flush(c);
+
     connection_resume(c);
 }
 
@@ -559,6 +626,7 @@ on_ready(void *context, unsigned what)
 static bool
 auth_timed_out(const struct connection *c, int64_t now_ms, int64_t silence_ms, int64_t idle_ms)
 {
+    /* The client is not to blame while it is waiting for busd. */
     bool awaits_client = !c->parked && !c->muted && !connection_has_request(c);
     return is_unauthenticated(c) && awaits_client &&
            (now_ms - c->active_ms >= silence_ms || now_ms - c->opened_ms >= idle_ms);
@@ -571,7 +639,9 @@ timeout_reason(const struct connection *c, int64_t now_ms)
     const struct settings *settings = c->server->options.settings;
     int64_t send_ms = settings_int(settings, BROKER_RESPONSE_SEND_TIMEOUT_MS);
     bool stalled = c->stalled_since_ms >= 0 && now_ms - c->stalled_since_ms >= send_ms;
-    /* A client that reads very slowly could keep deleted segment files open for days. */
+
+    /* A client that reads a few bytes now and then never stalls, but could keep deleted segment
+     * files open for days. So once the socket has been full, a minimum rate applies. */
     int64_t enough_ms = send_ms + c->full_sent / ARRIVAL_BYTES_PER_MS;
     bool too_slow = c->full_since_ms >= 0 && now_ms - c->full_since_ms >= enough_ms;
     bool fds_stalled = c->fd_wait_since_ms >= 0 && now_ms - c->fd_wait_since_ms >= send_ms;
@@ -582,15 +652,21 @@ timeout_reason(const struct connection *c, int64_t now_ms)
         return "the client stopped reading responses (response.send.timeout.ms)";
     if (too_slow)
         return "the client is reading responses too slowly (response.send.timeout.ms)";
+
     int64_t arrival_ms = settings_int(settings, BROKER_REQUEST_ARRIVAL_TIMEOUT_MS);
     int64_t idle_ms = settings_int(settings, BROKER_CONNECTIONS_MAX_IDLE_MS);
     if (auth_timed_out(c, now_ms, arrival_ms, idle_ms))
         return "authentication timed out (request.arrival.timeout.ms, or connections.max.idle.ms "
                "in total)";
+
+    /* A large request on a slow link earns time with each byte. It does not time out while busd
+     * itself is not reading. */
     arrival_ms += (int64_t)frame_reader_buffered(&c->reader) / ARRIVAL_BYTES_PER_MS;
     bool waits = may_handle(c) && !connection_has_request(c);
     if (c->frame_since_ms >= 0 && waits && now_ms - c->frame_since_ms >= arrival_ms)
         return "timed out waiting for the rest of a request (request.arrival.timeout.ms)";
+
+    /* A client that waits for a response, or is throttled, is not idle. */
     if (!c->kind->may_idle && !awaits_response(c) && !c->muted && now_ms - c->active_ms >= idle_ms)
         return "idle for too long (connections.max.idle.ms)";
     return NULL;
@@ -606,19 +682,24 @@ connection_check_timeouts(struct connection *c, int64_t now_ms)
         connection_update(c);
         return;
     }
+
     /* The kernel reports a socket as writable only when a third of its buffer is free. Try to send
      * anyway, so that a slow client is not mistaken for a stalled one. */
     if (c->stalled_since_ms >= 0) {
         send_queue_flush(c);
         connection_resume_later(c);
     }
+
     fd_passing_release_received(c);
     cancel_abandoned_poll(c); /* a reset that follows a hang-up causes no event */
+
     const char *why = timeout_reason(c, now_ms);
-    /* The requests of a busy client are checked when they are handled. */
+    /* A client may have lost its password, or its rights as an administrator. That is checked with
+     * each request, but an idle client would keep its connection. */
     if (!why && !awaits_response(c) && now_ms - c->active_ms >= TIMEOUT_CHECK_MS &&
         (check_admin(c) < 0 || api_check_login(c->server->options.api, &c->session) < 0))
         why = err_text();
+
     if (why)
         connection_fail(c, why);
     else if (now_ms - c->active_ms >= TIMEOUT_CHECK_MS)
@@ -670,6 +751,9 @@ find_evictable(const struct connection *incoming)
     const struct quota_entity *entity = incoming->entity;
     bool entity_full =
         entity->limits.used[RESOURCE_CONNECTIONS] >= entity->limits.limit[RESOURCE_CONNECTIONS];
+
+    /* If the entity's own limit is reached, closing another entity's connection would not help. New
+     * connections are prepended, so the last match is the oldest. */
     struct connection *oldest = NULL;
     for (struct connection *c = incoming->server->connections; c; c = c->next)
         if (is_unauthenticated(c) && (!entity_full || c->entity == entity))
@@ -688,15 +772,18 @@ reserve_connection(struct connection *c, const uint8_t key[ENTITY_KEY_BYTES], bo
     c->entity = server_get_entity(c, key);
     if (!c->entity)
         return -BUS_ERR_NO_MEMORY;
+
     resource_limit_init(&c->limits, "the connection", &c->entity->limits);
     int rc = resource_limit_charge(&c->limits, RESOURCE_CONNECTIONS, 1);
     if (rc == 0)
         return 0;
+
     struct connection *victim = may_evict ? find_evictable(c) : NULL;
     if (!victim) {
         server_release_entity(c->server, c->entity);
         return rc;
     }
+
     connection_fail(victim,
         "connection limit reached; evicting this unauthenticated client to admit a new one");
     connection_update(victim); /* may free the quota entity too */
@@ -709,8 +796,11 @@ connection_complete_login(struct connection *c)
     struct server *server = c->server;
     if (c->logged_in || is_unauthenticated(c))
         return 0;
+
     c->logged_in = true;
     set_frame_limit(c);
+
+    /* Administrators are outside the limits that other clients share. */
     if (c->is_admin)
         return 0;
     int64_t limit = server->limits.limit[RESOURCE_CONNECTIONS];
@@ -730,6 +820,7 @@ admit_connection(struct connection *c)
     int rc = c->kind->identify(c, key);
     if (rc < 0)
         return rc;
+
     rc = connection_complete_login(c);
     if (rc == 0)
         rc = reserve_connection(c, key, true);
@@ -747,6 +838,7 @@ connection_new(struct server *server, const struct connection_kind *kind, int fd
         err_no_memory();
         return NULL;
     }
+
     c->server = server;
     c->kind = kind;
     c->routed_to = -1;
@@ -754,6 +846,7 @@ connection_new(struct server *server, const struct connection_kind *kind, int fd
     c->stalled_since_ms = c->full_since_ms = -1;
     c->fd_wait_since_ms = c->frame_since_ms = c->closing_since_ms = -1;
     c->opened_ms = c->active_ms = clock_mono_ms();
+
     c->session.ops = &kind->ops;
     c->session.listener_kind = kind->listener_kind;
     c->session.name = c->name;
@@ -773,14 +866,18 @@ connection_open(struct connection *c)
         free(c);
         return rc;
     }
+
     frame_reader_init(&c->reader, FRAME_BYTES_MAX);
     c->reader.retain_bytes = KEPT_BYTES_MAX;
     connection_configure(c);
     link_connection(c);
-    /* A user with subordinate group ids can give each connection 256 KiB of groups. */
+
+    /* A user with subordinate group ids can give each connection 256 KiB of groups, so a long list
+     * counts against the limits on memory. */
     int64_t group_kib = c->session.group_count * (int64_t)sizeof(gid_t) / 1024;
     if (group_kib > 0)
         rc = resource_limit_charge(&c->limits, RESOURCE_BYTES, group_kib * 1024);
+
     if (rc == 0)
         rc = loop_fd_new(c->server->options.loop, c->stream.fd, on_ready, c, &c->watch);
     if (rc < 0)
@@ -811,6 +908,7 @@ connection_free_unread(struct server *server, bool all)
         DL_DELETE2(server->unread, c, previous, next);
         close_and_release(c);
     }
+
     if (!server->unread && server->unread_timer)
         loop_timer_stop(server->unread_timer);
 }
@@ -823,6 +921,7 @@ connection_free(struct connection *c)
     api_session_closed(c->server->options.api, &c->session);
     time_slice_clear_deferred(c);
     unlink_connection(c);
+
     while (c->first)
         send_queue_pop(c);
     loop_fd_free(&c->watch);
@@ -831,6 +930,9 @@ connection_free(struct connection *c)
         c->kind->fini(c);
     frame_reader_fini(&c->reader);
     resource_limit_release(&c->limits, RESOURCE_BYTES, c->limits.used[RESOURCE_BYTES]);
+
+    /* Fds that the client has not received still count against busd, and only this socket shows
+     * when that ends. Keep it and its charge, or a user could evade the limit by reconnecting. */
     if (!fd_passing_is_unread(c)) {
         close_and_release(c);
         return;

@@ -27,6 +27,7 @@ fd_passing_attach(struct msghdr *message, union fd_passing_buffer *control,
     memset(control, 0, sizeof *control);
     message->msg_control = control->bytes;
     message->msg_controllen = CMSG_SPACE(n);
+
     struct cmsghdr *head = CMSG_FIRSTHDR(message);
     head->cmsg_level = SOL_SOCKET;
     head->cmsg_type = SCM_RIGHTS;
@@ -71,7 +72,8 @@ fd_passing_shut_down(struct connection *c)
 {
     char discarded[4096];
     shutdown(c->stream.fd, SHUT_RDWR);
-    /* The input could hold the client's own socket, which would then never be closed. */
+    /* A client can send its own socket as an fd. If that stayed in our input, it would never be
+     * closed, even after the client's exit, and the fds in it would stay in flight. */
     while (recv(c->stream.fd, discarded, sizeof discarded, MSG_DONTWAIT) > 0)
         continue;
 }
@@ -100,6 +102,8 @@ may_send_fds(const struct connection *c)
     /* Assume the largest possible response, but no more than a small limit could ever allow. */
     int64_t max = fd_passing_limit(server->options.settings);
     int64_t next = API_FDS_MAX < max ? API_FDS_MAX : max;
+
+    /* While many fds are in flight, the remainder is kept for the users that have few. */
     int64_t total = c->entity->limits.parent->used[RESOURCE_FDS] + server->options.inherited_fds;
     if (total >= server->pipelined_fds_max && !c->is_admin &&
         c->entity->limits.used[RESOURCE_FDS] >= API_FDS_MAX)
@@ -112,10 +116,12 @@ fd_passing_has_capacity(struct connection *c)
 {
     fd_passing_release_received(c);
     bool has_capacity = !api_passes_fds(frame_reader_peek_api_key(&c->reader)) || may_send_fds(c);
+
     if (has_capacity)
         c->fd_wait_since_ms = -1;
     else if (c->fd_wait_since_ms < 0)
         c->fd_wait_since_ms = clock_mono_ms();
+    /* No event shows that a client has received its fds, so poll for that. */
     if (!has_capacity)
         loop_timer_start(c->server->fd_poll_timer, FD_POLL_MS, 0);
     return has_capacity;

@@ -105,12 +105,14 @@ start_connecting(struct probe *probe, const char *host)
     memcpy(numeric.host, host, HOST_NUMERIC_BYTES);
     if (address_resolve(&numeric, &address) < 0)
         return EADDRNOTAVAIL;
+
     probe->fd = socket(address.any.sa_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (probe->fd < 0)
         return errno == EAFNOSUPPORT ? errno : 0;
     omit_last_ack(probe->fd);
     if (connect(probe->fd, &address.any, address.bytes) < 0 && errno != EINPROGRESS)
         return errno;
+
     struct loop *loop = probe->all->server->options.loop;
     if (loop_fd_new(loop, probe->fd, on_connected, probe, &probe->watch) < 0)
         close_attempt(probe);
@@ -123,11 +125,15 @@ static void
 start_attempt(struct probe *probe)
 {
     const struct resolved_addresses *addresses = &probe->resolver.addresses;
+    /* The previous attempt has had a whole interval. */
     if (probe->fd >= 0)
         finish_attempt(probe, ETIMEDOUT);
+
+    /* After a failure, look the name up again, since the broker may have moved. */
     resolver_poll(&probe->resolver);
     if (addresses->count == 0 || probe->failures > 0)
         resolver_refresh(&probe->resolver, loop_now_ms(probe->all->server->options.loop));
+
     int error = probe->resolver.error ? EADDRNOTAVAIL : 0;
     if (addresses->count > 0)
         error = start_connecting(probe, addresses->hosts[probe->address_index % addresses->count]);
@@ -135,7 +141,9 @@ start_attempt(struct probe *probe)
         finish_attempt(probe, error);
 }
 
-/** Every address must have failed, and one of them twice, so that a quick restart does not count.
+/**
+ * Returns true if a listener that should be reachable is not. Every address must have failed, and
+ * one of them twice, so that a quick restart does not count.
  */
 static bool
 is_blocked(const struct probe *probe)
@@ -177,6 +185,7 @@ take_probe(struct probe **old, int32_t node, int kind, const struct endpoint *en
             DL_DELETE(*old, probe);
             return probe;
         }
+
     if (!(probe = malloc(sizeof *probe)))
         return NULL;
     *probe = (struct probe){.node = node, .kind = kind, .endpoint = *endpoint, .fd = -1};
@@ -192,6 +201,9 @@ probe_broker(struct listener_probes *all, struct probe **old, const struct node_
     for (int i = 0; i < count; i++) {
         if (endpoint_is_loopback(listeners[i].host))
             continue;
+
+        /* Listeners of different brokers correspond if they have the same protocol, and the same
+         * position among those with that protocol. */
         int protocol = 2 * listeners[i].tls + listeners[i].sasl;
         int kind = protocol * LISTENERS_MAX + ranks[protocol]++;
         struct probe *probe = take_probe(old, node->id, kind, &listeners[i]);
@@ -210,18 +222,23 @@ on_timer(void *context)
     struct controller *controller = all->server->options.controller;
     const struct metadata_image *image = &controller->image;
     struct blocked_brokers blocked = {0};
+
+    /* Rebuild the list from the metadata. The probes of listeners that still exist keep their
+     * history, and the others remain in `old`. */
     struct probe *old = all->probes;
     all->probes = NULL;
     for (const struct node_info *node = image->nodes; node < image->nodes + image->node_count;
          node++) {
-        /* A broker that is down or cut off is reported as such. */
+        /* A broker that is down or cut off is already reported for that, and is not probed. */
         if (node->id != image->local_node && server_can_tunnel(all->server, node->id))
             probe_broker(all, &old, node);
         if (node->id == image->local_node ? all->lacks_listener : !!find_blocked(all, node->id))
             blocked.nodes[blocked.count++] = node->id;
     }
     free_probes(old);
+
     controller_report_blocked(controller, &blocked);
+
     int64_t session_ms = settings_int(&image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS);
     loop_timer_start(all->timer, max_i64(session_ms, INTERVAL_MS_MIN), 0);
 }
@@ -234,6 +251,7 @@ listener_probes_open(struct server *server, bool lacks_listener, struct listener
         return err_no_memory();
     (*probes)->server = server;
     (*probes)->lacks_listener = lacks_listener;
+
     int rc = loop_timer_new(server->options.loop, on_timer, *probes, &(*probes)->timer);
     if (rc < 0)
         listener_probes_close(probes);

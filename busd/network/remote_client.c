@@ -35,6 +35,7 @@ remote_client_describe(struct connection *c, struct peer_tunnel_open *message)
     message->address = session->address;
     message->boot = boot_stamp(&api->deps.controller->image);
     message->is_tcp = session->listener != NULL;
+
     if (message->is_tcp) {
         const struct socket_owner *owner = authorize_socket_owner(api, session);
         message->owner = owner->principal;
@@ -45,6 +46,7 @@ remote_client_describe(struct connection *c, struct peer_tunnel_open *message)
         message->is_sasl = session->listener->sasl;
         return 0;
     }
+
     struct remote_client client;
     if (authorize_describe(api, session, &client) < 0)
         return -BUS_ERR_NO_MEMORY;
@@ -95,6 +97,7 @@ identify_client(struct connection *c, uint8_t key[ENTITY_KEY_BYTES])
         c->is_admin = api_is_admin(c->server->options.api, session);
         snprintf(text, sizeof text, "%s", session->principal);
     }
+
     session->network = hash_bytes(text, strlen(text));
     memcpy(key, &session->network, sizeof session->network);
     key[sizeof session->network] = c->is_admin;
@@ -138,6 +141,7 @@ copy_text(char *to, size_t bytes, const char *text)
     return (size_t)snprintf(to, bytes, "%s", text) < bytes;
 }
 
+/** Fills in the session from the origin's description. Returns false if that is invalid. */
 static bool
 read_identity(struct remote_connection *remote, const struct peer_tunnel_open *message)
 {
@@ -146,8 +150,10 @@ read_identity(struct remote_connection *remote, const struct peer_tunnel_open *m
     struct remote_client *client = &remote->client;
     session->remote = client;
     client->boot = message->boot;
+    /* Uids differ between hosts, so only names count here. */
     session->uid = (uid_t)-1;
     session->address = remote->address;
+
     bool is_named = strncmp(message->principal, "User:", strlen("User:")) == 0;
     if (!copy_text(session->principal, sizeof session->principal, message->principal) ||
         !copy_text(session->account, sizeof session->account, message->account) ||
@@ -155,6 +161,7 @@ read_identity(struct remote_connection *remote, const struct peer_tunnel_open *m
             message->owner ? message->owner : "") ||
         !copy_text(remote->address, sizeof remote->address, message->address))
         return false;
+
     if (message->is_tcp) {
         /* Only loopback listeners have tunnel ports. */
         remote->info = (struct listener_info){.name = "tunnel",
@@ -165,13 +172,17 @@ read_identity(struct remote_connection *remote, const struct peer_tunnel_open *m
         session->listener = &remote->info;
         session->authenticated = !message->is_sasl;
         session->owner.is_admin = message->is_owner_admin;
-        /* An anonymous client's account is a uid or an address, which only its broker knows. */
+        /* An anonymous client's account is a uid or an address, which has a meaning only on its own
+         * host. Add the broker, so that clients of different hosts do not share an account. */
         if (!is_named || strcmp(message->account, message->principal) != 0)
             snprintf(session->account, sizeof session->account, "%.64s on broker %d",
                 message->account, client->node);
         snprintf(c->name, sizeof c->name, "%.46s on broker %d", remote->address + 1, client->node);
+        /* A Kafka client has no principal if it is anonymous, or has yet to log in here. */
         return remote->address[0] == '/' && (is_named || !message->principal[0]);
     }
+
+    /* A libbus client was identified by the kernel of its own host, and always has a name. */
     session->authenticated = true;
     session->pid = message->pid;
     client->is_self = message->is_self;
@@ -186,12 +197,14 @@ copy_groups(struct remote_client *client, const struct peer_tunnel_open *message
 {
     if (message->is_tcp || message->groups_count <= 0)
         return 0;
+
     size_t bytes = 0;
     for (int32_t i = 0; i < message->groups_count; i++)
         bytes += sizeof(char *) + strlen(message->groups[i]) + 1;
     client->groups = malloc(bytes);
     if (!client->groups)
         return err_no_memory();
+
     client->group_count = message->groups_count;
     char *next = (char *)(client->groups + client->group_count);
     for (int i = 0; i < client->group_count; i++) {
@@ -208,6 +221,7 @@ remote_client_accept(struct server *server, int32_t node, const struct peer_tunn
     struct connection *c = connection_new(server, message->is_tcp ? &kafka_kind : &libbus_kind, fd);
     if (!c)
         return -BUS_ERR_NO_MEMORY;
+
     struct remote_connection *remote = (struct remote_connection *)c;
     remote->client.node = node;
     if (!read_identity(remote, message)) {
@@ -215,6 +229,7 @@ remote_client_accept(struct server *server, int32_t node, const struct peer_tunn
         free(c);
         return err_set(BUS_ERR_INVALID_REQUEST, "broker %d sent an invalid client identity", node);
     }
+
     int rc = connection_open(c);
     if (rc == 0 && (rc = copy_groups(&remote->client, message)) < 0)
         connection_free(c);
@@ -229,6 +244,7 @@ remote_client_set_brokers(struct connection *c, const struct peer_tunnel_brokers
     struct remote_client *client = &((struct remote_connection *)c)->client;
     if (message->brokers_count > CLUSTER_NODES_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST, "broker %d listed too many brokers", client->node);
+
     struct broker_address *brokers = calloc((size_t)message->brokers_count + 1, sizeof *brokers);
     if (!brokers)
         return err_no_memory();
@@ -237,6 +253,7 @@ remote_client_set_brokers(struct connection *c, const struct peer_tunnel_brokers
         brokers[i].port = message->brokers[i].port;
         snprintf(brokers[i].host, sizeof brokers[i].host, "%s", message->brokers[i].host);
     }
+
     free(client->brokers);
     client->brokers = brokers;
     client->broker_count = message->brokers_count;

@@ -35,7 +35,7 @@ void remote_client_list_brokers(
     struct connection *connection, struct broker_list *list, struct peer_tunnel_brokers *message);
 
 /**
- * Notes that the serving broker has authenticated the client. Returns like
+ * Records that the serving broker has authenticated the client. Returns like
  * connection_complete_login().
  */
 int remote_client_note_login(struct connection *connection, const char *account);

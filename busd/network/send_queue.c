@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The send queue of a connection: frame bytes, the fds that accompany them, and regions of segment
  * files, which go from the file to the socket without being copied, unless they are recyclable.
+ *
+ * A response's frame lacks the records. Each region names the position in the frame at which it
+ * belongs, so sending alternates between runs of frame bytes and regions. Only the first response
+ * can be partly sent. See docs/design/requests.md.
  */
 #include "api/request/session.h"
 #include "base/check.h"
@@ -86,6 +90,7 @@ send_queue_push(struct connection *c, struct encoded_response *response)
     int rc = resource_limit_charge(&c->limits, RESOURCE_BYTES, bytes);
     if (rc < 0)
         return rc;
+
     rc = resource_limit_charge(&c->limits, RESOURCE_FDS, response->fd_count);
     struct send_entry *entry = rc < 0 ? NULL : calloc(1, sizeof *entry);
     if (!entry) {
@@ -94,6 +99,7 @@ send_queue_push(struct connection *c, struct encoded_response *response)
             resource_limit_release(&c->limits, RESOURCE_FDS, response->fd_count);
         return rc < 0 ? rc : err_no_memory();
     }
+
     entry->response = *response;
     entry->charged = bytes;
     DL_APPEND(c->first, entry);
@@ -125,6 +131,7 @@ advance_frames(struct connection *c, size_t n)
         entry->frame_sent += run;
         c->output_bytes -= (int64_t)run;
         n -= run;
+
         if (!is_sent(entry))
             return;
         finish_response(c);
@@ -141,19 +148,24 @@ send_frames(struct connection *c)
     union fd_passing_buffer control;
     struct msghdr message = {.msg_iov = iov};
     bool more = false;
+
     for (struct send_entry *at = c->first; at && message.msg_iovlen < IOV_MAX_ONCE && !more;
          at = at->next) {
+        /* Fds travel with the first byte of a message, so a response that has some must start
+         * one. */
         bool with_fds = at->response.fd_count > 0 && at->frame_sent == 0;
         if (with_fds && at != c->first)
             break;
         if (with_fds)
             fd_passing_attach(&message, &control, &at->response);
+
         size_t run = next_run_bytes(at);
         more = at->region < at->response.region_count;
         if (run > 0)
             iov[message.msg_iovlen++] =
                 (struct iovec){at->response.frame.data + at->frame_sent, run};
     }
+
     ssize_t n = c->stream.ops->send(&c->stream, &message, more);
     if (n >= 0)
         advance_frames(c, (size_t)n);
@@ -161,8 +173,9 @@ send_frames(struct connection *c)
 }
 
 /**
- * Sends the start of a region from a buffer. sendfile() would leave references to the file's pages
- * in the socket, and the client would receive whatever they hold when it reads.
+ * Sends the start of a region from a buffer, because its file may be reused for other records.
+ * sendfile() would leave references to the file's pages in the socket, and the client would receive
+ * whatever they hold when it reads.
  */
 static ssize_t
 send_copy(struct connection *c, int fd, off_t position, size_t bytes)
@@ -188,10 +201,12 @@ send_region(struct connection *c)
                                            left > SEND_CHUNK_BYTES ? SEND_CHUNK_BYTES : left);
     if (n <= 0)
         return n;
+
     c->output_bytes -= n;
     entry->region_sent += (size_t)n;
     if (entry->region_sent < slice->bytes)
         return n;
+
     entry->region++;
     entry->region_sent = 0;
     if (is_sent(entry))
@@ -238,12 +253,16 @@ send_queue_flush(struct connection *c)
         n = region_is_next(c->first) ? send_region(c) : send_frames(c);
         if (!check_send_result(c, n))
             break;
+        /* A negative result here is an interrupted call, which is repeated. */
         if (n < 0)
             n = 0;
         else
             c->stalled_since_ms = c->active_ms = clock_mono_ms();
         c->full_sent += n;
     }
+
+    /* The client's rate of reading is measured from the moment that the socket is first full, until
+     * the queue is empty. See timeout_reason() in connection.c. */
     if (!c->first) {
         c->stalled_since_ms = c->full_since_ms = -1;
     } else if (n < 0 && c->full_since_ms < 0) {

@@ -1,5 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The server: accepting clients, quota entities, the resume queue and server-wide limits.
+ * See docs/design/requests.md and docs/design/security.md.
+ *
+ * Whatever a connection holds is charged to each level of one of these chains:
+ *
+ *     local client   connection > user > server.limits
+ *     TCP or tunnel  connection > address or user > server.remote_limits > server.limits
+ *     administrator  connection > user > server.admin_limits
  */
 #include "network/server.h"
 
@@ -99,6 +106,7 @@ set_entity_limits(const struct settings *settings, struct quota_entity *entity)
     if (is_user)
         resource_limit_set(limits, RESOURCE_FDS, USER_FDS_FACTOR * fd_passing_limit(settings),
             BROKER_CLIENT_MAX_FDS);
+
     /* One entity must not be able to starve all others. Administrators are exempt. */
     int64_t bytes = settings_int(settings, BROKER_CLIENTS_MAX_BYTES);
     resource_limit_set(
@@ -113,16 +121,19 @@ server_get_entity(const struct connection *c, const uint8_t key[ENTITY_KEY_BYTES
     const struct connection_kind *kind = c->kind;
     static_assert(offsetof(struct quota_entity, key) == sizeof kind, "the hash key has no padding");
     enum { KEY_BYTES = offsetof(struct quota_entity, key) + ENTITY_KEY_BYTES };
+
     struct quota_entity probe = {.kind = kind}, *entity;
     memcpy(probe.key, key, ENTITY_KEY_BYTES);
     HASH_FIND(hh, server->entities, &probe.kind, KEY_BYTES, entity);
     if (entity)
         return entity;
+
     entity = calloc(1, sizeof *entity);
     if (!entity) {
         err_no_memory();
         return NULL;
     }
+
     entity->kind = kind;
     memcpy(entity->key, key, ENTITY_KEY_BYTES);
     entity->is_admin = c->is_admin;
@@ -131,6 +142,7 @@ server_get_entity(const struct connection *c, const uint8_t key[ENTITY_KEY_BYTES
     resource_limit_init(
         &entity->limits, kind->entity_name, c->is_admin ? &server->admin_limits : shared);
     set_entity_limits(server->options.settings, entity);
+
     HASH_ADD(hh, server->entities, kind, KEY_BYTES, entity);
     if (!hash_added(&entity->hh)) {
         free(entity);
@@ -168,6 +180,7 @@ on_resume(void *context)
             connection_update(c); /* it may have more to send */
             continue;
         }
+
         DL_DELETE2(server->resume, c, resume_prev, resume_next);
         c->resuming = false;
         connection_resume(c);
@@ -179,8 +192,10 @@ static void
 on_fd_poll(void *context)
 {
     struct server *server = context;
+    /* Release for all connections first, since one may be blocked by a limit that it shares. */
     for (struct connection *c = server->connections; c; c = c->next)
         fd_passing_release_received(c);
+
     for (struct connection *c = server->connections, *next; c; c = next) {
         next = c->next;
         if (c->fd_wait_since_ms >= 0)
@@ -203,7 +218,9 @@ on_timeout_check(void *context)
         next = c->next;
         connection_check_timeouts(c, now);
     }
-    /* The freed buffers lie between objects that are in use, so free() has kept their pages. */
+
+    /* Idle connections have freed their read buffers. Those lie between objects that are in use, so
+     * free() has kept their pages, and they must be returned to the system explicitly. */
     if (server->idle_freed_bytes >= IDLE_FREED_BYTES_MAX) {
         server->idle_freed_bytes = 0;
         malloc_trim(0);
@@ -258,10 +275,12 @@ server_configure(struct server *server)
     int64_t bytes = settings_int(settings, BROKER_CLIENTS_MAX_BYTES);
     int64_t connections =
         cap_by_file_limit(settings_int(settings, BROKER_MAX_CONNECTIONS), FDS_PER_CONNECTION);
+
     set_fd_limits(server);
     set_total_limit(server, RESOURCE_CONNECTIONS, connections, BROKER_MAX_CONNECTIONS);
     set_total_limit(server, RESOURCE_BYTES, bytes, BROKER_CLIENTS_MAX_BYTES);
     resource_limit_set(&server->admin_limits, RESOURCE_BYTES, bytes, BROKER_CLIENTS_MAX_BYTES);
+
     for (struct quota_entity *entity = server->entities; entity; entity = entity->hh.next)
         set_entity_limits(settings, entity);
     for (struct connection *c = server->connections; c; c = c->next)
@@ -289,9 +308,11 @@ server_open(const struct server_options *options, struct server **server)
     struct server *s = calloc(1, sizeof *s);
     if (!s)
         return err_no_memory();
+
     s->options = *options;
     pthread_mutex_init(&s->connections_lock, NULL);
     s->spare_fd = open("/dev/null", O_RDONLY | O_CLOEXEC);
+
     resource_limit_init(&s->limits, "busd", NULL);
     resource_limit_init(&s->remote_limits, "all TCP connections", &s->limits);
     resource_limit_init(&s->admin_limits, "busd", NULL);
@@ -302,6 +323,7 @@ server_open(const struct server_options *options, struct server **server)
             "flight: end the processes that 'grep scm_fds /proc/*/fdinfo/*' shows, and restart "
             "busd",
             options->inherited_fds);
+
     int rc = create_handles(s);
     if (rc == 0 && options->controller && options->controller->transport)
         rc = tunnels_open(s, &s->tunnels);
@@ -338,11 +360,13 @@ server_close(struct server **server)
     struct server *s = *server;
     if (!s)
         return;
+
     watchdog_stop(&s->watchdog);
     tunnels_close(&s->tunnels);
     while (s->connections)
         connection_free(s->connections);
     connection_free_unread(s, true);
+
     loop_timer_free(&s->unread_timer);
     loop_async_free(&s->resume_async);
     loop_timer_free(&s->timeout_timer);
@@ -371,10 +395,12 @@ server_report_limits(struct server *server, const struct limit_visitor *visitor)
 {
     for (struct connection *c = server->connections; c; c = c->next)
         fd_passing_release_received(c);
+
     for (const struct quota_entity *e = server->entities; e; e = e->hh.next)
         resource_limit_report(&e->limits, e->name, visitor);
     for (const struct connection *c = server->connections; c; c = c->next)
         resource_limit_report(&c->limits, c->name, visitor);
+
     resource_limit_report(&server->limits, NULL, visitor);
     resource_limit_report(&server->remote_limits, NULL, visitor);
     resource_limit_report(&server->admin_limits, NULL, visitor);

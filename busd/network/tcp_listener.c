@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The TCP listener: binding endpoints, accepting connections and identifying clients.
+ * See docs/design/requests.md and docs/design/security.md.
+ *
+ * A Kafka client connects to each broker itself, but cannot reach the loopback endpoint of another
+ * host. A loopback endpoint therefore opens a tunnel port for each such broker, and advertises that
+ * instead. A connection to it is admitted here, and served by the other broker (tunnel.h).
  */
 #include "network/tcp_listener.h"
 
@@ -216,6 +221,7 @@ check_own_user(const struct connection *c, int lookup, uid_t uid)
     static const char hint[] = "the default listener admits only busd's own user; set "
                                "listeners=127.0.0.1:9092 to admit all local users";
     int waiting = 0;
+
     if (lookup == TCP_PEER_UID_KNOWN && uid == geteuid())
         return 0;
     if (lookup == TCP_PEER_UID_KNOWN)
@@ -224,6 +230,7 @@ check_own_user(const struct connection *c, int lookup, uid_t uid)
         return err_hint(err_prefix(lookup, "cannot determine the user of %s", c->name), "%s", hint);
     if (lookup == TCP_PEER_UID_REMOTE)
         return err_set(BUS_ERR_PERMISSION, "cannot determine the user of %s: %s", c->name, hint);
+
     /* A port scan or a health check has sent nothing, and is closed without a log line. */
     if (ioctl(c->stream.fd, SIOCINQ, &waiting) == 0 && waiting == 0)
         return -BUS_ERR_NETWORK_EXCEPTION;
@@ -249,6 +256,7 @@ identify_local_user(
         if (address_is_loopback(client))
             c->session.owner = (struct socket_owner){.has_uid = true, .uid = uid};
     }
+
     if (!listener->is_default)
         return 0;
     return check_own_user(c, lookup, uid);
@@ -260,6 +268,8 @@ set_network_account(struct session *session, const struct address *client)
 {
     struct address network = *client;
     char host[ADDRESS_TEXT_BYTES] = "localhost";
+
+    /* One host can use all addresses of an IPv6 /64, and any loopback address. */
     if (network.any.sa_family == AF_INET6 && !IN6_IS_ADDR_V4MAPPED(&network.v6.sin6_addr))
         memset(network.v6.sin6_addr.s6_addr + 8, 0, 8);
     if (!address_is_loopback(client))
@@ -277,16 +287,19 @@ identify_client(struct connection *c, uint8_t key[ENTITY_KEY_BYTES])
         rc = fill_listener_info(tcp);
     if (rc < 0)
         return rc;
+
     char host[ADDRESS_TEXT_BYTES];
     address_text(&client, c->name);
     address_host(&client, host);
     snprintf(tcp->address, sizeof tcp->address, "/%s", host);
     address_key(&client, key);
+
     c->session.address = tcp->address;
     memcpy(&c->session.network, key, sizeof c->session.network);
     c->session.listener = &tcp->info;
     c->session.authenticated = !tcp->info.sasl;
     c->session.uid = (uid_t)-1;
+
     set_network_account(&c->session, &client);
     return identify_local_user(c, tcp->endpoint->listener, &client);
 }
@@ -324,11 +337,13 @@ add_connection(struct tcp_endpoint *endpoint, int32_t routed_to, int fd)
     struct connection *c = connection_new(endpoint->listener->server, &kind, fd);
     if (!c)
         return -BUS_ERR_NO_MEMORY;
+
     struct tcp_connection *tcp = (struct tcp_connection *)c;
     tcp->endpoint = endpoint;
     c->routed_to = routed_to;
     c->stream.handshaking = endpoint->spec.tls;
     set_socket_options(fd);
+
     int rc = connection_open(c);
     if (rc == 0 && endpoint->spec.tls) {
         rc = begin_tls(tcp);
@@ -358,16 +373,24 @@ accept_client(
 {
     struct tcp_listener *listener = endpoint->listener;
     struct server *server = listener->server;
+
+    /* Accept slowly while the handshake thread is overloaded. New clients then wait in the kernel,
+     * instead of evicting those whose handshakes have begun. */
     if (endpoint->spec.tls && tls_is_overloaded(listener->tls)) {
         loop_fd_set_events(watch, 0);
         loop_timer_start(listener->pause, TLS_ACCEPT_PAUSE_MS, 0);
     }
+
     int fd = server_accept(server, listening_fd);
+    /* This broker's lease has just ended, so its metadata may be old. Make the client try
+     * another. */
     if (fd >= 0 && watchdog_rejects_clients(server->watchdog)) {
         close(fd);
         return;
     }
+
     int rc = fd >= 0 ? add_connection(endpoint, routed_to, fd) : 0;
+    /* NETWORK_EXCEPTION is a client that has left without sending anything, such as a port scan. */
     if (rc < 0 && rc != -BUS_ERR_NETWORK_EXCEPTION)
         server_log("connection rejected", err_text());
 }
@@ -451,10 +474,13 @@ open_tunnel_port(struct tunnel_port *port)
     struct address address = port->endpoint->address;
     int preferred = address_port(&address) + TUNNEL_PORT_OFFSET + port->node;
     address_set_port(&address, (uint16_t)preferred);
+    /* An outgoing connection could take a number in the ephemeral range. For such a number, or one
+     * that is in use, let the kernel choose the port. */
     port->fd = preferred < EPHEMERAL_PORT_MIN ? address_listen(&address, false) : -1;
     address_set_port(&address, 0);
     if (port->fd < 0 && (port->fd = address_listen(&address, false)) < 0)
         return err_sys(errno, "cannot open a port that leads to broker %d", port->node);
+
     int rc = address_local(port->fd, &address);
     if (rc == 0)
         rc = loop_fd_new(port->endpoint->listener->server->options.loop, port->fd, on_tunnel_accept,
@@ -463,6 +489,7 @@ open_tunnel_port(struct tunnel_port *port)
         close(port->fd);
         return rc;
     }
+
     loop_fd_set_events(port->watch, LOOP_READABLE);
     port->port = address_port(&address);
     return 0;
@@ -476,6 +503,7 @@ ensure_tunnel_port(struct tcp_endpoint *endpoint, int32_t node)
     for (port = endpoint->tunnel_ports; port; port = port->next)
         if (port->node == node)
             return port->port;
+
     if (!(port = malloc(sizeof *port)))
         return err_no_memory();
     *port = (struct tunnel_port){.endpoint = endpoint, .node = node};
@@ -516,6 +544,7 @@ reopen_tunnel_ports(struct tcp_endpoint *endpoint)
     char host[ADDRESS_TEXT_BYTES];
     address_host(&endpoint->address, host);
     struct listener_info info = describe_listener(endpoint, host);
+
     for (size_t i = 0; i < image->node_count && placement_may_tunnel(&info); i++)
         if (placement_needs_tunnel(options->api, &info, &image->nodes[i]) &&
             ensure_tunnel_port(endpoint, image->nodes[i].id) < 0)
@@ -575,9 +604,12 @@ listen_at(struct tcp_endpoint *endpoint)
         warn_bind_failed(endpoint, errno);
         return 0;
     }
+
+    /* Binding succeeds even if the host does not have the address yet. */
     if (address_check_listener(&endpoint->spec, 0) < 0)
         trace(
             TRACE_WARNING, "cannot accept Kafka clients on %s yet: %s", endpoint->name, err_text());
+
     int rc = address_local(endpoint->fd, &endpoint->address);
     if (rc == 0)
         rc = loop_fd_new(
@@ -585,8 +617,10 @@ listen_at(struct tcp_endpoint *endpoint)
     if (rc < 0)
         return rc;
     loop_fd_set_events(endpoint->watch, LOOP_READABLE);
+
     if (listener->server->tunnels)
         reopen_tunnel_ports(endpoint);
+
     char text[ADDRESS_TEXT_BYTES];
     address_text(&endpoint->address, text);
     size_t used = strlen(listener->addresses);
@@ -611,12 +645,14 @@ add_endpoint(struct tcp_listener *listener, const struct endpoint *spec, int adv
     endpoint_format(spec, endpoint->name);
     if (listener->count <= advertised)
         endpoint->advertised = &listener->advertised[listener->count - 1];
+
     int rc = address_resolve(spec, &endpoint->address);
     if (rc == 0 && spec->tls && !listener->tls)
         rc = err_prefix(open_tls(listener), "%s", endpoint->name);
     if (rc < 0)
         return rc;
 
+    /* A name in a listener stands for all addresses, which the operator may not expect. */
     if (spec->host[0] && address_is_all(spec) &&
         admits_anonymous_remote(listener->server->options.settings, spec, &endpoint->address))
         trace(TRACE_WARNING,
@@ -642,6 +678,7 @@ add_endpoints(struct tcp_listener *listener)
     return rc;
 }
 
+/** Returns true if an endpoint for clients on other hosts could not be opened. */
 static bool
 lacks_network_endpoint(const struct tcp_listener *listener)
 {
@@ -661,6 +698,7 @@ tcp_listener_open(struct server *server, struct tcp_listener **listener)
     l->server = server;
     l->is_default =
         settings_source(server->options.settings, BROKER_LISTENERS) == SETTING_FROM_DEFAULT;
+
     int rc = add_endpoints(l);
     if (rc == 0 && server->tunnels)
         rc = listener_probes_open(server, lacks_network_endpoint(l), &l->probes);
@@ -689,6 +727,7 @@ tcp_listener_close(struct tcp_listener **listener)
     struct tcp_listener *l = *listener;
     if (!l)
         return;
+
     tcp_listener_quiesce(l);
     for (int i = 0; i < l->count; i++) {
         if (l->endpoints[i].fd >= 0)
@@ -699,6 +738,7 @@ tcp_listener_close(struct tcp_listener **listener)
             free(port);
         }
     }
+
     listener_probes_close(&l->probes);
     loop_timer_free(&l->pause);
     tls_close(&l->tls);
@@ -756,18 +796,22 @@ tcp_listener_advertise(const struct tcp_listener *listener, struct node_addresse
     const struct settings *settings = listener->server->options.settings;
     bool is_behind_nat = *settings_text(settings, BROKER_CLUSTER_ADVERTISED_LISTENER) != '\0';
     addresses->listeners[0] = '\0';
+
     for (int i = 0; i < listener->count && addresses->host[0]; i++) {
         const struct tcp_endpoint *endpoint = &listener->endpoints[i];
         struct endpoint entry = endpoint->spec;
         entry.port = advertised_port(endpoint);
+
         if (endpoint->advertised)
             memcpy(entry.host, endpoint->advertised->host, sizeof entry.host);
         else if (is_behind_nat && address_is_loopback(&endpoint->address))
             continue; /* not the loopback interface of the advertised host */
         if (host_classify(entry.host) == HOST_WILDCARD)
             snprintf(entry.host, sizeof entry.host, "%s", addresses->host);
+
         char text[ENDPOINT_TEXT_BYTES];
         endpoint_format(&entry, text);
+        /* Omit an endpoint that could not be opened, or that does not fit into the list. */
         if (endpoint->fd >= 0 && used + 1 + strlen(text) < sizeof addresses->listeners)
             used += (size_t)snprintf(addresses->listeners + used,
                 sizeof addresses->listeners - used, "%s%s", used > 0 ? "," : "", text);

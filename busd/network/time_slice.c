@@ -43,13 +43,15 @@ time_slice_defer(struct connection *c)
 bool
 time_slice_begin(struct connection *c)
 {
-    /* New input on a connection that is already queued must not let it jump the queue. */
+    /* While an entity has deferred connections, only the one that has just been taken from the
+     * resume queue may run. New input on another one must not let it jump the queue. */
     bool is_first = c->deferred && !c->resuming;
     bool waits = time_slice_remaining_ms(c) <= 0 || (c->entity->deferred_count > 0 && !is_first);
     if (waits && connection_has_request(c)) {
         time_slice_defer(c);
         return false;
     }
+
     time_slice_clear_deferred(c);
     return true;
 }

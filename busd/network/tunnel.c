@@ -1,5 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The ends of tunnels: copying bytes in both directions, flow control, and closing.
+ * See tunnel.h and docs/design/requests.md.
+ *
+ * Many tunnels share one connection of the transport, so a client that does not read must not block
+ * it. Each end therefore sends only as many bytes as it has credit for. The other end can always
+ * queue those as chunks, and returns the credit when it has written them to its socket.
+ *
+ * The two directions of an end finish separately:
+ *
+ *     event                                effect
+ *     end of file from the socket          input_ended; the origin sends END_INPUT
+ *     END_INPUT arrives                    the socket pair is shut down after the last chunk
+ *     a write fails                        output_ended; chunks are dropped, and still credited
+ *     the serving connection is freed      likewise
+ *     END_CLOSED, or the transport closes  no link; chunks are still written, and input is dropped
+ *
+ * update() frees an end that has nothing left to pass on, which sends END_CLOSED.
+ *
+ * Invariants:
+ * - queued_bytes + credit_owed <= WINDOW_BYTES.
+ * - An end without a connection has no chunks. The origin always has its connection.
  */
 #include "network/tunnel.h"
 
@@ -113,6 +133,7 @@ tunnel_new(struct tunnels *tunnels, struct link *link, int64_t id)
         err_no_memory();
         return NULL;
     }
+
     *t = (struct tunnel){.id = id,
         .owner = tunnels,
         .link = link,
@@ -123,6 +144,7 @@ tunnel_new(struct tunnels *tunnels, struct link *link, int64_t id)
         .behind_since_ms = -1,
         .events = -1,
         .is_origin = link->outbound};
+
     if (task_init(&t->task, tunnels->server->options.tasks, TASK_REQUEST, run_tunnel, t) == 0)
         HASH_ADD(hh, link->tunnels, id, sizeof t->id, t);
     if (!hash_added(&t->hh)) {
@@ -131,6 +153,7 @@ tunnel_new(struct tunnels *tunnels, struct link *link, int64_t id)
         err_no_memory();
         return NULL;
     }
+
     DL_APPEND(tunnels->all, t);
     task_wake(&t->task);
     return t;
@@ -202,6 +225,7 @@ tunnel_free(struct tunnel *t)
         loop_fd_free(&t->watch);
     if (t->pair.fd >= 0)
         close(t->pair.fd);
+
     DL_DELETE(t->owner->all, t);
     wait_list_remove(&t->waiter);
     task_fini(&t->task);
@@ -225,7 +249,9 @@ tunnel_detach(struct tunnel *t)
         tunnel_free(t);
         return;
     }
-    /* The last responses may still be in the socket pair. */
+
+    /* The connection's last responses may still be in the socket pair. The tunnel stays until it
+     * has passed them on. */
     end_output(t);
     t->connection->tunnel = NULL;
     t->connection = NULL;
@@ -247,15 +273,21 @@ is_behind_origin(struct tunnel *t)
     int64_t index = t->chunks->metadata_index, now_ms = clock_mono_ms();
     if (index <= tunnels->controller->applied_index)
         return false;
+
+    /* Serving with old rights could give out records after a revocation, so that wait is never
+     * waived. Root, busd's user and the administrators' group do not get their rights from
+     * metadata. */
     const struct remote_client *client = t->connection->session.remote;
     bool has_stale_rights = t->chunks->rights_epoch > tunnels->controller->image.rights_epoch &&
                             client && !client->is_self && !client->is_admin;
     if (!has_stale_rights && index <= tunnels->waived_index)
         return false;
+
     if (t->behind_since_ms < 0)
         t->behind_since_ms = now_ms;
     int64_t until_ms = t->behind_since_ms + settings_int(tunnels->server->options.settings,
                                                 BROKER_BROKER_SESSION_TIMEOUT_MS);
+
     if (now_ms >= until_ms && has_stale_rights) {
         fail(t, "this broker has not received a change of rights that the client's broker has "
                 "applied: see " BUSCTL " cluster status");
@@ -265,6 +297,7 @@ is_behind_origin(struct tunnel *t)
         tunnels->waived_index = index;
         return false;
     }
+
     wait_list_add(&tunnels->controller->apply_waiters, &t->waiter, &t->task);
     task_set_deadline(&t->task, until_ms);
     return true;
@@ -282,6 +315,9 @@ write_chunks(struct tunnel *t)
             end_output(t);
             return;
         }
+
+        /* Assume that the socket is full, as of its last progress. pop_chunk() clears that if the
+         * whole chunk was written. */
         if (n > 0 || t->stalled_since_ms < 0)
             t->stalled_since_ms = clock_mono_ms();
         if (n > 0)
@@ -290,6 +326,9 @@ write_chunks(struct tunnel *t)
             return;
         pop_chunk(t);
     }
+
+    /* Pass on the client's end of file after its last request. The flag lets the connection
+     * distinguish it from a broken tunnel, which must not remove a member from its group. */
     if (!t->chunks && t->shuts_down) {
         shutdown(t->stream->fd, SHUT_WR);
         t->shuts_down = false;
@@ -304,10 +343,12 @@ queue_chunk(struct tunnel *t, const struct peer_tunnel_data *message)
     size_t bytes = (size_t)message->data.len;
     if (t->queued_bytes + t->credit_owed + message->data.len > WINDOW_BYTES)
         return err_set(BUS_ERR_INVALID_REQUEST, "the other broker exceeded the tunnel's window");
+
     if (t->output_ended) {
         t->credit_owed += message->data.len;
         return 0;
     }
+
     struct chunk *chunk = malloc(sizeof *chunk + bytes);
     if (!chunk)
         return err_no_memory();
@@ -317,6 +358,7 @@ queue_chunk(struct tunnel *t, const struct peer_tunnel_data *message)
         free(chunk);
         return rc;
     }
+
     *chunk = (struct chunk){.metadata_index = message->metadata_index,
         .rights_epoch = message->rights_epoch,
         .bytes = bytes};
@@ -338,16 +380,20 @@ send_data(struct tunnel *t, size_t bytes, enum tunnel_end end)
         .credit = (int32_t)t->credit_owed,
         .end = (int8_t)end,
         .data = {.data = tunnels->buffer, .len = (int32_t)bytes}};
+
+    /* SASL runs at the serving broker. Until the origin learns of the login, it treats its
+     * connection as unauthenticated, and may evict it. */
     if (t->login_pending && t->connection && t->connection->logged_in) {
         message.account = t->connection->session.account;
         t->login_pending = false;
     }
+
     t->credit -= (int64_t)bytes;
     t->credit_owed = 0;
     transport_send(tunnels->transport, t->link->connection, PEER_TUNNEL_DATA, &message);
 }
 
-/** Tells the serving broker which addresses to advertise to a Kafka client, if they may be new. */
+/** Sends the addresses that the serving broker advertises to a Kafka client, if they may be new. */
 static void
 send_brokers(struct tunnel *t)
 {
@@ -355,6 +401,7 @@ send_brokers(struct tunnel *t)
     if (!t->is_origin || !t->connection->session.listener ||
         t->brokers_index == tunnels->controller->applied_index)
         return;
+
     t->brokers_index = tunnels->controller->applied_index;
     struct peer_tunnel_brokers message = {.id = t->id};
     struct broker_list list;
@@ -380,6 +427,7 @@ read_socket(struct tunnel *t, size_t capacity)
         memcpy(buffer, reader->data + reader->start, bytes);
         reader->start += bytes;
     }
+
     while (bytes < capacity) {
         ssize_t n = t->stream->ops->receive(t->stream, buffer + bytes, capacity - bytes);
         if (n <= 0) {
@@ -404,21 +452,28 @@ forward_input(struct tunnel *t, bool has_turn)
 {
     if (!may_read(t))
         return;
+
     struct link *link = t->link;
     if (!link) {
         (void)read_socket(t, MESSAGE_BYTES_MAX);
         return;
     }
+
+    /* While the transport is full, or other tunnels wait for it, leave the input in the socket and
+     * queue up. on_writable() gives each tunnel its turn. */
     if (!has_turn &&
         (link->blocked || !transport_is_writable(t->owner->transport, link->connection))) {
         DL_APPEND2(link->blocked, t, blocked_prev, blocked_next);
         t->is_blocked = true;
         return;
     }
+
     size_t bytes = read_socket(t, transport_turn_bytes(t->owner->transport, link->connection,
                                       (size_t)min_i64(t->credit, MESSAGE_BYTES_MAX)));
     if (bytes > 0)
         send_brokers(t);
+    /* Only the origin announces the end of its input. At the serving broker, it means that the
+     * connection has closed, so END_CLOSED follows. */
     if (bytes > 0 || t->input_ended)
         send_data(t, bytes, t->input_ended && t->is_origin ? END_INPUT : END_NONE);
 }
@@ -429,6 +484,7 @@ forward_input(struct tunnel *t, bool has_turn)
 static bool
 is_drained(const struct tunnel *t)
 {
+    /* With no events requested, poll() reports only a hang-up or an error. */
     struct pollfd state = {.fd = t->stream->fd};
     return t->input_ended && (t->output_ended || poll(&state, 1, 0) > 0);
 }
@@ -447,14 +503,19 @@ update(struct tunnel *t)
             connection_resume_later(c);
         return;
     }
+
+    /* Credit normally travels with data, but there may be none in this direction. */
     if (t->link && t->credit_owed >= CREDIT_BYTES)
         send_data(t, 0, END_NONE);
+
     int events = t->stalled_since_ms >= 0 ? LOOP_WRITABLE : 0;
     if (may_read(t))
         events |= (int)stream_receive_events(t->stream);
     if (events != t->events)
         loop_fd_set_events(t->watch, (unsigned)events);
     t->events = events;
+
+    /* No event will announce input that the connection or TLS has already read from the socket. */
     if (may_read(t) && (early_input_bytes(t) > 0 || t->stream->ops->pending(t->stream)))
         task_wake(&t->task);
 }
@@ -491,6 +552,7 @@ tunnel_check_timeouts(struct tunnel *t, int64_t now_ms)
     /* See connection_check_timeouts(): a slow client's socket may not be reported as writable. */
     if (t->stalled_since_ms >= 0)
         write_chunks(t);
+
     int64_t send_ms =
         settings_int(t->owner->server->options.settings, BROKER_RESPONSE_SEND_TIMEOUT_MS);
     if (t->stalled_since_ms >= 0 && now_ms - t->stalled_since_ms >= send_ms)
@@ -540,6 +602,7 @@ tunnel_start(struct connection *c, int32_t node)
     int rc = tunnels_check_broker(tunnels, node);
     if (rc < 0)
         return rc;
+
     struct link *link = find_outbound_link(tunnels, node);
     struct peer_tunnel_open message = {.id = ++tunnels->last_id};
     rc = remote_client_describe(c, &message);
@@ -548,16 +611,18 @@ tunnel_start(struct connection *c, int32_t node)
         free(message.groups);
         return -BUS_ERR_NO_MEMORY;
     }
+
     t->connection = c;
     t->stream = &c->stream;
     t->watch = c->watch;
     c->tunnel = t;
+
     transport_send(tunnels->transport, link->connection, PEER_TUNNEL_OPEN, &message);
     free(message.groups);
     return 0;
 }
 
-/** Creates the serving end of a tunnel. After a failure, the origin has been told. */
+/** Creates the serving end of a tunnel. After a failure, the origin has been notified. */
 static int
 accept_tunnel(struct tunnels *tunnels, struct link *link, const struct peer_tunnel_open *message)
 {
@@ -567,6 +632,7 @@ accept_tunnel(struct tunnels *tunnels, struct link *link, const struct peer_tunn
         send_close(tunnels, link, message->id);
         return -BUS_ERR_NO_MEMORY;
     }
+
     int fds[2];
     int rc = socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0, fds);
     if (rc < 0) {
@@ -576,6 +642,7 @@ accept_tunnel(struct tunnels *tunnels, struct link *link, const struct peer_tunn
         t->stream = &t->pair;
         rc = remote_client_accept(server, link->node, message, fds[1], &t->connection);
     }
+
     if (rc == 0) {
         t->connection->tunnel = t;
         t->login_pending = !t->connection->logged_in;
@@ -592,20 +659,24 @@ static void
 on_data(struct tunnel *t, const struct peer_tunnel_data *message)
 {
     int rc = 0;
+    /* The other end cannot return more credit than this one has used. */
     if (message->credit < 0 || message->credit > WINDOW_BYTES - t->credit)
         rc = err_set(BUS_ERR_INVALID_REQUEST, "the other broker sent invalid credit for a tunnel");
     else
         t->credit += message->credit;
+
     if (rc == 0 && message->account && t->is_origin)
         rc = remote_client_note_login(t->connection, message->account);
     if (rc == 0 && message->data.len > 0)
         rc = queue_chunk(t, message);
     if (rc < 0)
         fail(t, err_text());
+
     if (message->end == END_INPUT && !t->is_origin)
         t->shuts_down = true;
     if (message->end == END_CLOSED)
         leave_link(t);
+
     if (!t->failed)
         write_chunks(t);
     update(t);
@@ -623,7 +694,9 @@ on_message(struct tunnels *tunnels, struct link *link, const struct transport_ev
                                                : data->id;
     struct tunnel *t;
     HASH_FIND(hh, link->tunnels, &id, sizeof id, t);
-    /* A message for an unknown tunnel has crossed the one that closed it. */
+
+    /* A message for an unknown tunnel has crossed the one that closed it, and is ignored. Only the
+     * origin may open a tunnel or list brokers, and it never uses an id twice. */
     if (type == PEER_TUNNEL_DATA) {
         if (t)
             on_data(t, data);
@@ -666,6 +739,9 @@ on_event(struct tunnels *tunnels, const struct transport_event *event)
     struct link *link = tunnels->links;
     while (link && link->connection != event->connection)
         link = link->next;
+
+    /* If no link can be allocated, the tunnels of the peer would be ignored, so close its
+     * connection instead. */
     if (event->type == TRANSPORT_CONNECTED && (link = malloc(sizeof *link))) {
         *link = (struct link){
             .connection = event->connection, .node = event->node, .outbound = event->outbound};
@@ -695,6 +771,7 @@ run_events(void *context)
         on_event(tunnels, &event);
         transport_event_fini(tunnels->transport, &event);
     }
+
     task_wake(&tunnels->event_task);
 }
 
@@ -726,10 +803,12 @@ tunnels_open(struct server *server, struct tunnels **out)
     struct tunnels *tunnels = calloc(1, sizeof *tunnels);
     if (!tunnels)
         return err_no_memory();
+
     tunnels->server = server;
     tunnels->controller = server->options.controller;
     tunnels->transport = tunnels->controller->transport;
     *out = tunnels;
+
     int rc = task_init(&tunnels->event_task, tasks, TASK_SYSTEM, run_events, tunnels);
     if (rc == 0)
         rc = task_init(&tunnels->fence_task, tasks, TASK_SYSTEM, close_fenced, tunnels);
@@ -737,6 +816,7 @@ tunnels_open(struct server *server, struct tunnels **out)
         tunnels_close(out);
         return rc;
     }
+
     transport_subscribe(tunnels->transport, PEER_TUNNEL, wake_events, tunnels);
     task_wake(&tunnels->event_task);
     task_wake(&tunnels->fence_task);
@@ -750,11 +830,13 @@ tunnels_close(struct tunnels **tunnels)
     *tunnels = NULL;
     if (!old)
         return;
+
     transport_subscribe(old->transport, PEER_TUNNEL, NULL, NULL);
     while (old->all)
         tunnel_free(old->all);
     while (old->links)
         link_free(old, old->links);
+
     wait_list_remove(&old->fence_waiter);
     task_fini(&old->event_task);
     task_fini(&old->fence_task);

@@ -74,12 +74,14 @@ remove_stale_socket(const struct sockaddr_un *address)
     struct stat st;
     if (lstat(path, &st) < 0)
         return errno == ENOENT ? 0 : err_sys(errno, "cannot stat socket path %s", path);
+
     if (!S_ISSOCK(st.st_mode))
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "%s exists and is not a socket; move it or choose another --socket", path);
     if (is_alive(address))
         return err_hint(err_sys(EADDRINUSE, "cannot listen on %s", path),
             "stop the busd that is already using it, or choose another --socket");
+
     return unlink(path) == 0 || errno == ENOENT
                ? 0
                : err_sys(errno, "cannot remove stale socket %s", path);
@@ -106,6 +108,7 @@ bind_socket(int fd, const struct sockaddr_un *address, mode_t mode)
     if (rc < 0)
         return err_hint(err_sys(why, "cannot bind to %s", address->sun_path),
             "its directory must exist and be writable");
+
     if (chmod(address->sun_path, mode) < 0 || listen(fd, BACKLOG) < 0) {
         rc = err_sys(errno, "cannot listen on %s", address->sun_path);
         unlink(address->sun_path);
@@ -123,6 +126,7 @@ listen_at(const char *path, mode_t mode)
         rc = remove_stale_socket(&address);
     if (rc < 0)
         return rc;
+
     int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0)
         return err_sys(errno, "cannot create a socket");
@@ -136,9 +140,10 @@ listen_at(const char *path, mode_t mode)
 
 /* ---- kicks ---------------------------------------------------------------------------------- */
 
-/*
- * The client shares the open file description. It may have cleared O_NONBLOCK and drained the
- * counter, in which case a plain read() would block forever.
+/**
+ * Handles a kick, by which a direct client notifies busd without a request. The client shares the
+ * eventfd's open file description. It may have cleared O_NONBLOCK and drained the counter, in which
+ * case a plain read() would block forever, hence RWF_NOWAIT.
  */
 static void
 on_kick(void *context, unsigned what)
@@ -148,12 +153,14 @@ on_kick(void *context, unsigned what)
     uint64_t kicks;
     struct iovec iov = {&kicks, sizeof kicks};
     (void)what;
+
     ssize_t n = preadv2(local->kick_fd, &iov, 1, -1, RWF_NOWAIT);
     if (n < 0 && errno != EAGAIN && errno != EINTR) {
         connection_fail(c, strerror(errno));
         connection_update(c);
         return;
     }
+
     if (n > 0 && !c->server->quiesced)
         api_kicked(c->server->options.api, &c->session);
 }
@@ -166,6 +173,7 @@ on_kick_fd(struct session *session)
     struct connection *c = &local->connection;
     if (local->kick_fd >= 0)
         return local->kick_fd;
+
     int fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
     if (fd < 0)
         return err_sys(errno, "%s: cannot create an eventfd", c->name);
@@ -174,6 +182,7 @@ on_kick_fd(struct session *session)
         close(fd);
         return rc;
     }
+
     local->kick_fd = fd;
     loop_fd_set_events(local->kick_watch, LOOP_READABLE);
     return fd;
@@ -187,11 +196,13 @@ identify_client(struct connection *c, uint8_t key[ENTITY_KEY_BYTES])
     int rc = peer_cred_read(c->stream.fd, &c->session);
     if (rc < 0)
         return rc;
+
     snprintf(
         c->name, sizeof c->name, "uid %u, pid %d", (unsigned)c->session.uid, (int)c->session.pid);
     c->session.address = "";
     c->session.authenticated = true; /* by the kernel */
     snprintf(c->session.account, sizeof c->session.account, "uid %u", (unsigned)c->session.uid);
+
     const struct server_options *options = &c->server->options;
     c->is_admin = api_is_admin(options->api, &c->session);
     memcpy(key, &c->session.uid, sizeof c->session.uid);
@@ -262,6 +273,7 @@ unix_listener_open(struct server *server, const char *path, struct unix_listener
     struct unix_listener *l = calloc(1, sizeof *l);
     if (!l)
         return err_no_memory();
+
     l->server = server;
     l->path = path;
     l->fd = listen_at(path, (mode_t)settings_int(server->options.settings, BROKER_SOCKET_MODE));
@@ -272,6 +284,7 @@ unix_listener_open(struct server *server, const char *path, struct unix_listener
         unix_listener_close(&l);
         return rc;
     }
+
     loop_fd_set_events(l->watch, LOOP_READABLE);
     *listener = l;
     return 0;

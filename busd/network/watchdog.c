@@ -44,18 +44,21 @@ disconnect_clients(struct server *server)
 }
 
 /**
- * Acts a session timeout after the lease has ended, so that a slow election disconnects no client.
- * Acts once for each lease, since a broker without a quorum still serves what it can.
+ * Shows the thread that the event loop runs, and disconnects the clients if the lease has ended. It
+ * waits for a session timeout first, so that a slow election disconnects no client. It acts only
+ * once for each lease, since a broker without a quorum still serves what it can.
  */
 static void
 run(void *context)
 {
     struct watchdog *w = context;
     atomic_store_explicit(&w->missed_ticks, 0, memory_order_relaxed);
+
     const struct controller *controller = w->server->options.controller;
     int64_t lease_ms = controller_lease_ms(controller);
     int64_t grace_ms = settings_int(&controller->image.settings, BROKER_BROKER_SESSION_TIMEOUT_MS);
     int64_t now_ms = clock_mono_ms();
+
     if (lease_ms > now_ms - grace_ms) {
         task_set_deadline(&w->task, lease_ms == INT64_MAX ? -1 : lease_ms + grace_ms);
     } else if (lease_ms != w->ended_lease_ms) {
@@ -91,6 +94,7 @@ watchdog_start(struct server *server, struct watchdog **watchdog)
     if (!w)
         return err_no_memory();
     w->server = server;
+
     const struct worker_options options = {
         .name = "busd-watchdog", .tick_ms = TICK_MS, .tick = tick, .context = w};
     int rc = task_init(&w->task, server->options.tasks, TASK_SYSTEM, run, w);

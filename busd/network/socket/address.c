@@ -29,12 +29,14 @@ address_resolve(const struct endpoint *spec, struct address *address)
     struct addrinfo hints = {.ai_flags = AI_NUMERICHOST, .ai_socktype = SOCK_STREAM};
     struct addrinfo *found;
     *address = (struct address){0};
+
     if (address_is_all(spec)) {
         address->v6 = (struct sockaddr_in6){.sin6_family = AF_INET6};
         address->bytes = sizeof address->v6;
         address_set_port(address, spec->port);
         return 0;
     }
+
     const char *host = strcasecmp(spec->host, "localhost") == 0 ? "127.0.0.1" : spec->host;
     if (getaddrinfo(host, NULL, &hints, &found) != 0)
         return err_set(
@@ -150,13 +152,16 @@ open_socket(const struct address *address, bool all)
     int fd = socket(address->any.sa_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0)
         return -1;
+
     setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
     if (address->any.sa_family == AF_INET6)
         setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &v6only, sizeof v6only);
     if (!address_is_loopback(address))
         setsockopt(fd, IPPROTO_IP, IP_FREEBIND, &on, sizeof on); /* applies to IPv6 too */
+
     if (bind(fd, &address->any, address->bytes) == 0 && listen(fd, BACKLOG) == 0)
         return fd;
+
     int why = errno;
     close(fd);
     errno = why;
@@ -169,6 +174,8 @@ address_listen(struct address *address, bool all)
     int fd = open_socket(address, all);
     if (fd >= 0 || !all || (errno != EAFNOSUPPORT && errno != EADDRNOTAVAIL))
         return fd;
+
+    /* This machine has no IPv6, so all its addresses are those of IPv4. */
     uint16_t port = address->v6.sin6_port;
     *address = (struct address){.v4 = {.sin_family = AF_INET, .sin_port = port}};
     address->bytes = sizeof address->v4;

@@ -21,16 +21,19 @@ static int
 read_groups(int fd, gid_t primary, struct session *session)
 {
     socklen_t bytes = 0;
-    /* Kernels before 4.13 lack SO_PEERGROUPS; only the primary group is known then. */
+    /* Query the size first, which fails with ERANGE if there are any groups. Kernels before 4.13
+     * lack SO_PEERGROUPS; only the primary group is known then. */
     if (getsockopt(fd, SOL_SOCKET, SO_PEERGROUPS, NULL, &bytes) < 0 && errno != ERANGE &&
         errno != ENOPROTOOPT)
         return err_sys(errno, "SO_PEERGROUPS");
+
     session->groups = malloc(sizeof primary + bytes);
     if (!session->groups)
         return err_no_memory();
     session->groups[0] = primary;
     if (bytes > 0 && getsockopt(fd, SOL_SOCKET, SO_PEERGROUPS, session->groups + 1, &bytes) < 0)
         return err_sys(errno, "SO_PEERGROUPS");
+
     session->group_count = 1 + (int)(bytes / sizeof primary);
     gids_sort(session->groups, (size_t)session->group_count);
     return 0;
@@ -59,10 +62,12 @@ in_our_pid_namespace(pid_t pid)
     bool one = false;
     if (pid <= 0 || !proc_is_ours())
         return false;
+
     snprintf(path, sizeof path, "/proc/%d/status", (int)pid);
     FILE *status = fopen(path, "re");
     if (!status)
         return false;
+
     while (fgets(line, sizeof line, status)) {
         int seen, id, more;
         if (strncmp(line, "NSpid:", 6) != 0)
@@ -82,6 +87,7 @@ peer_cred_read(int fd, struct session *session)
     socklen_t bytes = sizeof cred;
     if (getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &cred, &bytes) < 0)
         return err_sys(errno, "SO_PEERCRED");
+
     session->uid = cred.uid;
     session->pid = cred.pid;
     session->same_pid_namespace = in_our_pid_namespace(cred.pid);

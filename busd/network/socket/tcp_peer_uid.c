@@ -63,6 +63,7 @@ make_query(int fd, struct diag_query *query)
         local.ss_family != peer.ss_family ||
         (local.ss_family != AF_INET && local.ss_family != AF_INET6))
         return false;
+
     *query = (struct diag_query){
         .header = {.nlmsg_len = sizeof *query,
             .nlmsg_type = SOCK_DIAG_BY_FAMILY,
@@ -71,6 +72,7 @@ make_query(int fd, struct diag_query *query)
             .sdiag_protocol = IPPROTO_TCP,
             .idiag_states = ~0u},
     };
+
     struct inet_diag_sockid *id = &query->request.id;
     split_address(&peer, id->idiag_src, &id->idiag_sport);
     split_address(&local, id->idiag_dst, &id->idiag_dport);
@@ -104,6 +106,8 @@ query_kernel(int netlink, const struct diag_query *query, uid_t *uid)
     const size_t min_bytes = NLMSG_LENGTH(sizeof(struct inet_diag_msg));
     if (send(netlink, query, sizeof *query, 0) != (ssize_t)sizeof *query)
         return err_sys(errno, "cannot query the owner of a socket");
+
+    /* The kernel responds during the send. If it has no such socket, the response is an error. */
     ssize_t n = recv(netlink, &response, sizeof response, MSG_DONTWAIT);
     if (n < (ssize_t)min_bytes || response.header.nlmsg_len < min_bytes ||
         response.header.nlmsg_type != SOCK_DIAG_BY_FAMILY)
@@ -133,6 +137,7 @@ find_owner(int fd, uid_t *uid)
     struct diag_query query;
     if (!make_query(fd, &query))
         return TCP_PEER_UID_REMOTE;
+
     int netlink = socket(AF_NETLINK, SOCK_DGRAM | SOCK_CLOEXEC, NETLINK_SOCK_DIAG);
     if (netlink < 0)
         return err_sys(errno, "cannot open a netlink socket");
@@ -145,9 +150,12 @@ int
 tcp_peer_uid_read(int fd, uid_t *uid)
 {
     int rc = find_owner(fd, uid);
-    /* The kernel's lookup can miss a local socket while that enters TIME_WAIT. */
+
+    /* The kernel's lookup can miss a local socket while that enters TIME_WAIT. So a peer that is
+     * not found, but has sent its FIN, counts as closed rather than remote. */
     if (rc == TCP_PEER_UID_REMOTE && peer_has_shut_down(fd))
         return TCP_PEER_UID_CLOSED;
+
     /* After a reset, another user's socket may have taken the same addresses. */
     return rc >= 0 && !has_peer(fd) ? TCP_PEER_UID_CLOSED : rc;
 }

@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * TLS streams with OpenSSL, using kernel TLS for zero-copy sends where it is available.
+ * See docs/design/security.md.
+ *
+ * A handshake consists of steps, each of which is one call of SSL_accept() on the handshake thread:
+ *
+ *     AWAITS_INPUT or    -- the socket is ready; receive queues a step -->  AWAITS_HANDSHAKE
+ *     AWAITS_OUTPUT      <-- the step is done; receive takes its result --
+ *
+ * In AWAITS_HANDSHAKE, the event loop neither uses the SSL object nor closes the socket, unless it
+ * has cancelled the step. After the handshake, everything runs on the event loop.
  */
 #include "network/socket/tls.h"
 
@@ -123,6 +132,8 @@ load_key(SSL_CTX *context, const char *certificate, const char *key)
     bool loaded = SSL_CTX_use_PrivateKey_file(context, path, SSL_FILETYPE_PEM) == 1;
     if (loaded && SSL_CTX_check_private_key(context) == 1)
         return 0;
+
+    /* OpenSSL finds a mismatch either in the check, or already while it loads the key. */
     if (loaded || ERR_GET_LIB(ERR_peek_error()) == ERR_LIB_X509) {
         ERR_clear_error();
         return err_set(BUS_ERR_INVALID_CONFIG,
@@ -143,6 +154,7 @@ load_certificate(SSL_CTX *context, const struct settings *settings)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "a listener with TLS needs a certificate: set ssl.certificate.location, and "
             "ssl.key.location if the key is in another file");
+
     SSL_CTX_set_default_passwd_cb(context, no_password_callback);
     if (SSL_CTX_use_certificate_chain_file(context, certificate) != 1)
         return file_error("ssl.certificate.location", certificate, "PEM certificate");
@@ -158,11 +170,13 @@ load_ca_certificates(SSL_CTX *context, const struct settings *settings)
     int64_t auth = settings_int(settings, BROKER_SSL_CLIENT_AUTH);
     if (auth == TLS_CLIENT_NONE)
         return 0;
+
     if (!ca_path[0])
         return err_set(BUS_ERR_INVALID_CONFIG,
             "ssl.client.auth needs trusted CA certificates: set ssl.ca.location");
     if (SSL_CTX_load_verify_file(context, ca_path) != 1)
         return file_error("ssl.ca.location", ca_path, "PEM certificate");
+
     SSL_CTX_set_client_CA_list(context, SSL_load_client_CA_file(ca_path));
     SSL_CTX_set_verify(context, modes[auth], NULL);
     ERR_clear_error();
@@ -235,6 +249,7 @@ make_context(const struct settings *settings, SSL_CTX **out)
     int rc = tls_context_new(&policy, &context);
     if (rc < 0)
         return rc;
+
     /* Many clients close without close_notify. Frames carry their length, so truncation is detected
      * anyway. */
     SSL_CTX_set_options(context, SSL_OP_IGNORE_UNEXPECTED_EOF | SSL_OP_ENABLE_KTLS);
@@ -244,6 +259,7 @@ make_context(const struct settings *settings, SSL_CTX **out)
      * key updates could monopolize the event loop. */
     SSL_CTX_clear_mode(context, SSL_MODE_AUTO_RETRY);
     SSL_CTX_set_session_id_context(context, name, sizeof name - 1);
+
     rc = check_paths(settings);
     if (rc == 0)
         rc = load_certificate(context, settings);
@@ -265,6 +281,7 @@ tls_open(const struct settings *settings, struct tls **tls)
     struct tls *t = calloc(1, sizeof *t);
     if (!t)
         return err_no_memory();
+
     int rc = make_context(settings, &t->context);
     if (rc == 0)
         rc = worker_start(&options, &t->worker);
@@ -323,6 +340,7 @@ collect_result(const SSL *ssl, int n, struct call_result *result)
 {
     result->error = errno;
     result->kind = SSL_get_error(ssl, n);
+
     unsigned long code = ERR_peek_last_error();
     int ssl_reason = ERR_GET_LIB(code) == ERR_LIB_SSL ? ERR_GET_REASON(code) : 0;
     const char *text = code ? ERR_reason_error_string(code) : NULL;
@@ -330,6 +348,7 @@ collect_result(const SSL *ssl, int n, struct call_result *result)
         text = "the client is not using TLS"; /* the input was not a TLS record */
     else if (ssl_reason == SSL_R_EXCESSIVE_MESSAGE_SIZE)
         text = "a handshake message is too large; the limit for a certificate chain is 16 KiB";
+
     if (result->kind == SSL_ERROR_SSL)
         snprintf(result->reason, sizeof result->reason, "TLS: %s", text ? text : "protocol error");
     ERR_clear_error();
@@ -380,11 +399,13 @@ subject_of(const SSL *ssl, char text[SUBJECT_BYTES])
     X509 *certificate = SSL_get0_peer_certificate(ssl);
     if (!certificate || SSL_get_verify_result(ssl) != X509_V_OK)
         return NULL;
+
     BIO *out = BIO_new(BIO_s_mem());
     int n = 0;
     if (out && X509_NAME_print_ex(out, X509_get_subject_name(certificate), 0, XN_FLAG_RFC2253) >= 0)
         n = BIO_read(out, text, SUBJECT_BYTES - 1);
     BIO_free(out);
+
     if (n <= 0 || n == SUBJECT_BYTES - 1 || memchr(text, 0, (size_t)n))
         return ""; /* a truncated name could match another principal */
     text[n] = '\0';
@@ -404,9 +425,11 @@ on_tls_message(
     const uint8_t *message = bytes;
     (void)version;
     (void)ssl;
+
     if (sent || type != SSL3_RT_HANDSHAKE || n <= REQUESTED_AT ||
         message[0] != SSL3_MT_KEY_UPDATE || message[REQUESTED_AT] != SSL_KEY_UPDATE_REQUESTED)
         return;
+
     t->failed = true;
     t->events->failed(t->events->context,
         "TLS: the client requested a key update, which kernel TLS does not support");
@@ -475,11 +498,13 @@ complete_handshake(struct socket_stream *stream)
     struct tls_stream *t = stream->state;
     char subject[SUBJECT_BYTES];
     stream->handshaking = false;
+
     t->ktls = BIO_get_ktls_send(SSL_get_wbio(t->ssl));
     if (t->ktls) {
         SSL_set_msg_callback(t->ssl, on_tls_message);
         SSL_set_msg_callback_arg(t->ssl, t);
     }
+
     trace_encryption_mode(t->ktls);
     t->events->established(t->events->context, subject_of(t->ssl, subject));
 }
@@ -499,10 +524,12 @@ advance_handshake(struct socket_stream *stream)
         errno = t->failed ? ENOMEM : EAGAIN;
         return false;
     }
+
     int kind = t->step_result.kind;
     stream->wait = kind == SSL_ERROR_WANT_WRITE ? STREAM_AWAITS_OUTPUT : STREAM_AWAITS_INPUT;
     if (kind == SSL_ERROR_NONE)
         complete_handshake(stream);
+    /* A client that closes TLS before the handshake is complete counts as a reset. */
     else if (translate_result(t, &t->step_result) == 0)
         errno = ECONNRESET;
     return kind == SSL_ERROR_NONE;
@@ -518,6 +545,7 @@ tls_receive(struct socket_stream *stream, void *to, size_t bytes)
     }
     if (stream->handshaking && !advance_handshake(stream))
         return -1;
+
     t->reads = 0;
     ERR_clear_error();
     ssize_t n =
@@ -550,6 +578,7 @@ tls_send(struct socket_stream *stream, const struct msghdr *message, bool more)
         for (size_t at = 0; at < iov->iov_len;) {
             ssize_t n = tls_write(stream, (const uint8_t *)iov->iov_base + at, iov->iov_len - at);
             if (n <= 0)
+                /* Report what was sent. The caller's next attempt meets the error again. */
                 return sent > 0 ? sent : n;
             at += (size_t)n;
             sent += n;
@@ -590,7 +619,10 @@ tls_send_file(struct socket_stream *stream, int fd, off_t position, size_t bytes
     return n <= 0 ? n : tls_write(stream, buffer, (size_t)n);
 }
 
-/** A partial record does not count, since it still needs the socket. */
+/**
+ * Returns true if a step of the handshake has a result, or decrypted bytes are buffered. A partial
+ * record does not count, since it still needs the socket.
+ */
 static bool
 tls_pending(const struct socket_stream *stream)
 {
@@ -616,6 +648,7 @@ count_reads(
     (void)argi;
     (void)argl;
     (void)done;
+
     if (what != BIO_CB_READ || ++t->reads <= READS_AT_ONCE)
         return ret;
     BIO_set_retry_read(bio);
@@ -628,19 +661,23 @@ tls_begin(struct tls *tls, const struct tls_events *events, struct socket_stream
     struct tls_stream *t = calloc(1, sizeof *t);
     if (!t)
         return err_no_memory();
+
     t->step = (struct async_job){.run = run_step, .free = free_stream};
     t->owned_fd = -1;
     t->tls = tls;
     t->events = events;
+
     t->ssl = SSL_new(tls->context);
     if (!t->ssl || SSL_set_fd(t->ssl, stream->fd) != 1) {
         free_stream(&t->step);
         ERR_clear_error();
         return err_no_memory();
     }
+
     BIO *bio = SSL_get_rbio(t->ssl);
     BIO_set_callback_ex(bio, count_reads);
     BIO_set_callback_arg(bio, (char *)t);
+
     stream->state = t;
     stream->ops = &ops;
     stream->handshaking = true;
@@ -669,7 +706,11 @@ tls_finish(struct socket_stream *stream)
     if (!t)
         return;
     stream->state = NULL;
+
     if (stream->wait == STREAM_AWAITS_HANDSHAKE) {
+        /* A step that has not begun is cancelled. Otherwise the thread may be using the socket,
+         * whose number could go to another client if it were closed now, so the job takes it
+         * over. */
         if (claim_step(t)) {
             SSL_free(t->ssl);
             t->ssl = NULL;
@@ -680,6 +721,7 @@ tls_finish(struct socket_stream *stream)
         async_job_release(&t->step);
         return;
     }
+
     if (!stream->handshaking && !t->failed)
         SSL_shutdown(t->ssl);
     ERR_clear_error();
