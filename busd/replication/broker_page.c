@@ -14,14 +14,23 @@ broker_page_publish(struct replication *r)
     const struct controller *controller = r->options.controller;
     if (!r->page)
         return;
-    /* Release: pairs with the loads of the clients. The lease thus follows the fencing of pages. */
+
+    /* Release: pairs with the loads of the clients. A client that sees the new lease thus also sees
+     * every control page that was fenced before it. */
     atomic_store_explicit(
         &r->page->broker_count, (uint32_t)r->image->node_count, memory_order_release);
     atomic_store_explicit(
         &r->page->metadata_index, controller->applied_index, memory_order_release);
+
+    /* One lease covers all replicated partitions. Do not renew it while any control page may accept
+     * appends in a role that has ended: that of a replica which has yet to change its role, or of
+     * one that has moved to another broker and is not deleted yet. */
     if (!r->replicas || r->lease_blockers > 0 || r->may_have_strays ||
         !controller_is_registered(controller))
         return;
+
+    /* If busd dies, the other brokers replace it at once, without waiting for its lease. So the
+     * direct writers get only a short part of that lease at a time. */
     int64_t lease_ms = controller_lease_ms(controller);
     int64_t limit_ms = replication_now_ms(r) + PAGE_LEASE_MS;
     atomic_store_explicit(

@@ -86,6 +86,7 @@ peer_call_check(const struct peer_call *call, int32_t node)
     if (call->has_response)
         return 0;
 
+    /* No response can be expected if the server has changed, or its connection has ended. */
     uint64_t connection = call->caller.connection;
     if (node != call->node ||
         (connection && connection != replication_connection(call->calls->replication, node)))
@@ -125,6 +126,7 @@ complete(struct peer_calls *calls, int32_t node, const struct peer_call_response
 {
     struct peer_call *call;
     HASH_FIND(hh, calls->pending, &response->id, sizeof response->id, call);
+    /* A response arrives twice (see send_response()), and its call may have ended meanwhile. */
     if (!call || call->node != node || call->has_response)
         return;
 

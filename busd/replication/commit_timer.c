@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Times commits. The replicas are compared on the same records, so equal load blames none.
+ * Times commits. The replicas are compared on the same records, so a load that slows them all alike
+ * is not blamed on any of them. See docs/design/cluster.md.
  */
 #include "replication/commit_timer.h"
 
@@ -25,6 +26,7 @@ start(struct commit_timer *timer, const struct isr_input *input)
         timer->follower_ms[i] = -1;
 }
 
+/* Records the elapsed time for each event that has occurred since the last call. */
 static void
 note_progress(
     struct commit_timer *timer, const struct isr_state *isr, const struct isr_input *input)
@@ -32,6 +34,7 @@ note_progress(
     int64_t elapsed_ms = input->now_ms - timer->start_ms;
     if (timer->leader_ms < 0 && input->durable_offset >= timer->offset)
         timer->leader_ms = elapsed_ms;
+
     for (int i = 0; i < isr->follower_count; i++) {
         const struct follower_report *report = &isr->followers[i].report;
         if (!is_in_sync(input, &isr->followers[i]))
@@ -43,12 +46,15 @@ note_progress(
     }
 }
 
+/* Adds a completed commit to the delay history of each broker that took part in it. */
 static void
 finish(struct replica *replica, const struct isr_input *input)
 {
     const struct commit_timer *timer = &replica->commit_timer;
     struct replication *r = replica->owner;
-    /* Until one of several followers has the records, they all wait for the leader's link. */
+
+    /* Until the first of several followers has the records, they all wait for the leader's link.
+     * That time counts against the leader, and is subtracted from each follower's. */
     int64_t sending_ms = input->partition->isr_count > 2 ? timer->received_ms : 0;
     struct delay_history *histories[CLUSTER_REPLICAS_MAX + 1] = {&r->self_check.commit_delay};
     int64_t waits_ms[CLUSTER_REPLICAS_MAX + 1] = {max_i64(timer->leader_ms, sending_ms)};
@@ -60,6 +66,9 @@ finish(struct replica *replica, const struct isr_input *input)
         histories[count] = &peer->commit_delay;
         waits_ms[count++] = timer->follower_ms[i] - sending_ms;
     }
+
+    /* Compare each broker with the slowest of the others. A wait that does not stand out is
+     * recorded as 0. */
     for (int i = 0; count > 1 && i < count; i++) {
         int64_t others_ms = 0;
         for (int j = 0; j < count; j++)
@@ -74,13 +83,17 @@ commit_timer_update(struct replica *replica, const struct isr_input *input)
 {
     struct commit_timer *timer = &replica->commit_timer;
     const struct isr_state *isr = &replica->isr;
+
+    /* Abandon the measurement if the ISR may have changed, or if commits no longer flush. */
     if (timer->partition_epoch != input->partition->partition_epoch || !input->flushes)
         timer->offset = 0;
+
     if (timer->offset > 0 && isr->committed_offset >= timer->offset) {
         note_progress(timer, isr, input);
         finish(replica, input);
         timer->offset = 0;
     }
+
     if (timer->offset == 0 && input->flushes && input->flush_wanted > isr->committed_offset)
         start(timer, input);
     if (timer->offset > 0)

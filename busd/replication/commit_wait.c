@@ -29,6 +29,8 @@ commit_wait_append(struct commit_wait *wait, struct cached_log *log,
     int rc = replica_check_append(log, !wait->is_leader_only);
     if (rc != 0)
         return rc;
+
+    /* On a full disk, a batch that may use the reserve takes space there and tries again. */
     rc = log_append(log->log, batch, lock_timeout_ms, result);
     if (wait->may_use_reserve && (rc == LOG_APPEND_BUSY || rc == -BUS_ERR_DISK_FULL)) {
         enum log_reserve_status reserve =
@@ -40,6 +42,7 @@ commit_wait_append(struct commit_wait *wait, struct cached_log *log,
     }
     if (rc != LOG_APPENDED)
         return rc;
+
     replica_on_append(log);
     commit_wait_begin(wait, log, result->base_offset + batch->offset_count);
     return LOG_APPENDED;
@@ -77,11 +80,14 @@ commit_wait_check(struct commit_wait *wait)
 {
     if (!log_cache_is_live(wait->log))
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition was deleted or has moved");
+
     int rc = check_not_lost(wait);
     if (rc == 0)
         rc = check_replicas(wait);
     if (rc == 0 && wait->must_flush)
         rc = replica_check_flush(wait->log, wait->end_offset);
+
+    /* Register the task after an error too: some errors pass, and the caller may keep waiting. */
     if (rc != 0)
         wait_list_add(&wait->log->commit_waiters, &wait->waiter, wait->task);
     return rc;

@@ -67,6 +67,7 @@ read_local_log(struct replication *r, const struct peer_epoch_end_request *reque
         log_options(log->log)->leader_epoch <= request->leader_epoch ||
         log_find_epoch_end(log->log, request->leader_epoch, &end) < 0)
         return false;
+
     *response = (struct peer_epoch_end_response){.topic_id = request->topic_id,
         .partition = request->partition,
         .leader_epoch = request->leader_epoch,
@@ -92,8 +93,10 @@ epoch_ends_on_response(struct replication *r, const struct peer_epoch_end_respon
         .partition = response->partition,
         .leader_epoch = response->leader_epoch};
     struct epoch_query *query = find_query(r, &request);
+    /* Queries are repeated, so a former leader's response may arrive after its successor's. */
     if (!query || response->current_epoch <= query->current_epoch || response->end_offset < 0)
         return;
+
     query->current_epoch = response->current_epoch;
     query->end = (struct log_epoch_end){response->found_epoch, response->end_offset};
     query->retry_ms = 0;
@@ -116,11 +119,15 @@ epoch_ends_find(struct replication *r, const struct topic_image *topic, int32_t 
 {
     const struct partition_info *p = image_find_partition(topic, partition);
     MUST(p && leader_epoch >= 0 && leader_epoch < image_truncation_epoch(r->image, p));
+
     const struct peer_epoch_end_request request = {
         .topic_id = topic->id, .partition = partition, .leader_epoch = leader_epoch};
     struct epoch_query *query = find_query(r, &request);
     if (!query && !(query = add_query(r, &request)))
         return err_no_memory();
+
+    /* A result from before the last possible truncation is outdated. A broker that cannot answer
+     * sends no response, so the query is repeated until one arrives. */
     int32_t leader = image_leader(r->image, p);
     int32_t required_epoch = image_truncation_epoch(r->image, p);
     int64_t now_ms = replication_now_ms(r);
@@ -128,6 +135,7 @@ epoch_ends_find(struct replication *r, const struct topic_image *topic, int32_t 
         query->retry_ms = now_ms + RETRY_MS;
         query_leader(r, leader, &request);
     }
+
     if (query->current_epoch < required_epoch)
         return leader >= 0 ? EPOCH_END_PENDING : EPOCH_END_NO_LEADER;
     *end = query->end;

@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * A replica that follows: it makes its log a prefix of the leader's, appends what the leader sends,
  * flushes when producers wait, and reports its progress.
+ *
+ * A fetch passes through these states:
+ *
+ *   FETCH_NONE      -> FETCH_QUEUED      the leader is connected, and retry_ms has come
+ *   FETCH_QUEUED    -> FETCH_REQUESTED   the end of the log and its last epoch are sent
+ *   FETCH_REQUESTED -> FETCH_ACCEPTED    the leader has found the log to be a prefix of its own
+ *
+ * Any error leads back to FETCH_NONE. So does a response that the logs diverge, after which roles.c
+ * truncates the log. Each fetch has a new id, by which the messages for earlier ones are ignored.
+ *
+ * Invariant: the batches of a fetch are appended in order, and if any are dropped, the fetch ends.
+ * See docs/design/replication.md.
  */
 #include "replication/follower.h"
 
@@ -23,7 +35,7 @@
 
 #include <inttypes.h>
 
-/* A leader usually refuses a fetch because it has not yet applied the same metadata. */
+/* A leader usually rejects a fetch because it has not yet applied the same metadata. */
 enum { BACKOFF_MIN_MS = 2, BACKOFF_MAX_MS = 250 };
 
 static void
@@ -82,7 +94,10 @@ back_off(struct replica *replica)
 
 /* ---- appending ------------------------------------------------------------------------------- */
 
-/* The broker that has found a loss may leave the cluster once the partition has been copied. */
+/*
+ * Reports the loss batches among those received. The leader has reported them too, but it may leave
+ * the cluster once the partition has been copied, and its report would go with it.
+ */
 static void
 report_losses(struct replica *replica, const uint8_t *batches, size_t n)
 {
@@ -91,6 +106,7 @@ report_losses(struct replica *replica, const uint8_t *batches, size_t n)
          at += batch_bytes(&header)) {
         if (!batch_is_loss(&header))
             continue;
+
         trace(TRACE_ERROR,
             "topic %s partition %d: data loss: no replica has offsets %" PRId64 " to %" PRId64
             "; consumers skip them",
@@ -109,6 +125,7 @@ append(struct replica *replica, const uint8_t *batches, size_t n)
     int rc = log_inherit_purge(replica->log->log, replica->fetcher.purged_offset);
     if (rc == 0)
         rc = log_append_replica(replica->log->log, batches, n);
+
     if (rc == 0) {
         replica->fetcher.backoff_ms = 0;
     }
@@ -116,13 +133,16 @@ append(struct replica *replica, const uint8_t *batches, size_t n)
         log_set_min_age(replica->log->log, replica->fetcher.age_ms);
     if (rc >= 0)
         return rc;
+
     role_trace_error(replica, "append the leader's records");
     if (rc != -BUS_ERR_DISK_FULL) {
         back_off(replica);
         return rc;
     }
+
     retry_fetch(replica, REPLICATION_ERROR_RETRY_MS);
-    /* The producers need not wait for replica.lag.time.max.ms. */
+    /* With a full disk, this replica would hold up every commit until replica.lag.time.max.ms has
+     * passed. Leave the ISR at once instead. */
     if (nodes_contain(p->isr, p->isr_count, replica->owner->image->local_node))
         role_report_loss(replica);
     return rc;
@@ -134,8 +154,12 @@ add_batches(struct replica *replica, const uint8_t *batches, size_t n)
     struct buf *backlog = &replica->fetcher.backlog;
     size_t before = backlog->length;
     report_losses(replica, batches, n);
+
+    /* While maintenance holds the log, batches wait in the backlog. Later ones must queue behind
+     * them, in order to stay in sequence. */
     if (before == 0 && append(replica, batches, n) != LOG_REPLICA_BUSY)
         return;
+
     buf_put(backlog, batches, n);
     replica->owner->backlog_bytes += backlog->length - before;
     if (buf_failed(backlog))
@@ -181,6 +205,7 @@ follow_watermarks(struct replica *replica, const struct log_bounds *bounds)
     int64_t committed = min_i64(fetcher->committed_offset, high_watermark);
     if (log_cache_flushes_on_ack(log))
         committed = min_i64(committed, bounds->durable_offset);
+
     if (high_watermark > bounds->visible_offset || committed > replica->committed_offset) {
         log_set_watermarks(log->log, high_watermark, committed);
         if (committed > replica->committed_offset)
@@ -188,6 +213,7 @@ follow_watermarks(struct replica *replica, const struct log_bounds *bounds)
         wait_list_wake(&log->append_waiters);
         wait_list_wake(&log->commit_waiters);
     }
+
     if (min_i64(fetcher->start_offset, high_watermark) > bounds->start_offset) {
         log_raise_start_offset(log->log, fetcher->start_offset);
         replica->is_busy = true; /* the next sweep reports it */
@@ -202,6 +228,7 @@ follower_run(struct replica *replica)
     struct log_bounds bounds;
     if (!peer || !peer->outbound)
         return;
+
     if (fetcher->state == FETCH_NONE && replication_now_ms(replica->owner) < fetcher->retry_ms) {
         task_set_deadline(&replica->task, fetcher->retry_ms);
     } else if (fetcher->state == FETCH_NONE) {
@@ -211,6 +238,7 @@ follower_run(struct replica *replica)
     if (fetcher->state != FETCH_ACCEPTED)
         return;
 
+    /* Append what has waited for maintenance. */
     int rc = fetcher->backlog.length > 0
                  ? append(replica, fetcher->backlog.data, fetcher->backlog.length)
                  : 0;
@@ -221,10 +249,13 @@ follower_run(struct replica *replica)
         free_backlog(replica);
     if (rc < 0 || log_bounds(replica->log->log, &bounds) < 0)
         return;
+
     if (min_i64(fetcher->flush_wanted, bounds.end_offset) > bounds.durable_offset)
         log_cache_request_flush(replica->log, min_i64(fetcher->flush_wanted, bounds.end_offset));
+    /* Nothing announces the end of a background flush, so the sweeps must check for it. */
     replica->is_busy = bounds.durable_offset < bounds.end_offset;
     follow_watermarks(replica, &bounds);
+
     struct follower_report report = report_of(replica, &bounds);
     if (reports_differ(&report, &fetcher->report)) {
         fetcher->report = report;
@@ -244,6 +275,8 @@ fill_entry(struct replica *replica, struct peer_replica_fetch_partition *entry)
         .partition = replica->index,
         .leader_epoch = replica->leader_epoch,
         .is_first = fetcher->state == FETCH_QUEUED};
+
+    /* The first entry of a fetch describes the log as it is now, for the leader to check. */
     int rc = entry->is_first ? log_bounds(replica->log->log, &bounds) : 0;
     if (rc == 0 && entry->is_first) {
         fetcher->state = FETCH_REQUESTED;
@@ -256,6 +289,7 @@ fill_entry(struct replica *replica, struct peer_replica_fetch_partition *entry)
         back_off(replica);
         return false;
     }
+
     entry->fetch_id = fetcher->fetch_id;
     entry->node_epoch = fetcher->report.node_epoch;
     entry->start_offset = fetcher->report.start_offset;
@@ -279,12 +313,14 @@ follower_send(struct replication *r, struct replication_peer *peer)
         dequeue_report(replica);
         fetch.partitions_count += fill_entry(replica, &fetch.partitions[fetch.partitions_count]);
     }
+
     peer->sent_rights_epoch = fetch.rights_epoch;
     transport_send(r->transport, peer->outbound, PEER_REPLICA_FETCH, &fetch);
 }
 
 /* ---- messages from the leader ---------------------------------------------------------------- */
 
+/* Ends the fetch, and leaves the truncation to roles.c. A new fetch starts afterwards. */
 static void
 request_truncation(struct replica *replica, enum replica_truncation truncation, int64_t offset)
 {
@@ -293,6 +329,7 @@ request_truncation(struct replica *replica, enum replica_truncation truncation, 
     replica->truncation_offset = offset;
 }
 
+/* Handles the leader's order to start again, empty, at its start offset. */
 static void
 on_out_of_range(struct replica *replica, const struct peer_replica_data_partition *in)
 {
@@ -304,9 +341,11 @@ on_out_of_range(struct replica *replica, const struct peer_replica_data_partitio
         back_off(replica);
         return;
     }
+
     request_truncation(replica, TRUNCATION_RESTART, in->start_offset);
 }
 
+/* Handles the response that the logs diverge. `leader` is where the epoch ends in its log. */
 static void
 on_diverging(struct replica *replica, struct epoch_end leader)
 {
@@ -314,10 +353,13 @@ on_diverging(struct replica *replica, struct epoch_end leader)
     int rc = log_find_epoch_end(replica->log->log, leader.epoch, &own);
     int64_t offset =
         divergence_offset(leader, (struct epoch_end){own.leader_epoch, own.end_offset});
+
+    /* Each round must remove something, or the same exchange would repeat without a pause. */
     if (rc == 0 && offset >= 0 && offset < replica->fetcher.report.end_offset) {
         request_truncation(replica, TRUNCATION_TO_OFFSET, offset);
         return;
     }
+
     if (rc == 0)
         err_set(BUS_ERR_CORRUPT_MESSAGE,
             "the leader's epoch %d ends at offset %" PRId64 ", which explains no divergence",
@@ -326,7 +368,11 @@ on_diverging(struct replica *replica, struct epoch_end leader)
     back_off(replica);
 }
 
-/* A repair is better, since it restores the marker. The leader repeats an answer that fails. */
+/*
+ * Takes over the leader's status of a transaction that corruption has left unresolved here. That is
+ * not done while a repair is still possible, which is better because it restores the marker. A
+ * failure can be ignored, since the leader repeats the status.
+ */
 static void
 on_resolution(struct log *log, const struct peer_replica_data_partition *in)
 {
@@ -340,6 +386,8 @@ on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
 {
     struct replica_fetcher *fetcher = &replica->fetcher;
     bool is_answer = fetcher->state == FETCH_REQUESTED;
+
+    /* Only the first response to a fetch may order a truncation or a new start. */
     if (is_answer && in->is_diverging) {
         on_diverging(replica, (struct epoch_end){in->diverging_epoch, in->diverging_offset});
     } else if (is_answer && in->error_code == BUS_ERR_OFFSET_OUT_OF_RANGE &&
@@ -348,11 +396,13 @@ on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
     } else if (in->error_code != 0 || in->is_diverging) {
         back_off(replica);
     } else {
+        /* The first acceptance in an epoch can make the replica readable. */
         if (!fetcher->was_accepted)
             wait_list_wake(&replica->log->commit_waiters);
         fetcher->state = FETCH_ACCEPTED;
         fetcher->was_accepted = true;
         replica->health.wants_copy = false;
+
         fetcher->high_watermark = in->high_watermark;
         fetcher->committed_offset = in->committed_offset;
         fetcher->start_offset = in->start_offset;
@@ -361,14 +411,17 @@ on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
         fetcher->flush_wanted = in->flush_wanted;
         fetcher->blocker = in->blocker;
         on_resolution(replica->log->log, in);
+
         if (in->records.len > 0) {
             fetcher->age_ms = in->age_ms;
             fetcher->purged_offset = in->purged_offset;
             add_batches(replica, in->records.data, (size_t)in->records.len);
         } else if (in->high_watermark <= fetcher->report.end_offset) {
+            /* An idle follower has no append that would reset its backoff. */
             fetcher->backoff_ms = 0;
         }
     }
+
     role_run(replica); /* start the flush before the next partition is written */
 }
 
@@ -382,12 +435,17 @@ follower_on_data(
     for (int32_t i = 0; i < data->partitions_count; i++) {
         const struct peer_replica_data_partition *in = &data->partitions[i];
         struct replica *replica = replication_find(r, &in->topic_id, in->partition);
+
+        /* An entry is for the running fetch, for a fetch whose replica cannot take it at the
+         * moment, or for an abandoned one. In the second case its batches are dropped, so the fetch
+         * must end before later ones are appended. In the third, an end offset of -1 makes the
+         * leader close its stream, unless the entry is an error and it has done so. */
         if (replica && replica->fetcher.state >= FETCH_REQUESTED &&
             replica->fetcher.fetch_id == in->fetch_id && replica->leader == peer->node &&
             role_is(replica, REPLICA_FOLLOWING))
             on_entry(replica, in);
         else if (replica && replica->fetcher.fetch_id == in->fetch_id)
-            retry_fetch(replica, 0); /* what follows must not be appended without these batches */
+            retry_fetch(replica, 0);
         else if (in->error_code == 0)
             stops.partitions[stops.partitions_count++] =
                 (struct peer_replica_fetch_partition){.topic_id = in->topic_id,
@@ -396,6 +454,7 @@ follower_on_data(
                     .end_offset = -1,
                     .durable_offset = -1};
     }
+
     if (stops.partitions_count > 0)
         transport_send(r->transport, peer->outbound, PEER_REPLICA_FETCH, &stops);
 }

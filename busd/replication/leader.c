@@ -1,5 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0
  * A replica that leads: it runs the rules of isr.h, and streams its log to the followers.
+ *
+ * Each follower has one struct replica_stream, which is in one of these states:
+ *
+ *   closed    `peer` is NULL. The first entry of a fetch opens the stream, if the follower's log is
+ *             a prefix of this one. Otherwise the follower must truncate or start again.
+ *   idle      It is open, and everything has been sent.
+ *   queued    It has records or watermarks to send, and waits in a queue of its peer, or before
+ *             that in the queue of the throttle.
+ *   blocked   Its next batch is unreadable (`retry_ms`). Only watermarks are sent until the batch
+ *             is repaired, or is known to be lost on all replicas and replaced by a placeholder.
+ *
+ * Any other error, a disconnection, a new fetch and the end of the role close the stream.
+ *
+ * Invariants:
+ * - A follower's report counts only for the fetch that has opened its stream.
+ * - Compaction purges no tombstone and no marker that an open stream has yet to deliver.
+ * - A producer that waits for its commit fails if a follower gets a placeholder for its batch.
+ *
+ * See docs/design/replication.md.
  */
 #include "replication/leader.h"
 
@@ -35,7 +54,10 @@ enum { UNREADABLE_RETRY_MS = 250 };
 
 /* ---- streams --------------------------------------------------------------------------------- */
 
-/* `queue` is one of the peer's. A stream that is already queued keeps its place. */
+/*
+ * Schedules a stream for sending. It goes to `queue`, which is one of its peer's, unless it must
+ * wait for the throttle. A stream that is already queued keeps its place.
+ */
 static void
 queue_stream(struct replica_stream *stream, struct replica_stream **queue)
 {
@@ -43,6 +65,7 @@ queue_stream(struct replica_stream *stream, struct replica_stream **queue)
     MUST(stream->peer);
     if (stream->queue)
         return;
+
     if (!throttle_applies(stream)) {
         stream_move(stream, queue);
     } else if (stream->throttled_offset == INT64_MAX) {
@@ -77,10 +100,14 @@ close_stream(struct replica *replica, int index)
     stream_move(stream, NULL);
     marker_search_free(&stream->search);
     open_txns_clear(&stream->txns.open);
+
+    /* A closed stream no longer holds back compaction. Remember the count of purges, so that
+     * has_missed_purge() can find out whether one has occurred before the follower returns. */
     if (stream->peer) {
         stream->peer = NULL;
         stream->progress.purge_count = limit_purge(replica, INT64_MAX).count;
     }
+
     isr_forget(&replica->isr, index);
     task_wake(&replica->task);
 }
@@ -105,7 +132,9 @@ void
 leader_stop(struct replica *replica)
 {
     struct transport *transport = replica->owner->transport;
-    /* The followers learn of a new epoch from the metadata. Otherwise they must be told. */
+
+    /* The followers learn of a new epoch from the metadata. If the role ends within its epoch, they
+     * would keep waiting on a stream that no longer exists, so send them an error. */
     bool tells = transport && replica->leader_epoch == replica_partition(replica)->leader_epoch;
     for (int i = 0; i < replica->isr.follower_count; i++) {
         struct replica_stream *stream = &replica->streams[i];
@@ -159,6 +188,7 @@ leader_start(struct replica *replica, const struct log_bounds *bounds)
     replica->flush_wanted = 0;
     replica->overtaken_count = 0;
     replica->sent_offset = bounds->end_offset;
+
     struct isr_input input = input_of(replica, bounds);
     /* A log that does not know its replicated offset reports its start offset. That proves nothing,
      * since retention does not wait for the followers to flush. */
@@ -166,6 +196,7 @@ leader_start(struct replica *replica, const struct log_bounds *bounds)
         bounds->replicated_offset > bounds->start_offset ? bounds->replicated_offset : 0;
     isr_init(&replica->isr, &input, bounds->visible_offset, replicated,
         replica->led_epoch == replica->leader_epoch);
+
     replica->led_epoch = replica->leader_epoch;
     replica->commit_timer = (struct commit_timer){0};
     replica->is_epoch_committed = false;
@@ -179,6 +210,7 @@ trace_proposal(const struct replica *replica)
     for (int i = 0, at = 0; i < change->isr.count; i++)
         at += snprintf(
             nodes + at, sizeof nodes - (size_t)at, "%s%d", i ? "," : "", change->isr.nodes[i]);
+
     bool shrinks = change->isr.count < replica_partition(replica)->isr_count;
     /* The other changes are routine, and a restart causes several for each partition. */
     trace(shrinks ? TRACE_WARNING : TRACE_DEBUG,
@@ -197,14 +229,17 @@ publish_state(struct replica *replica, const struct log_bounds *bounds)
     bool is_below = !image_has_min_isr(replica->topic, partition);
     bool is_epoch_committed = isr_is_epoch_committed(isr, partition);
     bool hw_moved = isr->high_watermark > bounds->visible_offset;
+
     if (hw_moved || isr->replicated_offset > bounds->replicated_offset)
         log_set_watermarks(log->log, isr->high_watermark, isr->replicated_offset);
     log_set_below_min_isr(log->log, is_below);
+
     if (hw_moved)
         wait_list_wake(&log->append_waiters);
     if (hw_moved || isr->committed_offset > replica->committed_offset ||
         is_below != replica->is_below_min_isr || is_epoch_committed != replica->is_epoch_committed)
         wait_list_wake(&log->commit_waiters);
+
     if (isr->committed_offset > replica->committed_offset)
         replica->committed_offset = isr->committed_offset;
     replica->is_below_min_isr = is_below;
@@ -212,9 +247,9 @@ publish_state(struct replica *replica, const struct log_bounds *bounds)
 }
 
 /*
- * Queues the streams that have news. No producer waits for a follower to learn the committed
- * offset, so that alone is sent at most once per sweep. Returns true if a follower waits for
- * records, or if none will report.
+ * Queues the streams that have something to send. Returns true if the next direct writer must kick
+ * busd, because no report can be relied on to run this task again: a follower has everything
+ * already, no follower is fetching, or the leader commits alone.
  */
 static bool
 queue_streams(struct replica *replica, const struct log_bounds *bounds)
@@ -225,6 +260,9 @@ queue_streams(struct replica *replica, const struct log_bounds *bounds)
         struct replica_stream *stream = &replica->streams[i];
         if (!stream->peer)
             continue;
+
+        /* No producer waits for a follower to learn the committed offset, or the status of an
+         * unresolved transaction. So those alone cause at most one message per sweep. */
         bool awaits_sweep = stream->committed_offset < isr->committed_offset ||
                             isr->followers[i].report.unresolved.corrupt_offset > 0;
         if ((stream->next_offset < bounds->end_offset && !awaits_retry(stream)) ||
@@ -234,6 +272,7 @@ queue_streams(struct replica *replica, const struct log_bounds *bounds)
             stream->blocker != replica->stall.blocker ||
             (awaits_sweep && stream->sweep_count != replica->owner->sweep_count))
             queue_stream(stream, &stream->peer->streams);
+
         replica->is_busy = replica->is_busy || awaits_sweep;
         is_streaming = true;
         is_awaited = is_awaited || isr->followers[i].report.end_offset >= bounds->end_offset;
@@ -241,7 +280,10 @@ queue_streams(struct replica *replica, const struct log_bounds *bounds)
     return is_awaited || !is_streaming;
 }
 
-/* Returns false if a handover must wait. A broker that stops has waited before it. */
+/*
+ * Has the state of the share groups stored during a handover. Returns false while the handover must
+ * wait for that. A broker that is stopping has done so before it began to hand over.
+ */
 static bool
 prepare_handover(const struct replica *replica)
 {
@@ -256,13 +298,18 @@ leader_run(struct replica *replica, const struct log_bounds *bounds)
     struct isr_state *isr = &replica->isr;
     const struct replication *r = replica->owner;
     bool was_handing_over = isr->is_handing_over, is_storing = !prepare_handover(replica);
-    if (is_storing) /* the state refers to records, and a sealed log takes no requests to flush */
+
+    /* The state of a share group is stored only once the records to which it refers are durable.
+     * A leader that hands over rejects requests to flush, so request the whole log here. */
+    if (is_storing)
         replica->flush_wanted = bounds->end_offset;
+
     struct isr_input input = input_of(replica, bounds);
     input.is_storing = is_storing;
     bool was_pending = isr->pending != ISR_PENDING_NONE;
     int32_t pending_epoch = isr->proposal.partition_epoch;
     if (isr_step(isr, &input)) {
+        /* Log a proposal only once, and not each time that it is repeated. */
         if (!was_pending || pending_epoch != isr->proposal.partition_epoch)
             trace_proposal(replica);
         if (is_storing && isr->proposal.leader != r->image->local_node)
@@ -272,21 +319,28 @@ leader_run(struct replica *replica, const struct log_bounds *bounds)
                 replica->topic->name, replica->index);
         proposals_add(replica);
     }
-    if (!was_handing_over) /* before any client can notice it */
+
+    /* If this step has begun a handover, prepare it before any client can notice it. */
+    if (!was_handing_over)
         (void)prepare_handover(replica);
+
     publish_state(replica, bounds);
     commit_timer_update(replica, &input);
     replica->is_busy = isr->committed_offset < bounds->end_offset ||
                        isr->pending != ISR_PENDING_NONE || isr->is_handing_over;
 
-    /* Direct writers flush for themselves, unless the handover has ended their page. */
+    /* Direct writers flush for themselves, so busd flushes here in only two cases: for writers
+     * whose control page the handover has ended, and for the records that this leader began with,
+     * which must be committed although no producer waits for them. */
     int64_t needed = input.is_sealed ? input.flush_wanted : 0;
     if (needed < isr->first_end_offset)
         needed = isr->first_end_offset;
     if (input.flushes && bounds->durable_offset < needed && bounds->state == SHM_STATE_OPEN)
         log_cache_request_flush(replica->log, needed);
 
-    /* While every follower is busy, its next report makes this task look at the log again. */
+    /* While every follower is still receiving, its next report runs this task again. Otherwise
+     * request a kick from the next direct writer. A batch that was published since `bounds` was
+     * read causes no kick, so check the end once more. */
     if (queue_streams(replica, bounds) && log_arm(replica->log->log) > bounds->end_offset)
         task_wake(&replica->task);
 }
@@ -294,9 +348,9 @@ leader_run(struct replica *replica, const struct log_bounds *bounds)
 /* ---- messages from followers ----------------------------------------------------------------- */
 
 /*
- * Tells a follower to start again at `offset`. It will never see the earlier batches, but must
+ * Makes a follower start again at `offset`. It will never see the earlier batches, but must
  * recognize their retries if it becomes the leader, so the producer state goes to r->records. If
- * the message is full, the follower is refused and asks again.
+ * the message is full, `out` remains a plain rejection, and the follower fetches again.
  */
 static void
 restart_follower(struct replica *replica, int64_t offset, struct peer_replica_data_partition *out)
@@ -305,11 +359,13 @@ restart_follower(struct replica *replica, int64_t offset, struct peer_replica_da
     size_t before = r->records.length;
     if (before >= MESSAGE_BYTES_MAX)
         return;
+
     if (trackers_pack(r->options.trackers, replica->log, &r->records) < 0) {
         role_trace_error(replica, "send the producer state to a follower");
         r->records.length = before;
         return;
     }
+
     out->error_code = BUS_ERR_OFFSET_OUT_OF_RANGE;
     out->start_offset = offset;
     out->producer_state.len = (int32_t)(r->records.length - before);
@@ -327,6 +383,9 @@ give_up_rolled_back_log(struct replica *replica, int32_t follower, const struct 
         "a rollback to a snapshot; giving up the leadership",
         replica->topic->name, replica->index, follower);
     role_report_loss(replica);
+
+    /* The followers have confirmed only what is below the high watermark. Drop all later records,
+     * which roles.c does once this epoch has ended. */
     if (bounds->visible_offset == bounds->end_offset)
         return;
     replica->truncation = TRUNCATION_TO_OFFSET;
@@ -341,6 +400,8 @@ static bool
 has_missed_purge(const struct copy_progress *progress, int32_t node, int64_t end_offset,
     struct purge_state purged)
 {
+    /* A follower that merely continues its copy from this leader has missed nothing, provided that
+     * its log has not shrunk, and that nothing was purged while its stream was closed. */
     bool resumes = progress->is_valid && progress->node == node &&
                    progress->end_offset <= end_offset && progress->purge_count == purged.count;
     return end_offset < purged.offset && !resumes;
@@ -356,6 +417,8 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
     struct log_epoch_end end = {-1, -1};
     int32_t epoch = in->last_epoch < in->leader_epoch ? in->last_epoch : in->leader_epoch;
     close_stream(replica, index);
+
+    /* Find where the follower's last epoch ends in this log. */
     if (log_bounds(log, &bounds) < 0 || log_find_epoch_end(log, epoch, &end) < 0 ||
         (epoch >= 0 && end.leader_epoch < 0))
         return false;
@@ -363,9 +426,14 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
         give_up_rolled_back_log(replica, peer->node, &bounds);
         return false;
     }
+
+    /* Stop compaction from purging what this follower needs. If a purge of those records is still
+     * being applied to the files, the follower has to try again afterwards. */
     struct purge_state purged = limit_purge(replica, in->end_offset);
     if (purged.is_pending && in->end_offset < purged.offset)
         return false;
+
+    /* A corrupt follower may discard its log only if this log has just been verified. */
     bool is_stale =
         has_missed_purge(&replica->streams[index].progress, peer->node, in->end_offset, purged);
     struct follower_log follower = {
@@ -375,8 +443,12 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
         .end_offset = bounds.end_offset,
         .epoch_end = {end.leader_epoch, end.end_offset},
         .is_electable = isr_is_electable(&replica->isr, replica_partition(replica), peer->node)};
+
+    /* A follower withdraws from the ISR before it requests a new copy. If it is still electable
+     * here, this broker has yet to apply that change, so let the follower try again. */
     if (follower.is_corrupt && leader.is_electable)
-        return false; /* it has left the ISR, which this broker is about to learn */
+        return false;
+
     switch (divergence_check(&follower, &leader)) {
     case DIVERGENCE_TRUNCATE:
         out->error_code = 0;
@@ -390,6 +462,9 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
     case DIVERGENCE_NONE:
         break;
     }
+
+    /* Queue the stream even if it has no records to send, since its first entry is what accepts the
+     * fetch. A follower below the high watermark starts among the backlogs. */
     replica->streams[index] = (struct replica_stream){.replica = replica,
         .peer = peer,
         .fetch_id = in->fetch_id,
@@ -402,7 +477,10 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
     return true;
 }
 
-/* Returns false if `out` must be sent to refuse a fetch. */
+/*
+ * Handles one entry of a follower's message, which starts a fetch, reports its progress or cancels
+ * it. Returns false if `out` must be sent to reject the fetch.
+ */
 static bool
 on_entry(struct replication *r, struct replication_peer *peer,
     const struct peer_replica_fetch *fetch, const struct peer_replica_fetch_partition *in,
@@ -413,18 +491,26 @@ on_entry(struct replication *r, struct replication_peer *peer,
                         (!in->is_first || replica->leader_epoch == in->leader_epoch)
                     ? isr_find_follower(&replica->isr, peer->node)
                     : -1;
+
+    /* A fetch starts only if this broker leads in the epoch that the follower names. */
     if (in->is_first && index < 0)
         return false;
     if (in->is_first && !start_stream(replica, index, peer, in, out)) {
+        /* Release the limit that start_stream() may have set for this follower. */
         (void)limit_purge(replica, INT64_MAX);
         return false;
     }
+
+    /* Ignore a report that was under way when its stream was closed. The follower learns of that
+     * from an error entry or from the metadata. */
     struct replica_stream *stream = index < 0 ? NULL : &replica->streams[index];
     if (!stream || !stream->peer || stream->fetch_id != in->fetch_id)
-        return true; /* that fetch has ended, and the follower learns of it */
+        return true;
+
     if (in->end_offset > stream->next_offset || in->durable_offset > in->end_offset) {
         transport_close(r->transport, peer->inbound, "a follower reported records it was not sent");
     } else if (in->end_offset < 0) {
+        /* The follower has abandoned this fetch. */
         close_stream(replica, index);
     } else {
         struct follower_report report = {.start_offset = in->start_offset,
@@ -447,9 +533,13 @@ leader_on_fetch(
     struct replication *r, struct replication_peer *peer, const struct peer_replica_fetch *fetch)
 {
     struct peer_replica_data refusals = {.partitions = r->data_entries};
+
+    /* The streams to this follower may be waiting for its rights epoch; see peers_send(). */
     if (peer->rights_epoch != fetch->rights_epoch)
         task_wake(&r->send_task);
     peer->rights_epoch = fetch->rights_epoch;
+
+    /* Prepare a rejection for each entry, and keep it only if on_entry() fails. */
     buf_clear(&r->records);
     for (int32_t i = 0; i < fetch->partitions_count; i++) {
         const struct peer_replica_fetch_partition *in = &fetch->partitions[i];
@@ -460,12 +550,15 @@ leader_on_fetch(
             .error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER};
         refusals.partitions_count += !on_entry(r, peer, fetch, in, out);
     }
+
+    /* The buffer may have moved while it grew, so the pointers into it are set only now. */
     size_t at = 0;
     for (int32_t i = 0; i < refusals.partitions_count; i++) {
         struct bytes *state = &refusals.partitions[i].producer_state;
         state->data = state->len > 0 ? r->records.data + at : NULL;
         at += (size_t)state->len;
     }
+
     if (refusals.partitions_count > 0)
         transport_send(r->transport, peer->inbound, PEER_REPLICA_DATA, &refusals);
 }
@@ -489,7 +582,10 @@ leader_unblock(struct replica *replica)
     task_wake(&replica->task);
 }
 
-/* The stream stays open, so that the follower can say which records it has. */
+/*
+ * Pauses a stream whose next batch is unreadable, and requests a repair. The stream stays open,
+ * because the repair needs it to establish which records the follower lacks.
+ */
 static void
 block_stream(struct replica_stream *stream)
 {
@@ -510,10 +606,14 @@ fail_producers(struct replica *replica, int64_t offset, int64_t end_offset)
         return true;
     if (log_fence_writers(replica->log->log) != 0)
         return false;
+
+    /* Extend the range in which commit_wait_check() fails the batches that busd has appended. */
     if (replica->lost_end_offset <= replica->lost_offset || offset < replica->lost_offset)
         replica->lost_offset = offset;
     replica->lost_end_offset = max_i64(replica->lost_end_offset, end_offset);
     replica->loss_count++;
+
+    /* The retry of a lost batch must be appended again, and not be taken for a duplicate. */
     trackers_forget_range(replica->owner->options.trackers, replica->log, offset, end_offset);
     wait_list_wake(&replica->log->append_waiters);
     wait_list_wake(&replica->log->commit_waiters);
@@ -525,9 +625,13 @@ leader_skip_range(struct replica *replica, int64_t offset, int64_t end_offset)
 {
     for (int i = 0; i < replica->isr.follower_count; i++) {
         struct replica_stream *stream = &replica->streams[i];
+        /* Only a stream that has reached the range, and is not yet allowed to pass it, is affected.
+         * The producers must fail first, since the follower's next report could commit the
+         * range. */
         if (!stream->peer || stream->next_offset < offset || stream->next_offset >= end_offset ||
             stream->lost_end_offset >= end_offset || !fail_producers(replica, offset, end_offset))
             continue;
+
         trace(TRACE_ERROR,
             "topic %s partition %d: the replica on broker %d will lack offsets %" PRId64
             " to %" PRId64 ", which are corrupt or missing, and which no other replica has",
@@ -561,13 +665,17 @@ stamp_epochs(struct replica_stream *stream, uint8_t *batches, size_t n)
             epoch = replica->leader_epoch;
         else if (header.base_offset >= epoch_end)
             epoch = log_epoch_of(replica->log->log, header.base_offset, &epoch_end);
+
+        /* Only the copy is corrected here. Have the scrubber check the stored batch. */
         if (is_current && header.leader_epoch != epoch)
             scrub_request_check(replica, header.base_offset);
         if (epoch >= 0)
             batch_patch(batches + at, header.base_offset, epoch);
+
         at += batch_bytes(&header);
         stream->next_offset = batch_next_offset(&header);
     }
+
     replica->sent_offset = max_i64(replica->sent_offset, stream->next_offset);
     return at;
 }
@@ -578,6 +686,7 @@ put_empty_batches(
     struct replica *replica, int64_t offset, int64_t end_offset, enum placeholder_type type)
 {
     while (offset < end_offset) {
+        /* A batch belongs to one leader epoch, and counts its offsets in 32 bits. */
         int64_t epoch_end;
         int32_t epoch = log_epoch_of(replica->log->log, offset, &epoch_end);
         int64_t count = min_i64(min_i64(end_offset, epoch_end) - offset, INT32_MAX);
@@ -607,7 +716,8 @@ put_marker(struct replica *replica, const struct lost_marker *lost)
     uint8_t *batch = buf_extend(&replica->owner->records, BATCH_MARKER_BYTES);
     if (!batch)
         return err_no_memory();
-    /* The epochs are lost, and 0 fences nothing. stamp_epochs() sets the leader epoch. */
+    /* The marker's producer epoch and coordinator epoch are lost. They are left at 0, which fences
+     * no producer. stamp_epochs() sets the leader epoch. */
     batch_write_marker(batch,
         &(struct txn_marker){.producer_id = lost->producer_id, .commits = lost->commits}, -1);
     batch_patch(batch, lost->offset, 0);
@@ -628,10 +738,14 @@ replace_lost_range(struct replica_stream *stream, int64_t offset, int64_t end_of
         task_wake(&replica->task);
         return LOG_READ_OK;
     }
-    /* No consumer was promised a batch that was never committed, such as an invalid one. */
+
+    /* Readers report lost records, but pass a gap silently. A gap is right for a batch that was
+     * never committed, such as an invalid one, because no consumer was promised it. Anything from
+     * before this epoch may have been committed by an earlier leader. */
     bool may_be_committed =
         offset < max_i64(replica->isr.committed_offset, replica->epoch_start_offset);
     enum placeholder_type type = may_be_committed ? PLACEHOLDER_LOST_RECORDS : PLACEHOLDER_GAP;
+
     while (rc == 0 && offset < end_offset) {
         const struct lost_marker *lost = marker_search_next(stream->search, offset);
         rc = put_loss(replica, offset, lost ? lost->offset : end_offset, type);
@@ -640,7 +754,9 @@ replace_lost_range(struct replica_stream *stream, int64_t offset, int64_t end_of
         offset = lost ? lost->offset + 1 : end_offset;
     }
     marker_search_free(&stream->search);
-    /* The follower then asks for the status of its open transactions. */
+
+    /* The markers cannot be reconstructed. This type of placeholder shows that it may stand for
+     * some, and the follower then requests the status of its open transactions. */
     if (rc == MARKER_SEARCH_AMBIGUOUS)
         rc = put_loss(replica, offset, end_offset, PLACEHOLDER_LOST_BATCHES);
     return rc;
@@ -655,13 +771,17 @@ copy_batches(struct replica_stream *stream, const struct log_read_options *optio
     int64_t offset = options->offset;
     int rc = log_read(replica->log->log, options, &slice);
     bool is_corrupt = rc == -BUS_ERR_CORRUPT_MESSAGE && slice.next_offset > offset;
-    /* A direct writer's invalid batch has never left this broker, so no replica need be asked. */
+
+    /* A corrupt batch that was never sent, such as an invalid one from a direct writer, cannot be
+     * on any other replica. It is lost, without the need to query them. */
     if (is_corrupt && offset >= replica->sent_offset)
         leader_skip_range(replica, offset, slice.next_offset);
+
     if (is_corrupt && offset < stream->lost_end_offset)
         rc =
             replace_lost_range(stream, offset, min_i64(slice.next_offset, stream->lost_end_offset));
-    /* The log of a follower cannot end with a gap. */
+    /* No batch is left between `offset` and the start of this epoch. The follower must reach that
+     * start, but its log cannot end with a gap, so send an empty batch for the last offset. */
     else if (rc == LOG_READ_OK && slice.bytes == 0 && offset < replica->epoch_start_offset)
         rc = put_empty_batches(
             replica, replica->epoch_start_offset - 1, replica->epoch_start_offset, PLACEHOLDER_GAP);
@@ -688,17 +808,24 @@ read_batches(struct replica_stream *stream, size_t turn_bytes, struct log_bounds
         .at_least_one = before == 0};
     if (throttle_applies(stream))
         options.max_bytes = throttle_turn_bytes(stream, options.max_bytes);
+
     if (!role_is(replica, REPLICA_LEADING))
         return -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+
+    /* A blocked stream still sends its watermarks, so an unreadable batch is no error here. */
     int status = awaits_retry(stream) ? LOG_READ_OK : copy_batches(stream, &options);
     if (status == -BUS_ERR_CORRUPT_MESSAGE || status == -BUS_ERR_SYSTEM ||
         status == -BUS_ERR_KAFKA_STORAGE_ERROR) {
         block_stream(stream);
         status = LOG_READ_OK;
     }
+
+    /* The log may have found a loss during the read, so check the role again. */
     int rc = status < 0 ? status : log_bounds(replica->log->log, bounds);
     if (!role_is(replica, REPLICA_LEADING))
         rc = -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+
+    /* Keep nothing after an error, and otherwise only the batches that stamp_epochs() accepts. */
     size_t n = records->length - before;
     records->length = before;
     if (rc < 0 || n == 0)
@@ -719,26 +846,35 @@ fill_entry(
     size_t before = replica->owner->records.length;
     struct replica_stream **queue = stream->queue;
     bool is_throttled = throttle_applies(stream);
+
     int rc = read_batches(stream, turn_bytes, &bounds);
     if (rc == LOG_READ_TOO_SMALL)
         return false;
+
     stream_move(stream, NULL);
     *entry = entry_of(stream);
     if (rc < 0) {
-        /* The next fetch finds out what to do, also if the follower has fallen behind the start. */
+        /* Whatever the error, the follower just starts another fetch, and start_stream() decides
+         * how it continues. That includes a follower whose next records have been deleted. */
         entry->error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+
+        /* Count each time that retention overtakes a throttled copy which has begun. After a few
+         * times the copy is no longer throttled, or it might never end. */
         if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE && is_throttled &&
             stream->throttled_offset != INT64_MAX)
             replica->overtaken_count++;
         close_stream(replica, (int)(stream - replica->streams));
         return true;
     }
+
     entry->records.len = (int32_t)(replica->owner->records.length - before);
-    /* A follower that catches up must not take the records for new ones. */
+    /* Records age from their arrival. A follower that catches up would take old records for new
+     * ones and retain them for too long, so send their age along. */
     if (entry->records.len > 0 && stream->next_offset <= bounds.visible_offset)
         entry->age_ms = log_min_age_ms(replica->log->log, stream->next_offset - 1);
     if (is_throttled)
         throttle_charge(stream, (size_t)entry->records.len, bounds.end_offset);
+
     entry->high_watermark = stream->high_watermark = isr->high_watermark;
     entry->committed_offset = stream->committed_offset = isr->committed_offset;
     entry->start_offset = stream->start_offset = bounds.start_offset;
@@ -752,8 +888,10 @@ fill_entry(
     entry->resolution = (int8_t)marker_find_resolution(replica->log->log, txn);
     entry->resolved_offset = txn->first_offset;
     stream->sweep_count = replica->owner->sweep_count;
+
     if (entry->records.len > 0 && stream->next_offset < bounds.end_offset) {
-        /* The end of a message, or an append during the read, does not make a backlog. */
+        /* Records remain. The stream becomes a backlog only if it has used much of a turn, and not
+         * merely because the message was nearly full, or a batch was appended during the read. */
         bool has_used_turn = (size_t)entry->records.len >= turn_bytes / 2;
         queue_stream(stream, has_used_turn ? &stream->peer->backlogs : queue);
     }
@@ -766,6 +904,7 @@ send_turn(struct replication *r, struct replication_peer *peer, struct replica_s
 {
     if (!*queue)
         return;
+
     size_t turn_bytes = transport_turn_bytes(r->transport, peer->inbound, MESSAGE_BYTES_MAX);
     struct peer_replica_data data = {.partitions = r->data_entries};
     buf_clear(&r->records);
@@ -773,18 +912,23 @@ send_turn(struct replication *r, struct replication_peer *peer, struct replica_s
            r->records.length < turn_bytes &&
            fill_entry(*queue, turn_bytes, &data.partitions[data.partitions_count]))
         data.partitions_count++;
+
+    /* The buffer may have moved while it grew, so the pointers into it are set only now. */
     size_t at = 0;
     for (int32_t i = 0; i < data.partitions_count; i++) {
         struct bytes *records = &data.partitions[i].records;
         records->data = records->len > 0 ? r->records.data + at : NULL;
         at += (size_t)records->len;
     }
+
     transport_send(r->transport, peer->inbound, PEER_REPLICA_DATA, &data);
 }
 
 void
 leader_send(struct replication *r, struct replication_peer *peer)
 {
+    /* The two queues take turns, so that a new record waits for only one message of all the
+     * backlogs together, and neither queue can starve the other. */
     send_turn(r, peer, &peer->streams);
     send_turn(r, peer, &peer->backlogs);
 }

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The connections over which replicas are fetched: their events, and the turns of their queues.
+ *
+ * Two brokers have two such connections. Each sends its requests on the one that it has dialed,
+ * which it calls `outbound`, and which the other calls `inbound`. A fetch ends with its connection.
+ * See docs/design/replication.md.
  */
 #include "replication/peers.h"
 
@@ -26,7 +30,9 @@ add_peer(struct replication *r, int32_t node)
         r->data_entries = calloc(REPLICATION_BATCH_MAX, sizeof *r->data_entries);
     if (!r->fetch_entries)
         r->fetch_entries = calloc(REPLICATION_BATCH_MAX, sizeof *r->fetch_entries);
-    for (int i = 0; i < r->peer_count; i++) { /* such a broker may have been removed */
+
+    /* The table has a fixed size, so reuse the entry of a broker that has left the cluster. */
+    for (int i = 0; i < r->peer_count; i++) {
         struct replication_peer *unused = &r->peers[i];
         if (!unused->inbound && !unused->outbound && !unused->streams && !unused->backlogs &&
             !unused->reports && !image_find_node(r->image, unused->node)) {
@@ -34,6 +40,7 @@ add_peer(struct replication *r, int32_t node)
             return unused;
         }
     }
+
     if (!r->data_entries || !r->fetch_entries || r->peer_count == CLUSTER_NODES_MAX)
         return NULL;
     r->peers[r->peer_count] = (struct replication_peer){.node = node};
@@ -69,10 +76,12 @@ set_connection(
     *(outbound ? &peer->outbound : &peer->inbound) = connection;
     if (outbound)
         track_stability(r, peer, connection != 0);
+
     if (outbound)
         mirrors_on_disconnect(r, peer->node);
     else
         mirror_requests_drop(r, peer->node);
+
     for (struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
         if (!outbound && replica->role == REPLICA_LEADING) {
             leader_on_disconnect(replica, peer);
@@ -84,6 +93,10 @@ set_connection(
     }
 }
 
+/*
+ * Dispatches a message. Requests must arrive on the connection that the peer has dialed, and
+ * responses on the other one. Only the response to a call is sent on both; see call.c.
+ */
 static void
 on_message(struct replication *r, struct replication_peer *peer, const struct transport_event *e)
 {
@@ -123,6 +136,7 @@ on_event(struct replication *r, const struct transport_event *event)
         transport_close(r->transport, event->connection, "out of memory");
     if (!peer)
         return;
+
     switch (event->type) {
     case TRANSPORT_CONNECTED:
         set_connection(r, peer, event->outbound, event->connection);
@@ -134,7 +148,8 @@ on_event(struct replication *r, const struct transport_event *event)
         on_message(r, peer, event);
         break;
     case TRANSPORT_WRITABLE:
-        /* The task that runs first may fill the window again, so they alternate. */
+        /* Followers and mirrors share the connection, and the task that runs first may fill its
+         * window again. Tasks run in the order in which they are woken, so alternate that order. */
         peer->mirrors_go_first = !peer->mirrors_go_first;
         if (!peer->mirrors_go_first)
             task_wake(&r->send_task);
@@ -162,6 +177,9 @@ peers_receive(void *context)
             return;
         }
     }
+
+    /* Too many batches wait for maintenance. Leave further messages in the transport, whose flow
+     * control then slows the leaders. */
     task_set_deadline(&r->receive_task, replication_now_ms(r) + REPLICATION_BUSY_RETRY_MS);
 }
 
@@ -175,9 +193,12 @@ peers_send(void *context)
 {
     struct replication *r = context;
     bool has_more = false;
+
+    /* Announce new rights only once no revoked client has a log mapped here any more. */
     if (!r->is_revoking)
         r->rights_epoch = r->image->rights_epoch;
     throttle_release(r);
+
     for (int i = 0; i < r->peer_count; i++) {
         struct replication_peer *peer = &r->peers[i];
         bool has_new_rights = peer->outbound && peer->sent_rights_epoch != r->rights_epoch;
@@ -186,12 +207,14 @@ peers_send(void *context)
             follower_send(r, peer);
             has_more = has_more || peer->reports;
         }
+
         if ((peer->streams || peer->backlogs) && peer->rights_epoch == r->image->rights_epoch &&
             transport_is_writable(r->transport, peer->inbound)) {
             leader_send(r, peer);
             has_more = has_more || peer->streams || peer->backlogs;
         }
     }
+
     if (has_more)
         task_wake(&r->send_task);
 }

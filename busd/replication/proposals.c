@@ -2,6 +2,9 @@
  * The metadata records that replicas propose: changes of leader and ISR, losses, and reports of
  * their logs. One record serves many partitions, since the failure of a broker affects them all at
  * once.
+ *
+ * At most one record about losses or reports is pending, and losses go first. See "comparing logs"
+ * in docs/design/replication.md.
  */
 #include "replication/proposals.h"
 
@@ -34,7 +37,10 @@ push_change(struct replica *replica, struct partition_change change)
     return true;
 }
 
-/* A leader needs no callback: it learns the outcome from the partition epoch. */
+/*
+ * Proposes the queued changes. They need no callback: each leader watches its partition epoch, and
+ * repeats its proposal if that does not rise.
+ */
 static void
 propose_changes(struct replication *r)
 {
@@ -61,6 +67,7 @@ proposals_add(struct replica *replica)
 
 /* ---- losses ---------------------------------------------------------------------------------- */
 
+/* Completes a record about losses or reports. After an error, the losses are proposed again. */
 static void
 on_losses_reported(void *context, int rc, const struct metadata_delta *delta)
 {
@@ -68,6 +75,7 @@ on_losses_reported(void *context, int rc, const struct metadata_delta *delta)
     (void)delta;
     r->loss_report = NULL;
     r->next_loss_report_ms = replication_now_ms(r) + LOSS_INTERVAL_MS;
+
     for (struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
         if (replica->loss != LOSS_PROPOSED)
             continue;
@@ -82,7 +90,9 @@ on_losses_reported(void *context, int rc, const struct metadata_delta *delta)
                 replica_partition(replica)->leader);
         task_wake(&replica->task);
     }
-    r->has_loss = true; /* look again */
+
+    /* More may have become due meanwhile, or not have fitted into the record. */
+    r->has_loss = true;
     task_wake(&r->propose_task);
 }
 
@@ -90,6 +100,7 @@ static void
 propose_about_losses(struct replication *r, const struct metadata_record *record)
 {
     MUST(!r->loss_report);
+    /* The callers have something to propose, so an empty record means that an allocation failed. */
     int rc =
         record->partition_count + record->report_count == 0
             ? -BUS_ERR_NO_MEMORY
@@ -113,6 +124,7 @@ propose_losses(struct replication *r)
             push_change(replica, (struct partition_change){0}))
             replica->loss = LOSS_PROPOSED;
     }
+
     if (first)
         propose_about_losses(r, &(struct metadata_record){.type = METADATA_REPLICA_LOST,
                                     .node = r->image->local_node,
@@ -129,12 +141,14 @@ bool
 proposals_is_current(const struct replica *replica)
 {
     const struct partition_info *p = replica_partition(replica);
-    /* The two epochs differ until the followers can know about a restart of the only copy. */
+    /* When the only replica of a partition restarts, it raises its leader epoch locally. If the
+     * partition has since gained followers, they cannot know that epoch until it is registered. */
     return replica->log && replica->loss == LOSS_NONE &&
            controller_is_registered(replica->owner->options.controller) &&
            image_leader_epoch(replica->owner->image, p) == p->leader_epoch;
 }
 
+/* Returns true if the log will not change, and an election could use a report about it. */
 static bool
 may_report(const struct replica *replica)
 {
@@ -152,13 +166,19 @@ build_report(const struct replica *replica, struct replica_report *report)
     enum comparison_need need = comparison_need(p, r->image->local_node);
     bool has_waited = need == COMPARISON_NEEDS_TIMEOUT && replica->reported_ms >= 0 &&
                       replication_now_ms(r) - replica->reported_ms >= COMPARISON_WAIT_MS;
+
+    /* A replica reports once, and again when it has waited long enough for the others. The second
+     * report lets the election proceed without them. */
     if ((need != COMPARISON_NEEDS_REPORT && !has_waited) || !may_report(replica))
         return false;
+
     struct log_bounds bounds;
     if (log_bounds(replica->log->log, &bounds) < 0)
         return false;
+    /* The bounds are final only if no writer can append. A new loss must be reported first. */
     if (bounds.role != LOG_ROLE_FOLLOWER || log_has_loss(replica->log->log))
         return false;
+
     *report = (struct replica_report){.topic_id = replica->topic->id,
         .partition = replica->index,
         .leader_epoch = p->leader_epoch,
@@ -170,7 +190,10 @@ build_report(const struct replica *replica, struct replica_report *report)
     return true;
 }
 
-/* Without a controller, the other replicas cannot report, so that time must not count. */
+/*
+ * Returns true while the time limit for the other replicas' reports runs. Without a controller they
+ * cannot report. If that time counted, a shorter log could win although a longer one is available.
+ */
 static bool
 awaits_other_reports(const struct replica *replica)
 {
@@ -192,13 +215,17 @@ proposals_check_report(struct replica *replica)
         replica->reported_ms = -1;
     else if (replica->reported_ms < 0)
         replica->reported_ms = replication_now_ms(r);
+
     if (!r->has_loss && build_report(replica, &report)) {
         r->has_loss = true;
         task_wake(&r->propose_task);
     }
 }
 
-/* Returns false if none is due. The image shows which have been applied, so no state is kept. */
+/*
+ * Proposes the reports that are due, and returns false if there are none. The image shows which
+ * reports have been applied, so no state is kept here.
+ */
 static bool
 propose_reports(struct replication *r)
 {
@@ -213,6 +240,7 @@ propose_reports(struct replication *r)
         if (ARRAY_RESERVE(reports, capacity, count + 1))
             reports[count++] = report;
     }
+
     if (is_due)
         propose_about_losses(
             r, &(struct metadata_record){.type = METADATA_REPLICA_REPORT,
@@ -229,6 +257,7 @@ proposals_run(void *context)
 {
     struct replication *r = context;
     propose_changes(r);
+
     if (!r->has_loss || r->loss_report)
         return;
     if (replication_now_ms(r) < r->next_loss_report_ms)

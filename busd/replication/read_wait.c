@@ -37,6 +37,8 @@ check_as_leader(struct read_wait *wait, struct peer_calls *calls, const struct t
     int rc = replication_get_leader_log(calls->replication, topic, wait->partition, &log);
     if (rc < 0 || (rc = log_bounds(log->log, &bounds)) < 0)
         return rc;
+
+    /* A client may name an offset beyond the end of the log, which no flush would ever reach. */
     wait->offset = min_i64(wait->offset, bounds.end_offset);
     rc = replica_check_durable(log, &bounds, wait->offset);
     if (rc == REPLICA_PENDING && wait->task)
@@ -53,9 +55,11 @@ read_wait_serve(
     const struct partition_info *p = topic ? image_find_partition(topic, request->partition) : NULL;
     struct read_wait wait = {.partition = request->partition, .offset = request->offset};
     int rc = p ? check_as_leader(&wait, calls, topic) : 0;
+
     /* In another epoch, the caller may not know yet that the log has lost records. */
     if (!p || image_leader_epoch(image, p) != request->leader_epoch)
         rc = err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition's leader is changing");
+
     peer_call_respond(calls, caller, rc < 0 ? rc : 0,
         &(struct log_flush_result){.end_offset = wait.offset, .is_durable = rc == 0});
 }
@@ -72,6 +76,7 @@ call_leader(struct read_wait *wait, struct peer_calls *calls, const struct parti
             .partition = wait->partition,
             .leader_epoch = image_leader_epoch(image, p),
             .offset = wait->offset}};
+
     if (!wait->call.calls)
         wait->overdue_ms =
             now_ms + settings_int(&image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS);
@@ -83,6 +88,7 @@ call_leader(struct read_wait *wait, struct peer_calls *calls, const struct parti
         /* The leader responds at once, so the connection is stuck. The call may still complete. */
         return err_set(BUS_ERR_BROKER_NOT_AVAILABLE, "broker %d does not respond", leader);
     }
+
     if (rc == 0) {
         wait->offset = min_i64(wait->offset, wait->call.response.log_flush.end_offset);
         rc = wait->call.response.log_flush.is_durable ? 0 : REPLICA_PENDING;
@@ -106,9 +112,11 @@ read_wait_check(struct read_wait *wait, struct peer_calls *calls, int64_t now_ms
     const struct metadata_image *image = &calls->controller->image;
     if (wait->is_finished || wait->offset <= 0)
         return 0;
+
     const struct topic_image *topic = image_find_topic_by_id(image, &wait->topic_id);
     const struct partition_info *p =
         read_wait_applies(topic) ? image_find_partition(topic, wait->partition) : NULL;
+
     int rc;
     if (!p || is_committed_here(wait, calls))
         rc = 0;
@@ -118,6 +126,9 @@ read_wait_check(struct read_wait *wait, struct peer_calls *calls, int64_t now_ms
         rc = call_leader(wait, calls, p, now_ms);
     else
         return REPLICA_PENDING;
+
+    /* A pending call or a local flush wakes the task, so it needs only a slow poll. A remote leader
+     * does not announce its flush, and is queried again after a short backoff. */
     wait->is_finished = rc == 0;
     if (wait->call.calls || wait->waiter.list) {
         wait->retry_ms = now_ms + PEER_CALL_POLL_MS;

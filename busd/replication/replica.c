@@ -14,7 +14,10 @@
 
 #include <string.h>
 
-/* A log can be open, or belong to a partition that has gained replicas, before it has a replica. */
+/*
+ * Returns true if the partition has a single replica. A missing struct replica does not prove that:
+ * it may not have opened the log yet, or the partition may have gained replicas just now.
+ */
 static bool
 is_unreplicated(const struct cached_log *log)
 {
@@ -23,6 +26,7 @@ is_unreplicated(const struct cached_log *log)
         return false;
     if (log->cache->image->node_count <= 1)
         return true;
+
     memcpy(id.b, log->topic_id, sizeof id.b);
     const struct topic_image *topic = image_find_topic_by_id(log->cache->image, &id);
     return !topic || topic->partitions[log->partition].replica_count == 1;
@@ -79,6 +83,7 @@ replica_check_append(const struct cached_log *log, bool acks_all)
     int rc = replica_check_leader(log);
     if (rc < 0 || !replica)
         return rc;
+
     if (!has_lease(replica->owner))
         return not_leader(log, "has no contact with the controller, so it takes no writes");
     if (acks_all && !image_has_min_isr(replica->topic, replica_partition(replica)))
@@ -120,8 +125,11 @@ const struct node_info *
 replica_find_follower(const struct cached_log *log, const char *rack, int64_t offset)
 {
     const struct replica *replica = log->replica;
+    /* A follower without a lease directs clients to the leader. If a leader without one directed
+     * them to a follower, they would go back and forth while there is no controller. */
     if (!is_leading(log) || !has_lease(replica->owner))
         return NULL;
+
     const struct metadata_image *image = replica->owner->image;
     const struct partition_info *p = replica_partition(replica);
     const struct node_info *found = NULL;
@@ -129,8 +137,10 @@ replica_find_follower(const struct cached_log *log, const char *rack, int64_t of
         const struct node_info *node = image_find_node(image, p->isr[i]);
         if (!node || strcmp(node->addresses.rack, rack) != 0)
             continue;
+        /* The leader is in the client's rack itself, so a follower would be no closer. */
         if (node->id == image->local_node)
             return NULL;
+
         int index = isr_find_follower(&replica->isr, node->id);
         if (!found && !node->is_fenced && node->fault == FAULT_NONE && index >= 0 &&
             can_serve(&replica->isr.followers[index], offset))
@@ -162,6 +172,9 @@ replica_expects_repair(const struct cached_log *log, int64_t offset)
     const struct replica *replica = log->replica;
     if (!replica || log_has_lost_offset(log->log, offset))
         return false;
+
+    /* After a failed attempt, a repair is still expected if another replica has the records or may
+     * have them, even if only a new copy of the whole log can bring them here. */
     return !scrub_has_failed_at(replica, offset) || replica->health.has_mismatch ||
            replica->health.source_node >= 0;
 }
@@ -183,8 +196,10 @@ replica_on_append(struct cached_log *log)
 {
     struct replica *replica = log->replica;
     struct log_bounds bounds;
-    /* The append watcher would report an unreplicated append too, but later, and not for every log.
-     * A kick does not say which log has grown, so most of them are filtered out here. */
+
+    /* For an unreplicated log, wake the readers directly. The append watcher would do so too, but
+     * later, and not for every log. A writer's kick does not say which log has grown, so a replica
+     * runs only if its end has moved. */
     if (!replica)
         wait_list_wake(&log->append_waiters);
     else if (log_bounds(log->log, &bounds) < 0 || bounds.end_offset != replica->isr.end_offset)
@@ -202,6 +217,7 @@ replica_check_flush(struct cached_log *log, int64_t end_offset)
     }
     if (rc < 0 || bounds.durable_offset >= end_offset)
         return rc;
+
     if (bounds.state == SHM_STATE_OFFLINE)
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
             "topic %s partition %d is offline after a failed flush: see the busd log",
@@ -216,13 +232,20 @@ replica_check_commit(struct cached_log *log, int32_t leader_epoch, int64_t end_o
     bool flushes = log_cache_flushes_on_ack(log);
     if (is_unreplicated(log))
         return flushes ? replica_check_flush(log, end_offset) : 0;
+
+    /* The ISR state outlasts the role, so records that were committed before the leadership ended
+     * are still acknowledged. In another epoch, the same offsets may hold other records. */
     bool is_same_epoch = replica && replica->isr.leader_epoch == leader_epoch;
     if (is_same_epoch && replica->isr.committed_offset >= end_offset)
         return 0;
+
     if (!is_same_epoch || !is_leading(log))
         return not_leader(log, "stopped leading it before the records were committed");
     if (!image_has_min_isr(replica->topic, replica_partition(replica)))
         return too_few_replicas(replica, BUS_ERR_NOT_ENOUGH_REPLICAS_AFTER_APPEND);
+
+    /* Have the followers and the leader flush in parallel. The replica's task advances the
+     * committed offset, so it must run when the local flush ends. */
     if (end_offset > replica->flush_wanted) {
         replica->flush_wanted = end_offset;
         task_wake(&replica->task);
@@ -288,6 +311,7 @@ replica_is_start_replicated(struct cached_log *log, int64_t start_offset)
     struct replica *replica = log->replica;
     if (replica)
         task_wake(&replica->task);
+
     for (int i = 0; replica && i < replica->isr.follower_count; i++) {
         const struct follower_state *follower = &replica->isr.followers[i];
         const struct partition_info *p = replica_partition(replica);

@@ -70,7 +70,8 @@ struct replica {
     struct replica_stream streams[CLUSTER_REPLICAS_MAX]; /* indexed like isr.followers */
     int64_t epoch_start_offset;
     int64_t sent_offset; /* no other replica can have records from here on */
-    /* All that it has given up before it was committed lies in this range, which may be empty. */
+    /* Every batch that the leader has declared lost before its commit lies in this range, which may
+     * be empty. */
     int64_t lost_offset, lost_end_offset;
     uint64_t loss_count;  /* rises whenever it gives up such batches */
     int64_t flush_wanted; /* by requests that busd serves */

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The replication component: its life cycle, the table of replicas, and the sweep.
+ *
+ * This file keeps one struct replica for each replicated partition that the metadata assigns to
+ * this broker. roles.c gives each its role, and leader.c and follower.c do the work of the roles.
+ * See docs/design/replication.md.
  */
 #include "replication/replication.h"
 
@@ -48,6 +52,7 @@ add_replica(struct replication *r, const struct topic_image *topic, int32_t inde
         .stall.blocker = -1,
         .disk_progress.durable_offset = -1,
         .isr.leader_epoch = -1};
+
     scrub_reset(replica);
     partition_key(topic->id.b, index, replica->key);
     if (task_init(&replica->task, r->options.tasks, TASK_REQUEST, role_run, replica) == 0)
@@ -66,6 +71,7 @@ delete_replica(struct replication *r, const struct topic_image *topic, int32_t i
         r->may_have_strays = true;
         return;
     }
+
     trackers_delete(r->options.trackers, topic, index, 1);
     trace(TRACE_INFO,
         "topic %s partition %d: deleting the replica, which is no longer assigned to "
@@ -87,6 +93,7 @@ delete_strays(struct replication *r)
     }
 }
 
+/* Creates, updates or deletes the local replicas of a topic, so that they match the metadata. */
 static void
 scan_topic(struct replication *r, const struct topic_image *topic)
 {
@@ -94,6 +101,7 @@ scan_topic(struct replication *r, const struct topic_image *topic)
         const struct partition_info *p = &topic->partitions[i];
         struct replica *replica = r->replicas ? replication_find(r, &topic->id, i) : NULL;
         if (!image_has_local_replica(r->image, p)) {
+            /* If the partition is open here, it has just moved to other brokers. */
             if (replica)
                 role_remove_replica(replica);
             if (replica || log_cache_find(r->options.cache, topic->id.b, i))
@@ -101,6 +109,7 @@ scan_topic(struct replication *r, const struct topic_image *topic)
         } else if (replica || (p->replica_count > 1 && (replica = add_replica(r, topic, i)))) {
             role_on_metadata_change(replica);
         } else if (p->replica_count > 1) {
+            /* The allocation has failed. The sweep task tries again. */
             r->needs_scan = true;
         }
     }
@@ -146,10 +155,15 @@ replication_on_metadata_change(struct replication *r, const struct metadata_delt
 {
     mirrors_on_metadata_change(r, delta);
     report_unclean_elections(r, delta);
+
+    /* The other brokers must learn of a new rights epoch; see peers_send(). */
     if (r->transport && (delta->changes_rights || delta->type == METADATA_SNAPSHOT))
         task_wake(&r->send_task);
+
+    /* A broker that returns may have the records for which a repair is waiting. */
     if (delta->type == METADATA_NODE_UNFENCE)
         scrub_retry_repairs(r);
+
     switch (delta->type) {
     case METADATA_TOPIC_DELETE:
         epoch_ends_drop(r, delta->topic);
@@ -180,6 +194,7 @@ replication_on_metadata_change(struct replication *r, const struct metadata_delt
     case METADATA_GROUP_ALTER:
         break;
     default: /* settings and the state of nodes concern all replicas */
+        /* A snapshot may have skipped the records that moved replicas to other brokers. */
         r->may_have_strays = r->may_have_strays || delta->type == METADATA_SNAPSHOT;
         if (r->transport)
             task_wake(&r->self_check.task);
@@ -204,10 +219,14 @@ replication_get_leader_log(struct replication *r, const struct topic_image *topi
     if (p->leader != r->image->local_node)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "topic %s partition %d is led by broker %d",
             topic->name, partition, p->leader);
+
+    /* Do not let the client wait until the replica's turn in the queue comes. */
     struct replica *replica = r->replicas ? replication_find(r, &topic->id, partition) : NULL;
     if (replica && replica->is_queued)
         role_reconcile(replica);
+
     int rc = log_cache_get(r->options.cache, topic, partition, log);
+    /* An unreplicated log that may have lost records needs a new leader epoch before it is used. */
     if (rc == 0 && p->replica_count == 1 && !(*log)->replica)
         rc = log_cache_count_loss(*log);
     return rc < 0 ? rc : replica_check_leader(*log);
@@ -247,6 +266,7 @@ sweep(struct replication *r, int64_t now_ms)
     bool is_full = ++r->sweep_count % SWEEPS_PER_FULL_SWEEP == 0;
     r->next_sweep_ms = now_ms + ISR_TICK_MS;
     running_clock_read(&r->clock, now_ms);
+
     for (struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
         if (is_full || replica->is_busy)
             stall_update(replica, now_ms);
@@ -255,6 +275,7 @@ sweep(struct replication *r, int64_t now_ms)
         else if (replica->role == REPLICA_LEADING)
             replica_on_append(replica->log);
     }
+
     if (is_full && r->replicas)
         task_wake(&r->scrubber.task);
     if (is_full && r->records.capacity > 0)
@@ -268,16 +289,22 @@ run_sweep_task(void *context)
     struct replication *r = context;
     struct controller *controller = r->options.controller;
     int64_t now_ms = replication_now_ms(r);
+
+    /* No replica has a role while this broker is not registered, so a change concerns all. */
     if (r->needs_scan || r->is_registered != controller_is_registered(controller)) {
         r->is_registered = controller_is_registered(controller);
         scan_all_topics(r);
     }
-    /* An image that has not caught up may lack replicas that have since moved here. */
+
+    /* Delete nothing until the image has caught up with the controller. An older image may lack
+     * replicas that have since moved here. */
     if (r->may_have_strays && controller_answered_ms(controller) > 0)
         delete_strays(r);
+
     if (now_ms >= r->next_sweep_ms)
         sweep(r, now_ms);
     broker_page_publish(r);
+
     wait_list_add(&controller->apply_waiters, &r->apply_waiter, &r->sweep_task);
     wait_list_add(&controller->lease_waiters, &r->lease_waiter, &r->sweep_task);
     if (r->replicas || r->needs_scan)
@@ -304,6 +331,8 @@ replication_is_handed_over(const struct replication *r)
 {
     for (const struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
         const struct partition_info *p = replica_partition(replica);
+        /* A replica whose log is not open, or has a loss to report, cannot hand over. The stop does
+         * not wait for it. */
         if (p->leader == r->image->local_node && p->replica_count > 1 && replica->log &&
             replica->loss == LOSS_NONE &&
             !(role_is(replica, REPLICA_LEADING) && replica->isr.may_stop))
@@ -326,10 +355,13 @@ replication_new(const struct replication_options *options, struct replication **
     struct replication *r = *replication = calloc(1, sizeof *r);
     if (!r)
         return err_no_memory();
+
     r->options = *options;
     r->image = &options->controller->image;
     r->may_have_strays = options->controller->transport != NULL;
-    /* Tasks of the lower priority run in turn, so these collect the work of many replicas. */
+
+    /* Tasks of the lower priority, TASK_REQUEST, run in turn. So the first four run after the
+     * replicas' tasks that are already awake, and handle the work of many replicas at once. */
     struct task_queue *tasks = options->tasks;
     bool ok = task_init(&r->reconcile_task, tasks, TASK_REQUEST, role_reconcile_queued, r) == 0 &&
               task_init(&r->propose_task, tasks, TASK_REQUEST, proposals_run, r) == 0 &&
@@ -339,17 +371,21 @@ replication_new(const struct replication_options *options, struct replication **
               task_init(&r->self_check.task, tasks, TASK_SYSTEM, self_check_run, r) == 0 &&
               task_init(&r->mirrors.held_task, tasks, TASK_SYSTEM, mirrors_check_held, r) == 0 &&
               task_init(&r->sweep_task, tasks, TASK_SYSTEM, run_sweep_task, r) == 0;
+
     if (ok)
         scan_all_topics(r);
     if (!ok || r->needs_scan) {
         replication_free(replication);
         return err_no_memory();
     }
+
+    /* An earlier run of busd may have led these partitions in their current epochs. */
     for (struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
         replica->led_epoch = replica_partition(replica)->leader_epoch;
         replica->blocks_lease = true; /* the page of an earlier run may still have writers */
         r->lease_blockers++;
     }
+
     run_sweep_task(r);
     r->transport = options->controller->transport;
     if (r->transport) {
@@ -366,16 +402,19 @@ replication_free(struct replication **replication)
     struct replication *r = *replication;
     if (!r)
         return;
+
     if (r->transport)
         transport_subscribe(r->transport, PEER_REPLICATION, NULL, NULL);
     r->transport = NULL;
     controller_cancel(&r->loss_report);
+
     mirrors_end_all(r);
     mirror_requests_drop(r, -1);
     epoch_ends_drop(r, NULL);
     while (r->replicas)
         role_remove_replica(r->replicas);
     worker_stop(&r->scrubber.worker);
+
     wait_list_remove(&r->apply_waiter);
     wait_list_remove(&r->lease_waiter);
     task_fini(&r->reconcile_task);
@@ -387,12 +426,14 @@ replication_free(struct replication **replication)
     task_fini(&r->sweep_task);
     task_fini(&r->mirrors.held_task);
     held_segments_release(&r->mirrors.held_segments, true);
+
     if (r->page) {
         /* Release: pairs with the loads of the writers. */
         atomic_store_explicit(&r->page->lease_ms, 0, memory_order_release);
         shm_broker_page_unmap(r->page);
         close(r->page_fd);
     }
+
     buf_fini(&r->records);
     free(r->changes);
     free(r->data_entries);

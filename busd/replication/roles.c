@@ -3,6 +3,21 @@
  *
  * Opening a log, truncating it and changing its role take flushes. Such replicas wait in one queue,
  * so that a thousand of them do not hold up the replication of the others.
+ *
+ * role_run() compares a replica with what it should be, and queues it if the two differ.
+ * role_reconcile() then changes it. Every change of role or epoch passes through REPLICA_IDLE.
+ * The log has a role of its own, which decides whether writers can append, and is changed before
+ * the replica's new role starts.
+ *
+ * A replica that may have lost records is idle until the metadata reflects that. Otherwise it could
+ * reuse offsets as a leader, or be elected for records that it no longer has:
+ *
+ *   LOSS_NONE     -> LOSS_FOUND      report_loss() ends the role
+ *   LOSS_FOUND    -> LOSS_PROPOSED   proposals.c proposes a record; on failure, back to LOSS_FOUND
+ *   LOSS_PROPOSED -> LOSS_APPLIED    this broker has applied that record
+ *   LOSS_APPLIED  -> LOSS_NONE       reconcile() truncates the log if needed, and clears its loss
+ *
+ * check_invariants() lists the invariants. See docs/design/replication.md.
  */
 #include "replication/roles.h"
 
@@ -45,6 +60,7 @@ static enum replica_role
 wanted_role(const struct replica *replica)
 {
     const struct partition_info *p = replica_partition(replica);
+    /* A replica that has to report its log for an election must not change it before that. */
     if (!proposals_is_current(replica) || p->leader < 0 || p->replica_count == 1 ||
         comparison_need(p, replica->owner->image->local_node) == COMPARISON_NEEDS_REPORT)
         return REPLICA_IDLE;
@@ -123,6 +139,7 @@ stop_role(struct replica *replica)
 {
     if (replica->role == REPLICA_IDLE)
         return;
+
     scrub_abort(replica);
     if (replica->role == REPLICA_LEADING) {
         leader_stop(replica);
@@ -131,6 +148,7 @@ stop_role(struct replica *replica)
         replica->truncation = TRUNCATION_NONE; /* only the current leader may ask for one */
         buf_fini(&replica->producer_state);
     }
+
     replica->role = REPLICA_IDLE;
     check_invariants(replica);
     wait_list_wake(&replica->log->append_waiters);
@@ -152,6 +170,7 @@ dequeue(struct replica *replica)
     replica->is_queued = false;
 }
 
+/* Queues a replica for role_reconcile(), unless it is pausing after a failed attempt. */
 static void
 enqueue(struct replica *replica)
 {
@@ -162,6 +181,7 @@ enqueue(struct replica *replica)
         task_set_deadline(&replica->task, replica->retry_ms);
         return;
     }
+
     /* A fail-over should not wait for the logs of a new topic to be created. */
     if (replica->log)
         DL_PREPEND(r->unreconciled, replica);
@@ -198,7 +218,10 @@ role_report_loss(struct replica *replica)
         report_loss(replica, REPLICA_WITHDRAWS);
 }
 
-/* Reports a loss of the log, unless the controller is told at least as much already. */
+/*
+ * Reports a loss that the log has found. While another report is under way, this one waits. It is
+ * then made only if it is more severe, before reconcile() clears the loss.
+ */
 static void
 report_log_loss(struct replica *replica)
 {
@@ -210,7 +233,10 @@ report_log_loss(struct replica *replica)
         report_loss(replica, kind);
 }
 
-/* Makes way for the other replicas. The only one that can be elected stays, so this ends. */
+/*
+ * Withdraws a replica whose log does not work, so that the others can continue without it. The last
+ * replica that can be elected would keep its place anyway, and so would report for ever.
+ */
 static void
 report_unusable(struct replica *replica)
 {
@@ -222,6 +248,7 @@ report_unusable(struct replica *replica)
         role_report_loss(replica);
 }
 
+/* Records that the log could not be used, and withdraws the replica if that has lasted. */
 static void
 note_failure(struct replica *replica)
 {
@@ -252,10 +279,14 @@ open_log(struct replica *replica)
     int rc = log_cache_get(replica->owner->options.cache, replica->topic, replica->index, &log);
     if (rc < 0)
         return rc;
-    /* A log that is lost before its first checkpoint leaves no evidence. */
+
+    /* A log that is deleted before its first checkpoint leaves no evidence, and seems to be new. If
+     * the cluster relies on this replica, and an earlier run may have created it, an absent log
+     * must therefore count as a possible loss. */
     if (replica->may_have_had_log &&
         comparison_is_complete(replica_partition(replica), replica->owner->image->local_node))
         log_expect_existing(log->log);
+
     log_cache_pin(log);
     log->replica = replica;
     replica->log = log;
@@ -263,7 +294,7 @@ open_log(struct replica *replica)
     return 0;
 }
 
-/* Returns 0, LOG_REPLICA_BUSY or an error. */
+/* Carries out the pending truncation. Returns 0, LOG_REPLICA_BUSY or an error. */
 static int
 truncate_log(struct replica *replica, const struct log_bounds *bounds)
 {
@@ -273,6 +304,7 @@ truncate_log(struct replica *replica, const struct log_bounds *bounds)
                       : log_cache_truncate(replica->log, offset);
     if (rc != 0)
         return rc;
+
     if (restarts)
         trace(TRACE_NOTICE,
             "topic %s partition %d: discarded the replica, which ended at offset %" PRId64
@@ -284,6 +316,8 @@ truncate_log(struct replica *replica, const struct log_bounds *bounds)
             "; its high watermark was %" PRId64,
             replica->topic->name, replica->index, bounds->end_offset, offset,
             bounds->visible_offset);
+
+    /* Other records will take the removed offsets, so forget what was known about those. */
     replica->truncation = TRUNCATION_NONE;
     buf_fini(&replica->producer_state);
     if (replica->lost_end_offset > offset)
@@ -312,8 +346,10 @@ start_role(struct replica *replica, const struct log_bounds *bounds)
     replica->role = wanted_role(replica);
     replica->leader = p->leader;
     replica->leader_epoch = p->leader_epoch;
+
     if (replica->committed_offset > bounds->end_offset)
         replica->committed_offset = bounds->end_offset; /* after a loss */
+
     trace(TRACE_DEBUG,
         "topic %s partition %d: broker %d leads in epoch %d; the log ends at %" PRId64,
         replica->topic->name, replica->index, p->leader, p->leader_epoch, bounds->end_offset);
@@ -331,15 +367,22 @@ check_start_offset(struct replica *replica)
 {
     if (wanted_role(replica) == REPLICA_IDLE || !log_has_lost_start(replica->log->log))
         return;
+
+    /* The loss has been applied. If the replica is a complete candidate nevertheless, the cluster
+     * continues with this log. */
     if (comparison_is_complete(replica_partition(replica), replica->owner->image->local_node)) {
         log_accept_start(replica->log->log);
         return;
     }
+
     replica->truncation = TRUNCATION_RESTART;
     replica->truncation_offset = 0;
 }
 
-/* Returns 0, LOG_REPLICA_BUSY or an error. */
+/*
+ * Brings the log and the role in line with the metadata. The steps can be repeated, so after
+ * LOG_REPLICA_BUSY or an error, the next call starts from the top. Returns 0 when all are done.
+ */
 static int
 reconcile(struct replica *replica)
 {
@@ -347,22 +390,32 @@ reconcile(struct replica *replica)
     int rc = replica->log ? 0 : open_log(replica);
     if (rc == 0)
         rc = inspect_log(replica, &bounds);
+
+    /* End an outdated role before the log changes, and even if the log is unusable. */
     if (!has_wanted_role(replica))
         stop_role(replica);
+
+    /* If the partition has only this replica left, the caller frees the struct replica. */
     if (rc == 0 && wanted_log_role(replica) == LOG_ROLE_UNREPLICATED)
         return log_set_role(replica->log->log, LOG_ROLE_UNREPLICATED, current_epoch(replica));
     if (rc == 0 && !has_wanted_log_role(replica, &bounds))
         rc = log_set_role(replica->log->log, wanted_log_role(replica), current_epoch(replica));
+
     if (rc == 0)
         check_start_offset(replica);
     if (rc == 0 && is_truncation_due(replica))
         rc = truncate_log(replica, &bounds);
+
+    /* The cluster knows of the loss, so the replica may take part again. The log's role was chosen
+     * while the loss still counted, so another round is needed. */
     if (rc == 0 && replica->loss == LOSS_APPLIED) {
         rc = log_clear_loss(replica->log->log);
         if (rc == 0)
             replica->loss = LOSS_NONE;
-        return rc < 0 ? rc : LOG_REPLICA_BUSY; /* the log may need another role now */
+        return rc < 0 ? rc : LOG_REPLICA_BUSY;
     }
+
+    /* The steps above may have changed the bounds. */
     if (rc == 0)
         rc = log_bounds(replica->log->log, &bounds);
     if (rc == 0 && !has_wanted_role(replica))
@@ -375,17 +428,22 @@ role_report_unclean_election(
     struct replication *r, const struct topic_image *topic, int32_t partition)
 {
     int32_t node = topic->partitions[partition].isr[0];
+    /* Every broker logs the election, but only the elected one counts it. */
     metrics_add(METRIC_UNCLEAN_ELECTIONS, node == r->image->local_node);
     trace(TRACE_WARNING,
         "topic %s partition %d: unclean election: continuing with the log of broker %d, which may "
         "lack committed records",
         topic->name, partition, node);
+
     /* A restart of all containers empties a memory topic, which needs no operator. */
     if (settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_DISK)
         data_loss_report(r->options.cache, topic->id.b, partition, DATA_LOSS_UNCLEAN_ELECTION);
 }
 
-/* The controller ignores the report of a loss once the partition is unreplicated. */
+/*
+ * Frees the replica of a partition that has become unreplicated. The controller ignores the report
+ * of a loss for such a partition, so an evident one is reported to the operator here.
+ */
 static void
 end_replication(struct replica *replica)
 {
@@ -400,9 +458,12 @@ role_reconcile(struct replica *replica)
     dequeue(replica);
     int rc = reconcile(replica);
     check_invariants(replica);
-    /* One broken log must not stop the writers of all the others. */
+
+    /* The lease is released after an error too. It covers all partitions, and one broken log must
+     * not stop the writers of all the others. */
     if (rc != LOG_REPLICA_BUSY)
         set_blocks_lease(replica, false);
+
     if (rc == 0) {
         if (wanted_log_role(replica) == LOG_ROLE_UNREPLICATED)
             end_replication(replica);
@@ -410,13 +471,17 @@ role_reconcile(struct replica *replica)
             role_run(replica);
         return;
     }
-    /* The files of an earlier topic with the same name may still be being deleted. */
+
+    /* Decide when to try again. It is no failure to wait for maintenance, or for the deletion of an
+     * earlier topic with the same name (NOT_LEADER_OR_FOLLOWER). A log whose control page is being
+     * replaced (PARTITION_OFFLINE) usually returns soon, but counts as failing meanwhile. */
     bool is_waiting = rc > 0 || rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
     bool is_brief = is_waiting || rc == -BUS_ERR_PARTITION_OFFLINE;
     if (!is_brief)
         role_trace_error(replica, "use the replica");
     if (!is_waiting)
         note_failure(replica);
+
     int64_t delay_ms = is_brief ? LOG_RETRY_MS : REPLICATION_ERROR_RETRY_MS;
     replica->retry_ms =
         replication_now_ms(replica->owner) + (rc > 0 ? REPLICATION_BUSY_RETRY_MS : delay_ms);
@@ -430,6 +495,7 @@ role_reconcile_queued(void *context)
     int64_t until_ms = replication_now_ms(r) + REPLICATION_SLICE_MS;
     while (r->unreconciled && replication_now_ms(r) < until_ms)
         role_reconcile(r->unreconciled);
+
     if (r->unreconciled)
         task_wake(&r->reconcile_task);
     broker_page_publish(r);
@@ -440,10 +506,13 @@ role_run(void *context)
 {
     struct replica *replica = context;
     struct log_bounds bounds;
+
+    /* After an early return, every sweep runs the replica again. */
     replica->is_busy = true;
     if (replica->log && inspect_log(replica, &bounds) < 0 && has_wanted_role(replica)) {
-        /* Its control page is being replaced. That can fail for a long time, so the replica must
-         * hold up neither the lease nor, with its backlog, the messages for all the others. */
+        /* The log's control page is being replaced, which can keep failing for a long time. This
+         * replica must not hold up the others meanwhile. role_reconcile() releases the lease, and
+         * the backlog is dropped because peers_receive() stops when there is too much of it. */
         if (replica->blocks_lease)
             enqueue(replica);
         if (replica->fetcher.backlog.length > 0)
@@ -451,23 +520,31 @@ role_run(void *context)
         note_failure(replica);
         return;
     }
+
+    /* Whatever may need slow disk I/O is left to the queue. */
     if (!replica->log || !has_wanted_role(replica) || !has_wanted_log_role(replica, &bounds) ||
         replica_partition(replica)->replica_count == 1 || replica->blocks_lease ||
         is_truncation_due(replica) || replica->loss == LOSS_APPLIED) {
         enqueue(replica);
         return;
     }
+
     replica->is_busy = false;
     replica->failing_ms = -1;
     proposals_check_report(replica);
+
+    /* A follower whose log is not open for appends, as after a failed flush, stops fetching. */
     if (replica->role == REPLICA_LEADING)
         leader_run(replica, &bounds);
     else if (replica->role == REPLICA_FOLLOWING && bounds.state == SHM_STATE_OPEN)
         follower_run(replica);
     else if (replica->role == REPLICA_FOLLOWING)
         follower_stop(replica, true);
+
+    /* leader_run() may have begun or abandoned a handover, which seals or unseals the log. */
     if (replica->role == REPLICA_LEADING && !has_wanted_log_role(replica, &bounds))
         enqueue(replica);
+
     if (replica->log->flush.running)
         wait_list_add(&replica->log->flush_waiters, &replica->flush_waiter, &replica->task);
 }
@@ -476,10 +553,14 @@ void
 role_on_metadata_change(struct replica *replica)
 {
     check_invariants(replica);
+
+    /* If the log leads in an epoch that has ended, its direct writers can append until it is
+     * reconciled. Their lease must not be renewed meanwhile. */
     const struct log_options *log = replica->log ? log_options(replica->log->log) : NULL;
     if (log && log->role == LOG_ROLE_LEADER &&
         (!is_assigned_leader(replica) || log->leader_epoch != current_epoch(replica)))
         set_blocks_lease(replica, true);
+
     if (log && has_wanted_role(replica) && !replica->blocks_lease)
         task_wake(&replica->task);
     else
@@ -496,6 +577,7 @@ close_replica(struct replica *replica)
     wait_list_remove(&replica->flush_waiter);
     if (!replica->log)
         return;
+
     wait_list_wake(&replica->log->append_waiters);
     wait_list_wake(&replica->log->commit_waiters);
     replica->log->replica = NULL;

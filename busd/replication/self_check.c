@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Finds the faults of this broker's storage, and the connections that it cannot keep.
+ *
+ * raft/diagnosis.c evaluates the reports of all brokers. See docs/design/cluster.md.
  */
 #include "replication/self_check.h"
 
@@ -22,10 +24,12 @@ is_stalled(struct replica *replica, const struct log_bounds *bounds, int64_t now
     struct disk_progress *progress = &replica->disk_progress;
     bool has_flushed = bounds->durable_offset != progress->durable_offset;
     bool awaits_flush = bounds->flush_wanted > bounds->durable_offset;
+
     /* A direct writer flushes for itself. Only busd's own flush shows that the disk is the cause,
      * and not a writer that has stopped. */
     if (awaits_flush && !has_flushed)
         log_cache_request_flush(log, bounds->flush_wanted);
+
     progress->durable_offset = bounds->durable_offset;
     if (has_flushed || !log->flush.running)
         progress->flush_ms = now_ms;
@@ -52,6 +56,7 @@ track_outage(struct replication *r, int64_t now_ms)
     return now_ms < r->self_check.outage_end_ms;
 }
 
+/* Returns this broker's own fault. A heartbeat has room for one, so the first that applies wins. */
 static enum broker_fault
 find_fault(struct replication *r, int64_t now_ms)
 {
@@ -64,6 +69,7 @@ find_fault(struct replication *r, int64_t now_ms)
             has_failure = true;
         else if (is_stalled(replica, &bounds, now_ms))
             has_stall = true;
+        /* Isolation counts only while records are waiting for the followers. */
         if (replica->role == REPLICA_LEADING && replica->isr.is_isolated &&
             replica->isr.high_watermark < bounds.end_offset)
             is_isolated = true;
@@ -80,7 +86,10 @@ find_fault(struct replication *r, int64_t now_ms)
                                                  : FAULT_NONE;
 }
 
-/** The replication channel stands for the tunnels too, which use the same address. */
+/**
+ * Lists the brokers to which this one cannot keep a connection. Only the replication channel is
+ * checked. It stands for the tunnels too, which use the same address.
+ */
 static void
 find_broken_links(struct replication *r, struct fault_report *report)
 {
@@ -103,19 +112,26 @@ repeat_hellos(struct replication *r, int64_t now_ms)
 {
     struct self_check *check = &r->self_check;
     struct quorum_status status;
+
     if (check->join_raft_id != r->image->admission.last_raft_id) {
         check->join_raft_id = r->image->admission.last_raft_id;
         check->join_ms = now_ms;
         check->join_index = r->options.controller->applied_index;
     }
+
+    /* Give the others time to apply the join. A connection that is closed after this wait has also
+     * lasted long enough not to count as unstable. */
     int64_t session_ms = settings_int(&r->image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS);
     if (now_ms - check->join_ms < quorum_link_stable_ms(session_ms))
         return;
+
+    /* Only a connection from before the join is closed, so each broker is dialed again once. */
     for (size_t i = 0; i < r->image->node_count; i++) {
         const struct replication_peer *peer = replication_find_peer(r, r->image->nodes[i].id);
         bool is_older = peer && peer->outbound && peer->opened_ms <= check->join_ms;
         if (!is_older || !r->image->nodes[i].is_fenced)
             continue;
+
         controller_status(r->options.controller, &status);
         if (status.members[i].is_connected && status.members[i].applied_index < check->join_index)
             transport_close(r->transport, peer->outbound, "it may lack the key of a new broker");
@@ -148,6 +164,7 @@ self_check_run(void *context)
         repeat_hellos(r, now_ms);
         r->self_check.next_ms = now_ms + CHECK_INTERVAL_MS;
     }
+
     if (r->image->node_count > 1)
         task_set_deadline(&r->self_check.task, r->self_check.next_ms);
 }

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Watches the result of replication, and none of the causes of a failure.
+ * Detects a partition that cannot commit. Only the progress of its watermarks is watched, so this
+ * also finds the failures whose cause has no check of its own.
  */
 #include "replication/stall.h"
 
@@ -16,13 +17,17 @@ is_awaited(const struct replica *replica, int64_t *offset)
     const struct isr_state *isr = &replica->isr;
     struct log_bounds bounds;
     *offset = -1;
-    /* Every broker sees a small ISR in the metadata. */
+
+    /* An ISR that is too small needs no report from here: every broker sees it in the metadata. */
     if (p->leader != replica->owner->image->local_node || p->replica_count == 1 ||
         !image_has_min_isr(replica->topic, p))
         return false;
+
+    /* The metadata directs the clients to this broker, but it accepts no writes. */
     if (!replica->log || replica_check_append(replica->log, false) < 0 ||
         log_bounds(replica->log->log, &bounds) < 0)
         return true;
+
     bool awaits_flush = log_cache_flushes_on_ack(replica->log) &&
                         isr->committed_offset < max_i64(bounds.flush_wanted, replica->flush_wanted);
     *offset = awaits_flush ? isr->committed_offset : isr->high_watermark;
@@ -56,13 +61,17 @@ stall_update(struct replica *replica, int64_t now_ms)
 {
     struct stall *stall = &replica->stall;
     int64_t offset;
-    /* A leader that alternates between rejecting writes and waiting makes no progress. */
+
+    /* The time starts again only when the watermark rises. A leader that alternates between
+     * rejecting writes (offset -1) and waiting makes no progress, so -1 never replaces an
+     * offset. */
     if (!is_awaited(replica, &offset))
         *stall = (struct stall){.blocker = -1};
     else if (stall->since_ms == 0 || (stall->offset >= 0 && offset > stall->offset))
         *stall = (struct stall){.offset = offset, .since_ms = now_ms, .blocker = -1};
     else if (offset >= 0)
         stall->offset = offset;
+
     if (stall->since_ms == 0 || now_ms - stall->since_ms < COMMIT_STALL_MS)
         return;
     /* A follower remains the cause while the leader also rejects writes, as in a handover. */

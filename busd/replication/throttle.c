@@ -9,6 +9,8 @@
  * Only the records that existed when the copying began are throttled. Otherwise a partition that
  * grows faster than the rate could never move. Nor could one whose retention deletes faster than
  * that, so a copy that has had to start again several times is not throttled.
+ *
+ * See "moving replicas" in docs/design/replication.md.
  */
 #include "replication/throttle.h"
 
@@ -57,7 +59,10 @@ broker_rate(const struct metadata_image *image, int32_t node, enum broker_settin
     return is_dynamic ? settings_int(&broker, id) : INT64_MAX;
 }
 
-/* A list can have thousands of items, for which settings_list_has() is too slow. */
+/*
+ * Returns true if a list of throttled replicas has "index:node" or "*". It can have thousands of
+ * items, for which settings_list_has() is too slow.
+ */
 static bool
 lists_replica(const struct topic_image *topic, enum topic_setting id, int32_t index, int32_t node)
 {
@@ -109,6 +114,7 @@ stream_bucket(struct replica_stream *stream, enum throttle_limit limit)
 
 /* ---- rates ----------------------------------------------------------------------------------- */
 
+/* Counts a partition's leader among the senders of each shared limit under which it copies. */
 static void
 add_sender(struct replication *r, const struct topic_image *topic, int32_t index)
 {
@@ -118,6 +124,8 @@ add_sender(struct replication *r, const struct topic_image *topic, int32_t index
         const struct node_info *follower = image_find_node(image, p->adding[i]);
         uint64_t leader = UINT64_C(1) << (image_find_node(image, p->leader) - image->nodes);
         unsigned limits = find_limits(image, topic, index, p->leader, follower->id);
+        /* Nothing is copied to a fenced broker, so that move takes no part of the cluster's
+         * rate. */
         if ((limits & 1U << THROTTLE_CLUSTER) && !follower->is_fenced)
             r->throttle.senders |= leader;
         if (limits & 1U << THROTTLE_FOLLOWER)
@@ -132,6 +140,7 @@ find_senders(struct replication *r)
     struct throttle *throttle = &r->throttle;
     if (throttle->counted_index == r->options.controller->applied_index)
         return;
+
     throttle->counted_index = r->options.controller->applied_index;
     throttle->senders = 0;
     memset(throttle->senders_to, 0, sizeof throttle->senders_to);
@@ -150,6 +159,7 @@ window_bytes(struct replication *r, const struct replication_peer *peer, enum th
     int64_t rate;
     uint64_t senders = 0;
     find_senders(r);
+
     if (limit == THROTTLE_LEADER) {
         rate = broker_rate(image, image->local_node, BROKER_LEADER_REPLICATION_THROTTLED_RATE);
     } else if (limit == THROTTLE_FOLLOWER) {
@@ -162,6 +172,8 @@ window_bytes(struct replication *r, const struct replication_peer *peer, enum th
             return INT64_MAX;
         senders = r->throttle.senders;
     }
+
+    /* Add one byte, so that a very low rate does not round down to nothing. */
     return rate / max_i64(__builtin_popcountll(senders), 1) / (1000 / WINDOW_MS) + 1;
 }
 
@@ -182,8 +194,11 @@ throttle_charge(struct replica_stream *stream, size_t bytes, int64_t end_offset)
 {
     struct replication *r = stream->replica->owner;
     int64_t now_ms = replication_now_ms(r);
+
+    /* The first turn fixes the end of the throttled records. */
     if (stream->throttled_offset > end_offset)
         stream->throttled_offset = end_offset;
+
     for (enum throttle_limit limit = 0; limit < THROTTLE_LIMITS; limit++) {
         struct throttle_bucket *bucket = stream_bucket(stream, limit);
         if (!bucket)
@@ -207,6 +222,7 @@ throttle_on_configure(struct replication *r)
                 *bucket = (struct throttle_bucket){0};
         }
     }
+
     if (r->throttle.waiting)
         task_wake(&r->send_task);
 }
@@ -242,17 +258,20 @@ throttle_release(struct replication *r)
 {
     if (!r->throttle.waiting)
         return;
+
     int64_t now_ms = replication_now_ms(r), due_ms = INT64_MAX;
     r->throttle.round++;
     for (struct replica_stream *stream = r->throttle.waiting, *next; stream; stream = next) {
         next = stream->next;
         int64_t turn_ms = next_turn_ms(stream, r->throttle.round);
-        /* A connection that becomes writable wakes the task. */
+        /* A stream whose connection is full needs no deadline: the task is woken when the
+         * connection becomes writable. */
         if (turn_ms > now_ms)
             due_ms = min_i64(due_ms, turn_ms);
         else if (transport_is_writable(r->transport, stream->peer->inbound))
             give_turn(r, stream);
     }
+
     if (due_ms < INT64_MAX)
         task_set_deadline(&r->send_task, due_ms);
 }

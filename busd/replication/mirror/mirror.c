@@ -21,7 +21,7 @@ enum {
     HELD_MIRRORS_EXTRA = 4, /* so that a stopped consumer or two do not end the only mirror */
 };
 
-/** It always has one request at the leader. */
+/** A mirror. It always has exactly one request pending at the leader. */
 struct mirror {
     struct mirror_log log;
     struct uuid topic_id;
@@ -56,7 +56,10 @@ held_segments_max(const struct replication *r)
            (settings_int(&r->image->settings, BROKER_MIRRORS_MAX) + HELD_MIRRORS_EXTRA);
 }
 
-/* The memory of a mirror is charged to busd, and a reader could keep every segment. */
+/*
+ * Returns true if readers keep too many dropped segments. Their memory is charged to busd, so
+ * without a limit, a reader that never closed a segment could exhaust it.
+ */
 static bool
 holds_too_much(struct replication *r)
 {
@@ -121,12 +124,14 @@ void
 mirrors_on_data(struct replication *r, const struct peer_mirror_data *data)
 {
     struct mirror *mirror = find_mirror(r, &data->topic_id, data->partition);
+    /* Ignore the response for a mirror that has ended, even if another has taken its place. */
     if (!mirror || mirror->fetch_id != data->fetch_id)
         return;
     if (data->error_code != 0) {
         end_mirror(r, mirror, SHM_STATE_FENCED, bus_err_text(err_from_wire(data->error_code)));
         return;
     }
+
     size_t n = data->records.len > 0 ? (size_t)data->records.len : 0;
     mirror_log_raise_start(&mirror->log, data->start_offset);
     size_t held = r->mirrors.held_segments.count;
@@ -136,6 +141,9 @@ mirrors_on_data(struct replication *r, const struct peer_mirror_data *data)
         end_mirror(r, mirror, SHM_STATE_FENCED, "readers keep too many dropped segments");
     else
         send_request(r, mirror);
+
+    /* The append may have dropped the first segment that a reader keeps. If there were others
+     * already, the check is scheduled, and must not be postponed. */
     if (held == 0)
         schedule_held_check(r);
 }
@@ -212,6 +220,7 @@ start_mirror(struct replication *r, const struct topic_image *topic, int32_t par
         return refusal(topic, partition, "the broker has reached mirrors.max");
     if (holds_too_much(r))
         return refusal(topic, partition, "readers keep more old segments than mirrors.max allows");
+
     struct mirror *mirror = malloc(sizeof *mirror);
     if (!mirror)
         return err_no_memory();
@@ -223,6 +232,7 @@ start_mirror(struct replication *r, const struct topic_image *topic, int32_t par
         .rights_epoch = r->image->rights_epoch};
     memcpy(mirror->name, topic->name, strlen(topic->name));
     partition_key(topic->id.b, partition, mirror->key);
+
     int rc = mirror_log_open(&mirror->log, topic->id.b, partition, position,
         settings_int(settings, BROKER_MIRROR_BYTES), &r->mirrors.held_segments);
     if (rc == 0)
@@ -235,6 +245,7 @@ start_mirror(struct replication *r, const struct topic_image *topic, int32_t par
         free(mirror);
         return rc;
     }
+
     trace(TRACE_DEBUG, "topic %s partition %d: mirroring broker %d from offset %" PRId64,
         topic->name, partition, mirror->leader, position.offset);
     send_request(r, mirror);
@@ -249,6 +260,7 @@ mirrors_attach(struct replication *r, const struct topic_image *topic, int32_t p
     if (position.offset < 0 || position.offset > INT64_MAX / 2 || position.epoch < -1)
         return err_set(BUS_ERR_INVALID_REQUEST, "invalid offset %" PRId64 " or leader epoch %d",
             position.offset, position.epoch);
+
     struct mirror *mirror = find_mirror(r, &topic->id, partition);
     if (!mirror) {
         int rc = start_mirror(r, topic, partition, position, &mirror);
@@ -257,10 +269,12 @@ mirrors_attach(struct replication *r, const struct topic_image *topic, int32_t p
     }
     if (position.offset < mirror->log.start_offset || position.offset > mirror->log.end.offset)
         return refusal(topic, partition, "the mirror does not hold the position");
+
     *log = &mirror->log;
     if (find_reader(mirror, reader) < mirror->reader_count)
         return 0;
     if (!ARRAY_RESERVE(mirror->readers, mirror->reader_capacity, mirror->reader_count + 1)) {
+        /* A mirror ends with its last reader, so a new one without any would never end. */
         if (mirror->reader_count == 0)
             end_mirror(r, mirror, SHM_STATE_FENCED, "out of memory");
         return err_no_memory();

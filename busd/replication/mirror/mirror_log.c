@@ -43,7 +43,10 @@ close_fd(int fd)
 
 /* ---- dropped segments ------------------------------------------------------------------------ */
 
-/* Closes a segment, and remembers it if a reader has it. Only a reopened memfd can be leased. */
+/*
+ * Closes a segment, and remembers it if a reader still has it open. files_check_use() finds that
+ * out with a file lease, which works only on a memfd that has been reopened.
+ */
 static void
 drop_segment(struct held_segments *held, int fd)
 {
@@ -83,7 +86,7 @@ mirror_log_raise_start(struct mirror_log *log, int64_t offset)
     if (offset <= log->start_offset)
         return;
     log->start_offset = offset;
-    /* Relaxed: a reader that misses it reads a valid record, or is refused the segment. */
+    /* Relaxed: a reader that misses the store reads a valid record, or cannot open the segment. */
     atomic_store_explicit(&log->mapping.control->log_start_offset, offset, memory_order_relaxed);
 }
 
@@ -94,15 +97,18 @@ roll(struct mirror_log *log)
     struct shm_control *control = log->mapping.control;
     int64_t seq = log->active_seq + 1;
     struct mirror_segment *segment = &log->segments[seq % MIRROR_SEGMENTS];
+
     if (segment->fd >= 0)
         mirror_log_raise_start(log, log->segments[(seq + 1) % MIRROR_SEGMENTS].base_offset);
     drop_segment(log->held, segment->fd);
+
     *segment = (struct mirror_segment){
         .fd = memfd_create("shmbus-mirror", MFD_CLOEXEC), .base_offset = log->end.offset};
     /* With the default mode, a reader could reopen the file for writing through /proc. */
     if (segment->fd < 0 || fchmod(segment->fd, 0600) < 0 ||
         ftruncate(segment->fd, log->segment_bytes) < 0)
         return err_sys(errno, "cannot create a segment of a mirror");
+
     shm_slot_prepare(control, seq, segment->base_offset, 0, 0, log->segment_bytes);
     /* Release, both: pair with shm_slot_read() and with the loads of active_seq in cursor.c. */
     if (seq > 0)
@@ -120,6 +126,9 @@ fill_segment(struct mirror_log *log, const uint8_t *batches, size_t n)
     struct mirror_segment *active = &log->segments[log->active_seq % MIRROR_SEGMENTS];
     struct batch_header header;
     size_t size = 0;
+
+    /* Validate the batches, and find how many fit. The published end counts offsets from the
+     * segment's base in 32 bits, so a large gap also ends the segment. */
     for (; size < n; size += batch_bytes(&header)) {
         if (batch_header_read(batches + size, n - size, &header) != BATCH_OK ||
             header.base_offset < log->end.offset ||
@@ -130,16 +139,20 @@ fill_segment(struct mirror_log *log, const uint8_t *batches, size_t n)
         if (active->bytes + size + batch_bytes(&header) > log->segment_bytes ||
             batch_next_offset(&header) - active->base_offset > INT32_MAX)
             break;
+
+        /* Remember where the previous epoch has ended, for mirror_log_epoch_end(). */
         if (header.leader_epoch > log->end.epoch) {
             log->previous = log->end;
             log->end.epoch = header.leader_epoch;
         }
         log->end.offset = batch_next_offset(&header);
     }
+
     errno = ENOMEM; /* for a short write */
     if (size > 0 && pwrite(active->fd, batches, size, active->bytes) != (ssize_t)size)
         return err_sys(errno, "cannot write to a mirror");
     active->bytes += (uint32_t)size;
+
     /* Release: pairs with the acquire in shm_slot_read(). */
     atomic_store_explicit(&log->mapping.control->slots[log->active_seq % SHM_SLOTS].published,
         SHM_PUBLISHED(active->bytes, log->end.offset - active->base_offset), memory_order_release);
@@ -163,9 +176,11 @@ mirror_log_append(struct mirror_log *log, const uint8_t *batches, size_t n)
         ssize_t size = fill_segment(log, batches + at, n - at);
         if (size < 0)
             return (int)size;
+        /* The next batch does not even fit into an empty segment, so rolling would not help. */
         if (size == 0 && log->segments[log->active_seq % MIRROR_SEGMENTS].bytes == 0)
             return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
                 "the batch at offset %" PRId64 " does not fit into the mirror", log->end.offset);
+
         at += (size_t)size;
         publish_end(log);
         int rc = at < n ? roll(log) : 0;
@@ -184,6 +199,7 @@ map_pages(struct mirror_log *log, const struct shm_control_options *options)
         return log->fds.control;
     if ((log->fds.doorbell = shm_doorbell_create()) < 0)
         return log->fds.doorbell;
+
     struct shm_partition_fds fds = {
         reopen(log->fds.control, O_RDWR), reopen(log->fds.doorbell, O_RDWR)};
     if (fds.control >= 0 && fds.doorbell >= 0)
@@ -206,10 +222,13 @@ mirror_log_open(struct mirror_log *log, const uint8_t *topic_id, int32_t partiti
         .active_seq = -1};
     for (int i = 0; i < MIRROR_SEGMENTS; i++)
         log->segments[i].fd = -1;
-    /* A counter would repeat the generation that a reader has from an earlier run of busd. */
+
+    /* The generation is random, because a counter would repeat one that a reader remembers from an
+     * earlier run of busd. */
     if (getrandom(&log->generation, sizeof log->generation, 0) != sizeof log->generation)
         return err_sys(errno, "getrandom");
     log->generation |= MIRROR_GENERATION_BIT;
+
     /* The durable offset stays at 0, because nothing is known about the leader's flushes. */
     struct shm_control_options options = {.partition = partition,
         .generation = log->generation,
@@ -219,6 +238,7 @@ mirror_log_open(struct mirror_log *log, const uint8_t *topic_id, int32_t partiti
         .segment_bytes = log->segment_bytes,
         .log_start_offset = start.offset};
     memcpy(options.topic_id, topic_id, sizeof options.topic_id);
+
     int rc = map_pages(log, &options);
     if (rc == 0)
         rc = roll(log);
@@ -244,7 +264,10 @@ mirror_log_close(struct mirror_log *log, enum shm_state state)
 
 /* ---- readers --------------------------------------------------------------------------------- */
 
-/* A reader in an older epoch fetches until it has reached one of these two. */
+/*
+ * Only the last two epochs are known. A reader in an older epoch uses Fetch until it has reached
+ * one of them.
+ */
 struct log_epoch_end
 mirror_log_epoch_end(const struct mirror_log *log, int32_t epoch)
 {
@@ -258,15 +281,18 @@ mirror_log_open_segment(const struct mirror_log *log, const struct log_segment_q
     struct log_segment *segment)
 {
     int64_t seq = query->seq;
+    /* A query without a sequence number is for the segment that contains its offset. */
     if (seq < 0 && query->offset >= log->start_offset && query->offset <= log->end.offset) {
         seq = log->active_seq;
         while (log->segments[seq % MIRROR_SEGMENTS].base_offset > query->offset)
             seq--;
     }
+
     if (seq < 0 || seq > log->active_seq || seq <= log->active_seq - MIRROR_SEGMENTS)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
             "the mirror has only offsets %" PRId64 " to %" PRId64, log->start_offset,
             log->end.offset);
+
     const struct mirror_segment *found = &log->segments[seq % MIRROR_SEGMENTS];
     bool is_active = seq == log->active_seq;
     *segment = (struct log_segment){.fd = reopen(found->fd, O_RDONLY),
@@ -284,11 +310,13 @@ mirror_log_attach(const struct mirror_log *log, struct log_attachment *attachmen
     const struct log_segment_query active = {.seq = log->active_seq};
     *attachment = (struct log_attachment){
         .generation = log->generation, .control = -1, .doorbell = -1, .writers = -1};
+
     int rc = attachment->control = reopen(log->fds.control, O_RDONLY);
     if (rc >= 0)
         rc = attachment->doorbell = reopen(log->fds.doorbell, O_RDWR);
     if (rc >= 0)
         rc = mirror_log_open_segment(log, &active, &attachment->segments[0]);
+
     if (rc < 0)
         log_attachment_close(attachment);
     else

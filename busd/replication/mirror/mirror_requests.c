@@ -42,6 +42,7 @@ free_request(struct mirror_request *request)
     free(request);
 }
 
+/* Checks that this broker may still serve the request, and pins the log on the first call. */
 static int
 find_log(struct mirror_request *request)
 {
@@ -50,9 +51,12 @@ find_log(struct mirror_request *request)
     struct cached_log *log;
     if (!topic || !image_find_partition(topic, request->fetch.partition))
         return -BUS_ERR_UNKNOWN_TOPIC_ID;
-    /* The readers then use Fetch, which this broker authorizes itself. */
+
+    /* The other broker has authorized the mirror's readers. If it did so under other rights than
+     * this broker has, end the mirror. Its readers then use Fetch, which is authorized here. */
     if (request->fetch.rights_epoch != r->image->rights_epoch)
         return -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+
     int rc = replication_get_leader_log(r, topic, request->fetch.partition, &log);
     if (rc < 0)
         return rc;
@@ -88,6 +92,7 @@ read_records(const struct mirror_request *request, struct buf *records)
         .max_bytes = batch_max < turn_bytes ? batch_max : turn_bytes,
         .isolation = LOG_READ_VISIBLE,
         .at_least_one = true};
+
     struct log_slice slice;
     int rc = log_read(request->log->log, &options, &slice);
     if (rc == 0)
@@ -105,6 +110,7 @@ response_to(const struct peer_mirror_fetch *fetch, int rc)
         .error_code = rc < 0 ? err_to_wire(rc) : 0};
 }
 
+/* The task of a request: responds and frees it, or waits for records or for the connection. */
 static void
 run_request(void *context)
 {
@@ -114,6 +120,8 @@ run_request(void *context)
         wait_list_add(&r->mirror_requests.writable_waiters, &request->waiter, &request->task);
         return;
     }
+
+    /* The log is watched before it is read, so that no append after the read is missed. */
     struct buf records;
     struct log_bounds bounds = {0};
     buf_init(&records);
@@ -125,6 +133,7 @@ run_request(void *context)
         rc = read_records(request, &records);
     if (rc == 0)
         rc = log_bounds(request->log->log, &bounds);
+
     int64_t now_ms = replication_now_ms(r);
     if (rc == 0 && records.length == 0 && now_ms < request->expires_ms) {
         wait_list_add(&request->log->append_waiters, &request->waiter, &request->task);
@@ -147,8 +156,11 @@ get_request(struct replication *r, int32_t node, const struct peer_mirror_fetch 
     partition_key(fetch->topic_id.b, fetch->partition, initial.key);
     memcpy(initial.key + PARTITION_KEY_BYTES, &node, sizeof node);
     HASH_FIND(hh, r->mirror_requests.table, initial.key, sizeof initial.key, request);
-    if (request) /* from a mirror that has ended, since a broker has one for each partition */
+    /* A broker has one mirror for each partition, with one request. So an existing request is from
+     * a mirror that has ended, and can be reused. */
+    if (request)
         return request;
+
     request = malloc(sizeof *request);
     if (!request)
         return NULL;

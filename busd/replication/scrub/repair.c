@@ -5,6 +5,14 @@
  * If a copy cannot be written in place, as after compaction, a leader hands over to the replica
  * that has it. A follower is copied again, but only from a leader that has just verified its log.
  * If every replica answers that it lacks a range, the leader lets its followers pass that range.
+ *
+ * A *round* requests one offset from each replica, in the order of the assignment. A new round
+ * starts when a part of the range has been repaired, or has turned out to be lost. A replica that
+ * gives no answer counts as one that may have the records.
+ *
+ * The NextOffset of a response says where the sender's records resume: at the requested offset if
+ * it has that batch, at a later one if it lacks those in between, and at INT64_MAX if its log ends
+ * before the request. It is -1 if the sender does not know. See docs/design/replication.md.
  */
 #include "replication/scrub/repair.h"
 
@@ -47,6 +55,7 @@ find_next_offset(struct log *log, int64_t offset, int read_rc, const struct log_
     struct log_bounds bounds;
     if (read_rc == -BUS_ERR_CORRUPT_MESSAGE && slice->next_offset > offset)
         return slice->next_offset;
+
     if (log_bounds(log, &bounds) < 0)
         return -1;
     return offset >= bounds.end_offset    ? INT64_MAX
@@ -66,6 +75,7 @@ read_range(struct replica *replica, const struct peer_repair_request *request, s
     struct log_read_options options = {
         .offset = request->offset, .isolation = LOG_READ_END, .at_least_one = true};
     struct batch_header first;
+
     while (options.offset < request->end_offset && records->length < bytes_max) {
         struct log_slice slice;
         options.max_bytes = bytes_max - records->length;
@@ -75,11 +85,14 @@ read_range(struct replica *replica, const struct peer_repair_request *request, s
         options.offset = slice.next_offset;
         options.at_least_one = false;
         log_slice_release(&slice);
+
         if (records->length == 0)
             return find_next_offset(replica->log->log, request->offset, rc, &slice);
         if (!is_copied)
             break;
     }
+
+    /* A placeholder is sent like any batch, but means that this replica lacks the records too. */
     if (batch_header_read(records->data, records->length, &first) != BATCH_OK)
         return -1;
     return batch_is_placeholder(&first) && first.base_offset <= request->offset
@@ -87,7 +100,10 @@ read_range(struct replica *replica, const struct peer_repair_request *request, s
                : request->offset;
 }
 
-/* After an error, the leader asks again. The caller frees response->open_txns. */
+/*
+ * Adds the log's open transactions to a response. After an error it adds none, and the leader
+ * repeats its request. The caller frees response->open_txns.
+ */
 static void
 add_open_txns(struct log *log, struct peer_repair_response *response)
 {
@@ -99,6 +115,7 @@ add_open_txns(struct log *log, struct peer_repair_response *response)
          txn = open_txns_next(txn))
         response->open_txns[count++] = (struct peer_repair_response_open_txn){
             .producer_id = txn->producer_id, .first_offset = txn->first_offset};
+
     if (rc == 0 && !txn) {
         response->log_end_offset = summary.end_offset;
         response->open_txns_count = (int32_t)count;
@@ -114,20 +131,27 @@ repair_on_request(
     struct replica *replica = replication_find(r, &request->topic_id, request->partition);
     struct peer_repair_response response = {.request_id = request->request_id, .next_offset = -1};
     buf_clear(&r->records);
-    /* In one epoch, both logs are prefixes of the same leader's. */
+
+    /* Serve only a replica in the same leader epoch. Both logs are then prefixes of the same
+     * leader's, so equal offsets hold the same records. */
     if (replica && repair_is_possible(replica) && replica->leader_epoch == request->leader_epoch) {
-        /* A range with gaps cannot be repaired in parts. */
+        /* A range of a compacted log cannot be repaired in parts, so send as much as is allowed,
+         * even on a slow link. */
         size_t bytes_max =
             log_options(replica->log->log)->cleanup.compact
                 ? RESPONSE_BYTES_MAX
                 : transport_turn_bytes(r->transport, peer->inbound, RESPONSE_BYTES_MAX);
         response.next_offset = read_range(replica, request, bytes_max);
+
         if (request->wants_scrub)
             scrub_request_pass(replica);
         response.is_intact = scrub_is_intact(replica);
+
+        /* If the range is lost, the leader needs the open transactions to rebuild its markers. */
         if (peer->node == replica->leader)
             add_open_txns(replica->log->log, &response);
     }
+
     response.records = (struct bytes){.data = r->records.data, .len = (int32_t)r->records.length};
     transport_send(r->transport, peer->inbound, PEER_REPAIR_RESPONSE, &response);
     free(response.open_txns);
@@ -171,13 +195,18 @@ may_leave_isr(const struct replica *replica, const struct repair *repair)
     const struct partition_info *p = replica_partition(replica);
     int32_t self = replica->owner->image->local_node;
     int others = p->isr_count - nodes_contain(p->isr, p->isr_count, self);
+    /* The remaining ISR must be able to commit. If it has all other replicas and still cannot,
+     * waiting would not help. */
     return repair->has_intact_source &&
            (others >= image_min_isr(replica->topic, p) || others == p->replica_count - 1);
 }
 
 /*
- * A leader does not wait until it may leave the ISR, because the replica that would allow it may be
- * waiting for this range. It stays in sync, so the handover needs no other replica.
+ * Ends a repair that has failed in place. A follower leaves the ISR to be copied again, if it may.
+ * A leader hands over to a replica that has the range, if there is one.
+ *
+ * The leader does not wait until the ISR could do without it, because the replica that would
+ * enlarge the ISR may be waiting for this very range. It stays in sync after the handover.
  */
 static void
 give_up(struct replication *r)
@@ -185,11 +214,13 @@ give_up(struct replication *r)
     struct scrubber *s = &r->scrubber;
     struct replica *replica = s->replica;
     bool leaves = may_leave_isr(replica, &s->repair);
+
     if (leaves)
         trace_repair(s, TRACE_WARNING, "are corrupt, and the other replicas store them differently",
             "; leaving the ISR in order to copy the replica again");
     else if (!scrub_has_failed_at(replica, s->repair.corruption.start.offset))
         trace_repair(s, TRACE_ERROR, "are corrupt, and cannot be repaired yet: ", s->repair.reason);
+
     if (s->repair.successor >= 0 && s->repair.successor != replica->isr.requested_leader) {
         trace_repair(s, TRACE_WARNING, "cannot be repaired in place",
             "; handing the leadership over to a replica that has them");
@@ -197,6 +228,7 @@ give_up(struct replication *r)
         task_wake(&replica->task);
         replica->health.backoff_ms = 0; /* as a follower, it can soon be copied again */
     }
+
     scrub_end_repair(r, true);
     if (leaves) {
         replica->health.backoff_ms = 0;
@@ -243,11 +275,13 @@ static void
 pass_source(struct scrubber *s, int64_t next_offset)
 {
     struct repair *repair = &s->repair;
+    /* Remember the first replica that has the records, or may have them. */
     if (next_offset <= repair->offset && repair->source_node < 0) {
         repair->source_node = current_source(s);
         if (next_offset < 0)
             repair->reason = "a replica that may have them is not available";
     }
+
     repair->lost_end_offset = min_i64(repair->lost_end_offset, next_offset);
     repair->request_id = 0;
     repair->source++;
@@ -264,6 +298,7 @@ request_from_next_source(struct replication *r)
             send_request(r, peer);
             return true;
         }
+
         /* A broker that is down may have the records, unless the operator has given it up. */
         bool has_none = node == r->image->local_node || image_find_node(r->image, node)->is_lost;
         pass_source(s, has_none ? INT64_MAX : -1);
@@ -277,25 +312,35 @@ repair_run(struct replication *r)
     struct replica *replica = r->scrubber.replica;
     struct repair *repair = &r->scrubber.repair;
     struct log_bounds bounds;
+
+    /* Wait for the response, or for a busy log, unless the source has become unreachable. */
     if (replication_now_ms(r) < repair->due_ms && find_live_peer(r, current_source(&r->scrubber))) {
         task_set_deadline(&r->scrubber.task, repair->due_ms);
         return;
     }
+
     if (log_bounds(replica->log->log, &bounds) < 0) {
         scrub_abort(replica);
         return;
     }
+
     if (repair->corruption.end_offset <= bounds.start_offset) {
-        /* Those records have been deleted. */
+        /* The corrupt records have been deleted meanwhile, so the scan continues after them. */
         repair->corruption.start.offset = repair->corruption.end_offset;
         repair->corruption.start.position = repair->corruption.end_position;
         scrub_end_repair(r, false);
         return;
     }
-    if (repair->request_id != 0) /* no response will come */
+
+    /* A request that is still pending has timed out, or has lost its connection. */
+    if (repair->request_id != 0)
         pass_source(&r->scrubber, -1);
     if (repair->offset < bounds.start_offset)
         start_round(repair, bounds.start_offset);
+
+    /* The body runs when a round has ended without a repair. If every replica has said that it
+     * lacks the first offsets, those are lost. A later part of the range may still exist elsewhere,
+     * and gets a round of its own. */
     while (!request_from_next_source(r)) {
         bool is_lost = repair->lost_end_offset > repair->offset;
         if (is_lost && replica->role == REPLICA_LEADING)
@@ -304,7 +349,7 @@ repair_run(struct replication *r)
             give_up(r);
             return;
         }
-        start_round(repair, repair->lost_end_offset); /* a replica has the next batch */
+        start_round(repair, repair->lost_end_offset);
     }
 }
 
@@ -343,9 +388,11 @@ store_open_txns(struct replica_stream *stream, const struct peer_repair_response
     open_txns_clear(&txns->open);
     txns->end_offset = response->log_end_offset;
     txns->is_incomplete = response->has_unknown_txns;
+
     for (int32_t i = 0; i < response->open_txns_count; i++) {
         const struct open_txn txn = {.producer_id = response->open_txns[i].producer_id,
             .first_offset = response->open_txns[i].first_offset};
+        /* An end offset of -1 keeps the search for markers from using an incomplete list. */
         bool is_valid = txn.first_offset > previous && txn.first_offset < txns->end_offset;
         if (!is_valid || open_txns_add(&txns->open, &txn) < 0)
             txns->end_offset = -1;
@@ -360,7 +407,9 @@ check_next_offset(const struct scrubber *s, int32_t node, int64_t next_offset)
     const struct replica *replica = s->replica;
     if (next_offset != INT64_MAX || replica->role != REPLICA_LEADING)
         return next_offset;
-    /* Batches that were sent before they became corrupt may still be on their way. */
+
+    /* The follower's log ends before the range. But batches that were sent before they became
+     * corrupt may still be on their way, so that counts only if the stream has not passed it. */
     const struct replica_stream *stream = find_stream(s->replica, node);
     return stream && stream->next_offset <= s->repair.offset ? next_offset : -1;
 }
@@ -375,19 +424,25 @@ repair_on_response(struct replication *r, struct replication_peer *peer,
     if (repair->request_id == 0 || repair->request_id != response->request_id ||
         !repair_is_possible(replica))
         return;
+
     struct replica_stream *stream = find_stream(replica, peer->node);
     if (stream)
         store_open_txns(stream, response);
+
     size_t n = response->records.len > 0 ? (size_t)response->records.len : 0;
     int rc = log_repair(replica->log->log, &repair->corruption, response->records.data, n);
     repair->request_id = 0;
+    /* If the log is busy, the batches are dropped, and requested from the same source again. */
     repair->due_ms = rc == LOG_REPAIR_BUSY ? replication_now_ms(r) + LOG_RETRY_MS : 0;
     task_wake(&s->task);
+
+    /* If the source lacks the records too, then what was written is its placeholder. */
     if (rc == LOG_REPAIRED && response->next_offset > repair->offset)
         trace_repair(s, TRACE_WARNING, "were corrupt on all replicas", "; consumers now skip them");
     else if (rc == LOG_REPAIRED)
         trace_repair(s, TRACE_WARNING, "were corrupt, and have been repaired from another replica",
             "; check the disk");
+
     if (rc == LOG_REPAIRED || rc == LOG_REPAIR_OBSOLETE) {
         leader_unblock(replica);
         scrub_end_repair(r, false);
@@ -396,14 +451,18 @@ repair_on_response(struct replication *r, struct replication_peer *peer,
         repair->source_node = repair->successor = -1;
         start_round(repair, repair->corruption.start.offset);
     } else if (rc == LOG_REPAIR_MISMATCH) {
+        /* The source has the records in another form, as after compaction. Unless the batches of
+         * another replica fit, give_up() arranges for a new copy of the log. */
         record_source(s, peer->node);
         replica->health.has_mismatch = true;
         repair->reason = "the other replicas store them differently";
         repair->has_intact_source |= response->is_intact && peer->node == replica->leader;
         pass_source(s, response->next_offset);
     } else if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
+        /* The response has no valid batch. */
         pass_source(s, check_next_offset(s, peer->node, response->next_offset));
     } else if (rc < 0) {
+        /* The fault is local, so the source can still take over as the leader. */
         role_trace_error(replica, "repair the replica");
         record_source(s, peer->node);
         repair->reason = "the segment cannot be written";

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The scrubber: decides which replica is verified next, and has a thread of its own read it. It
  * does one step or one repair at a time.
+ *
+ *   idle        `replica` is NULL; choose_step() starts a step of the most urgent scan
+ *   reading     `job` runs on the thread; if it finds corruption, a repair follows
+ *   repairing   repair.c queries the other replicas, until it calls scrub_end_repair()
+ *
+ * Each scan keeps its cursor in its replica, so scrub_abort() can make the scrubber idle at any
+ * time. A replica with corruption that is not repaired always has an active SCAN_RETRY. Nothing is
+ * stored: after a restart, the corruption is found again. See docs/design/replication.md.
  */
 #include "replication/scrub/scrub.h"
 
@@ -69,7 +77,9 @@ scrub_request_check(struct replica *replica, int64_t offset)
     struct replica_health *health = &replica->health;
     if (health->scans[SCAN_CHECK].is_active)
         return;
-    /* Without a position, the scan would read the segment from its start each time. */
+
+    /* A blocked stream reports the same offset again and again. Start at the known position of that
+     * corruption, or each check would read the segment from its start. */
     bool is_known = health->failed_end_offset > 0 && offset >= health->failure.start.offset &&
                     offset < health->failure.end_offset;
     start_scan(&health->scans[SCAN_CHECK],
@@ -100,6 +110,8 @@ scrub_request_pass(struct replica *replica)
     struct scrubber *s = &replica->owner->scrubber;
     if (replica->health.pass == PASS_REQUESTED || scrub_is_intact(replica))
         return;
+
+    /* A periodic pass may have read the first segments long ago, so start from the beginning. */
     if (s->kind == SCAN_PASS)
         scrub_abort(replica);
     start_pass(replica, 0);
@@ -131,12 +143,14 @@ finish_scan(struct replica *replica, enum scan_kind kind)
     struct replica_health *health = &replica->health;
     struct scan *scan = &health->scans[kind];
     scan->is_active = false;
+
     if (kind == SCAN_RETRY && scan->has_failed) {
         schedule_retry(replica);
     } else if (kind == SCAN_RETRY) {
         health->failed_end_offset = health->backoff_ms = 0;
         health->has_mismatch = false;
     }
+
     if (kind == SCAN_PASS && health->pass == PASS_REQUESTED && !scan->has_failed)
         health->intact_until_ms = replication_now_ms(replica->owner) + INTACT_MS;
     if (kind == SCAN_PASS)
@@ -154,6 +168,7 @@ add_failure(struct replica *replica, const struct log_corruption *corruption)
     if (corruption->end_offset > health->failed_end_offset)
         health->failed_end_offset = corruption->end_offset;
     health->intact_until_ms = 0;
+
     if (health->scans[SCAN_RETRY].is_active)
         health->scans[SCAN_RETRY].has_failed = true;
     else
@@ -167,10 +182,14 @@ scrub_end_repair(struct replication *r, bool has_failed)
     const struct log_corruption *corruption = &s->repair.corruption;
     struct replica_health *health = &s->replica->health;
     struct scan *scan = &health->scans[s->kind];
-    /* If a check gets further than the last retry, the next one should not wait for its backoff. */
+
+    /* Another scan has met known corruption, and has either repaired it or found a different
+     * source. Only a retry clears the recorded failure, so it should not wait for its backoff. */
     bool restarts_retry = s->kind != SCAN_RETRY &&
                           scrub_has_failed_at(s->replica, s->repair.first_offset) &&
                           (!has_failed || health->source_node != s->repair.source_node);
+
+    /* A successful repair has advanced corruption->start. After a failure, skip the range. */
     scan->cursor = corruption->start;
     if (has_failed) {
         scan->has_failed = true;
@@ -179,14 +198,17 @@ scrub_end_repair(struct replication *r, bool has_failed)
         health->source_node = s->repair.source_node;
         add_failure(s->replica, corruption);
     }
+
     if (restarts_retry) {
         health->backoff_ms = 0;
         schedule_retry(s->replica);
     }
+
     scrub_abort(s->replica);
     task_wake(&s->task);
 }
 
+/* Takes the result of the finished job, and starts a repair if it has found corruption. */
 static void
 finish_step(struct replication *r)
 {
@@ -196,10 +218,13 @@ finish_step(struct replication *r)
     const struct scrub_step step = s->job->step;
     int64_t now_ms = replication_now_ms(r);
     int64_t rate = settings_int(&r->image->settings, BROKER_LOG_SCRUB_BYTES_PER_SECOND);
+
     if (s->job->result < 0)
         scan->due_ms = now_ms + REPLICATION_ERROR_RETRY_MS;
+    /* A reader is waiting for a check, so only the other scans are throttled. */
     if (s->kind != SCAN_CHECK)
         s->resume_ms = now_ms + 1 + step.bytes * 1000 / rate;
+
     scan->cursor = step.cursor;
     scrub_abort(replica);
     if (step.has_corruption) {
@@ -236,6 +261,7 @@ start_job(struct replication *r, struct scrub_step *step)
         return err_no_memory();
     }
     *job = (struct scrub_job){.job = {.run = run_job, .free = free_job}, .step = *step};
+
     bool is_inline = r->options.cache->flusher == worker_inline();
     int rc = is_inline || s->worker ? 0 : worker_start(&options, &s->worker);
     if (rc == 0)
@@ -255,6 +281,7 @@ start_step(struct replica *replica, enum scan_kind kind)
     struct scrub_step step;
     struct log_bounds bounds;
     MUST(!r->scrubber.replica && scan->is_active);
+
     int rc = log_bounds(replica->log->log, &bounds);
     if (rc == 0 && scan->end_offset < 0)
         scan->end_offset = bounds.visible_offset;
@@ -265,6 +292,7 @@ start_step(struct replica *replica, enum scan_kind kind)
         r->scrubber.kind = kind;
         return;
     }
+
     if (rc == SCRUB_FINISHED) {
         finish_scan(replica, kind);
     } else {
@@ -282,9 +310,13 @@ plan_scans(struct replica *replica, int64_t interval_ms, int64_t now_ms)
     struct replica_health *health = &replica->health;
     struct scan *check = &health->scans[SCAN_CHECK];
     int64_t offset;
+
+    /* Corruption that a repair has already failed on is left to the retry and its backoff. */
     while (!check->is_active && (offset = log_take_suspect_offset(replica->log->log)) >= 0)
         if (!scrub_has_failed_at(replica, offset))
             scrub_request_check(replica, offset);
+
+    /* The time of the last pass is not stored, so the first one starts early. */
     if (health->pass == PASS_NONE && interval_ms > FIRST_PASS_MS)
         interval_ms = FIRST_PASS_MS;
     if (!health->scans[SCAN_PASS].is_active && interval_ms > 0 &&
@@ -300,7 +332,11 @@ choose_step(struct replication *r)
     struct replica *best = NULL;
     int64_t now_ms = replication_now_ms(r);
     int64_t interval_ms = settings_int(&r->image->settings, BROKER_LOG_SCRUB_INTERVAL_MS);
+
+    /* best_kind is the least urgent kind that can still be chosen. During the pause of the
+     * throttle, only checks run. */
     int best_kind = now_ms >= s->resume_ms ? SCAN_PASS : SCAN_CHECK;
+
     for (struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
         if (!repair_is_possible(replica))
             continue;
@@ -314,6 +350,7 @@ choose_step(struct replication *r)
             }
         }
     }
+
     if (best)
         start_step(best, (enum scan_kind)best_kind);
     else if (now_ms < s->resume_ms)
@@ -327,6 +364,7 @@ scrub_run(void *context)
     struct scrubber *s = &r->scrubber;
     MUST(!s->job || s->replica);
     MUST(s->repair.request_id == 0 || (s->replica && !s->job));
+
     if (s->replica && !repair_is_possible(s->replica))
         scrub_abort(s->replica);
     if (s->job && async_job_is_done(&s->job->job))
