@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The consensus thread. It alone calls the quorum, and exchanges everything with the event loop
  * under one mutex, which is never held during I/O.
+ *
+ * Each run of the thread takes the loop's input, handles the events of the transport, lets the
+ * quorum work, and publishes the new status. See docs/design/cluster.md.
  */
 #include "raft/consensus.h"
 
@@ -92,21 +95,27 @@ read_clock(struct consensus *c)
     return c->now_ms;
 }
 
+/* Returns the entry for a broker, which is added if necessary, or NULL if the table is full. */
 static struct link *
 get_link(struct consensus *c, int32_t node)
 {
     for (size_t i = 0; i < c->link_count; i++)
         if (c->links[i].node == node)
             return &c->links[i];
-    for (size_t i = c->link_count; i-- > 0;) /* their brokers may have been removed */
+
+    /* Make room by dropping the entries without connections, whose brokers may have been
+     * removed. */
+    for (size_t i = c->link_count; i-- > 0;)
         if (!c->links[i].outbound && !c->links[i].inbound)
             c->links[i] = c->links[--c->link_count];
+
     if (c->link_count == QUORUM_NODES_MAX)
         return NULL;
     c->links[c->link_count] = (struct link){.node = node};
     return &c->links[c->link_count++];
 }
 
+/* Returns true for a message that is so large that it must respect the connection's window. */
 static bool
 is_bulk(enum peer_message_type type, const void *message)
 {
@@ -140,11 +149,15 @@ handle_event(struct consensus *c, const struct transport_event *event)
     struct link *link = get_link(c, event->node);
     if (!link)
         return;
+
     if (event->type == TRANSPORT_MESSAGE)
         quorum_on_message(
             c->quorum, read_clock(c), event->node, event->message_type, event->message);
     if (event->type != TRANSPORT_CONNECTED && event->type != TRANSPORT_CLOSED)
         return;
+
+    /* If one connection closes and the other remains, messages may have been lost, but more can be
+     * sent. For the quorum, that is the same as a new connection. */
     *(event->outbound ? &link->outbound : &link->inbound) =
         event->type == TRANSPORT_CONNECTED ? event->connection : 0;
     if (link->outbound || link->inbound)
@@ -173,6 +186,7 @@ request_snapshot(void *context)
     pthread_mutex_unlock(&c->mutex);
 }
 
+/* Passes to the quorum what the event loop has left for it. */
 static void
 take_input(struct consensus *c)
 {
@@ -187,29 +201,36 @@ take_input(struct consensus *c)
     memcpy(lost, c->lost, lost_count * sizeof *lost);
     c->lost_count = 0;
     pthread_mutex_unlock(&c->mutex);
+
+    /* These calls can write to the disk and deliver items, so the mutex must not be held. */
     if (lost_count > 0)
         quorum_recover(c->quorum, read_clock(c), lost, lost_count);
     if (snapshot)
         quorum_save_snapshot(c->quorum, read_clock(c), snapshot->index,
             (struct bytes){snapshot->data, (int32_t)snapshot->size});
     free(snapshot);
+
     for (struct quorum_item *item = proposals, *next; item; item = next) {
         next = item->next;
         quorum_propose(c->quorum, item);
     }
 }
 
+/* Updates the status that the event loop reads, and wakes the loop if it has work to do. */
 static void
 publish(struct consensus *c)
 {
     pthread_mutex_lock(&c->mutex);
     int64_t lease_ms = c->status.lease_ms;
     quorum_get_status(c->quorum, &c->status);
-    /* The clock is read under the mutex, so the loop cannot have seen a later time. */
+
+    /* If the old lease had already ended, the loop may be waiting for a new one. The clock is read
+     * under the mutex, so the loop cannot have seen the lease end while this test misses it. */
     if (c->status.lease_ms > lease_ms && lease_ms <= read_clock(c)) {
         c->notices |= CONSENSUS_LEASE_RENEWED;
         c->status.lease_regained_ms = lease_ms > 0 ? c->status.time_ms : 0;
     }
+
     bool has_news = c->delivered || c->notices || c->status.rollback != ROLLBACK_NONE;
     pthread_mutex_unlock(&c->mutex);
     if (has_news && c->worker)
@@ -222,6 +243,7 @@ run(void *context)
     struct consensus *c = context;
     struct transport_event event;
     int events = 0;
+
     take_input(c);
     for (; c->transport && events < EVENTS_PER_RUN &&
            transport_next(c->transport, PEER_CONTROL, &event);
@@ -229,8 +251,10 @@ run(void *context)
         handle_event(c, &event);
         transport_event_fini(c->transport, &event);
     }
+
     int64_t due_ms = quorum_tick(c->quorum, read_clock(c));
     publish(c);
+
     if (c->worker && due_ms != INT64_MAX)
         worker_wake_in(c->worker, due_ms - read_clock(c));
     if (events == EVENTS_PER_RUN)
@@ -264,10 +288,12 @@ consensus_new(const struct consensus_options *options, const struct quorum_view 
     int64_t incarnation;
     if (getrandom(&incarnation, sizeof incarnation, 0) != (ssize_t)sizeof incarnation)
         return err_sys(errno, "getrandom");
+
     struct consensus *c = *consensus = calloc(1, sizeof *c);
     if (!c)
         return err_no_memory();
     pthread_mutex_init(&c->mutex, NULL);
+
     const struct quorum_options quorum = {
         .node = options->node,
         .raft_id = options->raft_id,
@@ -320,6 +346,7 @@ consensus_start_thread(struct consensus *c, struct transport *transport)
     int rc = worker_start(&options, &c->worker);
     if (rc < 0)
         return rc;
+
     c->transport = transport;
     if (transport)
         transport_subscribe(transport, PEER_CONTROL, wake, c);

@@ -2,6 +2,11 @@
  * What the controller decides by itself: which brokers are fenced or faulty, which vote, and when
  * one that is being removed may go. It makes each decision on a state that includes its previous
  * one.
+ *
+ * Decisions are entries of the metadata log, and follow from the view and the heartbeats alone, so
+ * a new controller has nothing to recover. decisions_make() shows their order. The membership
+ * changes by one member at a time, and only after the previous change is committed. The end of the
+ * file recovers a cluster that has lost its majority. See docs/design/cluster.md.
  */
 #include "base/err.h"
 #include "base/trace.h"
@@ -16,6 +21,7 @@ enum {
         2 * 3600000, /* a broker's faults count until it has had none for this long */
 };
 
+/* Appends an entry, and makes the next round of decisions wait until it is applied. */
 static int
 submit(struct quorum *q, enum log_entry_type type, const struct buf *data)
 {
@@ -42,13 +48,19 @@ submit_decision(struct quorum *q, int32_t node, enum quorum_decision decision)
 static const char *
 reason_to_fence(const struct quorum *q, const struct quorum_peer *peer)
 {
-    /* The transport also closes a connection that has been silent for the session timeout. */
+    /* If the connections closed soon after a heartbeat, the process has ended, and the fail-over
+     * need not wait for its lease. The transport also closes a connection that has been silent for
+     * the session timeout. That broker may still be running, so it counts as silent. */
     bool has_ended =
         peer->closed_ms >= 0 && peer->closed_ms - peer->heard_ms < q->view.session_timeout_ms / 2;
     if (heartbeat_has_expired(q, peer->node) && has_ended)
         return "its connections have closed";
+
+    /* A silent broker may still accept writes, so it is fenced only once its lease has ended,
+     * including one that an earlier controller has granted. */
     if (heartbeat_is_silent(q, peer) && !lease_may_be_inherited(q))
         return "it is silent";
+
     if (heartbeat_state(q, peer->node) == BROKER_UNAVAILABLE)
         return "it is stopping, or cannot apply metadata";
     return NULL;
@@ -63,6 +75,8 @@ has_caught_up(const struct quorum *q, struct quorum_peer *peer)
         peer->catch_up_index = 0;
         return false;
     }
+
+    /* Fix the goal once. Under load, the broker might never reach the latest commit index. */
     if (peer->catch_up_index == 0)
         peer->catch_up_index = q->raft.commit_index;
     return heartbeat_applied_index(q, peer->node) >= peer->catch_up_index;
@@ -78,12 +92,15 @@ fence_and_unfence(struct quorum *q)
         const char *reason = peer && !node->is_fenced ? reason_to_fence(q, peer) : NULL;
         if (!peer || (!has_caught_up(q, peer) && !reason))
             continue;
+
         if (reason)
             trace(TRACE_NOTICE, "fencing broker %" PRId32 ": %s", node->node, reason);
         else
             trace(TRACE_NOTICE, "unfencing broker %" PRId32 ": it has caught up", node->node);
         peer->catch_up_index = 0;
         rc = submit_decision(q, node->node, reason ? DECISION_FENCE : DECISION_UNFENCE);
+
+        /* The broker gets no further lease until it has applied this entry; see lease.c. */
         if (reason) {
             peer->fence_index = q->decided_index;
             peer->fence_term = q->raft.log.state.term;
@@ -116,12 +133,18 @@ can_act_on_faults(const struct quorum *q)
     return has_faulty && has_healthy;
 }
 
-/** Also records the faults that are not confirmed, so that no partition moves to such a broker. */
+/**
+ * Writes a broker's fault into the metadata, or clears it there. A fault that is not yet confirmed
+ * is recorded too, so that no partition moves to a broker that is about to be deposed.
+ */
 static int
 record_fault(struct quorum *q, const struct quorum_node *node, bool can_act)
 {
     struct quorum_peer *peer = quorum_get_peer(q, node->node);
     enum broker_fault fault = diagnosis_recent_fault(q, node->node);
+
+    /* No partition moves to a fenced broker, so its fault is recorded only when it is confirmed.
+     * After a long time without any fault, a further record of FAULT_NONE clears the history. */
     bool is_due = fault != node->fault;
     if (fault != FAULT_NONE)
         is_due = is_due && can_act &&
@@ -130,6 +153,7 @@ record_fault(struct quorum *q, const struct quorum_node *node, bool can_act)
         is_due = is_due || q->now_ms - peer->suspicion.last_ms >= FAULT_HISTORY_MS;
     if (!is_due)
         return 0;
+
     if (fault != FAULT_NONE)
         trace(TRACE_WARNING, "broker %" PRId32 " %s: %s", node->node, fault_info(fault)->cause,
             fault_info(fault)->hint);
@@ -138,7 +162,10 @@ record_fault(struct quorum *q, const struct quorum_node *node, bool can_act)
     return submit_decision(q, node->node, (enum quorum_decision)(DECISION_FAULT + (int)fault));
 }
 
-/** A faulty broker is deposed again whenever an election or a new topic has made it a leader. */
+/**
+ * Records all faults, and then deposes the faulty brokers. Elections and new topics ignore faults,
+ * so a broker is deposed again whenever one of them has made it a leader.
+ */
 static int
 handle_faults(struct quorum *q)
 {
@@ -195,6 +222,7 @@ drop_standby(const struct quorum *q, struct membership *next)
         struct raft_member *member = &next->members[i];
         if (member->is_voter || find_node(q, member))
             continue;
+
         memmove(member, member + 1, (--next->count - i) * sizeof *member);
         return true;
     }
@@ -209,6 +237,10 @@ fenced_for_ms(const struct quorum *q, const struct raft_member *member)
     return peer && peer->fenced_ms >= 0 ? q->now_ms - peer->fenced_ms : -1;
 }
 
+/*
+ * Returns a standby that can be promoted, or NULL. It must be working and have the log up to the
+ * current membership, since majorities will depend on it from then on.
+ */
 static struct raft_member *
 find_best_standby(const struct quorum *q, struct membership *membership)
 {
@@ -231,6 +263,7 @@ find_worst_voter(const struct quorum *q, struct membership *membership)
     int64_t worst_rank = INT64_MIN;
     for (size_t i = 0; i < membership->count; i++) {
         struct raft_member *member = &membership->members[i];
+        /* An unfenced voter ranks at -1 if it is absent, and at -2 if it is present. */
         int64_t rank = fenced_for_ms(q, member) - heartbeat_is_member_present(q, member);
         if (member->is_voter && member->node != q->options.node && rank >= worst_rank) {
             worst = member;
@@ -240,7 +273,10 @@ find_worst_voter(const struct quorum *q, struct membership *membership)
     return worst;
 }
 
-/** Returns true if a majority of the other voters is present, so that they could go on. */
+/**
+ * Returns true if a majority of the other voters is present, so that they could go on. The leader
+ * never demotes itself.
+ */
 static bool
 can_demote(const struct quorum *q, struct membership *membership, struct raft_member *voter)
 {
@@ -256,6 +292,7 @@ count_wanted_voters(const struct quorum *q)
     size_t wanted = 0;
     for (size_t i = 0; i < q->view.node_count && wanted < (size_t)q->view.voters; i++)
         wanted += !q->view.nodes[i].is_standby_only;
+
     /* With an even number above two, one voter fewer tolerates as many failures. */
     return wanted > 2 && wanted % 2 == 0 ? wanted - 1 : wanted;
 }
@@ -267,6 +304,8 @@ choose_change(const struct quorum *q, struct membership *membership)
     size_t wanted = count_wanted_voters(q), staying = 0;
     if (wanted == 0) /* no broker has the role, so the voters keep their votes */
         return NULL;
+
+    /* First demote a voter that must not vote: it has lost the role, or is leaving the cluster. */
     for (size_t i = 0; i < membership->count; i++) {
         struct raft_member *member = &membership->members[i];
         if (member->is_voter && may_vote(q, member))
@@ -274,16 +313,20 @@ choose_change(const struct quorum *q, struct membership *membership)
         else if (member->is_voter && can_demote(q, membership, member))
             return member;
     }
+
     struct raft_member *standby = find_best_standby(q, membership);
     struct raft_member *voter = find_worst_voter(q, membership);
     if (voter && can_demote(q, membership, voter)) {
         /* One of two voters gives up its vote before it stops, so that the other can go on. */
         bool is_stopping = membership_count_voters(membership) == 2 &&
                            heartbeat_state(q, voter->node) == BROKER_UNAVAILABLE;
+
+        /* A voter that stays fenced makes way for a standby, which the next change promotes. */
         bool is_dead = staying == wanted && standby && fenced_for_ms(q, voter) >= REPLACE_VOTER_MS;
         if (staying > wanted || is_stopping || is_dead)
             return voter;
     }
+
     return staying < wanted ? standby : NULL;
 }
 
@@ -322,6 +365,7 @@ change_membership(struct quorum *q)
     struct membership next = q->raft.membership;
     if (!drop_standby(q, &next) && !add_standby(q, &next) && !change_voter(q, &next))
         return 0;
+
     struct buf encoded = {0};
     membership_encode(&next, &encoded);
     int rc = submit(q, LOG_ENTRY_MEMBERSHIP, &encoded);
@@ -335,6 +379,8 @@ change_membership(struct quorum *q)
 static bool
 can_succeed(const struct quorum *q, const struct raft_member *member, int64_t index)
 {
+    /* A voter that must give up its own vote would have to hand over again. It is accepted only if
+     * this broker cannot go on at all. */
     return member->is_voter && member->node != q->options.node &&
            heartbeat_is_member_present(q, member) &&
            (may_vote(q, member) || heartbeat_state(q, q->options.node) == BROKER_UNAVAILABLE) &&
@@ -385,7 +431,10 @@ find_better_controller(const struct quorum *q)
     /* A faulty controller may block in its next write, or fence a broker that the others hear. */
     if (diagnosis_confirmed_fault(q, q->options.node) != FAULT_NONE)
         return find_healthy_successor(q, 0);
-    /* If another voter gets those heartbeats, their sender works, and this host may not. */
+
+    /* This broker gets no heartbeats from another, perhaps because they are behind a message that
+     * it receives too slowly. It would keep their sender fenced. If another voter hears more
+     * brokers, that sender works, and this host may be the bad one. */
     return misses_heartbeats(q) ? find_healthy_successor(q, heartbeat_receives_count(q) + 1) : NULL;
 }
 
@@ -393,12 +442,17 @@ bool
 decisions_has_left(const struct quorum *q)
 {
     const struct raft_member *self = membership_find(&q->raft.membership, q->options.node);
+    /* Without a majority, nothing could be decided, however long this broker waited. */
     if (!self || !heartbeat_has_majority(q, &q->raft.membership))
         return true;
+
+    /* Wait to be fenced, which moves the partitions, and then to hand over the controller. */
     if (fenced_for_ms(q, self) < 0)
         return false;
     if (raft_node_is_leader(&q->raft))
         return !find_successor(q, 0);
+
+    /* One of two voters waits to be demoted, or the other would be left without a majority. */
     return !self->is_voter || membership_count_voters(&q->raft.membership) != 2;
 }
 
@@ -409,22 +463,32 @@ decisions_make(struct quorum *q)
         q->decided_index = 0;
     if (!raft_node_can_submit(&q->raft) || heartbeat_controller(q) != q->options.node)
         return 0;
-    /* A leader does not demote itself; its successor does that. */
+
+    /* Hand over if this broker is stopping, or must give up its vote. A leader does not demote
+     * itself; its successor does that. */
     if (heartbeat_state(q, q->options.node) == BROKER_UNAVAILABLE ||
         !may_vote(q, membership_find(&q->raft.membership, q->options.node))) {
         const struct raft_member *successor = find_successor(q, q->raft.log.state.last_index);
         if (successor)
             return raft_node_transfer(&q->raft, successor);
     }
+
     const struct raft_member *better = find_better_controller(q);
     if (better)
         return raft_node_transfer(&q->raft, better);
+
+    /* Until the view includes the decisions of earlier controllers, and the last one of this
+     * controller, the same decision would be made again. */
     if (q->view.applied_index < q->raft.term_start_index ||
         q->view.applied_index < q->decided_index)
         return 0;
+
     int rc = fence_and_unfence(q);
     if (rc == 0)
         rc = handle_faults(q);
+
+    /* Raft allows only one uncommitted change of the membership. In a partial view, the other
+     * brokers would seem to have been removed. */
     if (rc < 0 || q->view.is_partial || q->raft.membership_index > q->raft.commit_index)
         return rc;
     rc = finish_removals(q);
@@ -442,9 +506,13 @@ decisions_has_quorum(const struct quorum *q)
 {
     if (!heartbeat_has_majority(q, &q->raft.membership))
         return false;
+
     const struct raft_member *self = membership_find(&q->raft.membership, q->options.node);
     if ((self && self->is_voter) || q->raft.membership_index <= q->raft.commit_index)
         return true;
+
+    /* This is a standby with an uncommitted membership. It takes the quorum for lost once no leader
+     * has appeared for a session timeout. */
     return heartbeat_has_leader(q) || q->leaderless_real_ms < 0 ||
            q->real_ms - q->leaderless_real_ms < q->view.session_timeout_ms;
 }
@@ -461,26 +529,35 @@ decisions_may_be_removed(const struct quorum *q)
 static bool
 may_recover(const struct quorum *q, const int32_t *lost, size_t count)
 {
+    /* A broker whose log holds its own removal would commit it, and then exit as the only voter. */
     bool may = q->raft.membership.count > 0 && count <= QUORUM_NODES_MAX &&
                !decisions_has_quorum(q) && !decisions_may_be_removed(q);
     for (size_t i = 0; may && i < count; i++)
         may = !heartbeat_is_present(q, lost[i]);
-    /* That broker could have applied entries that this one is about to overwrite. */
+
+    /* A survivor with a newer log could have applied entries that this one is about to
+     * overwrite. */
     for (size_t i = 0; may && i < q->peer_count; i++)
         may = !heartbeat_has_newer_log(q, q->peers[i].node);
     return may;
 }
 
-/** The other survivors are then added as standbys, like brokers that have joined. */
+/**
+ * This broker becomes the only member. The other survivors are then added as standbys, like brokers
+ * that have joined.
+ */
 int
 decisions_recover(struct quorum *q, const int32_t *lost, size_t count)
 {
     if (!may_recover(q, lost, count))
         return 0;
+
+    /* The survivors follow only a leader whose term is not below their own. */
     int64_t term = q->raft.log.state.term;
     for (size_t i = 0; i < q->peer_count; i++)
         if (q->peers[i].last.term > term && q->peers[i].last.term < INT64_MAX / 4)
             term = q->peers[i].last.term;
+
     struct buf records[QUORUM_NODES_MAX] = {{0}};
     struct log_entry entries[QUORUM_NODES_MAX] = {{0}};
     int rc = 0;
@@ -490,6 +567,7 @@ decisions_recover(struct quorum *q, const int32_t *lost, size_t count)
         entries[i] =
             (struct log_entry){.type = LOG_ENTRY_RECORD, .data = log_bytes_of(&records[i])};
     }
+
     if (rc == 0)
         rc = raft_node_force(&q->raft, term + 1, entries, count);
     for (size_t i = 0; i < count; i++)

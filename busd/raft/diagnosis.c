@@ -2,6 +2,11 @@
  * Finds the brokers that are running but cannot work, from the faults and the broken links that the
  * heartbeats report. Every broker does this, so that a new controller need not start again, and so
  * that the health checks need no controller.
+ *
+ * Each round derives at most one fault for each broker, and updates its struct suspicion. A fault
+ * is *recent* for some seconds after it was last seen, which keeps partitions from moving to that
+ * broker. It is *confirmed* once the broker has been suspected without interruption for
+ * confirm_ms(), and decisions.c then deposes it. See docs/design/cluster.md.
  */
 #include "base/math.h"
 #include "raft/quorum_internal.h"
@@ -62,6 +67,7 @@ hears_well(const struct quorum *q)
     return late < 2;
 }
 
+/* Returns the fault that a broker reports about itself, or that its silence implies. */
 static enum broker_fault
 own_fault_of(const struct quorum *q, const struct quorum_peer *peer)
 {
@@ -69,14 +75,20 @@ own_fault_of(const struct quorum *q, const struct quorum_peer *peer)
         return heartbeat_own_fault(q);
     if (report_of(q, peer->node))
         return peer->report.fault;
-    /* Other threads keep its connections open, so its consensus thread waits for the disk. */
+
+    /* The broker sends no heartbeats, yet its connections have outlasted the timeout for silence.
+     * Other threads keep them alive, so its consensus thread must be waiting for the disk. That
+     * follows only if the problem is not this broker's own reception. */
     bool is_blocked = peer->is_connected && !is_recent(q, peer->connected_ms);
     return is_blocked && hears_well(q) ? FAULT_DISK_STALLED : FAULT_NONE;
 }
 
 /* ---- delays ---------------------------------------------------------------------------------- */
 
-/** Compares the heartbeats that this broker gets. If it is slow itself, they are all late. */
+/**
+ * Returns the broker whose heartbeats arrive here much later than those of all others, if any. If
+ * this broker is slow itself, they are all late, and none stands out.
+ */
 static struct slow_node
 observe_late_node(const struct quorum *q)
 {
@@ -86,6 +98,7 @@ observe_late_node(const struct quorum *q)
         if (delay_ms > latest.delay_ms)
             latest = (struct slow_node){peer->node, delay_ms};
     }
+
     for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++)
         if (peer->node != latest.node &&
             !delay_stands_out(latest.delay_ms, delay_usual_ms(&peer->lateness, q->real_ms)))
@@ -97,6 +110,7 @@ observe_late_node(const struct quorum *q)
 static int32_t
 lateness_ms(const struct quorum *q, int32_t node)
 {
+    /* Take the second largest report, since a single one may be the fault of its observer. */
     int32_t first = 0, second = 0;
     for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++) {
         struct slow_node late = {peer->last.late_node_id, peer->last.late_ms};
@@ -104,6 +118,7 @@ lateness_ms(const struct quorum *q, int32_t node)
             late = q->late;
         if (late.node != node || late.delay_ms <= second || !report_of(q, peer->node))
             continue;
+
         second = (int32_t)min_i64(first, late.delay_ms);
         first = (int32_t)max_i64(first, late.delay_ms);
     }
@@ -131,14 +146,19 @@ delay_ms(const struct quorum *q, int32_t node)
             peer->node == q->options.node ? &q->view.report.slow : &peer->report.slow;
         if (slow->node != node || slow->delay_ms <= longest || !report_of(q, peer->node))
             continue;
-        /* A leader cannot tell its own slow link from a network that is slow for all. */
+
+        /* A leader that blames itself cannot distinguish its own slow link from a network that is
+         * slow for all. Believe it only if this broker has a link that is much faster. */
         if (peer->node != node || delay_stands_out(slow->delay_ms, least_lateness_ms(q)))
             longest = slow->delay_ms;
     }
     return longest;
 }
 
-/** If every broker holds up some commits, they are under equal load, and none stands out. */
+/**
+ * Returns the broker for which the others wait longest, if it stands out. If every broker holds up
+ * some commits, they are under equal load, and none is returned.
+ */
 static struct slow_node
 find_slow_node(const struct quorum *q)
 {
@@ -174,7 +194,7 @@ add_links(const struct quorum *q, const struct fault_report *report, size_t from
             }
 }
 
-/** A broker that this one does not hear is running if another reaches it. */
+/** Collects the broken links between the brokers that are running. */
 static void
 build_graph(const struct quorum *q, struct link_graph *graph)
 {
@@ -189,9 +209,13 @@ build_graph(const struct quorum *q, struct link_graph *graph)
         if (heartbeat_state(q, q->view.nodes[i].node) == BROKER_READY)
             running |= ~graph->broken[i];
     }
+
+    /* A link to a broker that is down is no fault. A broker is running if this one hears it, or if
+     * any broker that is ready reaches it. */
     running |= heard;
     for (size_t i = 0; i < count; i++)
         graph->broken[i] &= running;
+
     /* Without a broker's report, assume that its links are the same in both directions. */
     for (size_t from = 0; from < count; from++)
         for (size_t to = 0; (heard & bit(from)) && graph->broken[from] && to < count; to++)
@@ -215,15 +239,20 @@ static void
 blame_links(
     const struct link_graph *graph, size_t count, enum broker_fault *faults, node_set *neighbors)
 {
+    /* Find with which brokers each has a broken link, in either direction. */
     for (size_t from = 0; from < count; from++) {
         neighbors[from] |= graph->broken[from];
         for (size_t to = 0; graph->broken[from] && to < count; to++)
             neighbors[to] |= graph->broken[from] & bit(to) ? bit(from) : 0;
     }
+
     for (size_t from = 0; from < count; from++)
         for (size_t to = 0; graph->broken[from] && to < count; to++) {
             if (!(graph->broken[from] & bit(to)))
                 continue;
+
+            /* A link between equals that fails in both directions is visited twice, so both ends
+             * are blamed, and a third broker leads. */
             int excess =
                 __builtin_popcountll(neighbors[from]) - __builtin_popcountll(neighbors[to]);
             if (excess == 0 && (graph->broken[to] & bit(from)))
@@ -285,20 +314,26 @@ static void
 update_suspicion(const struct quorum *q, struct suspicion *suspicion, enum broker_fault own,
     enum broker_fault network)
 {
-    /* A broken link explains why the followers get no records. */
+    /* A broker's own report comes first, except that a broken link is the better explanation of why
+     * its followers get no records. */
     bool is_network = network != FAULT_NONE && (own == FAULT_NONE || own == FAULT_NOT_REPLICATING);
     enum broker_fault fault = is_network ? network : own;
     if (fault == FAULT_NONE) {
         suspicion->is_active = false;
         return;
     }
-    /* A slow disk also delays heartbeats, and each change of the cause is a write to that disk. */
+
+    /* A slow disk also delays heartbeats, so the cause could alternate between the two. Each change
+     * would be a metadata record, and so a write to that very disk. Keep the first cause. */
     if (fault == FAULT_LATE && suspicion->is_active && suspicion->fault == FAULT_DISK_STALLED)
         fault = FAULT_DISK_STALLED;
+
     if (!suspicion->is_active)
         suspicion->since_ms = q->now_ms;
     suspicion->is_active = true;
-    /* While a broker starts or stops, the reports briefly disagree and may blame another. */
+
+    /* While a broker starts or stops, the reports briefly disagree and may blame another. So a
+     * fault of the network counts, even as a recent one, only after it has lasted for a while. */
     if (is_network && q->now_ms - suspicion->since_ms < confirm_ms(q) / 2)
         return;
     suspicion->fault = fault;
@@ -312,10 +347,12 @@ diagnosis_update(struct quorum *q)
     enum broker_fault own[QUORUM_NODES_MAX] = {FAULT_NONE};
     enum broker_fault network[QUORUM_NODES_MAX] = {FAULT_NONE};
     node_set neighbors[QUORUM_NODES_MAX] = {0};
+
     build_graph(q, &graph);
     blame_links(&graph, q->view.node_count, network, neighbors);
     q->late = observe_late_node(q);
     q->slow = find_slow_node(q);
+
     for (size_t i = 0; i < q->view.node_count; i++) {
         const struct quorum_peer *peer = quorum_get_peer(q, q->view.nodes[i].node);
         own[i] = peer ? own_fault_of(q, peer) : FAULT_NONE;
@@ -323,6 +360,7 @@ diagnosis_update(struct quorum *q)
             blame(&network[i], FAULT_LATE);
     }
     blame_listener(q, own, network);
+
     for (size_t i = 0; i < q->view.node_count; i++) {
         struct quorum_peer *peer = quorum_get_peer(q, q->view.nodes[i].node);
         if (peer)

@@ -2,6 +2,16 @@
  * Heartbeats and the failure detector. Every broker sends heartbeats to every other, so
  * a new controller already knows which have been silent. A heartbeat echoes the time of the last
  * one from its recipient; the controller's heartbeats are thus also its answers.
+ *
+ * Another broker is:
+ *
+ *   received   if any of its heartbeats has arrived within the session timeout;
+ *   heard      when one arrives with a newer echo, which proves contact in both directions;
+ *   silent     if it has not been heard for the session timeout;
+ *   expired    if it is silent, or its connections have been closed for the grace period;
+ *   present    if it has been heard, has not expired, and its connections have not closed since.
+ *
+ * See docs/design/cluster.md, and lease.c for the lease that the echoes grant.
  */
 #include "base/math.h"
 #include "base/trace.h"
@@ -31,6 +41,7 @@ quorum_get_peer(struct quorum *q, int32_t node)
     const struct quorum_peer *known = quorum_find_peer(q, node);
     if (known)
         return &q->peers[known - q->peers];
+
     if (q->peer_count == QUORUM_NODES_MAX)
         return NULL;
     q->peers[q->peer_count] = (struct quorum_peer){.node = node,
@@ -121,6 +132,7 @@ heartbeat_has_newer_log(const struct quorum *q, int32_t node)
                                                 : last->last_index > q->raft.log.state.last_index;
 }
 
+/* Returns true if updates of the metadata log have failed for a long time, and still do. */
 static bool
 keeps_failing(const struct quorum *q)
 {
@@ -149,6 +161,7 @@ heartbeat_state(const struct quorum *q, int32_t node)
     const struct quorum_peer *peer = quorum_find_peer(q, node);
     if (node != q->options.node)
         return peer ? (enum broker_state)peer->last.state : BROKER_STARTING;
+
     if (q->raft.log.rollback != ROLLBACK_NONE || q->view.is_leaving || keeps_failing(q) ||
         is_loop_blocked(q))
         return BROKER_UNAVAILABLE;
@@ -180,6 +193,8 @@ int64_t
 heartbeat_majority_contact_ms(const struct quorum *q, int32_t recipient)
 {
     const struct membership *membership = &q->raft.membership;
+
+    /* Find the latest of the voters' times that a majority of them has reached. */
     int64_t latest = -1;
     for (size_t i = 0; i < membership->count; i++) {
         int64_t candidate = contact_ms(q, &membership->members[i], recipient);
@@ -197,7 +212,9 @@ own_role(const struct quorum *q)
 {
     if (!raft_node_is_leader(&q->raft))
         return ROLE_FOLLOWER;
-    /* In real time, so that a leader that was stopped grants no lease when it continues. */
+
+    /* The contact is measured in real time. A leader that was stopped may have been replaced
+     * meanwhile, and must grant no lease when it continues. */
     int64_t contact = heartbeat_majority_contact_ms(q, -1);
     bool is_current = contact >= 0 && q->real_ms - contact < q->view.session_timeout_ms;
     return q->raft.commit_index >= q->raft.term_start_index && is_current &&
@@ -247,9 +264,11 @@ is_in_view(const struct quorum *q, int32_t node)
 void
 heartbeat_on_view(struct quorum *q)
 {
+    /* Forget the brokers that have left the cluster. A connected one may have joined just now. */
     for (size_t i = q->peer_count; i-- > 0;)
         if (!q->peers[i].is_connected && !is_in_view(q, q->peers[i].node))
             q->peers[i] = q->peers[--q->peer_count];
+
     lease_on_view(q);
     for (size_t i = 0; i < q->view.node_count; i++) {
         struct quorum_peer *peer = quorum_get_peer(q, q->view.nodes[i].node);
@@ -294,6 +313,7 @@ send_to(struct quorum *q, const struct quorum_peer *peer, struct peer_heartbeat 
     heartbeat.broken_links_count = q->view.report.link_count;
     heartbeat.blocked_node_ids = q->view.report.blocked.nodes;
     heartbeat.blocked_node_ids_count = q->view.report.blocked.count;
+
     lease_fill_heartbeat(q, peer, &heartbeat);
     rollback_fill_heartbeat(q, peer, &heartbeat);
     if (peer->is_connected)
@@ -325,17 +345,25 @@ receive_echo(struct quorum *q, struct quorum_peer *peer, const struct peer_heart
 {
     bool is_current = in->term >= q->raft.log.state.term;
     wall_clocks_receive(q, peer, in);
+
+    /* Only a newer echo shows that the peer still receives this broker's heartbeats. */
     if (in->echo_ms > peer->echo_ms) {
-        /* An echo waits for up to one interval at the peer, and is replaced after another. */
+        /* Even without delays, an echo waits for up to one interval at the peer, and is replaced
+         * after another. The first echo of the peer's run is not measured, since the time before it
+         * includes the restart. */
         if (peer->heard_sent_ms > 0)
             delay_record(&peer->lateness, q->real_ms - peer->echo_ms - 2 * heartbeat_interval_ms(q),
                 q->real_ms);
+
         peer->echo_ms = in->echo_ms;
         peer->heard_ms = q->now_ms;
         peer->heard_sent_ms = max_i64(in->sent_ms, 0);
         if (is_current && in->role != ROLE_FOLLOWER)
             peer->led_real_ms = q->real_ms;
     }
+
+    /* The peer counts this broker's silence from start_ms at the earliest. If it is the controller,
+     * the lease starts then too. */
     int64_t start_ms = min_i64(in->echo_ms, in->lease_start_ms);
     peer->contact_ms = max_i64(peer->contact_ms, start_ms);
     if (is_current && in->role == ROLE_CONTROLLER) {
@@ -351,22 +379,32 @@ heartbeat_receive(struct quorum *q, struct quorum_peer *peer, const struct peer_
     bool is_new_run = in->incarnation != peer->last.incarnation;
     bool has_echo = in->echo_incarnation == q->options.incarnation && in->echo_ms >= 0 &&
                     in->echo_ms <= q->real_ms;
+
+    /* Ignore a heartbeat that a later one has overtaken. The times of different runs cannot be
+     * compared. */
     if (!rollback_check_heartbeat(q, peer, in) || (!is_new_run && in->sent_ms < peer->last.sent_ms))
         return;
+
     peer->received_ms = q->now_ms;
     peer->last = *in;
     peer->last.broken_links = NULL;
     peer->last.blocked_node_ids = NULL;
     copy_report(&peer->report, in);
+
+    /* A broker that has restarted is not suspected for the faults of its previous run. */
     if (is_new_run) {
         peer->suspicion = (struct suspicion){.last_ms = q->now_ms};
         peer->lateness = (struct delay_history){0};
         peer->heard_sent_ms = 0;
     }
+
     peer->closed_ms = -1;
     if (has_echo)
         receive_echo(q, peer, in);
-    if (is_new_run || !has_echo) /* a broker that starts need not wait for the next round */
+
+    /* Reply at once to a broker that has just started, or that has not heard this one yet, so that
+     * neither waits for the next interval. */
+    if (is_new_run || !has_echo)
         heartbeat_send(q, peer);
 }
 
@@ -384,7 +422,9 @@ due_ms(const struct quorum *q, const struct peer_heartbeat *heartbeat)
     if (heartbeat->incarnation != last->incarnation || heartbeat->term != last->term ||
         heartbeat->role != last->role || heartbeat->state != last->state)
         return q->now_ms;
-    /* The controller waits for these before it unfences a broker, for example. */
+
+    /* Progress in the metadata log is announced sooner, because the controller waits for it, for
+     * example before it unfences a broker. */
     bool has_progress = heartbeat->applied_index != last->applied_index ||
                         heartbeat->last_index != last->last_index;
     return q->announced_ms +
@@ -396,6 +436,8 @@ heartbeat_tick(struct quorum *q)
 {
     struct peer_heartbeat heartbeat = own_heartbeat(q);
     struct quorum_peer *self = quorum_get_peer(q, q->options.node);
+
+    /* The controller grants its own lease, from the time at which a majority last heard it. */
     if (heartbeat.role == ROLE_CONTROLLER && self) {
         int64_t start_ms = heartbeat_majority_contact_ms(q, -1);
         self->led_real_ms = q->real_ms;
@@ -404,6 +446,7 @@ heartbeat_tick(struct quorum *q)
     }
     if (heartbeat.role == ROLE_CONTROLLER && q->announced.role != ROLE_CONTROLLER)
         trace(TRACE_INFO, "this broker is the controller in term %" PRId64, heartbeat.term);
+
     if (q->now_ms >= due_ms(q, &heartbeat)) {
         for (size_t i = 0; i < q->peer_count; i++)
             send_to(q, &q->peers[i], heartbeat);
@@ -411,6 +454,8 @@ heartbeat_tick(struct quorum *q)
         q->announced_ms = q->now_ms;
         diagnosis_update(q);
     }
+
+    /* Also run when a grace period ends, so that a broker that has crashed is fenced on time. */
     int64_t deadline_ms = due_ms(q, &heartbeat);
     for (size_t i = 0; i < q->peer_count; i++) {
         int64_t grace_end_ms = q->peers[i].closed_ms + q->view.restart_grace_ms;

@@ -8,6 +8,8 @@
  *
  * The broker must have applied its last fence. Other changes may be two session timeouts old:
  * applying them takes several flushes, and on slow disks no lease would be left.
+ *
+ * See docs/design/cluster.md.
  */
 #include "base/math.h"
 #include "raft/quorum_internal.h"
@@ -29,18 +31,26 @@ lease_fill_heartbeat(
     const struct quorum *q, const struct quorum_peer *peer, struct peer_heartbeat *out)
 {
     out->had_other_leader = had_other_leader(q, peer->node);
+    /* The start is a time on the peer's clock: when it sent the last heartbeat that has counted. */
     out->lease_start_ms = peer->heard_sent_ms;
     if (out->role == ROLE_CONTROLLER) {
+        /* If a majority last heard this controller before that heartbeat arrived, move the start
+         * back by the difference. */
         int64_t heard_real_ms = peer->heard_ms + q->paused_ms;
         int64_t contact_ms = heartbeat_majority_contact_ms(q, peer->node);
         out->lease_start_ms -= max_i64(0, heard_real_ms - contact_ms);
+
+        /* Name the entry that the peer must have applied. A fence by an earlier controller lies
+         * before the start of this term. */
         out->lease_index =
             peer->fence_term == out->term ? peer->fence_index : q->raft.term_start_index;
     }
+
     if (out->lease_start_ms <= 0)
         out->lease_start_ms = -1;
 }
 
+/* Returns true if a member is in this term, and has heard no other leader for a session timeout. */
 static bool
 knows_only_this_leader(const struct quorum *q, const struct raft_member *member)
 {
@@ -65,7 +75,10 @@ lease_may_be_inherited(const struct quorum *q)
 
 /* ---- holding --------------------------------------------------------------------------------- */
 
-/** An offer that is waiting is kept, since under load the newest one might never be reached. */
+/**
+ * An offer that is waiting is not replaced by one with a later index. Under load, the applied index
+ * might never reach the newest offer, and the lease would not be renewed.
+ */
 void
 lease_offer(const struct quorum *q, struct lease_time *time, int64_t offered_ms, int64_t index)
 {

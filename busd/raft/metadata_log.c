@@ -41,6 +41,7 @@ membership_decode(struct bytes bytes, struct membership *membership)
 {
     if (bytes.len % MEMBER_BYTES != 0 || bytes.len / MEMBER_BYTES > QUORUM_NODES_MAX)
         return false;
+
     membership->count = 0;
     for (int32_t at = 0; at < bytes.len; at += MEMBER_BYTES) {
         const uint8_t *from = bytes.data + at;
@@ -105,6 +106,7 @@ log_entry_decode(struct bytes bytes, struct log_entry *entry)
         .sequence = bytes_get_i64(bytes.data + 17),
         .data = {bytes.data + ENTRY_HEADER_BYTES, bytes.len - ENTRY_HEADER_BYTES},
     };
+
     struct membership membership;
     if (entry->term < 1)
         return false;
@@ -136,6 +138,7 @@ log_snapshot_decode(struct bytes bytes, struct log_snapshot *snapshot)
     int32_t data_bytes = bytes.len - SNAPSHOT_HEADER_BYTES - members.len;
     if (data_bytes < 0)
         return false;
+
     snapshot->index = bytes_get_i64(bytes.data);
     snapshot->term = bytes_get_i64(bytes.data + 8);
     snapshot->membership_index = bytes_get_i64(bytes.data + 16);
@@ -162,6 +165,10 @@ read_value(struct metadata_log *log, int64_t key)
     return rc == LOG_STORE_NONE ? corrupt(key) : rc;
 }
 
+/*
+ * Validates a state. The upper limits keep later arithmetic from overflowing. A log always begins
+ * with a snapshot, so it has one unless it is entirely empty.
+ */
 static bool
 is_valid_state(const struct log_state *s)
 {
@@ -200,13 +207,17 @@ metadata_log_load(struct metadata_log *log)
         log->state = (struct log_state){.first_index = 1};
     if (rc != 0)
         return rc < 0 ? rc : 0;
+
     const uint8_t *from = log->value.data;
     if (log->value.length > 0 && from[0] > FORMAT_VERSION)
         return err_set(BUS_ERR_DATA_VERSION,
             "the metadata log was written by a newer busd; start that version");
+
+    /* If the value is too short, the subtraction wraps around, and `peers` exceeds the limit. */
     size_t peers = (log->value.length - STATE_BYTES) / PEER_BYTES;
     if (peers > QUORUM_NODES_MAX || log->value.length != STATE_BYTES + peers * PEER_BYTES)
         return corrupt(STATE_KEY);
+
     struct log_state state = {
         .term = bytes_get_i64(from + 1),
         .vote = bytes_get_i64(from + 9),
@@ -216,6 +227,9 @@ metadata_log_load(struct metadata_log *log)
         .snapshot_bytes = bytes_get_i64(from + 41),
         .revision = bytes_get_i64(from + 49),
     };
+
+    /* After a failed write, the revisions in memory are newer than the stored ones, and are
+     * kept. */
     if (!is_valid_state(&state) || (!log->has_unsaved && !decode_peers(log, from + 57, peers)))
         return corrupt(STATE_KEY);
     log->state = state;
@@ -257,6 +271,7 @@ metadata_log_read_snapshot(struct metadata_log *log, bool with_data, struct log_
 {
     const struct log_state *state = &log->state;
     MUST(state->snapshot_bytes > 0);
+
     int64_t chunks = with_data ? count_chunks(state->snapshot_bytes) : 1;
     int rc = 0;
     buf_clear(&log->value);
@@ -264,6 +279,8 @@ metadata_log_read_snapshot(struct metadata_log *log, bool with_data, struct log_
         rc = read_value(log, -chunk);
     if (rc < 0)
         return rc;
+
+    /* The stored entries must continue the snapshot without a gap. They may overlap it. */
     if ((with_data && (int64_t)log->value.length != state->snapshot_bytes) ||
         !log_snapshot_decode(log_bytes_of(&log->value), snapshot) ||
         snapshot->index < state->first_index - 1 || snapshot->index > state->last_index)
@@ -273,7 +290,7 @@ metadata_log_read_snapshot(struct metadata_log *log, bool with_data, struct log_
 
 /* ---- writing --------------------------------------------------------------------------------- */
 
-/** Returns the size. */
+/** Encodes the value of STATE_KEY, and returns its size. */
 static int32_t
 encode_state(const struct metadata_log *log, const struct log_state *state, uint8_t *to)
 {
@@ -286,6 +303,7 @@ encode_state(const struct metadata_log *log, const struct log_state *state, uint
     bytes_put_i64(to + 41, state->snapshot_bytes);
     bytes_put_i64(to + 49, state->revision);
     to[57] = (uint8_t)log->rollback;
+
     uint8_t *at = to + STATE_BYTES;
     for (size_t i = 0; i < log->peer_count; i++, at += PEER_BYTES) {
         bytes_put_i64(at, log->peers[i].raft_id);
@@ -313,6 +331,8 @@ metadata_log_write(struct metadata_log *log, const struct log_state *next,
                                          state.term != old->term || state.vote != old->vote);
     MUST(is_valid_state(&state));
 
+    /* Of the old entries, those from kept_first to before kept_end stay. The chunks cover the
+     * larger of the two snapshots, so that the surplus chunks of the old one are deleted. */
     int64_t end = old->last_index + 1;
     int64_t kept_first = clamp(state.first_index, old->first_index, end);
     int64_t kept_end = clamp(state.last_index + 1, kept_first, end);
@@ -324,10 +344,12 @@ metadata_log_write(struct metadata_log *log, const struct log_state *next,
     if (!changes)
         return err_no_memory();
 
+    /* A change without a value deletes its key. */
     for (int64_t index = old->first_index; index < kept_first; index++)
         (change++)->key = index;
     for (int64_t index = kept_end; index < end; index++)
         (change++)->key = index;
+
     for (size_t i = 0; i < count; i++)
         *change++ =
             (struct log_store_change){state.last_index + 1 - (int64_t)(count - i), entries[i]};
@@ -336,6 +358,7 @@ metadata_log_write(struct metadata_log *log, const struct log_state *next,
         *change++ = (struct log_store_change){
             -1 - chunk, {snapshot->data + at, (int32_t)clamp(snapshot->len - at, 0, CHUNK_BYTES)}};
     }
+
     uint8_t encoded[STATE_BYTES + QUORUM_NODES_MAX * PEER_BYTES];
     *change = (struct log_store_change){STATE_KEY, {encoded, encode_state(log, &state, encoded)}};
 
@@ -343,6 +366,7 @@ metadata_log_write(struct metadata_log *log, const struct log_state *next,
     free(changes);
     if (rc < 0)
         return rc;
+
     log->state = state;
     log->has_unsaved = false;
     return 0;
@@ -356,6 +380,7 @@ metadata_log_bootstrap(
     const struct log_snapshot snapshot = {index, 1, index, {1, {*member}}, data};
     const struct log_state state = {
         .term = 1, .commit_index = index, .first_index = index + 1, .last_index = index};
+
     struct buf encoded = {.limit = INT32_MAX};
     log_snapshot_encode(&snapshot, &encoded);
     struct bytes bytes = log_bytes_of(&encoded);

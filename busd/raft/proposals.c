@@ -5,6 +5,8 @@
  * it has seen them committed. Within a term, the leader recognizes repetitions by their sequence
  * numbers. In a later term, the proposer first waits for an entry of that term: a proposal that has
  * not been committed before it never will be.
+ *
+ * See docs/design/cluster.md.
  */
 #include "base/array.h"
 #include "base/err.h"
@@ -24,6 +26,7 @@ quorum_item_new(enum quorum_item_type type, const void *data, size_t size)
     struct quorum_item *item = malloc(sizeof *item + (needs_room ? ERR_TEXT_BYTES_MAX : size));
     if (!item)
         return NULL;
+
     *item = (struct quorum_item){.type = type, .deadline_ms = INT64_MAX, .size = size};
     if (size > 0)
         memcpy(item->data, data, size);
@@ -45,9 +48,11 @@ find_accepted(struct quorum *q, int64_t incarnation)
     if (q->accepted_term != q->raft.log.state.term)
         q->accepted_count = 0;
     q->accepted_term = q->raft.log.state.term;
+
     for (size_t i = q->accepted_count; i-- > 0;)
         if (q->accepted[i].incarnation == incarnation)
             return &q->accepted[i];
+
     if (!ARRAY_RESERVE(q->accepted, q->accepted_capacity, q->accepted_count + 1))
         return NULL;
     q->accepted[q->accepted_count] = (struct accepted_proposal){incarnation, 0};
@@ -57,11 +62,14 @@ find_accepted(struct quorum *q, int64_t incarnation)
 int
 proposals_accept(struct quorum *q, const struct peer_propose *message)
 {
+    /* Repetitions are recognized only within a term, so a message from another term is ignored. */
     if (!raft_node_can_submit(&q->raft) || message->term != q->raft.log.state.term)
         return 0;
+
     struct accepted_proposal *accepted = find_accepted(q, message->incarnation);
     if (!accepted)
         return -BUS_ERR_NO_MEMORY;
+
     struct log_entry entries[RAFT_BATCH_ENTRIES_MAX];
     size_t count = 0;
     for (int32_t i = 0; i < message->proposals_count && count < RAFT_BATCH_ENTRIES_MAX; i++) {
@@ -83,8 +91,11 @@ int
 proposals_send(struct quorum *q)
 {
     int64_t term = q->raft.log.state.term;
+    /* Wait for an entry of the current term. Every proposal that an earlier leader has appended has
+     * by then been delivered, or is lost and can safely be sent again. */
     if (!q->proposals || q->delivered_term != term)
         return 0;
+
     int32_t controller = heartbeat_controller(q);
     bool is_in_flight = q->proposals->sequence <= q->sent_sequence && q->sent_term == term;
     if (controller < 0 || (is_in_flight && q->now_ms < q->resend_ms))
@@ -105,6 +116,7 @@ proposals_send(struct quorum *q)
     }
     q->sent_term = term;
     q->resend_ms = q->now_ms + RESEND_MS;
+
     int rc = 0;
     if (controller == q->options.node)
         rc = proposals_accept(q, &message);
@@ -123,6 +135,7 @@ drop(struct quorum *q, struct quorum_item *item)
 void
 proposals_settle(struct quorum *q, int64_t sequence)
 {
+    /* Proposals are delivered in order. If this one is not the first, it has expired or failed. */
     if (q->proposals && q->proposals->sequence == sequence)
         drop(q, q->proposals);
 }

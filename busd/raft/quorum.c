@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The entry points of the quorum: time, recovery from failed writes, the delivery of committed
  * entries, and snapshots.
+ *
+ * Raft is in one of three states:
+ *
+ *   running       quorum_tick() advances it
+ *   failed        check() has stopped it after an error; it starts again from the store
+ *   rolled back   rollback.c has stopped it for good
+ *
+ * Heartbeats continue in all three. A broker that is alone sends none, and has no timers.
+ *
+ * Invariant: view.applied_index <= delivered_index <= raft.commit_index.
+ * See docs/design/cluster.md.
  */
 #include "base/check.h"
 #include "base/err.h"
@@ -22,7 +33,10 @@ enum {
     SNAPSHOT_FAILURE_MS = 10000, /* after it could not be stored */
 };
 
-/** The last broker of a cluster that has shrunk may still have to unfence itself. */
+/**
+ * Returns true if this broker needs neither heartbeats nor decisions. The last broker of a cluster
+ * that has shrunk still needs them while it is fenced, in order to unfence itself.
+ */
 static bool
 is_alone(const struct quorum *q)
 {
@@ -33,10 +47,14 @@ is_alone(const struct quorum *q)
 static void
 set_time(struct quorum *q, int64_t real_ms)
 {
+    /* A call that is much later than requested shows that this process stood still. It could hear
+     * no heartbeats then, so that time is left out, or all others would seem to have been
+     * silent. */
     if (real_ms - PAUSE_MS > q->due_real_ms) {
         q->paused_ms += real_ms - (q->real_ms > q->due_real_ms ? q->real_ms : q->due_real_ms);
         q->due_real_ms = real_ms;
     }
+
     if (real_ms > q->real_ms)
         q->real_ms = real_ms;
     q->raft.now_ms = q->now_ms = q->real_ms - q->paused_ms;
@@ -54,11 +72,13 @@ set_timeouts(struct quorum *q)
     if (heartbeat_has_leader(q)) {
         q->leaderless_real_ms = -1;
     } else {
+        /* A new connection may complete a majority, so the timeout starts short again. */
         if (q->leaderless_real_ms < 0 || q->has_new_connection)
             q->leaderless_real_ms = q->real_ms;
         for (timeout_ms = FAST_ELECTION_MS; q->real_ms - q->leaderless_real_ms > 6 * timeout_ms;)
             timeout_ms *= 2;
     }
+
     raft_node_set_timeouts(&q->raft, min_i64(timeout_ms, normal_ms), heartbeat_interval_ms(q));
 }
 
@@ -75,10 +95,14 @@ deliver_snapshot(struct quorum *q)
     buf_fini(&q->raft.log.value);
     if (!item)
         return rc < 0 ? rc : err_no_memory();
+
     q->delivered_index = item->index = snapshot.index;
     q->delivered_term = snapshot.term;
     q->delivered_bytes = 0;
     q->options.deliver(q->options.context, item);
+
+    /* A snapshot does not say which proposals it includes. Sending one again could apply it twice,
+     * so those that were sent fail with an unknown result. */
     rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
         "this broker had fallen behind the controller, so the change may or may not have been "
         "made; check, and repeat it if necessary");
@@ -93,10 +117,12 @@ deliver_entry(struct quorum *q)
     int rc = metadata_log_read(&q->raft.log, q->delivered_index + 1, &entry);
     if (rc < 0)
         return rc;
+
     size_t size = entry.type == LOG_ENTRY_RECORD ? (size_t)entry.data.len : 0;
     struct quorum_item *item = quorum_item_new(QUORUM_ENTRY, entry.data.data, size);
     if (!item)
         return err_no_memory();
+
     item->index = ++q->delivered_index;
     q->delivered_term = entry.term;
     q->delivered_bytes += (int64_t)size;
@@ -104,10 +130,15 @@ deliver_entry(struct quorum *q)
         item->sequence = entry.sequence;
         proposals_settle(q, entry.sequence);
     }
+
     q->options.deliver(q->options.context, item);
     return 0;
 }
 
+/*
+ * Passes the committed entries to the state machine, but only a limited number ahead of what it has
+ * applied. If the next entry is no longer in the log, the snapshot is delivered instead.
+ */
 static int
 deliver(struct quorum *q)
 {
@@ -132,6 +163,8 @@ load_delivered_term(struct quorum *q)
         rc = metadata_log_read(log, q->delivered_index, &entry);
     else if (q->delivered_index > 0 && q->delivered_index == q->raft.snapshot_index)
         rc = metadata_log_read_snapshot(log, false, &snapshot);
+
+    /* At most one of the two has been read, and the other is zero. */
     q->delivered_term = entry.term + snapshot.term;
     return rc;
 }
@@ -159,6 +192,8 @@ check(struct quorum *q, int rc)
 {
     if (rc >= 0)
         return;
+
+    /* Log only the first failure of a series. A long series makes this broker unavailable. */
     char reason[ERR_TEXT_BYTES_MAX];
     err_save(reason, sizeof reason);
     if (q->last_failure_ms < 0 || q->now_ms - q->last_failure_ms > FAILURE_SERIES_MS) {
@@ -167,10 +202,12 @@ check(struct quorum *q, int rc)
     }
     q->last_failure_ms = q->now_ms;
     q->restart_ms = q->now_ms + RESTART_MS;
+
     bool is_single = q->raft.membership.count == 1;
     raft_node_stop(&q->raft);
     if (is_single) {
         bool has_restarted = restart(q) == 0;
+        /* If Raft runs again, the proposals that were not sent yet still get their attempt. */
         proposals_fail(q, err_set((enum bus_err) - rc, "%s", reason), !has_restarted);
     }
 }
@@ -180,10 +217,12 @@ check(struct quorum *q, int rc)
 static void
 request_snapshot(struct quorum *q)
 {
+    /* Besides limiting the log, a leader needs a snapshot that includes each new member. */
     bool is_due =
         q->view.applied_index - q->raft.snapshot_index >= q->options.snapshot_entries ||
         q->delivered_bytes >= SNAPSHOT_BYTES ||
         (raft_node_needs_snapshot(&q->raft) && q->view.applied_index >= q->raft.membership_index);
+
     if (!is_due || q->now_ms < q->next_snapshot_ms)
         return;
     q->next_snapshot_ms = q->now_ms + SNAPSHOT_REQUEST_MS;
@@ -194,9 +233,13 @@ void
 quorum_save_snapshot(struct quorum *q, int64_t now_ms, int64_t index, struct bytes data)
 {
     set_time(q, now_ms);
+
+    /* The state was requested some time ago. Ignore it if a newer snapshot has arrived since, or if
+     * it precedes the latest membership, which is stored with it. */
     if (!q->raft.is_running || index <= q->raft.snapshot_index ||
         index < q->raft.membership_index || index > q->raft.commit_index)
         return;
+
     int rc = raft_node_compact(&q->raft, index, data, q->options.trailing_entries);
     q->next_snapshot_ms = q->now_ms + (rc < 0 ? SNAPSHOT_FAILURE_MS : 0);
     if (rc == 0)
@@ -224,6 +267,7 @@ quorum_recover(struct quorum *q, int64_t now_ms, const int32_t *lost, size_t cou
         check(q, decisions_recover(q, lost, count));
 }
 
+/* Updates the time. Returns the entry of the other broker, or NULL to ignore the event. */
 static struct quorum_peer *
 begin_event(struct quorum *q, int64_t now_ms, int32_t node)
 {
@@ -237,6 +281,8 @@ quorum_on_connected(struct quorum *q, int64_t now_ms, int32_t node)
     struct quorum_peer *peer = begin_event(q, now_ms, node);
     if (!peer)
         return;
+
+    /* Messages may have been lost, so repeat those of Raft, the proposals and the heartbeat now. */
     peer->is_connected = true;
     peer->connected_ms = q->now_ms;
     q->has_new_connection = true;
@@ -260,6 +306,9 @@ quorum_on_message(struct quorum *q, int64_t now_ms, int32_t node, enum peer_mess
     const void *message)
 {
     struct quorum_peer *peer = begin_event(q, now_ms, node);
+
+    /* Raft is not safe with a broker that was rolled back, so its messages count only after a
+     * heartbeat has passed the checks of rollback.c. */
     if (peer && type == PEER_HEARTBEAT)
         heartbeat_receive(q, peer, message);
     else if (peer && type == PEER_PROPOSE && rollback_trusts(q, peer))
@@ -277,9 +326,11 @@ advance(struct quorum *q)
         rc = raft_node_tick(&q->raft, q->has_new_connection);
     if (rc == 0 && !is_alone(q))
         rc = decisions_make(q);
-    /* The only voter commits each batch as it appends it. */
+
+    /* The only voter commits each batch as it appends it, so repeat until no batch is left. */
     while (rc == 0 && (rc = deliver(q)) == 0 && (rc = proposals_send(q)) > 0)
         rc = 0;
+
     if (rc == 0)
         request_snapshot(q);
     return rc;
@@ -289,11 +340,15 @@ int64_t
 quorum_tick(struct quorum *q, int64_t now_ms)
 {
     set_time(q, now_ms);
+
     check(q, rollback_tick(q));
+    /* After a rollback, the restart is postponed for ever. A single broker does not wait for the
+     * restart while it has proposals, since no other broker can take them. */
     if (q->raft.log.rollback != ROLLBACK_NONE)
         q->restart_ms = q->now_ms + RESTART_MS;
     else if (!q->raft.is_running && (q->now_ms >= q->restart_ms || (is_alone(q) && q->proposals)))
         check(q, restart(q));
+
     set_timeouts(q);
     int rc = q->raft.is_running ? advance(q) : 0;
     check(q, rc);
@@ -301,12 +356,15 @@ quorum_tick(struct quorum *q, int64_t now_ms)
     proposals_expire(q);
 
     int64_t deadline_ms = q->raft.is_running ? INT64_MAX : q->restart_ms;
-    if (rc < 0 && q->proposals) /* those behind a batch that failed */
+    /* The proposals after a batch that has failed should not wait for a timer. */
+    if (rc < 0 && q->proposals)
         deadline_ms = q->now_ms;
+
     if (!is_alone(q)) {
         deadline_ms = min_i64(deadline_ms, heartbeat_tick(q));
         deadline_ms = min_i64(deadline_ms, raft_node_deadline_ms(&q->raft));
     }
+
     if (deadline_ms <= q->now_ms)
         deadline_ms = q->now_ms + 1;
     q->due_real_ms = deadline_ms == INT64_MAX ? INT64_MAX : deadline_ms + q->paused_ms;
@@ -328,6 +386,7 @@ quorum_get_status(const struct quorum *q, struct quorum_status *status)
     status->may_be_removed = decisions_may_be_removed(q);
     status->slow = q->slow;
     status->rollback = q->reported_rollback;
+
     status->member_count = q->view.node_count;
     for (size_t i = 0; i < q->view.node_count; i++) {
         int32_t node = q->view.nodes[i].node;
@@ -378,11 +437,13 @@ quorum_new(const struct quorum_options *options, const struct quorum_view *view,
     struct quorum *q = *quorum = calloc(1, sizeof *q);
     if (!q)
         return err_no_memory();
+
     q->options = *options;
     q->due_real_ms = INT64_MAX;
     q->round = 1;
     q->first_failure_ms = q->last_failure_ms = q->leaderless_real_ms = -1;
     q->delivered_index = q->raft.commit_index = options->applied_index;
+
     q->raft.log.store = options->store;
     q->raft.raft_id = options->raft_id;
     q->raft.node = options->node;
@@ -390,6 +451,7 @@ quorum_new(const struct quorum_options *options, const struct quorum_view *view,
     q->raft.is_connected = is_connected;
     q->raft.send = send_raft;
     q->raft.context = q;
+
     quorum_set_view(q, now_ms, view);
     set_timeouts(q);
     int rc = raft_node_start(&q->raft);
@@ -406,6 +468,7 @@ quorum_free(struct quorum **quorum)
     struct quorum *q = *quorum;
     if (!q)
         return;
+
     for (struct quorum_item *item = q->proposals, *next; item; item = next) {
         next = item->next;
         free(item);

@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The adapter between C-Raft 0.22.1 and our log and messages. The library sees only the terms of
  * entries, and the memberships; the data goes straight to the store.
+ *
+ * Every event takes the same path. step_once() passes it to the library, stores what has changed,
+ * and only then sends the messages, so no message promises what a crash could undo. finish_step()
+ * reports the write to the library, which expects writes to be asynchronous.
+ *
+ * Invariants: commit_index never falls, no committed entry is overwritten, and the library's
+ * configuration lists the servers in the order of `membership`.
+ *
+ * Several comments describe defects of this version of the library, and how they are avoided. See
+ * docs/design/cluster.md.
  */
 #include "raft/raft_node.h"
 
@@ -47,6 +57,7 @@ to_configuration(const struct membership *membership, struct raft_configuration 
         code = raft_configuration_add(
             out, (raft_id)member->raft_id, address, member->is_voter ? RAFT_VOTER : RAFT_STANDBY);
     }
+
     if (code != 0)
         raft_configuration_close(out);
     return code == 0 ? 0 : library_error(code);
@@ -60,6 +71,7 @@ to_change_entry(const struct membership *membership, struct raft_entry *out)
     int rc = to_configuration(membership, &configuration);
     if (rc < 0)
         return rc;
+
     int code = raft_configuration_encode(&configuration, &out->buf);
     raft_configuration_close(&configuration);
     out->type = RAFT_CHANGE;
@@ -92,12 +104,15 @@ send_entries(
     struct buf data = {0};
     int rc = 0;
     MUST(in->n_entries <= RAFT_BATCH_ENTRIES_MAX);
+
     out->term = (int64_t)in->term;
     out->index = (int64_t)in->prev_log_index;
     out->log_term = (int64_t)in->prev_log_term;
     out->commit_index = (int64_t)in->leader_commit;
     out->entries = entries;
-    /* If entries are left out, the follower rejects the next message, and they are sent then. */
+
+    /* The library limits only the number of entries, and their size is limited here. If some are
+     * left out, the follower rejects the next message, and they are sent then. */
     for (unsigned i = 0; rc == 0 && i < in->n_entries && data.length < RAFT_BATCH_BYTES_MAX; i++) {
         struct log_entry entry;
         rc = metadata_log_read(&n->log, out->index + 1 + i, &entry);
@@ -107,11 +122,14 @@ send_entries(
     }
     if (rc == 0 && buf_failed(&data))
         rc = err_no_memory();
+
+    /* The buffer may have moved while it grew, so the pointers into it are set only now. */
     size_t at = 0;
     for (int32_t i = 0; rc == 0 && i < out->entries_count; i++) {
         entries[i].data.data = data.data + at;
         at += (size_t)entries[i].data.len;
     }
+
     if (rc == 0)
         n->send(n->context, to, out);
     out->entries = NULL;
@@ -144,9 +162,11 @@ send_snapshot(struct raft_node *n, int32_t to, struct peer_raft *out)
 {
     const struct raft_member *member = membership_find(&n->membership, to);
     struct follower *follower = &n->followers[member - n->membership.members];
+    /* It is safe to send nothing: the library tries again after SNAPSHOT_RESEND_MS. */
     if (n->now_ms < follower->next_snapshot_ms || !is_in_snapshot(n, member))
         return 0;
     follower->next_snapshot_ms = n->now_ms + SNAPSHOT_RESEND_MS;
+
     struct log_snapshot snapshot;
     int rc = metadata_log_read_snapshot(&n->log, true, &snapshot);
     out->snapshot = log_bytes_of(&n->log.value);
@@ -164,6 +184,7 @@ send_message(struct raft_node *n, const struct raft_message *in, bool answers_ol
         .raft_id = n->raft_id, .type = (int8_t)in->type, .term = n->log.state.term};
     if (!n->is_connected(n->context, to))
         return 0;
+
     switch (in->type) {
     case RAFT_APPEND_ENTRIES:
         return send_entries(n, to, &out, &in->append_entries);
@@ -195,6 +216,7 @@ send_message(struct raft_node *n, const struct raft_message *in, bool answers_ol
         out.log_term = (int64_t)in->timeout_now.last_log_term;
         break;
     }
+
     n->send(n->context, to, &out);
     return 0;
 }
@@ -208,17 +230,24 @@ store_entries(struct raft_node *n, struct log_state *next, const struct raft_upd
 {
     int64_t index = (int64_t)update->entries.index;
     size_t count = update->entries.n;
-    /* A majority has elected a leader without the entry, so one of them has forgotten it. */
+
+    /* The leader is replacing a committed entry. Raft rules that out, unless a voter has forgotten
+     * the entry in a rollback, and has then helped to elect a leader without it. Stop, and keep the
+     * data, which may be the only copy. */
     if (payload->entries && index <= n->commit_index) {
         metadata_log_set_rollback(&n->log, ROLLBACK_OTHER);
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "the controller has another entry at index %" PRId64 ", which was committed", index);
     }
+
     next->last_index = index + (int64_t)count - 1;
     n->last_term = (int64_t)update->entries.batch[count - 1].term;
+    /* The library skips the leading entries of a message that the log has already. */
     if (payload->entries)
         return metadata_log_write(
             &n->log, next, payload->entries + (index - payload->first_index), count, NULL);
+
+    /* Without a payload, the entry is the library's own, from the start of a term. */
     MUST(count == 1 && update->entries.batch->type == RAFT_BARRIER);
     raft_free(update->entries.batch->buf.base);
     struct buf empty = {0};
@@ -235,11 +264,13 @@ store_snapshot(struct raft_node *n, struct log_state *next, const struct bytes *
 {
     struct log_snapshot snapshot;
     MUST(bytes && log_snapshot_decode(*bytes, &snapshot));
+
     next->commit_index = next->last_index = snapshot.index;
     next->first_index = snapshot.index + 1;
     int rc = metadata_log_write(&n->log, next, NULL, 0, bytes);
     if (rc < 0)
         return rc;
+
     n->snapshot_index = snapshot.index;
     n->last_term = n->snapshot_term = snapshot.term;
     n->membership = n->snapshot_membership = snapshot.membership;
@@ -247,6 +278,10 @@ store_snapshot(struct raft_node *n, struct log_state *next, const struct bytes *
     return 0;
 }
 
+/*
+ * Stores what a step has changed. A new commit index alone causes no write here; that is left to
+ * raft_node_publish_commit().
+ */
 static int
 store_update(struct raft_node *n, const struct raft_update *update, const struct payload *payload)
 {
@@ -256,6 +291,7 @@ store_update(struct raft_node *n, const struct raft_update *update, const struct
     next.commit_index = (int64_t)raft_commit_index(&n->raft);
     if (next.commit_index < n->commit_index) /* the library's can fall */
         next.commit_index = n->commit_index;
+
     int rc = 0;
     if (update->flags & (RAFT_UPDATE_SNAPSHOT))
         rc = store_snapshot(n, &next, payload->snapshot);
@@ -279,6 +315,7 @@ step_once(struct raft_node *n, struct raft_event *event, const struct payload *p
         update->flags = 0;
         return library_error(code);
     }
+
     int rc = store_update(n, update, payload);
     for (unsigned i = 0; rc == 0 && i < update->messages.n; i++)
         rc = send_message(n, &update->messages.batch[i], answers_old_term);
@@ -301,6 +338,8 @@ finish_step(struct raft_node *n, const struct raft_update *done)
             .persisted_entries.index = (raft_index)n->log.state.last_index};
         rc = step_once(n, &event, &none, &update, false);
     }
+
+    /* The library accepts no further change of the membership until it gets this event. */
     raft_index pending = n->raft.configuration_uncommitted_index;
     if (rc == 0 && pending != 0 && (int64_t)pending <= n->commit_index) {
         struct raft_event event = {.type = RAFT_CONFIGURATION, .configuration.index = pending};
@@ -328,8 +367,10 @@ begin_term(struct raft_node *n)
         n->term_start_index = 0;
     if (!raft_node_is_leader(n) || n->term_start_index > 0)
         return 0;
+
     memset(n->followers, 0, sizeof n->followers);
     int rc = 0;
+    /* The library may have appended such an entry itself. */
     if (n->last_term != n->log.state.term)
         rc = raft_node_submit(n, &(struct log_entry){.type = LOG_ENTRY_EMPTY}, 1);
     n->term_start_index = n->log.state.last_index;
@@ -348,12 +389,16 @@ load_entries(struct raft_node *n, struct raft_entry *entries, size_t count)
         int rc = metadata_log_read(&n->log, index, &entry);
         if (rc < 0)
             return rc;
+
         if (entry.term > n->log.state.term || (i > 0 && entry.term < n->last_term))
             return err_set(BUS_ERR_CORRUPT_MESSAGE,
                 "entry %" PRId64 " of the metadata log has the wrong term", index);
+
         entries[i].term = (raft_term)entry.term;
         entries[i].type = RAFT_COMMAND;
         n->last_term = entry.term;
+
+        /* A membership that the snapshot already includes stays an ordinary entry. */
         if (entry.type != LOG_ENTRY_MEMBERSHIP || index <= n->membership_index)
             continue;
         MUST(membership_decode(entry.data, &n->membership));
@@ -365,14 +410,16 @@ load_entries(struct raft_node *n, struct raft_entry *entries, size_t count)
 }
 
 /**
- * The library lets the only voter resume its term. But a leader must remember the proposals that it
- * accepted in its term, so one that has standbys begins another.
+ * The library lets the only voter resume its term after a restart. But a leader recognizes repeated
+ * proposals by what it remembers of its term, and a restart loses that. So a voter whose standbys
+ * could repeat a proposal begins a new term.
  */
 static int
 renew_term(struct raft_node *n)
 {
     if (!is_only_voter(n) || n->membership.count == 1)
         return 0;
+
     struct log_state next = n->log.state;
     next.term++;
     next.vote = n->raft_id;
@@ -390,6 +437,7 @@ start_library(struct raft_node *n, const struct log_snapshot *snapshot, struct r
     if (code != 0)
         return library_error(code);
     n->is_running = true;
+
     raft_seed(&n->raft, n->seed++);
     raft_set_pre_vote(&n->raft, true);
     raft_set_max_inflight_entries(&n->raft, RAFT_BATCH_ENTRIES_MAX);
@@ -408,6 +456,7 @@ start_library(struct raft_node *n, const struct log_snapshot *snapshot, struct r
     int rc = snapshot->index > 0 ? to_metadata(snapshot, &metadata) : 0;
     if (rc < 0)
         return rc;
+
     struct raft_update update;
     event.time = (raft_time)n->now_ms;
     /* After a failure, which takes a lack of memory, the library may or may not have freed the
@@ -427,6 +476,7 @@ raft_node_start(struct raft_node *n)
         rc = metadata_log_read_snapshot(&n->log, false, &snapshot);
     if (rc < 0)
         return rc;
+
     n->snapshot_index = snapshot.index;
     n->last_term = n->snapshot_term = snapshot.term;
     n->membership = n->snapshot_membership = snapshot.membership;
@@ -443,6 +493,7 @@ raft_node_start(struct raft_node *n)
         rc = renew_term(n);
     if (rc == 0)
         rc = start_library(n, &snapshot, entries, count);
+
     for (size_t i = 0; i < count; i++)
         raft_free(entries[i].buf.base);
     free(entries);
@@ -462,6 +513,7 @@ int
 raft_node_force(struct raft_node *n, int64_t term, const struct log_entry *entries, size_t count)
 {
     MUST(n->is_running && term > n->log.state.term && count < RAFT_BATCH_ENTRIES_MAX);
+
     struct bytes encoded[RAFT_BATCH_ENTRIES_MAX];
     struct buf alone = {0}, data = {0};
     membership_encode(&(struct membership){1, {{n->raft_id, n->node, true}}}, &alone);
@@ -476,10 +528,13 @@ raft_node_force(struct raft_node *n, int64_t term, const struct log_entry *entri
     int rc = buf_failed(&alone) || buf_failed(&data) ? err_no_memory() : 0;
     for (size_t i = 0; rc == 0 && i <= count; i++)
         encoded[i].data = i == 0 ? data.data : encoded[i - 1].data + encoded[i - 1].len;
+
+    /* One write stores and commits everything, so a crash cannot leave half a recovery. */
     struct log_state next = n->log.state;
     next.term = term;
     next.vote = n->raft_id;
     next.commit_index = next.last_index += (int64_t)count + 1;
+
     raft_node_stop(n);
     if (rc == 0)
         rc = metadata_log_write(&n->log, &next, encoded, count + 1, NULL);
@@ -497,6 +552,7 @@ raft_node_set_timeouts(struct raft_node *n, int64_t election_ms, int64_t heartbe
     n->heartbeat_ms = heartbeat_ms;
     if (!n->is_running)
         return;
+
     raft_set_heartbeat_timeout(&n->raft, (unsigned)heartbeat_ms);
     if (n->raft.election_timeout != election_ms) /* the call draws another random delay */
         raft_set_election_timeout(&n->raft, (unsigned)election_ms);
@@ -513,6 +569,8 @@ raft_node_tick(struct raft_node *n, bool contact_all)
 {
     if (!contact_all && n->now_ms < raft_node_deadline_ms(n))
         return 0;
+
+    /* With a heartbeat timeout of 0, the library finds a message due for every follower. */
     if (contact_all)
         raft_set_heartbeat_timeout(&n->raft, 0);
     int rc = step(n, &(struct raft_event){.type = RAFT_TIMEOUT});
@@ -541,6 +599,7 @@ receive_entries(struct raft_node *n, const struct peer_raft *in, struct raft_mes
     struct raft_entry entries[RAFT_BATCH_ENTRIES_MAX];
     struct bytes encoded[RAFT_BATCH_ENTRIES_MAX];
     int64_t term = in->log_term, membership_index = 0;
+
     if (in->index < 1 || term < 1 || in->entries_count > RAFT_BATCH_ENTRIES_MAX)
         return ignore_invalid(message);
     for (int32_t i = 0; i < in->entries_count; i++) {
@@ -553,7 +612,9 @@ receive_entries(struct raft_node *n, const struct peer_raft *in, struct raft_mes
         if (entry.type == LOG_ENTRY_MEMBERSHIP)
             membership_index = in->index + 1 + i;
     }
-    /* The library frees the first entry's batch unless it asks for entries to be stored. */
+
+    /* The library frees the first entry's batch unless it requests that entries be stored. So that
+     * batch must be a real allocation, although the library sees no data. */
     if (in->entries_count > 0 && !(entries[0].batch = raft_malloc(1)))
         return err_no_memory();
     message->append_entries = (struct raft_append_entries){.term = (raft_term)in->term,
@@ -562,6 +623,7 @@ receive_entries(struct raft_node *n, const struct peer_raft *in, struct raft_mes
         .leader_commit = (raft_index)in->commit_index,
         .entries = entries,
         .n_entries = (unsigned)in->entries_count};
+
     struct raft_event event = {.type = RAFT_RECEIVE, .receive.message = message};
     struct payload payload = {.entries = encoded, .first_index = in->index + 1};
     struct raft_update update;
@@ -570,8 +632,12 @@ receive_entries(struct raft_node *n, const struct peer_raft *in, struct raft_mes
     bool has_appended = update.flags & (RAFT_UPDATE_ENTRIES);
     if (has_appended)
         raft_free(entries[0].batch);
+
     if (rc == 0)
         rc = finish_step(n, &update);
+
+    /* Start again if the appended entries include a membership, or have overwritten the latest
+     * one. */
     if (rc < 0 || !has_appended ||
         ((int64_t)update.entries.index > membership_index &&
             (int64_t)update.entries.index > n->membership_index))
@@ -591,6 +657,7 @@ skip_compacted(const struct raft_node *n, struct peer_raft in)
     int64_t count = n->snapshot_index - in.index;
     if (count <= 0 || in.term < n->log.state.term)
         return in;
+
     in.index = n->snapshot_index;
     in.log_term = n->snapshot_term;
     in.entries_count = count < in.entries_count ? in.entries_count - (int32_t)count : 0;
@@ -605,9 +672,11 @@ receive_snapshot(struct raft_node *n, const struct peer_raft *in, struct raft_me
     struct log_snapshot snapshot;
     if (!log_snapshot_decode(in->snapshot, &snapshot) || snapshot.term > in->term)
         return ignore_invalid(message);
+
     const struct raft_member *self = membership_find(&snapshot.membership, n->node);
     if (self && self->raft_id != n->raft_id) /* it is meant for the broker that this one replaces */
         return 0;
+
     message->install_snapshot = (struct raft_install_snapshot){.term = (raft_term)in->term,
         .last_index = (raft_index)snapshot.index,
         .last_term = (raft_term)snapshot.term,
@@ -615,6 +684,7 @@ receive_snapshot(struct raft_node *n, const struct peer_raft *in, struct raft_me
     int rc = to_configuration(&snapshot.membership, &message->install_snapshot.conf);
     if (rc < 0)
         return rc;
+
     struct raft_event event = {.type = RAFT_RECEIVE, .receive.message = message};
     struct payload payload = {.snapshot = &in->snapshot};
     struct raft_update update;
@@ -634,8 +704,10 @@ receive_vote_request(
     struct raft_node *n, const struct peer_raft *in, struct raft_message *message, bool has_leader)
 {
     const struct raft_member *self = membership_find(&n->membership, n->node);
+    /* While the leader is alive, only an election that it has requested itself may replace it. */
     if (!self || (has_leader && !in->is_transfer))
         return 0;
+
     message->request_vote = (struct raft_request_vote){.version = MESSAGE_VERSION,
         .term = (raft_term)in->term,
         .candidate_id = (raft_id)in->raft_id,
@@ -643,6 +715,7 @@ receive_vote_request(
         .last_log_term = (raft_term)in->log_term,
         .disrupt_leader = true, /* the library would wait for its own timeout */
         .pre_vote = in->is_pre_vote};
+
     struct raft_server *server = &n->raft.configuration.servers[self - n->membership.members];
     MUST((int64_t)server->id == self->raft_id);
     int role = server->role;
@@ -689,13 +762,17 @@ raft_node_receive(struct raft_node *n, int32_t from, const struct peer_raft *in,
         .server_address = address};
     const struct raft_member *sender = membership_find(&n->membership, from);
     bool is_from_leader = in->type == RAFT_APPEND_ENTRIES || in->type == RAFT_INSTALL_SNAPSHOT;
-    /* A higher Raft id is that of a replacement, which this node's log may not have yet. */
+
+    /* Ignore a message from this node's own id, from a broker that has been replaced, with numbers
+     * that could overflow, or from a second leader of this term. A Raft id above the known one is
+     * valid: it belongs to a replacement, which this node's log may not have yet. */
     if (!is_in_range(in->raft_id, 1) || in->raft_id == n->raft_id ||
         (sender && sender->raft_id > in->raft_id) || !is_in_range(in->term, 1) ||
         !is_in_range(in->index, 0) || !is_in_range(in->log_term, 0) ||
         !is_in_range(in->commit_index, 0) || !is_in_range(in->rejected_index, 0) ||
         (is_from_leader && raft_node_is_leader(n) && in->term == n->log.state.term))
         return ignore_invalid(&message);
+
     int rc;
     if (in->type == RAFT_APPEND_ENTRIES) {
         struct peer_raft rest = skip_compacted(n, *in);
@@ -731,6 +808,7 @@ raft_node_submit(struct raft_node *n, const struct log_entry *in, size_t count)
     struct raft_entry entries[RAFT_BATCH_ENTRIES_MAX];
     struct bytes encoded[RAFT_BATCH_ENTRIES_MAX];
     struct buf data = {0};
+
     for (size_t i = 0; i < count; i++) {
         struct log_entry entry = in[i];
         size_t start = data.length;
@@ -740,9 +818,11 @@ raft_node_submit(struct raft_node *n, const struct log_entry *in, size_t count)
         entries[i] = (struct raft_entry){
             .term = (raft_term)entry.term, .type = RAFT_COMMAND, .batch = entries};
     }
+
     int rc = buf_failed(&data) ? err_no_memory() : 0;
     for (size_t i = 0; rc == 0 && i < count; i++)
         encoded[i].data = i == 0 ? data.data : encoded[i - 1].data + encoded[i - 1].len;
+
     struct payload payload = {.entries = encoded, .first_index = n->log.state.last_index + 1};
     if (rc == 0 && in->type == LOG_ENTRY_MEMBERSHIP) {
         MUST(count == 1 && membership_decode(in->data, &n->membership));
@@ -750,13 +830,17 @@ raft_node_submit(struct raft_node *n, const struct log_entry *in, size_t count)
         memset(n->followers, 0, sizeof n->followers); /* positions may have changed */
         rc = to_change_entry(&n->membership, entries);
     }
+
     struct raft_event event = {.type = RAFT_SUBMIT, .submit = {entries, (unsigned)count}};
     struct raft_update update;
-    /* Otherwise a follower that was once slow to reply gets entries only with its heartbeats. */
+
+    /* A follower that was once slow to reply would get new entries only with the next heartbeat. A
+     * heartbeat timeout of 0 makes the library send them now. */
     raft_set_heartbeat_timeout(&n->raft, 0);
     if (rc == 0)
         rc = step_once(n, &event, &payload, &update, false);
     raft_set_heartbeat_timeout(&n->raft, (unsigned)n->heartbeat_ms);
+
     raft_free(entries[0].buf.base);
     buf_fini(&data);
     return rc < 0 ? rc : finish_step(n, &update);
@@ -781,15 +865,20 @@ raft_node_transfer(struct raft_node *n, const struct raft_member *member)
 int
 raft_node_publish_commit(struct raft_node *n)
 {
-    /* The library would tell the followers only with its next heartbeat. */
+    /* The library would send the commit index only with its next heartbeat, and the followers would
+     * apply every change that much later. So a leader sends an empty AppendEntries itself. */
     for (size_t i = 0; n->term_start_index > 0 && i < n->membership.count; i++) {
         const struct raft_member *member = &n->membership.members[i];
         int64_t index = raft_node_match_index(n, member);
         if (index > n->commit_index)
             index = n->commit_index;
+
+        /* The message names the term of the entry at `index`, which is known without a read only
+         * for the entries of this term. */
         if (member->node == n->node || index < n->term_start_index ||
             index <= n->followers[i].told_index)
             continue;
+
         n->followers[i].told_index = index;
         struct peer_raft message = {.raft_id = n->raft_id,
             .type = RAFT_APPEND_ENTRIES,
@@ -799,7 +888,8 @@ raft_node_publish_commit(struct raft_node *n)
             .commit_index = index};
         n->send(n->context, member->node, &message);
     }
-    /* The only voter commits its whole log when it starts. */
+
+    /* The only voter need not store the index, since it commits its whole log when it starts. */
     if (n->log.state.commit_index == n->commit_index || is_only_voter(n))
         return 0;
     struct log_state next = n->log.state;
@@ -815,23 +905,27 @@ raft_node_compact(struct raft_node *n, int64_t index, struct bytes data, unsigne
     int rc = metadata_log_read(&n->log, index, &last);
     if (rc < 0)
         return rc;
+
     const struct log_snapshot snapshot = {
         index, last.term, n->membership_index, n->membership, data};
     struct log_state next = n->log.state;
     next.commit_index = n->commit_index;
     if (next.first_index <= index - trailing)
         next.first_index = index - trailing + 1;
+
     struct buf encoded = {.limit = INT32_MAX};
     log_snapshot_encode(&snapshot, &encoded);
     struct bytes bytes = log_bytes_of(&encoded);
     rc = buf_failed(&encoded) ? err_no_memory()
                               : metadata_log_write(&n->log, &next, NULL, 0, &bytes);
     buf_fini(&encoded);
+
     struct raft_event event = {.type = RAFT_SNAPSHOT, .snapshot.trailing = trailing};
     if (rc == 0)
         rc = to_metadata(&snapshot, &event.snapshot.metadata);
     if (rc < 0)
         return rc;
+
     n->snapshot_index = index;
     n->snapshot_term = last.term;
     n->snapshot_membership = n->membership;

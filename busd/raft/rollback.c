@@ -12,6 +12,8 @@
  *   while the broker is cut off.
  *
  * Raft stops at once. busd exits when another broker has stored the cause for its health report.
+ *
+ * See docs/design/cluster.md.
  */
 #include "base/trace.h"
 #include "raft/quorum_internal.h"
@@ -50,15 +52,18 @@ set_known(struct quorum *q, struct peer_revision known)
     struct peer_revision old = get_known(q, known.node, known.raft_id);
     if (known.revision == old.revision && known.rollback == old.rollback)
         return;
+
     size_t i = find_position(log, known.node);
     for (size_t j = 0; i == QUORUM_NODES_MAX && j < log->peer_count; j++)
         if (!quorum_find_peer(q, log->peers[j].node))
             i = j;
     if (i == QUORUM_NODES_MAX)
         return;
+
     log->peer_count += i == log->peer_count;
     log->peers[i] = known;
     log->has_unsaved = true;
+    /* A broker that has stopped waits for this write before it exits. */
     if (known.rollback != ROLLBACK_NONE)
         q->save_revisions_ms = q->now_ms;
 }
@@ -73,18 +78,23 @@ rollback_fill_heartbeat(
     out->round = q->round;
     out->rollback = (int8_t)log->rollback;
     out->echo_round = peer->last.round;
+
     if (position < log->peer_count) {
         out->echo_raft_id = log->peers[position].raft_id;
         out->echo_revision = log->peers[position].revision;
+        /* The peer exits when it sees its rollback echoed, so echo it only once it is stored. */
         out->echo_rollback =
             (int8_t)(log->has_unsaved ? ROLLBACK_NONE : log->peers[position].rollback);
     }
+
+    /* Pass a known rollback on, for the brokers that were down when it was found. */
     for (const struct quorum_node *at = q->view.nodes; at < q->view.nodes + q->view.node_count;
          at++)
         if (get_known(q, at->node, at->raft_id).rollback == ROLLBACK_OWN)
             out->rolled_back_raft_id = at->raft_id;
 }
 
+/* Compares this broker's counters with what another broker has heard from it. */
 static void
 check_self(struct quorum *q, int32_t node, const struct peer_heartbeat *in)
 {
@@ -106,8 +116,9 @@ check_self(struct quorum *q, int32_t node, const struct peer_heartbeat *in)
 }
 
 /**
- * The sender can appear to be behind because its messages were reordered. Its next heartbeat
- * corrects that, and only the sender itself decides to stop.
+ * Records the sender's counters, and returns whether it seems to be rolled back. It can also seem
+ * so because its messages were reordered. Its next heartbeat corrects that, and only the sender
+ * itself decides to stop.
  */
 static enum rollback
 check_sender(struct quorum *q, const struct quorum_peer *peer, const struct peer_heartbeat *in)
@@ -118,6 +129,7 @@ check_sender(struct quorum *q, const struct quorum_peer *peer, const struct peer
     known.rollback = in->rollback == ROLLBACK_OTHER              ? ROLLBACK_OTHER
                      : in->rollback == ROLLBACK_OWN || is_behind ? ROLLBACK_OWN
                                                                  : ROLLBACK_NONE;
+
     if (in->revision > known.revision)
         known.revision = in->revision;
     set_known(q, known);
@@ -148,7 +160,9 @@ rollback_check_raft(struct quorum *q, const struct quorum_peer *peer, const stru
     struct peer_revision known = get_known(q, peer->node, in->raft_id);
     if (!rollback_trusts(q, peer) || in->revision < known.revision)
         return false;
-    /* If this acknowledgement commits an entry, the revision is stored with the commit index. */
+
+    /* Record the revision before Raft sees the message. If it is an acknowledgement that commits an
+     * entry, the revision is then stored in the same write as the commit index. */
     known.revision = in->revision;
     set_known(q, known);
     return true;
@@ -163,12 +177,16 @@ rollback_tick(struct quorum *q)
         raft_node_stop(&q->raft);
         q->lease_start = (struct lease_time){0};
     }
+
     bool is_due = must_stop || (q->raft.is_running && q->now_ms >= q->save_revisions_ms);
     if (is_due || !log->has_unsaved)
         q->save_revisions_ms = q->now_ms + SAVE_DELAY_MS;
-    /* A broker that has just joined has no state to add them to. */
+
+    /* A broker that has just joined (term 0) has no stored state to which revisions could be
+     * added. */
     if (!is_due || !log->has_unsaved || log->state.term == 0)
         return 0;
+
     int rc = must_stop ? metadata_log_load(log) : 0; /* the last write may have failed */
     return rc < 0 ? rc : metadata_log_write(log, &log->state, NULL, 0, NULL);
 }
@@ -177,10 +195,12 @@ enum broker_fault
 rollback_fault_of(const struct quorum *q, const struct quorum_node *node)
 {
     enum rollback rollback = get_known(q, node->node, node->raft_id).rollback;
-    /* This broker may have been down when that one stopped. */
+    /* This broker may have been down when that node stopped, so the others' reports count too. */
     for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++)
         if (peer->last.rolled_back_raft_id == node->raft_id && heartbeat_is_present(q, peer->node))
             rollback = ROLLBACK_OWN;
+
+    /* A broker that is present has passed the check since, so it was a false alarm. */
     if (rollback == ROLLBACK_NONE || heartbeat_is_present(q, node->node))
         return FAULT_NONE;
     return rollback == ROLLBACK_OWN ? FAULT_ROLLED_BACK : FAULT_DIVERGED;

@@ -52,8 +52,10 @@ wall_clocks_get_status(const struct quorum *q, struct quorum_status *status)
         insert_sorted(mins, count, member->wall.min_ms);
         insert_sorted(maxes, count++, member->wall.max_ms);
     }
+
     bool is_single = q->view.node_count <= 1 && !q->view.is_partial;
     status->wall_source = count >= 2 ? WALL_MEDIAN : is_single ? WALL_SINGLE : WALL_UNKNOWN;
+    /* With an even count, take the whole range between the two middle clocks. */
     if (count >= 2)
         status->wall = (struct wall_offset){mins[(count - 1) / 2], maxes[count / 2]};
 }
@@ -61,5 +63,6 @@ wall_clocks_get_status(const struct quorum *q, struct quorum_status *status)
 int64_t
 wall_offset_distance_ms(struct wall_offset a, struct wall_offset b)
 {
+    /* At most one term is not zero, and both are zero if the ranges overlap. */
     return max_i64(a.min_ms - b.max_ms, 0) + min_i64(a.max_ms - b.min_ms, 0);
 }
