@@ -3,6 +3,20 @@
  *
  * While too many events of a connection are unprocessed, it is not read. The sender's probes then
  * get no echo, and transport_is_writable() returns false.
+ *
+ * A connection passes through these states (enum peer_connection_state):
+ *
+ *   outbound:  DIALING ---------------+
+ *                                     +-> GREETING -> GREETED -> ESTABLISHED
+ *   inbound:   ACCEPTED <-> PREFACED -+
+ *
+ * In PREFACED and GREETED, nothing is read until the peer thread has examined what has arrived. Any
+ * state can lead to CLOSED, by way of REFUSING if an alert or a Hello with the reason is sent
+ * first.
+ *
+ * Invariants: at most one read and one write are in progress. A connection that was established
+ * posts exactly one TRANSPORT_CLOSED. Only the peer thread frees a connection.
+ * See docs/design/cluster.md.
  */
 #include "config.h"
 
@@ -52,23 +66,29 @@ peer_connection_close(struct peer_connection *connection, const char *format, ..
 {
     if (connection->state == CONNECTION_CLOSED)
         return;
+
     connection->state = CONNECTION_CLOSED;
+    /* A reason that was set earlier names the cause, and this one only its consequence. */
     if (connection->reason[0] == '\0') {
         va_list arguments;
         va_start(arguments, format);
         vsnprintf(connection->reason, sizeof connection->reason, format, arguments);
         va_end(arguments);
     }
+
     if (connection->stream)
         nng_stream_close(connection->stream);
+
     if (connection->was_established) {
         memcpy(connection->closed_event->body, connection->reason, sizeof connection->reason);
         transport_post(connection, connection->closed_event);
         connection->closed_event = NULL;
     }
+
     transport_wake_thread(connection->transport);
 }
 
+/* Closes a connection after an error of nng, and classifies the failure for the dialer. */
 static void
 close_for_error(struct peer_connection *connection, int nng_error)
 {
@@ -104,6 +124,7 @@ encrypt_outgoing(struct peer_connection *connection)
             }
             return;
         }
+
         frame->encrypted += n;
         if (frame->encrypted == frame->bytes.length)
             drop_first_outgoing(connection);
@@ -122,6 +143,7 @@ write_immediately(struct peer_connection *connection)
     int n = BIO_nread0(connection->ciphertext, &ciphertext);
     if (n <= 0)
         return;
+
     MUST(nng_aio_set_iov(aio, 1, &(nng_iov){ciphertext, (size_t)n}) == 0);
     nng_stream_send(connection->stream, aio);
     nng_aio_cancel(aio); /* if the socket is full */
@@ -135,11 +157,17 @@ transmit(struct peer_connection *connection)
 {
     if (connection->is_sending || !connection->tls || connection->state == CONNECTION_CLOSED)
         return;
+
     encrypt_outgoing(connection);
     if (connection->state == CONNECTION_CLOSED)
         return;
-    if (!connection->outgoing) /* otherwise a thread of nng must encrypt the remainder */
+
+    /* If everything is encrypted, try to finish without waking a thread of nng. Otherwise one is
+     * needed anyway, since on_sent() must encrypt the remainder. */
+    if (!connection->outgoing)
         write_immediately(connection);
+
+    /* Send what the socket has not taken. A rejected connection closes when nothing is left. */
     char *ciphertext;
     int n = BIO_nread0(connection->ciphertext, &ciphertext);
     if (n > 0) {
@@ -161,6 +189,7 @@ on_sent(void *context)
     if (error) {
         close_for_error(connection, error);
     } else if (!connection->tls) {
+        /* The only write without TLS is the alert of peer_connection_reject(). */
         peer_connection_close(connection, "rejected");
     } else {
         char *sent;
@@ -170,19 +199,22 @@ on_sent(void *context)
     pthread_mutex_unlock(&connection->lock);
 }
 
-/** Takes ownership of the contents of `bytes`. */
+/** Queues a frame without sending it. Takes ownership of the contents of `bytes`. */
 static void
 append_outgoing(struct peer_connection *connection, struct buf *bytes)
 {
+    /* A single frame, such as a snapshot, may exceed the limit, so the largest does not count. */
     if (connection->backlog_bytes > BACKLOG_BYTES_MAX + connection->largest_bytes)
         peer_connection_close(connection, "it does not read: %zu MiB are waiting to be sent",
             connection->backlog_bytes >> 20);
+
     struct outgoing_frame *frame = is_open(connection) ? malloc(sizeof *frame) : NULL;
     if (!frame) {
         buf_fini(bytes);
         peer_connection_close(connection, "out of memory");
         return;
     }
+
     *frame = (struct outgoing_frame){.bytes = *bytes};
     DL_APPEND(connection->outgoing, frame);
     connection->backlog_bytes += bytes->length;
@@ -244,6 +276,7 @@ peer_connection_reject(struct peer_connection *connection, uint8_t description, 
     const uint8_t alert[] = {SSL3_RT_ALERT, 3, 3, 0, 2, SSL3_AL_FATAL, description}; /* RFC 8446 */
     nng_iov bytes = {memcpy(connection->first_bytes, alert, sizeof alert), sizeof alert};
     MUST(!connection->tls && !connection->is_sending);
+
     snprintf(connection->reason, sizeof connection->reason, "%s", reason);
     connection->state = CONNECTION_REFUSING;
     connection->is_sending = true;
@@ -253,6 +286,7 @@ peer_connection_reject(struct peer_connection *connection, uint8_t description, 
 
 /* ---- receiving ------------------------------------------------------------------------------- */
 
+/* Validates a complete header, and allocates the body. The first frame must be Hello. */
 static void
 begin_frame(struct peer_connection *connection)
 {
@@ -274,9 +308,12 @@ on_probe_echo(struct peer_connection *connection)
         return;
     }
     probe_if_due(connection);
+
+    /* Notify a sender that has found the window full, if the echo has opened it. */
     if (!connection->wants_writable || connection->state != CONNECTION_ESTABLISHED ||
         !send_window_is_open(&connection->window))
         return;
+
     struct peer_frame *event = peer_frame_new(TRANSPORT_WRITABLE, 0);
     connection->wants_writable = false;
     if (event)
@@ -285,6 +322,7 @@ on_probe_echo(struct peer_connection *connection)
         peer_connection_close(connection, "out of memory");
 }
 
+/* Handles a complete frame. Those of the transport itself end here; the others become events. */
 static void
 end_frame(struct peer_connection *connection)
 {
@@ -294,6 +332,7 @@ end_frame(struct peer_connection *connection)
         transport_wake_thread(connection->transport);
         return;
     }
+
     connection->incoming = NULL;
     if (frame->header.type == PEER_PROBE) {
         append_empty(connection, PEER_PROBE_ECHO);
@@ -315,8 +354,11 @@ decrypt_some(struct peer_connection *connection)
     uint8_t *to = frame ? frame->body : connection->header;
     size_t size = frame ? frame->header.body_bytes : sizeof connection->header;
     size_t have = connection->incoming_bytes, n = 0;
+
+    /* An empty body is complete without a read. */
     if (have < size && !SSL_read_ex(connection->tls, to + have, size - have, &n))
         return false;
+
     connection->incoming_bytes = have + n < size ? have + n : 0;
     if (have + n == size && frame)
         end_frame(connection);
@@ -349,6 +391,8 @@ receive(struct peer_connection *connection)
         }
     } while (decrypt_some(connection));
 
+    /* Any error other than a lack of input is fatal. The queued frames cannot be encrypted any
+     * more, but OpenSSL may have left an alert for the peer. */
     if (SSL_get_error(connection->tls, 0) != SSL_ERROR_WANT_READ) {
         peer_tls_explain(connection);
         while (connection->outgoing)
@@ -356,13 +400,17 @@ receive(struct peer_connection *connection)
         peer_connection_refuse(connection); /* sends the alert */
         return;
     }
+
     char *space;
     int n = BIO_nwrite0(connection->ciphertext, &space);
     MUST(n > 0);
     if (connection->node < 0 && n > UNTRUSTED_READ_BYTES)
         n = UNTRUSTED_READ_BYTES;
+
     MUST(nng_aio_set_iov(connection->receive_aio, 1, &(nng_iov){space, (size_t)n}) == 0);
     nng_stream_recv(connection->stream, connection->receive_aio);
+
+    /* Reading may have produced output: a part of the handshake, or the echo of a probe. */
     transmit(connection);
 }
 
@@ -461,10 +509,12 @@ destroy(struct peer_connection *connection)
         nng_aio_stop(operations[i]);
         nng_aio_free(operations[i]);
     }
+
     if (connection->dialer)
         nng_stream_dialer_free(connection->dialer);
     if (connection->stream)
         nng_stream_free(connection->stream);
+
     while (connection->outgoing)
         drop_first_outgoing(connection);
     SSL_free(connection->tls);
@@ -481,6 +531,7 @@ peer_connection_new(struct transport *transport, bool outbound)
     struct peer_connection *connection = malloc(sizeof *connection);
     if (!connection)
         return NULL;
+
     *connection = (struct peer_connection){.id = ++transport->last_connection_id,
         .transport = transport,
         .outbound = outbound,
@@ -489,6 +540,7 @@ peer_connection_new(struct transport *transport, bool outbound)
         .failure = DIAL_NO_ANSWER,
         .closed_event = peer_frame_new(TRANSPORT_CLOSED, sizeof connection->reason)};
     pthread_mutex_init(&connection->lock, NULL);
+
     if (connection->closed_event &&
         nng_aio_alloc(&connection->receive_aio, on_received, connection) == 0 &&
         nng_aio_alloc(&connection->send_aio, on_sent, connection) == 0 &&
@@ -499,6 +551,7 @@ peer_connection_new(struct transport *transport, bool outbound)
         if (hash_added(&connection->hh))
             return connection;
     }
+
     destroy(connection);
     return NULL;
 }

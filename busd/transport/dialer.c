@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Dialing the other brokers, and explaining why that fails.
+ *
+ * Each channel to a broker either has a connection, which may still be dialing, or waits until the
+ * next dial is due. While no target is known to work, each dial takes the next one, so the channels
+ * try several at once. A valid Hello makes one target the `working` one, which all channels then
+ * use until a dial to it fails. See "addresses" in docs/design/cluster.md.
  */
 #include "config.h"
 
@@ -87,12 +92,15 @@ dialer_new(struct transport *transport, const struct transport_options *options)
         calloc(1, sizeof *dialer + options->bootstrap_count * sizeof *dialer->bootstrap);
     if (!dialer)
         return err_no_memory();
+
+    /* The list may include this broker's own address, which is left out. */
     dialer->transport = transport;
     for (size_t i = 0; i < options->bootstrap_count; i++) {
         const struct transport_address *server = &options->bootstrap[i];
         if (server->port != options->port || strcmp(server->host, options->host) != 0)
             resolver_set(&dialer->bootstrap[dialer->bootstrap_count++], server->host, server->port);
     }
+
     transport->dialer = dialer;
     return 0;
 }
@@ -115,6 +123,7 @@ remove_broker(struct dialer *dialer, struct remote_broker *broker)
             peer_connection_close(at, "its key is no longer that of a member");
         pthread_mutex_unlock(&at->lock);
     }
+
     pthread_mutex_lock(&transport->lock);
     LL_DELETE(dialer->brokers, broker);
     pthread_mutex_unlock(&transport->lock);
@@ -181,17 +190,23 @@ update_brokers(struct dialer *dialer)
     if (!changed)
         return;
 
+    /* A broker whose key has changed was replaced. It is removed here, and added again below. */
     struct remote_broker *broker, *next;
     LL_FOREACH_SAFE(dialer->brokers, broker, next)
     if (!is_listed(&list, &broker->listed))
         remove_broker(dialer, broker);
+
     for (const struct member *member = list.members; member < list.members + list.count; member++) {
         if (member->node == transport->self.node)
             continue;
         if (!(broker = find_broker(dialer, member->node)) && !(broker = add_broker(dialer, member)))
             return;
+
+        /* Adopt the listed address only when it changes. Otherwise it would overwrite a newer one
+         * that the broker has announced, and that the metadata does not have yet. */
         if (broker->listed.port != member->port || strcmp(broker->listed.host, member->host) != 0)
             set_address(broker, member->host, member->port);
+
         memcpy(broker->listed.key, member->key, PEER_KEY_BYTES);
         memcpy(broker->listed.host, member->host, sizeof member->host);
         broker->listed.port = member->port;
@@ -234,6 +249,7 @@ is_resolved_to(const struct resolver *resolver, const struct tcp_address *target
     return false;
 }
 
+/* Returns true if any broker is known to be at `target`. */
 static bool
 is_working(const struct dialer *dialer, const struct tcp_address *target)
 {
@@ -253,6 +269,8 @@ list_targets(
         add_target(targets, &target);
     }
     add_target(targets, &broker->source);
+
+    /* Any member may be at a bootstrap server, unless another has been found there. */
     for (size_t server = 0; server < dialer->bootstrap_count; server++) {
         for (size_t i = 0; i < dialer->bootstrap[server].addresses.count; i++) {
             struct tcp_address target = get_resolved(&dialer->bootstrap[server], i);
@@ -269,10 +287,15 @@ static void
 dial_soon(struct dialer *dialer, struct remote_broker *broker)
 {
     struct transport *transport = dialer->transport;
-    /* Not after an immediate failure: two brokers must not make each other dial without pause. */
+
+    /* Keep a minimal pause. Each Hello leads here, so after an immediate failure, two brokers would
+     * otherwise make each other dial in a tight loop. */
     for (int channel = 0; channel < PEER_CHANNELS; channel++)
         broker->channels[channel].due_ms =
             min_i64(broker->channels[channel].due_ms, transport->last_run_ms + REDIAL_MS_MIN);
+
+    /* A dial to a wrong target may hang until its timeout. Detach it from its channel before it is
+     * closed, so that it does not count as a failure. */
     for (struct peer_connection *at = transport->connections; at; at = at->hh.next) {
         if (!at->outbound || at->node != broker->listed.node || broker->working.port == 0 ||
             is_same_address(&at->remote, &broker->working))
@@ -292,6 +315,9 @@ set_source(struct remote_broker *broker, const struct tcp_address *source)
 {
     struct tcp_address target = *source;
     target.port = broker->address.port;
+
+    /* With a numeric address, the source adds nothing. A name, however, may not resolve here, or to
+     * an old address. So dial back to the source, unless it is unchanged and a target works. */
     if (host_classify(broker->address.host) != HOST_NAME) {
         if (broker->address.addresses.count == 1)
             broker->working = get_resolved(&broker->address, 0);
@@ -319,6 +345,9 @@ dialer_on_hello(
         }
         dial_soon(dialer, broker);
     }
+
+    /* The sender also passes on the addresses of the brokers that it is connected with. Use one
+     * only for a broker without a connection, since a broker's own Hello is more reliable. */
     for (int32_t i = 0; i < hello->announcements_count; i++) {
         const struct peer_hello_announcement *other = &hello->announcements[i];
         if (other->node_id != hello->node_id && (broker = find_broker(dialer, other->node_id)) &&
@@ -349,6 +378,7 @@ select_target(struct dialer *dialer, struct remote_broker *broker, int64_t now_m
     resolver_refresh(&broker->address, now_ms);
     if (broker->working.port != 0)
         return broker->working;
+
     for (size_t i = 0; i < dialer->bootstrap_count; i++)
         resolver_refresh(&dialer->bootstrap[i], now_ms);
     list_targets(dialer, broker, &targets);
@@ -363,26 +393,32 @@ dial(struct dialer *dialer, struct remote_broker *broker, enum peer_channel chan
     const struct resolver *address = &broker->address;
     struct tcp_address target = select_target(dialer, broker, now_ms);
     if (target.port == 0 && address->lookup && !address->error) {
-        /* Poll for the first result, often at first. */
+        /* The first look-up is still running, and nothing announces its end. Poll it, at growing
+         * intervals. */
         redial->due_ms = now_ms + min_i64(1 + (now_ms - address->started_ms) / 2, REDIAL_MS_MAX);
         return;
     }
+
     struct peer_connection *connection = peer_connection_new(dialer->transport, true);
     if (!connection) {
         redial->due_ms = now_ms + REDIAL_MS_MAX;
         return;
     }
+
     redial->connection = connection->id;
     pthread_mutex_lock(&connection->lock);
     connection->node = broker->listed.node;
     connection->channel = channel;
     connection->remote = target;
     memcpy(connection->key, broker->listed.key, PEER_KEY_BYTES);
+
     if (target.port != 0) {
         peer_format_address(connection->address, target.host, target.port);
+        /* Hello waits in the queue until the TLS handshake is complete. */
         hello_send(connection, NULL);
         peer_connection_dial(connection);
     } else {
+        /* A connection that fails at once reports this like any other failure of a dial. */
         connection->failure = DIAL_NO_ADDRESS;
         peer_connection_close(connection, "the name does not resolve (%s)",
             address->error ? address->error : "it is invalid");
@@ -397,14 +433,21 @@ static void
 record_failure(struct remote_broker *broker, const struct peer_connection *connection)
 {
     const struct resolver *address = &broker->address;
-    /* At the other targets, only the broker's own answer says anything about it. */
+
+    /* A bootstrap server or a source address is only a guess. A failure there says nothing about
+     * this broker, unless the broker itself has answered. */
     if (!is_resolved_to(address, &connection->remote) && connection->failure != DIAL_NO_ADDRESS &&
         connection->failure != DIAL_REJECTED)
         return;
+
+    /* Keep the earlier failure if it says at least as much, and is not outdated. It is outdated by
+     * a new result from the same target or, unless the broker itself had answered, when the name no
+     * longer leads there. */
     if (connection->failure <= broker->failure.kind &&
         !is_same_address(&connection->remote, &broker->failure.target) &&
         (is_resolved_to(address, &broker->failure.target) || broker->failure.kind == DIAL_REJECTED))
         return;
+
     broker->failure.target = connection->remote;
     broker->failure.kind = connection->failure;
     memcpy(broker->failure.reason, connection->reason, sizeof connection->reason);
@@ -424,21 +467,28 @@ dialer_on_closed(struct dialer *dialer, const struct peer_connection *connection
 {
     struct remote_broker *broker = find_broker(dialer, connection->node);
     struct redial *redial = broker ? &broker->channels[connection->channel] : NULL;
+    /* The broker has been removed, or dial_soon() has abandoned this dial. */
     if (!redial || redial->connection != connection->id)
         return NULL;
+
     int64_t failures = connection->was_established ? 0 : redial->failures + 1;
     int64_t pause_ms = REDIAL_MS_MIN << min_i64(failures, FAILURES_BEFORE_LOGGING);
     *redial =
         (struct redial){.due_ms = now_ms + min_i64(pause_ms, REDIAL_MS_MAX), .failures = failures};
     if (connection->was_established)
         return NULL;
+
     if (is_same_address(&connection->remote, &broker->working))
         broker->working = (struct tcp_address){0};
     record_failure(broker, connection);
+
     if (broker->failure.kind == DIAL_NOT_FAILED)
         return NULL;
+    /* All channels fail alike, so only one of them logs. */
     if (connection->channel == PEER_CONTROL && failures >= FAILURES_BEFORE_LOGGING)
         log_failure(broker);
+
+    /* Report the failure only when there has been an attempt for each target. */
     struct targets targets;
     list_targets(dialer, broker, &targets);
     return targets.count == 0 || (size_t)failures % targets.count == 0 ? broker->failure.reason
@@ -451,11 +501,14 @@ find_fault(const struct dialer *dialer, const struct remote_broker *broker, int6
 {
     const struct resolver *address = &broker->address;
     enum dial_failure failure = broker->failure.kind;
+    /* This is a fault even while another target works. */
     if (address->error)
         return err_set(
             BUS_ERR_NETWORK_EXCEPTION, "the name does not resolve here (%s)", address->error);
+
     if (is_connected(dialer, broker, true))
         return 0;
+    /* The error is from the broker's last Hello, and is current only while it is connected. */
     if (broker->listen_error[0] && is_connected(dialer, broker, false))
         return err_set(BUS_ERR_NETWORK_EXCEPTION, "%s", broker->listen_error);
     if (address->lookup && address->addresses.count == 0 &&
@@ -473,6 +526,7 @@ update_fault(const struct dialer *dialer, struct remote_broker *broker, int64_t 
     int rc = find_fault(dialer, broker, now_ms);
     if (rc == 0 && !broker->fault[0])
         return;
+
     peer_format_address(address, broker->address.host, broker->address.port);
     pthread_mutex_lock(&dialer->transport->lock);
     snprintf(broker->fault, sizeof broker->fault, "%.100s: %.400s", address, err_text());
@@ -497,14 +551,20 @@ dialer_run(struct dialer *dialer, int64_t now_ms)
 {
     int64_t next_ms = INT64_MAX;
     bool is_joining = dialer->transport->self.node < 0;
+
     update_brokers(dialer);
     for (size_t i = 0; i < dialer->bootstrap_count; i++)
         resolver_poll(&dialer->bootstrap[i]);
+
     for (struct remote_broker *broker = dialer->brokers; broker; broker = broker->next) {
         resolver_poll(&broker->address);
-        /* Also while another target works, so that the fault ends with its cause. */
+        /* Repeat a failed look-up even while another target works and nothing is dialed, so that
+         * the fault ends when the name resolves again. */
         if (broker->address.error)
             resolver_refresh(&broker->address, now_ms);
+
+        /* A broker that is joining dials only PEER_JOINING, and a member only the other
+         * channels. */
         for (enum peer_channel channel = 0; channel < PEER_CHANNELS; channel++) {
             struct redial *redial = &broker->channels[channel];
             if (redial->connection || is_joining != (channel == PEER_JOINING))
@@ -514,6 +574,7 @@ dialer_run(struct dialer *dialer, int64_t now_ms)
             if (!redial->connection)
                 next_ms = min_i64(next_ms, redial->due_ms);
         }
+
         update_fault(dialer, broker, now_ms);
     }
     return next_ms;

@@ -3,6 +3,9 @@
  * what that key may do. It also spreads the list of members, so that a broker that was down learns
  * the keys and addresses that it needs in order to catch up with the metadata, and the addresses
  * that brokers have announced, which the metadata lacks until they have a quorum.
+ *
+ * The dialer sends its Hello first. The listener responds with its own, which has an error message
+ * if it rejects the dialer. See docs/design/cluster.md.
  */
 #include "config.h"
 
@@ -26,16 +29,21 @@ hello_send(struct peer_connection *connection, const char *refusal)
     struct peer_hello_member members[TRANSPORT_PEERS_MAX];
     struct peer_hello_announcement announcements[TRANSPORT_PEERS_MAX];
     char listen_error[sizeof transport->listen_error];
+
+    /* The keys and addresses of the members are not for a peer that is rejected or only invited. */
     bool is_for_member = !refusal && connection->channel != PEER_JOINING;
     pthread_mutex_lock(&transport->lock);
     list = transport->members;
     memcpy(listen_error, transport->listen_error, sizeof listen_error);
     pthread_mutex_unlock(&transport->lock);
+
     for (size_t i = 0; i < list.count; i++) {
         const struct member *member = &list.members[i];
         members[i] = (struct peer_hello_member){
             member->node, {member->key, PEER_KEY_BYTES}, member->host, member->port};
     }
+
+    /* For a broker that was down during its removal, this is the only way to learn of it. */
     const char *revocation = refusal ? transport_find_revocation(transport, connection->key) : NULL;
     struct peer_hello hello = {.min_version = PROTOCOL_VERSION_MIN,
         .max_version = PROTOCOL_VERSION_MAX,
@@ -80,6 +88,7 @@ find_other_process(struct transport *transport, const struct peer_hello *hello)
         if (!at->was_established || at->node != hello->node_id ||
             uuid_equal(&at->incarnation, &hello->incarnation))
             continue;
+
         pthread_mutex_lock(&at->lock);
         bool is_live = at->state == CONNECTION_ESTABLISHED;
         pthread_mutex_unlock(&at->lock);
@@ -97,7 +106,9 @@ check_hello(const struct peer_connection *connection, const struct peer_hello *h
     if (transport_find_revocation(transport, connection->key))
         return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
             "the key of the peer, which was broker %d, has been revoked", hello->node_id);
-    /* Only on an outbound connection is the peer known to be a member at this point. */
+
+    /* The news that this broker's key is revoked stops busd, so it is believed only from a member.
+     * At this point, the peer is known to be one only on an outbound connection. */
     if (hello->error_message && hello->is_revoked && connection->outbound) {
         pthread_mutex_lock(&transport->lock);
         snprintf(transport->own_revocation, sizeof transport->own_revocation, "%s",
@@ -106,6 +117,7 @@ check_hello(const struct peer_connection *connection, const struct peer_hello *h
     }
     if (hello->error_message)
         return err_set(BUS_ERR_INVALID_REQUEST, "%s", hello->error_message);
+
     if (hello->min_version > PROTOCOL_VERSION_MAX || hello->max_version < PROTOCOL_VERSION_MIN)
         return err_set(BUS_ERR_UNSUPPORTED_VERSION,
             "the brokers have no protocol version in common (%d to %d, and %d to %d); upgrade the "
@@ -114,8 +126,11 @@ check_hello(const struct peer_connection *connection, const struct peer_hello *h
     if (hello->channel < 0 || hello->channel >= PEER_CHANNELS ||
         (connection->outbound && hello->channel != (int8_t)connection->channel))
         return err_set(BUS_ERR_INVALID_REQUEST, "Hello names the wrong channel");
+
+    /* A broker that is joining has no node id yet. Its request is checked by the join handler. */
     if (hello->channel == PEER_JOINING)
         return 0;
+
     if (strcmp(hello->cluster_id, transport->cluster_id) != 0)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "the brokers belong to different clusters, %s and %s; check their data directories",
@@ -124,6 +139,8 @@ check_hello(const struct peer_connection *connection, const struct peer_hello *h
         !is_key_of(transport, hello->node_id, connection->key))
         return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
             "the peer claims to be broker %d, but has not that broker's key", hello->node_id);
+
+    /* A copy of a data directory has the same key, but is another process. */
     const struct peer_connection *other = find_other_process(transport, hello);
     if (other)
         return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
@@ -144,6 +161,7 @@ learn_members(const struct peer_connection *connection, const struct peer_hello 
     for (int32_t i = 0; i < hello->announcements_count; i++)
         if (strlen(hello->announcements[i].host) > PEER_HOST_BYTES_MAX)
             return err_set(BUS_ERR_INVALID_REQUEST, "Hello exceeds a limit");
+
     for (int32_t i = 0; i < hello->members_count; i++) {
         const struct peer_hello_member *member = &hello->members[i];
         if (member->key.len != PEER_KEY_BYTES)
@@ -152,6 +170,7 @@ learn_members(const struct peer_connection *connection, const struct peer_hello 
             .node = member->node_id, .host = member->host, .port = member->port};
         memcpy(peers[i].key, member->key.data, PEER_KEY_BYTES);
     }
+
     int rc =
         transport_set_peers(transport, hello->members_index, peers, (size_t)hello->members_count);
     if (rc == 0)
@@ -180,6 +199,7 @@ establish(struct peer_connection *connection, const struct peer_hello *hello)
         peer_connection_close(connection, "out of memory");
         return;
     }
+
     if (hello->channel != PEER_JOINING)
         connection->node = hello->node_id;
     connection->channel = (enum peer_channel)hello->channel;
@@ -187,6 +207,8 @@ establish(struct peer_connection *connection, const struct peer_hello *hello)
     connection->state = CONNECTION_ESTABLISHED;
     connection->was_established = true;
     transport_post(connection, event);
+
+    /* The dialer has sent its Hello already. */
     if (!connection->outbound)
         hello_send(connection, NULL);
     peer_connection_resume(connection);
@@ -201,14 +223,17 @@ hello_receive(struct peer_connection *connection)
     void *message;
     int rc = peer_message_decode(&frame->header, frame->body, &arena, &message);
     const struct peer_hello *hello = message;
+
     if (rc == 0)
         rc = check_hello(connection, hello);
     if (rc == 0 && hello->channel != PEER_JOINING) {
         rc = learn_members(connection, hello);
+        /* The old connection must be reported as closed before the new one as connected. */
         if (rc == 0 && !connection->outbound)
             close_predecessor(connection->transport, hello);
     }
 
+    /* The lock was not held during the checks, so the connection may have closed meanwhile. */
     pthread_mutex_lock(&connection->lock);
     connection->incoming = NULL;
     if (connection->state == CONNECTION_GREETED && rc == 0) {
@@ -221,6 +246,7 @@ hello_receive(struct peer_connection *connection)
         peer_connection_refuse(connection);
     }
     pthread_mutex_unlock(&connection->lock);
+
     arena_fini(&arena);
     free(frame);
 }

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The side of a broker that joins a cluster.
+ *
+ * The broker connects with the one-time key of its token, on a transport of its own, and sends its
+ * permanent key. The response has its ids and the list of members. See docs/design/cluster.md.
  */
 #include "config.h"
 
@@ -61,6 +64,7 @@ save_answer(const struct join_attempt *attempt, const struct peer_join_response 
     if (answer->error_code != 0)
         return err_set((enum bus_err) - err_from_wire(answer->error_code), "%s",
             answer->error_message ? answer->error_message : "refused");
+
     struct transport_peer peers[TRANSPORT_PEERS_MAX];
     struct buf bytes;
     buf_init(&bytes);
@@ -70,6 +74,7 @@ save_answer(const struct join_attempt *attempt, const struct peer_join_response 
     if (rc == 0)
         rc = file_replace(attempt->path, bytes.data, bytes.length, FILE_SYNC_ALL);
     buf_fini(&bytes);
+
     *attempt->result = (struct join_result){answer->node_id, answer->raft_id};
     return rc;
 }
@@ -92,8 +97,12 @@ handle_event(struct join_attempt *attempt, const struct transport_event *event)
 {
     if (event->type == TRANSPORT_CONNECTED)
         transport_send(attempt->transport, event->connection, PEER_JOIN_REQUEST, &attempt->request);
+
     if (event->type == TRANSPORT_MESSAGE && event->message_type == PEER_JOIN_RESPONSE)
         return save_answer(attempt, event->message);
+
+    /* Only TRANSPORT_CLOSED and TRANSPORT_REFUSED have a reason. The transport dials again by
+     * itself, and the request is then repeated. */
     if (event->reason && record_failure(attempt, event->received_ms))
         return err_set(BUS_ERR_NETWORK_EXCEPTION, "%s", event->reason);
     return ANSWER_PENDING;
@@ -119,6 +128,7 @@ ask_inviter(const struct join_token *token, int64_t silence_ms, struct join_atte
     int rc = transport_new(&options, &attempt->transport);
     if (rc < 0)
         return rc;
+
     attempt->start_ms = attempt->last_failure_ms = clock_mono_ms();
     sem_t woken;
     sem_init(&woken, 0, 0);
@@ -126,6 +136,7 @@ ask_inviter(const struct join_token *token, int64_t silence_ms, struct join_atte
     rc = transport_set_peers(attempt->transport, 0, &inviter, 1);
     if (rc == 0)
         rc = transport_start(attempt->transport);
+
     for (rc = rc < 0 ? rc : ANSWER_PENDING; rc == ANSWER_PENDING;) {
         struct transport_event event;
         while (!transport_next(attempt->transport, PEER_JOINING, &event))
@@ -133,6 +144,7 @@ ask_inviter(const struct join_token *token, int64_t silence_ms, struct join_atte
         rc = handle_event(attempt, &event);
         transport_event_fini(attempt->transport, &event);
     }
+
     transport_free(&attempt->transport);
     sem_destroy(&woken);
     return rc;
@@ -160,6 +172,10 @@ join_cluster(const struct join_token *token, const struct transport_options *sel
     struct public_key own, invitation;
     uint8_t signature[PEER_SIGNATURE_BYTES];
     int rc = check_address(self);
+
+    /* The cluster answers a repeated join with the same ids. The signature proves that this broker
+     * holds the key that it names, so that the holder of a used token cannot pose as that
+     * member. */
     if (rc == 0)
         rc = key_derive(self->seed, &own);
     if (rc == 0)
@@ -168,6 +184,7 @@ join_cluster(const struct join_token *token, const struct transport_options *sel
         rc = key_sign(self->seed, invitation.hash, signature);
     if (rc < 0)
         return rc;
+
     struct join_attempt attempt = {.path = path,
         .result = result,
         .request = {.public_key = {own.bytes, sizeof own.bytes},
@@ -187,6 +204,7 @@ use_members(const uint8_t *bytes, size_t n, struct transport *transport)
     if (n < PEER_HEADER_BYTES || peer_header_decode(bytes, PEER_JOINING, &header) < 0 ||
         header.type != PEER_JOIN_RESPONSE || header.body_bytes != n - PEER_HEADER_BYTES)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the file is corrupt");
+
     struct transport_peer peers[TRANSPORT_PEERS_MAX];
     struct arena arena;
     void *message;
@@ -208,6 +226,7 @@ join_load_members(const char *path, struct transport *transport)
     FILE *file = fopen(path, "re");
     if (!file)
         return err_sys(errno, "open %s", path);
+
     uint8_t *bytes = malloc(FILE_BYTES_MAX);
     int rc = bytes ? use_members(bytes, fread(bytes, 1, FILE_BYTES_MAX, file), transport)
                    : err_no_memory();

@@ -43,10 +43,12 @@ key_file_load(const char *path, uint8_t seed[PEER_SEED_BYTES])
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0)
         return errno == ENOENT ? create_key_file(path, seed) : err_sys(errno, "open %s", path);
+
     char text[KEY_FILE_BYTES + 2] = "";
     ssize_t n = read(fd, text, sizeof text - 1);
     int rc = n < 0 ? err_sys(errno, "read %s", path) : 0;
     close(fd);
+
     if (rc == 0 && (n != KEY_FILE_BYTES || !hex_parse(seed, text, PEER_SEED_BYTES)))
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE,
             "%s does not contain a key: restore it from a backup of this data directory", path);

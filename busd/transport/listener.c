@@ -51,9 +51,13 @@ peer_listener_new(struct transport *transport, const struct transport_address *a
     struct peer_listener *listener = calloc(1, sizeof *listener);
     if (!listener)
         return err_no_memory();
+
     listener->transport = transport;
     snprintf(listener->host, sizeof listener->host, "%s", address->host);
     listener->port = address->port;
+
+    /* A name is never resolved, since it may resolve differently for the other brokers, or later.
+     * It stands for all addresses. Like "localhost", that takes a socket for each family. */
     bool is_localhost = strcasecmp(address->host, "localhost") == 0;
     bool is_any = host_classify(address->host) == HOST_NAME || address->host[0] == '\0' ||
                   strcmp(address->host, "::") == 0;
@@ -62,6 +66,7 @@ peer_listener_new(struct transport *transport, const struct transport_address *a
     listener->sockets[0] = (struct listen_socket){.transport = transport, .host = first};
     listener->sockets[1] =
         (struct listen_socket){.transport = transport, .host = is_any ? "0.0.0.0" : "127.0.0.1"};
+
     transport->listener = listener;
     return 0;
 }
@@ -81,6 +86,7 @@ close_socket(struct listen_socket *socket)
 {
     if (socket->accept_aio) {
         nng_aio_stop(socket->accept_aio);
+        /* A stream that was accepted, but not yet taken, still belongs to this socket. */
         if (socket->has_accepted && nng_aio_result(socket->accept_aio) == 0)
             nng_stream_free(nng_aio_get_output(socket->accept_aio, 0));
         nng_aio_free(socket->accept_aio);
@@ -98,6 +104,7 @@ open_socket(struct peer_listener *listener, struct listen_socket *socket)
     int port = 0;
     if (socket->nng)
         return;
+
     peer_format_address(address, socket->host, listener->port);
     snprintf(url, sizeof url, "tcp://%s", address);
     int error = nng_stream_listener_alloc(&socket->nng, url);
@@ -107,6 +114,7 @@ open_socket(struct peer_listener *listener, struct listen_socket *socket)
         error = nng_stream_listener_get_int(socket->nng, NNG_OPT_TCP_BOUND_PORT, &port);
     if (!error)
         error = nng_aio_alloc(&socket->accept_aio, on_accepted, socket);
+
     if (error)
         close_socket(socket);
     else if (listener->transport->self.port == 0)
@@ -124,14 +132,20 @@ open_both_sockets(struct peer_listener *listener)
     struct listen_socket *v6 = &listener->sockets[0], *v4 = &listener->sockets[1];
     bool was_in_use = v6->error == NNG_EADDRINUSE;
     open_socket(listener, v6);
+
+    /* IPv6 has just become possible, and may conflict with this listener's own IPv4 socket. Close
+     * that and try again, but only once, since another program may have the port. */
     if (v6->error == NNG_EADDRINUSE && !was_in_use && v4->nng) {
         close_socket(v4);
         open_socket(listener, v6);
     }
+
+    /* If IPv6 is open and IPv4 was found in use, the IPv6 socket is taken to serve both. */
     if (!v6->nng || v4->error != NNG_EADDRINUSE)
         open_socket(listener, v4);
 }
 
+/* Returns 0 if other brokers can connect to at least one socket, or an error with a hint. */
 static int
 check_sockets(const struct peer_listener *listener)
 {
@@ -142,8 +156,10 @@ check_sockets(const struct peer_listener *listener)
         return err_set(BUS_ERR_SYSTEM,
             "its host does not have that address; connect the network, or use a name or an "
             "address of this host");
+
     if (first->nng || last->nng)
         return 0;
+
     if (first->error == NNG_EADDRINUSE || last->error == NNG_EADDRINUSE)
         return err_set(
             BUS_ERR_SYSTEM, "the port is in use; stop the other program, or choose another port");
@@ -160,6 +176,7 @@ peer_listener_open(struct peer_listener *listener)
         open_both_sockets(listener);
     else
         open_socket(listener, &listener->sockets[0]);
+
     peer_format_address(address, listener->host, listener->port);
     int rc = err_prefix(check_sockets(listener), "cannot listen on cluster.listener=%s", address);
     pthread_mutex_lock(&transport->lock);
@@ -201,6 +218,7 @@ post_marker(void)
     nng_aio *marker;
     if (nng_aio_alloc(&marker, NULL, NULL) != 0)
         return;
+
     atomic_fetch_add_explicit(&pending_markers, 1, memory_order_relaxed);
     MUST(nng_aio_begin(marker));
     nng_aio_defer(marker, on_marker_reached, NULL);
@@ -217,11 +235,13 @@ take_stream(struct peer_listener *listener, struct listen_socket *socket, int64_
     pthread_mutex_unlock(&socket->transport->lock);
     if (!has_accepted)
         return NULL;
+
     int error = nng_aio_result(socket->accept_aio);
     if (!error && ++listener->accept_count % ACCEPTS_PER_MARKER == 0)
         post_marker();
     if (error)
         trace(TRACE_WARNING, "cannot accept on cluster.listener: %s", nng_strerror(error));
+
     socket->accept_due_ms = error ? now_ms + ACCEPT_RETRY_MS : now_ms;
     return error ? NULL : nng_aio_get_output(socket->accept_aio, 0);
 }
@@ -231,6 +251,8 @@ accept_next(struct listen_socket *socket, int64_t now_ms)
 {
     if (socket->accept_due_ms > now_ms)
         return;
+
+    /* Pause while nng is behind with closing sockets; see post_marker(). */
     if (atomic_load_explicit(&pending_markers, memory_order_relaxed) >= PENDING_MARKERS_MAX) {
         socket->accept_due_ms = now_ms + 1;
     } else {
@@ -259,11 +281,13 @@ peer_listener_run(struct peer_listener *listener, int64_t now_ms, int64_t check_
         listener->checked_ms = now_ms;
         check_listener(listener);
     }
+
     int64_t next_ms = listener->checked_ms + check_ms;
     for (size_t i = 0; i < listener->count; i++) {
         struct listen_socket *socket = &listener->sockets[i];
         if (!socket->nng)
             continue;
+
         nng_stream *stream = take_stream(listener, socket, now_ms);
         if (stream)
             add(listener->transport, stream);

@@ -30,6 +30,7 @@ peer_message_encode(enum peer_message_type type, const void *message, struct buf
     MUST(types[type].schema);
     if (!buf_extend(out, PEER_HEADER_BYTES))
         return err_no_memory();
+
     int rc = wire_encode(types[type].schema, 0, message, out);
     size_t body_bytes = out->length - start - PEER_HEADER_BYTES;
     if (rc == 0 && body_bytes > PEER_BODY_BYTES_MAX)
@@ -39,11 +40,13 @@ peer_message_encode(enum peer_message_type type, const void *message, struct buf
         out->length = start;
         return rc;
     }
+
     bytes_put_u32(out->data + start, (uint32_t)body_bytes);
     out->data[start + 4] = (uint8_t)type;
     return 0;
 }
 
+/* Returns true if a type of message may arrive on `channel`, or as a connection's first frame. */
 static bool
 is_allowed(uint8_t number, enum peer_channel channel)
 {
@@ -63,9 +66,11 @@ peer_header_decode(
     bool is_trusted = channel != PEER_CHANNELS && channel != PEER_JOINING;
     if (!is_allowed(number, channel))
         return err_set(BUS_ERR_INVALID_REQUEST, "unexpected message of type %d", number);
+    /* The body is allocated before it arrives, so only a member may announce a large one. */
     if (body_bytes > (is_trusted ? PEER_BODY_BYTES_MAX : PEER_UNTRUSTED_BODY_BYTES_MAX))
         return err_set(BUS_ERR_INVALID_REQUEST, "a %s of %u bytes is too large",
             types[number].schema->name, body_bytes);
+
     *header = (struct peer_header){.type = number, .body_bytes = body_bytes};
     return 0;
 }

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The peer thread: it accepts and dials connections, keeps them alive, and frees them. No message
  * except Hello passes through it. The transport starts and ends with it.
+ *
+ * connection.c describes the states of a connection, and internal.h the threads and locks. See
+ * docs/design/cluster.md.
  */
 #include "config.h"
 
@@ -67,6 +70,7 @@ limit_untrusted(const struct peer_connection *newest, size_t max, const char *ki
     }
     if (count <= max)
         return;
+
     pthread_mutex_lock(&oldest->lock);
     peer_connection_close(oldest, "it was the oldest of more than %zu connections %s", max, kind);
     pthread_mutex_unlock(&oldest->lock);
@@ -81,6 +85,8 @@ receive_preface(struct peer_connection *connection)
     if (is_valid)
         peer_connection_start(connection);
     pthread_mutex_unlock(&connection->lock);
+
+    /* This locks other connections, and only one such lock may be held at a time. */
     if (is_valid)
         limit_untrusted(connection, CONNECTIONS_PER_KEY_MAX, "that claim the same key");
 }
@@ -93,10 +99,14 @@ get_remote_address(nng_stream *stream, struct tcp_address *remote)
     struct in6_addr v6;
     if (nng_stream_get_addr(stream, NNG_OPT_REMADDR, &from) != 0)
         return false;
+
     if (from.s_family == NNG_AF_INET) {
         remote->port = ntohs(from.s_in.sa_port);
         return inet_ntop(AF_INET, &from.s_in.sa_addr, remote->host, sizeof remote->host);
     }
+
+    /* The dialer may dial this address, so an IPv4 client of the IPv6 socket gets its IPv4 address,
+     * and a link-local address keeps its interface. */
     remote->port = ntohs(from.s_in6.sa_port);
     memcpy(&v6, from.s_in6.sa_addr, sizeof v6);
     if (IN6_IS_ADDR_V4MAPPED(&v6))
@@ -116,15 +126,18 @@ add_inbound(struct transport *transport, nng_stream *stream)
         nng_stream_free(stream);
         return;
     }
+
     const struct tcp_address *remote = &connection->remote;
     if (get_remote_address(stream, &connection->remote))
         peer_format_address(connection->address, remote->host, remote->port);
     else
         snprintf(connection->address, sizeof connection->address, "an unknown address");
+
     pthread_mutex_lock(&connection->lock);
     connection->stream = stream;
     peer_connection_read_preface(connection);
     pthread_mutex_unlock(&connection->lock);
+
     limit_untrusted(connection, UNKNOWN_CONNECTIONS_MAX, "that have not named a known key");
 }
 
@@ -139,6 +152,8 @@ post_refused(struct peer_connection *connection, const char *reason)
     pthread_mutex_unlock(&transport->lock);
     if (is_full)
         return;
+
+    /* The connection was never established, so its event for TRANSPORT_CLOSED is unused. */
     struct peer_frame *event = connection->closed_event;
     connection->closed_event = NULL;
     event->type = TRANSPORT_REFUSED;
@@ -153,7 +168,9 @@ report_closed(struct peer_connection *connection, int64_t now_ms)
     struct transport *transport = connection->transport;
     const char *failure =
         connection->outbound ? dialer_on_closed(transport->dialer, connection, now_ms) : NULL;
+
     if (connection->was_established) {
+        /* A broker that fails ends six connections. Only one of them is logged as a failure. */
         if (connection->outbound && connection->channel == PEER_CONTROL)
             trace_failure("", "lost a connection to broker %d at %s: %s", connection->node,
                 connection->address, connection->reason);
@@ -192,6 +209,7 @@ check_alive(
 {
     connection->age_ms += elapsed_ms;
     connection->silent_ms += elapsed_ms;
+    /* While this end does not read, the silence is not the peer's fault. */
     if (connection->was_heard || connection->is_paused)
         connection->silent_ms = 0;
     connection->was_heard = false;
@@ -230,11 +248,13 @@ peer_thread_run(void *context)
     int64_t elapsed_ms = min_i64(now_ms - transport->last_run_ms, 2 * interval_ms);
     transport->last_run_ms = now_ms;
 
-    /* A broker must know that it has lost its address before it dials again, and sends Hello. */
+    /* Hello reports why this broker cannot listen. After the loss of its address, it dials again
+     * when its connections have fallen silent, so the listener must be checked before then. */
     int64_t check_ms = min_i64(LISTENER_CHECK_MS, silence_ms / 2);
     int64_t next_ms = transport->listener
                           ? peer_listener_run(transport->listener, now_ms, check_ms, add_inbound)
                           : INT64_MAX;
+
     struct peer_connection *connection, *next;
     HASH_ITER(hh, transport->connections, connection, next)
     {
@@ -244,6 +264,8 @@ peer_thread_run(void *context)
         if (state == CONNECTION_CLOSED)
             report_closed(connection, now_ms);
         pthread_mutex_unlock(&connection->lock);
+
+        /* These steps take the locks that they need themselves. */
         if (state == CONNECTION_PREFACED)
             receive_preface(connection);
         else if (state == CONNECTION_GREETED)
@@ -251,6 +273,7 @@ peer_thread_run(void *context)
         else if (state == CONNECTION_CLOSED)
             peer_connection_free(connection);
     }
+
     next_ms = min_i64(next_ms, dialer_run(transport->dialer, now_ms));
     worker_wake_in(thread, min_i64(next_ms - now_ms, interval_ms));
 }
@@ -264,14 +287,17 @@ transport_new(const struct transport_options *options, struct transport **result
     struct uuid incarnation;
     MUST(strlen(options->host) <= PEER_HOST_BYTES_MAX);
     MUST(strlen(options->cluster_id) <= PEER_CLUSTER_ID_BYTES_MAX);
+
     if (getentropy(&incarnation, sizeof incarnation) < 0)
         return err_sys(errno, "generate an id");
     int rc = key_derive(options->seed, &key);
     if (rc < 0)
         return rc;
+
     struct transport *transport = calloc(1, sizeof *transport);
     if (!transport)
         return err_no_memory();
+
     memcpy(transport->seed, options->seed, PEER_SEED_BYTES);
     snprintf(transport->cluster_id, sizeof transport->cluster_id, "%s", options->cluster_id);
     snprintf(transport->host, sizeof transport->host, "%s", options->host);
@@ -283,6 +309,7 @@ transport_new(const struct transport_options *options, struct transport **result
     transport->members.index = -1;
     pthread_rwlock_init(&transport->table_lock, NULL);
     pthread_mutex_init(&transport->lock, NULL);
+
     rc = dialer_new(transport, options);
     if (rc == 0 && options->node >= 0)
         rc = peer_listener_new(transport, &options->listener);
@@ -311,12 +338,14 @@ transport_start(struct transport *transport)
     struct worker *thread;
     limit_nng_threads();
     int rc = peer_tls_init(transport);
+    /* A failure to listen is not fatal: the peer thread keeps trying. */
     if (rc == 0 && transport->listener)
         peer_listener_open(transport->listener);
     if (rc == 0)
         rc = worker_start(&options, &thread);
     if (rc < 0)
         return rc;
+
     pthread_mutex_lock(&transport->lock);
     transport->thread = thread;
     pthread_mutex_unlock(&transport->lock);
@@ -330,9 +359,12 @@ transport_free(struct transport **pointer)
     struct transport *transport = *pointer;
     if (!transport)
         return;
+
     for (enum peer_channel channel = 0; channel < PEER_CHANNELS; channel++)
         transport_subscribe(transport, channel, NULL, NULL);
-    /* nng's callbacks wake the thread until the last connection is freed. */
+
+    /* End the thread now, but free it only after the connections, since nng's callbacks wake it
+     * until the last one is freed. */
     if (transport->thread)
         worker_join(transport->thread);
     peer_listener_free(transport->listener);
@@ -342,11 +374,13 @@ transport_free(struct transport **pointer)
         peer_connection_free(transport->connections);
     }
     worker_stop(&transport->thread);
+
     for (enum peer_channel channel = 0; channel < PEER_CHANNELS; channel++) {
         struct peer_frame *frame, *next;
         DL_FOREACH_SAFE(transport->queues[channel].first, frame, next)
         free(frame);
     }
+
     SSL_CTX_free(transport->tls);
     pthread_rwlock_destroy(&transport->table_lock);
     pthread_mutex_destroy(&transport->lock);

@@ -22,6 +22,7 @@ preface_encode(const uint8_t listener_key[PEER_KEY_BYTES], const uint8_t dialer_
     uint8_t secret[EVP_MAX_MD_SIZE];
     if (!EVP_Digest(listener_key, PEER_KEY_BYTES, secret, NULL, EVP_sha512(), NULL))
         return err_no_memory();
+
     memcpy(preface, magic, MAGIC_BYTES);
     memcpy(preface + MAGIC_BYTES, secret, PREFACE_BYTES - MAGIC_BYTES);
     for (size_t i = 0; i < PEER_KEY_BYTES; i++)
@@ -35,11 +36,13 @@ preface_decode(const uint8_t expected[PREFACE_BYTES], const uint8_t *bytes, size
 {
     if (memcmp(bytes, magic, n < MAGIC_BYTES ? n : MAGIC_BYTES) != 0)
         return PREFACE_OTHER_PROTOCOL;
+
     /* Checking a part of the secret would let an attacker guess it one byte at a time. */
     if (n < PREFACE_BYTES)
         return PREFACE_INCOMPLETE;
     if (CRYPTO_memcmp(bytes, expected, KEY_AT) != 0)
         return PREFACE_OTHER_LISTENER;
+
     for (size_t i = 0; i < PEER_KEY_BYTES; i++)
         dialer_key[i] = bytes[KEY_AT + i] ^ expected[KEY_AT + i];
     return PREFACE_VALID;

@@ -40,6 +40,7 @@ get_addresses(const char *host, int flags, struct resolved_addresses *addresses)
     int error = getaddrinfo(host, NULL, &hints, &found);
     if (error)
         return error;
+
     for (const struct addrinfo *at = found; at && addresses->count < RESOLVER_ADDRESSES_MAX;
          at = at->ai_next)
         if (getnameinfo(at->ai_addr, at->ai_addrlen, addresses->hosts[addresses->count],
@@ -64,6 +65,7 @@ resolver_set(struct resolver *resolver, const char *host, int32_t port)
 {
     if (resolver->port == port && strcmp(resolver->host, host) == 0)
         return false;
+
     resolver_fini(resolver);
     *resolver = (struct resolver){.port = port, .started_ms = -LOOKUP_INTERVAL_MS};
     snprintf(resolver->host, sizeof resolver->host, "%s", host);
@@ -77,6 +79,7 @@ resolver_refresh(struct resolver *resolver, int64_t now_ms)
 {
     if (resolver->lookup || now_ms - LOOKUP_INTERVAL_MS < resolver->started_ms)
         return;
+
     resolver->started_ms = now_ms;
     struct name_lookup *lookup = calloc(1, sizeof *lookup);
     pthread_t thread;
@@ -84,6 +87,7 @@ resolver_refresh(struct resolver *resolver, int64_t now_ms)
         atomic_init(&lookup->holders, 2);
         memcpy(lookup->host, resolver->host, sizeof lookup->host);
     }
+
     if (lookup && thread_start(&thread, THREAD_STACK_DEFAULT, run_lookup, lookup) == 0) {
         pthread_detach(thread);
         resolver->lookup = lookup;
@@ -97,11 +101,15 @@ void
 resolver_poll(struct resolver *resolver)
 {
     const struct name_lookup *lookup = resolver->lookup;
+    /* The thread drops its reference when the result is complete. */
     if (!lookup || atomic_load_explicit(&lookup->holders, memory_order_acquire) > 1)
         return;
+
     if (lookup->error && !resolver->error)
         trace(TRACE_WARNING, "the name %s does not resolve, will retry: %s", resolver->host,
             gai_strerror(lookup->error));
+
+    /* After a failure, keep the old addresses, which may well still work. */
     resolver->error = lookup->error ? gai_strerror(lookup->error) : NULL;
     if (!lookup->error)
         resolver->addresses = lookup->addresses;

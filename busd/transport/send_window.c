@@ -35,6 +35,7 @@ send_window_take_probe(struct send_window *window, int64_t now_ms)
         window->probe_count == 0 || unprobed_bytes >= send_window_bytes(window) / PROBES_PER_WINDOW;
     if (!is_due || window->probe_count - window->echo_count == SEND_WINDOW_PROBES_MAX)
         return false;
+
     window->probed_bytes = window->sent_bytes;
     window->probes[window->probe_count++ % SEND_WINDOW_PROBES_MAX] =
         (struct send_probe){.sent_bytes = window->sent_bytes, .sent_ms = now_ms};
@@ -46,6 +47,7 @@ send_window_on_echo(struct send_window *window, int64_t now_ms)
 {
     if (window->echo_count == window->probe_count)
         return false;
+
     struct send_probe probe = window->probes[window->echo_count % SEND_WINDOW_PROBES_MAX];
     if (window->echo_count++ == 0 || now_ms - probe.sent_ms < window->round_trip_ms)
         window->round_trip_ms = now_ms - probe.sent_ms;

@@ -54,7 +54,10 @@ transport_is_dialed_as_other(struct transport *transport)
     return dialed_ms != 0 && clock_mono_ms() - dialed_ms < RECENT_MS;
 }
 
-/* The alerts take the place of those that a handshake would have ended with. */
+/*
+ * A rejected client gets the TLS alert with which a handshake would have ended, so that
+ * peer_tls_explain() at the other end can name the cause.
+ */
 bool
 peer_tls_check_preface(struct peer_connection *connection)
 {
@@ -66,6 +69,7 @@ peer_tls_check_preface(struct peer_connection *connection)
         memcpy(connection->key, key, sizeof key);
         return true;
     }
+
     if (status == PREFACE_INCOMPLETE)
         peer_connection_read_preface(connection);
     else if (status == PREFACE_OTHER_PROTOCOL)
@@ -90,6 +94,7 @@ check_key(const struct peer_connection *connection, const X509 *certificate)
     if (!presented || EVP_PKEY_get_id(presented) != EVP_PKEY_ED25519 ||
         EVP_PKEY_get_raw_public_key(presented, key.bytes, &n) != 1 || key_hash(&key) < 0)
         return "its certificate is not that of a broker";
+
     if (memcmp(key.hash, connection->key, PEER_KEY_BYTES) == 0)
         return NULL;
     return connection->outbound ? other_listener
@@ -106,11 +111,13 @@ verify_certificate(X509_STORE_CTX *store, void *context)
     const char *refusal = check_key(connection, X509_STORE_CTX_get0_cert(store));
     if (!refusal)
         return 1;
+
     snprintf(connection->reason, sizeof connection->reason, "%s", refusal);
     X509_STORE_CTX_set_error(store, X509_V_ERR_CERT_REJECTED); /* sent as bad_certificate */
     return 0;
 }
 
+/* Gives the context this broker's key, in a self-signed certificate that only carries it. */
 static bool
 use_key(SSL_CTX *context, const uint8_t seed[PEER_SEED_BYTES])
 {
@@ -126,6 +133,7 @@ use_key(SSL_CTX *context, const uint8_t seed[PEER_SEED_BYTES])
               X509_set_pubkey(certificate, pair) && X509_sign(certificate, pair, NULL) > 0 &&
               SSL_CTX_use_certificate(context, certificate) == 1 &&
               SSL_CTX_use_PrivateKey(context, pair) == 1;
+
     X509_free(certificate);
     EVP_PKEY_free(pair);
     return ok;
@@ -147,10 +155,12 @@ peer_tls_init(struct transport *transport)
         rc = tls_context_new(&policy, &transport->tls);
     if (rc < 0)
         return rc;
+
     SSL_CTX *context = transport->tls;
     /* Without tickets there is no resumption, so every handshake checks the key. */
     if (!SSL_CTX_set_num_tickets(context, 0) || !use_key(context, transport->seed))
         return err_set(BUS_ERR_SYSTEM, "cannot set up TLS: %s", last_error_text());
+
     SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_NO_AUTO_CHAIN);
     SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, NULL);
@@ -167,12 +177,16 @@ peer_tls_open(struct peer_connection *connection)
         !BIO_new_bio_pair(&inner, CIPHERTEXT_BYTES, &connection->ciphertext, CIPHERTEXT_BYTES))
         return false;
     SSL_set_bio(connection->tls, inner, inner);
+
+    /* The dialer puts its preface into the buffer ahead of OpenSSL's first message. */
     if (connection->outbound) {
         uint8_t preface[PREFACE_BYTES];
         SSL_set_connect_state(connection->tls);
         return preface_encode(connection->key, connection->transport->self.key, preface) == 0 &&
                BIO_write(inner, preface, sizeof preface) == sizeof preface;
     }
+
+    /* The read of the preface may have taken the start of the handshake too. */
     int n = (int)connection->first_bytes_count - PREFACE_BYTES;
     SSL_set_accept_state(connection->tls);
     return BIO_write(connection->ciphertext, connection->first_bytes + PREFACE_BYTES, n) == n;
@@ -183,10 +197,12 @@ peer_tls_explain(struct peer_connection *connection)
 {
     char *reason = connection->reason;
     size_t size = sizeof connection->reason;
+    /* The alert bad_certificate comes from a broker that does not accept this end's key. */
     bool is_rejected = ERR_GET_REASON(ERR_peek_error()) == SSL_R_SSLV3_ALERT_BAD_CERTIFICATE;
     connection->failure = is_rejected ? DIAL_REJECTED : DIAL_OTHER_SERVER;
+
     if (reason[0] != '\0') {
-        /* verify_certificate() knows better. */
+        /* verify_certificate() has already set a more exact reason. */
     } else if (ERR_GET_REASON(ERR_peek_error()) == SSL_R_TLSV1_UNRECOGNIZED_NAME) {
         snprintf(reason, size, "%s", other_listener);
     } else if (!is_rejected) {
@@ -202,5 +218,6 @@ peer_tls_explain(struct peer_connection *connection)
             "that broker does not know this broker's key; it learns new keys from the other "
             "members, so start them");
     }
+
     ERR_clear_error();
 }

@@ -55,12 +55,14 @@ parse_fields(const char *text, struct join_token *token)
             &length) != 3 ||
         text[length] != '\0' || !hex_parse((uint8_t *)&tail, hex, sizeof tail))
         return false;
+
     char *colon = strrchr(address, ':');
     if (!colon || colon == address || colon - address > PEER_HOST_BYTES_MAX)
         return false;
     long port = strtol(colon + 1, &end, 10);
     if (*end != '\0' || port < 1 || port > UINT16_MAX)
         return false;
+
     memcpy(token->host, address, (size_t)(colon - address));
     token->port = (int32_t)port;
     memcpy(token->key, tail.key, sizeof tail.key);
@@ -82,20 +84,24 @@ token_parse(const char *text, struct join_token *token)
 int
 token_read(const char *path, struct join_token *token)
 {
-    /* Do not repeat the secret in the message. */
+    /* The argument is the token itself. Later messages include the path, and would show the
+     * secret. */
     if (strncmp(path, PREFIX, strlen(PREFIX)) == 0)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "--join takes a file that contains the token, or - for standard input, because other "
             "users can see a command line");
+
     char text[2 * TOKEN_TEXT_BYTES];
     bool is_stdin = strcmp(path, "-") == 0;
     /* A token that another user has written would hand this broker to that user's cluster. */
     if (!is_stdin && trusted_path_check(path, TRUSTED_FILE) < 0)
         return err_prefix(-BUS_ERR_INVALID_CONFIG, "token file %s", path);
+
     FILE *file = is_stdin ? stdin : fopen(path, "re");
     if (!file)
         return err_hint(err_sys(errno, "open the token file %s", path),
             "write the output of `" BUSCTL " cluster invite` to it");
+
     text[fread(text, 1, sizeof text - 1, file)] = '\0';
     int rc = ferror(file) ? err_sys(errno, "read") : token_parse(text, token);
     if (!is_stdin)

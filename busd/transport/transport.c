@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The interface of the transport: its members, its queues of events, and sending.
+ *
+ * Callers know a connection only by its id, and look it up for each call, so the peer thread can
+ * free it at any time. Each channel has one queue of events. See docs/design/cluster.md.
  */
 #include "config.h"
 
@@ -83,6 +86,7 @@ transport_set_peers(
         transport->members_changed = true;
     }
     pthread_mutex_unlock(&transport->lock);
+
     if (is_adopted)
         transport_wake_thread(transport);
     return 0;
@@ -159,6 +163,7 @@ lock_connection(struct transport *transport, uint64_t id)
     HASH_FIND(hh, transport->connections, &id, sizeof id, connection);
     if (!connection)
         return NULL;
+
     pthread_mutex_lock(&connection->lock);
     if (connection->state == CONNECTION_ESTABLISHED)
         return connection;
@@ -182,6 +187,7 @@ transport_send(
     buf_init(&bytes);
     if (peer_message_encode(type, message, &bytes) < 0)
         transport_close(transport, id, err_text());
+
     struct peer_connection *connection = lock_connection(transport, id);
     if (connection)
         peer_connection_queue(connection, &bytes);
@@ -235,6 +241,8 @@ transport_close(struct transport *transport, uint64_t id, const char *reason)
         peer_connection_close(connection, "%s", reason);
     }
     unlock_connection(transport, connection);
+
+    /* Discard the queued messages even if the connection had closed already. */
     pthread_mutex_lock(&transport->lock);
     for (enum peer_channel channel = 0; channel < PEER_CHANNELS; channel++)
         discard_messages(&transport->queues[channel], id);
@@ -262,6 +270,7 @@ transport_post(struct peer_connection *connection, struct peer_frame *frame)
     frame->outbound = connection->outbound;
     memcpy(frame->key, connection->key, PEER_KEY_BYTES);
     frame->received_ms = clock_mono_ms();
+
     pthread_mutex_lock(&transport->lock);
     DL_APPEND(queue->first, frame);
     queue->count++;
@@ -312,6 +321,9 @@ transport_next(
             .key = frame->key,
             .reason = has_reason ? (const char *)frame->body : NULL,
             .frame = frame};
+
+        /* A message is decoded here, on the receiver's thread. If it is malformed, its connection
+         * is closed, and the next event is returned instead. */
         if (frame->type != TRANSPORT_MESSAGE ||
             peer_message_decode(&frame->header, frame->body, &event->arena, &event->message) == 0)
             return true;
@@ -333,6 +345,7 @@ transport_event_fini(struct transport *transport, struct transport_event *event)
         }
         unlock_connection(transport, connection);
     }
+
     arena_fini(&event->arena);
     free(frame);
     event->frame = NULL;
