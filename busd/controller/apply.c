@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Applies committed entries and snapshots to the image, and notifies the listeners.
+ *
+ * The image must be a function of the metadata log alone. So an entry that the state machine
+ * rejects counts as applied, since every broker rejects it. An entry that fails for a local reason,
+ * such as a lack of memory, changes nothing, and is not skipped. Everything that can fail in that
+ * way comes before image_commit(). See docs/design/metadata.md.
  */
 #include "base/check.h"
 #include "base/err.h"
@@ -24,6 +29,7 @@ notify(const struct controller *controller, const struct metadata_delta *delta)
         at->changed(at->context, delta);
 }
 
+/* Allocates all that the deletion of a topic needs, so that nothing fails after the commit. */
 static int
 prepare_deletion(struct controller *controller, const struct topic_image *topic)
 {
@@ -42,11 +48,15 @@ trace_layer(
     settings_log_changes(owner, &current, next);
 }
 
-/** Logs what a broker's file changes, and on that broker also what it does not. */
+/**
+ * Logs the shared settings that the report of a broker's file changes. On that broker, also warns
+ * of each value in its file that does not take effect.
+ */
 static void
 trace_static_report(int32_t node, const struct metadata_delta *delta)
 {
     settings_log_changes("broker settings", &delta->image->shared_static, &delta->shared_static);
+
     for (unsigned id = 0; node == delta->image->local_node && id < BROKER_SETTINGS; id++) {
         char buffer[SETTING_FORMAT_BYTES];
         if (!layers_agree(&delta->node_static->settings, &delta->shared_static, id))
@@ -65,9 +75,11 @@ trace_capped_min_isr(const struct metadata_record *record, const struct metadata
     bool moves = delta->type == METADATA_PARTITION_REASSIGN && record->partition_count > 0;
     if (!moves && delta->type != METADATA_TOPIC_ALTER && delta->type != METADATA_TOPIC_CREATE)
         return;
+
     const struct topic_image *topic = image_find_topic_by_id(delta->image, &record->id);
     if (!topic)
         return;
+
     int32_t index = moves ? record->partitions[0].partition : 0;
     int32_t factor = reassignment_result(&topic->partitions[index]).count;
     int64_t min_isr = settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS);
@@ -101,10 +113,12 @@ trace_settings(const struct metadata_record *record, const struct metadata_delta
 {
     const struct metadata_image *image = delta->image;
     const struct named_settings *named = delta->named;
+
     if (delta->type == METADATA_BROKER_ALTER && record->broker.layer == LAYER_STATIC)
         trace_static_report(record->node, delta);
     else if (delta->type == METADATA_BROKER_ALTER)
         settings_log_changes("broker settings", &image->cluster_settings, &delta->settings);
+
     if (delta->type == METADATA_BROKER_ALTER && named)
         trace_layer("broker", named->name, image_node_layer(image, record->node), &named->settings);
     if (delta->type == METADATA_TOPIC_ALTER && !updates_queue_list(record))
@@ -118,6 +132,7 @@ trace_revoked_tokens(const struct metadata_delta *delta)
     const char *why = delta->type == METADATA_TOKEN_REVOKE ? "on request"
                       : delta->node                        ? "because that broker has left"
                                     : "because its issuer has left super.users";
+
     for (int32_t i = 0; delta->admission && i < delta->admission->invitation_count; i++) {
         const struct invitation *now = &delta->admission->invitations[i];
         if (now->is_revoked && !image_find_invitation(delta->image, now->key)->is_revoked)
@@ -141,19 +156,25 @@ trace_stale_brokers(const struct metadata_image *image)
 }
 
 /**
- * Returns true if a restart must not forget an uncommitted delta. The broker needs the other
- * members in order to catch up, and serves its unreplicated partitions before it has.
+ * Returns true if a restart must not forget an uncommitted delta, so that the image has to be saved
+ * before the listeners act on it. Other changes are saved in the background.
  */
 static bool
 must_save_first(const struct metadata_delta *delta)
 {
     const struct metadata_image *image = delta->image;
+
+    /* A member is new, replaced or given up. After a restart, this broker needs the right keys in
+     * order to connect and catch up. */
     if (delta->node) {
         const struct node_info *old = image_find_node(image, delta->node->id);
         if (!old || old->raft_id != delta->node->raft_id || delta->type == METADATA_NODE_LOST ||
             memcmp(old->addresses.key, delta->node->addresses.key, sizeof old->addresses.key) != 0)
             return true;
     }
+
+    /* An unreplicated partition of this broker gains replicas or moves. A broker serves such
+     * partitions before it has caught up, and would do so here although another may lead. */
     for (size_t i = 0; i < delta->change_count; i++) {
         const struct topic_change *change = &delta->changes[i];
         for (int32_t k = 0; k < change->topic->partition_count; k++) {
@@ -175,30 +196,40 @@ apply_record(struct controller *controller, const struct quorum_item *item,
     int rc = image_prepare(&controller->image, record, &delta);
     if (rc == -BUS_ERR_NO_MEMORY)
         return rc;
+
+    /* Every broker rejects this record in the same way. Only its proposer learns of the error. */
     if (rc < 0) {
         controller->applied_index = item->index;
         proposal_complete(controller, item->sequence, rc, NULL);
         return 0;
     }
+
     bool is_deletion = delta.type == METADATA_TOPIC_DELETE;
-    /* The deleter must find a pending deletion in order to drop it; see controller_has_saved(). */
+    /* Once the files are deleted, the deleter removes the pending deletion from the metastore, so
+     * it must be stored by then. With a saver, the deleter waits for controller_has_saved(). */
     bool saves_now = must_save_first(&delta) || (is_deletion && !controller->saver);
     rc = is_deletion ? prepare_deletion(controller, delta.topic) : 0;
+
     if (rc == 0) {
+        /* These compare the delta with the old image, and so come before the commit. */
         trace_settings(record, &delta);
         trace_revoked_tokens(&delta);
+
         image_store_add_delta(&controller->store, &delta);
         image_commit(&controller->image, &delta);
         trace_capped_min_isr(record, &delta);
         history_append(&controller->history, item->index, record, &delta);
         controller->applied_index = item->index;
+
         if (saves_now)
             controller_save(controller);
         if (delta.changes_rights && item->sequence > 0) /* proposed by this broker */
             trace_stale_brokers(&controller->image);
+
         notify(controller, &delta);
         proposal_complete(controller, item->sequence, 0, &delta);
     }
+
     metadata_delta_fini(&delta);
     return rc;
 }
@@ -207,10 +238,12 @@ static int
 apply_entry(struct controller *controller, const struct quorum_item *item)
 {
     MUST(item->index == controller->applied_index + 1);
+    /* Raft's own entries, such as a change of the voters, only advance the index. */
     if (item->size == 0) {
         controller->applied_index = item->index;
         return 0;
     }
+
     struct metadata_record record;
     struct arena arena;
     arena_init(&arena, RECORD_ARENA_BYTES);
@@ -228,7 +261,10 @@ struct install {
     int64_t index;
 };
 
-/** A listener may save the image, which must not claim the new index until it is complete. */
+/**
+ * Passes each step of image_install() to the listeners. One of them may save the image, which must
+ * not claim the new index until it is complete, that is, until METADATA_SNAPSHOT.
+ */
 static void
 on_install(void *context, const struct metadata_delta *delta)
 {
@@ -240,7 +276,10 @@ on_install(void *context, const struct metadata_delta *delta)
     notify(install->controller, delta);
 }
 
-/** The deletions are saved first. If busd then stops, it installs the snapshot when it starts. */
+/**
+ * Replaces the image with a snapshot. The pending deletions are saved before the listeners start to
+ * delete files. If busd then stops, it installs the snapshot again when it starts.
+ */
 static int
 apply_snapshot(struct controller *controller, const struct quorum_item *item)
 {
@@ -248,9 +287,12 @@ apply_snapshot(struct controller *controller, const struct quorum_item *item)
     size_t deletion_count = controller->store.deletion_count;
     image_init(&snapshot, controller->static_settings);
     int rc = snapshot_decode(item->data, item->size, &snapshot);
+
+    /* The topics that the snapshot lacks were deleted by entries that this broker has missed. */
     for (size_t i = 0; rc == 0 && i < image->topic_count; i++)
         if (!image_find_topic_by_id(&snapshot, &image->by_id[i]->id))
             rc = prepare_deletion(controller, image->by_id[i]);
+
     if (rc == 0) {
         if (controller->store.deletion_count > 0)
             controller_save(controller);
@@ -259,8 +301,10 @@ apply_snapshot(struct controller *controller, const struct quorum_item *item)
         image_install(image, &snapshot, on_install, &(struct install){controller, item->index});
         trace(TRACE_INFO, "installed a snapshot of the metadata at index %" PRId64, item->index);
     } else {
+        /* Take back the deletions that were prepared. The next attempt adds them again. */
         controller->store.deletion_count = deletion_count;
     }
+
     image_fini(&snapshot);
     return rc;
 }
@@ -273,6 +317,7 @@ apply_item(struct controller *controller, const struct quorum_item *item)
         proposal_complete(controller, item->sequence, rc, NULL);
         return 0;
     }
+
     int rc = item->type == QUORUM_SNAPSHOT ? apply_snapshot(controller, item)
                                            : apply_entry(controller, item);
     return err_prefix(rc, "cannot apply entry %" PRId64 " of the metadata log", item->index);
@@ -288,6 +333,7 @@ apply_offer_snapshot(struct controller *controller)
     buf_fini(&data);
     if (!item)
         return;
+
     item->index = controller->applied_index;
     consensus_save_snapshot(controller->consensus, item);
 }

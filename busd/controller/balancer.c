@@ -54,10 +54,13 @@ is_due(const struct controller *controller)
 {
     const struct balancer *balancer = &controller->balancer;
     struct quorum_status status;
+    /* Plan only on an image that has changed, and that includes all committed entries and the
+     * results of the last plan. */
     if (controller->image.node_count < 2 || balancer->pending > 0 || controller->items ||
         balancer->planned_index == controller->applied_index ||
         controller_now_ms(controller) < balancer->retry_ms)
         return false;
+
     controller_status(controller, &status);
     return status.controller == controller_node_id(controller);
 }
@@ -70,6 +73,7 @@ balancer_run(struct controller *controller)
     struct plan plan;
     if (!is_due(controller))
         return;
+
     int rc = planner_run_automatic(&controller->image, &plan);
     const struct node_info *node = planner_find_new_node(&controller->image);
     if (rc < 0) {
@@ -82,11 +86,14 @@ balancer_run(struct controller *controller)
             propose(controller, &record);
         }
     } else if (node) {
+        /* No further move is needed for this new broker. Record that, since the cluster is balanced
+         * only once for each. Doing so continuously would undo what an operator has placed. */
         record = (struct metadata_record){.type = METADATA_NODE_BALANCED, .node = node->id};
         propose(controller, &record);
     } else {
         balancer->planned_index = controller->applied_index;
         balancer->is_retrying = false;
     }
+
     plan_fini(&plan);
 }

@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The controller's task: takes what the quorum has committed, applies and saves it, and reports the
  * new state to the quorum and the transport.
+ *
+ * This component runs on every broker, and not only on the leader of Raft. A change passes through
+ * proposal.c, the quorum (raft/consensus.h), apply.c and finally image_store.c.
+ *
+ * Invariants: entries are applied in order, and none is skipped. The saved image may lag behind
+ * applied_index, but the metadata log has all that it lacks. See docs/design/metadata.md.
  */
 #include "base/check.h"
 #include "base/err.h"
@@ -60,16 +66,21 @@ save_in_background(struct controller *controller)
     image_store_poll(store);
     if (store->failure == 0)
         controller->is_boot_unsaved = false;
+
     int64_t now_ms = controller_now_ms(controller);
-    /* A deletion waits for an attempt, and may free the space that the next one needs. */
+    /* After a failure, the next attempt normally waits for save_retry_ms. But the files of a
+     * deleted topic stay until there has been an attempt, and deleting them may free the space that
+     * a save needs. So a new deletion gets its attempt at once. */
     bool is_awaited = store->deletion_count > 0 && store->tried_index < controller->applied_index;
     if (store->save || (store->failure < 0 ? now_ms < controller->save_retry_ms && !is_awaited
                                            : store->saved_index >= controller->applied_index))
         return;
+
     if (!controller->saver) {
         controller_save(controller);
         return;
     }
+
     controller->save_retry_ms = now_ms + RETRY_MS;
     image_store_start_save(
         store, &controller->image, controller->applied_index, controller->saver, &controller->task);
@@ -113,9 +124,13 @@ static void
 update_transport(const struct controller *controller)
 {
     const struct metadata_image *image = &controller->image;
+    /* A broker that has just joined has an empty image, and keeps the members that it was given. */
     if (!controller->transport || image->node_count == 0)
         return;
+
     update_revocations(controller);
+
+    /* A broker that was given up as lost stays in the image, but may no longer connect. */
     struct transport_peer peers[CLUSTER_NODES_MAX];
     size_t count = 0;
     for (size_t i = 0; i < image->node_count; i++) {
@@ -125,6 +140,7 @@ update_transport(const struct controller *controller)
         memcpy(peers[count].key, addresses->key, sizeof peers[count].key);
         count += !image->nodes[i].is_lost;
     }
+
     if (transport_set_peers(controller->transport, controller->applied_index, peers, count) < 0)
         trace(TRACE_ERROR, "cannot update the list of brokers: %s", err_text());
     transport_set_silence(
@@ -155,6 +171,7 @@ controller_report_blocked(struct controller *controller, const struct blocked_br
 
 /* ---- applying -------------------------------------------------------------------------------- */
 
+/* Applies delivered items for one time slice. Returns like controller_process(). */
 static int
 apply_items(struct controller *controller)
 {
@@ -165,6 +182,7 @@ apply_items(struct controller *controller)
             controller_wake(controller);
             break;
         }
+
         int rc = apply_item(controller, item);
         if (rc < 0)
             return rc;
@@ -184,6 +202,8 @@ controller_process(struct controller *controller)
     controller->is_applying = true;
     int rc = apply_items(controller);
     controller->is_applying = false;
+
+    /* The calls below may overwrite the text of the error. */
     char reason[ERR_TEXT_BYTES_MAX];
     err_save(reason, sizeof reason);
 
@@ -192,6 +212,7 @@ controller_process(struct controller *controller)
         send_view(controller);
         wait_list_wake(&controller->apply_waiters);
     }
+
     save_in_background(controller);
     unsigned notices = consensus_take_notices(controller->consensus);
     if (notices & CONSENSUS_WANTS_SNAPSHOT)
@@ -201,27 +222,34 @@ controller_process(struct controller *controller)
     return rc < 0 ? err_set((enum bus_err) - rc, "%s", reason) : rc;
 }
 
-/** An entry is never skipped: it is tried again, or busd stops. */
+/** The controller's task. An entry is never skipped: it is tried again, or busd stops. */
 static void
 run(void *context)
 {
     struct controller *controller = context;
     int rc = controller_process(controller);
+
+    /* A lack of memory may pass. Any other error stops busd, and so does the end of this broker's
+     * membership, a rollback, or a metadata.version that it must not use. */
     if (rc >= 0 &&
         (controller_check_revoked(controller) < 0 || local_node_check_rollback(controller) < 0 ||
             version_check_local(&controller->image) < 0))
         rc = -BUS_ERR_INVALID_CONFIG;
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY && controller->on_failure)
         controller->on_failure(controller->failure_context, rc);
+
     balancer_run(controller);
     int64_t now_ms = controller_now_ms(controller);
     int64_t deadline_ms = min_i64(local_node_register(controller), proposal_expire_all(controller));
+
+    /* The quorum takes each view as a sign that this broker works, so send none after a failure. */
     if (rc < 0)
         deadline_ms = min_i64(deadline_ms, now_ms + RETRY_MS);
     else
         send_view(controller);
     if (controller->store.failure < 0 && !controller->store.save)
         deadline_ms = min_i64(deadline_ms, controller->save_retry_ms);
+
     if (controller->transport && controller_is_member(controller))
         deadline_ms = min_i64(deadline_ms, now_ms + QUORUM_VIEW_INTERVAL_MS);
     task_set_deadline(&controller->task, deadline_ms == INT64_MAX ? -1 : deadline_ms);
@@ -276,6 +304,7 @@ controller_stop(struct controller *controller)
         return;
     if (controller->store.save || controller->store.tried_index < controller->applied_index)
         controller_save(controller);
+
     controller->saver = NULL;
     consensus_detach(controller->consensus);
     proposal_free_all(controller);

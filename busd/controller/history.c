@@ -45,6 +45,7 @@ scan_open(const struct history *history, int file, struct scan *scan)
     int fd = open(path_of(history, file, path), O_RDONLY | O_CLOEXEC);
     if (fd < 0)
         return errno == ENOENT ? 0 : err_sys(errno, "cannot open %s", path);
+
     int rc = buf_reserve(&scan->bytes, FILE_BYTES_MAX);
     ssize_t n = rc < 0 ? 0 : read(fd, scan->bytes.data, FILE_BYTES_MAX);
     if (n < 0)
@@ -64,6 +65,7 @@ scan_next(struct scan *scan)
         batch.base_offset <= scan->batch.base_offset ||
         !batch_crc_ok(scan->bytes.data + scan->next, batch_bytes(&batch)))
         return false;
+
     scan->batch = batch;
     scan->at = scan->next;
     scan->next += batch_bytes(&batch);
@@ -91,6 +93,7 @@ history_load(struct history *history)
 {
     if (history->is_loaded)
         return 0;
+
     int rc = 0;
     history_init(history, history->dir);
     for (int file = 0; rc == 0 && file < FILE_COUNT; file++) {
@@ -104,6 +107,7 @@ history_load(struct history *history)
         history->bytes = scan.next;
         buf_fini(&scan.bytes);
     }
+
     history->is_loaded = rc == 0;
     return rc;
 }
@@ -126,6 +130,7 @@ write_batch(struct history *history, int64_t index, const struct buf *batch)
     int rc = history->bytes + batch->length > FILE_BYTES_MAX ? rotate(history) : 0;
     if (rc < 0)
         return rc;
+
     int fd = open(path_of(history, FILE_CURRENT, path), O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
     ssize_t n = fd < 0 ? -1 : pwrite(fd, batch->data, batch->length, (off_t)history->bytes);
     if (n != (ssize_t)batch->length)
@@ -134,6 +139,7 @@ write_batch(struct history *history, int64_t index, const struct buf *batch)
         close(fd);
     if (rc < 0)
         return rc;
+
     if (history->end_offset == 0)
         history->start_offset = index;
     history->end_offset = index + 1;
@@ -152,10 +158,12 @@ append_text(struct history *history, int64_t index, const char *key, const struc
     struct buf batch = {0};
     if (!buf_extend(&batch, batch_single_bytes_max(&record)))
         return err_no_memory();
+
     memcpy(batch_single_begin(&single, batch.data, &record), text->data, text->length - 1);
     batch.length = batch_single_end(&single, text->length - 1);
     batch_seal(batch.data, batch.length);
     batch_patch(batch.data, index, -1);
+
     int rc = write_batch(history, index, &batch);
     buf_fini(&batch);
     return rc;
@@ -168,8 +176,10 @@ history_append(struct history *history, int64_t index, const struct metadata_rec
     struct buf text = {.limit = FILE_BYTES_MAX / 2};
     const char *key = history_describe(record, delta, &text);
     int rc = buf_failed(&text) ? err_no_memory() : text.length > 0 ? history_load(history) : 0;
+    /* A restart applies again the entries after the saved image, which are described already. */
     if (rc == 0 && text.length > 0 && index >= history->end_offset)
         rc = append_text(history, index, key, &text);
+
     if (rc < 0)
         trace(TRACE_INFO, "__cluster_metadata lacks offset %lld: %s", (long long)index, err_text());
     buf_fini(&text);
@@ -180,10 +190,13 @@ history_read(
     const struct history *history, int64_t offset, size_t max_bytes, struct log_slice *slice)
 {
     int rc = 0;
+    /* A slice is a region of one file, so use the first file that has any of the batches. */
     for (int file = 0; rc == 0 && file < FILE_COUNT && offset < history->end_offset; file++) {
         struct scan scan;
         size_t first = 0, bytes = 0;
         rc = scan_open(history, file, &scan);
+
+        /* Move `first` past the batches before `offset`, and then extend the region. */
         while (scan_next(&scan) && (bytes == 0 || scan.next - first <= max_bytes)) {
             first = scan.batch.base_offset < offset ? scan.next : first;
             bytes = scan.next - first;
@@ -191,6 +204,7 @@ history_read(
         buf_fini(&scan.bytes);
         if (bytes == 0)
             continue;
+
         char path[PATH_MAX];
         struct log_file *open_file;
         rc = log_file_open(path_of(history, file, path), &open_file);

@@ -116,6 +116,10 @@ node_event(const struct metadata_record *record)
     }
 }
 
+/*
+ * Appends what a record has done, without a newline. Appends nothing if only its effect on
+ * partitions is of interest, or if it had no effect.
+ */
 static void
 put_event(
     struct buf *text, const struct metadata_record *record, const struct metadata_delta *delta)
@@ -214,21 +218,26 @@ static bool
 put_partition(struct buf *text, enum metadata_record_type type, const struct topic_change *change,
     int32_t index)
 {
+    /* The commit has swapped the partitions, so the delta now has the old ones. */
     const struct partition_info *old = &change->partitions[index];
     const struct partition_info *now = &change->topic->partitions[index];
+
     size_t start = text->length;
     buf_printf(text, "%s-%d:", change->topic->name, index);
     size_t head = text->length;
+
     put_change(text, "leader", &old->leader, old->leader >= 0, &now->leader, now->leader >= 0);
     put_change(text, "ISR", old->isr, old->isr_count, now->isr, now->isr_count);
     put_change(
         text, "replicas", old->replicas, old->replica_count, now->replicas, now->replica_count);
     put_change(
         text, "target", old->target.nodes, old->target.count, now->target.nodes, now->target.count);
+
     if (text->length == head) {
         text->length = start;
         return false;
     }
+
     text->length--; /* the last semicolon */
     if (type == METADATA_PARTITION_CHANGE)
         buf_printf(text, " (%s)", leader_reason(old, now));
@@ -243,12 +252,15 @@ history_describe(
     const struct metadata_record *record, const struct metadata_delta *delta, struct buf *text)
 {
     put_event(text, record, delta);
+
     /* Clients choose some of the names and values, which must not forge further lines. */
     for (size_t i = 0; i < text->length; i++)
         if (text->data[i] < ' ')
             text->data[i] = '?';
     if (text->length > 0)
         buf_printf(text, "\n");
+
+    /* Beyond the limit, a line is written only to find out whether it counts, and is taken back. */
     int lines = 0;
     for (size_t t = 0; t < delta->change_count; t++) {
         for (int32_t i = 0; i < delta->changes[t].topic->partition_count; i++) {
@@ -260,6 +272,7 @@ history_describe(
     }
     if (lines > PARTITION_LINES_MAX)
         buf_printf(text, "and %d more partitions\n", lines - PARTITION_LINES_MAX);
+
     if (record->type == METADATA_SNAPSHOT)
         return "SNAPSHOT";
     return type_names[record->type] ? type_names[record->type] : "OTHER";

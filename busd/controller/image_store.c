@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The stored image, and snapshots. Both snapshots and unsaved changes are sequences of entries: the
  * lengths of the key and of the value (32 bits each), the key, and the value.
+ *
+ * At most one attempt to save runs at a time. begin_save() gives it a copy of the unsaved changes,
+ * so further ones can be appended while it runs. end_save() drops the copied part only after a
+ * success. Each attempt stores the applied index in the same transaction as the changes. See
+ * docs/design/metadata.md.
  */
 #include "controller/image_store.h"
 
@@ -50,10 +55,12 @@ each_entry(const uint8_t *data, size_t size,
     int rc = 0;
     for (size_t at = 0; rc == 0 && at < size;) {
         size_t left = size - at;
+        /* If not even the lengths are complete, they count as 0, and the test below still fails. */
         uint64_t key_bytes = left >= LENGTHS_BYTES ? bytes_get_u32(data + at) : 0;
         uint64_t value_bytes = left >= LENGTHS_BYTES ? bytes_get_u32(data + at + 4) : 0;
         if (LENGTHS_BYTES + key_bytes + value_bytes > left)
             return err_set(BUS_ERR_CORRUPT_MESSAGE, "the metadata snapshot is truncated");
+
         const uint8_t *key = data + at + LENGTHS_BYTES;
         rc = each(context, &(struct metastore_entry){key, key + key_bytes, key_bytes, value_bytes});
         at += LENGTHS_BYTES + key_bytes + value_bytes;
@@ -68,6 +75,7 @@ load_into_image(void *context, const struct metastore_entry *from)
     if (from->key_bytes > sizeof entry.key)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "metadata entry has an invalid key length of %zu bytes", from->key_bytes);
+
     memcpy(entry.key, from->key, from->key_bytes);
     entry.key_bytes = from->key_bytes;
     return image_load_entry(context, &entry);
@@ -99,12 +107,14 @@ load_entry(void *context, const struct metastore_entry *entry)
     const uint8_t *key = entry->key, *value = entry->value;
     if (entry->key_bytes != 1 || key[0] != PROGRESS_KEY)
         return load_into_image(loader->image, entry);
+
     if (entry->value_bytes > 0 && value[0] > PROGRESS_VERSION)
         return err_set(BUS_ERR_DATA_VERSION, "written by a newer busd; start that version");
     if (entry->value_bytes != PROGRESS_BYTES || bytes_get_i64(value + 1) < 0 ||
         bytes_get_i64(value + 1) > INT64_MAX / 4 || bytes_get_i64(value + 9) < 1 ||
         bytes_get_i64(value + 9) > INT32_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for the applied index");
+
     loader->store->saved_index = bytes_get_i64(value + 1);
     loader->store->raft_id = bytes_get_i64(value + 9);
     return 0;
@@ -135,6 +145,8 @@ image_store_add_delta(struct image_store *store, const struct metadata_delta *de
     if (!store->is_all_changed && image_encode_delta(delta, append_entry, &store->changes) == 0 &&
         store->changes.length <= CHANGES_BYTES_MAX)
         return;
+
+    /* If the changes cannot be recorded, or are too many, save the whole image instead. */
     store->is_all_changed = true;
     buf_fini(&store->changes);
 }
@@ -258,6 +270,7 @@ encode_save(struct image_store *store, const struct metadata_image *image, struc
     int rc = store->is_all_changed ? snapshot_encode(image, out) : 0;
     if (!store->is_all_changed && store->changes.length > 0)
         buf_put(out, store->changes.data, store->changes.length);
+
     if (rc == 0)
         rc = image_encode_local(image, append_entry, out);
     if (rc == 0)
@@ -287,6 +300,7 @@ begin_save(struct image_store *store, const struct metadata_image *image, int64_
     struct image_save *save = malloc(sizeof *save);
     if (!save)
         return record_result(store, applied_index, err_no_memory());
+
     *save = (struct image_save){.job = {.run = run_save, .free = free_save},
         .metastore = store->metastore,
         .index = applied_index,
@@ -294,11 +308,14 @@ begin_save(struct image_store *store, const struct metadata_image *image, int64_
         .deletion_count = store->deletion_count,
         .replaces_all = store->is_all_changed};
     pthread_mutex_init(&save->lock, NULL);
+
     int rc = encode_save(store, image, save);
     if (rc < 0) {
         free_save(&save->job);
         return record_result(store, applied_index, rc);
     }
+
+    /* The copy of the whole image includes all changes so far. */
     if (store->is_all_changed)
         buf_fini(&store->changes);
     store->is_all_changed = false;
@@ -313,11 +330,14 @@ end_save(struct image_store *store)
     const struct image_save *save = store->save;
     store->save = NULL;
     if (save->rc < 0) {
-        /* On a full disk, the changes alone may fit later where the whole image would not. */
+        /* Save the whole image next time only if this attempt had to. On a full disk, the changes
+         * alone may fit where the whole image would not. */
         store->is_all_changed |= save->replaces_all;
         return record_result(
             store, save->index, err_set((enum bus_err) - save->rc, "%s", save->error_text));
     }
+
+    /* Keep what was added while the attempt ran. */
     struct buf *changes = &store->changes;
     if (store->is_all_changed || changes->length == save->changes_length) {
         buf_fini(changes);
@@ -325,6 +345,7 @@ end_save(struct image_store *store)
         changes->length -= save->changes_length;
         memmove(changes->data, changes->data + save->changes_length, changes->length);
     }
+
     store->deletion_count -= save->deletion_count;
     for (size_t i = 0; i < store->deletion_count; i++)
         store->deletions[i] = store->deletions[i + save->deletion_count];
@@ -359,6 +380,7 @@ image_store_save(struct image_store *store, const struct metadata_image *image,
 {
     if (store->save)
         finish_job(store);
+
     int rc = begin_save(store, image, applied_index);
     if (rc < 0)
         return rc;
@@ -399,9 +421,12 @@ visit_deletion(void *context, const struct metastore_entry *entry)
     if (entry->key_bytes != sizeof id)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt pending deletion entry");
     memcpy(&id, entry->key, sizeof id);
+
+    /* Skip a deletion that is also in memory, since the caller visits those afterwards. */
     for (size_t i = 0; i < visit->store->deletion_count; i++)
         if (uuid_equal(&visit->store->deletions[i].id, &id))
             return 0;
+
     int rc = pending_deletion_decode(&id, entry->value, entry->value_bytes, &deletion);
     return rc < 0 ? rc : visit->each(visit->context, &deletion);
 }

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The side of a broker that admits others.
+ *
+ * A request is validated and proposed as a NODE_JOIN record, and is answered when this broker has
+ * applied that. A broker that repeats its request with the same key gets the same ids. See
+ * docs/design/cluster.md.
  */
 #include "config.h"
 
@@ -48,6 +52,7 @@ static void
 on_metadata_changed(void *context, const struct metadata_delta *delta)
 {
     struct join_handler *handler = context;
+    /* A listener cannot be removed, so this is also called after join_handler_stop(). */
     if (handler->controller &&
         (delta->type == METADATA_NODE_INVITE || delta->type == METADATA_SNAPSHOT))
         update_invitations(handler->controller);
@@ -71,6 +76,7 @@ send_members(const struct controller *controller, uint64_t connection, const str
         members[i] = (struct peer_join_response_member){
             image->nodes[i].id, {at->key, PEER_KEY_BYTES}, at->host, at->port};
     }
+
     struct peer_join_response response = {
         .cluster_id = metastore_identity(controller->metastore)->cluster_id,
         .node_id = node->id,
@@ -78,6 +84,7 @@ send_members(const struct controller *controller, uint64_t connection, const str
         .members_index = controller->applied_index,
         .members = members,
         .members_count = (int32_t)image->node_count};
+
     trace(TRACE_INFO, "admitted broker %d at %s:%d", node->id, node->addresses.host,
         node->addresses.port);
     if (controller->image.node_count == 2)
@@ -99,16 +106,21 @@ on_outcome(void *context, int rc, const struct metadata_delta *delta)
     static const struct uuid never_registered;
     struct pending_join *pending = context;
     const struct controller *controller = pending->handler->controller;
-    /* A broker that has run may have voted, and its Raft id must not outlive that vote. */
+
+    /* A repeated join gets its old Raft id back, which is safe only if the broker has never run.
+     * Otherwise it may have voted, has now lost that state, and could vote twice in one term. */
     if (rc == 0 && !uuid_equal(&delta->node->boot, &never_registered))
         rc = err_set(BUS_ERR_INVALID_REQUEST,
             "this data directory has the key of broker %d, but not its metadata: empty it, and "
             "join with a token from `" BUSCTL " cluster invite --replace %d`",
             delta->node->id, delta->node->id);
+
     if (rc < 0)
         send_error(controller, pending->connection, rc);
     else
         send_members(controller, pending->connection, delta->node);
+
+    /* The controller frees the proposal after this callback. */
     pending->proposal = NULL;
     drop_pending(pending);
 }
@@ -125,9 +137,13 @@ check_request(const struct peer_join_request *request, const uint8_t *invitation
         request->port > UINT16_MAX || request->omitted_roles < 0 ||
         request->omitted_roles > NODE_ROLES_ALL)
         return err_set(BUS_ERR_INVALID_REQUEST, "the request to join is malformed");
+
+    /* The signature shows that the sender holds the key that it names. Without it, the holder of a
+     * used token could pose as a member that repeats its join. */
     memcpy(key.bytes, request->public_key.data, sizeof key.bytes);
     if (!key_verify(&key, invitation, request->signature.data))
         return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED, "the request has a wrong signature");
+
     int rc = key_hash(&key);
     *addresses = (struct node_addresses){
         .port = request->port, .omitted_roles = (uint8_t)request->omitted_roles};
@@ -151,11 +167,13 @@ static int
 propose_join(struct join_handler *handler, const struct transport_event *event)
 {
     struct node_addresses addresses;
+    /* The token expires by the time of the cluster, which one wrong clock cannot falsify. */
     struct wall_range now;
     (void)controller_wall_time(handler->controller, &clock_source_system, &now);
     struct metadata_record record = {
         .type = METADATA_NODE_JOIN, .addresses = &addresses, .time_ms = now.earliest_ms};
     memcpy(record.invitation, event->key, sizeof record.invitation);
+
     int rc = check_request(event->message, event->key, &addresses);
     if (rc == 0)
         rc = check_version(&handler->controller->image, event->message);
@@ -163,11 +181,13 @@ propose_join(struct join_handler *handler, const struct transport_event *event)
         rc = controller_check(handler->controller, &record);
     if (rc < 0)
         return rc;
+
     struct pending_join *pending = malloc(sizeof *pending);
     if (!pending)
         return err_no_memory();
     *pending = (struct pending_join){.handler = handler, .connection = event->connection};
     LL_PREPEND(handler->pending, pending);
+
     rc = controller_propose(handler->controller, &record, clock_mono_ms() + PROPOSAL_TIMEOUT_MS,
         on_outcome, pending, &pending->proposal);
     if (rc < 0)
@@ -184,11 +204,15 @@ handle_event(struct join_handler *handler, const struct transport_event *event)
         drop_pending(pending);
     if (event->type != TRANSPORT_MESSAGE)
         return;
+
+    /* The peer is not a member. Allow it one request at a time, and none once the responses have
+     * filled the connection's window. */
     if (pending || event->message_type != PEER_JOIN_REQUEST ||
         !transport_is_writable(handler->controller->transport, event->connection)) {
         transport_close(handler->controller->transport, event->connection, "unexpected message");
         return;
     }
+
     int rc = propose_join(handler, event);
     if (rc < 0)
         send_error(handler->controller, event->connection, rc);
@@ -222,6 +246,7 @@ join_handler_start(
     int rc = task_init(&handler->task, tasks, TASK_REQUEST, run, handler);
     if (rc < 0)
         return rc;
+
     handler->controller = controller;
     controller_listen(controller, &handler->listener);
     update_invitations(controller);

@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * This broker as a node of the cluster: its reboots, registration, lease and departure.
+ *
+ * A reboot may lose the unflushed end of each log, so it must start new leader epochs. It is first
+ * counted in the local metastore, which suffices for unreplicated partitions and needs no quorum.
+ * The registration then brings the count and the addresses into the metadata log. Until that is
+ * applied, the broker neither leads nor follows a replicated partition.
  */
 #include "base/check.h"
 #include "base/err.h"
@@ -33,7 +38,10 @@ find_self(const struct controller *controller)
 
 /* ---- reboots and registration ---------------------------------------------------------------- */
 
-/** The stored count is behind the registered one if the metastore was restored from its backup. */
+/**
+ * Raises the local count of reboots to the registered one. It can be lower if the metastore was
+ * restored from its backup.
+ */
 static void
 adopt_registered_boots(struct controller *controller)
 {
@@ -57,7 +65,10 @@ controller_count_restart(struct controller *controller)
 {
     int32_t boots = controller->image.local_boots;
     int rc = count_boot(controller);
-    if (rc < 0) /* otherwise each attempt would be registered, and would raise the epochs */
+
+    /* The caller tries again after a failure. If the count stayed raised, each attempt would be
+     * registered, and would raise the leader epochs again. */
+    if (rc < 0)
         controller->image.local_boots = boots;
     return rc;
 }
@@ -68,6 +79,8 @@ controller_set_boot(struct controller *controller, const struct uuid *boot)
     static const struct uuid unknown;
     struct uuid last = controller->image.local_boot;
     controller->image.local_boot = *boot;
+
+    /* The first start is no reboot, but its id must be stored for the next one to be recognized. */
     if (uuid_equal(&last, &unknown))
         controller->is_boot_unsaved = controller_save(controller) < 0;
     else if (!uuid_equal(&last, boot))
@@ -84,6 +97,7 @@ controller_check_boot_saved(const struct controller *controller)
         "check the disk and the busd log");
 }
 
+/* Returns true if the image has this boot and these addresses, so that no record is needed. */
 static bool
 is_current(const struct controller *controller, const struct node_info *node,
     const struct node_addresses *b)
@@ -103,8 +117,10 @@ on_registered(void *context, int rc, const struct metadata_delta *delta)
     struct registration *registration = &controller->registration;
     (void)delta;
     MUST(registration->is_pending);
+    /* Log only the first failure of a series. */
     if (rc < 0 && rc != -BUS_ERR_REQUEST_TIMED_OUT && registration->retry_ms == 0)
         trace(TRACE_WARNING, "cannot register this broker, will retry: %s", err_text());
+
     registration->is_pending = false;
     registration->retry_ms = rc < 0 ? controller_now_ms(controller) + REGISTER_RETRY_MS : 0;
 }
@@ -116,6 +132,7 @@ propose(struct controller *controller, const struct metadata_record *record)
     struct registration *registration = &controller->registration;
     if (controller_now_ms(controller) < registration->retry_ms)
         return registration->retry_ms;
+
     MUST(registration->is_wanted && !registration->is_pending);
     registration->is_pending = true;
     int rc = controller_propose(controller, record, -1, on_registered, controller, NULL);
@@ -130,6 +147,7 @@ report_static_settings(struct controller *controller)
 {
     if (!shared_static_needs_report(&controller->image))
         return INT64_MAX;
+
     struct static_report storage;
     struct metadata_record record = {.type = METADATA_BROKER_ALTER,
         .node = controller_node_id(controller),
@@ -154,11 +172,16 @@ local_node_register(struct controller *controller)
     const struct node_info *node = find_self(controller);
     if (!node || !registration->is_wanted || registration->is_pending)
         return INT64_MAX;
+
     adopt_registered_boots(controller);
+
+    /* Each call proposes at most one record. A single broker first raises metadata.version, since
+     * no other broker has to understand its records. */
     int32_t version = version_max(&controller->image);
     if (!controller_is_member(controller) && controller->image.version < version)
         return propose(controller,
             &(struct metadata_record){.type = METADATA_UPGRADE, .upgrade.version = version});
+
     const struct node_addresses addresses = registration->addresses;
     if (is_current(controller, node, &addresses)) {
         if (!registration->is_done)
@@ -166,6 +189,7 @@ local_node_register(struct controller *controller)
         registration->is_done = true;
         return report_static_settings(controller);
     }
+
     const struct metadata_record record = {.type = METADATA_NODE_REGISTER,
         .node = node->id,
         .id = controller->image.local_boot,
@@ -225,8 +249,12 @@ controller_check_revoked(const struct controller *controller)
         if (admission->revocations[i].raft_id == controller->store.raft_id)
             snprintf(reason, sizeof reason, "%s",
                 local_node_explain_revocation(admission->revocations[i].cause));
+
+    /* A broker that was down during its removal never gets that record. It learns of the removal
+     * only when another broker rejects its Hello. */
     if (controller->transport && transport_check_revoked(controller->transport) < 0)
         err_save(reason, sizeof reason);
+
     if (reason[0] == '\0')
         return 0;
     return err_set(BUS_ERR_INVALID_CONFIG,
@@ -242,6 +270,7 @@ local_node_check_rollback(const struct controller *controller)
     consensus_get_status(controller->consensus, &status);
     if (status.rollback == ROLLBACK_NONE)
         return 0;
+
     int32_t node = controller_node_id(controller);
     return err_set(BUS_ERR_INVALID_CONFIG,
         "broker %d cannot run any more: %s, and join with a token from `" BUSCTL
@@ -317,7 +346,9 @@ controller_status(const struct controller *controller, struct quorum_status *sta
     struct quorum_status known;
     consensus_get_status(controller->consensus, &known);
     *status = known;
-    /* The image may be ahead of what the quorum was told. */
+
+    /* The image may be ahead of the quorum's view, so list the nodes of the image, and add what the
+     * quorum knows about each. */
     status->member_count = controller->image.node_count;
     for (size_t i = 0; i < status->member_count; i++) {
         struct quorum_member *member = &status->members[i];
@@ -325,15 +356,20 @@ controller_status(const struct controller *controller, struct quorum_status *sta
         for (size_t j = 0; j < known.member_count; j++)
             if (known.members[j].node == member->node)
                 *member = known.members[j];
+
+        /* A broker that has not reported a version is assumed to support only the first. */
         if (member->max_metadata_version < METADATA_VERSION_FIRST)
             member->max_metadata_version = METADATA_VERSION_FIRST;
         if (member->node == controller_node_id(controller)) {
             member->applied_index = controller->applied_index;
             member->max_metadata_version = (int16_t)version_max(&controller->image);
         }
+
+        /* A consensus thread that is blocked on the disk cannot report that itself. */
         if (member->node == controller_node_id(controller) && !is_alone(controller) &&
             known.time_ms > 0 && controller_now_ms(controller) - known.time_ms >= BLOCKED_MS)
             member->fault = FAULT_DISK_STALLED;
+
         if (member->fault == FAULT_NONE)
             member->fault = controller->image.nodes[i].fault;
     }

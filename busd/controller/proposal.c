@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * This broker's pending proposals: their callbacks and deadlines.
+ *
+ * A proposal gets a sequence number, and its record goes to the quorum, which repeats it as needed
+ * (raft/proposals.c). It ends when apply.c meets that number in an entry or a failure, or at its
+ * deadline. In the last case, the record may still be committed.
  */
 #include "base/check.h"
 #include "base/clock.h"
@@ -23,6 +27,10 @@ struct proposal {
     struct proposal *prev, *next;
 };
 
+/*
+ * Returns the record with the limit from this broker's settings. The limit travels in the record,
+ * so that every broker applies or rejects it alike, whatever its own settings say.
+ */
 static struct metadata_record
 with_limit(const struct controller *controller, const struct metadata_record *record)
 {
@@ -82,6 +90,7 @@ controller_propose(struct controller *controller, const struct metadata_record *
         rc = encode(controller, record, &item);
     if (rc < 0)
         return rc;
+
     struct proposal *proposal = malloc(sizeof *proposal);
     if (!proposal) {
         free(item);
@@ -91,6 +100,7 @@ controller_propose(struct controller *controller, const struct metadata_record *
         .deadline_ms = deadline_mono_ms < 0 ? INT64_MAX : deadline_mono_ms,
         .done = done,
         .context = context};
+
     item->sequence = proposal->sequence;
     item->deadline_ms = proposal->deadline_ms;
     DL_APPEND(controller->proposals, proposal);
@@ -191,12 +201,14 @@ controller_propose_and_wait(struct controller *controller, const struct metadata
     int rc = controller_check(controller, record);
     if (rc == 0)
         rc = controller_propose(controller, record, -1, on_outcome, &outcome, &outcome.proposal);
+
     while (rc >= 0 && outcome.proposal) {
         rc = clock_mono_ms() < deadline_ms ? controller_process(controller)
                                            : timeout_error(controller);
         if (rc == 0)
             poll(NULL, 0, 1);
     }
+
     if (outcome.rc < 0)
         return err_set((enum bus_err) - outcome.rc, "%s", outcome.text);
     controller_cancel(&outcome.proposal);

@@ -2,6 +2,8 @@
  * Opening and closing the controller: matches the metadata log to the stored image, and creates a
  * log on the first start, after a restore from a backup, and when a broker joins a cluster. Each
  * of these can be interrupted at any point and repeated.
+ *
+ * Invariant: the log reaches at least as far as the stored image. See docs/design/cluster.md.
  */
 #include "base/check.h"
 #include "base/err.h"
@@ -27,6 +29,7 @@ controller_is_member(const struct controller *controller)
     return image->node_count > 1 || image->nodes[0].id != controller_node_id(controller);
 }
 
+/* Adds the first broker to a new image directly, since there is no log yet to propose to. */
 static int
 add_local_node(struct controller *controller)
 {
@@ -36,6 +39,7 @@ add_local_node(struct controller *controller)
     int rc = image_prepare(&controller->image, &record, &delta);
     if (rc < 0)
         return rc;
+
     delta.version = version_max(&controller->image);
     image_commit(&controller->image, &delta);
     metadata_delta_fini(&delta);
@@ -48,6 +52,9 @@ bootstrap(struct controller *controller, struct metadata_log *log)
 {
     struct raft_member self = {controller->store.raft_id, controller_node_id(controller), true};
     int rc = image_find_node(&controller->image, self.node) ? 0 : add_local_node(controller);
+
+    /* On the first start, save the image before the log is created. If busd stops in between, the
+     * next start finds the log missing, and creates it from that image. */
     if (rc == 0 && controller->applied_index == 0) {
         controller->applied_index = 1;
         controller->store.is_all_changed = true;
@@ -56,6 +63,7 @@ bootstrap(struct controller *controller, struct metadata_log *log)
         trace(TRACE_WARNING, "%s was missing or out of date: creating it from the metadata",
             raft_store_dir(controller->raft_store));
     }
+
     history_clear(&controller->history);
     struct buf data = {0};
     if (rc == 0)
@@ -73,6 +81,9 @@ prepare_log(struct controller *controller, struct metadata_log *log)
     const char *dir = raft_store_dir(controller->raft_store);
     bool is_joining = controller->store.raft_id > 1 && controller->applied_index == 0;
     int rc = 0;
+
+    /* A join changes the identity in the metastore, so the log of the former single broker is then
+     * foreign, and is discarded. In any other case, two data directories have been mixed. */
     if (raft_store_is_foreign(controller->raft_store) && !is_joining)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "%s belongs to other metadata than the directory meta next to it: restore that meta, "
@@ -81,11 +92,16 @@ prepare_log(struct controller *controller, struct metadata_log *log)
             dir);
     if (raft_store_is_foreign(controller->raft_store))
         rc = raft_store_reset(controller->raft_store);
+
     if (rc == 0)
         rc = err_prefix(metadata_log_load(log), "%s", dir);
+
+    /* A broker that is joining starts with an empty log, and gets a snapshot from the leader. */
     if (rc < 0 || is_joining ||
         (log->state.last_index > 0 && log->state.last_index >= controller->applied_index))
         return rc;
+
+    /* The log is missing, or older than the image. Only a single broker can do without it. */
     if (controller_is_member(controller))
         return err_set(BUS_ERR_INVALID_CONFIG,
             "%s is missing or out of date, so this broker has forgotten its votes and must not "
@@ -110,6 +126,7 @@ open_all(struct controller *controller, const struct settings *static_settings)
     rc = raft_store_open(controller->metastore, &controller->raft_store);
     if (rc < 0)
         return rc;
+
     struct metadata_log log = {.store = consensus_log_store(controller->raft_store)};
     rc = prepare_log(controller, &log);
     metadata_log_fini(&log);
@@ -123,6 +140,8 @@ open_all(struct controller *controller, const struct settings *static_settings)
     struct quorum_view view;
     controller_get_view(controller, &view);
     rc = consensus_new(&options, &view, &controller->consensus);
+
+    /* Apply what an earlier run had committed, but had not saved in the image. */
     while (rc == 0 && (rc = controller_process(controller)) > 0)
         rc = 0;
     return err_prefix(rc, "%s", raft_store_dir(controller->raft_store));
@@ -136,6 +155,7 @@ close_all(struct controller *controller)
         free(item);
     }
     controller->items = NULL;
+
     consensus_free(&controller->consensus);
     raft_store_close(&controller->raft_store);
     image_store_fini(&controller->store);
@@ -176,10 +196,13 @@ controller_join(
     if (strlen(cluster_id) != METASTORE_CLUSTER_ID_BYTES || node < 0 ||
         node > CLUSTER_NODE_ID_MAX || raft_id < 2 || raft_id > INT32_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST, "the cluster has assigned invalid ids");
+
     struct metastore_identity identity = *metastore_identity(controller->metastore);
     memcpy(identity.cluster_id, cluster_id, METASTORE_CLUSTER_ID_BYTES);
     identity.node_id = node;
 
+    /* One transaction stores the new identity with an empty image. That is the point at which the
+     * broker has joined; prepare_log() then replaces the log. */
     struct metadata_image empty;
     image_init(&empty, controller->static_settings);
     empty.local_boot = controller->image.local_boot;
@@ -190,6 +213,7 @@ controller_join(
     int rc = image_store_save(&store, &empty, 0, &identity);
     image_store_fini(&store);
     image_fini(&empty);
+
     if (rc == 0) /* a backup from before the join would bring back the single broker */
         rc = metastore_backup(controller->metastore);
     return rc < 0 ? rc : open_all(controller, controller->static_settings);

@@ -89,6 +89,7 @@ version_check_record(const struct metadata_image *image, const struct metadata_r
 {
     if (record->type > METADATA_TYPE_LAST) /* image_prepare() rejects it */
         return 0;
+
     int rc = version_require(image, "this operation", type_since[record->type]);
     for (size_t i = 0; rc == 0 && i < record->setting_count; i++) {
         const struct setting_def *def = find_setting(record, record->settings[i].name);
