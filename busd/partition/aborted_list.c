@@ -36,6 +36,9 @@ aborted_list_contains(const struct aborted_list *list, const struct batch_header
 {
     if (!batch_has_txn_records(batch))
         return false;
+
+    /* Only the producer's first abort after the batch can include it. The search ends early at a
+     * marker by which all transactions that began up to the batch had ended. */
     int64_t offset = batch->base_offset;
     for (size_t i = array_lower_bound(
              &offset, list->items, list->count, sizeof *list->items, compare_marker);

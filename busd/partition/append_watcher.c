@@ -41,6 +41,7 @@ take_item(struct watcher *w)
         item->is_new = false;
         return item;
     }
+
     struct wait_item *changed = wait_pool_take(w->pool);
     return changed ? changed->context : NULL;
 }
@@ -52,12 +53,15 @@ arm_some(struct watcher *w)
     struct watch_item *items[WAIT_WORDS_MAX];
     struct wait_set set;
     wait_init(&set);
+
     for (struct watch_item *item; set.count < WAIT_WORDS_MAX && (item = take_item(w));) {
-        /* Arming it again would cost the writer a system call for each append. */
+        /* No request waits on this log any more. Arming the item again would cost the writer a
+         * system call for each append. */
         if (item->released_from) {
             watch_item_free(item->released_from);
             continue;
         }
+
         items[set.count] = item;
         wait_add(&set, item->mapping);
     }
@@ -71,6 +75,7 @@ arm_some(struct watcher *w)
     return set.count;
 }
 
+/* The watcher's task. Arms all new items, and some of the changed ones. */
 static void
 arm_items(void *context)
 {
@@ -79,8 +84,12 @@ arm_items(void *context)
     do
         has_more = arm_some(w) == WAIT_WORDS_MAX;
     while (w->new_items);
+
     wait_pool_apply(w->pool);
-    if (has_more) /* in a later round, since busy logs can change as fast as they are armed */
+
+    /* Leave the remainder to a later run. Busy logs can change as fast as they are armed, and would
+     * keep the event loop here. */
+    if (has_more)
         task_wake(&w->task);
 }
 
@@ -98,6 +107,7 @@ watcher_start(struct task_queue *tasks, struct watcher **watcher)
     struct watcher *w = calloc(1, sizeof *w);
     if (!w)
         return err_no_memory();
+
     int rc = task_init(&w->task, tasks, TASK_SYSTEM, arm_items, w);
     if (rc == 0)
         rc = wait_pool_new("busd-watcher", on_change, w, &w->pool);
@@ -126,6 +136,7 @@ watch_item_new(struct watcher *watcher, struct log *log, uint32_t generation,
     struct watch_item *item = calloc(1, sizeof *item);
     if (!item)
         return err_no_memory();
+
     struct wait_set set;
     wait_init(&set);
     int rc = log_watch(log, &set, &item->ref);
@@ -133,12 +144,14 @@ watch_item_new(struct watcher *watcher, struct log *log, uint32_t generation,
         free(item);
         return rc;
     }
+
     item->watcher = watcher;
     item->mapping = set.entries[0].mapping;
     item->generation = generation;
     item->waiters = waiters;
     item->wait.context = item;
     item->is_new = true;
+
     DL_APPEND(watcher->new_items, item);
     task_wake(&watcher->task);
     *out = item;
@@ -176,6 +189,7 @@ watch_item_free(struct watch_item **item)
     *item = NULL;
     if (!old)
         return;
+
     if (old->is_new)
         DL_DELETE(old->watcher->new_items, old);
     wait_item_remove(&old->wait);

@@ -136,6 +136,7 @@ compare_keys(const struct row *a, const struct row *b)
     return memcmp(a, b, offsetof(struct row, time_ms));
 }
 
+/* Orders rows by their keys, and those with the same key from the newest to the oldest. */
 static int
 compare_rows(const void *left, const void *right)
 {
@@ -154,6 +155,7 @@ normalize(const struct log_cache *cache, struct buf *rows)
     int64_t now = data_loss_now_ms(cache);
     if (count > 0)
         qsort(row, count, sizeof *row, compare_rows);
+
     for (size_t i = 0; i < count; i++)
         if (is_current(cache, &row[i], now) &&
             (kept == 0 || compare_keys(&row[kept - 1], &row[i]) != 0))
@@ -167,14 +169,18 @@ save_locked(struct log_cache *cache)
     struct buf stored = {0}, *rows = &cache->losses.unsaved;
     if (rows->length == 0)
         return;
-    /* A file that cannot be opened now, as for lack of descriptors, may have other losses. */
+
+    /* Merge the new rows with those of the file. A file that cannot be read now, as for lack of
+     * descriptors, may have other losses, and so is not overwritten. */
     int rc = read_file(cache, &stored);
     buf_put(rows, stored.data, stored.length);
     normalize(cache, rows);
+
     bool has_changed = rows->length != stored.length ||
                        (rows->length > 0 && memcmp(rows->data, stored.data, rows->length) != 0);
     if (rc == 0 && has_changed)
         rc = write_file(cache, rows);
+
     if (rc < 0)
         trace(TRACE_ERROR, "after a restart, health will not report a loss: %s", err_text());
     else
@@ -230,11 +236,14 @@ data_loss_report(
     struct row row = {.cause = (uint8_t)cause};
     memcpy(row.topic_id.b, topic_id, sizeof row.topic_id.b);
     bytes_put_i32(row.partition, partition);
-    /* A client can repeat some of the causes at will, which must not keep the disk busy. */
+    /* A client can repeat some of the causes at will. Rounding the time to a minute makes the
+     * repetitions equal, so that they do not rewrite the file and keep the disk busy. */
     bytes_put_i64(row.time_ms, data_loss_now_ms(cache) / MINUTE_MS * MINUTE_MS);
+
     pthread_mutex_lock(&cache->losses.lock);
     buf_put(&cache->losses.unsaved, &row, sizeof row);
     pthread_mutex_unlock(&cache->losses.lock);
+
     metrics_add(METRIC_DATA_LOSS_EVENTS, 1);
     task_wake(&cache->losses.save_task);
 }
@@ -257,6 +266,7 @@ data_loss_each(struct log_cache *cache, data_loss_visit *visit, void *context)
 {
     struct buf rows = {0}, *unsaved = &cache->losses.unsaved;
     int rc = read_file(cache, &rows);
+
     pthread_mutex_lock(&cache->losses.lock);
     if (unsaved->length > 0)
         task_wake(&cache->losses.save_task); /* in case the last attempt has failed */
@@ -264,6 +274,7 @@ data_loss_each(struct log_cache *cache, data_loss_visit *visit, void *context)
     if (buf_failed(&rows) || buf_failed(unsaved))
         rc = err_no_memory();
     pthread_mutex_unlock(&cache->losses.lock);
+
     normalize(cache, &rows);
     for (size_t at = 0; at < rows.length; at += sizeof(struct row)) {
         const struct row *row = (const struct row *)(rows.data + at);

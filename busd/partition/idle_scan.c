@@ -34,12 +34,15 @@ open_if_due(struct log_cache *cache, const struct idle_scan *scan, const struct 
     if (!nodes_contain(info->replicas, info->replica_count, cache->image->local_node) ||
         log_cache_find(cache, topic->id.b, partition))
         return false;
+
+    /* When disk space is short, open every log that has files, but evict no other log for that. */
     bool has_room =
         cache->count < settings_int(&cache->image->settings, BROKER_MAX_OPEN_PARTITIONS);
     bool is_due = scan->opens_all && has_room ? log_cache_has_files(cache, topic, partition)
                                               : log_cache_needs_cleanup(cache, topic, partition);
     if (!is_due)
         return false;
+
     if (log_cache_get(cache, topic, partition, &log) < 0)
         trace(TRACE_WARNING, "cannot apply retention to %s", err_text());
     return true;
@@ -56,6 +59,7 @@ api_idle_scan(struct log_cache *cache, struct idle_scan *scan)
             *scan = (struct idle_scan){0};
             return false;
         }
+
         if (open_if_due(cache, scan, topic, partition))
             return true;
     }

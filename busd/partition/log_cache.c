@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The cache of open logs: lookup, LRU eviction, configuration changes and flush scheduling.
+ *
+ * A struct cached_log is in one of three states:
+ *
+ *   live       It is in the table and the LRU list. Without pins, it can be evicted.
+ *   deleting   Its topic or replica is deleted, and it has left the table, but the flusher still
+ *              uses its `log`. end_flush() passes that on to the deletion.
+ *   deleted    `log` is NULL. The last log_cache_unpin() frees the entry.
+ *
+ * At most one flush of a log runs, and it holds a pin. The requests that arrive meanwhile are
+ * combined into the next one. See docs/design/storage.md.
  */
 #include "partition/log_cache.h"
 #include "base/check.h"
@@ -40,6 +50,7 @@ start_epoch(struct log_cache *cache)
     int rc = controller_count_restart(cache->deletions.controller);
     if (rc < 0)
         return rc;
+
     log_cache_configure(cache, NULL);
     cache->is_epoch_new = true;
     cache->has_lost_shm = false;
@@ -59,10 +70,16 @@ log_cache_init(struct log_cache *cache)
         task_fini(&cache->flush_task);
         return rc;
     }
+
     pthread_mutex_init(&cache->lock, NULL);
     cache->initialized = true;
+
+    /* If the shared memory has vanished without a reboot, a log may have lost records and yet seem
+     * to be new. It would then reuse offsets, so start a new epoch as after a reboot. */
     cache->has_lost_shm = log_manager_has_lost_shm(cache->manager);
-    /* After a failure, log_cache_count_loss() tries again, and so does the next start. */
+
+    /* The new shm directory is recorded only after that. So if the epoch cannot be started,
+     * log_cache_count_loss() tries again, and so does the next start of busd. */
     if (!cache->has_lost_shm || start_epoch(cache) == 0)
         log_manager_record_shm(cache->manager);
     return 0;
@@ -150,6 +167,7 @@ options_of(const struct log_cache *cache, const struct topic_image *topic, int32
     const struct settings *settings = &topic->settings;
     const struct partition_info *partition = image_find_partition(topic, index);
     MUST(partition);
+
     int64_t batch_bytes = settings_int(settings, TOPIC_MAX_MESSAGE_BYTES);
     struct log_options options = {
         .topic = topic->name,
@@ -168,14 +186,18 @@ options_of(const struct log_cache *cache, const struct topic_image *topic, int32
     };
     options.cleanup = retention_config_of(settings);
     options.cleanup.expects_leases = origin_belongs_to_service(cache->image, topic);
+
     /* Roll segments early enough for them to be compacted within the maximum lag. */
     if (options.cleanup.compact && options.cleanup.max_lag_ms < options.segment_ms)
         options.segment_ms = options.cleanup.max_lag_ms;
-    /* And for their first records to be deleted soon after they expire. */
+
+    /* Retention deletes whole segments, so also roll early enough for their first records to be
+     * deleted soon after they expire. A memory topic that recycles by size is exempt. */
     bool recycles = options.flags & SHM_FLAG_MEMORY && options.cleanup.retention_bytes >= 0;
     if (options.cleanup.delete_enabled && options.cleanup.retention_ms >= 0 && !recycles)
         options.segment_ms = min_i64(
             options.segment_ms, max_i64(options.cleanup.retention_ms / 4, RETENTION_ROLL_MS_MIN));
+
     memcpy(options.topic_id, topic->id.b, STORAGE_ID_BYTES);
     return options;
 }
@@ -229,6 +251,7 @@ configure_flush_timer(struct cached_log *log, const struct topic_image *topic)
     loop_timer_free(&log->flush.timer);
     if (!cache->loop || ms >= settings_int(&cache->image->settings, BROKER_FLUSH_INTERVAL_MS))
         return;
+
     if (loop_timer_new(cache->loop, on_flush_timer, log, &log->flush.timer) < 0) {
         trace(TRACE_WARNING, "cannot enforce flush.ms for topic %s: %s", topic->name, err_text());
         return;
@@ -283,10 +306,12 @@ evict_if_full(struct log_cache *cache)
     int64_t limit = settings_int(&cache->image->settings, BROKER_MAX_OPEN_PARTITIONS);
     if (cache->count < limit)
         return 0;
+
     struct cached_log *log = find_evictable(cache);
     if (!log)
         return err_set(BUS_ERR_LIMIT_REACHED,
             "%d partitions are open and in use: raise max.open.partitions", cache->count);
+
     topic_stats_save(log);
     metrics_add(METRIC_PARTITION_EVICTIONS, 1);
     close_log(log);
@@ -301,15 +326,20 @@ open_cached_log(struct log_cache *cache, const struct topic_image *topic, int32_
     struct cached_log *log = calloc(1, sizeof *log);
     if (!log)
         return err_no_memory();
+
     topic_stats_invalidate(cache, topic->id.b, partition);
     int rc = log_open(cache->manager, &options, &log->log);
     if (rc < 0) {
         free(log);
         return rc;
     }
-    /* A new /dev/shm affects all logs at once, and an epoch for each would take quadratic time. */
+
+    /* A new /dev/shm affects all logs at once, and a new epoch for each would take quadratic time.
+     * If no log was closed since the current epoch began, this one has not been used in it, so that
+     * epoch covers its loss too. If clearing fails, the log just gets another epoch. */
     if (cache->is_epoch_new && options.role == LOG_ROLE_UNREPLICATED)
-        (void)log_clear_loss(log->log); /* otherwise the log gets another epoch */
+        (void)log_clear_loss(log->log);
+
     memcpy(log->topic_id, topic->id.b, STORAGE_ID_BYTES);
     log->partition = partition;
     log->cache = cache;
@@ -321,6 +351,7 @@ open_cached_log(struct log_cache *cache, const struct topic_image *topic, int32_
         free(log);
         return err_no_memory();
     }
+
     DL_APPEND2(cache->oldest, log, older, newer);
     cache->count++;
     configure_flush_timer(log, topic);
@@ -328,6 +359,7 @@ open_cached_log(struct log_cache *cache, const struct topic_image *topic, int32_
     return 0;
 }
 
+/* Remembers a failure to open a log, or forgets it once the same log has been opened. */
 static void
 note_open(struct open_failure *failure, const struct topic_image *topic, int32_t partition, int rc)
 {
@@ -352,12 +384,16 @@ log_cache_get(struct log_cache *cache, const struct topic_image *topic, int32_t 
         DL_APPEND2(cache->oldest, *log, older, newer);
         return 0;
     }
-    /* The broker that recreated the topic has waited only for its own files. */
+
+    /* A topic has been recreated, or a replica has moved back, before its old files are deleted
+     * here. The deleter would remove the new log's directory. The creation of a topic waits for the
+     * old files only on the broker that handles that request. */
     if (topic_deletions_contain(&cache->deletions, topic->name, partition))
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
             "topic %s partition %d: the files of a previous topic or replica are still being "
             "deleted; try again",
             topic->name, partition);
+
     int rc = evict_if_full(cache);
     if (rc == 0)
         rc = open_cached_log(cache, topic, partition, log);
@@ -391,6 +427,7 @@ log_cache_fini(struct log_cache *cache)
     do /* the end of a flush may start the next one */
         worker_drain(cache->flusher);
     while (reap_flushes(cache));
+
     task_fini(&cache->flush_task);
     topic_deletions_fini(&cache->deletions);
     while (cache->oldest)
@@ -411,9 +448,11 @@ log_cache_configure(struct log_cache *cache, const struct topic_image *topic)
         memcpy(id.b, log->topic_id, sizeof id.b);
         if (topic && memcmp(topic->id.b, id.b, sizeof id.b) != 0)
             continue;
+
         const struct topic_image *owner = topic ? topic : image_find_topic_by_id(cache->image, &id);
         if (!owner)
             continue;
+
         struct log_options options = options_of(cache, owner, log->partition);
         log_configure(log->log, &options);
         configure_flush_timer(log, owner);
@@ -426,12 +465,15 @@ log_cache_count_loss(struct cached_log *log)
     struct log_cache *cache = log->cache;
     if (!cache->has_lost_shm && !log_has_loss(log->log))
         return controller_check_boot_saved(cache->deletions.controller);
+
     int rc = start_epoch(cache);
     if (rc < 0)
         return err_prefix(rc,
             "topic %s partition %d may have lost records, and cannot start a new leader epoch",
             log_options(log->log)->topic, log->partition);
-    (void)log_clear_loss(log->log); /* otherwise the loss is counted again, which does no harm */
+
+    /* If this fails, the loss is counted again, which does no harm. */
+    (void)log_clear_loss(log->log);
     return 0;
 }
 
@@ -456,10 +498,13 @@ delete_cached_log(struct cached_log *log, struct topic_deletion *deletion, bool 
     watch_item_free(&log->watch);
     log->deletion = deletion;
     log_mark_deleted(log->log, has_moved);
+
+    /* The flusher still uses the log, so the deletion must wait for end_flush(). */
     if (log->flush.running) {
         topic_deletion_expect(deletion, 1);
         return;
     }
+
     hand_over_to_deletion(log);
     if (log->pins == 0)
         free(log);
@@ -471,12 +516,14 @@ log_cache_delete_topic(struct log_cache *cache, const struct topic_image *topic)
     struct pending_deletion pending = pending_deletion_from_topic(topic);
     struct topic_deletion *deletion = topic_deletion_new(&cache->deletions, &pending);
     MUST(deletion); /* preallocated by topic_deletions_prepare() */
+
     topic_stats_drop(cache, topic->id.b);
     for (int32_t i = 0; i < topic->partition_count; i++) {
         struct cached_log *log = log_cache_find(cache, topic->id.b, i);
         if (log)
             delete_cached_log(log, deletion, false);
     }
+
     topic_deletion_start(deletion);
     topic_deletions_reap(&cache->deletions, 0);
 }
@@ -496,15 +543,20 @@ log_cache_delete_replica(
     struct topic_deletion *deletion = topic_deletion_new_moved(&cache->deletions, topic, partition);
     if (!deletion)
         return err_no_memory();
+
     struct cached_log *log = log_cache_find(cache, topic->id.b, partition);
     struct log_options options = options_of(cache, topic, partition);
     if (log)
         topic_stats_save(log);
     topic_stats_invalidate(cache, topic->id.b, partition);
+
+    /* A closed log may have direct writers from an earlier run of busd. Fence them before the lease
+     * is renewed. If that fails, the deletion tries again, and reports the error. */
     if (log)
         delete_cached_log(log, deletion, true);
-    else /* before the lease is renewed; the deletion tries again, and reports a failure */
+    else
         (void)log_fence_moved(cache->manager, &options);
+
     topic_deletion_start(deletion);
     topic_deletions_reap(&cache->deletions, 0);
     return 0;
@@ -530,6 +582,7 @@ flush_job(void *context)
     struct cached_log *log = context;
     struct log_cache *cache = log->cache;
     run_flush(log);
+
     pthread_mutex_lock(&cache->lock);
     LL_PREPEND2(cache->flushed, log, flush.next);
     pthread_mutex_unlock(&cache->lock);
@@ -546,6 +599,7 @@ start_flush(struct cached_log *log)
         log->flush.target = log->flush.offset; /* the waiting request retries when woken */
         return;
     }
+
     log->flush.running = true;
     log->flush.started_ms = clock_mono_ms();
     log_cache_pin(log);
@@ -557,6 +611,7 @@ end_flush(struct cached_log *log)
     log->flush.running = false;
     wait_list_wake(&log->flush_waiters);
     wait_list_wake(&log->commit_waiters);
+
     if (log->deletion) {
         hand_over_to_deletion(log);
         topic_deletion_expect(log->deletion, -1);
@@ -575,6 +630,7 @@ reap_flushes(struct log_cache *cache)
     struct cached_log *log = cache->flushed;
     cache->flushed = NULL;
     pthread_mutex_unlock(&cache->lock);
+
     bool any = log != NULL;
     while (log) {
         struct cached_log *next = log->flush.next;
@@ -594,11 +650,13 @@ log_cache_flushes_on_ack(const struct cached_log *log)
 void
 log_cache_request_flush(struct cached_log *log, int64_t offset)
 {
+    /* After a truncation, the offsets of the running flush may hold records that it has missed. */
     bool covered = log->flush.running && !log->flush.is_truncated && offset <= log->flush.offset;
     if (!covered && offset > log->flush.target)
         log->flush.target = offset;
     if (log->flush.target == 0 || log->flush.running)
         return;
+
     start_flush(log);
     reap_flushes(log->cache); /* an inline worker has finished already */
 }
@@ -657,11 +715,15 @@ log_cache_ensure_watched(struct cached_log *log)
     struct log_bounds bounds;
     if (log->replica)
         return true; /* replication wakes the readers when the high watermark moves */
+
     if (!log->cache->watcher || !log_cache_is_live(log) || log_bounds(log->log, &bounds) < 0)
         return false;
+
     if (log->watch && watch_item_generation(log->watch) == bounds.generation)
         return watch_item_renew(log->watch);
-    /* The other waiters rely on the old watch, and creating the new one may fail. */
+
+    /* The shm generation has changed. The other waiters rely on the old watch, and creating the new
+     * one may fail, so wake them in order that each checks for itself. */
     if (log->watch)
         wait_list_wake(&log->append_waiters);
     watch_item_free(&log->watch);

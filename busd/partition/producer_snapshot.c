@@ -3,6 +3,11 @@
  * state: the offset up to which the state is valid, the offset up to which the log was durable and
  * below the high watermark, and the time of the save. While busd runs, an unreplicated memory topic
  * saves that value next to its segments instead.
+ *
+ * A snapshot that is ahead of the durable log is useless after a power loss. But the state of a
+ * busy partition is always ahead. So a periodic save only packs it into `pending`, and a later one
+ * writes that, once the log has become durable so far. The current state is written regardless
+ * before records are deleted or truncated, and when busd stops. See docs/design/storage.md.
  */
 #include "partition/producer_tracker_internal.h"
 
@@ -69,6 +74,7 @@ load_from_memory(struct log *log, struct buf *value)
     int rc = log_read_producer_snapshot(log, &later);
     if (rc == 0 && snapshot_offset(&later) > snapshot_offset(value))
         rc = log_bounds(log, &bounds);
+
     if (rc == 0 && bounds.is_volatile) {
         buf_fini(value);
         *value = later;
@@ -88,18 +94,23 @@ tracker_load(struct producer_trackers *trackers, struct producer_tracker *tracke
     tracker->stored_bytes = value.length;
     if (rc == 0 || rc == METASTORE_TABLE_NONE)
         rc = load_from_memory(log, &value);
+
     if (rc == 0 && value.length > HEADER_BYTES) {
         tracker->saved_ms = saved_ms(trackers, value.data);
         rc = producer_state_unpack(&tracker->state, value.data + HEADER_BYTES,
             value.length - HEADER_BYTES, tracker->saved_ms);
         tracker->loaded = rc == 0;
     }
+
     if (tracker->loaded) {
         tracker->saved_offset = bytes_get_i64(value.data);
         /* The log past the durable offset may have been lost and rewritten, so read it again. */
         tracker->next_offset = tracker->durable_offset = bytes_get_i64(value.data + 8);
     }
+
     buf_fini(&value);
+
+    /* A corrupt snapshot counts as none, and the state is rebuilt from the log. */
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
 }
 
@@ -125,6 +136,7 @@ pack_snapshot(const struct producer_trackers *trackers, const struct producer_tr
     uint8_t *head = buf_extend(out, TRACKER_KEY_BYTES + HEADER_BYTES);
     if (!head)
         return err_no_memory();
+
     memcpy(head, tracker->key, TRACKER_KEY_BYTES);
     head += TRACKER_KEY_BYTES;
     bytes_put_i64(head, tracker->next_offset);
@@ -134,14 +146,16 @@ pack_snapshot(const struct producer_trackers *trackers, const struct producer_tr
 }
 
 /**
- * Adds the entry that starts at byte `from`. Skips a large entry that would outgrow the space
- * limit: any client can invent producer ids, and missing state can be rebuilt from the log.
+ * Adds the entry that starts at byte `from` of set->bytes. Skips a large entry that would outgrow
+ * the space limit: any client can invent producer ids, and missing state can be rebuilt from the
+ * log.
  */
 static int
 add_entry(struct producer_tracker *tracker, struct save_set *set, size_t from)
 {
     if (buf_failed(&set->bytes) || !ARRAY_RESERVE(set->entries, set->capacity, set->count + 1))
         return err_no_memory();
+
     size_t bytes = set->bytes.length - from - TRACKER_KEY_BYTES;
     int64_t growth = (int64_t)bytes - (int64_t)tracker->stored_bytes;
     if (growth > set->free_bytes && bytes >= LARGE_BYTES) {
@@ -149,6 +163,7 @@ add_entry(struct producer_tracker *tracker, struct save_set *set, size_t from)
         set->skipped = true;
         return 0;
     }
+
     set->free_bytes -= growth;
     set->entries[set->count++] =
         (struct metastore_entry){.key_bytes = TRACKER_KEY_BYTES, .value_bytes = bytes};
@@ -166,7 +181,9 @@ add_snapshot(
     int rc = pack_snapshot(trackers, tracker, &set->bytes);
     if (rc == 0)
         rc = add_entry(tracker, set, from);
+
     save_schedule_reset(&tracker->schedule);
+    /* A snapshot that is ahead of the durable log is replaced once the log has caught up. */
     if (rc < 0 || tracker->unflushed)
         tracker_mark_dirty(trackers, tracker);
     buf_fini(&tracker->pending);
@@ -186,6 +203,9 @@ add_durable_snapshot(
     tracker_mark_dirty(trackers, tracker);
     if (tracker->pending.length > 0 && tracker->durable_offset < tracker->pending_offset)
         return 0;
+
+    /* The pending snapshot is now entirely durable, so update that offset in its header. The
+     * tracker stays dirty, since its state is newer. */
     if (tracker->pending.length > 0) {
         bytes_put_i64(tracker->pending.data + TRACKER_KEY_BYTES + 8, tracker->pending_offset);
         buf_put(&set->bytes, tracker->pending.data, tracker->pending.length);
@@ -193,6 +213,7 @@ add_durable_snapshot(
         save_schedule_reset(&tracker->schedule);
         tracker_mark_dirty(trackers, tracker);
     }
+
     buf_clear(&tracker->pending);
     tracker->pending_offset = tracker->next_offset;
     if (rc == 0)
@@ -221,6 +242,7 @@ mark_dirty_again(struct producer_trackers *trackers, const struct save_set *set)
     pthread_mutex_unlock(&trackers->lock);
 }
 
+/* Writes the entries in transactions of at most SAVED_BYTES, or of one larger entry. */
 static int
 write_entries(struct producer_trackers *trackers, const struct save_set *set)
 {
@@ -268,11 +290,13 @@ finish_save(struct producer_trackers *trackers, struct save_set *set, int rc)
         set->entries[i].value = at + TRACKER_KEY_BYTES;
         at += TRACKER_KEY_BYTES + set->entries[i].value_bytes;
     }
+
     warn_if_skipped(set);
     if (rc == 0)
         rc = write_entries(trackers, set);
     if (rc < 0)
         mark_dirty_again(trackers, set);
+
     free(set->entries);
     buf_fini(&set->bytes);
     return rc;
@@ -291,6 +315,7 @@ update_durable_offset(void *context, struct log *log)
     tracker_key(log, key);
     if (log_bounds(log, &bounds) < 0)
         return;
+
     pthread_mutex_lock(&trackers->lock);
     struct producer_tracker *tracker = trackers_find(trackers, key);
     if (tracker && tracker->schedule.has_changes) {
@@ -320,6 +345,7 @@ trackers_save(struct producer_trackers *trackers, bool last)
     int rc = begin_save(trackers, &set);
     if (trackers->options.manager)
         log_manager_for_each(trackers->options.manager, update_durable_offset, trackers);
+
     pthread_mutex_lock(&trackers->lock);
     for (struct producer_tracker *tracker = trackers->table; tracker && rc == 0;
          tracker = tracker->hh.next)
@@ -330,23 +356,30 @@ trackers_save(struct producer_trackers *trackers, bool last)
                 rc = add_durable_snapshot(trackers, tracker, &set);
             else
                 rc = add_snapshot(trackers, tracker, &set);
-            tracker->unflushed = false; /* a closed log would never clear this */
+
+            /* The next save sets this again if the log is open. For a log that has been closed,
+             * nothing would clear it, and the snapshot would be postponed for ever. */
+            tracker->unflushed = false;
         }
     pthread_mutex_unlock(&trackers->lock);
+
     rc = finish_save(trackers, &set, rc);
     pthread_mutex_unlock(&trackers->save_lock);
     return rc;
 }
 
+/* Does the work of tracker_save() for a log whose snapshots are in LMDB. */
 static int
 save_to_disk(struct producer_trackers *trackers, struct log *log, int64_t offset)
 {
     struct save_set set;
     uint8_t key[TRACKER_KEY_BYTES];
     tracker_key(log, key);
+
     pthread_mutex_lock(&trackers->save_lock);
     int rc = begin_save(trackers, &set);
     update_durable_offset(trackers, log);
+
     pthread_mutex_lock(&trackers->lock);
     struct producer_tracker *tracker = trackers_find(trackers, key);
     bool is_needed = tracker && tracker->schedule.has_changes && !tracker->is_volatile &&
@@ -356,8 +389,10 @@ save_to_disk(struct producer_trackers *trackers, struct log *log, int64_t offset
         tracker->unflushed = false;
     }
     pthread_mutex_unlock(&trackers->lock);
+
     rc = finish_save(trackers, &set, rc);
     pthread_mutex_unlock(&trackers->save_lock);
+
     if (rc == 0 && set.skipped)
         rc = err_set(BUS_ERR_LIMIT_REACHED,
             "too many producers to fit in the metadata store (metadata.map.bytes)");
@@ -370,11 +405,14 @@ tracker_save(struct producer_trackers *trackers, struct log *log, int64_t offset
     struct log_bounds bounds;
     if (log_bounds(log, &bounds) < 0 || !bounds.is_volatile)
         return save_to_disk(trackers, log, offset);
-    /* A roll waits for this, so it must not take `save_lock`, which is held during flushes. */
+
+    /* A memory topic keeps its snapshot next to its segments. A roll waits for that, so this path
+     * must not take `save_lock`, which is held while LMDB flushes. */
     struct buf entry = {0};
     uint8_t key[TRACKER_KEY_BYTES];
     int rc = 0;
     tracker_key(log, key);
+
     pthread_mutex_lock(&trackers->lock);
     struct producer_tracker *tracker = trackers_find(trackers, key);
     if (tracker && tracker->memory_offset < offset) {
@@ -386,6 +424,7 @@ tracker_save(struct producer_trackers *trackers, struct log *log, int64_t offset
             tracker->memory_offset = tracker->next_offset;
     }
     pthread_mutex_unlock(&trackers->lock);
+
     buf_fini(&entry);
     return rc;
 }
@@ -403,11 +442,13 @@ trackers_delete_snapshots(
         bytes_put_i32(keys[i] + STORAGE_ID_BYTES, first + (int32_t)i);
         entries[i] = (struct metastore_entry){.key = keys[i], .key_bytes = TRACKER_KEY_BYTES};
     }
+
     pthread_mutex_lock(&trackers->save_lock);
     int rc = keys && entries
                  ? metastore_table_save(meta_of(trackers), METASTORE_PRODUCERS, entries, count)
                  : err_no_memory();
     pthread_mutex_unlock(&trackers->save_lock);
+
     free(keys);
     free(entries);
     return rc;

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Idempotent producer state: duplicate detection, expiry and serialization.
+ *
+ * Invariants: each producer has between one and PRODUCER_STATE_WINDOW batches, all of its current
+ * epoch. The list is ordered by the offset of each producer's last batch, so expiry works from its
+ * start and truncation from its end. See docs/design/storage.md.
  */
 #include "partition/producer_state.h"
 
@@ -120,12 +124,16 @@ static void
 list_insert(struct producer_state *p, struct producer *producer)
 {
     struct producer *before = newest_of(p);
+
+    /* If the place is between the previous insertion and the end, search forward from that
+     * insertion. Otherwise search backward from the end. */
     if (before && !wrote_after(producer, before) && p->last_inserted &&
         wrote_after(producer, p->last_inserted))
         for (before = p->last_inserted; wrote_after(producer, before->newer);)
             before = before->newer;
     while (before && !wrote_after(producer, before))
         before = older_than(p, before);
+
     p->last_inserted = producer;
     DL_APPEND_ELEM2(p->oldest, before, producer, older, newer);
 }
@@ -146,6 +154,7 @@ get_producer(struct producer_state *p, int64_t id, int16_t epoch)
     struct producer *producer = find_producer(p, id);
     if (producer)
         return producer;
+
     if (p->count >= PRODUCER_STATE_MAX)
         remove_producer(p, p->oldest);
     producer = calloc(1, sizeof *producer);
@@ -153,6 +162,7 @@ get_producer(struct producer_state *p, int64_t id, int16_t epoch)
         err_no_memory();
         return NULL;
     }
+
     producer->id = id;
     producer->epoch = epoch;
     HASH_ADD(hh, p->table, id, sizeof id, producer);
@@ -194,10 +204,14 @@ producer_state_check(const struct producer_state *state, const struct batch_meta
 {
     const struct producer *producer = find_producer(state, batch->producer_id);
     const struct producer unknown = {.epoch = -1};
+
+    /* The earlier batches of an unknown producer may have been deleted, so any sequence number is
+     * accepted, unless the caller knows that the epoch begins with this batch. */
     if (!producer && !batch->starts_epoch)
         return PRODUCER_STATE_NEW;
     if (!producer)
         producer = &unknown;
+
     const struct recent_batch *recent = find_duplicate(producer, batch);
     if (recent) {
         *original = *batch;
@@ -205,10 +219,13 @@ producer_state_check(const struct producer_state *state, const struct batch_meta
         original->append_time_ms = recent->append_time_ms;
         return PRODUCER_STATE_DUPLICATE;
     }
+
     if (batch->epoch < producer->epoch)
         return err_set(BUS_ERR_INVALID_PRODUCER_EPOCH,
             "producer %" PRId64 " is at epoch %d, but the batch has the older epoch %d",
             batch->producer_id, producer->epoch, batch->epoch);
+
+    /* Each epoch starts with sequence number 0. */
     int32_t expected =
         producer == &unknown || batch->epoch > producer->epoch ? 0 : next_sequence(producer);
     if (batch->first_sequence != expected)
@@ -237,16 +254,19 @@ producer_state_update(
     struct producer *producer = get_producer(state, batch->producer_id, batch->epoch);
     if (!producer)
         return -BUS_ERR_NO_MEMORY;
+
     /* Ignore batches of an older epoch. The log is read in order, so a batch at or before the
      * newest one has already been applied. */
     bool exists = producer->count > 0;
     if (exists &&
         (batch->epoch < producer->epoch || batch->base_offset <= last_batch(producer)->base_offset))
         return 0;
+
     if (exists)
         list_remove(state, producer);
     if (batch->epoch > producer->epoch)
         producer->count = 0;
+
     producer->epoch = batch->epoch;
     producer->last_write_ms = now_ms;
     struct recent_batch recent = {
@@ -326,6 +346,7 @@ producer_state_newest(const struct producer_state *state, struct batch_metadata 
 void
 producer_state_truncate(struct producer_state *state, int64_t offset)
 {
+    /* Remove the newest batch of all, one at a time. Its producer moves back in the list. */
     struct producer *last;
     while ((last = newest_of(state)) && last_batch(last)->base_offset >= offset) {
         if (last->count == 1) {
@@ -354,11 +375,13 @@ pack_producer(const struct producer *producer, int64_t now_ms, struct buf *out)
     uint8_t *at = buf_extend(out, PRODUCER_BYTES + (size_t)producer->count * BATCH_BYTES);
     if (!at)
         return;
+
     bytes_put_i64(at, producer->id);
     bytes_put_i16(at + 8, producer->epoch);
     bytes_put_i64(at + 10, now_ms - producer->last_write_ms);
     at[18] = (uint8_t)producer->count;
     at += PRODUCER_BYTES;
+
     for (int i = 0; i < producer->count; i++, at += BATCH_BYTES) {
         bytes_put_i32(at, producer->window[i].first_sequence);
         bytes_put_i32(at + 4, producer->window[i].last_delta);
@@ -394,7 +417,7 @@ unpack_window(const uint8_t *at, int count, struct recent_batch *window)
     return true;
 }
 
-/** Reads one producer. Returns false if it is corrupt. */
+/** Reads one producer. Returns false if it is corrupt. A lack of memory is reported in *rc. */
 static bool
 unpack_producer(
     struct producer_state *p, const uint8_t **at, const uint8_t *end, int64_t now_ms, int *rc)
@@ -403,6 +426,7 @@ unpack_producer(
     struct recent_batch window[PRODUCER_STATE_WINDOW];
     if (end - head < PRODUCER_BYTES)
         return false;
+
     int count = head[18];
     int64_t id = bytes_get_i64(head);
     int64_t idle_ms = bytes_get_i64(head + 10);
@@ -412,11 +436,13 @@ unpack_producer(
         !unpack_window(*at, count, window))
         return false;
     *at += count * BATCH_BYTES;
+
     struct producer *producer = get_producer(p, id, bytes_get_i16(head + 8));
     if (!producer) {
         *rc = -BUS_ERR_NO_MEMORY;
         return true;
     }
+
     producer->last_write_ms = now_ms - idle_ms;
     producer->count = count;
     memcpy(producer->window, window, (size_t)count * sizeof *window);
@@ -435,8 +461,10 @@ producer_state_unpack(struct producer_state *state, const uint8_t *bytes, size_t
     bool valid = n >= HEADER_BYTES && bytes[0] == FORMAT_VERSION;
     uint32_t count = valid ? bytes_get_u32(bytes + 1) : 0;
     int rc = 0;
+
     for (uint32_t i = 0; i < count && valid && rc == 0; i++)
         valid = unpack_producer(state, &at, end, now_ms, &rc);
+
     if (valid && rc == 0 && at == end)
         return 0;
     producer_state_fini(state);

@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Producer trackers: catching up with the log, detecting divergence after a power loss, and expiry.
+ *
+ * A partition's tracker is in one of three states:
+ *
+ *   absent       There is at most a snapshot, which the first use loads.
+ *   loaded       The snapshot is in memory, but may describe batches that the log has lost.
+ *   reconciled   reconcile_with_log() has checked it. The event loop and log maintenance advance
+ *                it. It is evicted when it is saved and has been idle for IDLE_MS.
+ *
+ * Invariants: batches are applied in the order of the log, and a new batch is checked only when
+ * next_offset has reached the end of the log. See docs/design/storage.md.
  */
 #include "partition/producer_tracker_internal.h"
 
@@ -92,6 +102,7 @@ tracker_mark_dirty(struct producer_trackers *trackers, struct producer_tracker *
 {
     if (!tracker->schedule.has_changes)
         save_schedule_change(&tracker->schedule, trackers_now_ms(trackers), 0);
+
     if (tracker->is_volatile || trackers_load_time(&trackers->due_ms) >= 0)
         return;
     set_time(&trackers->due_ms, trackers_now_ms(trackers) + TRACKER_SAVE_MS);
@@ -134,14 +145,18 @@ static void
 limit_producers(struct producer_trackers *trackers, size_t added)
 {
     size_t limit = producer_limit(trackers);
+    /* The bound only grows here, so the producers are counted only when it passes the limit. */
     if ((trackers->producer_bound += added) <= limit)
         return;
+
+    /* Lower the maximum for each partition until the total fits. */
     size_t max = PRODUCER_STATE_MAX;
     while (
         (trackers->producer_bound = count_producers(trackers, max)) > limit - limit / 16 && max > 1)
         max = max * 31 / 32;
     if (max == PRODUCER_STATE_MAX)
         return;
+
     for (struct producer_tracker *t = trackers->table; t; t = t->hh.next)
         producer_state_trim(&t->state, max);
     trace(TRACE_WARNING,
@@ -165,6 +180,8 @@ trackers_release_producer(struct producer_trackers *trackers, int64_t producer_i
 {
     pthread_mutex_lock(&trackers->lock);
     trackers->released_ids[trackers->released_count++ % TRACKER_RELEASED_MAX] = producer_id;
+    /* A tracker that is not reconciled yet needs its newest batch for the comparison with the
+     * log. */
     for (struct producer_tracker *t = trackers->table; t; t = t->hh.next)
         if (!t->loaded && producer_state_remove(&t->state, producer_id))
             tracker_mark_dirty(trackers, t);
@@ -175,9 +192,12 @@ static int
 update_state(struct producer_trackers *trackers, struct producer_tracker *tracker,
     const struct batch_metadata *batch, int64_t written_ms)
 {
+    /* The batches of a direct producer may be read only after it has released its id. They must not
+     * bring it back. */
     if (!producer_state_has(&tracker->state, batch->producer_id) &&
         is_released(trackers, batch->producer_id))
         return 0;
+
     size_t before = tracker->state.count;
     int rc = producer_state_update(&tracker->state, batch, written_ms);
     if (tracker->state.count > before)
@@ -185,21 +205,26 @@ update_state(struct producer_trackers *trackers, struct producer_tracker *tracke
     return rc;
 }
 
+/* Returns a log's tracker in *found, and loads it if necessary. The caller holds `lock`. */
 static int
 get_tracker(struct producer_trackers *trackers, struct log *log, struct producer_tracker **found)
 {
     *found = find_tracker(trackers, log);
     if (*found)
         return 0;
+
     struct producer_tracker *tracker = calloc(1, sizeof *tracker);
     if (!tracker)
         return err_no_memory();
     tracker_key(log, tracker->key);
     producer_state_init(&tracker->state);
-    /* It may have been evicted, and its next save is then not the first since the start. */
+
+    /* Once busd has run for IDLE_MS, this tracker may have existed before and been evicted. Its
+     * next save must then not be scheduled like the first since the start. */
     if (trackers_now_ms(trackers) - trackers->created_ms >= IDLE_MS)
         save_schedule_reset(&tracker->schedule);
     tracker->scheduled_bytes = INT64_MAX;
+
     int rc = tracker_load(trackers, tracker, log);
     if (rc == 0) {
         HASH_ADD(hh, trackers->table, key, TRACKER_KEY_BYTES, tracker);
@@ -210,12 +235,14 @@ get_tracker(struct producer_trackers *trackers, struct log *log, struct producer
         free(tracker);
         return rc;
     }
+
     bool shrinks = producer_state_expire(
                        &tracker->state, trackers_now_ms(trackers), trackers->expiration_ms) > 0;
     limit_producers(trackers, tracker->state.count);
     *found = tracker;
     if (shrinks)
         tracker_mark_dirty(trackers, tracker);
+
     if (trackers_load_time(&trackers->check_ms) < 0) {
         set_time(&trackers->check_ms, trackers_now_ms(trackers) + EXPIRATION_CHECK_MS);
         task_wake(&trackers->task);
@@ -272,9 +299,12 @@ apply_batch(struct producer_trackers *trackers, struct producer_tracker *tracker
 {
     int64_t now_ms = trackers_now_ms(trackers);
     int64_t then_ms = estimate_write_ms(tracker, header->base_offset, now_ms);
+
+    /* Skip markers, batches that are not idempotent, and those whose producer has expired. */
     bool counts = header->producer_id >= 0 && header->base_sequence >= 0 &&
                   !(header->attributes & BATCH_ATTR_CONTROL) &&
                   now_ms - then_ms < trackers->expiration_ms;
+
     tracker->next_offset = batch_next_offset(header);
     tracker_mark_dirty(trackers, tracker);
     if (!counts)
@@ -303,6 +333,7 @@ read_headers(struct log *log, int64_t offset, size_t max_bytes, struct buf *head
     struct log_slice slice;
     int rc = log_read(log, &options, &slice);
     log_slice_release(&slice);
+
     if (buf_failed(headers))
         return err_no_memory();
     if (rc == 0 && headers->length == 0)
@@ -351,10 +382,14 @@ truncate_tracker(struct producer_trackers *trackers, struct producer_tracker *tr
         lost_offset = bounds->end_offset;
     if (lost_offset < bounds->start_offset)
         lost_offset = bounds->start_offset;
+
     producer_state_truncate(&tracker->state, lost_offset);
     invalidate_snapshots(tracker);
     tracker->saved_offset = lost_offset;
-    /* The age of those records is unknown, so treat them as recent. */
+
+    /* When the log is read again, the batches below lost_offset count as written at saved_ms.
+     * Unless that is the time of a snapshot that was just loaded, their age is unknown, so treat
+     * them as recent. */
     if (!just_loaded)
         tracker->saved_ms = trackers_now_ms(trackers);
     tracker->next_offset = bounds->start_offset;
@@ -370,8 +405,12 @@ reconcile_with_log(struct producer_trackers *trackers, struct producer_tracker *
     struct log *log, const struct log_bounds *bounds)
 {
     tracker->is_volatile = bounds->is_volatile;
-    /* The tracker is new, or the log has been opened again. */
+    /* Start counting the log's growth from here if the tracker is new, or if the count has fallen
+     * because the log has been opened again. */
     tracker->scheduled_bytes = min_i64(tracker->scheduled_bytes, bounds->growth_bytes);
+
+    /* `rc` becomes 1 if the state matches the log, and 0 if it does not. The log must reach as far
+     * as the state, and must still have the newest batch of a snapshot, unless it is deleted. */
     bool just_loaded = tracker->loaded;
     struct batch_metadata newest = {.base_offset = INT64_MAX};
     int64_t known_offset = tracker->loaded ? tracker->saved_offset : tracker->next_offset;
@@ -381,18 +420,23 @@ reconcile_with_log(struct producer_trackers *trackers, struct producer_tracker *
         rc = has_batch(log, &newest);
     if (rc < 0)
         return rc;
+
     tracker->loaded = false;
-    /* Above the high watermark, a replica may since have replaced any batch, not only the newest.
-     */
+
+    /* Above the high watermark, a replica may have replaced any batch since the snapshot, and not
+     * only the newest. Drop those batches, which catch_up() then reads again from next_offset. */
     if (just_loaded && bounds->role != LOG_ROLE_UNREPLICATED)
         producer_state_truncate(&tracker->state, tracker->next_offset > bounds->start_offset
                                                      ? tracker->next_offset
                                                      : bounds->start_offset);
+
     if (rc == 0)
         truncate_tracker(trackers, tracker, bounds, newest.base_offset, just_loaded);
-    /* Records that were deleted before we saw them could be from any producer. */
+    /* Records were deleted before they were applied. They could be from any producer, so all of the
+     * state may be outdated. */
     else if (known_offset < bounds->start_offset)
         reset_tracker(tracker, bounds->start_offset);
+
     if (tracker->next_offset < bounds->start_offset)
         tracker->next_offset = bounds->start_offset;
     return 0;
@@ -410,22 +454,30 @@ catch_up(
         rc = reconcile_with_log(trackers, tracker, log, &bounds);
     if (rc < 0)
         return rc;
+
     tracker->durable_offset = tracker_stable_offset(&bounds);
     if (tracker->next_offset >= bounds.end_offset)
         return 0;
+
     rc = read_chunk(trackers, tracker, log);
+
+    /* The extent of a corrupt batch is unknown, so skip one offset at a time until a read
+     * succeeds. */
     for (int i = 0; rc == -BUS_ERR_CORRUPT_MESSAGE && i < CORRUPT_SKIP_MAX &&
                     tracker->next_offset < bounds.end_offset;
          i++) {
-        /* Without that batch, its retry would be appended again, and its successor rejected. */
+        /* If the batch were skipped, its retry would be appended again, and its producer's next
+         * batch rejected. So let the producers wait while another replica may supply it. */
         if (trackers->options.expects_repair &&
             trackers->options.expects_repair(cached, tracker->next_offset))
             return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
                 "topic %s partition %d is waiting for the repair of offset %lld",
                 log_options(log)->topic, cached->partition, (long long)tracker->next_offset);
+
         tracker->next_offset++;
         rc = tracker->next_offset < bounds.end_offset ? read_chunk(trackers, tracker, log) : 0;
     }
+
     if (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
     return tracker->next_offset < bounds.end_offset ? TRACKER_CATCHING_UP : 0;
@@ -441,7 +493,9 @@ get_current_tracker(
         return rc;
     (*tracker)->used_ms = trackers_now_ms(trackers);
     rc = catch_up(trackers, *tracker, log);
-    /* Recycling does not wait for the tracker. The next call continues at the new start. */
+
+    /* A memory topic may recycle a segment while it is being read here. Clients do not retry
+     * OFFSET_OUT_OF_RANGE, so have the caller try again, which continues at the new start. */
     return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? TRACKER_CATCHING_UP : rc;
 }
 
@@ -565,6 +619,9 @@ on_batch_scanned(void *context, struct log *log, const struct scanned_range *sca
     struct producer_trackers *trackers = context;
     pthread_mutex_lock(&trackers->lock);
     struct producer_tracker *tracker = find_tracker(trackers, log);
+
+    /* The event loop may have advanced or reset the tracker since the scan began. Take only a range
+     * that adds something, and that leaves no gap. */
     if (tracker && scanned->from <= tracker->next_offset &&
         scanned->next_offset > tracker->next_offset) {
         if (scanned->batch && apply_batch(trackers, tracker, scanned->batch) < 0) {
@@ -586,8 +643,10 @@ on_save_requested(void *context, struct log *log, int64_t offset)
 }
 
 /**
- * Goes back to the snapshot, which is normally below the high watermark and so below `offset`. The
- * state in memory may have dropped earlier batches of a producer for those that are now removed.
+ * Durably forgets the batches from `offset` on, by going back to the snapshot, which is normally
+ * below the high watermark and so below `offset`. Truncating the state in memory would not do: it
+ * keeps only five batches of a producer, and those that are now removed may have displaced the
+ * earlier ones.
  */
 static int
 forget_batches(struct producer_trackers *trackers, struct log *log, int64_t offset)
@@ -598,9 +657,13 @@ forget_batches(struct producer_trackers *trackers, struct log *log, int64_t offs
     struct producer_tracker *tracker = find_tracker(trackers, log);
     if (tracker)
         remove_tracker(trackers, tracker);
+
     int rc = log_bounds(log, &bounds);
     if (rc == 0)
         rc = get_tracker(trackers, log, &tracker);
+
+    /* If even the snapshot includes removed batches, correct it and save it at once. A restart
+     * would otherwise load them again. */
     bool is_ahead = rc == 0 && tracker->saved_offset > offset;
     if (is_ahead) {
         if (bounds.start_offset > offset)
@@ -609,6 +672,7 @@ forget_batches(struct producer_trackers *trackers, struct log *log, int64_t offs
         tracker->loaded = false;
         tracker_mark_dirty(trackers, tracker);
     }
+
     pthread_mutex_unlock(&trackers->lock);
     pthread_mutex_unlock(&trackers->save_lock);
     return is_ahead ? tracker_save(trackers, log, INT64_MAX) : rc;
@@ -632,11 +696,14 @@ adopt_state(
         tracker_mark_dirty(trackers, tracker);
     }
     pthread_mutex_unlock(&trackers->lock);
+
     if (rc == 0)
         rc = tracker_save(trackers, log, INT64_MAX);
     if (rc != -BUS_ERR_CORRUPT_MESSAGE && rc != -BUS_ERR_LIMIT_REACHED)
         return rc;
-    /* Another attempt would fail too, and the partition needs its replica. */
+
+    /* The leader's state is corrupt or too large, so another attempt would fail too. Continue
+     * without it, because the partition needs its replica. */
     trace(TRACE_WARNING,
         "cannot store the producer state of a leader; retries of deleted batches may not be "
         "recognized as duplicates: %s",
@@ -648,6 +715,7 @@ adopt_state(
 static int
 on_truncate(void *context, struct log *log, int64_t offset, const struct buf *replacement)
 {
+    /* If the leader's state replaces this one, none of the local batches may remain. */
     int rc = forget_batches(context, log, replacement ? 0 : offset);
     if (rc == 0 && replacement && replacement->length > 0)
         rc = adopt_state(context, log, offset, replacement);
@@ -699,12 +767,14 @@ trackers_run(struct producer_trackers *trackers)
     bool checks = check_ms >= 0 && now >= check_ms, saves = due_ms >= 0 && now >= due_ms;
     if (!checks && !saves)
         return;
+
     pthread_mutex_lock(&trackers->lock);
     if (checks)
         expire_idle(trackers);
     if (saves)
         set_time(&trackers->due_ms, -1);
     pthread_mutex_unlock(&trackers->lock);
+
     if (saves && worker_post(trackers->options.worker, save_job, trackers) < 0)
         set_time(&trackers->due_ms, now + TRACKER_SAVE_MS);
 }
@@ -749,11 +819,13 @@ trackers_new(const struct producer_tracker_options *options, struct producer_tra
         free(trackers);
         return rc;
     }
+
     struct producer_state_ops table = {.scanned_offset = on_scan_start,
         .apply = on_batch_scanned,
         .persist = on_save_requested,
         .truncate = on_truncate,
         .context = trackers};
+
     trackers->options = *options;
     trackers->created_ms = trackers_now_ms(trackers);
     set_time(&trackers->due_ms, -1);
@@ -761,6 +833,7 @@ trackers_new(const struct producer_tracker_options *options, struct producer_tra
     pthread_mutex_init(&trackers->save_lock, NULL);
     pthread_mutex_init(&trackers->lock, NULL);
     trackers_configure(trackers);
+
     if (options->manager) /* network tests have no storage */
         log_manager_set_producer_ops(options->manager, &table);
     *out = trackers;
@@ -780,10 +853,12 @@ trackers_free(struct producer_trackers **trackers_ptr)
     struct producer_trackers *trackers = *trackers_ptr;
     if (!trackers)
         return;
+
     worker_drain(trackers->options.worker);
     if (trackers->options.manager)
         log_manager_set_producer_ops(trackers->options.manager, NULL);
     save_all(trackers, true);
+
     while (trackers->table)
         remove_tracker(trackers, trackers->table);
     task_fini(&trackers->task);

@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Background deletion of topic files, with retries.
+ *
+ * A deletion passes through these states:
+ *
+ *   prepared   It is allocated before the metadata changes, since nothing may fail afterwards.
+ *   waiting    for the flushes of its logs, for the save of the image, or for a retry
+ *   running    The deleter owns its logs. After a failure, it waits again.
+ *
+ * While it waits or runs, its partitions cannot be opened under the same topic name. The deletion
+ * of a topic stays in the metastore until its files are deleted, so a restart resumes it.
  */
 #include "partition/topic_deletion.h"
 #include "base/err.h"
@@ -44,6 +53,7 @@ delete_partition(struct topic_deletion *deletion, int32_t index)
     struct log_manager *manager = deletion->deletions->manager;
     if (deletion->logs[index])
         return log_delete(&deletion->logs[index]);
+
     struct log_options options = {
         .topic = pending->topic,
         .partition = deletion->moved < 0 ? index : deletion->moved,
@@ -64,12 +74,14 @@ delete_files(struct topic_deletion *deletion)
         if (failed < 0)
             rc = failed; /* continue: deleting the others may free the space we need */
     }
+
     if (trackers && trackers_delete_snapshots(trackers, deletion->pending.id.b,
                         deletion->moved < 0 ? 0 : deletion->moved,
                         (size_t)deletion->pending.partition_count) < 0)
         trace(TRACE_WARNING,
             "cannot delete the producer state of topic %s from the metadata store: %s",
             deletion->pending.topic, err_text());
+
     if (rc == 0 && deletion->moved < 0)
         rc = controller_finish_deletion(deletion->deletions->controller, &deletion->pending.id);
     if (rc < 0)
@@ -84,6 +96,7 @@ deletion_job(void *context)
     struct topic_deletion *deletion = context;
     struct topic_deletions *deletions = deletion->deletions;
     int rc = delete_files(deletion);
+
     pthread_mutex_lock(&deletions->lock);
     deletion->rc = rc;
     deletion->ended = true;
@@ -103,6 +116,7 @@ alloc_deletion(struct topic_deletions *deletions, const struct pending_deletion 
         free(logs);
         return NULL;
     }
+
     *deletion = (struct topic_deletion){
         .deletions = deletions,
         .pending = *pending,
@@ -138,6 +152,7 @@ topic_deletions_prepare(struct topic_deletions *deletions, const struct topic_im
     struct pending_deletion pending = pending_deletion_from_topic(topic);
     if (find_prepared(deletions, &pending))
         return 0;
+
     struct topic_deletion *deletion = alloc_deletion(deletions, &pending);
     if (!deletion)
         return err_no_memory();
@@ -155,6 +170,7 @@ topic_deletion_new(struct topic_deletions *deletions, const struct pending_delet
         deletion = alloc_deletion(deletions, pending);
     if (!deletion)
         return NULL;
+
     deletion->index = deletions->controller->applied_index;
     DL_PREPEND(deletions->all, deletion);
     return deletion;
@@ -169,6 +185,7 @@ topic_deletion_new_moved(
     struct topic_deletion *deletion = alloc_deletion(deletions, &pending);
     if (!deletion)
         return NULL;
+
     deletion->moved = partition;
     deletion->index = deletions->controller->applied_index;
     DL_PREPEND(deletions->all, deletion);
@@ -193,12 +210,16 @@ topic_deletion_start(struct topic_deletion *deletion)
     struct topic_deletions *deletions = deletion->deletions;
     if (deletion->expected > 0 || deletion->running)
         return;
+
+    /* If the files were deleted before the image is saved, a restart could find the topic without
+     * them. Nothing announces the end of either wait, so poll. */
     if (!controller_has_saved(deletions->controller, deletion->index) ||
         (deletions->may_start && !deletions->may_start(deletions->context))) {
         deletion->retry_ms = clock_source_mono_ms(deletions->clock) + POLL_MS;
         task_set_deadline(&deletions->task, deletion->retry_ms);
         return;
     }
+
     deletion->retry_ms = -1;
     deletion->running = true;
     if (worker_post(deletions->deleter, deletion_job, deletion) < 0) {
@@ -228,6 +249,7 @@ topic_deletions_init(struct topic_deletions *deletions, struct task_queue *tasks
     int rc = task_init(&deletions->task, tasks, TASK_SYSTEM, run_task, deletions);
     if (rc < 0)
         return rc;
+
     pthread_mutex_init(&deletions->lock, NULL);
     if (controller_each_deletion(deletions->controller, resume_deletion, deletions) < 0)
         trace(TRACE_ERROR, "cannot resume deleting the files of deleted topics: %s", err_text());
@@ -240,12 +262,14 @@ void
 topic_deletions_fini(struct topic_deletions *deletions)
 {
     worker_drain(deletions->deleter);
+
     DL_CONCAT(deletions->all, deletions->prepared);
     while (deletions->all) {
         struct topic_deletion *deletion = deletions->all;
         DL_DELETE(deletions->all, deletion);
         topic_deletion_free(deletion);
     }
+
     task_fini(&deletions->task);
     pthread_mutex_destroy(&deletions->lock);
     *deletions = (struct topic_deletions){0};
@@ -274,6 +298,7 @@ collect_result(struct topic_deletion *deletion, int64_t now_ms)
     pthread_mutex_unlock(&deletion->deletions->lock);
     if (!ended)
         return false;
+
     deletion->running = false;
     deletion->retry_ms = now_ms + RETRY_MS;
     return rc == 0;
@@ -302,8 +327,10 @@ topic_deletions_reap(struct topic_deletions *deletions, int64_t now_ms)
             wait_list_wake(&deletions->waiters);
             continue;
         }
+
         if (deletion->retry_ms >= 0 && deletion->retry_ms <= now_ms)
             topic_deletion_start(deletion);
     }
+
     task_set_deadline(&deletions->task, topic_deletions_deadline_ms(deletions));
 }

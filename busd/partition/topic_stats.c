@@ -40,6 +40,7 @@ ensure_topic(struct log_cache *cache, const uint8_t *id)
     struct topic_stats *topic = find_topic(cache, id);
     if (topic || !(topic = calloc(1, sizeof *topic)))
         return topic;
+
     memcpy(topic->id, id, sizeof topic->id);
     HASH_ADD(hh, cache->stats, id, sizeof topic->id, topic);
     if (hash_added(&topic->hh))
@@ -74,8 +75,11 @@ log_cache_find_for_health(
 {
     const struct partition_info *info = &topic->partitions[partition];
     struct cached_log *log = log_cache_find(cache, topic->id.b, partition);
+    /* Replication keeps its logs open, so only a local, unreplicated one needs more work. */
     if (log || info->replica_count != 1 || info->replicas[0] != cache->image->local_node)
         return log;
+
+    /* Scan the directory of a closed log once, and open the log only if files are missing. */
     struct closed_log *closed = ensure_closed(ensure_topic(cache, topic->id.b), partition);
     if (closed && closed->is_complete)
         return NULL;
@@ -94,6 +98,9 @@ log_cache_stats(struct log_cache *cache, const struct topic_image *topic, int32_
     struct cached_log *log = log_cache_find(cache, topic->id.b, partition);
     if (!known)
         return err_no_memory();
+
+    /* Opening a log could evict one that is in use. So for a closed log, try the remembered state
+     * first, and then its checkpoint. */
     if (!log && (size_t)partition < known->closed_count && known->closed[partition].is_known) {
         *stats = known->closed[partition].stats;
         return 0;
@@ -102,6 +109,7 @@ log_cache_stats(struct log_cache *cache, const struct topic_image *topic, int32_
         remember(known, partition, stats);
         return 0;
     }
+
     int rc = log ? 0 : log_cache_get(cache, topic, partition, &log);
     return rc < 0 ? rc : log_take_stats(log->log, stats, &known->appended);
 }
