@@ -51,7 +51,9 @@ prepare_subscription(struct bus_consumer *consumer, const char *const *topics, s
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
     if (!*consumer->settings.group_id)
-        return err_set(BUS_ERR_INVALID_GROUP_ID, "the consumer has no group: set group.id");
+        return err_set(BUS_ERR_INVALID_GROUP_ID,
+            "the consumer has no group: set group.id, or assign the topic instead of subscribing "
+            "to get every record");
     if (count < 1 || count > TOPICS_MAX)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "cannot subscribe to %zu topics: the count must be between 1 and %d", count,

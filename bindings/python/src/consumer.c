@@ -52,7 +52,14 @@ struct consumer {
      * unhandled, so no position or commit includes them. */
     int kept_count;
     int64_t kept_until_ms;
+
+    /* For consumers_close_at_exit(). */
+    struct consumer *next;
+    bool has_read;
+    pthread_t reader; /* the thread that got the last records, if has_read */
 };
+
+static struct consumer *consumers; /* all objects of the type; protected by the GIL */
 
 /* Leaves the kept records to be read again. */
 static void
@@ -375,6 +382,8 @@ consumer_poll(struct consumer *self, PyObject *args)
         self->kept_count += count;
         drop_kept(self);
     } else if (count > 0) {
+        self->has_read = true;
+        self->reader = pthread_self();
         if (!self->is_worker)
             unhandled_add(&self->unhandled, loop, self->records, count);
         memmove(
@@ -916,6 +925,9 @@ consumer_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
     self->connection = new_reference(&connection->ob_base);
     self->zero_copy = zero_copy;
     self->state = IDLE;
+    self->next = consumers;
+    consumers = self;
+
     int rc = bus_consumer_open(connection->bus, connection->config, &self->handle);
     if (rc < 0) {
         error_raise(rc, bus_error());
@@ -927,13 +939,69 @@ consumer_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
     return &self->ob_base;
 }
 
+/* The program may be ending with an exception, so even its last poll counts as unhandled. */
+static void
+rewind_unclosed(struct consumer *self)
+{
+    unhandled_abandon(&self->unhandled, NO_LOOP);
+    unhandled_rewind(&self->unhandled, self->handle, REWIND_LOOPS);
+}
+
+/* Returns the group for which an open consumer commits automatically, or NULL. */
+static const char *
+autocommit_group(const struct consumer *self)
+{
+    const struct bus_config *config = ((struct connection *)self->connection)->config;
+    const char *group = bus_config_get(config, "group.id");
+    bool is_enabled = strcmp(bus_config_get(config, "enable.auto.commit"), "true") == 0;
+    return is_enabled && !self->is_worker && group && *group ? group : NULL;
+}
+
+static void
+close_at_exit(struct consumer *self, int timeout_ms)
+{
+    const char *group = autocommit_group(self);
+    if (!group && !self->is_worker)
+        return;
+
+    /* A daemon thread may still be in libbus. Even between its calls, it was stopped at an
+     * arbitrary point, perhaps with records that it had only queued for the main thread. */
+    if (self->state != IDLE || !pthread_equal(self->reader, pthread_self())) {
+        if (group)
+            fprintf(stderr,
+                "shmbus: group %s may get its last records again, because another thread's "
+                "consumer was not closed; close it before the process ends\n",
+                group);
+        return;
+    }
+
+    rewind_unclosed(self);
+    if (bus_consumer_close(&self->handle, timeout_ms) < 0)
+        fprintf(stderr, "shmbus: the last records of an unclosed consumer may be repeated: %s\n",
+            bus_error());
+}
+
+void
+consumers_close_at_exit(int timeout_ms)
+{
+    int64_t until_ms = now_ms() + timeout_ms;
+    for (struct consumer *each = consumers; each; each = each->next) {
+        int64_t remaining_ms = until_ms - now_ms();
+        if (each->handle && each->has_read && each->forks == fork_count)
+            close_at_exit(each, remaining_ms > 0 ? (int)remaining_ms : 0);
+    }
+}
+
 static void
 consumer_dealloc(struct consumer *self)
 {
+    struct consumer **link = &consumers;
+    while (*link != self)
+        link = &(*link)->next;
+    *link = self->next;
+
     if (self->handle && self->forks == fork_count) {
-        /* The program may be ending with an exception. */
-        unhandled_abandon(&self->unhandled, NO_LOOP);
-        unhandled_rewind(&self->unhandled, self->handle, REWIND_LOOPS);
+        rewind_unclosed(self);
         PyThreadState *thread = PyEval_SaveThread();
         (void)bus_consumer_close(&self->handle, -1);
         PyEval_RestoreThread(thread);

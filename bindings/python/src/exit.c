@@ -216,10 +216,18 @@ exit_remove_producer(struct producer *producer)
     pthread_mutex_unlock(&lock);
 }
 
+/* Producers come first, because a commit must not pass records whose results are still queued. */
+static void
+after_finalization(void)
+{
+    lock_and_deliver_all();
+    consumers_close_at_exit(UNCLOSED_TIMEOUT_MS);
+}
+
 bool
 exit_init(void)
 {
-    return Py_AtExit(lock_and_deliver_all) == 0 || atexit(lock_and_deliver_all) == 0 ||
+    return Py_AtExit(after_finalization) == 0 || atexit(after_finalization) == 0 ||
            PyErr_NoMemory();
 }
 

@@ -117,7 +117,7 @@ bool thread_start(void *(*function)(void *), void *argument);
 
 /* ---- exit.c ---------------------------------------------------------------------------------- */
 
-/** Arranges that open producers deliver their records after the interpreter has finalized. */
+/** Arranges that open producers deliver, and consumers commit, after Python has finalized. */
 bool exit_init(void);
 
 /** Implements exit_after_delivery(function, status), which delivers and calls function(status). */
@@ -170,6 +170,12 @@ const struct bus_record *message_job(PyObject *message);
  */
 PyObject *consumer_end_transaction(PyObject *consumer, struct bus_producer *producer, bool commits,
     PyObject *offsets, int timeout_ms);
+
+/**
+ * Closes the consumers that Python has not freed, as when a daemon thread keeps a module's
+ * variables alive. Call it only after finalization, when no thread can get the GIL any more.
+ */
+void consumers_close_at_exit(int timeout_ms);
 
 /* ---- the definitions that module.c registers ------------------------------------------------- */
 

@@ -4,6 +4,7 @@
 import asyncio
 import contextlib
 import itertools
+import subprocess
 
 from support import TIMEOUT, BusTest, in_thread, shmbus
 
@@ -83,6 +84,54 @@ class LoopTest(BusTest):
             """
         self.run_program(*self.script(code))
         self.assertEqual(self.committed(), 3)
+
+    def exit_beside_a_daemon_thread(self, code):
+        """Runs `code` with a consumer that Python never frees. Returns its offset and stderr."""
+        self.setUp()
+        prologue = """
+            import os, sys, threading
+            threading.Thread(target=lambda: threading.Event().wait(), daemon=True).start()
+            consumer = shmbus.Consumer({"group.id": topic, "auto.commit.interval.ms": 3600000})
+            consumer.subscribe([topic])
+            def read():
+                while consumer.poll().offset() < 9:
+                    pass
+            """
+        command = self.script(prologue + code)
+        done = subprocess.run(
+            command, env=self.environment(), capture_output=True, text=True, timeout=5 * TIMEOUT
+        )
+        self.assertEqual(done.returncode, int("ZeroDivisionError" in done.stderr), done.stderr)
+        offsets = self.admin.group_offsets(self.topic)
+        return sum(max(each.offset, 0) for each in offsets), done.stderr
+
+    def test_a_daemon_thread_does_not_prevent_the_commit_at_exit(self):
+        for code, expected in (
+            ("read(); consumer.poll(0)", 10),
+            ("read(); 1 / 0", 9),
+            ("for message in (kept := iter(consumer)): message.offset() < 3 or sys.exit()", 3),
+            ("read(); os.fork() or sys.exit(); os._exit(os.wait()[1] != 0)", 0),
+        ):
+            with self.subTest(code):
+                committed, errors = self.exit_beside_a_daemon_thread(code)
+                self.assertEqual(committed, expected)
+                self.assertNotIn("shmbus:", errors)
+
+    def test_the_consumer_of_another_thread_warns_at_exit(self):
+        for wait in "consumer.poll()", "threading.Event().wait()":
+            code = f"""
+            has_read = threading.Event()
+            threading.Thread(target=lambda: (read(), has_read.set(), {wait}), daemon=True).start()
+            has_read.wait()
+            """
+            with self.subTest(wait):
+                committed, errors = self.exit_beside_a_daemon_thread(code)
+                self.assertEqual(committed, 0)
+                self.assertIn(f"group {self.topic} may get its last records again", errors)
+
+    def test_subscribing_without_a_group_suggests_assigning(self):
+        with self.assertRaisesRegex(shmbus.Error, "set group.id, or assign"):
+            self.reader().subscribe([self.topic])
 
     def test_a_commit_or_a_seek_prevents_the_repeat(self):
         with self.member() as consumer:
