@@ -176,6 +176,14 @@ settings_find(const struct setting_table *table, const char *name)
     for (unsigned i = 0; i < table->count; i++)
         if (strcmp(table->defs[i].name, name) == 0)
             return (int)i;
+
+    /* A queue has the name of its topic, so users expect its settings there. */
+    if (table == &setting_table_topic && strncmp(name, "share.", strlen("share.")) == 0)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "%s has no setting \"%.100s\"; change the settings of a queue with `" BUSCTL
+            " config set --group QUEUE NAME=VALUE`",
+            table->owner, name);
+
     const char *suggestion = nearest_name(table, name);
     if (suggestion)
         return err_set(BUS_ERR_INVALID_CONFIG, "%s has no setting \"%.100s\"; did you mean %s?",

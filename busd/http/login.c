@@ -254,7 +254,7 @@ ask_for_login(const struct http_connection *c)
     else if (uid == 0)
         err_set(BUS_ERR_PERMISSION,
             "root needs a login, because port forwarders run as root: connect as a user that may "
-            "run busctl, %s",
+            "run " BUSCTL ", %s",
             hint);
     else if (c->server->options.is_system)
         err_set(BUS_ERR_PERMISSION, "uid %u may not use this busd: add it to the group shmbus, %s",

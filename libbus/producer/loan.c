@@ -97,7 +97,8 @@ try_reserve(struct loan *loan)
     case APPEND_NO_SPACE:
         writer_release_segments(writer);
         err_set(BUS_ERR_DISK_FULL,
-            "no preallocated log space left: check that busd is running and its disk is not full");
+            "no preallocated log space left: check that busd is running, its disk is not full, "
+            "and data.max.bytes is not reached");
         return RESERVE_RETRY;
     case APPEND_BUSY:
         writer_report_stall(writer);

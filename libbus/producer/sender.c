@@ -64,8 +64,8 @@ timeout_error(const struct producer_batch *batch)
         return replicated_ack_timeout_error(writer);
     if (writer->log_full_since_ns && batch->state != BATCH_IN_FLIGHT && !may_be_in_log(batch))
         return err_set(BUS_ERR_DISK_FULL,
-            "%s-%d: no preallocated log space left: free some disk space if busd's disk is full, "
-            "or start busd if it is not running",
+            "%s-%d: no preallocated log space left: free some space if busd's disk is full or "
+            "data.max.bytes is reached, or start busd if it is not running",
             writer->topic->name, writer->partition);
     const char *cause = batch->error_text ? batch->error_text : writer->route.error_text;
     int rc = err_set(BUS_ERR_REQUEST_TIMED_OUT, "%s-%d: not delivered within delivery.timeout.ms",
@@ -100,6 +100,7 @@ handle_log_full(struct producer_batch *batch, int64_t now_ns)
         writer_report_delay(
             writer, err_set(BUS_ERR_DISK_FULL, "no preallocated log space left: busd is not "
                                                "running or not keeping up, or its disk is full, "
+                                               "or data.max.bytes is reached, "
                                                "or the topic belongs to a service that is busy"));
     }
     int64_t since_ns = now_ns - writer->log_full_since_ns;

@@ -42,25 +42,51 @@ is_service_action(const char *name)
     return false;
 }
 
+/** Returns our command for a word that other tools use, or NULL. `group` may be NULL. */
+static const char *
+find_equivalent(const char *group, const char *name)
+{
+    static const struct {
+        const char *group, *name, *equivalent;
+    } words[] = {
+        {"", "publish", "produce"},
+        {"", "subscribe", "consume"},
+        {"", "ping", "status"},
+        {"config", "get", "config list"},
+        {"group", "alter", "config set --group GROUP NAME=VALUE"},
+        {"queue", "alter", "config set --group QUEUE NAME=VALUE"},
+        {"queue", "purge", "queue reset QUEUE --to end --execute"},
+        {"topic", "purge", "topic delete-records TOPIC --before end"},
+    };
+
+    for (size_t i = 0; i < sizeof words / sizeof words[0]; i++)
+        if (strcmp(group ? group : "", words[i].group) == 0 && strcmp(name, words[i].name) == 0)
+            return words[i].equivalent;
+    return NULL;
+}
+
 static int
 unknown_command(const struct ctl *ctl, const char *group, const char *name)
 {
     if (!group && is_service_action(name)) {
         ctl_fail(ctl,
             "unknown command '%s': run busd to start the daemon, stop it with Ctrl-C or SIGTERM, "
-            "and "
-            "reload it with SIGHUP. For the system service, use systemctl, as in "
+            "and reload it with SIGHUP. For the system service, use systemctl, as in "
             "'systemctl stop shmbus'",
             name);
         return CTL_USAGE;
     }
 
+    const char *equivalent = find_equivalent(group, name);
     const char *nearest = command_suggest(group, name);
     if (!group && suggest_groups(ctl, name))
         return CTL_USAGE;
     const char *space = group ? " " : "";
     group = group ? group : "";
-    if (nearest)
+    if (equivalent)
+        ctl_fail(
+            ctl, "unknown command '%s%s%s': did you mean '%s'?", group, space, name, equivalent);
+    else if (nearest)
         ctl_fail(ctl, "unknown command '%s%s%s': did you mean '%s%s%s'?", group, space, name, group,
             space, nearest);
     else

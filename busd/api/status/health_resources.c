@@ -69,7 +69,7 @@ check_space(struct survey *s, bool in_memory)
     enum health_check_id check = in_memory ? CHECK_SHARED_MEMORY : CHECK_DISK_SPACE;
 
     char figures[HEALTH_MESSAGE_BYTES / 4] = "";
-    bool is_low = false, is_full = blocked->count > 0;
+    bool fs_has_space = true, is_low = false, is_full = blocked->count > 0;
     struct statvfs fs;
     /* A tmpfs without a limit has no blocks. */
     if (!s->report->is_partial && statvfs(path, &fs) == 0 && fs.f_blocks > 0) {
@@ -78,12 +78,18 @@ check_space(struct survey *s, bool in_memory)
         is_low =
             fs.f_bavail * 100 < fs.f_blocks * LOW_SPACE_PERCENT && free_mib < LOW_SPACE_MIB_MAX;
         is_full |= free_mib < NO_SPACE_MIB || lacks_inodes;
+        fs_has_space = free_mib >= NO_SPACE_MIB && !lacks_inodes;
         snprintf(figures, sizeof figures, " in %.400s (%llu of %llu MiB free%s)", path,
             (unsigned long long)free_mib, (unsigned long long)fs.f_blocks * fs.f_frsize / MIB,
             lacks_inodes ? ", but no inodes" : "");
     }
     if (!s->report->is_partial && !in_memory) {
         struct disk_report disk = log_manager_disk_report(s->api->deps.manager);
+
+        /* If only the limit is used up, the free space of the file system would mislead. */
+        if (disk.space.is_limited && space_is_short(&disk.space) && fs_has_space)
+            snprintf(figures, sizeof figures, " under the limit data.max.bytes in %.400s", path);
+
         is_low = !disk.deletes_oldest && (is_low || space_is_short(&disk.space));
         is_full |= log_manager_is_full(s->api->deps.manager, false);
         describe_use(&disk.space, figures, sizeof figures);

@@ -312,6 +312,7 @@ def configuration():
     before = topics()
     for setting, words in (
         ("retention.mss=1", ("retention.mss", "did you mean retention.ms")),
+        ("share.delivery.count.limit=3", ("config set --group QUEUE",)),
         ("utter.nonsense=1", ("utter.nonsense", "config list")),
         ("segment.bytes=1", ("segment.bytes=1", "1048576 to 2147483647")),
         ("segment.bytes=" + "9" * 25, ("segment.bytes", "1048576 to 2147483647")),

@@ -95,6 +95,7 @@ def limit_blocks():
         assert "data.max.bytes" in fill(bus, "t")
         assert LIMIT * 3 // 4 < allocated(bus.data) < LIMIT
         assert "of 32 MiB (data.max.bytes)" in health(bus), health(bus)
+        assert "is left under the limit data.max.bytes" in health(bus), health(bus)
         bus.kill()
         bus.start()
         create(bus, "other")

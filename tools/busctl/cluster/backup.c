@@ -71,11 +71,11 @@ run_restore(struct ctl *ctl, struct opts *opts)
     while (opts_next(opts) != OPTS_END)
         verifies = true;
     int count = verifies ? 1 : 2;
-    int code = opts_expect(
-        opts, count, count, verifies ? "a backup" : "a backup and a new data directory");
+    char **words = opts_arguments(opts);
+    int code = opts_expect(opts, count, count, words[0] ? "a new data directory" : "a backup");
     if (code != CTL_OK)
         return code;
-    char **words = opts_arguments(opts);
+
     struct problems found = {.ctl = ctl};
     int64_t bytes = bus_restore(words[0], words[1], on_problem, &found);
     if (bytes >= 0 && found.corrupt_files > 0 && verifies)
@@ -83,7 +83,7 @@ run_restore(struct ctl *ctl, struct opts *opts)
     if (bytes >= 0 && found.corrupt_files > 0)
         ctl_note(ctl, "all intact records are restored; consumers must seek past any others");
     if (bytes >= 0 && !verifies && !ctl->json)
-        ctl_note(ctl, "start the new bus with: busd --data %s --socket PATH", words[1]);
+        ctl_note(ctl, "start the new bus with: busd --data %s", words[1]);
     code = print(&found, verifies ? "verified" : "data_directory", words[count - 1], bytes);
     return code == CTL_OK && found.corrupt_files > 0 ? EXIT_INCOMPLETE : code;
 }
