@@ -114,9 +114,14 @@ on_rebalance(void *context, struct bus_consumer *consumer, enum bus_rebalance ev
     s->assigned_ms = clock_mono_ms();
     s->partitions = event == BUS_ASSIGNED ? s->partitions + count : s->partitions - count;
 
+    /* A partition that is added to the topic is listed alone, and has no offset yet. The group is
+     * not new if this member already has other partitions. */
+    if (event != BUS_ASSIGNED || s->partitions > count)
+        return;
+
     /* This callback cannot fail, so the poll may go on to return old commands. `lacks_start` makes
      * read_batch() discard them. */
-    if (event == BUS_ASSIGNED && start_if_new(s, list, count) < 0) {
+    if (start_if_new(s, list, count) < 0) {
         report_problem(s);
         s->lacks_start = true;
     }

@@ -90,6 +90,24 @@ def now_ms():
     return int(time.time() * 1000)
 
 
+def added_partition():
+    """The new partition's first command is no newer than one that was already published."""
+    with started_bus("c") as bus, Mosquitto(bus, *PUBLISH) as broker:
+        broker.wait_log(READY)
+        device, sent_ms = broker.subscribe("d/#"), now_ms()
+        send(bus, "done", timestamp=sent_ms)
+        assert device.receive() == ("d/k", "done")
+        wait_committed(bus, 1)
+
+        broker.process.signal(signal.SIGSTOP)
+        bus.busctl("topic", "alter", "c", "-p", 2)
+        send(bus, "first", partition=1, timestamp=sent_ms)
+        send(bus, "second", partition=1)
+        broker.process.signal(signal.SIGCONT)
+        for value in "first", "second":
+            assert device.receive() == ("d/k", value)
+
+
 def late_arrivals():
     """A forwarder delivers commands with their original timestamps, at any time."""
     with started_bus("c") as bus:
@@ -233,6 +251,7 @@ def per_listener():
 
 mqtt.run("a new group skips old commands, and a known one continues", positions)
 mqtt.run("the loss of its group repeats no command of a running Mosquitto", lost_group)
+mqtt.run("a running Mosquitto reads an added partition from its beginning", added_partition)
 mqtt.run("old commands that arrive later are skipped, but not those of an outage", late_arrivals)
 mqtt.run("wrong clocks and the maximum age", clocks)
 mqtt.run("a connected device gets a whole backlog", backlog)
