@@ -7,9 +7,9 @@
  * segments whose remaining records fit into one new segment. After each group, the job goes back to
  * the maintenance thread, which installs the result; see job.h.
  *
- * A corrupt source is *skipped*: it stays as it is, and the job goes on. Invariant: no tombstone or
- * marker after a skipped segment expires, because that segment may still have the records to which
- * it applies. See docs/design/storage.md.
+ * A corrupt or missing source is *skipped*: it stays as it is, and the job goes on. Invariant: no
+ * tombstone or marker after a skipped segment expires, because that segment may still have the
+ * records to which it applies. See docs/design/storage.md.
  */
 #include "base/check.h"
 #include "storage/cleaner/job.h"
@@ -50,21 +50,27 @@ interrupted_error(void)
     return err_set(BUS_ERR_DAEMON_UNAVAILABLE, "compaction was interrupted");
 }
 
-/* Returns true if `rc` means that one segment is corrupt or unreadable, not that the job failed. */
+/* Returns true if `rc` means that one segment is corrupt, unreadable or missing. */
 static bool
 is_segment_error(int rc)
 {
     return rc == -BUS_ERR_CORRUPT_MESSAGE || rc == -BUS_ERR_UNSUPPORTED_CODEC ||
-           rc == -BUS_ERR_SYSTEM;
+           rc == -BUS_ERR_SYSTEM || rc == -BUS_ERR_RESOURCE_NOT_FOUND;
 }
 
 /*
  * Excludes a segment from the job and logs the reason. The first reason goes into the job's status.
  */
 static void
-skip_source(struct cleaner_job *job, struct cleaner_source *source)
+skip_source(struct cleaner_job *job, struct cleaner_source *source, int rc)
 {
     if (source->skipped)
+        return;
+    source->skipped = true;
+
+    /* Retention may have deleted the file, which is no fault. If another program has, missing.c
+     * reports that, and a repair or an operator may bring the records back. */
+    if (rc == -BUS_ERR_RESOURCE_NOT_FOUND)
         return;
 
     trace(TRACE_ERROR, "%s: compaction skipped segment %020" PRId64 ".log: %s", job->name,
@@ -72,10 +78,9 @@ skip_source(struct cleaner_job *job, struct cleaner_source *source)
     if (job->error_text[0] == '\0')
         snprintf(job->error_text, sizeof job->error_text, "skipped segment %020" PRId64 ".log: %s",
             source->base_offset, err_text());
-    source->skipped = true;
 }
 
-/* A missing source segment has been deleted by retention since the job was created. */
+/* Returns RESOURCE_NOT_FOUND if the file of the source has been deleted. */
 static int
 open_source(
     struct cleaner_reader *reader, struct cleaner_job *job, const struct cleaner_source *source)
@@ -168,11 +173,9 @@ build_offset_map(struct cleaner_job *job)
 
         rc = map_source(job, source);
         if (is_segment_error(rc)) {
-            skip_source(job, source);
+            skip_source(job, source, rc);
             rc = 0;
         }
-        if (rc == -BUS_ERR_RESOURCE_NOT_FOUND)
-            rc = 0;
     }
 
     job->map_full = rc == MAP_FULL;
@@ -333,6 +336,7 @@ build_group(struct cleaner_job *job, size_t limit)
 
     int rc = cleaner_writer_open(&writer, job, job->sources[group->first].base_offset);
     group->end = group->first;
+    group->read_failed = false;
     if (rc == 0)
         rc = txn_filter_rewind(&job->filter.txns);
 
@@ -418,19 +422,14 @@ try_group(struct cleaner_job *job)
         return rc;
 
     rc = build_group(job, job->source_count);
-    if (rc == -BUS_ERR_RESOURCE_NOT_FOUND) {
-        /* Retention deletes the oldest segments first, so the earlier sources are gone too. */
-        job->next_source = group->end + 1;
-        return GROUP_NONE;
-    }
 
-    /* The output may have a part of the corrupt source, and has been discarded. Build the group
-     * again from the sources before it, if there are any. */
-    if (group->read_failed && is_segment_error(rc)) {
-        skip_source(job, &job->sources[group->end]);
-        rc = group->end > group->first ? build_group(job, group->end) : GROUP_NONE;
-        if (job->sources[group->first].skipped)
-            return rc;
+    /* The output may have a part of the failed source, and has been discarded. Build the group
+     * again from the sources before it, if there are any. Retention may have deleted those too. */
+    while (group->read_failed && is_segment_error(rc)) {
+        skip_source(job, &job->sources[group->end], rc);
+        if (group->end == group->first)
+            return GROUP_NONE;
+        rc = build_group(job, group->end);
     }
 
     return rc < 0 ? rc : GROUP_READY;

@@ -39,7 +39,7 @@ enum cleaner_phase {
 struct cleaner_source {
     int64_t base_offset, next_offset;
     int64_t bytes;
-    bool skipped; /* corrupt or unreadable, so kept as it is */
+    bool skipped; /* corrupt, unreadable or missing, so kept as it is */
     bool is_loss; /* a loss segment, which must remain a file of its own */
 };
 

@@ -80,6 +80,7 @@ open_dir(struct cleaner_job *job, const struct log *log)
     return 0;
 }
 
+/* Requires log->mutex. */
 static void
 fill_settings(
     struct cleaner_job *job, const struct log *log, const struct maintenance_config *config)
@@ -207,11 +208,12 @@ select_log(struct selection *selection, struct log *log, const struct cleanup_sn
         return;
     }
 
-    fill_settings(job, log, &selection->config);
     fill_ages(&job->filter, &manager->options.clock, snapshot, &selection->config);
 
-    /* A follower that is copying this log must still get the tombstones and markers it lacks. */
     pthread_mutex_lock(&log->mutex);
+    fill_settings(job, log, &selection->config);
+
+    /* A follower that is copying this log must still get the tombstones and markers it lacks. */
     job->filter.tombstone_offset = min_i64(job->filter.tombstone_offset, log->cleaner.purge_limit);
     pthread_mutex_unlock(&log->mutex);
 
@@ -525,14 +527,22 @@ bytes_up_to(struct log *log, int64_t offset)
     return bytes;
 }
 
+/* A source that retention has deleted cannot return, so no later run has to allow for it. */
+static void
+unskip_deleted_sources(const struct log *log, struct cleaner_job *job)
+{
+    for (size_t i = 0; i < job->source_count && log->count > 0; i++)
+        if (job->sources[i].base_offset < log->segments[0]->base_offset)
+            job->sources[i].skipped = false;
+}
+
 /* Has readers and the scrubber verify the segments that the cleaner found corrupt. */
 static void
 report_skipped_segments(struct log *log, const struct cleaner_job *job)
 {
     for (size_t i = 0; i < job->source_count; i++) {
         int64_t base_offset = job->sources[i].base_offset;
-        if (!job->sources[i].skipped || log->count == 0 ||
-            base_offset < log->segments[0]->base_offset)
+        if (!job->sources[i].skipped || log->count == 0)
             continue;
 
         struct segment *segment = log->segments[segments_find(log, base_offset)];
@@ -600,6 +610,7 @@ record_result(struct log *log, struct cleaner_job *job)
     state->requested = state->requested && !(job->requested && is_done);
 
     job->bytes_after = bytes_up_to(log, job->dirty_offset);
+    unskip_deleted_sources(log, job);
     report_skipped_segments(log, job);
 
     if (job->result == 0) {

@@ -14,6 +14,7 @@
 #include "unit/unit.h"
 
 #include <fcntl.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
@@ -700,6 +701,60 @@ test_readable_again(void)
     cleaner_fixture_fini(&fixture);
 }
 
+/* Runs one job, during which the cleaner does not find the file of the segment at `base_offset`. */
+static void
+run_without_segment(struct cleaner_fixture *fixture, int64_t base_offset)
+{
+    struct log_manager *manager = fixture->storage.manager;
+    char name[FILES_NAME_BYTES_MAX];
+    files_name(name, base_offset, ".log");
+
+    cleaner_fixture_maintain(fixture);
+    cleaner_fixture_enable(fixture, true);
+    while (!manager->job)
+        cleaner_fixture_maintain(fixture);
+
+    while (manager->job && cleaner_fixture_status(fixture).runs == 0) {
+        int dir_fd = manager->job->dir_fd;
+        CU_ASSERT_EQUAL_FATAL(renameat(dir_fd, name, dir_fd, "moved"), 0);
+        CU_ASSERT_FATAL(log_manager_compact(manager));
+        CU_ASSERT_EQUAL_FATAL(renameat(dir_fd, "moved", dir_fd, name), 0);
+        cleaner_fixture_maintain(fixture);
+    }
+    cleaner_fixture_enable(fixture, false);
+}
+
+/* Unlike retention, another program can remove a segment and leave the earlier ones. */
+static void
+test_middle_segment_is_missing(void)
+{
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 1);
+    cleaner_fixture_open(&fixture);
+    cleaner_fixture_append_key(&fixture, 1, 100);
+    cleaner_fixture_roll(&fixture);
+    int64_t middle = fixture.count;
+    cleaner_fixture_append_key(&fixture, 2, 100);
+    cleaner_fixture_roll(&fixture);
+    int64_t tombstone = fixture.count;
+    cleaner_fixture_append_key(&fixture, 1, -1);
+    cleaner_fixture_append_key(&fixture, 2, -1);
+    cleaner_fixture_roll(&fixture);
+
+    run_without_segment(&fixture, fixture.storage.log->segments[1]->base_offset);
+    fixture.records[tombstone].seen_ms = fixture.records[tombstone + 1].seen_ms = fixture.now_ms;
+
+    for (int i = 0; i < 3; i++) {
+        fixture.now_ms += 100000;
+        cleaner_fixture_roll(&fixture);
+        cleaner_fixture_run(&fixture);
+        CU_ASSERT_FALSE(is_resurrected(&fixture, 0, tombstone));
+        CU_ASSERT_FALSE(is_resurrected(&fixture, middle, tombstone + 1));
+    }
+    CU_ASSERT_FALSE(fixture.records[tombstone].present);
+    cleaner_fixture_fini(&fixture);
+}
+
 /* A file that a reader has open or mapped does not change. */
 static void
 test_readers_keep_their_files(void)
@@ -784,6 +839,7 @@ register_cleaner(void)
         {"a corrupt segment is skipped", test_corrupt_segment_is_skipped},
         {"an unreadable segment is skipped", test_unreadable_segment_is_skipped},
         {"a skipped segment is compacted once it is readable", test_readable_again},
+        {"a missing segment brings no deleted key back", test_middle_segment_is_missing},
         {"a failing log does not starve the others", test_one_cannot_be_compacted},
         {"readers keep their files", test_readers_keep_their_files},
         {"a log can be closed during a run", test_closed_while_it_runs},
