@@ -44,6 +44,7 @@ struct remote_cursor {
     int64_t query;
 
     /* Private to remote_source.c. */
+    bool has_checked_reset; /* the commit from before this session may be replaced */
     bool is_fetched[FETCHERS];
     bool is_on_tail;   /* the tail fetcher has responded for it */
     int64_t behind_ms; /* when it last had a backlog, or 0 */

@@ -397,6 +397,23 @@ parse_commit(const struct link *link, const rd_kafka_topic_partition_t *e)
 }
 
 /*
+ * Moves the position to the commit if that is an operator's reset. It only moves forward: the
+ * remote cluster must not be able to make old records arrive again. A reset empties the queue, so
+ * it is left for a later call while a batch is on its way.
+ */
+static void
+follow_reset(struct partition *p, const rd_kafka_topic_partition_t *e)
+{
+    if (!e->err && e->metadata_size == 0 && e->offset > p->position.offset) {
+        if (p->batch.channel)
+            return;
+        partition_reset(p, e->offset);
+        remote_cursor(p)->state = LOG_CLOSED;
+    }
+    remote_cursor(p)->has_checked_reset = true;
+}
+
+/*
  * Reads the commits that are about to be replaced, since they may be the only evidence of a loss.
  * Returns true once the findings are stored, so that the commits may be replaced.
  */
@@ -418,6 +435,10 @@ check_commits(struct link *link)
         struct partition *p = partition_find(link, e->topic, e->partition);
         if (!p)
             continue;
+
+        /* If the coordinator was unavailable at the start, apply_resets() has not read this. */
+        if (!remote_cursor(p)->has_checked_reset)
+            follow_reset(p, e);
 
         /* If no record identifies the log, our commit does, because it is deleted with its topic. A
          * commit that has vanished thus suggests that the topic was recreated. */
@@ -481,7 +502,7 @@ publish(struct link *link)
     rd_kafka_t *client = remote_client(link);
     rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
     for (struct partition *p = link->partitions; p; p = p->next) {
-        if (!partition_needs_publishing(p))
+        if (!partition_needs_publishing(p) || !remote_cursor(p)->has_checked_reset)
             continue;
         rd_kafka_topic_partition_t *e =
             rd_kafka_topic_partition_list_add(list, p->topic->name, p->index);
@@ -600,15 +621,11 @@ apply_resets(struct link *link)
         }
 
         /* Without metadata, this is an operator's reset, or there is no commit. Any reset releases
-         * an outdated position. But it can only move the position forward: the remote cluster must
-         * not be able to make old records arrive again. */
+         * an outdated position. */
         p->published_offset = -1;
         if (p->is_outdated && e->offset >= 0)
             accept_position(p);
-        if (e->offset > p->position.offset) {
-            partition_reset(p, e->offset);
-            remote_cursor(p)->state = LOG_CLOSED;
-        }
+        follow_reset(p, e);
     }
     rd_kafka_topic_partition_list_destroy(list);
 }

@@ -139,6 +139,26 @@ def largest_reset():
         expect(link.edge, "t", "ab")
 
 
+def reset_in_unreadable_group():
+    """The group becomes readable only after the start, and before the next refresh."""
+    with forwarding.link() as link:
+        create(link.center, "t")
+        create(link.edge, "t", "-c", "max.message.bytes=1000")
+        send(link.center, "t", "a")
+        forwarder = link.forward("--from", "t", properties={"group.id": "g"})
+        link.wait_remote_offset(1)
+        assert forwarder.stop() == 0
+
+        send(link.center, "t", [noise(4000), "b"])
+        link.center.busctl("group", "reset", "g", "t", "--to", "offset", 2, "--execute")
+        link.center.busctl("acl", "add", "-x", "site", "--deny", "-g", "g", "-o", "all")
+        forwarder = link.forward("--from", "t", properties={"group.id": "g"})
+        forwarder.wait_for_line("t-0 waits at offset 1")
+        link.center.busctl("acl", "remove", "--deny", "-y", "-g", "g")
+        expect(link.edge, "t", "ab")
+        link.wait_remote_offset(3)
+
+
 def shared_name(direction):
     with forwarding.link() as link:
         source, target = link.ends(direction)
@@ -162,4 +182,5 @@ for way in "--to", "--from":
 forwarding.run("a topic is deleted while its record is being rejected", deleted_during_attempt)
 forwarding.run("the transaction of a deleted partition delays no other", doubt_of_deleted_partition)
 forwarding.run("no offset of the remote group makes a position invalid", largest_reset)
+forwarding.run("a reset that cannot be read at the start is kept", reset_in_unreadable_group)
 tap.done()
