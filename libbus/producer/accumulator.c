@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The batch that a writer is filling: adding records, and sending it; see accumulator.h.
+ *
+ * The builder is empty, or has a batch that waits for the end of the call, for linger.ms, or for a
+ * backlog to shrink (a "held" batch). Sending empties it in one of three ways: the calling thread
+ * appends the batch to the mapped log, a copy is queued for the sender, or the batch fails.
+ *
+ * The writer's sequence number advances only when a batch is appended or queued. A batch that
+ * borrows the application's value must leave the builder before the application's call returns.
+ *
+ * The design is in docs/design/libbus.md.
  */
 #include "producer/accumulator.h"
 
@@ -58,10 +67,12 @@ producer_convert_headers(const struct bus_message *message,
     if (message->header_count > 0 && !message->headers)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "header_count is %zu, but headers is NULL",
             message->header_count);
+
     if (message->header_count > HEADERS_ON_STACK)
         *converted = calloc(message->header_count, sizeof **converted);
     if (!*converted)
         return err_no_memory();
+
     for (size_t i = 0; i < message->header_count; i++)
         if (!producer_convert_header(&message->headers[i], INT32_MAX, &(*converted)[i]))
             return err_set(BUS_ERR_INVALID_ARGUMENT, "header %zu has no key or is too long", i);
@@ -98,11 +109,15 @@ append_with_headers(struct partition_writer *writer, const struct bus_message *m
     record->header_count = (int32_t)message->header_count;
     if (rc == 0)
         rc = append_to_builder(writer, record);
+
     if (headers != on_stack)
         free(headers);
     return rc;
 }
 
+/*
+ * Sets and returns the error for a message that has failed the combined check of try_add_record().
+ */
 static int
 reject_record(const struct partition_writer *writer, const struct bus_message *message)
 {
@@ -125,6 +140,7 @@ begin_linger(struct partition_writer *writer)
     int64_t linger_ns = writer->topic->producer->linger_ns;
     if (linger_ns == 0)
         return;
+
     writer->linger_deadline_ns = producer_coarse_ns() + linger_ns;
     if (sender_start(writer->topic->producer) == 0)
         sender_wake(writer, writer->linger_deadline_ns);
@@ -135,51 +151,64 @@ static inline int
 try_add_record(
     struct partition_writer *writer, const struct bus_message *message, int64_t timestamp_ms)
 {
+    /* The topic's limits and the writer's transaction are checked once for each batch. */
     int rc = builder_count(&writer->builder) == 0 ? writer_update_limits(writer) : 0;
     if (rc < 0)
         return rc;
+
+    /* Reject a missing key in a compacted topic, a size without its pointer, and a size that the
+     * format cannot hold. */
     if (__builtin_expect((!message->key && writer->limits.needs_key) ||
                              message->key_size > (message->key ? INT32_MAX : 0) ||
                              message->value_size > (message->value ? INT32_MAX : 0),
             0))
         return reject_record(writer, message);
+
     struct builder_record record = {.ts = timestamp_ms,
         .key = message->key,
         .key_bytes = message->key ? (int32_t)message->key_size : -1,
         .value = message->value,
         .value_bytes = message->value ? (int32_t)message->value_size : -1};
+
+    /* Make space for the callback's context first, since an added record cannot be removed. */
     bool has_callback = writer->topic->producer->delivered != NULL;
     if (has_callback && (size_t)builder_count(&writer->builder) >= writer->context_capacity &&
         grow_contexts(writer) < 0)
         return -BUS_ERR_NO_MEMORY;
+
     rc = __builtin_expect(message->header_count == 0, 1)
              ? append_to_builder(writer, &record)
              : append_with_headers(writer, message, &record);
     if (__builtin_expect(rc != BUILDER_OK, 0))
         return err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
+
     writer->has_null_key |= !message->key;
     writer->is_awaited |= has_callback && !message->defers_flush;
     if (has_callback)
         writer->contexts[builder_count(&writer->builder) - 1] =
             (struct record_context){.opaque = message->opaque, .timestamp_ms = timestamp_ms};
+
     if (__builtin_expect(builder_count(&writer->builder) == 1, 0))
         begin_linger(writer);
     return 0;
 }
 
 /*
- * Makes room in a full batch that would only wait behind others, because the number of batches in
- * flight is limited and their size is not. The builder is not charged to buffer.memory, so it grows
- * only as far as the queued batches are. Returns false if the batch must be sent.
+ * Enlarges a full batch that would only wait for earlier ones. The number of batches in flight is
+ * limited, so larger batches raise the throughput. Returns false if the batch must be sent instead.
  */
 static bool
 grow_waiting_batch(struct partition_writer *writer)
 {
     size_t capacity = builder_capacity(&writer->builder), bytes = 0;
     size_t max = writer->limits.max_grown;
+    /* A batch is never split. If it grew under stale limits, the broker might reject all of it. */
     if (max <= capacity || writer->limits.is_stale || writer_is_local_only(writer) ||
         !writer_has_backlog(writer))
         return false;
+
+    /* The builder is not charged to buffer.memory. To bound its memory all the same, it grows only
+     * to the total size of the queued batches, which are charged. */
     for (const struct producer_batch *at = writer->queue; at && bytes < max; at = at->next)
         bytes += at->charged;
     return bytes > capacity && builder_grow(&writer->builder, min_size(bytes, max)) == 0;
@@ -192,8 +221,12 @@ writer_add_record(
     int rc = try_add_record(writer, message, timestamp_ms);
     if (__builtin_expect(rc == 0, 1))
         return 0;
+
     if (rc == BUILDER_FULL && grow_waiting_batch(writer))
         rc = try_add_record(writer, message, timestamp_ms);
+
+    /* A record that did not fit starts the next batch. One that violates the cached limits gets a
+     * second attempt too, because an empty builder reads them again. */
     bool violates_limits = rc == -BUS_ERR_MESSAGE_TOO_LARGE || rc == -BUS_ERR_INVALID_RECORD;
     if (rc != BUILDER_FULL && !violates_limits)
         return rc;
@@ -218,9 +251,11 @@ static inline __attribute__((always_inline)) int
 append_similar(struct batch_builder *builder, const struct bus_message *model, int64_t timestamp_ms,
     const struct bus_message *messages, int count, bool has_key)
 {
-    /* Copies, which the stores into the batch cannot change, stay in registers. */
+    /* The compiler must assume that a store into the batch changes *builder and *model, and would
+     * load them again for each record. Local copies stay in registers. */
     struct batch_builder copy = *builder;
     const struct bus_message same = *model, *m = messages;
+
     for (; m < messages + count && is_similar(m, &same); m++) {
         struct builder_record record = {.ts = timestamp_ms,
             .key = m->key,
@@ -231,6 +266,7 @@ append_similar(struct batch_builder *builder, const struct bus_message *model, i
         if (!is_valid || !builder_try_append(&copy, &record))
             break;
     }
+
     builder->at = copy.at;
     builder->count = copy.count; /* the model has set the highest timestamp */
     return (int)(m - messages);
@@ -243,10 +279,14 @@ writer_add_similar(struct partition_writer *writer, const struct bus_message *mo
     struct batch_builder *builder = &writer->builder;
     int32_t first = builder_count(builder);
     bool has_callback = writer->topic->producer->delivered != NULL;
+
+    /* Only try_add_record() enlarges the array of contexts, so stop where it is full. */
     if (has_callback)
         count = (int)min_i64(count, (int64_t)writer->context_capacity - first);
+
     int added = model->key ? append_similar(builder, model, timestamp_ms, messages, count, true)
                            : append_similar(builder, model, timestamp_ms, messages, count, false);
+
     for (int i = 0; has_callback && i < added; i++) {
         writer->contexts[first + i] =
             (struct record_context){.opaque = messages[i].opaque, .timestamp_ms = timestamp_ms};
@@ -270,13 +310,16 @@ batch_from_builder(struct partition_writer *writer, bool with_contexts)
         err_no_memory();
         return NULL;
     }
+
     struct producer_batch *batch = producer_batch_new(writer, BATCH_WAITING);
     if (!batch) {
         free(new_contexts);
         return NULL;
     }
+
     batch->records = (uint32_t)builder_count(&writer->builder);
     batch->timestamp_ms = writer->builder.base_timestamp;
+
     if (with_contexts) {
         producer_batch_charge(
             batch, sizeof *batch + writer->context_capacity * sizeof *new_contexts);
@@ -292,12 +335,15 @@ static int
 fail_batch(struct partition_writer *writer, int rc, struct send_waiter *waiter)
 {
     struct bus_producer *producer = writer->topic->producer;
+    /* The delivery callback learns of a failure only through a queue entry. */
     struct producer_batch *batch =
         producer->delivered && !waiter ? batch_from_builder(writer, true) : NULL;
     if (batch)
         producer_batch_complete(batch, rc);
     else
         writer_report_failure(writer, (uint32_t)builder_count(&writer->builder), rc);
+
+    /* A waiting caller returns the error itself. Otherwise the next bus_flush() does. */
     if (waiter)
         return rc;
     if (!batch)
@@ -314,8 +360,10 @@ report_appended(struct partition_writer *writer, size_t size, const struct appen
     struct bus_producer *producer = writer->topic->producer;
     uint32_t records = (uint32_t)builder_count(&writer->builder);
     idempotence_advance(&writer->idempotence, records);
+    /* A batch that gets a queue entry is counted by producer_batch_complete() instead. */
     if (waiter || !producer->delivered)
         writer_count_batch(&writer->counters, true, records, size);
+
     if (waiter) {
         *delivery = (struct bus_delivery){.partition = writer->partition,
             .offset = result->base_offset,
@@ -326,22 +374,27 @@ report_appended(struct partition_writer *writer, size_t size, const struct appen
     if (!producer->delivered)
         return 0;
 
+    /* If all records have `defers_flush`, they are reported now. Remember where they end, so that
+     * bus_flush() can still report a failure of their flush to the callback. */
     bool flush = writer_must_flush(writer);
     if (flush && !writer->is_awaited) {
         writer->deferred_end = result->base_offset + records;
         flush = false;
     }
 
+    /* A report that waits for the flush outlasts this call, so the sender must deliver it. */
     int rc = flush ? sender_start(producer) : 0;
     struct producer_batch *batch = rc == 0 ? batch_from_builder(writer, true) : NULL;
     if (!batch)
         return fail_batch(writer, rc < 0 ? rc : -BUS_ERR_NO_MEMORY, NULL);
+
     batch->size = size;
     producer_batch_appended(batch, result);
     if (!flush)
         producer_batch_complete(batch, 0);
     else if (!flush_pool_submit(writer))
         sender_wake(writer, 0);
+
     writer_collect_batches(writer);
     return 0;
 }
@@ -355,6 +408,7 @@ queue_copy(struct partition_writer *writer, const void *bytes, size_t size, int 
     int rc = sender_start(producer);
     if (rc < 0)
         return fail_batch(writer, rc, waiter);
+
     uint8_t *copy = malloc(size);
     struct producer_batch *batch =
         copy ? batch_from_builder(writer, !waiter && producer->delivered) : NULL;
@@ -363,6 +417,7 @@ queue_copy(struct partition_writer *writer, const void *bytes, size_t size, int 
         return fail_batch(writer, err_no_memory(), waiter);
     }
 
+    /* A batch with a borrowed value has no CRC until it is copied; see record/gap.h. */
     batch_gather(copy, bytes, &writer->builder.gap, 0, size);
     if (writer_borrows_value(writer))
         batch_seal(copy, size);
@@ -394,11 +449,14 @@ queue_uncommitted(struct partition_writer *writer, const struct append_batch *ba
 {
     int rc = queue_copy(writer, batch->bytes, batch->size_bytes, 0, waiter);
     if (rc != WRITER_QUEUED) {
-        /* The log has these numbers. */
+        /* The batch is in the log although it could not be queued. A later batch with the same
+         * sequence numbers would be taken for a duplicate. */
         idempotence_advance(&writer->idempotence, batch->offset_count);
         return rc;
     }
+
     replicated_ack_add(writer->queue->prev, result);
+
     /* While earlier batches are uncommitted, the sender watches the control page already. */
     if ((batch->flush && !flush_pool_submit(writer)) || writer->ack.batches == 1)
         sender_wake(writer, 0);
@@ -430,8 +488,10 @@ append_with_retry(
     struct partition_writer *writer, const struct append_batch *batch, struct append_result *result)
 {
     int rc = writer_append(writer, batch, writer->has_null_key, result);
+    /* If the sender has found the log full too, the shortage is not a brief one. */
     if (__builtin_expect(rc != APPEND_NO_SPACE, 1) || writer->log_full_since_ns || batch->no_wait)
         return rc;
+
     int64_t wait_ms = writer_settings(writer)->max_block_ms;
     int64_t until_ns = clock_mono_ns() + min_i64(wait_ms, SPACE_WAIT_MS) * NS_PER_MS;
     while (rc == APPEND_NO_SPACE && clock_mono_ns() < until_ns) {
@@ -441,7 +501,10 @@ append_with_retry(
     return rc;
 }
 
-/* Returns like writer_send_with_waiter(). With `no_wait`, WOULD_BLOCK means that nothing changed.
+/*
+ * Finishes the batch in the builder, and appends, queues or fails it. The caller resets the
+ * builder. Returns like writer_send_with_waiter(). With `no_wait`, WOULD_BLOCK means that the batch
+ * was neither appended nor queued.
  */
 static int
 dispatch_batch(struct partition_writer *writer, bool no_wait, struct send_waiter *waiter,
@@ -453,8 +516,11 @@ dispatch_batch(struct partition_writer *writer, bool no_wait, struct send_waiter
     int rc = builder_finish(&writer->builder, &bytes, &size);
     if (rc < 0)
         return fail_batch(writer, rc, waiter);
+
+    /* An append now would overtake any unsent batches. */
     if (writer->mode != WRITE_DIRECT || writer->unsent > 0)
         return queue_batch(writer, bytes, size, 0, waiter);
+
     struct append_batch batch = {.bytes = bytes,
         .size_bytes = size,
         .gap = writer->builder.gap,
@@ -468,11 +534,16 @@ dispatch_batch(struct partition_writer *writer, bool no_wait, struct send_waiter
         return __builtin_expect(writer_must_commit(writer), 0)
                    ? queue_uncommitted(writer, &batch, &result, waiter)
                    : report_appended(writer, size, &result, waiter, delivery);
+
+    /* The caller can repeat the send only if the batch is certainly not in the log. */
     if (no_wait && rc != APPEND_IN_DOUBT)
         return -BUS_ERR_WOULD_BLOCK;
+
     if (rc < 0 && is_permanent_error(rc))
         return fail_batch(
             writer, err_prefix(rc, "%s-%d", writer->topic->name, writer->partition), waiter);
+
+    /* The sender waits for space or for the lock, attaches again, or resolves the doubt. */
     return queue_batch(writer, bytes, size, rc, waiter);
 }
 
@@ -535,15 +606,19 @@ writer_has_backlog(const struct partition_writer *writer)
 {
     if (writer_is_local_only(writer))
         return has_flush_backlog(writer->topic);
+
+    /* Only in a cluster does a full set of requests in flight count as a backlog. */
     return writer->ack.batches >= UNCOMMITTED_BACKLOG ||
            (writer->unsent >= writer_settings(writer)->max_in_flight && route_is_cluster(writer));
 }
 
+/* Leaves the batch open. The sender sends it when the backlog ends, or after a time limit. */
 static void
 hold_batch(struct partition_writer *writer)
 {
     if (writer->linger_deadline_ns != 0)
         return;
+
     int64_t hold_ms = writer_is_local_only(writer) ? UNFLUSHED_HOLD_MS : HOLD_MS_MAX;
     writer->linger_deadline_ns = clock_mono_ns() + hold_ms * NS_PER_MS;
     sender_wake(writer, writer->linger_deadline_ns);
@@ -585,9 +660,11 @@ writer_send_without_wait(
     bool stays_open = lingers || writer_has_backlog(writer);
     if (!stays_open && builder_count(&writer->builder) > 0)
         return false;
+    /* A full batch or an invalid record is left to the caller's repetition without `no_wait`. */
     if (try_add_record(writer, message, timestamp_ms) != 0)
         return false;
 
+    /* A borrowed value is valid only during this call, so its batch cannot stay open. */
     if (stays_open && !writer_borrows_value(writer)) {
         if (!lingers)
             hold_batch(writer);
@@ -607,14 +684,17 @@ writer_discard(struct partition_writer *writer)
     int rc = err_set(BUS_ERR_TRANSACTION_ABORTABLE,
         "%s-%d: the transaction was aborted before the record was delivered", writer->topic->name,
         writer->partition);
+
     for (struct producer_batch *batch = writer->queue; batch; batch = batch->next)
         if (batch->state == BATCH_WAITING ||
             (batch->state == BATCH_IN_FLIGHT && produce_request_cancel(batch)))
             producer_batch_complete(batch, rc);
+
     if (writer->has_builder && builder_count(&writer->builder) > 0) {
         fail_batch(writer, rc, NULL);
         reset_batch(writer);
     }
+
     writer_collect_batches(writer);
     writer_check_invariants(writer);
 }
@@ -625,6 +705,7 @@ writer_abandon(struct partition_writer *writer)
     int rc = 0;
     writer->mode = WRITE_CLOSED;
     replicated_ack_cancel(writer);
+
     int timeout_rc =
         err_set(BUS_ERR_TIMED_OUT, "%s-%d: the producer was closed before the record was delivered",
             writer->topic->name, writer->partition);
@@ -634,11 +715,13 @@ writer_abandon(struct partition_writer *writer)
         if (batch->state != BATCH_DONE)
             producer_batch_complete(batch, rc = timeout_rc);
     }
+
     /* A callback may have sent more records during the close. */
     if (writer->has_builder && builder_count(&writer->builder) > 0) {
         rc = fail_batch(writer, timeout_rc, NULL);
         reset_batch(writer);
     }
+
     writer_collect_batches(writer);
     writer_check_invariants(writer);
     return rc;

@@ -61,10 +61,10 @@ int writer_add_similar(struct partition_writer *writer, const struct bus_message
 void writer_send(struct partition_writer *writer);
 
 /**
- * Like writer_send(), at the end of a call without linger. If the batch would only wait for
- * others for a replicated or remote partition, leaves it open for more records, as Kafka's producer
- * does. So it does if many delivery reports wait for a flush. The sender then sends it. Writer lock
- * held.
+ * Like writer_send(), at the end of a call without linger, but may leave the batch open for more
+ * records. That happens if the batch would only wait for earlier ones of a replicated or remote
+ * partition, as in Kafka's producer, or if many delivery reports wait for a flush. The sender then
+ * sends the batch. Writer lock held.
  */
 void writer_send_or_hold(struct partition_writer *writer);
 

@@ -22,8 +22,12 @@ append_outcome(const struct epoch_resolution *resolution, int32_t leader_epoch, 
 {
     if (base_offset >= resolution->end_offset)
         return OUTCOME_LOST;
+
+    /* The leader has a record of the same epoch at or after the batch's end, so it has the
+     * batch. */
     if (resolution->last_epoch == leader_epoch && end_offset <= resolution->end_offset)
         return check_content(resolution, base_offset);
+
     /* The log goes from an earlier epoch straight to a later one, and has other records here. */
     if (resolution->last_epoch >= 0 && resolution->last_epoch < leader_epoch)
         return OUTCOME_LOST;

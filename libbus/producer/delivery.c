@@ -21,6 +21,8 @@
 static void
 run_callbacks(struct bus_producer *producer, const struct producer_batch *batch)
 {
+    /* These records were reported as delivered before their flush, which has now failed. One
+     * additional report, without an `opaque`, stands for all of them. */
     if (batch->reports_failure && batch->rc < 0) {
         const struct bus_delivery failure = {.error = batch->rc,
             .partition = batch->writer->partition,
@@ -35,6 +37,7 @@ run_callbacks(struct bus_producer *producer, const struct producer_batch *batch)
             .partition = batch->writer->partition,
             .offset = batch->base_offset < 0 ? -1 : batch->base_offset + i,
             .timestamp_ms = producer_batch_timestamp(batch, batch->contexts[i].timestamp_ms)};
+        /* Set the text for each record, since the previous callback may have replaced it. */
         if (batch->rc < 0)
             err_set((enum bus_err) - batch->rc, "%s", producer_batch_error_text(batch));
         producer->delivered(producer->delivered_context, batch->contexts[i].opaque, &delivery);
@@ -54,7 +57,10 @@ claim(struct delivery_queue *queue, unsigned expected)
     return true;
 }
 
-/* Returns true if batches are pending. The threads that added them have left them to the caller. */
+/*
+ * Ends the claim. Returns true if batches are pending. The threads that added them could not claim
+ * the callback, so the caller must have them delivered.
+ */
 static bool
 end_claim(struct delivery_queue *queue)
 {
@@ -95,9 +101,12 @@ producer_deliver(struct bus_producer *producer)
     if (atomic_load_explicit(&queue->flags, memory_order_relaxed) != DELIVERY_PENDING ||
         !claim(queue, DELIVERY_PENDING))
         return;
+
     /* Preserve the caller's error text across the callbacks. */
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
+
+    /* Deliver the batches that are complete by now, up to `last`. */
     pthread_mutex_lock(&producer->lock);
     const struct producer_batch *last = queue->completed->prev;
     /* The closing thread drains the whole list, since sends fail by then. */
@@ -109,13 +118,17 @@ producer_deliver(struct bus_producer *producer)
         DL_DELETE(queue->completed, batch);
         if (!queue->completed) /* relaxed: as in queue_reports() */
             atomic_fetch_sub_explicit(&queue->flags, DELIVERY_PENDING, memory_order_relaxed);
+
+        /* The callback may send, so it runs without the lock. */
         pthread_mutex_unlock(&producer->lock);
         run_callbacks(producer, batch);
         pthread_mutex_lock(&producer->lock);
+
         batch->writer->batches_delivered++;
         producer_batch_free(batch);
         pthread_cond_broadcast(&producer->progress);
     }
+
     /* Leave newer batches to the sender: a callback that always sends another record would
      * otherwise keep the caller here forever. */
     bool has_left = end_claim(queue);
@@ -124,6 +137,7 @@ producer_deliver(struct bus_producer *producer)
     pthread_mutex_unlock(&producer->lock);
     if (has_left)
         (void)sender_start(producer); /* if that fails, the next call delivers them */
+
     if (strcmp(text, err_text()) != 0)
         err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s", text);
 }
@@ -133,15 +147,18 @@ producer_await_buffer(struct bus_producer *producer)
 {
     size_t limit = (size_t)producer->settings.buffer_memory;
     producer_deliver(producer); /* completed but unreported batches use buffer space too */
+
     int64_t until_ns = clock_mono_ns() + producer->settings.max_block_ms * NS_PER_MS;
     struct timespec until = {.tv_sec = until_ns / 1000000000, .tv_nsec = until_ns % 1000000000};
     int errnum = 0;
     pthread_mutex_lock(&producer->lock);
+    /* Inside the callback, this thread would wait for deliveries that only it can make. */
     bool waits = producer->settings.max_block_ms > 0 && !delivery_is_in_callback(producer);
     while (atomic_load_explicit(&producer->queued_bytes, memory_order_relaxed) >= limit && waits &&
            errnum != ETIMEDOUT)
         errnum = pthread_cond_timedwait(&producer->progress, &producer->lock, &until);
     pthread_mutex_unlock(&producer->lock);
+
     if (atomic_load_explicit(&producer->queued_bytes, memory_order_relaxed) < limit)
         return 0;
     return err_set(BUS_ERR_QUEUE_FULL,

@@ -68,25 +68,36 @@ flush_pool_run(struct partition_writer *writer)
     writer_unlock(writer);
     if (target.end == 0 && uncommitted_end == 0)
         return;
+
+    /* Flush without the writer lock, so that appends continue meanwhile. A failed flush of a
+     * replicated log does not fail its batches, because another replica may have them. They are in
+     * doubt until the leader resolves them. */
     int rc = uncommitted_end > 0 ? writer_flush_replicated(writer, uncommitted_end, until_ns) : 0;
     bool is_in_doubt = rc < 0 && rc != -BUS_ERR_TIMED_OUT;
     if (target.end > 0)
         rc = writer_flush(writer, target.end, min_i64(target.deadline_ns, until_ns));
+
     writer_lock(writer);
     int64_t now_ns = clock_mono_ns();
     if (target.end > 0)
         complete_flushed(writer, target.end, rc, now_ns);
     if (is_in_doubt)
         replicated_ack_doubt(writer);
+
     int64_t next_ns = replicated_ack_advance(writer, now_ns);
+    /* This thread neither sends batches nor runs the delivery callback, so wake the sender if
+     * either is due. */
     if (writer->unsent > 0 ||
         (writer->topic->producer->delivered && writer->queue && writer->queue->state == BATCH_DONE))
         next_ns = now_ns;
+
     writer_collect_batches(writer);
     writer_check_invariants(writer);
+    /* More batches were appended during the flush, or its time slice has ended. */
     if (writer->unflushed > 0)
         (void)flush_pool_submit(writer); /* without a thread, the sender is the caller */
     writer_unlock(writer);
+
     if (next_ns != NEVER_NS)
         sender_wake(writer, next_ns);
 }
@@ -117,6 +128,7 @@ bool
 flush_pool_needs_batch(const struct partition_writer *writer)
 {
     int64_t end = writer->flush_end;
+    /* An appended batch that reaches `end` already causes the flush of all earlier records. */
     return flush_pool_owes_report(writer) ||
            (end > find_flush_target(writer).end && !is_durable(writer, end));
 }
@@ -156,11 +168,14 @@ run_next_job(struct bus_producer *producer)
     struct partition_writer *writer = pool->queue;
     DL_DELETE2(pool->queue, writer, flush_job.prev, flush_job.next);
     writer->flush_job.state = FLUSH_JOB_RUNNING;
+
     if (!pool->is_stopping) {
         pthread_mutex_unlock(&producer->lock);
         flush_pool_run(writer);
         pthread_mutex_lock(&producer->lock);
     }
+
+    /* A repeated job goes to the end of the queue, and keeps its pin on the topic. */
     bool repeats = writer->flush_job.state == FLUSH_JOB_REPEATS;
     if (repeats) {
         enqueue(pool, writer);
@@ -169,6 +184,7 @@ run_next_job(struct bus_producer *producer)
         pool->job_count--;
     }
     pthread_mutex_unlock(&producer->lock);
+
     if (!repeats)
         topic_unpin(writer->topic);
 }
@@ -197,12 +213,15 @@ add_job(struct bus_producer *producer, struct partition_writer *writer)
     struct flush_pool *pool = &producer->flush_pool;
     if (pool->is_stopping)
         return false;
+
+    /* Start a thread if each has a job. If that fails, the job waits for an existing one. */
     if (pool->job_count >= pool->thread_count && pool->thread_count < FLUSH_POOL_THREADS_MAX &&
         thread_start(
             &pool->threads[pool->thread_count], THREAD_STACK_SMALL, flush_main, producer) == 0)
         pool->thread_count++;
     if (pool->thread_count == 0)
         return false;
+
     writer->topic->pins++;
     pool->job_count++;
     enqueue(pool, writer);
@@ -215,6 +234,7 @@ flush_pool_submit(struct partition_writer *writer)
 {
     struct bus_producer *producer = writer->topic->producer;
     pthread_mutex_lock(&producer->lock);
+    /* A running flush may have chosen its target before the caller's batch was appended. */
     if (writer->flush_job.state == FLUSH_JOB_RUNNING)
         writer->flush_job.state = FLUSH_JOB_REPEATS;
     bool has_job = writer->flush_job.state != FLUSH_JOB_NONE || add_job(producer, writer);
@@ -230,6 +250,7 @@ flush_pool_stop(struct bus_producer *producer)
     pool->is_stopping = true;
     pthread_cond_broadcast(&pool->changed);
     pthread_mutex_unlock(&producer->lock);
+
     for (int i = 0; i < pool->thread_count; i++)
         pthread_join(pool->threads[i], NULL);
 }

@@ -43,6 +43,8 @@ idempotence_init(struct bus_producer *producer)
     bool off = settings->enable_idempotence == SETTING_IDEMPOTENCE_FALSE || !possible;
     atomic_store_explicit(&producer->idempotence.state,
         off ? IDEMPOTENCE_OFF : IDEMPOTENCE_NEEDS_ID, memory_order_relaxed);
+
+    /* Conflicting settings are an error only if the application has required idempotence. */
     if (settings->enable_idempotence != SETTING_IDEMPOTENCE_TRUE || possible)
         return 0;
     return err_set(BUS_ERR_INVALID_CONFIG,
@@ -74,10 +76,12 @@ fetch_id(struct bus_producer *producer, unsigned flags, int64_t deadline_ns)
     if (atomic_load_explicit(&producer->idempotence.state, memory_order_acquire) !=
         IDEMPOTENCE_NEEDS_ID)
         return 0;
+
     struct init_producer_id_request request = {.producer_id = -1, .producer_epoch = -1};
     struct conn_response *response;
     int rc = conn_call(producer->bus->conn, API_INIT_PRODUCER_ID, &request, flags | CONN_RETRY,
         deadline_ns, &response);
+
     /* This busd predates idempotence. Do without it unless the user explicitly enabled it. */
     if (rc == -BUS_ERR_UNSUPPORTED_VERSION &&
         producer->settings.enable_idempotence == SETTING_IDEMPOTENCE_AUTO) {
@@ -86,6 +90,7 @@ fetch_id(struct bus_producer *producer, unsigned flags, int64_t deadline_ns)
     }
     if (rc < 0)
         return err_prefix(rc, "cannot get a producer id");
+
     const struct init_producer_id_response *body = response->message;
     rc = conn_server_error(body->error_code, NULL);
     if (rc == 0 && body->producer_id < 0)
@@ -108,9 +113,11 @@ idempotence_acquire_id(struct partition_writer *writer, unsigned flags, int64_t 
     struct bus_producer *producer = writer->topic->producer;
     if (is_idempotent(writer) || producer->txn.id) /* see producer_txn_join() */
         return 0;
+
     int rc = fetch_id(producer, flags, deadline_ns);
     if (rc < 0)
         return rc;
+
     pthread_mutex_lock(&producer->lock);
     writer->idempotence.producer_id = producer->idempotence.producer_id;
     writer->idempotence.epoch = producer->idempotence.first_epoch;
@@ -118,7 +125,10 @@ idempotence_acquire_id(struct partition_writer *writer, unsigned flags, int64_t 
     return 0;
 }
 
-/* A new epoch, unlike a new id, needs no request and no further state in busd. */
+/*
+ * Later writers start in an epoch above this writer's. Unlike a new producer id, that needs no
+ * request and no further state in busd. A new id is fetched only when the epochs are exhausted.
+ */
 void
 idempotence_retire(const struct partition_writer *writer)
 {
@@ -126,6 +136,7 @@ idempotence_retire(const struct partition_writer *writer)
     if (!is_idempotent(writer) || producer->txn.id ||
         writer->idempotence.producer_id != producer->idempotence.producer_id)
         return;
+
     if (writer->idempotence.epoch == INT16_MAX)
         /* Relaxed: the next writer for this partition is created under the lock. */
         atomic_store_explicit(
@@ -220,12 +231,17 @@ idempotence_may_retry(struct producer_batch *batch, int rc)
     record_failed_request(batch->writer);
     if (!is_idempotent(batch->writer))
         return false;
+
+    /* Only OUT_OF_ORDER_SEQUENCE_NUMBER is taken as proof that the batch is not in the log. */
     if (rc != -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER) {
         /* A log that is being repaired may contain the batch. */
         bool again = batch->is_in_doubt && rc == -BUS_ERR_PARTITION_OFFLINE;
         batch->is_in_doubt = true;
         return again;
     }
+
+    /* The batch follows a gap in the sequence numbers. If an earlier batch is outstanding, its
+     * retry may fill the gap. Otherwise the gap is permanent, and a new epoch must begin. */
     if (batch->writer->topic->producer->txn.id) /* only an abort can close the gap */
         return !is_oldest_unsent(batch);
     if (is_oldest_unsent(batch))
@@ -261,10 +277,12 @@ change_id(struct partition_writer *writer)
     struct bus_producer *producer = writer->topic->producer;
     int64_t old = writer->idempotence.producer_id;
     pthread_mutex_lock(&producer->lock);
+    /* Another writer may have replaced the id already; this one then takes the same new id. */
     if (producer->idempotence.producer_id == old)
         atomic_store_explicit(
             &producer->idempotence.state, IDEMPOTENCE_NEEDS_ID, memory_order_relaxed);
     pthread_mutex_unlock(&producer->lock);
+
     writer->idempotence.producer_id = -1;
     writer->idempotence.id_accepted = false;
     int rc = idempotence_acquire_id(writer, 0, clock_mono_ns() + ID_WAIT_MS * NS_PER_MS);
@@ -302,12 +320,16 @@ idempotence_resequence(struct partition_writer *writer)
 {
     if (!writer->idempotence.needs_resequence)
         return true;
+
+    /* A batch in flight still has its old number. Wait for its response, so that all remaining
+     * batches are renumbered together and in order. */
     if (writer->in_flight > 0)
         return false;
     if (next_epoch(writer) < 0) {
         sender_wake(writer, clock_mono_ns() + ID_WAIT_MS * NS_PER_MS);
         return false;
     }
+
     writer->idempotence.needs_resequence = false;
     for (struct producer_batch *batch = writer->queue; batch; batch = batch->next)
         if (batch->state == BATCH_WAITING)

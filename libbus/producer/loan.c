@@ -85,11 +85,14 @@ try_reserve(struct loan *loan)
     struct partition_writer *writer = loan->writer;
     if (loan->has_null_key && writer_is_compacted(writer))
         return writer_reject_null_key(writer);
+
     int64_t now_ns = clock_mono_ns();
     int rc = shm_loan_begin(&writer->attachment.mapping, loan->size,
         now_ns + LOCK_WAIT_MS * NS_PER_MS, &loan->reservation);
+    /* An evicted writer may never release the lock of the old control page. */
     if (rc == APPEND_BUSY && attachment_is_fenced(&writer->attachment))
         rc = APPEND_FENCED;
+
     switch (rc) {
     case APPEND_DONE:
         loan->bytes = loan->reservation.bytes;
@@ -113,6 +116,7 @@ try_reserve(struct loan *loan)
     default:
         break;
     }
+
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         writer->mode = WRITE_CLOSED; /* so that the next call finds a recreated topic */
     if (rc == 0)                     /* in case max.block.ms ends now */
@@ -141,19 +145,26 @@ reserve_in_log(struct loan *loan)
     struct partition_writer *writer = loan->writer;
     int64_t deadline_ns =
         clock_mono_ns() + writer->topic->producer->settings.max_block_ms * NS_PER_MS;
+
     int rc;
     for (struct backoff backoff = {0};;) {
         rc = await_queue(writer, deadline_ns);
         if (rc < 0)
             return rc;
+
         writer_refresh(writer, producer_coarse_ns()); /* busd may have restarted */
+        /* After attaching again, the writer may no longer lend in place. The loan then gets private
+         * memory. */
         rc = lends_in_place(writer) ? try_reserve(loan) : 0;
         if (rc != RESERVE_RETRY || clock_mono_ns() >= deadline_ns)
             break;
+
         writer_unlock(writer);
         backoff_wait(&backoff, PAUSE_US_MIN * 1000, PAUSE_US_MAX * 1000, deadline_ns);
         writer_lock(writer);
     }
+
+    /* max.block.ms has passed. try_reserve() has set the text that names the cause. */
     if (rc == RESERVE_RETRY)
         return -BUS_ERR_QUEUE_FULL;
     loan->direct = rc == 0 && lends_in_place(writer);
@@ -166,14 +177,17 @@ allocate_loan(struct loan *loan)
 {
     struct partition_writer *writer = loan->writer;
     writer_send(writer); /* preserve the order of earlier records */
+
     /* The topic may no longer be compacted. */
     if (loan->has_null_key && writer->limits.needs_key)
         writer_invalidate_limits(writer);
     int rc = writer_update_limits(writer);
+
     if (rc == 0 && lends_in_place(writer))
         rc = reserve_in_log(loan);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
+
     if (!loan->direct)
         loan->bytes = malloc(loan->size);
     return loan->bytes ? 0 : err_no_memory();
@@ -186,6 +200,7 @@ begin_loan(struct bus_topic *topic, int32_t partition, const struct builder_reco
     size_t size = batch_single_bytes_max(record);
     if (size > INT32_MAX)
         return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "the record is larger than 2 GiB");
+
     struct loan *state = malloc(sizeof *state);
     if (!state)
         return err_no_memory();
@@ -193,6 +208,7 @@ begin_loan(struct bus_topic *topic, int32_t partition, const struct builder_reco
         .size = size,
         .capacity = (size_t)record->value_bytes,
         .timestamp_ms = record->ts};
+
     int rc = send_lock_writer(topic, partition, &state->writer);
     if (rc == 0) {
         rc = allocate_loan(state);
@@ -203,6 +219,7 @@ begin_loan(struct bus_topic *topic, int32_t partition, const struct builder_reco
         free(state);
         return rc;
     }
+
     *loan = (struct bus_loan){.value = batch_single_begin(&state->single, state->bytes, record),
         .value_size = state->capacity,
         .owner = state};
@@ -220,6 +237,7 @@ bus_loan_begin(struct bus_topic *topic, const struct bus_message *message, struc
     int partition = rc != 0 ? rc : send_choose_partition(topic, message);
     if (rc != 0 || partition < 0)
         return partition;
+
     struct builder_header on_stack[HEADERS_ON_STACK], *headers;
     rc = producer_convert_headers(message, on_stack, &headers);
     const struct builder_record record = {.ts = timestamp_ms,
@@ -228,6 +246,7 @@ bus_loan_begin(struct bus_topic *topic, const struct bus_message *message, struc
         .value_bytes = (int32_t)message->value_size,
         .headers = headers,
         .header_count = (int32_t)message->header_count};
+
     if (rc == 0)
         rc = begin_loan(topic, partition, &record, loan);
     if (headers != on_stack)
@@ -241,6 +260,7 @@ commit_direct(struct loan *loan, struct bus_delivery *delivery)
 {
     struct partition_writer *writer = loan->writer;
     int64_t offset = loan->reservation.base_offset;
+
     idempotence_stamp_bytes(writer, loan->bytes);
     batch_seal(loan->bytes, loan->size);
     batch_patch(loan->bytes, offset, loan->reservation.leader_epoch);
@@ -248,15 +268,18 @@ commit_direct(struct loan *loan, struct bus_delivery *delivery)
         loan->timestamp_ms = clock_wall_ms();
         batch_stamp_log_append(loan->bytes, loan->size, loan->timestamp_ms);
     }
+
     loan->reservation.size_bytes = loan->size;
     tsan_release_partition(writer->topic->name, writer->partition);
     int rc = shm_loan_commit(&writer->attachment.mapping, &loan->reservation, 1);
     idempotence_advance(
         &writer->idempotence, 1); /* even on failure: log recovery may find the batch */
+    /* The only copy of the value is in the log, so the batch cannot be sent again. */
     if (rc == APPEND_IN_DOUBT)
         rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
             "the control page was lost or corrupted during the loan; the record may be in the log, "
             "so check before retrying");
+
     if (rc == 0) {
         writer_count_batch(&writer->counters, true, 1, loan->size);
         writer_appended(writer, offset + 1, producer_coarse_ns());
@@ -265,6 +288,7 @@ commit_direct(struct loan *loan, struct bus_delivery *delivery)
     }
     bool flush = rc == 0 && writer_must_flush(writer);
     writer_unlock(writer);
+
     *delivery = (struct bus_delivery){.partition = writer->partition,
         .offset = rc == 0 ? offset : -1,
         .timestamp_ms = loan->timestamp_ms};
@@ -283,8 +307,11 @@ commit_private(struct loan *loan, struct bus_delivery *delivery)
     int rc = sender_start(producer);
     if (rc < 0)
         return rc;
+
     writer_lock(writer);
+    /* Records that were sent before this commit must come first. */
     writer_send(writer);
+
     if (producer->txn.id) {
         rc = producer_txn_join(writer); /* another thread may have ended the transaction */
         if (rc < 0) {
@@ -293,6 +320,7 @@ commit_private(struct loan *loan, struct bus_delivery *delivery)
         }
         bytes_put_i16(loan->bytes + BATCH_AT_ATTRIBUTES, BATCH_ATTR_TRANSACTIONAL);
     }
+
     struct producer_batch *batch = producer_batch_new(writer, BATCH_WAITING);
     if (batch) {
         idempotence_stamp_bytes(writer, loan->bytes);
@@ -307,6 +335,7 @@ commit_private(struct loan *loan, struct bus_delivery *delivery)
         sender_wake(writer, 0);
     }
     writer_unlock(writer);
+
     return batch ? send_await(producer, &waiter, delivery) : -BUS_ERR_NO_MEMORY;
 }
 
@@ -321,18 +350,21 @@ bus_loan_commit(struct bus_loan *loan, struct bus_delivery *delivery)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "the loan has %zu bytes, but its value_size was raised to %zu", capacity, value_size);
     }
+
     *loan = (struct bus_loan){0};
     if (!state)
         return err_set(BUS_ERR_WRONG_STATE, "the loan was already committed or aborted");
     struct bus_producer *producer = state->writer->topic->producer;
     if (fork_is_inherited(producer->fork_depth))
         return fork_error();
+
     state->size = batch_single_end(&state->single, value_size);
     struct bus_delivery result = {.partition = state->writer->partition, .offset = -1};
     int rc = state->direct ? commit_direct(state, &result) : commit_private(state, &result);
     if (!state->direct)
         free(state->bytes);
     free(state);
+
     producer_deliver(producer);
     if (rc < 0)
         result.offset = -1;
@@ -350,13 +382,16 @@ bus_loan_guard(struct bus_loan *loan, void *pages, size_t size)
         return 0;
     struct shm_segment *segment =
         state->writer->attachment.mapping.segments[(uint64_t)state->reservation.seq % SHM_SLOTS];
+
     if (state->guarded)
         guard_remove(state->guarded);
     state->guarded = NULL;
+
     /* Relaxed: the flag publishes no other data. */
     if (atomic_load_explicit(&segment->corrupt, memory_order_relaxed))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "a page of the loan is missing: the file was "
                                                 "truncated, or the disk is full or has failed");
+
     int rc = pages ? guard_add(pages, size, &segment->corrupt) : 0;
     if (pages && rc == 0) {
         guard_exclude_from_fork(pages);
@@ -372,6 +407,7 @@ bus_loan_abort(struct bus_loan *loan)
     *loan = (struct bus_loan){0};
     if (!state || fork_is_inherited(state->writer->topic->producer->fork_depth))
         return;
+
     if (state->direct) {
         shm_loan_abort(&state->writer->attachment.mapping, &state->reservation);
         writer_unlock(state->writer);

@@ -26,6 +26,7 @@ writer_new(struct bus_topic *topic, int32_t partition)
         err_no_memory();
         return NULL;
     }
+
     struct bus *bus = topic->producer->bus;
     writer->topic = topic;
     writer->partition = partition;
@@ -33,6 +34,7 @@ writer_new(struct bus_topic *topic, int32_t partition)
     writer->limits.is_max_request_stale = true;
     writer->route.metadata_index = -1;
     writer->tick.tv_nsec = WINDOW_CLOSED;
+
     biased_mutex_init(&writer->lock);
     pthread_mutex_init(&writer->flush.lock, NULL);
     attachment_init(&writer->attachment, bus, topic->name, partition, ATTACH_WRITE);
@@ -47,6 +49,7 @@ writer_free(struct partition_writer **writer)
     *writer = NULL;
     if (!old)
         return;
+
     attachment_fini(&old->flush.attachment);
     attachment_fini(&old->attachment);
     builder_fini(&old->builder);
@@ -63,10 +66,14 @@ writer_get(struct bus_topic *topic, int32_t partition)
     struct partition_writer *writer = topic_writer(topic, partition);
     if (writer)
         return writer;
+
+    /* Check again under the lock, since another thread may be creating the same writer. */
     pthread_mutex_lock(&topic->producer->lock);
     writer = atomic_load_explicit(&topic->writers[partition], memory_order_relaxed);
     if (!writer) {
-        /* This spares topic_writer() an annotation. */
+        /* ThreadSanitizer does not see the atomic store that publishes the writer, and would report
+         * its initialization as a race. Hiding that here spares each send an annotation in
+         * topic_writer(). */
         tsan_ignore_begin();
         writer = writer_new(topic, partition);
         tsan_ignore_end();
@@ -79,20 +86,23 @@ writer_get(struct bus_topic *topic, int32_t partition)
     return writer;
 }
 
-/* It does not walk the queue, which may hold thousands of batches. */
+/* Checks only the counters, because the queue may hold thousands of batches. */
 void
 writer_check_invariants(const struct partition_writer *writer)
 {
     const struct replicated_ack *ack = &writer->ack;
     const struct writer_idempotence *idempotence = &writer->idempotence;
     int incomplete = writer->unsent + writer->unflushed + ack->batches;
+
     MUST(writer->in_flight >= 0 && writer->in_flight <= writer->unsent);
     MUST(writer->unflushed >= 0 && ack->batches >= 0);
     MUST(writer->queue || incomplete == 0);
     MUST((uint64_t)incomplete <= writer->batches_created);
     MUST(!ack->is_in_doubt || ack->batches > 0);
+
     MUST(writer->mode != WRITE_DIRECT || writer->attachment.mapped);
     MUST(!writer->is_replicated || writer->attachment.mapped);
+
     MUST(idempotence->sequence >= 0 && idempotence->epoch >= 0);
     MUST(idempotence->producer_id >= 0 || !idempotence->id_accepted);
     MUST(idempotence->producer_id >= 0 || !idempotence->needs_resequence);

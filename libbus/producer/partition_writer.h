@@ -1,6 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0
  * A partition writer holds a producer's state for one partition: a builder for the batch being
  * filled, and a queue of producer batches that have left the builder but are not complete.
+ *
+ * A writer starts in WRITE_CLOSED, and changes its mode as follows:
+ *
+ *     CLOSED     -> DIRECT      busd lets the process map the log for writing
+ *     CLOSED     -> VIA_BROKER  busd does not, another broker leads, or direct=never
+ *     DIRECT     -> VIA_BROKER  the same is found when the writer attaches again
+ *     VIA_BROKER -> DIRECT      a later attempt succeeds; see writer_try_direct()
+ *     DIRECT     -> CLOSED      the topic was deleted, or attaching has failed permanently
+ *     any        -> CLOSED      the producer is being closed
+ *
+ * Records keep their order because a new batch is appended at once only while `unsent` is 0.
+ * Otherwise it joins the queue. writer_check_invariants() has the rules for the counters.
+ *
+ * The design is in docs/design/libbus.md.
  */
 #ifndef PRODUCER_PARTITION_WRITER_H
 #define PRODUCER_PARTITION_WRITER_H
@@ -88,7 +102,10 @@ writer_settings(const struct partition_writer *writer)
     return &writer->topic->producer->settings;
 }
 
-/** Takes the writer lock. Since the caller may change anything, that closes the window. */
+/**
+ * Takes the writer lock, and closes the window of the short path (send.c), because the caller may
+ * change anything on which the window depends.
+ */
 static inline void
 writer_lock(struct partition_writer *writer)
 {

@@ -31,6 +31,7 @@ on_response(void *context, int rc, struct conn_response *response)
     struct producer_batch *batch = context;
     struct bus_producer *producer = batch->writer->topic->producer;
     char *text = rc < 0 ? strdup(err_text()) : NULL;
+
     pthread_mutex_lock(&producer->lock);
     batch->rc = rc;
     batch->response = response;
@@ -58,12 +59,15 @@ check_size(const struct producer_batch *batch)
     struct partition_writer *writer = batch->writer;
     if (!is_large(batch))
         return 0;
+
     int rc = writer->limits.is_max_request_stale ? writer_fetch_max_request(writer) : 0;
     if (rc < 0)
         return rc;
+
     size_t max = writer->limits.max_request ? writer->limits.max_request : FRAME_BYTES_MAX;
     if (batch->size + REQUEST_OVERHEAD_BYTES <= max)
         return 0;
+
     writer->limits.is_stale = true;
     return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
         "%s-%d: a batch of %zu bytes exceeds busd's request limit of %zu "
@@ -80,6 +84,7 @@ produce_request_send(struct producer_batch *batch)
     struct partition_writer *writer = batch->writer;
     struct bus_producer *producer = writer->topic->producer;
     const struct settings *settings = &producer->settings;
+
     struct produce_request_topic_partition partition = {
         .index = writer->partition, .records = {.data = batch->bytes, .len = (int32_t)batch->size}};
     struct produce_request_topic topic = {
@@ -90,14 +95,18 @@ produce_request_send(struct producer_batch *batch)
         .timeout_ms = (int32_t)settings->request_timeout_ms,
         .topic_data = &topic,
         .topic_data_count = 1};
+
     MUST(writer->ack.batches == 0); /* it would overtake those that a fail-over removes */
     int rc = check_size(batch);
     if (rc == 0)
         rc = route_find(writer, &batch->conn);
+    /* route_find() may just have found a new leader. This batch must not reach it before the
+     * earlier ones, which may have to be sent again. */
     if (rc == 0 && writer->route.is_unconfirmed && writer->in_flight > 0)
         rc = err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the former leader has not responded yet");
     if (rc < 0)
         return rc;
+
     producer_batch_set_state(batch, BATCH_IN_FLIGHT);
     tsan_release_partition(writer->topic->name, writer->partition);
     rc = conn_start(batch->conn, API_PRODUCE, &request, on_response, batch, &batch->call);
@@ -125,10 +134,12 @@ parse_response(const struct producer_batch *batch, struct append_result *result)
     if (response->responses_count != 1 || response->responses[0].partition_responses_count != 1)
         return err_set(
             BUS_ERR_UNKNOWN_SERVER_ERROR, "the response from busd has no result for the batch");
+
     const struct produce_response_topic_partition *partition =
         &response->responses[0].partition_responses[0];
     result->base_offset = partition->base_offset;
     result->log_append_time_ms = partition->log_append_time_ms;
+
     const char *text = partition->error_message;
     if (!text && partition->record_errors_count > 0)
         text = partition->record_errors[0].batch_index_error_message;
@@ -136,6 +147,10 @@ parse_response(const struct producer_batch *batch, struct append_result *result)
         partition->error_code, text, batch->writer->topic->name, batch->writer->partition);
 }
 
+/*
+ * Returns true if the batch must fail with `rc`: the error is one that this producer does not
+ * retry, or `retries` or delivery.timeout.ms is used up.
+ */
 static bool
 is_final(const struct producer_batch *batch, int rc, int64_t now_ns)
 {
@@ -155,7 +170,8 @@ is_final(const struct producer_batch *batch, int rc, int64_t now_ns)
 
 /*
  * Returns true if the batch only went to the wrong broker, so that sending it again does not count
- * against `retries`. With acks=all, that broker may have appended it while it was the leader.
+ * against `retries`. With acks=all, that broker may have appended the batch while it was the
+ * leader. Without idempotence, sending it again could then duplicate it, so it counts as a retry.
  */
 static bool
 is_redirect(const struct partition_writer *writer, int rc)
@@ -181,6 +197,7 @@ void
 produce_handle_response(struct producer_batch *batch, int64_t now_ns)
 {
     MUST(batch->state == BATCH_IN_FLIGHT);
+
     struct append_result result = {.base_offset = -1, .log_append_time_ms = -1};
     int rc = batch->rc;
     if (rc == 0)
@@ -189,6 +206,7 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
         err_set(
             (enum bus_err) - rc, "%s", batch->error_text ? batch->error_text : bus_err_text(rc));
     conn_response_free(&batch->response);
+
     if (rc == 0) {
         batch->writer->log_full_since_ns = 0;
         topic_refresh_when_due(batch->writer->topic, now_ns);
@@ -199,11 +217,15 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
         route_confirm(batch->writer, batch->conn);
         return;
     }
+
+    /* The cached limits have allowed this batch, so they may be out of date. */
     if (rc == -BUS_ERR_MESSAGE_TOO_LARGE)
         batch->writer->limits.is_stale = true;
     /* busd may have disconnected because the request limit was lowered. */
     if (rc == -BUS_ERR_NETWORK_EXCEPTION && is_large(batch))
         batch->writer->limits.is_max_request_stale = batch->writer->limits.is_stale = true;
+
+    /* A retry that the sequence numbers call for is limited only by delivery.timeout.ms. */
     batch->attempts += !is_redirect(batch->writer, rc);
     bool again = idempotence_may_retry(batch, rc) && now_ns < batch->deadline_ns;
     if (!again && is_final(batch, rc, now_ns)) {
@@ -215,6 +237,8 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
             topic_refresh(batch->writer->topic, now_ns);
         return;
     }
+
+    /* Keep the error text, which names the cause if the batch expires later. */
     counter_add(&batch->writer->counters.retries, 1);
     batch->retry_ns = now_ns + route_failed(batch->writer, rc, now_ns) * NS_PER_MS;
     free(batch->error_text);

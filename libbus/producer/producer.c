@@ -46,6 +46,7 @@ pin_next_topic(struct bus_producer *producer, struct bus_topic *topic)
     if (next)
         next->pins++;
     pthread_mutex_unlock(&producer->lock);
+
     if (topic)
         topic_unpin(topic);
     return next;
@@ -69,19 +70,26 @@ for_each_writer(struct bus_producer *producer,
             }
         }
     }
+
     return first == 0 ? 0 : err_set((enum bus_err) - first, "%s", text);
 }
 
-/* Skips a writer that is in use, because the connection's thread must not wait for it. */
+/*
+ * Frees a writer's large buffers and deleted segments. Skips a writer that is in use, because the
+ * connection's thread must not wait for it.
+ */
 static int
 release_unused_of_writer(struct partition_writer *writer, void *context)
 {
     (void)context;
     if (!writer_trylock(writer))
         return 0;
+
     writer_release_memory(writer);
     attachment_release_deleted(&writer->attachment);
-    /* Keep the writer lock: writer_flush_prepare() takes a busy flush_lock for a running flush. */
+
+    /* If writer_flush_prepare() finds the flush lock taken, it assumes that a flush is running and
+     * has attached already. Keeping the writer lock prevents that call meanwhile. */
     if (pthread_mutex_trylock(&writer->flush.lock) == 0) {
         writer_flush_release(writer);
         pthread_mutex_unlock(&writer->flush.lock);
@@ -103,9 +111,11 @@ bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_p
     *producer = NULL;
     if (fork_is_inherited(bus->fork_depth))
         return fork_error();
+
     struct bus_producer *new_producer = calloc(1, sizeof *new_producer);
     if (!new_producer)
         return err_no_memory();
+
     struct settings *settings = &new_producer->settings;
     int rc = client_get_settings(bus, config, settings);
     if (rc == 0)
@@ -120,24 +130,31 @@ bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_p
         free(new_producer);
         return rc;
     }
+
     new_producer->fork_depth = fork_depth;
     new_producer->bus = client_ref(bus);
     new_producer->linger_ns = max_i64(new_producer->settings.linger_ms, 0) * NS_PER_MS;
     new_producer->append_wait_ns =
         min_i64(new_producer->settings.max_block_ms, APPEND_WAIT_MS) * NS_PER_MS;
+
     new_producer->builder_options = BUILDER_OPTIONS_PLAIN;
     new_producer->builder_options.codec = new_producer->settings.compression_type;
     new_producer->builder_options.level = (int)new_producer->settings.compression_level;
     new_producer->builder_options.attributes = new_producer->txn.id ? BATCH_ATTR_TRANSACTIONAL : 0;
+
+    /* The short path writes each record at once and uncompressed into the mapped log. It has no
+     * annotations for ThreadSanitizer. */
     if (new_producer->linger_ns == 0 && new_producer->settings.compression_type == CODEC_NONE &&
         new_producer->settings.direct != SETTING_DIRECT_NEVER && batch_plain_is_supported() &&
         !is_under_tsan)
         new_producer->short_path = SHORT_PATH_PLAIN;
+
     if (new_producer->settings.exclusive && !bias_register()) {
         client_log(bus, BUS_LOG_WARNING,
             "exclusive=true has no effect, because the kernel or a sandbox rejects membarrier()");
         new_producer->settings.exclusive = false;
     }
+
     init_sync(new_producer);
     new_producer->release_task = (struct conn_task){.run = release_unused, .context = new_producer};
     conn_task_add(bus->conn, &new_producer->release_task);
@@ -183,7 +200,10 @@ start_deferred_flush(struct partition_writer *writer)
     return sender_start(writer->topic->producer) == 0 && flush_pool_submit(writer);
 }
 
-/* Starts the flushes of all writers but the first, which the calling thread flushes itself. */
+/*
+ * The first pass of bus_flush(): sends a writer's open batch, and starts the flush of its log, so
+ * that the partitions are flushed in parallel.
+ */
 static int
 send_writer(struct partition_writer *writer, void *context)
 {
@@ -191,6 +211,8 @@ send_writer(struct partition_writer *writer, void *context)
     writer_lock(writer);
     writer_send(writer);
 
+    /* Unless the callback needs the result, the first writer that needs a flush is left to
+     * await_writer(), on the calling thread. A producer of one partition then starts no thread. */
     bool lacks_thread = false;
     if (flush_pool_owes_report(writer))
         lacks_thread = !start_deferred_flush(writer);
@@ -198,7 +220,7 @@ send_writer(struct partition_writer *writer, void *context)
         flush_pool_add_batch(writer);
     writer_unlock(writer);
 
-    /* A run gives up after a time slice, and no sender would repeat it. */
+    /* flush_pool_run() returns after a time slice, and there may be no sender to call it again. */
     while (lacks_thread) {
         flush_pool_run(writer);
         writer_lock(writer);
@@ -222,6 +244,7 @@ await_batches(struct partition_writer *writer, uint64_t created, int64_t deadlin
     struct timespec until = {
         .tv_sec = deadline_ns / 1000000000, .tv_nsec = deadline_ns % 1000000000};
     int errnum = 0;
+
     pthread_mutex_lock(&producer->lock);
     while (writer->batches_delivered < created && errnum != ETIMEDOUT)
         errnum = pthread_cond_timedwait(&producer->progress, &producer->lock, &until);
@@ -242,10 +265,13 @@ await_writer(struct partition_writer *writer, void *context)
     int rc = await_batches(writer, created, deadline_ns);
     if (rc < 0)
         return rc;
+
+    /* Records that were appended without a queue entry may still need their flush. */
     writer_lock(writer);
     int64_t end = writer->flush_end;
     writer_unlock(writer);
     rc = end > 0 ? writer_flush(writer, end, deadline_ns) : 0;
+
     if (rc != -BUS_ERR_TIMED_OUT) {
         /* Report the result only once. The offset would also be meaningless in a recreated log. */
         writer_lock(writer);
@@ -269,11 +295,15 @@ bus_flush(struct bus_producer *producer, int timeout_ms)
 {
     if (fork_is_inherited(producer->fork_depth))
         return fork_error();
+
     struct flush_call call = {.deadline_ns = deadline_of(timeout_ms)};
     for_each_writer(producer, send_writer, &call);
     int rc = for_each_writer(producer, await_writer, &call);
     if (rc == -BUS_ERR_TIMED_OUT)
         return rc;
+
+    /* Also report the batches that have failed since the last flush. After a timeout, that error
+     * was left for the next call. */
     char description[ERR_TEXT_BYTES_MAX];
     memcpy(description, err_text(), sizeof description);
     pthread_mutex_lock(&producer->lock);
@@ -322,6 +352,7 @@ producer_free(struct bus_producer *producer)
         topic_free(producer->topics);
         producer->topics = next;
     }
+
     pthread_cond_destroy(&producer->sender.changed);
     pthread_cond_destroy(&producer->flush_pool.changed);
     pthread_cond_destroy(&producer->progress);
@@ -337,22 +368,28 @@ bus_producer_close(struct bus_producer **producer, int timeout_ms)
     *producer = NULL;
     if (!old || fork_is_inherited(old->fork_depth))
         return 0;
+
     if (old->txn.close)
         old->txn.close(old, timeout_ms);
     int rc = bus_flush(old, timeout_ms);
     char description[ERR_TEXT_BYTES_MAX];
     memcpy(description, err_text(), sizeof description);
+
     /* A callback may still send; from here on that fails. */
     atomic_store_explicit(&old->closing, true, memory_order_relaxed);
     sender_stop(old);
     flush_pool_stop(old);
+
     int abandon_rc = for_each_writer(old, abandon_writer, NULL);
     if (abandon_rc < 0 && rc == 0) {
         rc = abandon_rc;
         memcpy(description, err_text(), sizeof description);
     }
+
+    /* After a failure, a copy of a batch may still reach busd, which must then know the id. */
     if (rc == 0)
         idempotence_release_id(old);
+
     producer_deliver(old);
     producer_free(old);
     return rc < 0 ? err_set((enum bus_err) - rc, "%s", description) : 0;

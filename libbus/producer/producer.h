@@ -10,6 +10,9 @@
  * replicated_ack.c keeps direct appends with acks=all queued until they are replicated.
  *
  * Lock order: writer->lock, then the connection's lock, then producer->lock.
+ *
+ * partition_writer.h has the modes of a writer, and producer_batch.h the states of a batch. The
+ * design is in docs/design/libbus.md.
  */
 #ifndef PRODUCER_PRODUCER_H
 #define PRODUCER_PRODUCER_H

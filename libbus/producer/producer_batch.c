@@ -31,14 +31,17 @@ producer_batch_new(struct partition_writer *writer, enum batch_state state)
         err_no_memory();
         return NULL;
     }
+
     batch->writer = writer;
     batch->state = state;
     batch->base_offset = -1;
     batch->log_append_time_ms = -1;
+
     int64_t now_ns = producer_coarse_ns();
     if (writer->unsent == 0)
         writer->unsent_since_ns = now_ns;
     batch->deadline_ns = now_ns + writer->topic->producer->settings.delivery_timeout_ms * NS_PER_MS;
+
     DL_APPEND(writer->queue, batch);
     writer->unsent += is_unsent(state);
     writer->in_flight += state == BATCH_IN_FLIGHT;
@@ -52,14 +55,17 @@ producer_batch_set_state(struct producer_batch *batch, enum batch_state state)
     struct partition_writer *writer = batch->writer;
     writer->unsent += is_unsent(state) - is_unsent(batch->state);
     writer->in_flight += (state == BATCH_IN_FLIGHT) - (batch->state == BATCH_IN_FLIGHT);
+
     int unflushed = (state == BATCH_APPENDED) - (batch->state == BATCH_APPENDED);
     writer->unflushed += unflushed;
     if (unflushed != 0) /* relaxed: see has_flush_backlog() */
         atomic_fetch_add_explicit(&writer->topic->unflushed_records,
             unflushed * (int64_t)batch->records, memory_order_relaxed);
+
     writer->ack.batches += (state == BATCH_UNCOMMITTED) - (batch->state == BATCH_UNCOMMITTED);
     if (writer->ack.batches == 0)
         writer->ack.is_in_doubt = false;
+
     MUST(writer->in_flight >= 0 && writer->in_flight <= writer->unsent);
     batch->state = state;
 }
@@ -100,6 +106,7 @@ drop_bytes(struct producer_batch *batch)
     free(batch->bytes);
     batch->bytes = NULL;
     uncharge(batch, batch->size);
+
     pthread_mutex_lock(&producer->lock);
     pthread_cond_broadcast(&producer->progress);
     pthread_mutex_unlock(&producer->lock);
@@ -127,6 +134,7 @@ producer_batch_complete(struct producer_batch *batch, int rc)
         writer_count_batch(
             &batch->writer->counters, !batch->was_acked_by_broker, batch->records, batch->size);
     }
+
     drop_bytes(batch);
     producer_batch_set_state(batch, BATCH_DONE);
 }
@@ -171,6 +179,7 @@ notify_waiter(const struct producer_batch *batch)
         .partition = batch->writer->partition,
         .offset = batch->base_offset,
         .timestamp_ms = producer_batch_timestamp(batch, batch->timestamp_ms)};
+
     const char *text = batch->rc < 0 ? producer_batch_error_text(batch) : "";
     size_t length = strnlen(text, sizeof waiter->error_text - 1);
     memcpy(waiter->error_text, text, length);
@@ -205,14 +214,19 @@ writer_collect_batches(struct partition_writer *writer)
     struct bus_producer *producer = writer->topic->producer;
     if (!writer->queue || writer->queue->state != BATCH_DONE)
         return;
+
     pthread_mutex_lock(&producer->lock);
     while (writer->queue && writer->queue->state == BATCH_DONE) {
         struct producer_batch *batch = writer->queue;
         DL_DELETE(writer->queue, batch);
+
+        /* An error goes either to the waiting thread or to the next bus_flush(). */
         if (batch->waiter)
             notify_waiter(batch);
         else
             keep_error(producer, batch->rc, batch->rc < 0 ? producer_batch_error_text(batch) : "");
+
+        /* A batch with reports counts as delivered only after its callbacks have run. */
         if (batch->contexts || batch->reports_failure) {
             queue_reports(&producer->delivery, batch);
         } else {

@@ -1,5 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0
  * A batch that has left the builder, from its writer's queue to the delivery of its result.
+ *
+ * A batch starts in BATCH_WAITING, and changes its state as follows:
+ *
+ *     WAITING     -> IN_FLIGHT    sent in a Produce request
+ *     WAITING     -> APPENDED     appended in place
+ *     WAITING     -> UNCOMMITTED  appended in place to a replicated log, with acks=all
+ *     IN_FLIGHT   -> WAITING      the request has failed, and will be repeated
+ *     IN_FLIGHT   -> APPENDED     the broker has acknowledged it; DONE follows at once
+ *     UNCOMMITTED -> WAITING      a fail-over has removed it from the log
+ *     APPENDED    -> DONE         flushed, or acks requires no flush
+ *     UNCOMMITTED -> DONE         flushed and replicated
+ *     any         -> DONE         failed, expired or discarded
+ *
+ * Batches may become DONE in any order, but leave the queue only at its head, so the results of a
+ * partition are reported in the order of the sends. A batch without records stands for a flush; see
+ * flush_pool_add_batch().
  */
 #ifndef PRODUCER_PRODUCER_BATCH_H
 #define PRODUCER_PRODUCER_BATCH_H

@@ -30,8 +30,10 @@ enum {
     EAGER_ATTACH_MAX = 16 /* topics with at most this many partitions are attached up front */
 };
 
-/* Returns the topic with a new reference, or NULL. It may be closed and still have records to
- * deliver, which then keep their order. producer->lock held. */
+/*
+ * Returns the topic with a new reference, or NULL. A closed topic that still has records to deliver
+ * is reused, so that new records cannot overtake those. producer->lock held.
+ */
 static struct bus_topic *
 find_and_reference(struct bus_producer *producer, const char *name)
 {
@@ -65,6 +67,7 @@ topic_new(struct bus_producer *producer, const char *name, int32_t partitions)
         err_no_memory();
         return NULL;
     }
+
     topic->producer = producer;
     topic->references = 1;
     topic->name = strdup(name);
@@ -74,6 +77,7 @@ topic_new(struct bus_producer *producer, const char *name, int32_t partitions)
         err_no_memory();
         return NULL;
     }
+
     int64_t now_ns = clock_mono_ns();
     atomic_store_explicit(&topic->partitions, partitions, memory_order_relaxed);
     /* Producers that start together should not all start at partition 0. */
@@ -98,6 +102,7 @@ add_topic(struct bus_producer *producer, struct bus_topic *new_topic, struct bus
         new_topic = NULL;
     }
     pthread_mutex_unlock(&producer->lock);
+
     if (new_topic)
         topic_free(new_topic);
     if (full)
@@ -131,20 +136,24 @@ attach_all(struct bus_topic *topic, int64_t deadline_ns)
     int32_t count = bus_topic_partitions(topic);
     if (count > EAGER_ATTACH_MAX || topic->producer->settings.direct == SETTING_DIRECT_NEVER)
         return 0;
+
     bool is_any_usable = false, continues = true;
     for (int32_t i = 0; i < count && continues; i++) {
         struct partition_writer *writer = writer_get(topic, i);
         if (!writer)
             return 0;
+
         writer_lock(writer);
         int rc = writer->mode == WRITE_CLOSED ? writer_open(writer, 0, deadline_ns) : 0;
         bool is_ruled_out = rc == -BUS_ERR_DIRECT_UNAVAILABLE;
         is_any_usable |= !is_ruled_out;
-        /* In a cluster, the next partition may have another leader. */
+        /* A single broker that denies one partition would deny the others too. In a cluster, the
+         * next partition may have another leader. */
         continues =
             (rc >= 0 || is_ruled_out) && (writer->mode == WRITE_DIRECT || route_is_cluster(writer));
         writer_unlock(writer);
     }
+
     return is_any_usable ? 0 : -BUS_ERR_DIRECT_UNAVAILABLE;
 }
 
@@ -154,16 +163,19 @@ bus_producer_topic(struct bus_producer *producer, const char *name, struct bus_t
     *topic = NULL;
     if (fork_is_inherited(producer->fork_depth))
         return fork_error();
+
     pthread_mutex_lock(&producer->lock);
     *topic = find_and_reference(producer, name);
     pthread_mutex_unlock(&producer->lock);
     if (*topic)
         return 0;
+
     int64_t deadline_ns = bus_request_deadline_ns(producer->bus);
     int32_t partitions;
     int rc = fetch_partition_count(producer, name, deadline_ns, &partitions);
     if (rc < 0)
         return rc;
+
     struct bus_topic *new_topic = topic_new(producer, name, partitions);
     if (!new_topic)
         return -BUS_ERR_NO_MEMORY;
@@ -183,6 +195,8 @@ find_busy_writer(const struct bus_topic *topic)
 {
     for (int32_t i = 0; i < topic_writers_end(topic); i++) {
         struct partition_writer *writer = topic_writer(topic, i);
+        /* A pending ResolveAppends points to the writer. An open transaction needs the writer's
+         * sequence numbers if the topic is opened again. */
         if (writer && (writer->batches_delivered < writer->batches_created || writer->ack.conn ||
                           builder_count(&writer->builder) > 0 || producer_txn_has_writer(writer)))
             return writer;
@@ -205,6 +219,7 @@ unlink_topic(struct bus_topic *topic)
         idempotence_retire(writer);
         writer_sum_counters(writer, &producer->released);
     }
+
     DL_DELETE(producer->topics, topic);
     producer->topic_count--;
 }
@@ -218,11 +233,13 @@ topic_unpin(struct bus_topic *topic)
     bool is_unused = --topic->pins == 0 && topic->references == 0;
     struct partition_writer *busy = is_unused ? find_busy_writer(topic) : NULL;
     if (busy)
-        /* Another thread may run its last callback, which the sender would not notice. */
+        /* Another thread may run the writer's last callback, which the sender would not notice. So
+         * the sender polls: each of its passes over the writer ends in this function. */
         sender_wake_locked(busy, clock_mono_ns() + RELEASE_POLL_MS * NS_PER_MS);
     else if (is_unused)
         unlink_topic(topic);
     pthread_mutex_unlock(&producer->lock);
+
     if (busy)
         (void)sender_start(producer); /* if that fails, the connection's task tries again */
     else if (is_unused)
@@ -248,11 +265,13 @@ bus_topic_close(struct bus_topic **topic)
     *topic = NULL;
     if (!old || fork_is_inherited(old->producer->fork_depth))
         return;
+
     struct bus_producer *producer = old->producer;
     pthread_mutex_lock(&producer->lock);
     bool is_last = --old->references == 0;
     old->pins++;
     pthread_mutex_unlock(&producer->lock);
+
     char text[ERR_TEXT_BYTES_MAX]; /* an application may close the topic before it reads this */
     err_save(text, sizeof text);
     for (int32_t i = 0; is_last && i < topic_writers_end(old); i++) {
@@ -263,6 +282,7 @@ bus_topic_close(struct bus_topic **topic)
         finish_writer(writer);
         writer_unlock(writer);
     }
+
     producer_deliver(producer);
     topic_unpin(old);
     err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s", text);

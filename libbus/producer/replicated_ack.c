@@ -53,20 +53,26 @@ int
 replicated_ack_check_append(struct partition_writer *writer, int64_t now_ns)
 {
     const struct bus_producer *producer = writer->topic->producer;
+
+    /* Batches in doubt may have to be sent again, and a new batch must not overtake them. */
     if (writer->ack.batches > 0 && !writer->ack.is_in_doubt && !is_same_epoch(writer))
         replicated_ack_doubt(writer);
     if (writer->ack.is_in_doubt)
         return err_set(
             BUS_ERR_LEADER_NOT_AVAILABLE, "the leader has not confirmed earlier records yet");
+
     if (attachment_is_fenced(&writer->attachment))
         return APPEND_FENCED;
     /* busd no longer updates the flags of such a page. shm_append() reports the deletion. */
     if (attachment_is_deleted(&writer->attachment))
         return 0;
+
+    /* Without the lease, another broker may be the leader already, and the record would be lost. */
     if (now_ns / NS_PER_MS >= local_broker_lease_ms(producer->bus))
         return err_set(BUS_ERR_LEADER_NOT_AVAILABLE,
             "the local broker's lease has ended, because busd is not running or cannot reach the "
             "controller");
+
     if (producer->settings.acks == SETTING_ACKS_ALL &&
         (writer_control_flags(writer) & SHM_FLAG_BELOW_MIN_ISR))
         return too_few_replicas_error(BUS_ERR_NOT_ENOUGH_REPLICAS);
@@ -83,6 +89,7 @@ replicated_ack_add(struct producer_batch *batch, const struct append_result *res
         ack->topic_id = writer->attachment.mapped_topic_id;
         ack->leader_epoch = result->leader_epoch;
     }
+
     ack->end_offset = result->base_offset + batch->records;
     batch->base_offset = result->base_offset;
     batch->log_append_time_ms = result->log_append_time_ms;
@@ -123,6 +130,7 @@ replicated_ack_timeout_error(const struct partition_writer *writer)
         err_set(BUS_ERR_REQUEST_TIMED_OUT,
             "the replicas did not confirm it: check that busd is running, and see " BUSCTL
             " cluster status");
+
     return err_prefix(-BUS_ERR_REQUEST_TIMED_OUT,
         "%s-%d: the record may be in the log, but was not acknowledged within delivery.timeout.ms",
         writer->topic->name, writer->partition);
@@ -137,14 +145,19 @@ read_control_page(struct partition_writer *writer)
     struct replicated_ack *ack = &writer->ack;
     const struct shm_partition *mapping = &writer->attachment.mapping;
     const struct shm_control *control = mapping->control;
+
     /* Acquire, all three: they pair with busd's stores of the offset and the state, each of which
      * precedes a change of the futex word. */
     uint32_t seen = atomic_load_explicit(&control->replicated_seq, memory_order_acquire);
     uint32_t state = atomic_load_explicit(&control->state, memory_order_acquire);
     int64_t committed = atomic_load_explicit(&control->replicated_offset, memory_order_acquire);
+
+    /* replicated_offset covers only the followers. The local replica needs its own flush. */
     int64_t durable = writer_must_flush(writer) ? shm_durable_offset(mapping) : INT64_MAX;
     if (durable < committed)
         committed = durable;
+
+    /* In another epoch, the same offsets may belong to other records. */
     bool is_valid = is_same_epoch(writer) && !mapping->corrupt;
     for (struct producer_batch *batch = writer->queue; is_valid && ack->batches > 0;
          batch = batch->next) {
@@ -154,6 +167,8 @@ read_control_page(struct partition_writer *writer)
             break;
         producer_batch_complete(batch, 0);
     }
+
+    /* A page that is no longer open will never show the remaining batches as committed. */
     if (!is_valid || state != SHM_STATE_OPEN)
         replicated_ack_doubt(writer);
     else if (ack->batches > 0)
@@ -251,6 +266,7 @@ handle_response(struct partition_writer *writer)
         return err_set(BUS_ERR_DAEMON_UNAVAILABLE, "lost the connection to the leader");
     if (!response)
         return 0;
+
     const struct resolve_appends_response *body = response->message;
     rc = conn_server_error(body->error_code, body->error_message);
     if (rc == 0)
@@ -268,15 +284,20 @@ request_resolution(struct partition_writer *writer, int64_t now_ns)
 {
     struct replicated_ack *ack = &writer->ack;
     struct conn *conn;
+    /* Look up the leader even during the backoff, because a change of leader ends it. */
     int rc = route_find(writer, &conn);
+
     if (now_ns < ack->retry_ns)
         return 0;
     if (rc < 0 || conn == ack->conn || ack->batches == 0)
         return rc;
+
+    /* A request that is still in flight went to a former leader. */
     replicated_ack_cancel(writer);
     const struct producer_batch *first = writer->queue;
     while (first->state != BATCH_UNCOMMITTED)
         first = first->next;
+
     struct resolve_appends_request request = {.topic_id = ack->topic_id,
         .partition = writer->partition,
         .leader_epoch = ack->leader_epoch,
@@ -302,6 +323,7 @@ handle_error(struct partition_writer *writer, int rc, int64_t now_ns)
         ack->retry_ns = now_ns + route_failed(writer, rc, now_ns) * NS_PER_MS;
         return;
     }
+
     err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
     for (struct producer_batch *batch = writer->queue; ack->batches > 0; batch = batch->next)
         if (batch->state == BATCH_UNCOMMITTED)
@@ -317,6 +339,8 @@ replicated_ack_advance(struct partition_writer *writer, int64_t now_ns)
         replicated_ack_cancel(writer); /* a request about batches that have expired */
         return NEVER_NS;
     }
+
+    /* First try the control page. Each of these steps may find that the batches are in doubt. */
     if (writer->mode != WRITE_DIRECT)
         replicated_ack_doubt(writer);
     /* A restarted busd may have replaced the page without being able to fence it. */
@@ -324,15 +348,21 @@ replicated_ack_advance(struct partition_writer *writer, int64_t now_ns)
         writer_refresh(writer, now_ns);
     if (!ack->is_in_doubt)
         read_control_page(writer);
+
+    /* Only the leader can resolve batches in doubt. Its response may cover only the first ones, and
+     * another request then follows. */
     int rc = ack->is_in_doubt ? handle_response(writer) : 0;
     if (rc == 0 && ack->is_in_doubt)
         rc = request_resolution(writer, now_ns);
     if (rc < 0)
         handle_error(writer, rc, now_ns);
+
+    /* Unsent batches, or a batch that is held in the builder, may have waited for this progress. */
     if (ack->batches < before && (writer->unsent > 0 || writer->linger_deadline_ns != 0))
         return now_ns;
     if (ack->batches == 0)
         return NEVER_NS;
+
     int64_t poll_ns = now_ns + (ack->is_in_doubt ? DOUBT_POLL_MS : COMMIT_POLL_MS) * NS_PER_MS;
     return ack->retry_ns > now_ns && ack->retry_ns < poll_ns ? ack->retry_ns : poll_ns;
 }

@@ -43,7 +43,7 @@ int64_t replicated_ack_flush_target(const struct partition_writer *writer);
 
 /**
  * Completes the batches that are committed, and resolves those in doubt. Returns when to continue.
- * Thread: the sender. Blocks: occasionally, for the local busd.
+ * Thread: the sender, or one of the flush pool. Blocks: occasionally, for the local busd.
  */
 int64_t replicated_ack_advance(struct partition_writer *writer, int64_t now_ns);
 

@@ -50,19 +50,23 @@ change_leader(struct partition_writer *writer, const struct partition_route *fou
     struct conn *conn, int64_t now_ns)
 {
     struct writer_route *route = &writer->route;
+    /* The first lookup, at which `changed_ns` is still 0, is not a change worth logging. */
     if (route->changed_ns != 0 && conn)
         client_log(bus_of(writer), BUS_LOG_INFO, "%s-%d: the leader is now broker %d, in epoch %d",
             writer->topic->name, writer->partition, found->leader, found->leader_epoch);
+
     route->conn = conn;
     route->leader_epoch = found->leader_epoch;
     route->changed_ns = now_ns;
     route->failing_since_ns = 0;
     route->is_unconfirmed = true;
+
     writer->ack.retry_ns = 0;
     for (struct producer_batch *batch = writer->queue; batch; batch = batch->next)
         batch->retry_ns = 0;
 }
 
+/* Updates the writer's route, unless the metadata is the same as at the last lookup. */
 static int
 look_up_leader(struct partition_writer *writer, int64_t now_ns)
 {
@@ -73,6 +77,7 @@ look_up_leader(struct partition_writer *writer, int64_t now_ns)
     int64_t index = local_broker_metadata_index(bus);
     if (rc < 0 || index == route->metadata_index)
         return rc;
+
     struct partition_route found;
     struct conn *conn = NULL;
     rc =
@@ -81,13 +86,16 @@ look_up_leader(struct partition_writer *writer, int64_t now_ns)
         rc = router_conn(bus, found.leader, &conn);
     if (rc < 0)
         return rc;
+
     route->metadata_index = index;
     bool is_recreated = route->changed_ns != 0 && !uuid_equal(&found.topic_id, &route->topic_id);
     route->topic_id = found.topic_id;
+    /* A new topic of the same name may have other limits and another partition count. */
     if (is_recreated) {
         writer->limits.is_stale = true;
         topic_refresh(writer->topic, now_ns);
     }
+
     if (is_recreated || conn != route->conn || found.leader_epoch != route->leader_epoch)
         change_leader(writer, &found, conn, now_ns);
     return 0;
@@ -99,6 +107,7 @@ route_find(struct partition_writer *writer, struct conn **conn)
     *conn = bus_of(writer)->conn;
     if (!route_is_cluster(writer))
         return 0;
+
     int rc = look_up_leader(writer, clock_mono_ns());
     *conn = writer->route.conn;
     if (rc == 0 && !*conn)
@@ -119,16 +128,20 @@ void
 route_follow(struct partition_writer *writer, int64_t now_ns)
 {
     const struct writer_route *route = &writer->route;
-    /* An error recurs, and is handled, when the next batch is sent. */
+    /* An error of the lookup recurs, and is handled, when the next batch is sent. A former leader
+     * gets DEPOSED_WAIT_MS to respond, and longer while there is no new leader to send to. */
     if (!follows_leader(writer) || look_up_leader(writer, now_ns) < 0 || !route->conn ||
         now_ns < route->changed_ns + DEPOSED_WAIT_MS * NS_PER_MS)
         return;
-    /* A leader that cannot reach the controller does not learn that it was replaced. */
+
+    /* A leader that cannot reach the controller does not learn that it was replaced, and may never
+     * respond. Treat its requests as if the connection had failed. */
     int left = writer->in_flight;
     for (struct producer_batch *batch = writer->queue; left > 0; batch = batch->next) {
         if (batch->state != BATCH_IN_FLIGHT)
             continue;
         left--;
+
         if (batch->conn == route->conn || !produce_request_cancel(batch))
             continue;
         batch->rc = -BUS_ERR_NETWORK_EXCEPTION;
@@ -194,9 +207,11 @@ void
 route_confirm(struct partition_writer *writer, const struct conn *conn)
 {
     struct writer_route *route = &writer->route;
+    /* A late response from a former leader says nothing about the current one. */
     if (!route->is_unconfirmed || writer->in_flight > 0 ||
         (conn != route->conn && route_is_cluster(writer)))
         return;
+
     route->is_unconfirmed = false;
     route_clear_failure(writer);
     if (conn == bus_of(writer)->conn)

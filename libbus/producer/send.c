@@ -8,6 +8,10 @@
  *
  * The path is written once, and compiled with and without `struct extras`, so that a record with
  * neither headers nor a delivery callback does not pay for them.
+ *
+ * The short path handles nothing unusual. It returns NOT_SHORT without having sent the record, and
+ * send_general.c then waits, rolls or reports the error. The one exception is a batch that may have
+ * reached the log; see queue_in_doubt(). The design is in docs/design/shared-memory.md.
  */
 #include "base/clock.h"
 #include "base/cpu.h"
@@ -31,7 +35,10 @@
 
 #define UNLIKELY(condition) __builtin_expect(!!(condition), 0)
 
-/* With thousands of partitions, every send would have to open a shorter window. */
+/*
+ * How long a window stays open. A round over thousands of partitions outlasts a clock tick, so with
+ * a shorter time nearly every send would have to open its window again.
+ */
 enum { WINDOW_MS = 20 };
 
 /* Status: nothing was sent, and the caller must take the general path. */
@@ -57,10 +64,12 @@ request_bias(struct partition_writer *writer)
 {
     struct shm_partition *mapping = &writer->attachment.mapping;
     biased_mutex_favor(&writer->lock);
+    /* Without this flag, busd could not revoke a bias of the append lock. */
     if (!(writer->window.flags & SHM_FLAG_BIAS)) {
         shm_partition_unbias(mapping);
         return;
     }
+
     uint32_t other = shm_partition_bias(mapping);
     if (other != 0 && !writer->report.logged_other_exclusive)
         client_log(writer->topic->producer->bus, BUS_LOG_WARNING,
@@ -71,17 +80,23 @@ request_bias(struct partition_writer *writer)
     writer->report.logged_other_exclusive |= other != 0;
 }
 
+/* Checks that the writer may use the short path, and finds the space for it. Returns true if so. */
 static bool
 open_window(struct partition_writer *writer)
 {
+    /* A record must not overtake those in the queue or the builder. Only the general path clears a
+     * recorded failure, attaches to a restarted busd, and keeps a copy of a batch until it is
+     * replicated. */
     if (writer->mode != WRITE_DIRECT || writer->queue || builder_count(&writer->builder) > 0 ||
         writer->log_full_since_ns || writer->route.failing_since_ns ||
         attachment_is_stale(&writer->attachment) || writer_must_commit(writer))
         return false;
+
     writer_prefetch(writer, producer_coarse_ns());
     bool acks_all = writer_settings(writer)->acks == SETTING_ACKS_ALL;
     if (!shm_window_open(&writer->attachment.mapping, acks_all, &writer->window))
         return false;
+
     if (writer->topic->producer->settings.exclusive)
         request_bias(writer);
     return true;
@@ -92,6 +107,8 @@ static __attribute__((noinline)) bool
 begin_tick(struct partition_writer *writer, const struct timespec *now)
 {
     int64_t now_ms = (int64_t)now->tv_sec * 1000 + now->tv_nsec / NS_PER_MS;
+    /* The clock is the wall clock. If it was set back, the window must not last that much
+     * longer. */
     bool is_open = writer->tick.tv_nsec != WINDOW_CLOSED && now_ms > writer->tick_ms &&
                    now_ms < writer->window_until_ms && !attachment_is_stale(&writer->attachment);
     if (!is_open) {
@@ -100,6 +117,7 @@ begin_tick(struct partition_writer *writer, const struct timespec *now)
             return false;
         writer->window_until_ms = now_ms + WINDOW_MS;
     }
+
     writer->topic_partitions = bus_topic_partitions(writer->topic);
     writer->tick = *now;
     writer->tick_ms = now_ms;
@@ -132,9 +150,11 @@ queue_in_doubt(struct partition_writer *writer, const struct bus_message *messag
     writer->tick.tv_nsec = WINDOW_CLOSED;
     idempotence_advance(
         &writer->idempotence, 1); /* even on failure: log recovery may find the batch */
+
     int rc = sender_start(writer->topic->producer);
     if (rc < 0)
         return rc;
+
     uint8_t *bytes = malloc(plain.size);
     struct record_context *context = has_report ? malloc(sizeof *context) : NULL;
     struct producer_batch *batch =
@@ -144,9 +164,13 @@ queue_in_doubt(struct partition_writer *writer, const struct bus_message *messag
         free(context);
         return err_no_memory();
     }
+
     if (context)
         *context = (struct record_context){message->opaque, writer->header.ts};
     batch->contexts = context;
+
+    /* Encode the batch again, with the same sequence number, so that busd can detect a
+     * duplicate. */
     batch_plain_write(bytes, &writer->header, sequence, &plain);
     batch_patch(bytes, 0, -1);
     producer_batch_set_bytes(batch, bytes, plain.size);
@@ -154,6 +178,7 @@ queue_in_doubt(struct partition_writer *writer, const struct bus_message *messag
     batch->has_null_key = !message->key;
     batch->timestamp_ms = writer->header.ts;
     batch->waiter = waiter;
+
     idempotence_mark_in_doubt(batch);
     sender_wake(writer, 0);
     return WRITER_QUEUED;
@@ -180,6 +205,7 @@ prefetch_pages(const struct partition_writer *writer)
     const struct shm_doorbell *doorbell = writer->attachment.mapping.doorbell;
     if (!writer->last_end || !doorbell)
         return;
+
     cpu_prefetch_write(&window->control->append_lock);
     for (int i = 0; i < PREFETCH_LINES; i++)
         cpu_prefetch_write(writer->last_end + i * CACHE_LINE_BYTES);
@@ -201,48 +227,69 @@ append_record(struct partition_writer *writer, const struct bus_message *message
     const struct shm_window *window = &writer->window;
     if (writer->topic_partitions > CACHED_PARTITIONS_MAX)
         prefetch_pages(writer);
+
+    /* WINDOW_CLOSED equals no time, so this comparison also detects a closed window. */
     if (UNLIKELY(now->tv_nsec != writer->tick.tv_nsec || now->tv_sec != writer->tick.tv_sec) &&
         !begin_tick(writer, now))
         return NOT_SHORT;
+
+    /* If the caller or the callback waits for a flush of this record, the general path writes it
+     * with pwrite() and arranges that flush. */
     bool has_report = extras && extras->delivery;
     bool is_awaited = waiter || (has_report && !message->defers_flush);
     if (is_awaited && UNLIKELY(window->is_flushed))
         return NOT_SHORT;
+
     if (UNLIKELY(window->flags & (SHM_FLAG_COMPACTED | SHM_FLAG_REPLICATED)) &&
         !topic_accepts(writer, message))
         return NOT_SHORT;
+
+    /* This thread runs the callback right after the append. The claim ensures that no earlier
+     * report is pending, and that the send is not itself inside the callback. */
     if (has_report &&
         UNLIKELY(!(extras->has_claim = delivery_claim(&writer->topic->producer->delivery))))
         return NOT_SHORT;
+
     int64_t timestamp_ms = send_has_timestamp(message) ? message->timestamp_ms : writer->tick_ms;
     if (UNLIKELY(timestamp_ms != writer->header.ts))
         batch_template_init(&writer->header, timestamp_ms, writer->idempotence.producer_id,
             writer->idempotence.epoch);
+
+    /* Take the append lock, and encode the batch past the published end. */
     struct window_append append;
     if (UNLIKELY(!shm_window_enter(mapping, window, &append)))
         return NOT_SHORT;
     struct batch_plain plain = measure(message, extras);
     if (UNLIKELY(!shm_window_begin(window, plain.size, &append)))
         return NOT_SHORT;
+
     batch_plain_write(append.bytes, &writer->header, writer->idempotence.sequence, &plain);
     if (UNLIKELY(window->flags & SHM_FLAG_LOG_APPEND_TIME)) {
         timestamp_ms = clock_wall_ms();
         batch_stamp_log_append(append.bytes, plain.size, timestamp_ms);
     }
+
+    /* A batch that did not reach the file can simply be sent by the general path. After any other
+     * failure, log recovery may find it. */
     enum append_status status = shm_window_commit(mapping, window, plain.size, &append);
     if (UNLIKELY(status != APPEND_DONE))
         return status == APPEND_FENCED ? NOT_SHORT
                                        : queue_in_doubt(writer, message, waiter, extras);
+
+    /* With acks=all, bus_flush() must later flush this record. If the callback has had its report
+     * by then, it must also learn of a failure of that flush. */
     if (!is_awaited && window->is_flushed) {
         writer->flush_end = shm_window_offset(window, &append) + 1;
         if (has_report)
             writer->deferred_end = writer->flush_end;
     }
+
     writer->last_end = append.bytes + plain.size;
     idempotence_advance(&writer->idempotence, 1);
     writer_count_batch(&writer->counters, true, 1, plain.size);
     if (writer->topic_partitions > 1)
         writer_move_sticky(writer);
+
     struct bus_delivery *delivery = waiter ? &waiter->delivery : extras ? extras->delivery : NULL;
     if (delivery)
         *delivery = (struct bus_delivery){.partition = writer->partition,
@@ -253,21 +300,26 @@ append_record(struct partition_writer *writer, const struct bus_message *message
 
 /*
  * Appends a record as a batch of its own, if nothing else is due. `waiter` and `extras` may be
- * NULL. Returns 0 if the record is in the log and nobody awaits its flush (the delivery of either
- * is filled in), NOT_SHORT, WRITER_QUEUED or a negative error.
+ * NULL. Returns 0 if the record is in the log and its result need not wait for a flush; the
+ * delivery in `waiter` or `extras` is then filled in. Otherwise returns NOT_SHORT, WRITER_QUEUED or
+ * a negative error.
  */
 static inline __attribute__((always_inline)) int
 send_short(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
     struct send_waiter *waiter, struct extras *extras)
 {
     struct partition_writer *writer = topic_writer(topic, partition);
+    /* The general path creates the writer, copies large records, and reports invalid messages. */
     if (UNLIKELY(!writer || message->timestamp_ms < BUS_TIME_NOW ||
                  (message->key_size | message->value_size) > WINDOW_BATCH_BYTES_MAX ||
                  (!message->key && message->key_size > 0) ||
                  (!message->value && message->value_size > 0)))
         return NOT_SHORT;
+
     struct timespec now;
     clock_gettime(CLOCK_REALTIME_COARSE, &now);
+
+    /* An exclusive producer enters the writer lock through its bias. Any other locks the mutex. */
     struct bias_thread *entered = biased_mutex_enter(&writer->lock);
     if (UNLIKELY(!entered)) {
         if (!message->no_wait)
@@ -275,6 +327,7 @@ send_short(struct bus_topic *topic, int32_t partition, const struct bus_message 
         else if (!biased_mutex_trylock(&writer->lock))
             return NOT_SHORT;
     }
+
     int rc = append_record(writer, message, &now, waiter, extras);
     if (UNLIKELY(!entered))
         biased_mutex_unlock(&writer->lock);
@@ -305,10 +358,13 @@ send_short_with_extras(struct bus_topic *topic, int32_t partition,
     struct bus_delivery delivery;
     if (!convert_headers(message, headers))
         return NOT_SHORT;
+
     struct extras extras = {.headers = headers,
         .header_count = (uint32_t)message->header_count,
         .delivery = topic->producer->delivered && !waiter ? &delivery : NULL};
     int rc = send_short(topic, partition, message, waiter, &extras);
+
+    /* The claim must end even if the record was not appended here, and so gets no report yet. */
     if (extras.has_claim)
         delivery_finish(topic->producer, message->opaque, rc == 0 ? &delivery : NULL);
     return rc;
@@ -332,9 +388,11 @@ choose_partition(struct bus_topic *topic, const struct bus_message *message, boo
 {
     const struct bus_producer *producer = topic->producer;
     static_assert(sizeof message->reserved == 2 * sizeof(uint64_t), "all words are checked");
+    /* Both cases are errors, which send_choose_partition() reports. */
     if (UNLIKELY(fork_is_inherited(producer->fork_depth) ||
                  (message->reserved[0] | message->reserved[1]) != 0))
         return send_choose_partition(topic, message);
+
     /* Relaxed, both: they publish no other data. */
     if (message->has_partition) {
         if (message->partition >= 0 &&
@@ -354,9 +412,12 @@ bus_send_async(struct bus_topic *topic, const struct bus_message *message)
     int partition = choose_partition(topic, message, true);
     if (UNLIKELY(partition < 0))
         return partition;
+
     int rc = try_short_path(topic, partition, message, NULL);
     if (UNLIKELY(rc == NOT_SHORT))
         return send_async_general(topic, partition, message);
+
+    /* The append is in doubt, so the record may exist only in this process. */
     if (UNLIKELY(rc == WRITER_QUEUED)) {
         send_await_append(topic_writer(topic, partition));
         return 0;
@@ -370,16 +431,19 @@ bus_send(struct bus_topic *topic, const struct bus_message *message, struct bus_
     int partition = choose_partition(topic, message, false);
     if (partition < 0)
         return partition;
+
     struct send_waiter waiter;
     waiter.done = false;
     int rc = try_short_path(topic, partition, message, &waiter);
     if (rc == NOT_SHORT)
         return send_general(topic, partition, message, delivery);
+
     struct bus_delivery result = {.partition = -1, .timestamp_ms = -1};
     if (rc == WRITER_QUEUED)
         rc = send_await(topic->producer, &waiter, &result);
     else if (rc == 0)
         result = waiter.delivery;
+
     if (rc < 0)
         result.offset = -1;
     result.error = rc;

@@ -50,6 +50,7 @@ send_choose_partition(struct bus_topic *topic, const struct bus_message *message
     int rc = CHECK_RESERVED(message);
     if (rc < 0)
         return rc;
+
     int32_t count = bus_topic_partitions(topic);
     if (message->has_partition && message->partition >= 0) {
         if (__builtin_expect(message->partition < count, 1))
@@ -57,13 +58,17 @@ send_choose_partition(struct bus_topic *topic, const struct bus_message *message
         rc = topic_find_partition(topic, message->partition);
         return rc < 0 ? rc : message->partition;
     }
-    /* A loop over the partitions that lacks has_partition must fail, since 0 cannot. */
+
+    /* A zeroed message has partition 0 and means any partition, so a forgotten has_partition cannot
+     * be detected there. Rejecting the other numbers reveals the mistake in a loop over the
+     * partitions. */
     if (message->partition > 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "the message has partition %d, but has_partition is false: set both, or neither",
             message->partition);
     if (message->partition < BUS_PARTITION_ANY)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid partition %d", message->partition);
+
     if (topic->producer->partitioner)
         return choose_by_callback(topic, message, count);
     if (message->key)
@@ -82,17 +87,23 @@ open_writer(struct partition_writer *writer)
     int64_t block_ns = producer->settings.max_block_ms * NS_PER_MS;
     if (block_ns == 0)
         return writer_open(writer, 0, deadline_ns);
+
     block_ns += clock_mono_ns();
     if (block_ns < deadline_ns)
         deadline_ns = block_ns;
+
+    /* With direct=require, opening fails while the partition has no leader, as just after the
+     * creation of the topic. Repeat it while there is time for a pause and another attempt. */
     for (;;) {
         int rc = writer_open(writer, CONN_WAIT, deadline_ns);
         if (rc != -BUS_ERR_LEADER_NOT_AVAILABLE ||
             clock_mono_ns() + 2 * LEADER_POLL_MS * NS_PER_MS >= deadline_ns)
             return rc;
+
         writer_unlock(writer); /* the sender may need it */
         backoff_sleep(LEADER_POLL_MS * NS_PER_MS, deadline_ns);
         writer_lock(writer);
+        /* Another thread may have opened the writer during the pause. */
         if (writer->mode != WRITE_CLOSED && writer->has_builder)
             return 0;
     }
@@ -105,7 +116,10 @@ send_lock_writer(struct bus_topic *topic, int32_t partition, struct partition_wr
     if (!found)
         return -BUS_ERR_NO_MEMORY;
     writer_lock(found);
-    /* The page of a deleted topic keeps its limits, which must not apply to a recreated one. */
+
+    /* The control page of a deleted topic keeps its limits, which must not apply to a recreated
+     * one. Close the writer, so that it attaches again by name. If batches are queued, the sender
+     * handles the deletion. */
     if (__builtin_expect(
             found->mode == WRITE_DIRECT && attachment_is_deleted(&found->attachment), 0) &&
         !found->queue) {
@@ -113,6 +127,7 @@ send_lock_writer(struct bus_topic *topic, int32_t partition, struct partition_wr
         if (!found->queue)
             found->mode = WRITE_CLOSED;
     }
+
     if (__builtin_expect(found->mode == WRITE_CLOSED || !found->has_builder, 0)) {
         int rc = open_writer(found);
         if (rc < 0) {
@@ -120,6 +135,7 @@ send_lock_writer(struct bus_topic *topic, int32_t partition, struct partition_wr
             return rc;
         }
     }
+
     *writer = found;
     return 0;
 }
@@ -141,6 +157,7 @@ send_timestamp(const struct bus_message *message, int64_t *now_ms, int64_t *time
     if (message->timestamp_ms < BUS_TIME_NOW)
         return err_set(
             BUS_ERR_INVALID_TIMESTAMP, "invalid timestamp %lld", (long long)message->timestamp_ms);
+
     if (*now_ms == 0)
         *now_ms = clock_wall_coarse_ms();
     *timestamp_ms = *now_ms;
@@ -161,7 +178,8 @@ expects_append(const struct partition_writer *writer)
 static bool
 is_append_overdue(const struct partition_writer *writer)
 {
-    /* On a full disk, each batch fails, and the next one must not wait again. */
+    /* On a full disk, each batch fails and leaves the queue empty. Measuring from when the log
+     * became full keeps each following send from waiting again. */
     int64_t since_ns =
         writer->log_full_since_ns ? writer->log_full_since_ns : writer->unsent_since_ns;
     return clock_mono_ns() - since_ns >= writer->topic->producer->append_wait_ns;
@@ -176,12 +194,15 @@ await_append(struct partition_writer *writer)
     if (!expects_append(writer) || is_append_overdue(writer) ||
         clock_mono_ns() < atomic_load_explicit(no_wait_until_ns, memory_order_relaxed))
         return;
+
     do {
         writer_unlock(writer);
         backoff_sleep(APPEND_POLL_US * 1000, INT64_MAX);
         writer_lock(writer);
     } while (expects_append(writer) && !is_append_overdue(writer));
-    /* A full disk or a busd that hangs would make the caller wait for each partition in turn. */
+
+    /* A full disk or a busd that hangs would make the caller wait for each partition in turn. After
+     * one timeout, suspend these waits for the whole producer. */
     if (is_append_overdue(writer))
         atomic_store_explicit(no_wait_until_ns, clock_mono_ns() + NO_APPEND_WAIT_MS * NS_PER_MS,
             memory_order_relaxed);
@@ -214,11 +235,16 @@ struct used_writers {
     int count;
 };
 
+/*
+ * Unlocks the current writer. Without linger, its batch must be sent before the call returns, but
+ * stays open for later messages of the call. If the list has no space, the batch is sent now.
+ */
 static void
 unlock_writer(struct used_writers *used, bool linger)
 {
     struct partition_writer *writer = used->held;
     used->held = NULL;
+
     if (!linger) {
         bool known = false;
         for (int i = 0; i < used->count && !known; i++)
@@ -240,6 +266,7 @@ finish_call(struct used_writers *used, bool linger)
     struct partition_writer *last = used->held;
     if (last)
         writer_unlock(last);
+
     for (int i = 0; i < used->count; i++) {
         struct partition_writer *writer = used->open[i];
         if (writer == last)
@@ -278,6 +305,8 @@ put_some(struct bus_topic *topic, const struct bus_message *message, int count,
     int partition = rc < 0 ? rc : send_choose_partition(topic, message);
     if (partition < 0)
         return partition;
+
+    /* The sender needs the writer lock to free memory, so release it before the wait. */
     if (__builtin_expect(memory_is_full(producer), 0)) {
         if (used->held)
             unlock_writer(used, linger);
@@ -285,6 +314,7 @@ put_some(struct bus_topic *topic, const struct bus_message *message, int count,
         if (rc < 0)
             return rc;
     }
+
     if (!used->held || used->held->partition != partition) {
         if (used->held)
             unlock_writer(used, linger);
@@ -292,13 +322,17 @@ put_some(struct bus_topic *topic, const struct bus_message *message, int count,
         if (rc < 0)
             return rc;
     }
+
     rc = writer_add_record(used->held, message, timestamp_ms);
     if (rc < 0)
         return rc;
+    /* A batch that borrows its value can take no other record, and must not outlast the call. */
     if (writer_borrows_value(used->held)) {
         writer_send(used->held);
         return 1;
     }
+
+    /* Start the loop for similar messages only if the next message is likely to qualify. */
     if (count == 1 || message[1].header_count != 0 ||
         message[1].timestamp_ms != message->timestamp_ms ||
         message[1].partition != message->partition || !decides_partition(topic, message, partition))
@@ -314,15 +348,18 @@ bus_send_many(struct bus_topic *topic, const struct bus_message *messages, int c
     used.count = 0;
     int64_t now_ms = 0;
     int rc = 0, taken = 0;
+
     while (taken < count) {
         rc = put_some(topic, &messages[taken], count - taken, &used, &now_ms);
         if (__builtin_expect(rc < 0, 0))
             break;
         taken += rc;
     }
+
     finish_call(&used, topic->producer->linger_ns != 0);
     if (topic->producer->delivered && !fork_is_inherited(topic->producer->fork_depth))
         producer_deliver(topic->producer);
+    /* As with write(), an error is returned only if no message was accepted. */
     return taken > 0 || count <= 0 ? taken : rc;
 }
 
@@ -340,8 +377,8 @@ send_without_wait(struct bus_topic *topic, int32_t partition, const struct bus_m
     if (!writer || memory_is_full(topic->producer) || !writer_trylock(writer))
         return send_would_block();
 
-    /* If busd has fenced the log during the append, the record can neither be taken back, nor is it
-     * safe from a crash of the process yet. */
+    /* If busd has fenced the log during the append, the record is in doubt and queued. It cannot be
+     * taken back, but a crash of the process could still lose it. Only then does the call wait. */
     bool is_sent = writer_send_without_wait(writer, message, timestamp_ms);
     if (is_sent && writer->unsent > 0)
         await_append(writer);
@@ -368,12 +405,15 @@ send_async_general(struct bus_topic *topic, int32_t partition, const struct bus_
     rc = send_lock_writer(topic, partition, &writer);
     if (rc < 0)
         return rc;
+
     rc = writer_add_record(writer, message, timestamp_ms);
+    /* The application may reuse a borrowed value after this call, so its batch cannot linger. */
     if (writer_borrows_value(writer))
         writer_send(writer);
     if (producer->linger_ns == 0)
         send_at_end_of_call(writer);
     writer_unlock(writer);
+
     if (producer->delivered)
         producer_deliver(producer);
     return rc;
@@ -413,11 +453,13 @@ send_general(struct bus_topic *topic, int32_t partition, const struct bus_messag
     int rc = send_timestamp(message, &now_ms, &timestamp_ms);
     if (rc < 0)
         return rc;
+
     if (__builtin_expect(memory_is_full(producer), 0) && (rc = producer_await_buffer(producer)) < 0)
         return rc;
     rc = send_lock_writer(topic, partition, &writer);
     if (rc < 0)
         return rc;
+
     writer_send(writer); /* preserve the order of earlier records */
     slow.done = false;
     waiter = &slow;
@@ -426,10 +468,13 @@ send_general(struct bus_topic *topic, int32_t partition, const struct bus_messag
         rc = writer_send_with_waiter(writer, waiter, &result);
     bool flush = rc == 0 && writer_must_flush(writer);
     writer_unlock(writer);
+
+    /* The sender completes a queued batch. This thread flushes one that it has appended itself. */
     if (rc == WRITER_QUEUED)
         rc = send_await(producer, waiter, &result);
     else if (flush)
         rc = send_flush(writer, result.offset + 1);
+
     if (rc < 0)
         result.offset = -1;
     if (producer->delivered)

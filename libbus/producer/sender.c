@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The sender thread completes queued batches: it retries appends, sends Produce requests, starts
  * flushes and awaits replication for acks=all, and sends batches whose linger.ms has expired.
+ *
+ * Each pass handles the responses that have arrived, processes the writers that are due, and runs
+ * the delivery callback. Most steps return when they must run again: `now_ns` to continue at once,
+ * a later time, or NEVER_NS if an event will wake the sender. The earliest of these times puts the
+ * writer back on the work list (sender_wake.h).
+ *
+ * One thread serves all partitions, so it never waits for another broker, and flushes only if the
+ * flush pool has no thread. It pins a topic while it uses one of its writers.
+ *
+ * producer_batch.h has the states of a batch. The design is in docs/design/libbus.md.
  */
 #include "producer/sender.h"
 
@@ -62,11 +72,15 @@ timeout_error(const struct producer_batch *batch)
     const struct partition_writer *writer = batch->writer;
     if (batch->state == BATCH_UNCOMMITTED)
         return replicated_ack_timeout_error(writer);
+
+    /* DISK_FULL implies that the record was not written, so it needs a batch that is certainly not
+     * in the log. */
     if (writer->log_full_since_ns && batch->state != BATCH_IN_FLIGHT && !may_be_in_log(batch))
         return err_set(BUS_ERR_DISK_FULL,
             "%s-%d: no preallocated log space left: free some space if busd's disk is full or "
             "data.max.bytes is reached, or start busd if it is not running",
             writer->topic->name, writer->partition);
+
     const char *cause = batch->error_text ? batch->error_text : writer->route.error_text;
     int rc = err_set(BUS_ERR_REQUEST_TIMED_OUT, "%s-%d: not delivered within delivery.timeout.ms",
         writer->topic->name, writer->partition);
@@ -103,11 +117,15 @@ handle_log_full(struct producer_batch *batch, int64_t now_ns)
                                                "or data.max.bytes is reached, "
                                                "or the topic belongs to a service that is busy"));
     }
+
     int64_t since_ns = now_ns - writer->log_full_since_ns;
-    /* busd knows whether the disk is full and responds at once. */
+    /* The writer cannot see why busd preallocates nothing. busd knows, and rejects a Produce
+     * request at once if the disk is full. That request must not overtake uncommitted batches,
+     * which may have to be sent again. */
     if (since_ns > LOG_FULL_FALLBACK_MS * NS_PER_MS && writer->ack.batches == 0 &&
         idempotence_resequence(writer) && produce_request_send(batch) == 0)
         return NEVER_NS;
+
     if (since_ns > writer_settings(writer)->max_block_ms * NS_PER_MS) {
         producer_batch_complete(batch, timeout_error(batch));
         return now_ns;
@@ -123,6 +141,8 @@ reattach_for_batch(struct producer_batch *batch, int64_t now_ns)
     int64_t deadline_ns = after_ms(now_ns, BUSD_WAIT_MS);
     int rc = writer->mode == WRITE_CLOSED ? writer_open(writer, CONN_WAIT, deadline_ns)
                                           : writer_reattach(writer, deadline_ns);
+
+    /* Retrying at once on a page that is still fenced would be a busy loop. */
     if (rc == 0 && writer->mode == WRITE_DIRECT && attachment_is_fenced(&writer->attachment)) {
         rc = err_set(
             BUS_ERR_NOT_LEADER_OR_FOLLOWER, "busd has not started a new shm generation yet");
@@ -130,6 +150,7 @@ reattach_for_batch(struct producer_batch *batch, int64_t now_ns)
     }
     if (rc == 0)
         return now_ns;
+
     if (!writer_error_is_final(rc))
         return back_off(batch, rc, now_ns);
     writer->mode = WRITE_CLOSED;
@@ -148,9 +169,13 @@ send_via_broker(struct producer_batch *batch, int64_t now_ns)
     int rc = produce_request_send(batch);
     if (rc == 0)
         return NEVER_NS;
+
+    /* Kafka's protocol counts an unknown topic as retriable, but this topic did exist. */
     bool is_deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
     if (bus_err_retriable(rc) && !is_deleted)
         return back_off(batch, rc, now_ns);
+
+    /* An error such as MESSAGE_TOO_LARGE would suggest that the records are not in the log. */
     if (may_be_in_log(batch) && !is_deleted)
         rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
             "%.400s; an earlier attempt may have appended the batch", err_text());
@@ -168,6 +193,7 @@ send_via_broker(struct producer_batch *batch, int64_t now_ns)
 static int64_t
 resend_via_broker(struct producer_batch *batch, int64_t now_ns)
 {
+    /* A Produce request must not overtake uncommitted batches, which may have to be sent again. */
     if (batch->writer->ack.batches > 0)
         return NEVER_NS; /* replicated_ack_advance() continues */
     return idempotence_resequence(batch->writer) ? send_via_broker(batch, now_ns) : NEVER_NS;
@@ -185,6 +211,7 @@ append_head(struct producer_batch *batch, int64_t now_ns)
     struct append_result result;
     if (batch->is_in_doubt)
         return resend_via_broker(batch, now_ns);
+
     int rc = writer_append(writer, &append, batch->has_null_key, &result);
     switch (rc) {
     case APPEND_DONE:
@@ -211,14 +238,19 @@ append_head(struct producer_batch *batch, int64_t now_ns)
     case -BUS_ERR_NOT_LEADER_OR_FOLLOWER:
     case -BUS_ERR_UNKNOWN_TOPIC_ID:
     case -BUS_ERR_CORRUPT_MESSAGE:
+        /* The mapping is out of date, so attach again, unless writer_append() has already changed
+         * the mode. Unlike a fence, an error may recur, so its next attempt is delayed. */
         if (rc < 0)
             schedule_retry(batch, now_ns, writer_settings(writer)->retry_backoff_ms);
         return writer->mode == WRITE_DIRECT ? reattach_for_batch(batch, now_ns) : now_ns;
     default:
         err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
+        /* NOT_ENOUGH_REPLICAS counts against `retries`, as in a Produce response. Other transient
+         * errors are retried until delivery.timeout.ms. */
         if (!writer_error_is_final(rc) && (rc != -BUS_ERR_NOT_ENOUGH_REPLICAS ||
                                               batch->attempts++ < writer_settings(writer)->retries))
             return back_off(batch, rc, now_ns);
+        /* A closed writer attaches by name, and so finds a recreated topic. */
         if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
             writer->mode = WRITE_CLOSED;
         producer_batch_complete(batch, rc);
@@ -233,11 +265,13 @@ expire_batches(struct partition_writer *writer, int64_t now_ns)
     /* The deadlines rise along the queue. */
     for (struct producer_batch *batch = writer->queue; batch && batch->deadline_ns <= now_ns;
          batch = batch->next) {
+        /* If the response has just arrived, process_responses() handles the batch. */
         if (batch->state == BATCH_DONE ||
             (batch->state == BATCH_IN_FLIGHT && !produce_request_cancel(batch)))
             continue;
         if (batch->state == BATCH_APPENDED) /* the flush has its own deadline */
             continue;
+
         producer_batch_complete(batch, timeout_error(batch));
         idempotence_batch_failed(writer);
     }
@@ -255,15 +289,20 @@ send_queue_via_broker(struct producer_batch *first, int64_t now_ns)
     int64_t count = 0;
     if (!idempotence_resequence(writer))
         return NEVER_NS;
+
     for (struct producer_batch *batch = first; batch; batch = batch->next) {
         if (count++ >= idempotence_in_flight_max(writer))
             return NEVER_NS;
+        /* After a failure or a change of leader, send one batch at a time; see struct
+         * writer_route. */
         if (writer->route.is_unconfirmed && writer->in_flight > 0)
             return NEVER_NS;
+
         if (batch->state != BATCH_WAITING)
             continue;
         if (batch->retry_ns > now_ns)
             return batch->retry_ns;
+
         int64_t next_ns = send_via_broker(batch, now_ns);
         if (next_ns != NEVER_NS)
             return next_ns;
@@ -286,9 +325,13 @@ process_queue(struct partition_writer *writer, int64_t now_ns)
     expire_batches(writer, now_ns);
     if (writer->unsent == 0)
         return NEVER_NS;
+
     route_follow(writer, now_ns);
+    /* The local broker may have become the leader. A direct append would overtake the requests in
+     * flight, so switch only when there are none. */
     if (writer->mode == WRITE_VIA_BROKER && writer->in_flight == 0 && route_is_cluster(writer))
         writer_try_direct(writer);
+
     /* Sent batches stay queued until they are collected. Resume from the last position, since
      * rescanning from the head for each batch would be quadratic. */
     struct producer_batch *batch = writer->queue;
@@ -296,11 +339,16 @@ process_queue(struct partition_writer *writer, int64_t now_ns)
         batch = first_unsent(batch);
         if (!batch)
             return NEVER_NS;
+
         int64_t expires_ns = batch->deadline_ns;
+        /* Earlier batches that are in doubt may have to be sent again first. */
         if (writer->ack.is_in_doubt)
             return expires_ns;
         if (writer->mode == WRITE_VIA_BROKER)
             return min_i64(send_queue_via_broker(batch, now_ns), expires_ns);
+
+        /* Even a direct writer sends a batch via the broker if that is in doubt or finds the log
+         * full. The later batches wait for the response. */
         if (batch->state == BATCH_IN_FLIGHT)
             return expires_ns;
         if (batch->retry_ns > now_ns)
@@ -330,15 +378,19 @@ process_writer(struct partition_writer *writer)
     int64_t now_ns = clock_mono_ns();
     if (linger_due_ns(writer, now_ns) <= now_ns)
         writer_send(writer);
+
     int64_t next_ns = process_queue(writer, now_ns);
     next_ns = min_i64(next_ns, replicated_ack_advance(writer, now_ns));
     next_ns = min_i64(next_ns, route_next_poll_ns(writer, now_ns));
     next_ns = min_i64(next_ns, linger_due_ns(writer, now_ns));
+
     bool needs_flush = writer->unflushed > 0 || replicated_ack_flush_target(writer) > 0;
     bool lacks_thread = needs_flush && !flush_pool_submit(writer);
+
     writer_collect_batches(writer);
     writer_check_invariants(writer);
     writer_unlock(writer);
+
     if (!lacks_thread)
         return next_ns;
     flush_pool_run(writer);
@@ -356,6 +408,7 @@ process_responses(struct bus_producer *producer)
     for (struct producer_batch *p = batch; p; p = p->next_responded)
         p->writer->topic->pins++;
     pthread_mutex_unlock(&producer->lock);
+
     while (batch) {
         struct producer_batch *next = batch->next_responded;
         struct partition_writer *writer = batch->writer;
@@ -365,6 +418,7 @@ process_responses(struct bus_producer *producer)
         writer_collect_batches(writer);
         writer_check_invariants(writer);
         writer_unlock(writer);
+
         sender_wake(writer, 0);
         topic_unpin(writer->topic);
         batch = next;
@@ -422,10 +476,14 @@ sleep_on_watched(struct bus_producer *producer, int64_t until_ns)
             wait_add_word(&set, writer->work.watched_word);
     if (set.count == 1)
         return false;
+
+    /* wait_begin() records the current values, so the sleep would miss a change since
+     * sender_watch(). Check for one afterwards. */
     wait_begin(&set);
     for (writer = producer->sender.writers; writer; writer = writer->work.next)
         if (has_watched_change(writer))
             return true;
+
     producer->sender.sleeps_on_futex = true;
     pthread_mutex_unlock(&producer->lock);
     wait_sleep(&set, until_ns);
@@ -455,6 +513,7 @@ sender_main(void *arg)
     struct partition_writer *writers[WRITERS_PER_PASS];
     for (;;) {
         process_responses(producer);
+
         int64_t next_ns;
         pthread_mutex_lock(&producer->lock);
         bool stopping = producer->sender.state == SENDER_STOPPING;
@@ -464,11 +523,13 @@ sender_main(void *arg)
         pthread_mutex_unlock(&producer->lock);
         if (stopping)
             return NULL;
+
         for (int i = 0; i < count; i++) {
             int64_t again_ns = process_writer(writers[i]);
             if (again_ns != NEVER_NS)
                 sender_wake(writers[i], again_ns);
         }
+
         producer_deliver(producer);
         for (int i = 0; i < count; i++)
             topic_unpin(writers[i]->topic);
@@ -500,10 +561,13 @@ sender_stop(struct bus_producer *producer)
     producer->sender.state = started ? SENDER_STOPPING : SENDER_STOPPED;
     sender_signal(producer);
     pthread_mutex_unlock(&producer->lock);
+
     if (started)
         pthread_join(producer->sender.thread, NULL);
+
     pthread_mutex_lock(&producer->lock); /* the connection's thread may call sender_start() */
     producer->sender.state = SENDER_STOPPED;
     pthread_mutex_unlock(&producer->lock);
+
     process_responses(producer);
 }

@@ -46,6 +46,7 @@ topic_find_partition(struct bus_topic *topic, int32_t partition)
     struct bus_producer *producer = topic->producer;
     int64_t now_ns = clock_mono_ns();
     int64_t not_before_ns = atomic_load_explicit(&topic->next_lookup_ns, memory_order_relaxed);
+    /* Limit the rate of lookups, or each send to a missing partition would cost a request. */
     if (partition < PRODUCER_PARTITIONS_MAX && now_ns >= not_before_ns) {
         atomic_store_explicit(
             &topic->next_lookup_ns, now_ns + LOOKUP_INTERVAL_MS * NS_PER_MS, memory_order_relaxed);
@@ -56,6 +57,7 @@ topic_find_partition(struct bus_topic *topic, int32_t partition)
             return rc;
         set_partitions(topic, found.partitions);
     }
+
     int32_t count = bus_topic_partitions(topic);
     if (partition < count)
         return 0;
@@ -73,10 +75,13 @@ on_metadata(void *context, int rc, struct conn_response *response)
         const struct metadata_response *body = response->message;
         if (body->topics_count == 1 && body->topics[0].error_code == 0)
             set_partitions(topic, metadata_partition_count(&body->topics[0]));
-        else /* Relaxed: see topic_refresh_when_due(). The next append is to a recreated topic. */
+        else
+            /* The topic may have been deleted. A later append then goes to a recreated one, and
+             * must refresh the count. Relaxed: see topic_refresh_when_due(). */
             atomic_store_explicit(&topic->refresh_ns, 0, memory_order_relaxed);
     }
     conn_response_free(&response);
+
     /* Release: pairs with the exchange in topic_refresh(). */
     atomic_store_explicit(&topic->refreshing, false, memory_order_release);
 }
@@ -87,11 +92,13 @@ topic_refresh(struct bus_topic *topic, int64_t now_ns)
     struct bus_producer *producer = topic->producer;
     struct metadata_request_topic requested = {.name = topic->name};
     struct metadata_request request = {.topics = &requested, .topics_count = 1};
+
     atomic_store_explicit(
         &topic->refresh_ns, topic_next_refresh_ns(producer, now_ns), memory_order_relaxed);
     /* Acquire: pairs with the store in on_metadata(), which ends the previous call. */
     if (atomic_exchange_explicit(&topic->refreshing, true, memory_order_acquire))
         return;
+
     int rc = conn_start(
         producer->bus->conn, API_METADATA, &request, on_metadata, topic, &topic->refresh_call);
     if (rc < 0)

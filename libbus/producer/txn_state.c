@@ -6,8 +6,11 @@
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 
-/* Records are read only after the commit, which ends the wait. A batch for each record would cost
- * a flush for every five of them. */
+/*
+ * A transactional producer always lingers. Only five batches may be in flight, so a batch for each
+ * record would cost a flush for every five records. Lingering delays no reader of committed
+ * records, because the commit sends the open batches.
+ */
 enum { LINGER_MS_DEFAULT = 10 };
 
 int
@@ -16,12 +19,14 @@ producer_txn_init(struct bus_producer *producer)
     struct settings *settings = &producer->settings;
     if (!*settings->transactional_id)
         return 0;
+
     if (settings->direct == SETTING_DIRECT_REQUIRE)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "transactional.id conflicts with direct=require: only busd appends to a transaction");
     if (settings->enable_idempotence == SETTING_IDEMPOTENCE_FALSE)
         return err_set(
             BUS_ERR_INVALID_CONFIG, "transactional.id conflicts with enable.idempotence=false");
+
     settings->enable_idempotence = SETTING_IDEMPOTENCE_TRUE;
     settings->direct = SETTING_DIRECT_NEVER;
     if (settings->linger_ms <= 0)
@@ -45,8 +50,10 @@ producer_txn_join(struct partition_writer *writer)
     struct bus_producer *producer = writer->topic->producer;
     const struct producer_txn *txn = &producer->txn;
     struct writer_idempotence *own = &writer->idempotence;
+
     pthread_mutex_lock(&producer->lock);
     int rc = txn->phase == TXN_PHASE_OPEN && txn->error == 0 ? 0 : producer_txn_reject(txn);
+    /* The writer's first batch in a transaction starts that epoch's sequence numbers. */
     if (rc == 0 && !producer_txn_has_writer(writer)) {
         own->id_accepted &= own->producer_id == producer->idempotence.producer_id;
         own->producer_id = producer->idempotence.producer_id;
@@ -68,9 +75,12 @@ bool
 producer_txn_fail(struct bus_producer *producer, int rc)
 {
     struct producer_txn *txn = &producer->txn;
-    if (rc == -BUS_ERR_INVALID_PRODUCER_EPOCH) /* the abort shows which */
+
+    /* The leader cannot distinguish the two causes. The coordinator's response to an abort does. */
+    if (rc == -BUS_ERR_INVALID_PRODUCER_EPOCH)
         err_set(BUS_ERR_INVALID_PRODUCER_EPOCH,
             "a newer producer has fenced this one, or busd has ended the transaction");
+
     pthread_mutex_lock(&producer->lock);
     bool is_aborting = txn->phase == TXN_PHASE_ABORTING;
     if (txn->error == 0 && !is_aborting) {
@@ -78,6 +88,7 @@ producer_txn_fail(struct bus_producer *producer, int rc)
         err_save(txn->error_text, sizeof txn->error_text);
     }
     pthread_mutex_unlock(&producer->lock);
+
     if (!is_aborting)
         err_hint(rc, producer_txn_is_fatal(rc) ? "close the producer" : "abort the transaction");
     return !is_aborting;
@@ -118,16 +129,22 @@ producer_txn_reject(const struct producer_txn *txn)
         [TXN_PHASE_COMMITTING] = "a commit may have taken effect: retry it, or close the producer",
         [TXN_PHASE_ABORTING] = "an abort has not finished: retry it, or close the producer",
     };
+
     if (txn->error == 0)
         return err_set(
             BUS_ERR_INVALID_TXN_STATE, "transactional id %s: %s", txn->id, texts[txn->phase]);
-    /* The limits leave room for the hint, which busd's text may have already. */
+
+    /* Shorten the cause and the id, so that the hint fits. busd's text may have the hint
+     * already. */
     enum bus_err code = (enum bus_err) - txn->error;
     int rc =
         err_prefix(err_set(code, "%.320s", txn->error_text), "transactional id %.100s", txn->id);
+
     if (txn->phase == TXN_PHASE_FATAL || producer_txn_is_fatal(rc))
         return err_hint(rc, "close the producer");
     err_hint(rc, "abort the transaction");
+    /* Applications repeat a transaction after TRANSACTION_ABORTABLE. A lasting cause, such as a
+     * missing right, keeps its own code, or they would repeat it for ever. */
     return is_repeatable(rc)
                ? err_set(BUS_ERR_TRANSACTION_ABORTABLE, "%s, and repeat it", err_text())
                : err_set(code, "%s, and correct the cause before repeating it", err_text());

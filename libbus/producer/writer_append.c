@@ -52,6 +52,7 @@ writer_release_segments(struct partition_writer *writer)
 {
     struct shm_partition *mapping = &writer->attachment.mapping;
     bool released = shm_partition_release_segments(mapping, INT64_MAX);
+    /* The flush mapping must follow: it would keep a released segment, or lack a new one. */
     if (__builtin_expect(released || mapping->added != writer->flush.segments_added, 0))
         writer_flush_sync_segments(writer);
 }
@@ -70,6 +71,7 @@ void
 writer_appended(struct partition_writer *writer, int64_t end, int64_t now_ns)
 {
     writer->log_full_since_ns = 0;
+    /* For a replicated log, the uncommitted batches determine what is flushed. */
     if (writer_must_flush(writer) && !writer->is_replicated)
         writer->flush_end = end;
     writer_prefetch(writer, now_ns);
@@ -90,12 +92,15 @@ append_replicated(struct partition_writer *writer, const struct append_batch *ba
     int rc = replicated_ack_check_append(writer, now_ns);
     if (rc == 0)
         rc = shm_append(mapping, batch, lock_deadline_ns(batch, now_ns), result);
+
+    /* Another replica can take over from an offline one, so turn this into a retriable error. */
     if (rc == -BUS_ERR_PARTITION_OFFLINE)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
             "the leader's replica is offline because of a failed flush or corrupt data, and no "
             "other has taken over yet: see the busd log");
     if (rc != APPEND_DONE)
         return rc;
+
     if (result->must_kick)
         mapping->source.kick(mapping->source.context);
     route_clear_failure(writer);
@@ -107,20 +112,26 @@ writer_append(struct partition_writer *writer, const struct append_batch *batch,
     struct append_result *result)
 {
     int64_t now_ns = producer_coarse_ns();
+    /* Attaching to a restarted busd waits for a response, and may end the direct mode. */
     if (!batch->no_wait)
         writer_refresh(writer, now_ns);
     if (writer->mode != WRITE_DIRECT)
         return APPEND_FENCED;
+
     if (has_null_key && writer_is_compacted(writer))
         return writer_reject_null_key(writer);
+
     tsan_release_partition(writer->topic->name, writer->partition);
     int rc = __builtin_expect(writer->is_replicated, 0)
                  ? append_replicated(writer, batch, now_ns, result)
                  : shm_append(
                        &writer->attachment.mapping, batch, lock_deadline_ns(batch, now_ns), result);
+
     if (__builtin_expect(rc == APPEND_DONE, 1))
         writer_appended(writer, result->base_offset + batch->offset_count, now_ns);
     else if (rc == APPEND_NO_SPACE)
         writer_release_segments(writer);
+
+    /* An evicted writer may never release the lock of the old control page. */
     return rc == APPEND_BUSY && attachment_is_fenced(&writer->attachment) ? APPEND_FENCED : rc;
 }

@@ -36,6 +36,7 @@ reject_broker_path(struct partition_writer *writer)
                 "%s-%d: the local broker is not ready to lead the partition", writer->topic->name,
                 writer->partition);
     }
+
     return err_set(BUS_ERR_DIRECT_UNAVAILABLE,
         "%s-%d: cannot write in place, as direct=require demands: %s", writer->topic->name,
         writer->partition, path_reason_text(writer->report.path_reason));
@@ -46,12 +47,14 @@ open_via_broker(struct partition_writer *writer, unsigned flags, int64_t deadlin
 {
     if (writer_settings(writer)->direct == SETTING_DIRECT_REQUIRE)
         return reject_broker_path(writer);
+
     /* The builder may hold a batch already, so the broker's limits apply from the next one. */
     if (writer->mode != WRITE_VIA_BROKER)
         writer->limits.is_max_request_stale = writer->limits.is_stale = true;
     writer->mode = WRITE_VIA_BROKER;
     writer->try_direct_ns =
         producer_coarse_ns() + writer_settings(writer)->metadata_max_age_ms * NS_PER_MS;
+
     int rc = writer->has_builder ? 0 : writer_fetch_limits(writer, flags, deadline_ns);
     if (rc < 0)
         writer->mode = WRITE_CLOSED;
@@ -67,6 +70,7 @@ open_direct(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
     int rc = writer_must_flush(writer) ? writer_flush_prepare(writer, flags, deadline_ns) : 0;
     if (writer->is_replicated)
         rc = 0; /* the leader may just have changed; see writer_flush_replicated() */
+
     if (rc >= 0 && !writer->has_builder)
         rc = writer_update_limits(writer);
     if (rc < 0)
@@ -85,6 +89,8 @@ attach_in_cluster(struct partition_writer *writer, int rc, int64_t deadline_ns, 
     struct bus *bus = writer->topic->producer->bus;
     /* If the log is offline, the response to Produce shows whether another replica takes over. */
     bool is_transient = rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER || rc == -BUS_ERR_PARTITION_OFFLINE;
+    /* A direct append to a replicated log requires the broker's lease. The writer needs the broker
+     * page for that, and the same monotonic clock as busd. */
     if (rc == ATTACH_DONE || rc == ATTACH_CHANGED) {
         writer->is_replicated = writer_control_flags(writer) & SHM_FLAG_REPLICATED;
         is_transient = writer->is_replicated && local_broker_attach(bus, deadline_ns) < 0;
@@ -93,11 +99,14 @@ attach_in_cluster(struct partition_writer *writer, int rc, int64_t deadline_ns, 
             *reason = PATH_TIME_NAMESPACE;
         }
     }
+
     if (is_transient) {
         writer->route.is_unconfirmed = true; /* so that route_confirm() tries again */
         rc = ATTACH_VIA_BROKER;
         *reason = PATH_NOT_LEADER;
     }
+
+    /* Only the old control page could show that the uncommitted batches are replicated. */
     if (rc == ATTACH_CHANGED || rc == ATTACH_VIA_BROKER)
         replicated_ack_doubt(writer);
     return rc;
@@ -110,23 +119,32 @@ attach_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline
     struct uuid before = writer->attachment.topic_id;
     bool first = !writer->attachment.mapped, known = writer->attachment.registered;
     bool was_deleted = !first && attachment_is_deleted(&writer->attachment);
+
+    /* Attaching may unmap the control page, in which the sender watches a word. */
     if (writer->is_replicated)
         sender_watch(writer, NULL, 0);
-    /* After this, only the leader may know that the records are flushed, and it can be down. */
+
+    /* Forget a pending flush if the old page shows it as complete. If the partition has moved, only
+     * the new leader could confirm that later, and it may be down. */
     if (!first && !writer->attachment.mapping.corrupt &&
         shm_durable_offset(&writer->attachment.mapping) >= flush_pool_end(writer))
         writer->flush_end = writer->deferred_end = 0;
+
     int rc = attachment_attach(&writer->attachment, flags, deadline_ns);
     if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && first))
         /* Release: pairs with the load in sync_mapping() in writer_flush.c. */
         atomic_fetch_add_explicit(&writer->mapping_version, 1, memory_order_release);
+
     bool is_recreated = known && !uuid_equal(&before, &writer->attachment.topic_id);
     if (is_recreated || was_deleted)
         writer->flush_end = writer->deferred_end = 0; /* the records were deleted with the topic */
+    /* A recreated topic may have another number of partitions. */
     if (is_recreated || (was_deleted && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION))
         topic_refresh(writer->topic, clock_mono_ns());
+
     if (rc >= 0)
         writer->offline_ns = 0;
+
     int reason = PATH_VIA_BROKER + (uint8_t)writer->attachment.via_broker_reason;
     if (writer->is_replicated || route_is_cluster(writer))
         rc = attach_in_cluster(writer, rc, deadline_ns, &reason);
@@ -134,6 +152,8 @@ attach_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline
         writer_set_path(writer, rc == ATTACH_VIA_BROKER ? reason : PATH_DIRECT);
     if (rc != ATTACH_VIA_BROKER)
         return rc;
+
+    /* The writer continues via the broker, so release its mapping. */
     writer->is_replicated = false;
     attachment_fini(&writer->attachment);
     attachment_init(&writer->attachment, writer->topic->producer->bus, writer->topic->name,
@@ -146,26 +166,33 @@ writer_open(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
 {
     if (atomic_load_explicit(&writer->topic->producer->closing, memory_order_relaxed))
         return err_set(BUS_ERR_WRONG_STATE, "the producer is being closed");
+
     int rc = idempotence_acquire_id(writer, flags, deadline_ns);
     if (rc < 0)
         return rc;
+
     if (writer_settings(writer)->direct == SETTING_DIRECT_NEVER) {
         writer_set_path(writer, PATH_NEVER);
         return open_via_broker(writer, flags, deadline_ns);
     }
+
     rc = attach_mapping(writer, flags, deadline_ns);
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         /* It may have been recreated with fewer partitions. */
         topic_refresh(writer->topic, clock_mono_ns());
     if (rc < 0)
         return rc;
+
     rc = rc == ATTACH_VIA_BROKER ? open_via_broker(writer, flags, deadline_ns)
                                  : open_direct(writer, flags, deadline_ns);
     writer_check_invariants(writer);
     return rc;
 }
 
-/* busd is probably replacing the control page, so the error is final only if it lasts. */
+/*
+ * Returns the error for an attach that has found the partition offline. busd is probably only
+ * replacing the control page, so the error is retriable until it has lasted for REPLACE_WAIT_MS.
+ */
 static int
 offline_error(struct partition_writer *writer)
 {
@@ -185,9 +212,11 @@ writer_reattach(struct partition_writer *writer, int64_t deadline_ns)
         writer->attachment.retry_ns = producer_coarse_ns() + REATTACH_WAIT_MS * NS_PER_MS;
         return rc == -BUS_ERR_PARTITION_OFFLINE ? offline_error(writer) : rc;
     }
+
     if (rc == ATTACH_CHANGED && writer_must_flush(writer))
         /* On failure, the next flush attaches. */
         (void)writer_flush_prepare(writer, 0, deadline_ns);
+
     rc = rc == ATTACH_VIA_BROKER ? open_via_broker(writer, 0, deadline_ns) : 0;
     writer_check_invariants(writer);
     return rc;

@@ -40,6 +40,7 @@ attach_for_flush(struct partition_writer *writer, unsigned flags, int64_t deadli
         attachment_fini(flusher);
         attachment_init(flusher, bus, writer->topic->name, writer->partition, ATTACH_READ);
     }
+
     int rc = attachment_attach(flusher, flags, deadline_ns);
     if (rc != -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         return rc;
@@ -86,6 +87,7 @@ sync_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline_n
         reattach_if_stale(flusher);
         return 0;
     }
+
     reset_to_write_access(writer);
     int rc = attach_for_flush(writer, flags, deadline_ns);
     if (rc >= 0)
@@ -117,6 +119,8 @@ check_durable(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
         return truncated_error();
     if (state == SHM_STATE_OFFLINE)
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "the log could not be flushed");
+
+    /* The durable offset of an ended shm generation no longer moves, so attach to the next one. */
     int rc = state == SHM_STATE_OPEN ? 0 : attach_for_flush(writer, CONN_WAIT, deadline_ns);
     return rc < 0 ? rc
                   : err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "busd has not flushed the records yet");
@@ -156,6 +160,8 @@ copy_segment_refs(struct partition_writer *writer)
     struct shm_partition *to = &writer->flush.attachment.mapping;
     if (!same_pages(&writer->attachment, &writer->flush.attachment))
         return;
+
+    /* A slot of the flush mapping may hold a newer segment, which a flush has opened. Keep that. */
     for (int i = 0; i < SHM_SLOTS; i++)
         if (from->segments[i] && from->segments[i] != to->segments[i] &&
             (!to->segments[i] || to->segments[i]->seq <= from->segments[i]->seq))
@@ -177,6 +183,7 @@ mark_successor_offline(struct partition_writer *writer)
     const struct uuid topic = flusher->mapped_topic_id;
     char text[ERR_TEXT_BYTES_MAX];
     err_save(text, sizeof text);
+
     if (attach_for_flush(writer, CONN_WAIT, deadline_ns) >= 0 && flusher->mapped &&
         flusher->mapping.writable && uuid_equal(&flusher->mapped_topic_id, &topic))
         shm_go_offline(&flusher->mapping);
@@ -193,6 +200,7 @@ flush_mapped(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
         copy_segment_refs(writer);
         writer_unlock(writer);
     }
+
     int rc = shm_flush(mapping, end, deadline_ns);
     if (rc == FLUSH_TIMED_OUT)
         return err_set(BUS_ERR_TIMED_OUT, "the flush timed out");
@@ -211,10 +219,13 @@ flush_once(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
         return rc;
     if (flusher->access == ATTACH_READ)
         return check_durable(writer, end, deadline_ns);
+
     rc = flush_mapped(writer, end, deadline_ns);
     if (rc != FLUSH_FENCED && rc != -BUS_ERR_NOT_LEADER_OR_FOLLOWER &&
         rc != -BUS_ERR_UNKNOWN_TOPIC_ID && rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
+
+    /* The mapping is out of date. Attach again, and return an error that makes the caller retry. */
     rc = attach_for_flush(writer, CONN_WAIT, deadline_ns);
     return rc < 0 ? rc : -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
 }
@@ -235,6 +246,7 @@ flush_on_leader(struct partition_writer *writer, int64_t end, int64_t deadline_n
         return rc;
     if (route.leader < 0 || route.leader == router_local_node(bus))
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "no leader has flushed the records yet");
+
     const struct resolve_appends_request request = {.topic_id = route.topic_id,
         .partition = writer->partition,
         .leader_epoch = route.leader_epoch,
@@ -244,6 +256,7 @@ flush_on_leader(struct partition_writer *writer, int64_t end, int64_t deadline_n
     rc = router_call_node(bus, route.leader, &call, deadline_ns, &response);
     if (rc < 0)
         return rc;
+
     const struct resolve_appends_response *body = response->message;
     rc = conn_server_error(body->error_code, body->error_message);
     if (rc == 0 && body->end_offset < end)
@@ -273,6 +286,7 @@ flush_with_retry(struct partition_writer *writer, int64_t end, int64_t deadline_
         if (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER &&
             router_is_cluster(writer->topic->producer->bus))
             rc = flush_on_leader(writer, end, deadline_ns);
+
         if (!should_retry_flush(rc) || clock_mono_ns() >= deadline_ns)
             return err_prefix(should_retry_flush(rc) ? -BUS_ERR_TIMED_OUT : rc, "%s-%d",
                 writer->topic->name, writer->partition);
@@ -306,10 +320,11 @@ writer_flush_release(struct partition_writer *writer)
 {
     struct attachment *flusher = &writer->flush.attachment;
     attachment_release_deleted(flusher);
+
     if (!flusher->mapped || !attachment_is_fenced(flusher))
         return;
-    /* A former leader frees what it has truncated only when no client maps it. Relaxed: see
-     * writer_control_flags(). */
+    /* A former leader frees the files that it has truncated only when no client maps them, so drop
+     * the whole mapping of a fenced replicated log. Relaxed: see writer_control_flags(). */
     if (atomic_load_explicit(&flusher->mapping.control->flags, memory_order_relaxed) &
         SHM_FLAG_REPLICATED) {
         attachment_fini(flusher);
@@ -360,12 +375,14 @@ writer_flush_replicated(struct partition_writer *writer, int64_t end, int64_t de
     int rc = lock_flush(writer, deadline_ns);
     if (rc < 0)
         return rc;
+
     rc = sync_mapping(writer, 0, deadline_ns);
     if (rc == 0)
         rc = writer->flush.attachment.access == ATTACH_WRITE
                  ? flush_mapped(writer, end, deadline_ns)
                  : FLUSH_FENCED;
     pthread_mutex_unlock(&writer->flush.lock);
+
     if (rc == FLUSH_FENCED || rc == -BUS_ERR_LAYOUT_VERSION)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the shm generation has ended");
     return rc;

@@ -38,19 +38,28 @@ init_builder(struct partition_writer *writer, uint32_t max_batch)
     if (writer->has_builder)
         builder_fini(&writer->builder);
     writer->has_builder = false;
+
+    /* `capacity` is the size at which a batch is full, and `largest` the limit for a batch of one
+     * record. The topic's limit applies after compression, so a record that will be compressed may
+     * be as large as buffer.memory. */
     size_t capacity = (size_t)settings->batch_size;
     size_t largest = max_batch > BATCH_HEADER_BYTES * 2 ? max_batch : BATCH_HEADER_BYTES * 2;
     if (settings->compression_type != CODEC_NONE && largest < (size_t)settings->buffer_memory)
         largest = (size_t)settings->buffer_memory;
+
+    /* A full batch must be within the topic's limit and fit into a request. A tiny limit is left to
+     * the append or the broker, since the builder needs space for a header and a record. */
     if (capacity > max_batch && max_batch > BATCH_HEADER_BYTES * 2)
         capacity = max_batch;
     if (writer->limits.max_request > 0 &&
         capacity > writer->limits.max_request - REQUEST_OVERHEAD_BYTES)
         capacity = writer->limits.max_request - REQUEST_OVERHEAD_BYTES;
+
     if (largest > INT32_MAX)
         largest = INT32_MAX;
     if (largest < capacity)
         largest = capacity;
+
     int rc = builder_init(&writer->builder, capacity, largest);
     if (rc < 0)
         return rc;
@@ -88,12 +97,14 @@ request_limits(struct bus *bus, const char *topic, unsigned flags, int64_t deadl
             .configuration_keys_count = 1},
     };
     struct describe_configs_request request = {.resources = resources, .resources_count = 2};
+
     struct conn_response *response;
     *limits = (struct broker_limits){0};
     int rc = conn_call(
         bus->conn, API_DESCRIBE_CONFIGS, &request, flags | CONN_RETRY, deadline_ns, &response);
     if (rc < 0)
         return rc;
+
     const struct describe_configs_response *body = response->message;
     if (body->results_count > 0)
         limits->max_batch = parse_limit(&body->results[0]);
@@ -140,9 +151,12 @@ writer_fetch_limits(struct partition_writer *writer, unsigned flags, int64_t dea
     writer->limits.is_stale = fetch_limits(writer, flags, deadline_ns, &limits) < 0;
     if (writer->limits.is_stale && writer->has_builder)
         return 0;
+
+    /* busd reports no value if, for example, the client may not read the topic's settings. */
     uint32_t max = limits.max_batch;
     if (max == 0)
         max = writer->has_builder ? writer->limits.max_batch : MAX_MESSAGE_DEFAULT;
+
     int rc = init_builder(writer, max);
     if (rc == 0 && limits.max_batch > 0) /* a guessed limit could fail a batch of valid records */
         writer->limits.max_grown = max_grown_bytes(writer);
@@ -197,6 +211,7 @@ writer_try_direct(struct partition_writer *writer)
     int64_t now_ns = producer_coarse_ns();
     if (!is_direct_attempt_due(writer, now_ns))
         return;
+
     writer->try_direct_ns = now_ns + settings->metadata_max_age_ms * NS_PER_MS;
     if (writer_open(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * NS_PER_MS) < 0)
         writer->mode = WRITE_VIA_BROKER;
@@ -212,6 +227,7 @@ writer_update_limits(struct partition_writer *writer)
         if (writer->unsent == 0)
             writer_try_direct(writer);
     }
+
     if (writer->mode == WRITE_DIRECT)
         return read_mapped_limits(writer);
     if (writer->mode != WRITE_VIA_BROKER || !writer->limits.is_stale)
@@ -234,7 +250,9 @@ writer_invalidate_limits(struct partition_writer *writer)
     writer->limits.is_stale = true;
     if (writer->mode != WRITE_DIRECT)
         return;
-    /* The control page of an ended shm generation is no longer updated. */
+
+    /* The control page of an ended shm generation is no longer updated, so the current limits are
+     * in that of its successor. */
     if (atomic_load_explicit(&writer->attachment.mapping.control->state, memory_order_relaxed) ==
         SHM_STATE_OPEN)
         writer_refresh(writer, producer_coarse_ns());

@@ -78,15 +78,18 @@ bus_topic_path(struct bus_topic *topic, int32_t partition, const char **reason)
     if (partition < 0 || partition >= bus_topic_partitions(topic))
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "topic %s has no partition %d",
             topic->name, partition);
+
     struct partition_writer *writer = topic_writer(topic, partition);
     if (!writer)
         return BUS_PATH_UNKNOWN;
+
     writer_lock(writer);
     enum write_mode mode = writer->mode;
     /* A closed writer keeps the reason for which direct=require failed. */
     if (reason && (mode != WRITE_CLOSED || writer->report.path_reason != PATH_DIRECT))
         *reason = path_reason_text(writer->report.path_reason);
     writer_unlock(writer);
+
     return mode == WRITE_DIRECT       ? BUS_PATH_DIRECT
            : mode == WRITE_VIA_BROKER ? BUS_PATH_BROKER
                                       : BUS_PATH_UNKNOWN;
@@ -101,6 +104,8 @@ log_problem(struct partition_writer *writer, struct logged_problem *last, int rc
     if (last->rc == rc && last->batches == batches)
         return;
     *last = (struct logged_problem){.rc = rc, .batches = batches};
+
+    /* Many error texts start with the partition's name already. Do not print it twice. */
     char name[ERR_TEXT_BYTES_MAX];
     snprintf(name, sizeof name, "%s-%d: ", writer->topic->name, writer->partition);
     const char *cause = err_text();
@@ -119,6 +124,7 @@ void
 writer_report_failure(struct partition_writer *writer, uint32_t records, int rc)
 {
     counter_add(&writer->counters.failed_records, records);
+    /* Records that fail because the application aborts their transaction are not logged. */
     if (writer->topic->producer->txn.id && !producer_txn_fail(writer->topic->producer, rc))
         return;
     log_problem(writer, &writer->report.logged_failure, rc, BUS_LOG_ERROR, "records have failed");
@@ -143,6 +149,7 @@ bus_producer_get_counters(struct bus_producer *producer, struct bus_producer_cou
     *counters = (struct bus_producer_counters){0};
     if (fork_is_inherited(producer->fork_depth))
         return;
+
     pthread_mutex_lock(&producer->lock);
     *counters = producer->released;
     for (const struct bus_topic *topic = producer->topics; topic; topic = topic->next)
