@@ -1,5 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The append path: finding space under the append lock, rolling segments, publishing and fencing.
+ *
+ * An append takes the lock, stores its batch past the published end, and moves that end with one
+ * compare-and-swap. A segment's slot in the control page goes through these states:
+ *
+ *     spare    busd has preallocated the file; the base offset is -1
+ *     active   activate_spare() has set the base offset and `active_seq`
+ *     sealed   a roll or a fence has set SHM_SEALED; the published end is final
+ *
+ * A writer may die or be stopped at any instruction:
+ * - Readers ignore the bytes past the published end, and the next append overwrites them.
+ * - A roll first seals and then activates. If it is interrupted, the next holder of the lock
+ *   completes it.
+ * - A fence seals all slots without the lock, so a writer that continues later cannot publish.
+ *
+ * The design is in docs/design/shared-memory.md.
  */
 #include "shm/append.h"
 
@@ -92,15 +107,18 @@ check_batch(const struct shm_control *control, const struct append_batch *batch)
     uint32_t segment = atomic_load_explicit(&control->segment_bytes, memory_order_relaxed);
     if (!is_follower && batch->size_bytes <= max && batch->size_bytes <= segment)
         return 0;
+
     int rc = check_state(control);
     if (rc != 0)
         return rc;
     if (is_follower)
         return APPEND_FENCED;
+
     /* A transaction must be able to end, however low max.message.bytes is. */
     if (batch->bytes && batch->size_bytes == BATCH_MARKER_BYTES &&
         bytes_get_i16((const uint8_t *)batch->bytes + BATCH_AT_ATTRIBUTES) & BATCH_ATTR_CONTROL)
         return 0;
+
     if (batch->size_bytes > max)
         return batch_size_error(BUS_ERR_MESSAGE_TOO_LARGE, batch->size_bytes, max);
     return batch_size_error(BUS_ERR_RECORD_LIST_TOO_LARGE, batch->size_bytes, segment);
@@ -135,6 +153,7 @@ activate_spare(struct shm_partition *mapping, const struct shm_tail *sealed, siz
     struct shm_tail spare;
     if (!shm_slot_read(control, sealed->seq + 1, &spare))
         return report_no_space(mapping, bytes);
+
     struct shm_slot *slot = &control->slots[(uint64_t)(sealed->seq + 1) % SHM_SLOTS];
     atomic_store_explicit(&slot->base_offset, sealed->end_offset, memory_order_relaxed);
     /* Release: pairs with the acquire loads of active_seq in partition.c and cursor.c. */
@@ -150,6 +169,7 @@ seal_active(struct shm_partition *mapping, const struct shm_tail *tail, size_t b
     struct shm_slot *slot = &mapping->control->slots[(uint64_t)tail->seq % SHM_SLOTS];
     if (!tail->has_spare)
         return report_no_space(mapping, bytes);
+
     uint64_t seen = SHM_PUBLISHED(tail->position, (uint32_t)(tail->end_offset - tail->base_offset));
     /* Release: as in publish(). A failure means that shm_fence() won the race or the page is
      * corrupt. Acquire: pairs with seal_all(), so the next check sees the state set before the
@@ -161,6 +181,10 @@ seal_active(struct shm_partition *mapping, const struct shm_tail *tail, size_t b
     return 0;
 }
 
+/*
+ * Returns true if a batch of `bytes` must start a new segment: it would exceed segment.bytes, or
+ * the segment's count of offsets approaches its 32-bit limit. An empty segment never rolls.
+ */
 static bool
 must_roll(const struct shm_control *control, const struct shm_tail *tail, size_t bytes)
 {
@@ -178,12 +202,15 @@ find_space(struct shm_partition *mapping, size_t bytes, bool roll_only, struct a
 {
     struct shm_control *control = mapping->control;
     struct shm_tail tail;
+    /* The loop is bounded, because a hostile process could keep changing the page. */
     for (int attempt = 0; attempt < 2 * SHM_SLOTS; attempt++) {
         int rc = check_state(control);
         if (rc == 0)
             rc = shm_partition_tail(mapping, &tail);
         if (rc != 0)
             return rc;
+
+        /* shm_roll() seals only the segment that it finds first. */
         bool roll =
             roll_only ? attempt == 0 && tail.position > 0 : must_roll(control, &tail, bytes);
         if (tail.sealed) {
@@ -198,10 +225,13 @@ find_space(struct shm_partition *mapping, size_t bytes, bool roll_only, struct a
     }
     if (roll_only)
         return 0;
+
     if (tail.sealed)
         return corrupt_page_error();
     if (tail.position + (uint64_t)bytes > tail.limit)
         return report_no_space(mapping, bytes);
+
+    /* Mapping a segment may wait for busd, so the caller does that without the lock. */
     struct shm_segment *segment = mapping->segments[(uint64_t)tail.seq % SHM_SLOTS];
     if (!segment || segment->seq != tail.seq) {
         point->seq = tail.seq;
@@ -209,11 +239,15 @@ find_space(struct shm_partition *mapping, size_t bytes, bool roll_only, struct a
     }
     if (segment->corrupt)
         return missing_page_error();
+
+    /* Under valgrind or ThreadSanitizer, the mapping may cover only a part of the segment.
+     * Otherwise a position past the mapping means that the page has a false limit. */
     if (tail.position + (uint64_t)bytes > segment->capacity) {
         point->seq = tail.seq;
         return shm_segment_is_outgrown(segment, tail.position + bytes) ? NEED_SEGMENT
                                                                        : corrupt_page_error();
     }
+
     *point = (struct append_point){.slot = &control->slots[(uint64_t)tail.seq % SHM_SLOTS],
         .segment = segment,
         .published = SHM_PUBLISHED(tail.position, (uint32_t)(tail.end_offset - tail.base_offset)),
@@ -232,6 +266,7 @@ static int
 lock_and_find_space(struct shm_partition *mapping, const struct append_batch *batch,
     int64_t deadline_ns, struct append_point *point)
 {
+    /* If this mapping has the bias, ending it here saves the barrier of a revocation. */
     shm_partition_unbias(mapping);
     /* Needing more attempts than there are slots means that the control page is being tampered
      * with. */
@@ -242,28 +277,33 @@ lock_and_find_space(struct shm_partition *mapping, const struct append_batch *ba
         if (lock == SHM_LOCK_NESTED)
             return err_set(BUS_ERR_WRONG_STATE,
                 "this thread has an open loan: commit or abort it before the next append");
+
         /* A dead owner either published its batch or did not. Only a roll can be left half done,
          * and find_space() completes it. */
         int rc = find_space(mapping, batch ? batch->size_bytes : 0, !batch, point);
         if (rc == 0)
             return 0;
         shm_unlock(&mapping->control->append_lock);
+
         if (rc != NEED_SEGMENT)
             return rc;
         if (batch && batch->no_wait)
             return APPEND_BUSY;
 
+        /* Map the active segment, or more of it, and try again. */
         struct shm_segment *segment,
             **mapped = &mapping->segments[(uint64_t)point->seq % SHM_SLOTS];
         rc = *mapped && (*mapped)->seq == point->seq
                  ? shm_partition_remap(mapping, mapped)
                  : shm_partition_segment(mapping, point->seq, &segment);
+
         /* Other writers may have moved on, and busd recycled the segment. Relaxed: the next attempt
          * reads the word again under the lock. */
         if (rc == -BUS_ERR_RESOURCE_NOT_FOUND &&
             atomic_load_explicit(&mapping->control->active_seq, memory_order_relaxed) > point->seq)
             continue;
-        /* The page was open, so busd is about to replace it. */
+        /* The control page was open a moment ago, so busd is about to replace it. PARTITION_OFFLINE
+         * would fail the batch, so return an error that makes the writer attach again. */
         if (rc == -BUS_ERR_PARTITION_OFFLINE)
             return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "busd is rebuilding the partition");
         if (rc < 0)
@@ -297,8 +337,12 @@ publish(struct shm_partition *mapping, const struct append_point *point, size_t 
     /* The guard replaced a missing page with a private one, so the batch is not in the file. */
     if (point->segment->corrupt)
         return missing_page_error();
+
+    /* busd could not seal this page, so seal it here. That stops the page's other users too, and
+     * makes the compare-and-swap below fail. */
     if (has_ended(mapping))
         shm_fence(mapping, SHM_STATE_FENCED);
+
     uint64_t seen = point->published;
     uint64_t next = SHM_PUBLISHED(
         point->position + (uint32_t)bytes, SHM_PUBLISHED_COUNT(point->published) + offset_count);
@@ -308,7 +352,10 @@ publish(struct shm_partition *mapping, const struct append_point *point, size_t 
     return seen & SHM_SEALED ? APPEND_FENCED : corrupt_page_error();
 }
 
-/* Asks the followers to flush the batch that is about to be published. Requires the append lock. */
+/*
+ * Requests the followers to flush the batch that is about to be published. Requires the append
+ * lock.
+ */
 static void
 request_follower_flush(struct shm_control *control, int64_t end_offset)
 {
@@ -357,9 +404,9 @@ prepare_ahead(
 }
 
 /*
- * Returns true if the segment has grown by less than TRICKLE_BYTES both since the last flush and
- * between the two before. If `is_flushed`, fewer than TRICKLE_RECORDS count as well: their system
- * calls cost little. A new writer assumes so. Requires the append lock.
+ * Returns true if the log grows slowly: by less than TRICKLE_BYTES both since the last flush and
+ * between the two before. If `is_flushed`, growth by fewer than TRICKLE_RECORDS is slow too, since
+ * so few system calls cost little. A new writer assumes slow growth. Requires the append lock.
  */
 static bool
 is_trickle(const struct shm_control *control, const struct append_point *point, bool is_flushed)
@@ -372,6 +419,7 @@ is_trickle(const struct shm_control *control, const struct append_point *point, 
         segment->flush_position = point->position;
         segment->flush_seq = flush_seq;
     }
+
     bool grew = point->position - segment->flush_position >= TRICKLE_BYTES &&
                 (!is_flushed || point->base_offset - segment->flush_offset >= TRICKLE_RECORDS);
     if (flush_seq != segment->flush_seq) {
@@ -404,10 +452,13 @@ should_use_pwrite(const struct shm_control *control, const struct append_batch *
     uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
     if (!point->segment->can_pwrite)
         return false;
+
     if (batch->size_bytes >= WRITE_BYTES_MIN)
         return true;
     if (flags & SHM_FLAG_MEMORY)
         return false;
+
+    /* A flush that is awaited follows at once, and would write a whole folio for this batch. */
     bool is_flushed = batch->flush && (flags & SHM_FLAG_FLUSH_ON_ACK);
     if (is_flushed && !batch->defers_flush)
         return true;
@@ -421,6 +472,7 @@ stamp_header(const struct shm_control *control, uint8_t *head, const uint8_t *bo
 {
     result->leader_epoch = atomic_load_explicit(&control->leader_epoch, memory_order_relaxed);
     batch_patch(head, result->base_offset, result->leader_epoch);
+
     if (!(atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_LOG_APPEND_TIME))
         return;
     result->log_append_time_ms = clock_wall_ms();
@@ -450,14 +502,16 @@ write_parts(struct shm_partition *mapping, const struct append_point *point, siz
     int fd = shm_partition_get_fd(mapping, point->segment);
     if (fd < 0)
         return fd;
+
     errno = ENOSPC;
     ssize_t written = pwritev(fd, parts, 2, (off_t)(point->position + start));
     int errnum = errno;
     shm_segment_put_fd(point->segment, fd);
     if (written == (ssize_t)bytes)
         return 0;
-    /* A leader with a broken disk makes way for another replica. Relaxed: the flag never changes.
-     */
+
+    /* If the disk of a leader is broken, going offline lets another replica take over. Relaxed: the
+     * flag never changes. */
     if ((errnum == EIO || errnum == EROFS) &&
         (atomic_load_explicit(&mapping->control->flags, memory_order_relaxed) &
             SHM_FLAG_REPLICATED))
@@ -488,6 +542,8 @@ copy_in_chunks(struct shm_partition *mapping, const struct append_batch *batch,
     uint8_t head[BATCH_HEADER_BYTES], *mapped = point->segment->bytes + point->position;
     memcpy(head, batch->bytes, sizeof head);
     stamp_header(mapping->control, head, batch->bytes, 0, result);
+    /* A batch with a gap has no CRC yet, and LogAppendTime has changed the header that it
+     * covers. */
     bool needs_crc = batch->gap.value || result->log_append_time_ms >= 0;
     uint32_t crc = crc32c(head + BATCH_AT_ATTRIBUTES, sizeof head - BATCH_AT_ATTRIBUTES);
 
@@ -546,19 +602,23 @@ shm_append(struct shm_partition *mapping, const struct append_batch *batch, int6
         rc = lock_and_find_space(mapping, batch, deadline_ns, &point);
     if (rc != 0)
         return rc;
+
     *result = (struct append_result){.base_offset = point.base_offset, .log_append_time_ms = -1};
     bool write = should_use_pwrite(control, batch, &point);
     rc = store_batch(mapping, batch, &point, write, result);
+
     if (rc == 0) {
         if (batch->flush)
             request_follower_flush(control, point.base_offset + batch->offset_count);
         rc = publish(mapping, &point, batch->size_bytes, batch->offset_count);
+        /* Unless a page was missing, the whole batch is in the file, where recovery may find it. */
         if (rc != 0 && !point.segment->corrupt)
             rc = APPEND_IN_DOUBT;
     }
     shm_unlock(&control->append_lock);
     if (rc != 0)
         return rc;
+
     result->must_kick = announce(mapping);
     prepare_ahead(mapping, &point, batch->size_bytes, !write);
     return APPEND_DONE;
@@ -576,6 +636,7 @@ shm_loan_begin(
         rc = lock_and_find_space(mapping, &batch, deadline_ns, &point);
     if (rc != 0)
         return rc;
+
     *loan = (struct append_loan){
         .bytes = point.segment->bytes + point.position,
         .size_bytes = size_bytes,
@@ -601,11 +662,14 @@ shm_loan_commit(struct shm_partition *mapping, struct append_loan *loan, uint32_
         .position = SHM_PUBLISHED_POSITION(loan->published),
     };
     point.limit = atomic_load_explicit(&point.slot->limit, memory_order_relaxed);
+
     if (loan->flush)
         request_follower_flush(mapping->control, loan->base_offset + offset_count);
     int rc = publish(mapping, &point, loan->size_bytes, offset_count);
     shm_unlock(&mapping->control->append_lock);
-    /* Without a usable control page, busd finds the end of the log by scanning the segment. */
+
+    /* After an eviction, busd ends the log at the sealed position, so the batch is certainly not in
+     * it. Without a usable control page, busd scans the segment instead, and may find the batch. */
     if (rc != 0 && !point.segment->corrupt && (rc != APPEND_FENCED || has_ended(mapping)))
         return APPEND_IN_DOUBT;
     if (rc == APPEND_FENCED)
@@ -613,6 +677,7 @@ shm_loan_commit(struct shm_partition *mapping, struct append_loan *loan, uint32_
             "the loan was revoked because it was held longer than append.lock.timeout.ms");
     if (rc != 0)
         return rc;
+
     loan->must_kick = announce(mapping);
     prepare_ahead(mapping, &point, loan->size_bytes, true);
     return 0;
@@ -647,11 +712,14 @@ window_end(const struct shm_control *control, const struct append_point *point, 
     size_t roll = atomic_load_explicit(&control->segment_bytes, memory_order_relaxed);
     size_t end =
         min_size(roll, atomic_load_explicit(&control->prealloc_trigger, memory_order_relaxed));
+
     /* A recycled segment needs no prefaulting and can fill within one tick of the clock, but its
      * writer must still get to map the spare in time. */
     end = min_size(end, point->position + roll / WINDOWS_PER_SEGMENT_MIN);
     end = min_size(
         min_size(end, SHM_SEGMENT_BYTES_MAX), shm_segment_prefault_position(segment, point->limit));
+
+    /* End the window where should_use_pwrite() would stop using the mapping. */
     if (!segment->can_pwrite || (flags & SHM_FLAG_MEMORY))
         return end;
     return is_trickle(control, point, is_flushed) ? min_size(end, trickle_start(is_flushed)) : end;
@@ -668,10 +736,14 @@ shm_window_open(struct shm_partition *mapping, bool acks_all, struct shm_window 
     /* Relaxed: each append compares them. */
     uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
     struct shm_segment *segment = mapping->segments[(uint64_t)seq % SHM_SLOTS];
+
+    /* shm_append() maps a missing segment, rejects a follower's log, reports a corrupt slot, and
+     * rolls. The bound on the base offset keeps the offsets of the window from overflowing. */
     if (!segment || segment->seq != seq || (flags & SHM_FLAG_FOLLOWER) ||
         !shm_slot_read(control, seq, &tail) || tail.base_offset < 0 ||
         tail.base_offset > INT64_MAX - UINT32_MAX || must_roll(control, &tail, 0))
         return false;
+
     struct append_point point = {.segment = segment,
         .base_offset = tail.end_offset,
         .position = tail.position,
@@ -728,6 +800,7 @@ seal_all(struct shm_control *control)
         bias_barrier_or_sleep();
     }
     seal_slots(control);
+
     wait_word_wake(&control->wake_seq);
     wait_word_wake(&control->durable_seq);
     wait_word_wake(&control->replicated_seq);

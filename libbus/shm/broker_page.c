@@ -23,10 +23,13 @@ shm_broker_page_create(struct shm_broker_page **page)
     /* The write also allocates the page, so that no store into it can fail. */
     if (fd >= 0 && pwrite(fd, &initial, sizeof initial, 0) == sizeof initial)
         mapped = mmap(NULL, SHM_PAGE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+
+    /* F_SEAL_FUTURE_WRITE leaves busd's own mapping writable, so the seals come after it. */
     if (mapped != MAP_FAILED && fcntl(fd, F_ADD_SEALS, seals) == 0) {
         *page = mapped;
         return fd;
     }
+
     int rc = err_sys(errno, "cannot create the broker page");
     if (mapped != MAP_FAILED)
         munmap(mapped, SHM_PAGE_BYTES);
@@ -39,6 +42,7 @@ int
 shm_broker_page_map(int fd, const struct shm_broker_page **page)
 {
     struct shm_broker_page copy;
+    /* The mapping is not guarded against SIGBUS, so the file must be one that cannot shrink. */
     int seals = fcntl(fd, F_GET_SEALS);
     if (seals < 0 || !(seals & F_SEAL_SHRINK) || pread(fd, &copy, sizeof copy, 0) != sizeof copy ||
         copy.magic != SHM_BROKER_MAGIC)
@@ -48,6 +52,7 @@ shm_broker_page_map(int fd, const struct shm_broker_page **page)
             "the broker page has layout %u, but the client uses %d: run the same shmbus version "
             "on both",
             copy.layout, SHM_BROKER_LAYOUT_VERSION);
+
     void *mapped = mmap_unlocked(NULL, SHM_PAGE_BYTES, PROT_READ, MAP_SHARED, fd);
     if (mapped == MAP_FAILED)
         return err_sys(errno, "cannot map the broker page");

@@ -24,6 +24,7 @@ object_create(const char *name, int seals, void **page)
                   : memfd_create("shmbus", MFD_CLOEXEC | MFD_ALLOW_SEALING);
     if (fd < 0)
         return err_sys(errno, "cannot create a shared-memory object in /dev/shm");
+
     int rc = 0;
     /* With the default mode of a memfd, a reader could reopen it for writing through /proc. */
     if ((!name && fchmod(fd, 0600) < 0) || fallocate(fd, 0, 0, SHM_PAGE_BYTES) < 0 ||
@@ -34,6 +35,7 @@ object_create(const char *name, int seals, void **page)
         if (*page == MAP_FAILED)
             rc = err_sys(errno, "cannot map a shared-memory object");
     }
+
     if (rc < 0) {
         if (name)
             unlink(name);
@@ -52,6 +54,7 @@ control_init(struct shm_control *control, const struct shm_control_options *opti
     memcpy(control->topic_id, options->topic_id, SHM_ID_BYTES);
     memcpy(control->boot_id, options->boot_id, SHM_ID_BYTES);
     control->generation = options->generation;
+
     atomic_init(&control->state, options->offline ? SHM_STATE_OFFLINE : SHM_STATE_OPEN);
     atomic_init(&control->flags, options->flags);
     atomic_init(&control->leader_epoch, options->leader_epoch);
@@ -62,6 +65,7 @@ control_init(struct shm_control *control, const struct shm_control_options *opti
     atomic_init(&control->new_directory, options->has_new_directory);
     atomic_init(&control->unfinished_flushes, options->has_unfinished_flush);
     atomic_init(&control->log_start_offset, options->log_start_offset);
+
     for (int i = 0; i < SHM_SLOTS; i++)
         atomic_init(&control->slots[i].seq, -1);
     control->magic = SHM_CONTROL_MAGIC;
@@ -111,15 +115,17 @@ shm_object_open(const char *name, bool writable)
         return SHM_OBJECT_NONE;
     if (fd < 0)
         return err_sys(errno, "open shared memory object %s", name);
+
     struct stat status;
     int rc = 0;
-    /* The owner of an object can open it for writing. */
+    /* The owner of an object can always open it for writing, so accept only this user's objects. */
     if (fstat(fd, &status) < 0)
         rc = err_sys(errno, "stat shared memory object %s", name);
     else if (status.st_uid != geteuid())
         rc = err_set(BUS_ERR_PERMISSION,
             "shared memory object %s belongs to another user (uid %lu): remove it", name,
             (unsigned long)status.st_uid);
+
     if (rc == 0)
         return fd;
     close(fd);
@@ -168,6 +174,7 @@ shm_boot_id(uint8_t boot_id[SHM_ID_BYTES])
         return err_sys(errno, "open %s", path);
     ssize_t length = read(fd, text, sizeof text - 1);
     close(fd);
+
     int digits = 0;
     for (ssize_t i = 0; i < length && digits < 2 * SHM_ID_BYTES; i++) {
         int digit = hex_digit(text[i]);
@@ -177,6 +184,7 @@ shm_boot_id(uint8_t boot_id[SHM_ID_BYTES])
         *byte = (uint8_t)(digits % 2 ? *byte | digit : digit << 4);
         digits++;
     }
+
     if (digits < 2 * SHM_ID_BYTES)
         return err_set(BUS_ERR_SYSTEM, "%s does not contain a boot id", path);
     return 0;
@@ -191,11 +199,13 @@ shm_slot_prepare(struct shm_control *control, int64_t seq, int64_t base_offset, 
      * shm_slot_read(), and with shm_window_begin(). */
     atomic_store_explicit(&slot->seq, -1, memory_order_relaxed);
     atomic_thread_fence(memory_order_release);
+
     atomic_store_explicit(&slot->base_offset, base_offset, memory_order_relaxed);
     atomic_store_explicit(&slot->published, SHM_PUBLISHED(position, count), memory_order_relaxed);
     atomic_store_explicit(&slot->limit, limit, memory_order_relaxed);
     /* Release: pairs with the acquire of `seq` in shm_slot_read(). */
     atomic_store_explicit(&slot->seq, seq, memory_order_release);
+
     /* Seq_cst: pairs with shm_fence() and with shm_go_offline(), which a client may be running
      * after a failed flush. Either that thread seals this slot, or this thread sees its state. */
     atomic_thread_fence(memory_order_seq_cst);

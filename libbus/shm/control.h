@@ -7,6 +7,9 @@
  *
  * A control page lasts for one *shm generation* of the partition. When busd evicts a stopped writer
  * or finds the page corrupt, it starts a new generation with a new shared-memory object.
+ *
+ * A page starts OPEN. A failed flush makes it OFFLINE, and busd ends it with shm_fence(). The
+ * layouts are in shmbus-format(7), and the design is in docs/design/shared-memory.md.
  */
 #ifndef SHM_CONTROL_H
 #define SHM_CONTROL_H
@@ -52,9 +55,9 @@ enum shm_flag {
     SHM_FLAG_FLUSH_ON_ACK = 8,    /* acks=all waits for the flush */
     SHM_FLAG_COMPACTED = 16,      /* every record needs a key */
     SHM_FLAG_OFFSET_GAPS = 32,    /* offsets may have gaps: the log is or was compacted */
-    SHM_FLAG_FOLLOWER = 64,       /* layout 2: only batches from the leader are appended */
-    SHM_FLAG_BELOW_MIN_ISR = 128, /* layout 2: acks=all fails with NOT_ENOUGH_REPLICAS */
-    SHM_FLAG_MIRROR = 256,        /* layout 2: a copy of only the newest records */
+    SHM_FLAG_FOLLOWER = 64,       /* only batches from the leader are appended */
+    SHM_FLAG_BELOW_MIN_ISR = 128, /* acks=all fails with NOT_ENOUGH_REPLICAS */
+    SHM_FLAG_MIRROR = 256,        /* a copy of only the newest records */
     SHM_FLAG_NO_TXNS = 512,       /* the log has never had a transactional batch */
     SHM_FLAG_BIAS = 0x8000,       /* busd can revoke a bias of the append lock; see lock.h */
 };
@@ -126,17 +129,18 @@ struct shm_control {
     /* Watermarks: written by busd. */
     _Atomic int64_t high_watermark;
     _Atomic int64_t log_start_offset;
-    /* Layout 2: all earlier offsets are on stable storage on every follower in the ISR. It says
-     * nothing about a batch of another epoch than `leader_epoch`. */
+    /* All earlier offsets are on stable storage on every follower in the ISR. This says nothing
+     * about a batch of another epoch than `leader_epoch`. */
     _Atomic int64_t replicated_offset;
-    _Atomic uint32_t replicated_seq; /* layout 2: futex on which writers wait for that offset */
+    _Atomic uint32_t replicated_seq; /* futex on which writers wait for that offset */
     uint8_t unused6[36];
 
     /* Requests to busd, which reads them after a kick. */
     _Atomic uint32_t prealloc_trigger; /* an append past this position kicks busd */
-    /* Layout 2: set by busd. A writer that finds it set after publishing clears it and kicks. */
+    /* Set by busd while it waits for a batch to replicate. A writer that finds it set after
+     * publishing clears it and kicks busd. */
     _Atomic uint32_t armed;
-    /* Layout 2: followers should flush up to here. Written by the holder of the append lock. */
+    /* Followers should flush up to here. Written by the holder of the append lock. */
     _Atomic int64_t flush_wanted;
     uint8_t unused7[48];
 

@@ -1,5 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The read path: locating an offset, moving across segments, and validating batch headers.
+ *
+ * cursor_next() repeats one step, which depends on where the cursor is:
+ *
+ *     no segment        locate() finds the segment and a position for the offset
+ *     position < end    read_batch() returns the next batch, or skips one before the offset
+ *     position >= end   refresh() moves `end` to the published end, or enters the next segment
+ *
+ * `offset` equals `seek_offset` until a batch has been returned after a seek or in a new segment.
+ * Otherwise the batch that was returned last is the `last_bytes` before `position`.
+ *
+ * The control page and the segments are untrusted. An inconsistent page gives CURSOR_FENCED, and an
+ * invalid batch CORRUPT_MESSAGE. The design is in docs/design/shared-memory.md.
  */
 #include "shm/cursor.h"
 
@@ -45,12 +57,14 @@ void
 cursor_move(struct cursor *cursor, int64_t offset, int64_t segment_offset, int64_t position)
 {
     const struct shm_segment *segment = cursor->segment;
-    /* Compaction may have replaced the file since it was mapped. */
+    /* A position is valid only in the file in which busd has found it. In a compacted log, that
+     * file may have replaced the one that this cursor maps. */
     if (!segment || segment->base_offset != segment_offset || cursor_has_gaps(cursor) ||
         position < 0 || (uint64_t)position >= segment->capacity) {
         cursor_seek(cursor, offset);
         return;
     }
+
     cursor->offset = cursor->seek_offset = offset;
     cursor->position = cursor->end = (uint32_t)position;
     cursor->required_offset = 0;
@@ -64,9 +78,7 @@ out_of_range(const struct cursor *cursor, int64_t start, int64_t end)
         (long long)start, (long long)max_i64(start, end));
 }
 
-/* Takes over a reference. The mapping must not pin earlier segments, even if the reader never
- * waits.
- */
+/* Moves the cursor into `segment`, and takes over a reference to it. Returns AGAIN. */
 static int
 enter_segment(struct cursor *cursor, struct shm_segment *segment, uint32_t position)
 {
@@ -74,6 +86,8 @@ enter_segment(struct cursor *cursor, struct shm_segment *segment, uint32_t posit
     cursor->segments_entered++;
     cursor->seek_offset = cursor->offset;
     cursor->position = cursor->end = position;
+    /* busd cannot recycle a pinned file. Release the earlier segments now, since a busy reader may
+     * never get to the wait in which it otherwise does so. */
     if (segment->pin)
         shm_partition_release_segments(cursor->mapping, segment->seq);
     return AGAIN;
@@ -90,9 +104,11 @@ locate(struct cursor *cursor)
     struct shm_tail tail;
     if (shm_partition_tail(mapping, &tail) < 0)
         return CURSOR_FENCED;
+
     int64_t start = atomic_load_explicit(&mapping->control->log_start_offset, memory_order_relaxed);
     if (cursor->offset < start || cursor->offset > tail.end_offset)
         return out_of_range(cursor, start, tail.end_offset);
+
     struct shm_segment *segment;
     uint32_t position = 0;
     int rc = 0;
@@ -116,29 +132,41 @@ corruption_error(struct cursor *cursor, const char *reason)
         (long long)cursor->offset, cursor->position, reason);
 }
 
-/* Truncation zeroes everything after some position, so any later byte that is not 0 disproves it.
+/*
+ * A truncation zeroes everything after some position, so any later byte that is not 0 disproves it.
+ * The CRC is computed only if these cheap checks leave a doubt.
  */
 bool
 cursor_batch_is_truncated(const struct cursor *cursor)
 {
     if (!cursor->segment || cursor->offset == cursor->seek_offset)
         return false;
+
     const uint8_t *end = cursor->segment->bytes + cursor->position;
     const uint8_t *batch = end - cursor->last_bytes;
     size_t page_bytes = (size_t)getpagesize();
     size_t next_page = ((cursor->position - 1) | (page_bytes - 1)) + 1;
     size_t next_magic = cursor->position + BATCH_AT_MAGIC;
-    /* A writer may have extended the file again. */
+
+    /* Later bytes disprove nothing if a writer has extended the file again, so first check that the
+     * batch still has its own header. */
     if (batch[BATCH_AT_MAGIC] == 0)
         return true;
+
     static const uint8_t zeros[1 + BATCH_AT_MAGIC + 1];
-    /* The last byte of a record without headers is 0. */
+    /* The last byte of a record without headers is always 0, so more bytes are needed: the start of
+     * the next batch, up to its magic byte, if that is published and in the same page. Otherwise
+     * use the batch's last but one byte. */
     bool has_next = next_magic < cursor->end && next_magic < next_page;
     if (has_next ? memcmp(end - 1, zeros, sizeof zeros) != 0 : (end[-2] | end[-1]) != 0)
         return false;
+
+    /* If the next page exists, the file does not end in this batch. For a large batch, that system
+     * call is cheaper than the CRC. */
     if (!has_next && cursor->last_bytes > LARGE_BATCH_BYTES &&
         shm_segment_probe(cursor->segment, next_page) == 0)
         return false;
+
     return !batch_crc_ok(batch, cursor->last_bytes);
 }
 
@@ -148,6 +176,7 @@ cursor_intact_end(const struct shm_segment *segment, int64_t offset, size_t end)
     struct batch_header header;
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
+
     for (size_t at = 0; batch_header_read(segment->bytes + at, end - at, &header) == BATCH_OK;
          at += batch_bytes(&header)) {
         if (batch_next_offset(&header) <= offset)
@@ -156,6 +185,7 @@ cursor_intact_end(const struct shm_segment *segment, int64_t offset, size_t end)
             break;
         offset = batch_next_offset(&header);
     }
+
     err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", text); /* the caller may be reporting an error */
     return offset;
 }
@@ -169,9 +199,11 @@ may_be_truncated(const struct cursor *cursor)
     struct shm_tail slot;
     if (!control || segment->next_offset >= 0)
         return false;
+
     /* Relaxed: pairs with no store, since an invalidated page reads as zeros. */
     if (atomic_load_explicit(&control->state, memory_order_relaxed) == 0)
         return true;
+
     if (!shm_slot_read(control, segment->seq, &slot) || slot.sealed)
         return false;
     return shm_segment_probe(segment, min_size(slot.limit, segment->capacity) - 1) == EFAULT;
@@ -193,8 +225,14 @@ cursor_has_shown_zeros(const struct cursor *cursor)
     const struct shm_segment *segment = cursor->segment;
     if (!segment || cursor->offset == cursor->seek_offset)
         return false;
+
+    /* The guard has replaced a page that held returned batches. That counts only if the faulting
+     * access was to one of those batches. */
     if (shm_segment_fault_start(segment) < cursor->position)
         return guard_fault_position(segment->bytes) < cursor->position;
+
+    /* If the last page is missing but has caused no fault, it was lost after its last use. If it
+     * exists, a truncation may have left zeros in it. */
     return shm_segment_probe(segment, cursor->position - 1) != EFAULT &&
            (cursor_batch_is_truncated(cursor) || cursor_has_passed_truncation(cursor));
 }
@@ -217,13 +255,17 @@ next_segment(struct cursor *cursor, int64_t next_offset)
     int rc = leave_segment(cursor);
     if (rc < 0)
         return rc;
+
     if (next_offset > cursor->offset)
         cursor->offset = next_offset;
     cursor->position = cursor->end = 0;
+
+    /* If the control page does not describe the next segment, locate() finds it by its offset. */
     struct shm_tail next;
     if (seq < 0 || !shm_slot_read(cursor->mapping->control, seq + 1, &next) ||
         next.base_offset != next_offset)
         return AGAIN;
+
     struct shm_segment *segment;
     rc = shm_partition_segment(cursor->mapping, seq + 1, &segment);
     /* The writers have overtaken the reader, which locate() will report. */
@@ -287,6 +329,7 @@ remap(struct cursor *cursor, const struct shm_tail *tail)
     int rc = shm_partition_remap(cursor->mapping, &cursor->segment);
     if (rc < 0 && rc != -BUS_ERR_RESOURCE_NOT_FOUND)
         return rc;
+
     if (rc == 0 && cursor->segment->inode == inode)
         return cursor_extend(cursor, tail) ? AGAIN : CURSOR_FENCED;
     cursor_seek(cursor, cursor->offset); /* retention or compaction has removed the file */
@@ -300,6 +343,8 @@ refresh(struct cursor *cursor)
     struct shm_segment *segment = cursor->segment;
     if (!segment)
         return locate(cursor);
+
+    /* The end of a closed segment came from busd, and needs no control page. */
     if (segment->next_offset >= 0) {
         if (cursor->position >= segment->end)
             return lacks_last_batches(cursor) ? corruption_error(cursor, "the file ends too early")
@@ -308,20 +353,28 @@ refresh(struct cursor *cursor)
         cursor->end_offset = segment->next_offset;
         return AGAIN;
     }
+
     struct shm_tail tail;
     if (!shm_slot_read(cursor->mapping->control, segment->seq, &tail)) {
         /* The slot was reused, so the segment is closed and busd knows where it ends. */
         return leave_segment(cursor);
     }
+
     if (cursor_extend(cursor, &tail))
         return AGAIN;
+    /* The slot should now agree with the cursor. If not, either the file has outgrown a partial
+     * mapping, or the control page is corrupt. */
     if (tail.position != cursor->position || tail.position > tail.limit || tail.base_offset < 0)
         return shm_segment_is_outgrown(segment, tail.position) ? remap(cursor, &tail)
                                                                : CURSOR_FENCED;
+
+    /* The cursor is at the published end. A seal means a roll if a later segment is active.
+     * Otherwise it means a fence, or a roll that is not complete yet. */
     if (!tail.sealed) {
         prefault_ahead(cursor, tail.limit);
         return end_of_generation(cursor);
     }
+
     /* Acquire: pairs with activate_spare() in append.c. */
     if (atomic_load_explicit(&cursor->mapping->control->active_seq, memory_order_acquire) >
         segment->seq)
@@ -350,11 +403,13 @@ read_batch(struct cursor *cursor, const uint8_t **bytes, struct batch_header *he
     /* Continue in the next segment, ignoring anything an evicted writer left past the end. */
     if (segment->next_offset >= 0 && cursor->offset >= segment->next_offset)
         return next_segment(cursor, segment->next_offset);
+
     /* After retention or DeleteRecords the segment is still mapped, so check explicitly. */
     int64_t log_start =
         atomic_load_explicit(&cursor->mapping->control->log_start_offset, memory_order_relaxed);
     if (cursor->offset < log_start)
         return out_of_range(cursor, log_start, cursor->end_offset);
+
     shm_segment_prefault(segment, cursor->position, cursor->end);
     const uint8_t *start = segment->bytes + cursor->position;
     int rc = batch_header_read(start, cursor->end - cursor->position, header);
@@ -362,18 +417,24 @@ read_batch(struct cursor *cursor, const uint8_t **bytes, struct batch_header *he
         return corruption_error(cursor, "a page of the file is missing");
     if (rc != BATCH_OK)
         return corruption_error(cursor, rc < 0 ? err_text() : "the batch is truncated");
+
     /* The CRC does not cover the base offset. Only compaction leaves gaps between batches. */
     int64_t next = batch_next_offset(header);
     bool gap = header->base_offset > cursor->offset && !gap_is_valid(cursor, start, header);
+    /* After a seek, the cursor may start at any earlier batch of the segment. */
     int64_t min_offset =
         cursor->offset == cursor->seek_offset ? segment->base_offset : cursor->offset;
     if (next > cursor->end_offset || header->base_offset < min_offset || gap)
         return corruption_error(cursor, "the batch has an unexpected offset");
+
+    /* A batch is returned only when all of it is visible. cursor_ready() waits for that offset. */
     cursor->required_offset = next;
     if (next > cursor->offset && next > cursor_visible_end(cursor))
         return end_of_generation(cursor);
+
     cursor->last_bytes = (uint32_t)batch_bytes(header);
     cursor->position += cursor->last_bytes;
+    /* The batch precedes the offset of a seek. */
     if (next <= cursor->offset)
         return AGAIN;
     cursor->offset = next;
@@ -414,16 +475,20 @@ cursor_ready(const struct cursor *cursor)
     const struct shm_segment *segment = cursor->segment;
     if (!segment || generation_ended(cursor))
         return true;
+
     if (segment->next_offset >= 0)
         return cursor->position >= segment->end || is_visible(cursor);
+
     const struct shm_control *control = cursor->mapping->control;
     struct shm_tail tail;
+    /* A reused slot, and a published end that has moved back, are work for refresh(). */
     if (!shm_slot_read(control, segment->seq, &tail))
         return true;
     if (tail.position > cursor->position)
         return is_visible(cursor);
     if (tail.position < cursor->position)
         return true;
+
     /* Acquire: pairs with activate_spare() in append.c. */
     return tail.sealed &&
            atomic_load_explicit(&control->active_seq, memory_order_acquire) > segment->seq;

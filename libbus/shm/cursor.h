@@ -133,6 +133,7 @@ cursor_isolation_end(const struct shm_partition *mapping, enum cursor_isolation 
     if (is_replicated)
         /* Acquire: pairs with the leader's release store once the followers have the batch. */
         end = atomic_load_explicit(&control->high_watermark, memory_order_acquire);
+
     if (isolation == CURSOR_DURABLE && !(flags & SHM_FLAG_MEMORY)) {
         /* Acquire: pairs with flush.c's raise_durable(). */
         int64_t durable = atomic_load_explicit(&control->durable_offset, memory_order_acquire);
@@ -182,12 +183,14 @@ cursor_extend(struct cursor *cursor, const struct shm_tail *tail)
     if (tail->position <= cursor->position || tail->position > cursor->segment->capacity ||
         tail->position > tail->limit || tail->base_offset < 0)
         return false;
+
     /* The new data is in another CPU's cache. Prefetch the three lines of a short record together,
      * because loading them on demand would serialize the round trips. */
     const uint8_t *next = cursor->segment->bytes + cursor->position;
     __builtin_prefetch(next);
     __builtin_prefetch(next + 64);
     __builtin_prefetch(next + 128);
+
     cursor->end = tail->position;
     cursor->end_offset = tail->end_offset;
     return true;
@@ -211,22 +214,28 @@ cursor_peek(struct cursor *cursor, struct batch_range *range)
     struct shm_segment *segment = cursor->segment;
     if (!segment)
         return false;
+
     const struct shm_control *control = cursor->mapping->control;
     struct shm_tail tail;
+    /* When the known bytes are used up, only an active segment can have more. */
     if (cursor->position >= cursor->end &&
         (segment->next_offset >= 0 || !shm_slot_read(control, segment->seq, &tail) ||
             !cursor_extend(cursor, &tail)))
         return false;
+
     int64_t end_offset = cursor_visible_end(cursor);
     if (end_offset > cursor->end_offset)
         end_offset = cursor->end_offset;
     /* No header follows the last batch of a closed segment, so cursor_advance() cannot check it. */
     if (segment->next_offset >= 0 && end_offset >= segment->next_offset)
         end_offset = segment->next_offset - 1;
+
     *range = (struct batch_range){.at = segment->bytes + cursor->position,
         .end = segment->bytes + cursor->end,
         .offset = cursor->offset,
         .end_offset = end_offset};
+
+    /* cursor_next() handles an offset before this segment, or one that retention has deleted. */
     return cursor->offset >= segment->base_offset &&
            cursor->offset >= atomic_load_explicit(&control->log_start_offset, memory_order_relaxed);
 }
@@ -241,11 +250,15 @@ static inline bool
 cursor_advance(struct cursor *cursor, const struct batch_range *range, uint32_t last_bytes)
 {
     uint32_t position = (uint32_t)(range->at - cursor->segment->bytes);
+    /* After a truncation, the remainder of the file's last page reads as zeros without a fault. A
+     * published batch without a magic byte reveals that. */
     if (position + BATCH_AT_MAGIC < cursor->end && range->at[BATCH_AT_MAGIC] == 0)
         return false;
+
     /* Relaxed: the signal handler that sets it runs on the thread that touched the page. */
     if (atomic_load_explicit(&cursor->segment->corrupt, memory_order_relaxed))
         return false;
+
     cursor->position = position;
     cursor->offset = range->offset;
     cursor->last_bytes = last_bytes;

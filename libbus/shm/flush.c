@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Group commit among the writers of a partition. Flushes are numbered, and a waiter sleeps on the
  * futex bit of the flush that will cover its records.
+ *
+ * A thread in shm_flush() repeats these steps until the durable offset has reached its own:
+ *
+ *     the flush lock is free       take it, flush up to the tail, and wake the waiters
+ *     its holder has stalled       take the lock over, and do the same
+ *     otherwise                    sleep until the next flush ends, or may begin
+ *
+ * The durable offset only rises, and only if the page is still open after the flush. The design is
+ * in docs/design/shared-memory.md.
  */
 #include "shm/flush.h"
 
@@ -104,6 +113,8 @@ sync_failed(struct shm_partition *mapping)
 {
     int rc = err_sys(errno, "flush a segment");
     uint32_t state = shm_go_offline(mapping);
+    /* If the generation has ended already, taking this page offline does not reach its
+     * successor. */
     mapping->late_flush_failure |=
         state != SHM_STATE_OPEN && state != SHM_STATE_OFFLINE && state != SHM_STATE_DELETED;
     err_prefix(rc, "taking the partition offline, because a failed flush cannot be retried");
@@ -141,6 +152,7 @@ static int
 sync_segment(
     struct shm_partition *mapping, const struct shm_segment *segment, bool with_file_system)
 {
+    /* The descriptor was closed to save descriptors, and a new one would need busd. */
     if (segment->fd < 0 && !with_file_system && segment->capacity == segment->full_capacity) {
         /* This is fdatasync() on the mapped file, unless the guard has replaced the mapping. */
         if (msync(segment->bytes, segment->capacity, MS_SYNC) < 0)
@@ -148,6 +160,7 @@ sync_segment(
         if (!segment->corrupt)
             return 0;
     }
+
     int fd = shm_partition_get_fd(mapping, segment);
     if (fd < 0)
         return fd;
@@ -168,6 +181,7 @@ sync_segments(struct shm_partition *mapping, int64_t durable, const struct shm_t
     bool complete;
     int64_t first = first_dirty_segment(mapping, durable, tail, &complete);
     complete = complete && !shm_has_new_directory(mapping);
+
     for (int64_t seq = first; seq <= tail->seq; seq++) {
         struct shm_segment *segment;
         int rc = shm_partition_segment(mapping, seq, &segment);
@@ -180,6 +194,7 @@ sync_segments(struct shm_partition *mapping, int64_t durable, const struct shm_t
             return rc;
         complete = true;
     }
+
     shm_set_directory_durable(mapping);
     return 0;
 }
@@ -196,6 +211,7 @@ gather_writers(const struct shm_partition *mapping)
     int64_t quiet_ns = now_ns, until_ns = now_ns + GATHER_NS;
     int64_t expected =
         atomic_load_explicit(&mapping->control->flush_expected, memory_order_relaxed);
+
     while (now_ns < until_ns && shm_partition_tail(mapping, &tail) == 0 &&
            tail.end_offset < expected) {
         if (tail.end_offset != seen)
@@ -230,11 +246,15 @@ flush_now(struct shm_partition *mapping, int64_t offset, struct shm_tail *tail)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
             "the log ends at offset %lld, so it cannot be flushed up to %lld",
             (long long)tail->end_offset, (long long)offset);
+
+    /* A process that dies during the flush may take a writeback error with it. The count then stays
+     * raised, which shows busd that a result is missing. */
     uint32_t unit = mapping->flushes_for_busd ? BUSD_FLUSH : CLIENT_FLUSH;
     /* Seq_cst: a caller of shm_has_unfinished_flush() sees either the count or the result. */
     atomic_fetch_add_explicit(&mapping->control->unfinished_flushes, unit, memory_order_seq_cst);
     rc = sync_segments(mapping, shm_durable_offset(mapping), tail);
     atomic_fetch_sub_explicit(&mapping->control->unfinished_flushes, unit, memory_order_seq_cst);
+
     if (rc == 0)
         rc = check_state(mapping->control);
     if (rc == 0)
@@ -292,6 +312,7 @@ flush_locked(struct shm_partition *mapping, int64_t offset)
     struct shm_tail tail, later;
     gather_writers(mapping);
     int64_t before = shm_durable_offset(mapping);
+
     /* Seq_cst: pairs with the load in shm_flush(). A waiter that read the old number had already
      * appended, so the following read of the tail includes its records. If a CPU reorders that
      * read, the waiter merely sleeps for WAIT_MAX_MS. */
@@ -299,15 +320,21 @@ flush_locked(struct shm_partition *mapping, int64_t offset)
         atomic_fetch_add_explicit(&control->flush_seq, 1, memory_order_seq_cst) + 1;
     int64_t start_ns = clock_mono_ns();
     int rc = flush_now(mapping, offset, &tail);
+
     /* If another flush has started, this thread may have been stopped, so its time says nothing
      * about the disk. Relaxed: see timeout_ms(). */
     if (atomic_load_explicit(&control->flush_seq, memory_order_relaxed) == flush_seq)
         adapt_timeout(control, (clock_mono_ns() - start_ns) / NS_PER_MS);
+
     shm_unlock(&control->flush_lock);
     long woken = wake_flush_waiters(control, flush_seq);
+
+    /* Estimate for gather_writers() that the woken writers append as much again as was flushed. */
     bool expect_more = rc == 0 && woken > 0 && shm_partition_tail(mapping, &later) == 0;
     atomic_store_explicit(&control->flush_expected,
         expect_more ? later.end_offset + (tail.end_offset - before) : 0, memory_order_relaxed);
+
+    /* Readers with CURSOR_DURABLE wait for the durable offset. */
     shm_wake(mapping);
     return rc;
 }
@@ -350,10 +377,13 @@ take_over_if_stalled(struct shm_partition *mapping, uint32_t flush_seq, int64_t 
     uint32_t owner = shm_lock_owner(&control->flush_lock);
     if (owner != holder->owner || flush_seq != holder->flush_seq)
         *holder = (struct shm_flush_holder){owner, flush_seq, now_ns};
+
     int64_t limit_ms = timeout_ms(control);
     if (owner == 0 || now_ns - holder->since_ns < limit_ms * NS_PER_MS ||
         !is_locked(shm_lock_take_over(&control->flush_lock, owner)))
         return false;
+
+    /* The disk may only be slow, so double the timeout before the next waiter takes over too. */
     adapt_timeout(control, limit_ms);
     return true;
 }
@@ -399,6 +429,7 @@ try_flush(struct shm_partition *mapping, int64_t offset, uint32_t flush_seq, int
     enum shm_lock_status lock = shm_lock_try(&mapping->control->flush_lock);
     if (is_locked(lock))
         return flush_locked(mapping, offset);
+    /* A thread can hold only one shared lock, and this one has the append lock for a loan. */
     if (lock == SHM_LOCK_NESTED)
         return flush_unlocked(mapping, offset);
     return take_over_if_stalled(mapping, flush_seq, now_ns) ? flush_taken_over(mapping, offset)
@@ -417,22 +448,28 @@ shm_flush(struct shm_partition *mapping, int64_t offset, int64_t deadline_ns)
     struct shm_control *control = mapping->control;
     if (is_in_memory(control))
         return FLUSH_DONE;
+
     uint32_t awaited_seq = 0; /* the flush that this thread last slept for; 0 if none */
     for (;;) {
         /* Acquire: pairs with wake_flush_waiters(). Must be read before the durable offset. */
         uint32_t seen = atomic_load_explicit(&control->durable_seq, memory_order_acquire);
         /* The next flush to start will cover our append. Seq_cst: see flush_locked(). */
         uint32_t flush_seq = atomic_load_explicit(&control->flush_seq, memory_order_seq_cst) + 1;
+
         if (shm_durable_offset(mapping) >= offset)
             return awaited_seq ? pass_wakeup(control, awaited_seq, FLUSH_DONE) : FLUSH_DONE;
         int rc = check_state(control);
         if (rc != 0)
             return rc;
+
         int64_t now_ns = clock_mono_ns();
+        /* A writer could flush a new directory only with syncfs(), so first give busd time for
+         * it. */
         rc = awaits_directory(mapping, now_ns) ? FLUSH_TIMED_OUT
                                                : try_flush(mapping, offset, flush_seq, now_ns);
         if (rc != FLUSH_TIMED_OUT)
             return rc;
+
         if (now_ns >= deadline_ns)
             return awaited_seq ? pass_wakeup(control, awaited_seq, FLUSH_TIMED_OUT)
                                : FLUSH_TIMED_OUT;
@@ -450,6 +487,7 @@ shm_flush_nowait(struct shm_partition *mapping, int64_t offset)
     int rc = check_state(control);
     if (rc != 0)
         return rc;
+
     mapping->flushes_for_busd = true;
     uint32_t owner = shm_lock_owner(&control->flush_lock);
     if (!is_locked(shm_lock_take_over(&control->flush_lock, owner)))

@@ -84,13 +84,16 @@ region_at(uintptr_t address, struct mapping *mapping)
     return NULL;
 }
 
+/* Handles a SIGBUS that is not in a guarded mapping as the program would without the guard. */
 static void
 forward_signal(int number, siginfo_t *info, void *context)
 {
     bool is_fault = info->si_code > 0;
+    /* A signal that a process has sent can be ignored, but a fault cannot. */
     if (previous.sa_handler == SIG_IGN && !is_fault)
         return;
-    /* Relaxed: the flag publishes no other data. */
+
+    /* A handler with SA_RESETHAND runs only once. Relaxed: the flag publishes no other data. */
     bool was_reset = ((unsigned)previous.sa_flags & SA_RESETHAND) &&
                      atomic_flag_test_and_set_explicit(&previous_has_run, memory_order_relaxed);
     if (previous.sa_handler == SIG_DFL || previous.sa_handler == SIG_IGN || was_reset) {
@@ -118,11 +121,15 @@ on_sigbus(int number, siginfo_t *info, void *context)
         errno = saved_errno;
         return;
     }
+
     size_t position = (uintptr_t)info->si_addr - mapping.start, lowest = SIZE_MAX;
     /* Relaxed: the position publishes no other data. */
     while (position < lowest && !atomic_compare_exchange_weak_explicit(&region->fault_position,
                                     &lowest, position, memory_order_relaxed, memory_order_relaxed))
         continue;
+
+    /* Map zeros from the faulting page to the end, so that the instruction succeeds when it is
+     * restarted. If that fails, let the fault kill the process instead of recurring for ever. */
     size_t kept = position - position % page_bytes;
     /* Relaxed: all threads read zeros, whether or not they see the flag yet. */
     atomic_store_explicit(mapping.corrupt, true, memory_order_relaxed);
@@ -131,6 +138,7 @@ on_sigbus(int number, siginfo_t *info, void *context)
         PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1);
     if (zeros == MAP_FAILED)
         signal(number, SIG_DFL);
+
     /* Another thread may have restored the mapping and cleared the flag in between. */
     atomic_store_explicit(mapping.corrupt, true, memory_order_relaxed);
     errno = saved_errno;
@@ -220,6 +228,7 @@ take_free_region(void)
         free_regions = region->next;
         return region;
     }
+
     if (regions_used == GUARD_REGIONS_MAX)
         return NULL;
     struct region *_Atomic *slot = &chunks[regions_used / CHUNK_REGIONS];
@@ -241,6 +250,7 @@ guard_add(void *start, size_t bytes, _Atomic bool *corrupt)
     pthread_mutex_lock(&mutex);
     if (!installed)
         install_handler();
+
     struct region *region = take_free_region();
     if (region) {
         struct region **bucket = bucket_of((uintptr_t)start);
@@ -255,6 +265,7 @@ guard_add(void *start, size_t bytes, _Atomic bool *corrupt)
         atomic_store_explicit(&region->start, (uintptr_t)start, memory_order_release);
     }
     pthread_mutex_unlock(&mutex);
+
     if (!region)
         return err_set(BUS_ERR_LIMIT_REACHED, "too many shared mappings in one process: use fewer "
                                               "partitions, or raise vm.max_map_count");

@@ -118,9 +118,9 @@ is_bias(uint32_t value)
 }
 
 /*
- * Revokes the bias `*seen`, and returns true once its producer is outside the lock for good.
- * `*revoked` is the last value for which this thread has called the barrier. If it cannot call it,
- * the producer's next append or busd frees the lock.
+ * Revokes the bias `*seen`, and returns true once its producer has left the lock and cannot enter
+ * it again. `*revoked` is the last value for which this thread has called the barrier. If a sandbox
+ * forbids the barrier, this returns false, and the producer's next append or busd frees the lock.
  */
 static bool
 has_left(struct shm_control *control, uint32_t *seen, uint32_t *revoked)
@@ -134,6 +134,7 @@ has_left(struct shm_control *control, uint32_t *seen, uint32_t *revoked)
             return false;
         *seen = *revoked = marked;
     }
+
     /* Acquire: pairs with shm_bias_leave(). */
     return is_free(atomic_load_explicit(&control->bias_holder, memory_order_acquire));
 }
@@ -149,18 +150,23 @@ lock_slow(_Atomic uint32_t *word, struct shm_control *biasable, int64_t deadline
         if ((is_biased ? has_left(biasable, &seen, &revoked) : is_free(seen)) &&
             try_acquire(word, seen, waiters))
             return acquired_status(seen);
+
         if (spins < SPINS_BEFORE_SLEEP) {
             cpu_relax();
             continue;
         }
         if (clock_mono_ns() >= deadline_ns)
             return SHM_LOCK_TIMED_OUT;
+
+        /* Sleep only on a word that has an owner and FUTEX_WAITERS, or no unlock would wake this
+         * thread. */
         if (is_free(seen))
             continue;
         if (!(seen & FUTEX_WAITERS) &&
             !atomic_compare_exchange_strong_explicit(
                 word, &seen, seen | FUTEX_WAITERS, memory_order_relaxed, memory_order_relaxed))
             continue;
+
         /* Other threads may also be sleeping, and an unlock clears FUTEX_WAITERS. A thread that has
          * slept must therefore set the bit again when it acquires the lock. */
         waiters = FUTEX_WAITERS;
@@ -176,9 +182,11 @@ lock(_Atomic uint32_t *word, struct shm_control *biasable, int64_t deadline_ns)
         init_self();
     if (has_pending())
         return SHM_LOCK_NESTED;
+
     set_pending(word);
     if (try_acquire(word, 0, 0))
         return SHM_LOCK_TAKEN;
+
     enum shm_lock_status status = lock_slow(word, biasable, deadline_ns);
     if (status == SHM_LOCK_TIMED_OUT)
         clear_pending();
@@ -204,6 +212,7 @@ shm_lock_take_over(_Atomic uint32_t *word, uint32_t owner)
         init_self();
     if (has_pending())
         return SHM_LOCK_NESTED;
+
     set_pending(word);
     uint32_t seen = atomic_load_explicit(word, memory_order_relaxed);
     if ((seen & FUTEX_TID_MASK) == owner && try_acquire(word, seen, 0))
@@ -225,6 +234,7 @@ shm_unlock(_Atomic uint32_t *word)
     /* Release: pairs with the next owner's try_acquire(). */
     bool released = atomic_compare_exchange_strong_explicit(
         word, &seen, 0, memory_order_release, memory_order_relaxed);
+    /* Either there are waiters, or another thread has taken the lock over and must keep it. */
     if (!released && shm_lock_self.tid != 0 && (seen & FUTEX_TID_MASK) == shm_lock_self.tid) {
         /* Release, as above. Only FUTEX_WAITERS can have been set in the meantime. */
         seen = atomic_exchange_explicit(word, 0, memory_order_release);
@@ -258,10 +268,12 @@ shm_lock_bias(struct shm_control *control, uint32_t bias)
     uint32_t seen = atomic_load_explicit(&control->append_lock, memory_order_relaxed);
     if (!is_free(seen) || (seen & FUTEX_WAITERS))
         return (seen & FUTEX_TID_MASK) == bias ? bias : 0;
+
     uint32_t count = atomic_load_explicit(&control->bias_count, memory_order_relaxed) + 1;
     atomic_store_explicit(&control->bias_count, count, memory_order_relaxed);
     atomic_store_explicit(&control->bias_holder, 0, memory_order_relaxed);
     bias = BIAS_TAG | (count & BIAS_COUNT_MASK);
+
     /* Seq_cst: pairs with the last owner's shm_unlock(), and with shm_is_biased(). */
     bool is_set = atomic_compare_exchange_strong_explicit(
         &control->append_lock, &seen, bias, memory_order_seq_cst, memory_order_relaxed);
@@ -277,6 +289,7 @@ shm_lock_unbias(struct shm_control *control, uint32_t bias)
     _Atomic uint32_t *word = &control->append_lock;
     uint32_t seen = bias;
     /* Release, both: they pair with the next owner's try_acquire(). */
+    /* A thread that is revoking the bias has set FUTEX_WAITERS, and must be woken. */
     if (!atomic_compare_exchange_strong_explicit(
             word, &seen, 0, memory_order_release, memory_order_relaxed) &&
         seen == (bias | FUTEX_WAITERS) &&

@@ -140,6 +140,7 @@ shm_bias_enter(struct shm_control *control, uint32_t bias)
     struct shm_lock_thread self = shm_lock_self;
     if (__builtin_expect(self.tid == 0 || shm_lock_has_pending(self.head), 0))
         return NULL;
+
     shm_lock_set_pending(self.head, &control->bias_holder);
     /* Relaxed: the barrier in has_left() orders the store and the load. */
     atomic_store_explicit(&control->bias_holder, self.tid, memory_order_relaxed);
@@ -147,6 +148,7 @@ shm_bias_enter(struct shm_control *control, uint32_t bias)
     if (__builtin_expect(
             atomic_load_explicit(&control->append_lock, memory_order_relaxed) == bias, 1))
         return self.head;
+
     shm_bias_leave(control, self.head);
     return NULL;
 }

@@ -85,8 +85,10 @@ shm_partition_init(struct shm_partition *mapping, struct shm_partition_fds fds, 
     if (rc == 0)
         rc = page_guard(page, &mapping->corrupt, &doorbell);
     atomic_init(&mapping->has_private_doorbell, is_private);
+
     fd_close(fds.control);
     fd_close(fds.doorbell);
+
     if (rc == 0)
         rc = shm_control_check(control, topic_id, partition);
     mapping->control = control;
@@ -95,14 +97,17 @@ shm_partition_init(struct shm_partition *mapping, struct shm_partition_fds fds, 
     mapping->is_replicated =
         rc == 0 && (atomic_load_explicit(&mapping->control->flags, memory_order_relaxed) &
                        SHM_FLAG_REPLICATED);
+
     if (rc < 0)
         shm_partition_fini(mapping);
     return rc;
 }
 
 /*
- * Only one mapping may set control->bias_holder, since it may do so once more after its bias has
- * been revoked. A reused process id only keeps the next producer from getting the bias.
+ * A mapping may store to control->bias_holder once more after its bias has been revoked, which
+ * would overwrite the entry of a second mapping. So only the mapping that `bias_owner` stands for
+ * may bias the lock, until it is closed or its process has died. If the process id is reused, the
+ * next producer merely gets no bias.
  */
 uint32_t
 shm_partition_bias(struct shm_partition *mapping)
@@ -113,12 +118,14 @@ shm_partition_bias(struct shm_partition *mapping)
         uint32_t owner = atomic_load_explicit(word, memory_order_relaxed);
         if (owner > 0 && owner <= INT32_MAX && (kill((pid_t)owner, 0) == 0 || errno != ESRCH))
             return owner;
+
         /* Seq_cst: pairs with shm_partition_fini() in the last owner, and with shm_is_biased(). */
         if (!atomic_compare_exchange_strong_explicit(
                 word, &owner, (uint32_t)getpid(), memory_order_seq_cst, memory_order_relaxed))
             return owner;
         mapping->owns_bias = true;
     }
+
     mapping->bias = shm_lock_bias(mapping->control, mapping->bias);
     return 0;
 }
@@ -139,6 +146,7 @@ shm_partition_fini(struct shm_partition *mapping)
         /* Release: pairs with shm_partition_bias() in the next owner. */
         atomic_store_explicit(&mapping->control->bias_owner, 0, memory_order_release);
     mapping->owns_bias = false;
+
     for (int i = 0; i < SHM_SLOTS; i++)
         shm_segment_unref(&mapping->segments[i]);
     page_unmap(mapping->control);
@@ -165,6 +173,7 @@ shm_partition_move(struct shm_partition *to, struct shm_partition *from)
         shm_partition_fini(from);
         return rc;
     }
+
     shm_partition_fini(to);
     *to = *from;
     *from = (struct shm_partition){0};
@@ -182,11 +191,13 @@ shm_partition_replace_doorbell(struct shm_partition *mapping, int fd)
     if (rc < 0)
         return rc;
     MUST(page);
+
     /* Another thread may be sleeping, with its flag in the old page, and no writer may clear the
      * flag during the change. Relaxed: the system call orders the stores. */
     atomic_store_explicit(&((struct shm_doorbell *)page)->sleeping, 1, memory_order_relaxed);
     bool was_private =
         atomic_exchange_explicit(&mapping->has_private_doorbell, true, memory_order_relaxed);
+
     if (mremap(page, SHM_PAGE_BYTES, SHM_PAGE_BYTES, MREMAP_MAYMOVE | MREMAP_FIXED,
             mapping->doorbell) == MAP_FAILED) {
         rc = err_sys(errno, "move the doorbell page");
@@ -218,6 +229,8 @@ shm_partition_remap(struct shm_partition *mapping, struct shm_segment **segment)
     int fd = shm_partition_get_fd(mapping, old);
     if (fd < 0)
         return fd;
+
+    /* The new segment owns its descriptor, and the old one may still have other references. */
     if (fd == old->fd) {
         fd_begin();
         fd = fd_adopt(fcntl(fd, F_DUPFD_CLOEXEC, 0));
@@ -225,14 +238,17 @@ shm_partition_remap(struct shm_partition *mapping, struct shm_segment **segment)
         if (fd < 0)
             return err_sys(errno, "map a segment again");
     }
+
     int rc = shm_segment_open_growing(fd, old->full_capacity, old->writable, &larger);
     if (rc < 0)
         return rc;
+
     if (old->fd < 0)
         shm_segment_close_fd(larger);
     guard_exclude_from_fork(larger->bytes);
     larger->seq = old->seq;
     larger->base_offset = old->base_offset;
+
     shm_segment_unref(segment);
     *segment = larger;
     mapping->added++;
@@ -284,8 +300,10 @@ shm_partition_release_segments(struct shm_partition *mapping, int64_t below)
     int64_t durable = first_unflushed_offset(mapping);
     if (below > active)
         below = active;
+    /* This runs after each append, so the last scan has recorded when another one is worthwhile. */
     if (__builtin_expect(mapping->first_held >= below || durable < mapping->held_until, 1))
         return false;
+
     bool released = false;
     mapping->first_held = below;
     mapping->held_until = 0;
@@ -293,12 +311,14 @@ shm_partition_release_segments(struct shm_partition *mapping, int64_t below)
         const struct shm_segment *segment = mapping->segments[i];
         if (!segment || segment->seq >= below)
             continue;
+
         int64_t until = needed_until(mapping->control, segment->seq);
         if (until <= durable) {
             shm_segment_unref(&mapping->segments[i]);
             released = true;
             continue;
         }
+
         if (segment->seq < mapping->first_held)
             mapping->first_held = segment->seq;
         if (mapping->held_until == 0 || until < mapping->held_until)
@@ -316,6 +336,7 @@ shm_partition_segment(struct shm_partition *mapping, int64_t seq, struct shm_seg
         *segment = cached;
         return 0;
     }
+
     struct shm_segment *opened;
     uint32_t position = 0;
     int rc = mapping->source.open(mapping->source.context, seq, -1, &opened, &position);
@@ -326,6 +347,7 @@ shm_partition_segment(struct shm_partition *mapping, int64_t seq, struct shm_seg
         return err_set(
             BUS_ERR_CORRUPT_MESSAGE, "received a different segment than the one requested");
     }
+
     shm_partition_add(mapping, opened);
     *segment = opened;
     return 0;
@@ -351,6 +373,7 @@ shm_partition_tail(const struct shm_partition *mapping, struct shm_tail *tail)
         int64_t seq = atomic_load_explicit(&control->active_seq, memory_order_acquire);
         found = shm_slot_read(control, seq, tail);
     }
+
     /* Read the state after the slot: shm_fence() sets it before sealing, so a seal implies that the
      * state is visible. Acquire: pairs with shm_fence() and orders the read of the spare after
      * both. */
@@ -358,6 +381,7 @@ shm_partition_tail(const struct shm_partition *mapping, struct shm_tail *tail)
     if (!found || !is_sane(tail) || state < SHM_STATE_OPEN || state > SHM_STATE_DELETED ||
         mapping->corrupt)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is corrupt");
+
     tail->state = (enum shm_state)state;
     struct shm_tail spare;
     tail->has_spare = shm_slot_read(control, tail->seq + 1, &spare);

@@ -160,6 +160,7 @@ shm_slot_read(const struct shm_control *control, int64_t seq, struct shm_tail *t
     /* Acquire: pairs with the release in shm_slot_prepare(). */
     if (seq < 0 || atomic_load_explicit(&slot->seq, memory_order_acquire) != seq)
         return false;
+
     /* Acquire: pairs with publish() in append.c, so the bytes below the position are complete. The
      * limit is read afterwards and is never lowered below the published position. */
     uint64_t published = atomic_load_explicit(&slot->published, memory_order_acquire);
@@ -170,6 +171,7 @@ shm_slot_read(const struct shm_control *control, int64_t seq, struct shm_tail *t
     tail->sealed = (published & SHM_SEALED) != 0;
     /* Use unsigned arithmetic, because a corrupt base offset may overflow. */
     tail->end_offset = (int64_t)((uint64_t)tail->base_offset + SHM_PUBLISHED_COUNT(published));
+
     /* Pairs with the fence in shm_slot_prepare(): if any word above belonged to the slot's next
      * segment, the following load sees that `seq` has changed. */
     atomic_thread_fence(memory_order_acquire);

@@ -81,6 +81,7 @@ open_segment(int fd, size_t capacity, bool writable, bool fits_file, struct shm_
         fd_close(fd);
         return err_no_memory();
     }
+
     struct stat status;
     *created = (struct shm_segment){.seq = -1,
         .inode = !writable && fstat(fd, &status) == 0 ? status.st_ino : 0,
@@ -94,10 +95,12 @@ open_segment(int fd, size_t capacity, bool writable, bool fits_file, struct shm_
         .owners = 1,
         .writable = writable,
         .can_pwrite = writable && fits_file_size_limit(capacity)};
+
     created->full_capacity = created->capacity;
     if (fits_file && fstat(fd, &status) == 0)
         created->capacity =
             min_size(created->capacity, round_to_pages((size_t)max_i64(status.st_size, 1)));
+
     int rc = map(created);
     if (rc < 0) {
         fd_close(fd);
@@ -141,13 +144,16 @@ drop_owner(struct shm_segment *segment)
 {
     if (!segment)
         return;
+
     tsan_release(segment);
     /* Acq_rel: pairs with the other owner's decrement, and with the load in is_idle(). */
     if (atomic_fetch_sub_explicit(&segment->owners, 1, memory_order_acq_rel) > 1)
         return;
     tsan_acquire(segment);
+
     guard_remove(segment->bytes);
-    /* Close first: fd_close() holds a lock, and the last reference to a deleted file frees it. */
+    /* Dropping the last reference to a deleted file frees its blocks, which is slow. Let munmap()
+     * do that, not fd_close(), which holds a lock. */
     fd_close(segment->fd);
     munmap(segment->bytes, segment->capacity);
     free(segment);
@@ -160,12 +166,14 @@ shm_segment_unref(struct shm_segment **segment)
     *segment = NULL;
     if (!old)
         return;
+
     tsan_release(old);
     /* Acq_rel: the thread that drops the last reference sees all other threads' accesses. */
     int before = atomic_fetch_sub_explicit(&old->references, 1, memory_order_acq_rel);
     MUST(before > 0);
     if (before > 1)
         return;
+
     tsan_acquire(old);
     if (old->pin) {
         guard_remove(old->pin);
@@ -190,6 +198,7 @@ shm_segment_pin(struct shm_segment *segment, int fd)
         munmap(page, PAGE_BYTES);
     if (rc < 0)
         return rc;
+
     guard_exclude_from_fork(page);
     segment->pin = page;
     return 0;
@@ -214,6 +223,7 @@ populate(struct shm_segment *segment, size_t from, size_t until)
         segment->populated = from & page_mask;
     if (until <= segment->populated)
         return;
+
     /* A failure is harmless: the pages are then faulted in on first access. */
     madvise(segment->bytes + segment->populated, until - segment->populated,
         segment->writable ? MADV_POPULATE_WRITE : MADV_POPULATE_READ);
@@ -241,6 +251,7 @@ shm_segment_prefault_position(const struct shm_segment *segment, size_t limit)
         return limit;
     if (segment->first_use >= populated)
         return 0;
+
     /* Solves position + ahead / 2 = populated, with `ahead` as above. */
     size_t half = (populated - segment->first_use + PAGE_BYTES + 2) / 3;
     return populated - min_size(half, PREFAULT_BYTES_MAX / 2);
@@ -295,12 +306,15 @@ shm_segment_cache_open(struct shm_segment_cache *cache, int fd, size_t capacity,
     struct stat status;
     if (fstat(fd, &status) < 0)
         return shm_segment_open(fd, capacity, writable, segment);
+
     pthread_mutex_lock(&cache->mutex);
     bool found = false;
     int at = find_entry(cache, &status, &found), rc = 0;
     struct shm_segment *old = cache->files[at].segment;
-    /* A reader that seeks within its segment opens it twice. The first mapping has the pages. */
+    /* A reader that seeks within its segment opens the file twice. The first mapping has the pages,
+     * so it stays in the cache, and the second one is not cached. */
     bool is_busy = found && !is_idle(old);
+    /* Reuse the cached mapping if it is unused, intact and of the requested kind. */
     if (found && !is_busy && !old->corrupt && old->capacity >= capacity &&
         old->writable == writable) {
         fd_close(fd);
@@ -311,6 +325,9 @@ shm_segment_cache_open(struct shm_segment_cache *cache, int fd, size_t capacity,
     } else if ((rc = shm_segment_open(fd, capacity, writable, segment)) == 0) {
         shm_segment_close_fd(*segment);
     }
+
+    /* Move the entry to the front. `old` is now NULL, an unusable mapping of the same file, or the
+     * least recently used one. */
     if (rc == 0 && !is_busy) {
         atomic_store_explicit(&(*segment)->owners, 2, memory_order_relaxed);
         memmove(cache->files + 1, cache->files, (size_t)at * sizeof cache->files[0]);

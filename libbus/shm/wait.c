@@ -48,12 +48,15 @@ shm_wake(struct shm_partition *mapping)
      * setting of the flag and its subsequent check. */
     if (atomic_load_explicit(&mapping->doorbell->sleeping, memory_order_seq_cst) == 0)
         return;
+
     /* The flag stays set until the wakeup is sent, so if this writer dies or is stopped first, the
      * next one sends it. Seq_cst: a reader's store in wait_begin() makes the exchange fail. */
     uint32_t waking = DOORBELL_WAKING;
     atomic_store_explicit(&mapping->doorbell->sleeping, waking, memory_order_seq_cst);
     wait_word_wake(&mapping->control->wake_seq);
-    /* Relaxed: the system call orders the load after the store above. */
+
+    /* No reader can set the flag of a private doorbell, so it must stay set. Relaxed: the system
+     * call orders the load after the store above. */
     if (atomic_load_explicit(&mapping->has_private_doorbell, memory_order_relaxed))
         return;
     atomic_compare_exchange_strong_explicit(
@@ -121,9 +124,12 @@ wait_begin(struct wait_set *set)
         atomic_store_explicit(&mapping->doorbell->sleeping, 1, memory_order_seq_cst);
         is_biased |= shm_is_biased(mapping->control);
     }
+
     /* The caller's loads are only acquire loads, so a fence must order them after the flag. */
     atomic_thread_fence(memory_order_seq_cst);
-    /* A writer with the bias has no fence between publishing and its load of the flag. */
+    /* A writer with the bias has no fence between publishing and its load of the flag, so each side
+     * could miss the other's store. The barrier supplies that fence. If it is not available, sleep
+     * only briefly. */
     if (is_biased && !bias_barrier())
         set->must_poll = true;
 }
@@ -164,6 +170,7 @@ wait_sleep(struct wait_set *set, int64_t deadline_ns)
     int64_t until_ns = deadline_ns < bound_ns ? deadline_ns : bound_ns;
     if (until_ns <= now_ns)
         return;
+
     if (set->count == 0) {
         struct timespec until = timespec_of(until_ns);
         clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &until, NULL);

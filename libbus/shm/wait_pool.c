@@ -58,6 +58,7 @@ check_items(struct wait_thread *thread, struct wait_set *set)
     set->max_sleep_ms = INT32_MAX;
     /* Relaxed: the lock orders the changes that this word announces. */
     wait_add_seen(set, &thread->word, atomic_load_explicit(&thread->word, memory_order_relaxed));
+
     for (int i = thread->count - 1; i >= 0; i--) {
         struct wait_item *item = thread->items[i];
         /* Acquire: pairs with wait_word_wake(), and the lock passes that on to the owner. */
@@ -66,6 +67,7 @@ check_items(struct wait_thread *thread, struct wait_set *set)
             leave_thread(item);
             continue;
         }
+
         if (value != item->seen) {
             if (!item->is_changed)
                 DL_APPEND(thread->pool->changed, item);
@@ -85,6 +87,7 @@ thread_main(void *arg)
     struct wait_pool *pool = thread->pool;
     struct wait_set set;
     pthread_setname_np(pthread_self(), pool->name);
+
     pthread_mutex_lock(&pool->lock);
     while (!pool->is_stopping) {
         bool any_changed = check_items(thread, &set);
@@ -117,17 +120,20 @@ wait_pool_free(struct wait_pool **pool)
     *pool = NULL;
     if (!old)
         return;
+
     pthread_mutex_lock(&old->lock);
     old->is_stopping = true;
     pthread_mutex_unlock(&old->lock);
     for (struct wait_thread *thread = old->threads; thread; thread = thread->next)
         wait_word_wake(&thread->word);
+
     for (struct wait_thread *thread = old->threads, *next; thread; thread = next) {
         next = thread->next;
         pthread_join(thread->id, NULL);
         MUST(thread->count == 0);
         free(thread);
     }
+
     pthread_mutex_destroy(&old->lock);
     free(old);
 }
@@ -139,6 +145,7 @@ join_thread(struct wait_pool *pool, struct wait_item *item)
     struct wait_thread *thread = pool->threads;
     while (thread && thread->count == WAIT_WORDS_MAX)
         thread = thread->next;
+
     if (!thread) {
         if (!(thread = calloc(1, sizeof *thread)))
             return err_no_memory();
@@ -150,6 +157,7 @@ join_thread(struct wait_pool *pool, struct wait_item *item)
         }
         LL_PREPEND(pool->threads, thread);
     }
+
     item->thread = thread;
     item->index = thread->count++;
     thread->items[item->index] = item;
@@ -163,9 +171,11 @@ wait_pool_arm(
 {
     pthread_mutex_lock(&pool->lock);
     MUST(!item->thread || item->word == word);
-    /* The thread is sleeping on another value, which may be the newer one. */
+    /* The thread is sleeping on another value than `seen`. If that is the newer one, no wake-up
+     * would report the change, so make the thread check the item again. */
     if (item->thread && item->seen != seen)
         item->thread->has_new_items = true;
+
     int rc = item->thread ? 0 : join_thread(pool, item);
     item->pool = pool;
     item->word = word;

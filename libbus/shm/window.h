@@ -40,7 +40,7 @@ struct window_append {
 };
 
 /**
- * Opens a window at the tail of the log, for batches whose flush nobody awaits yet. Returns false
+ * Opens a window at the tail of the log, for batches whose flush is not awaited yet. Returns false
  * if there is none. Open it again many times a second, since busd's flushes and preallocation move
  * its end. Thread: the mapping's user. Blocks: no.
  */
@@ -101,12 +101,17 @@ shm_window_begin(const struct shm_window *window, uint32_t bytes, struct window_
 {
     const struct shm_control *control = window->control;
     const struct shm_slot *slot = window->slot;
+
     /* Acquire: pairs with the fence in shm_slot_prepare(), which runs without the lock. If the word
      * belongs to the slot's next segment, the load of `seq` below sees that. The other loads are
      * relaxed: acquiring the lock or its bias ordered them after the last owner's stores. */
     uint64_t published = atomic_load_explicit(&slot->published, memory_order_acquire);
     uint64_t position = published >> 32; /* SHM_SEALED puts it past the end of every window */
     uint64_t end = position + bytes;
+
+    /* The batch must fit into the window. Then check what other processes may have changed since
+     * the window was opened: the preallocated space, the slot's segment, the state of the shm
+     * generation, and the topic's settings. */
     if (__builtin_expect(
             end > window->end || bytes > window->batch_bytes_max ||
                 (uint32_t)end > atomic_load_explicit(&slot->limit, memory_order_relaxed) ||
@@ -119,6 +124,7 @@ shm_window_begin(const struct shm_window *window, uint32_t bytes, struct window_
         shm_window_unlock(window, append);
         return false;
     }
+
     append->bytes = window->segment->bytes + position;
     append->published = published;
     bytes_put_i32(append->bytes + BATCH_AT_LEADER_EPOCH,
@@ -165,16 +171,22 @@ shm_window_commit(struct shm_partition *mapping, const struct shm_window *window
      * Release: pairs with recovery's read of the file. */
     atomic_thread_fence(memory_order_release);
     bytes_put_i64(append->bytes + BATCH_AT_BASE_OFFSET, shm_window_offset(window, append));
+
     atomic_signal_fence(memory_order_seq_cst); /* the stores may have run the guard */
     if (__builtin_expect(window->segment->corrupt, 0)) {
         shm_window_unlock(window, append);
         return APPEND_FENCED;
     }
+
     bool is_published = shm_window_publish(window->slot, append->published,
         append->published + SHM_PUBLISHED(bytes, 1), append->entered != NULL);
     shm_window_unlock(window, append);
+
+    /* The batch is complete in the file. If the generation has ended or its page is lost, busd may
+     * scan the file, and may or may not find the batch. */
     if (__builtin_expect(!is_published || mapping->corrupt || shm_window_has_ended(window), 0))
         return APPEND_IN_DOUBT;
+
     /* Seq_cst: as in shm_wake(). With the bias, the barrier in wait_begin() orders it. */
     if (atomic_load_explicit(&mapping->doorbell->sleeping, memory_order_seq_cst) != 0 ||
         (window->flags & SHM_FLAG_REPLICATED))

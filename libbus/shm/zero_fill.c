@@ -34,6 +34,7 @@ shm_zero_fill(
     enum shm_lock_status lock = shm_lock_append(mapping->control, deadline_ns);
     if (lock == SHM_LOCK_TIMED_OUT || lock == SHM_LOCK_NESTED)
         return ZERO_FILL_SKIPPED;
+
     int rc = shm_partition_tail(mapping, &tail);
     if (rc == 0 && (tail.seq != range->seq || tail.sealed || range->until > tail.limit))
         rc = ZERO_FILL_SKIPPED;
@@ -43,6 +44,7 @@ shm_zero_fill(
         rc = write_zeros(
             range->fd, range->from > first_free ? range->from : first_free, range->until);
     }
+
     shm_unlock(&mapping->control->append_lock);
     return rc;
 }
