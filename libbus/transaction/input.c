@@ -87,7 +87,10 @@ set_member(struct txn_input *input, const struct bus_consumer *consumer)
     request->member_id = copy_string(input, membership ? membership->id : "");
     if (!instance || !request->group_id || !request->member_id)
         return err_no_memory();
+
     request->group_instance_id = membership && *instance ? instance : NULL;
+    /* -1 stands for a consumer that is not a member. A member has epoch 0 while it is out of the
+     * group. */
     request->generation_id = membership ? membership_epoch(membership) : -1;
     if (request->generation_id == 0)
         return err_set(BUS_ERR_UNKNOWN_MEMBER_ID,
@@ -106,17 +109,20 @@ set_offsets(struct txn_input *input, const struct bus_consumer *consumer,
     request->topics = arena_array(&input->arena, count, sizeof *topic);
     if (!entries || !request->topics)
         return err_no_memory();
+
     for (size_t i = 0; i < count; i++) {
         struct partition_reader *reader;
         int rc = consumer_find_reader(consumer, sorted[i].topic, sorted[i].partition, &reader);
         if (rc < 0)
             return rc;
+
         entries[i] =
             (struct txn_offset_commit_request_topic_partition){.partition_index = reader->partition,
                 .committed_offset = sorted[i].offset,
                 .committed_leader_epoch = reader_leader_epoch(reader, sorted[i].offset),
                 .committed_metadata = "",
                 .topic_id = reader->topic_id};
+
         if (!topic || strcmp(topic->name, reader->topic) != 0) {
             topic = &request->topics[request->topics_count++];
             *topic = (struct txn_offset_commit_request_topic){
@@ -144,6 +150,7 @@ build_request(struct txn_input *input, const struct bus_consumer *consumer,
         return err_no_memory();
     if (rc < 0)
         return rc;
+
     qsort(found.list, found.count, sizeof *found.list, compare_assignments);
     if (found.count > 0 && (rc = set_member(input, consumer)) == 0)
         rc = set_offsets(input, consumer, found.list, found.count);
@@ -174,12 +181,18 @@ await_stored(struct txn_input *input, int64_t deadline_ns)
     }
     conn_response_free(&response);
     input->is_stored = rc == 0;
+
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) /* the next commit leaves that topic out */
         rc = -BUS_ERR_TRANSACTION_ABORTABLE;
     return err_prefix(rc, "the offsets of group %s", input->request.group_id);
 }
 
-/* A member needs no such check, because the coordinator has fenced its predecessor. */
+/*
+ * Checks that the offsets from which the consumer has started are still the committed ones. An
+ * earlier producer may have committed more before this one fenced it, and those records would be
+ * processed twice. A group member needs no check, because the coordinator has fenced its
+ * predecessor.
+ */
 static int
 check_start_offsets(struct bus_consumer *consumer, int64_t deadline_ns)
 {
@@ -210,6 +223,8 @@ static int
 await_records(struct bus *bus, const struct input_iter *it, int64_t deadline_ns)
 {
     int rc = read_records_await(bus, records_of(it), deadline_ns);
+    /* The log has lost records that were read. After an abort, the consumer reads what is there
+     * now. */
     return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? -BUS_ERR_TRANSACTION_ABORTABLE : rc;
 }
 
@@ -221,15 +236,19 @@ txn_input_start(struct txn_input *input, struct bus_consumer *consumer,
 {
     const struct routed_call call = {API_TXN_OFFSET_COMMIT, &input->request, 0, commit_error};
     reader_detect_deletions(consumer->readers, consumer->count, reader_deadline_ns(consumer->bus));
-    /* After a seek, a reader may have returned records and be at its committed offset again. */
+
+    /* After a seek, a reader may have returned records and be at its committed offset again. Forget
+     * that offset, so that the reader counts as moved and is part of the request. */
     for (size_t i = 0; i < consumer->count; i++)
         if (rewind_has_records(consumer, consumer->readers[i]))
             consumer->readers[i]->committed = -1;
+
     int rc = rewind_check(consumer);
     if (rc == 0)
         rc = build_request(input, consumer, offsets, count);
     if (rc < 0 || input->request.topics_count == 0)
         return rc;
+
     for (struct input_iter it = {0}; next_input(input, consumer, &it);)
         read_records_request_flush(consumer->bus, records_of(&it));
     (void)link_start(&input->link, input->request.group_id, &call); /* await_stored() retries */
@@ -240,10 +259,12 @@ int
 txn_input_await(struct txn_input *input, struct bus_consumer *consumer, int64_t deadline_ns)
 {
     int rc = rewind_check(consumer); /* the application may have polled since the start */
+
     /* The coordinator would report lost records too. But this query also makes the consumer
      * reconnect, so that it does not read them again from its old mapping. */
     for (struct input_iter it = {0}; rc == 0 && next_input(input, consumer, &it);)
         rc = await_records(consumer->bus, &it, deadline_ns);
+
     if (rc == 0 && input->request.topics_count > 0 && !input->is_stored)
         rc = await_stored(input, deadline_ns);
     if (rc == 0 && input->is_stored && !consumer->membership)

@@ -42,9 +42,11 @@ connect_to_coordinator(struct coordinator_link *link, const char *key)
     int rc = router_find_coordinator_of(link->bus, link->type, key, deadline_ns, &node);
     if (rc < 0)
         return rc;
+
     if (node != link->node)
         link_close(link);
     link->node = node;
+
     if (!link->conn) /* unlike conn_open(), this does not wait for a busd that is stopped */
         rc = conn_open_routed(&link->bus->settings, node, &link->conn);
     return rc < 0 ? rc : conn_await_attempt(link->conn, deadline_ns);
@@ -69,10 +71,12 @@ link_start(struct coordinator_link *link, const char *key, const struct routed_c
     int rc = link->is_confirmed ? 0 : connect_to_coordinator(link, key);
     if (rc < 0)
         return rc;
+
     link->is_confirmed = false;
     link->lookup_ns = clock_mono_ns() + LOOKUP_INTERVAL_MS * NS_PER_MS;
     /* Relaxed: conn_start() orders it before on_response(). */
     atomic_store_explicit(&link->is_done, 0, memory_order_relaxed);
+
     conn_set_reader(link->conn, CONN_READER_CALLER);
     rc = conn_start(link->conn, call->api_key, call->request, on_response, link, &link->call);
     link->attempts += rc == 0;
@@ -86,10 +90,14 @@ await_response(struct coordinator_link *link, const char *key, int64_t deadline_
     struct wait_set set;
     wait_init(&set);
     wait_add_seen(&set, &link->is_done, 0);
+
+    /* Reading the response on this thread saves the wake-up of the connection's thread. */
     conn_receive(link->conn, min_i64(deadline_ns, link->lookup_ns));
     /* Acquire: pairs with wait_word_wake() in on_response(). */
     while (!atomic_load_explicit(&link->is_done, memory_order_acquire)) {
         int64_t now_ns = clock_mono_ns();
+        /* A silent coordinator may have been replaced. If so, the lookup cancels the request, and
+         * link_call() sends it to the new one. */
         if (now_ns >= link->lookup_ns) {
             (void)connect_to_coordinator(link, key);
             link->lookup_ns = clock_mono_ns() + LOOKUP_INTERVAL_MS * NS_PER_MS;
@@ -98,6 +106,7 @@ await_response(struct coordinator_link *link, const char *key, int64_t deadline_
             return err_set(BUS_ERR_TIMED_OUT, "the coordinator has not responded");
         wait_sleep(&set, min_i64(deadline_ns, link->lookup_ns));
     }
+
     tsan_acquire(&link->is_done);
     link->call = 0;
     return link->rc == 0
@@ -105,7 +114,10 @@ await_response(struct coordinator_link *link, const char *key, int64_t deadline_
                : err_set(BUS_ERR_NETWORK_EXCEPTION, "lost the connection to the coordinator");
 }
 
-/* A topic that the coordinator does not know may have been deleted. */
+/*
+ * Returns true if a request should be repeated after `rc`. An unknown topic is retriable in Kafka's
+ * protocol, but it may have been deleted, and repeating would then never end.
+ */
 static bool
 is_transient(int rc)
 {
@@ -124,8 +136,11 @@ link_call(struct coordinator_link *link, const char *key, const struct routed_ca
             return rc;
         if (rc < 0)
             continue;
+
         *response = link->response;
         link->response = NULL;
+        /* After a transient error, such as NOT_COORDINATOR, the next attempt starts with a
+         * lookup. */
         link->is_confirmed =
             !is_transient(conn_server_error(call->error_of((*response)->message), NULL));
         if (link->is_confirmed)

@@ -6,8 +6,21 @@
  * records that were read reach stable storage, in parallel. Then the coordinator stores the
  * decision. A call that times out leaves its phase set, and the next one continues there.
  *
+ *     NEW        -> READY       InitProducerId has succeeded
+ *     READY      -> OPEN        bus_transaction_begin()
+ *     OPEN       -> PREPARING   a commit begins; the writers start no more batches
+ *     PREPARING  -> COMMITTING  the first step has succeeded
+ *     COMMITTING -> READY       the coordinator has stored the commit
+ *     COMMITTING -> PREPARING   the coordinator has rejected it, and an abort must follow
+ *     OPEN, PREPARING -> ABORTING -> READY
+ *
+ * Any other permanent error of InitProducerId or EndTxn leads to FATAL. A failed batch leaves the
+ * phase unchanged and sets txn.error, which rules out a commit.
+ *
  * Only the thread inside one of these calls changes the phase, the id and the epoch, so it reads
  * them without producer->lock.
+ *
+ * The design is in docs/design/libbus.md, and the coordinator's in docs/design/transactions.md.
  */
 #include "base/math.h"
 #include "consumer/commit.h"
@@ -70,6 +83,7 @@ fail_call(struct bus_producer *producer, int rc)
             "the commit may have taken effect, so retry it or close the producer",
         [TXN_PHASE_ABORTING] = "retry the abort, or close the producer",
     };
+
     if (rc == -BUS_ERR_TIMED_OUT)
         return err_set(BUS_ERR_TIMED_OUT, "transactional id %.100s: %.320s: %s", producer->txn.id,
             err_text(), hints[producer->txn.phase]);
@@ -130,12 +144,14 @@ init_producer_id(struct bus_producer *producer, int64_t deadline_ns)
 {
     if (producer->txn.phase != TXN_PHASE_NEW)
         return producer->txn.phase == TXN_PHASE_FATAL ? reject_call(producer) : 0;
+
     const struct init_producer_id_request request = {.transactional_id = producer->txn.id,
         .transaction_timeout_ms = (int32_t)producer->settings.transaction_timeout_ms,
         .producer_id = -1,
         .producer_epoch = -1,
         .abort_on_disconnect = true};
     const struct routed_call call = {API_INIT_PRODUCER_ID, &request, 0, init_error};
+
     struct conn_response *response = NULL;
     int rc = link_call(&producer->txn.calls->link, producer->txn.id, &call, deadline_ns, &response);
     if (rc == 0) {
@@ -146,6 +162,7 @@ init_producer_id(struct bus_producer *producer, int64_t deadline_ns)
     conn_response_free(&response);
     if (rc < 0)
         return fail_call(producer, rc);
+
     report_id(producer);
     set_state(producer, TXN_PHASE_READY, 0);
     return 0;
@@ -167,6 +184,7 @@ end_txn(struct bus_producer *producer, bool commits, int64_t deadline_ns)
         .abort_on_disconnect = true,
         .chain = commits};
     const struct routed_call call = {API_END_TXN, &request, 0, end_error};
+
     struct conn_response *response = NULL;
     int rc = link_call(&producer->txn.calls->link, producer->txn.id, &call, deadline_ns, &response);
     if (rc == 0) {
@@ -202,7 +220,9 @@ check_consumer(const struct bus_producer *producer, struct bus_consumer *consume
     int rc = commit_check_group(consumer);
     if (rc < 0)
         return rc;
-    /* Otherwise closing a rejected consumer would commit records whose output is aborted. */
+
+    /* Turn automatic commits off before the check. Otherwise closing a rejected consumer would
+     * commit records whose output is aborted. */
     consumer->autocommit.mode = AUTOCOMMIT_OFF;
     if (consumer->settings.isolation_level != SETTING_READ_COMMITTED ||
         consumer->settings.enable_auto_commit)
@@ -217,16 +237,20 @@ start_commit(struct bus_producer *producer, struct bus_consumer *consumer,
     const struct bus_assignment *offsets, size_t count)
 {
     struct transaction *calls = producer->txn.calls;
+    /* Unlike set_state(), keep the failure that a writer may have recorded. */
     pthread_mutex_lock(&producer->lock);
     producer->txn.phase = TXN_PHASE_PREPARING;
     pthread_mutex_unlock(&producer->lock);
+
     calls->consumer = (uintptr_t)consumer;
     calls->link.attempts = 0;
     if (!consumer)
         return;
+
     calls->input.request.transactional_id = producer->txn.id;
     calls->input.request.producer_id = producer->idempotence.producer_id;
     calls->input.request.producer_epoch = producer->idempotence.first_epoch;
+
     int rc = check_consumer(producer, consumer);
     if (rc == 0 && get_failure(producer) == 0)
         rc = txn_input_start(&calls->input, consumer, offsets, count);
@@ -244,9 +268,13 @@ explain_failure(struct bus_producer *producer, int64_t deadline_ns)
     int rc = get_failure(producer);
     if (rc != -BUS_ERR_INVALID_PRODUCER_EPOCH && !producer_txn_is_fatal(rc))
         return reject_call(producer);
+
     rc = end_txn(producer, false, deadline_ns);
     if (rc < 0)
         return fail_call(producer, rc);
+
+    /* The abort has succeeded, so the producer is not fenced. The application must still call
+     * bus_transaction_abort(), which discards the records and rewinds the consumer. */
     set_state(producer, TXN_PHASE_PREPARING,
         err_set(BUS_ERR_TRANSACTION_ABORTABLE,
             "busd has ended the transaction, as it does after transaction.timeout.ms, when the "
@@ -254,16 +282,22 @@ explain_failure(struct bus_producer *producer, int64_t deadline_ns)
     return reject_call(producer);
 }
 
+/*
+ * The first step of a commit: waits for the batches, the offsets and the records that were read. A
+ * writer may record a failure at any time, so that is checked around each wait.
+ */
 static int
 prepare(struct bus_producer *producer, struct bus_consumer *consumer, int64_t deadline_ns)
 {
     int rc = get_failure(producer) == 0 ? await_batches(producer, deadline_ns) : 0;
     if (rc == 0 && consumer && get_failure(producer) == 0)
         rc = txn_input_await(&producer->txn.calls->input, consumer, deadline_ns);
+
     if (rc == -BUS_ERR_TIMED_OUT)
         return fail_call(producer, rc);
     if (rc < 0)
         producer_txn_fail(producer, rc);
+
     if (get_failure(producer) < 0)
         return explain_failure(producer, deadline_ns);
     set_state(producer, TXN_PHASE_COMMITTING, 0);
@@ -280,20 +314,27 @@ commit(struct bus_producer *producer, struct bus_consumer *consumer, int64_t dea
     if (calls->consumer != (uintptr_t)consumer)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "a commit has not finished: retry it with the consumer that it began with");
+
     int rc = phase == TXN_PHASE_PREPARING ? prepare(producer, consumer, deadline_ns) : 0;
     if (rc < 0)
         return rc;
-    /* The coordinator knows nothing of an empty transaction. */
+
+    /* The coordinator learns of a transaction from its first batch or offset, so an empty one needs
+     * no EndTxn. */
     if (calls->input.is_stored || count_batches(producer) != calls->batches)
         rc = end_txn(producer, true, deadline_ns);
     if (rc == -BUS_ERR_TRANSACTION_ABORTABLE) {
         set_state(producer, TXN_PHASE_PREPARING, rc);
         return reject_call(producer);
     }
+
+    /* If EndTxn was sent more than once, an attempt whose response was lost may have succeeded. For
+     * a timeout, fail_call() says so itself. */
     if (rc != -BUS_ERR_TIMED_OUT && calls->link.attempts > 1)
         err_prefix(rc, "the commit may have taken effect");
     if (rc < 0)
         return fail_call(producer, rc);
+
     if (consumer) {
         txn_input_committed(&calls->input, consumer);
         consumer->rewind.producer = 0;
@@ -313,9 +354,11 @@ abort_open(struct bus_producer *producer, int64_t deadline_ns)
         return 0;
     if (phase == TXN_PHASE_COMMITTING || phase == TXN_PHASE_FATAL)
         return reject_call(producer);
+
     set_state(producer, TXN_PHASE_ABORTING, 0);
     producer_discard_records(producer);
     int rc = await_batches(producer, deadline_ns);
+
     if (rc == 0)
         rc = end_txn(producer, false, deadline_ns);
     if (rc < 0)
@@ -331,6 +374,7 @@ close_calls(struct bus_producer *producer, int timeout_ms)
     struct transaction *calls = producer->txn.calls;
     (void)abort_open(producer, poll_deadline_ns(timeout_ms));
     producer_discard_records(producer);
+
     txn_input_fini(&calls->input);
     link_close(&calls->link);
     positions_remove_name(&producer->bus->positions, &calls->name);
@@ -350,6 +394,7 @@ enter_call(struct bus_producer *producer, const struct bus_consumer *consumer)
     if (!txn->id)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "the producer is not transactional: close it, and open one with a transactional.id");
+
     int rc = 0;
     pthread_mutex_lock(&producer->lock);
     if (!txn->calls && (txn->calls = calloc(1, sizeof *txn->calls))) {
@@ -359,6 +404,7 @@ enter_call(struct bus_producer *producer, const struct bus_consumer *consumer)
         txn_input_init(&txn->calls->input, producer->bus);
         txn->close = close_calls;
     }
+
     if (!txn->calls)
         rc = err_no_memory();
     else if (txn->calls->is_busy)
@@ -394,9 +440,11 @@ bus_transaction_begin(struct bus_producer *producer)
     int rc = enter_call(producer, NULL);
     if (rc < 0)
         return rc;
+
     rc = init_producer_id(producer, poll_deadline_ns((int)producer->settings.max_block_ms));
     if (rc == 0 && producer->txn.phase != TXN_PHASE_READY)
         rc = reject_call(producer);
+
     if (rc == 0) {
         txn_input_clear(&producer->txn.calls->input);
         producer->txn.calls->batches = count_batches(producer);
@@ -415,6 +463,7 @@ bus_transaction_commit_offsets(struct bus_producer *producer, struct bus_consume
     int rc = enter_call(producer, consumer);
     if (rc < 0)
         return rc;
+
     if (producer->txn.phase == TXN_PHASE_OPEN)
         start_commit(producer, consumer, offsets, count);
     return leave_call(producer, commit(producer, consumer, deadline_ns));
@@ -432,8 +481,11 @@ bus_transaction_abort(struct bus_producer *producer, struct bus_consumer *consum
     int rc = enter_call(producer, consumer);
     if (rc < 0)
         return rc;
+
     rc = abort_open(producer, poll_deadline_ns(timeout_ms));
-    /* An abort that has begun cannot turn into a commit. */
+
+    /* An abort that has begun cannot turn into a commit, so rewind even if the call has timed
+     * out. */
     if (consumer && claim_consumer(producer, consumer) &&
         (rc == 0 || producer->txn.phase == TXN_PHASE_ABORTING))
         rewind_readers(consumer);
