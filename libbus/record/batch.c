@@ -98,6 +98,7 @@ start_iteration(struct batch_iter *it, const uint8_t *p, size_t bytes, const str
     int codec = batch_codec(h);
     if (codec == CODEC_NONE || h->count == 0 || bytes < BATCH_HEADER_BYTES)
         return batch_iter_init(it, p, bytes, h, scratch, decompressed_max);
+
     buf_clear(scratch);
     int rc = codec_decompress(
         codec, p + BATCH_HEADER_BYTES, bytes - BATCH_HEADER_BYTES, decompressed_max, scratch);
@@ -117,6 +118,7 @@ verify(const void *p, size_t bytes, const struct batch_header *h, struct buf *sc
     int rc = flags & BATCH_VERIFY_PRODUCE ? check_produce(h) : 0;
     if (rc < 0)
         return rc;
+
     struct batch_iter it;
     rc = start_iteration(&it, p, bytes, h, scratch, decompressed_max);
     return rc < 0 ? rc : check_records(&it, h, flags, max_seen);

@@ -36,6 +36,7 @@ check_fields(const struct batch_header *h)
             "batch: magic is %d, but only %d (RecordBatch v2) is supported", h->magic, BATCH_MAGIC);
     if (batch_codec(h) >= CODEC_COUNT)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: codec %d is unknown", batch_codec(h));
+
     if (h->last_offset_delta < 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: last offset delta %d is negative",
             h->last_offset_delta);
@@ -46,6 +47,7 @@ check_fields(const struct batch_header *h)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "batch: base offset %lld does not match bits 9 to 15 of the attributes",
             (long long)h->base_offset);
+
     if (h->count < 0 || h->count > (int64_t)h->last_offset_delta + 1)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "batch: record count %d is invalid for %lld offsets", h->count,
@@ -59,12 +61,14 @@ batch_header_read(const void *p, size_t avail, struct batch_header *h)
     *h = (struct batch_header){0};
     if (avail < BATCH_OVERHEAD_BYTES)
         return BATCH_SHORT;
+
     int32_t length = once_i32((const uint8_t *)p + BATCH_AT_LENGTH);
     if (length == 0)
         return BATCH_END;
     if (length < LENGTH_MIN)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: length %d is smaller than a header (%d)",
             length, LENGTH_MIN);
+
     if (avail < BATCH_HEADER_BYTES)
         return BATCH_SHORT;
     read_fields(p, h);

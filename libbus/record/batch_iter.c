@@ -6,7 +6,10 @@
 #include "base/err.h"
 #include "record/codec.h"
 
-/* A decompressor may read a byte twice, so give it a private copy of the input. */
+/*
+ * A decompressor may read a byte twice, and another process could change it in between. So the
+ * decompressor gets a private copy of the input.
+ */
 static int
 decompress(int codec, const uint8_t *compressed, size_t compressed_bytes, size_t limit_bytes,
     struct buf *scratch)
@@ -33,11 +36,13 @@ begin_records(struct batch_iter *it, const uint8_t *records, size_t records_byte
     if (!scratch)
         return err_set(BUS_ERR_UNSUPPORTED_CODEC, "batch: unexpected %s compression",
             codec_name(batch_codec(h)));
+
     int rc = decompress(batch_codec(h), records, records_bytes, decompressed_max, scratch);
     if (rc == -BUS_ERR_MESSAGE_TOO_LARGE)
         rc = -BUS_ERR_CORRUPT_MESSAGE; /* a reader treats this as corruption */
     if (rc < 0)
         return err_prefix(rc, "batch");
+
     /* A buffer that has never held a byte has no address. */
     it->at = scratch->data ? scratch->data : records;
     it->end = it->at + scratch->length;
@@ -72,6 +77,7 @@ batch_iter_init(struct batch_iter *it, const void *batch, size_t bytes,
             ? err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: %zu bytes is too short for a header", bytes)
             : begin_records(it, (const uint8_t *)batch + BATCH_HEADER_BYTES,
                   bytes - BATCH_HEADER_BYTES, h, scratch, decompressed_max);
+
     if (rc < 0) {
         it->remaining = 0;
         it->at = it->end;
@@ -105,11 +111,13 @@ record_header_next(
 {
     if (cursor->index >= record->header_count)
         return cursor->at == record->headers_bytes ? 0 : header_corrupt(record, cursor);
+
     const uint8_t *p = record->headers + cursor->at;
     const uint8_t *end = record->headers + record->headers_bytes;
     if (!batch_iter_bytes(&p, end, &out->key, &out->key_bytes) || out->key_bytes < 0 ||
         !batch_iter_bytes(&p, end, &out->value, &out->value_bytes))
         return header_corrupt(record, cursor);
+
     cursor->at = (size_t)(p - record->headers);
     cursor->index++;
     return 1;

@@ -79,21 +79,26 @@ batch_iter_init_plain(struct batch_iter *it, const uint8_t *batch, size_t avail)
 {
     if (avail < BATCH_HEADER_BYTES)
         return false;
+
     size_t bytes = (size_t)(uint32_t)once_i32(batch + BATCH_AT_LENGTH) + BATCH_OVERHEAD_BYTES;
     int16_t attributes = once_i16(batch + BATCH_AT_ATTRIBUTES);
     if (bytes < BATCH_HEADER_BYTES || bytes > avail || batch[BATCH_AT_MAGIC] != BATCH_MAGIC ||
         (attributes & (BATCH_ATTR_CODEC | BATCH_ATTR_CONTROL | BATCH_ATTR_TRANSACTIONAL)))
         return false;
+
     it->at = batch + BATCH_HEADER_BYTES;
     it->end = batch + bytes;
     it->base_offset = once_i64(batch + BATCH_AT_BASE_OFFSET);
     it->count = it->remaining = once_i32(batch + BATCH_AT_COUNT);
     it->previous_delta = -1;
     it->last_delta = once_i32(batch + BATCH_AT_LAST_OFFSET_DELTA);
+
     bool is_log_append = (attributes & BATCH_ATTR_LOG_APPEND) != 0;
     it->delta_mask = is_log_append ? 0 : UINT64_MAX;
     it->base_timestamp =
         once_i64(batch + (is_log_append ? BATCH_AT_MAX_TIMESTAMP : BATCH_AT_BASE_TIMESTAMP));
+
+    /* The bound on the base offset rejects a negative one, and leaves space for any delta. */
     return it->count > 0 && it->count - 1 <= it->last_delta &&
            (uint64_t)it->base_offset < INT64_MAX - INT32_MAX &&
            batch_offset_ok(it->base_offset, attributes);
@@ -133,10 +138,12 @@ batch_iter_varint_below(const uint8_t **p, const uint8_t *end, uint64_t long_max
     *code = once_u8((*p)++);
     if (*code < 0x80)
         return true;
+
     uint64_t second = once_u8((*p)++);
     *code += (second << 7) - 0x80;
     if (__builtin_expect(second < 0x80, 1))
         return true;
+
     struct varint_read read = varint_read_long(*p - 2, end);
     *code = read.value;
     *p = read.next;
@@ -169,6 +176,7 @@ batch_iter_field(const uint8_t **p, const uint8_t *end, const uint8_t **out, int
         *out_bytes = -1;
         return true;
     }
+
     uint64_t bytes = batch_iter_unsigned(code);
     if (__builtin_expect(bytes > (uint64_t)(end - *p), 0))
         return false;
@@ -183,6 +191,8 @@ static inline __attribute__((always_inline)) bool
 batch_iter_headers(const uint8_t *p, const uint8_t *end, struct record *out)
 {
     uint64_t count = 0;
+    /* Usually one byte is left, which must be a count of 0. Otherwise the count must be possible
+     * for the remaining bytes, of which each header takes at least two. */
     if (__builtin_expect(p + 1 == end, 1)) {
         if (once_u8(p) != 0)
             return false;
@@ -194,6 +204,7 @@ batch_iter_headers(const uint8_t *p, const uint8_t *end, struct record *out)
         if (count > (uint64_t)(end - p) / 2 || (count == 0 && p != end))
             return false;
     }
+
     out->headers = p;
     out->headers_bytes = (size_t)(end - p);
     out->header_count = (int32_t)count;
@@ -218,9 +229,11 @@ batch_iter_decode(struct batch_iter *it, struct record *out)
     if (__builtin_expect(length > (uint64_t)(it->end - p) || length < LENGTH_MIN, 0))
         return false;
     const uint8_t *end = p + length;
+
     code = once_u8(p + 1); /* after the record's attributes, which are unused */
     p += 2;
     if (__builtin_expect(code >= 0x80, 0)) {
+        /* A long timestamp delta must leave a byte for each of the four later fields. */
         struct varint_read read = varint_read_long(p - 1, end - 4);
         if (!read.next)
             return false;
@@ -230,17 +243,22 @@ batch_iter_decode(struct batch_iter *it, struct record *out)
     /* The delta is untrusted, so let the sum wrap, as it does in Java. */
     uint64_t timestamp_delta = (code >> 1) ^ (0 - (code & 1));
     out->timestamp = (int64_t)((uint64_t)it->base_timestamp + (timestamp_delta & it->delta_mask));
+
     if (__builtin_expect(!batch_iter_varint(&p, end - 3, &code), 0))
         return false;
     int64_t offset_delta = (int64_t)batch_iter_unsigned(code);
     if (__builtin_expect(offset_delta <= it->previous_delta || offset_delta > it->last_delta, 0))
         return false;
     out->offset = it->base_offset + offset_delta;
+
+    /* batch_iter_field() reads two bytes unchecked. After the key, a valid record has those: the
+     * value's length and the header count. */
     if (__builtin_expect(!batch_iter_field(&p, end, &out->key, &out->key_bytes) || end - p < 2 ||
                              !batch_iter_field(&p, end, &out->value, &out->value_bytes) ||
                              !batch_iter_headers(p, end, out),
             0))
         return false;
+
     it->previous_delta = offset_delta;
     it->at = end;
     return true;
@@ -307,17 +325,23 @@ batch_read_simple(const uint8_t *batch, const uint8_t *limit, int64_t offset, ui
     size_t avail = (size_t)(limit - batch), length;
     if (avail < BYTES_MIN)
         return NULL;
+
     size_t bytes = (size_t)(uint32_t)once_i32(batch + BATCH_AT_LENGTH) + BATCH_OVERHEAD_BYTES;
-    /* The attributes and the last offset delta are six adjacent bytes. */
+    /* The batch must be complete, at the expected offset, and have one record. Its attributes and
+     * its last offset delta must be 0. They are six adjacent bytes, so one load checks both. */
     if (bytes < BYTES_MIN || bytes > avail || once_i64(batch + BATCH_AT_BASE_OFFSET) != offset ||
         batch[BATCH_AT_MAGIC] != BATCH_MAGIC ||
         (once_i64(batch + BATCH_AT_ATTRIBUTES) & ~INT64_C(0xffff)) != 0 ||
         bytes_get_i32(batch + BATCH_AT_COUNT) != 1)
         return NULL;
+
+    /* The one record must fill the batch. */
     const uint8_t *p = batch + BATCH_HEADER_BYTES, *end = batch + bytes;
     if (!batch_short_length(&p, &length) || length != (size_t)(end - p))
         return NULL;
-    /* The record's attributes, timestamp delta and offset delta, and a byte of the key's length. */
+
+    /* Load the record's attributes, timestamp delta and offset delta, which must be 0, together
+     * with the first byte of the key's length. For a null key, one comparison checks all four. */
     uint32_t start = (uint32_t)once_i32(p);
     *out = (struct record){.offset = offset, .key_bytes = -1, .headers = end};
     if (start == BATCH_NULL_CODE) {
@@ -330,14 +354,18 @@ batch_read_simple(const uint8_t *batch, const uint8_t *limit, int64_t offset, ui
         out->key_bytes = (int32_t)length;
         p += length;
     }
+
     /* The value is followed by at least one byte, the header count. */
     if (end - p < 2 || !batch_short_length(&p, &length))
         return NULL;
+    /* If exactly one byte follows the value, it must be a header count of 0. Otherwise the headers
+     * follow. A `min_last_byte` of 1 rejects a batch whose end a truncation may have zeroed. */
     if (__builtin_expect((int64_t)length + 1 == end - p, 1)
             ? end[-1] != 0 || batch_last_byte(end, 0) < min_last_byte
             : (int64_t)length >= end - p || !batch_iter_headers(p + length, end, out) ||
                   batch_last_byte(end, 1) < min_last_byte)
         return NULL;
+
     out->value = p;
     out->value_bytes = (int32_t)length;
     out->timestamp = once_i64(batch + BATCH_AT_BASE_TIMESTAMP);

@@ -51,9 +51,11 @@ builder_init(struct batch_builder *b, size_t capacity_bytes, size_t max_bytes)
             "batch size %zu must be between %d and the maximum message size %zu, which must be "
             "below 2 GiB",
             capacity_bytes, BATCH_HEADER_BYTES + BUILDER_RECORD_OVERHEAD_MAX, max_bytes);
+
     b->data = malloc(capacity_bytes);
     if (!b->data)
         return err_no_memory();
+
     b->capacity_bytes = b->allocated_bytes = capacity_bytes;
     b->max_bytes = max_bytes;
     b->options = BUILDER_OPTIONS_PLAIN;
@@ -198,11 +200,13 @@ builder_append_slow(struct batch_builder *b, const struct builder_record *r)
     int rc = headers_measure(r, &headers_bytes);
     if (rc < 0)
         return rc;
+
     if (b->count == 0)
         b->base_timestamp = b->max_timestamp = r->ts;
     rc = builder_reserve(b, record_measure(b, r, headers_bytes));
     if (rc != BUILDER_OK)
         return rc;
+
     uint8_t *p = varint_put_i32(builder_encode(b, r, headers_bytes), r->header_count);
     builder_advance(b, builder_put_headers(p, r), r->ts);
     return BUILDER_OK;
@@ -215,11 +219,13 @@ builder_append_with_headers(struct batch_builder *b, const struct builder_record
     MUST(r->header_count >= 0 && count >= 0 && count <= INT32_MAX - r->header_count);
     int32_t total = r->header_count + count;
     size_t headers_bytes = varint_size_i32(total) + builder_headers_bytes(r) + bytes;
+
     if (b->count == 0)
         b->base_timestamp = b->max_timestamp = r->ts;
     int rc = builder_reserve(b, record_measure(b, r, headers_bytes));
     if (rc != BUILDER_OK)
         return rc;
+
     uint8_t *p = builder_put_headers(varint_put_i32(builder_encode(b, r, headers_bytes), total), r);
     memcpy(p, headers, bytes);
     builder_advance(b, p + bytes, r->ts);
@@ -249,6 +255,7 @@ builder_append_borrowed(struct batch_builder *b, const struct builder_record *r)
 
     b->base_timestamp = b->max_timestamp = r->ts;
     size_t bytes = record_measure(b, r, headers_bytes);
+    /* The limit applies to the whole record, but the buffer needs no space for the value. */
     if ((rc = check_record_size(b, bytes)) < 0 ||
         (rc = builder_reserve(b, bytes - value_bytes)) < 0)
         return rc;
@@ -288,6 +295,7 @@ builder_seal(const struct batch_builder *b, uint8_t *p, size_t bytes, int codec)
         .count = b->count,
     };
     batch_header_write(p, &header);
+    /* The CRC of a batch with a gap is computed when the batch is copied; see gap.h. */
     if (!b->gap.value)
         batch_seal(p, bytes);
 }
@@ -309,6 +317,7 @@ builder_finish(struct batch_builder *b, const void **batch, size_t *bytes)
     if (b->count == 0)
         return err_set(BUS_ERR_WRONG_STATE, "a batch needs at least one record");
     MUST(b->at <= b->limit);
+
     int codec = b->options.codec;
     uint8_t *p = b->data;
     size_t n = builder_bytes(b) + b->gap.bytes;
@@ -323,6 +332,7 @@ builder_finish(struct batch_builder *b, const void **batch, size_t *bytes)
             codec = CODEC_NONE;
         }
     }
+
     builder_seal(b, p, n, codec);
     *batch = p;
     *bytes = n;

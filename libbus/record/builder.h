@@ -157,12 +157,14 @@ builder_encode(struct batch_builder *b, const struct builder_record *r, size_t h
     size_t key = r->key_bytes > 0 ? (size_t)r->key_bytes : 0;
     size_t value = r->value_bytes > 0 ? (size_t)r->value_bytes : 0;
     uint64_t timestamp = varint_zigzag_64((int64_t)((uint64_t)r->ts - (uint64_t)b->base_timestamp));
+    /* The zigzag code of a number that is not negative is twice the number, and that of -1 is 1. */
     uint32_t offset = 2 * (uint32_t)b->count;
     uint32_t key_code = r->key_bytes < 0 ? 1 : 2 * (uint32_t)key;
     uint32_t value_code = r->value_bytes < 0 ? 1 : 2 * (uint32_t)value;
     size_t length = 1 + varint_size_u64(timestamp) + builder_varint_size(offset) +
                     builder_varint_size(key_code) + key + builder_varint_size(value_code) + value +
                     headers_bytes;
+
     uint8_t *p = varint_put_u32(b->at, 2 * (uint32_t)length);
     *p++ = 0; /* record attributes */
     p = varint_put_u64(p, timestamp);
@@ -200,6 +202,7 @@ builder_try_append(struct batch_builder *b, const struct builder_record *r)
                              available < BUILDER_RECORD_OVERHEAD_MAX + key + value,
             0))
         return false;
+
     uint8_t *end = builder_encode(b, r, 1);
     *end++ = 0; /* no headers */
     builder_advance(b, end, r->ts);

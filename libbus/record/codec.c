@@ -70,6 +70,7 @@ codec_level_check(int codec, int level)
         return unsupported_error(codec);
     if (level == 0)
         return 0;
+
     const struct codec_impl *impl = codecs[codec].impl;
     if (!impl || impl->level_min == impl->level_max)
         return err_set(BUS_ERR_INVALID_CONFIG,
@@ -105,6 +106,7 @@ codec_compress(int codec, int level, const void *bytes, size_t n, struct buf *ou
     if (n > INT32_MAX)
         return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "%s: %zu bytes is too large for a batch",
             codec_name(codec), n);
+
     const struct codec_impl *impl = codecs[codec].impl;
     size_t start = out->length;
     int rc = impl ? impl->compress(clamp_level(impl, level), bytes, n, out) : copy(bytes, n, out);
@@ -122,6 +124,7 @@ codec_decompress(int codec, const void *bytes, size_t n, size_t limit_bytes, str
         return codec_corrupt(codec_name(codec), "the input is too large for a batch");
     if (limit_bytes > INT32_MAX)
         limit_bytes = INT32_MAX;
+
     const struct codec_impl *impl = codecs[codec].impl;
     size_t start = out->length;
     int rc;
@@ -161,12 +164,15 @@ codec_sink_reserve(struct codec_sink *sink, size_t *available)
     int rc = codec_sink_check(sink);
     if (rc < 0)
         return rc;
+
+    /* Double the output in each step, up to one byte past the limit. */
     size_t done = sink->out->length - sink->start;
     size_t max_bytes = sink->limit_bytes - done + 1;
     size_t goal = done < OUTPUT_BYTES_MIN ? OUTPUT_BYTES_MIN : done;
     rc = buf_reserve(sink->out, goal < max_bytes ? goal : max_bytes);
     if (rc < 0)
         return rc;
+
     size_t spare = sink->out->capacity - sink->out->length;
     *available = spare < max_bytes ? spare : max_bytes;
     return 0;

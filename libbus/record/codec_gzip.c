@@ -30,6 +30,7 @@ deflater_prepare(int level)
 {
     if (deflater_ready && deflater_level == level)
         return deflateReset(&deflater);
+
     if (deflater_ready)
         deflateEnd(&deflater);
     deflater = (z_stream){0};
@@ -49,6 +50,7 @@ gzip_compress(int level, const void *bytes, size_t n, struct buf *out)
     size_t bound = deflateBound(&deflater, n);
     if (bound > UINT_MAX || buf_reserve(out, bound) < 0)
         return err_no_memory();
+
     deflater.next_in = (Bytef *)(uintptr_t)bytes; /* zlib does not modify it */
     deflater.avail_in = (uInt)n;
     deflater.next_out = out->data + out->length;
@@ -68,10 +70,13 @@ inflate_step(struct codec_sink *sink)
     int rc = codec_sink_reserve(sink, &available);
     if (rc < 0)
         return rc;
+
     inflater.next_out = sink->out->data + sink->out->length;
     inflater.avail_out = (uInt)available;
     int status = inflate(&inflater, Z_NO_FLUSH);
     sink->out->length += available - inflater.avail_out;
+
+    /* A gzip stream may consist of several members, so continue while input is left. */
     if (status == Z_STREAM_END && inflater.avail_in > 0)
         return inflateReset(&inflater) == Z_OK ? 0 : codec_corrupt("gzip", "reset failed");
     if (status == Z_STREAM_END)
@@ -93,6 +98,7 @@ gzip_decompress(const void *bytes, size_t n, size_t limit_bytes, struct buf *out
     if (status != Z_OK)
         return err_no_memory();
     inflater_ready = true;
+
     inflater.next_in = (Bytef *)(uintptr_t)bytes; /* zlib does not modify it */
     inflater.avail_in = (uInt)n;
     struct codec_sink sink = {out, out->length, limit_bytes};

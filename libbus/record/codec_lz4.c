@@ -27,6 +27,7 @@ lz4_compress(int level, const void *bytes, size_t n, struct buf *out)
     size_t bound = LZ4F_compressFrameBound(n, &preferences);
     if (buf_reserve(out, bound) < 0)
         return err_no_memory();
+
     size_t done = LZ4F_compressFrame(out->data + out->length, bound, bytes, n, &preferences);
     /* With `bound` bytes of output space, only an allocation can fail. */
     if (LZ4F_isError(done))
@@ -50,17 +51,21 @@ decompress_stream(const uint8_t *at, size_t n, struct codec_sink *sink)
 {
     size_t hint;
     bool filled;
+    /* `hint` is 0 at the end of a frame. A decoder that has filled the output may hold more data,
+     * even after it has consumed all input. */
     do {
         size_t available;
         int rc = codec_sink_reserve(sink, &available);
         if (rc < 0)
             return rc;
+
         size_t produced = available;
         size_t consumed = n;
         hint = LZ4F_decompress(
             decompressor, sink->out->data + sink->out->length, &produced, at, &consumed, NULL);
         if (LZ4F_isError(hint))
             return lz4_failed(hint);
+
         sink->out->length += produced;
         at += consumed;
         n -= consumed;
@@ -68,6 +73,7 @@ decompress_stream(const uint8_t *at, size_t n, struct codec_sink *sink)
         if (consumed == 0 && produced == 0)
             break;
     } while (n > 0 || (hint > 0 && filled));
+
     if (hint > 0 || n > 0)
         return codec_corrupt("lz4", "the frame is truncated");
     return codec_sink_check(sink);
@@ -78,6 +84,7 @@ lz4_decompress(const void *bytes, size_t n, size_t limit_bytes, struct buf *out)
 {
     if (n == 0)
         return codec_corrupt("lz4", "the input is empty");
+
     codec_thread_register_cleanup();
     if (!decompressor && LZ4F_isError(LZ4F_createDecompressionContext(&decompressor, LZ4F_VERSION)))
         return err_no_memory();

@@ -48,6 +48,7 @@ compress_xerial(int level, const void *bytes, size_t n, struct buf *out)
     memcpy(header, magic, MAGIC_BYTES);
     bytes_put_u32(header + MAGIC_BYTES, FRAME_VERSION);
     bytes_put_u32(header + MAGIC_BYTES + 4, FRAME_VERSION);
+
     const char *at = bytes;
     while (n > 0) {
         size_t block_bytes = n < BLOCK_BYTES ? n : BLOCK_BYTES;
@@ -69,6 +70,7 @@ decompress_block(const char *bytes, size_t n, struct codec_sink *sink)
     size_t done = sink->out->length - sink->start;
     if (size > sink->limit_bytes - done)
         return codec_too_large(sink->limit_bytes);
+
     if (buf_reserve(sink->out, size + 1) < 0)
         return err_no_memory();
     char *to = (char *)sink->out->data + sink->out->length;

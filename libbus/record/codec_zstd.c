@@ -22,6 +22,7 @@ zstd_compress(int level, const void *bytes, size_t n, struct buf *out)
     size_t bound = ZSTD_compressBound(n);
     if (!compressor || buf_reserve(out, bound) < 0)
         return err_no_memory();
+
     size_t done = ZSTD_compressCCtx(compressor, out->data + out->length, bound, bytes, n, level);
     /* With `bound` bytes of output space and valid parameters, only an allocation can fail. */
     if (ZSTD_isError(done))
@@ -50,11 +51,13 @@ decompress_frames(const void *bytes, size_t n, size_t size, size_t limit_bytes, 
             return err_no_memory();
         size = out->capacity - out->length;
         size = size < limit_bytes ? size : limit_bytes;
+
         size_t done = ZSTD_decompressDCtx(decompressor, out->data + out->length, size, bytes, n);
         if (!ZSTD_isError(done)) {
             out->length += done;
             return 0;
         }
+
         if (ZSTD_getErrorCode(done) != ZSTD_error_dstSize_tooSmall)
             return zstd_failed(done);
         if (size == limit_bytes)
@@ -67,11 +70,13 @@ zstd_decompress(const void *bytes, size_t n, size_t limit_bytes, struct buf *out
 {
     if (n == 0)
         return codec_corrupt("zstd", "the input is empty");
+
     codec_thread_register_cleanup();
     if (!decompressor)
         decompressor = ZSTD_createDCtx();
     if (!decompressor)
         return err_no_memory();
+
     unsigned long long size = ZSTD_getFrameContentSize(bytes, n);
     if (size == ZSTD_CONTENTSIZE_ERROR)
         return codec_corrupt("zstd", "not a frame");

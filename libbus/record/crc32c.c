@@ -41,6 +41,7 @@ extend_sse42(uint32_t crc, const unsigned char *p, size_t n)
         memcpy(&word, p, sizeof word);
         sum = _mm_crc32_u64(sum, word);
     }
+
     crc = (uint32_t)sum;
     if (n >= sizeof half) {
         memcpy(&half, p, sizeof half);

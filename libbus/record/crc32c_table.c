@@ -24,6 +24,7 @@ table_fill(void)
             crc = (crc >> 1) ^ ((crc & 1) ? polynomial : 0);
         table[0][byte] = crc;
     }
+
     for (int slice = 1; slice < SLICES; slice++)
         for (int byte = 0; byte < 256; byte++) {
             uint32_t crc = table[slice - 1][byte];
@@ -60,6 +61,8 @@ crc32c_extend_by_table(uint32_t crc, const void *p, size_t n)
 int64_t
 crc32c_find_wrong_bit(uint32_t difference, size_t n)
 {
+    /* The CRC is linear, so the effect of a flipped bit depends only on its distance from the end.
+     * For the last bit it is the polynomial, and each earlier bit adds one step of the division. */
     int64_t bit = (int64_t)n * 8 - 1;
     for (uint32_t effect = polynomial; bit >= 0 && effect != difference; bit--)
         effect = (effect >> 1) ^ ((effect & 1) ? polynomial : 0);

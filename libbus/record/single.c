@@ -56,9 +56,13 @@ batch_single_begin(struct batch_single *single, uint8_t *space, const struct bui
     uint8_t *value = space + BATCH_HEADER_BYTES + length_size(length_max(record)) +
                      fields_bytes(record->key_bytes, capacity);
     value += -(uintptr_t)value % BATCH_SINGLE_ALIGNMENT;
+
+    /* The key and the headers are parked next to the value. batch_single_end() moves them into
+     * place once the sizes of the varints are known. */
     if (key > 0)
         memcpy(value - key, record->key, key);
     uint8_t *end = builder_put_headers(value + capacity, record);
+
     *single = (struct batch_single){.batch = space,
         .value = value,
         .capacity = capacity,
@@ -88,15 +92,21 @@ plan(const struct batch_single *single, size_t value_at, size_t value_bytes, str
         .key_length = varint_size_i32(single->key_bytes),
         .value_length = length_size(value_bytes),
         .header_count = varint_size_i32(single->header_count)};
+
+    /* The total includes the length field, whose size in turn depends on the remaining bytes. */
     size_t total = value_at + value_bytes + layout->header_count + single->headers_bytes;
     while (length_size(total - layout->length) > layout->length)
         layout->length++;
-    /* Some totals, such as 65, are impossible with a minimal length. The next one never is. */
+    /* Some totals are impossible with a minimal length. With 65, a length of one byte would leave
+     * 64, which needs two bytes, and one of two bytes would leave 63, which needs one. The next
+     * total is always possible, so stretch the header count by a byte. */
     if (length_size(total - layout->length) < layout->length) {
         layout->header_count++;
         total++;
     }
     layout->record_bytes = total;
+
+    /* Fill the space before the value by stretching the varints that precede it. */
     size_t needed = layout->length + fields_bytes(single->key_bytes, value_bytes);
     MUST(needed <= value_at);
     size_t padding = value_at - needed;
@@ -124,6 +134,7 @@ batch_single_end(struct batch_single *single, size_t value_bytes)
     MUST(value_bytes <= single->capacity);
     uint8_t *record = single->batch + BATCH_HEADER_BYTES, *value = single->value;
     struct layout layout;
+    /* If the varints cannot absorb all the padding, the value must move towards the start. */
     while (!plan(single, (size_t)(value - record), value_bytes, &layout))
         value--;
 

@@ -93,6 +93,8 @@ batch_plain_measure(struct batch_plain *plain)
         uint32_t value = header->value ? (uint32_t)header->value_bytes : 0;
         length += plain_length_bytes(key) + key + plain_length_bytes(value) + value;
     }
+
+    /* In so short a record, each of the three lengths takes one byte. */
     if (length + 2 < 64) {
         length += 2;
         plain->size = BATCH_HEADER_BYTES + 1 + length;
@@ -186,6 +188,7 @@ plain_put_field(struct plain_output *out, const uint8_t *from, size_t n)
         return;
     }
     plain_put_byte(out, plain_begin_length(out, (uint32_t)n));
+
     if (__builtin_expect(n > BATCH_PLAIN_WORDS_BYTES_MAX, 0)) {
         memcpy(out->at, from, n);
         out->at += n;
@@ -193,12 +196,15 @@ plain_put_field(struct plain_output *out, const uint8_t *from, size_t n)
             out->sum = ~crc32c_extend(~(uint32_t)out->sum, from, n);
         return;
     }
+
+    /* Copy 32 bytes at a time, and the remainder in steps of 8, 4 and 1. */
     for (const uint8_t *end = from + (n & ~(size_t)31); from != end;) {
         plain_copy_word(out, &from);
         plain_copy_word(out, &from);
         plain_copy_word(out, &from);
         plain_copy_word(out, &from);
     }
+
     if ((n &= 31) == 0)
         return;
     for (; n >= 8; n -= 8)
@@ -223,10 +229,12 @@ batch_plain_write(uint8_t *p, const struct batch_template *header, int32_t seque
 {
     struct plain_output out = {.at = p + BATCH_AT_BASE_SEQUENCE, .sum = header->sum};
     uint64_t sequence_and_count = (uint64_t)((uint32_t)sequence | header->no_sequence) << 32 | 1;
+
     bytes_put_u32(p + BATCH_AT_LENGTH, plain->size - BATCH_OVERHEAD_BYTES);
     p[BATCH_AT_MAGIC] = BATCH_MAGIC;
     memcpy(p + BATCH_AT_ATTRIBUTES, header->bytes, sizeof header->bytes);
     plain_put_word(&out, htobe64(sequence_and_count));
+
     /* The attributes, the timestamp delta and the offset delta follow the length, and are 0. */
     plain_put_half(&out, htole32(plain_begin_length(&out, plain->length)));
     plain_put_field(&out, plain->key, plain->key_bytes);
@@ -236,6 +244,7 @@ batch_plain_write(uint8_t *p, const struct batch_template *header, int32_t seque
         plain_put_field(&out, plain->headers[i].key, (size_t)plain->headers[i].key_bytes);
         plain_put_field(&out, plain->headers[i].value, (size_t)plain->headers[i].value_bytes);
     }
+
     if (PLAIN_SUMS_STORES)
         bytes_put_u32(p + BATCH_AT_CRC, ~(uint32_t)out.sum);
     else

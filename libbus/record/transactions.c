@@ -27,9 +27,11 @@ batch_write_marker(void *p, const struct txn_marker *marker, int64_t timestamp_m
         .producer_epoch = marker->producer_epoch,
         .base_sequence = -1,
         .count = 1};
+
     /* The record's attributes, its two deltas, both versions and the header count are 0. */
     memset(p, 0, BATCH_MARKER_BYTES);
     batch_header_write(p, &header);
+
     uint8_t *record = (uint8_t *)p + BATCH_HEADER_BYTES;
     uint8_t *fields = varint_put_i32(record, BATCH_MARKER_BYTES - BATCH_HEADER_BYTES - 1);
     uint8_t *key = varint_put_i32(fields + 3, KEY_BYTES);
@@ -53,14 +55,17 @@ batch_read_marker(const void *p, const struct batch_header *header, struct txn_m
     struct record record;
     if (!(header->attributes & BATCH_ATTR_CONTROL) || header->count == 0)
         return 0;
+
     if (batch_iter_init(&it, p, batch_bytes(header), header, NULL, 0) < 0 ||
         batch_iter_next(&it, &record) <= 0 || record.key_bytes < KEY_BYTES)
         return reject_control_batch(header);
+
     int16_t type = once_i16(record.key + VERSION_BYTES);
     if (type != CONTROL_ABORT && type != CONTROL_COMMIT)
         return 0;
     if (record.value_bytes < VALUE_BYTES)
         return reject_control_batch(header);
+
     *marker = (struct txn_marker){.producer_id = header->producer_id,
         .producer_epoch = header->producer_epoch,
         .coordinator_epoch = once_i32(record.value + VERSION_BYTES),
@@ -147,6 +152,7 @@ open_txns_add(struct open_txns *set, const struct open_txn *txn)
         node->txn.producer_epoch = txn->producer_epoch;
         return 0;
     }
+
     node = calloc(1, sizeof *node);
     if (!node)
         return err_no_memory();
@@ -179,11 +185,13 @@ open_txns_apply(struct open_txns *set, const void *p, const struct batch_header 
             .timestamp_ms = header->max_timestamp};
         return open_txns_add(set, &txn);
     }
+
     struct txn_marker marker = {0};
     int rc = batch_read_marker(p, header, &marker);
     const struct open_txn *txn = rc > 0 ? open_txns_find(set, marker.producer_id) : NULL;
     if (!txn)
         return rc < 0 ? rc : TXN_EVENT_NONE;
+
     *ended = (struct aborted_txn){.producer_id = txn->producer_id,
         .first_offset = txn->first_offset,
         .last_offset = header->base_offset};

@@ -18,15 +18,21 @@ utf8_length(const uint8_t *bytes, size_t size)
     static const uint32_t min_code_point[5] = {0, 0, 0x80, 0x800, 0x10000};
     if (bytes[0] < 0x80)
         return 1;
+
     size_t length = bytes[0] >= 0xf0 ? 4 : bytes[0] >= 0xe0 ? 3 : 2;
+    /* 0x80 to 0xbf only continue a character, 0xc0 and 0xc1 start an overlong one, and a byte above
+     * 0xf4 starts one past U+10FFFF. */
     if (bytes[0] < 0xc2 || bytes[0] > 0xf4 || length > size)
         return 0;
+
     uint32_t point = bytes[0] & (0x7fU >> length);
     for (size_t i = 1; i < length; i++) {
         if ((bytes[i] & 0xc0) != 0x80)
             return 0;
         point = point << 6 | (bytes[i] & 0x3f);
     }
+
+    /* U+D800 to U+DFFF are the surrogates of UTF-16, which are not characters. */
     if (point < min_code_point[length] || point > 0x10ffff || (point >= 0xd800 && point < 0xe000))
         return 0;
     return length;

@@ -12,6 +12,7 @@ varint_read_long(const uint8_t *p, const uint8_t *end)
         if (p >= end)
             return invalid;
         uint64_t byte = once_u8(p++);
+        /* The tenth byte has space for only one more bit. */
         if (shift == 63 && byte > 1)
             return invalid;
         v |= (byte & 0x7f) << shift;

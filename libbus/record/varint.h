@@ -127,6 +127,7 @@ varint_get_u64(const uint8_t **p, const uint8_t *end, uint64_t *out)
         *p = at + 1;
         return true;
     }
+
     /* Do not pass on the addresses of the caller's variables. That would force them out of
      * registers on the short path too. */
     struct varint_read read = varint_read_long(at, end);
@@ -148,6 +149,7 @@ varint_get_u32(const uint8_t **p, const uint8_t *end, uint32_t *out)
         *p = at + 1;
         return true;
     }
+
     if (__builtin_expect(end - at >= 2, 1)) {
         uint32_t second = once_u8(at + 1);
         if (__builtin_expect(second < 0x80, 1)) {
@@ -156,6 +158,7 @@ varint_get_u32(const uint8_t **p, const uint8_t *end, uint32_t *out)
             return true;
         }
     }
+
     struct varint_read read = varint_read_long(at, end);
     *out = (uint32_t)read.value;
     *p = read.next;
