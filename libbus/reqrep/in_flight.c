@@ -22,11 +22,13 @@ in_flight_add(struct in_flight *table, int64_t deadline_ns)
 {
     if (!table->by_id && !insert_pending(table, &table->sentinel))
         return NULL;
+
     struct pending *pending = malloc(sizeof *pending);
     if (!pending || !heap_reserve(&table->deadlines, table->deadlines.count + 1)) {
         free(pending);
         return NULL;
     }
+
     *pending = (struct pending){.id = ++table->last_id, .partition = -1};
     siphash128(table->secret, &pending->id, sizeof pending->id, pending->tag);
     if (!insert_pending(table, pending)) {
@@ -83,11 +85,13 @@ in_flight_save_result(
         malloc(sizeof *saved + copy.value_size + copy.key_size + copy.headers_size + text_size);
     if (!saved)
         return;
+
     char *at = saved->bytes;
     copy.value = append_copy(&at, copy.value, copy.value_size);
     copy.key = append_copy(&at, copy.key, copy.key_size);
     copy.headers = append_copy(&at, copy.headers, copy.headers_size);
     saved->error_text = append_copy(&at, text, text_size);
+
     saved->result = (struct bus_request_result){.id = pending->id, .error = error, .reply = copy};
     DL_APPEND(table->results, saved);
     in_flight_remove(table, pending);
@@ -117,6 +121,7 @@ in_flight_cancel(struct in_flight *table, int64_t id)
         in_flight_remove(table, pending);
         return;
     }
+
     struct saved_result *saved;
     DL_SEARCH_SCALAR(table->results, saved, result.id, id);
     if (saved)

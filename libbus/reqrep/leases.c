@@ -26,8 +26,9 @@ set_lease(const struct bus_requester *self, const char *topic, int32_t partition
 }
 
 /*
- * Returns the offset of the first request that may still wait for a server. One that is running
- * needs no lease, and a long one would otherwise stop the service. `lock` held.
+ * Returns the offset of the first request that may still wait for a server. A running request needs
+ * no lease, and a lease on a slow one would stop the service once the topic is full. Also records
+ * that the requester is in use if a request has not expired. `lock` held.
  */
 static int64_t
 find_waiting_offset(struct bus_requester *self, int32_t index, int64_t now_ns)
@@ -38,7 +39,9 @@ find_waiting_offset(struct bus_requester *self, int32_t index, int64_t now_ns)
         partition->marked_offset = partition->answered_offset;
         partition->marked_ns = now_ns;
     }
-    /* Without idempotence, a retry can put an older request after a newer one. */
+
+    /* Check all requests, not only the oldest: without idempotence, a retry can put an older
+     * request after a newer one in the log. */
     int64_t offset = INT64_MAX;
     for (const struct pending *each = in_flight_oldest(&self->table); each; each = each->hh.next) {
         if (each->deadline.key <= now_ns)
@@ -64,6 +67,7 @@ limit_deleted_requests(struct bus_requester *self, int32_t index, int64_t start_
             break;
         if (each->timeout_ms >= 0)
             continue;
+
         each->timeout_ms = (int)min_i64(self->producer->settings.max_job_duration_ms, INT32_MAX);
         heap_set(&self->table.deadlines, &each->deadline,
             clock_mono_ns() + each->timeout_ms * NS_PER_MS);
@@ -82,10 +86,14 @@ find_unacknowledged_id(const struct bus_requester *self)
 }
 
 /*
- * A request may be in the log before its acknowledgement arrives, so the lease follows the end of
- * the log only after the acknowledgements. But the request may also be waiting for space that this
- * lease holds. The lease therefore passes what servers have taken, and lags by its own duration at
- * most. `lock` held.
+ * Advances `next_offset`, where the lease is while no request with a known offset needs it.
+ *
+ * A request may be in the log before its acknowledgement arrives. The lease therefore moves to an
+ * end of the log only when all requests that may precede that end are acknowledged.
+ *
+ * But an unacknowledged request may also be waiting for the space that this very lease retains. So
+ * the lease always passes the requests that servers have taken, and waits for acknowledgements for
+ * at most RETAIN_LEASE_MS. `lock` held.
  */
 static void
 follow_end(struct bus_requester *self, struct request_partition *partition)
@@ -95,16 +103,21 @@ follow_end(struct bus_requester *self, struct request_partition *partition)
     struct seen_end *seen = &partition->seen_end;
     int64_t id = find_unacknowledged_id(self);
     int64_t offset = min_i64(partition->answered_offset, now.offset);
+
     if (id > now.last_id)
         *seen = now;
     if (id > seen->last_id || now.time_ns - seen->time_ns >= RETAIN_LEASE_MS * NS_PER_MS) {
         offset = max_i64(offset, seen->offset);
         *seen = now;
     }
+
     partition->next_offset = max_i64(partition->next_offset, offset);
 }
 
-/* Returns true if the log has deleted records since the last renewal. */
+/*
+ * Renews the lease on one partition of the requests. Returns true if the log has deleted records
+ * since the last renewal.
+ */
 static bool
 renew_requests(struct bus_requester *self, int32_t index)
 {
@@ -113,18 +126,26 @@ renew_requests(struct bus_requester *self, int32_t index)
     int64_t offset = find_waiting_offset(self, index, clock_mono_ns());
     struct leader_status before = partition->status, status = before;
     pthread_mutex_unlock(&self->lock);
+
     int rc = set_lease(self, self->service, index, offset, &status);
+
     pthread_mutex_lock(&self->lock);
+    /* If the end has moved back, the known offsets are void, and any request may be lost. */
     bool is_truncated = status.end_offset < before.end_offset; /* or recreated */
     if (is_truncated)
         *partition = (struct request_partition){0};
     limit_deleted_requests(self, index, is_truncated ? INT64_MAX : status.start_offset);
+
     partition->status = status;
     if (rc == 0)
         follow_end(self, partition);
+    /* Deadlines are measured by the clock of the leader of partition 0. */
     if (index == 0)
         self->clock_offset_ms = clock_wall_ms() + status.skew_ms - clock_mono_ms();
-    /* The replies have had one more renewal to arrive. */
+
+    /* The log has deleted requests in spite of the lease, which must have lapsed. Fail only those
+     * that were already deleted at the previous renewal, so that a reply on its way has had time to
+     * arrive. */
     if (offset >= 0 && offset < min_i64(before.start_offset, status.start_offset)) {
         in_flight_fail_range(&self->table, index, partition->answered_offset, before.start_offset,
             "a range of requests");
@@ -164,9 +185,11 @@ leases_acquire(struct bus_requester *self)
     int rc = set_lease(
         self, self->reply_topic, self->reply_partition, RETAIN_FROM_END, &self->reply_status);
     int64_t end = rc == 0 ? self->reply_status.end_offset : RETAIN_FROM_END;
+
     pthread_mutex_lock(&self->poll_lock);
     skip_replies(self, end);
     pthread_mutex_unlock(&self->poll_lock);
+
     pthread_mutex_lock(&self->lock);
     self->reply_offset = end;
     for (int32_t i = 0; i < self->partition_count; i++)
@@ -175,6 +198,7 @@ leases_acquire(struct bus_requester *self)
     pthread_mutex_unlock(&self->lock);
     for (int32_t i = 0; i < self->partition_count; i++)
         renew_requests(self, i);
+
     pthread_mutex_lock(&self->lock);
     self->has_leases = true;
     self->used_ns = clock_mono_ns();
@@ -198,18 +222,23 @@ renew_all(struct bus_requester *self)
 {
     pthread_mutex_lock(&self->lease_lock);
     int64_t started_ns = clock_mono_ns();
+    /* Unread replies would keep the lease from advancing, and so block the servers. If the lock is
+     * taken, the application is reading them itself. */
     if (pthread_mutex_trylock(&self->poll_lock) == 0) {
         replies_drain(self);
         pthread_mutex_unlock(&self->poll_lock);
     }
+
     bool has_deleted = renew_replies(self);
     for (int32_t i = 0; i < self->partition_count; i++)
         has_deleted |= renew_requests(self, i);
+
     pthread_mutex_lock(&self->lock);
     bool is_idle = started_ns - self->used_ns >= IDLE_MS * NS_PER_MS;
     if (is_idle)
         self->has_leases = false;
     pthread_mutex_unlock(&self->lock);
+
     if (is_idle)
         release_all(self);
     pthread_mutex_unlock(&self->lease_lock);
@@ -223,6 +252,7 @@ await_renewal(struct bus_requester *self, int64_t pause_ms)
     pthread_mutex_lock(&self->lock);
     while (!self->has_leases && !self->is_stopping)
         pthread_cond_wait(&self->changed, &self->lock);
+
     int64_t until_ns = clock_mono_ns() + pause_ms * NS_PER_MS;
     const struct timespec until = {
         .tv_sec = until_ns / 1000000000, .tv_nsec = until_ns % 1000000000};
@@ -261,6 +291,7 @@ leases_stop(struct bus_requester *self)
     self->is_stopping = true;
     pthread_cond_signal(&self->changed);
     pthread_mutex_unlock(&self->lock);
+
     pthread_join(self->thread, NULL);
     if (self->has_leases)
         release_all(self);

@@ -36,14 +36,19 @@ replies_on_reset(void *context, const char *topic, int32_t partition, int64_t fr
     pthread_mutex_unlock(&self->lock);
 }
 
+/* Records how far the servers have got. The replies to other requesters show that too. */
 static void
 apply_receipt(struct bus_requester *self, const struct envelope *reply)
 {
     struct receipt receipt;
     if (!receipt_decode(reply, &receipt) || receipt.partition >= self->partition_count)
         return;
+
     struct request_partition *partition = &self->partitions[receipt.partition];
     partition->answered_offset = max_i64(partition->answered_offset, receipt.offset);
+
+    /* Replies were deleted before this requester read them. The requests before this receipt have
+     * been taken, so their replies may be among those, and would then never arrive. */
     if (self->has_skipped_replies)
         in_flight_fail_range(
             &self->table, receipt.partition, 0, receipt.offset, "a range of replies");
@@ -57,14 +62,20 @@ take_reply(struct bus_requester *self, struct bus_record *record, struct bus_req
     envelope_from_record(&envelope, record);
     apply_receipt(self, &envelope);
     struct pending *pending = in_flight_match(&self->table, &envelope);
+
+    /* After much traffic, renew the leases early, so that writers need not wait for them. */
     self->reply_offset = record->offset + 1;
     self->finished_bytes += OVERHEAD_BYTES + record->value_size + (pending ? pending->bytes : 0);
     if (self->finished_bytes >= LEASE_ADVANCE_BYTES && self->has_leases)
         pthread_cond_signal(&self->changed);
+
     if (!pending)
         return REPLIES_OTHER;
     const struct envelope_value *text = &envelope.fields[ENVELOPE_ERROR];
     int error = text->bytes ? remote_error(text) : 0;
+
+    /* The application's own poll returns the reply in place. The lease thread reads on, and so must
+     * save a copy. */
     if (result) {
         self->lent = *record;
         *result = (struct bus_request_result){.id = pending->id, .error = error, .reply = *record};
@@ -101,10 +112,13 @@ replies_hold_lent(struct bus_requester *self)
 void
 replies_drain(struct bus_requester *self)
 {
+    /* Do not read past an error that the application has yet to see, or if a poll would invalidate
+     * the application's last reply. */
     int rc = self->poll_error.rc == 0 && replies_hold_lent(self);
     for (int i = 0; i < DRAIN_RECORDS_MAX && rc > 0; i++)
         rc = replies_read(self, NULL, 0);
     saved_error_set(&self->poll_error, rc);
+
     pthread_mutex_lock(&self->lock);
     if (rc < 0 || self->table.results)
         requester_signal_at(self, 0);

@@ -2,6 +2,16 @@
  * The client's side of request/reply: a producer for the service, and a consumer of one partition
  * of the reply topic. A request is rejected only before it is sent, because nothing can withdraw
  * it.
+ *
+ * A request goes through these stages:
+ *
+ *     sent        it is in the table of in_flight.h, and its offset is unknown
+ *     delivered   on_delivery() has recorded its offset, which the leases then retain
+ *     ended       by its reply, a failed delivery, its deadline, a deletion or a cancellation
+ *
+ * A request may end in either earlier stage, and ends only once. A result that arises outside the
+ * application's poll is saved for the next one. Unless the server has replied, each error says
+ * whether the request may have run. The design is in docs/design/libbus.md.
  */
 #include "reqrep/requester.h"
 
@@ -42,6 +52,7 @@ choose_reply_topic(struct bus_requester *self, const char *service, const char *
     if (rc < 0)
         return rc;
     memcpy(self->service, service, strlen(service) + 1);
+
     if (!*configured)
         return 0;
     if (!service_has_reply_topic(self->reply_topic, configured))
@@ -60,9 +71,11 @@ choose_reply_partition(struct bus_requester *self)
     int rc = metadata_find(self->bus, self->reply_topic, false, deadline_ns, &topic);
     if (rc < 0)
         return rc;
+
     uint32_t count = (uint32_t)topic.partitions;
     uint32_t first = (uint32_t)hash_bytes(&self->lease_id, sizeof self->lease_id) % count;
     self->reply_partition = (int32_t)first;
+
     for (uint32_t i = 0; i < count && rc == 0; i++) {
         int32_t partition = (int32_t)((first + i) % count);
         struct partition_route route;
@@ -95,7 +108,10 @@ assign_replies(struct bus_requester *self)
     return rc;
 }
 
-/* Any other error may follow an attempt that has appended the request. */
+/*
+ * Returns true if a failed delivery proves that the request is not in the log. Any other error may
+ * follow an attempt that has appended it.
+ */
 static bool
 is_rejection(int rc)
 {
@@ -109,11 +125,14 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
     struct bus_requester *self = context;
     int rc = delivery->error;
     pthread_mutex_lock(&self->lock);
-    /* A pointer may have only the low bits of the id. */
+    /* `opaque` is the request's id, but a 32-bit pointer holds only its low bits. The distance from
+     * the last id restores the others. */
     uintptr_t age = (uintptr_t)self->table.last_id - (uintptr_t)opaque;
     struct pending *pending = in_flight_find(&self->table, self->table.last_id - (int64_t)age);
+
     if (rc == 0 && delivery->partition < self->partition_count)
         self->partitions[delivery->partition].next_offset = delivery->offset + 1;
+
     if (pending && rc == 0) {
         pending->partition = delivery->partition;
         pending->offset = delivery->offset;
@@ -136,12 +155,14 @@ open_producer_and_consumer(struct bus_requester *self, struct bus_config *config
     int rc = 0;
     for (size_t i = 0; i < sizeof fixed / sizeof *fixed && rc == 0; i++)
         rc = bus_config_set(config, fixed[i][0], fixed[i][1]);
+
     if (rc == 0)
         rc = bus_producer_open(self->bus, config, &self->producer);
     if (rc == 0)
         rc = bus_consumer_open(self->bus, config, &self->consumer);
     if (rc < 0)
         return rc;
+
     self->producer->append_wait_ns = 0; /* a request has its own timeout */
     bus_producer_on_delivery(self->producer, on_delivery, self);
     bus_consumer_on_reset(self->consumer, replies_on_reset, self);
@@ -155,7 +176,8 @@ open_producer_and_consumer(struct bus_requester *self, struct bus_config *config
 static int
 attach_service(struct bus_requester *self, int64_t deadline_ns)
 {
-    /* The producer would wait for busd regardless of a request's timeout. */
+    /* bus_producer_topic() would wait for busd regardless of a request's timeout, so first find the
+     * topic with a call that observes the deadline. */
     struct metadata_topic found;
     int rc = metadata_find(self->bus, self->service, false, deadline_ns, &found);
     if (rc == 0)
@@ -216,6 +238,7 @@ bus_requester_open(struct bus *bus, const char *service, const struct bus_config
     self->fork_depth = fork_depth;
     self->bus = bus;
     init_locks(self);
+
     struct bus_config *own = settings_copy_config(config);
     struct settings settings;
     int rc = own ? client_get_settings(bus, own, &settings) : -BUS_ERR_NO_MEMORY;
@@ -224,12 +247,14 @@ bus_requester_open(struct bus *bus, const char *service, const struct bus_config
     if (rc == 0 && (getrandom(self->table.secret, sizeof self->table.secret, 0) < 0 ||
                        getrandom(&self->lease_id, sizeof self->lease_id, 0) < 0))
         rc = err_sys(errno, "getrandom");
+
     if (rc == 0)
         rc = open_producer_and_consumer(self, own);
     if (rc == 0)
         rc = attach_existing_topics(self);
     if (rc == 0)
         rc = leases_start(self);
+
     bus_config_free(&own);
     if (rc < 0)
         bus_requester_close(requester);
@@ -245,10 +270,12 @@ bus_requester_close(struct bus_requester **requester)
         return;
     char text[ERR_TEXT_BYTES_MAX]; /* the caller may have yet to read it */
     err_save(text, sizeof text);
+
     leases_stop(old);
     (void)bus_producer_close(&old->producer, 0);
     bus_hold_release(&old->hold);
     (void)bus_consumer_close(&old->consumer, 0);
+
     in_flight_fini(&old->table);
     pthread_cond_destroy(&old->changed);
     pthread_mutex_destroy(&old->lock);
@@ -282,6 +309,10 @@ is_served(const struct bus_requester *self, int64_t now_ns)
     return now_ns < atomic_load_explicit(&self->served_until_ns, memory_order_relaxed);
 }
 
+/*
+ * Attaches to the service if necessary. Fails with NO_RESPONDERS if the service does not exist, or
+ * if the brokers report that it has no server. If they do not respond, the request goes ahead.
+ */
 static int
 check_servers(struct bus_requester *self, int64_t now_ns, int64_t deadline_ns)
 {
@@ -292,13 +323,17 @@ check_servers(struct bus_requester *self, int64_t now_ns, int64_t deadline_ns)
             return rc;
     }
 
+    /* A partition that moves between servers has no reader for a moment, so repeat the check for
+     * HANDOVER_MS. If a recent check has found no server either, fail at once. */
     bool was_missing = self->missed_ns != 0 && now_ns - self->missed_ns < RECHECK_MS * NS_PER_MS;
     int64_t until_ns = was_missing ? 0 : min_i64(deadline_ns, now_ns + HANDOVER_MS * NS_PER_MS);
-    /* If a busy broker responds too late, a request without a server waits for its whole timeout.
-     */
+
+    /* If a busy broker responds too late, a request without a server is sent, and waits for its
+     * whole timeout. So the longer that timeout is, the more time the brokers get. */
     int64_t check_ns =
         min_i64((deadline_ns - now_ns) / CHECKS_PER_TIMEOUT, CHECK_MS_MAX * NS_PER_MS);
     check_ns = max_i64(check_ns, SERVICE_CALL_MS * NS_PER_MS);
+
     while (topic_lacks_readers(self->bus, self->service, clock_mono_ns() + check_ns)) {
         self->missed_ns = now_ns;
         if (!router_pause(until_ns))
@@ -306,12 +341,15 @@ check_servers(struct bus_requester *self, int64_t now_ns, int64_t deadline_ns)
                 "service %s has no responders: no consumer reads its topic: start a server",
                 self->service);
     }
+
     self->missed_ns = 0;
     set_served_until(self, clock_mono_ns() + RECHECK_MS * NS_PER_MS);
     return 0;
 }
 
-/* A send would wait for the buffer regardless of the request's timeout. */
+/*
+ * Fails if buffer.memory is full, since a send would then wait regardless of the request's timeout.
+ */
 static int
 check_buffer(const struct bus_requester *self)
 {
@@ -353,6 +391,7 @@ send_request(struct bus_requester *self, const struct bus_message *request, int 
 {
     if (fork_is_inherited(self->fork_depth)) /* it would repeat the ids of its parent */
         return fork_error();
+
     int64_t now_ns = clock_mono_ns(), deadline_ns = deadline_after(now_ns, timeout_ms);
     int rc = 0;
     if (!is_served(self, now_ns))
@@ -360,6 +399,8 @@ send_request(struct bus_requester *self, const struct bus_message *request, int 
     if (rc < 0 || (rc = check_buffer(self)) < 0 ||
         (rc = lock_when_ready(self, request->no_wait)) < 0)
         return rc;
+
+    /* bus_request() takes the next result as its own, so no other request may be outstanding. */
     bool is_busy = concurrency == ALONE && (in_flight_oldest(&self->table) || self->table.results);
     struct pending *pending = is_busy ? NULL : in_flight_add(&self->table, deadline_ns);
     if (!pending) {
@@ -369,28 +410,34 @@ send_request(struct bus_requester *self, const struct bus_message *request, int 
                               "cannot wait for one reply while other requests are in flight: use "
                               "bus_request_start() and bus_request_poll()");
     }
+
     int64_t number = pending->id;
     pending->timeout_ms = timeout_ms;
     pending->bytes = request->value_size;
     requester_signal_at(self, deadline_ns);
     self->used_ns = max_i64(self->used_ns, now_ns);
+
     uint8_t id[CORRELATION_ID_BYTES], partition[sizeof(int32_t)], deadline[sizeof(int64_t)];
     memcpy(id, pending->tag, TAG_BYTES);
     bytes_put_i64(id + TAG_BYTES, number);
     bytes_put_i32(partition, self->reply_partition);
     bytes_put_i64(deadline, deadline_ns / NS_PER_MS + self->clock_offset_ms);
+
     struct bus_message message = *request;
-    /* A server recognizes a late delivery by the leader's clock. */
+    /* A server recognizes a late delivery by the age of the request. The hosts' clocks may differ,
+     * so the default timestamp is in the leader's clock. */
     if (message.timestamp_ms == BUS_TIME_NOW ||
         (message.timestamp_ms == 0 && !message.has_timestamp))
         message.timestamp_ms = now_ns / NS_PER_MS + self->clock_offset_ms;
     pthread_mutex_unlock(&self->lock);
+
     const struct envelope envelope = {{
         [ENVELOPE_CORRELATION_ID] = {id, sizeof id},
         [ENVELOPE_REPLY_TOPIC] = {self->reply_topic, strlen(self->reply_topic)},
         [ENVELOPE_REPLY_PARTITION] = {partition, sizeof partition},
         [ENVELOPE_DEADLINE] = {timeout_ms < 0 ? NULL : deadline, sizeof deadline},
     }};
+
     message.opaque = (void *)(uintptr_t)number;
     if ((rc = envelope_send(&envelope, self->requests, &message)) == 0)
         return number;
@@ -430,6 +477,7 @@ take_result(struct bus_requester *self, int64_t expired_ns, struct bus_request_r
     struct saved_result *saved = self->returned = self->table.results;
     struct heap_node *first = heap_first(&self->table.deadlines);
     bool has_expired = first && first->key <= expired_ns;
+
     if (saved) {
         DL_DELETE(self->table.results, saved);
         *result = saved->result;
@@ -442,6 +490,7 @@ take_result(struct bus_requester *self, int64_t expired_ns, struct bus_request_r
                 self->service, late->timeout_ms);
         *result = (struct bus_request_result){.id = late->id, .error = error};
         in_flight_remove(&self->table, late);
+        /* The servers may have stopped, so the next request checks for them again. */
         set_served_until(self, 0);
     } else if (first) {
         *until_ns = min_i64(*until_ns, first->key);
@@ -466,25 +515,36 @@ take_wakeup(struct bus_requester *self)
            atomic_exchange_explicit(&self->is_woken, false, memory_order_seq_cst);
 }
 
+/*
+ * Returns 1 with a result, 0 after the timeout or a wake-up, or an error. Deadlines are normally
+ * checked only after a read has found nothing, so that a request whose reply has arrived does not
+ * time out. `poll_lock` held.
+ */
 static int
 await_result(struct bus_requester *self, struct bus_request_result *result, int timeout_ms)
 {
     int64_t now_ns = clock_mono_ns(), until_ns = deadline_after(now_ns, timeout_ms);
     for (bool checks_timers = false;; now_ns = clock_mono_ns()) {
+        /* A poll that does not wait ignores wake-ups, because its 0 must mean that there is no
+         * result. */
         if (timeout_ms != 0 && take_wakeup(self))
             return 0;
+
         int64_t due_ns = until_ns;
         if (take_result(self, checks_timers ? now_ns : 0, result, &due_ns))
             return 1;
         if (checks_timers && now_ns >= until_ns)
             return 0;
+
         int rc = saved_error_take(&self->poll_error);
         if (rc < 0)
             return rc;
+
         /* Replies come first, but a stream of them must not defer the timeouts for ever. */
         if (++self->reads % READS_PER_TIMER_CHECK == 0 &&
             take_result(self, now_ns, result, &due_ns))
             return 1;
+
         rc = replies_read(self, result, wait_ms(now_ns, due_ns));
         if (rc == REPLIES_OWN)
             set_served_until(self, now_ns + RECHECK_MS * NS_PER_MS);
@@ -527,10 +587,13 @@ bus_request_poll(struct bus_requester *requester, struct bus_request_result *res
     if (fork_is_inherited(requester->fork_depth))
         return fork_error();
     pthread_mutex_lock(&requester->poll_lock);
+
+    /* The previous result is valid only until this call. */
     free(requester->returned);
     requester->returned = NULL;
     requester->lent.topic = NULL;
     bus_hold_release(&requester->hold);
+
     int rc = await_result(requester, result, timeout_ms);
     if (requester->has_fd)
         reset_fd(requester);
@@ -541,7 +604,8 @@ bus_request_poll(struct bus_requester *requester, struct bus_request_result *res
 bool
 bus_error_retriable(int code, const char *message)
 {
-    /* The words come last, so a message that fills its buffer may have lost them. */
+    /* A request that may have run must not be repeated blindly. The words IN_DOUBT end the message,
+     * so one that fills its buffer may have lost them. */
     enum { CHARACTER_BYTES_MAX = 4 };
     bool may_be_truncated = strlen(message) >= ERR_TEXT_BYTES_MAX - CHARACTER_BYTES_MAX;
     return bus_err_retriable(code) && !may_be_truncated && !strstr(message, IN_DOUBT);
@@ -568,9 +632,11 @@ bus_request(struct bus_requester *requester, const struct bus_message *request,
 {
     if (take_wakeup(requester))
         return interrupted_error(requester, HAS_NOT_RUN);
+
     int64_t id = send_request(requester, request, timeout_ms, ALONE);
     if (id < 0)
         return err_hint((int)id, HAS_NOT_RUN);
+
     struct bus_request_result result = {0};
     int rc = bus_request_poll(requester, &result, -1);
     if (rc == 0)

@@ -26,8 +26,9 @@ struct request_partition {
     int64_t next_offset;
     struct seen_end seen_end; /* the next value of `next_offset` */
     /* Servers take requests in order. So the requests before the newest receipt are taken, and a
-     * while later their servers have read them. These offsets are from now, from `marked_ns`, and
-     * from the mark before. */
+     * while later their servers have read them. `answered_offset` is the offset in that receipt.
+     * `marked_offset` is its value at `marked_ns`, and `taken_offset` its value at the mark before,
+     * which is old enough for the lease to pass it. */
     int64_t answered_offset, marked_offset, taken_offset;
     int64_t marked_ns;
 };

@@ -77,10 +77,12 @@ open_producer(struct bus *bus, const struct bus_config *config, struct bus_produ
     struct bus_config *own = settings_copy_config(config);
     if (!own)
         return -BUS_ERR_NO_MEMORY;
+
     /* A requester must not be able to create topics with the server's rights. */
     int rc = bus_config_set(own, "allow.auto.create.topics", "false");
     if (rc == 0) /* replies are not part of the application's transactions */
         rc = bus_config_set(own, "transactional.id", "");
+
     if (rc == 0)
         rc = bus_producer_open(bus, own, producer);
     if (rc == 0) /* one slow requester must not delay the replies to others */
@@ -98,18 +100,22 @@ bus_responder_open(struct bus *bus, const char *service, const struct bus_config
         return err_no_memory();
     self->fork_depth = fork_depth;
     pthread_mutex_init(&self->lock, NULL);
+
     int rc = service_get_reply_topic(service, self->default_name);
     if (rc == 0)
         rc = open_producer(bus, config, &self->producer);
+
     /* In this order, a requester that finds the service also finds its reply topic. */
     if (rc == 0)
         rc = create_if_missing(bus, self->default_name, REPLY_RETENTION);
     if (rc == 0)
         rc = create_if_missing(bus, service, REQUEST_RETENTION);
+
     if (rc == 0)
         rc = bus_producer_topic(self->producer, self->default_name, &self->default_topic);
     if (rc == 0 && !(self->registration = service_register(service)))
         rc = err_no_memory();
+
     if (rc < 0)
         bus_responder_close(responder, 0);
     return rc;
@@ -137,6 +143,7 @@ keep_open(struct bus_responder *self, const char *name, struct bus_topic *topic)
     size_t i = 0;
     while (i < PRIVATE_TOPICS_MAX && self->private_topics[i] != topic)
         i++;
+
     struct bus_topic *replaced = NULL;
     if (i == PRIVATE_TOPICS_MAX) {
         struct bus_topic **slot = &self->private_topics[self->next_replaced++ % PRIVATE_TOPICS_MAX];
@@ -163,7 +170,9 @@ send_to_topic(struct bus_responder *self, const char *name, const struct envelop
     keep_open(self, name, topic);
     rc = envelope_send(envelope, topic, message);
     bus_topic_close(&topic);
-    /* Servers read the receipts only in the default topic. */
+
+    /* Servers read the receipts only in the default topic, so add an empty record with the receipt
+     * there. Otherwise another server could run the request again. */
     const struct envelope receipt = {
         .fields[ENVELOPE_RECEIPT] = envelope->fields[ENVELOPE_RECEIPT]};
     return rc < 0 ? rc : envelope_send(&receipt, self->default_topic, &(struct bus_message){0});
@@ -188,6 +197,7 @@ send_reply(struct bus_responder *self, const struct bus_record *record,
     const struct envelope_value *id = &request->fields[ENVELOPE_CORRELATION_ID];
     const struct envelope_value *partition = &request->fields[ENVELOPE_REPLY_PARTITION];
     char topic[REPLY_TOPIC_BYTES_MAX];
+
     if (!id->bytes || id->size > CORRELATION_ID_BYTES_MAX)
         return err_set(BUS_ERR_INVALID_RECORD,
             "cannot reply: the record is not a request: it needs a header kafka_correlationId of "
@@ -197,6 +207,8 @@ send_reply(struct bus_responder *self, const struct bus_record *record,
         return err_set(BUS_ERR_INVALID_RECORD,
             "cannot reply: the request's header kafka_replyTopic must be %s or %s.NAME",
             self->default_name, self->default_name);
+
+    /* The header with the partition is optional. One of the wrong size gives a negative number. */
     struct bus_message message = reply ? *reply : (struct bus_message){0};
     message.has_partition = partition->bytes != NULL;
     message.partition =
@@ -205,6 +217,8 @@ send_reply(struct bus_responder *self, const struct bus_record *record,
         return err_set(BUS_ERR_INVALID_RECORD,
             "cannot reply: the request's header kafka_replyPartition must be a partition number of "
             "4 bytes");
+
+    /* The receipt shows all servers of the service that this request has run. */
     uint8_t receipt[RECEIPT_BYTES];
     receipt_encode(
         &(struct receipt){record->partition, record->offset, receipt_tag(request)}, receipt);
@@ -213,6 +227,7 @@ send_reply(struct bus_responder *self, const struct bus_record *record,
     if (error)
         envelope.fields[ENVELOPE_ERROR] =
             (struct envelope_value){error, strnlen(error, ERROR_BYTES_MAX)};
+
     int rc = send_to_topic(self, topic, &envelope, &message);
     return rc < 0 ? err_prefix(rc, "cannot reply") : 0;
 }

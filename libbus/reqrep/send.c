@@ -16,11 +16,13 @@ envelope_send(
     if (message->header_count > (message->headers ? INT32_MAX : 0))
         return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid header_count %zu: %s",
             message->header_count, message->headers ? "too many" : "headers is NULL");
+
     struct bus_header few[HEADERS_ON_STACK];
     size_t max = message->header_count + ENVELOPE_FIELDS;
     struct bus_header *headers = max > HEADERS_ON_STACK ? calloc(max, sizeof *headers) : few;
     if (!headers)
         return err_no_memory();
+
     struct bus_message enveloped = *message;
     enveloped.headers = headers;
     enveloped.header_count = envelope_to_headers(envelope, message, headers);
