@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Reads the receipts of a service; see answered.h.
+ *
+ * Each partition of the requests has a ring with the tags of its newest RECEIPTS_MAX offsets. A
+ * load reads the replies in ranges, from the newest range to the oldest, until it reaches a limit.
+ * An update continues forward from the end of the last read.
  */
 #include "service/answered.h"
 
@@ -57,6 +61,9 @@ static int
 add_receipt(const struct scan *scan, const struct receipt *receipt)
 {
     struct answered_partition *partition = &scan->answered->partitions[receipt->partition];
+    /* A receipt past the end of the requests belongs to a log that was recreated or truncated, and
+     * would push the valid receipts out of the ring. Ignore it, but first refresh the end once,
+     * since the log may only have grown. */
     if (receipt->offset >= partition->log_end && !partition->is_log_end_current) {
         int rc =
             answered_find_log_end(scan->answered, scan->context, scan->service, receipt->partition);
@@ -65,16 +72,19 @@ add_receipt(const struct scan *scan, const struct receipt *receipt)
     }
     if (receipt->offset >= partition->log_end)
         return 0;
+
     if (!partition->slots) {
         if (!(partition->slots = calloc(RECEIPTS_MAX, sizeof *partition->slots)))
             return err_no_memory();
         partition->oldest = receipt->offset;
     }
+
     partition->newest = max_i64(partition->newest, receipt->offset);
     int64_t first = partition->newest - RECEIPTS_MAX + 1; /* that the table has room for */
     struct receipt_slot *slot = &partition->slots[receipt->offset % RECEIPTS_MAX];
     if (receipt->offset >= first && (slot->tag == 0 || slot->range >= scan->range))
         *slot = (struct receipt_slot){receipt->tag, scan->range};
+
     partition->oldest = min_i64(partition->oldest, receipt->offset);
     scan->answered->is_partial |= partition->oldest < first;
     partition->oldest = max_i64(partition->oldest, first);
@@ -91,6 +101,7 @@ scan_batch(struct scan *scan, const uint8_t *bytes, const struct batch_header *h
         batch_iter_init(&iter, bytes, batch_bytes(header), header, &scan->decompressed,
             (size_t)scan->context->settings->max_unpacked_batch_bytes) < 0)
         return 0;
+
     int rc = 0;
     while (rc == 0 && batch_iter_next(&iter, &record) > 0) {
         const struct bus_record reply = {.headers = record.headers,
@@ -117,6 +128,7 @@ scan_range(struct scan *scan, int64_t *from, int64_t to)
             !fetch.batches)
             break;
         to = min_i64(to, fetch.high_watermark);
+
         const uint8_t *bytes;
         struct batch_header header;
         while (rc == 0 && fetch_state_next(&fetch, &bytes, &header) && header.base_offset < to) {
@@ -125,6 +137,9 @@ scan_range(struct scan *scan, int64_t *from, int64_t to)
             *from = batch_next_offset(&header);
         }
         fetch_state_drop_batches(&fetch);
+
+        /* An update that is this far behind stops, and its caller reads the newest replies
+         * instead. */
         if (rc == 0 && is_update && scan->bytes >= SCAN_BYTES_MAX)
             rc = ANSWERED_GAP;
     }
@@ -144,6 +159,7 @@ scan_partition(struct scan *scan)
     if (rc == 0)
         rc = find_bound(scan, query, &to);
     scan->answered->reply_ends[scan->replies.partition] = to;
+
     start = max_i64(start, to - RECEIPTS_MAX);
     scan->bytes = scan->range = 0;
     for (int64_t count = 1; rc == 0 && to > start && scan->bytes < SCAN_BYTES_MAX;
@@ -153,6 +169,9 @@ scan_partition(struct scan *scan)
         to = from;
         scan->range++;
     }
+
+    /* `to` is now the first offset that was read. If retention has overtaken the scan, the result
+     * is partial, but still usable. */
     scan->answered->is_partial |= to > 0 || rc < 0;
     return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? 0 : rc;
 }
@@ -168,6 +187,7 @@ answered_load(struct answered *answered, const struct reader_context *context, c
     if (rc < 0 || (rc = metadata_find(context->bus, service, false, deadline_ns, &requests)) < 0 ||
         (rc = metadata_find(context->bus, name, false, deadline_ns, &replies)) < 0)
         return rc;
+
     if (!(answered->partitions = calloc((size_t)requests.partitions, sizeof *answered->partitions)))
         return err_no_memory();
     answered->count = requests.partitions;
@@ -175,10 +195,12 @@ answered_load(struct answered *answered, const struct reader_context *context, c
         return err_no_memory();
     answered->reply_count = replies.partitions;
     answered->replies_id = replies.id;
+
     struct scan scan = {answered, context, service, deadline_ns, .replies = {name, replies.id, 0}};
     for (; rc == 0 && scan.replies.partition < replies.partitions; scan.replies.partition++)
         rc = scan_partition(&scan);
     buf_fini(&scan.decompressed);
+
     if (rc < 0)
         answered->reply_count = 0; /* an update would fail too */
     return rc;
@@ -192,6 +214,9 @@ update_partition(struct scan *scan)
     int rc = scan_range(scan, &answered->reply_ends[scan->replies.partition], INT64_MAX);
     if (rc != ANSWERED_GAP && rc != -BUS_ERR_OFFSET_OUT_OF_RANGE)
         return rc;
+
+    /* The update cannot continue where the last read ended. Scan back from the end as a load does,
+     * and mark the known receipts as the oldest, so that any new one may replace them. */
     for (int32_t i = 0; i < answered->count; i++) {
         struct answered_partition *partition = &answered->partitions[i];
         partition->is_log_end_current = false;
@@ -211,12 +236,14 @@ answered_update(struct answered *answered, const struct reader_context *context,
         answered, context, service, deadline_ns, .replies = {name, answered->replies_id, 0}};
     bool has_gap = false;
     int rc = service_get_reply_topic(service, name);
+
     for (int32_t i = 0; i < answered->count; i++)
         answered->partitions[i].is_log_end_current = false;
     for (; rc >= 0 && scan.replies.partition < answered->reply_count; scan.replies.partition++) {
         rc = update_partition(&scan);
         has_gap |= rc == ANSWERED_GAP;
     }
+
     buf_fini(&scan.decompressed);
     return rc >= 0 && has_gap ? ANSWERED_GAP : rc;
 }

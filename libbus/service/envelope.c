@@ -57,6 +57,7 @@ envelope_from_record(struct envelope *envelope, const struct bus_record *record)
         if (!batch_iter_bytes(&at, end, &header.key, &header.key_bytes) || header.key_bytes < 0 ||
             !batch_iter_bytes(&at, end, &header.value, &header.value_bytes))
             return;
+
         int field = find_field(header.key, (size_t)header.key_bytes);
         if (field >= 0 && header.value_bytes < 0)
             envelope->fields[field] = (struct envelope_value){0};
@@ -86,6 +87,7 @@ envelope_to_headers(
     for (size_t i = 0; i < message->header_count; i++)
         if (find_header_field(&message->headers[i]) < 0)
             headers[count++] = message->headers[i];
+
     for (int field = 0; field < ENVELOPE_FIELDS; field++) {
         const struct envelope_value *value = &envelope->fields[field];
         if (value->bytes)

@@ -1,5 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Decides which requests a server runs; see filter.h.
+ *
+ * A filter starts in RECEIPTS_UNKNOWN, in which no request runs. It returns there when the topic is
+ * added again, or when a load fails with a transient error. A load before a poll, or by a consumer
+ * that is no worker, leads to RECEIPTS_BEFORE_DELIVERY. A load by a worker that has acquired
+ * requests already leads to RECEIPTS_AFTER_DELIVERY. The two differ only in what a missing receipt
+ * means when older replies have been deleted; see load_receipts().
+ *
+ * The design is in docs/design/libbus.md.
  */
 #include "service/filter.h"
 
@@ -60,6 +68,7 @@ request_filter_add(
         filter->state = RECEIPTS_UNKNOWN;
     if (filter || !service_is_served(topic))
         return 0;
+
     size_t size = strlen(topic) + 1;
     if (!(filter = calloc(1, sizeof *filter + size)))
         return err_no_memory();
@@ -104,10 +113,18 @@ load_receipts(struct request_filter *filter, enum receipts_state state)
     if (rc == 0)
         service_measure_skew(
             context->bus, filter->service, bus_request_deadline_ns(context->bus), &filter->skew_ms);
+
+    /* If older replies are missing, a request without a receipt may still have been answered.
+     * Before a delivery, every request below the newest receipt has been taken by some server.
+     * After one, this worker's own new requests may be among those, so only the requests below the
+     * oldest receipt are suspect. */
     for (int32_t i = 0; filter->answered.is_partial && i < filter->answered.count; i++) {
         struct answered_partition *p = &filter->answered.partitions[i];
         p->lost_end = state == RECEIPTS_BEFORE_DELIVERY ? p->newest : p->oldest;
     }
+
+    /* Wait out a transient error. After a lasting one, such as a missing right, waiting would stop
+     * the service for ever, so the server runs without the receipts. */
     bool must_wait = err_is_in(rc, ERRS_TRANSIENT) || rc == -BUS_ERR_NO_MEMORY;
     filter->state = must_wait ? RECEIPTS_UNKNOWN : state;
     if (rc < 0 && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION &&
@@ -139,6 +156,7 @@ needs_skew(
     if (deadline->size != sizeof(int64_t))
         return false;
 
+    /* Skipping a request by mistake loses it, so that needs a much more recent measurement. */
     bool seems_expired = bytes_get_i64(deadline->bytes) <= now_ms + filter->skew_ms;
     return has_passed(
         filter->measured_ms, now_ms, seems_expired ? SKEW_VALID_TO_SKIP_MS : SKEW_VALID_TO_RUN_MS);
@@ -150,6 +168,7 @@ has_expired(struct request_filter *filter, const struct bus_record *record,
 {
     if (deadline->size != sizeof(int64_t))
         return false;
+
     struct bus *bus = filter->context->bus;
     int64_t deadline_ms = bytes_get_i64(deadline->bytes);
     if (needs_skew(filter, deadline, now_ms)) {
@@ -158,6 +177,7 @@ has_expired(struct request_filter *filter, const struct bus_record *record,
     }
     if (deadline_ms > now_ms + filter->skew_ms)
         return false;
+
     if (restart_if_due(&filter->warned_ms, now_ms, WARNING_INTERVAL_MS))
         client_log(bus, BUS_LOG_WARNING,
             "%s-%d: skipping requests from offset %lld that have expired by the leader's clock: "
@@ -187,7 +207,11 @@ is_recent(int64_t then_ms, int64_t now_ms)
     return then_ms > now_ms - LATE_MS && then_ms < now_ms + LATE_MS;
 }
 
-/* Returns true if a request has been so long on its way that the group may have repeated it. */
+/*
+ * Returns true if a request has been so long on its way that the group may have repeated it. Both
+ * the request and the previous delivery must be old: its age alone would cost an overloaded service
+ * a Fetch in each poll, and the pause alone a quiet one.
+ */
 static bool
 is_late(const struct request_filter *filter, const struct answered_partition *partition,
     const struct bus_record *record, int64_t now_ms)
@@ -206,8 +230,10 @@ needs_reload(
         return true;
 
     const struct answered_partition *partition = find_partition(filter, record->partition);
+    /* The topic has gained a partition since the load, unless the load has found no topic. */
     if (!partition)
         return filter->answered.count > 0;
+    /* A consumer that is no worker has gone back to an earlier offset. */
     return deliveries == 0 && record->offset < partition->next_offset;
 }
 
@@ -243,6 +269,7 @@ update_receipts(struct request_filter *filter, const struct bus_record *record, 
         rc = answered_update(
             &filter->answered, context, filter->service, bus_request_deadline_ns(context->bus));
     filter->has_updated_in_poll = true;
+    /* The lock on a late request may have ended, and another worker's receipt may be in the gap. */
     filter->may_lack_locks |= rc == ANSWERED_GAP && was_late && record->private_bits > 0;
     if (rc < 0) /* the reply topic may be a new one; the load reports an error that lasts */
         reload_receipts(filter, record);
@@ -287,16 +314,21 @@ request_filter_check(
 
     uint32_t deliveries = record->private_bits;
     struct answered_partition *partition = find_partition(filter, record->partition);
-    /* After a release, the leader delivers the request again only if it is unfinished. */
+    /* The receipts cannot show whether the request has run. A worker then releases it, and the
+     * leader delivers it again only if it is unfinished. */
     if (filter->state == RECEIPTS_UNKNOWN || filter->may_lack_locks)
         return REQUEST_DEFER;
+
     if (partition) {
         partition->next_offset = record->offset + 1;
         partition->seen_ms = now_ms;
         if (answered_contains(partition, record->offset, &envelope))
             return REQUEST_SKIP;
     }
-    /* A group delivers a request again as soon as its server fails, so a receipt would be new. */
+
+    /* The request was delivered before, and its receipt may have been overwritten. Skip it, so that
+     * at worst it times out. A redelivery still runs: a group repeats a request as soon as its
+     * server fails, so a receipt would be recent and should have been found. */
     bool may_have_lost_receipt = partition && record->offset < partition->lost_end;
     if ((may_have_lost_receipt && deliveries <= 1) ||
         has_expired(filter, record, &envelope.fields[ENVELOPE_DEADLINE], now_ms))

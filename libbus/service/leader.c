@@ -26,7 +26,11 @@ call_leader(struct bus *bus, const struct retain_records_request *request, unsig
         router_call_leader(bus, request->topic, request->partition, &call, deadline_ns, &response);
     if (rc < 0)
         return rc;
+
     const struct retain_records_response *body = response->message;
+    /* The leader has read its clock at some time between the request and the response. Taking the
+     * closest time in that interval keeps the network's delay from counting as skew. The bounds on
+     * the leader's value prevent overflows. */
     int64_t leader_ms = min_i64(max_i64(body->timestamp, 0), INT64_MAX / 2);
     int64_t own_ms = min_i64(max_i64(leader_ms, sent_ms), clock_wall_ms());
     if ((rc = conn_server_error(body->error_code, NULL)) == 0)

@@ -43,12 +43,14 @@ service_register(const char *service)
             return NULL;
         entry->fork_depth = fork_depth;
         memcpy(entry->name, service, size);
+
         tsan_release(&services);
         /* Release: pairs with find_service(). */
         while (!atomic_compare_exchange_weak_explicit(
             &services, &entry->next, entry, memory_order_release, memory_order_relaxed))
             continue;
     }
+
     atomic_fetch_add_explicit(&entry->responders, 1, memory_order_relaxed);
     return entry;
 }
