@@ -39,6 +39,7 @@ remove_released(struct member *member)
     for (size_t i = 0; i < member->partition_count; i++)
         if (member->partitions[i].is_assigned || member->partitions[i].use != MEMBER_UNUSED)
             member->partitions[count++] = member->partitions[i];
+    /* The coordinator waits for the report of a release before it reassigns the partition. */
     member->needs_full_heartbeat |= count < member->partition_count;
     member->partition_count = count;
 }
@@ -59,7 +60,10 @@ list_assigned(const struct consumer_group_heartbeat_response_assignment *assignm
     return count;
 }
 
-/* Returns 0, or NO_MEMORY without having changed anything. */
+/*
+ * Merges the coordinator's assignment into the member's partitions. Returns 0, or NO_MEMORY without
+ * having changed anything.
+ */
 static int
 set_assignment(
     struct member *member, const struct consumer_group_heartbeat_response_assignment *assignment)
@@ -70,6 +74,9 @@ set_assignment(
         return err_no_memory();
     list_assigned(assignment, list);
     qsort(list, assigned, sizeof *list, member_partition_compare);
+
+    /* A partition that is no longer assigned stays in the list while the application uses it. The
+     * assignment is new if it removes a partition, or has more than those that it keeps. */
     for (size_t i = 0; i < member->partition_count; i++) {
         const struct member_partition *old = &member->partitions[i];
         struct member_partition *found =
@@ -84,6 +91,7 @@ set_assignment(
         }
     }
     member->has_new_assignment |= kept < assigned;
+
     qsort(list, count, sizeof *list, member_partition_compare);
     free(member->partitions);
     member->partitions = list;
@@ -92,7 +100,10 @@ set_assignment(
     return 0;
 }
 
-/* The partitions have been, or will be, reassigned. */
+/*
+ * Ends the membership on this side, because the partitions have been, or will be, reassigned. Those
+ * in use stay listed until the application drops them.
+ */
 static void
 lose_partitions(struct member *member)
 {
@@ -120,6 +131,7 @@ member_take_assignment(struct member *member, struct member_partition **partitio
     *partitions = calloc(member->partition_count + 1, sizeof **partitions);
     if (!*partitions)
         return err_no_memory();
+
     for (size_t i = 0; i < member->partition_count; i++) {
         struct member_partition *entry = &member->partitions[i];
         entry->use = entry->is_assigned ? MEMBER_READING : MEMBER_REVOKING;
@@ -168,6 +180,7 @@ member_subscribe(struct member *member, int64_t now_ms, const char *const *topic
     int rc = subscribed_topics_init(&subscribed, topics, count);
     if (rc < 0)
         return rc;
+
     subscribed_topics_fini(&member->subscribed);
     member->subscribed = subscribed;
     member->needs_full_heartbeat = true;
@@ -244,11 +257,14 @@ start_heartbeat(struct member *member, int64_t now_ms)
 {
     bool leaves = member->state == MEMBER_LEAVING;
     int64_t timeout_ms = RESPONSE_TIMEOUT_MS, wait_ms = 0;
+    /* Only a member of the group lets its heartbeat be parked. A response after the end of the
+     * session would be useless, so the timeout ends about then. */
     if (member->epoch > 0) {
         int64_t left_ms = member_lease_ms(member) - now_ms;
         wait_ms = left_ms / WAIT_DIVISOR;
         timeout_ms = min_i64(wait_ms + timeout_ms, max_i64(left_ms, RESPONSE_TIMEOUT_MS_MIN));
     }
+
     member->heartbeat = (struct member_heartbeat){.state = HEARTBEAT_SENT,
         .epoch = leaves ? leave_epoch(member) : member->epoch,
         .is_full = !leaves && (member->needs_full_heartbeat || member->epoch == 0),
@@ -265,12 +281,16 @@ member_next(struct member *member, int64_t now_ms, int64_t *until_ms)
     check_session(member, now_ms);
     if (now_ms >= poll_deadline_ms(member, now_ms))
         leave(member);
+
     *until_ms = member->epoch > 0
                     ? min_i64(member_lease_ms(member), poll_deadline_ms(member, now_ms))
                     : INT64_MAX;
+
     if (heartbeat->state != HEARTBEAT_NONE) {
         if (now_ms >= heartbeat->timeout_at_ms)
             return MEMBER_DISCONNECT;
+        /* There is a change to report, but the heartbeat in flight may be parked. End its wait,
+         * once. */
         if (heartbeat->state == HEARTBEAT_SENT && heartbeat->wait_ms > 0 &&
             member->needs_full_heartbeat) {
             heartbeat->state = HEARTBEAT_ENDING;
@@ -311,6 +331,7 @@ put_partitions(const struct member *member, struct arena *arena,
     int32_t *numbers = arena_array(arena, member->partition_count, sizeof *numbers);
     if (!topics || !numbers)
         return -BUS_ERR_NO_MEMORY;
+
     int32_t count = 0;
     for (size_t i = 0; i < member->partition_count; i++) {
         const struct member_partition *entry = &member->partitions[i];
@@ -320,6 +341,7 @@ put_partitions(const struct member *member, struct arena *arena,
                 .topic_id = entry->topic_id, .partitions = &numbers[i]};
         topics[count - 1].partitions_count++;
     }
+
     request->topic_partitions = topics;
     request->topic_partitions_count = count;
     return 0;
@@ -334,9 +356,11 @@ member_build_heartbeat(const struct member *member, struct arena *arena,
     request->leave_on_disconnect = !member->config.instance_id;
     /* A member that was replaced while it was stopped must not replace its successor. */
     request->replaces = member->config.instance_id && !member->has_joined;
+
     int rc = member->heartbeat.epoch < 0 ? 0 : put_partitions(member, arena, request);
     if (rc < 0 || !member->heartbeat.is_full)
         return rc;
+
     request->rebalance_timeout_ms = member->config.poll_ms;
     request->server_assignor = member->config.assignor;
     return subscribed_topics_put(&member->subscribed, arena, request);
@@ -389,18 +413,27 @@ member_on_response(
         member->state = MEMBER_IDLE;
     if (heartbeat->epoch != member->epoch)
         return; /* it has left, or lost its partitions, since it sent the heartbeat */
+
+    /* A successful response must have an epoch that is positive and does not fall. */
     if (error == BUS_ERR_NONE && response->member_epoch < max_i64(member->epoch, 1))
         error = BUS_ERR_UNKNOWN_SERVER_ERROR;
+    /* Both errors mean that another member has this instance id. */
     if (error == BUS_ERR_UNRELEASED_INSTANCE_ID)
         error = BUS_ERR_FENCED_INSTANCE_ID;
+
     if (error == BUS_ERR_NONE &&
         (!response->assignment || set_assignment(member, response->assignment) == 0)) {
         member->has_new_assignment |= response->member_epoch != member->epoch;
         member->epoch = response->member_epoch;
+        /* The coordinator has renewed the session at some time after the heartbeat was sent.
+         * Counting from the response could let the member read after its partitions have moved. */
         member->session_start_ms = max_i64(member->session_start_ms, heartbeat->sent_ms);
         member->has_joined = true;
         return;
     }
+
+    /* A removed member joins again. An unavailable coordinator, or a lack of memory for the
+     * assignment, needs only a full heartbeat after a pause. Any other error is permanent. */
     if (is_removed(member, error))
         lose_partitions(member);
     else if (error != BUS_ERR_NONE && !err_is_in(err_from_wire(error), ERRS_COORDINATOR))

@@ -8,6 +8,18 @@
  * assignment. There is never more than one, so a heartbeat always reflects all earlier responses.
  * To report a change, the member first makes the coordinator answer the parked heartbeat.
  *
+ *     IDLE    -> ACTIVE   the application subscribes, or polls while there is no failure
+ *     ACTIVE  -> LEAVING  max.poll.interval.ms has expired, or a permanent error has arrived
+ *     ACTIVE  -> IDLE     a permanent error has arrived while the epoch was 0
+ *     LEAVING -> IDLE     the heartbeat that leaves the group has ended, in any way
+ *
+ * A member whose session expires, or which the coordinator has removed, stays ACTIVE with epoch 0.
+ * It joins again when the application has dropped the lost partitions.
+ *
+ * Two rules keep a partition from having two readers. The member reports a partition as its own
+ * until the application has released it. And its session ends no later by its own clock than at the
+ * coordinator. The design is in docs/design/metadata.md.
+ *
  * Thread: one at a time. No function blocks.
  */
 #ifndef GROUP_MEMBER_H

@@ -20,6 +20,7 @@ subscribed_topics_init(
     for (size_t i = 0; copies && i < count; i++)
         if (!(copies[i] = arena_string(&subscribed->arena, entries[i], strlen(entries[i]))))
             copies = NULL;
+
     subscribed->entries = copies;
     if (!copies)
         subscribed_topics_fini(subscribed);
@@ -48,6 +49,7 @@ subscribed_topics_put(const struct subscribed_topics *subscribed, struct arena *
         else if (!(names[count++] = arena_string(arena, entry, strlen(entry))))
             names = NULL;
     }
+
     request->subscribed_topic_names = names;
     request->subscribed_topic_names_count = count;
     request->subscribed_topic_regex = regex;
