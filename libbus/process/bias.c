@@ -73,6 +73,7 @@ revoke_bias(struct biased_mutex *mutex)
     struct bias_thread *thread = atomic_load_explicit(&mutex->favored, memory_order_relaxed);
     if (!thread)
         return NULL;
+
     atomic_store_explicit(&mutex->favored, NULL, memory_order_relaxed);
     if (thread->id != bias_thread_id())
         bias_barrier_or_sleep();
@@ -93,10 +94,13 @@ biased_mutex_trylock(struct biased_mutex *mutex)
 {
     if (pthread_mutex_trylock(&mutex->mutex) != 0)
         return false;
+
     struct bias_thread *thread = revoke_bias(mutex);
     if (!thread || !is_inside(thread))
         return true;
-    /* The next thread to lock the mutex must wait for it too. Release: as below. */
+
+    /* The favored thread is still inside. Restore its bias, or the next thread to lock the mutex
+     * would not wait for it. Release: as in biased_mutex_favor(). */
     atomic_store_explicit(&mutex->favored, thread, memory_order_release);
     pthread_mutex_unlock(&mutex->mutex);
     return false;
@@ -110,12 +114,14 @@ biased_mutex_favor(struct biased_mutex *mutex)
         thread++;
     if (thread == mutex->threads + BIAS_THREADS_MAX)
         return;
+
     if (thread == end) {
         thread->id = bias_thread_id();
         mutex->thread_count++;
     }
-    /* A thread that has entered must not undo a revocation. Release: pairs with
-     * biased_mutex_enter(). */
+
+    /* A thread that has entered through its bias does not hold the mutex, so another thread may be
+     * revoking the bias now. Do not undo that. Release: pairs with biased_mutex_enter(). */
     if (!is_inside(thread))
         atomic_store_explicit(&mutex->favored, thread, memory_order_release);
 }

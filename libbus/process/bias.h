@@ -115,6 +115,7 @@ biased_mutex_enter(struct biased_mutex *mutex)
     if (!thread || thread->id != bias_thread_id() ||
         atomic_load_explicit(&thread->is_inside, memory_order_acquire))
         return NULL;
+
     /* Relaxed: the barrier in the thread that revokes the bias orders the store and the load. */
     atomic_store_explicit(&thread->is_inside, true, memory_order_relaxed);
     atomic_signal_fence(memory_order_seq_cst);

@@ -87,6 +87,7 @@ fd_begin(void)
     lock_fds();
     if (standard_fds_are_open())
         return;
+
     int fd;
     while ((fd = open("/", O_PATH | O_CLOEXEC)) >= 0 && fd < STANDARD_FDS)
         is_placeholder[fd] = true;
@@ -105,6 +106,7 @@ fd_adopt(int fd)
         if (fd < 0)
             errno = EMFILE;
     }
+
     if (fd < 0 || fd >= TRACKED_FDS)
         return fd;
     adopted[fd / 64] |= bit_of(fd);
@@ -124,6 +126,7 @@ fd_end(void)
             close(fd);
         is_placeholder[fd] = false;
     }
+
     unlock_fds();
     errno = saved_errno;
 }
@@ -157,6 +160,7 @@ fd_is_scarce(int fd)
     struct statfs system;
     if (getrlimit(RLIMIT_NOFILE, &limit) < 0 || (rlim_t)fd < limit.rlim_cur / 2)
         return false;
+
     /* On overlayfs, a mapping refers to the underlying file. Without the descriptor, its flock
      * would end, and busd would take a deleted segment for unused and truncate it. */
     return fstatfs(fd, &system) == 0 && system.f_type != OVERLAYFS_SUPER_MAGIC;

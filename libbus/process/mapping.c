@@ -22,6 +22,7 @@ mmap_unlocked(void *at, size_t bytes, int protection, int flags, int fd)
     tsan_ignore_end();
     if (page == MAP_FAILED)
         return MAP_FAILED;
+
     munlock(page, 1);
     void *mapping = MAP_FAILED;
     if (mprotect(page, 1, protection) == 0)

@@ -45,10 +45,12 @@ thread_start(pthread_t *thread, enum thread_stack stack, void *(*run)(void *), v
     pthread_attr_t small;
     pthread_attr_init(&small);
     pthread_attr_setstacksize(&small, small_stack_bytes);
+
     sigset_t old;
     thread_block_signals(&old);
     int errnum = pthread_create(thread, stack == THREAD_STACK_SMALL ? &small : NULL, run, arg);
     pthread_sigmask(SIG_SETMASK, &old, NULL);
+
     pthread_attr_destroy(&small);
     return errnum;
 }
