@@ -56,6 +56,7 @@ assignment_free(struct partition_reader **readers, size_t count, struct whole_to
 {
     for (size_t i = 0; i < count; i++)
         reader_free(&readers[i]);
+
     free(readers);
     for (struct whole_topic *next; topics; topics = next) {
         next = topics->next;
@@ -103,6 +104,7 @@ visit_matches(struct bus *bus, const struct whole_topic *selector, int64_t deadl
     int rc = *all ? 0
                   : conn_call(bus->conn, API_METADATA, &request, CONN_WAIT | CONN_RETRY,
                         deadline_ns, all);
+
     const struct metadata_response *body = rc == 0 ? (*all)->message : NULL;
     for (int32_t i = 0; rc == 0 && i < body->topics_count; i++) {
         const struct metadata_response_topic *topic = &body->topics[i];
@@ -110,6 +112,9 @@ visit_matches(struct bus *bus, const struct whole_topic *selector, int64_t deadl
         for (int32_t partition = 0; rc == 0 && partition < count; partition++)
             if (selector->partition == BUS_PARTITION_ALL || selector->partition == partition)
                 rc = visit(context, topic->name, partition);
+
+        /* A topic may have been deleted since the metadata was sent, and a pattern may match a
+         * topic that this client may not read. Neither must keep it from the other topics. */
         if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION ||
             (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED && selector->kind == SELECTOR_PATTERN))
             rc = 0;
@@ -135,6 +140,7 @@ check_duplicates(const struct bus_assignment *sorted, size_t count)
             continue;
         if (entry->partition == BUS_PARTITION_ALL)
             return err_set(BUS_ERR_INVALID_ARGUMENT, "topic %s is assigned twice", entry->topic);
+
         return err_set(
             BUS_ERR_INVALID_ARGUMENT, "%s-%d is assigned twice", entry->topic, entry->partition);
     }
@@ -146,6 +152,7 @@ check_assignments(const struct bus_assignment *assignments, size_t count)
 {
     if (count > CONSUMER_PARTITIONS_MAX)
         return too_many_partitions();
+
     for (size_t i = 0; i < count; i++) {
         const struct bus_assignment *assignment = &assignments[i];
         int rc = CHECK_RESERVED(assignment);
@@ -175,6 +182,7 @@ open_reader(const struct bus_consumer *consumer, const char *topic, int32_t part
     *reader = reader_new(&consumer->context, topic, partition);
     if (!*reader)
         return -BUS_ERR_NO_MEMORY;
+
     int rc = reader_open(*reader, &consumer->context, offset, -1, strict, deadline_ns);
     if (rc < 0)
         reader_free(reader);
@@ -189,6 +197,7 @@ grow_readers(struct partition_reader ***readers, size_t count)
 {
     if (count >= CONSUMER_PARTITIONS_MAX)
         return too_many_partitions();
+
     struct partition_reader **grown = realloc(*readers, (count + 1) * sizeof *grown);
     if (!grown)
         return err_no_memory();
@@ -201,6 +210,7 @@ add_partition(const struct bus_consumer *consumer, struct new_assignment *to,
     const struct bus_assignment *entry, int32_t partition)
 {
     int64_t deadline_ns = consumer_deadline_ns(consumer); /* busd may have thousands to open */
+
     int rc = grow_readers(&to->readers, to->count);
     if (rc == 0)
         rc = open_reader(
@@ -217,6 +227,7 @@ prepend_whole_topic(struct new_assignment *to, const char *name)
     struct whole_topic *topic = calloc(1, sizeof *topic + strlen(name) + 1);
     if (!topic)
         return NULL;
+
     topic->next = to->whole_topics;
     memcpy(topic->name, name, strlen(name) + 1);
     return to->whole_topics = topic;
@@ -245,6 +256,7 @@ struct first_matches {
     int64_t offset;
 };
 
+/* The match_visitor of bus_assign(). A partition that an earlier entry has opened is skipped. */
 static int
 add_match(void *context, const char *topic, int32_t partition)
 {
@@ -253,6 +265,7 @@ add_match(void *context, const char *topic, int32_t partition)
     for (size_t i = 0; i < to->count; i++)
         if (to->readers[i]->partition == partition && strcmp(to->readers[i]->topic, topic) == 0)
             return 0;
+
     const struct bus_assignment entry = {.topic = topic, .offset = matches->offset};
     int rc = add_partition(matches->consumer, to, &entry, partition);
     if (rc == 0)
@@ -267,18 +280,24 @@ add_selector(const struct bus_consumer *consumer, struct new_assignment *to,
     struct whole_topic *selector = prepend_whole_topic(to, entry->topic);
     if (!selector)
         return err_no_memory();
+
     bool is_pattern = topic_is_pattern(entry->topic);
     int rc = is_pattern ? topic_pattern_compile(&selector->pattern, entry->topic) : 0;
     if (rc < 0)
         return rc;
     selector->kind = is_pattern ? SELECTOR_PATTERN : SELECTOR_NAME;
     selector->partition = entry->partition;
+
     struct first_matches matches = {consumer, to, entry->offset};
     return visit_matches(
         consumer->bus, selector, consumer_deadline_ns(consumer), all, add_match, &matches);
 }
 
-/* Names come before patterns, and single partitions before all. The first to match one wins. */
+/*
+ * Adds the selectors, and opens their current matches. Several may match one partition with
+ * different offsets, and the first one wins. So the more specific ones go first: names before
+ * patterns, and single partitions before BUS_PARTITION_ALL.
+ */
 static int
 add_selectors(const struct bus_consumer *consumer, const struct bus_assignment *list, size_t count,
     struct new_assignment *to)
@@ -290,10 +309,14 @@ add_selectors(const struct bus_consumer *consumer, const struct bus_assignment *
             if (is_selector(consumer, &list[i]) &&
                 rank == 2 * topic_is_pattern(list[i].topic) + (list[i].partition < 0))
                 rc = add_selector(consumer, to, &list[i], &all);
+
     conn_response_free(&all);
     return rc;
 }
 
+/*
+ * Opens the readers for the entries of bus_assign(). The caller frees `to`, also after a failure.
+ */
 static int
 open_all(const struct bus_consumer *consumer, const struct bus_assignment *list, size_t count,
     struct new_assignment *to)
@@ -305,6 +328,7 @@ open_all(const struct bus_consumer *consumer, const struct bus_assignment *list,
         sorted[i] = list[i];
     qsort(sorted, count, sizeof *sorted, compare_assignments);
     int rc = check_duplicates(sorted, count);
+
     for (size_t i = 0; rc == 0 && i < count; i++) {
         if (is_selector(consumer, &list[i]))
             continue;
@@ -312,12 +336,15 @@ open_all(const struct bus_consumer *consumer, const struct bus_assignment *list,
             rc = add_partition(consumer, to, &list[i], list[i].partition);
             continue;
         }
+
+        /* A partition that also has an entry of its own starts at the offset of that entry. */
         rc = add_whole_topic(consumer->bus, to, list[i].topic, consumer_deadline_ns(consumer));
         for (int32_t partition = 0; rc == 0 && partition < to->whole_topics->partitions;
              partition++)
             if (!is_listed(sorted, count, list[i].topic, partition))
                 rc = add_partition(consumer, to, &list[i], partition);
     }
+
     free(sorted);
     return rc < 0 ? rc : add_selectors(consumer, list, count, to);
 }
@@ -340,6 +367,7 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
 {
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
+
     int rc = check_assignments(assignments, count);
     if (rc == 0 && (consumer->membership || consumer->worker))
         rc = err_set(BUS_ERR_WRONG_STATE,
@@ -348,16 +376,23 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
         rc = consumer_detect_service(consumer, assignments[i].topic);
     if (rc < 0)
         return rc;
+
+    /* Open the new readers first, so that a failure leaves the old assignment in place. */
     struct new_assignment opened = {0};
     rc = open_all(consumer, assignments, count, &opened);
     if (rc < 0) {
         assignment_free(opened.readers, opened.count, opened.whole_topics);
         return rc;
     }
+
+    /* A failed commit of the old positions is logged, and does not fail the assignment. */
     (void)autocommit_final(
         consumer, consumer->readers, consumer->count, consumer_deadline_ns(consumer));
     rewind_drop_readers(consumer, consumer->readers, consumer->count);
     autocommit_start(consumer);
+
+    /* A zeroed version is never current, so the first check finds the partitions that were created
+     * while the readers were being opened. */
     fd_watcher_lock(&consumer->watcher);
     struct new_assignment old = {consumer->readers, consumer->count, consumer->whole_topics.first};
     consumer_set_readers(consumer, opened.readers, opened.count);
@@ -382,16 +417,19 @@ assign_new_partition(
     struct partition_reader *reader;
     if (consumer_find_reader(consumer, topic, partition, &reader) == 0)
         return 0;
+
     int rc = open_reader(consumer, topic, partition, BUS_OFFSET_BEGINNING,
         reader_deadline_ns(consumer->bus), &reader);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", topic, partition);
     reader->is_match = is_match;
+
     fd_watcher_lock(&consumer->watcher);
     rc = grow_readers(&consumer->readers, consumer->count);
     if (rc == 0)
         consumer_insert_reader(consumer, reader);
     consumer_unlock_changed(consumer);
+
     if (rc < 0)
         reader_free(&reader);
     else
@@ -400,16 +438,20 @@ assign_new_partition(
     return rc;
 }
 
+/* Assigns the partitions that have been added to a whole topic. */
 static int
 follow_topic(struct bus_consumer *consumer, struct whole_topic *topic)
 {
     struct metadata_topic found;
     int rc =
         metadata_find(consumer->bus, topic->name, false, reader_deadline_ns(consumer->bus), &found);
-    /* The readers of the topic report its deletion. */
+
+    /* If the topic was deleted or recreated, its existing readers report that. The partitions of a
+     * new topic with that name are not part of the assignment. */
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION ||
         (rc == 0 && !uuid_equal(&found.id, &topic->id)))
         return 0;
+
     while (rc == 0 && topic->partitions < found.partitions) {
         rc = assign_new_partition(consumer, topic->name, topic->partitions, false);
         if (rc == 0)
@@ -436,19 +478,23 @@ assignment_drop_match(struct bus_consumer *consumer, const struct partition_read
         free(dropped);
         return err_no_memory();
     }
+
     for (size_t i = 0; i < consumer->count; i++) {
         if (old[i]->is_match && uuid_equal(&old[i]->topic_id, &deleted->topic_id))
             dropped[dropped_count++] = old[i];
         else
             kept[kept_count++] = old[i];
     }
+
     client_log(consumer->bus, BUS_LOG_INFO, "%s: no longer reading this topic: it was deleted",
         deleted->topic);
     fd_watcher_lock(&consumer->watcher);
     consumer_set_readers(consumer, kept, kept_count);
-    /* The last check may have passed over a new topic of the same name. */
+    /* The topic may have been recreated already. The last check then skipped its partitions,
+     * because the old readers had their names. Force another check. */
     consumer->whole_topics.version = (struct metadata_version){0};
     consumer_unlock_changed(consumer);
+
     free(old);
     assignment_free(dropped, dropped_count, NULL);
     return 0;
@@ -462,11 +508,14 @@ assignment_needs_check(const struct bus_consumer *consumer, int64_t now_ns)
            !local_broker_has_version(consumer->bus, consumer->whole_topics.version);
 }
 
+/* Assigns the new partitions of all whole topics and selectors. Returns 0 or a lasting error. */
 static int
 check_topics(struct bus_consumer *consumer)
 {
+    /* Read the version first, so that a change during the lookups causes another check. */
     struct metadata_version version =
         local_broker_get_version(consumer->bus, reader_deadline_ns(consumer->bus));
+
     struct conn_response *all = NULL;
     size_t count = consumer->count;
     int rc = 0;
@@ -477,13 +526,17 @@ check_topics(struct bus_consumer *consumer)
                  : visit_matches(consumer->bus, topic, reader_deadline_ns(consumer->bus), &all,
                        assign_new_match, consumer);
     conn_response_free(&all);
+
     if (consumer->count > count)
         positions_report_now(&consumer->bus->positions);
+
+    /* After a failure the old version stays, so the check is repeated. */
     fd_watcher_lock(&consumer->watcher);
     if (rc == 0)
         consumer->whole_topics.version = version;
     consumer->whole_topics.next_check_ns = clock_mono_ns() + METADATA_CHECK_MS * NS_PER_MS;
     fd_watcher_unlock(&consumer->watcher);
+
     return rc < 0 && !err_is_in(rc, ERRS_TRANSIENT) ? rc : 0;
 }
 
@@ -492,6 +545,7 @@ assignment_poll(struct bus_consumer *consumer, int64_t *until_ns)
 {
     if (!consumer->whole_topics.first)
         return 0;
+
     int64_t now_ns = clock_mono_ns(), next_ns = now_ns + METADATA_CHECK_MS * NS_PER_MS;
     if (next_ns < *until_ns)
         *until_ns = next_ns;

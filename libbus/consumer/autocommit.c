@@ -47,6 +47,8 @@ autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns
         return 0;
 
     if (now_ms >= consumer->autocommit.next_ms) {
+        /* reader_detect_deletions() would query busd for such a reader. Return before `next_ms`
+         * advances, so that the commit is still due in the bus_poll() that follows. */
         for (size_t i = 0; consumer->context.must_not_wait && i < consumer->count; i++)
             if (reader_may_be_deleted(consumer->readers[i]))
                 return -BUS_ERR_WOULD_BLOCK;
@@ -55,10 +57,13 @@ autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns
         bool each_poll = consumer->settings.auto_commit_interval_ms == 0;
         reader_detect_deletions(
             consumer->readers, consumer->count, reader_deadline_ns(consumer->bus));
-        /* If this commit fails, the next one supersedes it. */
+
+        /* If every poll commits, the last commit is often still in flight, and its offsets must not
+         * be sent again. If this commit fails, the next one supersedes it. */
         enum commit_scope scope = each_poll ? COMMIT_UNSENT : autocommit_scope(consumer);
         commit_log_failure(consumer, commit_positions_async(consumer, scope, NULL, NULL));
     }
+
     if (consumer_commit_ns(consumer) < *until_ns)
         *until_ns = consumer_commit_ns(consumer);
     return 0;
@@ -71,6 +76,9 @@ autocommit_final(struct bus_consumer *consumer, struct partition_reader *const *
     enum commit_scope scope = autocommit_scope(consumer);
     if (!consumer_autocommits(consumer))
         return 0;
+
+    /* No later commit will supersede this one, so retry while the coordinator moves or the member's
+     * epoch changes. */
     for (;;) {
         int rc = commit_positions(consumer, readers, count, scope, CONN_WAIT_RESTART, deadline_ns);
         bool may_retry = err_is_in(rc, ERRS_COORDINATOR) || rc == -BUS_ERR_REBALANCE_IN_PROGRESS;
@@ -78,6 +86,7 @@ autocommit_final(struct bus_consumer *consumer, struct partition_reader *const *
             commit_log_failure(consumer, rc);
             return rc;
         }
+
         /* At the deadline, the next attempt fails with TIMED_OUT. */
         backoff_sleep(settings_retry_ns(&consumer->settings), deadline_ns);
     }

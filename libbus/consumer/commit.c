@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Synchronous and asynchronous OffsetCommit requests; see commit.h.
+ *
+ * An asynchronous commit passes through these states:
+ *
+ *     unsent -----> in flight -----> has a response -----> final -----> completed and freed
+ *        ^          (`conn`)         (`has_response`)      (`is_final`)
+ *        |              |                  |
+ *        +--------------+------------------+   it, or an earlier one, has missed the coordinator
+ *
+ * Only in a cluster can a commit be unsent. Commits become final and complete in call order. See
+ * "consumers in a cluster" in docs/design/libbus.md.
  */
 #include "consumer/commit.h"
 
@@ -71,6 +81,7 @@ fill_request(struct offset_commit_request *request, const struct bus_assignment 
         arena_array(arena, count, sizeof *partitions);
     if (!topics || !partitions)
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < count; i++) {
         partitions[i] =
             (struct offset_commit_request_topic_partition){.partition_index = sorted[i].partition,
@@ -103,6 +114,7 @@ identify_logs(struct bus_consumer *consumer, const struct offset_commit_request 
             bsearch(&key, sorted, count, sizeof key, compare_assignments);
         if (!found)
             continue;
+
         /* The partitions of all topics are in one array. */
         struct offset_commit_request_topic_partition *entry =
             &request->topics[0].partitions[found - sorted];
@@ -127,6 +139,7 @@ commit_request_init(struct commit_request *commit_req, struct bus_consumer *cons
         .generation_id_or_member_epoch = -1,
         .member_id = commit_req->id,
         .retention_time_ms = -1};
+
     if (consumer->membership) {
         memcpy(commit_req->id, consumer->membership->id, sizeof commit_req->id);
         commit_req->request.generation_id_or_member_epoch = membership_epoch(consumer->membership);
@@ -136,6 +149,7 @@ commit_request_init(struct commit_request *commit_req, struct bus_consumer *cons
                 "the consumer is not currently a member of group %s: call bus_poll() to rejoin",
                 commit_req->request.group_id);
     }
+
     qsort(list, count, sizeof *list, compare_assignments);
     int rc = fill_request(&commit_req->request, list, count, &commit_req->arena);
     if (rc == 0)
@@ -197,6 +211,7 @@ check_response(
     int16_t error = first_error(response, &topic, &partition);
     if (consumer->membership)
         error = membership_on_commit_response(consumer->membership, epoch, error);
+
     if (error == BUS_ERR_REBALANCE_IN_PROGRESS)
         return err_set(BUS_ERR_REBALANCE_IN_PROGRESS,
             "group %s is rebalancing: call bus_poll(), then commit again", group);
@@ -219,6 +234,7 @@ record_sent(struct bus_consumer *consumer, const struct bus_assignment *sorted, 
             bsearch(&key, sorted, count, sizeof key, compare_assignments);
         if (!found)
             continue;
+
         reader->committed = -1;
         reader->sent = found->offset;
         reader->commit_seq = seq;
@@ -228,8 +244,9 @@ record_sent(struct bus_consumer *consumer, const struct bus_assignment *sorted, 
 }
 
 /*
- * Only a reader's latest commit determines its committed offset, in whatever order responses are
- * processed. After a failure the offset is unknown.
+ * Records the result of commit `seq` in the readers. Results may be processed out of order, so only
+ * a reader's latest commit determines its committed offset. A commit that has failed may still have
+ * taken effect, so the offset is then unknown.
  */
 static void
 record_result(struct bus_consumer *consumer, uint64_t seq, int rc)
@@ -237,6 +254,7 @@ record_result(struct bus_consumer *consumer, uint64_t seq, int rc)
     counter_add(rc == 0 ? &consumer->counters.commits : &consumer->counters.failed_commits, 1);
     if (rc == 0)
         consumer->commits.logged_failure = false;
+
     for (size_t i = 0; i < consumer->count; i++) {
         struct partition_reader *reader = consumer->readers[i];
         if (reader->commit_seq != seq)
@@ -259,6 +277,7 @@ commit_log_failure(struct bus_consumer *consumer, int rc)
 
 /* ---- synchronous commits --------------------------------------------------------------------- */
 
+/* Sorts `list`, commits it, and waits for the result. `flags` are those of conn_call(). */
 static int
 commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t count,
     unsigned flags, int64_t deadline_ns)
@@ -267,14 +286,18 @@ commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t c
     struct conn_response *response = NULL;
     if (count == 0)
         return 0;
-    /* An earlier commit that is sent again later would overwrite this one. */
+
+    /* An asynchronous commit that has missed the coordinator is sent again. It would then overwrite
+     * the newer offsets of this one, so let the queue finish first. */
     if (router_is_cluster(consumer->bus))
         await_queue(consumer, deadline_ns);
+
     const char *group = consumer->settings.group_id;
     struct routed_call call = {
         API_OFFSET_COMMIT, &commit_req.request, flags | CONN_RETRY, response_error};
     int rc = commit_request_init(&commit_req, consumer, list, count);
     uint64_t seq = record_sent(consumer, list, count);
+
     if (rc == 0)
         rc =
             err_prefix(router_call_coordinator(consumer->bus, group, &call, deadline_ns, &response),
@@ -282,8 +305,10 @@ commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t c
     if (rc == 0)
         rc = check_response(
             consumer, commit_req.request.generation_id_or_member_epoch, response->message);
+
     if (err_is_in(rc, ERRS_TRANSIENT) && clock_mono_ns() >= deadline_ns)
         rc = err_hint(-BUS_ERR_TIMED_OUT, "the commit has timed out, but may take effect");
+
     record_result(consumer, seq, rc);
     conn_response_free(&response);
     commit_request_fini(&commit_req);
@@ -322,6 +347,7 @@ commit_positions(struct bus_consumer *consumer, struct partition_reader *const *
     struct bus_assignment *list = calloc(count + 1, sizeof *list);
     if (!list)
         return err_no_memory();
+
     reader_detect_deletions(readers, count, deadline_ns);
     size_t used = commit_list_positions(readers, count, scope, list);
     int rc = commit_list(consumer, list, used, flags, deadline_ns);
@@ -335,6 +361,7 @@ bus_commit_sync(struct bus_consumer *consumer, int timeout_ms)
     int64_t deadline_ns = consumer_deadline_after(consumer, timeout_ms);
     if (consumer->worker)
         return shared_commit(consumer, deadline_ns);
+
     int rc = commit_check_group(consumer);
     if (rc == 0)
         rc = commit_positions(consumer, consumer->readers, consumer->count, COMMIT_ALL,
@@ -350,13 +377,16 @@ bus_commit_offsets(struct bus_consumer *consumer, const struct bus_assignment *o
     int rc = commit_check_group(consumer);
     if (rc < 0)
         return rc;
+
     int64_t deadline_ns = consumer_deadline_after(consumer, timeout_ms);
     reader_detect_deletions(consumer->readers, consumer->count, deadline_ns);
     rc = commit_filter(consumer, offsets, count, &filtered);
     if (rc < 0)
         return rc;
+
     rc = commit_list(consumer, filtered.list, filtered.count, CONN_WAIT_RESTART, deadline_ns);
     free(filtered.list);
+    /* The other offsets are committed even if those of a deleted topic had to be omitted. */
     return rc == 0 && filtered.failure < 0
                ? err_set((enum bus_err) - filtered.failure, "%s", filtered.text)
                : rc;
@@ -373,6 +403,7 @@ on_response(void *context, int rc, struct conn_response *response)
     commit->response = response;
     if (rc < 0)
         memcpy(commit->text, err_text(), sizeof commit->text);
+
     /* The application may free the commit as soon as it sees has_response. */
     struct bus_consumer *consumer = commit->consumer;
     tsan_release(&commit->has_response);
@@ -390,6 +421,7 @@ has_response(const struct commit *commit)
     return true;
 }
 
+/* Returns a commit with its own copy of the offsets and their names, or NULL if out of memory. */
 static struct commit *
 commit_new(struct bus_consumer *consumer, const struct bus_assignment *offsets, size_t count)
 {
@@ -401,6 +433,7 @@ commit_new(struct bus_consumer *consumer, const struct bus_assignment *offsets, 
         err_no_memory();
         return NULL;
     }
+
     char *name = (char *)&commit->offsets[count];
     for (size_t i = 0; i < count; i++) {
         size_t n = strlen(offsets[i].topic) + 1;
@@ -409,6 +442,7 @@ commit_new(struct bus_consumer *consumer, const struct bus_assignment *offsets, 
         commit->offsets[i].topic = name;
         name += n;
     }
+
     commit->consumer = consumer;
     commit->count = count;
     commit->deadline_ns = consumer_deadline_ns(consumer);
@@ -463,12 +497,16 @@ check_results(struct commit_queue *commits)
     for (;; first = first->next) {
         if (!first || !has_response(first))
             return first;
+
         int rc =
             first->response ? err_from_wire(response_error(first->response->message)) : first->rc;
         if (!first->is_final && will_retry(first, rc))
             break;
         first->is_final = true;
     }
+
+    /* The coordinator may have accepted the later commits. If only this one were sent again, its
+     * older offsets would be applied last. An empty commit has no request to repeat. */
     for (struct commit *commit = first; commit; commit = commit->next) {
         if (commit->count == 0)
             continue;
@@ -477,6 +515,7 @@ check_results(struct commit_queue *commits)
         /* Relaxed: the next conn_start() orders it. */
         atomic_store_explicit(&commit->has_response, false, memory_order_relaxed);
     }
+
     commits->conn = NULL;
     commits->retry_ns = clock_mono_ns() + settings_retry_ns(&first->consumer->settings);
     return first;
@@ -496,6 +535,8 @@ send_unsent(struct bus_consumer *consumer)
         rc = err_prefix(
             rc < 0 ? rc : router_conn(consumer->bus, node, &commits->conn), "group %s", group);
     }
+
+    /* After one failure, `rc` stays negative, so that no later commit overtakes the failed one. */
     commits->retry_ns = 0;
     for (struct commit *commit = commits->first; commit; commit = commit->next) {
         if (commit->conn || has_response(commit))
@@ -507,6 +548,7 @@ send_unsent(struct bus_consumer *consumer)
         else if (rc < 0)
             on_response(commit, rc, NULL);
     }
+
     if (rc < 0)
         commits->conn = NULL;
 }
@@ -530,15 +572,19 @@ await_queue(struct bus_consumer *consumer, int64_t deadline_ns)
     struct wait_set set;
     wait_init(&set);
     wait_add_word(&set, &consumer->group_word);
+
     for (;;) {
         wait_begin(&set);
         if (!advance_queue(consumer))
             return;
         if (clock_mono_ns() >= deadline_ns)
             break;
+
         int64_t retry_ns = consumer->commits.retry_ns;
         wait_sleep(&set, retry_ns != 0 && retry_ns < deadline_ns ? retry_ns : deadline_ns);
     }
+
+    /* The deadline has passed. Fail the commits that have no response, and send none again. */
     for (struct commit *commit = consumer->commits.first; commit; commit = commit->next) {
         end_call(commit);
         if (!has_response(commit))
@@ -558,6 +604,10 @@ start_commit(struct commit *commit)
     struct commit_queue *commits = &consumer->commits;
     int rc = commit_request_init(&commit->commit_req, consumer, commit->offsets, commit->count);
     commit->seq = record_sent(consumer, commit->offsets, commit->count);
+
+    /* In a cluster, the commit stays unsent if earlier ones are, which keeps their order. It also
+     * does if the coordinator is unknown or unreachable, because a lookup would block. The
+     * notification then makes a poll send it. */
     if (rc == 0 && !router_is_cluster(consumer->bus)) {
         rc = send_commit(commit, consumer->bus->conn);
     } else if (rc == 0 && commits->retry_ns == 0 &&
@@ -565,6 +615,7 @@ start_commit(struct commit *commit)
         commits->retry_ns = clock_mono_ns();
         wait_word_wake(&consumer->group_word);
     }
+
     if (rc < 0)
         record_result(consumer, commit->seq, rc);
     return rc;
@@ -580,6 +631,7 @@ enqueue_commit(struct bus_consumer *consumer, const struct filtered_offsets *fil
     if (commits->count >= COMMITS_IN_FLIGHT_MAX)
         return err_set(BUS_ERR_QUEUE_FULL,
             "%d commits are already in flight: call bus_poll() to complete them", commits->count);
+
     struct commit *commit = commit_new(consumer, filtered->list, count);
     if (!commit)
         return -BUS_ERR_NO_MEMORY;
@@ -587,6 +639,7 @@ enqueue_commit(struct bus_consumer *consumer, const struct filtered_offsets *fil
     memcpy(commit->filter_text, filtered->text, sizeof commit->filter_text);
     commit->done = done;
     commit->context = context;
+
     int rc = 0;
     if (count > 0)
         rc = start_commit(commit);
@@ -596,6 +649,7 @@ enqueue_commit(struct bus_consumer *consumer, const struct filtered_offsets *fil
         commit_free(commit);
         return rc;
     }
+
     DL_APPEND(commits->first, commit);
     commits->count++;
     return 0;
@@ -608,8 +662,10 @@ commit_positions_async(struct bus_consumer *consumer, enum commit_scope scope,
     struct filtered_offsets filtered = {.list = calloc(consumer->count + 1, sizeof *filtered.list)};
     if (!filtered.list)
         return err_no_memory();
+
     filtered.count =
         commit_list_positions(consumer->readers, consumer->count, scope, filtered.list);
+    /* If there is nothing to commit, a callback must still run. */
     int rc = filtered.count > 0 || done ? enqueue_commit(consumer, &filtered, done, context) : 0;
     free(filtered.list);
     return rc;
@@ -623,10 +679,12 @@ bus_commit_async(struct bus_consumer *consumer, const struct bus_assignment *off
     int rc = commit_check_group(consumer);
     if (rc == 0 && !offsets)
         return commit_positions_async(consumer, COMMIT_ALL, callback, context);
+
     if (rc == 0)
         rc = commit_filter(consumer, offsets, count, &filtered);
     if (rc < 0)
         return rc;
+
     if (filtered.count == 0 && filtered.failure < 0)
         rc = err_set((enum bus_err) - filtered.failure, "%s", filtered.text);
     else
@@ -667,20 +725,27 @@ complete_first(struct bus_consumer *consumer)
     DL_DELETE(commits->first, commit);
     commits->count--;
     end_call(commit);
+
     int rc = commit->rc;
     if (rc < 0)
         err_set((enum bus_err) - rc, "%s", commit->text);
     else if (commit->response)
         rc = check_response(consumer, commit->commit_req.request.generation_id_or_member_epoch,
             commit->response->message);
+
     if (rc < 0)
         delay_autocommit(consumer);
     if (commit->count > 0)
         record_result(consumer, commit->seq, rc);
+
     if (rc == 0 && commit->filter_error < 0)
         rc = err_set((enum bus_err) - commit->filter_error, "%s", commit->filter_text);
+
+    /* Without a callback, only a close or an unsubscribe can return the failure. It matters only
+     * for the last commit, which no other has superseded. */
     if (!commit->done && commit->seq == commits->last_seq)
         saved_error_set(&commits->last_error, rc);
+
     if (commit->done)
         run_callback(commit, rc);
     else
@@ -692,6 +757,7 @@ bool
 commit_queue_dispatch(struct bus_consumer *consumer)
 {
     bool any = false;
+    /* Sending may need a lookup of the coordinator, so bus_try_poll() only collects results. */
     if (consumer->context.must_not_wait)
         check_results(&consumer->commits);
     else
@@ -706,6 +772,7 @@ int
 commit_queue_drain(struct bus_consumer *consumer, int64_t deadline_ns)
 {
     consumer->commits.last_error.rc = 0;
+    /* A callback may start another commit. */
     while (consumer->commits.first) {
         await_queue(consumer, deadline_ns);
         commit_queue_dispatch(consumer);

@@ -28,6 +28,7 @@ fill_group(struct offset_fetch_request_group *group, const struct bus_assignment
     int32_t *numbers = arena_array(arena, count, sizeof *numbers);
     if (!topics || !numbers)
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < count; i++) {
         numbers[i] = offsets[i].partition;
         if (i == 0 || strcmp(offsets[i].topic, offsets[i - 1].topic) != 0)
@@ -46,7 +47,7 @@ unexpected_response(void)
         BUS_ERR_UNKNOWN_SERVER_ERROR, "the response from busd does not match the request");
 }
 
-/* The response is in the same order as the request. */
+/* Stores the offsets and epochs of a response, which must be in the order of the request. */
 static int
 parse_offsets(const struct offset_fetch_response *response, struct bus_assignment *offsets,
     int32_t *epochs, size_t count)
@@ -55,6 +56,7 @@ parse_offsets(const struct offset_fetch_response *response, struct bus_assignmen
         return unexpected_response();
     const struct offset_fetch_response_group *group = &response->groups[0];
     int rc = conn_server_error(group->error_code, NULL);
+
     size_t at = 0;
     for (int32_t i = 0; rc == 0 && i < group->topics_count; i++) {
         const struct offset_fetch_response_group_topic *topic = &group->topics[i];
@@ -64,10 +66,13 @@ parse_offsets(const struct offset_fetch_response *response, struct bus_assignmen
             if (at >= count || result->partition_index != offsets[at].partition ||
                 strcmp(topic->name, offsets[at].topic) != 0)
                 return unexpected_response();
+
+            /* One unstable offset must not keep the caller from using the others. */
             if (result->error_code == BUS_ERR_UNSTABLE_OFFSET_COMMIT) {
                 offsets[at].offset = COMMIT_UNSTABLE;
                 continue;
             }
+
             rc = err_prefix(conn_server_error(result->error_code, NULL), "%s-%d", offsets[at].topic,
                 offsets[at].partition);
             /* Other clients commit -1 or -2 to mean "use auto.offset.reset". */
@@ -75,6 +80,7 @@ parse_offsets(const struct offset_fetch_response *response, struct bus_assignmen
             epochs[at] = result->committed_offset < 0 ? -1 : result->committed_leader_epoch;
         }
     }
+
     return rc < 0 || at == count ? rc : unexpected_response();
 }
 
@@ -100,12 +106,14 @@ fetch_offsets(struct bus_consumer *consumer, int32_t member_epoch, bool require_
     struct arena arena;
     if (count == 0)
         return 0;
+
     arena_init(&arena, FETCH_BYTES_MAX);
     int rc = fill_group(&group, offsets, count, &arena);
     if (rc == 0)
         rc = router_call_coordinator(consumer->bus, group.group_id, &call, deadline_ns, &response);
     if (rc == 0)
         rc = parse_offsets(response->message, offsets, epochs, count);
+
     conn_response_free(&response);
     arena_fini(&arena);
     return err_prefix(rc, "group %s", group.group_id);
@@ -122,6 +130,7 @@ commit_fetch(struct bus_consumer *consumer, int32_t member_epoch, struct bus_ass
 
 /* ---- offsets that the application fetches ---------------------------------------------------- */
 
+/* Keeps the first offset that bus_committed() gets for a partition, for commit_check_fetched(). */
 static int
 keep_fetched(struct bus_consumer *consumer, struct bus_assignment offset)
 {
@@ -130,6 +139,7 @@ keep_fetched(struct bus_consumer *consumer, struct bus_assignment offset)
         &offset, consumer->fetched.items, count, sizeof offset, compare_assignments);
     if (i < count && compare_assignments(&offset, &consumer->fetched.items[i]) == 0)
         return 0;
+
     if (!ARRAY_RESERVE(consumer->fetched.items, consumer->fetched.capacity, count + 1) ||
         !(offset.topic = strdup(offset.topic)))
         return err_no_memory();
@@ -141,25 +151,32 @@ keep_fetched(struct bus_consumer *consumer, struct bus_assignment offset)
 }
 
 /*
- * Returns 0, 1 if the reader is before records that another producer has processed, or an error.
- * A stable offset would wait for the caller's own transaction; that of the fenced producer has
- * ended.
+ * Fetches the reader's committed offset again. Returns 1 if another producer has processed records
+ * from the reader's start on, and makes the next abort continue after those. Otherwise returns 0 or
+ * an error.
  */
 static int
 check_reader(struct bus_consumer *consumer, struct partition_reader *reader,
     const struct bus_assignment *fetched, int64_t deadline_ns)
 {
+    /* A request for a stable offset would wait for the caller's own transaction. It is not needed,
+     * because the transaction of the fenced producer has ended. */
     struct bus_assignment now = *fetched;
     int32_t epoch = -1;
     int rc = fetch_offsets(consumer, -1, false, &now, &epoch, 1, deadline_ns);
     if (rc < 0)
         return rc;
+
     if (now.offset == COMMIT_UNSTABLE)
         return err_set(
             BUS_ERR_LEADER_NOT_AVAILABLE, "%s-%d has no leader", now.topic, now.partition);
+
+    /* If the offset is unchanged, an earlier position is a deliberate replay. A change does no harm
+     * if the reader began at or after the new offset, or if this consumer has made it. */
     bool has_own_commit = reader->commit_seq != 0;
     if (now.offset == fetched->offset || now.offset <= reader->rewind_offset || has_own_commit)
         return 0;
+
     reader->committed = reader->rewind_offset = now.offset;
     reader->epoch = epoch;
     return 1;
@@ -170,6 +187,8 @@ commit_check_fetched(struct bus_consumer *consumer, int64_t deadline_ns)
 {
     size_t kept = 0;
     int rc = 0;
+    /* An entry is removed once it has been checked. It stays for the next call if its partition is
+     * not assigned, or if a request has failed. */
     for (size_t i = 0; i < consumer->fetched.count; i++) {
         struct bus_assignment item = consumer->fetched.items[i];
         struct partition_reader *reader;
@@ -181,6 +200,7 @@ commit_check_fetched(struct bus_consumer *consumer, int64_t deadline_ns)
             consumer->fetched.items[kept++] = item;
         }
     }
+
     consumer->fetched.count = kept;
     return rc < 0 ? rc : rewind_check(consumer);
 }
@@ -199,12 +219,16 @@ bus_committed(struct bus_consumer *consumer, const char *topic, int32_t partitio
     int rc = commit_check_group(consumer);
     if (rc < 0)
         return rc;
+
     struct bus_assignment committed = {.topic = topic, .partition = partition, .offset = -1};
     int32_t epoch = -1;
     int64_t epoch_end = -1, deadline_ns = consumer_deadline_ns(consumer);
     do
         rc = commit_fetch(consumer, -1, &committed, &epoch, 1, deadline_ns);
     while (rc == 0 && committed.offset == COMMIT_UNSTABLE && router_pause(deadline_ns));
+
+    /* Only read_committed waits for transactions. At the other levels, the offset can be unstable
+     * only because the coordinator waits for the partition's leader. */
     if (rc == 0 && committed.offset == COMMIT_UNSTABLE &&
         consumer->settings.isolation_level == SETTING_READ_COMMITTED)
         return err_set(BUS_ERR_UNSTABLE_OFFSET_COMMIT,
@@ -215,10 +239,14 @@ bus_committed(struct bus_consumer *consumer, const char *topic, int32_t partitio
             "%s-%d may have lost records after the commit, and has no leader that can report how "
             "many: start a broker that has an in-sync replica of it",
             topic, partition);
+
     /* A crash or an unclean election can lose records that the group had consumed, and new records
      * then reuse their offsets. The group resumes where the epoch of its commit ends (KIP-320). */
     if (rc == 0 && epoch >= 0)
         rc = reader_find_epoch_end(consumer->bus, topic, partition, epoch, deadline_ns, &epoch_end);
+
+    /* The coordinator validates a member's commits. Any other consumer must check in its first
+     * transaction that this offset is still current. */
     if (rc == 0 && !consumer->membership)
         rc = keep_fetched(consumer, committed);
     if (rc == 0)

@@ -25,16 +25,21 @@ check_offset(const struct bus_consumer *consumer, const struct bus_assignment *e
         return rc;
     if (!entry->topic)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "an offset to commit has no topic");
+
     struct partition_reader *reader;
     rc = consumer_find_reader(consumer, entry->topic, entry->partition, &reader);
     if (rc == 0 && reader_is_deleted(reader))
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "%s-%d: the topic was deleted",
             entry->topic, entry->partition);
+
+    /* The rebalance callback gets -1 for a partition without a position, and may pass its list on
+     * to a commit. */
     if (rc == 0 && reader->lacks_position && entry->offset == -1)
         return 0;
     if (entry->offset < 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "%s-%d: cannot commit invalid offset %lld",
             entry->topic, entry->partition, (long long)entry->offset);
+
     return rc < 0 && consumer->membership ? rc : 1;
 }
 
@@ -48,6 +53,8 @@ commit_filter(const struct bus_consumer *consumer, const struct bus_assignment *
         rc = check_offset(consumer, &offsets[i]);
         if (rc == 1)
             filtered->list[filtered->count++] = offsets[i];
+
+        /* A deleted topic must not prevent the commit of the others, so its error is only saved. */
         if (rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
             continue;
         if (filtered->failure == 0)
@@ -55,6 +62,7 @@ commit_filter(const struct bus_consumer *consumer, const struct bus_assignment *
         filtered->failure = rc;
         rc = 0;
     }
+
     if (rc >= 0)
         return 0;
     free(filtered->list);

@@ -1,5 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The consumer's public calls: open, seek, pause and poll.
+ *
+ * A local poll takes so few instructions that each test counts. bus_poll() therefore has several
+ * paths, and a consumer takes the first one that suffices:
+ *
+ *     reader_read_simple()   the short path: one partition, small records, nothing else to do
+ *     poll_readers()         visits the readers in turn, and waits; see consumer_wait.h
+ *     poll_with_group()      first handles commits, rebalances and new partitions
+ *     poll_in_role()         a worker (shared.h), or a server, which filters its requests
+ *
+ * A poll returns records of one partition, whose reader is then `last_read`.
+ *
+ * bus_try_poll() takes the same paths with `must_not_wait` set. A step that would wait for busd
+ * then returns WOULD_BLOCK, and leaves its work pending for the bus_poll() that follows.
+ *
+ * See docs/design/libbus.md.
  */
 #include "consumer/consumer.h"
 
@@ -49,6 +64,7 @@ select_poll_paths(struct bus_consumer *consumer)
     if (settings->max_poll_records > 0)
         consumer->poll_records_max = (int)min_i64(settings->max_poll_records, CONSUMER_RECORDS_MAX);
 
+    /* ThreadSanitizer needs an annotation after each poll, and only poll_in_role() has that. */
     consumer->general_path_records_max = is_under_tsan ? 0 : CONSUMER_RECORDS_MAX;
     atomic_init(&consumer->short_path_records_max, (unsigned)consumer->poll_records_max);
     if (is_latest || is_under_tsan)
@@ -61,6 +77,7 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
     *consumer = NULL;
     if (fork_is_inherited(bus->fork_depth))
         return fork_error();
+
     struct bus_consumer *new_consumer = calloc(1, sizeof *new_consumer);
     if (!new_consumer)
         return err_no_memory();
@@ -69,6 +86,7 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
         free(new_consumer);
         return rc;
     }
+
     new_consumer->fork_depth = fork_depth;
     new_consumer->bus = client_ref(bus);
     new_consumer->context.bus = bus;
@@ -77,21 +95,25 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
                                           ? CURSOR_DURABLE
                                           : CURSOR_UNCOMMITTED;
     select_poll_paths(new_consumer);
+
     /* On a single CPU, the producer cannot run while we spin. */
     if (sysconf(_SC_NPROCESSORS_ONLN) < 2)
         new_consumer->settings.spin_us = 0;
     new_consumer->wait.spin_ns = new_consumer->settings.spin_us * 1000;
+
     autocommit_init(new_consumer, config);
     new_consumer->watcher.event_fd = -1;
     atomic_init(&new_consumer->watcher.result_ns, INT64_MAX);
     pthread_mutex_init(&new_consumer->watcher.lock, NULL);
     pthread_cond_init(&new_consumer->watcher.changed, NULL);
+
     if (*new_consumer->settings.group_id) {
         new_consumer->group_name =
             (struct used_name){.text = new_consumer->settings.group_id, .is_group = true};
         positions_add_name(&bus->positions, &new_consumer->group_name);
     }
     positions_start(&bus->positions);
+
     *consumer = new_consumer;
     return 0;
 }
@@ -116,9 +138,12 @@ bus_consumer_close(struct bus_consumer **consumer, int timeout_ms)
         *consumer = NULL;
         return 0;
     }
+
     int64_t deadline_ns = consumer_deadline_after(old, timeout_ms);
     struct saved_error error = {0};
-    /* Clear *consumer only afterwards, since callbacks may use the caller's pointer. */
+
+    /* Finish the commits and leave the group. Callbacks run meanwhile and may use the caller's
+     * pointer, so *consumer is cleared only afterwards. */
     if (old->membership || old->worker)
         saved_error_set(&error, subscription_end(old, deadline_ns));
     else
@@ -126,6 +151,7 @@ bus_consumer_close(struct bus_consumer **consumer, int timeout_ms)
     membership_stop(&old->membership, deadline_ns);
     saved_error_set(&error, commit_queue_drain(old, deadline_ns));
     *consumer = NULL;
+
     positions_remove_name(&old->bus->positions, &old->group_name);
     fd_watcher_stop(&old->watcher);
     fetcher_fini(&old->context.fetcher);
@@ -135,6 +161,7 @@ bus_consumer_close(struct bus_consumer **consumer, int timeout_ms)
         positions_report_now(&old->bus->positions);
     request_filter_free(&old->filters);
     free(old->unfiltered.records);
+
     wait_pool_free(&old->wait.pool);
     pthread_cond_destroy(&old->watcher.changed);
     pthread_mutex_destroy(&old->watcher.lock);
@@ -155,6 +182,7 @@ apply_to_partitions(struct bus_consumer *consumer, const char *topic, int32_t pa
 {
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
+    /* A worker has no readers. The action then fails with an error that says so. */
     if (partition != BUS_PARTITION_ALL || consumer->worker)
         return action(consumer, topic, partition, argument);
 
@@ -182,6 +210,9 @@ seek_to_offset(struct bus_consumer *consumer, const char *topic, int32_t partiti
         rc = reader_find_end(reader, &consumer->context, &offset);
     if (rc < 0)
         return rc;
+
+    /* If the reader has uncommitted records, an abort must still return to the first of those.
+     * Otherwise the new position becomes the one to return to. */
     fd_watcher_lock(&consumer->watcher);
     bool has_records = rewind_has_records(consumer, reader);
     rc =
@@ -190,6 +221,7 @@ seek_to_offset(struct bus_consumer *consumer, const char *topic, int32_t partiti
         unhandled_on_seek(consumer, reader);
     if (!has_records)
         rewind_set(reader);
+
     consumer_unpark(consumer, reader);
     consumer_unlock_changed(consumer);
     return rc;
@@ -211,17 +243,22 @@ seek_to_time(
         rc = err_set(BUS_ERR_INVALID_ARGUMENT, "invalid timestamp %lld", (long long)timestamp_ms);
     if (rc < 0)
         return rc;
+
     struct offset_query query = {
         .topic = topic, .partition = partition, .timestamp_ms = timestamp_ms};
     if (reader_reads_committed(&consumer->context))
         query.isolation = ISOLATION_LEVEL_COMMITTED;
+
+    /* If no record is recent enough, the reader goes to the end. Get that before the query, or a
+     * record that is appended between the two would be skipped. */
     struct offset_result found;
-    int64_t end; /* read before the query: later records are recent enough */
+    int64_t end;
     rc = reader_find_end(reader, &consumer->context, &end);
     if (rc == 0)
         rc = list_offsets(consumer->bus, &query, consumer_deadline_ns(consumer), &found);
     if (rc < 0)
         return rc;
+
     return seek_to_offset(consumer, topic, partition, found.offset < 0 ? end : found.offset);
 }
 
@@ -241,6 +278,7 @@ bus_position(struct bus_consumer *consumer, const char *topic, int32_t partition
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
             "%s-%d has no position: the group has no committed offset and auto.offset.reset=none",
             topic, partition);
+
     if (rc == 0)
         *offset = reader_handled_end(reader);
     return rc;
@@ -261,6 +299,7 @@ set_paused(struct bus_consumer *consumer, const char *topic, int32_t partition, 
     int rc = consumer_find_reader(consumer, topic, partition, &reader);
     if (rc < 0)
         return rc;
+
     fd_watcher_lock(&consumer->watcher);
     reader->paused = paused != 0;
     consumer_unpark(consumer, reader);
@@ -291,6 +330,7 @@ bus_record_next_header(struct bus_record *copy, struct bus_record_header *header
     int rc = record_header_next(&encoded, &cursor, &found);
     if (rc <= 0)
         return rc;
+
     copy->headers = encoded.headers + cursor.at;
     copy->headers_size -= (uint32_t)cursor.at;
     copy->header_count--;
@@ -308,6 +348,7 @@ bus_record_get_header(
     if (index < 0 || index >= record->header_count)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "header index out of range: the record has %d headers", record->header_count);
+
     struct bus_record copy = *record;
     int rc = 0;
     for (int32_t i = 0; i <= index && rc >= 0; i++)
@@ -326,6 +367,10 @@ warn_if_never_assigned(struct bus_consumer *consumer)
         "the consumer is polled, but has no topics: subscribe to some, or assign them");
 }
 
+/*
+ * Reads from the next reader that has records and, with `wait`, waits for one. Returns like
+ * bus_poll(), but also returns 0 early if the group or a commit needs the caller.
+ */
 static int
 poll_readers(struct bus_consumer *consumer, struct bus_record *records, int max, bool wait,
     int64_t deadline_ns)
@@ -334,6 +379,10 @@ poll_readers(struct bus_consumer *consumer, struct bus_record *records, int max,
     consumer->last_read = NULL;
     if (__builtin_expect(++consumer->polls % POLLS_PER_RELEASE == 0, 0))
         consumer_check_readers(consumer);
+
+    /* A wake-up ends a blocking poll even if there are records, or a busy consumer would never
+     * notice it. A poll that does not wait ignores it: there, 0 must mean that nothing is
+     * available. */
     bool is_woken = wait && consumer_is_woken(consumer);
     int rc = is_woken ? 0 : consumer_read_next(consumer, records, max);
     if (rc == 0)
@@ -341,6 +390,7 @@ poll_readers(struct bus_consumer *consumer, struct bus_record *records, int max,
     if (rc == 0 && !is_woken)
         rc = wait ? consumer_wait(consumer, records, max, deadline_ns)
                   : consumer_read_parked(consumer, records, max);
+
     if (rc == 0 && __builtin_expect(consumer->watcher.is_started, 0))
         fd_watcher_arm(consumer);
     fd_watcher_unlock(&consumer->watcher);
@@ -357,12 +407,16 @@ poll_standalone(struct bus_consumer *consumer, int64_t *until_ns)
     return rc < 0 ? rc : assignment_poll(consumer, until_ns);
 }
 
-/* Does the group work that precedes reading. Lowers `until_ns` to when more is due. */
+/*
+ * Does the group work that precedes reading, and lowers `until_ns` to when more is due. Returns 0,
+ * 1 if the member must not read at present, or an error.
+ */
 static int
 poll_group(struct bus_consumer *consumer, int64_t *until_ns)
 {
     int rc = 0;
     commit_queue_dispatch(consumer); /* a response may reveal that the partitions are lost */
+
     /* Repeat after a callback, which may have run long enough to lose the membership. */
     do {
         if (consumer->membership)
@@ -372,6 +426,8 @@ poll_group(struct bus_consumer *consumer, int64_t *until_ns)
     } while (commit_queue_dispatch(consumer) && rc == 0);
     commit_queue_lower_to_retry(&consumer->commits, until_ns);
 
+    /* The caller would sleep after a result of 1, and unsent commits may need a lookup of the
+     * coordinator. bus_try_poll() leaves both to bus_poll(). */
     if (consumer->context.must_not_wait && rc >= 0 &&
         (rc > 0 || commit_queue_is_due(&consumer->commits)))
         return -BUS_ERR_WOULD_BLOCK;
@@ -379,8 +435,9 @@ poll_group(struct bus_consumer *consumer, int64_t *until_ns)
 }
 
 /*
- * A member reports a deleted topic once; the group then revokes the partition. Returns the error to
- * report, or 0 if the topic only matched a pattern, in which case its deletion is no error.
+ * Handles the error `rc` of `last_failed`, whose topic was deleted. Returns the error to report, or
+ * 0 if the topic only matched a pattern or was allowed to be missing. A member reports the deletion
+ * once, and keeps the reader until the group revokes the partition.
  */
 static int
 handle_deleted_topic(struct bus_consumer *consumer, int rc)
@@ -402,6 +459,7 @@ arm_fd(struct bus_consumer *consumer)
     fd_watcher_unlock(&consumer->watcher);
 }
 
+/* Alternates between group work and reading, until there are records or the poll must end. */
 static int
 poll_with_group(struct bus_consumer *consumer, struct bus_record *records, int max, bool wait,
     int64_t deadline_ns)
@@ -411,6 +469,7 @@ poll_with_group(struct bus_consumer *consumer, struct bus_record *records, int m
         int rc = poll_group(consumer, &until_ns);
         if (rc < 0)
             return rc;
+
         if (rc > 0) {
             /* The membership thread is finding out whether we still own the partitions. */
             backoff_sleep(NS_PER_MS, INT64_MAX);
@@ -419,10 +478,13 @@ poll_with_group(struct bus_consumer *consumer, struct bus_record *records, int m
             arm_fd(consumer);
             return 0;
         }
+
         rc = poll_readers(consumer, records, max, wait, until_ns);
         if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION &&
             (rc = handle_deleted_topic(consumer, rc)) == 0)
             continue;
+
+        /* A wait that has ended before the caller's deadline has ended for more group work. */
         if (rc != 0 || !wait || consumer_is_woken(consumer) || clock_mono_ns() >= deadline_ns)
             return rc;
     }
@@ -437,7 +499,10 @@ consume_wakeup(struct bus_consumer *consumer, bool wait, int rc)
     return rc;
 }
 
-/* Returns true if a poll has only to read. A pending notification must be acknowledged. */
+/*
+ * Returns true if a poll has only to read. A pending notification counts as work: it ends every
+ * wait at once until poll_group() has acknowledged it.
+ */
 static inline bool
 has_no_group_work(const struct bus_consumer *consumer)
 {
@@ -445,6 +510,7 @@ has_no_group_work(const struct bus_consumer *consumer)
            !consumer->whole_topics.first && !consumer_is_notified(consumer);
 }
 
+/* Implements bus_poll() for a consumer with readers, whether it is a member or not. */
 static inline __attribute__((always_inline)) int
 poll_assigned(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
@@ -454,10 +520,12 @@ poll_assigned(
     bool wait = timeout_ms != 0;
     int64_t deadline_ns = poll_deadline_ns(timeout_ms);
     struct membership *membership = consumer->membership;
+
     if (has_no_group_work(consumer))
         return consume_wakeup(
             consumer, wait, poll_readers(consumer, records, max_records, wait, deadline_ns));
 
+    /* bus_mark_unhandled() leaves a notification, so a poll with a mark always gets here. */
     if (consumer->last_read && consumer->last_read->unhandled_offset != NO_UNHANDLED_OFFSET)
         rewind_to_unhandled(consumer);
 
@@ -469,6 +537,7 @@ poll_assigned(
     return consume_wakeup(consumer, wait, rc);
 }
 
+/* Returns a number that changes whenever this server may have taken over another's requests. */
 static uint64_t
 count_handovers(const struct bus_consumer *consumer)
 {
@@ -487,10 +556,14 @@ filter_requests(struct bus_consumer *consumer, struct bus_record *records, int c
         if (action == REQUEST_RUN) {
             records[kept++] = *record;
         } else if (consumer->worker) {
+            /* A skipped request is finished. A deferred one must be delivered again, without that
+             * counting as a failure. */
             const struct job_ack accept = {.type = SHARE_ACK_ACCEPT};
             const struct job_ack release = {.type = SHARE_ACK_RELEASE, .is_unseen = true};
             (void)worker_ack(consumer->worker, record, action == REQUEST_SKIP ? accept : release);
         } else if (action == REQUEST_DEFER) {
+            /* A reader has only a position, so it also reads the requests kept so far again. The
+             * result of the seek is 0, for no records. */
             return bus_seek(consumer, record->topic, record->partition, records[0].offset);
         }
     }
@@ -498,8 +571,9 @@ filter_requests(struct bus_consumer *consumer, struct bus_record *records, int c
 }
 
 /*
- * Only the requests themselves show whether the filter must query busd. If so, they are kept for
- * the bus_poll() that follows. If they were released, two servers could pass them back and forth.
+ * Implements bus_try_poll() for a server. Only the requests themselves show whether the filter must
+ * query busd. If so, they are kept for the bus_poll() that follows. If they were released, two
+ * servers could pass them back and forth.
  */
 static int
 try_poll_server(struct bus_consumer *consumer, struct bus_record *records, int max_records)
@@ -523,7 +597,9 @@ try_poll_server(struct bus_consumer *consumer, struct bus_record *records, int m
         }
     }
 
-    /* Many more requests may have to be skipped, and each costs a round trip. */
+    /* If the filter removes all requests, a result of 0 would wrongly say that none is waiting.
+     * Many more may have to be skipped, and each costs a round trip, so leave that to
+     * bus_poll(). */
     count = filter_requests(consumer, records, count);
     return count == 0 ? -BUS_ERR_WOULD_BLOCK : count;
 }
@@ -538,6 +614,7 @@ poll_requests(
     if (consumer->unfiltered.count == 0)
         return shared_poll(consumer, records, max_records, timeout_ms);
 
+    /* Return the requests that try_poll_server() has kept. A new poll would invalidate them. */
     struct bus_record *kept = consumer->unfiltered.records;
     size_t count = min_size(consumer->unfiltered.count, (size_t)max_records);
     consumer->unfiltered.count -= count;
@@ -546,6 +623,10 @@ poll_requests(
     return (int)count;
 }
 
+/*
+ * Implements bus_poll() for a server: polls until the filter passes a request. While the receipts
+ * are unavailable, the server cannot know which requests have run, so it only pauses.
+ */
 static int
 poll_server(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
@@ -560,6 +641,8 @@ poll_server(
                 shared_poll_later(consumer);
             return consume_wakeup(consumer, timeout_ms != 0, 0);
         }
+
+        /* Keep at least 1 ms, because a timeout of 0 would ignore wake-ups. */
         if (timeout_ms > 0)
             timeout_ms = (int)max_i64((deadline_ns - clock_mono_ns()) / NS_PER_MS, 1);
     }
@@ -574,6 +657,7 @@ poll_in_role(
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "cannot poll for %d records: the count must be between 1 and %d", max_records,
             CONSUMER_RECORDS_MAX);
+
     max_records = (int)min_i64(max_records, consumer->poll_records_max);
     int rc;
     if (consumer->filters && consumer->context.must_not_wait)
@@ -584,6 +668,7 @@ poll_in_role(
         rc = shared_poll(consumer, records, max_records, timeout_ms);
     else
         rc = poll_assigned(consumer, records, max_records, timeout_ms);
+
     if (is_under_tsan && rc > 0)
         tsan_acquire(tsan_partition(records->topic, records->partition));
     return rc;
@@ -598,6 +683,8 @@ poll_in_full(
     if (consumer_is_stopped(consumer))
         return 0;
 
+    /* One comparison finds an invalid count, which wraps around if it is below 1, and also the
+     * consumers with a role, whose limit is 0. */
     if (__builtin_expect((unsigned)max_records - 1 >= consumer->general_path_records_max, 0))
         return poll_in_role(consumer, records, max_records, timeout_ms);
     return poll_assigned(consumer, records, max_records, timeout_ms);
@@ -618,6 +705,9 @@ may_take_short_path(const struct bus_consumer *consumer, int max_records, int ti
         return false;
     if (timeout_ms != 0 && consumer_is_woken(consumer))
         return false;
+
+    /* The short path takes no watcher lock, runs no fetcher and does not test for a pause. It
+     * leaves every POLLS_PER_RELEASE-th poll to poll_readers(), for the periodic work. */
     return has_no_group_work(consumer) && !consumer->watcher.is_started &&
            !consumer->context.fetcher.is_active && !consumer->readers[0]->paused &&
            (consumer->polls + 1) % POLLS_PER_RELEASE != 0;
@@ -635,6 +725,7 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_reco
             return count;
         }
     }
+
     return poll_in_full(consumer, records, max_records, timeout_ms);
 }
 

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The watcher thread of bus_consumer_fd(); see consumer_eventfd.h.
+ *
+ * The watcher goes from WATCHER_ARMED to WATCHER_SIGNALED when a poll may make progress, and a poll
+ * that finds nothing takes it back. It does nothing in between, so it makes no system calls while
+ * the application is reading a backlog.
  */
 #include "consumer/consumer_eventfd.h"
 
@@ -37,7 +41,10 @@ fd_watcher_expect_result(struct fd_watcher *watcher, int64_t due_ns)
         wait_word_wake(&watcher->word);
 }
 
-/* Sets the timer for commits. The automatic ones of a member are left to its thread. */
+/*
+ * Sets the time at which a poll is needed for commits. A member needs no alarm for the automatic
+ * ones, because the membership thread reminds the application of those.
+ */
 static void
 set_alarm(struct bus_consumer *consumer)
 {
@@ -52,6 +59,7 @@ fd_watcher_arm(struct bus_consumer *consumer)
     set_alarm(consumer);
     if (watcher->state == WATCHER_ARMED)
         return;
+
     eventfd_t count;
     eventfd_read(watcher->event_fd, &count); /* EAGAIN is fine */
     watcher->state = WATCHER_ARMED;
@@ -76,11 +84,14 @@ watcher_main(void *arg)
             pthread_cond_wait(&watcher->changed, &watcher->lock);
             continue;
         }
+
         struct wait_set set;
         int64_t now_ns = clock_mono_ns();
         int64_t until_ns = now_ns + SLEEP_MAX_MS * NS_PER_MS;
         consumer_prefetch(consumer);
         consumer_check_readers(consumer);
+
+        /* Check only after the wait has begun, so that a change in between ends the sleep. */
         consumer_wait_begin(consumer, &watcher->word, &set);
         int64_t alarm_ns = min_i64(
             watcher->alarm_ns, atomic_load_explicit(&watcher->result_ns, memory_order_relaxed));
@@ -90,6 +101,7 @@ watcher_main(void *arg)
             raise_event(watcher);
             continue;
         }
+
         pthread_mutex_unlock(&watcher->lock);
         wait_sleep(&set, min_i64(until_ns, alarm_ns));
         pthread_mutex_lock(&watcher->lock);
@@ -105,6 +117,7 @@ fd_watcher_start(struct bus_consumer *consumer)
     watcher->event_fd = fd_eventfd();
     if (watcher->event_fd < 0)
         return err_sys(errno, "create an eventfd");
+
     watcher->state = WATCHER_ARMED;
     set_alarm(consumer);
     int errnum = thread_start(&watcher->thread, THREAD_STACK_SMALL, watcher_main, consumer);
@@ -113,6 +126,7 @@ fd_watcher_start(struct bus_consumer *consumer)
         watcher->event_fd = -1;
         return err_sys(errnum, "start the consumer's watcher thread");
     }
+
     watcher->is_started = true;
     return 0;
 }
@@ -122,6 +136,7 @@ bus_consumer_fd(struct bus_consumer *consumer)
 {
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
+
     if (!consumer->watcher.is_started) {
         int rc = fd_watcher_start(consumer);
         if (rc < 0)
@@ -135,11 +150,14 @@ fd_watcher_stop(struct fd_watcher *watcher)
 {
     if (!watcher->is_started)
         return;
+
+    /* The thread waits either for the condition variable or for the word, so signal both. */
     pthread_mutex_lock(&watcher->lock);
     watcher->state = WATCHER_STOPPING;
     pthread_cond_signal(&watcher->changed);
     pthread_mutex_unlock(&watcher->lock);
     wait_word_wake(&watcher->word);
+
     pthread_join(watcher->thread, NULL);
     watcher->is_started = false;
     fd_close(watcher->event_fd);

@@ -1,5 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Reading from the awake readers, parking the idle ones, and waiting; see consumer_wait.h.
+ *
+ * A reader is either awake, and then in the ring `wait.awake`, or parked. When readers are parked
+ * depends on the number of partitions:
+ *
+ *     up to AWAKE_MAX     never
+ *     up to ONE_SET_MAX   when steady traffic has left them out; see park_unused_readers()
+ *     more                after an idle second, and before a sleep with over AWAKE_MAX awake ones
+ *
+ * A reader is unparked when the pool reports its partition, when a scan of the parked readers finds
+ * it ready, and when the application moves, pauses or resumes it.
+ *
+ * Only a reader that is suspended, or whose futex the pool watches, is parked. One that fetches or
+ * backs off stays awake, because no futex of its partition would announce its next work.
  */
 #include "consumer/consumer_wait.h"
 
@@ -78,6 +91,7 @@ consumer_unpark_reported(struct bus_consumer *consumer)
 {
     if (!pool_has_reports(consumer))
         return;
+
     /* Acquire: pairs with on_pool_change(), so every report that this value counts is taken. */
     consumer->wait.pool_seen =
         atomic_load_explicit(&consumer->wait.pool_word, memory_order_acquire);
@@ -99,11 +113,11 @@ waits_for_page(const struct partition_reader *reader)
     return !is_suspended(reader) && reader->source != SOURCE_LEADER && reader->retry_ns == 0;
 }
 
-/* Returns true if a poll has something to do for a reader that is suspended or waits for its page.
- */
+/* Returns true if a poll has work for a reader that is suspended or waits for its page. */
 static bool
 needs_visit(const struct partition_reader *reader)
 {
+    /* A paused reader returns no records, but may have to reattach; see reader_refresh(). */
     if (reader->paused)
         return conn_is_connected(reader->attachment.bus->conn) && !reader_is_current(reader);
     return reader_ready(reader, 0);
@@ -115,6 +129,9 @@ park_set(struct bus_consumer *consumer, struct wait_set *set, struct partition_r
 {
     if (set->count == 0)
         return;
+
+    /* Check the readers after wait_begin(). A record that the check misses then changes the word
+     * from the value with which the pool is armed. */
     wait_begin(set);
     for (int i = 0; i < set->count; i++) {
         struct partition_reader *reader = readers[i];
@@ -125,6 +142,7 @@ park_set(struct bus_consumer *consumer, struct wait_set *set, struct partition_r
             break;
         park(consumer, reader);
     }
+
     wait_init(set);
 }
 
@@ -138,9 +156,13 @@ park_readers(struct bus_consumer *consumer, bool only_idle)
     if (!consumer->wait.pool &&
         wait_pool_new("bus-watcher", on_pool_change, consumer, &consumer->wait.pool) < 0)
         return;
+
     struct partition_reader *readers[WAIT_WORDS_MAX], *next = consumer->wait.awake;
     struct wait_set set;
     wait_init(&set);
+
+    /* Parking changes the ring, so count the visits. Collect the candidates in sets, because each
+     * wait_begin() costs a memory barrier. */
     for (size_t left = consumer->wait.awake_count; left > 0; left--) {
         struct partition_reader *reader = next;
         next = reader->next;
@@ -154,6 +176,7 @@ park_readers(struct bus_consumer *consumer, bool only_idle)
         if (set.count == WAIT_WORDS_MAX)
             park_set(consumer, &set, readers);
     }
+
     park_set(consumer, &set, readers);
     wait_pool_apply(consumer->wait.pool);
 }
@@ -168,11 +191,13 @@ static void
 park_unused_readers(struct bus_consumer *consumer)
 {
     struct consumer_wait *wait = &consumer->wait;
+    /* Count only the sleeps that follow records. A timeout says nothing about the traffic. */
     uint64_t records = counter_get(&consumer->context.counters.direct_records);
     if (records == wait->records)
         return;
     wait->records = records;
 
+    /* The count changes when one more reader gets a record, which starts the series again. */
     size_t unused_count = 0;
     const struct partition_reader *reader;
     CDL_FOREACH(wait->awake, reader)
@@ -189,6 +214,7 @@ park_unused_readers(struct bus_consumer *consumer)
     if (unused_count > wait->awake_count / 4)
         park_readers(consumer, true);
 
+    /* Begin a new period, in which every reader is unused until it moves. */
     wait->steady_sleeps = 0;
     for (size_t i = 0; i < consumer->count; i++)
         consumer->readers[i]->checked_position = consumer->readers[i]->position;
@@ -196,11 +222,16 @@ park_unused_readers(struct bus_consumer *consumer)
 
 /* ---- reading --------------------------------------------------------------------------------- */
 
+/*
+ * Tries each awake reader once, and returns the first result that is not 0. The ring keeps its
+ * rotation, so the next poll starts with another reader and none is starved.
+ */
 static int
 read_round(struct bus_consumer *consumer, struct bus_record *records, int max)
 {
     if (__builtin_expect(consumer->wait.awake_count < consumer->count, 0))
         consumer_unpark_reported(consumer);
+
     for (size_t left = consumer->wait.awake_count; left > 0; left--) {
         struct partition_reader *reader = consumer->wait.awake;
         consumer->wait.awake = reader->next;
@@ -213,9 +244,12 @@ read_round(struct bus_consumer *consumer, struct bus_record *records, int max)
         if (rc > 0) {
             consumer->last_read = reader;
         } else if (rc == -BUS_ERR_WOULD_BLOCK) {
-            consumer->wait.awake = reader; /* otherwise a busy reader could always take its turn */
+            /* The bus_poll() that follows must start with this reader. Otherwise a busy one could
+             * always take that poll, and this one would never get its response from busd. */
+            consumer->wait.awake = reader;
         } else if (rc < 0) {
             consumer->last_failed = reader;
+            /* A member reports a deletion once. The reader is then silent until it is revoked. */
             if (consumer->membership && rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
                 reader->deletion = DELETION_REPORTED;
             reader_release_deleted(reader, false); /* the application may not poll again */
@@ -234,7 +268,9 @@ consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, in
     if (__builtin_expect(consumer->context.fetcher.is_active, 0) &&
         consumer->polls % (consumer->count / FETCHER_READERS_PER_POLL + 1) == 0)
         fetcher_run(&consumer->context, consumer->readers, consumer->count);
+
     int rc = read_round(consumer, records, max);
+
     /* Readers may have made room for a response, or may need a request. */
     if (rc == 0 && __builtin_expect(consumer->context.fetcher.is_active, 0) &&
         fetcher_run(&consumer->context, consumer->readers, consumer->count))
@@ -244,6 +280,7 @@ consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, in
 
 /* ---- idle time ------------------------------------------------------------------------------- */
 
+/* Requests the reader's next segment, and releases those that it has passed. */
 static void
 prefetch_reader(struct partition_reader *reader)
 {
@@ -260,6 +297,7 @@ consumer_check_readers(struct bus_consumer *consumer)
         return;
     consumer->wait.check_second = second;
 
+    /* With fewer partitions, park_unused_readers() parks, and maintains `checked_position`. */
     bool parks_by_time = consumer->count > ONE_SET_MAX;
     if (parks_by_time)
         park_readers(consumer, true);
@@ -271,6 +309,9 @@ consumer_check_readers(struct bus_consumer *consumer)
         reader_release_deleted(reader, reader == consumer->last_read);
         if (!is_parked(reader))
             continue;
+
+        /* No poll visits a parked reader, so do its idle work here. Any client can clear the
+         * doorbell flag, and some events, such as a restart of busd, wake no futex at all. */
         prefetch_reader(reader);
         if (waits_for_page(reader))
             wait_renew(&reader->attachment.mapping);
@@ -289,15 +330,17 @@ consumer_prefetch(struct bus_consumer *consumer)
         prefetch_reader(reader);
         any_skipped |= reader->paused;
     }
-    /* Other readers move on by themselves, so a busy-polling consumer need not read the clock. */
+
+    /* Parked and paused readers need the periodic check to release deleted segments. The others
+     * leave those by reading on, so a busy-polling consumer without any need not read the clock. */
     if (any_skipped)
         consumer_check_readers(consumer);
 }
 
 /*
- * A caller that does not wait expects every record whose send has returned, and the pool's threads
- * may not have run since. The eventfd, however, becomes readable when they do, so its user is
- * spared a long scan.
+ * A caller that does not wait expects every record whose send has returned. The pool's threads may
+ * not have run since that send, so this scans the parked readers itself. A user of the descriptor
+ * is spared the scan if it would be long: the descriptor becomes readable once the pool has run.
  */
 int
 consumer_read_parked(struct bus_consumer *consumer, struct bus_record *records, int max)
@@ -306,13 +349,15 @@ consumer_read_parked(struct bus_consumer *consumer, struct bus_record *records, 
     bool is_needed = awake_count < consumer->count &&
                      (!consumer->watcher.is_started || consumer->count <= ONE_SET_MAX);
 
-    /* This caller will probably sleep in bus_poll() next, which needs no scan. */
+    /* A caller of bus_try_poll() without a descriptor will probably sleep in bus_poll() next, which
+     * needs no scan. Without the scan, a result of 0 could be wrong, so send it there. */
     if (is_needed && consumer->context.must_not_wait && !consumer->watcher.is_started)
         return -BUS_ERR_WOULD_BLOCK;
 
     for (size_t i = 0; is_needed && i < consumer->count; i++)
         if (is_parked(consumer->readers[i]) && reader_ready(consumer->readers[i], 0))
             consumer_unpark(consumer, consumer->readers[i]);
+
     if (consumer->wait.awake_count > awake_count)
         return consumer_read_next(consumer, records, max);
     consumer_prefetch(consumer);
@@ -346,6 +391,7 @@ consumer_ready(const struct bus_consumer *consumer, int64_t now_ns, int64_t *nex
     if (fetcher->is_active && (fetcher_is_notified(fetcher) || now_ns >= fetcher->due_ns))
         return true;
     lower_to_fetcher(fetcher, next_ns);
+
     const struct partition_reader *reader;
     CDL_FOREACH(consumer->wait.awake, reader)
     {
@@ -370,10 +416,6 @@ any_ready(const struct bus_consumer *consumer)
            (consumer->context.fetcher.is_active && fetcher_is_notified(&consumer->context.fetcher));
 }
 
-/*
- * The readers that had records last stay awake, so that their writers wake this thread directly.
- * If records have arrived, nothing is parked or armed, because they are about to be read.
- */
 void
 consumer_wait_begin(
     struct bus_consumer *consumer, const _Atomic uint32_t *word, struct wait_set *set)
@@ -383,8 +425,13 @@ consumer_wait_begin(
     wait_add_word(set, &consumer->group_word);
     if (consumer->context.fetcher.is_active)
         wait_add_word(set, &consumer->context.fetcher.word);
+
     consumer_unpark_reported(consumer);
+
+    /* With many partitions, park the readers once there are too many for a cheap sleep. Until then,
+     * those that had records last stay awake, so that their writers wake this thread directly. */
     if (consumer->count > ONE_SET_MAX) {
+        /* Records have arrived and are about to be read, so parking would be wasted. */
         if (any_ready(consumer)) {
             set->max_sleep_ms = 0;
             return;
@@ -399,20 +446,24 @@ consumer_wait_begin(
     if (consumer->wait.pool)
         wait_add_word(set, &consumer->wait.pool_word);
 
+    /* If parking has failed, the set may overflow. The remaining readers are then polled. */
     const struct partition_reader *reader;
     CDL_FOREACH(consumer->wait.awake, reader)
     {
         if (waits_for_page(reader) && !wait_add(set, &reader->attachment.mapping))
             set->max_sleep_ms = SHORT_SLEEP_MS;
     }
+
+    /* A report since consumer_unpark_reported() is already part of the value that wait_begin()
+     * records, and so would not end the sleep. */
     wait_begin(set);
     if (pool_has_reports(consumer))
         set->max_sleep_ms = 0;
 }
 
 /*
- * Reads if a reader is ready. One that seems ready but makes no progress backs off; otherwise we
- * would never sleep.
+ * Reads if a reader is ready, and returns like bus_poll(). Otherwise lowers `next_ns` to when one
+ * must be tried again.
  */
 static int
 read_if_ready(struct bus_consumer *consumer, struct bus_record *records, int max, int64_t *next_ns)
@@ -420,9 +471,14 @@ read_if_ready(struct bus_consumer *consumer, struct bus_record *records, int max
     int64_t now_ns = clock_mono_ns();
     if (!consumer_ready(consumer, now_ns, next_ns))
         return 0;
+
     int rc = consumer_read_next(consumer, records, max);
     if (rc != 0)
         return rc;
+
+    /* A reader that still seems ready but returns nothing would keep this thread from ever
+     * sleeping, so it backs off. One that has passed batches without records is tried again at
+     * once. */
     struct partition_reader *reader;
     CDL_FOREACH(consumer->wait.awake, reader)
     {
@@ -443,11 +499,18 @@ spin(struct bus_consumer *consumer, int64_t deadline_ns)
     int64_t max_ns = consumer->settings.spin_us * 1000;
     if (max_ns == 0)
         return 0;
+
+    /* The budget doubles after a spin that finds records, and halves after one that does not. A
+     * small budget would rarely succeed and grow again, so now and then a spin gets the full
+     * one. */
     int64_t budget_ns = ++consumer->wait.waits % SPIN_PROBE == 0 ? max_ns : consumer->wait.spin_ns;
     int64_t until_ns = clock_mono_ns() + budget_ns;
     if (until_ns > deadline_ns)
         until_ns = deadline_ns;
+
     do {
+        /* Each any_ready() checks all awake readers. The `| 1` advances the loop if there are
+         * none. */
         for (size_t i = 0; i < CHECKS_PER_CLOCK_READ; i += consumer->wait.awake_count | 1) {
             if (any_ready(consumer)) {
                 consumer->wait.spin_ns = min_i64(consumer->wait.spin_ns * 2 + SPIN_MIN_NS, max_ns);
@@ -458,6 +521,7 @@ spin(struct bus_consumer *consumer, int64_t deadline_ns)
         if (consumer_is_woken(consumer) || consumer_is_notified(consumer))
             return 0;
     } while (clock_mono_ns() < until_ns);
+
     consumer->wait.spin_ns = max_i64(consumer->wait.spin_ns / 2, SPIN_MIN_NS);
     return 0;
 }
@@ -482,18 +546,23 @@ consumer_wait(
         if (rc != 0)
             return rc;
     }
+
     for (;;) {
         int64_t until_ns = deadline_ns;
         consumer_prefetch(consumer);
         consumer_check_readers(consumer);
+
         consumer_wait_begin(consumer, &consumer->wake, &set);
         if (is_late(consumer, deadline_ns))
             return 0;
+
+        /* This check follows consumer_wait_begin(), so a record that it misses ends the sleep. */
         int rc = read_if_ready(consumer, records, max, &until_ns);
         if (rc != 0 || consumer_is_notified(consumer) || consumer_is_woken(consumer))
             return rc;
         if (clock_mono_ns() >= deadline_ns)
             return 0;
+
         wait_sleep(&set, until_ns);
     }
 }

@@ -38,11 +38,13 @@ reject_record(void)
         "call bus_record_hold() before the next poll, seek or assignment");
 }
 
+/* References the cursor's segment. Only one in shared memory counts towards max.held.segments. */
 static int
 hold_segment(const struct partition_reader *reader, int64_t max_segments, struct bus_hold *hold)
 {
     hold->segment = shm_segment_ref(reader->cursor.segment);
     shm_segment_keep_in_fork(hold->segment, 1);
+
     const struct shm_control *control = reader->attachment.mapping.control;
     /* Relaxed: these two flags never change. */
     if (!control || !(atomic_load_explicit(&control->flags, memory_order_relaxed) &
@@ -52,6 +54,7 @@ hold_segment(const struct partition_reader *reader, int64_t max_segments, struct
         reader->topic, reader->partition, hold->segment, max_segments, &hold->file);
 }
 
+/* Finds which of the reader's memory contains the record, and adds a reference to it to `hold`. */
 static int
 hold_memory(struct partition_reader *reader, const struct bus_record *record, int64_t max_segments,
     struct bus_hold *hold)
@@ -61,6 +64,7 @@ hold_memory(struct partition_reader *reader, const struct bus_record *record, in
     struct buf *unpacked = &reader->decompressed;
     const void *inside = record->headers; /* the only pointer that is never NULL or a copy */
     int rc = 0;
+
     if (segment && contains(segment->bytes, segment->capacity, inside)) {
         rc = hold_segment(reader, max_segments, hold);
         if (rc == 0)
@@ -74,6 +78,8 @@ hold_memory(struct partition_reader *reader, const struct bus_record *record, in
     } else {
         rc = reject_record();
     }
+
+    /* With value.alignment, the value may be a copy in yet another buffer. */
     if (rc == 0 && contains(reader->aligned.data, reader->aligned.capacity, record->value))
         rc = held_buffer_acquire(&reader->held_aligned, reader->aligned.data, &hold->value);
     return rc;
@@ -86,13 +92,17 @@ bus_record_hold(
     *hold = NULL;
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
+
+    /* Each reader has its own copy of the topic's name, so the pointer identifies the reader. */
     struct partition_reader *reader = consumer->last_read;
     if (!reader || reader->topic != record->topic)
         return reject_record();
+
     *hold = malloc(sizeof **hold);
     if (!*hold)
         return err_no_memory();
     **hold = (struct bus_hold){.fork_depth = fork_depth};
+
     fd_watcher_lock(&consumer->watcher);
     int rc = hold_memory(reader, record, consumer->settings.max_held_segments, *hold);
     fd_watcher_unlock(&consumer->watcher);
@@ -109,6 +119,7 @@ bus_hold_release(struct bus_hold **hold)
     /* A child has closed the segment's descriptor, and may have reused its number. */
     if (!old || fork_is_inherited(old->fork_depth))
         return;
+
     if (old->segment)
         shm_segment_keep_in_fork(old->segment, -1);
     held_span_release(old->span);

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The membership thread: sends the heartbeats of struct member, and notifies the application when
  * it has work to do.
+ *
+ * The states and all decisions are in group/member.h. This file supplies the connection, the clock
+ * and the thread. The thread never touches a reader: it publishes `lease_ms`, after which polls
+ * must not read, and leaves assignments to the application's thread (membership_poll.c).
  */
 #include "consumer/membership.h"
 
@@ -43,6 +47,8 @@ publish_state(struct membership *membership)
 {
     const struct member *member = &membership->member;
     atomic_store_explicit(&membership->lease_ms, member_lease_ms(member), memory_order_relaxed);
+
+    /* An idle member needs a poll too, because only that makes it join again. */
     bool has_work = member_pending_action(member) != MEMBER_ACTION_NONE || member->failure < 0 ||
                     member->state == MEMBER_IDLE;
     if (has_work && !membership->notified) {
@@ -71,7 +77,10 @@ on_response(void *context, int rc, struct conn_response *response)
     pthread_mutex_unlock(&membership->lock);
 }
 
-/* Closes the connection in a way that the coordinator does not take for the end of the process. */
+/*
+ * Closes the connection, but keeps the membership. The coordinator normally takes a closed
+ * connection for the end of the process, and removes the member at once.
+ */
 static void
 close_connection(struct membership *membership)
 {
@@ -92,14 +101,17 @@ connect_to_coordinator(struct membership *membership)
         return membership->conn ? 0 : conn_open(&membership->settings, &membership->conn);
     if (membership->conn && membership->is_coordinator_known)
         return 0;
+
     int32_t node;
     int rc =
         router_find_coordinator(bus, membership->settings.group_id, reader_deadline_ns(bus), &node);
-    /* The lookup shares the application's connection, where it may wait for a slow request. */
+    /* The lookup shares the application's connection, where it may time out after a slow request.
+     * That must not stop the heartbeats, so go on with the last coordinator if there is one. */
     if (err_is_in(rc, ERRS_TRANSIENT))
         return membership->conn ? 0 : rc;
     if (rc < 0) /* any broker rejects the request itself for the same reason, such as the ACLs */
         node = router_local_node(bus);
+
     if (node != membership->coordinator)
         close_connection(membership);
     membership->coordinator = node;
@@ -116,6 +128,7 @@ create_topics(struct membership *membership, const struct consumer_group_heartbe
         .topics_count = from->subscribed_topic_names_count, .allow_auto_topic_creation = true};
     if (request.topics_count <= 0)
         return;
+
     request.topics = arena_array(arena, (size_t)request.topics_count, sizeof *request.topics);
     if (!request.topics)
         return;
@@ -124,7 +137,10 @@ create_topics(struct membership *membership, const struct consumer_group_heartbe
     (void)conn_start(membership->conn, API_METADATA, &request, NULL, NULL, NULL);
 }
 
-/* Sends a heartbeat. After a failure, `down_ms` is when no coordinator ran, if that is known. */
+/*
+ * Sends a heartbeat, or fails. Sets `down_ms` to a time at which no coordinator was running, if one
+ * is known; see member_on_coordinator_down().
+ */
 static int
 start_heartbeat(struct membership *membership,
     const struct consumer_group_heartbeat_request *request, struct arena *arena, int64_t *down_ms)
@@ -135,6 +151,7 @@ start_heartbeat(struct membership *membership,
         *down_ms = clock_mono_ms();
     if (rc < 0)
         return rc;
+
     if (membership->settings.allow_auto_create_topics)
         create_topics(membership, request, arena);
     rc = conn_start(
@@ -154,13 +171,16 @@ end_heartbeat(
         member_on_disconnect(member, clock_mono_ms());
         return;
     }
+
+    /* Keep the text of the first failure. The heartbeat with which the member then leaves would
+     * overwrite it. */
     if (member->failure == 0)
         snprintf(membership->failure_text, sizeof membership->failure_text, "%s",
             response->error_message ? response->error_message : "");
     member_on_response(member, clock_mono_ms(), response);
 }
 
-/* Lock held, but released meanwhile. */
+/* Builds and sends the next heartbeat. Lock held, but released meanwhile. */
 static void
 send_heartbeat(struct membership *membership)
 {
@@ -169,21 +189,29 @@ send_heartbeat(struct membership *membership)
     struct consumer_group_heartbeat_request request;
     struct arena arena;
     int64_t down_ms = 0;
+
     arena_init(&arena, HEARTBEAT_BYTES_MAX);
     int rc = member_build_heartbeat(&membership->member, &arena, &request);
     bool has_failed = membership->member.failure < 0;
     pthread_mutex_unlock(&membership->lock);
+
+    /* A negative epoch leaves the group. Without a failure, the reason is a missing poll. */
     if (request.member_epoch < 0 && !has_failed)
         client_log(membership->consumer->bus, BUS_LOG_WARNING,
             "group %s: leaving until the next poll, because bus_poll() was not called for "
             "max.poll.interval.ms=%lld: poll more often, or raise that setting",
             request.group_id, (long long)membership->settings.max_poll_interval_ms);
+
     if (rc == 0)
         rc = start_heartbeat(membership, &request, &arena, &down_ms);
     arena_fini(&arena);
+
     pthread_mutex_lock(&membership->lock);
     if (rc == 0)
         return;
+
+    /* The heartbeat was not sent. If busd lacks the request, retries cannot help, so give the
+     * member that error as a response. */
     member_on_coordinator_down(&membership->member, down_ms);
     end_heartbeat(membership, rc == -BUS_ERR_UNSUPPORTED_VERSION ? &unsupported : NULL);
 }
@@ -233,14 +261,21 @@ remind_to_poll(struct membership *membership, int64_t polled_ms)
     if (settings->enable_auto_commit && settings->auto_commit_interval_ms > 0 &&
         settings->auto_commit_interval_ms < wait_ms)
         wait_ms = settings->auto_commit_interval_ms;
+
+    /* One reminder suffices until the application has polled again. */
     if (polled_ms == membership->reminded_ms)
         return INT64_MAX;
     int64_t now_ms = clock_mono_ms(), retry_ms = membership_retry_ms(membership);
-    if (polled_ms == INT64_MAX) /* the poll retries by itself, but may return first */
+
+    /* A poll is in progress, and does the work itself. It may return at any time without waking
+     * this thread, so check again when a reminder could first be due. */
+    if (polled_ms == INT64_MAX)
         return retry_ms > now_ms && retry_ms < now_ms + wait_ms ? retry_ms : now_ms + wait_ms;
+
     int64_t due_ms = min_i64(retry_ms, polled_ms + wait_ms);
     if (now_ms < due_ms)
         return due_ms;
+
     membership->reminded_ms = polled_ms;
     notify_application(membership);
     return INT64_MAX;
@@ -255,12 +290,14 @@ run_once(struct membership *membership)
         conn_response_free(&membership->response);
         membership->has_response = false;
     }
+
     int64_t until_ms;
     int64_t polled_ms = atomic_load_explicit(&membership->polled_ms, memory_order_relaxed);
     int64_t remind_ms = remind_to_poll(membership, polled_ms);
     membership->member.polled_ms = polled_ms;
     enum member_step step = member_next(&membership->member, clock_mono_ms(), &until_ms);
     publish_state(membership);
+
     if (step == MEMBER_SEND_HEARTBEAT)
         send_heartbeat(membership);
     else if (step == MEMBER_END_WAIT)
@@ -324,10 +361,14 @@ membership_on_commit_response(struct membership *membership, int32_t epoch, int1
 {
     if (error == BUS_ERR_NONE)
         return error;
+
     pthread_mutex_lock(&membership->lock);
     member_on_commit_response(&membership->member, epoch, error);
     bool is_member = membership->member.epoch > 0;
     membership_unlock_changed(membership);
+
+    /* The application needs to distinguish only two cases: it can commit again after a poll, or it
+     * is no longer a member. */
     if (error == BUS_ERR_STALE_MEMBER_EPOCH && is_member)
         return BUS_ERR_REBALANCE_IN_PROGRESS;
     bool is_removed = error == BUS_ERR_STALE_MEMBER_EPOCH || error == BUS_ERR_FENCED_MEMBER_EPOCH ||
@@ -365,6 +406,7 @@ init_member(struct membership *membership)
         return err_sys(errno, "choose a member id");
     snprintf(
         membership->id, sizeof membership->id, "%016" PRIx64 "%016" PRIx64, random[0], random[1]);
+
     struct member_config config = {.group_id = settings->group_id,
         .member_id = membership->id,
         .instance_id = *settings->group_instance_id ? settings->group_instance_id : NULL,
@@ -382,19 +424,24 @@ membership_init(struct membership *membership, struct bus_consumer *consumer)
     pthread_condattr_t monotonic;
     membership->consumer = consumer;
     membership->settings = consumer->settings;
-    /* The lease is extended only while we keep observing that busd is down, so retry often. */
+
+    /* While a single busd is down, each failed attempt to connect proves that the partitions have
+     * not been reassigned, and extends the lease. So several attempts must fit in one session. */
     int64_t quarter_session_ms = membership->settings.session_timeout_ms / 4;
     membership->settings.reconnect_backoff_max_ms =
         min_i64(consumer->settings.reconnect_backoff_max_ms, quarter_session_ms);
+
     membership->applied_epoch = -1;
     atomic_init(&membership->retry_ms, INT64_MAX);
     atomic_init(&membership->polled_ms, clock_mono_ms());
     atomic_init(&membership->lease_ms, INT64_MAX);
+
     pthread_mutex_init(&membership->lock, NULL);
     pthread_condattr_init(&monotonic);
     pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
     pthread_cond_init(&membership->changed, &monotonic);
     pthread_condattr_destroy(&monotonic);
+
     membership->coordinator = router_local_node(consumer->bus);
     int rc = init_member(membership);
     return rc < 0 ? rc : conn_open(&membership->settings, &membership->conn);
@@ -406,6 +453,7 @@ membership_start(struct bus_consumer *consumer, const char *const *topics, size_
     struct membership *membership = calloc(1, sizeof *membership);
     if (!membership)
         return err_no_memory();
+
     int rc = membership_init(membership, consumer);
     if (rc == 0)
         rc = membership_subscribe(membership, topics, count);
@@ -418,6 +466,7 @@ membership_start(struct bus_consumer *consumer, const char *const *topics, size_
         membership_free(membership);
         return rc;
     }
+
     consumer->membership = membership;
     return 0;
 }
@@ -435,6 +484,7 @@ send_final_leave(struct membership *membership, int64_t deadline_ns)
     struct conn_response *response;
     if (!member_build_leave(&membership->member, &request))
         return;
+
     /* Follow a coordinator that is moving, or the group would wait for the session to expire. */
     struct bus *bus = membership->consumer->bus;
     bool follows = router_is_cluster(bus) && conn_is_connected(bus->conn);
@@ -451,11 +501,13 @@ membership_stop(struct membership **membership, int64_t deadline_ns)
     *membership = NULL;
     if (!old)
         return;
+
     pthread_mutex_lock(&old->lock);
     old->stopping = true;
     pthread_cond_signal(&old->changed);
     pthread_mutex_unlock(&old->lock);
     pthread_join(old->thread, NULL);
+
     send_final_leave(old, min_i64(deadline_ns, clock_mono_ns() + LEAVE_TIMEOUT_MS * NS_PER_MS));
     membership_free(old);
 }

@@ -63,11 +63,13 @@ rejection_error(struct membership *membership, int rc)
     }
 }
 
+/* Applies the assignment, and schedules another attempt if some partitions could not be opened. */
 static int
 apply_assignment(struct membership *membership)
 {
     bool missing;
     int rc = membership_apply_assignment(membership, &missing);
+
     settings_back_off(&membership->settings, &membership->backoff, clock_mono_ns(), BACKOFF_MS_MAX);
     membership_retry_at(membership, missing ? membership->backoff.due_ns / NS_PER_MS : INT64_MAX);
     if (missing) { /* the membership thread reminds the application */
@@ -77,6 +79,7 @@ apply_assignment(struct membership *membership)
     return rc;
 }
 
+/* Reports the poll to the member, and then takes a new assignment or drops lost partitions. */
 static int
 run_pending_action(struct membership *membership, int64_t now_ms)
 {
@@ -89,7 +92,9 @@ run_pending_action(struct membership *membership, int64_t now_ms)
     pthread_cond_signal(&membership->changed);
     pthread_mutex_unlock(&membership->lock);
 
-    /* The notification is acknowledged, so the bus_poll() that follows needs another one. */
+    /* An action may wait for busd or run the rebalance callback, so bus_try_poll() leaves it. The
+     * caller has acknowledged the notification, so the bus_poll() that follows needs another
+     * one. */
     if (action != MEMBER_ACTION_NONE && membership->consumer->context.must_not_wait) {
         wait_word_wake(&membership->consumer->group_word);
         return -BUS_ERR_WOULD_BLOCK;
@@ -99,6 +104,7 @@ run_pending_action(struct membership *membership, int64_t now_ms)
         return membership_revoke_all(membership, BUS_LOST, 0, &(struct saved_error){0});
     if (action == MEMBER_ACTION_NONE)
         return 0;
+
     counter_add(&membership->consumer->counters.rebalances, 1);
     membership->backoff = (struct backoff){0};
     return apply_assignment(membership);
@@ -118,11 +124,15 @@ membership_poll(struct membership *membership, int64_t *until_ns)
     int64_t now_ms = clock_mono_ms();
     bool expired = now_ms >= atomic_load_explicit(&membership->lease_ms, memory_order_relaxed);
     int rc = 0;
+
+    /* If the process was suspended, the session may have ended before the membership thread could
+     * notice that. So the poll checks the lease itself, and does not rely on a notification. */
     if (expired || consumer_is_notified(consumer)) {
         consumer_ack_notification(consumer);
         rc = run_pending_action(membership, now_ms);
         now_ms = clock_mono_ms(); /* callbacks may have taken a while */
     }
+
     if (rc == 0 && membership->failure < 0)
         rc = rejection_error(membership, membership->failure);
     if (rc < 0)
@@ -139,6 +149,7 @@ membership_poll(struct membership *membership, int64_t *until_ns)
     if (rc < 0)
         return rc;
 
+    /* A wait must end with the lease, after which another member may own the partitions. */
     int64_t lease_ms = atomic_load_explicit(&membership->lease_ms, memory_order_relaxed);
     lower_ms(until_ns, lease_ms);
     lower_ms(until_ns, membership_retry_ms(membership));

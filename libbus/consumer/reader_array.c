@@ -55,10 +55,12 @@ consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int
 {
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
+
     size_t index = reader_index(consumer, topic, partition);
     *reader = index < consumer->count ? consumer->readers[index] : NULL;
     if (*reader && (*reader)->partition == partition && strcmp((*reader)->topic, topic) == 0)
         return 0;
+
     if (consumer->worker)
         return err_set(BUS_ERR_WRONG_STATE, "a worker of a share group has no positions");
     if (partition == BUS_PARTITION_ALL)
@@ -70,20 +72,24 @@ consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int
 void
 consumer_set_readers(struct bus_consumer *consumer, struct partition_reader **readers, size_t count)
 {
+    /* Rebuild the ring with all readers awake. `last_read` stays only if its reader does. */
     struct partition_reader *last_read = consumer->last_read;
     for (size_t i = 0; i < consumer->count; i++)
         wait_item_remove(&consumer->readers[i]->wait);
     consumer->wait.awake = consumer->last_read = NULL;
     consumer->wait.awake_count = 0;
+
     for (size_t i = 0; i < count; i++) {
         consumer_add_awake(consumer, readers[i]);
         if (readers[i] == last_read)
             consumer->last_read = last_read;
     }
+
     if (count > 1)
         qsort(readers, count, sizeof *readers, compare_readers);
     consumer->readers = readers;
     consumer->count = count;
+
     if (count > 0)
         positions_report_now(&consumer->bus->positions);
 }

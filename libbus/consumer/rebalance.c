@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Assigning and revoking partitions inside bus_poll(), with the bus_consumer_on_rebalance()
  * callback.
+ *
+ * A change of the assignment has three steps:
+ *
+ * 1. Commit and close the readers that are no longer assigned.
+ * 2. Report that to the coordinator, which only then gives their partitions to other members.
+ * 3. Find the names and committed offsets of the new partitions, and open their readers.
+ *
+ * A partition that cannot be opened is "missing". It does not delay the others, and a later poll
+ * repeats the steps for it.
  */
 #include "consumer/rebalance.h"
 
@@ -73,6 +82,7 @@ log_change(struct bus_consumer *consumer, enum bus_rebalance what, const struct 
         n += (size_t)snprintf(names + n, sizeof names - n, "%s%s-%d", i > 0 ? ", " : "",
             list->items[i]->topic, list->items[i]->partition);
     const char *more = n < sizeof names ? "" : "...";
+
     if (what == BUS_LOST)
         client_log(consumer->bus, BUS_LOG_WARNING,
             "group %s: lost %s%s, because the membership has ended; records after the last commit "
@@ -83,20 +93,24 @@ log_change(struct bus_consumer *consumer, enum bus_rebalance what, const struct 
             what == BUS_ASSIGNED ? "assigned" : "revoked", names, more);
 }
 
+/* Logs and counts a change, and runs the application's rebalance callback, if it has one. */
 static void
 run_callback(struct bus_consumer *consumer, enum bus_rebalance what, const struct reader_list *list)
 {
     if (list->count == 0)
         return;
+
     log_change(consumer, what, list);
     if (what == BUS_LOST)
         counter_add(&consumer->counters.lost_partitions, list->count);
     if (!consumer->rebalanced)
         return;
+
     for (size_t i = 0; i < list->count; i++)
         list->callback_args[i] = (struct bus_assignment){.topic = list->items[i]->topic,
             .partition = list->items[i]->partition,
             .offset = list->items[i]->lacks_position ? -1 : reader_handled_end(list->items[i])};
+
     bool in_poll = membership_poll_suspend(consumer->membership);
     consumer->rebalanced(
         consumer->rebalanced_context, consumer, what, list->callback_args, list->count);
@@ -114,6 +128,7 @@ install_readers(
     consumer_set_readers(consumer, list->items, list->count);
     consumer_unlock_changed(consumer);
     list->items = NULL;
+
     rewind_drop_readers(consumer, revoked->items, revoked->count);
     for (size_t i = 0; i < revoked->count; i++)
         reader_free(&revoked->items[i]);
@@ -135,6 +150,10 @@ revoke_readers(struct bus_consumer *consumer, const struct reader_list *list, in
     saved_error_set(error, commit_queue_drain(consumer, deadline_ns));
 }
 
+/*
+ * Runs the callback for partitions that another member may own already. It is too late to commit,
+ * so this saves an error if an automatic commit was still outstanding.
+ */
 static void
 lose_readers(
     struct bus_consumer *consumer, const struct reader_list *list, struct saved_error *error)
@@ -159,6 +178,7 @@ membership_revoke_all(struct membership *membership, enum bus_rebalance what, in
         rc = -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; rc == 0 && i < consumer->count; i++)
         reader_list_add(&all, consumer->readers[i]);
+
     if (rc == 0) {
         if (what == BUS_REVOKED)
             revoke_readers(consumer, &all, deadline_ns, commit_error);
@@ -167,10 +187,12 @@ membership_revoke_all(struct membership *membership, enum bus_rebalance what, in
         install_readers(consumer, &none, &all);
         membership_retry_at(membership, INT64_MAX);
         membership->applied_epoch = -1;
+
         pthread_mutex_lock(&membership->lock);
         member_on_lost(&membership->member);
         membership_unlock_changed(membership);
     }
+
     reader_list_fini(&all);
     reader_list_fini(&none);
     return rc;
@@ -185,17 +207,20 @@ open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry,
     int64_t offset = entry->offset >= 0                ? entry->offset
                      : reset == SETTING_RESET_EARLIEST ? BUS_OFFSET_BEGINNING
                                                        : BUS_OFFSET_END;
+
     *reader = reader_new(&consumer->context, entry->topic, entry->partition);
     if (!*reader)
         return -BUS_ERR_NO_MEMORY;
     int rc = reader_open(
         *reader, &consumer->context, offset, epoch, false, reader_deadline_ns(consumer->bus));
+    /* The assignment has the topic's id, but the reader was opened by name. */
     if (rc == 0 && !uuid_equal(&(*reader)->topic_id, topic_id))
         rc = err_set(BUS_ERR_UNKNOWN_TOPIC_ID, "the topic was deleted and recreated");
     if (rc < 0) {
         reader_free(reader);
         return err_prefix(rc, "%s-%d", entry->topic, entry->partition);
     }
+
     rewind_set(*reader);
     (*reader)->committed = entry->offset;
     (*reader)->lacks_position = entry->offset < 0 && reset == SETTING_RESET_NONE;
@@ -212,9 +237,9 @@ record_failure(struct assignment_change *change, int rc)
 }
 
 /*
- * Records that a partition must be opened later. If the local broker does not know it, either that
- * broker is behind the coordinator, or the coordinator is about to revoke it. If the member's epoch
- * is not current, the member is about to get a new one.
+ * Records that a partition must be opened later, and saves the error unless it will pass. An
+ * unknown topic passes: either the local broker lags the coordinator, or the coordinator is about
+ * to revoke the partition. So does an outdated epoch, because the member is about to get a new one.
  */
 static void
 record_missing(struct assignment_change *change, int rc)
@@ -237,9 +262,11 @@ compare_readers(const struct bus_consumer *consumer, struct assignment_change *c
         struct member_partition *found =
             bsearch(&key, change->assignment, change->count, sizeof key, member_partition_compare);
         reader_list_add(found ? &change->kept : &change->revoked, reader);
+        /* In this private copy, the flag now marks the partitions that have no reader yet. */
         if (found)
             found->is_assigned = false;
     }
+
     size_t count = 0;
     for (size_t i = 0; i < change->count; i++)
         if (change->assignment[i].is_assigned)
@@ -247,7 +274,10 @@ compare_readers(const struct bus_consumer *consumer, struct assignment_change *c
     change->count = count;
 }
 
-/* The coordinator may revoke the partitions of a deleted topic before their readers report it. */
+/*
+ * Saves an error if a topic that the application has named is revoked because it was deleted. The
+ * coordinator may do that before a reader notices, and the application would then never learn why.
+ */
 static void
 report_deletion(const struct membership *membership, struct assignment_change *change)
 {
@@ -278,12 +308,14 @@ describe_topics(
     struct metadata_request request = {.topics = calloc(change->count, sizeof *request.topics)};
     if (!request.topics)
         return err_no_memory();
+
     for (size_t i = 0; i < change->count; i++)
         if (starts_topic(change, i))
             request.topics[request.topics_count++].topic_id = change->assignment[i].topic_id;
     int rc = conn_call(bus->conn, API_METADATA, &request, CONN_WAIT_RESTART | CONN_RETRY,
         reader_deadline_ns(bus), response);
     free(request.topics);
+
     if (rc == 0 && ((const struct metadata_response *)(*response)->message)->topics_count !=
                        request.topics_count)
         return err_set(
@@ -326,15 +358,18 @@ open_added(struct membership *membership, struct assignment_change *change, int3
     name_partitions(consumer, change, metadata, offsets);
     int rc = commit_fetch(
         consumer, epoch, offsets, change->epochs, change->count, reader_deadline_ns(consumer->bus));
+
     const struct metadata_response_topic *topic = metadata->topics;
     for (size_t i = 0; rc == 0 && i < change->count; i++) {
         struct partition_reader *reader;
+        /* The names in `offsets` point into the metadata, and are in its order. */
         while (topic->name != offsets[i].topic)
             topic++;
         if (offsets[i].offset == COMMIT_UNSTABLE) {
             change->missing = true;
             continue;
         }
+
         int opened =
             open_reader(consumer, &offsets[i], &topic->topic_id, change->epochs[i], &reader);
         if (opened == 0)
@@ -358,11 +393,14 @@ add_partitions(struct membership *membership, struct assignment_change *change, 
     if (rc < 0)
         record_missing(change, rc);
     conn_response_free(&metadata);
+
+    /* The waits grow after late responses. Warn only once even the longest one is too short. */
     if (change->has_timed_out && wait_ms == CONN_WAIT_MS_MAX)
         client_log(consumer->bus, BUS_LOG_WARNING,
             "group %s: new partitions wait, because a broker has not returned their offsets within "
             "%d ms: check the disks and the network",
             consumer->settings.group_id, CONN_WAIT_MS_MAX);
+
     if (change->added.count == 0)
         return;
     for (size_t i = 0; i < consumer->count; i++)
@@ -379,6 +417,7 @@ apply_change(struct membership *membership, struct assignment_change *change, in
     struct bus_consumer *consumer = membership->consumer;
     membership->applied_epoch = epoch;
     compare_readers(consumer, change);
+
     if (change->revoked.count > 0) {
         report_deletion(membership, change);
         /* A failed commit is logged, and is no reason to keep the partitions. */
@@ -386,15 +425,20 @@ apply_change(struct membership *membership, struct assignment_change *change, in
             consumer, &change->revoked, consumer_deadline_ns(consumer), &(struct saved_error){0});
         install_readers(consumer, &change->kept, &change->revoked);
     }
+
     pthread_mutex_lock(&membership->lock);
     member_on_revoked(&membership->member);
     membership_unlock_changed(membership);
+
     if (change->count > 0)
         add_partitions(membership, change, epoch);
+
+    /* bus_consumer_member() must not report an epoch of which no partition could be opened. */
     if (change->missing && consumer->count == 0)
         membership->applied_epoch = -1;
 }
 
+/* Allocates all lists in advance, so that a change cannot fail halfway. `have` readers are open. */
 static int
 change_init(struct assignment_change *change, size_t have)
 {
@@ -411,12 +455,14 @@ int
 membership_apply_assignment(struct membership *membership, bool *missing)
 {
     struct assignment_change change = {0};
+    /* With an epoch of 0, the member is not in the group, and has no assignment to apply. */
     pthread_mutex_lock(&membership->lock);
     int32_t epoch = membership->member.epoch;
     int rc = epoch > 0
                  ? member_take_assignment(&membership->member, &change.assignment, &change.count)
                  : 0;
     pthread_mutex_unlock(&membership->lock);
+
     if (rc == 0)
         rc = change_init(&change, membership->consumer->count);
     if (rc == 0 && epoch > 0)
@@ -424,6 +470,7 @@ membership_apply_assignment(struct membership *membership, bool *missing)
     *missing = rc < 0 || change.missing;
     if (change.failure < 0)
         rc = err_set((enum bus_err) - change.failure, "%s", change.text);
+
     reader_list_fini(&change.kept);
     reader_list_fini(&change.revoked);
     reader_list_fini(&change.added);

@@ -24,7 +24,10 @@ rewind_set(struct partition_reader *reader)
     reader->has_lost_records = false;
 }
 
-/* A position also moves past markers and aborted records, so it alone does not show this. */
+/*
+ * A position also moves past markers and aborted records. So a reader that has moved counts only if
+ * the consumer has returned some record since the last commit.
+ */
 bool
 rewind_has_records(const struct bus_consumer *consumer, const struct partition_reader *reader)
 {
@@ -46,11 +49,16 @@ rewind_check_intact(struct bus_consumer *consumer, struct partition_reader *read
     /* A commit need not make a system call for each idle partition. */
     if (offset == reader->rewind_offset)
         return 0;
+
+    /* A commit below the position means that the application may still be using later records. */
     fd_watcher_lock(&consumer->watcher);
     if (!reader_find_fault(reader, offset < reader->position ? RECORDS_IN_USE : RECORDS_FINISHED)) {
         fd_watcher_unlock(&consumer->watcher);
         return 0;
     }
+
+    /* An offset up to the fault may be committed. In either case, the next poll must report the
+     * fault and go back to it. */
     int rc = offset > reader->fault_offset ? reader_fault_error(reader) : 0;
     reader->iter_state = ITER_CORRUPT;
     consumer_unpark(consumer, reader);
@@ -67,6 +75,7 @@ rewind_check(struct bus_consumer *consumer)
     if (consumer->rewind.has_lost_partition)
         return err_set(BUS_ERR_TRANSACTION_ABORTABLE,
             "the consumer has lost a partition whose records it had returned");
+
     for (size_t i = 0; i < consumer->count; i++) {
         struct partition_reader *reader = consumer->readers[i];
         if (reader->has_lost_records || rewind_check_intact(consumer, reader, reader->position) < 0)
@@ -80,6 +89,7 @@ rewind_check(struct bus_consumer *consumer)
 void
 rewind_committed(struct bus_consumer *consumer)
 {
+    /* The count covers all readers, so it advances only when none has uncommitted records. */
     for (size_t i = 0; i < consumer->count; i++)
         if (rewind_has_records(consumer, consumer->readers[i]))
             return;
@@ -97,18 +107,24 @@ rewind_readers(struct bus_consumer *consumer)
         int64_t end = reader->position;
         if (end == reader->rewind_offset)
             continue;
+
         /* Unlike a seek, this keeps the leader epoch, so a truncation is still detected. */
         reader_set_position(reader, reader->rewind_offset);
-        /* The abort has discarded what was read as zeros. It is verified when it is read again. */
+
+        /* The abort has discarded the records that were read as zeros. If the next poll reported
+         * the fault, the next transaction would fail too. So clear it, and have the records
+         * verified when they are read again. */
         if (reader->fault_offset != INT64_MAX) {
             reader->live_from = max_i64(reader->live_from, end);
             reader->fault_offset = INT64_MAX;
             reader->iter_state = ITER_BETWEEN_BATCHES;
         }
+
         reader->jump.end = 0;
         consumer_unpark(consumer, reader);
     }
     consumer_unlock_changed(consumer);
+
     consumer->rewind = (struct consumer_rewind){.records = count_records(consumer)};
 }
 

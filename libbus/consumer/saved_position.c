@@ -24,6 +24,7 @@ bus_position_save(struct bus_consumer *consumer, const char *topic, int32_t part
         return rc;
     if (!text)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "the buffer for the position is NULL");
+
     snprintf(text, BUS_POSITION_BYTES, "%" PRId64 ":%" PRId32 ":%s", offset,
         reader_leader_epoch(reader, offset), topic_id_text(reader->topic_id.b, id));
     return 0;
@@ -37,6 +38,7 @@ bus_position_flush(struct bus_consumer *consumer, const char *topic, int32_t par
     int rc = consumer_find_reader(consumer, topic, partition, &reader);
     if (rc < 0 || (rc = bus_position(consumer, topic, partition, &offset)) < 0)
         return rc;
+
     const struct read_records records = {
         reader, reader->topic_id, offset, reader_leader_epoch(reader, offset)};
     return read_records_await(consumer->bus, records, consumer_deadline_ns(consumer));
@@ -50,6 +52,7 @@ bus_position_restore(
     int rc = consumer_find_reader(consumer, topic, partition, &reader);
     if (rc < 0)
         return rc;
+
     char id[TOPIC_ID_BYTES];
     int64_t offset = -1, epoch = -1;
     int id_at = 0;
@@ -57,6 +60,10 @@ bus_position_restore(
         id_at == 0 || offset < 0 || epoch < -1 || epoch > INT32_MAX)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "%s-%d: invalid position: expected a text from bus_position_save()", topic, partition);
+
+    /* The log may have lost records since the position was saved, and have others at their offsets.
+     * The reader then continues where the saved epoch ends. An `end` of -1 means that the topic id
+     * or the epoch does not belong to this log. */
     int64_t end = strcmp(text + id_at, topic_id_text(reader->topic_id.b, id)) == 0 ? offset : -1;
     if (end >= 0 && epoch >= 0)
         rc = reader_find_epoch_end(
@@ -67,8 +74,9 @@ bus_position_restore(
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
             "%s-%d: the position belongs to another log, such as a deleted topic of that name",
             topic, partition);
+
     rc = bus_seek(consumer, topic, partition, min_i64(offset, end));
-    /* The reader must also notice a truncation that happens from here on. */
+    /* A seek may forget the epoch, but the reader needs it to notice a later truncation. */
     if (rc == 0 && reader->epoch < 0 && offset <= end)
         reader->epoch = (int32_t)epoch;
     return rc;

@@ -69,7 +69,10 @@ bus_consumer_set_concurrency(struct bus_consumer *consumer, int concurrency)
     return 0;
 }
 
-/* Ends a poll without records. `seen` is the group word from before its last step. */
+/*
+ * Ends a poll without records. `seen` is the group word from before the poll's last step, so that a
+ * response which has arrived since makes the descriptor readable again.
+ */
 static void
 arm_fd(struct bus_consumer *consumer, uint32_t seen, int64_t due_ns)
 {
@@ -116,17 +119,20 @@ shared_poll(
             poll.due_ns = 0; /* records may be available */
             break;
         }
+
         int rc = worker_poll_step(consumer->worker, &poll);
         consumer->last_read = poll.reader;
         if (rc != 0)
             return rc;
+
         int64_t end_ns = max_i64(poll.deadline_ns, min_i64(poll.response_ns, response_limit_ns));
         if (clock_mono_ns() >= end_ns)
             break;
         wait_sleep(&set, min_i64(end_ns, poll.due_ns));
     }
 
-    /* Without a descriptor, the caller would take a result of 0 for an empty queue. */
+    /* A leader is about to respond, probably with records. Without a descriptor, the caller would
+     * not learn of that, and would take a result of 0 for an empty queue. */
     if (consumer->context.must_not_wait && !consumer->watcher.is_started && poll.response_ns != 0)
         return -BUS_ERR_WOULD_BLOCK;
 

@@ -29,6 +29,7 @@ bus_consumer_on_rebalance(
     consumer->rebalanced_context = context;
 }
 
+/* Validates a name or a pattern, and makes the consumer a server if the name is a service's. */
 static int
 prepare_topic(struct bus_consumer *consumer, const char *topic)
 {
@@ -77,6 +78,7 @@ subscribe_member(struct bus_consumer *consumer, const char *const *topics, size_
     if (consumer->count > 0)
         return err_set(BUS_ERR_WRONG_STATE, "partitions were assigned with bus_assign(): clear the "
                                             "assignment before calling bus_subscribe()");
+
     autocommit_start(consumer);
     return membership_start(consumer, topics, count);
 }
@@ -104,6 +106,8 @@ bus_subscribe_shared(struct bus_consumer *consumer, const char *const *topics, s
     if (rc == 0 && (consumer->membership || consumer->count > 0 || consumer->whole_topics.first))
         rc = err_set(BUS_ERR_WRONG_STATE, "the consumer has a subscription or an assignment: clear "
                                           "it before calling bus_subscribe_shared()");
+
+    /* A limit of 0 sends every poll to the path for workers; see poll_in_full(). */
     if (rc == 0 && (rc = shared_start(consumer, topics, count)) == 0)
         consumer->general_path_records_max = 0;
     return rc;
@@ -116,18 +120,23 @@ subscription_end(struct bus_consumer *consumer, int64_t deadline_ns)
         consumer->general_path_records_max =
             consumer->filters || is_under_tsan ? 0 : CONSUMER_RECORDS_MAX;
         consumer->last_read = NULL;
+
+        /* The application has never seen the requests that bus_try_poll() has kept. */
         for (size_t i = 0; i < consumer->unfiltered.count; i++)
             (void)bus_ack(consumer, &consumer->unfiltered.records[i], BUS_PUT_BACK);
         consumer->unfiltered.count = 0;
         return worker_close(&consumer->worker, deadline_ns);
     }
+
     if (!consumer->membership)
         return 0;
+
     struct saved_error error = {0};
     enum bus_rebalance event = membership_is_lost(consumer->membership) ? BUS_LOST : BUS_REVOKED;
     int rc = membership_revoke_all(consumer->membership, event, deadline_ns, &error);
     if (rc < 0)
         return rc;
+
     saved_error_set(&error, commit_queue_drain(consumer, deadline_ns));
     membership_stop(&consumer->membership, deadline_ns);
     return saved_error_take(&error);
@@ -153,6 +162,7 @@ bus_consumer_member(struct bus_consumer *consumer, char *member_id, size_t size)
         id = consumer->membership->id;
         epoch = consumer->membership->applied_epoch;
     }
+
     if (size > 0)
         snprintf(member_id, size, "%s", id);
     return epoch;

@@ -19,6 +19,7 @@ bus_mark_unhandled(struct bus_consumer *consumer, const struct bus_record *first
     if (consumer->worker || !reader || (first && first->topic != reader->topic))
         return 0;
 
+    /* A mark must not undo a commit or a seek that the program has made since the poll. */
     int64_t offset = first ? first->offset : NO_UNHANDLED_OFFSET;
     if (consumer->unhandled_limit.poll == consumer->polls)
         offset = max_i64(offset, consumer->unhandled_limit.offset);
@@ -46,5 +47,6 @@ unhandled_on_commit(struct bus_consumer *consumer, struct partition_reader *read
 void
 unhandled_on_seek(struct bus_consumer *consumer, struct partition_reader *reader)
 {
+    /* The highest possible limit removes the mark, and allows no other until the next poll. */
     unhandled_on_commit(consumer, reader, NO_UNHANDLED_OFFSET);
 }
