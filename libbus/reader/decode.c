@@ -1,5 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The three decoders, which fill in the application's records; see decode.h.
+ *
+ *     reader_read_simple()   batches of one small record, in a mapped log
+ *     take_batches()         whole, uncompressed batches outside transactions
+ *     read_one_batch()       one batch of any kind or a part of it, and all events and errors
+ *
+ * The first two run only in ITER_BETWEEN_BATCHES, and move the reader only past the batches that
+ * they return. So they can give up at any point, and the third finds the same batch. It moves
+ * `iter_state` like this:
+ *
+ *     BETWEEN_BATCHES -> IN_BATCH    a batch has records for the reader; back after the last one
+ *     BETWEEN_BATCHES -> UNDECIDED   the batch is in an open transaction; each read tries it again
+ *     IN_BATCH -> CORRUPT            a malformed record follows valid ones; the next read fails
+ *
+ * A truncated or unreadable file shows zeros in a mapping, and zeros can look like valid data. That
+ * is the reason for the tests of a batch's last byte; see mapping_fault.h.
+ *
+ * See docs/design/libbus.md.
  */
 #include "reader/decode.h"
 
@@ -37,6 +54,7 @@ const uint8_t *
 reader_copy(struct partition_reader *reader, const uint8_t *bytes, size_t size, bool is_first)
 {
     struct buf *copies = &reader->copies;
+    /* Only the first copy may grow the buffer. Later, records of this read point into it. */
     if (is_first) {
         size_t needed = size + VALUE_ALIGNMENT;
         held_buffer_reclaim(&reader->held_copies, copies);
@@ -44,6 +62,7 @@ reader_copy(struct partition_reader *reader, const uint8_t *bytes, size_t size, 
         if (buf_reserve(copies, needed > COPY_BYTES ? needed : COPY_BYTES) < 0)
             return NULL;
     }
+
     MUST(size <= reader_copy_room(reader));
     uint8_t *to = copies->data + copies->length;
     to += ((uintptr_t)bytes - (uintptr_t)to) % VALUE_ALIGNMENT;
@@ -53,7 +72,11 @@ reader_copy(struct partition_reader *reader, const uint8_t *bytes, size_t size, 
 
 /* ---- finding the next batch ------------------------------------------------------------------ */
 
-/* Stops trusting the records that are in the log now, unless it is in memory. */
+/*
+ * Makes the reader verify all records that are in the log now. A record that was just written is
+ * still in the page cache, but one that a slow reader reaches much later may come from the disk. So
+ * this runs every two seconds. Memory topics and mirrors have no disk.
+ */
 static __attribute__((noinline, cold)) void
 advance_live_from(struct partition_reader *reader)
 {
@@ -63,6 +86,7 @@ advance_live_from(struct partition_reader *reader)
     atomic_store_explicit(&reader->reported.has_aged, false, memory_order_relaxed);
     if (!mapping->control)
         return;
+
     /* Relaxed: these flags never change. */
     uint32_t flags = atomic_load_explicit(&mapping->control->flags, memory_order_relaxed);
     if (!(flags & (SHM_FLAG_MEMORY | SHM_FLAG_MIRROR)) && shm_partition_tail(mapping, &tail) == 0)
@@ -71,7 +95,8 @@ advance_live_from(struct partition_reader *reader)
 
 /*
  * Returns the offset below which the CRCs of batches are verified. With check.crcs=auto, those are
- * the batches that may have been read from the disk. Only a replica can be repaired.
+ * the batches that may have been read from the disk. A replica's closed segments are always
+ * verified, because its corruption can be repaired from another replica.
  */
 static inline int64_t
 verify_below(struct partition_reader *reader, const struct reader_context *context)
@@ -79,9 +104,11 @@ verify_below(struct partition_reader *reader, const struct reader_context *conte
     const struct shm_segment *segment = reader->cursor.segment;
     if (context->settings->check_crcs != SETTING_CRCS_AUTO)
         return context->settings->check_crcs == SETTING_CRCS_TRUE ? INT64_MAX : 0;
+
     /* Relaxed: pairs with report() in client/positions.c. */
     if (atomic_load_explicit(&reader->reported.has_aged, memory_order_relaxed))
         advance_live_from(reader);
+
     return reader->source != SOURCE_LOCAL && segment && segment->next_offset >= 0
                ? INT64_MAX
                : reader->live_from;
@@ -91,7 +118,8 @@ verify_below(struct partition_reader *reader, const struct reader_context *conte
 static inline int
 handle_end(struct partition_reader *reader)
 {
-    /* What is below the local high watermark is valid even if the replica has left the ISR. */
+    /* A replica that has left the ISR may get no more records. Those below its high watermark are
+     * still valid, so the reader checks the ISR only here, after it has read them all. */
     return reader->source != SOURCE_LOCAL && reader_route_is_stale(reader)
                ? reader_check_replica(reader)
                : 0;
@@ -104,14 +132,19 @@ handle_end(struct partition_reader *reader)
 static int
 handle_failure(struct partition_reader *reader, const struct reader_context *context, int rc)
 {
+    /* Most of the cases below may need busd. The next read meets the same failure again. */
     if (reader_must_not_wait(reader))
         return -BUS_ERR_WOULD_BLOCK;
 
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
         return reader_handle_out_of_range(reader, context);
+
+    /* With these, the mapped control page no longer serves the partition. A new attach finds its
+     * successor, or the reason why there is none. */
     if (rc == CURSOR_FENCED || rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER ||
         rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_PARTITION_OFFLINE)
         return reader_reattach(reader, context, true);
+
     if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR && reader->source == SOURCE_REPLICA)
         return -BUS_ERR_CORRUPT_MESSAGE; /* so that the reader continues at the leader */
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? rc : reader_fail(reader, rc);
@@ -129,31 +162,41 @@ filter_batch(struct partition_reader *reader, const struct reader_context *conte
     int rc = reader_decide(reader, context, &reader->lookahead, &reader->cursor, header);
     if (rc == LOOKAHEAD_DELIVER)
         return rc;
-    /* A corrupt header must neither hide records nor make the reader wait for ever. A Fetch has
-     * verified the batches without data, and emptied the aborted ones. */
+
+    /* The decision rests on the header alone. A corrupt one could hide records or make the reader
+     * wait for ever, so verify the batch. An undecided batch was verified at the first attempt. A
+     * Fetch has verified the batches without data, and has changed the aborted ones by emptying
+     * them, so their CRCs no longer match. */
     bool is_verified = reader->iter_state == ITER_UNDECIDED ||
                        (reader->source == SOURCE_LEADER && !batch_has_data(header));
     if (!is_verified && header->base_offset < verify_below(reader, context) &&
         !batch_crc_ok(bytes, batch_bytes(header)))
         return reader_reject_batch(reader, next, err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch"));
+
     reader->has_progressed |= rc == LOOKAHEAD_SKIP || reader->lookahead.cursor.offset > ahead;
     reader->iter_state = ITER_BETWEEN_BATCHES;
     if (batch_is_loss(header) && next > reader->position)
         return reader_skip_loss(reader, context, next);
+
     if (rc == LOOKAHEAD_SKIP) {
         if (header->leader_epoch > reader->epoch)
             reader->epoch = header->leader_epoch;
         reader_move(reader, next);
         return 1;
     }
+
+    /* The batch must be read again: from a newly opened file, or once its marker has been found. */
     reader_move(reader, max_i64(reader->position, header->base_offset));
     if (rc == LOOKAHEAD_REOPEN) {
         cursor_seek(&reader->cursor, reader->position);
         return 1;
     }
+
     cursor_unread(&reader->cursor, reader->position);
     reader->iter_state = ITER_UNDECIDED;
-    /* Unless the first cursor is out of range too, the control page is corrupt. */
+
+    /* The look-ahead is after the reader's own cursor, so it cannot be out of range by itself
+     * unless the control page is corrupt. Reattach instead of resetting the position. */
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE && reader->source == SOURCE_LOCAL)
         rc = CURSOR_FENCED;
     return rc == CURSOR_EMPTY ? handle_end(reader) : handle_failure(reader, context, rc);
@@ -171,12 +214,14 @@ begin_batch(struct partition_reader *reader, const struct reader_context *contex
         if (status != LOOKAHEAD_DELIVER)
             return status;
     }
+
     size_t size = batch_bytes(header);
     int64_t next = batch_next_offset(header);
     int rc = 0;
     reader->batch_next = next;
     if (header->leader_epoch > reader->epoch)
         reader->epoch = header->leader_epoch;
+
     held_buffer_reclaim(&reader->held_decompressed, &reader->decompressed);
     if (batch_codec(header) != 0 && reader->source != SOURCE_LEADER) {
         /* Copy the batch, so that a writer cannot modify it during decompression. */
@@ -192,8 +237,10 @@ begin_batch(struct partition_reader *reader, const struct reader_context *contex
                !(bytes = reader_copy(reader, bytes, size, true))) {
         return reader_reject_batch(reader, next, err_no_memory());
     }
+
     if (header->base_offset < verify_below(reader, context) && !batch_crc_ok(bytes, size)) {
-        /* A leader trusts a batch for up to a second. Then it notices this too, and repairs it. */
+        /* A leader trusts a batch for up to a second. Then it notices the corruption too, and
+         * repairs it from another replica. So fetch the batch again for a while before failing. */
         if (reader->source == SOURCE_LEADER && reader->route.is_replicated &&
             !reader_has_waited(reader)) {
             reader_set_position(reader, reader->position);
@@ -201,11 +248,13 @@ begin_batch(struct partition_reader *reader, const struct reader_context *contex
         }
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch");
     }
+
     if (rc == 0)
         rc = batch_iter_init(&reader->iter, bytes, size, header, &reader->decompressed,
             (size_t)context->settings->max_unpacked_batch_bytes);
     if (rc < 0)
         return reader_reject_batch(reader, next, rc);
+
     reader->iter_state = ITER_IN_BATCH;
     return 1;
 }
@@ -214,16 +263,19 @@ begin_batch(struct partition_reader *reader, const struct reader_context *contex
 static int
 advance_in_place(struct partition_reader *reader, const struct reader_context *context)
 {
+    /* busd has been reconnected. If the attach has to wait, the old mapping can still be read. */
     if (__builtin_expect(attachment_is_stale(&reader->attachment), 0)) {
         int rc = reader_reattach(reader, context, false);
         if (rc != 0)
             return rc;
     }
+
     const uint8_t *bytes;
     struct batch_header header;
     int rc = cursor_next(&reader->cursor, &bytes, &header);
     if (rc == CURSOR_EMPTY)
         return handle_end(reader);
+
     rc = rc == CURSOR_BATCH ? begin_batch(reader, context, bytes, &header)
                             : handle_failure(reader, context, rc);
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? reader_handle_corruption(reader, context) : rc;
@@ -262,6 +314,7 @@ advance(struct partition_reader *reader, struct reader_context *context)
         reader_report_reset(context, reader);
     if (__builtin_expect((reader->source == SOURCE_LEADER) != reader->reported_fetching, 0))
         reader_report_path(context, reader);
+
     if (__builtin_expect(reader->retry_ns != 0, 0)) {
         if (clock_mono_ns() < reader->retry_ns)
             return 0;
@@ -269,8 +322,10 @@ advance(struct partition_reader *reader, struct reader_context *context)
     }
     if (__builtin_expect(needs_seek(reader), 0))
         return report_needs_seek(reader);
+
     if (__builtin_expect(reader->source != SOURCE_LEADER, 1))
         return advance_in_place(reader, context);
+
     const uint8_t *bytes;
     struct batch_header header;
     if (fetch_state_next(&reader->fetch, &bytes, &header))
@@ -292,10 +347,12 @@ decode_records(const struct partition_reader *reader, struct batch_iter *iter,
     struct bus_record *to = records;
     struct record record;
     uint64_t sum = 0;
+
     for (; to < records + count && batch_iter_decode(&it, &record); to++) {
         reader_export_record(reader, &record, to);
         sum += (uint64_t)to->key_size + to->value_size;
     }
+
     iter->at = it.at;
     iter->previous_delta = it.previous_delta;
     iter->remaining -= (int32_t)(to - records);
@@ -315,6 +372,7 @@ take_records(struct partition_reader *reader, const struct reader_context *conte
     const uint8_t *start = it->at;
     struct record first;
     int rc;
+
     /* Offsets increase, so only the first records can precede the position. */
     while ((rc = batch_iter_next(it, &first)) > 0 && first.offset < reader->position)
         continue;
@@ -325,6 +383,9 @@ take_records(struct partition_reader *reader, const struct reader_context *conte
         taken += decode_records(
             reader, it, records + 1, it->remaining < max - 1 ? it->remaining : max - 1, bytes);
     }
+
+    /* Test for zeros before `rc`: if the file has lost pages, that is the cause of any malformed
+     * record, and the valid-looking ones must not be returned either. */
     int32_t header_count = taken > 0 ? records[taken - 1].header_count : 0;
     if (__builtin_expect(reader_has_decoded_zeros(reader, it, header_count), 0)) {
         it->at = start; /* the end of what the application has got */
@@ -332,12 +393,16 @@ take_records(struct partition_reader *reader, const struct reader_context *conte
     }
     if (rc < 0)
         return reader_reject_batch(reader, reader->batch_next, rc);
+
     if (taken > 0)
         reader_move(reader, records[taken - 1].offset + 1);
+
+    /* The decoder has stopped early, or bytes follow the last record, so the batch is malformed. */
     if (taken < max && (it->remaining > 0 || it->at != it->end)) {
         reader->iter_state = ITER_CORRUPT; /* return the valid records first */
         return taken;
     }
+
     /* Finish an exhausted batch now, so that the position is correct without another poll. */
     if (it->remaining == 0) {
         reader->iter_state = ITER_BETWEEN_BATCHES;
@@ -363,10 +428,12 @@ align_values(struct partition_reader *reader, struct bus_record *records, int co
             bytes += (size_t)records[i].value_size + VALUE_ALIGNMENT;
     if (bytes == 0)
         return 0;
+
     held_buffer_reclaim(&reader->held_aligned, &reader->aligned);
     buf_clear(&reader->aligned);
     if (buf_reserve(&reader->aligned, bytes) < 0)
         return err_no_memory();
+
     uint8_t *at = reader->aligned.data;
     int copied = 0;
     for (int i = 0; i < count; i++) {
@@ -388,11 +455,13 @@ reader_finish_read(struct partition_reader *reader, struct reader_context *conte
     if (context->settings->value_alignment == SETTING_ALIGNMENT_16) {
         int copied = align_values(reader, records, count);
         if (copied < 0) {
+            /* The application does not get these records, so the next read must return them. */
             reader_set_position(reader, records[0].offset);
             return reader_return_error(reader, copied);
         }
         counter_add(&counters->copied_values, (uint64_t)copied);
     }
+
     counter_add(&counters->bytes, bytes);
     counter_add(
         reader->source == SOURCE_LEADER ? &counters->broker_records : &counters->direct_records,
@@ -430,25 +499,33 @@ take_batches(const struct partition_reader *reader, struct batch_range *range, b
     size_t size = (size_t)(range->end - range->at);
     const uint8_t *stop = range->at + (size < READ_BYTES_MAX ? size : READ_BYTES_MAX);
     struct batch_iter it;
+
     while (range->at < stop &&
            batch_iter_init_plain(&it, range->at, (size_t)(range->end - range->at))) {
         int64_t next = it.base_offset + it.last_delta + 1;
         size = (size_t)(it.end - range->at);
+
+        /* The batch must fit in the array, and be visible at the reader's isolation level. */
         if (it.count > max - taken.records || next > range->end_offset)
             break;
         if (__builtin_expect(it.base_offset != range->offset, 0) &&
             !(has_gaps && follows_valid_gap(range, &it)))
             break;
+
         uint64_t bytes = taken.bytes;
         if (decode_records(reader, &it, &records[taken.records], it.count, &bytes) < it.count ||
             it.at != it.end)
             break;
+
+        /* Even a batch that needs no CRC is suspect if it is mapped and its data ends in 0, because
+         * the file may have been truncated there. */
         const struct bus_record *last = &records[taken.records + it.count - 1];
         if (it.base_offset < verify_end
                 ? !batch_crc_ok(range->at, size)
                 : reader->min_last_byte > 0 && batch_last_byte(it.end, last->header_count) == 0 &&
                       reader->cursor.segment)
             break;
+
         taken = (struct taken){.records = taken.records + it.count,
             .batches = taken.batches + 1,
             .bytes = bytes,
@@ -456,6 +533,7 @@ take_batches(const struct partition_reader *reader, struct batch_range *range, b
         range->at = it.end;
         range->offset = next;
     }
+
     if (taken.batches > 0) /* epochs never decrease in a log */
         taken.epoch = (int32_t)max_i64(
             reader->epoch, once_i32(range->at - taken.last_bytes + BATCH_AT_LEADER_EPOCH));
@@ -466,6 +544,7 @@ take_batches(const struct partition_reader *reader, struct batch_range *range, b
 static inline bool
 is_between_batches(const struct partition_reader *reader)
 {
+    /* The bitwise operators save branches. The last test is true if both offsets are -1. */
     return reader->iter_state == ITER_BETWEEN_BATCHES &&
            !(reader->deletion | reader->lacks_position) && reader->retry_ns == 0 &&
            (reader->reset_from & reader->truncated_at) < 0;
@@ -498,18 +577,23 @@ reader_read_simple(struct partition_reader *reader, struct reader_context *conte
 {
     struct cursor *cursor = &reader->cursor;
     struct batch_range range;
+    /* This decoder neither pauses, nor aligns values, nor verifies CRCs. */
     if (reader->pause_until_ns != 0 || context->settings->value_alignment == SETTING_ALIGNMENT_16 ||
         !can_peek(reader) || !cursor_peek(cursor, &range) ||
         range.offset < verify_below(reader, context) || range.offset >= range.end_offset)
         return 0;
+
     /* Pages that are not mapped yet are left to read_mapped(), which prefaults them. */
     if (cursor->end > cursor->segment->populated) {
         if (cursor->position >= cursor->segment->populated)
             return 0;
         range.end = cursor->segment->bytes + cursor->segment->populated;
     }
+
+    /* Each batch has one record, so a single limit covers both the visible end and `max`. */
     if (range.end_offset - range.offset > max)
         range.end_offset = range.offset + max;
+
     const uint8_t *last = NULL, *next;
     struct bus_record *to = records;
     struct record record;
@@ -527,13 +611,17 @@ reader_read_simple(struct partition_reader *reader, struct reader_context *conte
     }
     if (!last)
         return 0;
+
+    /* Read the epoch before cursor_advance(), which fails if any page read so far was missing. */
     int32_t epoch = once_i32(last + BATCH_AT_LEADER_EPOCH); /* epochs never decrease in a log */
     if (!cursor_advance(cursor, &range, (uint32_t)(range.at - last)))
         return 0;
+
     int count = (int)(to - records);
     reader_move(reader, range.offset);
     if (epoch > reader->epoch)
         reader->epoch = epoch;
+
     counter_add(&context->counters.bytes, bytes);
     counter_add(&context->counters.direct_records, (uint64_t)count);
     if (count > 1)
@@ -546,20 +634,24 @@ static __attribute__((noinline)) struct taken
 take_copies(
     struct partition_reader *reader, struct batch_range *range, struct bus_record *records, int max)
 {
+    /* Find the batches that fit in both the buffer and the array, so that no more is copied. */
     const uint8_t *end = range->at;
     const uint8_t *limit = end + min_size((size_t)(range->end - end), COPY_BYTES - VALUE_ALIGNMENT);
     struct batch_iter it;
     for (int left = max; batch_iter_init_plain(&it, end, (size_t)(limit - end)) && it.count <= left;
          left -= it.count) {
-        /* The copy does not have the header that follows its last batch. */
+        /* A corrupt base offset shows only in the header of the next batch. The copy lacks the
+         * header after its last batch, so make that test here. */
         if (cursor_starts_below(it.end, range->end, it.base_offset + it.last_delta + 1))
             break;
         end = it.end;
     }
+
     size_t size = (size_t)(end - range->at);
     const uint8_t *start = reader_copy(reader, range->at, size, true);
     if (!start)
         return (struct taken){0};
+
     struct batch_range copy = {start, start + size, range->offset, range->end_offset};
     struct taken taken =
         take_batches(reader, &copy, cursor_has_gaps(&reader->cursor), INT64_MAX, records, max);
@@ -577,17 +669,20 @@ read_mapped(struct partition_reader *reader, struct reader_context *context,
     struct batch_range range;
     if (!can_peek(reader) || !cursor_peek(cursor, &range))
         return 0;
+
     shm_segment_prefault(cursor->segment, cursor->position, cursor->end);
     int64_t verify_end = verify_below(reader, context);
     int count = range.offset < verify_end ? 0 : reader_read_simple(reader, context, records, max);
     if (count > 0)
         return count;
+
     struct taken taken =
         reader_copies_batches(reader, context->settings)
             ? take_copies(reader, &range, records, max)
             : take_batches(reader, &range, cursor_has_gaps(cursor), verify_end, records, max);
     if (taken.records == 0 || !cursor_advance(cursor, &range, taken.last_bytes))
         return 0;
+
     reader_move(reader, range.offset);
     reader->epoch = taken.epoch;
     if (taken.batches > 1)
@@ -595,7 +690,7 @@ read_mapped(struct partition_reader *reader, struct reader_context *context,
     return reader_finish_read(reader, context, records, taken.records, taken.bytes);
 }
 
-/* The same for fetched batches, whose offsets the fetcher has checked. */
+/* Like read_mapped(), for fetched batches, whose offsets the fetcher has checked. */
 static int
 read_fetched(struct partition_reader *reader, struct reader_context *context,
     struct bus_record *records, int max)
@@ -603,6 +698,7 @@ read_fetched(struct partition_reader *reader, struct reader_context *context,
     struct fetch_state *fetch = &reader->fetch;
     if (fetch->at == fetch->size || !reader->reported_fetching || !is_between_batches(reader))
         return 0;
+
     struct batch_range range = {.at = fetch->batches + fetch->at,
         .end = fetch->batches + fetch->size,
         .offset = reader->position,
@@ -611,6 +707,7 @@ read_fetched(struct partition_reader *reader, struct reader_context *context,
         take_batches(reader, &range, true, verify_below(reader, context), records, max);
     if (taken.records == 0)
         return 0;
+
     fetch->at = (size_t)(range.at - fetch->batches);
     reader_move(reader, range.offset);
     reader->epoch = taken.epoch;
@@ -624,12 +721,15 @@ read_one_batch(struct partition_reader *reader, struct reader_context *context,
 {
     if (__builtin_expect(reader->deletion == DELETION_REPORTED, 0))
         return 0;
+
     for (;;) {
+        /* Report what was found after the last records had been returned. */
         if (reader->iter_state == ITER_CORRUPT && reader->fault_offset != INT64_MAX)
             return reader_handle_fault(reader);
         if (reader->iter_state == ITER_CORRUPT)
             return reader_reject_batch(reader, reader->batch_next,
                 err_set(BUS_ERR_CORRUPT_MESSAGE, "a record is malformed"));
+
         if (reader->iter_state != ITER_IN_BATCH) {
             int rc = advance(reader, context);
             if (rc != 0)
@@ -639,6 +739,9 @@ read_one_batch(struct partition_reader *reader, struct reader_context *context,
             if (reader->iter_state != ITER_IN_BATCH)
                 continue;
         }
+
+        /* A batch may have no record at or after the position. The loop then goes on to the
+         * next. */
         uint64_t bytes = 0;
         int taken = take_records(reader, context, records, max, &bytes);
         if (taken != 0)
@@ -650,9 +753,11 @@ int
 reader_read(struct partition_reader *reader, struct reader_context *context,
     struct bus_record *records, int max)
 {
+    /* See plan_pause(). */
     while (reader->pause_until_ns != 0 && clock_mono_ns() < reader->pause_until_ns)
         cpu_relax();
     reader->pause_until_ns = 0;
+
     int rc = reader->source == SOURCE_LEADER ? read_fetched(reader, context, records, max)
                                              : read_mapped(reader, context, records, max);
     return rc != 0 ? rc : read_one_batch(reader, context, records, max);
@@ -664,15 +769,19 @@ reader_read(struct partition_reader *reader, struct reader_context *context,
 static __attribute__((noinline)) int
 skip_in_place(struct partition_reader *reader, struct reader_context *context, int64_t end)
 {
-    /* Otherwise each batch of a long transaction would cause a search through all of them. */
+    /* The reader waits for an open transaction, and nothing after that is visible. Without this
+     * test, each new batch of a long transaction would cause a search through all of them. */
     if (reader->iter_state == ITER_UNDECIDED)
         return 1;
+
     if (reader->retry_ns != 0 && clock_mono_ns() < reader->retry_ns)
         return 0;
     reader->retry_ns = 0;
+
     int rc = reader_skip_mapped(reader, context, end);
     if (rc == 0)
         return 1;
+
     rc = handle_failure(reader, context, rc);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         rc = reader_handle_corruption(reader, context);
@@ -690,6 +799,7 @@ skip_superseded(struct partition_reader *reader, struct reader_context *context)
     int64_t end;
     if (needs_seek(reader))
         return 1;
+
     if (reader->source == SOURCE_LEADER) {
         if (reader->fetch.batches)
             reader_skip_fetched(reader, context);
@@ -709,6 +819,7 @@ reader_read_latest(struct partition_reader *reader, struct reader_context *conte
         return 0;
     if (reader->iter_state == ITER_CORRUPT && reader->fault_offset != INT64_MAX)
         return reader_handle_fault(reader);
+
     int rc = skip_superseded(reader, context);
     while (rc > 0 &&
            (reader->iter_state == ITER_BETWEEN_BATCHES || reader->iter_state == ITER_UNDECIDED)) {
@@ -716,7 +827,9 @@ reader_read_latest(struct partition_reader *reader, struct reader_context *conte
         if (rc != 0)
             reader_update_deletion(reader, rc);
     }
-    /* The batch may have arrived since, or may be from another control page than the end was. */
+
+    /* Skip again before returning a record. Newer ones may have arrived since the first skip, or
+     * advance() may have attached to another control page with a later end. */
     if (rc > 0)
         rc = skip_superseded(reader, context);
     return rc > 0 ? read_one_batch(reader, context, records, 1) : rc;
@@ -737,10 +850,14 @@ reader_ready(const struct partition_reader *reader, int64_t now_ns)
         return false;
     if (reader->retry_ns != 0)
         return reader->retry_ns <= now_ns;
+
+    /* A reader with records or an error to return is ready. One that waits for a marker is ready
+     * when the look-ahead can go on, or when retention has deleted the undecided batch. */
     if (reader->iter_state != ITER_BETWEEN_BATCHES || needs_seek(reader))
         return reader->iter_state != ITER_UNDECIDED ||
                reader->position < reader_page_start(reader) ||
                is_ready_in_place(reader, &reader->lookahead.cursor);
+
     if (reader->source == SOURCE_LEADER)
         return reader_fetch_ready(reader, now_ns);
     return is_ready_in_place(reader, &reader->cursor);

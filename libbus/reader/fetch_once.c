@@ -31,11 +31,13 @@ fetch_once(const struct fetch_source *source, const struct reader_context *conte
         .topic_id = source->topic_id,
         .partitions = &partition,
         .partitions_count = 1};
+
     struct fetch_request request;
     wire_init(&fetch_request_schema, &request);
     request.isolation_level = (int8_t)reader_isolation_level(context);
     request.topics = &topic;
     request.topics_count = 1;
+
     const struct routed_call call = {
         API_FETCH, &request, CONN_WAIT_RESTART | CONN_RETRY, fetch_error};
     struct conn_response *response;
@@ -43,6 +45,7 @@ fetch_once(const struct fetch_source *source, const struct reader_context *conte
         context->bus, source->topic, source->partition, &call, deadline_ns, &response);
     if (rc < 0)
         return rc;
+
     const struct fetch_response *body = response->message;
     rc = conn_server_error(fetch_error(body), NULL);
     if (rc == 0) {

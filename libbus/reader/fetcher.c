@@ -5,6 +5,11 @@
  * resumed or repositioned would have to wait for the long poll in flight. Therefore a request waits
  * only briefly as long as responses bring records. A long poll follows an empty response, and if a
  * partition is missing from it, the fetcher cancels it by closing the connection.
+ *
+ * A partition takes its part of a response only if its `request_id` is that of the request. A seek
+ * zeroes the id, so the records for the old position are ignored.
+ *
+ * See "consumers in a cluster" in docs/design/libbus.md.
  */
 #include "reader/fetcher.h"
 
@@ -61,6 +66,7 @@ fetch_state_next(struct fetch_state *fetch, const uint8_t **bytes, struct batch_
 {
     if (fetch->at == fetch->size)
         return false;
+
     *bytes = fetch->batches + fetch->at;
     int rc = batch_header_read(*bytes, fetch->size - fetch->at, header);
     MUST(rc == BATCH_OK); /* fetch_state_store() has checked it */
@@ -131,6 +137,7 @@ on_response(void *context, int rc, struct conn_response *response)
     wait_word_wake(&leader->fetcher->word);
 }
 
+/* An aborted transaction that a response lists. It has ended once its marker has been passed. */
 struct listed_abort {
     int64_t producer_id, first_offset;
     bool has_ended;
@@ -169,6 +176,7 @@ static bool
 apply_aborts(
     struct listed_abort *aborts, size_t count, uint8_t *bytes, const struct batch_header *header)
 {
+    /* Find the producer's last aborted transaction that begins at or before this batch. */
     const struct listed_abort key = {header->producer_id, batch_next_offset(header), false};
     size_t after = array_lower_bound(&key, aborts, count, sizeof key, compare_aborts);
     struct listed_abort *txn = after > 0 ? &aborts[after - 1] : NULL;
@@ -176,10 +184,13 @@ apply_aborts(
                       (header->attributes & BATCH_ATTR_TRANSACTIONAL);
     if (!is_aborted && batch_has_data(header))
         return true;
+
+    /* The reader cannot verify a batch after its count has been overwritten, so do that now. */
     struct txn_marker marker;
     int rc = batch_read_marker(bytes, header, &marker);
     if (rc < 0 || !batch_crc_ok(bytes, batch_bytes(header)))
         return false;
+
     if (is_aborted) {
         txn->has_ended = rc > 0;
         bytes_put_i32(bytes + BATCH_AT_COUNT, 0);
@@ -193,6 +204,7 @@ fetch_state_store(struct fetch_state *fetch, const struct fetch_response_topic_p
 {
     if (entry->records.len <= 0)
         return 0;
+
     size_t available = (size_t)entry->records.len, size = 0;
     struct listed_abort *aborts = NULL;
     uint8_t *batches = malloc(available);
@@ -201,27 +213,34 @@ fetch_state_store(struct fetch_state *fetch, const struct fetch_response_topic_p
         return err_no_memory();
     }
     memcpy(batches, entry->records.data, available);
+
     while (size < available) {
         struct batch_header header;
         if (batch_header_read(batches + size, available - size, &header) != BATCH_OK)
             break;
-        /* The CRC does not cover the base offset. */
+
+        /* The CRC does not cover the base offset, so check that the offsets are plausible. */
         int64_t next = batch_next_offset(&header);
         if (next <= fetch->offset || next > entry->high_watermark)
             break;
         if (aborts && !apply_aborts(aborts, (size_t)entry->aborted_transactions_count,
                           batches + size, &header))
             break;
+
         fetch->offset = next;
         fetch->epoch = header.leader_epoch > fetch->epoch ? header.leader_epoch : fetch->epoch;
         size += batch_bytes(&header);
     }
     free(aborts);
+
+    /* Valid batches before a corrupt one are delivered. The next request then starts at the corrupt
+     * one, and fails here. */
     if (size == 0) {
         free(batches);
         return err_set(
             BUS_ERR_CORRUPT_MESSAGE, "corrupt data at offset %lld", (long long)fetch->offset);
     }
+
     fetch->batches = batches;
     fetch->size = size;
     return 0;
@@ -235,6 +254,7 @@ deliver(struct partition_reader *reader, const struct reader_context *context,
     struct fetch_state *fetch = &reader->fetch;
     if (response->error_code != 0)
         return err_from_wire(response->error_code);
+
     if (fetch->topic_index >= response->responses_count ||
         fetch->partition_index >= response->responses[fetch->topic_index].partitions_count)
         return -BUS_ERR_UNKNOWN_SERVER_ERROR;
@@ -244,10 +264,12 @@ deliver(struct partition_reader *reader, const struct reader_context *context,
         return -BUS_ERR_UNKNOWN_SERVER_ERROR;
     if (entry->error_code != 0)
         return err_from_wire(entry->error_code);
+
     /* With read_durable, busd reports the durable end as the last stable offset. */
     reader->known_end = reader_isolation_level(context) == ISOLATION_LEVEL_UNCOMMITTED
                             ? entry->high_watermark
                             : entry->last_stable_offset;
+
     if (!entry->diverging_epoch || entry->diverging_epoch->end_offset < 0)
         return fetch_state_store(fetch, entry);
     fetch->status = FETCH_DIVERGED;
@@ -260,18 +282,21 @@ deliver(struct partition_reader *reader, const struct reader_context *context,
 static bool
 distribute(const struct fetcher_run *run, struct leader_conn *leader)
 {
+    /* Do not wait for a paused reader, which may keep its batches for any length of time. */
     for (size_t i = 0; i < run->count; i++) {
         const struct partition_reader *reader = run->readers[i];
         const struct fetch_state *fetch = &reader->fetch;
         if (fetch->request_id == leader->request_id && fetch->batches && !reader->paused)
             return false;
     }
+
     leader->is_quiet = true;
     for (size_t i = 0; i < run->count; i++) {
         struct fetch_state *fetch = &run->readers[i]->fetch;
         /* A reader that was paused with unread batches fetches this part again later. */
         if (fetch->request_id != leader->request_id || fetch->batches)
             continue;
+
         int rc = deliver(run->readers[i], run->context, leader->response->message);
         if (rc < 0)
             fail_partition(fetch, rc);
@@ -281,6 +306,9 @@ distribute(const struct fetcher_run *run, struct leader_conn *leader)
     return true;
 }
 
+/*
+ * Returns true if a partition needs records from the leader, but is not in the request in flight.
+ */
 static bool
 lacks_partition(const struct fetcher_run *run, const struct leader_conn *leader)
 {
@@ -299,12 +327,15 @@ finish_request(const struct fetcher_run *run, struct leader_conn *leader, int64_
     /* Acquire: pairs with on_response(). */
     bool is_complete = atomic_load_explicit(&leader->is_complete, memory_order_acquire);
     tsan_acquire(&leader->is_complete);
+
     if (!is_complete) {
         if (now_ns < leader->deadline_ns &&
             !(leader->is_long_poll && lacks_partition(run, leader))) {
             lower_due(&run->context->fetcher, leader->deadline_ns);
             return;
         }
+
+        /* Only closing the connection cancels a request. */
         conn_close(&leader->conn);
         leader->is_quiet = false;
     } else if (!leader->response) {
@@ -314,6 +345,7 @@ finish_request(const struct fetcher_run *run, struct leader_conn *leader, int64_
     } else {
         return; /* the last reader to free its buffer wakes the fetcher */
     }
+
     conn_response_free(&leader->response);
     leader->request_id = 0;
 }
@@ -334,6 +366,7 @@ fill_partitions(const struct fetcher_run *run, struct leader_conn *leader, uint6
     request->topics = arena_array(arena, count, sizeof *request->topics);
     if (!entry || !request->topics)
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t i = start; i < start + count; i++) {
         struct partition_reader *reader = run->readers[i % count];
         if (!is_requested(reader, leader))
@@ -345,6 +378,7 @@ fill_partitions(const struct fetcher_run *run, struct leader_conn *leader, uint6
             *topic = (struct fetch_request_topic){
                 .topic = reader->topic, .topic_id = reader->topic_id, .partitions = entry};
         }
+
         /* A tunneled request waits until the leader's metadata is as recent as the local broker's,
          * so it needs no current epoch to be safe from a stale leader. */
         *entry++ = (struct fetch_request_topic_partition){.partition = reader->partition,
@@ -353,6 +387,7 @@ fill_partitions(const struct fetcher_run *run, struct leader_conn *leader, uint6
             .last_fetched_epoch = reader->fetch.epoch,
             .log_start_offset = -1,
             .partition_max_bytes = (int32_t)run->context->settings->max_partition_fetch_bytes};
+
         reader->fetch.request_id = request_id;
         reader->fetch.topic_index = request->topics_count - 1;
         reader->fetch.partition_index = topic->partitions_count++;
@@ -372,6 +407,7 @@ send_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t 
         .isolation_level = (int8_t)reader_isolation_level(run->context),
         .session_epoch = -1,
         .rack_id = ""};
+
     struct arena arena;
     arena_init(&arena, REQUEST_BYTES_MAX);
     /* Relaxed: the connection's lock orders it before the callback. */
@@ -382,6 +418,7 @@ send_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t 
     arena_fini(&arena);
     if (rc < 0)
         return rc;
+
     leader->request_id = request_id;
     leader->deadline_ns =
         now_ns + (request.max_wait_ms + run->context->bus->settings.request_timeout_ms) * NS_PER_MS;
@@ -401,7 +438,11 @@ start_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t
     }
     if (!any_active)
         return false;
+
+    /* A partition that backs off will soon need a request again. A long poll would then have to be
+     * cancelled, at the cost of a new connection. */
     leader->is_long_poll = leader->is_quiet && !any_backing_off;
+
     int rc = 0;
     if (!leader->conn) {
         rc = conn_open_routed(&run->context->bus->settings, leader->node, &leader->conn);
@@ -411,6 +452,8 @@ start_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t
     }
     lower_due(&run->context->fetcher,
         leader->request_id != 0 ? leader->deadline_ns : leader->backoff.due_ns);
+
+    /* An unreachable leader is retried here. The readers must handle any other error. */
     if (rc == 0 || rc == -BUS_ERR_DAEMON_UNAVAILABLE)
         return false;
     for (size_t i = 0; i < run->count; i++)
@@ -438,16 +481,19 @@ mark_leaders(const struct fetcher_run *run)
     struct leader_conn *leader;
     for (leader = fetcher->leaders; leader; leader = leader->next)
         leader->is_used = false;
+
     for (size_t i = 0; i < run->count; i++) {
         struct partition_reader *reader = run->readers[i];
         if (reader->source != SOURCE_LEADER || reader->route.leader < 0)
             continue;
+
         LL_SEARCH_SCALAR(fetcher->leaders, leader, node, reader->route.leader);
         if (!leader && (leader = calloc(1, sizeof *leader))) {
             leader->fetcher = fetcher;
             leader->node = reader->route.leader;
             LL_PREPEND(fetcher->leaders, leader);
         }
+
         if (leader)
             leader->is_used = true;
         else
@@ -464,10 +510,12 @@ fetcher_run(struct reader_context *context, struct partition_reader *const *read
     int64_t now_ns = clock_mono_ns();
     if (word == fetcher->seen && now_ns < fetcher->due_ns)
         return false;
+
     fetcher->seen = word;
     fetcher->due_ns = INT64_MAX;
     const struct fetcher_run *run = &(struct fetcher_run){context, readers, count};
     mark_leaders(run);
+
     bool has_progress = false;
     for (struct leader_conn *leader = fetcher->leaders, *next; leader; leader = next) {
         next = leader->next;
@@ -475,6 +523,7 @@ fetcher_run(struct reader_context *context, struct partition_reader *const *read
             remove_leader(fetcher, leader);
             continue;
         }
+
         if (leader->request_id != 0) {
             finish_request(run, leader, now_ns);
             has_progress |= leader->request_id == 0 && !leader->is_quiet;
@@ -482,6 +531,7 @@ fetcher_run(struct reader_context *context, struct partition_reader *const *read
         if (leader->request_id == 0)
             has_progress |= start_request(run, leader, now_ns);
     }
+
     fetcher->is_active = fetcher->leaders != NULL;
     return has_progress;
 }

@@ -52,6 +52,7 @@ held_buffer_acquire(struct held_buffer **shared, void *data, struct held_buffer 
             return err_no_memory();
         **shared = (struct held_buffer){.references = 1, .data = data};
     }
+
     /* Relaxed: the reader holds a reference. */
     atomic_fetch_add_explicit(&(*shared)->references, 1, memory_order_relaxed);
     *held = *shared;

@@ -28,19 +28,23 @@ static int
 scan_mapped(struct partition_reader *reader, const struct reader_context *context, int64_t from,
     int64_t to, struct cursor *last)
 {
+    /* Search with copies, so that the reader stays where it is if nothing is found. */
     struct lookahead lookahead = {0};
     struct cursor cursor;
     cursor_copy(&cursor, &reader->cursor);
     if (from < cursor.offset)
         cursor_seek(&cursor, from);
     cursor_skip_to(&cursor, from);
+
     int rc = 0;
     while (rc == 0 && cursor.offset < to) {
         const uint8_t *bytes;
         struct batch_header header;
         if ((rc = cursor_next(&cursor, &bytes, &header)) != CURSOR_BATCH)
             break;
+
         rc = reader_decide(reader, context, &lookahead, &cursor, &header);
+        /* The lower values are errors, the end of the shm generation, and an open transaction. */
         if (rc < LOOKAHEAD_DELIVER)
             break;
         if (rc == LOOKAHEAD_REOPEN) {
@@ -51,6 +55,7 @@ scan_mapped(struct partition_reader *reader, const struct reader_context *contex
         }
         rc = 0;
     }
+
     lookahead_reset(&lookahead);
     cursor_fini(&cursor);
     return rc;
@@ -67,6 +72,7 @@ search_mapped(struct partition_reader *reader, const struct reader_context *cont
     int rc = 0;
     *last = (struct cursor){0};
     start = max_i64(max_i64(start, reader_page_start(reader)), 0);
+
     for (int64_t from = end - 1, to = end; rc == 0 && !last->segment && to > start;
          to = from, from = widen(start, from, end))
         rc = scan_mapped(reader, context, from, to, last);
@@ -93,6 +99,7 @@ skip_plain(struct cursor *cursor, int64_t end)
     struct batch_iter it;
     if (!cursor_peek(cursor, &range))
         return false;
+
     while (batch_iter_init_plain(&it, range.at, (size_t)(range.end - range.at)) &&
            it.base_offset == range.offset) {
         range.offset += it.last_delta;
@@ -113,8 +120,11 @@ reader_skip_mapped(struct partition_reader *reader, struct reader_context *conte
         supersede(reader, context, reader->position, end - 1);
         return 0;
     }
+
+    /* The search may replace the cursor, whose segment is the only evidence of a fault. */
     if (reader_has_fault(reader) && reader_find_fault(reader, RECORDS_FINISHED))
         return reader_fault_error(reader);
+
     struct cursor last;
     int rc = search_mapped(reader, context, reader->cursor.offset, end, &last);
     if (last.segment) {
@@ -126,6 +136,7 @@ reader_skip_mapped(struct partition_reader *reader, struct reader_context *conte
         reader->iter_state = ITER_BETWEEN_BATCHES;
         supersede(reader, context, reader->position, last.offset);
     } else if (rc == 0 && reader->iter_state == ITER_IN_BATCH) {
+        /* No later batch has a record, so the newest one is the last of the current batch. */
         supersede(reader, context, reader->position, reader->batch_next - 1);
     }
     return rc;
@@ -158,11 +169,18 @@ start_jump(struct partition_reader *reader, const struct reader_context *context
     reader->jump = jump;
 }
 
+/*
+ * Fetching a whole backlog only to discard it would be slow. If the leader has more than the
+ * buffer, the reader therefore jumps: it seeks to the leader's last offset. If it finds no record
+ * there, it seeks ever further back, but not before `jump->start`.
+ */
 void
 reader_skip_fetched(struct partition_reader *reader, struct reader_context *context)
 {
     struct fetch_state *fetch = &reader->fetch;
     struct jump *jump = &reader->jump;
+
+    /* Move to the newest record that is buffered or, failing that, in the current batch. */
     int64_t last = skip_buffered(fetch);
     if (last >= 0)
         reader->iter_state = ITER_BETWEEN_BATCHES;
@@ -172,15 +190,18 @@ reader_skip_fetched(struct partition_reader *reader, struct reader_context *cont
         supersede(reader, context, jump->end > 0 ? jump->start : reader->position, last);
         jump->start = last;
     }
+
     if (jump->end == 0) {
         if (reader->known_end > fetch->offset)
             start_jump(reader, context,
                 (struct jump){
                     last >= 0 ? last : fetch->offset, reader->known_end - 1, reader->known_end});
     } else if (reader->iter_state == ITER_IN_BATCH) {
-        /* A reader returns a record between two jumps, or else a fast writer could starve it. */
+        /* The jump has found its record. The reader returns that before it jumps again, or a fast
+         * writer could starve it. */
         jump->end = 0;
     } else if (last < 0 && fetch->offset >= jump->end) {
+        /* The whole range has been fetched, and has no record. Widen it, if that is possible. */
         if (jump->target <= jump->start)
             jump->end = 0;
         else
@@ -212,21 +233,26 @@ reader_seek_last(struct partition_reader *reader, const struct reader_context *c
 {
     struct cursor cursor;
     int64_t page_end, last = -1;
+
+    /* Search in place if the local log reaches `end`. Otherwise, or if that fails, use Fetch. */
     if (reader_maps_whole_log(reader) && reader_page_end(reader, context, &page_end) == 0 &&
         page_end >= end && search_mapped(reader, context, start, end, &cursor) == 0) {
         int rc = reader_seek(reader, context, cursor.segment ? cursor.offset - 1 : end);
-        /* The first read then needs no second lookup by busd. */
+        /* Keep the cursor of the search, or the first read would have busd look the offset up
+         * again. */
         if (cursor.segment) {
             cursor_unread(&cursor, reader->position);
             reader->cursor = cursor;
         }
         return rc;
     }
+
     int rc = 0;
     start = max_i64(start, 0);
     for (int64_t from = end - 1, to = end; rc == 0 && last < 0 && to > start;
          to = from, from = widen(start, from, end))
         rc = scan_fetched(reader, context, from, to, deadline_ns, &last);
+
     /* Retention may have deleted the remaining offsets meanwhile. */
     if (rc == 0 || rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
         return reader_seek(reader, context, last >= 0 ? last : end);

@@ -14,7 +14,10 @@
 
 /* ---- held records ---------------------------------------------------------------------------- */
 
-/* A truncation or a fault that changes any of the records also changes or unmaps the sample. */
+/*
+ * A span remembers one byte near the end of its records, the sample. A truncation or a fault that
+ * changes any of the records also changes or unmaps that byte, so a check need not verify them.
+ */
 struct held_span {
     struct held_span *next; /* in the reader's list */
     pthread_mutex_t mutex;  /* guards the fields below */
@@ -28,7 +31,7 @@ struct held_span {
     int64_t fault_offset; /* or INT64_MAX */
 };
 
-/* Requires the mutex. */
+/* Sets the span's `fault_offset` if its sample shows a fault. Requires the mutex. */
 static void
 check_span(struct held_span *span)
 {
@@ -72,6 +75,8 @@ check_spans(struct partition_reader *reader)
 static struct held_span *
 lock_current_span(struct partition_reader *reader)
 {
+    /* Reuse the newest span if it is unused or of this segment. Check it first, because the caller
+     * may replace its sample. */
     struct held_span *span = reader->held_spans;
     if (span) {
         pthread_mutex_lock(&span->mutex);
@@ -81,6 +86,7 @@ lock_current_span(struct partition_reader *reader)
         pthread_mutex_unlock(&span->mutex);
         check_spans(reader);
     }
+
     if (!(span = malloc(sizeof *span)))
         return NULL;
     *span = (struct held_span){
@@ -104,9 +110,12 @@ held_span_acquire(
     pthread_mutex_unlock(&reader->spans_lock);
     if (!current)
         return err_no_memory();
+
     bool is_first = current->holds++ == 0;
     if (is_first || record->offset < current->first_offset)
         current->first_offset = record->offset;
+
+    /* A truncation turns bytes into zeros, so only a sample that is not 0 can reveal it. */
     if (is_first || cursor->position > current->end) {
         size_t at = cursor->position > 0 ? cursor->position - 1 : 0;
         size_t page = at - at % (size_t)getpagesize();
@@ -151,6 +160,8 @@ reader_verify_zeros(struct partition_reader *reader)
     const uint8_t *batch = cursor->segment->bytes + cursor->position - cursor->last_bytes;
     if (!batch_crc_ok(batch, cursor->last_bytes))
         return false;
+
+    /* Only a consumer's cursor has this flag, and not a worker's. */
     if (cursor->stops_after_zeros)
         reader->min_last_byte = 0;
     return true;
@@ -161,14 +172,23 @@ static bool
 has_returned_zeros(const struct partition_reader *reader, enum records_use use)
 {
     const struct cursor *cursor = &reader->cursor;
+    /* Copies were verified, and nothing that happens to the file can change them. */
     bool returns_copies = reader->copies.data != NULL;
     if (!cursor->segment || returns_copies)
         return false;
+
+    /* In the middle of a mapped batch, the returned records end at the iterator. Otherwise they end
+     * at the cursor. For a decompressed batch, `at` is outside the segment. */
     size_t at = (uintptr_t)reader->iter.at - (uintptr_t)cursor->segment->bytes;
     bool is_in_batch = reader->iter_state == ITER_IN_BATCH || reader->iter_state == ITER_CORRUPT;
     if (is_in_batch && at < cursor->position) {
+        /* The page is missing now. That has affected finished records only if an access to them has
+         * failed. */
         if (use == RECORDS_FINISHED && shm_segment_probe(cursor->segment, at) == EFAULT)
             return guard_fault_position(cursor->segment->bytes) < at;
+
+        /* The last page of a truncated file shows zeros without a fault. No record has the length
+         * 0, so the first byte of the next one reveals that. */
         if (once_u8(reader->iter.at) == 0 && cursor_batch_is_truncated(cursor))
             return true;
     } else if (use == RECORDS_FINISHED) {
@@ -177,6 +197,9 @@ has_returned_zeros(const struct partition_reader *reader, enum records_use use)
                shm_segment_fault_start(cursor->segment) < cursor->position) {
         return true;
     }
+
+    /* An append after a truncation hides it from the tests above. This test takes a system call,
+     * which a worker does not make for each acknowledgement. */
     return cursor->stops_after_zeros && cursor_has_passed_truncation(cursor);
 }
 

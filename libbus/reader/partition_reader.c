@@ -28,6 +28,7 @@ reader_new(const struct reader_context *context, const char *topic, int32_t part
         err_no_memory();
         return NULL;
     }
+
     reader->topic = name;
     reader->retry_delay_ns = settings_retry_ns(context->settings);
     reader->partition = partition;
@@ -38,8 +39,10 @@ reader_new(const struct reader_context *context, const char *topic, int32_t part
     reader->fault_offset = reader->held_fault_offset = INT64_MAX;
     pthread_mutex_init(&reader->spans_lock, NULL);
     reader->epoch = reader->route.leader = -1;
+
     attachment_init(&reader->attachment, context->bus, name, partition, ATTACH_READ);
     positions_add(&context->bus->positions, &reader->reported, name, partition);
+
     buf_init(&reader->compressed);
     buf_init(&reader->decompressed);
     buf_init(&reader->aligned);
@@ -54,6 +57,7 @@ reader_free(struct partition_reader **reader)
     *reader = NULL;
     if (!old)
         return;
+
     positions_remove(&old->attachment.bus->positions, &old->reported);
     wait_item_remove(&old->wait);
     cursor_fini(&old->cursor);
@@ -62,6 +66,7 @@ reader_free(struct partition_reader **reader)
     lookahead_reset(&old->lookahead);
     attachment_fini(&old->attachment);
     fetch_state_reset(&old->fetch);
+
     held_buffer_reclaim(&old->held_decompressed, &old->decompressed);
     held_buffer_reclaim(&old->held_aligned, &old->aligned);
     held_buffer_reclaim(&old->held_copies, &old->copies);
@@ -69,6 +74,7 @@ reader_free(struct partition_reader **reader)
     buf_fini(&old->decompressed);
     buf_fini(&old->aligned);
     buf_fini(&old->copies);
+
     free(old->topic);
     free(old);
 }
@@ -82,6 +88,7 @@ reader_check_invariants(const struct partition_reader *reader)
     MUST(reader->attachment.mapped == !is_fetching);
     MUST(is_fetching || reader->has_topic_id);
     MUST(is_fetching || (fetch->status == FETCH_IDLE && fetch->request_id == 0 && !fetch->batches));
+
     MUST((fetch->status == FETCH_FAILED) == (fetch->error < 0));
     MUST((fetch->batches != NULL) == (fetch->size > 0));
     MUST(!is_fetching || (reader->iter_state != ITER_UNDECIDED && !reader->lookahead.producers));
@@ -89,6 +96,7 @@ reader_check_invariants(const struct partition_reader *reader)
     MUST(!fetch->held || fetch->batches);
     MUST(!reader->held_decompressed || reader->decompressed.data);
     MUST(!reader->held_aligned || reader->aligned.data);
+
     /* Relaxed, both: only this thread stores them. */
     const struct position_entry *reported = &reader->reported;
     MUST(atomic_load_explicit(&reported->position, memory_order_relaxed) == reader->position);
@@ -124,6 +132,7 @@ reader_leader_epoch(const struct partition_reader *reader, int64_t offset)
 {
     if (uses_page_epoch(reader))
         return reader_page_epoch(reader);
+    /* The reader knows nothing about the epochs of the records that it has yet to read. */
     return offset <= reader->position ? reader->epoch : -1;
 }
 
@@ -187,9 +196,13 @@ reader_set_position(struct partition_reader *reader, int64_t offset)
 void
 reader_record_reset(struct partition_reader *reader, int64_t from)
 {
+    /* Several resets before the next read are reported as one. */
     if (reader->reset_from < 0)
         reader->reset_from = from;
     reader->reset_to = reader->position;
+
+    /* Going back means that the log has lost records. If they were returned since the last commit,
+     * the transaction that has processed them must not commit. */
     if (reader->position < from) {
         reader->has_lost_records |= from > reader->rewind_offset;
         reader->rewind_offset = min_i64(reader->rewind_offset, reader->position);
@@ -203,12 +216,14 @@ reader_seek(struct partition_reader *reader, const struct reader_context *contex
     bool is_bound = offset == BUS_OFFSET_BEGINNING || offset == BUS_OFFSET_END;
     if (offset < 0 && (!is_bound || !reader_maps_whole_log(reader)))
         return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid offset %lld", (long long)offset);
+
     /* An absolute offset does not depend on the control page, which busd may have replaced. */
     int rc = is_bound ? reader_page_end(reader, context, &end) : 0;
     if (rc < 0)
         return rc;
     if (is_bound)
         offset = offset == BUS_OFFSET_END ? end : reader_page_start(reader);
+
     reader_set_position(reader, offset);
     reader->jump.end = 0;
     reader->lacks_position = false;
@@ -256,9 +271,11 @@ reader_release_deleted(struct partition_reader *reader, bool has_live_records)
     attachment_release_deleted(&reader->attachment);
     if (ahead->segment && attachment_segment_is_deleted(&reader->attachment, ahead->segment))
         cursor_seek(ahead, ahead->offset);
+
     if (has_live_records || !segment ||
         !attachment_segment_is_deleted(&reader->attachment, segment))
         return;
+
     /* Not reader_set_position(): this may be the watcher thread, and the application's thread reads
      * the position without the lock. */
     seek_cursor(reader, reader->position);

@@ -23,15 +23,18 @@ needs_leader(struct read_records records)
     const struct shm_partition *mapping = &reader->attachment.mapping;
     if (records.leader_epoch < 0 || reader_is_deleted(reader))
         return false;
+
+    /* Only the current control page of a whole log, with the history that was read, can show it. */
     if (!reader_maps_whole_log(reader) || reader_is_fenced(reader) || reader->truncated_at >= 0)
         return true;
+
     /* Relaxed: the flags publish no other data. */
     uint32_t flags = atomic_load_explicit(&mapping->control->flags, memory_order_relaxed);
     return (flags & SHM_FLAG_FLUSH_ON_ACK) &&
            cursor_isolation_end(mapping, CURSOR_DURABLE) < records.end_offset;
 }
 
-/* The reader has verified the batches, so the leader need not read any. */
+/* Builds the request. The reader has verified the batches, so the leader need not read any. */
 static struct resolve_appends_request
 resolve_request(struct read_records records)
 {
@@ -47,6 +50,7 @@ read_records_request_flush(struct bus *bus, struct read_records records)
 {
     if (!needs_leader(records))
         return;
+
     struct resolve_appends_request request = resolve_request(records);
     struct conn *conn = bus->conn;
     int32_t leader = records.reader->route.leader;
@@ -55,7 +59,10 @@ read_records_request_flush(struct bus *bus, struct read_records records)
         (void)conn_start(conn, API_RESOLVE_APPENDS, &request, NULL, NULL, NULL);
 }
 
-/* The router's pause is longer than a flush, so read_records_await() retries that error itself. */
+/*
+ * Returns the error that the router acts on. OFFSET_NOT_AVAILABLE means that the flush has not
+ * ended. The router's pause is longer than a flush, so read_records_await() retries that itself.
+ */
 static int16_t
 resolve_error(const void *response)
 {
@@ -74,9 +81,13 @@ query_leader(struct bus *bus, struct read_records records)
         bus, reader->topic, reader->partition, &call, reader_deadline_ns(bus), &response);
     if (rc < 0)
         return rc;
+
     const struct resolve_appends_response *body = response->message;
     rc = conn_server_error(body->error_code, body->error_message);
-    /* The epoch of an unreplicated log is that of its control page, and need have no records. */
+
+    /* If the leader's log lacks the epoch in which the records were read, it has lost them. That
+     * does not follow for an unreplicated log, where the reader has the epoch of the control page,
+     * which need not have any records. */
     bool lacks_epoch = reader->source != SOURCE_LOCAL && body->last_epoch >= 0 &&
                        body->last_epoch < request.leader_epoch;
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ||

@@ -28,7 +28,9 @@ reader_reattach(struct partition_reader *reader, const struct reader_context *co
         reader_back_off(reader);
         return reader_has_waited(reader) ? rc : 0;
     }
+
     reader->waiting_since_ns = 0;
+    /* If busd has passed the fenced page again, reading on at once would be a busy loop. */
     if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && !fenced))
         return 1;
     reader_back_off(reader);
@@ -38,20 +40,29 @@ reader_reattach(struct partition_reader *reader, const struct reader_context *co
 int
 reader_handle_out_of_range(struct partition_reader *reader, const struct reader_context *context)
 {
+    /* A follower or a mirror may just lack these records. Only the leader may cause a reset. */
     if (reader->source != SOURCE_LOCAL) {
         reader_start_fetching(reader);
         return 1;
     }
+
+    /* A reset skips or repeats records, so first rule out that the page is to blame. Its bounds may
+     * have been overwritten, or it is fenced and the log continues in a newer one. */
     struct shm_tail tail = {0};
     int64_t start = reader_page_start(reader);
     bool known = shm_partition_tail(&reader->attachment.mapping, &tail) == 0;
     bool past_fenced_end = reader->position > tail.end_offset && tail.state == SHM_STATE_FENCED;
     if (known && (start > tail.end_offset || past_fenced_end))
         return reader_reattach(reader, context, true);
+
+    /* The bounds may have changed since the cursor read them. */
     if (known && reader->position >= start && reader->position <= tail.end_offset)
         return 1;
+
     if (context->settings->auto_offset_reset == SETTING_RESET_NONE)
         return reader_return_error(reader, -BUS_ERR_OFFSET_OUT_OF_RANGE);
+
+    /* With read_committed, the end is the last stable offset, which only busd may know. */
     bool earliest = context->settings->auto_offset_reset == SETTING_RESET_EARLIEST;
     int64_t from = reader->position;
     int64_t offset = earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END;
@@ -60,6 +71,7 @@ reader_handle_out_of_range(struct partition_reader *reader, const struct reader_
                                                     reader_deadline_ns(context->bus), offset);
     if (rc < 0)
         return reader_fail(reader, rc);
+
     reader_record_reset(reader, from);
     return 1;
 }
@@ -84,19 +96,21 @@ try_next_generation(struct partition_reader *reader, const struct reader_context
 {
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
+
     /* busd may have recovered the log while the connection was backing off. */
     (void)conn_await_attempt(
         reader->attachment.bus->conn, reader_deadline_ns(reader->attachment.bus));
     if (reader_attach(reader, context) == ATTACH_CHANGED)
         return true;
+
     err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", text);
     return false;
 }
 
 /*
- * busd verifies the batch that it looks up, and so learns of the corruption. Returns 0 if it
- * finds a valid batch, as after it has rewritten a marker, or else its error. Preserves the error
- * text.
+ * Makes busd look the offset up. It verifies the batch there, and so learns of the corruption.
+ * Returns 0 if it finds a valid batch, as after it has rewritten a marker, or else its error.
+ * Preserves the error text.
  */
 static int
 report_corruption(struct partition_reader *reader, int64_t offset)
@@ -106,6 +120,7 @@ report_corruption(struct partition_reader *reader, int64_t offset)
     uint32_t position;
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
+
     int rc = source->open(source->context, -1, offset, &segment, &position);
     if (rc == 0)
         shm_segment_unref(&segment);
@@ -128,24 +143,31 @@ leave_corrupt_replica(struct partition_reader *reader)
 int
 reader_handle_corruption(struct partition_reader *reader, const struct reader_context *context)
 {
+    /* A fault in records that were already returned comes first: the reader must go back to
+     * them. */
     if (reader_find_fault(reader, RECORDS_FINISHED))
         return reader_handle_fault(reader);
 
-    /* The next read must find the corruption again, so it must not back off. */
+    /* The remaining steps need busd. The bus_poll() that follows must find the corruption again, so
+     * cancel the backoff. */
     if (reader_must_not_wait(reader)) {
         reader->retry_ns = 0;
         return -BUS_ERR_WOULD_BLOCK;
     }
 
-    /* busd has an index of transactions, and so may not need the marker. */
+    /* The leader may have an intact copy. Fetch also helps with an unreplicated log if only the
+     * look-ahead has failed: busd has an index of transactions, and so may not need the marker. */
     if (reader->source != SOURCE_LOCAL || reader->iter_state == ITER_UNDECIDED)
         return leave_corrupt_replica(reader);
     if (try_next_generation(reader, context))
         return 1;
+
+    /* Every poll finds the corruption again, but busd needs only one report for each position. */
     bool may_report =
         reader->source == SOURCE_LOCAL && reader->reported_end != (uint64_t)reader->position + 1;
     int rc = may_report ? report_corruption(reader, reader->position) : -BUS_ERR_CORRUPT_MESSAGE;
-    /* busd is recording a loss, or replacing the control page. */
+
+    /* busd is recording a loss, or replacing the control page. Wait for that, and report again. */
     bool is_pending = rc == -BUS_ERR_LEADER_NOT_AVAILABLE ||
                       rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER ||
                       (rc == -BUS_ERR_PARTITION_OFFLINE && !reader_has_waited(reader));
@@ -155,6 +177,8 @@ reader_handle_corruption(struct partition_reader *reader, const struct reader_co
     }
     if (rc < 0 && rc != -BUS_ERR_OFFSET_OUT_OF_RANGE)
         return reader_return_error(reader, -BUS_ERR_CORRUPT_MESSAGE);
+
+    /* The batch is valid now, or is no longer in the log. The next read handles either. */
     reader_set_position(reader, reader->position);
     return 1;
 }
@@ -171,6 +195,7 @@ reader_skip_loss(
                         "offsets %lld to %lld are missing from the log: seek to %lld to continue",
                         (long long)from, (long long)end_offset - 1, (long long)end_offset));
     }
+
     reader_move(reader, end_offset);
     reader_record_reset(reader, from);
     return 1;
@@ -182,9 +207,12 @@ reader_handle_fault(struct partition_reader *reader)
     /* The records that are read again must be verified. */
     reader->live_from = max_i64(reader->live_from, reader->position);
     (void)reader_find_fault(reader, RECORDS_FINISHED);
-    /* A held record may be older than the last commit or seek. */
+
+    /* Go back to the fault, but not before the last commit or seek, which a held record may
+     * precede. */
     int64_t offset = max_i64(reader->fault_offset, reader->rewind_offset);
     reader_set_position(reader, min_i64(reader->position, offset));
+
     int rc = reader_fault_error(reader);
     reader->fault_offset = INT64_MAX;
     reader->iter_state = ITER_BETWEEN_BATCHES;

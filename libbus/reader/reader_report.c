@@ -15,6 +15,7 @@ reader_report_reset(struct reader_context *context, struct partition_reader *rea
     reader->reset_from = -1;
     if (from == to)
         return;
+
     counter_add(&context->counters.offset_resets, 1);
     if (to > from) {
         counter_add(&context->counters.skipped_records, (uint64_t)(to - from));
@@ -28,6 +29,7 @@ reader_report_reset(struct reader_context *context, struct partition_reader *rea
             "the position or was truncated",
             reader->topic, reader->partition, from, to);
     }
+
     if (context->on_reset)
         context->on_reset(context->on_reset_context, reader->topic, reader->partition, from, to);
 }

@@ -1,5 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Attaching, routes, the leader's offsets and the results of fetches; see reader_source.h.
+ *
+ *     any mapped source -> SOURCE_LEADER   the replica has left the ISR, or the mapped log has
+ *                                          ended, lacks the position or is corrupt
+ *     SOURCE_LEADER -> SOURCE_REPLICA      the local replica is in sync, and holds the position
+ *                      or SOURCE_LOCAL
+ *     SOURCE_LEADER -> SOURCE_MIRROR       there is no such replica, and the reader has caught up
+ *
+ * A reader is attached exactly if its source is not SOURCE_LEADER. It takes its position and the
+ * epoch of its last batch to the new source, which thereby detects a truncation.
+ *
+ * See "consumers in a cluster" in docs/design/libbus.md.
  */
 #include "reader/reader_source.h"
 
@@ -47,6 +58,7 @@ apply_epoch_end(struct partition_reader *reader, struct epoch_end end, bool may_
         reader->truncated_at = end.offset;
         return;
     }
+
     int64_t from = reader->position;
     reader->epoch = end.epoch;
     reader->jump.end = 0;
@@ -78,18 +90,23 @@ reader_update_route(struct partition_reader *reader, int64_t deadline_ns)
 {
     struct bus *bus = reader->attachment.bus;
     struct partition_route route;
+    /* Read the epoch and the index before the lookup, so that a change during it leaves the route
+     * stale. */
     uint32_t epoch = conn_epoch(bus->conn);
     int rc = local_broker_attach(bus, deadline_ns);
     int64_t index = local_broker_metadata_index(bus);
     if (rc == 0)
         rc = router_find_leader(bus, reader->topic, reader->partition, false, deadline_ns, &route);
-    /* The route on a single broker has no id, but Fetch rejects an old one. */
+    /* The route on a single broker has no topic id to compare. There, Fetch rejects an old id. */
     if (rc == 0 && router_is_routed(bus, reader->topic))
         rc = check_topic_id(reader, &route.topic_id);
     if (rc < 0)
         return rc;
+
+    /* Drop the batches and the request of the old leader, and continue at the new one. */
     if (reader->source == SOURCE_LEADER && route.leader != reader->route.leader)
         reader_set_position(reader, reader->position);
+
     reader->route = route;
     reader->route_index = index;
     reader->route_conn_epoch = epoch;
@@ -111,6 +128,8 @@ reader_detect_deletions(struct partition_reader *const *readers, size_t count, i
         struct partition_reader *reader = readers[i];
         if (!reader_may_be_deleted(reader))
             continue;
+
+        /* Not reader_update_route(), which may free batches that the application is still using. */
         struct partition_route route;
         int rc = router_find_leader(
             reader->attachment.bus, reader->topic, reader->partition, false, deadline_ns, &route);
@@ -150,7 +169,7 @@ reader_check_replica(struct partition_reader *reader)
     int rc = reader_update_route(reader, reader_deadline_ns(reader->attachment.bus));
     if (rc < 0)
         return reader_fail(reader, rc);
-    /* busd ends a mirror itself. */
+    /* A mirror is never in the ISR. busd ends it when it can no longer be used. */
     if (reader->route.is_local_in_sync || reader->source == SOURCE_MIRROR)
         return 0;
     reader_start_fetching(reader);
@@ -167,9 +186,13 @@ holds_position(const struct partition_reader *reader)
     struct shm_tail tail;
     if (reader->position < 0)
         return true; /* reader_open() has yet to find the beginning or the end */
+
     if (shm_partition_tail(&attachment->mapping, &tail) < 0 ||
         reader->position < reader_page_start(reader) || reader->position > tail.end_offset)
         return false;
+
+    /* The replica has the same history if the epoch of the reader's last batch reaches the position
+     * there too. */
     return reader->epoch < 0 || (attachment->found_epoch == reader->epoch &&
                                     attachment->found_epoch_end >= reader->position);
 }
@@ -189,11 +212,14 @@ adopt_page(struct partition_reader *reader, bool may_rewind)
         reader_start_fetching(reader);
         return;
     }
+
     reader_set_source(reader, source);
     reader_set_position(reader, reader->position);
     if (reader->source != SOURCE_LOCAL)
         return;
-    /* Within the current epoch nothing is lost, so a position past the end is just out of range. */
+
+    /* An unreplicated log may have lost records in a crash, after which it has a new epoch. Within
+     * the current epoch nothing is lost, so a position past the end is then just out of range. */
     int32_t current = reader_page_epoch(reader);
     if (reader->epoch >= 0 && reader->epoch < current && attachment->found_epoch_end >= 0)
         apply_epoch_end(reader,
@@ -219,10 +245,14 @@ attach(struct partition_reader *reader, bool may_rewind, unsigned flags, int64_t
     bool was_mapped = attachment->mapped;
     attachment->query_epoch = reader->epoch;
     wait_item_remove(&reader->wait);
-    /* Only the old control page shows that its segment was truncated. */
+
+    /* The attach may replace the control page. Only the old one shows that its segment was
+     * truncated, so search for records that were read as zeros now. */
     if (reader_is_fenced(reader) && reader_find_fault(reader, RECORDS_FINISHED))
         reader->iter_state = ITER_CORRUPT;
+
     int rc = attachment_attach(attachment, flags, deadline_ns);
+    /* This libbus cannot map the logs of a busd with another layout, but it can fetch from them. */
     bool has_other_layout = rc == -BUS_ERR_LAYOUT_VERSION;
     if (has_other_layout && (rc = check_topic_id(reader, &attachment->topic_id)) < 0)
         return rc;
@@ -230,17 +260,23 @@ attach(struct partition_reader *reader, bool may_rewind, unsigned flags, int64_t
         reader_start_fetching(reader);
         return ATTACH_CHANGED;
     }
+
+    /* After a failure, or with the same control page, the reader's state is still valid. */
     if (rc < 0 || (rc == ATTACH_DONE && was_mapped))
         return rc;
+
     /* An attachment that was mapped before has compared the ids itself. */
     if (!was_mapped && (rc = check_topic_id(reader, &attachment->topic_id)) < 0) {
         detach(reader);
         return rc;
     }
+
     struct shm_tail tail;
-    /* Also for a later shm generation, which busd may have started because a file was truncated. */
+    /* The records that are in the log already must be verified. That also applies to a later shm
+     * generation, which busd may have started because a file was truncated. */
     if (shm_partition_tail(&attachment->mapping, &tail) == 0)
         reader->live_from = tail.end_offset;
+
     adopt_page(reader, may_rewind);
     reader_check_invariants(reader);
     return ATTACH_CHANGED;
@@ -292,14 +328,21 @@ reader_find_end(struct partition_reader *reader, const struct reader_context *co
 {
     *end = -1;
     int rc = reader->source == SOURCE_LEADER ? 0 : reader_page_end(reader, context, end);
+
+    /* The page does not show where the oldest open transaction begins. */
     if (reader_reads_committed(context) && !lacks_transactions(reader)) {
         if (reader->source == SOURCE_LOCAL)
             return find_stable_end(reader, reader_api_deadline_ns(context), end);
         *end = -1; /* only an end that the leader has reported is known to be stable */
     }
-    /* A fenced page may not show the end, but reattaching would invalidate the last records. */
+
+    /* The page of an unreplicated log has the exact end, unless it is fenced. Reattaching would
+     * then invalidate the last records, so query busd instead. */
     if (reader->source == SOURCE_LOCAL && !reader_is_fenced(reader))
         return rc;
+
+    /* The highest end seen so far is the result if the leader does not respond. With such an end,
+     * the query waits only briefly, and is omitted in a cluster while the local busd is down. */
     if (reader->source != SOURCE_LOCAL && reader->known_end > *end)
         *end = reader->known_end;
     bool is_known = rc == 0 && *end >= 0;
@@ -307,16 +350,22 @@ reader_find_end(struct partition_reader *reader, const struct reader_context *co
         return 0;
     int64_t deadline_ns = is_known || rc < 0 ? reader_deadline_ns(reader->attachment.bus)
                                              : reader_api_deadline_ns(context);
+
     struct offset_result found;
     rc = list_leader_offset(
         reader, BUS_OFFSET_END, reader_isolation_level(context), deadline_ns, &found);
     if (rc < 0)
         return is_known ? 0 : rc;
+
     if (reader->source != SOURCE_LOCAL || !is_known || found.offset > *end)
         *end = reader->known_end = found.offset;
     return 0;
 }
 
+/*
+ * Replaces BUS_OFFSET_BEGINNING or BUS_OFFSET_END in `*offset` by a real offset. The beginning of a
+ * mapped log is left to reader_seek().
+ */
 static int
 resolve_bound(struct partition_reader *reader, const struct reader_context *context,
     int64_t deadline_ns, int64_t *offset)
@@ -327,6 +376,7 @@ resolve_bound(struct partition_reader *reader, const struct reader_context *cont
         return find_stable_end(reader, deadline_ns, offset);
     if (reader_maps_whole_log(reader))
         return *offset == BUS_OFFSET_END ? reader_find_end(reader, context, offset) : 0;
+
     struct offset_result found;
     int rc =
         list_leader_offset(reader, *offset, reader_isolation_level(context), deadline_ns, &found);
@@ -335,7 +385,11 @@ resolve_bound(struct partition_reader *reader, const struct reader_context *cont
     return rc;
 }
 
-/* A reader of the latest value reports a deleted one like any other record that it has missed. */
+/*
+ * If retention has deleted the latest value, a reader that expects it would wait as if none had
+ * ever been written. So if the log starts above 0 and has no record, this records a reset over the
+ * last deleted offset, which the next read reports like any other missed record.
+ */
 int
 reader_resolve_and_seek(struct partition_reader *reader, const struct reader_context *context,
     int64_t deadline_ns, int64_t offset)
@@ -346,11 +400,13 @@ reader_resolve_and_seek(struct partition_reader *reader, const struct reader_con
         int rc = resolve_bound(reader, context, deadline_ns, &offset);
         if (rc == 0)
             rc = reader_seek(reader, context, offset);
+
         if (rc == 0 && expects_latest && reader->position > 0 &&
             reader_find_end(reader, context, &offset) == 0 && reader->position >= offset)
             reader_record_reset(reader, reader->position - 1);
         return rc;
     }
+
     int64_t end = BUS_OFFSET_END;
     int64_t start =
         reader_maps_whole_log(reader) ? reader_page_start(reader) : BUS_OFFSET_BEGINNING;
@@ -359,6 +415,7 @@ reader_resolve_and_seek(struct partition_reader *reader, const struct reader_con
         rc = resolve_bound(reader, context, deadline_ns, &end);
     if (rc == 0)
         rc = reader_seek_last(reader, context, start, end, deadline_ns);
+
     if (rc == 0 && start > 0 && reader->position >= end)
         reader_record_reset(reader, start - 1);
     return rc;
@@ -375,6 +432,7 @@ find_leader_bounds(
     if (rc < 0)
         return rc;
     *start = found.offset;
+
     rc = list_leader_offset(
         reader, BUS_OFFSET_END, ISOLATION_LEVEL_UNCOMMITTED, deadline_ns, &found);
     if (rc < 0)
@@ -382,6 +440,7 @@ find_leader_bounds(
     *end = found.offset;
     if (reader->position <= *end)
         return 0;
+
     /* A position above the high watermark is in range up to the end of the leader's log. */
     int64_t log_end;
     rc = reader_find_epoch_end(reader->attachment.bus, reader->topic, reader->partition,
@@ -410,18 +469,22 @@ reader_find_epoch_end(struct bus *bus, const char *topic, int32_t partition, int
         .topic = topic, .partitions = &entry, .partitions_count = 1};
     struct offset_for_leader_epoch_request request = {
         .replica_id = -1, .topics = &request_topic, .topics_count = 1};
+
     struct routed_call call = {
         API_OFFSET_FOR_LEADER_EPOCH, &request, CONN_WAIT_RESTART | CONN_RETRY, epoch_end_error};
     struct conn_response *response;
     int rc = router_call_leader(bus, topic, partition, &call, deadline_ns, &response);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", topic, partition);
+
     const struct offset_for_leader_epoch_response *body = response->message;
     rc = conn_server_error(epoch_end_error(body), NULL);
     *end = -1;
     if (rc == 0 && body->topics_count == 1 && body->topics[0].partitions_count == 1)
         *end = body->topics[0].partitions[0].end_offset;
     conn_response_free(&response);
+
+    /* Only an error that a retry may overcome fails the call. Any other leaves the end unknown. */
     bool is_undecided = err_is_in(rc, ERRS_ROUTE | ERRS_OFFLINE);
     return is_undecided ? err_prefix(rc, "%s-%d", topic, partition) : 0;
 }
@@ -440,12 +503,14 @@ connect_reader(struct partition_reader *reader, int64_t deadline_ns)
         int rc = attach(reader, true, CONN_WAIT, deadline_ns);
         if (rc < 0 || reader->source != SOURCE_LEADER)
             return rc < 0 ? rc : 0;
+
         rc = reader_update_route(reader, deadline_ns);
         if (!err_is_in(rc, ERRS_TRANSIENT) || !router_pause(deadline_ns))
             return rc;
     }
 }
 
+/* Fails with OFFSET_OUT_OF_RANGE if the position is outside the log. */
 static int
 check_range(const struct partition_reader *reader, int64_t deadline_ns)
 {
@@ -458,6 +523,7 @@ check_range(const struct partition_reader *reader, int64_t deadline_ns)
         rc = shm_partition_tail(&reader->attachment.mapping, &tail);
         start = reader_page_start(reader);
     }
+
     if (rc < 0 || (reader->position >= start && reader->position <= tail.end_offset))
         return rc;
     return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
@@ -476,12 +542,15 @@ reader_open(struct partition_reader *reader, const struct reader_context *contex
     reader->cursor.stops_after_zeros = true;
     reader_move(reader, offset);
     reader->epoch = is_bound ? -1 : epoch;
+
     int rc = connect_reader(reader, deadline_ns);
+    /* Reading the tail makes the open fail if the control page is corrupt. */
     if (rc == 0 && reader->source != SOURCE_LEADER)
         rc = err_prefix(shm_partition_tail(&reader->attachment.mapping, &tail), "%s-%d",
             reader->topic, reader->partition);
     if (rc < 0)
         return rc;
+
     if (!is_bound)
         return strict ? check_range(reader, deadline_ns) : 0;
     return reader_resolve_and_seek(reader, context, deadline_ns, offset);
@@ -493,9 +562,10 @@ reader_open(struct partition_reader *reader, const struct reader_context *contex
 static int
 reset_position(struct partition_reader *reader, const struct reader_context *context)
 {
-    /* The leader also says so if it does not know our epoch. A commit can be ahead of this broker's
-     * metadata for a moment; if that lasts, the epoch comes from another log. The route on a single
-     * broker has no epoch. */
+    /* The leader also returns this error if it does not know the reader's epoch, and the position
+     * may then be valid. A committed epoch can be ahead of this broker's metadata for a moment, so
+     * wait. If that lasts, the epoch comes from another log, so fetch without it. The route on a
+     * single broker has no epoch to wait for. */
     if (reader->epoch > reader->route.leader_epoch) {
         if (reader->route.leader_epoch >= 0 && !reader_has_waited(reader))
             return reader_back_off(reader);
@@ -503,16 +573,19 @@ reset_position(struct partition_reader *reader, const struct reader_context *con
         reader->waiting_since_ns = 0;
         return 1;
     }
+
     if (context->settings->auto_offset_reset == SETTING_RESET_NONE)
         return reader_fail(reader, err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
                                        "offset %lld is out of range: seek to an offset in the log",
                                        (long long)reader->position));
+
     bool earliest = context->settings->auto_offset_reset == SETTING_RESET_EARLIEST;
     int64_t offset = earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END;
     int64_t from = reader->position;
     int rc = reader_resolve_and_seek(reader, context, reader_deadline_ns(context->bus), offset);
     if (rc < 0)
         return reader_fail(reader, rc);
+
     reader_record_reset(reader, from);
     return 1;
 }
@@ -522,11 +595,13 @@ static int
 handle_fetch_error(struct partition_reader *reader, const struct reader_context *context, int rc)
 {
     fetch_state_reset(&reader->fetch);
-    /* The leader will probably repair its log, or be replaced. */
+
+    /* The leader will probably repair its log or be replaced, so report these only if they last. */
     if ((rc == -BUS_ERR_PARTITION_OFFLINE || rc == -BUS_ERR_KAFKA_STORAGE_ERROR ||
             (rc == -BUS_ERR_CORRUPT_MESSAGE && reader->route.is_replicated)) &&
         !reader_has_waited(reader))
         return reader_back_off(reader);
+
     switch (-rc) {
     case BUS_ERR_OFFSET_OUT_OF_RANGE:
         return reset_position(reader, context);
@@ -545,8 +620,9 @@ handle_fetch_error(struct partition_reader *reader, const struct reader_context 
 }
 
 /*
- * Returns true if the batches just read have reached the leader's end. A reader of old records thus
- * starts no second transfer, and an idle partition costs no requests.
+ * Returns true if a reader that has just read fetched batches should request a mirror. It must have
+ * reached the leader's end. A reader of old records thus starts no second transfer, and an idle
+ * partition costs no requests.
  */
 static bool
 is_mirror_due(
@@ -560,8 +636,9 @@ is_mirror_due(
 }
 
 /*
- * The delay also grows after a success, because a mirror may end at once, as it does at each batch
- * that is too large.
+ * Tries to attach to a mirror. The delay before the next attempt grows even after a success,
+ * because a mirror may end at once, as it does at each batch that is too large. It starts small
+ * again after a long time without an attempt.
  */
 static void
 try_mirror(struct partition_reader *reader, const struct reader_context *context, int64_t now_ns)
@@ -570,6 +647,7 @@ try_mirror(struct partition_reader *reader, const struct reader_context *context
         reader->mirror_backoff.delay_ns = 0;
     backoff_fail(&reader->mirror_backoff, now_ns, MIRROR_RETRY_MS_MIN * NS_PER_MS,
         MIRROR_RETRY_MS_MAX * NS_PER_MS);
+
     reader->attachment.mirror_offset = reader->position;
     (void)reader_attach(reader, context); /* otherwise the reader goes on fetching */
     reader->attachment.mirror_offset = 0;
@@ -591,19 +669,24 @@ reader_refill(struct partition_reader *reader, struct reader_context *context)
     bool is_stale = reader_route_is_stale(reader);
     int64_t now_ns = clock_mono_ns();
 
+    /* A lookup, an attach and a reset all wait for busd. Decide that before anything changes, so
+     * that the bus_poll() after a bus_try_poll() takes the same steps. */
     bool may_attach =
         is_attach_due(reader, now_ns) || (has_read && is_mirror_due(reader, context, now_ns));
     if (reader_must_not_wait(reader) && (is_stale || may_attach || fetch->status == FETCH_FAILED))
         return -BUS_ERR_WOULD_BLOCK;
 
+    /* The fetcher may be holding the next response until this buffer is free. */
     if (has_read) {
         fetch_state_drop_batches(fetch);
         reader->waiting_since_ns = 0;
         fetcher_wake(&context->fetcher);
     }
+
     int rc = is_stale ? reader_update_route(reader, reader_deadline_ns(reader->attachment.bus)) : 0;
     if (rc < 0)
         return reader_fail(reader, rc);
+
     if (fetch->status == FETCH_FAILED)
         return handle_fetch_error(reader, context, fetch->error);
     if (fetch->status == FETCH_DIVERGED) {
@@ -611,6 +694,8 @@ reader_refill(struct partition_reader *reader, struct reader_context *context)
         apply_epoch_end(reader, fetch->divergence, may_rewind(context));
         return 1;
     }
+
+    /* Reading in place is cheaper, so try to return to the local replica or to a mirror. */
     if (is_attach_due(reader, now_ns)) {
         /* If this fails, Fetch either works or reports the same error. */
         (void)reader_attach(reader, context);
@@ -618,11 +703,15 @@ reader_refill(struct partition_reader *reader, struct reader_context *context)
     }
     if (has_read && reader->source == SOURCE_LEADER && is_mirror_due(reader, context, now_ns))
         try_mirror(reader, context, now_ns);
+
+    /* A successful attach has made the status FETCH_IDLE. Otherwise that status means that the
+     * partition must be added to the fetcher's requests. */
     if (fetch->status == FETCH_ACTIVE)
         return 0;
     fetcher_wake(&context->fetcher); /* also to close a connection that is no longer needed */
     if (reader->source != SOURCE_LEADER)
         return 1;
+
     fetch->status = FETCH_ACTIVE;
     fetch->offset = reader->position;
     fetch->epoch = reader->epoch;
