@@ -51,12 +51,14 @@ jobs_set_ack(struct jobs *jobs, struct job *job, struct job_ack ack, int64_t now
         jobs->first_ack_ns = now_ns;
     jobs->ack_count += !job->has_ack;
     jobs->may_have_renewal |= ack.type == SHARE_ACK_RENEW;
+
     job->has_ack = true;
     job->ack = ack;
     if (ack.reason)
         job->ack.reason = strndup(ack.reason, SHARE_REASON_BYTES_MAX);
 }
 
+/* Returns true if the job's acknowledgement can be sent by extending `batch`. */
 static bool
 continues_batch(
     const struct job *job, const struct share_fetch_request_topic_partition_batch *batch)
@@ -78,8 +80,9 @@ compare_batches(const void *a, const void *b)
 }
 
 /*
- * Sorts the batches, and returns their new number. Two of them overlap if a lock ended early and
- * the worker got the record again; the leader would then reject the whole request.
+ * Sorts the batches, trims their overlaps, and returns their new number. Two of them overlap if a
+ * lock ended early and the worker got the record again. The leader would then reject the whole
+ * request.
  */
 static int32_t
 order_batches(struct share_fetch_request_topic_partition_batch *batches, int32_t count)
@@ -104,6 +107,7 @@ jobs_take_acks(struct jobs *jobs, int64_t now_ns, struct arena *arena,
     int8_t *types = arena_alloc(arena, jobs->ack_count);
     if (!batches || !types)
         return -BUS_ERR_NO_MEMORY;
+
     int32_t count = 0;
     for (size_t i = 0; i < jobs->count; i++) {
         struct job *job = &jobs->items[i];
@@ -116,12 +120,15 @@ jobs_take_acks(struct jobs *jobs, int64_t now_ns, struct arena *arena,
                     &types[count], 1, job->ack.delay_ms, job->ack.is_unseen, job->ack.reason};
             count++;
         }
+
+        /* An answered job stays until the response. If the request fails, it may be sent again. */
         if (job->has_ack) {
             job->sent = job_is_running(job) ? JOB_SENT_RENEWAL : JOB_SENT_ANSWER;
             job->renewed_ns = now_ns;
             job->has_ack = false;
         }
     }
+
     jobs->ack_count = 0;
     jobs->may_have_renewal = false;
     request->acknowledgement_batches = batches;
@@ -140,6 +147,9 @@ jobs_end_request(struct jobs *jobs, int64_t lock_ns)
             job_fini(job);
             continue;
         }
+
+        /* Count from the sending of the renewal, so that the lock ends here no later than at the
+         * leader. */
         if (job->sent == JOB_SENT_RENEWAL && lock_ns > 0)
             job->lock_end_ns = job->renewed_ns + lock_ns;
         job->sent = JOB_SENT_NOTHING;

@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Keeps the locks of a partition's jobs; see locks.h.
+ *
+ * When a session or a leader fails, locks_suspend() sets the partition's `must_claim`. Only claims
+ * are then sent for it, until locks_end_claims() has learned which jobs the worker still has. A new
+ * leader waits a few seconds for the claims before it delivers those jobs to other workers, and the
+ * worker gives a job up before that wait ends. See docs/design/queues.md.
  */
 #include "worker/locks.h"
 
@@ -17,24 +22,33 @@ remove_lost(struct worker_context *context, struct worker_partition *partition, 
     bool is_logged = false;
     for (size_t i = 0; i < jobs->count; i++) {
         const struct job *job = &jobs->items[i];
+        /* If the job's answer is in flight, the response decides what becomes of it. */
         if (job->lock_end_ns > end_ns || job->sent == JOB_SENT_ANSWER) {
             jobs->items[kept++] = *job;
             continue;
         }
+
         jobs->ack_count -= job->has_ack;
         job_fini(job);
         if (!job_is_delivered(job))
             continue;
+
+        /* The application learns of a running job's loss when it answers. If it has answered
+         * already, only a commit or the close can report it. */
         int rc = err_set(BUS_ERR_INVALID_RECORD_STATE,
             "%s-%d: the worker has lost the lock on offset %lld, which may be delivered again: %s",
             partition->topic, partition->index, (long long)job->first, reason);
         if (!job_is_running(job))
             worker_save_failure(context, rc);
-        /* What was sent has almost always been stored, so only a commit needs to know. */
+
+        /* An answer that was sent before the failure has almost always been stored, so it deserves
+         * no warning in the log. */
         if (!is_logged && !job->was_answered)
             client_log(context->readers->bus, BUS_LOG_WARNING, "%s", err_text());
         is_logged |= !job->was_answered;
     }
+
+    /* A poll may be waiting at the limit of jobs, or a commit for these answers. */
     if (kept < jobs->count)
         wait_word_wake(context->poll_word);
     jobs->count = kept;
@@ -55,10 +69,12 @@ locks_maintain(struct worker_context *context, struct worker_partition *partitio
     struct jobs *jobs = &partition->jobs;
     int64_t interval_ns = min_i64(context->lock_ns / 3, SHARE_RENEW_MS * NS_PER_MS);
     int64_t due_ns = INT64_MAX, renew_ns = INT64_MAX;
+
     remove_lost(context, partition, now_ns,
         partition->must_claim
             ? "its leader is not available"
             : "the job has exceeded max.job.duration.ms, or the worker or busd was stalled");
+
     for (size_t i = 0; i < jobs->count; i++) {
         const struct job *job = &jobs->items[i];
         if (job->sent != JOB_SENT_ANSWER)
@@ -68,6 +84,9 @@ locks_maintain(struct worker_context *context, struct worker_partition *partitio
     }
     if (renew_ns > now_ns)
         return min_i64(due_ns, renew_ns);
+
+    /* Once one renewal is due, renew all jobs in the same request. The time 0 makes the renewals
+     * overdue, so that they are sent without lingering. */
     for (size_t i = 0; i < jobs->count; i++)
         if (job_may_be_renewed(&jobs->items[i], now_ns))
             jobs_set_ack(jobs, &jobs->items[i], (struct job_ack){.type = SHARE_ACK_RENEW}, 0);
@@ -84,32 +103,44 @@ locks_suspend(
     bool may_be_lost = partition->is_unconfirmed;
     size_t kept = 0;
     jobs->ack_count = 0;
+
     for (size_t i = 0; i < jobs->count; i++) {
         struct job job = jobs->items[i];
+        /* An answer in flight may not have arrived, so it is sent again after the claim. */
         job.has_ack |= job.sent == JOB_SENT_ANSWER;
         job.was_answered |= job.sent == JOB_SENT_ANSWER && partition->request == LISTED_AND_SENT;
         job.sent = JOB_SENT_NOTHING;
-        /* After a release that has arrived, another worker may have the better claim. */
+
+        /* If a release has arrived, another worker may be running the job by now, so it must not be
+         * claimed. Nor are offsets that the application has never got. */
         bool is_released = job.was_answered && job.ack.type == SHARE_ACK_RELEASE;
         may_be_lost |= is_released;
         if (!job_is_delivered(&job) || is_released)
             continue;
-        /* While the only replica is down, no other worker can get the job. */
+
+        /* The job must be given up before a new leader stops waiting for claims. But if the local
+         * broker has the only replica, no other worker can get the job while that is down, so it
+         * may run up to its limit. */
         if (now_ns < job.lock_end_ns)
             job.lock_end_ns =
                 partition->sole_replica >= 0 && partition->sole_replica == context->local_node
                     ? max_i64(job.lock_end_ns, job.limit_ns)
                     : min_i64(job.lock_end_ns, now_ns + SHARE_CLAIM_MS * NS_PER_MS);
+
         jobs->ack_count += job.has_ack;
         jobs->items[kept++] = job;
     }
     jobs->count = kept;
+
+    /* A commit that is waiting goes on only for the answers that can still be sent. */
     if (may_be_lost)
         worker_partition_save_ack_error(context, partition, rc);
     if (!jobs_have_answer(jobs))
         partition->commit = COMMIT_DONE;
     else if (partition->commit == COMMIT_SENT)
         partition->commit = COMMIT_REQUESTED;
+
+    /* The leader waits for each worker that has fetched, so claim even if there is no job. */
     worker_partition_drop_unread(context, partition);
     partition->must_claim = partition->was_fetched;
     partition->request = NOT_LISTED;
@@ -132,6 +163,7 @@ locks_fill_claims(struct worker_partition *partition, struct arena *arena,
     struct jobs *jobs = &partition->jobs;
     if (!(request->claims = arena_array(arena, jobs->count, sizeof *request->claims)))
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < jobs->count; i++) {
         struct job *job = &jobs->items[i];
         job->sent = JOB_SENT_CLAIM;
@@ -140,6 +172,7 @@ locks_fill_claims(struct worker_partition *partition, struct arena *arena,
                 (struct share_fetch_request_topic_partition_claim){
                     job->first, (int16_t)job->deliveries, job->leader_epoch};
     }
+
     qsort(request->claims, (size_t)request->claims_count, sizeof *request->claims, compare_claims);
     request->is_returning = true;
     return 0;
@@ -161,6 +194,7 @@ locks_end_claims(struct worker_context *context, struct worker_partition *partit
         struct job *job = &partition->jobs.items[i];
         if (job->sent != JOB_SENT_CLAIM)
             continue;
+
         bool is_granted =
             response->acquired_records_count > 0 &&
             bsearch(job, response->acquired_records, (size_t)response->acquired_records_count,
@@ -168,6 +202,7 @@ locks_end_claims(struct worker_context *context, struct worker_partition *partit
         job->sent = JOB_SENT_NOTHING;
         job->lock_end_ns = is_granted ? sent_ns + context->lock_ns : 0;
     }
+
     partition->must_claim = false;
     remove_lost(context, partition, 0, "another worker has got it, or it is finished or deleted");
 }

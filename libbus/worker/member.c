@@ -91,6 +91,7 @@ connect_to_coordinator(struct share_member *member)
         member->bus, member->settings->group_id, call_deadline_ns(member), &node);
     if (rc < 0)
         return rc;
+
     if (node != member->coordinator)
         conn_close(&member->conn);
     member->coordinator = node;
@@ -115,6 +116,7 @@ call_coordinator(struct share_member *member, int32_t epoch, int64_t deadline_ns
         conn_call(member->conn, API_SHARE_GROUP_HEARTBEAT, &request, 0, deadline_ns, &response);
     if (rc < 0)
         return rc;
+
     const struct share_group_heartbeat_response *body = response->message;
     rc = conn_server_error(body->error_code, body->error_message);
     if (rc == 0) {
@@ -147,6 +149,8 @@ send_heartbeat(struct share_member *member)
         member->heartbeat = (struct backoff){.due_ns = clock_mono_ns() + rc * NS_PER_MS};
         return;
     }
+
+    /* Joining again may overcome the error, so the application learns only of a rejected join. */
     atomic_store_explicit(&member->epoch, SHARE_EPOCH_OPEN, memory_order_relaxed);
     if (epoch == SHARE_EPOCH_OPEN && !err_is_in(rc, ERRS_TRANSIENT))
         report_rejection(member, rc);
@@ -155,6 +159,7 @@ send_heartbeat(struct share_member *member)
 
 /* ---- metadata -------------------------------------------------------------------------------- */
 
+/* Passes the metadata of topic `i` to the worker. Fails if it must be requested again. */
 static int
 pass_topic(struct share_member *member, int32_t i, const struct metadata_response_topic *found)
 {
@@ -166,6 +171,7 @@ pass_topic(struct share_member *member, int32_t i, const struct metadata_respons
         client_warn(member->bus, "the worker waits, because %s", err_text());
     }
     member->is_missing[i] = is_missing;
+
     if (rc == 0 || is_missing)
         return member->ops.on_topic(member->ops.context, topic, is_missing ? NULL : found);
     if (err_is_in(rc, ERRS_TRANSIENT))
@@ -174,7 +180,9 @@ pass_topic(struct share_member *member, int32_t i, const struct metadata_respons
     return 0;
 }
 
-/* After a failure, each change of the metadata brings a new attempt, since the cause may be gone.
+/*
+ * Creates the queue's dead-letter topic, once a subscribed topic exists. After a failure, each
+ * change of the metadata brings a new attempt, because it may have removed the cause.
  */
 static void
 create_dead_letter_topic(struct share_member *member)
@@ -185,10 +193,12 @@ create_dead_letter_topic(struct share_member *member)
         i++;
     if (i == member->topic_count)
         return;
+
     int rc = queue_ensure_dead_letter_topic(member->bus, group, member->topics[i], 0);
     member->lacks_dead_letter_topic = rc < 0 && rc != -BUS_ERR_TOPIC_ALREADY_EXISTS;
     if (!member->lacks_dead_letter_topic || member->logged_dead_letter_topic)
         return;
+
     member->logged_dead_letter_topic = true;
     queue_warn_of_missing_dead_letter_topic(member->bus, group);
 }
@@ -196,6 +206,7 @@ create_dead_letter_topic(struct share_member *member)
 static void
 update_metadata(struct share_member *member)
 {
+    /* Read the version first, so that a change during the request causes another one. */
     struct metadata_version version =
         local_broker_get_version(member->bus, call_deadline_ns(member));
     struct metadata_request request = {.topics = member->queries,
@@ -205,17 +216,21 @@ update_metadata(struct share_member *member)
     if (conn_call(
             member->bus->conn, API_METADATA, &request, 0, call_deadline_ns(member), &response) < 0)
         return;
+
     const struct metadata_response *body = response->message;
     for (int32_t i = 0; i < member->topic_count; i++) {
         const struct metadata_response_topic *found = body->topics;
         while (found < body->topics + body->topics_count &&
                (!found->name || strcmp(found->name, member->topics[i]) != 0))
             found++;
+
+        /* A zeroed version is never current, so the thread will repeat the request. */
         if (found == body->topics + body->topics_count || pass_topic(member, i, found) < 0)
             version = (struct metadata_version){0};
     }
     member->version = version;
     conn_response_free(&response);
+
     if (member->lacks_dead_letter_topic)
         create_dead_letter_topic(member);
 }
@@ -230,6 +245,7 @@ run_thread(void *arg)
     wait_init(&set);
     wait_add_seen(&set, &member->stop_word, 0);
     set.max_sleep_ms = METADATA_CHECK_MS;
+
     /* Relaxed: the word publishes no other data. */
     while (atomic_load_explicit(&member->stop_word, memory_order_relaxed) == 0) {
         if (clock_mono_ns() >= member->heartbeat.due_ns)
@@ -250,6 +266,7 @@ share_member_start(struct share_member *member, struct share_member_ops ops)
     if (errnum != 0)
         return err_sys(errnum, "start the share group's membership thread");
     member->is_running = true;
+
     for (int32_t i = 0; i < member->topic_count; i++)
         positions_add(&member->bus->positions, &member->positions[i], member->topics[i], 0);
     positions_report_now(&member->bus->positions);
@@ -261,18 +278,22 @@ share_member_stop(struct share_member *member, int64_t deadline_ns)
 {
     if (!member->is_running)
         return;
+
     wait_word_wake(&member->stop_word);
     pthread_join(member->thread, NULL);
     member->is_running = false;
     for (int32_t i = 0; i < member->topic_count; i++)
         positions_remove(&member->bus->positions, &member->positions[i]);
-    /* Closing the connection has the same effect, but the caller could not rely on it at once. */
+
+    /* Closing the connection also leaves the group, but only a response shows that the member has
+     * left by the time that this returns. */
     if (share_member_epoch(member) > 0)
         (void)call_coordinator(
             member, SHARE_EPOCH_CLOSE, min_i64(deadline_ns, call_deadline_ns(member)));
     conn_close(&member->conn);
 }
 
+/* Copies the subscription without its duplicates, and allocates the arrays for each topic. */
 static int
 copy_topics(struct share_member *member, const char *const *topics, size_t count)
 {
@@ -282,6 +303,7 @@ copy_topics(struct share_member *member, const char *const *topics, size_t count
         !(member->positions = arena_array(arena, count, sizeof *member->positions)) ||
         !(member->is_missing = arena_array(arena, count, sizeof *member->is_missing)))
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < count; i++) {
         int32_t at = 0;
         while (at < member->topic_count && strcmp(member->topics[at], topics[i]) != 0)
@@ -302,15 +324,18 @@ share_member_new(struct bus *bus, const struct settings *settings, const char *c
     uint64_t random[2];
     if (getrandom(random, sizeof random, 0) != (ssize_t)sizeof random)
         return err_sys(errno, "choose a member id");
+
     struct share_member *created = calloc(1, sizeof *created);
     if (!created)
         return err_no_memory();
     created->bus = bus;
     created->settings = settings;
+
     created->purpose = SHARE_PURPOSE_SERVICE;
     for (size_t i = 0; i < count; i++)
         if (!service_is_served(topics[i]))
             created->purpose = SHARE_PURPOSE_QUEUE;
+
     snprintf(created->id, sizeof created->id, "%016" PRIx64 "%016" PRIx64, random[0], random[1]);
     arena_init(&created->arena, SUBSCRIPTION_BYTES_MAX);
     int rc = copy_topics(created, topics, count);

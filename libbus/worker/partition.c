@@ -24,6 +24,7 @@ worker_partition_drop_unread(struct worker_context *context, struct worker_parti
     partition->unread = (struct unread){0};
 }
 
+/* Returns true if the ranges ascend without overlap, and come with records or their location. */
 static bool
 is_well_formed(const struct share_fetch_response_topic_partition *acquired)
 {
@@ -45,6 +46,7 @@ worker_partition_add_unread(struct worker_context *context, struct worker_partit
 {
     if (partition->unread.ranges || !is_well_formed(acquired))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "busd sent invalid ranges of acquired records");
+
     struct unread unread = {.count = (size_t)acquired->acquired_records_count,
         .lock_end_ns = now_ns + context->lock_ns,
         .leader_epoch = acquired->leader_epoch,
@@ -56,6 +58,7 @@ worker_partition_add_unread(struct worker_context *context, struct worker_partit
         free(unread.ranges);
         return err_no_memory();
     }
+
     if (acquired->location)
         unread.location = *acquired->location;
     else
@@ -66,12 +69,16 @@ worker_partition_add_unread(struct worker_context *context, struct worker_partit
         unread.ranges[i] = (struct unread_range){
             range->first_offset, range->last_offset + 1, range->delivery_count};
     }
+
     if (acquired->location)
         context->local_node = partition->leader;
     context->may_run_alone |= unread.runs_alone;
-    /* A new epoch may end all locks, also if the leader and its session stay. */
+
+    /* A new leader epoch may end all locks, even if the leader and its session stay. Count it as a
+     * lost session, so that a server checks which requests have been answered. */
     counter_add(&context->readers->lost_sessions, unread.leader_epoch != partition->leader_epoch);
     partition->leader_epoch = unread.leader_epoch;
+
     partition->unread = unread;
     DL_APPEND(context->unread, partition);
     return 0;
@@ -91,6 +98,7 @@ worker_partition_take_job(
                                                      .runs_alone = unread->runs_alone});
     if (!job)
         return NULL;
+
     range->first = end;
     if (end == range->end && ++unread->at == unread->count)
         worker_partition_drop_unread(context, partition);
@@ -103,6 +111,9 @@ worker_partition_release_unread(struct worker_context *context, struct worker_pa
 {
     const struct unread *unread = &partition->unread;
     int64_t since_ns = unread->since_ns;
+
+    /* Locks that have ended need no release. The releases date from `since_ns`, so that records
+     * which have already waited for a poll do not linger a second time. */
     while (unread->ranges && now_ns < unread->lock_end_ns) {
         const struct unread_range *range = &unread->ranges[unread->at];
         const struct job_ack release = {SHARE_ACK_RELEASE, .is_unseen = range->first >= failed_end};
@@ -112,6 +123,7 @@ worker_partition_release_unread(struct worker_context *context, struct worker_pa
             break;
         jobs_set_ack(&partition->jobs, job, release, since_ns);
     }
+
     worker_partition_drop_unread(context, partition); /* without memory, the locks run out */
 }
 
@@ -161,6 +173,7 @@ add_partition(struct worker_context *context, const char *topic, int32_t index)
         free(partition);
         return err_no_memory();
     }
+
     *partition = (struct worker_partition){
         .slot = context->count, .topic = topic, .index = index, .leader = -1};
     context->partitions[context->count++] = partition;
@@ -173,6 +186,7 @@ worker_partitions_add(struct worker_context *context, const char *topic, int32_t
     int32_t known = 0;
     for (size_t i = 0; i < context->count; i++)
         known += context->partitions[i]->topic == topic;
+
     int rc = 0;
     while (rc == 0 && known < count)
         rc = add_partition(context, topic, known++);

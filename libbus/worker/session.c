@@ -1,5 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
  * A worker's share session with one leader; see session.h.
+ *
+ * The leader remembers the partitions of a session. A request therefore lists a partition only to
+ * add it, or to carry its acknowledgements or claims. The partition's `request` goes from
+ * NOT_LISTED to LISTED while the request is built, to LISTED_AND_SENT when it is on its way, and
+ * back with the response. After a failure, that shows whether its answers may have arrived.
+ *
+ * See "workers" in docs/design/libbus.md, and docs/design/queues.md.
  */
 #include "worker/session.h"
 
@@ -30,12 +37,14 @@ session_get_needs(const struct session *session)
         const struct jobs *jobs = &partition->jobs;
         if (partition->leader != session->node)
             continue;
+
         needs.has_partitions = true;
         if (partition->must_claim) {
             needs.claim_ns = min_i64(
                 needs.claim_ns, max_i64(partition->backoff.due_ns, session->backoff.due_ns));
             continue;
         }
+
         needs.has_renewal |= jobs->ack_count > 0 && jobs->may_have_renewal;
         needs.must_confirm |= partition->commit == COMMIT_REQUESTED;
         if (jobs->ack_count > 0)
@@ -56,6 +65,7 @@ is_transient(int rc)
            rc == -BUS_ERR_SHARE_SESSION_NOT_FOUND;
 }
 
+/* Saves an error for the next poll, unless it is transient. */
 static void
 report_error(const struct session *session, int rc)
 {
@@ -77,12 +87,15 @@ fail_session(struct session *session, int rc, int64_t now_ns)
 {
     struct worker_context *context = session->context;
     report_error(session, rc);
+
+    /* After a transient error, the next session claims the jobs. After any other, they are lost. */
     for (size_t i = 0; i < context->count; i++)
         if (context->partitions[i]->leader == session->node)
             locks_suspend(context, context->partitions[i], rc, now_ns);
     for (size_t i = 0; i < context->count && !is_transient(rc); i++)
         if (context->partitions[i]->leader == session->node)
             locks_lose_all(context, context->partitions[i], bus_err_text(-rc));
+
     session->epoch = SHARE_EPOCH_OPEN;
     session->query = (struct backoff){0};
     session->failed_count = 0;
@@ -112,12 +125,15 @@ is_fetch(enum session_request request)
     return request == SESSION_LONG_POLL || request == SESSION_PROBE;
 }
 
+/* Returns true if a request of this kind must have an entry for the partition. */
 static bool
 must_list(const struct worker_partition *partition, enum session_request kind, int64_t now_ns)
 {
+    /* Claims have a request of their own, and must succeed before anything else is sent. */
     if (kind == SESSION_CLAIM || partition->must_claim)
         return kind == SESSION_CLAIM && partition->must_claim &&
                now_ns >= partition->backoff.due_ns;
+
     return partition->jobs.ack_count > 0 ||
            (kind == SESSION_CONFIRM && partition->commit == COMMIT_REQUESTED) ||
            (is_fetch(kind) && !partition->is_listed && now_ns >= partition->backoff.due_ns);
@@ -135,19 +151,25 @@ fill_partitions(const struct session *session, enum session_request kind, int64_
     struct share_fetch_request_topic_partition *entry = arena_array(arena, count, sizeof *entry);
     if (!entry || !(request->topics = arena_array(arena, count, sizeof *topic)))
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < context->count; i++) {
         struct worker_partition *partition = context->partitions[i];
         if (partition->leader != session->node || !must_list(partition, kind, now_ns))
             continue;
+
         if (!topic || !uuid_equal(&topic->topic_id, &partition->topic_id)) {
             topic = &request->topics[request->topics_count++];
             *topic = (struct share_fetch_request_topic){partition->topic_id, entry, 0};
         }
-        /* The leader removes the failed partitions after it has added these. */
+
+        /* The leader removes the failed partitions after it has added the listed ones. If the
+         * request has both kinds, this partition may be removed again, and must be listed once
+         * more. */
         partition->is_listed |= session->failed_count == 0;
         partition->request = LISTED;
         request->is_renew_ack |= kind != SESSION_CLAIM && partition->jobs.ack_count > 0 &&
                                  partition->jobs.may_have_renewal;
+
         entry->partition_index = partition->index;
         topic->partitions_count++;
         int rc = kind == SESSION_CLAIM ? locks_fill_claims(partition, arena, entry++)
@@ -158,7 +180,9 @@ fill_partitions(const struct session *session, enum session_request kind, int64_
     return 0;
 }
 
-/* A failed partition would otherwise end every long poll at once. */
+/*
+ * Removes the failed partitions from the session. Their errors would end every long poll at once.
+ */
 static int
 forget_failed(
     const struct session *session, struct arena *arena, struct share_fetch_request *request)
@@ -167,6 +191,7 @@ forget_failed(
         arena_array(arena, session->failed_count, sizeof *topics);
     if (!topics)
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < session->failed_count; i++)
         topics[i] = (struct share_fetch_request_forgotten_topic){
             session->failed[i].topic_id, &session->failed[i].index, 1};
@@ -193,12 +218,17 @@ start_request(struct session *session, enum session_request kind, int max_record
                                                                           : SHARE_START_LATEST,
         .in_place = !attachment_layout_differs(session->context->readers->bus),
         .may_claim = true};
+
     struct arena arena;
     arena_init(&arena, REQUEST_BYTES_MAX);
     /* Relaxed: the connection's lock orders it before the callback. */
     atomic_store_explicit(&session->is_complete, false, memory_order_relaxed);
+
+    /* Only a poll calls conn_receive(), and only polls fetch. The response to any other request is
+     * left to the connection's thread. */
     session->has_backlog &= is_fetch(kind);
     conn_set_reader(session->conn, session->has_backlog ? CONN_READER_CALLER : CONN_READER_THREAD);
+
     int rc = fill_partitions(session, kind, now_ns, &arena, &request);
     if (rc == 0)
         rc = forget_failed(session, &arena, &request);
@@ -219,6 +249,7 @@ session_send(struct session *session, enum session_request request, int max_reco
 {
     struct worker_context *context = session->context;
     MUST(session->request == SESSION_IDLE && request != SESSION_IDLE);
+
     int rc = session->conn ? 0
                            : conn_open_routed(
                                  &context->readers->bus->settings, session->node, &session->conn);
@@ -228,18 +259,22 @@ session_send(struct session *session, enum session_request request, int max_reco
         fail_session(session, rc, now_ns);
         return;
     }
+
     session->request = request;
     session->sent_ns = now_ns;
     session->epoch = session->epoch % INT32_MAX + 1;
     session->failed_count = 0;
     if (is_fetch(request))
         session->fetched_ns = now_ns;
+    /* A long poll may take seconds, so no poll must wait for it as for an imminent response. */
     if (request == SESSION_LONG_POLL)
         session->has_records = false;
+
     for (size_t i = 0; i < context->count; i++) {
         struct worker_partition *partition = context->partitions[i];
         if (partition->request != LISTED)
             continue;
+
         partition->request = LISTED_AND_SENT;
         partition->was_fetched = true;
         if (jobs_have_answer(&partition->jobs)) {
@@ -263,6 +298,10 @@ session_end_wait(struct session *session)
 
 /* ---- responses ------------------------------------------------------------------------------- */
 
+/*
+ * Has the next request remove a partition from the session, and delays its return. `partition` is
+ * NULL if the worker no longer expects it at this leader. Returns 0 or NO_MEMORY.
+ */
 static int
 fail_partition(struct session *session, struct worker_partition *partition,
     struct failed_partition failed, int64_t now_ns)
@@ -272,6 +311,7 @@ fail_partition(struct session *session, struct worker_partition *partition,
     session->failed[session->failed_count++] = failed;
     if (partition) {
         partition->is_listed = false;
+        /* Jobs are lost unless they are claimed within SHARE_CLAIM_MS, so retry sooner for them. */
         int64_t max_ms = partition->must_claim && partition->jobs.count > 0
                              ? SESSION_BACKOFF_MS_MAX
                              : PARTITION_BACKOFF_MS_MAX;
@@ -286,14 +326,17 @@ end_request(const struct session *session, struct worker_partition *partition,
     const struct share_fetch_response_topic_partition *entry, int64_t now_ns)
 {
     struct worker_context *context = session->context;
+    /* After a transient error, `must_claim` stays set, and the claims are sent again. */
     if (session->request == SESSION_CLAIM) {
         partition->request = NOT_LISTED;
         if (entry->error_code == 0 || !is_transient(conn_server_error(entry->error_code, NULL)))
             locks_end_claims(context, partition, entry, session->sent_ns);
         return;
     }
+
     int rc = conn_server_error(entry->acknowledge_error_code, entry->acknowledge_error_message);
-    /* The leader has applied none of them. The claims show which locks have ended. */
+    /* If one lock has ended, the leader applies none of the acknowledgements, so they count as not
+     * sent. The claims then show which locks remain. */
     bool lacks_lock = rc == -BUS_ERR_INVALID_RECORD_STATE || rc == -BUS_ERR_INVALID_REQUEST;
     if (lacks_lock)
         partition->request = NOT_LISTED;
@@ -301,8 +344,12 @@ end_request(const struct session *session, struct worker_partition *partition,
         locks_suspend(context, partition, rc, now_ns);
         return;
     }
+
     if (rc < 0)
         worker_partition_fail_acks(context, partition, rc);
+
+    /* The leader has applied the answers, but only a SESSION_CONFIRM has waited for their
+     * storing. */
     partition->is_unconfirmed |= jobs_end_request(&partition->jobs, rc == 0 ? context->lock_ns : 0);
     partition->is_unconfirmed &= session->request != SESSION_CONFIRM;
     partition->request = NOT_LISTED;
@@ -317,17 +364,21 @@ receive_partition(struct session *session, const struct uuid *topic_id,
     struct worker_context *context = session->context;
     struct worker_partition *partition =
         worker_partition_find(context, topic_id, entry->partition_index);
-    /* The locks of a former leader are void. */
+    /* If the partition has moved since the request, the locks of its former leader are void. */
     if (partition && partition->leader != session->node)
         partition = NULL;
+
     if (partition && partition->request == LISTED_AND_SENT)
         end_request(session, partition, entry, now_ns);
+
     if (partition && entry->error_code != 0)
         report_error(session, conn_partition_error(entry->error_code, entry->error_message,
                                   partition->topic, partition->index));
     if (!partition || entry->error_code != 0)
         return fail_partition(session, partition,
             (struct failed_partition){*topic_id, entry->partition_index}, now_ns);
+
+    /* The ranges in the response to a claim are the granted claims, and not new records. */
     if (entry->acquired_records_count <= 0 || session->request == SESSION_CLAIM)
         return 0;
     session->has_records = true;
@@ -352,17 +403,20 @@ receive_response(struct session *session, int64_t now_ns)
     if (!session->response)
         return err_set(
             BUS_ERR_NETWORK_EXCEPTION, "lost the connection to broker %d", session->node);
+
     const struct share_fetch_response *response = session->response->message;
     int rc = conn_server_error(response->error_code, response->error_message);
     if (is_fetch(session->request))
         session->has_records = false;
     if (rc == 0)
         session->context->lock_ns = response->acquisition_lock_timeout_ms * NS_PER_MS;
+
     for (int32_t i = 0; i < response->responses_count; i++) {
         const struct share_fetch_response_topic *topic = &response->responses[i];
         for (int32_t j = 0; rc == 0 && j < topic->partitions_count; j++)
             rc = receive_partition(session, &topic->topic_id, &topic->partitions[j], now_ns);
     }
+
     if (rc == 0 && response->acks_stored)
         confirm_answers(session);
     return rc;
@@ -376,13 +430,18 @@ session_receive(struct session *session, int64_t now_ns)
         !atomic_load_explicit(&session->is_complete, memory_order_acquire))
         return;
     tsan_acquire(&session->is_complete);
+
+    /* A fetch with records does not reset the backoff: they may be unreadable, and would then be
+     * fetched and released in a tight loop. The poll that reads them resets it. */
     int rc = receive_response(session, now_ns);
     if (rc < 0)
         fail_session(session, rc, now_ns);
     else if (is_fetch(session->request) && !session->has_records)
         session->backoff.delay_ns = 0;
+
     session->has_backlog = is_fetch(session->request) && session->has_records &&
                            now_ns - session->sent_ns < SESSION_RECEIVE_MS * NS_PER_MS;
+
     conn_response_free(&session->response);
     session->request = SESSION_IDLE;
 }

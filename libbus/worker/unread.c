@@ -11,6 +11,7 @@
 
 /* ---- finding the batches --------------------------------------------------------------------- */
 
+/* Fails with a transient error, so that the records are released unseen and fetched again. */
 static int
 fail_moved(void)
 {
@@ -35,11 +36,14 @@ attach(const struct worker_context *context, struct partition_reader *reader,
     cursor_fini(&reader->cursor);
     cursor_init(&reader->cursor, &attachment->mapping, 0, CURSOR_UNCOMMITTED);
     int rc = attachment_attach(attachment, 0, reader_deadline_ns(attachment->bus));
-    /* The jobs are released unseen, and the next request has them sent through the socket. */
+    /* This libbus cannot map the log. With a transient error, the jobs are released unseen, and the
+     * next request has them sent through the socket. */
     if (rc == -BUS_ERR_LAYOUT_VERSION)
         return -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
     if (rc < 0)
         return rc;
+
+    /* The leader's location is valid only in the log in which it has acquired the records. */
     return attachment->generation == generation &&
                    uuid_equal(&attachment->mapped_topic_id, &partition->topic_id)
                ? 0
@@ -67,6 +71,7 @@ begin_unread(struct worker_context *context, struct worker_partition *partition)
         partition->reader = reader_new(context->readers, partition->topic, partition->index);
     if (!(reader = partition->reader))
         return -BUS_ERR_NO_MEMORY;
+
     if (unread->batches) {
         reader_set_source(reader, SOURCE_LEADER);
         fetch_state_drop_batches(&reader->fetch);
@@ -76,12 +81,15 @@ begin_unread(struct worker_context *context, struct worker_partition *partition)
         unread->batches = NULL;
         return 0;
     }
+
     int rc = attach(context, reader, partition);
     int64_t first = unread->ranges[0].first;
-    /* A worker that takes the records of a large batch one at a time decodes it only once. */
+    /* If the records follow in the batch that the reader is in, keep the iterator. A worker that
+     * takes the records of a large batch one at a time then decodes it only once. */
     if (rc < 0 || (reader->iter_state == ITER_IN_BATCH && first >= reader->position &&
                       first < reader->batch_next))
         return rc;
+
     reader->iter_state = ITER_BETWEEN_BATCHES;
     cursor_move(&reader->cursor, first, unread->location.segment_offset, unread->location.position);
     return 0;
@@ -101,6 +109,7 @@ next_in_segment(
         header->base_offset != range.offset || batch_next_offset(header) > range.end_offset ||
         batch_bytes(header) > max_bytes)
         return 0;
+
     *bytes = range.at;
     range.at += batch_bytes(header);
     range.offset = batch_next_offset(header);
@@ -120,11 +129,16 @@ next_batch(struct partition_reader *reader, const struct settings *settings, boo
         fetch->at += batch_bytes(header);
         return 1;
     }
+
+    /* The records read so far point into the cursor's segment or into the buffer of copies, so a
+     * further batch must be in that segment, and fit in that buffer. */
     size_t room = reader_copies_batches(reader, settings) ? reader_copy_room(reader) : SIZE_MAX;
     if (has_records)
         return next_in_segment(&reader->cursor, room, bytes, header);
+
     int rc = cursor_next(&reader->cursor, bytes, header);
-    /* The leader counts the records that retention has deleted, once they are released. */
+    /* The log no longer has the acquired records. If retention has deleted them, the leader counts
+     * them as expired once they are released. */
     if (rc == CURSOR_EMPTY || rc == CURSOR_FENCED || rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
         return fail_moved();
     return rc;
@@ -132,6 +146,7 @@ next_batch(struct partition_reader *reader, const struct settings *settings, boo
 
 /* ---- decoding -------------------------------------------------------------------------------- */
 
+/* Sets the reader's iterator to a batch. `has_records` says that this read has produced some. */
 static int
 begin_batch(struct partition_reader *reader, const struct settings *settings, bool has_records,
     const uint8_t *bytes, const struct batch_header *header)
@@ -140,10 +155,13 @@ begin_batch(struct partition_reader *reader, const struct settings *settings, bo
     bool is_fetched = reader->source == SOURCE_LEADER;
     reader->batch_next = batch_next_offset(header);
     reader->position = header->base_offset;
+
+    /* With an empty iterator, read_record() acknowledges the batch's offsets as a gap. */
     if ((header->attributes & BATCH_ATTR_CONTROL) || header->count == 0) {
         reader->iter = (struct batch_iter){0};
         return 0;
     }
+
     held_buffer_reclaim(&reader->held_decompressed, &reader->decompressed);
     buf_clear(&reader->decompressed);
     if (batch_codec(header) != 0 && !is_fetched) {
@@ -157,12 +175,15 @@ begin_batch(struct partition_reader *reader, const struct settings *settings, bo
                !(bytes = reader_copy(reader, bytes, size, !has_records))) {
         return err_no_memory();
     }
-    /* The leader has verified the batches in its log. */
+
+    /* The leader has verified the batches in its log, so check.crcs=auto covers only those that
+     * have come through the socket. */
     bool verifies = settings->check_crcs == SETTING_CRCS_AUTO
                         ? is_fetched
                         : settings->check_crcs == SETTING_CRCS_TRUE;
     if (verifies && !batch_crc_ok(bytes, size))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch");
+
     return batch_iter_init(&reader->iter, bytes, size, header, &reader->decompressed,
         (size_t)settings->max_unpacked_batch_bytes);
 }
@@ -177,6 +198,7 @@ struct read {
     int64_t now_ns;
 };
 
+/* Makes a job of the first unread record, and adds the record to the result. */
 static int
 take_record(struct read *read, const struct record *record, int32_t deliveries)
 {
@@ -184,10 +206,12 @@ take_record(struct read *read, const struct record *record, int32_t deliveries)
     struct job *job = worker_partition_take_job(read->context, read->partition, record->offset + 1);
     if (!job)
         return -BUS_ERR_NO_MEMORY;
+
     job->deliveries = deliveries;
     job->renewed_ns = read->now_ns;
     job->limit_ns =
         read->now_ns + read->context->readers->settings->max_job_duration_ms * NS_PER_MS;
+
     reader_export_record(read->partition->reader, record, to);
     to->private_bits = (uint32_t)deliveries;
     to->reserved[RECORD_JOB_ID] = job->id;
@@ -221,9 +245,12 @@ apply_retry_header(const struct read *read, struct record *record)
     if (record->header_count == 0 || record_header_next(record, &next, &header) != 1 ||
         !retry_header_matches(header.key, (size_t)header.key_bytes) || header.value_bytes < 0)
         return true;
+
     record->headers += next.at;
     record->headers_bytes -= next.at;
     record->header_count--;
+
+    /* The value is "TOPIC QUEUE". It has no effect on a copy of the record in another topic. */
     const char *topic = read->partition->topic, *group = read->context->readers->settings->group_id;
     size_t bytes = (size_t)header.value_bytes, at = strlen(topic) + 1;
     if (bytes < at || memcmp(header.value, topic, at - 1) != 0 || header.value[at - 1] != ' ')
@@ -238,6 +265,9 @@ read_record(struct read *read)
     struct partition_reader *reader = read->partition->reader;
     const struct unread *unread = &read->partition->unread;
     const struct unread_range *range = &unread->ranges[unread->at];
+
+    /* Decode with a copy of the iterator. If a gap comes first, the next step needs this record
+     * again. */
     struct batch_iter iter = reader->iter;
     struct record record;
     int rc = batch_iter_next(&iter, &record);
@@ -245,6 +275,8 @@ read_record(struct read *read)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "a part of the file is missing");
     if (rc < 0)
         return rc;
+
+    /* Acquired offsets before the next record, or before the end of the batch, have no records. */
     int64_t offset = rc > 0 ? record.offset : reader->batch_next;
     if (offset > range->first)
         return take_gap(read, min_i64(offset, range->end));
@@ -252,8 +284,10 @@ read_record(struct read *read)
         reader->iter_state = ITER_BETWEEN_BATCHES;
         return 0;
     }
+
     reader->iter = iter;
     reader->position = offset + 1;
+    /* The batch may also have records that this worker has not acquired. */
     if (offset != range->first)
         return 0;
     return apply_retry_header(read, &record) ? take_record(read, &record, range->deliveries)
@@ -271,9 +305,12 @@ read_batches(struct read *read)
             rc = read_record(read);
             continue;
         }
-        /* There is one buffer for decompressed records. */
+
+        /* There is only one buffer for decompressed records, and the next batch would overwrite
+         * those that this read is about to return. */
         if (read->count > 0 && reader->decompressed.length > 0)
             return 0;
+
         const uint8_t *bytes;
         struct batch_header header;
         reader->batch_next = 0; /* unknown, if the header is corrupt */
@@ -293,6 +330,7 @@ release_faulty_jobs(
     struct partition_reader *reader = partition->reader;
     if (!reader || !reader_find_fault(reader, RECORDS_IN_USE))
         return;
+
     for (size_t i = 0; i < partition->jobs.count; i++) {
         struct job *job = &partition->jobs.items[i];
         if (!job_is_running(job) || job->first < reader->fault_offset)
@@ -300,6 +338,7 @@ release_faulty_jobs(
         jobs_set_ack(&partition->jobs, job, (struct job_ack){.type = SHARE_ACK_RELEASE}, now_ns);
         saved_error_set(&context->commit_error, reader_fault_error(reader));
     }
+
     reader->fault_offset = INT64_MAX;
     worker_wake_thread(context);
 }
@@ -311,6 +350,7 @@ unread_read(struct worker_context *context, struct worker_partition *partition,
     struct read read = {context, partition, records, .max = max, .now_ns = now_ns};
     struct unread *unread = &partition->unread;
     release_faulty_jobs(context, partition, now_ns);
+
     int rc = unread->is_begun ? 0 : begin_unread(context, partition);
     bool is_begun = unread->is_begun = rc == 0;
     if (is_begun) {
@@ -320,6 +360,9 @@ unread_read(struct worker_context *context, struct worker_partition *partition,
     if (rc == -BUS_ERR_WOULD_BLOCK) /* only the first batch of a read can need busd */
         return rc;
 
+    /* A batch that cannot be decoded must count as a failed delivery, or it would be delivered for
+     * ever. That happens only when it comes first in a read, so that the application gets the
+     * error. All other records are released unseen. */
     int64_t failed_end = 0;
     if (is_begun && read.count == 0 &&
         (rc == -BUS_ERR_CORRUPT_MESSAGE || rc == -BUS_ERR_UNSUPPORTED_CODEC))
@@ -333,8 +376,9 @@ unread_read(struct worker_context *context, struct worker_partition *partition,
     }
     if (read.count == 0)
         return rc;
+
     rc = reader_finish_read(partition->reader, context->readers, records, read.count, read.bytes);
-    /* The application does not get these jobs, so it could never answer them. */
+    /* If that has failed, the application does not get these jobs, and could never answer them. */
     const struct job_ack unseen = {.type = SHARE_ACK_RELEASE, .is_unseen = true};
     for (int i = 0; rc < 0 && i < read.count; i++)
         jobs_set_ack(&partition->jobs,

@@ -1,5 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Decides which request each session of a worker sends, and when; see worker.h.
+ *
+ * An offset passes through these states:
+ *
+ *     unread        a fetch has acquired it; released unseen if no poll takes it in time
+ *     running       a poll has returned it as a job, and the worker's thread renews its lock
+ *     answered      the application's answer waits for the next request
+ *     sent          the answer is in flight; the response removes the job
+ *     unconfirmed   the leader has applied the answer, but may not have stored it
+ *
+ * Polls, commits and the worker's thread all process responses and send requests, under the
+ * worker's lock. A session has one request in flight, so each of them may first have to end a long
+ * poll. The member's thread reports the leaders.
+ *
+ * See "workers" in docs/design/libbus.md, and docs/design/queues.md.
  */
 #include "worker/worker.h"
 
@@ -66,12 +80,17 @@ send_claims(struct session *session, int64_t now_ns)
     int64_t due_ns = session_get_needs(session).claim_ns;
     if (due_ns > now_ns)
         return due_ns;
+
     send_or_end_wait(session, SESSION_CLAIM, now_ns);
+    /* A session that is still idle could not send. Otherwise a response will wake the caller. */
     return session->request == SESSION_IDLE ? session->backoff.due_ns : INT64_MAX;
 }
 
 /* ---- the member's callbacks ------------------------------------------------------------------ */
 
+/*
+ * Frees the sessions of brokers that lead nothing, except one whose connection a poll is reading.
+ */
 static void
 free_unused_sessions(struct worker *worker)
 {
@@ -89,10 +108,12 @@ update_sessions(struct worker *worker)
 {
     struct worker_context *context = &worker->context;
     free_unused_sessions(worker);
+
     for (size_t i = 0; i < context->count; i++) {
         int32_t leader = context->partitions[i]->leader;
         if (leader < 0 || find_session(worker, leader))
             continue;
+
         struct session *session = malloc(sizeof *session);
         if (!session)
             return err_no_memory();
@@ -102,6 +123,7 @@ update_sessions(struct worker *worker)
     return 0;
 }
 
+/* Applies a topic's metadata to one of its partitions. `found` is NULL if it does not exist. */
 static void
 update_partition(struct worker_context *context, struct worker_partition *partition,
     const struct metadata_response_topic *found)
@@ -114,12 +136,15 @@ update_partition(struct worker_context *context, struct worker_partition *partit
     partition->sole_replica = now && now->replica_nodes_count == 1 ? now->replica_nodes[0] : -1;
     if (is_same && now->leader_id == partition->leader)
         return;
+
+    /* The jobs can be claimed from a new leader, but not in a new topic of the same name. */
     partition->was_fetched &= is_same;
     locks_suspend(context, partition,
         err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the leader has changed, or the topic was deleted"),
         clock_mono_ns());
     if (!is_same)
         locks_lose_all(context, partition, "the topic was deleted");
+
     partition->leader = now ? now->leader_id : -1;
     partition->backoff = (struct backoff){0};
     if (now && !is_same) {
@@ -157,8 +182,12 @@ on_error(void *context, int rc)
 /* ---- polling --------------------------------------------------------------------------------- */
 
 /*
- * Returns true if the application must get no record, because a job runs alone, or waits to do so
- * until the leaders have the answers to all others. Leaves all other records to other workers.
+ * The leader marks a job whose workers have died twice. It must run alone, so that another crash
+ * does not count against other jobs. While such a job waits or runs, this releases all other unread
+ * records to other workers, and ends the long polls.
+ *
+ * Returns true if the application must get no record now: the job is running, or it waits until the
+ * leaders have the answers to all other jobs.
  */
 static bool
 isolate_job(struct worker *worker, int64_t now_ns)
@@ -166,6 +195,7 @@ isolate_job(struct worker *worker, int64_t now_ns)
     struct worker_context *context = &worker->context;
     struct worker_partition *waiting = NULL;
     bool is_running = false, is_busy = false;
+
     for (size_t i = 0; context->may_run_alone && i < context->count; i++) {
         const struct jobs *jobs = &context->partitions[i]->jobs;
         for (size_t j = 0; j < jobs->count; j++)
@@ -175,6 +205,7 @@ isolate_job(struct worker *worker, int64_t now_ns)
     }
     if (!(context->may_run_alone = is_running || waiting))
         return false;
+
     for (size_t i = 0; i < context->count; i++) {
         struct worker_partition *partition = context->partitions[i];
         if (partition->unread.ranges && (is_running || partition != waiting)) {
@@ -183,11 +214,13 @@ isolate_job(struct worker *worker, int64_t now_ns)
         }
         is_busy |= partition->jobs.count > 0;
     }
+
     for (struct session *session = worker->sessions; session; session = session->next)
         session_end_wait(session);
     return is_busy;
 }
 
+/* Reads from the first partition whose unread offsets have records. Returns like bus_poll(). */
 static int
 read_unread(struct worker *worker, struct worker_poll *poll, int max_records, int64_t now_ns)
 {
@@ -198,6 +231,9 @@ read_unread(struct worker *worker, struct worker_poll *poll, int max_records, in
         struct session *session = find_session(worker, partition->leader);
         rc = unread_read(context, partition, poll->records, max_records, now_ns);
         poll->reader = rc > 0 ? partition->reader : NULL;
+
+        /* Unreadable records have been released, and the next fetch would bring them back at once.
+         * So back off, but report only an error that will not pass. */
         if (rc >= 0)
             session->backoff.delay_ns = 0;
         else if (rc != -BUS_ERR_WOULD_BLOCK)
@@ -206,6 +242,8 @@ read_unread(struct worker *worker, struct worker_poll *poll, int max_records, in
             rc = 0;
         worker_wake_thread(context);
     }
+
+    /* The application is polling, so the remaining records may wait for its next poll. */
     for (struct worker_partition *other = context->unread; other; other = other->next)
         other->unread.since_ns = now_ns;
     return rc;
@@ -218,15 +256,20 @@ prepare_session(struct session *session, struct worker_poll *poll, int64_t now_n
     struct session_needs needs = session_get_needs(session);
     if (needs.claim_ns <= now_ns)
         send_or_end_wait(session, SESSION_CLAIM, now_ns);
+
+    /* Acknowledgements and new partitions go with the next fetch, so end the current one. Renewals
+     * need a request without a fetch. */
     if (needs.ack_ns != INT64_MAX || needs.list_ns <= now_ns)
         session_end_wait(session);
     if (needs.has_renewal && session->request == SESSION_IDLE)
         session_send(session, SESSION_ACKNOWLEDGE, 0, now_ns);
+
     if (needs.list_ns > now_ns)
         poll->due_ns = min_i64(poll->due_ns, needs.list_ns);
     return session->request == SESSION_IDLE && now_ns >= session->backoff.due_ns;
 }
 
+/* Returns true if a leader that probably has records has a recent request in flight. */
 static bool
 is_about_to_respond(const struct session *session, int64_t now_ns)
 {
@@ -244,6 +287,7 @@ request_records(struct worker *worker, struct worker_poll *poll, int max_records
     struct session *turn = NULL;
     int candidates = 0;
     bool is_waiting = false;
+
     for (struct session *session = worker->sessions; session; session = session->next) {
         /* A poll that reads one connection would not notice the records of another leader. */
         session->has_backlog &= !worker->sessions->next;
@@ -256,10 +300,14 @@ request_records(struct worker *worker, struct worker_poll *poll, int max_records
         }
         is_waiting |= is_about_to_respond(session, now_ns);
     }
+
+    /* The turn is that of the leader that was fetched from longest ago. Its request must not wait
+     * if other leaders are next, or if the poll ends soon and needs a prompt response. */
     if (turn && !is_waiting) {
         bool needs_answer = candidates > 1 || poll->deadline_ns < now_ns + response_wait_ns;
         session_send(turn, needs_answer ? SESSION_PROBE : SESSION_LONG_POLL, max_records, now_ns);
     }
+
     for (const struct session *session = worker->sessions; session; session = session->next) {
         if (is_about_to_respond(session, now_ns)) {
             poll->response_ns = session->sent_ns + response_wait_ns;
@@ -270,13 +318,17 @@ request_records(struct worker *worker, struct worker_poll *poll, int max_records
     }
 }
 
-/* Reads the response to a fetch from a backlog. Lock held, but released meanwhile. */
+/*
+ * Reads the response to a fetch from a backlog on this thread, which saves the wake-up of the
+ * connection's thread. Lock held, but released meanwhile.
+ */
 static void
 receive_from_backlog(struct worker *worker)
 {
     struct session *session = worker->sessions;
     if (!session || !session->has_backlog || session->request == SESSION_IDLE)
         return;
+
     int64_t deadline_ns = session->sent_ns + SESSION_RECEIVE_MS * NS_PER_MS;
     worker->receiving = session;
     pthread_mutex_unlock(&worker->lock);
@@ -287,8 +339,8 @@ receive_from_backlog(struct worker *worker)
 }
 
 /*
- * A worker that polls all its leaders again gets the affected jobs like any others. Its close,
- * perhaps weeks later, must not fail because of them.
+ * Forgets a failed acknowledgement once the worker has reached all its leaders again. It then gets
+ * the affected jobs like any others, and its close, perhaps weeks later, must not fail for them.
  */
 static void
 clear_close_error(struct worker_context *context)
@@ -306,11 +358,13 @@ worker_poll_step(struct worker *worker, struct worker_poll *poll)
     poll->reader = NULL;
     poll->due_ns = INT64_MAX;
     poll->response_ns = 0;
+
     pthread_mutex_lock(&worker->lock);
     int64_t now_ns = clock_mono_ns();
     receive_responses(worker, now_ns);
     if (context->close_error.rc < 0)
         clear_close_error(context);
+
     if (now_ns >= worker->release_deleted_ns) {
         worker->release_deleted_ns = now_ns + RELEASE_DELETED_MS * NS_PER_MS;
         for (size_t i = 0; i < context->count; i++)
@@ -390,10 +444,12 @@ set_ack(struct worker_context *context, const struct bus_record *record, struct 
     struct job *job = find_locked_job(context, record, now_ns);
     if (!job)
         return saved_error_set(&context->commit_error, fail_not_locked(record->offset));
+
     struct worker_partition *partition =
         context->partitions[record->reserved[RECORD_PARTITION_SLOT]];
     if (ack.type == SHARE_ACK_RENEW)
         job->limit_ns = now_ns + context->readers->settings->max_job_duration_ms * NS_PER_MS;
+    /* The first pending acknowledgement starts the thread's timer, in case no poll follows. */
     if (partition->jobs.ack_count == 0)
         worker_wake_thread(context);
     return ack_if_intact(context, partition, job, ack, now_ns);
@@ -410,7 +466,7 @@ worker_ack(struct worker *worker, const struct bus_record *record, struct job_ac
     return rc;
 }
 
-/* Returns true if the commit is complete. */
+/* Sends the claims and confirmations that a commit needs. Returns true if it is complete. */
 static bool
 step_commit(struct worker *worker, int64_t now_ns)
 {
@@ -420,6 +476,7 @@ step_commit(struct worker *worker, int64_t now_ns)
         if (session_get_needs(session).must_confirm)
             send_or_end_wait(session, SESSION_CONFIRM, now_ns);
     }
+
     for (size_t i = 0; i < worker->context.count; i++)
         is_done &= worker->context.partitions[i]->commit == COMMIT_DONE;
     return is_done;
@@ -446,6 +503,7 @@ run_until_done(struct worker *worker, bool (*step)(struct worker *, int64_t), in
     struct wait_set set;
     wait_init(&set);
     wait_add_word(&set, worker->context.poll_word);
+
     for (;;) {
         wait_begin(&set);
         int64_t now_ns = clock_mono_ns();
@@ -456,21 +514,25 @@ run_until_done(struct worker *worker, bool (*step)(struct worker *, int64_t), in
             return err_set(BUS_ERR_TIMED_OUT,
                 "busd did not confirm the acknowledgements in time; the records may be delivered "
                 "again");
+
         pthread_mutex_unlock(&worker->lock);
         wait_sleep(&set, min_i64(deadline_ns, now_ns + CLAIM_POLL_MS * NS_PER_MS));
         pthread_mutex_lock(&worker->lock);
     }
 }
 
+/* Waits until the answers so far are stored. Lock held, but released meanwhile. */
 static int
 confirm_acks(struct worker *worker, int64_t deadline_ns)
 {
     for (size_t i = 0; i < worker->context.count; i++) {
         struct worker_partition *p = worker->context.partitions[i];
+        /* Pending renewals are sent too, but are no reason to wait for a missing leader. */
         if (p->is_unconfirmed || jobs_have_answer(&p->jobs) ||
             (p->jobs.ack_count > 0 && !p->must_claim))
             p->commit = COMMIT_REQUESTED;
     }
+
     return run_until_done(worker, step_commit, deadline_ns);
 }
 
@@ -515,12 +577,15 @@ run_overdue(struct worker *worker, int64_t now_ns)
     struct worker_context *context = &worker->context;
     int64_t due_ns = INT64_MAX;
     receive_responses(worker, now_ns);
+
     for (size_t i = 0; i < context->count; i++)
         due_ns = min_i64(due_ns, locks_maintain(context, context->partitions[i], now_ns));
+
     bool is_isolating = isolate_job(worker, now_ns);
     for (struct worker_partition *partition = context->unread, *next; partition; partition = next) {
         next = partition->next;
-        /* A record that waits to run alone is not renewed: another worker may be idle by then. */
+        /* Release the records that no poll has taken. One that waits to run alone may stay for half
+         * of its lock. It is not renewed, because another worker may be idle by then. */
         int64_t end_ns = is_isolating ? partition->unread.lock_end_ns - context->lock_ns / 2
                                       : partition->unread.since_ns + linger_ns;
         if (is_isolating)
@@ -530,6 +595,7 @@ run_overdue(struct worker *worker, int64_t now_ns)
         else
             due_ns = min_i64(due_ns, end_ns);
     }
+
     for (struct session *session = worker->sessions; session; session = session->next) {
         due_ns = min_i64(due_ns, send_claims(session, now_ns));
         int64_t ack_ns = session_get_needs(session).ack_ns;
@@ -551,18 +617,23 @@ run_thread(void *arg)
     wait_init(&set);
     wait_add_word(&set, &context->thread_word);
     set.max_sleep_ms = IDLE_SLEEP_MS;
+
     for (;;) {
         wait_begin(&set);
         /* Acq_rel: pairs with worker_wake_thread(). */
         atomic_exchange_explicit(&context->is_thread_woken, false, memory_order_acq_rel);
+
         pthread_mutex_lock(&worker->lock);
         bool is_stopping = worker->is_stopping;
         int64_t due_ns = run_overdue(worker, clock_mono_ns());
         pthread_mutex_unlock(&worker->lock);
         if (is_stopping)
             return NULL;
+
         wait_sleep(&set, due_ns);
-        /* With this pause, a busy worker wakes the thread once in a while, and not for each job. */
+
+        /* Linger with `is_thread_woken` still set, which suppresses further wake-ups. A busy worker
+         * then wakes this thread once in a while, and not for each job. */
         wait_begin(&set);
         if (atomic_load_explicit(&context->is_thread_woken, memory_order_relaxed))
             wait_sleep(&set, min_i64(due_ns, clock_mono_ns() + linger_ns));
@@ -601,6 +672,7 @@ start_threads(struct worker *worker)
     int errnum = thread_start(&worker->thread, THREAD_STACK_DEFAULT, run_thread, worker);
     if (errnum != 0)
         return err_sys(errnum, "start the worker's thread");
+
     int rc =
         share_member_start(worker->member, (struct share_member_ops){on_topic, on_error, worker});
     if (rc < 0)
@@ -615,17 +687,21 @@ worker_open(struct reader_context *readers, _Atomic uint32_t *poll_word, const c
     struct worker *created = calloc(1, sizeof *created);
     if (!created)
         return err_no_memory();
+
     pthread_mutex_init(&created->lock, NULL);
     created->context.readers = readers;
     created->context.poll_word = poll_word;
     created->context.local_node = -1;
-    /* No job takes less than a nanosecond, so the ids differ from those of an earlier worker. */
+    /* A record of an earlier subscription must not match a job of this one. No job takes less than
+     * a nanosecond, so ids that start at the clock are above all earlier ones. */
     created->context.last_job_id = (uint64_t)clock_mono_ns();
+
     int rc = share_member_new(readers->bus, readers->settings, topics, count, &created->member);
     if (rc == 0) {
         created->context.member_id = share_member_id(created->member);
         rc = start_threads(created);
     }
+
     if (rc < 0)
         worker_free(created);
     else
@@ -651,6 +727,9 @@ worker_close(struct worker **worker, int64_t deadline_ns)
     struct bus *bus = old->context.readers->bus;
     *worker = NULL;
     stop_thread(old);
+
+    /* Closing a connection counts as a failed delivery of the records that it has locked. So first
+     * collect the fetches in flight, and release their records as unseen. */
     pthread_mutex_lock(&old->lock);
     warn_of_unanswered_jobs(&old->context);
     int rc = run_until_done(old, step_drain, deadline_ns);
@@ -659,8 +738,10 @@ worker_close(struct worker **worker, int64_t deadline_ns)
     struct saved_error error = old->context.close_error;
     saved_error_set(&error, rc);
     pthread_mutex_unlock(&old->lock);
+
     share_member_stop(old->member, deadline_ns);
     worker_free(old);
+
     if (error.rc < 0) /* a destructor cannot return it */
         client_log(bus, BUS_LOG_WARNING, "%s", error.text);
     return saved_error_take(&error);
