@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The client side of AttachPartition, OpenSegment and DetachPartition.
+ *
+ * An attachment is unmapped until its first attach succeeds. Two events then call for another one:
+ *
+ *     stale    the connection was established again, and busd may not know this client
+ *     fenced   the shm generation has ended, and the log continues in a new control page
+ *
+ * The old mapping stays until a new one is complete, so a failed attach takes nothing away.
+ *
+ * At most one prefetch is in flight. The connection's thread maps its segment, and passes it to the
+ * owner through `prefetched`. See docs/design/shared-memory.md.
  */
 #include "client/attachment.h"
 
@@ -75,6 +85,7 @@ map_segment(struct attachment *attachment, int fd, const struct segment_info *in
         fd_close(fd);
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "busd sent an invalid segment description");
     }
+
     int flags = fcntl(fd, F_GETFL);
     bool writable = attachment->access == ATTACH_WRITE && (flags & O_ACCMODE) == O_RDWR;
     if (attachment->access == ATTACH_WRITE && !writable && info->seq >= 0) {
@@ -84,9 +95,12 @@ map_segment(struct attachment *attachment, int fd, const struct segment_info *in
             "%s-%d: busd sent a read-only segment: the partition must be reattached",
             attachment->topic, attachment->partition);
     }
-    /* The log has stopped recycling, so busd will not free the files for this process. */
+
+    /* The cache keeps mappings of files that busd will reuse. If the log has stopped recycling,
+     * they would only keep those files from being freed. */
     if (info->reuse == SHM_REUSE_NONE)
         shm_segment_cache_clear(&attachment->recyclable);
+
     size_t capacity = (size_t)info->capacity;
     int rc;
     if (info->reuse != SHM_REUSE_NONE)
@@ -95,9 +109,12 @@ map_segment(struct attachment *attachment, int fd, const struct segment_info *in
         rc = shm_segment_open_growing(fd, capacity, writable, segment);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
+
+    /* The mapping works without its descriptor, so leave scarce descriptors to the program. */
     if ((*segment)->fd >= 0 && fd_is_scarce(fd))
         shm_segment_close_fd(*segment);
     guard_exclude_from_fork((*segment)->bytes);
+
     (*segment)->seq = info->seq;
     (*segment)->base_offset = info->base_offset;
     (*segment)->next_offset = info->next_offset;
@@ -117,6 +134,7 @@ map_and_pin(struct attachment *attachment, struct conn_response *response, int i
     int rc = map_segment(attachment, conn_response_take_fd(response, index), info, segment);
     if (rc < 0 || info->reuse != SHM_REUSE_READER)
         return rc;
+
     rc = shm_segment_pin(*segment, conn_response_take_fd(response, response->fd_count - 1));
     if (rc < 0)
         shm_segment_unref(segment);
@@ -132,6 +150,7 @@ map_segment_from_response(
         body->error_code, body->error_message, attachment->topic, attachment->partition);
     if (rc < 0)
         return rc;
+
     struct segment_info info = {.seq = body->seq,
         .base_offset = body->base_offset,
         .next_offset = body->next_base_offset,
@@ -179,6 +198,7 @@ start_prefetch(struct attachment *attachment, int64_t seq)
 {
     if (attachment->prefetching || clock_mono_ns() < attachment->retry_ns)
         return;
+
     struct open_segment_request request = segment_request(attachment, seq, -1);
     attachment->prefetching = true;
     attachment->prefetch_seq = seq;
@@ -196,6 +216,7 @@ take_prefetched(struct attachment *attachment, struct shm_segment **segment)
 {
     if (!attachment->prefetching)
         return -1;
+
     /* Acquire: pairs with on_prefetch_response(). */
     *segment = atomic_exchange_explicit(&attachment->prefetched, NULL, memory_order_acquire);
     if (*segment) {
@@ -203,6 +224,7 @@ take_prefetched(struct attachment *attachment, struct shm_segment **segment)
         attachment->prefetching = false;
         return 0;
     }
+
     if (atomic_exchange_explicit(&attachment->prefetch_failed, false, memory_order_acquire)) {
         attachment->prefetching = false;
         attachment->retry_ns = clock_mono_ns() + SEGMENT_WAIT_MS * NS_PER_MS;
@@ -246,6 +268,7 @@ request_segment(struct attachment *attachment, int64_t seq, int64_t offset,
     int rc = call_open_segment(attachment, seq, offset, &response);
     if (rc < 0)
         return rc;
+
     rc = map_segment_from_response(attachment, response, segment);
     const struct open_segment_response *body = response->message;
     if (rc == 0 && position && body->position >= 0 && body->position <= body->capacity)
@@ -314,18 +337,24 @@ source_open(
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
     if (seq < 0)
         return open_segment_at_offset(attachment, offset, segment, position);
+
     if (take_prefetched(attachment, segment) == 0) {
         if ((*segment)->seq == seq)
             return 0;
         keep_late_prefetch(&attachment->mapping, *segment);
     }
+
     int64_t active =
         atomic_load_explicit(&attachment->mapping.control->active_seq, memory_order_relaxed);
-    /* A late response would take the cached mapping of a recycled file, and so its pages. */
+    /* The caller needs a segment that the log has reached, so request it and wait. Cancel a
+     * prefetch of the same one first: its late response would take the cached mapping of a recycled
+     * file, and so its pages. */
     if (seq <= active && seq == attachment->prefetch_seq)
         cancel_prefetch(attachment);
     if (seq <= active)
         return request_segment(attachment, seq, offset, segment, NULL);
+
+    /* The segment is the spare, which the caller does not need yet. A later call finds it. */
     start_prefetch(attachment, seq);
     return -BUS_ERR_DAEMON_UNAVAILABLE;
 }
@@ -339,6 +368,7 @@ source_open_fd(void *context, int64_t seq)
     int rc = call_open_segment(attachment, seq, -1, &response);
     if (rc < 0)
         return rc;
+
     const struct open_segment_response *body = response->message;
     rc = conn_partition_error(
         body->error_code, body->error_message, attachment->topic, attachment->partition);
@@ -375,12 +405,14 @@ share_kick_fd(struct attachment *attachment, int fd, uint32_t epoch)
 {
     struct bus *bus = attachment->bus;
     make_nonblocking(fd);
+
     pthread_mutex_lock(&bus->attachment_refs_lock);
     if (bus->kick_users == 0) {
         bus->kick_fd = fd;
         bus->kick_epoch = epoch;
         fd = -1;
     } else if (epoch > bus->kick_epoch && dup3(fd, bus->kick_fd, O_CLOEXEC) >= 0) {
+        /* dup3() keeps the number, of which the other attachments have copies. */
         bus->kick_epoch = epoch;
     }
     bus->kick_users += attachment->kick_fd < 0;
@@ -395,6 +427,7 @@ release_kick_fd(struct attachment *attachment)
     struct bus *bus = attachment->bus;
     if (attachment->kick_fd < 0)
         return;
+
     pthread_mutex_lock(&bus->attachment_refs_lock);
     bool was_last = --bus->kick_users == 0;
     pthread_mutex_unlock(&bus->attachment_refs_lock);
@@ -403,6 +436,7 @@ release_kick_fd(struct attachment *attachment)
     attachment->kick_fd = -1;
 }
 
+/* Maps the segments of an AttachPartition response. Their descriptors follow the fixed ones. */
 static int
 add_segments(
     struct attachment *attachment, struct conn_response *response, struct shm_partition *mapping)
@@ -420,6 +454,7 @@ add_segments(
         int rc = map_and_pin(attachment, response, fd_index + i, &info, &segment);
         if (rc < 0)
             return rc;
+
         if (segment->seq >= 0)
             shm_partition_add(mapping, segment);
         else
@@ -447,6 +482,7 @@ map_lock_page(struct attachment *attachment, int fd)
 {
     close_fd(&attachment->lock_fd);
     attachment->lock_fd = fd;
+
     struct stat status;
     void *page = NULL;
     if (fstat(attachment->lock_fd, &status) == 0 && status.st_size > 0) {
@@ -462,6 +498,7 @@ map_lock_page(struct attachment *attachment, int fd)
         if (fd_is_scarce(fd))
             close_fd(&attachment->lock_fd);
     }
+
     unmap_lock_page(attachment);
     attachment->mapping.ended_generation = attachment->lock_page = page;
     return 0;
@@ -482,6 +519,7 @@ create_mapping(struct attachment *attachment, struct conn_response *response)
         .open_fd = source_open_fd,
         .kick = attachment->access == ATTACH_WRITE ? source_kick : NULL,
         .context = attachment};
+
     int rc = shm_partition_init(&new_mapping, fds, attachment->access == ATTACH_WRITE,
         body->topic_id.b, attachment->partition, source);
     if (rc == -BUS_ERR_LAYOUT_VERSION)
@@ -492,11 +530,13 @@ create_mapping(struct attachment *attachment, struct conn_response *response)
         if (rc < 0)
             shm_partition_fini(&new_mapping);
     }
+
     new_mapping.ended_generation = attachment->lock_page;
     if (rc == 0)
         rc = shm_partition_move(&attachment->mapping, &new_mapping);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
+
     guard_exclude_from_fork(attachment->mapping.control);
     guard_exclude_from_fork(attachment->mapping.doorbell);
     attachment->mapped = true;
@@ -505,6 +545,7 @@ create_mapping(struct attachment *attachment, struct conn_response *response)
     return 0;
 }
 
+/* Drops the attachment's count, and detaches in busd if it was the handle's last one. */
 static void
 unregister_topic(struct attachment *attachment)
 {
@@ -513,11 +554,16 @@ unregister_topic(struct attachment *attachment)
     attachment->registered = false;
     if (!attachment_ref_release(attachment->bus, &attachment->topic_id, attachment->partition))
         return;
+
     struct detach_partition_request request = {
         .topic_id = attachment->topic_id, .partition = attachment->partition};
     (void)conn_start(attachment->bus->conn, API_DETACH_PARTITION, &request, NULL, NULL, NULL);
 }
 
+/*
+ * Counts the attachment under its topic's id. A writer follows a topic that was recreated. A reader
+ * fails instead, because its position means nothing in the new log.
+ */
 static int
 register_topic(struct attachment *attachment, const struct uuid *topic_id)
 {
@@ -528,6 +574,7 @@ register_topic(struct attachment *attachment, const struct uuid *topic_id)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
             "topic %s was deleted and recreated: assign it again to read the new topic",
             attachment->topic);
+
     int rc = attachment_ref_acquire(attachment->bus, topic_id, attachment->partition);
     if (rc < 0)
         return rc;
@@ -539,8 +586,9 @@ register_topic(struct attachment *attachment, const struct uuid *topic_id)
 }
 
 /*
- * Maps the control page unless it is mapped already. Its number does not identify it: a recreated
- * topic starts at 1 again, and so does a memory topic that was lost before its first checkpoint.
+ * Maps the control page unless it is mapped already, and returns like attachment_attach(). The
+ * number of the shm generation does not identify the page: a recreated topic starts at 1 again, and
+ * so does a memory topic that was lost before its first checkpoint. So the inode is compared too.
  */
 static int
 update_mapping(struct attachment *attachment, struct conn_response *response)
@@ -550,25 +598,29 @@ update_mapping(struct attachment *attachment, struct conn_response *response)
     if (response->fd_count > FD_CONTROL)
         fstat(response->fds[FD_CONTROL],
             &status); /* create_mapping() reports an invalid descriptor */
+
     if (attachment->mapped && attachment->generation == (uint32_t)body->generation &&
         memcmp(&attachment->mapped_topic_id, &body->topic_id, sizeof body->topic_id) == 0 &&
         attachment->control_device == status.st_dev && attachment->control_inode == status.st_ino) {
-        /* A doorbell lasts only while busd keeps the log open. */
+        /* The page is the same, but a doorbell lasts only while busd keeps the log open. */
         int rc = shm_partition_replace_doorbell(
             &attachment->mapping, conn_response_take_fd(response, FD_DOORBELL));
         if (rc < 0)
             return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
         guard_exclude_from_fork(attachment->mapping.doorbell);
+
         /* Neither a restarted busd nor a new shm generation recycles the earlier files. */
         shm_segment_cache_clear(&attachment->recyclable);
         return ATTACH_DONE;
     }
+
     cancel_prefetch(attachment);
     shm_segment_cache_clear(&attachment->recyclable);
     bool first = !attachment->mapped;
     int rc = create_mapping(attachment, response);
     if (rc < 0)
         return rc;
+
     attachment->control_device = status.st_dev;
     attachment->control_inode = status.st_ino;
     return first ? ATTACH_DONE : ATTACH_CHANGED;
@@ -582,6 +634,7 @@ attachment_layout_differs(const struct bus *bus)
     return epoch != 0 && epoch == conn_epoch(bus->conn);
 }
 
+/* Records that busd has another shared memory layout, and warns once for each connection. */
 static void
 record_other_layout(struct attachment *attachment, const struct uuid *topic_id, uint32_t epoch)
 {
@@ -604,17 +657,20 @@ apply_attach_response(struct attachment *attachment, struct conn_response *respo
         record_other_layout(attachment, &body->topic_id, epoch);
     if (rc < 0)
         return rc;
+
     attachment->via_broker_reason = body->via_broker_reason;
     if (attachment->access == ATTACH_WRITE && body->access != ATTACH_WRITE)
         return ATTACH_VIA_BROKER;
     if (body->access < (int8_t)attachment->access)
         return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED, "no permission to read topic %s",
             attachment->topic);
+
     rc = register_topic(attachment, &body->topic_id);
     if (rc < 0)
         return rc;
     attachment->found_epoch = body->leader_epoch;
     attachment->found_epoch_end = body->epoch_end_offset;
+
     if (attachment->access == ATTACH_WRITE)
         share_kick_fd(attachment, conn_response_take_fd(response, FD_KICK), epoch);
     if (attachment->access == ATTACH_WRITE && !attachment->only_flushes)
@@ -632,6 +688,8 @@ attach_once(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
         .mirror_offset = attachment->mirror_offset,
         .reuses_mappings = !checker_limits_mappings(),
         .layout_version = SHM_LAYOUT_VERSION};
+
+    /* Read the epoch first, so that a reconnect during the call leaves the attachment stale. */
     uint32_t epoch = conn_epoch(attachment->bus->conn);
     struct conn_response *response;
     /* Existing mappings keep working, so retry after a lost connection only if the caller wants to
@@ -642,6 +700,7 @@ attach_once(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
         attachment->bus->conn, API_ATTACH_PARTITION, &request, flags, deadline_ns, &response);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
+
     rc = apply_attach_response(attachment, response, epoch);
     conn_response_free(&response);
     if (rc >= 0)
@@ -670,6 +729,7 @@ attachment_prefetch(struct attachment *attachment)
     int64_t active = atomic_load_explicit(&mapping->control->active_seq, memory_order_relaxed);
     if (active < 0 || active == INT64_MAX)
         return; /* corrupt; the next read of the page reports it */
+
     int64_t next = active + 1;
     const struct shm_segment *cached = mapping->segments[(uint64_t)next % SHM_SLOTS];
     struct shm_tail spare;
@@ -692,12 +752,14 @@ is_unlinked(const struct shm_segment *segment)
     const uintptr_t start = (uintptr_t)(segment->pin ? segment->pin : segment->bytes);
     const uintptr_t bytes = segment->pin ? 1 : segment->capacity;
     const uintptr_t page_mask = (uintptr_t)getpagesize() - 1;
+
     char link[64], target[PATH_MAX];
     if (segment->fd >= 0)
         snprintf(link, sizeof link, "/proc/self/fd/%d", segment->fd);
     else
         snprintf(link, sizeof link, "/proc/self/map_files/%" PRIxPTR "-%" PRIxPTR, start,
             (start + bytes + page_mask) & ~page_mask);
+
     ssize_t length = readlink(link, target, sizeof target);
     return length < 0 || (length >= suffix_bytes && memcmp(target + length - suffix_bytes, suffix,
                                                         sizeof suffix - 1) == 0);
@@ -710,11 +772,13 @@ attachment_segment_is_deleted(
     uint32_t state = mapping_state(attachment);
     if (state == SHM_STATE_DELETED)
         return true;
+
     /* Relaxed: an old value only postpones the release. */
     int64_t active =
         atomic_load_explicit(&attachment->mapping.control->active_seq, memory_order_relaxed);
     bool is_tail =
         state == SHM_STATE_OPEN && segment->seq >= active && !attachment_is_stale(attachment);
+
     /* While busd is unreachable, the mapped segments are all that the client can use. */
     return !is_tail && conn_is_connected(attachment->bus->conn) && is_unlinked(segment);
 }
@@ -724,13 +788,17 @@ attachment_release_deleted(struct attachment *attachment)
 {
     if (!attachment->mapped)
         return;
+
+    /* Neither a restarted busd nor a new shm generation recycles the cached files. */
     if (mapping_state(attachment) != SHM_STATE_OPEN || attachment_is_stale(attachment))
         shm_segment_cache_clear(&attachment->recyclable);
+
     for (int i = 0; i < SHM_SLOTS; i++) {
         const struct shm_segment *segment = attachment->mapping.segments[i];
         if (segment && attachment_segment_is_deleted(attachment, segment))
             shm_segment_unref(&attachment->mapping.segments[i]);
     }
+
     /* Acquire: pairs with on_prefetch_response(). */
     const struct shm_segment *prefetched =
         atomic_load_explicit(&attachment->prefetched, memory_order_acquire);

@@ -64,6 +64,7 @@ default_socket_paths(struct socket_paths *candidates)
     char dir[DIR_BYTES_MAX];
     const char *runtime = secure_getenv("XDG_RUNTIME_DIR");
     candidates->count = 0;
+
     if (geteuid() == 0)
         add_candidate(candidates, "/run/shmbus");
     if (runtime && *runtime == '/' && strlen(runtime) < sizeof dir - sizeof "/shmbus") {
@@ -87,12 +88,14 @@ find_socket(char path[SETTINGS_STRING_BYTES_MAX])
     struct socket_paths candidates;
     if (*path)
         return;
+
     /* The caller of a setuid program must not choose the daemon that it trusts. */
     const char *from_environment = secure_getenv("BUS_SOCKET");
     if (from_environment && *from_environment) {
         snprintf(path, SETTINGS_STRING_BYTES_MAX, "%s", from_environment);
         return;
     }
+
     default_socket_paths(&candidates);
     int index = 0;
     while (index < candidates.count && access(candidates.paths[index], F_OK) != 0)
@@ -120,6 +123,8 @@ resolve_socket(struct bus *bus)
     char dir[DIR_BYTES_MAX], *path = bus->settings.socket_path;
     if (getcwd(dir, sizeof dir) && prepend_dir(dir, path))
         return;
+
+    /* The working directory's name is too long or inaccessible, so refer to it by a descriptor. */
     fd_begin();
     bus->start_dir = fd_adopt(open(".", O_PATH | O_CLOEXEC));
     fd_end();
@@ -136,17 +141,22 @@ connect_to_daemon(struct bus *bus)
     int64_t deadline_ns = settings->daemon_wait_ms < 0
                               ? INT64_MAX
                               : clock_mono_ns() + settings->daemon_wait_ms * NS_PER_MS;
+
     for (struct backoff backoff = {0};;) {
         if (!has_path)
             *settings->socket_path = '\0';
         find_socket(settings->socket_path);
+        /* A relative path comes from the settings or the environment, so no search will change
+         * it. */
         if (!has_resolved && *settings->socket_path != '/') {
             resolve_socket(bus);
             has_path = has_resolved = true;
         }
+
         int rc = conn_open(settings, &bus->conn);
         if (rc == -BUS_ERR_NETWORK_EXCEPTION)
             rc = -BUS_ERR_DAEMON_UNAVAILABLE;
+
         /* A busd that is recovering its logs may listen before it responds. */
         if ((rc != -BUS_ERR_DAEMON_UNAVAILABLE && rc != -BUS_ERR_TIMED_OUT) ||
             clock_mono_ns() >= deadline_ns)
@@ -174,6 +184,7 @@ bus_open(const struct bus_config *config, struct bus **bus)
     *bus = NULL;
     if (!created)
         return err_no_memory();
+
     created->fork_depth = fork_depth;
     created->start_dir = -1;
     settings_from_config(config, &created->settings);
@@ -189,6 +200,7 @@ bus_open(const struct bus_config *config, struct bus **bus)
         free(created);
         return rc;
     }
+
     pthread_mutex_init(&created->attachment_refs_lock, NULL);
     pthread_mutex_init(&created->broker_page_lock, NULL);
     pthread_mutex_init(&created->log_lock, NULL);
@@ -205,11 +217,13 @@ free_connection(struct bus *old)
     conn_close(&old->conn);
     fd_close(old->start_dir);
     positions_fini(&old->positions);
+
     while (old->attachment_refs) {
         struct attachment_ref *ref = old->attachment_refs;
         HASH_DEL(old->attachment_refs, ref);
         free(ref);
     }
+
     pthread_mutex_destroy(&old->attachment_refs_lock);
     shm_broker_page_unmap(atomic_load_explicit(&old->broker_page, memory_order_relaxed));
     pthread_mutex_destroy(&old->broker_page_lock);
@@ -335,12 +349,14 @@ attachment_ref_acquire(struct bus *bus, const struct uuid *topic_id, int32_t par
 {
     const struct bus_use_key key = {*topic_id, partition};
     struct attachment_ref *ref;
+
     pthread_mutex_lock(&bus->attachment_refs_lock);
     HASH_FIND(hh, bus->attachment_refs, &key, sizeof key, ref);
     if (!ref && (ref = calloc(1, sizeof *ref))) {
         ref->key = key;
         HASH_ADD(hh, bus->attachment_refs, key, sizeof key, ref);
     }
+
     bool added = ref && hash_added(&ref->hh);
     if (added)
         ref->count++;
@@ -355,6 +371,7 @@ attachment_ref_release(struct bus *bus, const struct uuid *topic_id, int32_t par
 {
     const struct bus_use_key key = {*topic_id, partition};
     struct attachment_ref *ref;
+
     pthread_mutex_lock(&bus->attachment_refs_lock);
     HASH_FIND(hh, bus->attachment_refs, &key, sizeof key, ref);
     bool last = ref && --ref->count == 0;

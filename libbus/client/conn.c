@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The caller's side of the connection: queueing requests and waiting for responses. The
  * connection's thread is in conn_io.c.
+ *
+ * The connection is established while `fd` is not -1. Each call is in the list `head` from the
+ * encoding of its request until its response arrives or the connection is lost. busd responds in
+ * order, so a response always belongs to the first call. A cancelled call therefore stays in the
+ * list, and only loses its callback.
+ *
+ * Lock order, outermost first: tasks_lock, read_lock, callback_lock, lock.
  */
 #include "client/conn.h"
 
@@ -64,7 +71,9 @@ conn_partition_error(int16_t wire, const char *text, const char *topic, int32_t 
     int rc = conn_server_error(wire, text);
     if (rc == 0)
         return 0;
-    /* busd names the partition for the sake of Kafka clients. */
+
+    /* busd names the partition in its text, for the sake of Kafka clients. Remove that name, or the
+     * prefix would repeat it. */
     char name[ERR_TEXT_BYTES_MAX];
     snprintf(name, sizeof name, "topic %s partition %d", topic, partition);
     const char *rest = text && strncmp(text, name, strlen(name)) == 0 ? text + strlen(name) : "";
@@ -97,6 +106,7 @@ conn_free(struct conn *conn)
         fd_close(conn->fds[i]);
     fd_close(conn->wake_fd);
     fd_close(conn->stop_fd);
+
     frame_reader_fini(&conn->reader);
     buf_fini(&conn->out);
     pthread_cond_destroy(&conn->changed);
@@ -120,6 +130,7 @@ conn_new(const struct settings *settings, int32_t node, struct conn **conn)
     struct conn *created = calloc(1, sizeof *created);
     if (!created)
         return err_no_memory();
+
     created->settings = *settings;
     created->fork_depth = fork_depth;
     created->node = node;
@@ -129,8 +140,11 @@ conn_new(const struct settings *settings, int32_t node, struct conn **conn)
     buf_init(&created->out);
     frame_reader_init(&created->reader, RESPONSE_FRAME_BYTES_MAX);
     init_sync(created);
+
     created->wake_fd = fd_eventfd();
     created->stop_fd = fd_eventfd();
+
+    /* A routed connection is established by its thread. Until then, calls fail with this error. */
     int rc = 0;
     if (created->wake_fd < 0 || created->stop_fd < 0)
         rc = err_sys(errno, "create an eventfd");
@@ -145,6 +159,7 @@ conn_new(const struct settings *settings, int32_t node, struct conn **conn)
         conn_free(created);
         return rc;
     }
+
     *conn = created;
     return 0;
 }
@@ -168,11 +183,13 @@ conn_close(struct conn **conn)
     *conn = NULL;
     if (!old)
         return;
+
     pthread_mutex_lock(&old->lock);
     old->stopping = true;
     pthread_mutex_unlock(&old->lock);
     eventfd_write(old->stop_fd, 1);
     conn_wake(old);
+
     pthread_join(old->thread, NULL);
     conn_free(old);
 }
@@ -278,11 +295,13 @@ request_attempt(struct conn *conn, struct attempts *attempts)
     int64_t now_ns = clock_mono_ns();
     if (now_ns < attempts->next_ns)
         return;
+
     if (attempts->first_ns == 0)
         attempts->first_ns = now_ns;
     int64_t pause_ms = min_i64(
         (now_ns - attempts->first_ns) / NS_PER_MS / 8, conn->settings.reconnect_backoff_max_ms);
     attempts->next_ns = now_ns + max_i64(pause_ms, conn->settings.reconnect_backoff_ms) * NS_PER_MS;
+
     conn->urgent = true;
     conn_wake(conn);
 }
@@ -291,11 +310,13 @@ request_attempt(struct conn *conn, struct attempts *attempts)
 static int
 enqueue(struct conn *conn, int16_t api_key, const void *request, struct call *call)
 {
-    /* In a cluster, callers do not wait for one broker; they poll, and need a prompt attempt. */
+    /* In a cluster, callers do not wait for one broker, but call again and again. Each such call
+     * counts as a wait, or the backoff would delay them after the broker has returned. */
     if (conn->fd < 0 && conn_is_cluster(conn))
         request_attempt(conn, &conn->polled);
     if (conn->fd < 0)
         return disconnected_error(conn);
+
     const struct api_info *api = api_find(api_key);
     int16_t version = conn->versions.version[api - api_table];
     if (version < 0)
@@ -303,12 +324,14 @@ enqueue(struct conn *conn, int16_t api_key, const void *request, struct call *ca
             "busd at %s has no version of %s in common with this libbus: run the same release of "
             "both",
             conn_path(conn), api->name);
+
     struct request_header header = {.api_key = api_key,
         .api_version = version,
         .correlation_id = conn->next_correlation,
         .client_id = conn->settings.client_id};
     conn_compact(conn);
     call->stream_offset = conn->sent + (conn->out.length - conn->out_at);
+
     size_t start = frame_begin(&conn->out);
     request_header_encode(&conn->out, api, &header);
     int rc = wire_encode(api->request, version, request, &conn->out);
@@ -323,6 +346,7 @@ enqueue(struct conn *conn, int16_t api_key, const void *request, struct call *ca
         conn->out.failed = false;
         return err_prefix(rc, "%s", api->name);
     }
+
     call->api = api;
     call->version = version;
     call->correlation = conn->next_correlation;
@@ -347,11 +371,13 @@ conn_start(struct conn *conn, int16_t api_key, const void *request, conn_callbac
 {
     if (fork_is_inherited(conn->fork_depth))
         return fork_error();
+
     struct call *call = calloc(1, sizeof *call);
     if (!call)
         return err_no_memory();
     call->callback = callback;
     call->context = context;
+
     pthread_mutex_lock(&conn->lock);
     int rc = enqueue(conn, api_key, request, call);
     if (rc == 0) {
@@ -362,11 +388,16 @@ conn_start(struct conn *conn, int16_t api_key, const void *request, conn_callbac
         start_sending(conn);
     }
     pthread_mutex_unlock(&conn->lock);
+
     if (rc < 0)
         free(call);
     return rc;
 }
 
+/*
+ * Removes a call's callback, and waits for it if it is running. If `late_since_ms` is not 0, a
+ * response that still arrives prolongs later waits; see conn_wait_ms().
+ */
 static void
 cancel_call(struct conn *conn, uint64_t id, int64_t late_since_ms)
 {
@@ -404,11 +435,13 @@ timespec_of(int64_t ns)
     return (struct timespec){.tv_sec = ns / 1000000000, .tv_nsec = ns % 1000000000};
 }
 
+/* Implements conn_await() or, with `once`, conn_await_attempt(). */
 static int
 await_connection(struct conn *conn, bool once, int64_t deadline_ns)
 {
     struct attempts attempts = {0};
     bool is_over = false;
+
     pthread_mutex_lock(&conn->lock);
     uint64_t failed_attempts = conn->failed_attempts;
     while (conn->fd < 0 && !is_over) {
@@ -418,6 +451,7 @@ await_connection(struct conn *conn, bool once, int64_t deadline_ns)
         is_over =
             clock_mono_ns() >= deadline_ns || (once && conn->failed_attempts != failed_attempts);
     }
+
     int rc = conn->fd < 0 ? disconnected_error(conn) : 0;
     pthread_mutex_unlock(&conn->lock);
     return rc;
@@ -488,6 +522,7 @@ call_once(struct conn *conn, int16_t api_key, const void *request, int64_t deadl
     struct waiter waiter = {0};
     uint64_t id;
     waiter_init(&waiter);
+
     int64_t sent_ms = clock_mono_ms();
     int rc = conn_start(conn, api_key, request, complete_waiter, &waiter, &id);
     if (rc == 0) {
@@ -502,12 +537,13 @@ call_once(struct conn *conn, int16_t api_key, const void *request, int64_t deadl
         else
             *response = waiter.response;
     }
+
     pthread_cond_destroy(&waiter.completed);
     pthread_mutex_destroy(&waiter.lock);
     return rc;
 }
 
-/* Adds to the error message that the outcome is unknown. Only the caller can determine it. */
+/* Adds to the error message that the request may have taken effect, which the caller must check. */
 static int
 in_doubt_error(int rc)
 {
@@ -523,6 +559,9 @@ conn_call(struct conn *conn, int16_t api_key, const void *request, unsigned flag
 {
     for (;;) {
         int rc = call_once(conn, api_key, request, deadline_ns, response);
+
+        /* After DAEMON_UNAVAILABLE, the request was not sent, so repeating it is always safe. After
+         * NETWORK_EXCEPTION, busd may have executed it, so the caller must allow that. */
         bool wait =
             rc == -BUS_ERR_DAEMON_UNAVAILABLE && (flags & (CONN_WAIT | CONN_WAIT_RESTART)) != 0;
         bool broken = rc == -BUS_ERR_NETWORK_EXCEPTION;
@@ -530,6 +569,7 @@ conn_call(struct conn *conn, int16_t api_key, const void *request, unsigned flag
             return in_doubt_error(rc);
         if (!wait && !(broken && (flags & CONN_RETRY)))
             return rc;
+
         int64_t until_ns = clock_mono_ns() + conn->settings.reconnect_backoff_max_ms *
                                                  CONN_RESTART_ATTEMPTS * NS_PER_MS;
         rc = conn_await(

@@ -37,6 +37,7 @@ dir_permission_error(const char *path)
     char dir[sizeof((struct sockaddr_un *)0)->sun_path];
     struct stat status;
     snprintf(dir, sizeof dir, "%s", path);
+
     for (char *slash; (slash = strrchr(dir, '/')) && slash > dir;) {
         *slash = '\0';
         if (stat(dir, &status) == 0)
@@ -55,6 +56,7 @@ permission_error(const char *path)
     struct stat status;
     struct group group, *found = NULL;
     char names[4096];
+
     if (stat(path, &status) < 0)
         return dir_permission_error(path);
     if (!(status.st_mode & S_IWGRP))
@@ -62,6 +64,7 @@ permission_error(const char *path)
             "no permission to connect to %s: only its owner (uid %u) has access; run as that user, "
             "or start busd with another socket.mode",
             path, (unsigned)status.st_uid);
+
     getgrgid_r(status.st_gid, &group, names, sizeof names, &found);
     if (found)
         return err_set(BUS_ERR_PERMISSION,
@@ -109,8 +112,9 @@ connect_until(int fd, const struct sockaddr_un *address, int64_t deadline_ns)
 }
 
 /*
- * Any user can create /tmp/shmbus-UID while it does not exist, for example between two runs of
- * busd. Checking the listener instead of the directory leaves no race.
+ * Rejects an impostor at a socket in /tmp/shmbus-UID. Any user can create that directory while it
+ * does not exist, for example between two runs of busd. Checking the listener instead of the
+ * directory leaves no race.
  */
 static int
 check_listener(int fd, const char *path)
@@ -118,12 +122,14 @@ check_listener(int fd, const char *path)
     static const char prefix[] = "/tmp/shmbus-";
     struct ucred peer;
     socklen_t bytes = sizeof peer;
+
     if (strncmp(path, prefix, sizeof prefix - 1) != 0)
         return 0;
     const char *uid = path + sizeof prefix - 1;
     size_t digits = strspn(uid, "0123456789");
     if (digits == 0 || uid[digits] != '/')
         return 0;
+
     if (getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &bytes) < 0)
         return err_sys(errno, "cannot identify the listener at %s", path);
     if (peer.uid == strtoul(uid, NULL, 10) || peer.uid == geteuid() || peer.uid == 0)
@@ -144,11 +150,13 @@ conn_open_socket(const char *path, int64_t deadline_ns)
             "%s: socket path is longer than %zu characters: choose a shorter socket.path", path,
             sizeof address.sun_path - 1);
     memcpy(address.sun_path, path, length + 1);
+
     fd_begin();
     int fd = fd_adopt(socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
     fd_end();
     if (fd < 0)
         return err_sys(errno, "create a socket");
+
     int errnum = connect_until(fd, &address, deadline_ns);
     int rc = errnum == 0 ? check_listener(fd, path) : connect_error(path, errnum);
     if (rc == 0)
@@ -177,8 +185,9 @@ wait_for_socket(int fd, short events, int abort_fd, int64_t deadline_ns)
 }
 
 /*
- * This is not DAEMON_UNAVAILABLE: a busd that rejects connections is running, and may reassign a
- * group member's partitions.
+ * Returns the error for a connection that busd has closed during the handshake. It must not be
+ * DAEMON_UNAVAILABLE, from which a group member concludes that no coordinator runs. A busd that
+ * rejects connections is running, and may reassign the member's partitions.
  */
 static int
 closed_error(void)
@@ -213,9 +222,11 @@ receive_frame(int fd, struct frame_reader *reader, int abort_fd, int64_t deadlin
         int rc = frame_reader_next(reader, frame, bytes);
         if (rc != FRAME_INCOMPLETE)
             return rc < 0 ? err_prefix(rc, "handshake with busd") : 0;
+
         rc = wait_for_socket(fd, POLLIN, abort_fd, deadline_ns);
         if (rc < 0)
             return rc;
+
         size_t available;
         uint8_t *space = frame_reader_space(reader, &available);
         if (!space)
@@ -249,10 +260,12 @@ choose_versions(const struct api_versions_response *response, struct negotiated_
     MUST(api_table_count <= CONN_APIS_MAX);
     for (size_t i = 0; i < CONN_APIS_MAX; i++)
         versions->version[i] = -1;
+
     for (int32_t i = 0; i < response->api_keys_count; i++) {
         const struct api_info *api = api_find(response->api_keys[i].api_key);
         if (!api)
             continue;
+
         int16_t low = response->api_keys[i].min_version, high = response->api_keys[i].max_version;
         int16_t version = high < max_sent_version(api) ? high : max_sent_version(api);
         if (version >= low && version >= api->min)
@@ -260,7 +273,9 @@ choose_versions(const struct api_versions_response *response, struct negotiated_
     }
 }
 
-/* Sends one request and decodes the response into `arena`. The response must have no bytes field.
+/*
+ * Sends one request and decodes the response into `arena`. The response must have no field of
+ * bytes, which would point into the frame that is freed here.
  */
 static int
 exchange(int fd, const struct handshake *handshake, int16_t api_key, const void *request,
@@ -270,6 +285,7 @@ exchange(int fd, const struct handshake *handshake, int16_t api_key, const void 
     int16_t version = api_key == API_API_VERSIONS ? HANDSHAKE_VERSION : 0;
     struct request_header header = {
         .api_key = api_key, .api_version = version, .client_id = handshake->client_id};
+
     struct buf out;
     buf_init(&out);
     size_t start = frame_begin(&out);
@@ -282,6 +298,7 @@ exchange(int fd, const struct handshake *handshake, int16_t api_key, const void 
     buf_fini(&out);
     if (rc < 0)
         return rc;
+
     struct frame_reader reader;
     frame_reader_init(&reader, HANDSHAKE_BYTES_MAX);
     const uint8_t *frame;
@@ -315,6 +332,7 @@ negotiate_versions(int fd, struct handshake *handshake, struct api_versions_resp
         return err_set(BUS_ERR_UNSUPPORTED_VERSION,
             "handshake with busd: the server is not a busd that this libbus supports (error %d)",
             response->error_code);
+
     choose_versions(response, &handshake->versions);
     return 0;
 }
@@ -329,6 +347,7 @@ route(int fd, struct handshake *handshake, struct arena *arena)
     if (rc == 0 && response.error_code != 0)
         return err_set(BUS_ERR_BROKER_NOT_AVAILABLE, "%s",
             response.error_message ? response.error_message : "busd cannot reach the broker");
+
     struct api_versions_response versions;
     if (rc == 0)
         rc = negotiate_versions(fd, handshake, &versions, arena);

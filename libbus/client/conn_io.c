@@ -49,6 +49,7 @@ conn_connect(struct conn *conn)
         .node = conn->node,
         .abort_fd = conn->stop_fd,
         .deadline_ns = deadline_ns};
+
     int fd = conn_open_socket(settings->socket_path, deadline_ns);
     if (fd < 0)
         return fd;
@@ -57,6 +58,7 @@ conn_connect(struct conn *conn)
         fd_close(fd);
         return rc;
     }
+
     pthread_mutex_lock(&conn->lock);
     conn->fd = fd;
     conn->polled = (struct attempts){0};
@@ -67,6 +69,7 @@ conn_connect(struct conn *conn)
     conn->backoff_ms = 0;
     atomic_fetch_add_explicit(&conn->epoch, 1, memory_order_relaxed);
     atomic_store_explicit(&conn->connected, true, memory_order_relaxed);
+
     if (conn->observer)
         conn->observer(conn->observer_context, true);
     pthread_cond_broadcast(&conn->changed);
@@ -88,6 +91,7 @@ conn_write(struct conn *conn)
         conn->out_at += (size_t)n;
         conn->sent += (uint64_t)n;
     }
+
     conn->out_at = 0;
     if (out->capacity > OUT_RETAIN_BYTES)
         buf_fini(out);
@@ -114,6 +118,8 @@ conn_fail_calls(struct conn *conn)
     while (call) {
         struct call *next = call->next;
         int rc;
+        /* If no byte of a request was sent, it cannot have taken effect, and fails as if the
+         * connection had been down already. NETWORK_EXCEPTION means that busd may have got it. */
         if (conn->stopping)
             rc = err_set(BUS_ERR_DAEMON_UNAVAILABLE, "the bus is being closed");
         else if (call->stream_offset >= conn->sent)
@@ -125,6 +131,7 @@ conn_fail_calls(struct conn *conn)
         else
             rc = err_set(BUS_ERR_NETWORK_EXCEPTION,
                 "lost the connection to busd before it responded to %s", call->api->name);
+
         if (call->callback)
             call->callback(call->context, rc, NULL);
         free(call);
@@ -140,11 +147,15 @@ expected_fd_count(const struct api_info *api, const void *message)
         const struct attach_partition_response *attach = message;
         if (attach->error_code != 0 || attach->access == 0)
             return 0;
+
+        /* The control page and the doorbell; for a writer, the eventfd and writers.lock; then the
+         * segments, and a pin for each recyclable one of a reader. */
         int count = 2 + (attach->access == 2 ? 2 : 0) + attach->segments_count;
         for (int32_t i = 0; i < attach->segments_count; i++)
             count += attach->segments[i].reuse == SHM_REUSE_READER;
         return count;
     }
+
     if (api->key == API_OPEN_SEGMENT) {
         const struct open_segment_response *segment = message;
         return segment->error_code != 0 ? 0 : segment->reuse == SHM_REUSE_READER ? 2 : 1;
@@ -161,6 +172,7 @@ take_fds(struct conn *conn, const struct api_info *api, struct conn_response *re
     int expected = expected_fd_count(api, response->message);
     if (expected == 0)
         return 0;
+
     if (expected > conn->fd_count && conn->fds_lost) {
         conn->fds_lost = false;
         return err_set(BUS_ERR_LIMIT_REACHED,
@@ -169,6 +181,7 @@ take_fds(struct conn *conn, const struct api_info *api, struct conn_response *re
     if (expected > conn->fd_count)
         return err_set(BUS_ERR_NETWORK_EXCEPTION,
             "busd's %s response is missing its file descriptors", api->name);
+
     memcpy(response->fds, conn->fds, (size_t)expected * sizeof(int));
     response->fd_count = expected;
     conn->fd_count -= expected;
@@ -186,6 +199,7 @@ decode_response(
         return body;
     if (correlation != call->correlation)
         return err_set(BUS_ERR_INVALID_REQUEST, "response received out of order");
+
     struct conn_response *response = calloc(1, sizeof *response);
     if (!response)
         return err_no_memory();
@@ -193,11 +207,13 @@ decode_response(
     response->frame = malloc(bytes);
     response->message = arena_alloc(&response->arena, call->api->response->size);
     int rc = response->frame && response->message ? 0 : err_no_memory();
+
     if (rc == 0) {
         memcpy(response->frame, frame, bytes);
         rc = wire_decode(call->api->response, call->version, response->frame + body,
             bytes - (size_t)body, response->message, &response->arena);
     }
+
     if (rc < 0)
         conn_response_free(&response);
     *out = response;
@@ -213,7 +229,9 @@ dispatch_response(struct conn *conn, const uint8_t *frame, size_t bytes)
     pthread_mutex_unlock(&conn->lock);
     if (!call)
         return err_set(BUS_ERR_INVALID_REQUEST, "received a response with no request outstanding");
-    /* Only the holder of read_lock removes calls, and these fields never change. */
+
+    /* The call can be used without the lock: only the holder of read_lock removes calls, and the
+     * fields that are read here never change. */
     struct conn_response *response;
     int rc = decode_response(call, frame, bytes, &response);
     if (rc < 0)
@@ -221,6 +239,7 @@ dispatch_response(struct conn *conn, const uint8_t *frame, size_t bytes)
     rc = take_fds(conn, call->api, response);
     if (rc < 0)
         conn_response_free(&response);
+
     pthread_mutex_lock(&conn->callback_lock);
     pthread_mutex_lock(&conn->lock);
     DL_DELETE(conn->head, call);
@@ -229,11 +248,13 @@ dispatch_response(struct conn *conn, const uint8_t *frame, size_t bytes)
         conn->late_round_trip_ms = conn->late_response_ms - call->late_since_ms;
     }
     pthread_mutex_unlock(&conn->lock);
+
     if (call->callback) {
         call->callback(call->context, rc, response);
         response = NULL;
     }
     pthread_mutex_unlock(&conn->callback_lock);
+
     conn_response_free(&response);
     free(call);
     /* A response without its fds is unusable. Disconnect, so that a retrying caller does not spin.
@@ -260,6 +281,7 @@ collect_fds(struct conn *conn, struct msghdr *message)
 #pragma GCC diagnostic pop
         if (c->cmsg_level != SOL_SOCKET || c->cmsg_type != SCM_RIGHTS)
             continue;
+
         size_t count = (c->cmsg_len - CMSG_LEN(0)) / sizeof(int);
         for (size_t i = 0; i < count; i++) {
             int fd;
@@ -272,6 +294,7 @@ collect_fds(struct conn *conn, struct msghdr *message)
                 lost = true; /* drop the rest too, since their position identifies them */
         }
     }
+
     if (lost || (message->msg_flags & MSG_CTRUNC))
         conn->fds_lost = true;
 }
@@ -288,6 +311,7 @@ recv_with_fds(struct conn *conn, void *space, size_t available)
         .msg_iovlen = 1,
         .msg_control = control.bytes,
         .msg_controllen = sizeof control.bytes};
+
     fd_begin();
     ssize_t n = recvmsg(conn->fd, &message, MSG_CMSG_CLOEXEC);
     if (n > 0)
@@ -304,6 +328,7 @@ receive(struct conn *conn)
     uint8_t *space = frame_reader_space(&conn->reader, &available);
     if (!space)
         return -BUS_ERR_NO_MEMORY;
+
     /* Only the connection of the bus attaches. The others save the system call in fd_begin(). */
     ssize_t n = conn->node < 0 ? recv_with_fds(conn, space, available)
                                : recv(conn->fd, space, available, 0);
@@ -315,6 +340,7 @@ receive(struct conn *conn)
         return err_set(BUS_ERR_DAEMON_UNAVAILABLE,
             "lost the connection to busd at %s: will reconnect when it is running again",
             conn_path(conn));
+
     frame_reader_filled(&conn->reader, (size_t)n);
     const uint8_t *frame;
     size_t bytes;
@@ -324,6 +350,7 @@ receive(struct conn *conn)
         if (rc < 0)
             return rc;
     }
+
     /* The kernel attaches fds to bytes, so any fds left after all bytes are consumed are strays. */
     if (conn->reader.start == conn->reader.end) {
         close_fds(conn);
@@ -332,16 +359,19 @@ receive(struct conn *conn)
     return rc;
 }
 
+/* Closes the socket after the error `rc`, and fails the calls in flight. Requires read_lock. */
 static void
 disconnect(struct conn *conn, int rc)
 {
     if (rc != -BUS_ERR_DAEMON_UNAVAILABLE)
         err_prefix(rc, "connection to busd lost");
+
     pthread_mutex_lock(&conn->lock);
     atomic_store_explicit(&conn->connected, false, memory_order_relaxed);
     conn_record_error(conn, -BUS_ERR_DAEMON_UNAVAILABLE);
     if (conn->observer)
         conn->observer(conn->observer_context, false);
+
     fd_close(conn->fd);
     conn->fd = -1;
     conn_fail_calls(conn);
@@ -350,6 +380,7 @@ disconnect(struct conn *conn, int rc)
     conn->next_correlation = 0;
     conn->urgent = true; /* a restarted busd is usually back immediately */
     pthread_mutex_unlock(&conn->lock);
+
     close_fds(conn);
     conn->fds_lost = conn->has_read_failed = false;
     frame_reader_fini(&conn->reader);
@@ -385,17 +416,20 @@ wait_backoff(struct conn *conn)
     int64_t start_ns = clock_mono_ns();
     int64_t shortest_ns = start_ns + jitter_ms(conn, settings->reconnect_backoff_ms) * NS_PER_MS;
     int64_t until_ns = start_ns + jitter_ms(conn, conn->backoff_ms) * NS_PER_MS;
+
     for (;;) {
         drain_wake(conn);
         pthread_mutex_lock(&conn->lock);
         bool stopping = conn->stopping, urgent = conn->urgent;
         conn->urgent = false;
         pthread_mutex_unlock(&conn->lock);
+
         if (urgent && shortest_ns < until_ns)
             until_ns = shortest_ns;
         int64_t left_ns = until_ns - clock_mono_ns();
         if (stopping || left_ns <= 0)
             return;
+
         struct pollfd polled[2] = {
             {.fd = conn->wake_fd, .events = POLLIN}, {.fd = conn->stop_fd, .events = POLLIN}};
         poll(polled, 2, (int)((left_ns + 999999) / NS_PER_MS));
@@ -408,17 +442,23 @@ reconnect(struct conn *conn)
     /* Only this thread changes `failed_attempts`. A new routed connection starts at once. */
     if (conn_epoch(conn) > 0 || conn->failed_attempts > 0)
         wait_backoff(conn);
+
     pthread_mutex_lock(&conn->lock);
     bool stopping = conn->stopping;
     pthread_mutex_unlock(&conn->lock);
     if (stopping)
         return;
+
     int rc = conn_connect(conn);
     if (rc == 0)
         return;
+
     /* Relaxed: the timestamp publishes no other data. */
     if (rc == -BUS_ERR_DAEMON_UNAVAILABLE && !conn_is_cluster(conn))
         atomic_store_explicit(&conn->absent_ms, clock_mono_ms(), memory_order_relaxed);
+
+    /* Callers wait and retry only after DAEMON_UNAVAILABLE, so give them that code for every
+     * failure that may pass. */
     pthread_mutex_lock(&conn->lock);
     bool transient = rc == -BUS_ERR_TIMED_OUT || rc == -BUS_ERR_NETWORK_EXCEPTION ||
                      rc == -BUS_ERR_BROKER_NOT_AVAILABLE;
@@ -459,6 +499,7 @@ handle_events(struct conn *conn, short events)
 {
     if (conn->has_read_failed)
         return err_set((enum bus_err) - conn->last_error, "%s", conn->last_error_text);
+
     if (events & POLLOUT) {
         pthread_mutex_lock(&conn->lock);
         conn_write(conn);
@@ -467,7 +508,9 @@ handle_events(struct conn *conn, short events)
     return events & (POLLIN | POLLRDHUP | POLLHUP | POLLERR) ? receive(conn) : 0;
 }
 
-/* Makes the connection's thread disconnect, since it may be polling the socket. Requires read_lock.
+/*
+ * Makes the connection's thread disconnect. The caller must not close the socket itself, because
+ * that thread may be polling it. Requires read_lock.
  */
 static void
 request_disconnect(struct conn *conn, int rc)
@@ -479,7 +522,10 @@ request_disconnect(struct conn *conn, int rc)
     pthread_mutex_unlock(&conn->lock);
 }
 
-/* Returns false if the connection's thread must take over. Requires read_lock. */
+/*
+ * Dispatches responses until no call is in flight. Returns false if the connection's thread must
+ * take over. Requires read_lock.
+ */
 static bool
 receive_all(struct conn *conn, int64_t deadline_ns)
 {
@@ -490,9 +536,11 @@ receive_all(struct conn *conn, int64_t deadline_ns)
         pthread_mutex_unlock(&conn->lock);
         if (is_done)
             return true;
+
         int64_t left_ms = (max_i64(deadline_ns - clock_mono_ns(), 0) + NS_PER_MS - 1) / NS_PER_MS;
         if (poll(&polled, 1, (int)min_i64(left_ms, INT32_MAX)) <= 0)
             return false;
+
         int rc = handle_events(conn, polled.revents);
         if (rc < 0)
             request_disconnect(conn, rc);
@@ -523,12 +571,14 @@ poll_once(struct conn *conn)
         {.fd = conn->stop_fd, .events = POLLIN},
     };
     pthread_mutex_unlock(&conn->lock);
+
     if (poll(polled, 3, timeout_ms) < 0)
         return;
     if (polled[1].revents)
         drain_wake(conn);
     if (!polled[0].revents)
         return;
+
     pthread_mutex_lock(&conn->read_lock);
     int rc = handle_events(conn, polled[0].revents);
     if (rc < 0)
@@ -551,6 +601,7 @@ conn_run(void *arg)
         else
             poll_once(conn);
     }
+
     pthread_mutex_lock(&conn->lock);
     conn_fail_calls(conn);
     pthread_mutex_unlock(&conn->lock);

@@ -85,6 +85,7 @@ get_partition(const char *topic, int32_t partition)
     HASH_FIND(hh, partitions, &key, size, held);
     if (held || !(held = calloc(1, sizeof *held)))
         return held;
+
     memcpy(&held->key, &key, size);
     HASH_ADD(hh, partitions, key, size, held);
     if (hash_added(&held->hh))
@@ -116,6 +117,7 @@ add_hold(struct held_partition *held, const struct shm_segment *segment, int64_t
             "in shared memory: copy the record, release older holds, or raise max.held.segments",
             (long long)held->file_count);
     }
+
     if (!file) {
         if (!(file = malloc(sizeof *file)))
             return err_no_memory();
@@ -123,6 +125,8 @@ add_hold(struct held_partition *held, const struct shm_segment *segment, int64_t
         DL_PREPEND(held->files, file);
         held->file_count++;
     }
+
+    /* An active segment counts as full. A later hold corrects that if it knows the real size. */
     int64_t bytes = (int64_t)(segment->end > 0 ? segment->end : segment->capacity);
     held->usage.bytes += bytes - file->bytes;
     file->bytes = bytes;
@@ -148,6 +152,7 @@ hold_limit_release(struct held_file *file)
 {
     if (!file)
         return;
+
     lock_table();
     struct held_partition *held = file->owner;
     if (--file->holds == 0) {
@@ -166,6 +171,7 @@ hold_limit_usage(const char *topic, int32_t partition)
     struct held_key key;
     size_t size = make_key(&key, topic, partition);
     struct held_partition *held;
+
     lock_table();
     HASH_FIND(hh, partitions, &key, size, held);
     struct hold_usage usage = held ? held->usage : (struct hold_usage){0};

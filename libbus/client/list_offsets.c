@@ -46,12 +46,14 @@ list_offsets(struct bus *bus, const struct offset_query *query, int64_t deadline
         .topics = &topic,
         .topics_count = 1,
         .timeout_ms = (int32_t)bus->settings.request_timeout_ms};
+
     struct conn_response *response;
     struct routed_call call = {
         API_LIST_OFFSETS, &request, CONN_WAIT_RESTART | CONN_RETRY, list_offsets_error};
     int rc = router_call_leader(bus, query->topic, query->partition, &call, deadline_ns, &response);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", query->topic, query->partition);
+
     const struct list_offsets_response *body = response->message;
     if (body->topics_count != 1 || body->topics[0].partitions_count != 1) {
         rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s-%d: missing from busd's response",
@@ -73,12 +75,14 @@ bus_offset_find(struct bus *bus, const char *topic, int32_t partition, int64_t t
 {
     if (timestamp_ms < BUS_OFFSET_MAX_TIMESTAMP)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid timestamp %lld", (long long)timestamp_ms);
+
     struct offset_query query = {
         .topic = topic, .partition = partition, .timestamp_ms = timestamp_ms};
     struct offset_result found;
     int rc = list_offsets(bus, &query, bus_request_deadline_ns(bus), &found);
     if (rc < 0)
         return rc;
+
     *offset = found.offset;
     if (found_ms)
         *found_ms = found.timestamp_ms;
@@ -94,6 +98,7 @@ state_from_page(struct attachment *attachment, struct bus_partition_state *state
     int rc = shm_partition_tail(&attachment->mapping, &tail);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
+
     bool in_memory = atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_MEMORY;
     state->log_start_offset =
         atomic_load_explicit(&control->log_start_offset, memory_order_relaxed);
@@ -115,6 +120,7 @@ state_from_list_offsets(struct bus *bus, const char *topic, int32_t partition, i
     if (rc < 0)
         return rc;
     state->log_start_offset = found.offset;
+
     query.timestamp_ms = BUS_OFFSET_END;
     rc = list_offsets(bus, &query, deadline_ns, &found);
     if (rc < 0)
@@ -131,6 +137,7 @@ state_from_leader(struct bus *bus, const char *topic, int32_t partition, int64_t
 {
     if (state->leader < 0)
         return partition_error(topic, partition, BUS_ERR_LEADER_NOT_AVAILABLE);
+
     struct offset_query query = {.topic = topic,
         .partition = partition,
         .timestamp_ms = BUS_OFFSET_END,
@@ -154,6 +161,7 @@ find_leader(struct bus *bus, const char *topic, int32_t partition, int64_t deadl
         bus->conn, API_METADATA, &request, CONN_WAIT_RESTART | CONN_RETRY, deadline_ns, &response);
     if (rc < 0)
         return err_prefix(rc, "topic %s", topic);
+
     const struct metadata_response *body = response->message;
     rc = partition_error(topic, partition, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     if (body->topics_count == 1 && body->topics[0].error_code != 0)
@@ -170,8 +178,10 @@ find_leader(struct bus *bus, const char *topic, int32_t partition, int64_t deadl
     return rc;
 }
 
-/* Gets the offsets in a cluster. It tries the router's cache, because Metadata lists the whole
- * topic. */
+/*
+ * Gets the offsets in a cluster. Tries the router's cache first, because a Metadata response lists
+ * all partitions of the topic.
+ */
 static int
 state_from_cluster(struct bus *bus, const char *topic, int32_t partition, int64_t deadline_ns,
     struct bus_partition_state *state)
@@ -182,9 +192,11 @@ state_from_cluster(struct bus *bus, const char *topic, int32_t partition, int64_
         int rc = find_leader(bus, topic, partition, deadline_ns, state);
         return rc < 0 ? rc : state_from_leader(bus, topic, partition, deadline_ns, state);
     }
+
     state->leader = route.leader;
     state->leader_epoch = route.leader_epoch;
     int rc = state_from_leader(bus, topic, partition, deadline_ns, state);
+    /* The call has followed a change of leader, so the cached one may be wrong. */
     if (rc == 0 && state->leader_epoch != route.leader_epoch)
         rc = find_leader(bus, topic, partition, deadline_ns, state);
     return rc;
@@ -200,6 +212,8 @@ state_from_local_broker(struct bus *bus, const char *topic, int32_t partition, i
     if (rc == ATTACH_DONE)
         rc = state_from_page(&attachment, state);
     attachment_fini(&attachment);
+
+    /* A client that cannot map the partition may still be able to query its offsets. */
     if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         rc = state_from_list_offsets(bus, topic, partition, deadline_ns, state);
     else if (rc == -BUS_ERR_LAYOUT_VERSION)
@@ -242,6 +256,7 @@ delete_records_error(struct bus *bus, const char *topic, int32_t partition, int6
     if (wire == BUS_ERR_INVALID_TOPIC_EXCEPTION)
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "topic %s is internal to busd: clients cannot delete its records", topic);
+
     bool outside = wire == BUS_ERR_OFFSET_OUT_OF_RANGE;
     if (!outside || state_from_list_offsets(bus, topic, partition, deadline_ns, &state) < 0)
         return partition_error(topic, partition, wire);
@@ -273,6 +288,7 @@ bus_records_delete(struct bus *bus, const char *topic, int32_t partition, int64_
         .topics_count = 1,
         .timeout_ms = (int32_t)bus->settings.request_timeout_ms};
     struct conn_response *response;
+
     /* Retrying BUS_OFFSET_END would also delete the records appended in the meantime. */
     unsigned flags =
         CONN_WAIT_RESTART | (offset == BUS_OFFSET_END ? CONN_NOT_IDEMPOTENT : CONN_RETRY);
@@ -281,6 +297,7 @@ bus_records_delete(struct bus *bus, const char *topic, int32_t partition, int64_
     int rc = router_call_leader(bus, topic, partition, &call, deadline_ns, &response);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", topic, partition);
+
     const struct delete_records_response *body = response->message;
     if (body->topics_count != 1 || body->topics[0].partitions_count != 1) {
         rc = err_set(

@@ -29,6 +29,7 @@ install_page(struct bus *bus, const struct shm_broker_page *page)
         atomic_store_explicit(&bus->broker_page, page, memory_order_release);
         return 0;
     }
+
     if (mremap((void *)(uintptr_t)page, SHM_PAGE_BYTES, SHM_PAGE_BYTES,
             MREMAP_MAYMOVE | MREMAP_FIXED, (void *)(uintptr_t)old) != MAP_FAILED)
         return 0;
@@ -47,12 +48,14 @@ use_response(struct bus *bus, const struct conn_response *response, int64_t sent
         rc = shm_broker_page_map(response->fds[0], &page);
     if (rc < 0)
         return rc;
+
     /* The lock keeps a slow thread from installing the page of an earlier run. */
     pthread_mutex_lock(&bus->broker_page_lock);
     if (epoch <= atomic_load_explicit(&bus->broker_page_epoch, memory_order_relaxed)) {
         shm_broker_page_unmap(page);
     } else if ((rc = install_page(bus, page)) == 0) {
-        /* With the same clock, busd read it between the request and the response. */
+        /* If busd has the same clock, its reading lies between the request and the response.
+         * Otherwise it is in another time namespace. */
         bool other = body->clock_ms < sent_ms || body->clock_ms > clock_mono_ms();
         atomic_store_explicit(&bus->has_other_clock, other, memory_order_relaxed);
         /* Release: pairs with the load in local_broker_attach(). */
@@ -69,12 +72,14 @@ local_broker_attach(struct bus *bus, int64_t deadline_ns)
     /* Acquire: pairs with the store in use_response(). */
     if (atomic_load_explicit(&bus->broker_page_epoch, memory_order_acquire) == epoch)
         return 0;
+
     struct attach_broker_request request = {0};
     struct conn_response *response;
     int64_t sent_ms = clock_mono_ms();
     int rc = conn_call(bus->conn, API_ATTACH_BROKER, &request, 0, deadline_ns, &response);
     if (rc < 0)
         return rc;
+
     rc = use_response(bus, response, sent_ms, epoch);
     conn_response_free(&response);
     return rc;

@@ -44,6 +44,7 @@ request_metadata(struct bus *bus, const char *name, bool create, int64_t deadlin
         bus->conn, API_METADATA, &request, CONN_WAIT | CONN_RETRY, deadline_ns, &response);
     if (rc < 0)
         return err_prefix(rc, "topic %s", name);
+
     const struct metadata_response *body = response->message;
     if (body->topics_count != 1)
         rc = metadata_unknown_topic_error(name);
@@ -57,6 +58,7 @@ request_metadata(struct bus *bus, const char *name, bool create, int64_t deadlin
             name);
     else
         rc = err_prefix(conn_server_error(body->topics[0].error_code, NULL), "topic %s", name);
+
     if (rc == 0)
         *topic = (struct metadata_topic){.id = body->topics[0].topic_id,
             .partitions = metadata_partition_count(&body->topics[0])};

@@ -29,6 +29,7 @@ send_report(struct positions *positions, conn_callback *callback)
         free(request.names);
         return false;
     }
+
     for (const struct used_name *name = positions->names; name; name = name->next)
         request.names[request.names_count++] =
             (struct report_positions_request_name){.is_group = name->is_group, .name = name->text};
@@ -40,6 +41,7 @@ send_report(struct positions *positions, conn_callback *callback)
                 .is_fetching = entry->sent_fetching,
                 .held_bytes = entry->sent_held.bytes,
                 .is_hold_limited = entry->sent_held.is_limited};
+
     int rc = conn_start(positions->conn, API_REPORT_POSITIONS, &request, callback, positions, NULL);
     free(request.readers);
     free(request.names);
@@ -61,12 +63,17 @@ report_changes(struct positions *positions, conn_callback *callback)
         struct hold_usage held = hold_limit_usage(entry->topic, entry->partition);
         positions->has_changed |=
             held.bytes != entry->sent_held.bytes || held.is_limited != entry->sent_held.is_limited;
+
         entry->sent_held = held;
         entry->sent_position = position;
         entry->sent_fetching = is_fetching;
     }
+
+    /* busd knows nothing of a new connection, so the names must be sent again even without
+     * readers. */
     positions->has_changed |= positions->names && epoch != positions->epoch;
     positions->epoch = epoch;
+
     bool is_sent = positions->has_changed && send_report(positions, callback);
     if (is_sent)
         positions->has_changed = false;
@@ -84,7 +91,8 @@ report(void *context)
     for (struct position_entry *entry = positions->entries; entry; entry = entry->next)
         atomic_store_explicit(&entry->has_aged, true, memory_order_relaxed);
     pthread_mutex_unlock(&positions->lock);
-    /* Reports must not pile up for a busd that is stopped. */
+
+    /* Keep one report in flight at most, or they would pile up for a busd that is stopped. */
     if (!positions->is_in_flight)
         positions->is_in_flight = report_changes(positions, on_response);
 }

@@ -67,17 +67,20 @@ router_free(struct router **router)
     *router = NULL;
     if (!old)
         return;
+
     while (old->conns) {
         struct routed_conn *routed = old->conns;
         old->conns = routed->next;
         conn_close(&routed->conn);
         free(routed);
     }
+
     while (old->topics) {
         struct cached_topic *topic = old->topics;
         HASH_DEL(old->topics, topic);
         free(topic);
     }
+
     pthread_mutex_destroy(&old->lock);
     free(old);
 }
@@ -94,6 +97,7 @@ router_local_node(const struct bus *bus)
     return conn_local_node(bus->conn);
 }
 
+/* Gets the connection to a broker for one use, and opens it if there is none. Does not block. */
 static int
 get_conn(struct bus *bus, int32_t node, enum conn_use use, struct conn **conn)
 {
@@ -104,6 +108,7 @@ get_conn(struct bus *bus, int32_t node, enum conn_use use, struct conn **conn)
     }
     if (fork_is_inherited(bus->fork_depth))
         return fork_error();
+
     int rc = 0;
     pthread_mutex_lock(&router->lock);
     struct routed_conn *routed = router->conns;
@@ -165,8 +170,7 @@ find_cached(
     return found;
 }
 
-/* Replaces the cache's entry for a topic with `topic`, which it takes over and which may be NULL.
- */
+/* Replaces a topic's entry in the cache. Takes ownership of `topic`, which may be NULL. */
 static void
 replace_cached(struct router *router, const char *name, struct cached_topic *topic)
 {
@@ -193,12 +197,14 @@ cached_topic_new(
         malloc(sizeof *topic + (size_t)count * sizeof topic->routes[0] + strlen(name) + 1);
     if (!topic)
         return NULL;
+
     topic->name = memcpy(&topic->routes[count], name, strlen(name) + 1);
     topic->expires_ms = clock_mono_ms() + bus->settings.metadata_max_age_ms;
     topic->partition_count = count;
     for (int32_t i = 0; i < count; i++)
         topic->routes[i] =
             (struct partition_route){.topic_id = from->topic_id, .leader = -1, .leader_epoch = -1};
+
     for (int32_t i = 0; i < count; i++) {
         const struct metadata_response_topic_partition *entry = &from->partitions[i];
         if (entry->partition_index < 0 || entry->partition_index >= count)
@@ -237,6 +243,8 @@ find_leader(struct bus *bus, const struct target *target, bool refresh, int64_t 
         return fork_error();
     if (!refresh && find_cached(bus, name, partition, route))
         return 0;
+
+    /* Read the index first, so that a change during the request invalidates the new entry. */
     int64_t metadata_index = local_broker_metadata_index(bus);
     struct metadata_request_topic request_topic = {.name = name};
     struct metadata_request request = {.topics = &request_topic, .topics_count = 1};
@@ -255,6 +263,7 @@ find_leader(struct bus *bus, const struct target *target, bool refresh, int64_t 
     if (rc == 0 && !(topic = cached_topic_new(bus, name, &body->topics[0])))
         rc = err_no_memory();
     conn_response_free(&response);
+
     if (topic)
         topic->metadata_index = metadata_index;
     if (topic && partition >= 0 && partition < topic->partition_count)
@@ -262,6 +271,8 @@ find_leader(struct bus *bus, const struct target *target, bool refresh, int64_t 
     else if (topic)
         rc = err_set(
             BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "topic %s has no partition %d", name, partition);
+
+    /* If the response has an error, this removes the old entry. */
     replace_cached(bus->router, name, topic);
     return rc;
 }
@@ -287,12 +298,14 @@ router_find_coordinator_of(struct bus *bus, enum coordinator_type type, const ch
     *node = router_local_node(bus);
     if (!router_is_cluster(bus))
         return 0;
+
     struct find_coordinator_request request = {
         .key_type = (int8_t)type, .coordinator_keys = &key, .coordinator_keys_count = 1};
     struct conn_response *response;
     int rc = conn_call(bus->conn, API_FIND_COORDINATOR, &request, 0, deadline_ns, &response);
     if (rc < 0)
         return rc;
+
     const struct find_coordinator_response *body = response->message;
     if (body->coordinators_count != 1) {
         rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "busd's response names no coordinator");
@@ -312,12 +325,14 @@ router_list_nodes(struct bus *bus, int64_t deadline_ns, int32_t nodes[ROUTER_NOD
     nodes[0] = router_local_node(bus);
     if (!router_is_cluster(bus))
         return count;
+
     struct metadata_request request = {0};
     struct conn_response *response;
     int rc = conn_call(
         bus->conn, API_METADATA, &request, CONN_WAIT_RESTART | CONN_RETRY, deadline_ns, &response);
     if (rc < 0)
         return rc;
+
     const struct metadata_response *body = response->message;
     for (int32_t i = 0; i < body->brokers_count && count < ROUTER_NODES_MAX; i++)
         if (body->brokers[i].node_id != nodes[0])
@@ -354,6 +369,7 @@ router_wait_ms(const struct bus *bus, int64_t usual_ms)
     pthread_mutex_lock(&bus->router->lock);
     const struct routed_conn *routed = bus->router->conns; /* entries are only prepended */
     pthread_mutex_unlock(&bus->router->lock);
+
     int64_t wait_ms = conn_wait_ms(bus->conn, usual_ms);
     for (; routed; routed = routed->next)
         wait_ms = max_i64(wait_ms, conn_wait_ms(routed->conn, usual_ms));
@@ -368,6 +384,7 @@ router_call_node(struct bus *bus, int32_t node, const struct routed_call *call, 
     int rc = await_conn(bus, node, use_of(call), deadline_ns, &conn);
     if (rc < 0)
         return rc;
+
     /* In a cluster, waiting for this broker is pointless, since another one may take over. */
     unsigned flags = router_is_cluster(bus) ? call->flags & CONN_NOT_IDEMPOTENT : call->flags;
     return conn_call(conn, call->api_key, call->request, flags, deadline_ns, response);
@@ -379,6 +396,7 @@ find_target(
 {
     if (target->key)
         return router_find_coordinator_of(bus, target->type, target->key, deadline_ns, node);
+
     struct partition_route route;
     int rc = find_leader(bus, target, refresh, deadline_ns, &route);
     if (rc < 0)
@@ -390,6 +408,7 @@ find_target(
         "the partition has no leader: start a broker that holds it; see " BUSCTL " cluster status");
 }
 
+/* Calls a leader or a coordinator. Looks it up again and retries while it is moving. */
 static int
 call_target(struct bus *bus, const struct target *target, const struct routed_call *call,
     int64_t deadline_ns, struct conn_response **response)
@@ -401,12 +420,18 @@ call_target(struct bus *bus, const struct target *target, const struct routed_ca
         bool is_repeatable = rc < 0 || (call->flags & CONN_RETRY);
         if (rc == 0)
             rc = router_call_node(bus, node, call, deadline_ns, response);
+
+        /* After an error of routing, the request has had no effect. After a lost connection it may
+         * have had one, unless only the lookup was sent. */
         int error = rc < 0 ? rc : err_from_wire(call->error_of((*response)->message));
         bool retry =
             err_is_in(error, ERRS_ROUTE) || (rc == -BUS_ERR_NETWORK_EXCEPTION && is_repeatable);
-        /* A single broker too is offline for a moment while it replaces a corrupt control page. */
+
+        /* With a single broker, there is no other route to try. But there too, a partition is
+         * offline for a moment while its corrupt control page is replaced. */
         if (error != -BUS_ERR_PARTITION_OFFLINE && !(retry && router_is_cluster(bus)))
             return rc;
+
         /* The first attempt may have lasted until its broker was fenced, so count from its end. */
         if (!refresh)
             retry_until_ns = router_retry_deadline_ns(bus, call->flags, deadline_ns);

@@ -119,8 +119,10 @@ choice_length(const char *at)
 static int
 parse_enum(const struct setting_def *def, const char *value, int *out)
 {
+    /* Kafka's clients also write acks=all as -1. */
     if (def->offset == offsetof(struct settings, acks) && strcmp(value, "-1") == 0)
         value = "all";
+
     int number = 0;
     for (const char *at = def->choices; *at; number++) {
         size_t length = choice_length(at);
@@ -221,9 +223,10 @@ settings_override(
         const char *text = config->texts[i];
         if (!config->is_set[i] || strcmp(text, connection->texts[i]) == 0)
             continue;
-        /* The connection may have found this socket by itself. */
+        /* The connection may have found its socket by itself. Naming that path changes nothing. */
         if (def->type == SETTING_TYPE_STRING && strcmp(text, setting_field(settings, def)) == 0)
             continue;
+
         if (strcmp(def->scope, SCOPE_CONNECTION) == 0)
             return err_set(BUS_ERR_INVALID_CONFIG,
                 "cannot set %s=%s for one handle: it is a setting of the connection, which has "
@@ -283,12 +286,15 @@ bus_config_set(struct bus_config *config, const char *name, const char *value)
             "join the two in a cluster");
     if (!def)
         return err_set(BUS_ERR_INVALID_CONFIG, "no such setting: %s; see libbus(3)", name);
+
+    /* Change a copy, so that a rejected value leaves the configuration as it was. */
     struct settings changed = config->settings;
     int rc = parse(def, value, &changed);
     if (rc == 0)
         rc = validate_settings(&changed);
     if (rc < 0)
         return rc;
+
     config->settings = changed;
     config->is_set[def - setting_defs] = true;
     format_value(config, def);
@@ -309,6 +315,7 @@ bus_config_info_get(size_t index, struct bus_config_info *info)
     if (index >= SETTING_DEF_COUNT)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %d settings",
             SETTING_DEF_COUNT);
+
     const struct setting_def *from = &setting_defs[index];
     *info = (struct bus_config_info){.name = from->name,
         .type = type_names[from->type],
