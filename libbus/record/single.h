@@ -191,9 +191,12 @@ plain_put_field(struct plain_output *out, const uint8_t *from, size_t n)
 
     if (__builtin_expect(n > BATCH_PLAIN_WORDS_BYTES_MAX, 0)) {
         memcpy(out->at, from, n);
-        out->at += n;
+
+        /* The source may be a buffer that a camera is still filling. Sum the copy, or the log
+         * would get a batch with a wrong CRC. */
         if (PLAIN_SUMS_STORES)
-            out->sum = ~crc32c_extend(~(uint32_t)out->sum, from, n);
+            out->sum = ~crc32c_extend(~(uint32_t)out->sum, out->at, n);
+        out->at += n;
         return;
     }
 

@@ -11,6 +11,8 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
+#include <unistd.h>
 
 enum { CAPACITY = 1000, BYTES_MAX = 4000, LIMIT_BYTES = 1 << 20 };
 
@@ -459,6 +461,33 @@ expect_plain(struct batch_builder *b, int32_t key_bytes, int32_t value_bytes, ui
     CU_ASSERT(memcmp(written, expected, bytes) == 0 && written[bytes] == 0xee);
 }
 
+/* The value and the batch are in two mappings of one page, so the copy changes its own source. */
+static void
+test_plain_with_changing_value(void)
+{
+    enum { BYTES = 4096 };
+    int fd = memfd_create("page", MFD_CLOEXEC);
+    CU_ASSERT_EQUAL_FATAL(ftruncate(fd, BYTES), 0);
+    uint8_t *batch = mmap(NULL, BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    uint8_t *value = mmap(NULL, BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    CU_ASSERT_FATAL(batch != MAP_FAILED && value != MAP_FAILED);
+    close(fd);
+    for (size_t i = 0; i < BYTES; i++)
+        value[i] = (uint8_t)i;
+
+    struct batch_template header;
+    struct batch_plain one = {.value = value + 500, .value_bytes = 1000};
+    batch_template_init(&header, 1, -1, -1);
+    batch_plain_measure(&one);
+    if (batch_plain_is_supported()) {
+        batch_plain_write(batch, &header, -1, &one);
+        CU_ASSERT(batch_crc_ok(batch, one.size));
+    }
+
+    munmap(value, BYTES);
+    munmap(batch, BYTES);
+}
+
 static void
 test_plain(void)
 {
@@ -486,6 +515,7 @@ static const struct unit_case cases[] = {
     {"compression is used where it helps", test_compression},
     {"a value built in place is aligned, and may shrink", test_single},
     {"a batch written in one pass equals the builder's", test_plain},
+    {"a plain batch is valid even if its value changes", test_plain_with_changing_value},
     {NULL, NULL},
 };
 
