@@ -200,6 +200,20 @@ start_deferred_flush(struct partition_writer *writer)
     return sender_start(writer->topic->producer) == 0 && flush_pool_submit(writer);
 }
 
+/* Has the pool flush a writer's log. If that fails, await_writer() flushes it. */
+static void
+start_parallel_flush(struct partition_writer *writer)
+{
+    /* Another thread may queue a record after the pool's batch. The pool would leave the report of
+     * that record to the sender, so there must be one. */
+    struct bus_producer *producer = writer->topic->producer;
+    if (producer->delivered && sender_start(producer) < 0)
+        return;
+
+    if (flush_pool_submit(writer))
+        flush_pool_add_batch(writer);
+}
+
 /*
  * The first pass of bus_flush(): sends a writer's open batch, and starts the flush of its log, so
  * that the partitions are flushed in parallel.
@@ -216,8 +230,8 @@ send_writer(struct partition_writer *writer, void *context)
     bool lacks_thread = false;
     if (flush_pool_owes_report(writer))
         lacks_thread = !start_deferred_flush(writer);
-    else if (flush_pool_needs_batch(writer) && call->flush_count++ > 0 && flush_pool_submit(writer))
-        flush_pool_add_batch(writer);
+    else if (flush_pool_needs_batch(writer) && call->flush_count++ > 0)
+        start_parallel_flush(writer);
     writer_unlock(writer);
 
     /* flush_pool_run() returns after a time slice, and there may be no sender to call it again. */
