@@ -243,6 +243,7 @@ reader_seek_last(struct partition_reader *reader, const struct reader_context *c
         if (cursor.segment) {
             cursor_unread(&cursor, reader->position);
             reader->cursor = cursor;
+            reader->cursor.stops_after_zeros = true;
         }
         return rc;
     }
