@@ -75,7 +75,7 @@ subscribe_member(struct bus_consumer *consumer, const char *const *topics, size_
 {
     if (consumer->membership)
         return membership_subscribe(consumer->membership, topics, count);
-    if (consumer->count > 0)
+    if (consumer->count > 0 || consumer->whole_topics.first)
         return err_set(BUS_ERR_WRONG_STATE, "partitions were assigned with bus_assign(): clear the "
                                             "assignment before calling bus_subscribe()");
 

@@ -21,6 +21,12 @@ class ConsumerTest(BusTest):
         with self.assertRaisesRegex(ValueError, "with an offset"):
             self.consumer({"group.id": self.topic}).assign([shmbus.TopicPartition("^t")])
 
+    def test_a_pattern_without_a_match_excludes_a_subscription(self):
+        consumer = self.consumer({"group.id": self.topic})
+        consumer.assign([shmbus.TopicPartition("^absent", offset=shmbus.OFFSET_LAST)])
+        with self.assertRaisesRegex(Exception, "clear the assignment"):
+            consumer.subscribe([self.topic])
+
     def test_saved_positions(self):
         self.fill(b"a", b"b")
         reader = self.reader()
