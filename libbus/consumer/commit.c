@@ -630,7 +630,9 @@ enqueue_commit(struct bus_consumer *consumer, const struct filtered_offsets *fil
     struct commit_queue *commits = &consumer->commits;
     if (commits->count >= COMMITS_IN_FLIGHT_MAX)
         return err_set(BUS_ERR_QUEUE_FULL,
-            "%d commits are already in flight: call bus_poll() to complete them", commits->count);
+            "%d commits are already in flight: poll to complete them, commit less often, or commit "
+            "synchronously",
+            commits->count);
 
     struct commit *commit = commit_new(consumer, filtered->list, count);
     if (!commit)

@@ -38,6 +38,7 @@ from ._client import (
     to_timeout_ms,
     to_tuples,
 )
+from ._errors import QueueFullError
 from ._native import Error, Message
 
 T = TypeVar("T")
@@ -473,9 +474,12 @@ class Consumer:
         """Commits the offset after `message`, the given offsets, or else all positions.
 
         Returns when they are on stable storage, or with `asynchronous` at once; a later poll then
-        calls `on_commit`. Within a callback, every commit is synchronous. Raises
-        REBALANCE_IN_PROGRESS (poll, then commit again) and the other errors of bus_commit_sync(3).
-        Raises TIMED_OUT after the timeout or, without one, after `request.timeout.ms`.
+        calls `on_commit`. Within a callback, or while 1000 commits are in flight, every commit is
+        synchronous and does not call `on_commit`.
+
+        Raises REBALANCE_IN_PROGRESS (poll, then commit again) and the other errors of
+        bus_commit_sync(3). Raises TIMED_OUT after the timeout or, without one, after
+        `request.timeout.ms`.
         """
         wanted = None if offsets is None else to_tuples(offsets)
         if message is not None:
@@ -486,11 +490,15 @@ class Consumer:
             wanted = ((message.topic(), message.partition(), message.offset() + 1),)
         elif wanted is not None:
             wanted = tuple(each for each in wanted if each[2] != OFFSET_INVALID)
-        arguments = wanted, asynchronous, self._on_commit is not None, to_timeout_ms(timeout)
+
+        arguments = self._on_commit is not None, to_timeout_ms(timeout)
         if asynchronous:
-            self._native.commit(*arguments)
-        else:
-            self._request(self._native.commit, *arguments)
+            # A loop that commits each message of a backlog outruns the disk. At libbus's limit,
+            # a synchronous commit lets the earlier ones finish.
+            with contextlib.suppress(QueueFullError):
+                self._native.commit(wanted, True, *arguments)
+                return
+        self._request(self._native.commit, wanted, False, *arguments)
 
     async def commit_async(
         self, message: Message | None = None, offsets: Iterable[TopicPartition] | None = None

@@ -27,6 +27,18 @@ class ConsumerTest(BusTest):
         with self.assertRaisesRegex(Exception, "clear the assignment"):
             consumer.subscribe([self.topic])
 
+    def test_more_asynchronous_commits_than_may_be_in_flight(self):
+        self.fill(*[b"a"] * 1010)
+        consumer = self.consumer({"group.id": self.topic, "enable.auto.commit": False})
+        consumer.assign([self.at()])
+
+        for message in self.read(consumer, 1010):
+            consumer.commit(message, asynchronous=True)
+        consumer.close()
+
+        successor = self.consumer({"group.id": self.topic})
+        self.assertEqual(successor.committed([self.at()])[0].offset, 1010)
+
     def test_saved_positions(self):
         self.fill(b"a", b"b")
         reader = self.reader()
