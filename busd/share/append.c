@@ -50,6 +50,7 @@ await_commit(void *context)
         task_set_deadline(&a->task, now_ms + PEER_CALL_POLL_MS);
         return;
     }
+
     peer_call_respond(a->table->calls, a->caller, rc, NULL);
     free_append(a);
 }
@@ -73,6 +74,7 @@ check_rights_apply(const struct share_deps *deps, const struct topic_image *targ
         first.value_bytes > 0 && first.value_bytes <= CLUSTER_TOPIC_NAME_MAX)
         memcpy(source, first.value, (size_t)first.value_bytes);
     buf_fini(&scratch);
+
     if (*source && origin_is_recorded(target, source) &&
         !replication_is_revoking(deps->replication))
         return 0;
@@ -93,6 +95,7 @@ append_batch(struct share_append *a, const struct share_append_call *request)
     if (batch_header_read(request->batch.data, bytes, &header) != BATCH_OK ||
         batch_bytes(&header) != bytes || !batch_crc_ok(request->batch.data, bytes))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the batch of dead letters is corrupt");
+
     int rc = share_open_log(deps, &key, &log, &bounds);
     const struct topic_image *target =
         image_find_topic_by_id(&deps->controller->image, &key.topic_id);
@@ -100,6 +103,7 @@ append_batch(struct share_append *a, const struct share_append_call *request)
         rc = dead_letters_check_topic(target);
     if (rc == 0)
         rc = check_rights_apply(deps, target, request->batch.data, &header);
+
     const struct append_batch batch = {.bytes = request->batch.data,
         .size_bytes = bytes,
         .offset_count = (uint32_t)header.last_offset_delta + 1,
@@ -120,11 +124,13 @@ share_appends_serve(struct share_appends *appends, struct peer_caller caller,
         peer_call_respond(appends->calls, caller, err_no_memory(), NULL);
         return;
     }
+
     DL_APPEND(appends->uncommitted, a);
     a->table = appends;
     a->caller = caller;
     a->commit.task = &a->task;
     a->commit.may_use_reserve = true;
+
     int rc = task_init(&a->task, deps->tasks, TASK_REQUEST, await_commit, a);
     if (rc == 0)
         rc = append_batch(a, request);
@@ -132,6 +138,7 @@ share_appends_serve(struct share_appends *appends, struct peer_caller caller,
         await_commit(a);
         return;
     }
+
     peer_call_respond(appends->calls, caller, rc, NULL);
     free_append(a);
 }

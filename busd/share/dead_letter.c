@@ -1,5 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Builds the dead letters of a share-partition, and has the leader of their partition append them.
+ *
+ * A write has four steps: select dead ranges; check the target topic and find the records; build
+ * one batch on the worker thread; and call the target's leader, which responds after the commit.
+ * A failure ends only the attempt. The selection stays, and the next attempt begins at the second
+ * step. Records that did not fit in the batch stay dead, and a later write selects them.
+ *
+ * See docs/design/queues.md.
  */
 #include "share/dead_letter.h"
 
@@ -91,6 +98,9 @@ append_copy(struct letter_job *job, struct builder_record letter, const struct r
     letter.key_bytes = from->key_bytes;
     letter.value = from->value;
     letter.value_bytes = from->value_bytes;
+
+    /* Find the end of the well-formed headers. They are copied in their encoded form, because
+     * decoding many small headers would take far more memory than the record. */
     while (end.at <= job->max_bytes && record_header_next(from, &end, &header) == 1)
         continue;
     return builder_append_with_headers(&job->builder, &letter, from->headers, end.at, end.index);
@@ -118,9 +128,13 @@ add_letter(struct letter_job *job, struct letter_source *source, const struct re
         text_header("__dlq.errors.topic.id", job->topic_id),
     };
     const struct builder_record bare = {job->wall_ms, NULL, -1, NULL, -1, own, OWN_HEADERS + 1};
+
     bool has_content =
         record && (record->key_bytes >= 0 || record->value_bytes >= 0 || record->header_count > 0);
     int rc = has_content ? append_copy(job, bare, record) : BUILDER_OK;
+
+    /* The copy is too large for the target. If the target's limit may be raised far enough, fail
+     * this attempt so that start_append() raises it. Otherwise the letter goes without a copy. */
     if (has_content && rc == -BUS_ERR_MESSAGE_TOO_LARGE) {
         size_t needed =
             record->headers_bytes +
@@ -130,6 +144,7 @@ add_letter(struct letter_job *job, struct letter_source *source, const struct re
             return rc;
         }
     }
+
     if (!has_content || rc == -BUS_ERR_MESSAGE_TOO_LARGE)
         rc = builder_append(&job->builder, &bare);
     source->written_end += rc == BUILDER_OK;
@@ -146,6 +161,7 @@ add_bare_letters(struct letter_job *job, struct letter_source *source, int64_t e
     return rc;
 }
 
+/* Adds the letters for the source's records in one batch. Returns like builder_append(). */
 static int
 copy_batch(struct letter_job *job, struct letter_source *source, const uint8_t *batch,
     const struct batch_header *header)
@@ -154,10 +170,13 @@ copy_batch(struct letter_job *job, struct letter_source *source, const uint8_t *
     struct record record;
     int rc =
         batch_iter_init(&iter, batch, batch_bytes(header), header, &job->scratch, MEMORY_BYTES_MAX);
+    /* An unreadable batch is no error: its offsets get letters without copies later. */
     if (rc < 0)
         return rc == -BUS_ERR_NO_MEMORY ? rc : BUILDER_OK;
+
     while (rc == BUILDER_OK && batch_iter_next(&iter, &record) == 1 &&
            record.offset < source->range.end) {
+        /* Offsets that have no record, as after compaction, need letters too. */
         rc = add_bare_letters(job, source, record.offset);
         if (rc == BUILDER_OK && record.offset == source->written_end)
             rc = add_letter(job, source, &record);
@@ -173,11 +192,13 @@ add_source(struct letter_job *job, struct letter_source *source)
     buf_clear(batches);
     bool is_copied = source->slice.bytes > 0 && source->slice.bytes <= MEMORY_BYTES_MAX;
     int rc = is_copied ? log_slice_copy(&source->slice, batches) : 0;
+
     for (size_t at = 0; rc == BUILDER_OK && at < batches->length; at += batch_bytes(&header)) {
         if (batch_header_read(batches->data + at, batches->length - at, &header) != BATCH_OK)
             break;
         rc = copy_batch(job, source, batches->data + at, &header);
     }
+
     return rc == BUILDER_OK ? add_bare_letters(job, source, source->range.end) : rc;
 }
 
@@ -191,13 +212,16 @@ build_batch(struct async_job *base)
     else
         job->rc =
             builder_init(&job->builder, min_size(BATCH_BYTES, job->max_bytes), job->max_bytes);
+
     for (size_t i = 0; i < job->source_count && job->rc == BUILDER_OK; i++)
         job->rc = add_source(job, &job->sources[i]);
+
     if (job->rc < 0)
         err_save(job->error, sizeof job->error);
     else
         job->held_bytes = builder_bytes(&job->builder);
     atomic_fetch_add_explicit(&total_held_bytes, job->held_bytes, memory_order_relaxed);
+
     buf_fini(&job->batches);
     buf_fini(&job->scratch);
 }
@@ -256,6 +280,7 @@ alter_target(
         rc = controller_propose(controller, &record,
             clock_source_mono_ms(letters->deps->clock) + FAILURE_AFTER_MS, on_target_altered,
             letters, &letters->proposal);
+
     if (rc == 0)
         rc = err_set(BUS_ERR_REQUEST_TIMED_OUT, "the controller has not responded");
     return err_prefix(rc, "cannot extend %s of topic %s", change.name, target->name);
@@ -275,6 +300,7 @@ record_source(struct dead_letters *letters, const char *source, const struct top
     return alter_target(letters, target, change);
 }
 
+/* Sets the job's target partition and limits, and checks that letters may be written there. */
 static int
 choose_target(struct dead_letters *letters, const char *name, struct letter_job *job)
 {
@@ -286,11 +312,15 @@ choose_target(struct dead_letters *letters, const char *name, struct letter_job 
     if (uuid_equal(&topic->id, &letters->source->topic_id))
         return err_set(BUS_ERR_INVALID_CONFIG,
             "the group reads its own dead-letter topic: change errors.deadletterqueue.topic.name");
+
     job->target_id = topic->id;
     job->target_partition = letters->source->partition % topic->partition_count;
     size_t max_bytes = (size_t)min_i64(settings_int(&topic->settings, TOPIC_MAX_MESSAGE_BYTES),
         settings_int(&topic->settings, TOPIC_SEGMENT_BYTES));
     job->max_bytes = min_size(max_bytes, MEMORY_BYTES_MAX);
+
+    /* A letter is larger than its job, since it has more headers and is not compressed. busd may
+     * raise the target's limit for that, but only if the jobs' topic is the target's parent. */
     const struct share_deps *deps = letters->deps;
     const struct topic_image *source =
         image_find_topic_by_id(&deps->controller->image, &letters->source->topic_id);
@@ -300,6 +330,7 @@ choose_target(struct dead_letters *letters, const char *name, struct letter_job 
     if (settings_list_has(&topic->settings, TOPIC_ACCESS_PARENT, source->name))
         job->raised_max_bytes =
             (size_t)min_i64(unpacked_max, settings_int(&topic->settings, TOPIC_SEGMENT_BYTES));
+
     int rc = dead_letters_check_topic(topic);
     if (rc == 0)
         rc = deps->authorize_letters(deps->context, letters->source->group, source, topic);
@@ -314,6 +345,7 @@ raise_target_limit(struct dead_letters *letters, const struct letter_job *job)
         image_find_topic_by_id(&letters->deps->controller->image, &job->target_id);
     if (!target)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_ID, "the dead-letter topic was deleted");
+
     char value[NUMBER_BYTES];
     snprintf(value, sizeof value, "%zu", min_size(2 * job->needed_bytes, job->raised_max_bytes));
     return alter_target(letters, target,
@@ -337,6 +369,7 @@ read_source(struct cached_log *log, const struct log_bounds *bounds, struct lett
         source->is_deleted = true;
         return 0;
     }
+
     const struct log_read_options options = {.offset = range->first,
         .max_bytes = BATCH_BYTES,
         .isolation = LOG_READ_END,
@@ -344,8 +377,11 @@ read_source(struct cached_log *log, const struct log_bounds *bounds, struct lett
         .on_batch = is_before_end,
         .context = range};
     int rc = log_read(log->log, &options, &source->slice);
+    /* Wait for a repair if one is expected. Otherwise corrupt records get letters without
+     * copies. */
     if (rc < 0 && (rc != -BUS_ERR_CORRUPT_MESSAGE || replica_expects_repair(log, range->first)))
         return rc;
+
     if (source->slice.next_offset > range->first)
         range->end = min_i64(range->end, source->slice.next_offset);
     return 0;
@@ -362,6 +398,7 @@ start_job(struct dead_letters *letters)
     int rc = share_open_log(deps, key, &log, &bounds);
     if (rc < 0)
         return rc;
+
     struct letter_job *job = calloc(1, sizeof *job);
     if (!job)
         return err_no_memory();
@@ -371,6 +408,7 @@ start_job(struct dead_letters *letters)
     topic_id_text(key->topic_id.b, job->topic_id);
     snprintf(job->partition, sizeof job->partition, "%" PRId32, key->partition);
     snprintf(job->group, sizeof job->group, "%s", key->group);
+
     rc = choose_target(letters, settings_text(&group, GROUP_DEAD_LETTER_TOPIC_NAME), job);
     while (rc == 0 && job->source_count < letters->selected_count) {
         const struct share_range *range = &letters->selected[job->source_count];
@@ -380,6 +418,7 @@ start_job(struct dead_letters *letters)
             rc = read_source(log, &bounds, source);
         reject_reasons_copy(&job->reasons, &letters->reasons, range->first, source->range.end);
     }
+
     if (rc == 0 && (rc = async_job_start(&job->job, letters->task, deps->worker)) == 0)
         letters->job = job;
     else
@@ -395,6 +434,7 @@ dead_letters_select(struct dead_letters *letters, const struct share_partition *
     if (p->counts[SHARE_REJECTED] + p->counts[SHARE_EXHAUSTED] == 0 ||
         !(letters->selected = calloc(RANGES_MAX, sizeof *letters->selected)))
         return false;
+
     for (size_t i = 0; i < p->range_count && letters->selected_count < RANGES_MAX; i++)
         if (share_range_is_dead(&p->ranges[i]))
             letters->selected[letters->selected_count++] = p->ranges[i];
@@ -421,12 +461,14 @@ start_append(struct dead_letters *letters)
     struct letter_job *job = letters->job;
     if (job->needed_bytes > 0)
         return raise_target_limit(letters, job);
+
     const void *batch;
     size_t bytes;
     int rc = job->rc < 0 ? err_set((enum bus_err) - job->rc, "%s", job->error)
                          : builder_finish(&job->builder, &batch, &bytes);
     if (job->rc < 0 || rc < 0)
         return rc;
+
     const struct call_request request = {.type = SHARE_CALL_APPEND,
         .as.share_append = {.topic_id = job->target_id,
             .partition = job->target_partition,
@@ -442,6 +484,7 @@ write_batch(struct dead_letters *letters)
     int rc = letters->job ? 0 : start_job(letters);
     if (rc < 0 || !async_job_is_done(&letters->job->job))
         return rc < 0 ? rc : PEER_CALL_PENDING;
+
     if (!letters->call.calls && (rc = start_append(letters)) < 0)
         return rc;
     return peer_call_check(&letters->call, target_leader(letters));
@@ -483,7 +526,9 @@ dead_letters_run(struct dead_letters *letters, struct share_partition *p)
     int64_t now_ms = clock_source_mono_ms(letters->deps->clock);
     if (now_ms < letters->retry_ms)
         return letters->retry_ms;
+
     int rc = write_batch(letters);
+    /* An election or a busy lock delays a write briefly. Report a failure only if it lasts. */
     if (letters->report_ms == 0)
         letters->report_ms = now_ms + FAILURE_AFTER_MS;
     if (rc == PEER_CALL_PENDING && now_ms >= letters->report_ms && !letters->failure) {
@@ -492,6 +537,7 @@ dead_letters_run(struct dead_letters *letters, struct share_partition *p)
     }
     if (rc == PEER_CALL_PENDING)
         return now_ms + PEER_CALL_POLL_MS;
+
     if (rc < 0) {
         if (now_ms >= letters->report_ms)
             record_failure(letters);
@@ -500,11 +546,13 @@ dead_letters_run(struct dead_letters *letters, struct share_partition *p)
         end_attempt(letters);
         return letters->retry_ms;
     }
+
+    /* The batch is committed. Finish the records whose letters it contains. */
     metrics_add(METRIC_SHARE_DEAD_LETTERS, builder_count(&letters->job->builder));
     for (size_t i = 0; i < letters->job->source_count; i++) {
         const struct letter_source *source = &letters->job->sources[i];
         p->expired += source->is_deleted ? source->written_end - source->range.first : 0;
-        /* Without memory, the records get another letter. */
+        /* If this fails for lack of memory, the records stay dead and get another letter. */
         (void)share_partition_finish_dead(p, source->range.first, source->written_end);
         reject_reasons_remove(&letters->reasons, source->range.first, source->written_end);
     }

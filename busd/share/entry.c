@@ -2,6 +2,11 @@
  * Serves Load and Store, and keeps the entries of share-partitions in the state log. The key's
  * suffix is the topic id and the partition; that of a layer also has its index. All records of one
  * Store are in one batch, and compaction keeps the last value of each key, so they always match.
+ *
+ * A call changes the entry in memory at once, and gets its response when the state log has stored
+ * all changes. Only one call waits for each entry; a later call fences it.
+ *
+ * See docs/design/queues.md.
  */
 #include "share/entry.h"
 
@@ -102,6 +107,7 @@ add_topic(struct share_group *group, const struct uuid *id)
     struct share_topic *topic = malloc(sizeof *topic);
     if (!topic)
         return NULL;
+
     *topic = (struct share_topic){
         .group = group, .id = *id, .first_count = of ? of->partition_count : 0};
     HASH_ADD(hh, group->topics, id, sizeof topic->id, topic);
@@ -134,16 +140,19 @@ open_entry(struct share_group *group, const struct uuid *id, int32_t partition, 
     struct share_topic *topic = share_topic_find(group, id);
     if ((*entry = share_entry_find(topic, partition)))
         return 0;
+
     if (!topic)
         topic = add_topic(group, id);
     if (!topic || !(*entry = add_entry(topic, partition)))
         return err_no_memory();
+
     uint8_t suffix[SUFFIX_BYTES];
     memcpy(suffix, id, sizeof *id);
     bytes_put_i32(suffix + sizeof *id, partition);
     const struct state_log_key key = {
         STATE_LOG_SHARE_PARTITION, group->id, {suffix, sizeof suffix}};
     int rc = state_log_open(group->table->deps->state_log, &key, *entry, &(*entry)->object);
+
     (*entry)->monitor = (struct share_monitor){.all = group->table->monitors,
         .key = {group->id, *id, partition},
         .layers = &(*entry)->layers,
@@ -151,6 +160,7 @@ open_entry(struct share_group *group, const struct uuid *id, int32_t partition, 
         .token = &(*entry)->token};
     if (rc == 0)
         rc = share_monitor_start(&(*entry)->monitor);
+
     if (rc == 0 && user)
         rc = state_log_reserve((*entry)->object, user, VALUE_BYTES);
     if (rc < 0)
@@ -166,6 +176,7 @@ push_layer(struct share_entry *entry, int32_t kept, struct bytes layer)
     if (!copy)
         return err_no_memory();
     memcpy(copy, layer.data, (size_t)layer.len);
+
     drop_layers(entry, kept);
     entry->crcs[kept] = (int32_t)crc32c_extend(0, copy, (size_t)layer.len);
     entry->layers.items[entry->layers.count++] = (struct bytes){copy, layer.len};
@@ -189,22 +200,27 @@ serve_load(
     const struct topic_image *topic = image_find_topic_by_id(image_of(group), &request->topic_id);
     if (!topic || !image_find_partition(topic, request->partition))
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the coordinator lacks the partition");
-    /* The leader has checked only the right on this topic. A heartbeat checks those on the group.
-     */
+
+    /* The leader has checked only the client's right on this topic. Adding a topic to a group needs
+     * further rights, which a heartbeat checks, so a Load must not add one. */
     if (!share_topic_find(group, &topic->id) && !share_group_subscribes(group, topic->name))
         return err_set(BUS_ERR_GROUP_ID_NOT_FOUND,
             "no member of share group %.200s subscribes to topic %s: join it first", group->id,
             topic->name);
+
     int64_t token;
     if (getrandom(&token, sizeof token, 0) != (ssize_t)sizeof token)
         return err_sys(errno, "getrandom");
     int rc = open_entry(group, &topic->id, request->partition, request->user, out);
     if (rc < 0)
         return rc;
+
     struct share_entry *entry = *out;
     if (request->leader_epoch < entry->leader_epoch)
         return err_set(BUS_ERR_FENCED_STATE_EPOCH,
             "leader epoch %" PRId32 " has loaded the share-partition", entry->leader_epoch);
+
+    /* The new token fences all earlier loads. It must not be 0, which permits no Store. */
     entry->is_deleted = false;
     entry->leader_epoch = request->leader_epoch;
     entry->token = token | 1;
@@ -212,7 +228,10 @@ serve_load(
     return 0;
 }
 
-/** Admits a Store. One that frees space only needs to fit in a batch. */
+/**
+ * Reserves space for a Store. One that does not grow the state only needs to fit in a batch, so
+ * that workers can still finish records when the quota is used up.
+ */
 static int
 reserve_store(struct share_entry *entry, const struct share_store_call *request)
 {
@@ -220,15 +239,20 @@ reserve_store(struct share_entry *entry, const struct share_store_call *request)
     int64_t growth = request->layer.len;
     for (int32_t i = request->kept_layers; i < entry->layers.count; i++)
         growth -= entry->layers.items[i].len;
+
+    /* The batch also has the present inline layer if that is kept, since it moves to a key of its
+     * own. With a large layer, allow for a record or a tombstone under the key of every layer. */
     if (request->kept_layers > entry->separate_count)
         bytes += (size_t)inline_layer(entry).len;
     if (request->layer.len > INLINE_BYTES_MAX)
         bytes += SHARE_LAYERS_MAX * (LAYER_RECORD_BYTES + strlen(request->group_id));
+
     return growth > 0 || bytes > state_log_value_bytes_max(entry->object)
                ? state_log_reserve(entry->object, request->user, bytes)
                : 0;
 }
 
+/* Returns true if the entry has the layers on which the Store builds. */
 static bool
 has_base(const struct share_entry *entry, const struct share_store_call *request)
 {
@@ -248,9 +272,12 @@ serve_store(
     if (request->layer.len <= 0 || request->kept_layers < 0 ||
         request->kept_layers >= SHARE_LAYERS_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST, "a Store has no valid layer");
+
     int rc = reserve_store(entry, request);
     if (rc < 0 || (rc = push_layer(entry, request->kept_layers, request->layer)) < 0)
         return rc;
+
+    /* Every layer but a small last one gets a key of its own in the next write. */
     bool is_inline = request->layer.len <= INLINE_BYTES_MAX;
     while (entry->separate_count < entry->layers.count - is_inline)
         entry->unstored_mask |= 1U << entry->separate_count++;
@@ -353,6 +380,7 @@ share_entries_reset(
     struct share_partition state = {.next = reset->offset};
     struct share_entry *entry = NULL;
     struct buf encoded = {0};
+
     int rc = share_layers_encode(&state, (struct share_time){0}, epoch, &encoded);
     if (rc == 0)
         rc = open_entry(group, &reset->topic_id, reset->partition, reset->user, &entry);
@@ -361,6 +389,7 @@ share_entries_reset(
     buf_fini(&encoded);
     if (rc < 0)
         return rc;
+
     entry->is_deleted = false;
     revoke(entries, entry);
     return 0;
@@ -380,6 +409,7 @@ layer_key(const struct share_entry *entry, int32_t index, uint8_t suffix[SUFFIX_
         STATE_LOG_SHARE_LAYER, entry->topic->group->id, {suffix, SUFFIX_BYTES + 1}};
 }
 
+/* Adds the changed separate layers to the write, and tombstones for the dropped ones. */
 static int
 encode_layers(const struct share_entry *entry, struct state_log_job *job)
 {
@@ -407,9 +437,11 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
         .layer_crcs = entry->crcs,
         .layer_crcs_count = entry->separate_count};
     (void)context;
+
     int rc = entry->unstored_mask ? encode_layers(entry, job) : 0;
     if (rc < 0)
         return rc;
+
     return entry->is_deleted
                ? STATE_LOG_TOMBSTONE
                : state_log_encode(&(struct state_log_message){&value_format, 0, &value}, out);
@@ -431,14 +463,17 @@ on_entry_stored(void *context, void *state)
     struct share_entries *entries = context;
     struct share_entry *entry = state;
     struct share_group *group = entry->topic->group;
+    /* The entry has changed again during the write. Wait for the write that includes the change. */
     if (!state_log_is_stored(entry->object))
         return;
     entry->unstored_mask = 0;
+
     if (entry->caller.id != 0 && entry->caller.type == SHARE_CALL_LOAD)
         respond_to_load(entries, entry);
     else if (entry->caller.id != 0)
         peer_call_respond(entries->calls, entry->caller, 0, NULL);
     entry->caller.id = 0;
+
     bool was_awaited = entry->is_awaited;
     entry->is_awaited = false;
     if (entry->is_deleted)
@@ -470,12 +505,16 @@ restore_layers(struct share_entry *entry)
 static int
 restore_value(struct share_entry *entry, const struct share_partition_value *value)
 {
+    /* The main entry lists the checksums of the separate layers that belong to it. */
     int32_t valid = 0;
     while (valid < min_i32(entry->layers.count, value->layer_crcs_count) &&
            entry->crcs[valid] == value->layer_crcs[valid])
         valid++;
     entry->leader_epoch = value->leader_epoch;
     entry->topic->first_count = min_i32(entry->topic->first_count, value->first_count);
+
+    /* A layer is missing or belongs to another Store. Every prefix of the stack is an earlier
+     * state, so fall back to one. The token stays 0, which makes the leader load again. */
     if (valid < value->layer_crcs_count || (valid == SHARE_LAYERS_MAX && value->state.len > 0)) {
         trace(TRACE_WARNING,
             "share group %.200s: " OFFSETS_TOPIC
@@ -487,6 +526,7 @@ restore_value(struct share_entry *entry, const struct share_partition_value *val
         drop_layers(entry, valid > 0 ? valid : 1); /* the first layer depends on no other */
         return entry->layers.count > 0 ? 0 : -BUS_ERR_CORRUPT_MESSAGE;
     }
+
     entry->token = value->token;
     entry->serial = value->serial;
     drop_layers(entry, valid);
@@ -515,6 +555,7 @@ load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
     struct share_entries *entries = context;
     if (key->suffix.len != SUFFIX_BYTES)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the key of a share-partition is malformed");
+
     struct uuid id;
     struct share_group *group;
     struct share_entry *entry;
@@ -526,8 +567,11 @@ load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
         rc = restore_layers(entry);
     if (rc < 0)
         return rc;
+
     if (image_find_topic_by_id(image_of(group), &id))
         return restore_entry(entry, encoded);
+
+    /* The topic no longer exists, but the deletion of this entry was not stored. */
     drop_layers(entry, 0);
     entry->is_deleted = true;
     revoke(entries, entry);

@@ -39,7 +39,7 @@ struct share_topic {
     UT_hash_handle hh; /* in share_group.topics */
     struct share_group *group;
     struct uuid id;
-    int32_t first_count;         /* of partitions when the group first read it; see S4 */
+    int32_t first_count; /* of partitions at the first read; later ones start at their beginning */
     struct share_entry *entries; /* owned; hash table by partition; never empty */
 };
 

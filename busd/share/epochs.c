@@ -11,6 +11,7 @@
 void
 share_epochs_update(struct share_partition *p, struct log *log)
 {
+    /* Walk back from p->next. Each epoch starts where the one before it ends. */
     struct log_epoch_end previous = {.end_offset = p->next};
     for (p->epoch_count = 0; log && p->epoch_count < SHARE_EPOCHS_MAX; p->epoch_count++) {
         int64_t end_offset;
@@ -33,6 +34,7 @@ share_epochs_truncate(
     if (rc < 0)
         return rc;
     int64_t offset = end.end_offset;
+
     /* The logs are equal until the last epoch that both have ends in either of them. */
     int32_t i = 0;
     for (; i < p->epoch_count; i++) {
@@ -44,7 +46,9 @@ share_epochs_truncate(
             break;
         offset = min_i64(offset, p->epochs[i].start_offset);
     }
-    /* They may then differ in the epochs that were not stored too. */
+
+    /* If the log lacks all of a full list of epochs, the logs may also differ in earlier epochs,
+     * which were not stored. Any record may then be new. */
     bool is_unknown = i == SHARE_EPOCHS_MAX && offset > start_offset;
     share_partition_truncate(p, offset < 0 || is_unknown ? start_offset : offset);
     return is_unknown ? SHARE_EPOCHS_NONE_COMMON : 0;

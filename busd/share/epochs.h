@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Rule S2 of docs/design/queues.md: compares the leader epochs of a stored share-partition with
- * those of the log, which may since have got other records at the same offsets.
+ * Compares the leader epochs of a stored share-partition with those of the log. After a power loss
+ * or an unclean election, the log may have other records at offsets that count as finished, and
+ * those records must be delivered. See docs/design/queues.md.
  *
  * Thread: the event loop. Blocks: briefly.
  */

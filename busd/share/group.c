@@ -85,16 +85,19 @@ add_member(struct share_group *group, const struct member_identity *identity,
     struct share_member *member = calloc(1, bytes);
     if (!member)
         return NULL;
+
     member->topics = (struct consumer_names){(const char **)(void *)(member + 1), topics.count};
     char *at = (char *)(member->topics.items + topics.count);
     for (int32_t i = 0; i < topics.count; i++)
         member->topics.items[i] = packed_text_copy(&at, topics.items[i]);
     member_identity_copy(&member->identity, identity, &at);
+
     HASH_ADD_KEYPTR(hh, group->members, member->identity.id, strlen(identity->id), member);
     if (!hash_added(&member->hh)) {
         free(member);
         return NULL;
     }
+
     fair_share_charge(&limits_of(group)->memory, &member->memory, user, (int64_t)bytes);
     group->member_bytes += (int64_t)bytes;
     return member;
@@ -138,8 +141,10 @@ static void
 expire_members(void *context)
 {
     struct share_group *group = context;
+    /* The group's clock leaves out a stall of busd, during which heartbeats wait in the sockets. */
     int64_t time_ms = group_clock_tick(&group->clock, now_ms(group), group->check_ms);
     group->check_ms = INT64_MAX;
+
     for (struct share_member *m = group->members, *next; m; m = next) {
         next = m->hh.next;
         if (!session_timer_check(&m->session, time_ms) &&
@@ -186,6 +191,7 @@ replace_member(struct share_group *group, const struct member_identity *identity
     const struct groups *limits = limits_of(group);
     struct share_member *old = *member;
     int64_t growth = (int64_t)member_bytes(identity, topics) - (old ? old->memory.amount : 0);
+
     if (!old && HASH_COUNT(group->members) >= limits->config.size_max)
         return fail_limit("group.max.size");
     if (growth > 0 && !fair_share_allows(&limits->memory, user, growth, limits->config.bytes_max))
@@ -193,6 +199,7 @@ replace_member(struct share_group *group, const struct member_identity *identity
     int rc = growth > 0 ? reserve_entry(group, user, growth) : 0;
     if (rc < 0)
         return rc;
+
     if (!(*member = add_member(group, identity, topics, user)))
         return err_no_memory();
     if (old)
@@ -237,10 +244,14 @@ share_group_heartbeat(struct share_group *group, const struct share_heartbeat *r
     bool joins = request->epoch == 0;
     if (!joins && !member)
         return fail_unknown_member(group, identity.id);
+    /* A member that has missed the last response still sends its previous epoch. */
     if (!joins && request->epoch != member->epoch && request->epoch != member->previous_epoch)
         return err_set(BUS_ERR_FENCED_MEMBER_EPOCH,
             "member %.200s has the epoch %" PRId32 ", not %" PRId32 ": it must join again",
             identity.id, member->epoch, request->epoch);
+
+    /* A member is one allocation with its identity and its topics, so a new subscription replaces
+     * the member. Only a join has to name the rack. */
     if (!joins && !identity.rack_id)
         identity.rack_id = member->identity.rack_id;
     if (joins ||
@@ -249,6 +260,10 @@ share_group_heartbeat(struct share_group *group, const struct share_heartbeat *r
         if (rc < 0)
             return rc;
     }
+
+    /* The assignment changes when a topic is created, deleted or extended. A new, replaced or
+     * restored member has the hash 0, so it always gets a new epoch, and with that its
+     * assignment. */
     uint64_t hash = hash_assignment(group, member);
     if (hash != member->assignment_hash) {
         raise_epoch(group);
@@ -256,6 +271,7 @@ share_group_heartbeat(struct share_group *group, const struct share_heartbeat *r
         member->previous_epoch = request->epoch;
         member->epoch = group->epoch;
     }
+
     start_session(group, member);
     *out = member;
     return 0;
@@ -310,11 +326,13 @@ add_group(struct share_groups *groups, const char *id, const char *user, struct 
         free(group);
         return err_no_memory();
     }
+
     group->table = groups;
     group->check_ms = INT64_MAX;
     fair_share_charge(
         &limits_of(group)->memory, &group->memory, user, (int64_t)(sizeof *group + id_bytes));
     fair_share_charge(&limits_of(group)->slots, &group->slot, user, 1);
+
     const struct state_log_key key = {.type = STATE_LOG_SHARE_GROUP, .name = id};
     int rc = task_init(&group->task, groups->deps->tasks, TASK_REQUEST, expire_members, group);
     if (rc == 0)
@@ -344,6 +362,7 @@ share_groups_create(
         return (*group)->is_deleted ? err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
                                           "share group %.200s is being deleted", id)
                                     : 0;
+
     if (!fair_share_allows(&limits->slots, user, 1, limits->config.groups_max))
         return fail_limit("groups.max");
     int rc = add_group(groups, id, user, group);
@@ -418,6 +437,7 @@ encode_group(void *context, void *state, struct buf *out, struct state_log_job *
     (void)job;
     if (group->is_deleted)
         return STATE_LOG_TOMBSTONE;
+
     struct share_group_value value = {.epoch = group->epoch,
         .members = calloc(HASH_COUNT(group->members) + 1, sizeof *value.members)};
     if (!value.members)
@@ -435,6 +455,7 @@ encode_group(void *context, void *state, struct buf *out, struct state_log_job *
             .previous_epoch = m->previous_epoch,
             .boot = m->identity.boot,
         };
+
     int rc = state_log_encode(&(struct state_log_message){&value_format, 0, &value}, out);
     free(value.members);
     return rc;
@@ -466,6 +487,7 @@ restore_members(struct share_group *group, const struct share_group_value *value
         const struct consumer_names topics = {from->topics, from->topics_count};
         if (share_group_find_member(group, identity.id))
             continue;
+
         struct share_member *member = add_member(group, &identity, topics, NULL);
         if (!member)
             return err_no_memory();
@@ -473,6 +495,7 @@ restore_members(struct share_group *group, const struct share_group_value *value
         member->previous_epoch = from->previous_epoch;
         start_session(group, member);
     }
+
     task_wake(&group->task); /* to check their boots */
     return 0;
 }

@@ -20,7 +20,9 @@ share_holder_is_healthy(
     return !share_holder_is_failing(holder) && now_ms - holder->active_ms < config->lock_ms;
 }
 
-/** A long delay postpones a job, and uses up its deliveries no faster than a paused worker would.
+/**
+ * Returns true if an acknowledgement counts against its worker. A release with a long delay does
+ * not: it postpones a job, and uses up its deliveries no faster than a paused worker would.
  */
 static bool
 is_failure(const struct share_ack *ack)
@@ -38,6 +40,7 @@ share_holder_add_acks(
         has_failed |= is_failure(&acks->items[i]);
         has_succeeded |= acks->items[i].type == SHARE_ACK_ACCEPT;
     }
+
     if (has_succeeded) {
         *holder = (struct share_holder){0};
     } else if (has_failed) {

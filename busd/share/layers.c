@@ -36,6 +36,9 @@ check_layer(const void *content)
     for (int32_t i = 0; i < layer->epochs_count; i++)
         if (layer->epochs[i].start_offset < 0)
             return fail_invalid();
+
+    /* The ranges must ascend without overlap, and end by next_offset. A lock is never stored, and
+     * the delivery count must have room for one more delivery. */
     for (int32_t i = 0; i < layer->ranges_count; i++) {
         const struct share_partition_state_range *range = &layer->ranges[i];
         if (range->first_offset < offset || range->count <= 0 ||
@@ -60,6 +63,9 @@ choose_kept_layers(const struct share_partition *p, size_t *listed)
     int32_t kept = min_i32(p->layer_count, SHARE_LAYERS_MAX - 1);
     for (size_t i = 0; i < p->range_count; i++)
         counts[p->ranges[i].layer <= kept ? p->ranges[i].layer : 0]++;
+
+    /* The new layer must list the changed ranges. It absorbs each upper layer that is small or not
+     * over twice its size, so that the sizes fall geometrically and the stack stays low. */
     *listed = counts[0];
     while (kept > 0 && (counts[kept] <= 2 * *listed || counts[kept] <= LAYER_RANGES_MIN))
         *listed += counts[kept--];
@@ -79,6 +85,7 @@ describe_range(const struct share_range *range, int64_t now_ms)
         .delay_ms = (int32_t)max_i64(delay_ms, 0)};
 }
 
+/* Covers an unchanged range with an inherited span, by extending the last span if possible. */
 static void
 add_inherited(struct share_partition_state *layer, const struct share_range *range)
 {
@@ -98,7 +105,9 @@ share_layers_encode(
 {
     size_t listed;
     int32_t kept = choose_kept_layers(p, &listed);
+    /* Inherited spans lie around the listed ranges, and are split where a count exceeds 32 bits. */
     size_t spans_max = listed + 1 + 2 * (size_t)((p->next - share_partition_start(p)) / INT32_MAX);
+
     struct share_partition_state_epoch epochs[SHARE_EPOCHS_MAX];
     for (int32_t i = 0; i < p->epoch_count; i++)
         epochs[i] =
@@ -112,16 +121,22 @@ share_layers_encode(
         .ranges = calloc(min_size(listed + spans_max, p->range_count) + 1, sizeof *layer.ranges)};
     if (!layer.ranges)
         return err_no_memory();
+
     if (kept == 0)
         p->origin_ms = now.mono_ms;
     layer.time_ms = now.mono_ms - p->origin_ms;
     layer.workers = (int16_t)min_i32(p->workers, INT16_MAX);
     layer.worker_sum = (int32_t)p->worker_sum;
     layer.boot = p->workers > 0 ? now.boot : 0;
+
+    /* The next load needs the age clock to measure delays, and the clock's id to recognize a reboot
+     * of this host. A clock that may still leap is behind, so INT64_MAX makes no time count. */
     if (p->counts[SHARE_DELAYED] > 0 || p->workers > 0) {
         layer.clock_id = now.age.clock_id;
         layer.age_ms = now.age.may_leap ? INT64_MAX : now.age.now_ms;
     }
+
+    /* List the ranges that the kept layers do not describe, and inherit the others. */
     p->layer_count = kept + 1;
     for (size_t i = 0; i < p->range_count; i++) {
         struct share_range *range = &p->ranges[i];
@@ -132,6 +147,7 @@ share_layers_encode(
         layer.ranges[layer.ranges_count++] = describe_range(range, now.mono_ms);
         range->layer = (uint8_t)p->layer_count;
     }
+
     int rc = state_log_encode(&(struct state_log_message){&layer_format, 0, &layer}, out);
     free(layer.ranges);
     return rc;
@@ -156,6 +172,7 @@ inherit_span(struct share_partition *p, const struct share_partition *below, siz
     int rc = span->end <= below->next ? 0 : fail_invalid();
     while (*index < below->range_count && below->ranges[*index].end <= span->first)
         ++*index;
+
     for (size_t i = *index; rc == 0 && i < below->range_count && below->ranges[i].first < span->end;
          i++) {
         struct share_range range = below->ranges[i];
@@ -174,6 +191,7 @@ apply_layer(struct share_partition *p, const struct share_partition_state *layer
     size_t index = 0;
     int rc = 0;
     *p = (struct share_partition){.next = layer->next_offset, .layer_count = below.layer_count + 1};
+
     for (int32_t i = 0; i < layer->ranges_count && rc == 0; i++) {
         const struct share_partition_state_range *from = &layer->ranges[i];
         const struct share_range range = {.first = from->first_offset,
@@ -187,11 +205,14 @@ apply_layer(struct share_partition *p, const struct share_partition_state *layer
         rc = from->state == INHERITED ? inherit_span(p, &below, &index, &range)
                                       : append_range(p, &range);
     }
+
     share_partition_fini(&below);
     return rc;
 }
 
-/** Returns the time that has certainly passed since a layer was encoded, up to the longest delay.
+/**
+ * Returns the time that has certainly passed since a layer was encoded, up to the longest delay. It
+ * comes from the age clock if this broker wrote the layer, and else from the cluster's wall time.
  */
 static int64_t
 elapsed_ms(const struct share_partition_state *layer, struct share_time now)
@@ -230,13 +251,19 @@ share_layers_decode(struct share_partition *p, struct share_time now,
         share_partition_fini(p);
         return rc;
     }
+
     *leader_epoch = layer.leader_epoch;
     /* During a reboot, the local workers have ended, and the others have given up their jobs. */
     bool has_rebooted = layer.clock_id == now.age.clock_id && layer.boot != now.boot;
     p->workers = has_rebooted ? 0 : layer.workers;
     p->worker_sum = has_rebooted ? 0 : (uint32_t)layer.worker_sum;
+
+    /* Convert the deadlines, which count from the first layer, to the monotonic clock. */
     p->origin_ms = now.mono_ms - elapsed_ms(&layer, now) - layer.time_ms;
     share_partition_shift_delays(p, p->origin_ms, now.mono_ms);
+
+    /* The age clock may not include the downtime of the host yet. Remember its distance from the
+     * monotonic clock, so that share_layers_add_downtime() can measure the leap. */
     if (now.age.may_leap && layer.clock_id == now.age.clock_id && layer.age_ms != INT64_MAX)
         p->restored_age_offset_ms =
             max_i64(now.age.now_ms, min_i64(layer.age_ms, TIME_MS_MAX)) - now.mono_ms;
@@ -249,9 +276,11 @@ share_layers_add_downtime(struct share_partition *p, struct share_time now)
     int64_t downtime_ms = now.age.now_ms - now.mono_ms - p->restored_age_offset_ms;
     if (p->restored_age_offset_ms != 0 && downtime_ms > 0) {
         share_partition_shift_delays(p, -downtime_ms, now.mono_ms);
+        /* The stored layers have the old deadlines, so the next Store must replace all of them. */
         p->layer_count = 0;
         p->has_changed = true;
     }
+
     p->restored_age_offset_ms = 0;
     p->has_changed |= p->counts[SHARE_DELAYED] > 0; /* the last layer has no age */
 }

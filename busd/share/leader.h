@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The share-partitions that this broker leads. Each is loaded from the coordinator of its group on
- * first use, changes in memory, and is stored there again; docs/design/queues.md has the rules S1
- * to S7. It is unloaded when the leadership ends, and freed once it is unused and stored.
+ * first use, changes in memory, and is stored there again; see docs/design/queues.md. It is
+ * unloaded when the leadership ends, and freed once it is unused and stored.
  *
  * Thread: event loop. No function blocks, except to open and read a log.
  */
@@ -103,7 +103,7 @@ bool share_handle_is_idle(const struct share_handle *handle);
 struct share_origin {
     enum share_start start; /* unless share.auto.offset.reset is set */
     const char *user;       /* charged for the stored state; see quota/fair_share.h */
-    bool may_claim;         /* the next load is to wait for this worker; S6 */
+    bool may_claim;         /* the next load is to wait for this worker's claims */
     const char *member_id;
 };
 
@@ -178,7 +178,10 @@ void share_release(struct share_handle *handle);
  */
 void share_await_claims(struct share_handle *handle);
 
-/** Returns true if even a request with NoWait must wait for share_confirm(); S7. */
+/**
+ * Returns true if even a request with NoWait must wait for share_confirm(). During a stop or a
+ * handover, the worker must keep its acknowledgements for the successor until they are stored.
+ */
 bool share_must_confirm(const struct share_handle *handle);
 
 /** Returns the argument for share_confirm(). Call it before applying a request's acknowledgements.

@@ -15,10 +15,13 @@ is_stalled(const struct share_leader *l)
     struct partition_stats log = {0};
     if (!l->handles || now_ms(l) - l->progress_ms < config.lock_ms)
         return false;
+
+    /* The workers hold all locks. That is a problem only if further records are waiting. */
     if (is_at_lock_limit(l, &config))
         return l->state.counts[SHARE_AVAILABLE] > 0 ||
                (share_read_offsets(l->table->deps, &l->key, &log) == 0 &&
                    l->state.next < log.high_watermark);
+
     /* Without an abandoned record, the application may just have paused. */
     for (size_t i = 0; i < l->state.range_count; i++)
         if (l->state.ranges[i].state == SHARE_AVAILABLE && l->state.ranges[i].deaths > 0)
@@ -37,6 +40,7 @@ share_leaders_each_problem(
                                      : NULL);
         else if (now_ms(l) < l->report_refusal_until_ms)
             each(context, &l->key, SHARE_PROBLEM_UNSTORED, l->refusal_text);
+
         if (l->dead_letters.failure)
             each(context, &l->key, SHARE_PROBLEM_DEAD_LETTERS, l->dead_letters.failure);
         if (now_ms(l) < l->report_expiry_until_ms)

@@ -38,7 +38,7 @@ struct share_leader {
     int64_t progress_ms;   /* of the last fetch or acknowledgement below the limit of locks */
     bool awaits_age_clock; /* it could still leap when last read */
     int64_t report_expiry_until_ms, report_drop_until_ms;
-    int32_t awaited_workers; /* of the previous load, until grace_end_ms; S6 */
+    int32_t awaited_workers; /* of the previous load, which may claim jobs until grace_end_ms */
     uint32_t awaited_sum;    /* of their member_crc */
     int64_t grace_end_ms;    /* 0 once it has ended */
     struct dead_letters dead_letters;
@@ -46,7 +46,7 @@ struct share_leader {
 
     struct peer_call call;    /* the Load or the Store */
     int64_t done_offset;      /* after the last record that was acknowledged or has died */
-    struct read_wait records; /* those of the Store; S5 */
+    struct read_wait records; /* until the records that the Store finishes are durable */
     int64_t token;
     int64_t check_ms; /* when a Store must check the token, unless a call confirms it before */
     int64_t sent_serial, stored_serial, refused_serial;

@@ -3,6 +3,10 @@
  * whole ranges, and ends with normalize(). A finished range is one that has been made empty.
  * Acquisitions are the exception: a request makes one for each batch or range, so they must not
  * pass over all ranges.
+ *
+ * Between two calls, the ranges are not empty, ascend, do not overlap, and end by `next`; `counts`
+ * matches them; and only acquired ranges have a holder. Memory is reserved before a change begins,
+ * so split() cannot fail. partition.h has the states, and docs/design/queues.md the design.
  */
 #include "share/partition.h"
 
@@ -124,16 +128,20 @@ normalize(struct share_partition *p)
     for (size_t i = 0; i < p->range_count; i++) {
         const struct share_range *range = &p->ranges[i];
         if (range->first >= range->end) {
+            /* The next range now has more finished offsets before it. If a Store inherited that
+             * range, the span could cover the finished records and bring them back. */
             if (i + 1 < p->range_count)
                 p->ranges[i + 1].layer = 0;
             continue;
         }
+
         p->counts[range->state] += range->end - range->first;
         if (kept > 0 && continues(&p->ranges[kept - 1], range))
             merge(&p->ranges[kept - 1], range);
         else
             p->ranges[kept++] = *range;
     }
+
     p->range_count = kept;
     find_available(p, 0);
 }
@@ -148,7 +156,8 @@ finish(struct share_partition *p, struct share_range *range)
 static void
 set_state(struct share_range *range, enum share_state state, int64_t deadline_ms)
 {
-    if (range->state != SHARE_DELAYED) /* the stored state implies the end of a delay */
+    /* The end of a delay need not be stored, because a load computes it from the deadline. */
+    if (range->state != SHARE_DELAYED)
         range->layer = 0;
     range->is_restored = false;
     range->state = (uint8_t)state;
@@ -176,6 +185,7 @@ skip_to(struct share_partition *p, int64_t offset)
     p->has_changed = true;
     if (p->counts[SHARE_AVAILABLE] == 0)
         return;
+
     for (size_t i = 0; i < p->range_count && p->ranges[i].first < offset; i++)
         if (p->ranges[i].state == SHARE_AVAILABLE)
             finish_below(&p->ranges[i], offset);
@@ -210,6 +220,8 @@ static void
 take_available(struct share_partition *p, const struct share_range *taken)
 {
     size_t i = p->first_available;
+    /* A request takes a long range batch by batch. Moving the boundary to the part that it has
+     * already taken avoids a split, which would move all later ranges each time. */
     if (taken->end < p->ranges[i].end && i > 0 && continues(&p->ranges[i - 1], taken)) {
         merge(&p->ranges[i - 1], taken);
         p->ranges[i].first = taken->end;
@@ -217,6 +229,7 @@ take_available(struct share_partition *p, const struct share_range *taken)
         split(p, taken->end);
         p->ranges[i] = *taken;
     }
+
     p->counts[SHARE_AVAILABLE] -= taken->end - taken->first;
     find_available(p, i);
 }
@@ -232,11 +245,18 @@ acquire_range(struct share_partition *p, const struct share_config *config,
     uint8_t deaths = is_new ? 0 : p->ranges[i].deaths;
     bool is_last = failures + 1 >= config->deliveries_max;
     bool is_alone = failures >= (is_last ? 1 : ALONE_AFTER_FAILURES);
+
+    /* Only new records add to the unfinished ones. The limits of the group are strict, but the
+     * request's own may be exceeded to complete a batch, unless its mode forbids that. */
     int64_t count =
         is_new ? config->unfinished_max - share_partition_unfinished(p) : p->ranges[i].end - offset;
     count = min_i64(count, min_i64(end - offset, config->acquired_max - p->counts[SHARE_ACQUIRED]));
     if (a->mode == SHARE_RECORD_LIMIT)
         count = min_i64(count, a->remaining);
+
+    /* A record that keeps failing may be crashing its workers, and would use up the deliveries of
+     * the records that come with it. It ends this request, and waits for the next one if this one
+     * already has records. If its holders have died, the worker must also run it alone. */
     if (is_alone) {
         a->remaining = 0;
         if (a->record_count > 0)
@@ -244,6 +264,7 @@ acquire_range(struct share_partition *p, const struct share_config *config,
         count = 1;
         a->runs_alone = deaths >= (is_last ? 1 : ALONE_AFTER_DEATHS);
     }
+
     const struct share_range taken = {.first = offset,
         .end = offset + count,
         .deadline_ms = a->now_ms + config->lock_ms,
@@ -290,13 +311,20 @@ may_claim(const struct share_partition *p, const struct share_config *config,
     bool has_room = p->counts[SHARE_ACQUIRED] < config->acquired_max;
     if (claim->deliveries < 1 || claim->deliveries > config->deliveries_max)
         return false;
+
+    /* Acquisitions cause no Store, so a claimed offset may be past the restored `next`. All offsets
+     * up to the claimed one then become unfinished, and must fit within the limit. */
     if (claim->offset >= p->next)
         return has_room &&
                claim->offset - p->next < config->unfinished_max - share_partition_unfinished(p);
+
+    /* The claim is too late if the record is finished, dead, or was delivered again. */
     size_t i = find(p, claim->offset);
     if (i == p->range_count || p->ranges[i].first > claim->offset ||
         share_range_is_dead(&p->ranges[i]) || p->ranges[i].deliveries > claim->deliveries)
         return false;
+
+    /* A locked record can be claimed by its holder, or if its holder's session was lost. */
     if (p->ranges[i].state != SHARE_ACQUIRED)
         return has_room;
     return p->ranges[i].holder == claim->holder || p->ranges[i].holder == absent_holder;
@@ -308,8 +336,11 @@ share_partition_claim(struct share_partition *p, const struct share_config *conf
 {
     if (!may_claim(p, config, claim) || !reserve(p, 3))
         return false;
-    if (claim->offset >= p->next) /* acquisitions are not stored */
+
+    /* The acquisition was not stored. The offsets before the claimed one become available. */
+    if (claim->offset >= p->next)
         take_new(p, &(struct share_range){.first = p->next, .end = claim->offset + 1});
+
     struct share_range *range = &p->ranges[split(p, claim->offset)];
     split(p, claim->offset + 1);
     set_state(range, SHARE_ACQUIRED, now_ms + config->lock_ms);
@@ -332,13 +363,16 @@ drop_if_dead(
     finish(p, range);
 }
 
+/* Returns the delay after a failure. It doubles with each delivery, and has some jitter. */
 static int64_t
 backoff_ms(const struct share_config *config, const struct share_range *range)
 {
     int64_t ms = config->backoff_ms;
     for (int32_t i = 1; i < range->deliveries && ms > 0 && ms < config->backoff_max_ms; i++)
         ms = min_i64(2 * ms, config->backoff_max_ms);
-    /* Multiples of the golden ratio spread neighbouring records evenly. */
+
+    /* The state machine has no randomness, so the jitter comes from the offset. Multiples of the
+     * golden ratio spread neighbouring records evenly. */
     uint64_t fraction =
         ((uint64_t)range->first + (uint64_t)range->deliveries) * UINT64_C(0x9e3779b97f4a7c15) >> 48;
     return min_i64(ms + (ms * config->jitter_percent * (int64_t)fraction / 100 >> 16), INT32_MAX);
@@ -378,6 +412,8 @@ check_ack(const struct share_partition *p, int64_t now_ms, const struct share_ac
     if (ack->end > p->next)
         return err_set(
             BUS_ERR_INVALID_REQUEST, "offset %" PRId64 " was never acquired", ack->end - 1);
+
+    /* Every offset that the log still has must be under a running lock of this holder. */
     int64_t offset = max_i64(ack->first, acks->log_start_offset);
     for (size_t i = find(p, offset); offset < ack->end; offset = p->ranges[i++].end)
         if (i == p->range_count || p->ranges[i].first > offset ||
@@ -419,8 +455,11 @@ share_partition_acknowledge(struct share_partition *p, const struct share_config
         if (rc < 0)
             return rc;
     }
+
+    /* Each acknowledgement splits at most two ranges, and only acquired ranges are split. */
     if (!reserve(p, min_size(2 * acks->count, (size_t)p->counts[SHARE_ACQUIRED] + 2)))
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t k = 0; k < acks->count; k++) {
         const struct share_ack *ack = &acks->items[k];
         if (ack->end <= acks->log_start_offset)
@@ -429,6 +468,7 @@ share_partition_acknowledge(struct share_partition *p, const struct share_config
         for (size_t end = split(p, ack->end); i < end; i++)
             apply_ack(p, config, now_ms, ack, &p->ranges[i]);
     }
+
     normalize(p);
     return 0;
 }
@@ -529,11 +569,13 @@ share_partition_trim(struct share_partition *p, int64_t log_start_offset)
     p->next += count;
     for (size_t i = 0; i < p->range_count && p->ranges[i].first < log_start_offset; i++) {
         struct share_range *range = &p->ranges[i];
+        /* A dead record still gets its letter, although without a copy. */
         if (share_range_is_dead(range))
             continue;
         count += min_i64(log_start_offset, range->end) - range->first;
         finish_below(range, log_start_offset);
     }
+
     if (count == 0)
         return;
     p->expired += count;

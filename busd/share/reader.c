@@ -50,7 +50,8 @@ filter_batch(void *context, const struct batch_header *batch)
 {
     const struct filter *filter = context;
     struct batch_header seen = *batch;
-    /* Compaction has removed the end of the range, so only that gap can be reported. */
+    /* The batch starts after the range that the list covers, because compaction has removed the end
+     * of that range. The batch may be aborted, so report only the gap before it. */
     if (batch->base_offset >= filter->end)
         seen = (struct batch_header){.base_offset = batch->base_offset - 1, .max_timestamp = -1};
     else if (!batch_has_data(batch) || aborted_list_contains(&filter->aborted, batch))
@@ -71,7 +72,9 @@ share_read(const struct share_deps *deps, const struct share_key *key, struct lo
     filtered.isolation = reads_committed(deps, key) ? LOG_READ_STABLE : LOG_READ_VISIBLE;
     filtered.on_batch = filter_batch;
     filtered.context = &filter;
-    /* The list is read first, because compaction removes an entry only after its records. */
+
+    /* Read the list of aborted transactions before the records. Compaction removes an entry of the
+     * list only after its records, so in this order no aborted record can appear as committed. */
     if (filtered.isolation == LOG_READ_STABLE && (rc = log_bounds(log, &bounds)) == 0) {
         filter.end =
             min_i64(bounds.stable_offset, options->offset + max_records + SKIPPED_OFFSETS_MAX);
@@ -82,6 +85,7 @@ share_read(const struct share_deps *deps, const struct share_key *key, struct lo
             rc = aborted_list_load(&filter.aborted, log, options->offset, filter.end);
         }
     }
+
     if (rc == 0)
         rc = log_read(log, &filtered, slice);
     free(filter.aborted.items);
@@ -102,11 +106,13 @@ share_describe_log(const struct share_deps *deps, const struct share_key *key, i
     struct cached_log *log = log_cache_find(deps->cache, key->topic_id.b, key->partition);
     struct log_bounds bounds;
     bool needs_read = response->timestamp < 0 && offset < response->end_offset;
-    /* The log of an idle queue stays closed. */
+    /* Open the log only to read a timestamp, so that the log of an idle queue stays closed. */
     if (needs_read ? share_open_log(deps, key, &log, &bounds) < 0
                    : !log || log_bounds(log->log, &bounds) < 0)
         return;
     response->end_offset = share_visible_end(deps, key, &bounds);
+
+    /* Find the first batch with records for the group, in a few short reads. */
     struct batch_header last = {.base_offset = offset - 1, .max_timestamp = -1};
     struct log_read_options options = {.offset = offset,
         .max_bytes = DESCRIBE_READ_BYTES,
@@ -121,6 +127,8 @@ share_describe_log(const struct share_deps *deps, const struct share_key *key, i
         options.offset = batch_next_offset(&last);
         if (rc < 0 || last.count > 0)
             return;
+
+        /* Only markers and aborted records remain, which must not count as waiting jobs. */
         if (options.offset >= response->end_offset) {
             response->end_offset = offset;
             return;

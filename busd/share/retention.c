@@ -22,6 +22,7 @@ enum { INTERVAL_MS_MIN = 500, PROPOSAL_TIMEOUT_MS = 30000 };
 
 /* ---- the coordinator ------------------------------------------------------------------------- */
 
+/* Finds the offset from which a group still needs the records of a partition. */
 static int
 find_start(const struct share_group *group, const struct uuid *topic_id, int32_t partition,
     struct share_start_result *response)
@@ -31,10 +32,13 @@ find_start(const struct share_group *group, const struct uuid *topic_id, int32_t
     const struct share_topic *topic = share_topic_find(group, topic_id);
     const struct share_entry *entry = share_entry_find(topic, partition);
     if (!entry || entry->layers.count == 0) {
+        /* The group has not started this partition. Keep all records unless the group evidently
+         * reads only other topics. */
         bool will_start = topic || !group->topics || !of || share_group_subscribes(group, of->name);
         response->start_offset = will_start ? 0 : INT64_MAX;
         return 0;
     }
+
     struct share_partition state = {0};
     int rc = share_layers_decode(&state, share_now(deps), &entry->layers, &response->leader_epoch);
     response->start_offset = share_partition_start(&state);
@@ -88,6 +92,9 @@ add_share_group(struct unread *u, const struct share_group *group)
     if (state_log_partition_for(u->deps->state_log, group->id) != u->request->state_log_partition ||
         !share_topic_find(group, &u->request->topic_id))
         return 0;
+
+    /* A letter without a copy only refers to its job, so such a group still needs the finished
+     * records. Its position counts as 0. */
     struct settings settings = image_group_layer(&u->deps->controller->image, group->id);
     bool letters_need_originals = *settings_text(&settings, GROUP_DEAD_LETTER_TOPIC_NAME) &&
                                   !settings_bool(&settings, GROUP_DEAD_LETTER_COPY_RECORD_ENABLE);
@@ -108,6 +115,7 @@ share_retention_serve_unread(const struct share_groups *groups, struct peer_call
         image_find_topic_by_id(&deps->controller->image, &request->topic_id);
     struct unread u = {deps, request, topic ? topic->name : "",
         {.start_offset = topic ? INT64_MAX : 0, .leader_epoch = INT32_MAX}};
+
     int rc = state_log_partition_ready(deps->state_log, request->state_log_partition);
     if (rc == 0)
         rc = offsets_each_name(deps->offsets, add_consumer_group, &u);
@@ -171,7 +179,8 @@ query_coordinator(struct share_retention *r, int32_t node, int64_t *lowest)
     struct cached_log *log;
     struct log_bounds bounds;
     struct log_epoch_end end = {.end_offset = INT64_MAX};
-    /* S2: the state says nothing of the records after the end of its epoch. */
+    /* The log may have lost records since the position was stored. The offsets after the end of the
+     * position's epoch then have new records, which the group has not read. */
     if (offset != INT64_MAX && (rc = share_open_log(r->deps, &r->key, &log, &bounds)) == 0)
         rc = log_find_epoch_end(log->log, start->leader_epoch, &end);
     *lowest = min_i64(*lowest, min_i64(offset, end.end_offset));
@@ -191,6 +200,7 @@ query_all_groups(struct share_retention *r)
         int rc = query_coordinator(r, node, &r->unread_offset);
         if (rc == PEER_CALL_PENDING)
             return rc;
+        /* Without this response, an unknown group may still need any record. */
         if (rc < 0)
             r->unread_offset = 0;
     }
@@ -211,6 +221,7 @@ check_partition(struct share_retention *r)
         if ((rc = query_coordinator(r, node, &r->offset)) == 0)
             r->key.group = strsep(&r->remaining, ",");
     }
+
     if (rc == 0)
         rc = query_all_groups(r);
     if (rc == 0 && (rc = share_open_log(r->deps, &r->key, &log, &bounds)) == 0)
@@ -234,6 +245,7 @@ start_partition(struct share_retention *r, const struct topic_image *topic)
     const struct cached_log *log = log_cache_find(r->deps->cache, topic->id.b, r->key.partition);
     if (!log && !log_cache_needs_cleanup(r->deps->cache, topic, r->key.partition))
         return;
+
     r->offset = INT64_MAX;
     r->unread_offset =
         log && log_space_is_short(log->log) && holds_only_jobs(topic) ? INT64_MAX : 0;
@@ -286,8 +298,10 @@ step_pass(struct share_retention *r, int64_t now_ms)
         }
         start_partition(r, topic);
     }
+
     if (r->groups && check_partition(r) == PEER_CALL_PENDING)
         return now_ms + PEER_CALL_POLL_MS;
+
     peer_call_end(&r->call);
     free(r->groups);
     r->groups = NULL;

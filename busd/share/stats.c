@@ -44,6 +44,7 @@ share_stats_count(const struct share_monitor *m, const struct share_describe_res
     stats->is_unusable = rc == -BUS_ERR_CORRUPT_MESSAGE;
     if (rc < 0 || m->layers->count == 0)
         return rc;
+
     stats->dead = p.counts[SHARE_REJECTED] + p.counts[SHARE_EXHAUSTED];
     if (leader) {
         /* The jobs that an operator has deleted do not count as expired. */
@@ -59,6 +60,7 @@ share_stats_count(const struct share_monitor *m, const struct share_describe_res
         stats->expired = leader->is_loaded ? 0 : p.expired;
         stats->oldest_timestamp = stats->lag > 0 ? leader->timestamp : -1;
     }
+
     stats->start_offset = share_partition_start(&p);
     share_partition_fini(&p);
     return 0;
@@ -77,6 +79,7 @@ share_stats_start_call(const struct share_monitor *m, struct peer_call *call, st
     struct share_stats stored;
     if (share_stats_count(m, NULL, &stored) < 0 || stored.start_offset < 0)
         return;
+
     const char *user = stored.dead > 0 ? state_log_user(m->object) : NULL;
     const struct call_request request = {.type = SHARE_CALL_DESCRIBE,
         .as.share_describe = {.group_id = m->key.group,
@@ -110,8 +113,10 @@ run_monitor(void *context)
     struct share_monitor *m = context;
     int64_t now_ms = clock_source_mono_ms(m->all->deps->clock);
     bool is_due = now_ms >= m->due_ms;
+    /* A call that is still unanswered when the next is due counts as failed. */
     if (m->call.has_response || (m->call.calls && is_due))
         complete_call(m);
+
     if (is_due) {
         m->due_ms = now_ms + interval_ms(m);
         share_stats_start_call(m, &m->call, &m->task);
