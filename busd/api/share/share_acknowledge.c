@@ -16,6 +16,7 @@ respond(struct api_request *r)
     struct share_acknowledge_response_topic *topic = NULL;
     if (!entry || !(out->responses = arena_array(&r->arena, s->count, sizeof *topic)))
         return -BUS_ERR_NO_MEMORY;
+
     out->acquisition_lock_timeout_ms = share_request_lock_ms(r);
     for (const struct share_item *item = s->items; item < s->items + s->count; item++) {
         const struct session_partition_key *key = &item->partition->key;
@@ -25,6 +26,7 @@ respond(struct api_request *r)
             topic = &out->responses[out->responses_count++];
             *topic = (struct share_acknowledge_response_topic){key->topic_id, entry, 0};
         }
+
         *entry =
             (struct share_acknowledge_response_topic_partition){key->index, item->ack_error.code,
                 item->ack_error.message, arena_alloc(&r->arena, sizeof *entry->current_leader)};
@@ -52,12 +54,14 @@ handle_share_acknowledge(struct api_request *r)
         return -BUS_ERR_NO_MEMORY;
     r->wake = await_store;
     r->end = share_request_end;
+
     int rc = request->share_session_epoch == SHARE_EPOCH_OPEN
                  ? err_set(BUS_ERR_INVALID_SHARE_SESSION_EPOCH,
                        "only a ShareFetch can open a share session")
                  : share_request_begin(r, request, false);
     if (rc == 0)
         return await_store(r);
+
     out->error_code = request_error_code(r, rc);
     out->error_message = request_error_text(r);
     return HANDLED_DONE;

@@ -2,6 +2,9 @@
  * ShareFetch (KIP-932). The request first waits until its acknowledgements are stored, so that no
  * lock runs meanwhile. It then scans the partitions of its session until it has acquired a record.
  * MinBytes is ignored, since waiting for more would keep those records from other workers.
+ *
+ * A request with claims acquires nothing new. It only locks the jobs again that its worker was
+ * running when its last session ended. See docs/design/queues.md.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -73,6 +76,7 @@ static int
 locate(struct api_request *r, const struct topic_image *topic, uint32_t generation,
     struct fetch_item *found)
 {
+    /* Compaction may rewrite the segment before the worker reads it, so a position is useless. */
     bool may_move = settings_list_has(&topic->settings, TOPIC_CLEANUP_POLICY, "compact");
     if (!(found->location = arena_alloc(&r->arena, sizeof *found->location)))
         return -BUS_ERR_NO_MEMORY;
@@ -95,6 +99,7 @@ acquire(struct api_request *r, struct share_handle *handle, const struct topic_i
         .at_least_one = a->record_count == 0,
         .verify_budget = &f->check_bytes};
     struct log_bounds bounds;
+
     a->now_ms = request_now_ms(r);
     a->item_count = 0;
     int rc = log_bounds(log->log, &bounds);
@@ -104,11 +109,13 @@ acquire(struct api_request *r, struct share_handle *handle, const struct topic_i
     found->awaits_records = a->item_count == 0;
     if (a->item_count == 0)
         return rc < 0 ? rc : 0;
+
     if (may_claim(r)) {
         found->leader_epoch = share_leader_epoch(handle);
         found->runs_alone = a->runs_alone;
     }
     f->bytes_left -= min_size(found->slice.bytes, f->bytes_left);
+
     if (!(found->ranges = arena_array(&r->arena, a->item_count, sizeof *found->ranges)))
         return -BUS_ERR_NO_MEMORY;
     for (const struct share_delivery *d = a->items; d < a->items + a->item_count; d++)
@@ -117,6 +124,7 @@ acquire(struct api_request *r, struct share_handle *handle, const struct topic_i
     return reads_in_place(r) ? locate(r, topic, bounds.generation, found) : 0;
 }
 
+/* Decides the claims for one partition. Returns 0, YIELDED or NO_MEMORY. */
 static int
 grant_claims(struct api_request *r, struct share_handle *handle, struct cached_log *log,
     struct fetch_item *found)
@@ -125,6 +133,7 @@ grant_claims(struct api_request *r, struct share_handle *handle, struct cached_l
     if (!found->ranges && !(found->ranges = arena_array(
                                 &r->arena, (size_t)listed->claims_count, sizeof *found->ranges)))
         return -BUS_ERR_NO_MEMORY;
+
     for (int64_t since_ms = request_now_ms(r); found->claimed < listed->claims_count;) {
         const struct share_fetch_request_topic_partition_claim *c =
             &listed->claims[found->claimed++];
@@ -136,10 +145,15 @@ grant_claims(struct api_request *r, struct share_handle *handle, struct cached_l
         if (request_yields(r, since_ms))
             return YIELDED;
     }
+
     share_end_claims(handle);
     return 0;
 }
 
+/*
+ * Acquires or claims records of one partition. Returns 0, PEER_CALL_PENDING if the request must
+ * wait, YIELDED or an error.
+ */
 static int
 fetch_partition(struct api_request *r, struct share_item *item, struct fetch_item *found)
 {
@@ -153,6 +167,7 @@ fetch_partition(struct api_request *r, struct share_item *item, struct fetch_ite
         r->session->account, may_claim(r), request->member_id};
     const struct topic_image *topic;
     struct cached_log *log;
+
     found->awaits_records = false;
     int rc = share_request_find_topic(r, p, &topic);
     if (rc == 0)
@@ -165,8 +180,11 @@ fetch_partition(struct api_request *r, struct share_item *item, struct fetch_ite
         share_await_store(&p->handle, &item->waiter, &r->task);
     if (rc != 0)
         return rc;
+
     if (found->claims)
         return grant_claims(r, &p->handle, log, found);
+
+    /* The worker must wait while others may still claim their jobs, or if it keeps failing. */
     int64_t resume_ms = share_resume_ms(&p->handle);
     if (resume_ms <= request_now_ms(r))
         return acquire(r, &p->handle, topic, log, found);
@@ -221,6 +239,7 @@ fill_partition(struct api_request *r, size_t i, struct share_acknowledge_respons
         .leader_epoch = found->leader_epoch,
         .runs_alone = found->runs_alone,
     };
+
     if (!out->current_leader)
         return -BUS_ERR_NO_MEMORY;
     struct share_acknowledge_response_topic_partition_current_leader leader = share_request_leader(
@@ -258,11 +277,14 @@ respond(struct api_request *r)
     struct share_fetch_response_topic *topic = NULL;
     if (!entry || !(out->responses = arena_array(&r->arena, s->count, sizeof *topic)))
         return -BUS_ERR_NO_MEMORY;
+
     r->bytes = 0;
     out->acquisition_lock_timeout_ms = share_request_lock_ms(r);
     out->acks_stored = may_claim(r) && confirm_stored_acks(s);
+
     for (size_t i = 0; i < s->count; i++) {
         const struct uuid *id = &s->items[i].partition->key.topic_id;
+        /* A partition that the request does not list appears only with records or an error. */
         if (!s->items[i].is_listed && !f->items[i].error.code && f->items[i].range_count == 0)
             continue;
         if (!topic || !uuid_equal(&topic->topic_id, id)) {
@@ -273,6 +295,7 @@ respond(struct api_request *r)
         if (fill_partition(r, i, &hints, entry++) < 0)
             return -BUS_ERR_NO_MEMORY;
     }
+
     out->node_endpoints =
         arena_array(&r->arena, (size_t)hints.node_endpoints_count, sizeof *out->node_endpoints);
     for (int32_t i = 0; out->node_endpoints && i < hints.node_endpoints_count; i++) {
@@ -298,6 +321,7 @@ scan_partitions(struct api_request *r)
         f->has_more = false;
         f->resume_ms = INT64_MAX;
     }
+
     while (f->scanned < s->count && f->acquisition.remaining > 0 && f->bytes_left > 0) {
         size_t i = (f->first + f->scanned++) % s->count;
         if (!s->items[i].partition->is_fetched)
@@ -307,8 +331,11 @@ scan_partitions(struct api_request *r)
         if (rc < 0)
             f->items[i].error = fetch_error(r, rc);
         f->has_failed = f->has_failed || rc < 0;
+        /* The next fetch begins after this partition, so that a busy one cannot starve the
+         * others. */
         if (is_first && f->acquisition.record_count > 0)
             s->session->first_position = i + 1;
+        /* The locks of acquired records are already running, so respond instead of yielding. */
         if (request_yields(r, since_ms))
             return f->acquisition.record_count > 0;
     }
@@ -316,7 +343,7 @@ scan_partitions(struct api_request *r)
     return true;
 }
 
-/** Returns false if a log cannot be watched. */
+/** Makes the request wait for records of a partition. Returns false if it has to poll. */
 static bool
 await_records(struct api_request *r, struct share_item *item, struct fetch_item *found)
 {
@@ -348,6 +375,7 @@ continue_claims(struct api_request *r)
         else
             found->claims = NULL;
     }
+
     r->deadline_ms = f->expires_ms;
     return is_done ? respond(r) : HANDLED_PARKED;
 }
@@ -359,17 +387,24 @@ continue_fetch(struct api_request *r)
     struct share_request *s = &f->request;
     if (!share_request_confirm(r))
         return HANDLED_PARKED;
+
     if (f->has_claims && s->session->owner)
         return continue_claims(r);
-    /* The end of the input may be the death of the client, which must not count as a delivery. */
+
+    /* Acquire nothing if the session is closed, or if the connection's input has ended the wait.
+     * The client may have died, and a record acquired for it would lose one of its deliveries. */
     if (!s->session->owner || !r->ends_on_input || f->acquisition.remaining <= 0)
         return respond(r);
+
     if (!scan_partitions(r))
         return HANDLED_PARKED;
     int64_t now_ms = request_now_ms(r);
     if (f->acquisition.record_count > 0 || f->has_failed || s->has_ack_error ||
         now_ms >= f->expires_ms)
         return respond(r);
+
+    /* There is nothing to report yet, so wait for records. Scan again at once if this scan has
+     * stopped early, at offsets without records or at its limit of verified bytes. */
     int64_t pause_ms = f->has_more || f->check_bytes == 0 ? 0 : RECHECK_MS;
     for (size_t i = 0; i < s->count; i++)
         if (f->items[i].awaits_records && !await_records(r, &s->items[i], &f->items[i]))
@@ -428,6 +463,7 @@ begin_request(struct api_request *r)
         .no_wait = request->no_wait};
     if (!common.topics)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < request->topics_count; i++) {
         const struct share_fetch_request_topic *from = &request->topics[i];
         struct share_acknowledge_request_topic *to = &common.topics[i];
@@ -497,14 +533,17 @@ handle_share_fetch(struct api_request *r)
         return -BUS_ERR_NO_MEMORY;
     r->wake = continue_fetch;
     r->end = end_fetch;
+
     int rc = check_request(request);
     if (rc < 0 || (rc = begin_request(r)) < 0)
         return reject(r, rc);
+
     if (!(f->items = arena_array(&r->arena, f->request.count, sizeof *f->items)))
         return -BUS_ERR_NO_MEMORY;
     forget_partitions(request, f->request.session);
     if (may_claim(r))
         find_claims(request, f);
+
     int64_t wait_ms_max = settings_int(&request_cluster(r)->settings, BROKER_FETCH_MAX_WAIT_MS);
     f->expires_ms = request_now_ms(r) + min_i64(request->max_wait_ms, wait_ms_max);
     f->bytes_left = (size_t)min_i64(max_i64(request->max_bytes, 0), FETCH_BYTES_MAX);

@@ -43,6 +43,7 @@ share_request_find_topic(const struct api_request *r, const struct session_parti
         (rc = check_topic_shareable(r, topic->name)) < 0 ||
         (rc = dead_letter_check_worker(r, s->session->group, topic)) < 0)
         return rc;
+
     const struct partition_info *p = image_find_partition(topic, partition->key.index);
     if (!p)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "topic %s has no partition %" PRId32,
@@ -65,11 +66,13 @@ share_request_leader(struct api_request *r, const struct session_partition *part
                   image_find_topic_by_id(request_cluster(r), &partition->key.topic_id),
                   partition->key.index, &out.leader_epoch)
             : NULL;
+
     if (leader && !hints->node_endpoints)
         hints->node_endpoints =
             arena_array(&r->arena, CLUSTER_NODES_MAX, sizeof *hints->node_endpoints);
     if (!leader || !hints->node_endpoints)
         return (struct share_acknowledge_response_topic_partition_current_leader){-1, -1};
+
     out.leader_id = leader->id;
     for (int32_t i = 0; i < hints->node_endpoints_count; i++)
         if (hints->node_endpoints[i].node_id == leader->id)
@@ -84,6 +87,7 @@ share_request_leader(struct api_request *r, const struct session_partition *part
 
 /* ---- acknowledgements ------------------------------------------------------------------------ */
 
+/* Returns true if the tagged fields that libbus adds to Kafka's requests apply. */
 static bool
 uses_private_tags(const struct api_request *r)
 {
@@ -109,12 +113,15 @@ read_batch(const struct api_request *r, const struct share_acknowledge_request *
         return fail_invalid("a batch needs one type, or one for each offset");
     if (uses_private_tags(r) && batch->delay_ms < 0)
         return fail_invalid("DelayMs is negative");
+
     for (int32_t i = 0; i < type_count; i++) {
         int8_t type = batch->acknowledge_types[i];
         if (type < SHARE_ACK_GAP || type > SHARE_ACK_RENEW)
             return fail_invalid("a type is unknown");
         if (type == SHARE_ACK_RENEW && !request->is_renew_ack)
             return fail_invalid("the type RENEW needs version 2 and IsRenewAck");
+
+        /* A new type starts a new run. The reason belongs to the first offset of the batch only. */
         if (i == 0 || type != batch->acknowledge_types[i - 1])
             acks->items[acks->count++] = (struct share_ack){.first = batch->first_offset + i,
                 .type = (enum share_ack_type)type,
@@ -135,6 +142,7 @@ acknowledge(struct api_request *r, const struct share_acknowledge_request *reque
     size_t type_count = 0;
     for (int32_t i = 0; i < listed->acknowledgement_batches_count; i++)
         type_count += (size_t)listed->acknowledgement_batches[i].acknowledge_types_count;
+
     struct share_acks acks = {.items = arena_array(&r->arena, type_count, sizeof *acks.items)};
     int rc = acks.items ? share_request_find_topic(r, p, &topic) : -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; rc == 0 && i < listed->acknowledgement_batches_count; i++)
@@ -166,7 +174,10 @@ acknowledge_all(struct api_request *r, const struct share_acknowledge_request *r
                 fail_acks(r, item, fail_invalid("the partition is listed twice"));
                 continue;
             }
+
             item->is_listed = true;
+            /* The partition waits even without acknowledgements in this request, which confirms
+             * those of earlier requests with NoWait. */
             item->is_confirming =
                 !(uses_private_tags(r) && request->no_wait) || share_must_confirm(&p->handle);
             item->begun = share_begin_confirm(&p->handle);
@@ -193,6 +204,7 @@ share_request_confirm(struct api_request *r)
                 "the acknowledgements were applied, but the coordinator of the group has not "
                 "stored "
                 "them in time; the records may be delivered again");
+
         item->is_confirming = rc == PEER_CALL_PENDING;
         if (rc == PEER_CALL_PENDING)
             share_await_store(&item->partition->handle, &item->waiter, &r->task);
@@ -200,6 +212,7 @@ share_request_confirm(struct api_request *r)
             fail_acks(r, item, rc);
         is_done = is_done && !item->is_confirming;
     }
+
     r->deadline_ms = s->confirm_by_ms;
     return is_done;
 }
@@ -229,6 +242,7 @@ check_request(const struct api_request *r, const struct share_acknowledge_reques
         !is_valid_id(request->member_id, SHARE_MEMBER_ID_BYTES_MAX))
         return err_set(BUS_ERR_INVALID_REQUEST, "GroupId needs 1 to %d bytes, and MemberId 1 to %d",
             SHARE_GROUP_ID_BYTES_MAX, SHARE_MEMBER_ID_BYTES_MAX);
+
     if (!authorize(r, ACL_READ, ACL_GROUP, request->group_id, true))
         return deny_operation(r, ACL_READ, ACL_GROUP, request->group_id,
             "%s is not authorized to read group %.200s: check the ACLs",
@@ -254,6 +268,7 @@ add_partitions(struct api_request *r, const struct share_acknowledge_request *re
             p->is_fetched = p->is_fetched || fetches;
         }
     }
+
     size_t count = share_session_sort(s->session);
     if (!(s->items = arena_array(&r->arena, count, sizeof *s->items)))
         return -BUS_ERR_NO_MEMORY;
@@ -273,10 +288,12 @@ share_request_begin(
             r, request->group_id, request->member_id, request->share_session_epoch, &s->session);
     if (rc < 0)
         return rc;
+
     if ((rc = add_partitions(r, request, fetches)) == 0)
         acknowledge_all(r, request);
     if (rc < 0 || request->share_session_epoch == SHARE_EPOCH_CLOSE)
         share_session_close(r->api, s->session);
+
     s->confirm_by_ms =
         request_now_ms(r) + settings_int(&request_cluster(r)->settings, BROKER_REQUEST_TIMEOUT_MS);
     return rc;

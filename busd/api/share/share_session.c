@@ -59,6 +59,7 @@ share_session_add(struct share_session *s, const struct session_partition_key *k
     int rc = charge(s, partition_bytes(s));
     if (rc < 0)
         return rc;
+
     struct session_partition *p = calloc(1, sizeof *p);
     if (p) {
         p->key = *key;
@@ -69,6 +70,7 @@ share_session_add(struct share_session *s, const struct session_partition_key *k
         charge(s, -partition_bytes(s));
         return err_no_memory();
     }
+
     s->is_sorted = false;
     *out = p;
     return 0;
@@ -112,6 +114,7 @@ drop_unused_partitions(struct share_session *s)
 void
 share_session_unref(struct share_session *s)
 {
+    /* Requests point to the partitions, so none is dropped until the last request has ended. */
     if (!s || --s->references > (s->owner != NULL))
         return;
     drop_unused_partitions(s);
@@ -124,8 +127,10 @@ share_session_close(struct api *api, struct share_session *s)
 {
     if (!s->owner)
         return;
+
     for (struct session_partition *p = s->partitions; p; p = p->hh.next)
         share_release(&p->handle);
+
     charge(s, -s->charged_bytes);
     fair_share_release(&api->share_session_slots, &s->slot);
     HASH_DEL(api->share_sessions, s);
@@ -135,7 +140,10 @@ share_session_close(struct api *api, struct share_session *s)
     share_session_unref(s);
 }
 
-/** Closes a session whose worker may be alive. */
+/**
+ * Closes a session whose worker may still be running its jobs. They stay locked for a short time,
+ * so that the worker can claim them in a new session.
+ */
 static void
 close_lost_session(struct api *api, struct share_session *s)
 {
@@ -164,6 +172,7 @@ open_session(struct api_request *r, const char *key, size_t key_bytes, struct sh
         return err_set(BUS_ERR_SHARE_SESSION_LIMIT_REACHED,
             "the session would exceed group.share.max.share.sessions, or its user's share of it: "
             "close workers, or raise the setting");
+
     struct share_session *s = calloc(1, sizeof *s + key_bytes);
     if (s) {
         memcpy(s->group, key, key_bytes);
@@ -173,6 +182,7 @@ open_session(struct api_request *r, const char *key, size_t key_bytes, struct sh
         free(s);
         return err_no_memory();
     }
+
     s->owner = r->session;
     s->references = 1;
     DL_APPEND(r->session->share_sessions, s);
@@ -190,6 +200,7 @@ share_session_get(struct api_request *r, const char *group, const char *member, 
         authorize_principal(r->api, r->session));
     struct share_session *s;
     HASH_FIND(hh, r->api->share_sessions, key, key_bytes, s);
+
     if (epoch == SHARE_EPOCH_OPEN) {
         if (s)
             close_lost_session(r->api, s);
@@ -203,6 +214,7 @@ share_session_get(struct api_request *r, const char *group, const char *member, 
         return err_set(BUS_ERR_INVALID_SHARE_SESSION_EPOCH,
             "the share session expects the epoch %" PRId32 ", not %" PRId32, s->next_epoch, epoch);
     }
+
     s->next_epoch = s->next_epoch % INT32_MAX + 1;
     s->references++;
     *out = s;
