@@ -1,5 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The entries of transactional ids: their operations, timers and storage.
+ *
+ * transaction.c has the states of an id. An operation first waits until it can be applied, which
+ * may need the markers of the previous transaction. It then changes the state in memory, and waits
+ * until the state log has stored that version. Both waits have a time-out.
+ *
+ * Invariants:
+ * - A partition is stored in the entry before a batch for it is admitted.
+ * - A decision is stored before its first marker is sent.
+ * - Every result of the state machine follows a write, which a deposed coordinator cannot make.
+ *   Only a successful admission is exempt.
+ *
+ * See docs/design/transactions.md.
  */
 #include "coordinator/txn/coordinator.h"
 
@@ -57,10 +69,12 @@ set_active(struct txn_entry *e, bool is_active)
     struct txn_entry **bucket = is_active ? &c->buckets[txn_bucket_of(e->txn.producer.id)] : NULL;
     if (bucket == e->bucket)
         return;
+
     if (e->bucket) {
         DL_DELETE(c->active, e);
         DL_DELETE2(*e->bucket, e, bucket_prev, bucket_next);
     }
+
     e->bucket = bucket;
     if (bucket) {
         DL_APPEND(c->active, e);
@@ -87,13 +101,17 @@ record_changes(struct txn_entry *e)
         e->decided_ms = txn_now_ms(c->deps);
         metrics_add(e->txn.state == TXN_PREPARE_COMMIT ? METRIC_TXN_COMMITS : METRIC_TXN_ABORTS, 1);
     }
+
     if (e->txn.version > e->touched_version)
         state_log_touch(e->object);
     e->touched_version = e->txn.version;
     set_active(e, e->txn.partitions != NULL);
 }
 
-/** Until txn_abandon() is stored, the entry must stay active, and report no orphan (C1). */
+/**
+ * Returns true until the last txn_abandon() is stored. The entry must stay active and report no
+ * orphan meanwhile, or a leader could abort a transaction that a new coordinator would commit.
+ */
 static bool
 is_abandoning(const struct txn_entry *e)
 {
@@ -101,8 +119,9 @@ is_abandoning(const struct txn_entry *e)
 }
 
 /**
- * C8: after a forced recovery, the entry may be older than what its producer was told. The producer
- * could then commit records that it has aborted, or the rest of a transaction whose start is lost.
+ * Fences the producers after a forced recovery, when the entry may be older than the responses that
+ * they have got. A producer could otherwise commit records that it has aborted, or the remainder of
+ * a transaction whose start is lost.
  */
 static void
 fence_if_recovered(struct txn_entry *e)
@@ -155,10 +174,13 @@ apply_init(struct txn_entry *e, const struct txn_op *op)
         return rc;
     if (is_new && !(e->owner = strdup(op->principal)))
         return err_no_memory();
+
     /* Leaders accept a producer id only from the user that it was issued to. */
     bool needs_id = is_new || (e->txn.producer.id ^ op->new_id) >> PRODUCER_ID_BITS != 0;
     rc =
         txn_init_producer(&e->txn, op->producer, needs_id ? adjust_producer_id(e, op->new_id) : -1);
+
+    /* A repeated request must not change the settings of a transaction that has begun since. */
     if (rc == 0 && e->txn.admitted_count == 0) {
         e->timeout_ms = op->timeout_ms;
         e->start_time_ms = clock_source_wall_ms(e->coordinator->deps->clock);
@@ -177,6 +199,7 @@ apply_add(struct txn_entry *e, const struct txn_op *op)
     int rc = txn_check_producer(&e->txn, op->producer);
     if (rc == 0 && new_count > 0)
         rc = reserve_space(e, op->account, e->owner, HASH_COUNT(e->txn.partitions) + new_count);
+
     bool was_open = e->txn.admitted_count > 0;
     for (size_t i = 0; rc == 0 && i < op->partition_count; i++)
         rc = txn_admit(&e->txn, &op->partitions[i], op->may_add);
@@ -190,6 +213,10 @@ apply_add(struct txn_entry *e, const struct txn_op *op)
 static int
 apply_request(struct txn_entry *e, const struct txn_op *op)
 {
+    /* With V1, the epoch does not separate two transactions, so a delayed EndTxn could end the next
+     * one (KAFKA-17754). A request may be delayed if the producer has since used a later
+     * connection, or may have used another coordinator. The error closes the connection, because
+     * more delayed requests may follow on it. A fenced producer gets its usual error. */
     bool is_v1 = op->type == TXN_OP_ADD || (op->type == TXN_OP_END && op->ending == TXN_ENDING_V1);
     bool may_be_late = op->connection < e->connection || op->connection < e->min_connection;
     if (is_v1 && may_be_late && txn_check_producer(&e->txn, op->producer) == 0)
@@ -197,6 +224,7 @@ apply_request(struct txn_entry *e, const struct txn_op *op)
             "since this connection was opened, the producer has used a later one or its "
             "coordinator has changed, so the request may belong to an earlier transaction: "
             "connect again and retry");
+
     if (op->type == TXN_OP_INIT)
         return apply_init(e, op);
     if (op->type == TXN_OP_END)
@@ -215,19 +243,26 @@ apply_op(struct txn_entry *e, struct txn_op *op)
         marker_senders_request_flush(&e->markers);
         return;
     }
+
     if (op->rc == 0 && op->type == TXN_OP_ADMIT) {
-        /* The leader recognizes a deposed coordinator by its epoch (P2). */
+        /* An admission needs no write of its own, because the leader recognizes a deposed
+         * coordinator by its epoch. Only the registration and the last decision must be stored. */
         uint64_t added = txn_find(&e->txn, op->partitions)->version;
         op->version = added > e->txn.decision_version ? added : e->txn.decision_version;
     } else {
-        op->version = ++e->txn.version; /* a deposed coordinator cannot store it (C3) */
+        /* Write even after an error or a repeated request. This broker may have been deposed, and
+         * have an outdated state; then the write fails. */
+        op->version = ++e->txn.version;
     }
+
     op->expires_ms = txn_now_ms(deps) + setting(deps, BROKER_OFFSETS_COMMIT_TIMEOUT_MS);
     if (op->rc < 0) {
         err_save(op->error, sizeof op->error);
         return;
     }
+
     op->producer = e->txn.producer;
+    /* Track the producer's latest connection. An admission comes from a leader instead. */
     if (op->type != TXN_OP_ADMIT && op->connection >= e->connection) {
         e->connection = op->connection;
         e->has_disconnected = false;
@@ -251,6 +286,7 @@ finish_op(struct txn_op *op, int rc)
     op->done(op, rc);
 }
 
+/* Applies an operation if it still waits, and finishes it once it is stored or has timed out. */
 static void
 advance_op(struct txn_entry *e, struct txn_op *op)
 {
@@ -260,6 +296,7 @@ advance_op(struct txn_entry *e, struct txn_op *op)
         apply_op(e, op);
         record_changes(e);
     }
+
     if (rc < 0)
         finish_op(op, rc);
     else if (op->rc != TXN_WAIT && state_log_stored_version(e->object) >= op->version)
@@ -283,6 +320,7 @@ free_entry(struct txn_entry *e)
     while (e->ops)
         finish_op(e->ops, err_set(BUS_ERR_NOT_COORDINATOR,
                               "this broker has ceased to be its coordinator: retry"));
+
     set_active(e, false);
     HASH_DEL(c->entries, e);
     marker_senders_fini(&e->markers);
@@ -304,17 +342,23 @@ has_producer_ended(const struct txn_entry *e)
 static int64_t
 timer_ms(const struct txn_entry *e)
 {
-    bool has_markers = e->txn.marker_count > 0; /* they usually take less time than an orphan */
+    /* An open transaction is aborted at its time-out, or at once if its producer has ended. In the
+     * second case, first wait for the previous markers: an abort before them would leave the
+     * transaction to the search for orphans, which usually takes longer. */
+    bool has_markers = e->txn.marker_count > 0;
     if (e->txn.admitted_count > 0)
         return e->opened_ms + (has_producer_ended(e) && !has_markers ? 0 : e->timeout_ms);
+
     if (has_markers || is_abandoning(e) || e->txn.state == TXN_DEAD)
         return INT64_MAX;
     if (txn_is_prepared(&e->txn))
         return e->decided_ms + COMPLETE_DELAY_MS;
+
+    /* An idle id expires. After a load, its producer first gets time to report that it is alive. */
     int64_t lifetime_ms = setting(e->coordinator->deps, BROKER_TRANSACTIONAL_ID_EXPIRATION_MS);
     int64_t expires_ms =
         txn_now_ms(e->coordinator->deps) + lifetime_ms - state_log_idle_ms(e->object);
-    if (e->connection == 0) /* it was loaded */
+    if (e->connection == 0)
         expires_ms = max_i64(expires_ms, e->opened_ms + RECONNECT_MS);
     return e->ops ? INT64_MAX : expires_ms;
 }
@@ -354,22 +398,29 @@ run_entry(void *context)
     struct txn_entry *e = context;
     int64_t now_ms = txn_now_ms(e->coordinator->deps), deadline_ms = INT64_MAX;
     fence_if_recovered(e);
-    /* These tasks run before the response to EndTxn, so the client finds the local markers. */
+
+    /* Send markers only for a stored decision. The senders' tasks run before the response to
+     * EndTxn, so the client finds the markers in the local partitions. */
     if (state_log_stored_version(e->object) >= e->txn.decision_version &&
         marker_senders_start(&e->markers) < 0)
         deadline_ms = now_ms + PEER_CALL_POLL_MS;
+
     for (struct txn_op *op = e->ops, *next; op; op = next) {
         next = op->next;
         advance_op(e, op);
     }
+
     if (now_ms >= timer_ms(e))
         on_timer(e);
+
+    /* The id has expired, or has never existed. Only in the first case is there a stored entry. */
     if (e->txn.state == TXN_DEAD && !e->ops) {
         if (e->owner)
             state_log_delete(&e->object);
         free_entry(e);
         return;
     }
+
     deadline_ms = min_i64(deadline_ms, timer_ms(e));
     for (const struct txn_op *op = e->ops; op; op = op->next)
         deadline_ms = min_i64(deadline_ms, op->expires_ms);
@@ -391,17 +442,20 @@ add_entry(struct txn_coordinator *c, const char *id, int *rc)
         *rc = err_no_memory();
         return NULL;
     }
+
     e->coordinator = c;
     e->markers = (struct marker_senders){
         .deps = c->deps, .transactional_id = e->id, .txn = &e->txn, .owner = &e->task};
     txn_reset(&e->txn);
     e->touched_version = e->txn.version;
+
     const struct state_log_key key = {.type = STATE_LOG_TRANSACTION, .name = id};
     if ((*rc = task_init(&e->task, c->deps->tasks, TASK_SYSTEM, run_entry, e)) < 0 ||
         (*rc = state_log_open(c->deps->state_log, &key, e, &e->object)) < 0) {
         free_entry(e);
         return NULL;
     }
+
     state_log_track_version(e->object, &e->txn.version);
     e->txn.id_step = state_log_partition_count(c->deps->state_log);
     task_wake(&e->task);
@@ -418,11 +472,13 @@ txn_coordinator_submit(struct txn_coordinator *c, const char *id, struct txn_op 
         op->done(op, rc);
         return;
     }
+
     op->entry = e;
     op->rc = TXN_WAIT;
     op->expires_ms = txn_now_ms(c->deps) + TXN_PARK_MS;
     DL_APPEND(e->ops, op);
     task_wake(&e->task);
+
     /* A request must not overtake those that wait. The first batches of a chain need not wait. */
     if (op == e->ops || op->type == TXN_OP_ADMIT)
         advance_op(e, op);
@@ -475,12 +531,18 @@ on_admit_done(struct txn_op *op, int rc)
     struct txn_registration *p = e ? txn_find(&e->txn, &call->partition) : NULL;
     if (p) {
         e->offsets_admissions += txn_partition_has_offsets(deps, &call->partition);
+
         /* Only the coordinator that has added the partition sees all its admissions. */
         if (p->version > 0 && call->admitted_end > p->admitted_end)
             p->admitted_end = call->admitted_end;
+
+        /* If a transaction is open in the partition although no first batch was admitted since the
+         * registration, it is an earlier one. That answer is repeated until the leader has ended
+         * it, and calls again for a first batch. */
         response.is_orphan = p->is_unwritten = p->is_unwritten && call->is_open;
         response.history = txn_history_find(&e->txn.history, &call->partition);
     }
+
     peer_call_respond(deps->calls, call->caller, rc, &response);
     free(call);
 }
@@ -493,9 +555,12 @@ txn_coordinator_serve_admit(
     size_t length = strlen(request->user);
     struct admit_call *call = NULL;
     int rc = 0;
+
+    /* This broker's metadata may lag behind the leader's. An unknown partition must not be
+     * registered: it would be taken for deleted, and get no marker. */
     if (strlen(request->transactional_id) > TXN_ID_BYTES_MAX)
         rc = err_set(BUS_ERR_INVALID_REQUEST, "the transactional id is too long");
-    else if (!txn_partition_info(c->deps, &partition)) /* its marker would be omitted */
+    else if (!txn_partition_info(c->deps, &partition))
         rc = err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, "it does not know the partition yet");
     else if (!(call = calloc(1, sizeof *call + length + 1)))
         rc = err_no_memory();
@@ -503,6 +568,7 @@ txn_coordinator_serve_admit(
         peer_call_respond(c->deps->calls, caller, rc, NULL);
         return;
     }
+
     call->op = (struct txn_op){.type = TXN_OP_ADMIT,
         .producer = {request->producer_id, request->producer_epoch},
         .account = memcpy(call->account, request->user, length),
@@ -526,6 +592,8 @@ query_entry(struct txn_entry *e, const struct txn_query_call *request)
     const struct txn_registration *p =
         txn_find(txn, &(struct txn_partition){request->topic_id, request->partition});
     bool aborts = request->aborts;
+
+    /* A marker is on its way. An administrator cannot turn a commit into an abort. */
     if (p && p->marker != TXN_MARKER_NONE && txn->decided.id == request->producer_id) {
         if (aborts && txn->state == TXN_PREPARE_COMMIT &&
             txn->decided.epoch == request->producer_epoch)
@@ -533,9 +601,14 @@ query_entry(struct txn_entry *e, const struct txn_query_call *request)
                 "the transaction is committed, and its markers are being written");
         return 1;
     }
+
+    /* Any transaction other than the open one is an orphan, once that fact is stored. */
     if (!p || !p->is_admitted || txn->producer.id != request->producer_id ||
         txn->producer.epoch != request->producer_epoch)
         return is_abandoning(e);
+
+    /* The transaction is open. An abort first gives the previous markers of a chain some time,
+     * since it would otherwise have to make an orphan. The leader repeats its query. */
     if (aborts &&
         (txn->marker_count == 0 || txn_now_ms(e->coordinator->deps) >= e->decided_ms + TXN_PARK_MS))
         abort_transaction(e, "an administrator has requested that");
@@ -562,13 +635,18 @@ txn_coordinator_serve_query(
     int32_t count = state_log_partition_count(c->deps->state_log);
     int32_t partition = count > 0 ? (int32_t)(id % count) : 0;
     int rc = state_log_partition_ready(c->deps->state_log, partition);
+
     struct txn_entry *e = find_active(c, id);
     if (!e && id < INT64_MAX - INT32_MAX) /* the decision may have used up the epochs of `id` */
         e = find_active(c, id + count);
+
+    /* Without an active entry, the transaction is an orphan. But an id whose stored state is
+     * unusable may have committed it, so while there is one, only an administrator may abort. */
     if (e && rc == 0)
         rc = query_entry(e, request);
-    else if (rc == 0 && !request->aborts) /* an unusable id may have committed it */
+    else if (rc == 0 && !request->aborts)
         rc = state_log_has_unusable(c->deps->state_log, STATE_LOG_TRANSACTIONAL_ID, partition);
+
     const struct txn_query_result response = {.coordinator_epoch = txn_route_of(c->deps, id).epoch,
         .is_orphan = rc == 0,
         .history = rc == 0 ? find_history(c, request) : (struct bytes){0}};
@@ -607,6 +685,7 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
     (void)job;
     if (txn->state == TXN_DEAD)
         return STATE_LOG_TOMBSTONE;
+
     struct transaction_value value = {.state = (int8_t)txn->state,
         .producer_id = txn->producer.id,
         .producer_epoch = txn->producer.epoch,
@@ -628,6 +707,7 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
     for (const struct txn_registration *p = txn->partitions; p; p = p->hh.next)
         value.partitions[value.partitions_count++] =
             (struct transaction_value_partition){p->partition.topic_id, p->partition.index};
+
     int rc = state_log_encode(&(struct state_log_message){&value_format, 0, &value}, out);
     free(value.partitions);
     return rc;
@@ -655,10 +735,12 @@ restore_entry(struct txn_coordinator *c, const char *id, const struct transactio
     const struct txn_producer decided = {value->decided_id, value->decided_epoch};
     if (!routes_to(c, id, producer) || (value->state > TXN_ONGOING && !routes_to(c, id, decided)))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "its producer id belongs to another coordinator");
+
     int rc = 0;
     struct txn_entry *e = add_entry(c, id, &rc);
     if (!e || !(e->owner = strdup(value->owner)))
         return e ? err_no_memory() : rc;
+
     e->txn.state = (enum txn_state)value->state;
     e->txn.ending = (enum txn_ending)value->ending;
     e->txn.producer = producer;
@@ -668,14 +750,19 @@ restore_entry(struct txn_coordinator *c, const char *id, const struct transactio
         buf_put(&e->txn.history, value->history.data, (size_t)value->history.len);
     if (buf_failed(&e->txn.history))
         return err_no_memory();
-    /* C4: no connection outlasts a restart, so the first load of a single broker needs no limit. */
+
+    /* The producer may have left any existing connection, and been served elsewhere since; see
+     * apply_request(). No connection outlasts a restart, so the first load of a single broker needs
+     * no limit. */
     if (c->has_unloaded || controller_is_member(c->deps->controller))
         e->min_connection = c->last_connection + 1;
+
     e->boot = value->boot;
     e->recovery_epoch = value->recovery_epoch;
     e->timeout_ms = value->timeout_ms;
     e->start_time_ms = value->start_time_ms;
     e->opened_ms = e->decided_ms = txn_now_ms(c->deps);
+
     for (int32_t i = 0; rc == 0 && i < value->partitions_count; i++)
         rc = txn_restore_partition(&e->txn,
             &(struct txn_partition){value->partitions[i].topic_id, value->partitions[i].index});

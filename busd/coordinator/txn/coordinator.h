@@ -20,12 +20,12 @@ struct txn_entry {
     int64_t start_time_ms; /* wall clock, of the last transaction or InitProducerId */
     int64_t opened_ms;     /* monotonic; when the open transaction began, or was loaded */
     int64_t decided_ms;    /* the same for the last decision */
-    uint64_t connection;   /* the latest one that has changed the id (C4), or 0 */
+    uint64_t connection;   /* the latest one that has changed the id, or 0 */
     bool has_disconnected; /* the producer has closed that connection */
     struct uuid boot;      /* as in the last txn_op of that connection */
-    /* C4: earlier connections are older than the load, so the producer may have left them. */
+    /* Earlier connections are older than the load, so the producer may have left them. */
     uint64_t min_connection;
-    int32_t recovery_epoch; /* C8: the cluster's, when the entry was created or last fenced */
+    int32_t recovery_epoch; /* the cluster's, when the entry was created or last fenced */
     uint64_t touched_version;
     uint64_t abandon_version;    /* of the last txn_abandon() */
     uint64_t offsets_admissions; /* how often a group's coordinator has requested one */
@@ -85,7 +85,8 @@ struct txn_op {
      * Called once with the result and its text in err_text(), possibly during the submission. It
      * may free the operation, but must not call the coordinator. The errors are those of
      * transaction.h and of state_log_ready(), CONCURRENT_TRANSACTIONS, POLICY_VIOLATION if the
-     * entry has no space, and NETWORK_EXCEPTION if the connection must be closed (C4).
+     * entry has no space, and NETWORK_EXCEPTION if the request may be a delayed one from an earlier
+     * transaction, so that its connection must be closed.
      */
     void (*done)(struct txn_op *op, int rc);
 
@@ -111,7 +112,7 @@ uint64_t txn_coordinator_on_connect(struct txn_coordinator *coordinator);
 void txn_coordinator_on_disconnect(
     struct txn_coordinator *coordinator, const char *id, uint64_t connection);
 
-/** Schedules the aborts that follow from a reboot of a producer's host, or from a recovery (C8). */
+/** Schedules the aborts that follow from a reboot of a producer's host, or a forced recovery. */
 void txn_coordinator_check_producers(struct txn_coordinator *coordinator);
 
 /** Serves TXN_CALL_ADMIT. */

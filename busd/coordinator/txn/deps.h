@@ -65,7 +65,7 @@ int txn_check_image(const struct txn_deps *deps);
 
 /**
  * Returns 0 if `epoch` is that of the producer's coordinator in this broker's image, and otherwise
- * NOT_COORDINATOR or an error of txn_check_image() (P2, P4).
+ * NOT_COORDINATOR or an error of txn_check_image(). This fences deposed coordinators.
  */
 int txn_check_coordinator(const struct txn_deps *deps, int64_t producer_id, int32_t epoch);
 

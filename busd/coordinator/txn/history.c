@@ -115,6 +115,7 @@ merge(struct txn_history *history, const struct txn_history *ended)
         history->committed_end = history->committed_start = (struct txn_position){0};
         return;
     }
+
     history->end = ended->end;
     if (ended->committed_end.offset == 0)
         return;
@@ -129,10 +130,13 @@ txn_history_add(
 {
     struct txn_history history = txn_history_decode(txn_history_find(table, partition));
     uint8_t *row = find_row(table, partition);
+    /* A new partition replaces the oldest row of a full table. */
     if (!row && ended->end.offset > 0)
         row = is_full(table) ? table->data : buf_extend(table, TXN_HISTORY_ROW_BYTES);
     if (!row)
         return;
+
+    /* Move the row to the end, as the most recently changed. */
     uint8_t *last = table->data + table->length - TXN_HISTORY_ROW_BYTES;
     memmove(row, row + TXN_HISTORY_ROW_BYTES, (size_t)(last - row));
     merge(&history, ended);

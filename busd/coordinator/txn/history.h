@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * What a coordinator remembers of a transactional id's ended transactions, for the partitions that
  * it has used last. With that, a leader recognizes a transaction that is open only because the log
- * has lost its marker (P6).
+ * has lost its marker.
  *
  * Pure: does no I/O. Thread: one at a time.
  */

@@ -35,6 +35,7 @@ free_sender(struct marker_sender *s)
     free(s);
 }
 
+/* Returns true if the markers may wait for the flush of the next transaction of their chain. */
 static bool
 is_lazy(const struct marker_senders *senders)
 {
@@ -74,8 +75,11 @@ send_marker(struct marker_sender *s)
 {
     const struct txn_deps *deps = s->senders->deps;
     const struct partition_info *info = txn_partition_info(deps, &s->registration->partition);
+    /* A deleted topic needs no marker. But just after a restart, the image may merely be too old to
+     * have the topic. */
     if (!info)
         return txn_check_image(deps);
+
     int32_t node = image_leader(&deps->controller->image, info);
     int rc = s->call.calls ? 0 : start_call(s, node, info->leader_epoch);
     return rc < 0 ? rc : peer_call_check(&s->call, node);
@@ -86,10 +90,12 @@ record_history(const struct marker_sender *s)
 {
     struct txn *txn = s->senders->txn;
     struct txn_history ended = txn_history_decode(s->call.response.txn_mark.history);
-    /* After txn_abandon(), an abort follows this commit. */
+    /* After txn_abandon(), an abort follows this commit. If the commit were recorded, a later one
+     * would extend its range over the aborted transaction. */
     bool commits = txn->state == TXN_PREPARE_COMMIT && txn->ending != TXN_ENDING_FORCED;
     if (!commits)
         ended.committed_end = (struct txn_position){0};
+
     if (ended.end.offset > 0 || !commits)
         txn_history_add(&txn->history, &s->registration->partition, &ended);
 }
@@ -102,8 +108,8 @@ run_sender(void *context)
     int64_t now_ms = txn_now_ms(senders->deps);
     int rc = now_ms < s->retry_ms ? PEER_CALL_PENDING : send_marker(s);
     if (rc == 0) {
-        bool has_next =
-            s->call.response.txn_mark.has_next; /* that transaction needs its time-out */
+        /* If the next transaction is open there, the owner must start its time-out. */
+        bool has_next = s->call.response.txn_mark.has_next;
         record_history(s);
         txn_on_marker_committed(senders->txn, s->registration, has_next);
         free_sender(s);
@@ -111,6 +117,8 @@ run_sender(void *context)
             task_wake(senders->owner);
         return;
     }
+
+    /* A marker is retried for ever. Only the first sender logs, and only a lasting failure. */
     if (rc < 0) {
         int64_t backoff_ms = min_i64(max_i64(2 * s->backoff_ms, BACKOFF_MIN_MS), BACKOFF_MAX_MS);
         if (backoff_ms == BACKOFF_MAX_MS && s == senders->list)
@@ -136,6 +144,7 @@ marker_senders_start(struct marker_senders *senders)
             free(s);
             return err_no_memory();
         }
+
         s->senders = senders;
         s->registration = p;
         p->marker = TXN_MARKER_SENDING;
@@ -151,6 +160,7 @@ marker_senders_request_flush(struct marker_senders *senders)
 {
     if (!is_lazy(senders))
         return;
+
     senders->urgent_version = senders->txn->decision_version;
     for (struct marker_sender *s = senders->list; s; s = s->next) {
         const struct call_request request = {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Sends the markers of a decided transaction to the leaders of its partitions, until each marker
- * is committed or its topic is deleted (C2).
+ * is committed or its topic is deleted.
  *
  * Thread: event loop.
  */

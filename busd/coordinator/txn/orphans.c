@@ -86,6 +86,7 @@ query_coordinator(struct txn_orphans *o, struct scanned_txn *txn)
     txn->is_querying = rc == TXN_WAIT;
     if (rc != 0)
         return;
+
     trace(TRACE_WARNING,
         "%s-%" PRId32 ": ended an open transaction of producer %" PRId64
         ", because no coordinator knows it as open",
@@ -103,6 +104,7 @@ run_orphans(void *context)
         o->scan_ms = now_ms;
         scan_partitions(o);
     }
+
     for (struct scanned_txn *txn = o->open, *next; txn; txn = next) {
         next = txn->hh.next;
         if (txn->last_seen_ms != o->scan_ms)
@@ -110,6 +112,7 @@ run_orphans(void *context)
         else if (txn->is_querying)
             query_coordinator(o, txn);
     }
+
     task_set_deadline(&o->task,
         o->participant->queries ? now_ms + PEER_CALL_POLL_MS : o->scan_ms + TXN_SCAN_INTERVAL_MS);
 }

@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Admissions and markers. A marker is appended when its call arrives, or never. The calls of a
- * coordinator arrive in order, so a repeated marker cannot end the next transaction (C5).
+ * coordinator arrive in order, so a repeated marker cannot end the next transaction.
+ *
+ * The first batch of a transaction in a partition needs an admission from the coordinator, which
+ * ensures that a marker will follow. V1 and V2 are the protocols of transaction.h.
+ *
+ * Invariants:
+ * - An admission is void if a marker of its producer arrives before the append, or if the leader
+ *   or the coordinator changes. So no batch follows the marker of its transaction.
+ * - A batch of a later epoch waits while an earlier transaction of its producer is open.
+ * - A transaction whose marker the log has lost never takes the decision of the next one.
+ * - A marker is confirmed only when the log is committed up to it.
+ *
+ * See docs/design/transactions.md.
  */
 #include "coordinator/txn/participant.h"
 
@@ -51,6 +63,7 @@ txn_question_end(struct txn_question *q)
     peer_call_end(&q->call);
 }
 
+/* Cancels a producer's calls about a partition, because their answers may now be outdated. */
 static void
 void_answers(struct txn_question *list, const struct txn_partition *partition, int64_t producer_id)
 {
@@ -93,6 +106,7 @@ call_coordinator(
     const struct partition_info *info = txn_partition_info(deps, &q->partition);
     if (!info || (q->call.calls && q->leader_epoch != info->leader_epoch))
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition's leader has changed");
+
     int rc = 0;
     if (!q->call.calls) {
         const struct call_request request = make_request(q, type);
@@ -116,7 +130,10 @@ static int write_marker(struct txn_participant *p, struct peer_caller caller,
     const struct txn_partition *partition, struct txn_producer producer, int flags,
     struct bytes history);
 
-/** P7: a corrupt batch may have opened a transaction, which a marker would end too early. */
+/**
+ * Fails while a corrupt batch that the log has never read awaits its repair. That batch may have
+ * opened the next transaction of a chain, which a repeated marker would end too early.
+ */
 static int
 check_txns_known(const struct cached_log *log)
 {
@@ -135,13 +152,17 @@ position_of(const struct cached_log *log, const struct open_txn *open)
         log_epoch_of(log->log, open->first_offset, &end_offset), open->first_offset};
 }
 
-/** Returns true if the log has lost the marker of `open` in a truncation (P6). */
+/**
+ * Returns true if the log has lost the marker of `open` in a truncation: the transaction began in
+ * an earlier leader epoch, and before the last marker that the coordinator remembers.
+ */
 static bool
 has_ended(
     const struct cached_log *log, const struct open_txn *open, const struct txn_history *history)
 {
     struct txn_position start = position_of(log, open);
-    /* Across a corrupt marker, `open` also has the batches of the next transaction. */
+    /* Across a corrupt marker, `open` also has the batches of the next transaction, which has not
+     * ended. So nothing is concluded while the log has an unreadable batch of that kind. */
     return start.leader_epoch >= 0 && start.leader_epoch < log_options(log->log)->leader_epoch &&
            start.offset < history->end.offset && txn_position_is_before(start, history->end) &&
            log_unknown_txn_offset(log->log) < 0;
@@ -175,6 +196,7 @@ request_admission(const struct txn_deps *deps, struct txn_question *q)
 {
     if (txn_now_ms(deps) < q->retry_ms)
         return TXN_WAIT;
+
     int32_t node = state_log_find_coordinator(deps->state_log, q->transactional_id);
     int rc = node < 0 ? node : call_coordinator(deps, q, TXN_CALL_ADMIT, node);
     switch (rc) {
@@ -196,7 +218,7 @@ request_admission(const struct txn_deps *deps, struct txn_question *q)
 
 /**
  * Admits a batch of V1. Its epoch does not show whether it belongs to `open`, which may be NULL, so
- * after a change of the leader or the coordinator, the coordinator must confirm that (P6).
+ * after a change of the leader or the coordinator, the coordinator must confirm that.
  */
 static int
 admit_v1(struct txn_participant *p, struct txn_question *q, struct cached_log *log,
@@ -205,10 +227,14 @@ admit_v1(struct txn_participant *p, struct txn_question *q, struct cached_log *l
     struct txn_admission *last = get_admission(p, &q->partition, q->producer.id);
     int32_t leader_epoch = log_options(log->log)->leader_epoch;
     int32_t coordinator_epoch = txn_route_of(p->deps, q->producer.id).epoch;
+
+    /* A corrupt batch may be the marker of `open`, so this may be a first batch after all. */
     if (log_unknown_txn_offset(log->log) >= 0)
-        open = NULL; /* this may be a first batch after all */
+        open = NULL;
     if (open && last->leader_epoch == leader_epoch && last->coordinator_epoch == coordinator_epoch)
         return 0;
+
+    /* The coordinator stores the log's end with its decision; see is_outdated(). */
     struct log_bounds bounds;
     if (log_bounds(log->log, &bounds) < 0)
         return wait_or_fail(p->deps, q);
@@ -217,13 +243,16 @@ admit_v1(struct txn_participant *p, struct txn_question *q, struct cached_log *l
     int rc = request_admission(p->deps, q);
     if (rc != 0)
         return rc;
+
     struct txn_history history = txn_history_decode(q->call.response.txn_admit.history);
     if (open && (q->call.response.txn_admit.is_orphan || has_ended(log, open, &history))) {
-        /* The marker voids this admission, and the next one is that of a first batch. */
+        /* The open transaction is an earlier one, which this batch must not join, so end it. The
+         * marker voids this admission, and the next one is that of a first batch. */
         rc = write_marker(p, (struct peer_caller){0}, &q->partition, q->producer, 0,
             q->call.response.txn_admit.history);
         return rc < 0 ? wait_or_fail(p->deps, q) : TXN_WAIT;
     }
+
     last->leader_epoch = leader_epoch;
     last->coordinator_epoch = coordinator_epoch;
     if (!open)
@@ -231,7 +260,7 @@ admit_v1(struct txn_participant *p, struct txn_question *q, struct cached_log *l
     return 0;
 }
 
-/** Admits offsets, after ending those of an earlier transaction of the same epoch (P6). */
+/** Admits offsets, after ending those of an earlier transaction of the same epoch. */
 static int
 admit_offsets(struct txn_participant *p, struct txn_question *q)
 {
@@ -241,6 +270,7 @@ admit_offsets(struct txn_participant *p, struct txn_question *q)
     int rc = request_admission(p->deps, q);
     if (rc != 0)
         return rc;
+
     const struct txn_admit_result *response = &q->call.response.txn_admit;
     q->number = txn_history_decode(response->history).end.offset;
     bool has_earlier = response->is_orphan || (pending >= 0 && pending < q->number);
@@ -248,10 +278,13 @@ admit_offsets(struct txn_participant *p, struct txn_question *q)
         if ((q->flags & TXN_FLAG_ADD) ||
             !pending_offsets_find_decided(p->offsets, q->partition.index, q->producer.id, true))
             return 0;
-        /* Clients of V1 do not expect this error from pending_offsets_put(). */
+        /* With V1, the previous offsets have the same epoch, and must be written first. Wait here,
+         * because these clients do not expect this error from pending_offsets_put(). */
         err_set(BUS_ERR_CONCURRENT_TRANSACTIONS, "the previous offsets are still being written");
         return wait_or_fail(p->deps, q);
     }
+
+    /* The marker of the pending offsets was lost. End them, which voids this admission. */
     rc = write_marker(p, (struct peer_caller){0}, &q->partition, q->producer, 0, response->history);
     return rc < 0 ? wait_or_fail(p->deps, q) : TXN_WAIT;
 }
@@ -262,6 +295,9 @@ txn_participant_admit(struct txn_participant *p, struct txn_question *q, struct 
     struct open_txn open;
     int rc = 0;
     begin_question(p->deps, &p->admissions, q);
+
+    /* A first batch needs an admission. With V2, a further batch needs none: its epoch shows that
+     * it belongs to the open transaction. */
     bool is_v1_batch = !(q->flags & TXN_FLAG_ADD);
     if (!log) {
         rc = admit_offsets(p, q);
@@ -280,7 +316,10 @@ txn_participant_admit(struct txn_participant *p, struct txn_question *q, struct 
     } else if (is_v1_batch) {
         rc = admit_v1(p, q, log, &open);
     }
-    if (rc == 0) /* with V1, this write would join an orphan of the same epoch */
+
+    /* With V1, a query in flight cannot distinguish this transaction from an orphan of the same
+     * epoch, and its answer could abort the write that follows. */
+    if (rc == 0)
         void_answers(p->queries, &q->partition, q->producer.id);
     return rc;
 }
@@ -316,6 +355,10 @@ free_write(struct marker_write *w)
     free(w);
 }
 
+/*
+ * Returns true if a marker could belong to an earlier transaction of the same epoch, and the
+ * history can show that. Only a V1 decision that a coordinator has loaded can be that old.
+ */
 static bool
 may_be_outdated(int flags, struct bytes history)
 {
@@ -335,8 +378,10 @@ match_batch(void *context, const struct batch_header *header)
     return !search->is_found;
 }
 
-/** Returns true if a transaction of the same producer before `open` has a batch soon after
- * `offset`. */
+/**
+ * Returns true if the producer of `open` has a transactional batch soon after `offset` and before
+ * `open`.
+ */
 static bool
 has_earlier_batch(struct log *log, const struct open_txn *open, int64_t offset)
 {
@@ -359,8 +404,12 @@ has_earlier_batch(struct log *log, const struct open_txn *open, int64_t offset)
     return search.is_found;
 }
 
-/** Returns true if a coordinator that has lost state repeats the marker of a transaction before
- * `open`. */
+/**
+ * Returns true if a coordinator that has lost state repeats the marker of a transaction before
+ * `open`. There are two signs. Its history is older than when this leader admitted `open`; or, as a
+ * new leader can see too, the producer has a batch between the decision's last admission and
+ * `open`.
+ */
 static bool
 is_outdated(const struct marker_write *w, struct log *log, const struct open_txn *open, int flags,
     struct bytes encoded)
@@ -384,6 +433,9 @@ append_marker(struct marker_write *w, struct txn_producer producer, int flags, s
     int rc = replication_get_leader_log(deps->replication, topic, w->partition.index, &log);
     if (rc < 0 || (rc = replica_check_append(log, true)) < 0 || (rc = check_txns_known(log)) < 0)
         return rc;
+
+    /* The marker is a repetition if a later transaction is open, and would end that one. Omit it,
+     * but wait until the log, with the original marker, is committed. */
     struct open_txn open;
     bool is_open = log_find_open_txn(log->log, producer.id, &open);
     w->has_next = is_open && (open.producer_epoch > producer.epoch ||
@@ -394,12 +446,18 @@ append_marker(struct marker_write *w, struct txn_producer producer, int flags, s
         commit_wait_begin(&w->commit, log, bounds.end_offset);
         return rc;
     }
-    /* An earlier transaction has kept this one out (P3, P6), and takes only its own status. */
+
+    /* An earlier transaction may still be open because its marker was lost. It has kept the decided
+     * one out of this log, and must get its own status: a commit if the history has one, and
+     * otherwise an abort. */
     const struct txn_history history = txn_history_decode(encoded);
     bool is_ended = is_open && has_ended(log, &open, &history);
     bool is_earlier = is_ended || (is_open && open.producer_epoch < producer.epoch);
     if (is_earlier)
         w->marker.commits = is_ended && txn_history_has_commit(&history, position_of(log, &open));
+
+    /* Append even if nothing is open. This broker may be a deposed leader that lacks the records,
+     * and then the marker is not committed. */
     uint8_t bytes[BATCH_MARKER_BYTES];
     struct append_result result;
     batch_write_marker(bytes, &w->marker, clock_source_wall_ms(deps->clock));
@@ -409,6 +467,8 @@ append_marker(struct marker_write *w, struct txn_producer producer, int flags, s
     rc = commit_wait_append(&w->commit, log, &batch, LOCK_TIMEOUT_MS, &result);
     if (rc != LOG_APPENDED)
         return rc < 0 ? rc : err_set(BUS_ERR_REQUEST_TIMED_OUT, "the append lock is busy");
+
+    /* Report the transaction's position for the coordinator's history. */
     const struct txn_position end = {result.leader_epoch, result.base_offset + 1};
     struct txn_position start = is_open && !is_earlier ? position_of(log, &open) : end;
     w->ended = (struct txn_history){end, start.leader_epoch >= 0 ? start : end, end, 0};
@@ -427,6 +487,7 @@ check_marker(struct marker_write *w, bool flushes)
     return commit_wait_check(&w->commit);
 }
 
+/* Applies a marker to the pending offsets in a partition of the state log. */
 static int
 decide_offsets(
     struct marker_write *w, struct txn_producer producer, int flags, struct bytes encoded)
@@ -437,17 +498,23 @@ decide_offsets(
     int rc = state_log_partition_ready(log, index);
     if (rc < 0)
         return rc;
+
     w->unload_count = offsets->unload_count;
     const struct txn_history history = txn_history_decode(encoded);
     int64_t number = history.end.offset;
+    /* Offsets with a higher number than the coordinator knows belong to a later transaction. */
     bool has_later = may_be_outdated(flags, encoded) &&
                      pending_offsets_find_number(offsets, index, producer) > number;
     w->has_next =
         has_later || pending_offsets_decide(offsets, index, producer, w->marker.commits, &history);
+
+    /* A marker of V1 leaves the epoch as it is, so it advances the transaction number instead. */
     if (!w->has_next && !(flags & TXN_FLAG_RAISE) && number < INT64_MAX) {
         const struct txn_position end = {producer.epoch, number + 1};
         w->ended = (struct txn_history){end, {producer.epoch, number}, end, 0};
     }
+
+    /* With nothing to write, a write must still show that this broker has not been deposed. */
     if (!pending_offsets_find_decided(offsets, index, producer.id, false))
         state_log_barrier_start(log, index, &w->barrier, &w->task);
     return 0;
@@ -460,9 +527,11 @@ check_offsets(struct marker_write *w, bool flushes)
     struct pending_offsets *offsets = w->participant->offsets;
     struct wait_list *list =
         pending_offsets_find_decided(offsets, w->partition.index, w->marker.producer_id, flushes);
+    /* Entries that were unloaded have disappeared without their decision being stored. */
     if (w->unload_count != offsets->unload_count || w->barrier.rc < 0)
         return err_set(BUS_ERR_NOT_COORDINATOR, "cannot write to " OFFSETS_TOPIC "-%" PRId32,
             w->partition.index);
+
     if (list)
         wait_list_add(list, &w->waiter, &w->task);
     return list || w->barrier.job ? REPLICA_PENDING : 0;
@@ -480,6 +549,7 @@ await_commit(void *context)
         task_set_deadline(&w->task, flushes ? now_ms + PEER_CALL_POLL_MS : w->flush_ms);
         return;
     }
+
     uint8_t ended[TXN_HISTORY_BYTES];
     if (w->caller.id != 0)
         peer_call_respond(deps->calls, w->caller, rc,
@@ -497,6 +567,7 @@ write_marker(struct txn_participant *p, struct peer_caller caller,
     struct marker_write *w = calloc(1, sizeof *w);
     if (!w)
         return err_no_memory();
+
     DL_APPEND(p->writes, w);
     w->participant = p;
     w->caller = caller;
@@ -507,6 +578,7 @@ write_marker(struct txn_participant *p, struct peer_caller caller,
         .coordinator_epoch = txn_route_of(p->deps, producer.id).epoch,
         .commits = flags & TXN_FLAG_COMMIT};
     w->flush_ms = flags & TXN_FLAG_LAZY ? txn_now_ms(p->deps) + LAZY_MS : 0;
+
     int rc = task_init(&w->task, p->deps->tasks, TASK_REQUEST, await_commit, w);
     if (rc == 0)
         rc = txn_partition_has_offsets(p->deps, partition)
@@ -516,6 +588,7 @@ write_marker(struct txn_participant *p, struct peer_caller caller,
         free_write(w);
         return rc;
     }
+
     void_answers(p->admissions, partition, producer.id);
     void_answers(p->queries, partition, producer.id);
     await_commit(w);
@@ -541,6 +614,7 @@ txn_participant_serve_mark(
         rc = err_set(BUS_ERR_INVALID_REQUEST, "the marker has an invalid producer");
     else if (!info || info->leader_epoch != request->leader_epoch)
         rc = err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition's leader is changing");
+
     if (rc == 0)
         rc = write_marker(p, caller, &partition, producer, marker_flags(request), request->history);
     if (rc < 0)
@@ -565,11 +639,15 @@ txn_participant_abort_orphan(struct txn_participant *p, struct txn_question *q)
 {
     if (txn_now_ms(p->deps) < q->retry_ms)
         return TXN_WAIT;
+
+    /* A question that has begun but has no call was voided: the transaction has changed since. */
     bool is_void = q->list && !q->call.calls;
     if (is_void || !txn_partition_info(p->deps, &q->partition)) {
         txn_question_end(q);
         return TXN_NOT_ORPHAN;
     }
+
+    /* If the state log does not exist, no coordinator can know the transaction. */
     struct txn_route route = txn_route_of(p->deps, q->producer.id);
     bool has_coordinator = route.epoch >= 0;
     begin_question(p->deps, &p->queries, q);
@@ -577,11 +655,13 @@ txn_participant_abort_orphan(struct txn_participant *p, struct txn_question *q)
                              : txn_check_image(p->deps);
     if (rc == PEER_CALL_PENDING)
         return TXN_WAIT;
+
     if (rc == 0 && has_coordinator && !q->call.response.txn_query.is_orphan)
         rc = TXN_NOT_ORPHAN;
     if (rc == 0)
         rc = write_marker(p, (struct peer_caller){0}, &q->partition, q->producer, 0,
             has_coordinator ? q->call.response.txn_query.history : (struct bytes){0});
+
     txn_question_end(q);
     q->retry_ms = txn_now_ms(p->deps) + TXN_RETRY_MS;
     return rc;

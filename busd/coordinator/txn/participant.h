@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * This broker's part in transactions as the leader of partitions: it admits batches and offsets,
- * appends markers, and aborts orphans. The rules P1 to P7 are in docs/design/transactions.md.
+ * appends markers, and aborts orphans. See docs/design/transactions.md.
  *
  * Thread: event loop. Blocks: to open a log, and like log_append().
  */
@@ -59,7 +59,8 @@ enum { TXN_RETRY_MS = 10 }; /* after TXN_WAIT, call again within this time */
 void txn_question_end(struct txn_question *question);
 
 /**
- * Checks that a transaction may write to a partition that this broker leads (P1 to P3, P6, P7).
+ * Checks that a transaction may write to a partition that this broker leads: the coordinator has
+ * registered the partition, and no earlier transaction of the producer is open there.
  * `log` is that of the partition, or NULL for offsets. Returns:
  * - 0, which holds only until control returns to the event loop;
  * - TXN_WAIT;
@@ -81,7 +82,7 @@ enum { TXN_NOT_ORPHAN = 2 };
 int txn_participant_abort_orphan(
     struct txn_participant *participant, struct txn_question *question);
 
-/** Serves TXN_CALL_MARK (P4, P5). */
+/** Serves TXN_CALL_MARK, if both the coordinator's epoch and the leader epoch are current. */
 void txn_participant_serve_mark(struct txn_participant *participant, struct peer_caller caller,
     const struct txn_mark_call *request);
 

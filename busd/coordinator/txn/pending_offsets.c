@@ -2,6 +2,12 @@
  * The entries of pending offsets. The name in their key is the group id, and the suffix is
  * `producer_id:i64 epoch:i16`, and `number:i64` unless that is 0. With the epoch, one flush stores
  * both the marker of a transaction and the offsets of the next.
+ *
+ * An entry is OPEN until its marker arrives, and then DECIDED. A lazy marker leaves it so until
+ * the group's next offsets or a request for the flush make it TOUCHED. It becomes ENCODED when a
+ * write takes its tombstone, and is freed when that write is stored.
+ *
+ * See docs/design/transactions.md.
  */
 #include "coordinator/txn/pending_offsets.h"
 
@@ -154,6 +160,7 @@ free_entry(struct pending_offsets *table, struct pending_entry *e)
         unref_unstable(e->group, &offset->partition);
         free(offset);
     }
+
     struct pending_entry **bucket = bucket_of(table, e->producer.id);
     DL_DELETE2(*bucket, e, bucket_prev, bucket_next);
     DL_DELETE(e->group->entries, e);
@@ -161,6 +168,7 @@ free_entry(struct pending_offsets *table, struct pending_entry *e)
         HASH_DEL(table->groups, e->group);
         free(e->group);
     }
+
     state_log_close(&e->object);
     wait_list_wake(&e->waiters);
     free(e);
@@ -172,6 +180,7 @@ get_group(struct pending_offsets *table, const char *name)
     const struct pending_entry *first = entries_of(table, name);
     if (first)
         return first->group;
+
     size_t length = strlen(name);
     struct pending_group *group = calloc(1, sizeof *group + length + 1);
     if (!group)
@@ -197,6 +206,7 @@ add_entry(struct pending_offsets *table, const char *group, struct txn_producer 
         *rc = err_no_memory();
         return NULL;
     }
+
     struct pending_entry **bucket = bucket_of(table, producer.id);
     DL_APPEND2(*bucket, e, bucket_prev, bucket_next);
     DL_APPEND(e->group->entries, e);
@@ -204,6 +214,7 @@ add_entry(struct pending_offsets *table, const char *group, struct txn_producer 
     e->producer = producer;
     e->first_serial = ++table->serial;
     e->number = number;
+
     uint8_t suffix[NUMBERED_SUFFIX_BYTES];
     bytes_put_i64(suffix, producer.id);
     bytes_put_i16(suffix + 8, producer.epoch);
@@ -253,10 +264,12 @@ set_offset(struct pending_entry *e, const struct txn_partition *partition, const
         free(offset);
         return err_no_memory();
     }
+
     offset->position = *position;
     offset->position.metadata = memcpy(offset->metadata, position->metadata, length);
     offset->record_bytes = record_bytes(e, topic, offset->metadata);
     e->record_bytes += offset->record_bytes;
+
     if (old) {
         e->record_bytes -= old->record_bytes;
         HASH_DEL(e->offsets, old);
@@ -280,19 +293,25 @@ pending_offsets_put(struct pending_offsets *table, struct txn_producer producer,
 {
     const struct txn_deps *deps = table->deps;
     int rc = 0;
+
+    /* Let the decisions of lazy markers share the flush of these offsets. */
     for (struct pending_entry *e = entries_of(table, commit->group); e; e = e->next)
         write_decision(e);
+
     struct pending_entry *e = find_entry(table, commit->group, producer);
     if (e && e->step != PENDING_OPEN)
         return err_set(BUS_ERR_CONCURRENT_TRANSACTIONS,
             "the offsets of the previous transaction are still being written: retry");
     if (!e && !(e = add_entry(table, commit->group, producer, number, commit->user, &rc)))
         return rc;
+
+    /* Reserve for the commit records now, because the marker must not fail for its size. */
     size_t bytes = e->record_bytes + strlen(e->user);
     for (size_t i = 0; i < commit->count; i++)
         bytes += record_bytes(e, commit->items[i].topic, commit->items[i].metadata);
     rc = state_log_reserve_partitions(
         e->object, commit->user, bytes, HASH_COUNT(e->offsets) + commit->count);
+
     for (size_t i = 0; rc == 0 && i < commit->count; i++) {
         const struct offsets_item *item = &commit->items[i];
         const struct topic_image *topic = image_find_topic(&deps->controller->image, item->topic);
@@ -300,10 +319,12 @@ pending_offsets_put(struct pending_offsets *table, struct txn_producer producer,
         rc = set_offset(
             e, &(struct txn_partition){topic->id, item->partition}, item->topic, &position);
     }
+
     if (!e->offsets) {
         free_entry(table, e);
         return rc;
     }
+
     e->last_serial = ++table->serial;
     state_log_touch(e->object);
     return rc;
@@ -314,6 +335,7 @@ pending_offsets_check_stored(const struct pending_offsets *table, const char *gr
     uint64_t serial, struct txn_producer producer, struct wait_list **list)
 {
     struct pending_entry *e = find_entry(table, group, producer);
+    /* An entry that is younger than the change was loaded again, and may lack that change. */
     if (!e || e->first_serial > serial || e->step != PENDING_OPEN)
         return err_set(BUS_ERR_NOT_COORDINATOR,
             "the transaction has ended, or the group has another coordinator: retry");
@@ -375,6 +397,9 @@ pending_offsets_decide(struct pending_offsets *table, int32_t partition,
             has_next = true;
             continue;
         }
+
+        /* An entry with an earlier number has lost its marker, and takes its status from the
+         * history. Otherwise only an entry of the marker's own epoch can be committed. */
         e->step = PENDING_DECIDED;
         const struct txn_position start = {e->producer.epoch, e->number};
         e->commits = e->number < history->end.offset
@@ -439,6 +464,7 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
         int rc = e->commits ? put_commits(table->deps, e, job) : 0;
         return rc < 0 ? rc : STATE_LOG_TOMBSTONE;
     }
+
     e->encoded_serial = e->last_serial;
     struct pending_offsets_value value = {
         .user = e->user, .offsets = calloc(HASH_COUNT(e->offsets) + 1, sizeof *value.offsets)};
@@ -448,6 +474,7 @@ encode_entry(void *context, void *state, struct buf *out, struct state_log_job *
         value.offsets[value.offsets_count++] =
             (struct pending_offsets_value_offset){o->partition.topic_id, o->partition.index,
                 o->position.offset, o->position.leader_epoch, o->position.read_epoch, o->metadata};
+
     int rc = state_log_encode(&(struct state_log_message){&value_format, 0, &value}, out);
     free(value.offsets);
     return rc;
@@ -472,6 +499,7 @@ restore_entry(struct pending_offsets *table, const struct state_log_key *key,
                          : 0;
     if (key->suffix.len != SUFFIX_BYTES && number <= 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the key of its pending offsets is malformed");
+
     const struct txn_producer producer = {
         bytes_get_i64(key->suffix.data), bytes_get_i16(key->suffix.data + 8)};
     int rc = 0;

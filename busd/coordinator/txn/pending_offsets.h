@@ -4,8 +4,8 @@
  * the tombstone of that entry and, for a commit, ordinary commit records.
  *
  * In the history of this partition, a position is a producer epoch and a transaction's number,
- * which each marker of V1 increments. An entry has the number that was current at its admission
- * (P6).
+ * which each marker of V1 increments. An entry has the number that was current at its admission,
+ * so an entry whose marker was lost cannot join the next transaction of the same epoch.
  *
  * Thread: event loop.
  */

@@ -1,5 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The transitions of a transactional id.
+ *
+ *     DEAD --init--> EMPTY --first partition--> ONGOING --end or abort--> PREPARE_*
+ *                                                  ^                         | markers committed
+ *                                                  +--first partition-- COMPLETE_*
+ *
+ * InitProducerId returns to EMPTY, after aborting an open transaction. In a chain, the partitions
+ * stay registered, and the next transaction opens while the state is still PREPARE_*. That saves a
+ * write. So admitted_count, and not the state, shows whether a transaction is open.
+ *
+ * The state holds one decision. No further decision is made, and no partition is added, until all
+ * markers of that decision are committed. See docs/design/transactions.md.
  */
 #include "coordinator/txn/transaction.h"
 
@@ -96,6 +107,7 @@ enter_idle_state(struct txn *txn, enum txn_state state)
         next = partition->hh.next;
         free(partition);
     }
+
     txn->admitted_count = txn->marker_count = 0;
     txn->state = state;
     txn->version++;
@@ -117,6 +129,8 @@ txn_restore_partition(struct txn *txn, const struct txn_partition *partition)
     struct txn_registration *added = add_registration(txn, partition);
     if (!added)
         return err_no_memory();
+
+    /* Admissions are not stored, so any registered partition may have batches. */
     if (txn->state == TXN_ONGOING) {
         set_admitted(txn, added);
     } else {
@@ -137,6 +151,7 @@ txn_admit(struct txn *txn, const struct txn_partition *partition, bool may_add)
                 "the partition was not added to an open transaction: abort the transaction");
         if (txn->marker_count > 0)
             return TXN_WAIT;
+
         if (txn_is_prepared(txn) && !keeps_partitions)
             txn_complete(txn);
         if (!(found = add_registration(txn, partition)))
@@ -145,6 +160,7 @@ txn_admit(struct txn *txn, const struct txn_partition *partition, bool may_add)
         found->is_unwritten = true;
         found->version = ++txn->version;
     }
+
     set_admitted(txn, found);
     return 0;
 }
@@ -165,14 +181,18 @@ static void
 decide(struct txn *txn, bool commits, enum txn_ending ending)
 {
     MUST(txn->marker_count == 0);
+    /* A chain ends when the producer id changes, or when it has collected too many partitions. */
     if (ending == TXN_ENDING_CHAINED && (txn->producer.epoch == TXN_EPOCH_MAX ||
                                             HASH_COUNT(txn->partitions) > CHAIN_PARTITIONS_MAX))
         ending = TXN_ENDING_V2;
+
     txn->state = commits ? TXN_PREPARE_COMMIT : TXN_PREPARE_ABORT;
     txn->ending = ending;
     txn->decided = txn->producer;
     if (ending != TXN_ENDING_V1)
         raise_epoch(txn);
+
+    /* Only the partitions that this transaction has used need a marker. */
     for (struct txn_registration *p = txn->partitions; p; p = p->hh.next) {
         p->marker = p->is_admitted ? TXN_MARKER_DUE : TXN_MARKER_NONE;
         p->is_admitted = false;
@@ -180,6 +200,7 @@ decide(struct txn *txn, bool commits, enum txn_ending ending)
             txn_history_set_admitted(&txn->history, p);
         p->admitted_end = 0;
     }
+
     txn->marker_count = txn->admitted_count;
     txn->admitted_count = 0;
     txn->decision_version = ++txn->version;
@@ -195,10 +216,12 @@ void
 txn_abandon(struct txn *txn)
 {
     MUST(is_chained(txn));
+    /* Clear the range of commits too, or a later commit would extend it over this transaction. */
     for (struct txn_registration *p = txn->partitions; p; p = p->hh.next) {
         p->is_admitted = false;
         txn_history_add(&txn->history, &p->partition, &(struct txn_history){0});
     }
+
     txn->admitted_count = 0;
     txn->ending = TXN_ENDING_FORCED;
     raise_epoch(txn);
@@ -310,10 +333,13 @@ txn_init_producer(struct txn *txn, struct txn_producer claimed, int64_t new_id)
         return fail_recovered();
     if (recovers && !is_same(claimed, txn->producer) && !is_same(claimed, txn->previous))
         return fail_fenced(claimed);
+
     if (txn->marker_count > 0)
         return TXN_WAIT;
+
     if (recovers && is_same(claimed, txn->previous))
         return 0; /* the epoch was raised already, by an abort or by this request */
+
     if (txn->admitted_count > 0) {
         txn_abort(txn);
     } else {
@@ -322,17 +348,25 @@ txn_init_producer(struct txn *txn, struct txn_producer claimed, int64_t new_id)
             txn->producer = (struct txn_producer){new_id, 0};
         enter_idle_state(txn, TXN_EMPTY);
     }
+
+    /* A new producer fences its predecessor, which must not recover. After an abort, the caller
+     * repeats this call when the markers are committed. */
     if (!recovers)
         txn->previous.epoch = -1;
     return txn->marker_count > 0 ? TXN_WAIT : 0;
 }
 
+/* Answers an EndTxn for the transaction that is already decided. */
 static int
 repeat_decision(const struct txn *txn, bool commits)
 {
     if (commits == (txn->state == TXN_PREPARE_COMMIT || txn->state == TXN_COMPLETE_COMMIT))
         return 0;
-    if (!commits && txn->ending == TXN_ENDING_V1) /* C7 */
+
+    /* With V1, this abort may refer to a next transaction that has not arrived, or to the committed
+     * one, whose response was lost. If it succeeded in the second case, the application would send
+     * the committed records again. */
+    if (!commits && txn->ending == TXN_ENDING_V1)
         return err_set(BUS_ERR_INVALID_TXN_STATE,
             "cannot abort: the last transaction is committed, and no later one has reached the "
             "coordinator: create a new producer; for librdkafka, see socket.timeout.ms in "
@@ -345,22 +379,33 @@ int
 txn_end(struct txn *txn, struct txn_producer producer, bool commits, enum txn_ending ending)
 {
     bool is_v1 = ending == TXN_ENDING_V1;
+
+    /* The coordinator has already aborted the transaction. The producer's abort succeeds, and a
+     * commit of V2 fails with an error that permits one. A commit of V1 is fenced below. */
     if (was_aborted(txn, producer) && !(is_v1 && commits))
         return commits ? fail_aborted(BUS_ERR_TRANSACTION_ABORTABLE) : 0;
+
+    /* Recognize a repeated request. With V2, the decision has raised the epoch. */
     bool is_decided = txn->state != TXN_EMPTY && txn->state != TXN_ONGOING;
     if (is_decided && is_same(producer, txn->decided) &&
         is_same(producer, is_v1 ? txn->producer : txn->previous))
         return repeat_decision(txn, commits);
+
     int rc = txn_check_producer(txn, producer);
     if (rc < 0)
         return rc;
     if (txn->marker_count > 0)
         return TXN_WAIT;
-    /* A producer cannot know whether a request that failed has opened the transaction. */
+
+    /* A producer cannot know whether a request that failed has opened the transaction, so it may
+     * abort when none is open. With V2, that is a decision like any other, and raises the epoch. */
     if (txn->admitted_count == 0 && is_v1 && !commits)
         return 0;
+
+    /* A commit needs an open transaction, except in a chain, whose admissions are not stored. */
     if (txn->admitted_count == 0 && (is_v1 || (commits && !is_chained(txn))))
         return err_set(BUS_ERR_INVALID_TXN_STATE, "no transaction is open: close the producer");
+
     decide(txn, commits, ending);
     return 0;
 }

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The state of one transactional id, as a pure state machine. V1 is the protocol of KIP-98; V2
- * (KIP-890) raises the producer's epoch with each transaction. The rules C1 to C8 are in
- * docs/design/transactions.md.
+ * (KIP-890) raises the producer's epoch with each transaction. See docs/design/transactions.md.
  *
  * Each change raises `version`. The caller stores the state, and acts on a result only once the
  * version that has produced it is stored.
@@ -124,7 +123,7 @@ int txn_admit(struct txn *txn, const struct txn_partition *partition, bool may_a
  */
 int txn_end(struct txn *txn, struct txn_producer producer, bool commits, enum txn_ending ending);
 
-/** Aborts the open transaction, and lets its producer recover (C6). marker_count must be 0. */
+/** Aborts the open transaction, and lets its producer recover. marker_count must be 0. */
 void txn_abort(struct txn *txn);
 
 /**
@@ -135,7 +134,8 @@ void txn_abandon(struct txn *txn);
 
 /**
  * Aborts an open transaction, and fences every producer of the id, also one with a later epoch than
- * this state knows (C8). A decision that was made stands. The state must not be TXN_DEAD.
+ * this state knows, as after a forced recovery. A decision that was made stands. The state must not
+ * be TXN_DEAD.
  */
 void txn_fence_all(struct txn *txn);
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The life cycle of the component of transactions, and the dispatch of calls.
+ * The life cycle of the component of transactions.
  */
 #include "coordinator/txn/txns.h"
 
@@ -11,10 +11,12 @@ txn_component_new(const struct txn_deps *deps, struct txns **txns)
     struct txns *t = *txns = calloc(1, sizeof *t);
     if (!t)
         return err_no_memory();
+
     t->deps = *deps;
     t->participant = (struct txn_participant){.deps = &t->deps, .offsets = &t->offsets};
     txn_coordinator_init(&t->coordinator, &t->deps);
     pending_offsets_init(&t->offsets, &t->deps);
+
     int rc = txn_orphans_init(&t->orphans, &t->participant);
     if (rc == 0)
         rc = state_log_add_owner(deps->state_log, &t->coordinator.owner);
@@ -31,6 +33,7 @@ txn_component_free(struct txns **txns)
     struct txns *t = *txns;
     if (!t)
         return;
+
     txn_orphans_fini(&t->orphans);
     txn_participant_fini(&t->participant);
     txn_coordinator_fini(&t->coordinator);
