@@ -66,6 +66,7 @@ add_producer(void *context, const struct producer_info *producer)
     out->producer_epoch = producer->epoch;
     out->last_sequence = producer->last_sequence;
     out->last_timestamp = request_wall_ms(l->r) - producer->idle_ms;
+
     struct open_txn txn;
     if (log_find_open_txn(l->log, producer->producer_id, &txn))
         describe_transaction(l, &txn, out);
@@ -82,6 +83,7 @@ add_producers(void *context, const struct producer_state *state)
         &describe_producers_response_topic_partition_producer_schema, &l->r->arena, l->capacity);
     if (!l->entry->active_producers)
         return -BUS_ERR_NO_MEMORY;
+
     producer_state_each(state, request_now_ms(l->r), add_producer, l);
     log_each_open_txn(l->log, add_transaction, l);
     return 0;
@@ -108,6 +110,7 @@ list_producers(struct api_request *r, const char *name, int32_t partition,
     struct cached_log *log;
     if (!topic)
         return request_missing_topic(r, name);
+
     /* An internal topic has no producers, so the response reveals nothing. */
     bool is_internal = topic_name_is_internal(name);
     int rc = is_internal ? check_topic_visible(r, topic) : check_topic_read(r, topic);
@@ -131,6 +134,7 @@ list_partition(struct api_request *r, const struct describe_producers_request_to
         r->deadline_ms = request_now_ms(r) + LOG_RETRY_MS;
         return HANDLED_PARKED;
     }
+
     entry->error_code = request_error_code(r, rc);
     entry->error_message = rc < 0 ? request_error_text(r) : NULL;
     out->partitions_count = ++cursor->partition;
@@ -145,6 +149,7 @@ continue_listing(struct api_request *r)
     struct listing_cursor *cursor = r->state;
     int64_t since_ms = request_now_ms(r);
     r->wake = continue_listing;
+
     for (; cursor->topic < request->topics_count; cursor->topic++, cursor->partition = 0) {
         const struct describe_producers_request_topic *requested = &request->topics[cursor->topic];
         while (cursor->partition < requested->partition_indexes_count) {
@@ -167,6 +172,7 @@ handle_describe_producers(struct api_request *r)
         &describe_producers_response_topic_schema, &r->arena, (size_t)request->topics_count);
     if (!r->state || !out->topics)
         return -BUS_ERR_NO_MEMORY;
+
     out->topics_count = request->topics_count;
     for (int32_t i = 0; i < request->topics_count; i++) {
         const struct describe_producers_request_topic *requested = &request->topics[i];
@@ -177,6 +183,7 @@ handle_describe_producers(struct api_request *r)
         if (!out->topics[i].partitions)
             return -BUS_ERR_NO_MEMORY;
     }
+
     int rc = check_partition_count(r, partitions);
     return rc < 0 ? rc : continue_listing(r);
 }

@@ -33,6 +33,7 @@ parse_states(
         while (state <= TXN_DEAD && strcmp(txn_state_name((enum txn_state)state), name) != 0)
             state++;
         mask |= 1U << state;
+        /* Kafka has this state, although busd never enters it. */
         if (state > TXN_DEAD && strcmp(name, "PrepareEpochFence") != 0)
             out->unknown_state_filters[out->unknown_state_filters_count++] = name;
     }
@@ -60,6 +61,7 @@ list_candidates(struct api_request *r, struct listing *listing)
         wire_array(&list_transactions_response_state_schema, &r->arena, HASH_COUNT(e));
     if (!out->unknown_state_filters || !out->transaction_states)
         return -BUS_ERR_NO_MEMORY;
+
     if (id_count > 0)
         qsort(ids, id_count, sizeof *ids, compare_ids);
     for (unsigned states = parse_states(request, out); e; e = e->hh.next) {
@@ -70,6 +72,7 @@ list_candidates(struct api_request *r, struct listing *listing)
             (request->duration_filter >= 0 &&
                 wall_ms - e->start_time_ms < request->duration_filter))
             continue;
+
         const char *id = arena_string(&r->arena, e->id, strlen(e->id));
         if (!id)
             return -BUS_ERR_NO_MEMORY;
@@ -87,6 +90,7 @@ filter_candidates(struct api_request *r)
     int64_t since_ms = request_now_ms(r);
     while (listing->checked < listing->candidates) {
         struct list_transactions_response_state entry = out->transaction_states[listing->checked++];
+        /* The id may have expired while the request yielded, and then has no owner to check. */
         int rc = txn_coordinator_find(&r->api->deps.txns->coordinator, entry.transactional_id) &&
                  txn_request_may_describe(r, entry.transactional_id);
         if (rc == 1 && listing->pattern)
@@ -95,11 +99,13 @@ filter_candidates(struct api_request *r)
             *out = (struct list_transactions_response){.error_code = request_error_code(r, rc)};
             return HANDLED_DONE;
         }
+
         if (rc == 1)
             out->transaction_states[out->transaction_states_count++] = entry;
         if (request_yields(r, since_ms))
             return HANDLED_PARKED;
     }
+
     pattern_free(&listing->pattern);
     r->end = NULL;
     return request_job_respond(r);
@@ -122,6 +128,7 @@ handle_list_transactions(struct api_request *r)
         return -BUS_ERR_NO_MEMORY;
     r->end = end_listing;
     r->wake = filter_candidates;
+
     const char *pattern = request->transactional_id_pattern;
     int rc = pattern && *pattern ? pattern_new(pattern, &listing->pattern) : 0;
     if (rc == 0 && state_log_is_loading(r->api->deps.state_log))
@@ -153,10 +160,12 @@ describe_partitions(
     out->topics = wire_array(&describe_transactions_response_state_topic_schema, &r->arena, max);
     if (!sorted || !indexes || !out->topics)
         return -BUS_ERR_NO_MEMORY;
+
     for (const struct txn_registration *p = txn->partitions; p; p = p->hh.next)
         if (txn->marker_count > 0 ? p->marker != TXN_MARKER_NONE : p->is_admitted)
             sorted[count++] = p->partition;
     qsort(sorted, count, sizeof *sorted, compare_partitions);
+
     for (size_t first = 0, end = 0; first < count; first = end) {
         const struct uuid *id = &sorted[first].topic_id;
         for (; end < count && memcmp(&sorted[end].topic_id, id, sizeof *id) == 0; end++)
@@ -164,6 +173,7 @@ describe_partitions(
         const struct topic_image *topic = image_find_topic_by_id(request_cluster(r), id);
         if (!topic || !request_may_describe(r, topic))
             continue;
+
         struct describe_transactions_response_state_topic *entry =
             &out->topics[out->topics_count++];
         entry->partitions = &indexes[first];
@@ -184,6 +194,7 @@ describe_transaction(
         return rc;
     if (!e)
         return -BUS_ERR_TRANSACTIONAL_ID_NOT_FOUND;
+
     out->transaction_state = txn_state_name(txn_visible_state(&e->txn));
     out->transaction_timeout_ms = e->timeout_ms;
     out->transaction_start_time_ms = e->txn.state == TXN_EMPTY ? -1 : e->start_time_ms;
@@ -203,6 +214,7 @@ handle_describe_transactions(struct api_request *r)
             &r->arena, (size_t)request->transactional_ids_count);
     if (!out->transaction_states)
         return -BUS_ERR_NO_MEMORY;
+
     r->wake = handle_describe_transactions;
     while (out->transaction_states_count < request->transactional_ids_count) {
         struct describe_transactions_response_state *entry =

@@ -49,6 +49,7 @@ check_request(const struct api_request *r)
                    ? 0
                    : deny_operation(r, ACL_IDEMPOTENT_WRITE, ACL_CLUSTER, ACL_CLUSTER_NAME,
                          "%s may write to no topic", r->session->name);
+
     int rc = txn_request_authorize(r, ACL_WRITE, request->transactional_id);
     if (rc == 0 &&
         (request->transaction_timeout_ms <= 0 || request->transaction_timeout_ms > max_ms))
@@ -113,6 +114,7 @@ start_removal(struct api_request *r, const char *id)
         return deny_request(r, BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
             "%s is not authorized to remove transactional id %.100s: only super users may",
             r->session->name, id);
+
     int32_t partition = state_log_writable_partition(log, id);
     struct state_log_job *job = partition < 0 ? NULL : state_log_job_new(log, partition);
     if (!job)
@@ -122,6 +124,7 @@ start_removal(struct api_request *r, const char *id)
         state_log_job_free(job);
         return rc;
     }
+
     state_log_job_queue(job, &(struct state_log_callback){on_removed, r});
     r->state = job;
     r->wake = poll_removal;
@@ -129,7 +132,9 @@ start_removal(struct api_request *r, const char *id)
     return 0;
 }
 
-/** Any reader can learn a producer's id, and must not be able to turn its retries into duplicates.
+/**
+ * Drops the state of a producer that has closed, if this session was issued its id. Any reader can
+ * learn a producer's id, and must not be able to turn that producer's retries into duplicates.
  */
 static int
 release_id(struct api_request *r, int64_t id)
@@ -157,20 +162,24 @@ handle_init_producer_id(struct api_request *r)
     const struct init_producer_id_request *request = r->message;
     if (request->release)
         return release_id(r, request->producer_id);
+
     int64_t id = request_producer_id_owner(r) | draw_id();
     int rc = check_request(r);
     if (rc == -BUS_ERR_UNUSABLE_STATE && request->remove_unusable &&
         (rc = start_removal(r, request->transactional_id)) == 0)
         return HANDLED_PARKED;
+
     /* Clients retry this error, whereas some give up on COORDINATOR_NOT_AVAILABLE. */
     if (rc == 0 && id < 0)
         rc = err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, "cannot get random bytes: retry");
+
     if (rc == 0 && !request->transactional_id) {
         /* As in Kafka, a producer that has an id but lost its sequence also gets a new id. */
         record_issued_id(r, id);
         respond(r, 0, (struct txn_producer){id, 0});
         return HANDLED_DONE;
     }
+
     if (rc == 0 && request->abort_on_disconnect)
         rc = txn_request_abort_on_disconnect(r->session, request->transactional_id);
     const struct txn_op op = {.type = TXN_OP_INIT,

@@ -37,6 +37,10 @@ check_producer(void *context)
     const struct txn_deps *deps = &watch->txns->deps;
     const struct txn_entry *e = txn_coordinator_find(&watch->txns->coordinator, watch->id);
     const struct partition_info *info = txn_partition_info(deps, &watch->partition);
+
+    /* The producer can hang only if its group has moved: at any time if the offsets have not
+     * arrived, and otherwise since the watch began. Closing helps only once the group has a
+     * coordinator again, and must not interrupt a request. */
     bool is_unsent = e && e->offsets_admissions == watch->admissions;
     bool may_hang = info && image_leader(&deps->controller->image, info) >= 0 &&
                     info->leader_epoch > (is_unsent || !e ? 0 : watch->leader_epoch);
@@ -45,6 +49,7 @@ check_producer(void *context)
         task_set_deadline(&watch->task, txn_now_ms(deps) + CHECK_INTERVAL_MS);
         return;
     }
+
     offsets_watch_end(session);
     session->ops->close(session,
         "the producer seems to wait for a former coordinator of its group (librdkafka issue 5511); "
@@ -60,6 +65,7 @@ offsets_watch_start(const struct api_request *r)
     if (session->library != CLIENT_LIBRDKAFKA || !session->ops->close ||
         !r->api->deps.controller->transport)
         return;
+
     offsets_watch_end(session);
     struct txn_partition partition = txn_partition_of_group(&txns->deps, request->group_id);
     const struct partition_info *info = txn_partition_info(&txns->deps, &partition);
@@ -71,6 +77,7 @@ offsets_watch_start(const struct api_request *r)
         free(watch);
         return;
     }
+
     watch->session = session;
     watch->txns = txns;
     watch->partition = partition;

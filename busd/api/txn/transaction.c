@@ -20,6 +20,8 @@ respond_add_partitions(struct api_request *r, int rc, struct txn_producer produc
     const struct add_partitions_to_txn_response *out = r->response;
     int16_t code = txn_request_error_code(r, rc);
     (void)producer;
+
+    /* If invalid partitions have stopped the request, they keep their own errors. */
     for (int32_t i = 0; i < out->topics_count; i++)
         for (int32_t k = 0; k < out->topics[i].partitions_count; k++)
             if (rc != -BUS_ERR_OPERATION_NOT_ATTEMPTED || !out->topics[i].partitions[k].error_code)
@@ -38,6 +40,7 @@ collect_partitions(struct api_request *r,
     if (rc == 0 && topic_name_is_internal(requested->name))
         rc = deny_request(r, BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
             "cannot write to topic %s: it is internal to busd", requested->name);
+
     out->name = requested->name;
     out->partitions_count = requested->partitions_count;
     for (int32_t i = 0; i < requested->partitions_count; i++) {
@@ -62,11 +65,13 @@ handle_add_partitions_to_txn(struct api_request *r)
     int rc = check_partition_count(r, count);
     if (rc < 0)
         return rc;
+
     struct txn_partition *partitions = arena_array(&r->arena, count, sizeof *partitions);
     out->topics = wire_array(
         &add_partitions_to_txn_response_topic_schema, &r->arena, (size_t)request->topics_count);
     if (!partitions || !out->topics)
         return -BUS_ERR_NO_MEMORY;
+
     struct txn_op op = {.type = TXN_OP_ADD,
         .producer = {request->producer_id, request->producer_epoch},
         .partitions = partitions,
@@ -81,6 +86,7 @@ handle_add_partitions_to_txn(struct api_request *r)
         op.partition_count += collect_partitions(
             r, &request->topics[i], &out->topics[i], partitions + op.partition_count);
     }
+
     rc = txn_request_authorize(r, ACL_WRITE, request->transactional_id);
     if (rc == 0 && op.partition_count < count)
         rc = -BUS_ERR_OPERATION_NOT_ATTEMPTED;
@@ -106,12 +112,14 @@ handle_add_offsets_to_txn(struct api_request *r)
     struct txn_partition *partition = arena_alloc(&r->arena, sizeof *partition);
     if (!partition)
         return -BUS_ERR_NO_MEMORY;
+
     *partition = txn_partition_of_group(&r->api->deps.txns->deps, request->group_id);
     const struct txn_op op = {.type = TXN_OP_ADD,
         .producer = {request->producer_id, request->producer_epoch},
         .partitions = partition,
         .partition_count = 1,
         .may_add = true};
+
     int rc = txn_request_authorize(r, ACL_WRITE, request->transactional_id);
     if (rc == 0)
         rc = -(int)coordinator_check_acls(r, request->group_id, ACL_READ);
@@ -141,6 +149,7 @@ handle_end_txn(struct api_request *r)
     offsets_watch_end(r->session);
     if (request->chain && r->session->listener_kind == API_LISTENER_UNIX)
         op.ending = TXN_ENDING_CHAINED;
+
     int rc = txn_request_authorize(r, ACL_WRITE, request->transactional_id);
     if (rc == 0 && request->abort_on_disconnect)
         rc = txn_request_abort_on_disconnect(r->session, request->transactional_id);

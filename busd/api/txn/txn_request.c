@@ -103,15 +103,18 @@ txn_request_submit(struct api_request *r, int rc, const char *id, const struct t
     struct txn_wait *wait = r->state = arena_alloc(&r->arena, sizeof *wait);
     if (!wait)
         return -BUS_ERR_NO_MEMORY;
+
     *wait = (struct txn_wait){.op = *op, .request = r, .respond = respond};
     wait->op.connection = r->session->serial;
     wait->op.account = r->session->account;
-    /* Another process may complete the transaction of a Kafka client, as in a two-phase commit. */
+    /* Only a producer with AbortOnDisconnect ends with its host's boot. Another process may
+     * complete the transaction of a Kafka client, as in a two-phase commit. */
     if (r->session->transactional_id)
         wait->op.boot = request_client_boot(r);
     wait->op.done = on_done;
     r->wake = poll_wait;
     r->end = end_wait;
+
     if (rc < 0)
         on_done(&wait->op, rc);
     else

@@ -29,27 +29,33 @@ struct aborts {
     int64_t expires_ms;
 };
 
+/* Authorizes and validates an item, and finds its partition and its log. */
 static int
 find_log(struct api_request *r, const struct abort_item *item, struct txn_partition *partition,
     struct cached_log **log)
 {
-    /* Kafka requires either of these ACLs, and none on the topic. */
+    /* For an abort, Kafka requires either of these ACLs, and none on the topic. Resolving a
+     * transaction whose marker is corrupt can also commit it, and is left to administrators. */
     bool has_acl =
         item->marker->resolved_offset < 0 &&
         (request_has_cluster_acl(r, ACL_ALTER) || request_has_cluster_acl(r, ACL_CLUSTER_ACTION));
     int rc = has_acl ? 0 : check_cluster_admin(r, "abort transactions");
     if (rc < 0)
         return rc;
+
     bool is_abort = !item->marker->transaction_result && item->marker->producer_id >= 0 &&
                     item->marker->producer_epoch >= 0;
     if ((!is_abort && item->marker->resolved_offset < 0) || topic_name_is_internal(item->topic))
         return err_set(BUS_ERR_INVALID_REQUEST, "expected an ABORT marker with a producer id and "
                                                 "epoch, for a topic that is not internal");
+
     const struct topic_image *topic = request_find_topic(r, item->topic);
     if (!topic)
         return has_acl ? request_unknown_topic(r, item->topic)
                        : request_missing_topic(r, item->topic);
     *partition = (struct txn_partition){topic->id, item->out->partition_index};
+
+    /* The ACL on the cluster does not override a topic whose settings exclude the client. */
     if (!has_acl || !authorize_by_settings(r->api, r->session, topic).via_broker)
         rc = check_topic_write(r, topic);
     return rc < 0 ? rc : request_get_log(r, topic, partition->index, log);
@@ -67,9 +73,13 @@ abort_transaction(struct api_request *r, const struct abort_item *item)
     int rc = find_log(r, item, &partition, &log);
     if (rc < 0)
         return rc;
+
     if (item->marker->resolved_offset >= 0)
         return log_resolve_txn(
             log->log, item->marker->resolved_offset, item->marker->transaction_result);
+
+    /* The first call remembers which transaction is meant. Once another or none is open, its marker
+     * has arrived, and the producer's next transaction must not be aborted too. */
     bool is_open = log_find_open_txn(log->log, producer.id, &open);
     if (!a->question.task) {
         if (is_open && open.producer_epoch != producer.epoch)
@@ -84,6 +94,7 @@ abort_transaction(struct api_request *r, const struct abort_item *item)
     } else if (a->first_offset != (is_open ? open.first_offset : -1)) {
         return 0;
     }
+
     rc = txn_participant_abort_orphan(&r->api->deps.txns->participant, &a->question);
     if (rc > 0 && request_now_ms(r) >= a->expires_ms)
         return err_set(BUS_ERR_REQUEST_TIMED_OUT, "the coordinator has not sent the marker yet");
@@ -110,6 +121,7 @@ continue_aborts(struct api_request *r)
             r->deadline_ms = request_now_ms(r) + TXN_RETRY_MS;
             return HANDLED_PARKED;
         }
+
         item->out->error_message = request_private_error_text(r, rc);
         item->out->error_code = request_error_code(r, rc);
         end_question(r);
@@ -156,6 +168,7 @@ handle_write_txn_markers(struct api_request *r)
     int rc = check_partition_count(r, count);
     if (rc < 0)
         return rc;
+
     struct aborts *a = r->state = arena_alloc(&r->arena, sizeof *a);
     out->markers_count = request->markers_count;
     out->markers = wire_array(
@@ -166,6 +179,7 @@ handle_write_txn_markers(struct api_request *r)
                     settings_int(&request_cluster(r)->settings, BROKER_OFFSETS_COMMIT_TIMEOUT_MS);
     r->wake = continue_aborts;
     r->end = end_question;
+
     for (int32_t i = 0; rc == 0 && i < request->markers_count; i++)
         rc = add_items(r, &request->markers[i], &out->markers[i]);
     return rc < 0 ? rc : continue_aborts(r);
