@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The life cycle of the component of share groups, and the dispatch of calls.
+ * The life cycle of the component of share groups.
  */
 #include "share/share.h"
 
